@@ -21,7 +21,7 @@ use nix::errno::Errno;
 
 use crate::memory::Maps;
 use crate::probe::{self, Foreign};
-use crate::{Attachment, Hook, Options, Programs, Ran, Size, missing_capabilities, uninterrupted};
+use crate::{Attachment, Hook, Programs, Ran, Size, missing_capabilities, uninterrupted};
 
 /// The priority of our clsact filter, so that one left behind by a killed process is found again.
 const TC_PRIORITY: u16 = 0xe1ec;
@@ -114,6 +114,7 @@ pub(crate) fn with_maps(object: &[u8]) -> Result<Ebpf, EbpfError> {
 /// The loaded object and its links. Dropping it detaches the programs.
 pub(crate) struct Loaded {
     ebpf: Ebpf,
+    programs: Programs,
     _jumps: Option<ProgramArray<MapData>>,
     _xdp: Option<FdLink>,
     _tc: Option<SchedClassifierLink>,
@@ -138,6 +139,7 @@ impl Loaded {
         };
         Ok(Loaded {
             ebpf,
+            programs,
             _jumps: jumps,
             _xdp: None,
             _tc: None,
@@ -170,36 +172,40 @@ impl Loaded {
         PerCpuArray::try_from(take(&mut self.ebpf, "counters")?).map_err(from_map)
     }
 
-    /// Attaches the loaded programs. The maps must be filled before.
-    pub(crate) fn attach(
+    /// Attaches the XDP programs, if they are loaded, to the interface with this index. The maps
+    /// must be filled before.
+    pub(crate) fn attach_xdp(
         &mut self,
-        options: &Options,
-        interface: u32,
-    ) -> Result<Attachment, AttachError> {
-        let mut attachment = Attachment {
-            interface: options.interface.clone(),
-            xdp: Hook::Off,
-            tc: Hook::Off,
-        };
-        if options.programs.prepare || options.programs.prepare_ok {
-            let (link, hook) = self.attach_xdp(options, interface)?;
-            self._xdp = Some(link);
-            attachment.xdp = hook;
+        index: u32,
+        allow_generic: bool,
+        attachment: &mut Attachment,
+    ) -> Result<(), AttachError> {
+        if self.programs.prepare || self.programs.prepare_ok {
+            let (link, hook) = self.link_xdp(&attachment.interface, index, allow_generic)?;
+            (self._xdp, attachment.xdp) = (Some(link), hook);
         }
-        if options.programs.broadcast {
-            let (link, hook) = self.attach_tc(&options.interface)?;
-            self._tc = Some(link);
-            attachment.tc = hook;
-        }
-        Ok(attachment)
+        Ok(())
     }
 
-    /// Attaches `broadcast` again.
-    pub(crate) fn attach_broadcast_again(&mut self, interface: &str) -> Result<Hook, AttachError> {
-        self._tc = None;
-        let (link, hook) = self.attach_tc(interface)?;
-        self._tc = Some(link);
-        Ok(hook)
+    /// Attaches `broadcast`, if it is loaded, in place of its earlier attachment.
+    pub(crate) fn attach_tc(&mut self, attachment: &mut Attachment) -> Result<(), AttachError> {
+        if self.programs.broadcast {
+            (self._tc, attachment.tc) = (None, Hook::Off);
+            let (link, hook) = self.link_tc(&attachment.interface)?;
+            (self._tc, attachment.tc) = (Some(link), hook);
+        }
+        Ok(())
+    }
+
+    /// Detaches all programs. They stay loaded, and keep their memory.
+    pub(crate) fn detach(&mut self, attachment: &mut Attachment) {
+        (self._xdp, attachment.xdp) = (None, Hook::Off);
+        (self._tc, attachment.tc) = (None, Hook::Off);
+    }
+
+    /// The kernel's id of `dispatch`, if it is loaded.
+    pub(crate) fn xdp_id(&self) -> Option<u32> {
+        Some(self.ebpf.program("dispatch")?.info().ok()?.id())
     }
 
     /// Runs a program by BPF_PROG_TEST_RUN.
@@ -239,18 +245,19 @@ impl Loaded {
         })
     }
 
-    fn attach_xdp(
+    fn link_xdp(
         &mut self,
-        options: &Options,
+        name: &str,
         interface: u32,
+        allow_generic: bool,
     ) -> Result<(FdLink, Hook), AttachError> {
-        let name = || options.interface.clone();
+        let name = || name.to_owned();
         let program = xdp(&mut self.ebpf, "dispatch")?;
         let (id, hook) = match program.attach_to_if_index(interface, XdpMode::Driver) {
             Ok(id) => (id, Hook::Native),
             Err(error) if is_occupied(&error) => return Err(occupied(name())),
-            Err(error) if options.allow_generic => {
-                tracing::warn!(%error, interface = options.interface, "no native XDP; using generic XDP, which is slower");
+            Err(error) if allow_generic => {
+                tracing::warn!(%error, interface = name(), "no native XDP; using generic XDP, which is slower");
                 match program.attach_to_if_index(interface, XdpMode::Skb) {
                     Ok(id) => (id, Hook::Generic),
                     Err(error) if is_occupied(&error) => return Err(occupied(name())),
@@ -281,7 +288,7 @@ impl Loaded {
         Ok((link, hook))
     }
 
-    fn attach_tc(&mut self, interface: &str) -> Result<(SchedClassifierLink, Hook), AttachError> {
+    fn link_tc(&mut self, interface: &str) -> Result<(SchedClassifierLink, Hook), AttachError> {
         let refused = |reason: String| AttachError::Tc {
             interface: interface.to_owned(),
             reason,

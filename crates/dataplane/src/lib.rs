@@ -4,6 +4,7 @@
 //! real memory.
 
 mod attach;
+mod link;
 #[allow(unsafe_code, reason = "maps the programs' memory")]
 mod memory;
 mod neighbours;
@@ -12,7 +13,7 @@ mod rights;
 mod uninterrupted;
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,8 +27,10 @@ use electrode_vr::{GroupId, Members, OpNumber, ReplicaId, View};
 pub use attach::AttachError;
 use attach::Loaded;
 pub use electrode_fastpath::programs::Programs;
+use link::Link;
+pub use link::{Obstacle, interface_with};
 pub use memory::{Image, Maps};
-use neighbours::{Mac, Neighbours};
+use neighbours::{Changed, Mac, Neighbours};
 pub use rights::missing_capabilities;
 
 /// The settings for [`Dataplane::attach`].
@@ -73,6 +76,8 @@ pub enum Hook {
 pub struct Attachment {
     /// The interface's name.
     pub interface: String,
+    /// Its largest IP packet, in bytes.
+    pub mtu: u32,
     /// The XDP programs.
     pub xdp: Hook,
     /// The TC program.
@@ -98,6 +103,15 @@ pub struct Dataplane {
     counters: PerCpuArray<MapData, [u64; Counters::LEN]>,
     neighbours: Neighbours,
     attachment: Attachment,
+    /// The interface as the kernel described it last; `None`: it is gone.
+    link: Option<Link>,
+    /// Why programs couldn't be attached again.
+    refused: Option<String>,
+    /// The replica's own address.
+    address: Option<IpAddr>,
+    /// Whether the programs are to be attached, and not only loaded.
+    attaches: bool,
+    allow_generic: bool,
     members: Members,
     peers: [Peer; PEERS],
     /// The next hops' MACs as the programs have them.
@@ -153,7 +167,7 @@ impl Dataplane {
             count: options.programs.prepare_ok,
             starved: options.starved,
         };
-        let neighbours = Neighbours::new(
+        let mut neighbours = Neighbours::new(
             interface,
             options.replicas.iter().map(SocketAddr::ip).collect(),
         )
@@ -161,24 +175,37 @@ impl Dataplane {
         let ring = loaded.ring()?;
         let counters = loaded.counters()?;
         let host = Host::new(maps, identity);
-        let attachment = if attach {
+        let mut attachment = Attachment {
+            interface: options.interface.clone(),
+            mtu: 0,
+            xdp: Hook::Off,
+            tc: Hook::Off,
+        };
+        if attach {
             if let Err(error) = host.memory().take_turns_here() {
                 tracing::warn!(%error, "a dying process may be taken for a starved one for a while");
             }
-            loaded.attach(options, interface)?
-        } else {
-            Attachment {
-                interface: options.interface.clone(),
-                xdp: Hook::Off,
-                tc: Hook::Off,
-            }
-        };
+            loaded.attach_xdp(interface, options.allow_generic, &mut attachment)?;
+            loaded.attach_tc(&mut attachment)?;
+        }
+        let link = neighbours
+            .link(interface)
+            .map_err(AttachError::Neighbours)?;
+        let link = link.ok_or_else(|| AttachError::NoInterface(options.interface.clone()))?;
+        let link = Link::from(&link);
+        attachment.mtu = link.mtu;
+        let own = options.replicas.get(options.members.own().index());
         let mut dataplane = Dataplane {
             host,
             ring,
             counters,
             neighbours,
             attachment,
+            link: Some(link),
+            refused: None,
+            address: own.map(SocketAddr::ip),
+            attaches: attach,
+            allow_generic: options.allow_generic,
             members: options.members,
             macs: vec![None; PEERS],
             peers,
@@ -196,12 +223,10 @@ impl Dataplane {
     /// It can't be attached; it is detached then.
     pub fn attach_broadcast_again(&mut self) -> Result<(), AttachError> {
         // `loaded` is shared only with a [`Runner`], and nobody makes one of attached programs.
-        let Some(loaded) = Arc::get_mut(&mut self.loaded).filter(|_| self.broadcast) else {
-            return Ok(());
-        };
-        self.attachment.tc = Hook::Off;
-        self.attachment.tc = loaded.attach_broadcast_again(&self.attachment.interface)?;
-        Ok(())
+        match Arc::get_mut(&mut self.loaded) {
+            Some(loaded) => loaded.attach_tc(&mut self.attachment),
+            None => Ok(()),
+        }
     }
 
     /// Makes the calling thread the one that takes this replica's turns. When it dies, the kernel
@@ -235,17 +260,21 @@ impl Dataplane {
         self.ring.as_fd()
     }
 
-    /// Readable when routes or neighbours changed; then call [`Dataplane::on_netlink`].
+    /// Readable when interfaces, routes or neighbours changed; then call [`Dataplane::on_netlink`].
     #[must_use]
     pub fn netlink(&self) -> BorrowedFd<'_> {
         self.neighbours.fd()
     }
 
-    /// Takes the changes of routes and neighbours.
+    /// Takes the changes of interfaces, routes and neighbours.
     pub fn on_netlink(&mut self) {
         match self.neighbours.update() {
-            Ok(true) => self.write_targets(false),
-            Ok(false) => {}
+            Ok(Changed::Nothing) => {}
+            Ok(Changed::Neighbours) => self.write_targets(false),
+            Ok(Changed::Routes) => {
+                self.follow_interface();
+                self.write_targets(false);
+            }
             Err(error) => {
                 tracing::warn!(%error, "can't follow routes and neighbours; the copies keep their last MACs")
             }

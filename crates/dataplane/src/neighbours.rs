@@ -14,13 +14,17 @@ use netlink_packet_core::{
     NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLM_F_REPLACE, NLM_F_REQUEST, NetlinkMessage,
     NetlinkPayload,
 };
+use netlink_packet_route::link::LinkMessage;
 use netlink_packet_route::neighbour::{
     NeighbourAddress, NeighbourAttribute, NeighbourFlags, NeighbourMessage, NeighbourState,
 };
-use netlink_packet_route::route::{RouteAddress, RouteAttribute, RouteMessage, RouteVia};
+use netlink_packet_route::route::{
+    RouteAddress, RouteAttribute, RouteMessage, RouteType, RouteVia,
+};
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 use netlink_sys::protocols::NETLINK_ROUTE;
 use netlink_sys::{Socket, SocketAddr};
+use rustix::io::Errno;
 
 // Multicast groups of rtnetlink, `enum rtnetlink_groups` of linux/rtnetlink.h.
 const RTNLGRP_LINK: u32 = 1;
@@ -36,6 +40,14 @@ const DATAGRAMS: usize = 64;
 /// The MAC of a next hop.
 pub(crate) type Mac = [u8; 6];
 
+/// The widest change that notifications told of.
+pub(crate) enum Changed {
+    Nothing,
+    Neighbours,
+    /// Routes or interfaces.
+    Routes,
+}
+
 /// Follows the next hops of some addresses on one interface.
 #[derive(Debug)]
 pub(crate) struct Neighbours {
@@ -48,6 +60,8 @@ pub(crate) struct Neighbours {
     peers: Vec<IpAddr>,
     /// The next hop towards each peer, if it is on this interface.
     hops: Vec<Option<IpAddr>>,
+    /// Another interface by which a peer is reached.
+    other: Option<u32>,
     known: HashMap<IpAddr, Mac>,
     buffer: Vec<u8>,
 }
@@ -80,6 +94,7 @@ impl Neighbours {
             interface,
             peers,
             hops,
+            other: None,
             known: HashMap::new(),
             buffer: Vec::with_capacity(BUFFER_BYTES),
         };
@@ -97,6 +112,34 @@ impl Neighbours {
         self.reload()
     }
 
+    /// Follows the next hops on the interface with this index from now on.
+    pub(crate) fn set_interface(&mut self, interface: u32) -> io::Result<()> {
+        self.interface = interface;
+        self.reload()
+    }
+
+    /// The interface by which peers are reached, if none is reached by ours.
+    pub(crate) fn elsewhere(&self) -> Option<u32> {
+        self.other.filter(|_| self.hops.iter().all(Option::is_none))
+    }
+
+    /// The kernel's description of the interface with this index; `None`: there is none.
+    pub(crate) fn link(&mut self, index: u32) -> io::Result<Option<LinkMessage>> {
+        let mut question = LinkMessage::default();
+        question.header.index = index;
+        let question = RouteNetlinkMessage::GetLink(question);
+        let mut found = None;
+        let asked = self.ask(question, NLM_F_REQUEST, |answer| {
+            if let RouteNetlinkMessage::NewLink(link) = answer {
+                found = Some(link);
+            }
+        });
+        match asked {
+            Err(error) if Errno::from_io_error(&error) == Some(Errno::NODEV) => Ok(None),
+            asked => asked.map(|()| found),
+        }
+    }
+
     /// Readable when routes, links or neighbours changed.
     pub(crate) fn fd(&self) -> BorrowedFd<'_> {
         self.events.as_fd()
@@ -109,8 +152,8 @@ impl Neighbours {
             .map(|hop| hop.and_then(|hop| self.known.get(&hop).copied()))
     }
 
-    /// Takes notifications; true if a next hop or its MAC may have changed.
-    pub(crate) fn update(&mut self) -> io::Result<bool> {
+    /// Takes notifications.
+    pub(crate) fn update(&mut self) -> io::Result<Changed> {
         let (mut changed, mut routes) = (false, false);
         for _ in 0..DATAGRAMS {
             self.buffer.clear();
@@ -118,9 +161,7 @@ impl Neighbours {
                 Ok(_) => {}
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
                 // The kernel dropped notifications, so the tables may be stale: ask again.
-                Err(error)
-                    if error.raw_os_error() == Some(rustix::io::Errno::NOBUFS.raw_os_error()) =>
-                {
+                Err(error) if Errno::from_io_error(&error) == Some(Errno::NOBUFS) => {
                     routes = true;
                     break;
                 }
@@ -140,8 +181,12 @@ impl Neighbours {
         }
         if routes {
             self.reload()?;
+            return Ok(Changed::Routes);
         }
-        Ok(changed || routes)
+        Ok(match changed {
+            true => Changed::Neighbours,
+            false => Changed::Nothing,
+        })
     }
 
     /// Asks the kernel to keep each next hop fresh: to resolve missing ones and to probe stale
@@ -167,6 +212,7 @@ impl Neighbours {
 
     /// Asks for all routes and neighbours again.
     fn reload(&mut self) -> io::Result<()> {
+        self.other = None;
         for index in 0..self.peers.len() {
             self.hops[index] = self.route(self.peers[index]);
         }
@@ -206,7 +252,7 @@ impl Neighbours {
                 IpAddr::V4(address) => RouteAddress::Inet(address),
                 IpAddr::V6(address) => RouteAddress::Inet6(address),
             }));
-        let (mut interface, mut gateway) = (None, None);
+        let (mut interface, mut gateway, mut is_local) = (None, None, false);
         self.ask(
             RouteNetlinkMessage::GetRoute(message),
             NLM_F_REQUEST,
@@ -214,6 +260,7 @@ impl Neighbours {
                 let RouteNetlinkMessage::NewRoute(route) = answer else {
                     return;
                 };
+                is_local = route.header.kind == RouteType::Local;
                 for attribute in route.attributes {
                     match attribute {
                         RouteAttribute::Oif(index) => interface = Some(index),
@@ -231,6 +278,9 @@ impl Neighbours {
             },
         )
         .ok()?;
+        if interface != Some(self.interface) && !is_local {
+            self.other = interface;
+        }
         (interface == Some(self.interface)).then_some(gateway.unwrap_or(peer))
     }
 
@@ -284,7 +334,13 @@ impl Neighbours {
             let mut rest = &self.buffer[..];
             while let Some((answer, length)) = next_message(rest) {
                 rest = &rest[length..];
-                let Some(answer) = answer else { continue };
+                let Some(answer) = answer else {
+                    if dump {
+                        continue;
+                    }
+                    // No other answer will come.
+                    return Err(io::Error::other("the kernel's answer can't be read"));
+                };
                 if answer.header.sequence_number != self.sequence {
                     continue;
                 }

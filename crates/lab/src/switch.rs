@@ -177,7 +177,6 @@ impl Lab {
         let namespace = namespace_name(self.number, name);
         let port = format!("p{number}");
         let mac = [0x02, 0xe1, 0xec, 0, 0, number];
-        let address: Vec<String> = mac.iter().map(|byte| format!("{byte:02x}")).collect();
         let host = Host {
             name: name.to_owned(),
             ipv4: Ipv4Addr::new(10, 77, 0, number),
@@ -188,13 +187,29 @@ impl Lab {
             wiring: Some(Wiring {
                 namespace: namespace.clone(),
                 switch: switch.to_owned(),
-                port: port.clone(),
+                port,
             }),
         };
         self.keeper.namespace(&namespace)?;
         ip::run(&["netns", "add", &namespace])?;
+        self.add_interface(&host, options)?;
+        Ok(host)
+    }
+
+    /// Gives a host whose `eth0` was deleted a new one with the same addresses, as a container gets
+    /// when its network is made again. The host can be reached when this returns.
+    ///
+    /// # Errors
+    /// The lab is on the loopback device, or the host still has its interface.
+    pub fn add_interface(&self, host: &Host, options: HostOptions) -> Result<(), LabError> {
+        let wiring = host.wired("a link")?;
+        let Wiring {
+            namespace,
+            switch,
+            port,
+        } = wiring;
         let mtu = options.mtu;
-        let address = address.join(":");
+        let address = host.mac.map(|byte| format!("{byte:02x}")).join(":");
         ip::batch(
             switch,
             &[
@@ -206,10 +221,10 @@ impl Lab {
         )?;
         if let Some(pass) = self.pass.as_ref().filter(|_| options.xdp_tx) {
             let mut pass = pass.lock().unwrap_or_else(PoisonError::into_inner);
-            pass.attach(switch, &port)?;
+            pass.attach(switch, port)?;
         }
         ip::batch(
-            &namespace,
+            namespace,
             &[
                 "link set lo up".to_owned(),
                 format!("addr add {}/24 dev eth0", host.ipv4),
@@ -217,8 +232,7 @@ impl Lab {
                 "link set eth0 up".to_owned(),
             ],
         )?;
-        host.wired("a link")?.wait_for_the_link()?;
-        Ok(host)
+        wiring.wait_for_the_link()
     }
 
     /// Splits the network: hosts reach only hosts of their own group. Hosts without a group reach

@@ -1,15 +1,30 @@
 //! The kernel's part as the driver sees it: attached or off, and if off, why.
 
+mod ingress;
+
 use std::net::SocketAddr;
 
-use electrode_dataplane::{self as dataplane, AttachError, Dataplane, Hook, Programs};
+use electrode_dataplane::{
+    self as dataplane, AttachError, Attachment, Counter, Dataplane, Hook, Obstacle, Programs,
+};
 use electrode_driver::Taken;
-use electrode_vr::{Durability, GroupId, Members};
+use electrode_vr::{Durability, GroupId, Members, Time};
 
+use crate::clock::MS;
 use crate::error::RunError;
 use crate::interface;
 use crate::options::{Accelerate, Options};
 use crate::status::Accelerated;
+use ingress::Ingress;
+
+/// How often the programs' counters are compared with the socket's messages, in nanoseconds.
+const LOOK: u64 = 250 * MS;
+
+/// How often the neighbours' entries are kept fresh, in nanoseconds.
+const NEIGHBOURS: u64 = 1000 * MS;
+
+/// The programs take no larger packet, in bytes.
+const FULL_MTU: u32 = 1500;
 
 /// The attached programs, if any.
 pub(crate) struct FastPath {
@@ -21,6 +36,14 @@ pub(crate) struct FastPath {
     no_answers: Option<String>,
     /// The longest message that fits one packet, in bytes.
     pub(crate) payload: usize,
+    ingress: Ingress,
+    /// The result of [`FastPath::running`] that the log has last.
+    told: Option<(Attachment, Option<String>)>,
+    own: SocketAddr,
+    /// The MTU by which the length of batches was chosen.
+    first_mtu: u32,
+    next_look: Time,
+    next_neighbours: Time,
 }
 
 impl FastPath {
@@ -38,17 +61,110 @@ impl FastPath {
         if let Some(dataplane) = &mut dataplane {
             dataplane.host_mut().set_group(group.0);
         }
-        let mtu = dataplane.as_ref().map_or(1500, |dataplane| {
-            interface::mtu(&dataplane.attachment().interface)
-        });
-        let payload = payload(mtu, options.replicas[options.index.index()]);
-        Ok(FastPath {
+        let own = options.replicas[options.index.index()];
+        let mtu = dataplane
+            .as_ref()
+            .map_or(FULL_MTU, |it| it.attachment().mtu);
+        let mut fast_path = FastPath {
             dataplane,
             why_off,
             no_copies: None,
             no_answers: None,
-            payload,
-        })
+            ingress: Ingress::default(),
+            told: None,
+            own,
+            first_mtu: mtu.min(FULL_MTU),
+            payload: payload(mtu, own),
+            next_look: Time(0),
+            next_neighbours: Time(0),
+        };
+        fast_path.tell_changes();
+        Ok(fast_path)
+    }
+
+    /// When [`FastPath::look`] is due.
+    pub(crate) fn deadline(&self) -> Option<Time> {
+        self.dataplane.as_ref().map(|_| self.next_look)
+    }
+
+    /// Takes the kernel's notices about interfaces, routes and neighbours.
+    pub(crate) fn on_netlink(&mut self) {
+        if let Some(dataplane) = &mut self.dataplane {
+            dataplane.on_netlink();
+            self.tell_changes();
+        }
+    }
+
+    /// Another replica's message came to the socket.
+    pub(crate) fn hear(&mut self) {
+        self.ingress.hear();
+    }
+
+    /// Looks for changes of which the kernel gives no notice, if that is due.
+    pub(crate) fn look(&mut self, now: Time) {
+        let Some(dataplane) = self.dataplane.as_mut().filter(|_| now >= self.next_look) else {
+            return;
+        };
+        self.next_look = now.plus(LOOK);
+        if now >= self.next_neighbours {
+            self.next_neighbours = now.plus(NEIGHBOURS);
+            dataplane.refresh_neighbours();
+        }
+        if dataplane.attachment().xdp == Hook::Off {
+            self.ingress = Ingress::default();
+        } else if let Ok(counters) = dataplane.counters() {
+            let ours = |it: &&Counter| it.program == "dispatch" && it.name != "passed_foreign";
+            self.ingress
+                .judge(counters.iter().filter(ours).map(|it| it.value).sum());
+        }
+        if self.ingress.is_bypassed() || dataplane.obstacle().is_some() {
+            dataplane.follow_interface();
+        }
+        self.tell_changes();
+    }
+
+    /// The programs that run, and why others don't.
+    fn running(&self) -> Option<(Attachment, Option<String>)> {
+        let dataplane = self.dataplane.as_ref()?;
+        let (mut running, obstacle) = (dataplane.attachment().clone(), dataplane.obstacle());
+        match obstacle {
+            Some(Obstacle::Down(_)) => (running.xdp, running.tc) = (Hook::Off, Hook::Off),
+            Some(Obstacle::Elsewhere { .. }) => running.tc = Hook::Off,
+            Some(Obstacle::Gone(_) | Obstacle::Refused(_)) | None => {}
+        }
+        let mut why = obstacle.map(|obstacle| obstacle.to_string());
+        let (interface, mtu) = (&running.interface, running.mtu);
+        if self.ingress.is_bypassed() {
+            running.xdp = Hook::Off;
+            why.get_or_insert(format!(
+                "the other replicas' messages don't pass the XDP programs on {interface}: they come by another interface, or the programs were detached"
+            ));
+        }
+        if mtu < self.first_mtu {
+            why.get_or_insert(format!(
+                "the MTU of {interface} fell to {mtu}: longer Prepares go through user space until the replica starts again"
+            ));
+        }
+        Some((running, why))
+    }
+
+    /// Logs how the programs run, if that has changed.
+    fn tell_changes(&mut self) {
+        let running = self.running();
+        let Some((attachment, why)) = running.as_ref().filter(|_| running != self.told) else {
+            return;
+        };
+        let Attachment { interface, mtu, .. } = attachment;
+        let (xdp, tc) = (hook(attachment.xdp), hook(attachment.tc));
+        let line = format!("fast path on {interface}: XDP {xdp}, TC {tc}, MTU {mtu}");
+        match why {
+            Some(why) => tracing::warn!("{line}: {why}"),
+            None => tracing::info!("{line}"),
+        }
+        self.payload = payload(*mtu, self.own);
+        // Copies that were missing say nothing about the interface as it is now.
+        self.no_copies = None;
+        self.told = running;
     }
 
     /// What a program counted under these names.
@@ -102,6 +218,13 @@ impl FastPath {
         let Some(dataplane) = &mut self.dataplane else {
             return;
         };
+        // The reason is known then, and has been told.
+        if matches!(
+            dataplane.obstacle(),
+            Some(Obstacle::Gone(_) | Obstacle::Down(_))
+        ) {
+            return;
+        }
         let interface = dataplane.attachment().interface.clone();
         let again = match dataplane.attach_broadcast_again() {
             Ok(()) => "it was attached again".to_owned(),
@@ -127,12 +250,13 @@ impl FastPath {
 
     /// The report for status and metrics.
     pub(crate) fn report(&self, armed: bool) -> Accelerated {
-        let off = dataplane::Attachment {
+        let off = Attachment {
             interface: String::new(),
+            mtu: 0,
             xdp: Hook::Off,
             tc: Hook::Off,
         };
-        let attachment = self.dataplane.as_ref().map_or(&off, Dataplane::attachment);
+        let (attachment, why) = self.running().unwrap_or((off, None));
         Accelerated {
             xdp: hook(attachment.xdp).to_owned(),
             tc: match &self.no_copies {
@@ -141,7 +265,8 @@ impl FastPath {
             },
             interface: Some(attachment.interface.clone()).filter(|name| !name.is_empty()),
             armed,
-            why: (self.why_off.clone())
+            why: why
+                .or_else(|| self.why_off.clone())
                 .or_else(|| self.no_copies.clone())
                 .or_else(|| self.no_answers.clone()),
         }
@@ -189,12 +314,6 @@ fn attach(options: &Options, members: Members, programs: Programs) -> Result<Dat
         other_key: options.keys.other.map(|key| key.0),
     })?;
     let attachment = dataplane.attachment();
-    tracing::info!(
-        "fast path on {}: XDP {}, TC {}",
-        attachment.interface,
-        hook(attachment.xdp),
-        hook(attachment.tc)
-    );
     if attachment.xdp == Hook::Generic {
         tracing::warn!(
             "{}'s driver has no native XDP: generic XDP saves less",
@@ -215,8 +334,8 @@ fn hook(hook: Hook) -> &'static str {
 }
 
 /// How many bytes fit one packet of `mtu` bytes after the headers of IP and UDP.
-fn payload(mtu: usize, own: SocketAddr) -> usize {
-    mtu.saturating_sub(if own.is_ipv4() { 20 + 8 } else { 40 + 8 })
+fn payload(mtu: u32, own: SocketAddr) -> usize {
+    (mtu as usize).saturating_sub(if own.is_ipv4() { 20 + 8 } else { 40 + 8 })
 }
 
 #[cfg(test)]

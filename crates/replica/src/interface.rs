@@ -2,12 +2,10 @@
 //! the portable way: it connects a datagram socket, and looks which interface has the socket's
 //! address.
 
-use std::fs;
 use std::io;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 
-use nix::ifaddrs::getifaddrs;
-use nix::sys::socket::SockaddrStorage;
+use electrode_dataplane::interface_with;
 
 /// Why no interface was found.
 #[derive(Debug, thiserror::Error)]
@@ -57,15 +55,9 @@ pub(crate) fn find(own: usize, replicas: &[SocketAddr]) -> Result<String, Interf
     }
     match found {
         Some(name) => Ok(name),
-        None => with_address(replicas[own].ip()).ok_or(InterfaceError::Alone),
+        None if replicas[own].ip().is_loopback() => Err(InterfaceError::Alone),
+        None => interface_with(replicas[own].ip()).ok_or(InterfaceError::Alone),
     }
-}
-
-/// The interface that has an address, unless that is a loopback address.
-fn with_address(own: IpAddr) -> Option<String> {
-    let mut interfaces = getifaddrs().ok()?.filter(|_| !own.is_loopback());
-    let found = interfaces.find(|it| it.address.as_ref().and_then(ip) == Some(own))?;
-    Some(found.interface_name)
 }
 
 fn towards(peer: SocketAddr) -> Result<String, InterfaceError> {
@@ -78,40 +70,10 @@ fn towards(peer: SocketAddr) -> Result<String, InterfaceError> {
         .and_then(|socket| socket.connect(peer).and_then(|()| socket.local_addr()))
         .map_err(|source| InterfaceError::NoRoute { peer, source })?
         .ip();
-    let unknown = || InterfaceError::Unknown(local, peer);
-    let mut name = None;
-    for interface in getifaddrs().map_err(|_| unknown())? {
-        let address = interface.address.as_ref().and_then(ip);
-        if address == Some(peer.ip()) {
-            return Err(InterfaceError::Local(peer));
-        }
-        if address == Some(local) {
-            name = Some(interface.interface_name);
-        }
-    }
-    if peer.ip().is_loopback() {
+    if peer.ip().is_loopback() || interface_with(peer.ip()).is_some() {
         return Err(InterfaceError::Local(peer));
     }
-    name.ok_or_else(unknown)
-}
-
-/// The interface's MTU in bytes; 1500 where it can't be read.
-pub(crate) fn mtu(interface: &str) -> usize {
-    let read = fs::read_to_string(format!("/sys/class/net/{interface}/mtu"));
-    read.ok()
-        .and_then(|text| text.trim().parse().ok())
-        .unwrap_or(1500)
-}
-
-fn ip(storage: &SockaddrStorage) -> Option<IpAddr> {
-    let v4 = storage
-        .as_sockaddr_in()
-        .map(|address| IpAddr::V4(address.ip()));
-    v4.or_else(|| {
-        storage
-            .as_sockaddr_in6()
-            .map(|address| IpAddr::V6(address.ip()))
-    })
+    interface_with(local).ok_or(InterfaceError::Unknown(local, peer))
 }
 
 #[cfg(test)]
@@ -132,11 +94,5 @@ mod tests {
     fn a_group_of_one_has_nobody_to_reach() {
         let replicas = [SocketAddr::from(([127, 0, 0, 1], 1))];
         assert!(matches!(find(0, &replicas), Err(InterfaceError::Alone)));
-    }
-
-    #[test]
-    fn the_mtu_of_an_unknown_interface_is_the_usual_one() {
-        assert_eq!(mtu("no-such-interface"), 1500);
-        assert!(mtu("lo") > 1500);
     }
 }

@@ -112,7 +112,11 @@ impl<S: StateMachine> Network<S> for Linux {
 
     fn received(&mut self, door: &mut Door, index: usize) -> Result<Received, Refusal> {
         let (bytes, source) = self.outgoing.socket.message(index);
-        door.open(bytes, source)
+        let received = door.open(bytes, source);
+        if let Ok(Received::Message { .. }) = received {
+            self.fast_path.hear();
+        }
+        received
     }
 
     fn refused(&mut self, index: usize, refusal: Refusal) {

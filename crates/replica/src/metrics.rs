@@ -213,7 +213,8 @@ impl Page {
             ("xdp", accelerated.xdp.as_str()),
             ("tc", accelerated.tc.as_str()),
         ];
-        self.sample("accelerated", &labels, u64::from(accelerated.armed));
+        let takes_part = accelerated.armed && accelerated.mode() != "off";
+        self.sample("accelerated", &labels, u64::from(takes_part));
         self.metric("durability", "gauge", "1 for what survives the process");
         self.sample("durability", &[("mode", &report.durability)], 1);
     }

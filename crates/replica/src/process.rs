@@ -26,7 +26,7 @@ use nix::sys::signalfd::SignalFd;
 use smol::channel::Receiver;
 
 use crate::background::Background;
-use crate::clock::{self, Entropy, MS};
+use crate::clock::{self, Entropy};
 use crate::commit_times::CommitTimes;
 use crate::error::RunError;
 use crate::fast_path::FastPath;
@@ -43,9 +43,6 @@ use crate::supervisor::{Supervisor, signals};
 use coming::Coming;
 use leaving::{Leaving, Verdict};
 use moving::Moving;
-
-/// How often the neighbours' entries are kept fresh, in nanoseconds.
-const NEIGHBOURS: u64 = 1000 * MS;
 
 /// One replica, started and not yet running: [`crate::run`] in two steps, for callers that need to
 /// know that it has started.
@@ -69,7 +66,6 @@ pub struct Process<S: StateMachine> {
     /// Set when it was told to stop.
     leaving: Option<Leaving>,
     stop: Option<Stop>,
-    next_neighbours: Time,
 }
 
 impl<S: StateMachine> Process<S> {
@@ -182,7 +178,6 @@ impl<S: StateMachine> Process<S> {
             given: has_state.then_some(options.state_dir),
             leaving: None,
             stop: options.stop,
-            next_neighbours: now,
         })
     }
 
@@ -314,14 +309,12 @@ impl<S: StateMachine> Process<S> {
             Rest::Again => return Ok(Ready::default()),
             Rest::Restless => Some(0),
             Rest::Until(until) => {
-                let dataplane = self.linux.fast_path.dataplane.as_ref();
-                let neighbours = dataplane.map(|_| self.next_neighbours);
                 let leaving = self.leaving.as_ref().map(|_| Leaving::deadline(now));
                 let supervisor = self.linux.supervisor.deadline();
                 let deadlines = [
                     until,
                     supervisor,
-                    neighbours,
+                    self.linux.fast_path.deadline(),
                     leaving,
                     self.coming.deadline(),
                 ];
@@ -385,15 +378,10 @@ impl<S: StateMachine> Process<S> {
             }
         }
         self.linux.supervisor.feed(now);
-        if let Some(dataplane) = &mut self.linux.fast_path.dataplane {
-            if ready.has(Source::Netlink) {
-                dataplane.on_netlink();
-            }
-            if now >= self.next_neighbours {
-                self.next_neighbours = now.plus(NEIGHBOURS);
-                dataplane.refresh_neighbours();
-            }
+        if ready.has(Source::Netlink) {
+            self.linux.fast_path.on_netlink();
         }
+        self.linux.fast_path.look(now);
     }
 }
 

@@ -102,9 +102,9 @@ fn voter() -> String {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Accelerated {
-    /// `native`, `generic` or `off`: how the XDP programs are attached.
+    /// `native`, `generic` or `off`: how the XDP programs run.
     pub xdp: String,
-    /// `tcx`, `clsact` or `off`: how the TC program is attached.
+    /// `tcx`, `clsact` or `off`: how the TC program runs.
     pub tc: String,
     /// The interface.
     pub interface: Option<String>,

@@ -20,7 +20,7 @@ pub(crate) const PORT: u16 = 7077;
 
 /// The time limit for a group to reach the state that a test waits for. It is long because the
 /// machine may be busy.
-const PATIENCE: Duration = Duration::from_secs(30);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 
 /// The time limit for a replica's status report.
 const ANSWERING: Duration = Duration::from_millis(300);

@@ -10,6 +10,7 @@ mod clocks;
 mod counter;
 mod group;
 mod in_parts;
+mod interface;
 mod keys;
 mod kill;
 mod load;

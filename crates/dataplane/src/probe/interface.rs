@@ -9,13 +9,14 @@ use aya::programs::{LinkOrder, ProgramError, SchedClassifier, TcAttachType, Xdp,
 use bpf_asm::program::ProgramKind;
 use netlink_packet_core::{NLM_F_DUMP, NLM_F_REQUEST};
 use netlink_packet_route::link::{
-    InfoPortKind, LinkAttribute, LinkFlags, LinkInfo, LinkLayerType, LinkMessage, LinkXdp, State,
+    InfoPortKind, LinkAttribute, LinkFlags, LinkInfo, LinkLayerType, LinkMessage, State,
 };
 use netlink_packet_route::neighbour::{NeighbourMessage, NeighbourState};
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 
 use super::{Foreign, PROGRAM, Refusal, load};
 use crate::attach::{chain, is_occupied};
+use crate::link::Link;
 use crate::neighbours::{Neighbours, address_and_mac, interface_index, interface_name};
 
 /// An interface as the kernel describes it.
@@ -72,19 +73,7 @@ pub fn interface(name: &str) -> io::Result<Option<Interface>> {
         return Ok(None);
     };
     let mut netlink = Neighbours::new(index, Vec::new())?;
-    let mut question = LinkMessage::default();
-    question.header.index = index;
-    let mut found = None;
-    netlink.ask(
-        RouteNetlinkMessage::GetLink(question),
-        NLM_F_REQUEST,
-        |answer| {
-            if let RouteNetlinkMessage::NewLink(link) = answer {
-                found = Some(describe(&link));
-            }
-        },
-    )?;
-    let Some(mut interface) = found else {
+    let Some(mut interface) = netlink.link(index)?.as_ref().map(describe) else {
         return Ok(None);
     };
     for family in [AddressFamily::Inet, AddressFamily::Inet6] {
@@ -179,12 +168,15 @@ impl From<Refusal> for Attachable {
 }
 
 fn describe(link: &LinkMessage) -> Interface {
+    let Link {
+        index, mtu, xdp, ..
+    } = Link::from(link);
     let flags = link.header.flags;
     let mut interface = Interface {
-        index: link.header.index,
+        index,
         up: flags.contains(LinkFlags::Up),
         running: flags.contains(LinkFlags::Running),
-        mtu: 0,
+        mtu,
         // The loopback device's frames have an Ethernet header as well.
         ethernet: matches!(
             link.header.link_layer_type,
@@ -192,13 +184,12 @@ fn describe(link: &LinkMessage) -> Interface {
         ),
         kind: None,
         part_of: None,
-        xdp_program: None,
+        xdp_program: xdp.map(Foreign::of),
         neighbours: Vec::new(),
     };
     let (mut controller, mut addressed) = (None, true);
     for attribute in &link.attributes {
         match attribute {
-            LinkAttribute::Mtu(mtu) => interface.mtu = *mtu,
             LinkAttribute::OperState(State::Up) => interface.running = true,
             LinkAttribute::Controller(index) => controller = Some(*index),
             LinkAttribute::LinkInfo(infos) => {
@@ -210,13 +201,6 @@ fn describe(link: &LinkMessage) -> Interface {
                         _ => {}
                     }
                 }
-            }
-            LinkAttribute::Xdp(xdp) => {
-                let id = xdp.iter().find_map(|attribute| match attribute {
-                    LinkXdp::ProgId(id) => Some(*id),
-                    _ => None,
-                });
-                interface.xdp_program = id.map(Foreign::of);
             }
             _ => {}
         }

@@ -1,0 +1,167 @@
+//! Follows the interface that the programs belong on. It may be renamed, changed, removed and made
+//! again while the replica runs (docs/fast-path.md, "The interface is followed").
+
+use std::io;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use netlink_packet_route::link::{LinkAttribute, LinkFlags, LinkMessage, LinkXdp};
+use nix::ifaddrs::getifaddrs;
+
+use crate::neighbours::{interface_index, interface_name};
+use crate::{AttachError, Dataplane, Hook};
+
+/// The properties of an interface that matter to attached programs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Link {
+    pub(crate) index: u32,
+    pub(crate) name: String,
+    pub(crate) mtu: u32,
+    /// Whether it is up and has a carrier.
+    running: bool,
+    /// The id of the attached XDP program.
+    pub(crate) xdp: Option<u32>,
+}
+
+impl From<&LinkMessage> for Link {
+    fn from(message: &LinkMessage) -> Link {
+        let mut link = Link {
+            index: message.header.index,
+            name: String::new(),
+            mtu: 0,
+            running: message.header.flags.contains(LinkFlags::LowerUp),
+            xdp: None,
+        };
+        for attribute in &message.attributes {
+            match attribute {
+                LinkAttribute::IfName(name) => link.name.clone_from(name),
+                LinkAttribute::Mtu(mtu) => link.mtu = *mtu,
+                LinkAttribute::Xdp(xdp) => {
+                    link.xdp = xdp.iter().find_map(|attribute| match attribute {
+                        LinkXdp::ProgId(id) => Some(*id),
+                        _ => None,
+                    });
+                }
+                _ => {}
+            }
+        }
+        link
+    }
+}
+
+/// Why programs don't run just now, though they were attached at the start.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Obstacle {
+    /// The interface was removed.
+    #[error("interface {0} is gone; the programs are attached again when it is back")]
+    Gone(String),
+    /// The interface passes no packets.
+    #[error("interface {0} is down, or has no carrier")]
+    Down(String),
+    /// The kernel refused to attach a program again; the text of an [`AttachError`].
+    #[error("{0}")]
+    Refused(String),
+    /// No other replica is reached by the interface, so `broadcast` has nothing to copy.
+    #[error(
+        "packets to the other replicas leave by {routed}, not by {own}: give --interface {routed}"
+    )]
+    Elsewhere {
+        /// The interface with the programs.
+        own: String,
+        /// The interface that the routes name.
+        routed: String,
+    },
+}
+
+impl Dataplane {
+    /// Why programs don't run just now, as far as the kernel's notices tell.
+    #[must_use]
+    pub fn obstacle(&self) -> Option<Obstacle> {
+        let own = || self.attachment.interface.clone();
+        match (&self.link, &self.refused) {
+            (None, _) => Some(Obstacle::Gone(own())),
+            (Some(link), _) if !link.running => Some(Obstacle::Down(own())),
+            (_, Some(error)) => Some(Obstacle::Refused(error.clone())),
+            _ => {
+                let routed = interface_name(self.neighbours.elsewhere()?)?;
+                Some(Obstacle::Elsewhere { own: own(), routed })
+            }
+        }
+    }
+
+    /// Asks the kernel about the interface, and attaches the programs that it has lost.
+    /// [`Dataplane::on_netlink`] does that, too. But an XDP link comes and goes without a notice.
+    pub fn follow_interface(&mut self) {
+        if let Err(error) = self.try_to_follow() {
+            tracing::warn!(%error, "can't ask the kernel about {}", self.attachment.interface);
+        }
+    }
+
+    fn try_to_follow(&mut self) -> io::Result<()> {
+        let found = self.find_interface()?;
+        if found == self.link {
+            return Ok(());
+        }
+        let before = std::mem::replace(&mut self.link, found.clone());
+        // `loaded` is shared only with a `Runner`, and nobody makes one of attached programs.
+        let Some(loaded) = Arc::get_mut(&mut self.loaded).filter(|_| self.attaches) else {
+            return Ok(());
+        };
+        let attachment = &mut self.attachment;
+        let Some(link) = found else {
+            loaded.detach(attachment);
+            return Ok(());
+        };
+        let is_new = before.is_none_or(|before| before.index != link.index);
+        // With another MTU the driver may have native XDP.
+        let may_be_native = attachment.xdp == Hook::Generic && attachment.mtu != link.mtu;
+        let lacks_xdp = loaded.xdp_id().is_some_and(|ours| link.xdp != Some(ours));
+        (attachment.interface, attachment.mtu) = (link.name, link.mtu);
+        if is_new || may_be_native || lacks_xdp || self.refused.is_some() {
+            loaded.detach(attachment);
+            let xdp = loaded.attach_xdp(link.index, self.allow_generic, attachment);
+            let tc = match &xdp {
+                // Another replica's `broadcast` is there, and both would copy each packet.
+                Err(AttachError::Occupied { program, .. }) if program.is_replica() => Ok(()),
+                _ => loaded.attach_tc(attachment),
+            };
+            self.refused = xdp.and(tc).err().map(|error| error.to_string());
+            // The notice of this very attachment must not cause another one.
+            self.link = self.neighbours.link(link.index)?.as_ref().map(Link::from);
+        }
+        if is_new {
+            self.neighbours.set_interface(link.index)?;
+            self.write_targets(false);
+            self.refresh_neighbours();
+        }
+        Ok(())
+    }
+
+    /// The same interface under any name; or else one with its last name, or with the replica's
+    /// address.
+    fn find_interface(&mut self) -> io::Result<Option<Link>> {
+        if let Some(link) = &self.link
+            && let Some(same) = self.neighbours.link(link.index)?
+        {
+            return Ok(Some(Link::from(&same)));
+        }
+        let successor = interface_index(&self.attachment.interface)
+            .or_else(|| interface_index(&interface_with(self.address?)?));
+        match successor {
+            Some(index) => Ok(self.neighbours.link(index)?.as_ref().map(Link::from)),
+            None => Ok(None),
+        }
+    }
+}
+
+/// The name of the interface that has this address; `None` if there is none.
+#[must_use]
+pub fn interface_with(address: IpAddr) -> Option<String> {
+    let found = getifaddrs().ok()?.find(|interface| {
+        interface.address.is_some_and(|has| match address {
+            IpAddr::V4(v4) => has.as_sockaddr_in().is_some_and(|has| has.ip() == v4),
+            IpAddr::V6(v6) => has.as_sockaddr_in6().is_some_and(|has| has.ip() == v6),
+        })
+    });
+    Some(found?.interface_name)
+}
