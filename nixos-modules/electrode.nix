@@ -153,6 +153,21 @@ in
       description = "Multiplies the protocol's time-outs, for slow machines and long distances; the same on all replicas.";
     };
 
+    logLevel = lib.mkOption {
+      type = lib.types.nullOr (
+        lib.types.enum [
+          "off"
+          "error"
+          "warn"
+          "info"
+          "debug"
+          "trace"
+        ]
+      );
+      default = null;
+      description = "How much the replica logs; null: as the command does by itself. A change needs no restart.";
+    };
+
     metrics = lib.mkOption {
       type = lib.types.nullOr lib.types.str;
       default = null;
@@ -243,6 +258,7 @@ in
 
     # Commands on this machine find the group's configuration here.
     environment.etc."electrode/config.txt".source = configFile;
+    environment.etc."electrode/log-level".text = toString cfg.logLevel;
     environment.systemPackages = [ cfg.package ];
 
     networking.firewall.allowedUDPPorts = lib.mkIf cfg.openFirewall [
@@ -256,6 +272,7 @@ in
       after = [ "network-online.target" ];
       # An address that comes late is waited for, however long.
       startLimitIntervalSec = 0;
+      reloadTriggers = [ (toString cfg.logLevel) ];
       serviceConfig = {
         Type = "notify";
         ExecStart = lib.escapeShellArgs (
@@ -301,6 +318,8 @@ in
           ++ lib.optional (cfg.clientKeysFile != null) "client-keys:${cfg.clientKeysFile}"
           ++ lib.optional (cfg.redisUsersFile != null) "resp-users:${cfg.redisUsersFile}"
           ++ lib.optional (cfg.redisTlsFile != null) "resp-tls:${cfg.redisTlsFile}";
+        ExecReload = "/bin/sh -c 'kill -HUP $MAINPID'";
+        ConfigurationDirectory = "electrode";
         Restart = "always";
         # An exit by usage or configuration can't be mended by another start.
         RestartPreventExitStatus = 2;

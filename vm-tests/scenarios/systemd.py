@@ -53,6 +53,19 @@ with subtest("the journal has priorities, and times of its own only"):
     assert any(level == "4" and "f is 0" in text for text, level in levels.items()), levels
     assert not any(text.startswith("20") for text in levels), levels
 
+with subtest("a reload changes the level of the log, in the same process"):
+    pid = shown("MainPID")
+    machine.succeed("echo debug > /etc/electrode/log-level && systemctl reload electrode", timeout=30)
+    machine.wait_until_succeeds("journalctl -u electrode | grep 'log is debug now'", timeout=10)
+    machine.succeed("rm /etc/electrode/log-level && systemctl reload electrode", timeout=30)
+    machine.wait_until_succeeds("journalctl -u electrode | grep 'log is info now'", timeout=10)
+    assert shown("MainPID") == pid
+    assert not machine.succeed(f"journalctl --quiet -p err _PID={pid}")
+
+with subtest("a restart returns when the replica is normal"):
+    machine.succeed("systemctl restart electrode", timeout=30)
+    machine.succeed("electrode wait-normal --config /etc/electrode/config.txt --all --timeout 600")
+
 with subtest("the running unit is as closed as it says"):
     said = machine.succeed("systemd-analyze security --no-pager electrode.service | tail -n 1", timeout=60)
     exposure = float(said.split("electrode.service:")[1].split()[0])

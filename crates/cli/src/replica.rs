@@ -16,6 +16,7 @@ use electrode_config::{Config, ResolveError};
 use electrode_replica::{Accelerate, Options};
 use electrode_resp::Server;
 use electrode_vr::{Durability, ReplicaId, Timing};
+use electrode_wire::Key;
 use tracing_subscriber::filter::LevelFilter;
 
 use crate::arguments::{USAGE, config_path};
@@ -104,6 +105,11 @@ pub(crate) struct Replica {
     #[argh(option, default = "LevelFilter::INFO")]
     log: LevelFilter,
 
+    /// file with a level that counts instead of --log, unless it is empty or missing; SIGHUP has it read again (default:
+    /// $CONFIGURATION_DIRECTORY/log-level)
+    #[argh(option)]
+    log_level_file: Option<PathBuf>,
+
     /// spin instead of sleeping: lower latency for a whole CPU
     #[argh(switch)]
     busy_poll: bool,
@@ -130,7 +136,9 @@ pub(crate) struct Replica {
 }
 
 pub(crate) fn run(arguments: Replica) -> ExitCode {
-    let words = match log::start(arguments.log) {
+    let of_unit = || Some(directory("CONFIGURATION_DIRECTORY")?.join("log-level"));
+    let level_file = arguments.log_level_file.clone().or_else(of_unit);
+    let words = match log::start(arguments.log, level_file) {
         Ok(words) => words,
         Err(error) => {
             eprintln!("electrode replica: starting the log: {error}");
@@ -145,6 +153,7 @@ pub(crate) fn run(arguments: Replica) -> ExitCode {
             front,
             Options {
                 log: Some(words.log()),
+                reload: words.reload(),
                 ..options
             },
         ),
@@ -180,6 +189,11 @@ pub(crate) fn run(arguments: Replica) -> ExitCode {
     }
 }
 
+/// The first of the directories that systemd names in this variable.
+fn directory(variable: &str) -> Option<PathBuf> {
+    std::env::split_paths(&std::env::var_os(variable)?).next()
+}
+
 fn durability(text: &str) -> Result<Durability, String> {
     match text {
         "memory" => Ok(Durability::Memory),
@@ -210,17 +224,15 @@ fn options(arguments: Replica) -> anyhow::Result<Options> {
     }
     let quota = arguments.quota_mib.map(|mib| mib.to_string());
     let quota = ("quota_mib".to_owned(), quota.unwrap_or("none".into()));
-    let from_systemd = || {
-        let directories = std::env::var("STATE_DIRECTORY").ok()?;
-        Some(PathBuf::from(directories.split(':').next()?))
-    };
-    let state_dir = arguments.state_dir.or_else(from_systemd);
+    let state_dir = arguments.state_dir.or_else(|| directory("STATE_DIRECTORY"));
     let state_dir = state_dir.unwrap_or_else(|| format!("electrode-{index}.state").into());
     let credentials = std::env::var_os("CREDENTIALS_DIRECTORY").map(PathBuf::from);
     let keys = key::group_keys(arguments.group_key_file.as_deref(), credentials.as_deref())?;
     Ok(Options {
         keys,
-        key_file: key::key_file(arguments.group_key_file, credentials.as_deref()),
+        // A credential that says `none` has no key to read again.
+        key_file: key::key_file(arguments.group_key_file, credentials.as_deref())
+            .filter(|_| keys.own != Key::UNKEYED),
         client_keys: key::client_keys(arguments.client_keys, credentials.as_deref()),
         app: Some(arguments.app.to_string()),
         settings: vec![quota],

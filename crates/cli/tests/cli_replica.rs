@@ -12,6 +12,8 @@ use std::process::{Child, Command, Output, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use tempfile::TempDir;
 
 /// A limit for steps that may be slow on a busy machine.
@@ -391,4 +393,36 @@ fn clients_with_keys_do_what_their_keys_allow_and_others_nothing() {
     let said = String::from_utf8_lossy(&refused.stderr);
     assert!(said.contains("line 2: expected NAME KEY"), "{said}");
     assert_eq!(refused.status.code(), Some(2));
+}
+
+/// `--resp` has threads of its own. None of them may take a signal, which would end the process.
+#[test]
+fn sighup_has_the_level_read_again_and_sigterm_is_obeyed_also_with_resp() {
+    let folder = Folder::new();
+    let [log, level] = ["log", "log-level"].map(|name| folder.0.path().join(name));
+    fs::write(&level, "warn\n").unwrap();
+    let mut command = folder.replica(0);
+    command
+        .args(["--resp", "127.0.0.1:0"])
+        .env("CONFIGURATION_DIRECTORY", folder.0.path())
+        .stderr(File::create(&log).unwrap());
+    let running = Running::start(&mut command);
+    folder.wait_until("it runs", |replicas| replicas[0]["reachable"] == true);
+    let said = || fs::read_to_string(&log).unwrap();
+    assert!(!said().contains("INFO"), "{}", said());
+    let expect = |signal, words: &str| {
+        kill(Pid::from_raw(running.0.id().cast_signed()), signal).unwrap();
+        let end = Instant::now() + PATIENCE;
+        while !said().contains(words) {
+            assert!(Instant::now() < end, "{words}: {}", said());
+            thread::sleep(Duration::from_millis(10));
+        }
+    };
+    fs::write(&level, "loud").unwrap();
+    expect(Signal::SIGHUP, "log-level: expected off, error");
+    fs::write(&level, "debug").unwrap();
+    expect(Signal::SIGHUP, "is debug now");
+    fs::remove_file(&level).unwrap();
+    expect(Signal::SIGHUP, "is info now");
+    expect(Signal::SIGTERM, "told to stop");
 }

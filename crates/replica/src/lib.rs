@@ -37,11 +37,12 @@ pub use error::RunError;
 pub use interface::InterfaceError;
 pub use journal::DiskError;
 pub use log::Log;
-pub use options::{Accelerate, AccelerateError, Options};
+pub use options::{Accelerate, AccelerateError, Options, Reload};
 pub use process::Process;
 pub use state::StateError;
 pub use status::{Accelerated, DriverReport, PeerReport, StatusReport};
 pub use stop::Stop;
+pub use supervisor::without_signals;
 
 use electrode_vr::StateMachine;
 

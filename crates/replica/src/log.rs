@@ -10,7 +10,7 @@ use std::sync::mpsc::{self, Receiver, SyncSender, TrySendError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use nix::sys::signal::{SigSet, SigmaskHow};
+use crate::without_signals;
 
 /// Lines that wait to be written.
 const LINES: usize = 1024;
@@ -47,13 +47,8 @@ impl Log {
         let (queue, entries) = mpsc::sync_channel(LINES);
         let lost = Arc::new(AtomicU64::new(0));
         let counted = Arc::clone(&lost);
-        // The thread inherits the mask: signals are for the replica's thread alone.
-        let before = SigSet::all().thread_swap_mask(SigmaskHow::SIG_SETMASK)?;
-        let started = thread::Builder::new()
-            .name("log".into())
-            .spawn(move || write(out, &entries, &counted, complaint));
-        before.thread_set_mask()?;
-        started?;
+        let thread = thread::Builder::new().name("log".into());
+        without_signals(|| thread.spawn(move || write(out, &entries, &counted, complaint)))??;
         Ok(Log { queue, lost })
     }
 

@@ -1,8 +1,10 @@
 //! A replica's options.
 
+use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::str::FromStr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use electrode_dataplane::Programs;
@@ -56,11 +58,13 @@ pub struct Options {
     pub stop: Option<Stop>,
     /// The log, for status to count the lines that it lost.
     pub log: Option<Log>,
+    /// Called at each SIGHUP, after the keys were read again.
+    pub reload: Option<Reload>,
     /// How long a watchdog of the service manager waits; `None`: as long as the manager says, in
     /// disk mode ten seconds at most. If the manager has no watchdog, there is none.
     pub watchdog: Option<Duration>,
     /// Whether SIGTERM and SIGINT stop the replica. They are blocked for the calling thread, so
-    /// start it before others; so is SIGHUP, if there is a file of keys.
+    /// start it before others; so is SIGHUP, if there is a file of keys or a `reload`.
     pub handle_signals: bool,
 }
 
@@ -89,9 +93,21 @@ impl Options {
             limits: Limits::default(),
             stop: None,
             log: None,
+            reload: None,
             watchdog: None,
             handle_signals: false,
         }
+    }
+}
+
+/// Reads settings again that belong to the program around the replica. It runs on the replica's
+/// thread, and must not take long.
+#[derive(Clone)]
+pub struct Reload(pub Arc<dyn Fn() + Send + Sync>);
+
+impl fmt::Debug for Reload {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Reload")
     }
 }
 

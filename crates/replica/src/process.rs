@@ -33,7 +33,7 @@ use crate::fast_path::FastPath;
 use crate::journal;
 use crate::linux::{Linux, Outgoing};
 use crate::metrics;
-use crate::options::Options;
+use crate::options::{Options, Reload};
 use crate::reactor::{Reactor, Ready, Source};
 use crate::saved;
 use crate::socket::Socket;
@@ -59,6 +59,7 @@ pub struct Process<S: StateMachine> {
     key_file: Option<PathBuf>,
     /// Where those of clients are.
     client_keys: Option<PathBuf>,
+    reload: Option<Reload>,
     coming: Coming,
     moving: Moving,
     /// The directory with the saved state that the group begins with, until it has begun.
@@ -82,7 +83,8 @@ impl<S: StateMachine> Process<S> {
             let path = options.client_keys.clone().unwrap_or_default();
             RunError::ClientKeys { path, why }
         })?;
-        let hang_up = options.key_file.is_some() || options.client_keys.is_some();
+        let hang_up =
+            options.key_file.is_some() || options.client_keys.is_some() || options.reload.is_some();
         // Before any thread starts, so that none takes the signals.
         let signals = options.handle_signals.then(|| signals(hang_up));
         let signals = signals.transpose();
@@ -173,6 +175,7 @@ impl<S: StateMachine> Process<S> {
             durability: options.durability,
             key_file: options.key_file,
             client_keys: options.client_keys,
+            reload: options.reload,
             coming: Coming::begin(now),
             moving: Moving::new(index, &options.replicas, now),
             given: has_state.then_some(options.state_dir),
@@ -227,6 +230,9 @@ impl<S: StateMachine> Process<S> {
         };
         if i32::try_from(signal.ssi_signo) == Ok(Signal::SIGHUP as i32) {
             self.read_keys();
+            if let Some(Reload(reload)) = &self.reload {
+                reload();
+            }
             return Ok(false);
         }
         self.told_to_leave()

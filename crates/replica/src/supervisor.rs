@@ -15,7 +15,7 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
 use electrode_vr::{Durability, Time};
-use nix::sys::signal::{SigSet, Signal};
+use nix::sys::signal::{SigSet, SigmaskHow, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 
 use crate::calls::counted;
@@ -225,6 +225,18 @@ pub(crate) fn signals(hang_up: bool) -> nix::Result<SignalFd> {
     }
     signals.thread_block()?;
     SignalFd::with_flags(&signals, SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)
+}
+
+/// Runs `start` with all signals blocked. Threads that it starts inherit that, and so leave the
+/// signals to the replica's thread. Any other thread would end the process at SIGTERM or SIGHUP.
+///
+/// # Errors
+/// The kernel refuses the mask.
+pub fn without_signals<T>(start: impl FnOnce() -> T) -> std::io::Result<T> {
+    let before = SigSet::all().thread_swap_mask(SigmaskHow::SIG_SETMASK)?;
+    let started = start();
+    before.thread_set_mask()?;
+    Ok(started)
 }
 
 #[cfg(test)]

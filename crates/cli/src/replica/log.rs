@@ -5,15 +5,19 @@ use std::fmt;
 use std::fs::File;
 use std::io::{self, IsTerminal, Write};
 use std::os::fd::AsFd;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
-use electrode_replica::Log;
+use electrode_replica::{Log, Reload};
 use nix::sys::stat::fstat;
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
+use tracing_subscriber::prelude::*;
 use tracing_subscriber::registry::LookupSpan;
+use tracing_subscriber::reload;
 
 /// The time that the process waits at its end until its last lines are written.
 const LAST_WORDS: Duration = Duration::from_secs(1);
@@ -23,10 +27,12 @@ const LAST_WORDS: Duration = Duration::from_secs(1);
 pub(super) struct Words {
     log: Log,
     journal: bool,
+    reload: Option<Reload>,
 }
 
-/// Starts the log, and makes `tracing` and panics write to it.
-pub(super) fn start(level: LevelFilter) -> io::Result<Words> {
+/// Starts the log, and makes `tracing` and panics write to it. A level in `file` counts instead of
+/// `level`.
+pub(super) fn start(level: LevelFilter, file: Option<PathBuf>) -> io::Result<Words> {
     // This is a separate descriptor, because the standard library's has a lock, which a blocked
     // write would hold.
     let stderr = File::from(io::stderr().as_fd().try_clone_to_owned()?);
@@ -39,16 +45,28 @@ pub(super) fn start(level: LevelFilter) -> io::Result<Words> {
     let log = Log::start(stderr, complaint)?;
     let writer = log.clone();
     let subscriber = tracing_subscriber::fmt()
-        .with_max_level(level)
+        .with_max_level(LevelFilter::TRACE)
         .with_writer(move || writer.clone())
         .with_ansi(io::stderr().is_terminal())
         .with_target(false);
-    if journal {
-        subscriber.event_format(ForJournal).init();
+    let set: SetLevel = if journal {
+        install(subscriber.event_format(ForJournal).finish(), level)
     } else {
-        subscriber.init();
-    }
-    let words = Words { log, journal };
+        install(subscriber.finish(), level)
+    };
+    let reload = file.map(|file| {
+        let read = move || match read_level(&file) {
+            Ok(read) => set(read.unwrap_or(level)),
+            Err(why) => tracing::error!("{}: {why}; the level stays as it is", file.display()),
+        };
+        read();
+        Reload(Arc::new(read))
+    });
+    let words = Words {
+        log,
+        journal,
+        reload,
+    };
     let last = words.clone();
     std::panic::set_hook(Box::new(move |panic| {
         last.last(&format!(
@@ -59,7 +77,40 @@ pub(super) fn start(level: LevelFilter) -> io::Result<Words> {
     Ok(words)
 }
 
+type SetLevel = Box<dyn Fn(LevelFilter) + Send + Sync>;
+
+/// Makes this the process's subscriber, with a level that can change.
+fn install(subscriber: impl Subscriber + Send + Sync, level: LevelFilter) -> SetLevel {
+    let (filter, handle) = reload::Layer::new(level);
+    subscriber.with(filter).init();
+    Box::new(move |level| {
+        if handle.clone_current() != Some(level) && handle.reload(level).is_ok() {
+            tracing::info!("the level of this log is {level} now");
+        }
+    })
+}
+
+/// The level in a file; `None` if that is empty or missing.
+fn read_level(file: &Path) -> Result<Option<LevelFilter>, String> {
+    let text = match std::fs::read_to_string(file) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        read => read.map_err(|error| error.to_string())?,
+    };
+    match text.trim() {
+        "" => Ok(None),
+        word => word
+            .parse()
+            .map(Some)
+            .map_err(|_| "expected off, error, warn, info, debug or trace".to_owned()),
+    }
+}
+
 impl Words {
+    /// Reads the file with the level again, if there is one.
+    pub(super) fn reload(&self) -> Option<Reload> {
+        self.reload.clone()
+    }
+
     /// The log itself.
     pub(super) fn log(&self) -> Log {
         self.log.clone()

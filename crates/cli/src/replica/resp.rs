@@ -4,10 +4,10 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use anyhow::{Context, bail};
-use electrode_replica::Options;
+use electrode_replica::{Options, without_signals};
 use electrode_resp::tls::Tls;
 use electrode_resp::users::Users;
-use electrode_resp::{Server, Settings, StartError};
+use electrode_resp::{Server, Settings};
 use electrode_vr::Durability;
 use electrode_wire::{ClientKey, ClientKeys};
 
@@ -119,7 +119,7 @@ impl Front {
     }
 
     /// Begins to serve, for the group of this replica.
-    pub(super) fn start(self, options: &Options) -> Result<Server, StartError> {
+    pub(super) fn start(self, options: &Options) -> anyhow::Result<Server> {
         let settings = Settings {
             users: self.users,
             connections: CONNECTIONS,
@@ -130,7 +130,7 @@ impl Front {
         let mut group = electrode_client::Options::new(options.replicas.clone());
         group.key = self.key;
         let encrypted = self.tls.is_some();
-        let server = Server::start(self.address, settings, self.tls, group)?;
+        let server = without_signals(|| Server::start(self.address, settings, self.tls, group))??;
         tracing::info!(
             encrypted,
             "clients of Redis are served at {}",
