@@ -1,10 +1,11 @@
 //! The address from which each client session was last heard, within a bound.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::mem;
 use std::net::SocketAddr;
 
 use electrode_vr::{ClientId, Token};
+use foldhash::fast::FixedState;
 
 /// Sessions per generation; twice as many are remembered at most.
 const GENERATION: usize = 8192;
@@ -27,13 +28,22 @@ pub(crate) struct Known {
 /// The addresses of sessions, in two generations. When the young one is full it becomes the old
 /// one. Sessions of the old one that weren't heard meanwhile are forgotten. A forgotten client asks
 /// again and is known again.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(crate) struct Clients {
-    young: BTreeMap<Caller, Known>,
-    old: BTreeMap<Caller, Known>,
+    young: HashMap<Caller, Known, FixedState>,
+    old: HashMap<Caller, Known, FixedState>,
 }
 
 impl Clients {
+    /// Clients choose their tokens, so the seed of the hash has to be a secret.
+    pub(crate) fn new(seed: u64) -> Clients {
+        let empty = || HashMap::with_hasher(FixedState::with_seed(seed));
+        Clients {
+            young: empty(),
+            old: empty(),
+        }
+    }
+
     /// Replies to `client` go there from now.
     pub(crate) fn heard(&mut self, client: Caller, from: Known) {
         if let Some(known) = self.young.get_mut(&client) {
@@ -41,7 +51,8 @@ impl Clients {
             return;
         }
         if self.young.len() == GENERATION {
-            self.old = mem::take(&mut self.young);
+            mem::swap(&mut self.old, &mut self.young);
+            self.young.clear();
         }
         self.young.insert(client, from);
     }
@@ -73,7 +84,7 @@ mod tests {
 
     #[test]
     fn the_last_source_counts() {
-        let mut clients = Clients::default();
+        let mut clients = Clients::new(7);
         clients.heard(caller(1), at(1));
         clients.heard(caller(1), at(2));
         assert_eq!(clients.known(caller(1)), Some(at(2)));
@@ -82,7 +93,7 @@ mod tests {
 
     #[test]
     fn who_brings_another_token_gets_nobody_elses_replies() {
-        let mut clients = Clients::default();
+        let mut clients = Clients::new(7);
         clients.heard(caller(1), at(1));
         clients.heard((ClientId(1), Token(8)), at(2));
         assert_eq!(clients.known(caller(1)), Some(at(1)));
@@ -90,7 +101,7 @@ mod tests {
 
     #[test]
     fn memory_is_bounded_and_the_busy_stay() {
-        let mut clients = Clients::default();
+        let mut clients = Clients::new(7);
         for other in 1..=10 * GENERATION as u64 {
             clients.heard(caller(0), at(9));
             clients.heard(caller(other), at(1));

@@ -16,8 +16,8 @@ use electrode_wire::admission::{Refusal, admit};
 use electrode_wire::part::is_part;
 use electrode_wire::slice::{Joined, is_slice, read_slice};
 use electrode_wire::{
-    ClientKeys, DecodeError, Envelope, FLAG_PACKS, Key, Keys, Kind, Packet, Question, Rights,
-    check, decode, encode_message, encode_reply, peek, proof, read_verified,
+    ClientKeys, Cookie, DecodeError, Envelope, FLAG_PACKS, Key, Keys, Kind, Packet, Question,
+    Rights, check, decode, encode_message, encode_reply, peek, proof, read_verified,
 };
 
 use crate::clients::{Caller, Clients, Known};
@@ -35,6 +35,8 @@ pub struct Door {
     index: ReplicaId,
     keys: Keys,
     secret: Secret,
+    /// The address and cookie that were last found right, and the slot of that time.
+    proven: Option<(SocketAddr, Cookie, u64)>,
     group: GroupId,
     epoch: u32,
     members: Members,
@@ -148,6 +150,7 @@ impl Door {
             index,
             keys: keys.into(),
             secret,
+            proven: None,
             group,
             epoch: 0,
             members: Members::of(epoch, index),
@@ -155,7 +158,7 @@ impl Door {
             addresses: [].into(),
             others: Vec::new(),
             reached: [].into(),
-            clients: Clients::default(),
+            clients: Clients::new(secret.seed()),
             now: Time(0),
             entropy: [0; 2],
             parts: None,

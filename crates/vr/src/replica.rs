@@ -7,6 +7,7 @@
 //! would look like gaps.
 
 mod bad_path;
+mod by_client;
 mod checkpoint;
 mod client_table;
 mod doubt;

@@ -26,7 +26,10 @@ mod streams;
 mod strings;
 mod unions;
 
+use std::collections::HashMap;
 use std::sync::LazyLock;
+
+use foldhash::fast::FixedState;
 
 use electrode_vr::Context;
 
@@ -141,11 +144,14 @@ pub const COMMANDS: &[Command] = &{
     all
 };
 
-/// The commands in the order of their names.
-static BY_NAME: LazyLock<Vec<&Entry>> = LazyLock::new(|| {
-    let mut all: Vec<_> = FAMILIES.iter().copied().flatten().collect();
-    all.sort_by_key(|entry| entry.command.name);
-    all
+/// No command has a longer name.
+const NAME_BYTES: usize = 32;
+
+/// The commands by their names.
+static BY_NAME: LazyLock<HashMap<&[u8], &Entry, FixedState>> = LazyLock::new(|| {
+    let all = FAMILIES.iter().copied().flatten();
+    all.map(|entry| (entry.command.name.as_bytes(), entry))
+        .collect()
 });
 
 /// Finds a command by its name, in any case.
@@ -155,10 +161,11 @@ pub fn find(name: &[u8]) -> Option<&'static Command> {
 }
 
 fn find_entry(name: &[u8]) -> Option<&'static Entry> {
-    let lower = name.iter().map(u8::to_ascii_lowercase);
-    let order = |entry: &&Entry| entry.command.name.bytes().cmp(lower.clone());
-    let at = BY_NAME.binary_search_by(order).ok()?;
-    Some(BY_NAME[at])
+    let mut lower = [0; NAME_BYTES];
+    let lower = lower.get_mut(..name.len())?;
+    lower.copy_from_slice(name);
+    lower.make_ascii_lowercase();
+    BY_NAME.get(&*lower).copied()
 }
 
 /// Whether no command of the pipeline may change anything.

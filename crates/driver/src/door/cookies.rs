@@ -29,6 +29,11 @@ impl std::fmt::Debug for Secret {
 }
 
 impl Secret {
+    /// A seed for hash tables, which tells nothing of the secret.
+    pub(super) fn seed(&self) -> u64 {
+        SipHasher24::new_with_key(&self.0).hash(b"seed")
+    }
+
     fn cookie(&self, source: SocketAddr, slot: u64) -> Cookie {
         let mut hasher = SipHasher24::new_with_key(&self.0);
         hasher.write_u64(slot);
@@ -44,10 +49,15 @@ impl Secret {
 
 impl Door {
     /// Whether this cookie was sent to `source` lately.
-    pub(super) fn is_proven(&self, source: SocketAddr, cookie: Cookie) -> bool {
+    pub(super) fn is_proven(&mut self, source: SocketAddr, cookie: Cookie) -> bool {
         let slot = self.now.0 / SLOT;
+        // All requests of a pack bring the same cookie.
+        if self.proven == Some((source, cookie, slot)) {
+            return true;
+        }
         let was_sent = |slot| self.secret.cookie(source, slot) == cookie;
         let fresh = was_sent(slot) || slot.checked_sub(1).is_some_and(was_sent);
+        self.proven = fresh.then_some((source, cookie, slot));
         fresh || !kept(Rule::CookieChecked)
     }
 
@@ -133,6 +143,7 @@ mod tests {
         let (_, bytes) = ask(cookie);
         for other in ["127.0.0.2:9", "127.0.0.1:8", "[::1]:9"] {
             let other = other.parse().unwrap();
+            assert_eq!(challenged(&mut door, &bytes, SOURCE), None);
             assert!(challenged(&mut door, &bytes, other).is_some(), "{other}");
         }
     }

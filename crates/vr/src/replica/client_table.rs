@@ -20,6 +20,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
 
+use super::by_client::ByClient;
 use crate::ids::{ClientId, OpNumber, QuotaClass, RequestNumber, Token};
 use crate::message::{Entry, Reply};
 use crate::registration::Registration;
@@ -52,7 +53,7 @@ impl Session {
         let age = self.highest.0.checked_sub(request.0);
         let age = age.and_then(|age| usize::try_from(age).ok());
         let kept = age.and_then(|age| self.replies.of_age(age));
-        kept.map_or(Reply::NoSession, |bytes| Reply::Done(Arc::clone(bytes)))
+        kept.map_or(Reply::NoSession, Reply::Done)
     }
 }
 
@@ -67,7 +68,7 @@ struct Seat {
 /// All sessions.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ClientTable {
-    sessions: BTreeMap<ClientId, Seat>,
+    sessions: ByClient<Seat>,
     /// Sessions by the token that registered them.
     by_token: BTreeMap<Token, ClientId>,
     /// Chooses the session that is evicted next, and the one that loses its replies.
@@ -80,7 +81,7 @@ pub(super) struct ClientTable {
 impl Hash for ClientTable {
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.sessions.len().hash(state);
-        for (client, seat) in &self.sessions {
+        for (client, seat) in self.sessions.sorted() {
             (client, &seat.session).hash(state);
         }
     }
@@ -137,8 +138,10 @@ impl ClientTable {
         let Some(other) = self.quotas.youngest() else {
             return;
         };
-        let sessions = core::mem::take(&mut self.sessions).into_iter();
-        let mut sessions: Vec<_> = sessions.map(|(of, seat)| (of, seat.session)).collect();
+        let sessions = self.sessions.sorted();
+        let mut sessions: Vec<_> = sessions
+            .map(|(of, seat)| (of, seat.session.clone()))
+            .collect();
         let at = |of| sessions.iter().position(|(client, _)| *client == of);
         if let (Some(old), Some(young)) = (at(client), at(other))
             && sessions[old].1.highest > RequestNumber(0)
@@ -201,7 +204,7 @@ impl ClientTable {
         for (client, session) in sessions {
             table.insert(client, session);
         }
-        let mut used: Vec<&Seat> = table.sessions.values().collect();
+        let mut used: Vec<&Seat> = table.sessions.sorted().map(|(_, seat)| seat).collect();
         used.retain(|seat| seat.session.highest > RequestNumber(0));
         used.sort_unstable_by_key(|seat| seat.session.used);
         for seat in used {
@@ -251,10 +254,11 @@ impl ClientTable {
         session.highest = entry.request;
         session.used = op;
         self.reply_bytes -= session.replies.bytes();
-        session.replies.push(entry.request, Arc::clone(&reply));
-        while session.replies.len() > bounds.replies {
+        // The oldest goes first, or the list would grow to twice its length for a moment's sake.
+        while session.replies.len() >= bounds.replies.max(1) {
             session.replies.pop();
         }
+        session.replies.push(entry.request, &reply);
         self.reply_bytes += session.replies.bytes();
         self.shed_replies(bounds.reply_bytes);
         Reply::Done(reply)

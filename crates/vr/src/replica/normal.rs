@@ -327,16 +327,16 @@ impl<S: StateMachine> Replica<S> {
         let answers = self.status == Status::Normal && self.is_primary();
         while self.commit < self.learned_commit.min(self.log.op()) {
             let op = self.commit.next();
-            let entry = self
-                .log
-                .entry(op)
-                .expect("the log has what isn't executed")
-                .clone();
+            let entry = self.log.entry(op).expect("the log has what isn't executed");
+            let (time, bytes) = (entry.time, wire_bytes(entry));
+            if answers {
+                self.primary.forget_executed(entry);
+            }
             let asker = answers.then(|| self.asker(entry.client, entry.request));
             let reply = if entry.is_registration() {
-                self.execute_registration(op, &entry, bounds)
+                self.execute_registration(op, &entry.clone(), bounds)
             } else if entry.is_change() {
-                self.execute_change(op, &entry)
+                self.execute_change(op, &entry.clone())
             } else if entry.is_read() {
                 // Only the primary's client needs the result, and a read belongs to no session.
                 let result = answers.then(|| self.machine.read(&entry.op)).flatten();
@@ -346,17 +346,16 @@ impl<S: StateMachine> Replica<S> {
                 let context = context.at_level(self.level_of(op));
                 let machine = &mut self.machine;
                 self.table
-                    .execute(op, &entry, bounds, |bytes| machine.apply(&context, bytes))
+                    .execute(op, entry, bounds, |bytes| machine.apply(&context, bytes))
             };
             self.commit = op;
-            self.op_time.execute(entry.time);
+            self.op_time.execute(time);
             self.view_works();
             self.progressed();
             if let Some(asker) = asker {
-                self.primary.forget_executed(&entry);
                 self.reply(asker, reply);
             }
-            self.unsaved_bytes += wire_bytes(&entry);
+            self.unsaved_bytes += bytes;
             if self.checkpoint_is_due() {
                 self.take_checkpoint();
             }

@@ -10,6 +10,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::Replica;
+use super::by_client::ByClient;
 use super::leaving::Resigned;
 use super::log::{Log, entry_bytes, wire_bytes};
 use crate::config::Limits;
@@ -54,7 +55,7 @@ pub(super) struct Primary {
     held: BTreeMap<(ClientId, RequestNumber), Arc<[u8]>>,
     held_bytes: usize,
     /// Per session the highest number in the queue or in the log above the commit number.
-    pub(super) pending: BTreeMap<ClientId, RequestNumber>,
+    pub(super) pending: ByClient<RequestNumber>,
     /// Tokens of the registrations there.
     pub(super) registering: BTreeSet<Token>,
     /// Undecided Prepares in order; at most `window`.
@@ -195,7 +196,7 @@ impl Primary {
 }
 
 /// Per session the highest number in the log above the commit number.
-fn pending(log: &Log, commit: OpNumber) -> BTreeMap<ClientId, RequestNumber> {
+fn pending(log: &Log, commit: OpNumber) -> ByClient<RequestNumber> {
     let logged = log.after(commit).into_iter();
     let logged = logged.filter(|entry| !entry.is_read() && !entry.is_registration());
     logged.map(|entry| (entry.client, entry.request)).collect()

@@ -54,8 +54,8 @@ fn numbers(client: ClientId, session: &Session) -> [u8; RECORD_FRONT + NUMBERS] 
 impl Sessions {
     pub(super) fn of(table: &ClientTable) -> Sessions {
         let mut sessions = Sessions::default();
-        for (client, seat) in &table.sessions {
-            sessions.put(*client, Arc::clone(&seat.session));
+        for (client, seat) in table.sessions.sorted() {
+            sessions.put(client, Arc::clone(&seat.session));
         }
         sessions
     }
@@ -82,7 +82,7 @@ impl Sessions {
             last.end += (RECORD_FRONT + record.len()) as u64;
             let session = Arc::make_mut(&mut last.session);
             let request = RequestNumber(session.highest.0.wrapping_sub(missing));
-            session.replies.push(request, record.into());
+            session.replies.push(request, &record.into());
             self.missing = missing;
             return Ok(());
         }
@@ -125,10 +125,10 @@ impl Pieces for Sessions {
         } in &self.all[at..]
         {
             piece.put(&numbers(*client, session));
-            for reply in session.replies.iter() {
+            for reply in session.replies.after(0) {
                 let length = u32::try_from(reply.len()).expect("a reply fits a message");
                 piece.put(&length.to_le_bytes());
-                piece.put(reply);
+                piece.put(&reply);
             }
             if piece.is_full() {
                 break;

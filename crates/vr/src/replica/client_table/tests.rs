@@ -182,14 +182,14 @@ fn replies_keep_to_their_bytes_and_go_alike_by_log_and_by_checkpoint() {
         assert!(bytes.len() <= bounds.reply_bytes + 60 * bounds.sessions);
         let counted: usize = by_log
             .sessions
-            .values()
-            .map(|seat| seat.session.replies.bytes())
+            .sorted()
+            .map(|(_, seat)| seat.session.replies.bytes())
             .sum();
         assert_eq!(by_log.reply_bytes, counted);
         let empty = by_log
             .sessions
-            .values()
-            .filter(|seat| seat.session.replies.len() == 0);
+            .sorted()
+            .filter(|(_, seat)| seat.session.replies.len() == 0);
         emptied += empty.count();
         if op % 37 == 0 {
             by_checkpoint = fetched(&by_log, 1 + usize::try_from(op).unwrap());
