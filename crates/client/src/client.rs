@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use electrode_parts::Parts;
 use electrode_vr::{MAX_REPLICAS, ReplicaId, Standing, Time};
-use electrode_wire::pack::{join, messages};
+use electrode_wire::pack::{is_train, join, unpack};
 use electrode_wire::{
     ClientKey, Key, MAX_DATAGRAM, decode_challenge, decode_reply_by, encode_request,
 };
@@ -22,6 +22,7 @@ use smol::future::FutureExt;
 use crate::RequestError;
 use crate::datagrams::{is_too_long, never_fragment, parts_of_client};
 use crate::session::{Session, Settings};
+use crate::train::send_train;
 
 /// With more requests than these in flight, a new one waits until the tasks that are ready have run.
 /// What they ask leaves together with it.
@@ -116,7 +117,7 @@ struct State {
     /// The end of the timer's sleep; None: it sleeps until it is woken.
     sleeps_until: Option<Time>,
     datagram: Vec<u8>,
-    /// Requests that leave in one datagram.
+    /// Requests that leave together.
     pack: Vec<u8>,
 }
 
@@ -367,7 +368,7 @@ impl Shared {
         } = &mut *state;
         let whole = parts.receive(now, address, bytes);
         let key = key.as_ref().map_or(&Key::UNKEYED, ClientKey::key);
-        for message in whole.iter().flat_map(|whole| messages(whole)) {
+        let take = |message: &[u8]| {
             match decode_reply_by(key, message) {
                 Ok(reply) => {
                     if let Some(done) = session.on_reply(now, from, &reply)
@@ -382,8 +383,10 @@ impl Shared {
                     Err(_) => tracing::debug!(replica = from.0, %error, "not a reply"),
                 },
             }
+        };
+        if let Some(whole) = whole {
+            unpack(&whole, take);
         }
-        drop(whole);
         self.follow_members(&mut state);
         self.flush(&mut state, now);
     }
@@ -414,17 +417,25 @@ impl Shared {
             let Some(Peer { address, socket }) = &peers[to.index()] else {
                 return;
             };
-            if !parts.fits(now, *address, datagram) {
+            let train = is_train(datagram);
+            if !train && !parts.fits(now, *address, datagram) {
                 return parts.send(now, *address, datagram);
             }
-            match socket.get_ref().send(datagram) {
+            let mut outcome = |datagram: &[u8], sent: io::Result<()>| match sent {
                 Err(error) if is_too_long(&error) => {
-                    for message in messages(datagram) {
+                    unpack(datagram, |message| {
                         parts.too_long(now, *address, message);
-                    }
+                    });
                 }
                 Err(error) => undelivered.push((to, error.kind())),
-                Ok(_) => {}
+                Ok(()) => {}
+            };
+            if train {
+                send_train(socket, None, datagram, |pack, sent| {
+                    outcome(pack, sent.map_err(io::Error::from))
+                });
+            } else {
+                outcome(datagram, socket.get_ref().send(datagram).map(drop));
             }
         };
         // The replica for which the pack waits.

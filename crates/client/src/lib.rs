@@ -12,6 +12,7 @@ mod error;
 pub mod membership;
 pub mod session;
 pub mod state_reader;
+pub mod train;
 
 pub use client::{Client, ConnectError, Options};
 pub use electrode_wire::ClientKey;

@@ -5,8 +5,9 @@ use std::net::{SocketAddr, SocketAddrV4, SocketAddrV6, UdpSocket};
 use std::ops::Range;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 
+use electrode_client::train::send_train;
 use electrode_driver::BATCH;
-use electrode_wire::pack::{join, may_join, messages};
+use electrode_wire::pack::{is_train, join, may_join, unpack};
 use nix::errno::Errno;
 use nix::sys::socket::{MsgFlags, MultiHeaders, SockaddrStorage, recvmmsg, sendmmsg};
 use rustix::net::sockopt;
@@ -53,6 +54,28 @@ pub(crate) struct SocketCounts {
     pub(crate) send_full: u64,
     /// Datagrams that the kernel refused to send to that address.
     pub(crate) send_failed: u64,
+}
+
+impl SocketCounts {
+    /// Counts the outcome of a datagram. It goes to `too_long` if it may leave in parts.
+    fn note(
+        &mut self,
+        too_long: &mut Vec<(SocketAddr, Vec<u8>)>,
+        to: Option<SockaddrStorage>,
+        datagram: &[u8],
+        sent: Result<(), Errno>,
+    ) {
+        match (sent, to.and_then(address)) {
+            (Ok(()), _) => self.packets_out += 1,
+            // The protocol tolerates loss, and waiting here would stop heartbeats, too.
+            (Err(Errno::EAGAIN | Errno::ENOBUFS), _) => self.send_full += 1,
+            (Err(Errno::EMSGSIZE), Some(to)) => too_long.push((to, datagram.to_vec())),
+            (Err(errno), to) => {
+                tracing::debug!("sending to {to:?}: {errno}");
+                self.send_failed += 1;
+            }
+        }
+    }
 }
 
 impl Socket {
@@ -112,12 +135,19 @@ impl Socket {
             Err(errno) => return Err(errno),
         }
         for (index, (length, source)) in datagrams[..count].iter().enumerate() {
-            let mut begin = index * BUFFER_BYTES;
-            for message in messages(&buffers[begin..][..*length]) {
-                let end = begin + message.len();
-                received.push((begin..end, *source));
-                begin = end;
-            }
+            let begin = index * BUFFER_BYTES;
+            let (datagram, spare) = buffers[begin..].split_at_mut(*length);
+            let (before, mut used) = (received.len(), 0);
+            // The first message stays where it is. The others go behind the pack, which is short.
+            unpack(datagram, |message| {
+                let mut at = begin;
+                if received.len() > before {
+                    spare[used..][..message.len()].copy_from_slice(message);
+                    at += length + used;
+                    used += message.len();
+                }
+                received.push((at..at + message.len(), *source));
+            });
         }
         self.counts.packets_in += count as u64;
         Ok(self.received.len())
@@ -205,40 +235,34 @@ impl Socket {
         for (slice, message) in slices.iter_mut().zip(outbox.iter()) {
             *slice = [IoSlice::new(&messages[*message])];
         }
-        let total = outbox.len();
+        let before = counts.packets_out;
         let mut done = 0;
-        let mut left = 0;
-        while done < total {
+        while done < outbox.len() {
+            let (first, to) = (&messages[outbox[done]], addresses[done]);
+            let mut note = |datagram: &[u8], sent| counts.note(too_long, to, datagram, sent);
+            let rest = outbox[done..].iter();
+            let end = done + rest.take_while(|it| !is_train(&messages[**it])).count();
+            if end == done {
+                counted(|| send_train(&*socket, to.as_ref(), first, note));
+                done += 1;
+                continue;
+            }
             let fd = socket.as_raw_fd();
-            let waiting = (slices[done..total].iter(), &addresses[done..total]);
+            let waiting = (slices[done..end].iter(), &addresses[done..end]);
             match counted(|| sendmmsg(fd, send, waiting.0, waiting.1, [], MsgFlags::MSG_DONTWAIT)) {
                 Ok(results) => {
                     let sent = results.count();
                     done += sent;
-                    left += sent;
+                    counts.packets_out += sent as u64;
                 }
                 Err(Errno::EINTR) => {}
-                // The protocol tolerates loss, and waiting here would stop heartbeats, too.
-                Err(Errno::EAGAIN | Errno::ENOBUFS) => {
-                    counts.send_full += (total - done) as u64;
-                    done = total;
-                }
-                Err(Errno::EMSGSIZE) => {
-                    let message = messages[outbox[done]].clone();
-                    too_long.extend(addresses[done].and_then(address).map(|to| (to, message)));
-                    done += 1;
-                }
                 Err(errno) => {
-                    tracing::debug!(
-                        "sending to {:?}: {errno}",
-                        addresses[done].and_then(address)
-                    );
-                    counts.send_failed += 1;
+                    note(first, Err(errno));
                     done += 1;
                 }
             }
         }
-        counts.packets_out += left as u64;
+        let left = (counts.packets_out - before) as usize;
         self.outbox.clear();
         self.addresses.clear();
         self.composed = 0;
@@ -279,7 +303,7 @@ fn address(storage: SockaddrStorage) -> Option<SocketAddr> {
 
 #[cfg(test)]
 mod tests {
-    use electrode_vr::GroupId;
+    use electrode_vr::{GroupId, Token};
     use electrode_wire::{Cookie, Envelope, FLAG_PACKS, Question, encode_challenge};
 
     use super::*;
@@ -351,7 +375,8 @@ mod tests {
         let mut sent = Vec::new();
         for (number, to) in [(1, to), (2, to), (3, elsewhere), (4, to)] {
             let mut answer = Vec::new();
-            encode_challenge(&envelope, Question::default(), Cookie(number), &mut answer);
+            let question = Question::registration(Token(number));
+            encode_challenge(&envelope, question, Cookie(1), &mut answer);
             sender.compose(|message| message.clone_from(&answer));
             if !sender.join(&to) {
                 sender.send_to(to);

@@ -1,6 +1,7 @@
 //! The body of the fuzz target, which the bounded test in `tests/round_trip.rs` uses as well.
 
 use electrode_wire::header::VERSION;
+use electrode_wire::pack::unpack;
 use electrode_wire::part::{PartPacket, decode_part, encode_missing, encode_part};
 use electrode_wire::{HEADER_BYTES, Key, check, encode};
 
@@ -20,6 +21,9 @@ pub(crate) fn decode(data: &[u8]) {
     let mut dressed = data.to_vec();
     dressed[..4].copy_from_slice(b"ELCT");
     dressed[4] = VERSION;
+    // As a pack, whose first message is short.
+    dressed[73..76].fill(0);
+    unpack(&dressed, whole);
     let body = u32::try_from(data.len() - HEADER_BYTES).unwrap_or(u32::MAX);
     dressed[72..76].copy_from_slice(&body.to_le_bytes());
     // Clients' messages are signed without a key.

@@ -12,7 +12,7 @@ use electrode_client::session::Done;
 use electrode_client::{ClientKey, RequestError};
 use electrode_parts::{Parts, SMALL};
 use electrode_vr::{ReplicaId, Time};
-use electrode_wire::pack::messages;
+use electrode_wire::pack::unpack;
 use electrode_wire::part::is_part;
 use electrode_wire::{HEADER_BYTES, Key, decode_challenge, decode_reply_by, encode_request};
 
@@ -208,11 +208,11 @@ impl Clients {
             return;
         };
         if !is_part(bytes) {
-            return messages(bytes).for_each(|message| self.on_message(now, from, message));
+            return unpack(bytes, |message| self.on_message(now, from, message));
         }
         let message = self.parts.receive(now, from, bytes).map(Cow::into_owned);
         if let Some(message) = message {
-            self.on_message(now, from, &message);
+            unpack(&message, |message| self.on_message(now, from, message));
         }
     }
 

@@ -8,7 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use electrode_client::datagrams::never_fragment;
-use electrode_wire::pack::join;
+use electrode_client::train::send_train;
+use electrode_wire::pack::{is_train, join};
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, ppoll};
 use nix::sys::prctl::set_timerslack;
@@ -45,6 +46,9 @@ pub(super) struct Sender {
     datagrams: [Vec<u8>; BATCH],
     to: [Option<SockaddrStorage>; BATCH],
     waiting: usize,
+    /// The messages in the datagrams that wait. They are counted, and not the datagrams, so that the
+    /// primary works on one batch while the next is made.
+    messages: usize,
     /// Datagrams that the system has refused as too long for the interface, since the last call of
     /// `take_too_long`.
     too_long: Vec<(usize, Vec<u8>)>,
@@ -79,6 +83,7 @@ pub(super) fn open(replicas: &[SocketAddr], slot: usize) -> io::Result<(Receiver
         datagrams: [const { Vec::new() }; BATCH],
         to: [None; BATCH],
         waiting: 0,
+        messages: 0,
         too_long: Vec::new(),
     };
     Ok((receiver, sender))
@@ -144,9 +149,10 @@ impl Receiver {
 impl Sender {
     /// Adds a datagram to the batch, which is sent when it is full or at [`Sender::flush`].
     pub(super) fn push(&mut self, replica: usize, write: impl FnOnce(&mut Vec<u8>)) {
-        if self.waiting == BATCH {
+        if self.messages == BATCH {
             self.flush();
         }
+        self.messages += 1;
         write(&mut self.datagrams[self.waiting]);
         self.to[self.waiting] = Some(self.replicas[replica]);
         self.waiting += 1;
@@ -171,11 +177,24 @@ impl Sender {
     /// Sends the batch. Datagrams that the system refuses are lost, as they might be on any
     /// network. The sessions send them again.
     pub(super) fn flush(&mut self) {
+        let slices: [[IoSlice<'_>; 1]; BATCH] =
+            std::array::from_fn(|index| [IoSlice::new(&self.datagrams[index])]);
         let mut first = 0;
         while first < self.waiting {
-            let slices: [[IoSlice<'_>; 1]; BATCH] =
-                std::array::from_fn(|index| [IoSlice::new(&self.datagrams[index])]);
-            let range = first..self.waiting;
+            let (datagram, to) = (&self.datagrams[first], self.to[first]);
+            let mut note = |datagram: &[u8], sent| {
+                if sent == Err(Errno::EMSGSIZE) {
+                    let to = self.replicas.iter().position(|of| Some(*of) == to);
+                    self.too_long.extend(to.map(|to| (to, datagram.to_vec())));
+                }
+            };
+            let rest = self.datagrams[first..self.waiting].iter();
+            let range = first..first + rest.take_while(|it| !is_train(it)).count();
+            if range.is_empty() {
+                send_train(&self.socket, to.as_ref(), datagram, note);
+                first += 1;
+                continue;
+            }
             let sent = sendmmsg(
                 self.socket.as_raw_fd(),
                 &mut self.headers,
@@ -187,20 +206,14 @@ impl Sender {
             first += match sent {
                 Ok(sent) => sent.count().max(1),
                 Err(Errno::EINTR) => 0,
-                Err(Errno::EMSGSIZE) => {
-                    let to = self
-                        .replicas
-                        .iter()
-                        .position(|of| Some(*of) == self.to[first]);
-                    let datagram = self.datagrams[first].clone();
-                    self.too_long.extend(to.map(|to| (to, datagram)));
+                // The first datagram can't be sent, but the others may be.
+                Err(errno) => {
+                    note(datagram, Err(errno));
                     1
                 }
-                // The first datagram can't be sent, but the others may be.
-                Err(_) => 1,
             };
         }
-        self.waiting = 0;
+        (self.waiting, self.messages) = (0, 0);
     }
 }
 

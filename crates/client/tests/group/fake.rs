@@ -14,7 +14,7 @@ use electrode_vr::{
     ClientId, Context, GroupId, OpNumber, Reply, RequestNumber, StateMachine, Time, Token,
     UnixTime, View,
 };
-use electrode_wire::pack::{join, messages};
+use electrode_wire::pack::{datagrams, join, unpack};
 use electrode_wire::{Envelope, FLAG_PACKS, Key, Packet, Question, decode, encode_reply};
 
 /// Faults; numbers are percentages of datagrams.
@@ -193,9 +193,11 @@ fn serve(index: u8, replicas: usize, socket: &UdpSocket, state: &Mutex<State>, s
         state.datagrams += 1;
         let packs = !state.trouble.no_packs;
         let replies: Vec<Vec<u8>> = if packs {
-            let answers =
-                messages(&whole).flat_map(|message| state.answer(message, index, replicas));
-            answers.collect()
+            let mut answers = Vec::new();
+            unpack(&whole, |message| {
+                answers.extend(state.answer(message, index, replicas))
+            });
+            answers
         } else {
             state.answer(&whole, index, replicas)
         };
@@ -206,15 +208,15 @@ fn serve(index: u8, replicas: usize, socket: &UdpSocket, state: &Mutex<State>, s
             }
         }
         drop(whole);
-        for datagram in waiting {
+        for datagram in waiting.iter().flat_map(|it| datagrams(it)) {
             let lost = state.trouble.lost;
             if state.chance(lost) {
                 continue;
             }
-            if parts.fits(now, from, &datagram) {
-                let _ = socket.send_to(&datagram, from);
+            if parts.fits(now, from, datagram) {
+                let _ = socket.send_to(datagram, from);
             } else {
-                parts.send(now, from, &datagram);
+                parts.send(now, from, datagram);
             }
         }
     }
