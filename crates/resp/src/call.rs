@@ -13,16 +13,16 @@ pub struct Call {
     /// Where each of them ends.
     ends: Vec<usize>,
     /// The room that it takes if it is long.
-    leases: Arc<Vec<Lease>>,
+    leases: Option<Arc<Vec<Lease>>>,
 }
 
 impl Call {
     /// Copies words; `None` if there are none.
-    pub fn new<'a>(words: impl Iterator<Item = &'a [u8]>) -> Option<Call> {
+    pub fn new<'a>(words: impl Iterator<Item = &'a [u8]> + Clone) -> Option<Call> {
         let mut call = Call {
-            bytes: Vec::new(),
+            bytes: Vec::with_capacity(words.clone().map(<[u8]>::len).sum()),
             ends: Vec::new(),
-            leases: Arc::default(),
+            leases: None,
         };
         for word in words {
             call.bytes.extend(word);
@@ -35,7 +35,7 @@ impl Call {
     #[must_use]
     pub fn in_room(self, leases: Vec<Lease>) -> Call {
         Call {
-            leases: Arc::new(leases),
+            leases: (!leases.is_empty()).then(|| Arc::new(leases)),
             ..self
         }
     }
@@ -43,7 +43,7 @@ impl Call {
     /// Whether it has room of its own.
     #[must_use]
     pub fn has_room(&self) -> bool {
-        !self.leases.is_empty()
+        self.leases.is_some()
     }
 
     /// The words.

@@ -24,9 +24,9 @@ use crate::scripts;
 /// Most ops of a lane under way at a time. Both lanes together stay below the client's window.
 const UNDER_WAY: usize = 8;
 
-/// Requests are put together up to this size, in bytes: such an op fits into a packet, so that the
-/// kernel programs can take it.
-const GATHERED_BYTES: usize = 1200;
+/// Requests are put together up to this size, in bytes: the kernel programs still take such an op, in
+/// slices.
+const GATHERED_BYTES: usize = 10_000;
 
 /// How long this replica may take to execute an op that the group has decided.
 const BEHIND: Duration = Duration::from_secs(2);

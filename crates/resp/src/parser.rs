@@ -155,7 +155,7 @@ impl Parser {
     }
 
     /// The arguments of the command that [`Parser::advance`] found last, its name first.
-    pub fn arguments(&self) -> impl ExactSizeIterator<Item = &[u8]> {
+    pub fn arguments(&self) -> impl ExactSizeIterator<Item = &[u8]> + Clone {
         let input = &self.input;
         self.arguments.iter().map(|place| &input[place.clone()])
     }

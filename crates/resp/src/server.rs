@@ -1,6 +1,7 @@
 //! The front on TCP: a task for each connection, on smol's global executor, whose thread is never
 //! the replica's.
 
+use std::cell::RefCell;
 use std::io::{self, Write as _};
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
@@ -206,11 +207,16 @@ async fn receive(
     connection: &mut Connection,
     unsent: &mut Unsent,
 ) -> io::Result<bool> {
+    // A client that waited for its answer has hardly sent more since it got it.
+    let mut may_have_input = !stream.is_drained();
     loop {
-        match read(stream, connection) {
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-            read => return read,
+        if may_have_input {
+            match read(stream, connection) {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                read => return read,
+            }
         }
+        may_have_input = true;
         let sends = !unsent.write(stream)?;
         let until = connection.arrives_until();
         let ready = async {
@@ -232,17 +238,23 @@ async fn receive(
             Err(io::ErrorKind::TimedOut.into())
         };
         if smol::future::or(smol::future::or(ready, bell), too_slow).await? {
+            // A bell that rings all the time must not keep the client from being heard.
+            stream.expect_input();
             return Ok(true);
         }
     }
 }
 
-/// The buffer is on the stack, so that an idle connection has none.
+/// The buffer is the thread's, so that an idle connection has none.
 fn read(stream: &mut Stream, connection: &mut Connection) -> io::Result<bool> {
-    let mut buffer = [0; READ_BYTES];
-    let length = stream.read(&mut buffer)?;
-    connection.receive(&buffer[..length]);
-    Ok(length > 0)
+    thread_local! {
+        static BUFFER: RefCell<Vec<u8>> = RefCell::new(vec![0; READ_BYTES]);
+    }
+    BUFFER.with_borrow_mut(|buffer| {
+        let length = stream.read(buffer)?;
+        connection.receive(&buffer[..length]);
+        Ok(length > 0)
+    })
 }
 
 /// Bytes that the kernel hasn't taken yet.

@@ -16,11 +16,16 @@ pub(crate) struct Stream {
     socket: Async<TcpStream>,
     /// `None`: the connection isn't encrypted.
     tls: Option<Session>,
+    drained: bool,
 }
 
 impl Stream {
     pub(crate) fn new(socket: Async<TcpStream>, tls: Option<Session>) -> Stream {
-        Stream { socket, tls }
+        Stream {
+            socket,
+            tls,
+            drained: false,
+        }
     }
 
     /// Waits until the connection is encrypted, if it is to be.
@@ -58,8 +63,23 @@ impl Stream {
         let mut socket = self.socket.get_ref();
         match &mut self.tls {
             Some(tls) => tls.read(socket, buffer),
-            None => socket.read(buffer),
+            None => {
+                let length = socket.read(buffer)?;
+                self.drained = length < buffer.len();
+                Ok(length)
+            }
         }
+    }
+
+    /// Whether the last read took all that there was. Then [`Stream::readable`] tells of more. With
+    /// encryption it doesn't, since the session keeps bytes of its own.
+    pub(crate) fn is_drained(&self) -> bool {
+        self.drained
+    }
+
+    /// Forgets that the last read took all.
+    pub(crate) fn expect_input(&mut self) {
+        self.drained = false;
     }
 
     /// Sends some of the bytes, and returns their number.
