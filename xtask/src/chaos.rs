@@ -17,24 +17,34 @@ pub(crate) fn run(arguments: &[OsString]) -> Result<()> {
 
 /// The same for figures, with the release profile.
 pub(crate) fn figures(arguments: &[OsString]) -> Result<()> {
-    build_and_run("release", &[&["figures".into()], arguments].concat())
+    let has = |word: &str| arguments.iter().any(|argument| argument == word);
+    let mut all = [&["figures".into()], arguments].concat();
+    if has("clients") && !has("--other") {
+        all.extend(previous("release")?);
+    }
+    build_and_run("release", &all)
 }
 
 /// The release before this one, and its commit.
 const PREVIOUS: (&str, &str) = ("0.1.0", "8659da8");
 
-/// As [`run`], with the previous release in half of the replicas. It is built from the history, once.
+/// As [`run`], with the previous release in half of the replicas.
 pub(crate) fn upgrade(arguments: &[OsString]) -> Result<()> {
+    build_and_run("ci", &[&previous("ci")?, arguments].concat())
+}
+
+/// The arguments that name the previous release. It is built from the history, once.
+fn previous(profile: &str) -> Result<[OsString; 2]> {
     let (release, commit) = PREVIOUS;
     let folder = target()?.join("releases").join(release);
-    let binary = folder.join("target/ci/electrode");
+    let binary = folder.join("target").join(profile).join("electrode");
     if !binary.exists() {
         let tree = folder.join("tree");
         export(commit, &tree)?;
         let built = cargo()
             .current_dir(&tree)
             .env("CARGO_TARGET_DIR", folder.join("target"))
-            .args(["build", "--quiet", "--locked", "--profile", "ci"])
+            .args(["build", "--quiet", "--locked", "--profile", profile])
             .args(["--package", "electrode-cli"])
             .status()
             .context("starting cargo build")?;
@@ -42,8 +52,7 @@ pub(crate) fn upgrade(arguments: &[OsString]) -> Result<()> {
             return Err(CargoFailed::new("build of the previous release").into());
         }
     }
-    let other = ["--other".into(), binary.into_os_string()];
-    build_and_run("ci", &[&other, arguments].concat())
+    Ok(["--other".into(), binary.into_os_string()])
 }
 
 fn build_and_run(profile: &str, arguments: &[OsString]) -> Result<()> {

@@ -84,7 +84,7 @@ struct Chaos {}
 #[argh(subcommand, name = "upgrade")]
 struct Upgrade {}
 
-/// measure real groups: disk, failover, loss, overload (more: cargo xtask figures --help)
+/// measure real groups: clients, disk, failover, loss, overload, sizes, state, store (more: cargo xtask figures --help)
 #[derive(FromArgs, Debug)]
 #[argh(subcommand, name = "figures")]
 struct Figures {}

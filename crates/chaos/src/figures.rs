@@ -1,9 +1,11 @@
 //! Figures: real groups in different settings, measured alternately in one run, as a table. They
 //! assert nothing about time. Run by `cargo xtask figures NAME`.
 
+mod clients;
 mod disk;
 mod etcd;
 mod failover;
+mod grpc;
 mod load;
 mod loss;
 mod measured;
@@ -34,6 +36,7 @@ type Measure = fn(&Options) -> Result<Table>;
 
 /// The figures.
 const FIGURES: &[(&str, Measure)] = &[
+    ("clients", clients::measure),
     ("disk", disk::measure),
     ("failover", failover::measure),
     ("loss", loss::measure),
@@ -43,7 +46,8 @@ const FIGURES: &[(&str, Measure)] = &[
     ("store", store::measure),
 ];
 
-/// measure real groups in network namespaces. disk: on disk, one disk at a time takes 200 ms for a sync, and the primary's hangs; failover:
+/// measure real groups in network namespaces. clients: one process with many requests in flight, beside the previous release;
+/// disk: on disk, one disk at a time takes 200 ms for a sync, and the primary's hangs; failover:
 /// kill -9 of the primary, 8 clients, with little memory and with much, plain and accelerated; loss: 5 % of all packets lost,
 /// values of 20 kB, 4 clients, against none lost; overload: four busy loops for each core, 32 clients, plain and accelerated, and etcd if it is installed;
 /// sizes: values of 64 bytes to 4 KiB, plain and accelerated, 32 clients and one;
@@ -54,7 +58,7 @@ pub(crate) struct Options {
     /// which figure
     #[argh(positional)]
     name: String,
-    /// how long each setting is measured, each time (default: 2 after each kill of failover and for sizes, 60 for overload,
+    /// how long each setting is measured, each time (default: 2 after each kill of failover and for clients and sizes, 60 for overload,
     /// otherwise 5)
     #[argh(option)]
     seconds: Option<u64>,
@@ -74,6 +78,9 @@ pub(crate) struct Options {
     /// the replicas' binary (default: `electrode` beside this one)
     #[argh(option)]
     binary: Option<PathBuf>,
+    /// clients: the binary to compare with; `cargo xtask` builds the previous release for it
+    #[argh(option)]
+    other: Option<PathBuf>,
 }
 
 impl Options {

@@ -31,6 +31,8 @@ pub(crate) struct Start {
     pub(crate) clock_ahead_s: u32,
     /// Mebibytes of unused memory that its process holds.
     pub(crate) ballast_mib: u32,
+    /// Whether its state machine only echoes, instead of the store.
+    pub(crate) null: bool,
 }
 
 impl Start {
@@ -39,6 +41,7 @@ impl Start {
         programs: "all",
         clock_ahead_s: 0,
         ballast_mib: 0,
+        null: false,
     };
 }
 
@@ -140,6 +143,11 @@ impl Group {
         Ok(group)
     }
 
+    /// The configuration file.
+    pub(crate) fn config(&self) -> PathBuf {
+        self.scratch.join("config.txt")
+    }
+
     /// Number of replicas.
     pub(crate) fn len(&self) -> usize {
         self.replicas.len()
@@ -156,6 +164,7 @@ impl Group {
             .open(&log)
             .with_context(|| format!("opening {}", log.display()))?;
         let state_dir = state_dir(&self.scratch, index);
+        let config = self.config();
         let mut all = self.replicas.iter().enumerate();
         let another_has_it = all.any(|(at, replica)| at != index && replica.is_other);
         let replica = &mut self.replicas[index];
@@ -177,7 +186,7 @@ impl Group {
             .args(["--interface", replica.host.interface()])
             .args(["--durability", self.kind.durability.as_str()])
             .arg("--config")
-            .arg(self.scratch.join("config.txt"))
+            .arg(config)
             .arg("--state-dir")
             .arg(state_dir)
             .env("RUST_BACKTRACE", "0")
@@ -186,6 +195,9 @@ impl Group {
             .stderr(log);
         if self.kind.read_leases {
             command.arg("--read-leases");
+        }
+        if start.null {
+            command.args(["--app", "null"]);
         }
         if start.ballast_mib > 0 {
             command.args(["--ballast-mib", &start.ballast_mib.to_string()]);

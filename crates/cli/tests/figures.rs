@@ -39,6 +39,18 @@ fn the_figure_of_failovers_kills_primaries_plainly_and_accelerated() {
 }
 
 #[test]
+fn the_figure_of_clients_compares_two_builds() {
+    if !root_or_skip("the figure `clients`") {
+        return;
+    }
+    let rows = rows("clients", &["--other", env!("CARGO_BIN_EXE_electrode")]);
+    assert_eq!(column(&rows, "in flight"), [1.0, 64.0, 256.0, 64.0, 256.0]);
+    for row in &rows {
+        assert!(row["this"].as_f64().unwrap() > 0.0, "{row}");
+    }
+}
+
+#[test]
 fn the_figure_of_losses_has_a_line_for_each_share() {
     if !root_or_skip("the figure `loss`") {
         return;

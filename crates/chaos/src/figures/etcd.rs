@@ -1,20 +1,19 @@
 //! A group of etcd under the same load, for comparison, if etcd is installed. Its data is in memory
 //! (`/dev/shm`), and its settings are its defaults.
-//!
-//! Clients use its JSON gateway (etcd's documentation, "gRPC gateway"), which costs it more than its
-//! own protocol would. So its rate says little, and its elections and gaps are what is compared.
+//! Clients use its own protocol, gRPC.
 
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 use electrode_lab::{Child, Host, Lab};
 use tempfile::TempDir;
 
+use super::grpc::{Channel, with_length};
 use super::measured::REPLICAS;
 
 const CLIENT_PORT: u16 = 2379;
@@ -111,11 +110,9 @@ impl Etcd {
     /// A client that puts a value under a key of its own.
     pub(super) fn connect(&self, number: usize) -> Result<Client> {
         let host = self.client.clone();
-        // Keys and values travel in base64. These are such texts already: six and 66 bytes.
-        let body = format!(
-            r#"{{"key":"key{number:05}","value":"{}"}}"#,
-            "BwcH".repeat(22)
-        );
+        let key = with_length(format!("key-{number:05}").as_bytes());
+        // A PutRequest has the key as its field 1, and the value as its field 2.
+        let body = [vec![0x0a], key, vec![0x12], with_length(&[7; 64])].concat();
         Ok(Client {
             host,
             addresses: self.addresses.clone(),
@@ -153,8 +150,8 @@ pub(super) struct Client {
     host: Host,
     addresses: Vec<SocketAddr>,
     at: usize,
-    connection: Option<BufReader<TcpStream>>,
-    body: String,
+    connection: Option<Channel>,
+    body: Vec<u8>,
 }
 
 impl Client {
@@ -181,18 +178,11 @@ impl Client {
             Some(connection) => connection,
             None => {
                 let stream = self.host.in_namespace(|| connect(address))??;
-                self.connection.insert(BufReader::new(stream))
+                self.connection
+                    .insert(Channel::new(stream, "/etcdserverpb.KV/Put"))
             }
         };
-        let request = format!(
-            "POST /v3/kv/put HTTP/1.1\r\nHost: {address}\r\nContent-Length: {}\r\n\r\n{}",
-            self.body.len(),
-            self.body
-        );
-        connection.get_mut().write_all(request.as_bytes())?;
-        let length = read_head(connection)?.context("an answer without a length")?;
-        std::io::copy(&mut connection.take(length), &mut std::io::sink())?;
-        Ok(())
+        connection.call(&self.body)
     }
 }
 
@@ -203,34 +193,12 @@ fn connect(address: SocketAddr) -> std::io::Result<TcpStream> {
     Ok(stream)
 }
 
-/// Reads the head of an answer; returns the length of its body, if it is told.
-fn read_head(connection: &mut BufReader<TcpStream>) -> Result<Option<u64>> {
-    let mut line = String::new();
-    connection.read_line(&mut line)?;
-    if line.split(' ').nth(1) != Some("200") {
-        bail!("etcd answers {line:?}");
-    }
-    let mut length = None;
-    loop {
-        line.clear();
-        if connection.read_line(&mut line)? <= "\r\n".len() {
-            return Ok(length);
-        }
-        if let Some((name, value)) = line.split_once(':')
-            && name.eq_ignore_ascii_case("content-length")
-        {
-            length = Some(value.trim().parse()?);
-        }
-    }
-}
-
-/// A page, on a connection that is closed behind it.
+/// A page with its head, on a connection that is closed behind it.
 fn get(address: SocketAddr, path: &str) -> Result<String> {
-    let mut connection = BufReader::new(connect(address)?);
+    let mut connection = connect(address)?;
     // A server of HTTP/1.0 sends no chunks.
     let request = format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n");
-    connection.get_mut().write_all(request.as_bytes())?;
-    read_head(&mut connection)?;
+    connection.write_all(request.as_bytes())?;
     let mut text = String::new();
     connection.read_to_string(&mut text)?;
     Ok(text)

@@ -81,9 +81,7 @@ pub(super) fn measure(options: &Options) -> Result<Table> {
     }
     let etcd = Etcd::start()?;
     let notes = match etcd {
-        Some(_) => {
-            "etcd has its own time-outs (an election after 1 s), and is asked by its JSON gateway."
-        }
+        Some(_) => "etcd has its own time-outs (an election after 1 s).",
         None => "etcd isn't installed (Debian package etcd-server), so it isn't measured.",
     };
     settings.extend(etcd.map(|etcd| (Setting::Etcd(etcd), outcomes())));

@@ -269,11 +269,9 @@ pub(super) fn measure(options: &Options) -> Result<Table> {
         None => notes.push("Redis isn't installed (Debian package redis-tools).".to_owned()),
     }
     let etcd = Etcd::start()?;
-    notes.push(match etcd {
-        Some(_) => "etcd is asked by its JSON gateway, which costs it more than its own protocol."
-            .to_owned(),
-        None => "etcd isn't installed (Debian package etcd-server).".to_owned(),
-    });
+    if etcd.is_none() {
+        notes.push("etcd isn't installed (Debian package etcd-server).".to_owned());
+    }
     let mut rates: Vec<(String, &str, usize, Vec<f64>)> = Vec::new();
     let mut note = |name: &str, work: &'static str, pipeline: usize, rate: f64| {
         eprintln!("{name}, {work}, {pipeline} at a time: {rate:.0}/s");
