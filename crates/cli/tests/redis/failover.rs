@@ -16,7 +16,8 @@ const WRITES: usize = 100;
 /// acknowledged. A key whose outcome isn't known is given up.
 const PYTHON: &str = r#"
 import sys, redis, redis.sentinel
-sentinel = redis.sentinel.Sentinel([("127.0.0.1", int(port)) for port in sys.argv[1:]], socket_timeout=1)
+from urllib.parse import urlsplit
+sentinel = redis.sentinel.Sentinel([(url.hostname, url.port) for url in map(urlsplit, sys.argv[1:])], socket_timeout=1)
 master = sentinel.master_for("mymaster", socket_timeout=10)
 number = 0
 while True:
@@ -31,12 +32,12 @@ while True:
 /// The same with the addresses alone, one after the other.
 const NODE: &str = r#"
 const { createClient } = require("redis");
-const ports = process.argv.slice(1);
+const urls = process.argv.slice(1);
 (async () => {
   let number = 0;
   for (let at = 0; ; at++) {
-    const socket = { port: ports[at % ports.length], connectTimeout: 1000, reconnectStrategy: () => new Error("gone") };
-    const client = createClient({ socket });
+    const socket = { connectTimeout: 1000, reconnectStrategy: () => new Error("gone") };
+    const client = createClient({ url: urls[at % urls.length], socket });
     client.on("error", () => {});
     try {
       await client.connect();
@@ -139,7 +140,7 @@ fn program(
     if !debian::has(&[library]) {
         return writer.count.store(usize::MAX, Ordering::Relaxed);
     }
-    let child = command.args(group.ports()).stdout(Stdio::piped()).spawn();
+    let child = command.args(group.urls()).stdout(Stdio::piped()).spawn();
     let mut child = child.unwrap();
     let lines = BufReader::new(child.stdout.take().unwrap()).lines();
     for line in lines {
@@ -156,7 +157,10 @@ type Program = fn(Addresses, &mut Writer<'_>, &AtomicBool);
 
 #[test]
 fn no_acknowledged_write_is_lost_when_the_primary_is_killed() {
-    let mut group = Group::start();
+    Group::on_hosts(write_through_a_failover);
+}
+
+fn write_through_a_failover(mut group: Group) {
     let programs: [(&str, Program); 5] = [
         ("rust", rust),
         ("rust-too", rust),

@@ -1,5 +1,4 @@
-//! Three replicas on loopback that speak Redis's protocol, each the shipped binary in its own
-//! process. This needs no root.
+//! Three replicas that speak Redis's protocol, each the shipped binary in its own process.
 
 use std::fs::{self, File};
 use std::net::{SocketAddr, TcpListener, UdpSocket};
@@ -7,6 +6,7 @@ use std::process::{Child, Command, Output, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use electrode_lab::{Host, Lab, root_or_skip};
 use tempfile::TempDir;
 
 /// A limit for steps that may be slow on a busy machine.
@@ -21,15 +21,16 @@ impl Addresses {
         format!("redis://{}", self.0[index])
     }
 
-    /// The ports, as programs get them for arguments.
-    pub(crate) fn ports(self) -> [String; 3] {
-        self.0.map(|address| address.port().to_string())
+    /// All of them, as programs get them for arguments.
+    pub(crate) fn urls(self) -> [String; 3] {
+        [0, 1, 2].map(|index| self.url(index))
     }
 
     /// Runs `redis-cli` against a replica.
     pub(crate) fn redis_cli(self, index: usize, arguments: &[&str]) -> Output {
         let output = Command::new("redis-cli")
-            .args(["-p", &self.ports()[index]])
+            .args(["-h", &self.0[index].ip().to_string()])
+            .args(["-p", &self.0[index].port().to_string()])
             .args(arguments)
             .stdin(Stdio::null())
             .output();
@@ -59,36 +60,63 @@ impl Group {
         group
     }
 
+    /// Runs a test against an accelerated group, with a namespace for each replica and one for the
+    /// clients. Without root the group is on loopback.
+    pub(crate) fn on_hosts(test: impl FnOnce(Group) + Send) {
+        if !root_or_skip("namespaces and the fast path; the group is on loopback instead") {
+            return test(Group::start());
+        }
+        let lab = Lab::new("redis").unwrap();
+        let hosts = ["r0", "r1", "r2"].map(|name| lab.host(name).unwrap());
+        let at = |port| hosts.each_ref().map(|it| SocketAddr::new(it.ip(), port));
+        let group = Group::begin_at([7077, 6379, 9100].map(at), &hosts, &[]);
+        let test = || {
+            (0..3).for_each(|index| group.wait_for(index));
+            test(group);
+        };
+        lab.host("client").unwrap().in_namespace(test).unwrap();
+    }
+
     /// Starts the replicas, and doesn't wait for them.
     pub(crate) fn begin(arguments: &[&str]) -> Group {
-        let directory = tempfile::tempdir().unwrap();
         // These ports are free now. The sockets are closed before the replicas bind the ports.
         let sockets = [0; 3].map(|_| UdpSocket::bind("127.0.0.1:0").unwrap());
-        let lines = sockets.map(|socket| format!("replica {}\n", socket.local_addr().unwrap()));
-        fs::write(
-            directory.path().join("config.txt"),
-            format!("f 1\n{}", lines.concat()),
-        )
-        .unwrap();
-        let listeners = [0; 3].map(|_| TcpListener::bind("127.0.0.1:0").unwrap());
-        let pages = [0; 3].map(|_| TcpListener::bind("127.0.0.1:0").unwrap());
+        let replicas = sockets.map(|socket| socket.local_addr().unwrap());
+        let listeners = [0; 2].map(|_| [0; 3].map(|_| TcpListener::bind("127.0.0.1:0").unwrap()));
+        let [resp, pages] = listeners.map(|three| three.map(|it| it.local_addr().unwrap()));
+        Group::begin_at([replicas, resp, pages], &[], arguments)
+    }
+
+    fn begin_at(
+        [replicas, resp, pages]: [[SocketAddr; 3]; 3],
+        hosts: &[Host],
+        arguments: &[&str],
+    ) -> Group {
+        let directory = tempfile::tempdir().unwrap();
+        let lines = replicas.map(|address| format!("replica {address}\n"));
+        fs::write(directory.path().join("config.txt"), lines.concat()).unwrap();
         let mut group = Group {
-            pages: pages.map(|listener| listener.local_addr().unwrap()),
-            addresses: Addresses(listeners.map(|listener| listener.local_addr().unwrap())),
+            pages,
+            addresses: Addresses(resp),
             directory,
             replicas: Vec::new(),
         };
         for index in 0..3 {
-            let replica = group.spawn(index, arguments);
+            let replica = match hosts.get(index) {
+                Some(host) => host
+                    .in_namespace(|| group.spawn(index, "all", arguments))
+                    .unwrap(),
+                None => group.spawn(index, "none", arguments),
+            };
             group.replicas.push(Some(replica));
         }
         group
     }
 
-    fn spawn(&self, index: usize, arguments: &[&str]) -> Child {
+    fn spawn(&self, index: usize, accelerate: &str, arguments: &[&str]) -> Child {
         let log = File::create(self.directory.path().join(format!("{index}.log"))).unwrap();
         self.electrode("replica")
-            .args(["--index", &index.to_string(), "--accelerate", "none"])
+            .args(["--index", &index.to_string(), "--accelerate", accelerate])
             .args(["--metrics", &self.pages[index].to_string()])
             .args([
                 "--resp",
@@ -166,10 +194,14 @@ impl Group {
     /// Kills the primary as `kill -9` does, and returns its index.
     pub(crate) fn kill_primary(&mut self) -> usize {
         let primary = self.primary();
-        let mut replica = self.replicas[primary].take().expect("it runs");
+        self.kill(primary);
+        primary
+    }
+
+    pub(crate) fn kill(&mut self, index: usize) {
+        let mut replica = self.replicas[index].take().expect("it runs");
         replica.kill().unwrap();
         replica.wait().unwrap();
-        primary
     }
 }
 

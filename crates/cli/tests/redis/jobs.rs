@@ -12,7 +12,7 @@ const JOBS: usize = 100;
 /// Executes jobs at one replica, for ever.
 const WORKER: &str = r#"
 import sys, redis, rq
-connection = redis.Redis(port=int(sys.argv[1]))
+connection = redis.from_url(sys.argv[1])
 rq.SimpleWorker([rq.Queue(connection=connection)], connection=connection).work(logging_level="ERROR")
 "#;
 
@@ -21,8 +21,8 @@ const CLIENT: &str = r#"
 import sys, redis, rq
 number = 0
 while True:
-    for port in sys.argv[1:]:
-        queue = rq.Queue(connection=redis.Redis(port=int(port), socket_timeout=10))
+    for url in sys.argv[1:]:
+        queue = rq.Queue(connection=redis.from_url(url, socket_timeout=10))
         try:
             while True:
                 number += 1
@@ -34,7 +34,7 @@ while True:
 /// Waits for the results of these jobs.
 const RESULTS: &str = r#"
 import sys, time, redis, rq.job
-connection = redis.Redis(port=int(sys.argv[1]))
+connection = redis.from_url(sys.argv[1])
 end = time.time() + 60
 for line in sys.argv[2:]:
     job, number = line.split()
@@ -49,14 +49,17 @@ fn rq_executes_every_acknowledged_job_when_the_primary_is_killed() {
     if !debian::has(&[debian::REDIS_PY, debian::RQ]) {
         return;
     }
-    let mut group = Group::start();
+    Group::on_hosts(work_through_a_failover);
+}
+
+fn work_through_a_failover(mut group: Group) {
     let primary = group.primary();
-    let ports = group.addresses.ports();
-    let other = &ports[(primary + 1) % 3];
+    let urls = group.addresses.urls();
+    let other = &urls[(primary + 1) % 3];
     let mut worker = debian::python(WORKER).arg(other).spawn().unwrap();
     let client = debian::python(CLIENT)
-        .arg(&ports[primary])
-        .args(&ports)
+        .arg(&urls[primary])
+        .args(&urls)
         .stdout(Stdio::piped())
         .spawn();
     let mut client = client.unwrap();

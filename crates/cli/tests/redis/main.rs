@@ -113,3 +113,13 @@ fn the_rust_client_runs_pipelines_and_transactions() {
     let done: Option<(String,)> = transaction.query(&mut two).unwrap();
     assert_eq!(done, Some(("OK".to_owned(),)));
 }
+
+#[test]
+fn the_transactions_of_retwis_are_executed_and_verified() {
+    let group = Group::start();
+    let words = "--op retwis --keys 100 --clients 4 --requests 200 --json".split(' ');
+    let output = group.electrode("bench").args(words).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    let report: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+    assert_eq!(report["requests"], 200);
+}

@@ -115,7 +115,10 @@ fn client(
 
 #[test]
 fn registers_are_linearizable_when_the_primary_is_killed() {
-    let mut group = Group::start();
+    Group::on_hosts(check_a_failover);
+}
+
+fn check_a_failover(mut group: Group) {
     let (addresses, begun) = (group.addresses, Instant::now());
     let (answered, stop) = (AtomicUsize::new(0), AtomicBool::new(false));
     let history: Vec<Call> = thread::scope(|scope| {

@@ -108,7 +108,7 @@ fn connections_are_encrypted_and_a_new_certificate_is_used_at_once() {
     let ping = |trusted: &Path| cli(&group, trusted, &["dbsize"]).stdout;
     wait_for("the group", || ping(&file).ends_with(b"0\n"));
     let python = debian::python(PYTHON)
-        .arg(&group.addresses.ports()[0])
+        .arg(group.addresses.0[0].port().to_string())
         .arg(&file)
         .output()
         .unwrap();
