@@ -316,7 +316,7 @@ fn attach(options: &Options, members: Members, programs: Programs) -> Result<Dat
     let attachment = dataplane.attachment();
     if attachment.xdp == Hook::Generic {
         tracing::warn!(
-            "{}'s driver has no native XDP: generic XDP saves less",
+            "{0} has only generic XDP, which saves less; `electrode doctor --interface {0}` tells why",
             attachment.interface
         );
     }
