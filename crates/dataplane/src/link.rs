@@ -19,7 +19,7 @@ pub(crate) struct Link {
     pub(crate) mtu: u32,
     /// Whether it is up and has a carrier.
     running: bool,
-    /// The id of the attached XDP program.
+    /// The id of its XDP program, native or generic.
     pub(crate) xdp: Option<u32>,
 }
 
@@ -38,7 +38,7 @@ impl From<&LinkMessage> for Link {
                 LinkAttribute::Mtu(mtu) => link.mtu = *mtu,
                 LinkAttribute::Xdp(xdp) => {
                     link.xdp = xdp.iter().find_map(|attribute| match attribute {
-                        LinkXdp::ProgId(id) => Some(*id),
+                        LinkXdp::DrvProgId(id) | LinkXdp::SkbProgId(id) => Some(*id),
                         _ => None,
                     });
                 }
@@ -117,7 +117,7 @@ impl Dataplane {
         let may_be_native = attachment.xdp == Hook::Generic && attachment.mtu != link.mtu;
         let lacks_xdp = loaded.xdp_id().is_some_and(|ours| link.xdp != Some(ours));
         (attachment.interface, attachment.mtu) = (link.name, link.mtu);
-        if is_new || may_be_native || lacks_xdp || self.refused.is_some() {
+        if is_new || may_be_native || lacks_xdp {
             loaded.detach(attachment);
             let xdp = loaded.attach_xdp(link.index, self.allow_generic, attachment);
             let tc = match &xdp {
@@ -128,6 +128,10 @@ impl Dataplane {
             self.refused = xdp.and(tc).err().map(|error| error.to_string());
             // The notice of this very attachment must not cause another one.
             self.link = self.neighbours.link(link.index)?.as_ref().map(Link::from);
+        } else if self.refused.is_some() {
+            // XDP stays as it is: attaching it resets some links, which would lead here again.
+            let tc = loaded.attach_tc(attachment);
+            self.refused = tc.err().map(|error| error.to_string());
         }
         if is_new {
             self.neighbours.set_interface(link.index)?;
