@@ -25,6 +25,8 @@ machine.succeed(
     "systemctl daemon-reload && mkdir -m 700 /run/keys",
     f"(umask 077; cd /run/keys; echo {KEY} > electrode; echo 'bench {KEY}' | tee client-keys > bench)",
     "(umask 077; echo 'user web on >secret ~web:* +@all' > /run/keys/redis-users)",
+    "(umask 077; cd /run/keys; openssl req -x509 -newkey ed25519 -nodes -subj /CN=here -keyout key -out certificate"
+    " 2>&1; cat certificate key > redis-tls)",
 )
 for index in (1, 2):
     machine.succeed(
@@ -50,9 +52,13 @@ with subtest("the replica starts with its credentials, and its kernel helps"):
     assert accelerated["interface"] == "eth0" and accelerated["xdp"] == "native", said
     assert accelerated["tc"] in ("tcx", "clsact"), said
 
-with subtest("it serves metrics, and Redis's protocol to its users"):
+with subtest("it serves metrics, and Redis's protocol to its users, encrypted"):
     assert "electrode_" in talk(9700, "GET /metrics HTTP/1.0\\r\\n\\r\\n")
-    said = talk(6379, "GET web:a\\r\\nAUTH web secret\\r\\nSET web:a 1\\r\\nGET web:a\\r\\nQUIT\\r\\n")
+    said = machine.succeed(
+        r"printf 'GET web:a\r\nAUTH web secret\r\nSET web:a 1\r\nGET web:a\r\nQUIT\r\n'"
+        " | openssl s_client -quiet -verify_return_error -CAfile /run/keys/certificate -connect 127.0.0.1:6379",
+        timeout=30,
+    )
     assert said.split("\r\n")[0].startswith("-NOAUTH") and "$1\r\n1\r\n" in said, said
 
 with subtest("the load generator finds its key, and reports and draws what it measured"):

@@ -12,7 +12,8 @@ use super::kernels::{DEBIAN, KEYRING, mirror, succeed};
 use crate::tools;
 
 /// The packages that scenarios need besides the essential ones.
-const PACKAGES: &str = "systemd,systemd-sysv,udev,dbus,iproute2,kmod,procps,libgcc-s1,ethtool";
+const PACKAGES: &str =
+    "systemd,systemd-sysv,udev,dbus,iproute2,kmod,procps,libgcc-s1,ethtool,openssl";
 
 /// The size of the file system. The file is sparse, and has room for packages, states and journals.
 const SIZE: &str = "1G";
