@@ -94,7 +94,7 @@ fn a_program_of_a_control_group_changes_the_address() {
 
 #[test]
 fn the_context_ends_where_the_test_ends_it() {
-    let program = program(Kprobe(""), "beyond", |f| f.ret(f.argument(0).cast::<u32>()));
+    let program = program(Kprobe(""), "beyond", |f| f.ret(f.argument(1).cast::<u32>()));
     let harness = Harness::new([program.unwrap()]).unwrap();
     let fault = harness.run("beyond", EventInput::new([0; 8])).unwrap_err();
     assert!(
