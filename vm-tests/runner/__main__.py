@@ -1,7 +1,7 @@
 """Runs scenarios in virtual machines by plain QEMU, as a plan from `cargo xtask vm` says. Needs no rights and no network.
 
 The plan is a JSON file:
-  kernels      [{name, image, archive, scenarios: [name], disk: a file system with systemd, or null}]
+  kernels      [{name, architecture, image, archive, scenarios: [name], disk: a file system with systemd, or null}]
   scenarios    the table of vm-tests/scenarios.json
   folder       where disks and serial logs are while it runs; logs stay there when something fails
   scripts      where the scenarios are
@@ -24,10 +24,10 @@ from errors import RunnerFailed, ScenarioFailed
 from jobs import Job, run_side_by_side
 from process import die_with_parent
 from progress import Progress
-from qemu import available
+from qemu import available, find
 from scenario import Machines, where
 
-# The memory of each machine.
+# The memory of each machine, unless a scenario on its kernel wants more.
 MEMORY_MIB = 512
 
 # The processors that jobs share. At least two single machines are emulated at a time, because each
@@ -40,6 +40,7 @@ class Plan:
     """What all machines on one kernel have in common."""
 
     qemu: str
+    architecture: str
     image: Path
     archive: Path
     folder: Path
@@ -64,13 +65,11 @@ def main() -> int:
     with open(sys.argv[1], encoding="utf-8") as file:
         plan = json.load(file)
     began = time.monotonic()
-    qemu = shutil.which("qemu-system-x86_64")
-    if qemu is None:
-        raise RunnerFailed("qemu-system-x86_64 is missing (package qemu-system-x86)")
     budget = plan["budget"]
     end = None if budget is None else began + budget
     jobs = []
     for kernel in plan["kernels"]:
+        qemu = find(kernel["architecture"])
         by_machines: dict[tuple[tuple[str, ...], tuple[str, ...]], list[str]] = {}
         for name in kernel["scenarios"]:
             scenario = plan["scenarios"][name]
@@ -79,12 +78,14 @@ def main() -> int:
         for (names, cards), scenarios in by_machines.items():
             common = Plan(
                 qemu=qemu,
+                architecture=kernel["architecture"],
                 image=Path(kernel["image"]),
                 archive=Path(kernel["archive"]),
                 folder=Path(plan["folder"]) / kernel["name"] / "-".join(names + cards),
                 slowness=plan["slowness"],
                 accelerator=plan["accelerator"],
                 disk=Path(kernel["disk"]) if kernel.get("disk") else None,
+                memory_mib=max(plan["scenarios"][name].get("memory_mib", MEMORY_MIB) for name in kernel["scenarios"]),
                 cards=available(qemu, cards),
                 progress=Progress("--verbose" in sys.argv[2:], kernel["name"], began),
             )

@@ -297,7 +297,9 @@ class Machine:
     def _console(self, lines: int = 25) -> str:
         """The last lines of the machine's console, for the message of a failure."""
         try:
-            last = self.serial.read_text(errors="replace").splitlines()[-lines:]
+            said = self.serial.read_text(errors="replace").splitlines()
         except OSError:
             return ""
+        # The cause of a panic is in its first line, far above the end.
+        last = [line for line in said[:-lines] if "Oops" in line or "BUG" in line][:1] + said[-lines:]
         return f"\nlast lines of {self.serial}:\n" + "\n".join(line[-300:] for line in last)

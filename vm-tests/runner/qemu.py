@@ -2,17 +2,45 @@
 
 import json
 import os
+import shutil
 import socket
 import subprocess
 import sys
 import time
 from pathlib import Path
+from typing import NamedTuple
 
 from errors import RunnerFailed, ScenarioFailed
 from process import spawn
 
 # The file is sparse, and a replica stores little.
 DISK_MIB = 64
+
+# The model that gets several queues. QEMU has those only on a tap device.
+QUEUED = "virtio-net-pci"
+
+# One queue for each of two processors, and one more each for XDP_TX.
+QUEUES = 4
+
+
+class Board(NamedTuple):
+    """The machine for one architecture."""
+
+    package: str
+    machine: str
+    cpu: str
+    console: str
+    # `multi`: each emulated processor has a thread of its own.
+    threads: str
+
+
+BOARDS = {
+    # With a thread for each processor, QEMU 7.2 may keep its translation of code that another one
+    # changes meanwhile. Linux then meets a breakpoint that it has removed, and panics ("Oops: int3").
+    "x86_64": Board("qemu-system-x86", "q35", "max,-cx16", "ttyS0", "single"),
+    # `max` has pointer authentication, whose emulation is slow.
+    "aarch64": Board("qemu-system-arm", "virt,gic-version=3", "neoverse-n1", "ttyAMA0", "multi"),
+}
 
 
 class Qemu:
@@ -26,8 +54,9 @@ class Qemu:
         self._used = 0.0
         self.monitor, monitor = socket.socketpair()
         self.shell, shell = socket.socketpair()
+        board = BOARDS[plan.architecture]
         words = [
-            "console=ttyS0",
+            f"console={board.console}",
             "panic=-1",
             "quiet",
             "loglevel=4",
@@ -47,7 +76,7 @@ class Qemu:
             f"electrode.slowness={plan.slowness}",
         ]
         accelerator = {
-            "tcg": ["-accel", "tcg,thread=multi", "-cpu", "max,-cx16"],
+            "tcg": ["-accel", f"tcg,thread={board.threads}", "-cpu", board.cpu],
             "kvm": ["-accel", "kvm", "-cpu", "host"],
         }[plan.accelerator]
         arguments = [
@@ -57,7 +86,7 @@ class Qemu:
             "-no-user-config",
             "-no-reboot",
             "-display", "none",
-            "-machine", "q35",
+            "-machine", board.machine,
             *accelerator,
             "-smp", str(plan.processors(names)),
             "-m", str(plan.memory_mib),
@@ -76,14 +105,7 @@ class Qemu:
             "-netdev", f"socket,id=net,fd={cable.fileno()}",
             "-device", f"virtio-net-pci,id=card,netdev=net,mac=52:54:00:12:01:{number:02x},romfile=",
         ]  # fmt: skip
-        for hub, model in enumerate(plan.cards):
-            for end in (0, 1):
-                card = f"{model},mac=52:54:00:13:{hub:02x}:{end:02x},romfile="
-                # A PCI bus for each card: igb keeps places on its bus for virtual functions.
-                plug = f"{hub}-{end}"
-                arguments += ["-netdev", f"hubport,id=hub{plug},hubid={hub}"]
-                arguments += ["-device", f"pcie-root-port,id=bus{plug},chassis={2 * hub + end + 1}"]
-                arguments += ["-device", f"{card},netdev=hub{plug},bus=bus{plug}"]
+        arguments = with_cards(arguments, plan.cards)
         fds = [monitor.fileno(), shell.fileno(), cable.fileno()]
         with open(log, "ab") as output:
             try:
@@ -146,6 +168,39 @@ class Qemu:
         self.process.wait()
         for end in (self.monitor, self.shell):
             end.close()
+
+
+def with_cards(command: list[str], cards: tuple[str, ...]) -> list[str]:
+    """QEMU's command with two cards of each model, and a cable between them."""
+    command, links = list(command), []
+    for cable, model in enumerate(cards):
+        if model == QUEUED:
+            links.append(f"ip link add cable{cable} up type bridge")
+        for end in (0, 1):
+            plug = f"plug{cable}-{end}"
+            card = f"{model},mac=52:54:00:13:{cable:02x}:{end:02x},romfile="
+            backend = f"hubport,hubid={cable}"
+            if model == QUEUED:
+                links += [f"ip tuntap add {plug} mode tap multi_queue", f"ip link set {plug} master cable{cable} up"]
+                card += f",mq=on,vectors={2 * QUEUES + 2}"
+                backend = f"tap,ifname={plug},queues={QUEUES},script=no,downscript=no"
+            command += ["-netdev", f"{backend},id={plug}"]
+            # A PCI bus for each card: igb keeps places on its bus for virtual functions.
+            command += ["-device", f"pcie-root-port,id=bus-{plug},chassis={2 * cable + end + 1}"]
+            command += ["-device", f"{card},netdev={plug},bus=bus-{plug}"]
+    if not links:
+        return command
+    # The namespaces give the rights for these devices, and take them along when QEMU ends.
+    return ["unshare", "--map-root-user", "--net", "sh", "-ec", "; ".join([*links, 'exec "$@"']), "sh", *command]
+
+
+def find(architecture: str) -> str:
+    """The path of the QEMU for this architecture."""
+    name = f"qemu-system-{architecture}"
+    path = shutil.which(name)
+    if path is None:
+        raise RunnerFailed(f"{name} is missing (package {BOARDS[architecture].package})")
+    return path
 
 
 def available(qemu: str, cards: tuple[str, ...]) -> tuple[str, ...]:

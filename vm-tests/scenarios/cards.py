@@ -1,4 +1,4 @@
-# Network cards with other drivers than virtio_net, and devices on top of cards. The machine has both
+# Network cards with several drivers and queues, and devices on top of cards. The machine has both
 # ends of each cable. Replica 0 leads at one end. The other end is in a network namespace, with the
 # accelerated replica 1 and with replica 2 in user space.
 start_all()
@@ -88,11 +88,13 @@ def check(what, interface, verdict, hook):
 
 
 # In the order of `cards` in scenarios.json. An old QEMU has no igb.
-vmxnet3, spare, e1000e = (cable(number) for number in range(3))
+vmxnet3, spare, e1000e, virtio = (cable(number) for number in range(4))
+assert "rx-1" in machine.succeed(f"ls /sys/class/net/{virtio}/queues")
+check("virtio_net with several queues", virtio, NATIVE, "native")
 check("vmxnet3", vmxnet3, NATIVE, "native")
 check("e1000e", e1000e, ("note", "generic only", None), "generic")
 if "igb" in cards:
-    check("igb", cable(3), NATIVE, "native")
+    check("igb", cable(4), NATIVE, "native")
 
 both(f"set {vmxnet3} mtu 9000")
 check("MTU 9000", vmxnet3, ("note", "generic only", "most drivers have none with an MTU of 9000"), "generic")
@@ -100,6 +102,16 @@ both(f"set {vmxnet3} mtu 1500")
 
 both(f"add link {vmxnet3} name vlan7 type vlan id 7", "set vlan7 up")
 check("VLAN device", "vlan7", ("note", "generic only", "VLAN devices have none"), "generic")
+with subtest("below the VLAN device, broadcast is said to be off"):
+    machine.succeed(
+        "ip addr add 10.0.0.1/24 dev vlan7",
+        "printf 'replica 10.0.0.1:7700\\nreplica 10.0.0.2:7700\\nreplica 10.0.0.2:7701\\n' > /tmp/below.txt",
+        f"(electrode replica --config /tmp/below.txt --index 0 --state-dir /tmp/below --interface {vmxnet3}"
+        " > /tmp/below.log 2>&1 < /dev/null & echo $! > /tmp/below.pid)",
+    )
+    machine.wait_until_succeeds("grep 'TC off.*give --interface vlan7' /tmp/below.log", timeout=20)
+    machine.succeed("kill -KILL $(cat /tmp/below.pid)")
+    machine.wait_until_fails(f"ip link show {vmxnet3} | grep xdp", timeout=10)
 both("del vlan7")
 
 both(

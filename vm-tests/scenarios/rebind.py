@@ -3,8 +3,10 @@
 replicas = start_group()
 index = (primary_of(reports()) + 1) % 3
 backup = replicas[index]
-backup.succeed("electrode-options --metrics 127.0.0.1:9100 && systemctl restart electrode", timeout=60)
-pid = wait_for("it is back", lambda all_reports: armed(all_reports[index]))[index]["pid"]
+first = reports()[index]["pid"]
+backup.succeed("electrode-options --metrics 127.0.0.1:9100", timeout=60)
+back = wait_for("it is back", lambda all_reports: armed(all_reports[index]) and all_reports[index]["pid"] != first)
+pid = back[index]["pid"]
 device = backup.succeed("basename $(readlink /sys/class/net/eth1/device)").strip()
 address = backup.succeed("ip -4 -brief addr show dev eth1").split()[2]
 DRIVER = "/sys/bus/virtio/drivers/virtio_net"

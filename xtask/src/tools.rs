@@ -24,6 +24,11 @@ const TOOLS: &[Tool] = &[
         optional: None,
     },
     Tool {
+        command: "ethtool",
+        package: "ethtool",
+        optional: Some("one test changes an interface's queues, and will say that it didn't"),
+    },
+    Tool {
         command: "bpftool",
         package: "bpftool",
         optional: Some("one test loads our objects with it, and will say that it didn't"),
@@ -104,6 +109,7 @@ const MACHINE_TOOLS: &[(&str, &str)] = &[
     ("bash", "bash"),
     ("ip", "iproute2"),
     ("tc", "iproute2"),
+    ("unshare", "util-linux"),
     ("xz", "xz-utils"),
     ("mke2fs", "e2fsprogs"),
     ("apt-get", "apt"),
@@ -216,7 +222,7 @@ pub(crate) fn is_root() -> bool {
         .is_ok_and(|metadata| metadata.uid() == 0)
 }
 
-fn quietly(command: &str, arguments: &[&str]) -> bool {
+pub(crate) fn quietly(command: &str, arguments: &[&str]) -> bool {
     Command::new(command)
         .args(arguments)
         .env("DEBIAN_FRONTEND", "noninteractive")

@@ -1,6 +1,8 @@
 //! `cargo xtask vm` tests whole machines in plain QEMU, with Debian's kernels. The scenarios are
 //! those of the NixOS tests; vm-tests/README.md explains the relation.
 
+mod apt;
+mod architecture;
 mod archive;
 mod guest;
 mod images;
@@ -18,6 +20,7 @@ use serde_json::{Value, json};
 
 use crate::cargo::{root, target};
 use crate::tools;
+use guest::Tests;
 use kernels::{KERNELS, Kernel};
 
 /// The factor by which an emulated machine is slower than a real one. Time-outs are multiplied by
@@ -35,7 +38,7 @@ const DISK_MIB: u64 = 4096;
 #[derive(FromArgs, Debug, Default)]
 #[argh(subcommand, name = "vm")]
 pub(crate) struct Vm {
-    /// a kernel (repeatable; default: all): 5.10, 6.1, 6.12, newest; 6.12-cards: with drivers of real network cards; debian-12, debian-13: with their systemd
+    /// a kernel (repeatable; default: all): 5.10, 6.1, 6.12, newest; 6.12-cards: with drivers of real network cards; 6.12-aarch64; debian-12, debian-13: with their systemd
     #[argh(option)]
     kernel: Vec<String>,
 
@@ -111,14 +114,19 @@ pub(crate) fn run(arguments: &Vm) -> Result<()> {
     enough_room(&folder, free_mib(&folder)?)?;
     let mut fetched = Vec::new();
     for (kernel, _) in &chosen {
+        kernel.architecture.provide()?;
         fetched.push(kernel.provide(&folder.join("kernels"))?);
     }
-    let own = chosen.iter().any(|(kernel, _)| kernel.system().is_none());
-    let built = guest::build(own)?;
     let mut planned = Vec::new();
     for ((kernel, names), fetched) in chosen.iter().zip(&fetched) {
         let archive = folder.join(format!("guest-{}.cpio", kernel.name));
         let previous = arguments.previous.as_deref();
+        let tests = match kernel.system() {
+            Some(_) => Tests::None,
+            None if names.contains(&"workspace") => Tests::All,
+            None => Tests::Named,
+        };
+        let built = guest::build(kernel.architecture, tests)?;
         let disk = match kernel.system() {
             None => guest::write(&archive, fetched, &built, previous).map(|()| None)?,
             Some(suite) => {
@@ -129,6 +137,7 @@ pub(crate) fn run(arguments: &Vm) -> Result<()> {
         println!("kernel {}: {}", kernel.name, fetched.release);
         planned.push(json!({
             "name": kernel.name,
+            "architecture": kernel.architecture.name(),
             "image": fetched.image,
             "archive": archive,
             "disk": disk,

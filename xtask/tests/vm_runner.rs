@@ -27,7 +27,7 @@ impl Place {
         fs::write(place.path("scripts/boot.py"), "start_all()\n").unwrap();
         let run = place.path("run");
         let plan = format!(
-            r#"{{"kernels": [{{"name": "6.12", "image": "i", "archive": "a", "scenarios": ["boot"]}}],
+            r#"{{"kernels": [{{"name": "6.12", "architecture": "x86_64", "image": "i", "archive": "a", "scenarios": ["boot"]}}],
                 "scenarios": {{"boot": {{"machines": ["machine"]}}}}, "folder": "{}", "scripts": "{}",
                 "slowness": 1, "accelerator": "tcg", "budget": null}}"#,
             run.display(),

@@ -8,8 +8,9 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 
+use super::architecture::Architecture;
 use super::archive::Archive;
-use super::kernels::Fetched;
+use super::kernels::{Fetched, succeed};
 use crate::FEATURES;
 use crate::cargo::{cargo, root};
 use crate::deb;
@@ -53,36 +54,59 @@ const NIXOS: &[&str] = &[
 /// tests.
 const OF_COMMAND: &str = "cli_arguments";
 
+/// The test programs that a guest gets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Tests {
+    None,
+    /// Those of [`TESTS`].
+    Named,
+    /// Those of the whole workspace, too.
+    All,
+}
+
 /// The built binaries for the guests.
 #[derive(Debug)]
 pub(crate) struct Built {
+    architecture: Architecture,
     electrode: PathBuf,
     tests: Vec<(&'static str, PathBuf)>,
+    /// All programs, with [`Tests::All`].
+    workspace: Vec<Executable>,
 }
 
 /// Builds the command and, if needed, the tests. The options are those of the whole test, so that
 /// nothing is built twice.
-pub(crate) fn build(with_tests: bool) -> Result<Built> {
-    let wanted = if with_tests { TESTS } else { &[] };
-    let mut arguments = vec!["test", "--no-run", "--workspace", "--test", OF_COMMAND];
-    for (_, name, _) in wanted {
-        arguments.extend(["--test", name]);
+pub(crate) fn build(architecture: Architecture, which: Tests) -> Result<Built> {
+    let wanted = if which == Tests::None { &[] } else { TESTS };
+    let mut arguments = vec!["test", "--no-run", "--workspace"];
+    if which != Tests::All {
+        for name in wanted.iter().map(|(_, name, _)| name).chain(&[OF_COMMAND]) {
+            arguments.extend(["--test", name]);
+        }
     }
     arguments.extend(FEATURES);
-    let built = executables(&arguments)?;
-    let find = |folder: &str, name: &str| {
+    let built = executables(architecture, &arguments)?;
+    let find = |folder: &str, name: &str, is_test: bool| {
         let folder = root().join(folder);
-        let of = |built: &&Executable| built.folder == folder && built.name == name;
+        let of = |built: &&Executable| {
+            built.folder == folder && built.name == name && built.is_test == is_test
+        };
         let found = built.iter().find(of).map(|built| built.path.clone());
         found.with_context(|| format!("cargo built no {name} of {}", folder.display()))
     };
     let mut tests = Vec::new();
     for (folder, name, command) in wanted {
-        tests.push((*command, find(folder, name)?));
+        tests.push((*command, find(folder, name, true)?));
     }
     Ok(Built {
-        electrode: find("crates/cli", "electrode")?,
+        architecture,
+        electrode: find("crates/cli", "electrode", false)?,
         tests,
+        workspace: if which == Tests::All {
+            built
+        } else {
+            Vec::new()
+        },
     })
 }
 
@@ -98,12 +122,9 @@ pub(crate) fn write_debian(
     for folder in ["proc", "sys", "dev", "run", "system"] {
         archive.folder(folder)?;
     }
-    let mut programs = Programs {
-        scratch: path.with_extension("stripped"),
-        libraries: BTreeSet::new(),
-    };
-    programs.add(&mut archive, "bin/busybox", &on_path("busybox")?)?;
-    programs.add(&mut archive, "usr/local/bin/ip", &on_path("ip")?)?;
+    let mut programs = Programs::new(path, kernel, built.architecture);
+    programs.add_tool(&mut archive, "bin/busybox", "busybox")?;
+    programs.add_tool(&mut archive, "usr/local/bin/ip", "ip")?;
     archive.link("bin/sh", "busybox")?;
     archive.copy("init", &root().join("vm-tests/guest/init-debian"))?;
     // The package to install first, and the package to upgrade to.
@@ -139,13 +160,10 @@ pub(crate) fn write(
     for folder in ["proc", "sys", "dev", "run", "tmp", "etc", "root", "var/lib"] {
         archive.folder(folder)?;
     }
-    let mut programs = Programs {
-        scratch: path.with_extension("stripped"),
-        libraries: BTreeSet::new(),
-    };
-    programs.add(&mut archive, "bin/busybox", &on_path("busybox")?)?;
+    let mut programs = Programs::new(path, kernel, built.architecture);
+    programs.add_tool(&mut archive, "bin/busybox", "busybox")?;
     for (name, tool) in TOOLS {
-        programs.add(&mut archive, name, &on_path(tool)?)?;
+        programs.add_tool(&mut archive, name, tool)?;
     }
     archive.link("bin/sh", "busybox")?;
     let guest = root().join("vm-tests/guest");
@@ -164,6 +182,9 @@ pub(crate) fn write(
     archive.link("usr/local/bin/electrode", &format!("/{current}"))?;
     for (command, path) in &built.tests {
         programs.add(&mut archive, &format!("usr/local/bin/{command}"), path)?;
+    }
+    if !built.workspace.is_empty() {
+        add_workspace(&mut archive, &mut programs, &built.workspace)?;
     }
     add_modules(&mut archive, kernel)?;
     let bytes = archive.finish()?;
@@ -184,38 +205,108 @@ fn add_modules(archive: &mut Archive, kernel: &Fetched) -> Result<()> {
     Ok(())
 }
 
+/// Adds all programs and the repository's files under their paths on this machine, where tests look
+/// for them. `/tests` lists the test programs: package, name, folder and path, between tabs.
+fn add_workspace(archive: &mut Archive, programs: &mut Programs, all: &[Executable]) -> Result<()> {
+    let files = succeed(
+        Command::new("git")
+            .args(["ls-files", "-z"])
+            .current_dir(root()),
+    )?;
+    for file in String::from_utf8(files.stdout)?.split_terminator('\0') {
+        let file = root().join(file);
+        archive.copy(&inside(&file), &file)?;
+    }
+    let mut list = String::new();
+    for built in all {
+        programs.add(archive, &inside(&built.path), &built.path)?;
+        if built.is_test {
+            let package = built.folder.strip_prefix(root())?.display();
+            let (folder, path) = (built.folder.display(), built.path.display());
+            list += &format!("{package}\t{}\t{folder}\t{path}\n", built.name);
+        }
+    }
+    archive.file("tests", list.as_bytes())
+}
+
+/// The name in an archive for an absolute path.
+fn inside(path: &Path) -> String {
+    path.to_string_lossy().trim_start_matches('/').to_owned()
+}
+
 /// Programs with the libraries that they are linked with.
 struct Programs {
+    architecture: Architecture,
+    /// The folder with tools and libraries, unless this machine's own serve.
+    userland: Option<PathBuf>,
     /// A temporary file for stripped programs.
     scratch: PathBuf,
     libraries: BTreeSet<PathBuf>,
 }
 
 impl Programs {
+    fn new(archive: &Path, kernel: &Fetched, architecture: Architecture) -> Programs {
+        Programs {
+            architecture,
+            userland: architecture.is_foreign().then(|| kernel.unpacked.clone()),
+            scratch: archive.with_extension("stripped"),
+            libraries: BTreeSet::new(),
+        }
+    }
+
+    fn add_tool(&mut self, archive: &mut Archive, name: &str, tool: &str) -> Result<()> {
+        let from = match &self.userland {
+            None => on_path(tool)?,
+            Some(userland) => {
+                let places = ["usr/bin", "usr/sbin"].map(|it| userland.join(it).join(tool));
+                let found = places.into_iter().find(|place| place.is_file());
+                found.with_context(|| format!("{}: no {tool}", userland.display()))?
+            }
+        };
+        self.add(archive, name, &from)
+    }
+
     fn add(&mut self, archive: &mut Archive, name: &str, from: &Path) -> Result<()> {
-        archive.file(name, &stripped(from, &self.scratch)?)?;
-        for library in libraries(from)? {
+        archive.file(name, &self.stripped(from)?)?;
+        for (name, library) in self.libraries_of(from)? {
             if self.libraries.insert(library.clone()) {
-                let name = library.display().to_string();
-                archive.copy(name.trim_start_matches('/'), &library)?;
+                archive.copy(&name, &library)?;
             }
         }
         Ok(())
     }
-}
 
-/// A program without debug information, which is the largest part of it. Without `strip`, the
-/// program is unchanged.
-fn stripped(program: &Path, scratch: &Path) -> Result<Vec<u8>> {
-    let strip = Command::new("strip")
-        .args(["--strip-debug", "-o"])
-        .args([scratch, program])
-        .output();
-    let read = match strip {
-        Ok(output) if output.status.success() => scratch,
-        _ => program,
-    };
-    fs::read(read).with_context(|| read.display().to_string())
+    /// The libraries for a program, each with its name in the archive.
+    fn libraries_of(&self, program: &Path) -> Result<Vec<(String, PathBuf)>> {
+        let Some(userland) = &self.userland else {
+            let named = |library: PathBuf| (inside(&library), library);
+            return Ok(libraries(program)?.into_iter().map(named).collect());
+        };
+        // ldd can't read foreign programs. So the guest gets all libraries, which are few.
+        let folder = format!("usr/lib/{}-linux-gnu", self.architecture.name());
+        let mut all = Vec::new();
+        for entry in fs::read_dir(userland.join(folder))? {
+            let entry = entry?;
+            if entry.path().is_file() {
+                all.push((format!("lib/{}", entry.file_name().display()), entry.path()));
+            }
+        }
+        Ok(all)
+    }
+
+    /// A program without debug information, which is the largest part of it. Without `strip`, the
+    /// program is unchanged.
+    fn stripped(&self, program: &Path) -> Result<Vec<u8>> {
+        let strip = Command::new(self.architecture.strip())
+            .args(["--strip-debug", "-o"])
+            .args([&self.scratch, program])
+            .output();
+        let read = match strip {
+            Ok(output) if output.status.success() => &self.scratch,
+            _ => program,
+        };
+        fs::read(read).with_context(|| read.display().to_string())
+    }
 }
 
 /// The libraries that the dynamic linker would load for a program, with the linker itself; none for
@@ -247,17 +338,20 @@ fn on_path(command: &str) -> Result<PathBuf> {
 }
 
 /// An executable that cargo has built.
+#[derive(Debug)]
 struct Executable {
     /// The folder of its package.
     folder: PathBuf,
     name: String,
+    is_test: bool,
     path: PathBuf,
 }
 
 /// Runs cargo. Returns the executables that it has built or that were up to date.
-fn executables(arguments: &[&str]) -> Result<Vec<Executable>> {
-    let output = cargo()
-        .args(arguments)
+fn executables(architecture: Architecture, arguments: &[&str]) -> Result<Vec<Executable>> {
+    let mut cargo = cargo();
+    architecture.select(cargo.args(arguments));
+    let output = cargo
         .args([
             "--profile",
             "ci",
@@ -285,6 +379,7 @@ fn executables(arguments: &[&str]) -> Result<Vec<Executable>> {
             found.push(Executable {
                 folder: folder.unwrap_or_default(),
                 name,
+                is_test: message["profile"]["test"] == true,
                 path: path.into(),
             });
         }

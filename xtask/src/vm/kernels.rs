@@ -11,11 +11,16 @@ use std::process::{Command, Output};
 
 use anyhow::{Context, Result, bail};
 
+use super::apt::Apt;
+use super::architecture::Architecture;
+
 /// A kernel that scenarios can run on.
 #[derive(Debug)]
 pub(crate) struct Kernel {
     /// Its name in the scenarios and on the command line.
     pub(crate) name: &'static str,
+    /// The processors that it runs on.
+    pub(crate) architecture: Architecture,
     /// The Debian suite that contains it.
     suite: &'static str,
     /// The package that depends on the suite's current kernel.
@@ -30,60 +35,34 @@ pub(crate) struct Kernel {
 /// The kernels, the oldest first. The oldest one has no 64-bit atomics in BPF, so everything runs
 /// in user space there. The last entries are complete Debian systems with systemd.
 pub(crate) const KERNELS: &[Kernel] = &[
+    Kernel::small("5.10", "bullseye"),
+    Kernel::small("6.1", "bookworm"),
+    Kernel::small("6.12", "trixie"),
     Kernel {
-        name: "5.10",
-        suite: "bullseye",
-        package: SMALL,
-        security: true,
-        below_systemd: None,
-    },
-    Kernel {
-        name: "6.1",
-        suite: "bookworm",
-        package: SMALL,
-        security: true,
-        below_systemd: None,
-    },
-    Kernel {
-        name: "6.12",
-        suite: "trixie",
-        package: SMALL,
-        security: true,
-        below_systemd: None,
-    },
-    Kernel {
-        name: "newest",
-        suite: "sid",
-        package: SMALL,
         security: false,
-        below_systemd: None,
+        ..Kernel::small("newest", "sid")
     },
     Kernel {
-        name: "6.12-cards",
-        suite: "trixie",
         package: "linux-image-amd64",
-        security: true,
-        below_systemd: None,
+        ..Kernel::small("6.12-cards", "trixie")
     },
     Kernel {
-        name: "debian-12",
-        suite: "bookworm",
-        package: SMALL,
-        security: true,
+        package: "linux-image-cloud-arm64",
+        architecture: Architecture::Aarch64,
+        ..Kernel::small("6.12-aarch64", "trixie")
+    },
+    Kernel {
         below_systemd: Some("6.1"),
+        ..Kernel::small("debian-12", "bookworm")
     },
     Kernel {
-        name: "debian-13",
-        suite: "trixie",
-        package: SMALL,
-        security: true,
         below_systemd: Some("6.12"),
+        ..Kernel::small("debian-13", "trixie")
     },
 ];
 
-/// The package of the small variant for virtual machines. The full one has the drivers of real
-/// network cards.
-const SMALL: &str = "linux-image-cloud-amd64";
+/// The packages for a guest that can't run this machine's programs.
+const USERLAND: &[&str] = &["busybox-static", "bash", "iproute2", "libgcc-s1"];
 
 pub(super) const KEYRING: &str = "/usr/share/keyrings/debian-archive-keyring.gpg";
 
@@ -115,6 +94,8 @@ pub(crate) struct Fetched {
     pub(crate) release: String,
     /// The image to boot.
     pub(crate) image: PathBuf,
+    /// The folder in which the packages were unpacked.
+    pub(crate) unpacked: PathBuf,
     /// The folder with its modules.
     modules: PathBuf,
 }
@@ -131,6 +112,19 @@ pub(crate) fn by_name(name: &str) -> Result<&'static Kernel> {
 }
 
 impl Kernel {
+    /// A suite's small variant for virtual machines. The full one has the drivers of real network
+    /// cards.
+    const fn small(name: &'static str, suite: &'static str) -> Kernel {
+        Kernel {
+            name,
+            architecture: Architecture::X86_64,
+            suite,
+            package: "linux-image-cloud-amd64",
+            security: true,
+            below_systemd: None,
+        }
+    }
+
     /// The suite whose systemd runs on it, if any.
     pub(crate) fn system(&self) -> Option<&'static str> {
         self.below_systemd.map(|_| self.suite)
@@ -159,7 +153,7 @@ impl Kernel {
         if !Path::new(KEYRING).exists() {
             bail!("{KEYRING} is missing: apt-get install debian-archive-keyring");
         }
-        let apt = Apt::new(folder, &self.sources(mirror))?;
+        let apt = Apt::new(folder, &self.sources(mirror), self.architecture)?;
         apt.run("apt-get", &["update", "-qq"])?;
         let mut packages = apt.depends(self.package)?;
         let Some(image) = packages.first().cloned() else {
@@ -170,10 +164,16 @@ impl Kernel {
         let mut download = vec!["download"];
         download.extend(packages.iter().map(String::as_str));
         apt.run("apt-get", &download)?;
+        if self.architecture.is_foreign() {
+            apt.download_with_dependencies(USERLAND)?;
+        }
         let partial = folder.join("partial");
         let _ = fs::remove_dir_all(&partial);
         for entry in fs::read_dir(&apt.downloads)? {
             let package = entry?.path();
+            if package.extension().is_none_or(|it| it != "deb") {
+                continue;
+            }
             let mut unpack = Command::new("dpkg-deb");
             unpack.arg("--extract").arg(&package).arg(&partial);
             succeed(&mut unpack)?;
@@ -189,9 +189,10 @@ impl Kernel {
     fn sources(&self, mirror: &str) -> String {
         let security = mirror_security()
             .unwrap_or_else(|| format!("{}-security", mirror.trim_end_matches('/')));
+        let architecture = self.architecture.debian();
         let entry = |uri: &str, suite: &str| {
             format!(
-                "Types: deb\nURIs: {uri}\nSuites: {suite}\nComponents: main\nArchitectures: amd64\nSigned-By: {KEYRING}\n\n"
+                "Types: deb\nURIs: {uri}\nSuites: {suite}\nComponents: main\nArchitectures: {architecture}\nSigned-By: {KEYRING}\n\n"
             )
         };
         let mut text = entry(mirror, self.suite);
@@ -307,6 +308,7 @@ fn find(unpacked: &Path) -> Result<Fetched> {
         return Ok(Fetched {
             image: image.with_context(|| format!("no image of {name}"))?,
             modules: release.path().join("kernel"),
+            unpacked: unpacked.to_owned(),
             release: name,
         });
     }
@@ -323,70 +325,6 @@ fn list(folder: &Path, files: &mut Vec<PathBuf>) -> Result<()> {
         }
     }
     Ok(())
-}
-
-/// apt with its own lists and state.
-struct Apt {
-    state: PathBuf,
-    downloads: PathBuf,
-    options: Vec<String>,
-}
-
-impl Apt {
-    fn new(folder: &Path, sources: &str) -> Result<Apt> {
-        let state = folder.join("apt");
-        let downloads = folder.join("packages");
-        for made in [&state, &downloads] {
-            let _ = fs::remove_dir_all(made);
-        }
-        for made in ["lists/partial", "cache/archives/partial", "sources"] {
-            fs::create_dir_all(state.join(made))?;
-        }
-        fs::create_dir_all(&downloads)?;
-        fs::write(state.join("sources/kernel.sources"), sources)?;
-        let at = |name: &str| state.join(name).display().to_string();
-        let options = [
-            "Dir::Etc::SourceList=/dev/null".to_owned(),
-            format!("Dir::Etc::SourceParts={}", at("sources")),
-            format!("Dir::State::Lists={}", at("lists")),
-            format!("Dir::Cache={}", at("cache")),
-            "Acquire::Languages=none".to_owned(),
-            "Acquire::IndexTargets::deb::DEP-11::DefaultEnabled=false".to_owned(),
-            "APT::Architecture=amd64".to_owned(),
-            // The lists of old suites have expired, but their signatures are still valid.
-            "Acquire::Check-Valid-Until=false".to_owned(),
-            "APT::Update::Error-Mode=any".to_owned(),
-            // apt's own user may have no access to the folder.
-            "APT::Sandbox::User=root".to_owned(),
-        ];
-        Ok(Apt {
-            state,
-            downloads,
-            options: options.into(),
-        })
-    }
-
-    fn run(&self, command: &str, arguments: &[&str]) -> Result<Output> {
-        let mut process = Command::new(command);
-        for option in &self.options {
-            process.args(["-o", option]);
-        }
-        succeed(process.args(arguments).current_dir(&self.downloads))
-    }
-
-    /// The kernel packages that a package needs.
-    fn depends(&self, package: &str) -> Result<Vec<String>> {
-        let output = self.run("apt-cache", &["depends", "--important", package])?;
-        let kernels = ["linux-image-", "linux-binary-", "linux-modules-"];
-        let text = String::from_utf8_lossy(&output.stdout);
-        let names = text
-            .lines()
-            .filter_map(|line| line.trim().strip_prefix("Depends: "));
-        Ok(names
-            .filter(|name| kernels.iter().any(|start| name.starts_with(start)))
-            .map(str::to_owned)
-            .collect())
-    }
 }
 
 /// The mirror from which this machine gets Debian's packages, if it does.
