@@ -1,11 +1,20 @@
 //! Bad links, observed by a receiver that knows which datagrams were sent.
 
 use std::net::UdpSocket;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use electrode_lab::{Faults, Host, Lab, root_or_skip};
+use nix::sched::{CpuSet, sched_getcpu, sched_setaffinity};
+use nix::unistd::Pid;
 
 const PACKETS: u64 = 3000;
+
+/// So many datagrams fit into every queue on their way, also with their duplicates. A socket of
+/// Linux 6.1 has room for 49, since each takes a page behind XDP.
+const BURST: u64 = 20;
+
+/// How long a datagram may take on a busy machine.
+const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Bytes of a datagram, which repeats its own number.
 const SIZE: usize = 256;
@@ -18,6 +27,19 @@ struct Seen {
 }
 
 impl Seen {
+    /// Takes the datagrams that have arrived.
+    fn read(&mut self, receiver: &UdpSocket) {
+        let mut buffer = [0; 2 * SIZE];
+        while let Ok(length) = receiver.recv(&mut buffer) {
+            let (words, _) = buffer[..length].as_chunks();
+            if length == SIZE && words.iter().all(|word| *word == words[0]) {
+                self.intact.push(u64::from_le_bytes(words[0]));
+            } else {
+                self.damaged += 1;
+            }
+        }
+    }
+
     /// Number of datagrams that arrived after one with a higher number.
     fn overtaken(&self) -> u64 {
         let mut highest = 0;
@@ -37,53 +59,67 @@ impl Seen {
     }
 }
 
-/// Sends numbered datagrams one by one, and reads those that arrive.
-fn exchange(from: &Host, to: &Host, ipv6: bool) -> Seen {
-    let (here, there): (std::net::IpAddr, std::net::IpAddr) = if ipv6 {
-        (from.ipv6().into(), to.ipv6().into())
-    } else {
-        (from.ip(), to.ip())
-    };
-    let receiver = to
-        .in_namespace(|| UdpSocket::bind((there, 0)).unwrap())
-        .unwrap();
-    let sender = from
-        .in_namespace(|| UdpSocket::bind((here, 0)).unwrap())
-        .unwrap();
-    let target = receiver.local_addr().unwrap();
-    let mut seen = Seen::default();
-    let mut buffer = [0; 2 * SIZE];
-    let mut latest = 0;
-    // Reads until the datagram before this one has come, or none comes for so many milliseconds.
-    let mut drain = |until: u64, patience: u64| {
-        receiver
-            .set_read_timeout(Some(Duration::from_millis(patience)))
+/// A socket that sends from one host, and the one that receives on the other.
+fn sockets(from: &Host, to: &Host, ipv6: bool) -> (UdpSocket, UdpSocket) {
+    let [sender, receiver] = [from, to].map(|host| {
+        let ip = if ipv6 { host.ipv6().into() } else { host.ip() };
+        host.in_namespace(|| UdpSocket::bind((ip, 0)).unwrap())
+            .unwrap()
+    });
+    (sender, receiver)
+}
+
+/// Sends a mark until it arrives. Whatever was sent before it has left the link's queues then.
+fn settle((sender, receiver): &(UdpSocket, UdpSocket), number: u64) {
+    // One damaged bit can't make this mark of an earlier one.
+    let mark = number.to_le_bytes().repeat(2);
+    let again = Duration::from_millis(50);
+    receiver.set_read_timeout(Some(again)).unwrap();
+    let give_up = Instant::now() + PATIENCE;
+    let mut buffer = [0; SIZE];
+    while Instant::now() < give_up {
+        sender
+            .send_to(&mark, receiver.local_addr().unwrap())
             .unwrap();
-        while latest + 1 < until
-            && let Ok(length) = receiver.recv(&mut buffer)
-        {
-            let words: Vec<&[u8]> = buffer[..length].chunks(8).collect();
-            // The damage may be in the datagram's length, so that there is no whole word.
-            let number = words.first().and_then(|word| (*word).try_into().ok());
-            match number.map(u64::from_le_bytes) {
-                Some(number) if length == SIZE && words.iter().all(|word| *word == words[0]) => {
-                    seen.intact.push(number);
-                    latest = number.max(latest);
-                }
-                _ => seen.damaged += 1,
+        while let Ok(length) = receiver.recv(&mut buffer) {
+            if buffer[..length] == mark {
+                return;
             }
         }
-    };
+    }
+    panic!("mark {number} doesn't arrive");
+}
+
+/// Sends numbered datagrams one by one, and reads those that arrive. The link's queues are short, and
+/// so is the queue that waits for a neighbour's address. So the sender waits for the link after each
+/// burst, however long that takes.
+fn exchange(from: &Host, to: &Host, ipv6: bool) -> Seen {
+    stay_on_one_processor();
+    let (sender, receiver) = sockets(from, to, ipv6);
+    let target = receiver.local_addr().unwrap();
+    receiver.set_nonblocking(true).unwrap();
+    let marks = sockets(from, to, ipv6);
+    settle(&marks, 0);
+    let mut seen = Seen::default();
     for number in 1..=PACKETS {
         let datagram = number.to_le_bytes().repeat(SIZE / 8);
         sender.send_to(&datagram, target).unwrap();
-        // The machine's queues are short, and a busy machine delivers late.
-        if number % 50 == 0 {
-            drain(number, 20);
+        if number % BURST == 0 {
+            settle(&marks, number);
+            seen.read(&receiver);
         }
     }
-    drain(u64::MAX, 200);
+    // The last mark may have overtaken the last datagram.
+    settle(&marks, PACKETS + 1);
+    seen.read(&receiver);
     seen
+}
+
+/// Each processor has a queue of received packets, so a sender that moves may overtake itself.
+fn stay_on_one_processor() {
+    let mut processors = CpuSet::new();
+    processors.set(sched_getcpu().unwrap()).unwrap();
+    sched_setaffinity(Pid::from_raw(0), &processors).unwrap();
 }
 
 fn two_hosts() -> Option<(Lab, Host, Host)> {
@@ -169,10 +205,33 @@ fn the_share_that_is_to_be_reordered_is_overtaken_and_not_lost() {
         let seen = exchange(&a, &b, ipv6);
         let overtaken = seen.overtaken();
         assert!(about(overtaken, reorder), "{overtaken}");
-        // The last one may still be held back, since none came after it.
-        assert!(seen.distinct() >= PACKETS - 1, "{}", seen.distinct());
+        assert_eq!(seen.distinct(), PACKETS);
         assert_eq!(seen.intact.len() as u64, seen.distinct());
     }
+}
+
+#[test]
+fn a_held_datagram_arrives_behind_a_packet_of_another_protocol() {
+    let Some((_lab, a, b)) = two_hosts() else {
+        return;
+    };
+    stay_on_one_processor();
+    let link = sockets(&a, &b, true);
+    settle(&link, 0);
+    let (sender, receiver) = sockets(&a, &b, true);
+    let everything = Faults {
+        reorder: 1024,
+        ..Faults::default()
+    };
+    b.set_faults_from(sender.local_addr().unwrap().port(), everything)
+        .unwrap();
+    sender
+        .send_to(b"held", receiver.local_addr().unwrap())
+        .unwrap();
+    // No socket has this port, so the answer is ICMP's.
+    receiver.send_to(b"?", (a.ipv6(), 9)).unwrap();
+    receiver.set_read_timeout(Some(PATIENCE)).unwrap();
+    assert_eq!(receiver.recv(&mut [0; 8]).unwrap(), 4);
 }
 
 #[test]
@@ -199,37 +258,32 @@ fn faults_from_a_port_spare_the_others() {
     let Some((_lab, a, b)) = two_hosts() else {
         return;
     };
-    let socket = |host: &Host, ip: std::net::IpAddr| {
-        host.in_namespace(|| UdpSocket::bind((ip, 0)).unwrap())
-            .unwrap()
-    };
+    stay_on_one_processor();
     let everything = Faults {
         drop: 1024,
         ..Faults::default()
     };
-    for (here, there) in [
-        (a.ip(), b.ip()),
-        (a.ipv6().into(), std::net::IpAddr::from(b.ipv6())),
-    ] {
-        let receiver = socket(&b, there);
-        receiver
-            .set_read_timeout(Some(Duration::from_millis(200)))
-            .unwrap();
+    for ipv6 in [false, true] {
+        let (hit, receiver) = sockets(&a, &b, ipv6);
+        receiver.set_nonblocking(true).unwrap();
         let to = receiver.local_addr().unwrap();
-        let [hit, spared] = [socket(&a, here), socket(&a, here)];
+        let marks = sockets(&a, &b, ipv6);
+        let spared = &marks.0;
+        settle(&marks, 0);
         let port = hit.local_addr().unwrap().port();
         b.set_faults_from(port, everything).unwrap();
         let mut seen = Vec::new();
-        for _ in 0..50 {
+        for _ in 0..BURST {
             hit.send_to(b"h", to).unwrap();
             spared.send_to(b"s", to).unwrap();
         }
+        settle(&marks, 1);
         let mut buffer = [0; 8];
         while let Ok(length) = receiver.recv(&mut buffer) {
             seen.extend_from_slice(&buffer[..length]);
         }
-        assert_eq!(seen, [b's'; 50]);
+        assert_eq!(seen, [b's'; BURST as usize]);
         b.set_faults(Faults::default()).unwrap();
     }
-    assert_eq!(b.fault_counts().unwrap().dropped, 100);
+    assert_eq!(b.fault_counts().unwrap().dropped, 2 * BURST);
 }

@@ -67,6 +67,10 @@ const STORE_BYTES: u32 = 9;
 const CLONE_REDIRECT: u32 = 13;
 const LOAD_BYTES: u32 = 26;
 const CHANGE_TAIL: u32 = 38;
+const CSUM_LEVEL: u32 = 135;
+
+/// `BPF_CSUM_LEVEL_INC`: the receiver takes the packet's checksum as checked.
+const CHECKED: i32 = 1;
 
 /// Registers that keep their values through the whole program.
 const SKB: R = R::R6;
@@ -142,6 +146,9 @@ fn release(c: &mut Assembler, fresh: Label, pass: Label, gone: Label) {
     c.mov64(R::R3, SLOT).add64_imm(R::R3, BYTES.into());
     c.mov64_imm(R::R5, 0).call(STORE_BYTES);
     c.jne64_imm(R::R0, 0, lost);
+    // The held bytes may have an incomplete checksum, which IPv6 has no way to leave out.
+    c.mov64(R::R1, SKB).mov64_imm(R::R2, CHECKED);
+    c.call(CSUM_LEVEL);
     count(c, 3);
     put(c, EMPTY);
     c.goto(pass);
