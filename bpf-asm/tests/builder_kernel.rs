@@ -1,5 +1,8 @@
 //! Runs programs of the typed builder in the kernel, and compares the results with Rust's.
 
+#[path = "machine/skip.rs"]
+mod skip;
+
 use std::hash::Hasher as _;
 
 use aya::programs::{TestRun, TestRunOptions, Xdp as Loaded};
@@ -10,6 +13,7 @@ use bpf_asm::field;
 use bpf_asm::object::Object;
 use bpf_asm::program::Program;
 use siphasher::sip::SipHasher24;
+use skip::is_root;
 use zerocopy::byteorder::{BE, LE, U16, U32, U64};
 
 /// The program, loaded.
@@ -133,6 +137,9 @@ fn a_packet_is_hashed_and_copied_into_a_ring_in_one_loop() {
         f.ret(XDP_TX);
     })
     .unwrap();
+    if !is_root() {
+        return;
+    }
     let mut ebpf = load(program);
     for words in [0, 1, 7, 100, 190] {
         let packet = bytes(24 + 8 * words);
@@ -176,6 +183,9 @@ fn compare_and_exchange_in_a_loop_advances_a_word_once_a_packet() {
         f.ret(XDP_DROP);
     })
     .unwrap();
+    if !is_root() {
+        return;
+    }
     let mut ebpf = load(program);
     for (first, verdict) in [(2, XDP_TX), (2, XDP_TX), (3, XDP_TX), (4, XDP_PASS)] {
         let mut packet = bytes(14);
@@ -207,6 +217,9 @@ fn byte_orders_are_converted_and_compared_without_mixing() {
         f.ret(XDP_TX);
     })
     .unwrap();
+    if !is_root() {
+        return;
+    }
     let mut ebpf = load(program);
     let packet = |port: u16| [&port.to_be_bytes()[..], &[10, 0, 0, 255], &[0; 8]].concat();
     assert_eq!(
@@ -240,6 +253,9 @@ fn a_packet_cut_at_its_end_is_looked_at_anew() {
         f.ret(XDP_TX);
     })
     .unwrap();
+    if !is_root() {
+        return;
+    }
     let mut ebpf = load(program);
     let (verdict, out) = run(&mut ebpf, "cut", &bytes(64));
     assert_eq!((verdict, out.len(), out[0], out[1]), (XDP_TX, 58, 64, 58));

@@ -1,9 +1,16 @@
 //! Tests the engines with handwritten programs: results that all engines share, and deviations of
 //! rbpf. Each entry of the list in docs/bpf-asm.md has a test here.
 
+#[path = "machine/skip.rs"]
+mod skip;
+
+use std::sync::LazyLock;
+
 use bpf_asm::asm::Assembler;
 use bpf_asm::engine::{Engine, EngineError, EngineKind, Interpreter, Kernel, Rbpf};
-use bpf_asm::insn::Reg;
+use bpf_asm::insn::{Insn, Reg};
+use bpf_asm::target::{Feature, Target};
+use skip::{is_root, skipped};
 
 const R0: Reg = Reg::R0;
 const R1: Reg = Reg::R1;
@@ -22,18 +29,24 @@ fn code(write: impl FnOnce(&mut Assembler)) -> Vec<u8> {
     slots.concat()
 }
 
-fn is_root() -> bool {
-    std::fs::read_to_string("/proc/self/status").is_ok_and(|status| status.contains("\nUid:\t0\t"))
+/// Whether the kernel has all these instructions.
+fn kernel_has(code: &[u8]) -> bool {
+    static TARGET: LazyLock<Target> = LazyLock::new(|| Kernel.target().unwrap());
+    let insns = Insn::decode_all(code.as_chunks().0).unwrap();
+    let mut needed = insns.iter().filter_map(Feature::of);
+    let missing = needed.find(|feature| !TARGET.has(*feature));
+    if let Some(feature) = missing {
+        skipped(&format!("this kernel lacks {feature:?}"));
+    }
+    missing.is_none()
 }
 
 /// Checks r0 of the interpreter and the kernel.
 #[track_caller]
 fn right(code: &[u8], memory: &[u8], r0: u64) {
     assert_eq!(Interpreter.run(code, memory).unwrap().r0, r0, "interpreter");
-    if is_root() {
+    if is_root() && kernel_has(code) {
         assert_eq!(Kernel.run(code, memory).unwrap().r0, r0, "kernel");
-    } else {
-        eprintln!("skipped: programs in the kernel need root");
     }
 }
 

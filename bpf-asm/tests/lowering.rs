@@ -2,7 +2,8 @@
 //! in both forms. `LOWER_SEED=7` runs only one seed. This needs root, and prints a notice without
 //! it.
 
-use std::os::unix::fs::MetadataExt;
+#[path = "machine/skip.rs"]
+mod skip;
 
 use aya::programs::{TestRun, TestRunOptions, Xdp};
 use bpf_asm::asm::Assembler;
@@ -11,6 +12,7 @@ use bpf_asm::insn::{AluOp, AtomicOp, Insn, JumpOp, Reg, Size, Source, Width};
 use bpf_asm::object::Object;
 use bpf_asm::program::{Function, Program, ProgramKind};
 use bpf_asm::target::{Answer, Feature, LowerErrorKind, Target};
+use skip::is_root;
 
 const SEEDS: u64 = 12;
 /// The number of stack words that programs use.
@@ -300,9 +302,7 @@ fn lowered_programs_compute_what_they_did_on_the_interpreter() {
 
 #[test]
 fn lowered_programs_compute_in_the_kernel_what_they_did() {
-    if std::fs::metadata("/proc/self").unwrap().uid() != 0 {
-        let note = b"SKIPPED: loading programs needs root\n";
-        let _ = std::io::Write::write_all(&mut std::io::stderr(), note);
+    if !is_root() {
         return;
     }
     let probed = Target::probe(|program| Ok::<_, String>(load(program))).unwrap();
@@ -405,7 +405,7 @@ fn signed_division_at_its_edges_is_that_of_rfc_9669_everywhere() {
     };
     let packets: Vec<_> = pairs.clone().map(packet).collect();
     let expected: Vec<u32> = pairs.map(|(a, b)| divided(a, b)).collect();
-    let is_root = std::fs::metadata("/proc/self").unwrap().uid() == 0;
+    let is_root = is_root();
     let probed = is_root.then(|| Target::probe(|program| Ok::<_, String>(load(program))).unwrap());
     for (dst, src) in [
         (Reg::R0, Reg::R3),

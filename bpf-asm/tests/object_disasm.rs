@@ -3,15 +3,19 @@
 //!
 //! This needs root, and prints a notice without it.
 
-use std::os::unix::fs::MetadataExt;
+#[path = "machine/skip.rs"]
+mod skip;
 
 use aya::programs::{ProgramError, SchedClassifier};
 use aya::{EbpfLoader, VerifierLogLevel};
 use bpf_asm::asm::Assembler;
 use bpf_asm::disasm;
+use bpf_asm::engine::Kernel;
 use bpf_asm::insn::{AluOp, AtomicOp, Insn, JumpOp, Reg, Size, Source, Width};
 use bpf_asm::object::Object;
 use bpf_asm::program::{Program, ProgramKind};
+use bpf_asm::target::Feature;
+use skip::{is_root, skipped};
 
 #[test]
 fn arithmetic_reads_as_in_the_verifiers_log() {
@@ -110,12 +114,22 @@ fn jumps_and_calls_read_as_in_the_verifiers_log() {
 /// Loads the code with an invalid instruction at its end, because there is a log only if the
 /// verifier refuses the program. Then it compares each line of the log with the disassembly.
 fn compare(mut a: Assembler) {
-    if std::fs::metadata("/proc/self").unwrap().uid() != 0 {
-        skipped("needs root");
+    if !is_root() {
         return;
     }
     a.mov64(Reg::R0, Reg::R9).exit();
-    let main = a.finish().unwrap();
+    let mut main = a.finish().unwrap();
+    let mut target = Kernel.target().unwrap();
+    // Late releases of Linux 6.1 run long jumps, but their text came with the other instructions of 6.6.
+    if !target.has(Feature::SignedDivision) {
+        target = target.without(Feature::LongJump);
+    }
+    for insn in &mut main.insns {
+        if Feature::of(insn).is_some_and(|feature| !target.has(feature)) {
+            skipped(&format!("this kernel lacks {insn:?}"));
+            *insn = Insn::Goto { offset: 0 };
+        }
+    }
     let name = main.name.clone();
     let ours = disasm::listing(&main).to_string();
     let program = Program::new(ProgramKind::Classifier, main);
@@ -152,12 +166,4 @@ fn instructions(log: &str) -> Vec<&str> {
     let code = walked.filter(is_insn);
     code.map(|line| line.split(" ; ").next().unwrap_or(line).trim_end())
         .collect()
-}
-
-/// Prints to standard error directly, because the test harness would capture a normal print.
-fn skipped(why: &str) {
-    let _ = std::io::Write::write_all(
-        &mut std::io::stderr(),
-        format!("SKIPPED: {why}\n").as_bytes(),
-    );
 }

@@ -1,7 +1,8 @@
 //! Functions that call functions. They are linked as aya links them, and refused if they contradict
 //! each other.
 
-use std::os::unix::fs::MetadataExt;
+#[path = "machine/skip.rs"]
+mod skip;
 
 use aya::programs::{ProgramError, Xdp};
 use aya::{EbpfLoader, VerifierLogLevel};
@@ -9,6 +10,7 @@ use bpf_asm::asm::Assembler;
 use bpf_asm::insn::{Insn, Reg};
 use bpf_asm::object::{Object, ObjectError, link};
 use bpf_asm::program::{Function, MapDef, MapType, Program, ProgramKind};
+use skip::is_root;
 
 #[test]
 fn the_kernel_numbers_the_instructions_as_link_does() {
@@ -23,8 +25,7 @@ fn the_kernel_numbers_the_instructions_as_link_does() {
     assert_eq!(names, ["main", "middle", "last", "other"]);
     assert_eq!(linked.maps, [(1, "m".to_owned())]);
 
-    if std::fs::metadata("/proc/self").unwrap().uid() != 0 {
-        skipped("needs root");
+    if !is_root() {
         return;
     }
     let log = rejection(&program);
@@ -64,8 +65,7 @@ fn the_kernel_numbers_the_instructions_as_link_does() {
 
 #[test]
 fn functions_that_call_functions_run() {
-    if std::fs::metadata("/proc/self").unwrap().uid() != 0 {
-        skipped("needs root");
+    if !is_root() {
         return;
     }
     let object = Object::new("GPL").program(nested(|_| {}));
@@ -278,12 +278,4 @@ fn rejection(program: &Program) -> String {
         Err(ProgramError::LoadError { verifier_log, .. }) => verifier_log.to_string(),
         other => panic!("the verifier was to refuse this, not {other:?}"),
     }
-}
-
-/// Prints to standard error directly, because the test harness would capture a normal print.
-fn skipped(why: &str) {
-    let _ = std::io::Write::write_all(
-        &mut std::io::stderr(),
-        format!("SKIPPED: {why}\n").as_bytes(),
-    );
 }

@@ -2,7 +2,9 @@
 //!
 //! These tests need root, and print a notice without it.
 
-use std::os::unix::fs::MetadataExt;
+#[path = "machine/skip.rs"]
+mod skip;
+
 use std::process::{Command, Output};
 
 use aya::maps::Array;
@@ -12,6 +14,7 @@ use bpf_asm::asm::Assembler;
 use bpf_asm::insn::Reg;
 use bpf_asm::object::Object;
 use bpf_asm::program::{Function, MapDef, MapType, Program, ProgramKind};
+use skip::{is_root, skipped};
 
 const HERE: (&str, &str) = ("tests/object_load.rs", include_str!("object_load.rs"));
 
@@ -75,6 +78,9 @@ fn the_verifier_quotes_the_rust_line_it_dislikes() {
         log.contains("a.mov64(Reg::R0, Reg::R9); // r9 holds nothing yet"),
         "{log}"
     );
+    if !log.contains(" @ ") {
+        return skipped("this kernel's verifier names no files");
+    }
     assert!(log.contains(&format!("@ object_load.rs:{line}")), "{log}");
 }
 
@@ -415,14 +421,6 @@ fn rejection(object: &Object, name: &str) -> String {
     }
 }
 
-fn is_root() -> bool {
-    let owner = std::fs::metadata("/proc/self").unwrap().uid();
-    if owner != 0 {
-        skipped("needs root");
-    }
-    owner == 0
-}
-
 fn succeed(output: Output) -> String {
     let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
     let stderr = String::from_utf8_lossy(&output.stderr);
@@ -455,12 +453,4 @@ impl Drop for Bpffs {
         let unmounted = Command::new("umount").arg(&self.path).status();
         assert!(unmounted.is_ok_and(|status| status.success()), "umount");
     }
-}
-
-/// Prints to standard error directly, because the test harness would capture a normal print.
-fn skipped(why: &str) {
-    let _ = std::io::Write::write_all(
-        &mut std::io::stderr(),
-        format!("SKIPPED: {why}\n").as_bytes(),
-    );
 }

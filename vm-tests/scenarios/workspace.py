@@ -8,8 +8,6 @@ machine.succeed("echo user:x:1000:1000::/tmp:/bin/bash >> /etc/passwd")
 LEFT_OUT = {
     "xtask": "needs cargo",
     "bpf-asm builder_compile_fail": "needs cargo",
-    "bpf-asm builder_kernel": "needs root",
-    "bpf-asm builder_random": "needs root; `bytecode` runs it",
     "crates/cli demo": "writes into cargo's folder",
     "crates/sim": "too slow under emulation",
     "crates/cli redis": "has time-outs for real machines",

@@ -5,16 +5,19 @@
 //! without it, this part prints a notice.
 
 mod case;
+#[path = "../machine/skip.rs"]
+mod skip;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::os::unix::fs::MetadataExt;
 
-use bpf_asm::engine::EngineError;
 use bpf_asm::engine::kernel::{Call, Loaded};
+use bpf_asm::engine::{EngineError, Kernel};
 use bpf_asm::insn::{AtomicOp, Insn};
 use bpf_asm::interpreter::{Input, Machine, SkbInput};
 use bpf_asm::program::ProgramKind;
+use bpf_asm::target::Feature;
 use case::{Case, Run};
+use skip::{is_root, skipped};
 
 const FILES: &[(&str, &str)] = &[
     ("alu32.cases", include_str!("alu32.cases")),
@@ -173,10 +176,11 @@ fn every_operation_has_a_case() {
 
 #[test]
 fn the_kernel_agrees_with_every_case() {
-    if std::fs::metadata("/proc/self").unwrap().uid() != 0 {
-        skipped("needs root");
+    if !is_root() {
         return;
     }
+    let target = Kernel.target().unwrap();
+    let mut lacking = BTreeSet::new();
     // Rows that differ only in their memory share a loaded program.
     let mut last: Option<(String, usize, Result<Loaded, EngineError>)> = None;
     all_pass(|case, run| {
@@ -196,10 +200,22 @@ fn the_kernel_agrees_with_every_case() {
                 .map_err(|error| error.to_string()),
             (Some((.., Ok(_))), Some(why)) => Err(format!("the kernel was to refuse it: {why}")),
             (Some((.., Err(EngineError::Refused { .. }))), Some(_)) => Ok(run.result),
-            (Some((.., Err(error))), _) => Err(error.to_string()),
+            (Some((.., Err(error))), _) => {
+                let mut needed = code(case, run)
+                    .into_iter()
+                    .filter_map(|insn| Feature::of(&insn));
+                let missing = needed.find(|feature| !target.has(*feature));
+                lacking.insert(format!("{:?}", missing.ok_or(error.to_string())?));
+                Ok(run.result)
+            }
             (None, _) => unreachable!("it was loaded above"),
         }
     });
+    if !lacking.is_empty() {
+        skipped(&format!(
+            "the cases that need {lacking:?}, which this kernel lacks"
+        ));
+    }
 }
 
 #[test]
@@ -257,12 +273,4 @@ fn rbpf_agrees_with_every_case_but_those_that_say_otherwise() {
         }
     }
     assert!(findings.is_empty(), "{}", findings.join("\n"));
-}
-
-/// Prints to standard error directly, because the test harness would capture a normal print.
-fn skipped(why: &str) {
-    let _ = std::io::Write::write_all(
-        &mut std::io::stderr(),
-        format!("SKIPPED: {why}\n").as_bytes(),
-    );
 }

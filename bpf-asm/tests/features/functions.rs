@@ -26,7 +26,8 @@ fn sums(is_global: bool) -> Program {
             let mut sum = g.var(0u32);
             sum += first.widen::<u32>();
             g.loop_up_to(40, |round, inner| {
-                g.if_(round.ge(limit.widen::<u64>()), || inner.break_());
+                // Linux 6.1 rules out a branch only if the known number is on the right.
+                g.if_(limit.widen::<u64>().le(round), || inner.break_());
                 sum += round.cast::<u32>();
             });
             g.return_value(sum.get());

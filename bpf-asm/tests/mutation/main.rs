@@ -17,14 +17,14 @@ mod packet_counter;
 mod syn_flood;
 
 mod checks;
+#[path = "../machine/skip.rs"]
+mod skip;
 
-use std::os::unix::fs::MetadataExt;
+use skip::is_root;
 
 #[test]
 fn an_example_without_any_of_its_checks_is_refused() {
-    if std::fs::metadata("/proc/self").unwrap().uid() != 0 {
-        let note = b"SKIPPED: loading programs needs root\n";
-        let _ = std::io::Write::write_all(&mut std::io::stderr(), note);
+    if !is_root() {
         return;
     }
     let programs = [
