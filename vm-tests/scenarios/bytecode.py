@@ -33,6 +33,9 @@ with subtest("random programs of the builder load, and mean the same on every en
     said = run("BUILDER_SECONDS=3 random-builder-tests", ["random_programs_load_and_agree_with_rust"])
     machine.log(said)
 
+with subtest("the errors of maps are negative"):
+    run("random-builder-tests", ["errors::an_error_of_a_map_is_negative_in_all_64_bits"])
+
 if old:
     with subtest("the fast path is refused by name"):
         said = machine.fail("electrode doctor --interface eth1", timeout=60)

@@ -7,7 +7,10 @@
 //! kernel lacks 64-bit atomics, may_goto, or the newest helpers, the programs don't use them.
 
 mod case;
+mod errors;
 mod native;
+#[path = "../machine/skip.rs"]
+mod skip;
 mod statement;
 mod writer;
 
@@ -19,6 +22,7 @@ use bpf_asm::object::Object;
 use zerocopy::byteorder::{LE, U64};
 
 use case::{Case, Has};
+use skip::is_root;
 
 const MOST_VARIABLES: usize = 14;
 const SLOTS: usize = 3;
@@ -27,6 +31,8 @@ const KEYS: usize = 4;
 const PRESENT: usize = 2;
 /// The first operation of a computation that divides.
 const DIVIDE: usize = 11;
+/// The error for an entry that is missing.
+const ENOENT: i64 = 2;
 const SEEDS: u64 = 3_000;
 /// The programs in one object. Loading an object takes longer than loading a program.
 const BATCH: u64 = 50;
@@ -84,6 +90,9 @@ fn batches() -> impl Iterator<Item = Vec<u64>> {
 
 #[test]
 fn random_programs_load_and_agree_with_rust() {
+    if !is_root() {
+        return;
+    }
     let has = Has::of_the_kernel();
     let mut programs_run = 0;
     for seeds in batches() {

@@ -3,7 +3,7 @@
 use bpf_asm::builder::Int;
 
 use crate::statement::{Change, Operand, Statement, Test};
-use crate::{DIVIDE, KEYS, SLOTS};
+use crate::{DIVIDE, ENOENT, KEYS, SLOTS};
 
 /// The program's state in Rust.
 pub(crate) struct Machine {
@@ -251,8 +251,9 @@ impl Machine {
                 &Statement::Insert { key, a } => {
                     self.table[self.variables[key] as usize % KEYS] = Some(self.variables[a]);
                 }
-                &Statement::Delete { key } => {
-                    self.table[self.variables[key] as usize % KEYS] = None;
+                &Statement::Delete { to, key } => {
+                    let entry = self.table[self.variables[key] as usize % KEYS].take();
+                    self.variables[to] = entry.map_or(-ENOENT, |_| 0).cast_unsigned();
                 }
                 &Statement::LoadBytes { to, word } => self.variables[to] = self.input[word],
             }

@@ -185,6 +185,8 @@ pub(crate) enum Statement {
         a: usize,
     },
     Delete {
+        /// It gets the result: 0 or the error.
+        to: usize,
         key: usize,
     },
     /// A word of the packet as it arrived.
@@ -285,7 +287,7 @@ pub(crate) fn statement(random: &mut Random, variables: usize, depth: usize) -> 
         },
         18 | 19 => Statement::LookUp { to, key: a },
         20 => Statement::Insert { key: other, a },
-        21 => Statement::Delete { key: a },
+        21 => Statement::Delete { to, key: a },
         22 => Statement::LoadBytes {
             to,
             word: random.below(MOST_VARIABLES),

@@ -252,8 +252,8 @@ impl<'f> Writer<'f> {
                 &Statement::Insert { key, a } => {
                     let _ = TABLE.update(f, self.key(key), self.variables[a].get(), BPF_ANY);
                 }
-                &Statement::Delete { key } => {
-                    let _ = TABLE.delete(f, self.key(key));
+                &Statement::Delete { to, key } => {
+                    self.variables[to].set(TABLE.delete(f, self.key(key)).cast::<u64>());
                 }
                 &Statement::LoadBytes { to, word } => {
                     let result = f.load_bytes(8 * word as u32, self.bytes);

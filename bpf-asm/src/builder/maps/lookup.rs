@@ -94,6 +94,14 @@ pub(super) fn look_up_or_insert<'f, V>(
     Ptr::new(body, Base::Reg(result), 0)
 }
 
+/// Calls a helper that the verifier replaces by the map's own function: 0 or a negative error. Before
+/// Linux 6.4 those functions return an `int` (`struct bpf_map_ops`), so only 32 bits of r0 count.
+#[track_caller]
+pub(super) fn operate(body: &Body, helper: u32, arguments: Vec<Arg>) -> Val<'_, i64> {
+    let result = Val::<i64>::new(body, Operand::Reg(body.helper(helper, arguments)));
+    result.cast::<i32>().widen()
+}
+
 /// `bpf_map_update_elem`: 0 or a negative error.
 #[track_caller]
 pub(super) fn update<'f>(
@@ -104,13 +112,11 @@ pub(super) fn update<'f>(
     flags: Operand,
 ) -> Val<'f, i64> {
     let arguments = vec![map, key, value, Arg::Value(flags)];
-    let result = body.helper(helper::MAP_UPDATE_ELEM, arguments);
-    Val::new(body, Operand::Reg(result))
+    operate(body, helper::MAP_UPDATE_ELEM, arguments)
 }
 
 /// `bpf_map_delete_elem`: 0 or a negative error.
 #[track_caller]
 pub(super) fn delete<'f>(body: &'f Body, map: Arg, key: Arg) -> Val<'f, i64> {
-    let result = body.helper(helper::MAP_DELETE_ELEM, vec![map, key]);
-    Val::new(body, Operand::Reg(result))
+    operate(body, helper::MAP_DELETE_ELEM, vec![map, key])
 }

@@ -3,6 +3,7 @@
 use std::marker::PhantomData;
 
 use super::definition::definition;
+use super::lookup::operate;
 use crate::builder::condition::Cond;
 use crate::builder::content::{InMemory, Role};
 use crate::builder::function::Function;
@@ -42,7 +43,7 @@ macro_rules! ends {
                 let flags = flags.operand(f.body);
                 let value = value.address(f.body, Role::Value);
                 let arguments = vec![self.map(f), value, Arg::Value(flags)];
-                Val::new(f.body, Operand::Reg(f.body.helper(helper::MAP_PUSH_ELEM, arguments)))
+                operate(f.body, helper::MAP_PUSH_ELEM, arguments)
             }
 
             /// Removes the next value and writes it to `into`. Returns 0, or a negative error if
@@ -50,7 +51,7 @@ macro_rules! ends {
             #[track_caller]
             pub fn pop<'f, K: Kind>(&self, f: Function<'f, K>, into: Ptr<'f, V>) -> Val<'f, i64> {
                 let arguments = vec![self.map(f), into.address(f.body, Role::Value)];
-                Val::new(f.body, Operand::Reg(f.body.helper(helper::MAP_POP_ELEM, arguments)))
+                operate(f.body, helper::MAP_POP_ELEM, arguments)
             }
 
             /// Writes the next value to `into` without removing it. Returns 0, or a negative error
@@ -58,7 +59,7 @@ macro_rules! ends {
             #[track_caller]
             pub fn peek<'f, K: Kind>(&self, f: Function<'f, K>, into: Ptr<'f, V>) -> Val<'f, i64> {
                 let arguments = vec![self.map(f), into.address(f.body, Role::Value)];
-                Val::new(f.body, Operand::Reg(f.body.helper(helper::MAP_PEEK_ELEM, arguments)))
+                operate(f.body, helper::MAP_PEEK_ELEM, arguments)
             }
 
             #[track_caller]
@@ -113,8 +114,7 @@ impl<V> Bloom<V> {
     ) -> Val<'f, i64> {
         let value = value.address(f.body, Role::Value);
         let arguments = vec![self.map(f), value, Arg::Value(Operand::Const(0))];
-        let result = f.body.helper(helper::MAP_PUSH_ELEM, arguments);
-        Val::new(f.body, Operand::Reg(result))
+        operate(f.body, helper::MAP_PUSH_ELEM, arguments)
     }
 
     /// Whether the set may contain a value. If not, the value was never added.
@@ -125,9 +125,6 @@ impl<V> Bloom<V> {
         value: impl InMemory<'f, V>,
     ) -> Cond<'f> {
         let value = value.address(f.body, Role::Value);
-        let result = f
-            .body
-            .helper(helper::MAP_PEEK_ELEM, vec![self.map(f), value]);
-        Val::<i64>::new(f.body, Operand::Reg(result)).eq(0i64)
+        operate(f.body, helper::MAP_PEEK_ELEM, vec![self.map(f), value]).eq(0i64)
     }
 }
