@@ -172,7 +172,7 @@ in
       type = lib.types.nullOr lib.types.str;
       default = null;
       example = "127.0.0.1:9700";
-      description = "Where Prometheus metrics are served; null: nowhere.";
+      description = "Where Prometheus metrics, health checks and the status page are served; null: nowhere.";
     };
 
     redis = lib.mkOption {
@@ -299,7 +299,7 @@ in
             cfg.interface
           ]
           ++ lib.optionals (cfg.metrics != null) [
-            "--metrics"
+            "--http"
             cfg.metrics
           ]
           ++ lib.optionals (cfg.redis != null) [

@@ -1,5 +1,5 @@
 # Alerts for Prometheus. They expect that the job `electrode` scrapes /metrics of every replica
-# (`electrode replica --metrics ADDRESS`). Check changes with `promtool check rules alerts.yml`.
+# (`electrode replica --http ADDRESS`). Check changes with `promtool check rules alerts.yml`.
 groups:
   - name: electrode
     rules:

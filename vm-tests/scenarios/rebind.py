@@ -4,7 +4,7 @@ replicas = start_group()
 index = (primary_of(reports()) + 1) % 3
 backup = replicas[index]
 first = reports()[index]["pid"]
-backup.succeed("electrode-options --metrics 127.0.0.1:9100", timeout=60)
+backup.succeed("electrode-options --http 127.0.0.1:9100", timeout=60)
 back = wait_for("it is back", lambda all_reports: armed(all_reports[index]) and all_reports[index]["pid"] != first)
 pid = back[index]["pid"]
 device = backup.succeed("basename $(readlink /sys/class/net/eth1/device)").strip()

@@ -79,7 +79,11 @@ pub(crate) struct Replica {
     #[argh(option)]
     client_keys: Option<PathBuf>,
 
-    /// address on which to serve Prometheus metrics, for example 127.0.0.1:9100
+    /// address on which to serve the status page, Prometheus metrics and health checks, for example 127.0.0.1:9100
+    #[argh(option)]
+    http: Option<SocketAddr>,
+
+    /// the name of --http in release 0.1.0
     #[argh(option)]
     metrics: Option<SocketAddr>,
 
@@ -241,7 +245,7 @@ fn options(arguments: Replica) -> anyhow::Result<Options> {
         durability: arguments.durability,
         read_leases: arguments.read_leases,
         bootstrap: arguments.bootstrap,
-        metrics: arguments.metrics,
+        metrics: http_address(arguments.http, arguments.metrics)?,
         busy_poll: arguments.busy_poll,
         watchdog: watchdog(arguments.watchdog_seconds)?,
         handle_signals: true,
@@ -257,6 +261,16 @@ fn timeout_factor(factor: u8) -> anyhow::Result<u32> {
     }
 }
 
+fn http_address(
+    http: Option<SocketAddr>,
+    metrics: Option<SocketAddr>,
+) -> anyhow::Result<Option<SocketAddr>> {
+    if http.is_some() && metrics.is_some() {
+        bail!("--metrics is the former name of --http: give only --http");
+    }
+    Ok(http.or(metrics))
+}
+
 fn watchdog(seconds: Option<u32>) -> anyhow::Result<Option<Duration>> {
     match seconds {
         Some(0) => bail!("--watchdog-seconds 0: expected 1 or more"),
@@ -267,6 +281,14 @@ fn watchdog(seconds: Option<u32>) -> anyhow::Result<Option<Duration>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_former_name_of_http_works_but_not_beside_it() {
+        let address = Some(SocketAddr::from(([127, 0, 0, 1], 9100)));
+        assert_eq!(http_address(address, None).unwrap(), address);
+        assert_eq!(http_address(None, address).unwrap(), address);
+        assert!(http_address(address, address).is_err());
+    }
 
     #[test]
     fn a_timeout_factor_of_nothing_or_of_hours_is_refused() {

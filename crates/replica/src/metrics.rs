@@ -1,7 +1,7 @@
 //! Pages over a minimal HTTP/1.1: `/` shows the group to people, `/metrics` has this replica's status
-//! as Prometheus text, `/status.json` as JSON, and `/health` says in its code whether the replica takes
-//! part. Bounded in connections, bytes and time; the driver makes the report when it is asked, so that
-//! no counter is shared.
+//! as Prometheus text, `/status.json` as JSON. `/healthz` says that the replica's loop runs, and `/readyz`
+//! whether the replica takes part. Bounded in connections, bytes and time; the driver makes the report
+//! when it is asked, so that no counter is shared.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -80,7 +80,12 @@ impl Site {
         let mut words = line.split(|byte| *byte == b' ');
         match (words.next(), words.next()) {
             (Some(b"GET"), Some(b"/metrics")) => ("200 OK", TEXT, render(&self.report().await)),
-            (Some(b"GET"), Some(b"/health")) => {
+            // The loop makes the report, so a replica that stands still doesn't answer.
+            (Some(b"GET"), Some(b"/healthz")) => {
+                ("200 OK", TEXT, self.report().await.status + "\n")
+            }
+            // The second name is that of release 0.1.0.
+            (Some(b"GET"), Some(b"/readyz" | b"/health")) => {
                 let report = self.report().await;
                 let code = match report.status.as_str() {
                     "normal" => "200 OK",
@@ -104,7 +109,7 @@ impl Site {
             (Some(b"GET"), _) => (
                 "404 Not Found",
                 TEXT,
-                "there are /, /metrics, /status.json and /health\n".to_owned(),
+                "there are /, /metrics, /status.json, /healthz and /readyz\n".to_owned(),
             ),
             _ => ("405 Method Not Allowed", TEXT, "only GET\n".to_owned()),
         }

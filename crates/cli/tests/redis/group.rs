@@ -117,7 +117,7 @@ impl Group {
         let log = File::create(self.directory.path().join(format!("{index}.log"))).unwrap();
         self.electrode("replica")
             .args(["--index", &index.to_string(), "--accelerate", accelerate])
-            .args(["--metrics", &self.pages[index].to_string()])
+            .args(["--http", &self.pages[index].to_string()])
             .args([
                 "--resp",
                 &self.addresses.0[index].to_string(),

@@ -182,6 +182,10 @@ fn the_metrics_page_has_the_status() {
         ..group.options(1)
     };
     group.thread(options);
+    // A replica without its group is alive, but not ready.
+    wait_until("it answers", || group.status(1).is_some());
+    assert!(get(address, "GET /healthz HTTP/1.1\r\n\r\n").starts_with("HTTP/1.1 200"));
+    assert!(get(address, "GET /readyz HTTP/1.1\r\n\r\n").starts_with("HTTP/1.1 503"));
     group.start_all();
     Client::new(&group, 1).call(b"x");
     group.wait_equal(1);
@@ -198,12 +202,11 @@ fn the_metrics_page_has_the_status() {
             "{line} is missing in\n{page}"
         );
     }
-    let health = get(address, "GET /health HTTP/1.1\r\n\r\n");
-    let is_normal = health.starts_with("HTTP/1.1 200 OK\r\n");
-    assert!(
-        is_normal && health.ends_with("\r\n\r\nnormal\n"),
-        "{health}"
-    );
+    for path in ["healthz", "readyz", "health"] {
+        let health = get(address, &format!("GET /{path} HTTP/1.1\r\n\r\n"));
+        assert!(health.starts_with("HTTP/1.1 200 OK\r\n"), "{health}");
+        assert!(health.ends_with("\r\n\r\nnormal\n"), "{health}");
+    }
     let site = get(address, "GET / HTTP/1.1\r\n\r\n");
     assert!(
         site.contains("3 of 3 are normal in view 0; the primary is 0"),
