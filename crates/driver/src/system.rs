@@ -143,6 +143,10 @@ pub trait Kernel: Fallible {
     fn bypassed(&mut self, _wanted: u64, _made: u64) {}
     /// The kernel makes its copies again.
     fn copies_again(&mut self) {}
+    /// Whether the interface or the programs on it have changed since the last call.
+    fn interface_changed(&mut self) -> bool {
+        false
+    }
     /// How many Prepares a backup's kernel ever took; `None` on a system that doesn't count them.
     fn taken(&mut self) -> Option<Taken> {
         None

@@ -39,6 +39,8 @@ pub(crate) struct FastPath {
     ingress: Ingress,
     /// The result of [`FastPath::running`] that the log has last.
     told: Option<(Attachment, Option<String>)>,
+    /// Whether that has changed since the driver asked.
+    changed: bool,
     own: SocketAddr,
     /// The MTU by which the length of batches was chosen.
     first_mtu: u32,
@@ -72,6 +74,7 @@ impl FastPath {
             no_answers: None,
             ingress: Ingress::default(),
             told: None,
+            changed: false,
             own,
             first_mtu: mtu.min(FULL_MTU),
             payload: payload(mtu, own),
@@ -164,7 +167,13 @@ impl FastPath {
         self.payload = payload(*mtu, self.own);
         // Copies that were missing say nothing about the interface as it is now.
         self.no_copies = None;
+        self.changed = self.told.is_some();
         self.told = running;
+    }
+
+    /// Whether the programs run in another way than at the last call.
+    pub(crate) fn take_changed(&mut self) -> bool {
+        std::mem::take(&mut self.changed)
     }
 
     /// What a program counted under these names.

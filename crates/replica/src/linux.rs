@@ -263,6 +263,10 @@ impl Kernel for Linux {
         self.fast_path.copies_again();
     }
 
+    fn interface_changed(&mut self) -> bool {
+        self.fast_path.take_changed()
+    }
+
     fn taken(&mut self) -> Option<Taken> {
         counted(|| self.fast_path.taken())
     }

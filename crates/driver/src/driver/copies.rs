@@ -74,6 +74,16 @@ impl Copies {
         self.wanted += copies as u64;
     }
 
+    /// Forgets the copies that were missing, given how many were ever made. They say nothing about an
+    /// interface that has changed, so a trial needn't wait.
+    fn begin_again(&mut self, made: Option<u64>) {
+        self.since = (self.wanted, made.unwrap_or(self.since.1));
+        self.wait = FIRST;
+        if !self.by_kernel() {
+            self.way = Way::Both;
+        }
+    }
+
     /// Compares, given how many copies were ever made. Returns how many were wanted and made if too
     /// many are missing.
     fn judge(&mut self, made: u64) -> Option<(u64, u64)> {
@@ -94,6 +104,10 @@ impl<S: StateMachine> Driver<S> {
             return;
         }
         self.copies.next_look = self.now.plus(LOOK);
+        if system.interface_changed() {
+            system.flush(&mut self.door);
+            return self.copies.begin_again(system.copies());
+        }
         if let Way::Plain(until) = self.copies.way {
             if self.now >= until {
                 self.copies.way = Way::Both;

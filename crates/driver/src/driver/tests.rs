@@ -313,4 +313,11 @@ fn a_kernel_that_makes_no_copies_is_noticed_and_tried_again_beside_plain_sends()
     assert_eq!((of(&back, "bypassed", ""), of(&back, "again", "")), (0, 1));
     let after = pass(&mut paper, 100);
     assert_eq!(of(&after, "send", "flags 0"), 0);
+
+    // The interface is gone for so long that trials are far apart. Its return ends the pause.
+    paper.copying = false;
+    assert_eq!(of(&pass(&mut paper, 9000), "bypassed", ""), 4);
+    (paper.copying, paper.interface_changed) = (true, true);
+    let back = pass(&mut paper, 400);
+    assert_eq!((of(&back, "bypassed", ""), of(&back, "again", "")), (0, 1));
 }

@@ -75,6 +75,7 @@ pub(super) struct Paper {
     pub(super) sign: LifeSign,
     /// How many copies the kernel ever made.
     pub(super) copies: Option<u64>,
+    pub(super) interface_changed: bool,
     /// Whether the kernel copies packets to a carrier.
     pub(super) copying: bool,
     host: Option<Host<Words>>,
@@ -330,6 +331,10 @@ impl Kernel for Paper {
 
     fn bypassed(&mut self, wanted: u64, made: u64) {
         self.lines.push(("bypassed", format!("{made} of {wanted}")));
+    }
+
+    fn interface_changed(&mut self) -> bool {
+        std::mem::take(&mut self.interface_changed)
     }
 
     fn copies_again(&mut self) {
