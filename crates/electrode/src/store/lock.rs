@@ -18,6 +18,9 @@ use crate::RequestError;
 /// The pause between two attempts to get a lock.
 const PAUSE: Duration = Duration::from_millis(50);
 
+/// How long the last attempt may take beyond [`LockOptions::wait`]. A fail-over fits into it.
+const LAST_ATTEMPT: Duration = Duration::from_secs(2);
+
 /// The lowest time after which a lock expires. Below it, an ordinary fail-over could lose it.
 const LEAST: Duration = Duration::from_millis(500);
 
@@ -54,7 +57,7 @@ impl LockOptions {
         LockOptions { ttl, ..self }
     }
 
-    /// Waits no longer than this. Zero: one attempt.
+    /// Waits no longer than this. Zero: one attempt. A group that doesn't answer gets 2 s more.
     #[must_use]
     pub fn wait(self, wait: Duration) -> LockOptions {
         let wait = Some(wait);
@@ -122,14 +125,20 @@ impl Store {
             key: key_of(name),
             value: format!("{number:016x} {}", options.name).into_bytes(),
         };
-        let give_up = options.wait.map(|wait| Instant::now() + wait);
+        let give_up = options
+            .wait
+            .and_then(|wait| Instant::now().checked_add(wait));
+        // An answer that comes later finds a lock that can't be counted on any more.
+        let useful = ttl * 3 / 4;
+        let end = give_up.and_then(|give_up| give_up.checked_add(LAST_ATTEMPT));
+        let within = || end.map_or(useful, |end| useful.min(end - Instant::now()));
         // A question that had no answer may have set the key, or may do so later.
         let mut unanswered = false;
         loop {
             let begun = Instant::now();
-            let had = match key.take(ttl).await {
+            let had = match key.take(ttl, within()).await {
                 // Nobody knows then since when the key is there, and when it expires.
-                Ok(Owner::Own(version)) if unanswered => key.renew(version, ttl).await,
+                Ok(Owner::Own(version)) if unanswered => key.renew(version, ttl, within()).await,
                 Ok(Owner::Own(version)) => Ok(Some(version)),
                 Ok(Owner::Other) => Ok(None),
                 Err(error) => Err(error),
@@ -145,7 +154,12 @@ impl Store {
             while give_up.is_none_or(|give_up| Instant::now() < give_up) {
                 Timer::after(PAUSE).await;
                 // Waiting by reads spares the log. After a read without an answer comes an attempt.
-                if key.exists().await != Ok(true) {
+                let exists = async { key.exists().await == Ok(true) };
+                let is_over = async {
+                    give_up.map_or_else(Timer::never, Timer::at).await;
+                    false
+                };
+                if !exists.or(is_over).await {
                     break;
                 }
             }
@@ -270,12 +284,11 @@ impl Key {
     }
 
     /// Sets the key if there is none.
-    async fn take(&self, ttl: Duration) -> Result<Owner, StoreError> {
+    async fn take(&self, ttl: Duration, within: Duration) -> Result<Owner, StoreError> {
         let ms = ttl.as_millis().to_string();
         let key = &self.key;
-        // An answer that comes later finds a lock that can't be counted on any more.
         self.look(
-            ttl * 3 / 4,
+            within,
             &[&[b"set", key, &self.value, b"nx", b"px", ms.as_bytes()]],
         )
         .await
@@ -306,10 +319,15 @@ impl Key {
     }
 
     /// Puts off the end. Returns the key's version; `None`: it isn't this holder's any more.
-    async fn renew(&self, version: u64, ttl: Duration) -> Result<Option<u64>, StoreError> {
+    async fn renew(
+        &self,
+        version: u64,
+        ttl: Duration,
+        within: Duration,
+    ) -> Result<Option<u64>, StoreError> {
         let ms = ttl.as_millis().to_string();
         let command: [&[u8]; 3] = [b"pexpire", &self.key, ms.as_bytes()];
-        self.change(version, ttl, &command).await
+        self.change(version, within, &command).await
     }
 
     async fn release(&self) -> Result<(), StoreError> {
@@ -368,7 +386,7 @@ async fn keep(key: Key, mut version: u64, ttl: Duration, kept: Arc<Kept>, _bell:
             loop {
                 Timer::at(renew_at).await;
                 let begun = Instant::now();
-                match key.renew(version, ttl).await {
+                match key.renew(version, ttl, ttl).await {
                     Ok(renewed) => break Some(renewed.map(|version| (version, begun + ttl))),
                     Err(_) => renew_at = Instant::now() + ttl / 20,
                 }

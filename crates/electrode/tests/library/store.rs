@@ -7,7 +7,7 @@ use electrode::store::{Change, LockOptions, Store, StoreError, Value, block_on};
 use electrode::{Client, Replica, Running};
 use electrode_apps::{Kv, Null};
 
-use crate::group::{Group, PATIENCE};
+use crate::group::{Group, PATIENCE, wait_until};
 
 fn start(group: &Group) -> Vec<Option<Running>> {
     let replicas = (0..3).map(|index| {
@@ -160,4 +160,20 @@ fn one_candidate_leads_at_a_time_and_hears_when_it_can_not_any_more() {
     replicas.clear();
     block_on(third.lost());
     assert!(third.until().is_some());
+}
+
+#[test]
+fn the_wait_for_a_long_lock_ends_though_no_replica_answers() {
+    let group = Group::new(1);
+    let store = store(&group);
+    let options = LockOptions::default()
+        .ttl(Duration::from_secs(3600))
+        .wait(Duration::from_millis(100));
+    let waiting = thread::spawn(move || block_on(store.lock("long", options)).map(drop));
+    wait_until("the wait ends", || waiting.is_finished().then_some(()));
+    let refused = waiting.join().unwrap();
+    assert!(
+        matches!(refused, Err(StoreError::Request(_))),
+        "{refused:?}"
+    );
 }
