@@ -16,17 +16,15 @@ use electrode_wire::pack::{is_train, join, unpack};
 use electrode_wire::{
     ClientKey, Key, MAX_DATAGRAM, decode_challenge, decode_reply_by, encode_request,
 };
+use futures_channel::oneshot;
 use smol::channel::{Receiver, Sender};
 use smol::future::FutureExt;
 
 use crate::RequestError;
 use crate::datagrams::{is_too_long, never_fragment, parts_of_client};
+use crate::load::Load;
 use crate::session::{Session, Settings};
 use crate::train::send_train;
-
-/// With more requests than these in flight, a new one waits until the tasks that are ready have run.
-/// What they ask leaves together with it.
-const AT_ONCE: usize = 8;
 
 /// The settings of a client.
 #[derive(Clone, Debug)]
@@ -42,13 +40,13 @@ pub struct Options {
 }
 
 impl Options {
-    /// A deadline of 5 seconds, a window of 32.
+    /// A deadline of 5 seconds, a window of 64.
     #[must_use]
     pub fn new(replicas: Vec<SocketAddr>) -> Options {
         Options {
             replicas,
             deadline: Duration::from_secs(5),
-            window: 32,
+            window: 64,
             key: None,
         }
     }
@@ -112,8 +110,9 @@ struct State {
     peers: Vec<Option<Peer>>,
     /// Messages that are longer than a packet.
     parts: Parts,
-    waiting: HashMap<u64, Sender<Result<Vec<u8>, RequestError>>>,
+    waiting: HashMap<u64, oneshot::Sender<Result<Vec<u8>, RequestError>>>,
     next_token: u64,
+    load: Load,
     /// The end of the timer's sleep; None: it sleeps until it is woken.
     sleeps_until: Option<Time>,
     datagram: Vec<u8>,
@@ -155,6 +154,7 @@ impl Client {
                 parts: parts_of_client(),
                 waiting: HashMap::new(),
                 next_token: 0,
+                load: Load::default(),
                 sleeps_until: None,
                 datagram: Vec::new(),
                 pack: Vec::new(),
@@ -197,7 +197,7 @@ impl Client {
         deadline: Duration,
     ) -> impl Future<Output = Result<Vec<u8>, RequestError>> + Send + use<> {
         let answer = self.shared.submit(op, deadline, false);
-        async move { answer?.recv().await.unwrap_or(Err(RequestError::Closed)) }
+        async move { answer?.await.unwrap_or(Err(RequestError::Closed)) }
     }
 
     /// Reads: asks for the result of an `op` that changes nothing, until the deadline at most. The
@@ -223,7 +223,7 @@ impl Client {
         deadline: Duration,
     ) -> impl Future<Output = Result<Vec<u8>, RequestError>> + Send + use<> {
         let answer = self.shared.submit(op, deadline, true);
-        async move { answer?.recv().await.unwrap_or(Err(RequestError::Closed)) }
+        async move { answer?.await.unwrap_or(Err(RequestError::Closed)) }
     }
 }
 
@@ -299,10 +299,10 @@ impl Shared {
         op: Vec<u8>,
         deadline: Duration,
         read: bool,
-    ) -> Result<Receiver<Result<Vec<u8>, RequestError>>, RequestError> {
+    ) -> Result<oneshot::Receiver<Result<Vec<u8>, RequestError>>, RequestError> {
         let now = self.now();
         let deadline = now.plus(u64::try_from(deadline.as_nanos()).unwrap_or(u64::MAX));
-        let (answer, receiver) = smol::channel::bounded(1);
+        let (answer, receiver) = oneshot::channel();
         let mut state = self.state();
         let token = state.next_token;
         state.next_token += 1;
@@ -312,7 +312,9 @@ impl Shared {
             state.session.submit(now, token, op, deadline)?;
         }
         state.waiting.insert(token, answer);
-        if state.waiting.len() > AT_ONCE {
+        let in_flight = state.waiting.len();
+        state.load.note(now, in_flight);
+        if state.load.is_high(now) {
             // Other tasks are about to ask, too. If the channel is full, the timer has been woken
             // already.
             let _ = self.sooner.try_send(());
@@ -364,8 +366,10 @@ impl Shared {
             key,
             parts,
             waiting,
+            load,
             ..
         } = &mut *state;
+        load.note(now, waiting.len());
         let whole = parts.receive(now, address, bytes);
         let key = key.as_ref().map_or(&Key::UNKEYED, ClientKey::key);
         let take = |message: &[u8]| {
@@ -375,7 +379,7 @@ impl Shared {
                         && let Some(answer) = waiting.remove(&done.token)
                     {
                         // The caller may have dropped its future.
-                        let _ = answer.try_send(Ok(done.result.to_vec()));
+                        let _ = answer.send(Ok(done.result.to_vec()));
                     }
                 }
                 Err(error) => match decode_challenge(message) {
@@ -477,7 +481,7 @@ impl Shared {
         }
         while let Some(failed) = session.poll_failed() {
             if let Some(answer) = waiting.remove(&failed.token) {
-                let _ = answer.try_send(Err(failed.error));
+                let _ = answer.send(Err(failed.error));
             }
         }
         let due = state.deadline();

@@ -9,6 +9,7 @@
 mod client;
 pub mod datagrams;
 mod error;
+mod load;
 pub mod membership;
 pub mod session;
 pub mod state_reader;

@@ -56,7 +56,7 @@ impl Settings {
     pub fn new(replicas: usize) -> Settings {
         Settings {
             replicas,
-            window: 32,
+            window: 64,
             queue: 4096,
             op_bytes: 1 << 20,
             retry: 50 * MS,

@@ -13,8 +13,8 @@ use electrode_apps::answer::Answers;
 use electrode_apps::kv::commands::Rehearsal;
 use electrode_apps::pipeline::{Asker, Pipeline, PipelineResult};
 use electrode_client::{Client, RequestError};
+use futures_channel::oneshot;
 use smol::Timer;
-use smol::channel::{Sender, bounded};
 use smol::lock::Semaphore;
 
 use crate::call::{Call, Kind, Outcome, Request};
@@ -57,7 +57,7 @@ struct Queue {
 #[derive(Debug)]
 struct Job {
     request: Request,
-    outcome: Sender<Outcome>,
+    outcome: oneshot::Sender<Outcome>,
 }
 
 /// An op, and the jobs in it with their numbers of commands.
@@ -82,7 +82,7 @@ impl Group {
     /// Asks, and waits for the outcome, until the client's deadline at most.
     pub(crate) async fn ask(self: &Arc<Group>, request: Request) -> Outcome {
         let reads = request.kind == Kind::Reads;
-        let (sender, outcome) = bounded(1);
+        let (sender, outcome) = oneshot::channel();
         self.submit(
             reads,
             [Job {
@@ -90,7 +90,7 @@ impl Group {
                 outcome: sender,
             }],
         );
-        outcome.recv().await.unwrap_or_else(|_| Outcome::Failed {
+        outcome.await.unwrap_or_else(|_| Outcome::Failed {
             sent: usize::MAX,
             unknown: !reads,
             problem: "this replica stops: whether the command was executed isn't known".to_owned(),
@@ -267,7 +267,7 @@ impl Op {
 impl Job {
     /// The connection may have ended.
     fn end(self, outcome: Outcome) {
-        let _ = self.outcome.try_send(outcome);
+        let _ = self.outcome.send(outcome);
     }
 }
 
