@@ -44,7 +44,10 @@ fn the_figure_of_clients_compares_two_builds() {
         return;
     }
     let rows = rows("clients", &["--other", env!("CARGO_BIN_EXE_electrode")]);
-    assert_eq!(column(&rows, "in flight"), [1.0, 64.0, 256.0, 64.0, 256.0]);
+    assert_eq!(
+        column(&rows, "in flight"),
+        [1.0, 64.0, 256.0, 64.0, 256.0].repeat(2)
+    );
     for row in &rows {
         assert!(row["this"].as_f64().unwrap() > 0.0, "{row}");
     }
@@ -100,8 +103,8 @@ fn the_figure_of_the_store_has_redis_beside_it() {
     let redis = Command::new("redis-check-rdb").arg("--version").output();
     let servers = column(&rows, "server");
     let count = |name: &str| servers.iter().filter(|server| **server == name).count();
-    assert_eq!((count("plain"), count("accelerated")), (4, 4));
-    assert_eq!(count("Redis"), if redis.is_ok() { 6 } else { 0 });
+    assert_eq!((count("plain"), count("accelerated")), (6, 6));
+    assert_eq!(count("Redis"), if redis.is_ok() { 8 } else { 0 });
     for row in &rows {
         assert!(row["per second (median)"].as_f64().unwrap() > 0.0, "{row}");
     }

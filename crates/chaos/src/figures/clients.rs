@@ -5,6 +5,9 @@ use std::path::Path;
 use std::process::Stdio;
 
 use anyhow::{Context, Result, ensure};
+use nix::errno::Errno;
+use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
+use nix::unistd::Pid;
 
 use super::measured::{Measured, REPLICAS};
 use super::table::{Cell, Table};
@@ -15,7 +18,17 @@ use crate::plan::Durability;
 /// Bytes of a request, and requests in flight.
 const SETTINGS: [(usize, usize); 5] = [(64, 1), (64, 64), (64, 256), (16, 64), (16, 256)];
 
-/// A row for each setting.
+/// Which processors the processes run on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Placement {
+    /// Any. The figure is that of the busiest thread.
+    Free,
+    /// The client shares one processor with the primary, and the backups share another. The figure
+    /// counts the work at both ends of the client's path.
+    Shared,
+}
+
+/// A row for each placement and setting.
 pub(super) fn measure(options: &Options) -> Result<Table> {
     let (rounds, seconds) = (options.rounds(3), options.seconds(2).as_secs());
     let other = options
@@ -23,51 +36,91 @@ pub(super) fn measure(options: &Options) -> Result<Table> {
         .clone()
         .context("clients: --other names the binary to compare with")?;
     let binaries = [other, options.binary()?];
-    let mut rates = SETTINGS.map(|_| [Vec::new(), Vec::new()]);
-    for round in 1..=rounds {
-        // The groups are new in each round, since a group has few places for sessions.
-        let start = Start {
-            null: true,
-            ..Start::PLAIN
-        };
-        let groups = binaries
-            .iter()
-            .map(|it| Measured::start(it, Durability::Memory, start));
-        let groups: Vec<Measured> = groups.collect::<Result<_>>()?;
-        for (setting, rates) in SETTINGS.into_iter().zip(&mut rates) {
-            for ((binary, measured), rates) in binaries.iter().zip(&groups).zip(rates) {
-                rates.push(bench(binary, measured, setting, seconds)?);
+    let mut rows = Vec::new();
+    for placement in [Placement::Shared, Placement::Free] {
+        let mut rates = SETTINGS.map(|_| [Vec::new(), Vec::new()]);
+        for round in 1..=rounds {
+            // The groups are new in each round, since a group has few places for sessions.
+            let groups = binaries.iter().map(|binary| start(binary, placement));
+            let groups: Vec<Measured> = groups.collect::<Result<_>>()?;
+            for (setting, rates) in SETTINGS.into_iter().zip(&mut rates) {
+                for ((binary, measured), rates) in binaries.iter().zip(&groups).zip(rates) {
+                    rates.push(bench(binary, measured, placement, setting, seconds)?);
+                }
             }
+            eprintln!("{placement:?}: round {round} of {rounds}");
         }
-        eprintln!("round {round} of {rounds}");
-    }
-    let rows = SETTINGS
-        .into_iter()
-        .zip(rates)
-        .map(|((bytes, clients), rates)| {
+        for ((bytes, clients), rates) in SETTINGS.into_iter().zip(rates) {
             let [other, this] = rates.map(|mut rates| median(&mut rates));
-            vec![
+            rows.push(vec![
+                Cell::text(match placement {
+                    Placement::Free => "any",
+                    Placement::Shared => "the primary's",
+                }),
                 Cell::count(bytes),
                 Cell::count(clients),
                 Cell::whole(other),
                 Cell::whole(this),
                 Cell::Number(this / other, 1),
-            ]
-        });
+            ]);
+        }
+    }
     Ok(Table {
         setting: format!(
             "{REPLICAS} accelerated replicas in memory, null service; medians of {rounds} rounds of {seconds} s"
         ),
-        columns: vec!["bytes", "in flight", "other, requests/s", "this", "ratio"],
-        rows: rows.collect(),
+        columns: vec![
+            "client's processor",
+            "bytes",
+            "in flight",
+            "other, requests/s",
+            "this",
+            "ratio",
+        ],
+        rows,
         notes: Vec::new(),
     })
+}
+
+fn start(binary: &Path, placement: Placement) -> Result<Measured> {
+    let start = Start {
+        null: true,
+        ..Start::PLAIN
+    };
+    let measured = Measured::start(binary, Durability::Memory, start)?;
+    if placement == Placement::Shared {
+        let primary = measured.primary()?;
+        for index in 0..REPLICAS {
+            let pid = measured.group.pid(index).context("it runs")?;
+            pin(pid, usize::from(index != primary))?;
+        }
+    }
+    Ok(measured)
+}
+
+/// Keeps all threads of a process on the first (0) or second (1) processor that this process may use.
+/// If there is only one, it serves as both.
+fn pin(pid: u32, which: usize) -> Result<()> {
+    let allowed = sched_getaffinity(Pid::this())?;
+    let allowed = (0..CpuSet::count()).filter(|number| allowed.is_set(*number) == Ok(true));
+    let mut only = CpuSet::new();
+    only.set(allowed.take(which + 1).last().context("no processor")?)?;
+    for task in std::fs::read_dir(format!("/proc/{pid}/task"))? {
+        let thread = Pid::from_raw(task?.file_name().to_string_lossy().parse()?);
+        match sched_setaffinity(thread, &only) {
+            // A thread may end meanwhile.
+            Err(Errno::ESRCH) => {}
+            pinned => pinned.with_context(|| format!("choosing a processor for {thread}"))?,
+        }
+    }
+    Ok(())
 }
 
 /// Requests per second.
 fn bench(
     binary: &Path,
     measured: &Measured,
+    placement: Placement,
     (bytes, clients): (usize, usize),
     seconds: u64,
 ) -> Result<f64> {
@@ -80,7 +133,11 @@ fn bench(
         .env("ELECTRODE_CONFIG", measured.group.config())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped());
-    let output = measured.client.spawn(command)?.wait_with_output()?;
+    let client = measured.client.spawn(command)?;
+    if placement == Placement::Shared {
+        pin(client.pid(), 0)?;
+    }
+    let output = client.wait_with_output()?;
     let said = String::from_utf8_lossy(&output.stderr);
     ensure!(
         output.status.success(),

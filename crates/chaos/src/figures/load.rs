@@ -86,18 +86,6 @@ impl Load {
         Ok(load)
     }
 
-    /// Starts these clients, each of which repeats a step.
-    pub(super) fn of_steps<C: Send + 'static>(
-        clients: Vec<C>,
-        step: fn(&mut C) -> Result<()>,
-    ) -> Result<Load> {
-        let mut load = Load::empty();
-        for (number, mut client) in clients.into_iter().enumerate() {
-            load.add(number, move || step(&mut client))?;
-        }
-        Ok(load)
-    }
-
     fn empty() -> Load {
         Load {
             begun: Instant::now(),

@@ -3,8 +3,9 @@
 //! Redis answers a write before its replicas have it. With `WAIT 1 0` behind the write one of them
 //! has it, as with a group of three. All keep their data in memory.
 
+mod connections;
+
 use std::fs;
-use std::io::{BufRead, BufReader, Read, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -12,7 +13,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result};
 use electrode_lab::{Child, Host, Lab};
 use tempfile::TempDir;
 
@@ -21,6 +22,7 @@ use super::load::{Load, Plan};
 use super::measured::REPLICAS;
 use super::table::{Cell, Table};
 use super::{Options, median, mode};
+use connections::{Connection, Step, rate};
 
 const PORT: u16 = 6379;
 
@@ -35,9 +37,6 @@ const PIPELINES: [usize; 2] = [1, 16];
 /// The longest time for servers to start.
 const STARTS: Duration = Duration::from_secs(60);
 
-/// How long a client waits for an answer.
-const PATIENCE: Duration = Duration::from_secs(30);
-
 /// What clients do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Work {
@@ -45,6 +44,8 @@ enum Work {
     /// A write that a replica has when it is answered.
     SetAndWait,
     Get,
+    /// No work but the connection's: no server can answer anything faster.
+    Ping,
 }
 
 impl Work {
@@ -53,18 +54,25 @@ impl Work {
             Work::Set => "SET",
             Work::SetAndWait => "SET and WAIT 1 0",
             Work::Get => "GET",
+            Work::Ping => "PING",
         }
     }
 
-    /// The commands of one step, and how many lines their answers have.
-    fn step(self, client: usize) -> (String, usize) {
+    /// What a client sends at once. GET finds the value that SET has written before.
+    fn step(self, client: usize, pipeline: usize) -> Step {
         let key = format!("key-{client:05}");
         let value = "v".repeat(PLAN.value_bytes);
-        let set = || command(&["SET", &key, &value]);
-        match self {
-            Work::Set => (set(), 1),
-            Work::SetAndWait => (set() + &command(&["WAIT", "1", "0"]), 2),
-            Work::Get => (command(&["GET", &key]), 2),
+        let set = command(&["SET", &key, &value]);
+        let bulk = format!("${}\r\n{value}\r\n", value.len());
+        let (commands, answers) = match self {
+            Work::Set => (set, "+OK\r\n"),
+            Work::SetAndWait => (set + &command(&["WAIT", "1", "0"]), "+OK\r\n:#\r\n"),
+            Work::Get => (command(&["GET", &key]), &*bulk),
+            Work::Ping => (command(&["PING"]), "+PONG\r\n"),
+        };
+        Step {
+            commands: commands.repeat(pipeline),
+            answers: answers.repeat(pipeline),
         }
     }
 }
@@ -124,7 +132,7 @@ impl Servers {
     fn ours(binary: &Path, programs: &'static str) -> Result<Servers> {
         let servers = Servers::begin(
             mode(programs),
-            &[Work::Set, Work::Get],
+            &[Work::Set, Work::Get, Work::Ping],
             |host, index, hosts, data| {
                 let config = data.join("config.txt");
                 if index == 0 {
@@ -164,7 +172,7 @@ impl Servers {
         if Command::new(program).arg("--version").output().is_err() {
             return Ok(None);
         }
-        let works = &[Work::Set, Work::SetAndWait, Work::Get];
+        let works = &[Work::Set, Work::SetAndWait, Work::Get, Work::Ping];
         let mut servers = Servers::begin("Redis", works, |host, index, hosts, data| {
             // A program chooses what it does by its name, which only bash can give it.
             let mut command = host.command("bash");
@@ -190,9 +198,9 @@ impl Servers {
         loop {
             let tried = self
                 .connect(0, work, 1)
-                .and_then(|mut client| client.step());
+                .and_then(|connection| rate(vec![connection], Duration::ZERO));
             match tried {
-                Ok(()) => return Ok(()),
+                Ok(_) => return Ok(()),
                 Err(error) if Instant::now() > give_up => {
                     return Err(error.context(format!("{} doesn't start", self.name)));
                 }
@@ -201,17 +209,10 @@ impl Servers {
         }
     }
 
-    fn connect(&self, number: usize, work: Work, pipeline: usize) -> Result<Client> {
+    fn connect(&self, number: usize, work: Work, pipeline: usize) -> Result<Connection> {
         let address = self.addresses[number % self.addresses.len()];
         let stream = self.client.in_namespace(|| TcpStream::connect(address))??;
-        stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
-        let (step, lines) = work.step(number);
-        Ok(Client {
-            connection: BufReader::new(stream),
-            commands: step.repeat(pipeline),
-            lines: lines * pipeline,
-        })
+        Connection::new(stream, work.step(number, pipeline))
     }
 }
 
@@ -221,35 +222,6 @@ impl Drop for Servers {
             // It may have ended by itself.
             let _ = process.kill();
         }
-    }
-}
-
-struct Client {
-    connection: BufReader<TcpStream>,
-    commands: String,
-    lines: usize,
-}
-
-impl Client {
-    /// Sends its commands, and reads the answers. None of them has a line break inside.
-    fn step(&mut self) -> Result<()> {
-        self.connection
-            .get_mut()
-            .write_all(self.commands.as_bytes())?;
-        let mut line = String::new();
-        for _ in 0..self.lines {
-            line.clear();
-            let length = self
-                .connection
-                .by_ref()
-                .take(1 << 10)
-                .read_line(&mut line)?;
-            ensure!(length > 0, "the server has closed");
-            if line.starts_with('-') || line == ":0\r\n" {
-                bail!("the answer is {}", line.trim_end());
-            }
-        }
-        Ok(())
     }
 }
 
@@ -294,9 +266,7 @@ pub(super) fn measure(options: &Options) -> Result<Table> {
                 for number in 0..PLAN.clients {
                     clients.push(servers.connect(number, work, pipeline)?);
                 }
-                let load = Load::of_steps(clients, Client::step)?;
-                thread::sleep(seconds);
-                let rate = load.end()?.rate() * pipeline as f64;
+                let rate = rate(clients, seconds)? * pipeline as f64;
                 note(servers.name, work.name(), pipeline, rate);
             }
         }
