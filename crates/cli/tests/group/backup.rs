@@ -137,7 +137,7 @@ fn what_is_no_good_backup_is_refused_and_changes_nothing() {
     // A replica of another application doesn't take it.
     group.lose_disk(2);
     done(&restore(&group, &file, &group.state_dir(2)));
-    assert_eq!(group.spawn_with_another_app(2), Some(2));
+    assert_eq!(group.spawn_with_settings(2, &["--app", "null"]), Some(2));
     assert_eq!(group.logged(2, "of the application kv"), 1);
 
     // Nor does a replica drop it for the group that works.

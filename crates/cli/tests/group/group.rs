@@ -134,6 +134,10 @@ impl Group {
             }
             group.spawn(index);
         }
+        // A new group raises its level of operations at once, and that begins an epoch.
+        group.wait("in the epoch of the store's level", |reports| {
+            reports.iter().all(|report| report.epoch > 0)
+        });
         group.wait_ready();
         Some(group)
     }
@@ -234,14 +238,13 @@ impl Group {
     /// Starts a replica, for the first time or again with its old state directory.
     pub(crate) fn spawn(&mut self, index: usize) {
         let command = self.hosts[index].command(env!("CARGO_BIN_EXE_electrode"));
-        self.spawn_as(index, command, "kv");
+        self.spawn_as(index, command, &["--app", "kv"]);
     }
 
-    /// Starts a dead replica with another application than the group's, and waits until it ends.
-    /// Returns its exit code.
-    pub(crate) fn spawn_with_another_app(&mut self, index: usize) -> Option<i32> {
+    /// Starts a replica with other settings than the group has, and waits for its exit code.
+    pub(crate) fn spawn_with_settings(&mut self, index: usize, settings: &[&str]) -> Option<i32> {
         let command = self.hosts[index].command(env!("CARGO_BIN_EXE_electrode"));
-        self.spawn_as(index, command, "null");
+        self.spawn_as(index, command, settings);
         let child = self.replicas[index].child.take().expect("it was started");
         child.wait_with_output().unwrap().status.code()
     }
@@ -267,10 +270,10 @@ impl Group {
     pub(crate) fn spawn_with_clocks_ahead(&mut self, index: usize, seconds: u32) {
         let binary = env!("CARGO_BIN_EXE_electrode");
         let command = self.hosts[index].command_with_clocks_ahead(binary, seconds);
-        self.spawn_as(index, command, "kv");
+        self.spawn_as(index, command, &["--app", "kv"]);
     }
 
-    fn spawn_as(&mut self, index: usize, mut command: Command, app: &str) {
+    fn spawn_as(&mut self, index: usize, mut command: Command, settings: &[&str]) {
         let log = File::options()
             .create(true)
             .append(true)
@@ -278,7 +281,9 @@ impl Group {
         let log = log.unwrap();
         let host = &self.hosts[index];
         command
-            .args(["replica", "--app", app, "--index", &self.index(index)])
+            .arg("replica")
+            .args(settings)
+            .args(["--index", &self.index(index)])
             .args(["--accelerate", self.replicas[index].accelerate])
             .args(["--durability", self.durability])
             .args(["--interface", host.interface(), "--config"])

@@ -243,8 +243,8 @@ impl<S: StateMachine> Replica<S> {
         let (level, own) = (self.epoch.level(), self.machine.level());
         if level > own {
             self.out.unfit(alloc::format!(
-                "the group uses operations of level {level}, and this release knows those up to level {own}. Start a later \
-                 release"
+                "the group uses operations of level {level}, and this replica knows those up to level {own}. Start a later \
+                 release, or the group's app if this is another one"
             ));
         }
         level > own
