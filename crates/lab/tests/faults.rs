@@ -69,7 +69,7 @@ fn sockets(from: &Host, to: &Host, ipv6: bool) -> (UdpSocket, UdpSocket) {
     (sender, receiver)
 }
 
-/// Sends a mark until it arrives. Whatever was sent before it has left the link's queues then.
+/// Sends a mark until it arrives. Earlier datagrams have left the link's queues then.
 fn settle((sender, receiver): &(UdpSocket, UdpSocket), number: u64) {
     // One damaged bit can't make this mark of an earlier one.
     let mark = number.to_le_bytes().repeat(2);
