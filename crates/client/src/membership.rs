@@ -25,6 +25,9 @@ const AGAIN: Duration = Duration::from_millis(100);
 /// The same while a replica takes over, which takes some milliseconds.
 const SOON: Duration = Duration::from_millis(10);
 
+/// Why a wish had to be repeated.
+const NEW_EPOCH: &str = "the group has just begun another epoch";
+
 /// Why a group doesn't do what an operator wants.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -179,9 +182,10 @@ impl Membership {
             return Ok(epoch.clone());
         }
         let (until, op) = (Instant::now() + patience, wish.encode());
-        let request = RequestNumber(u64::from(epoch.number) + 1);
+        let mut number = epoch.number;
         let mut reason = None;
         while Instant::now() < until {
+            let request = RequestNumber(u64::from(number) + 1);
             let question = Question {
                 client: ClientId::GROUP,
                 token: proof(&self.key, self.group, request, &op),
@@ -191,14 +195,14 @@ impl Membership {
             let round = Instant::now() + AGAIN;
             while let Some((answer, _)) = self.answer(question, round)? {
                 match answer {
-                    Answer::Group(GroupReply::Members(now)) if now.number > epoch.number => {
+                    Answer::Group(GroupReply::Members(now)) if now.number > number => {
                         self.learn_addresses(&now);
-                        let ours = now.number == epoch.number + 1 && has(&now, members);
-                        return if ours {
-                            Ok(now)
-                        } else {
-                            Err(MembershipError::Overtaken)
-                        };
+                        if has(&now, members) {
+                            return Ok(now);
+                        }
+                        same_members(epoch, &now)?;
+                        (number, reason) = (now.number, Some(NEW_EPOCH.into()));
+                        break;
                     }
                     Answer::Group(GroupReply::Refused(why)) => {
                         return Err(MembershipError::Refused(why));
@@ -231,10 +235,10 @@ impl Membership {
         // This program isn't one of the members.
         let nobody = ReplicaId(MAX_REPLICAS as u8);
         let members = Members::of(&epoch, nobody);
-        let request = RequestNumber(u64::from(epoch.number) + 1);
-        let mut view = self.view;
+        let (mut number, mut view) = (epoch.number, self.view);
         let mut reason = None;
         while Instant::now() < until {
+            let request = RequestNumber(u64::from(number) + 1);
             let op = Wish::HandOver { view, to }.encode();
             let question = Question {
                 client: ClientId::GROUP,
@@ -245,8 +249,10 @@ impl Membership {
             let round = Instant::now() + SOON;
             while let Some((answer, now)) = self.answer(question, round)? {
                 match answer {
-                    Answer::Group(GroupReply::Members(at)) if at.number != epoch.number => {
-                        return Err(MembershipError::Overtaken);
+                    Answer::Group(GroupReply::Members(at)) if at.number != number => {
+                        same_members(&epoch, &at)?;
+                        (number, view, reason) = (at.number, now, Some(NEW_EPOCH.into()));
+                        break;
                     }
                     // Only a primary answers this.
                     Answer::Group(GroupReply::Members(_)) => {
@@ -343,6 +349,15 @@ enum Answer {
     Old,
 }
 
+/// A wish stays good in a later epoch with the same members. The group begins one by itself when its
+/// level of operations rises (protocol.md, rule 29).
+fn same_members(before: &Epoch, now: &Epoch) -> Result<(), MembershipError> {
+    match has(now, &before.members) {
+        true => Ok(()),
+        false => Err(MembershipError::Overtaken),
+    }
+}
+
 /// Whether these are the members of an epoch.
 fn has(epoch: &Epoch, members: &[Member]) -> bool {
     let follow = |member: &&Member| member.standing != Standing::Former;
@@ -350,3 +365,6 @@ fn has(epoch: &Epoch, members: &[Member]) -> bool {
     let all = members.iter().filter(follow);
     count == all.clone().count() && all.clone().all(|member| epoch.members.contains(member))
 }
+
+#[cfg(test)]
+mod tests;
