@@ -278,10 +278,7 @@ impl<S: StateMachine> Driver<S> {
         if self.gate.is_some() {
             return Ok(());
         }
-        let due = |driver: &Driver<S>| {
-            let deadline = driver.core.deadline();
-            deadline.is_some_and(|deadline| driver.now >= deadline)
-        };
+        let due = |driver: &Driver<S>| driver.now >= driver.core.deadline();
         if self.now >= self.next_heard || due(self) {
             self.next_heard = self.now.plus(HEARD);
             self.give_heard(system)?;

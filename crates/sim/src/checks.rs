@@ -25,6 +25,7 @@ mod said_again;
 mod slots;
 mod states;
 pub(crate) mod tail;
+mod ticks;
 mod unproven;
 
 use std::collections::{BTreeMap, HashSet};
@@ -105,6 +106,7 @@ pub(crate) struct Life {
     /// When its core took its latest input, by its own clock. The effects of that input may wait
     /// for a disk.
     stepped_at: Time,
+    since_tick: ticks::SinceTick,
     /// The request that is being taken.
     asked: Option<(ClientId, RequestNumber)>,
 }
@@ -171,7 +173,6 @@ impl Checks {
         self.violation.as_ref()
     }
 
-    /// Records the first violation.
     /// An operator has read a backup from a replica. Another group could begin with it, in the state
     /// that this one had.
     pub(crate) fn saved(&mut self, saved: &StoredCheckpoint, node: usize) {
@@ -196,6 +197,7 @@ impl Checks {
         self.require(states::RULE, verdict);
     }
 
+    /// Records the first violation.
     pub(crate) fn require(&mut self, rule: Rule, verdict: Verdict) {
         if let Err(text) = verdict
             && self.violation.is_none()
@@ -402,6 +404,7 @@ impl Checks {
     /// A core is about to take an input.
     pub(crate) fn given(&mut self, process: Seen<'_>, input: &Input) {
         let life = &mut self.lives[process.id()];
+        let gap = process.now().0.saturating_sub(life.stepped_at.0);
         life.stepped_at = process.now();
         if let Input::Message { message, .. } = input {
             life.offices.taking(process, message);
@@ -413,6 +416,8 @@ impl Checks {
             _ => None,
         };
         let node = process.id();
+        let verdict = life.since_tick.taking(input, gap, node);
+        self.require(ticks::RULE, verdict);
         let verdict = self.lives[node].sent_away.check(node);
         self.require(called_back::RULE, verdict);
     }

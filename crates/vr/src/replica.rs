@@ -82,6 +82,9 @@ use view_change::ViewChange;
 /// arithmetic on views can overflow.
 const VIEW_LIMIT: u64 = 1 << 62;
 
+/// The longest time between two ticks, in nanoseconds.
+const TICK_PERIOD: u64 = 1_000_000_000;
+
 /// This replica's knowledge of another one. Its own entry is unused.
 #[derive(Clone, Copy, Debug, Default, Hash)]
 struct Peer {
@@ -291,9 +294,9 @@ impl<S: StateMachine> Replica<S> {
         self.out.exchange(out);
     }
 
-    /// When the next [`Input::Tick`] is due.
+    /// When the next [`Input::Tick`] is due: at most a second after the last one (rule 30).
     #[must_use]
-    pub fn deadline(&self) -> Option<Time> {
+    pub fn deadline(&self) -> Time {
         let own = match self.status {
             Status::Starting => Some(self.first_start.again_at),
             Status::Recovering => Some(self.recovery.again_at),
@@ -303,7 +306,13 @@ impl<S: StateMachine> Replica<S> {
             Status::Removed => Some(self.view_change.again_at),
         };
         let transfer = self.transfer.as_ref().map(|transfer| transfer.again_at);
-        [own, transfer].into_iter().flatten().min()
+        // Traffic puts the other timers off, for ever if all goes well.
+        let period = TICK_PERIOD * if kept(Rule::TickEverySecond) { 1 } else { 3600 };
+        let regular = self.op_time.told_at.plus(period);
+        [own, transfer]
+            .into_iter()
+            .flatten()
+            .fold(regular, Time::min)
     }
 
     /// The replica's state for people.
@@ -535,7 +544,10 @@ impl<S: StateMachine> Replica<S> {
     /// of the kernel's records.
     fn on_flush(&mut self) {
         match self.status {
-            Status::Normal if self.is_primary() => self.send_prepares(),
+            Status::Normal if self.is_primary() => {
+                self.weigh_level();
+                self.send_prepares();
+            }
             Status::Normal => self.flush_backup(),
             Status::Starting | Status::ViewChange | Status::Recovering | Status::Removed => {}
         }

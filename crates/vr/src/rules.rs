@@ -197,6 +197,8 @@ rules! {
     ChangeByBothGroups,
     /// A learner's votes don't count.
     LearnersHaveNoVote,
+    /// A replica gets a tick every second, also while it waits for nothing.
+    TickEverySecond,
 }
 
 #[cfg(feature = "mutations")]

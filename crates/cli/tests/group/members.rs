@@ -14,6 +14,7 @@ fn a_group_moves_to_other_machines_under_load_and_loses_nothing() {
     let load = Load::start(&group, Shape::default());
     let counter = Counter::start(&group, 3);
     load.wait_for(&group, 200);
+    let first = group.expect_status(0).epoch;
     let mut changes = Vec::new();
     // Each of the first machines is replaced by a new one. The clients know only the first ones.
     for old in 0..3 {
@@ -32,7 +33,7 @@ fn a_group_moves_to_other_machines_under_load_and_loses_nothing() {
     }
     let reports = group.wait_ready();
     assert_eq!(reports.len(), 3);
-    assert!(reports.iter().all(|report| report.epoch == 6));
+    assert!(reports.iter().all(|report| report.epoch == first + 6));
     let raised = counter.prove(&group);
     let proved = load.prove(&group);
     println!(
@@ -115,11 +116,12 @@ fn a_replica_that_comes_back_at_another_address_takes_part_again() {
     load.wait_for(&group, 200);
     // Each one in turn, so that in the end no replica is where the clients knew it.
     for index in 0..3 {
+        let before = group.expect_status(index).epoch;
         group.kill(index);
         group.move_machine(index);
         group.spawn(index);
         let ready = group.wait_ready();
-        assert_eq!(ready[0].epoch as usize, index + 1, "{}", group.describe());
+        assert_eq!(ready[0].epoch, before + 1, "{}", group.describe());
         load.wait_for(&group, 100);
     }
     load.prove(&group);

@@ -34,15 +34,14 @@ impl<S: StateMachine> Driver<S> {
                 false => Rest::Until(None),
             };
         }
-        let deadlines = [self.core.deadline(), self.door.deadline()];
-        let mut until = deadlines.into_iter().flatten().min();
+        let tick = self.core.deadline();
+        let mut until = self.door.deadline().map_or(tick, |door| door.min(tick));
         let mut restless = self.busy_poll || self.ring_left;
         if let Some(host) = system.host() {
             let backup = self.armed == Some(Armed::Backup);
             let flowing = now < self.last_stored.plus(RING_IDLE);
             if backup && flowing {
-                let lag = now.plus(EXECUTION_LAG);
-                until = Some(until.map_or(lag, |until| until.min(lag)));
+                until = until.min(now.plus(EXECUTION_LAG));
             }
             if !self.busy_poll && host.before_sleep(backup && !flowing) {
                 restless = true;
@@ -59,7 +58,7 @@ impl<S: StateMachine> Driver<S> {
         if restless {
             Rest::Restless
         } else {
-            Rest::Until(until)
+            Rest::Until(Some(until))
         }
     }
 

@@ -62,7 +62,7 @@ fn a_promise_is_on_disk_behind_what_was_said_and_before_the_kernel_is_armed() {
 fn what_the_kernel_stored_is_taken_before_a_datagram_and_before_a_tick() {
     let (mut driver, mut paper) = begin(1, true);
     assert_eq!(driver.armed(), Some(Armed::Backup));
-    paper.clock = driver.core().deadline().unwrap();
+    paper.clock = driver.core().deadline();
     paper.accept(prepare(1));
     paper.inbox.push(Received::Message {
         from: ReplicaId(0),
@@ -97,7 +97,7 @@ fn time_outs_are_judged_when_the_socket_is_empty() {
     turn(&mut driver, &mut paper).unwrap();
     paper.lines.clear();
     // Behind a batch without anything new is the primary's next sign of life.
-    paper.clock = driver.core().deadline().unwrap();
+    paper.clock = driver.core().deadline();
     paper.inbox.extend((0..BATCH).map(|_| sign(1)));
     paper.inbox.push(sign(2));
     turn(&mut driver, &mut paper).unwrap();
@@ -107,7 +107,7 @@ fn time_outs_are_judged_when_the_socket_is_empty() {
         sent.iter().all(|line| line.starts_with("PrepareOk")),
         "{sent:?}"
     );
-    assert!(driver.core().deadline().unwrap() > paper.clock);
+    assert!(driver.core().deadline() > paper.clock);
 }
 
 #[test]
@@ -232,7 +232,7 @@ fn a_backup_whose_kernel_stores_executes_soon_and_an_idle_one_sleeps() {
     let idle = now.plus(200 * MS);
     assert_eq!(
         driver.rest(&mut paper, idle),
-        Rest::Until(driver.core().deadline())
+        Rest::Until(Some(driver.core().deadline()))
     );
 }
 

@@ -214,19 +214,17 @@ impl<S: StateMachine> Replica<S> {
         if !due || self.primary.turns_away() {
             return;
         }
-        // A replica of an older release may stay for long.
-        self.primary.level_at = self.now.plus(self.config.timing.starved);
-        // It may have been upgraded since it was heard of last. The answer counts the next time.
-        self.asks_for_level(own);
         let others = self.others().map(|other| self.peers[other.index()].level);
         let level = others.chain([Some(own)]).min().flatten().unwrap_or(0);
-        let changes = self.primary.pending.contains_key(&ClientId::GROUP);
+        let changes = self.is_closing() || self.primary.pending.contains_key(&ClientId::GROUP);
         if changes || !self.epoch.can_rise_to(level) {
+            // A replica of an older release may stay for long.
+            self.primary.level_at = self.now.plus(self.config.timing.starved);
+            // It may have been upgraded since it was heard of last. The answer counts the next time.
+            self.asks_for_level(own);
             return;
         }
         if self.others().any(|other| self.is_ready(other).is_err()) {
-            // In a group that has just begun, the others follow in a moment.
-            self.primary.level_at = self.now.plus(self.config.timing.heartbeat);
             return;
         }
         let Ok(members) = self.epoch.successor(self.epoch.members.clone()) else {

@@ -134,9 +134,7 @@ impl<S: StateMachine> Replica<S> {
 
     pub(super) fn primary_deadline(&self) -> Option<Time> {
         if self.members.is_alone() {
-            let rises = self.machine.level() > self.epoch.level();
-            let level = rises.then_some(self.primary.level_at);
-            return [self.op_time.deadline(), level].into_iter().flatten().min();
+            return None;
         }
         if let Some(resigned) = self.primary.resigned {
             return Some(resigned.until);
@@ -165,7 +163,6 @@ impl<S: StateMachine> Replica<S> {
     }
 
     pub(super) fn tick_primary(&mut self) {
-        self.weigh_level();
         if self.members.is_alone() {
             return;
         }

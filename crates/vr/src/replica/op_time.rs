@@ -8,9 +8,6 @@ use crate::rules::{Rule, kept};
 /// has only the lower half of each op's time.
 const LONGEST_STEP: u64 = u32::MAX as u64;
 
-/// How long what the wall clock said is good for, in nanoseconds.
-const TOLD_FOR: u64 = 1_000_000_000;
-
 const NANOSECONDS: u64 = 1_000_000;
 
 /// A replica's wall clock, and the time of its newest op.
@@ -18,7 +15,7 @@ const NANOSECONDS: u64 = 1_000_000;
 pub(super) struct OpTime {
     /// The wall clock's time at the last tick, and when that was; 0: it was never told.
     wall: UnixTime,
-    told_at: Time,
+    pub(super) told_at: Time,
     /// The highest time of an op that this replica has had in its log or state.
     latest: UnixTime,
     /// The time of the op at the commit number, the same at every replica.
@@ -26,12 +23,6 @@ pub(super) struct OpTime {
 }
 
 impl OpTime {
-    /// When the wall clock has to be told again, if nothing else needs a tick: people set clocks.
-    pub(super) fn deadline(&self) -> Option<Time> {
-        let told = self.wall != UnixTime(0);
-        told.then(|| self.told_at.plus(TOLD_FOR))
-    }
-
     pub(super) fn tell(&mut self, now: Time, wall: UnixTime) {
         (self.wall, self.told_at) = (wall, now);
     }

@@ -31,7 +31,7 @@ fn alive_ok(view: u64, nonce: Nonce, since: u64) -> Message {
 /// Lets time pass until the backup asks the primary's kernel.
 fn ask(bench: &mut Bench) -> Nonce {
     for _ in 0..10 {
-        bench.now = bench.replica.deadline().unwrap();
+        bench.now = bench.now.max(bench.replica.deadline());
         let effects = bench.tick();
         assert!(!pre_votes(&effects), "it asks before it doubts");
         if let Some(nonce) = question(&effects) {
@@ -46,7 +46,7 @@ fn ask(bench: &mut Bench) -> Nonce {
 fn held(bench: &mut Bench, answers: u64) -> u64 {
     let begun = bench.now;
     loop {
-        bench.now = bench.replica.deadline().unwrap();
+        bench.now = bench.now.max(bench.replica.deadline());
         let since = bench.now.0 - begun.0;
         let effects = bench.tick();
         if pre_votes(&effects) {
@@ -70,9 +70,9 @@ fn rule_22_a_dead_primary_is_doubted_as_early_as_ever() {
 fn rule_22_it_asks_twice_by_one_nonce_before_it_doubts() {
     let mut bench = Bench::normal(config(3, 1));
     let nonce = ask(&mut bench);
-    bench.now = bench.replica.deadline().unwrap();
+    bench.now = bench.now.max(bench.replica.deadline());
     assert_eq!(question(&bench.tick()), Some(nonce));
-    bench.now = bench.replica.deadline().unwrap();
+    bench.now = bench.now.max(bench.replica.deadline());
     assert!(pre_votes(&bench.tick()));
 }
 
@@ -201,7 +201,7 @@ fn rule_22_who_hears_of_a_resignation_waits_for_no_answer() {
     let doubt = bench.replica.deadline();
     bench.hear(0, alive_ok(0, nonce, 100 * MS));
     assert_eq!(bench.replica.deadline(), doubt);
-    bench.now = doubt.unwrap();
+    bench.now = doubt;
     assert!(pre_votes(&bench.tick()));
 }
 

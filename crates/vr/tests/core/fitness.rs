@@ -89,7 +89,7 @@ fn rule_20_a_primary_whose_disk_hangs_resigns_when_others_have_what_it_lacks() {
     assert!(!primary.shows().resigned, "nobody else has a quorum either");
     primary.hear(2, prepare_ok(0, 1, 1));
     // The next heartbeat may be far away: in a busy group each Prepare puts it off.
-    assert_eq!(primary.replica.deadline(), Some(primary.now));
+    assert_eq!(primary.replica.deadline(), primary.now);
     let effects = primary.tick();
     let (view, op) = (View(0), OpNumber(1));
     let sign = LifeSign(0);

@@ -109,7 +109,7 @@ impl Group {
                     continue;
                 };
                 bench.now = bench.now.plus(MS);
-                if bench.replica.deadline().is_some_and(|at| at <= bench.now) {
+                if bench.replica.deadline() <= bench.now {
                     let entropy = electrode_vr::Nonce(bench.now.0 ^ u64::from(index) << 50);
                     let wall = electrode_vr::UnixTime(0);
                     self.give(index, Input::Tick { entropy, wall });
@@ -131,33 +131,52 @@ impl Group {
         self.executes(b"op");
     }
 
+    /// So many milliseconds pass, with a request in each. The primary needs no heartbeat then.
+    pub(crate) fn pass_under_load(&mut self, ms: u64) {
+        let mut answered = true;
+        for _ in 0..ms {
+            self.requests += u64::from(answered);
+            self.answers.clear();
+            self.request(b"op");
+            self.pass(1);
+            answered = self.result().is_some();
+        }
+    }
+
     /// This op of client 1 is executed. Returns the result.
     pub(crate) fn executes(&mut self, op: &[u8]) -> Arc<[u8]> {
         self.requests += 1;
-        let number = RequestNumber(self.requests);
         for _ in 0..20 {
-            if let Some(leader) = self.leader() {
-                let request = Input::Request {
-                    client: ClientId(1),
-                    token: Token(1),
-                    request: number,
-                    op: Arc::from(op),
-                };
-                self.give(leader, request);
-            }
+            self.request(op);
             self.pass(50);
-            let done = self
-                .answers
-                .iter()
-                .find_map(|(request, reply)| match reply {
-                    Reply::Done(result) if *request == number => Some(Arc::clone(result)),
-                    _ => None,
-                });
-            if let Some(result) = done {
+            if let Some(result) = self.result() {
                 return result;
             }
         }
         panic!("the group doesn't work: {}", self.describe());
+    }
+
+    /// Client 1 sends its latest request to the primary, if there is one.
+    fn request(&mut self, op: &[u8]) {
+        if let Some(leader) = self.leader() {
+            let request = Input::Request {
+                client: ClientId(1),
+                token: Token(1),
+                request: RequestNumber(self.requests),
+                op: Arc::from(op),
+            };
+            self.give(leader, request);
+        }
+    }
+
+    /// The result of that request, if it has come.
+    fn result(&self) -> Option<Arc<[u8]>> {
+        self.answers.iter().find_map(|answer| match answer {
+            (request, Reply::Done(result)) if request.0 == self.requests => {
+                Some(Arc::clone(result))
+            }
+            _ => None,
+        })
     }
 
     pub(crate) fn describe(&self) -> String {
@@ -192,6 +211,10 @@ impl Group {
 
     pub(crate) fn wish(&mut self, wish: Wish) -> Option<GroupReply> {
         let leader = self.leader().expect("somebody leads");
+        self.wish_at(leader, wish)
+    }
+
+    pub(crate) fn wish_at(&mut self, replica: u8, wish: Wish) -> Option<GroupReply> {
         let number = u64::from(self.epoch().number) + 1;
         self.answers.clear();
         let request = Input::Request {
@@ -200,7 +223,7 @@ impl Group {
             request: RequestNumber(number),
             op: wish.encode().into(),
         };
-        self.give(leader, request);
+        self.give(replica, request);
         self.deliver();
         match self.answers.first() {
             Some((_, Reply::Done(bytes))) => GroupReply::decode(bytes),

@@ -73,6 +73,26 @@ fn rule_29_an_older_release_ends_in_a_group_that_uses_later_operations() {
 }
 
 #[test]
+fn rule_29_the_level_rises_under_load() {
+    let mut group = group(&[1, 1, 0]);
+    group.works();
+    group.restart_at_level(1, settings(3, 2));
+    group.pass_under_load(1100);
+    assert_eq!(group.epoch().level(), 1, "{}", group.describe());
+}
+
+#[test]
+fn rule_29_a_new_group_uses_its_level_as_soon_as_all_follow() {
+    let mut group = Group::with((0..3).map(|index| {
+        let mut bench = Bench::at_level(1, settings(3, index), Start::New);
+        bench.replica.begin_with_sessions(SESSIONS);
+        bench
+    }));
+    group.pass_under_load(1);
+    assert_eq!(group.epoch().level(), 1, "{}", group.describe());
+}
+
+#[test]
 fn rule_29_a_group_of_one_changes_its_level_by_itself() {
     let mut group = group(&[2]);
     group.pass(2000);

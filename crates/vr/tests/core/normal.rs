@@ -12,7 +12,7 @@ fn broadcast(message: Message) -> Effect {
 #[test]
 fn bootstrapped_primary_promises_before_it_speaks() {
     let mut bench = Bench::unstarted(config(3, 0), electrode_vr::Start::Bootstrap(GROUP));
-    assert_eq!(bench.replica.deadline(), Some(bench.now));
+    assert_eq!(bench.replica.deadline(), bench.now);
     assert_eq!(
         bench.tick(),
         [
@@ -193,7 +193,7 @@ fn single_replica_commits_at_once() {
         bench.flush(),
         [done(1, 1, 0, b"\x01a"), done(1, 2, 0, b"\x02b")]
     );
-    assert_eq!(bench.replica.deadline(), None);
+    assert_eq!(bench.replica.deadline(), bench.now.plus(1000 * MS));
 }
 
 #[test]

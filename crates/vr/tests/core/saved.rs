@@ -95,6 +95,18 @@ fn a_checkpoint_is_read_while_ops_go_on_and_by_one_reader_at_a_time() {
 }
 
 #[test]
+fn rule_30_a_silent_reader_is_forgotten_by_replicas_that_wait_for_nothing() {
+    for replica in [0, 1] {
+        let mut group = Group::of(3);
+        let kept = group.wish_at(replica, keeps(READER, 0));
+        assert!(matches!(kept, Some(GroupReply::Checkpoint(_))), "{kept:?}");
+        group.pass_under_load(11_001);
+        let over = group.wish_at(replica, piece_at(0));
+        assert!(matches!(over, Some(GroupReply::Refused(_))), "{over:?}");
+    }
+}
+
+#[test]
 fn a_replica_that_lacks_ops_is_not_read() {
     let mut group = Group::of(3);
     group.works();

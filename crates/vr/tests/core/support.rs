@@ -181,7 +181,7 @@ impl Bench {
     pub(crate) fn doubt(&mut self) -> Vec<Effect> {
         let asks = |effect: &Effect| matches!(effect, Effect::Broadcast(Message::PreVote(_)));
         for _ in 0..10 {
-            self.now = self.replica.deadline().expect("a doubt to come");
+            self.now = self.now.max(self.replica.deadline());
             let effects = self.tick();
             if effects.iter().any(asks) {
                 return effects;
