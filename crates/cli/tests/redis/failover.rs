@@ -7,7 +7,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::debian;
-use crate::group::{Addresses, Group, PATIENCE};
+use crate::group::{Addresses, Group, PATIENCE, StopOnDrop};
 
 /// Each client has to get so many answers before the primary dies, and again after it.
 const WRITES: usize = 100;
@@ -172,6 +172,7 @@ fn write_through_a_failover(mut group: Group) {
     let stop = AtomicBool::new(false);
     let addresses = group.addresses;
     let (killed, written) = thread::scope(|scope| {
+        let load = StopOnDrop(&stop);
         let running: Vec<_> = programs
             .iter()
             .zip(&counts)
@@ -191,7 +192,7 @@ fn write_through_a_failover(mut group: Group) {
         wait_for_more(&counts);
         let killed = group.kill_primary();
         wait_for_more(&counts);
-        stop.store(true, Ordering::Relaxed);
+        drop(load);
         let written: Vec<_> = running
             .into_iter()
             .map(|writer| writer.join().unwrap())

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use electrode_chaos::check_history;
 use electrode_sim::{Action, Answer, Call, Outcome, Random, Step};
 
-use crate::group::{Addresses, Group, PATIENCE};
+use crate::group::{Addresses, Group, PATIENCE, StopOnDrop};
 
 const CLIENTS: usize = 6;
 const KEYS: u64 = 3;
@@ -122,6 +122,7 @@ fn check_a_failover(mut group: Group) {
     let (addresses, begun) = (group.addresses, Instant::now());
     let (answered, stop) = (AtomicUsize::new(0), AtomicBool::new(false));
     let history: Vec<Call> = thread::scope(|scope| {
+        let load = StopOnDrop(&stop);
         let clients: Vec<_> = (0..CLIENTS)
             .map(|number| {
                 let (answered, stop) = (&answered, &stop);
@@ -137,7 +138,7 @@ fn check_a_failover(mut group: Group) {
         wait(ANSWERS);
         group.kill_primary();
         wait(answered.load(Ordering::Relaxed) + ANSWERS);
-        stop.store(true, Ordering::Relaxed);
+        drop(load);
         clients
             .into_iter()
             .flat_map(|it| it.join().unwrap())
