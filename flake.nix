@@ -42,9 +42,10 @@
         pkgs:
         let
           package = self.packages.${pkgs.stdenv.hostPlatform.system}.electrode;
-          app = program: {
+          app = description: program: {
             type = "app";
             program = "${program}";
+            meta = { inherit description; };
           };
           # A subcommand as an app of its own; what follows `--` is its arguments.
           subcommand =
@@ -55,10 +56,10 @@
             '';
         in
         {
-          default = app (lib.getExe package);
-          electrode = app (lib.getExe package);
-          demo = app (subcommand "demo");
-          bench = app (subcommand "bench");
+          default = app package.meta.description (lib.getExe package);
+          electrode = app package.meta.description (lib.getExe package);
+          demo = app "A group on this machine, under load and through a fail-over" (subcommand "demo");
+          bench = app "A load generator for a running group" (subcommand "bench");
         }
       );
 
@@ -88,6 +89,12 @@
 
       checks = forAllSystems (pkgs: import ./nix/checks.nix { inherit lib pkgs self; });
 
-      formatter = forAllSystems (pkgs: pkgs.nixfmt-rfc-style or pkgs.nixfmt);
+      # The VM tests with all their attributes, such as `driverInteractive`.
+      legacyPackages = forAllSystems (pkgs: import ./nix/vm-tests.nix { inherit lib pkgs self; });
+
+      # Before 25.11 `nixfmt` was the formatter of the classic style.
+      formatter = forAllSystems (
+        pkgs: if lib.versionAtLeast lib.version "25.11" then pkgs.nixfmt else pkgs.nixfmt-rfc-style
+      );
     };
 }

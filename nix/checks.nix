@@ -14,20 +14,7 @@ let
     electrode.overrideAttrs (old: {
       pname = "electrode-${name}";
       # Tests compare the code with pages and with the module, which the package doesn't need.
-      src = lib.fileset.toSource {
-        root = ../.;
-        fileset = lib.fileset.unions [
-          ../Cargo.toml
-          ../Cargo.lock
-          ../config.txt
-          ../bpf-asm
-          ../crates
-          ../docs
-          ../nixos-modules
-          ../packaging
-          ../xtask
-        ];
-      };
+      src = self;
       nativeBuildInputs = old.nativeBuildInputs ++ inputs;
       buildPhase = ''
         runHook preBuild
@@ -59,6 +46,9 @@ let
       }
     ];
   };
+
+  # A test holds on to its machines' configurations: more than 24 GB for all of them. hydraJob keeps only the derivation.
+  vmTests = lib.mapAttrs (_: lib.hydraJob) (import ./vm-tests.nix { inherit lib pkgs self; });
 in
 {
   package = electrode;
@@ -72,13 +62,13 @@ in
 
   # Those that need no kernel; the others run in the virtual machines.
   tests = cargo "tests" [ ] ''
-    cargo test --release --offline --workspace --exclude electrode --exclude electrode-dataplane \
+    cargo test --profile ci --offline --workspace --exclude electrode --exclude electrode-dataplane \
       --exclude electrode-lab --exclude electrode-replica --exclude xtask
   '';
 
   nixfmt =
     pkgs.runCommand "electrode-nixfmt"
-      { nativeBuildInputs = [ (pkgs.nixfmt-rfc-style or pkgs.nixfmt) ]; }
+      { nativeBuildInputs = [ self.formatter.${pkgs.stdenv.hostPlatform.system} ]; }
       ''
         nixfmt --check ${../flake.nix} ${../nix}/*.nix ${../nixos-modules}/*.nix
         touch $out
@@ -88,4 +78,4 @@ in
     builtins.unsafeDiscardStringContext evaluated.config.systemd.units."electrode.service".text
   );
 }
-// import ./vm-tests.nix { inherit lib pkgs self; }
+// vmTests

@@ -8,9 +8,9 @@
   postInstall = "";
   buildPhase = ''
     runHook preBuild
-    cargo test --release --offline --no-run -p bpf-asm --test builder_random --test engines_random --test hooks --test examples
-    cargo test --release --offline --no-run -p electrode-dataplane --test kernel
-    cargo test --release --offline --no-run -p electrode-replica --test group
+    cargo test --profile ci --offline --no-run -p bpf-asm --test builder_random --test engines_random --test hooks --test examples
+    cargo test --profile ci --offline --no-run -p electrode-dataplane --test kernel
+    cargo test --profile ci --offline --no-run -p electrode-replica --test group
   '';
   installPhase = ''
     runHook preInstall
