@@ -17,6 +17,7 @@ rustPlatform.buildRustPackage {
       ../config.txt
       ../bpf-asm
       ../crates
+      ../testing
       ../xtask
     ];
   };

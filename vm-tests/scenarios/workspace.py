@@ -9,7 +9,7 @@ LEFT_OUT = {
     "xtask": "needs cargo",
     "bpf-asm builder_compile_fail": "needs cargo",
     "crates/cli demo": "writes into cargo's folder",
-    "crates/sim": "too slow under emulation",
+    "testing/sim": "too slow under emulation",
     "crates/cli redis": "has time-outs for real machines",
     "crates/replica group": "has time-outs for real machines; `one-machine` runs a part",
 }

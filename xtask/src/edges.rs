@@ -51,7 +51,9 @@ edges! {
     ] never LOADERS;
     "electrode-client" may ["electrode-parts", "electrode-vr", "electrode-wire"] never LOADERS;
     "electrode-resp" may ["electrode-apps", "electrode-client"] never LOADERS;
-    "electrode-lab" may ["bpf-asm"] never &["smol", "tokio"];
+    "electrode-local" may ["bpf-asm"] never &["smol", "tokio"];
+    "electrode-testkit" may [] never EFFECTS;
+    "electrode-lab" may ["electrode-local", "electrode-testkit"] never &["tokio"];
     "electrode-sim" may [
         "bpf-asm", "electrode-apps", "electrode-driver", "electrode-fastpath", "electrode-journal", "electrode-parts",
         "electrode-vr", "electrode-wire"
@@ -65,7 +67,7 @@ edges! {
     ] never LOADERS;
     "electrode-cli" may [
         "bpf-asm", "electrode", "electrode-apps", "electrode-client", "electrode-config", "electrode-dataplane",
-        "electrode-fastpath", "electrode-lab", "electrode-parts", "electrode-replica", "electrode-resp", "electrode-vr",
+        "electrode-fastpath", "electrode-local", "electrode-parts", "electrode-replica", "electrode-resp", "electrode-vr",
         "electrode-wire"
     ] never &["tokio"];
     "xtask" may [] never &[];

@@ -23,7 +23,7 @@ const WORDS: &[&str] = &[
 ];
 
 /// The folders that may contain `unsafe`: they map memory, or run bytecode from it.
-const UNSAFE: &[&str] = &["bpf-asm/", "crates/dataplane/", "crates/sim/"];
+const UNSAFE: &[&str] = &["bpf-asm/", "crates/dataplane/", "testing/sim/"];
 
 /// Runs all checks and prints every finding. Any finding is an error.
 pub(crate) fn check() -> Result<()> {
@@ -208,10 +208,10 @@ mod tests {
     fn an_edge_of_the_table_that_is_not_used_is_found() {
         let mut findings = Vec::new();
         let metadata =
-            serde_json::json!({ "packages": [{ "name": "electrode-lab", "dependencies": [] }] });
+            serde_json::json!({ "packages": [{ "name": "electrode-local", "dependencies": [] }] });
         check_edges(&metadata, &mut findings);
         assert_eq!(findings.len(), 1);
-        assert!(findings[0].starts_with("electrode-lab -> bpf-asm"));
+        assert!(findings[0].starts_with("electrode-local -> bpf-asm"));
     }
 
     #[test]

@@ -115,7 +115,7 @@ fn plan(arguments: &Demo) -> Result<Plan> {
 /// Runs the demo and prints the report. Returns whether the kernel did its work.
 fn demonstrate(plan: &Plan, json: Option<&str>) -> Result<bool> {
     // This comes before any other thread starts, so that an interrupt always finds the handler.
-    electrode_lab::clean_on_signals().context("handling signals")?;
+    electrode_local::clean_on_signals().context("handling signals")?;
     // This comes before the measurement, so that a path that can't be written fails at once.
     let json = json
         .map(|path| File::create(path).with_context(|| format!("writing {path}")))

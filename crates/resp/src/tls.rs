@@ -99,7 +99,7 @@ fn config(file: &Path, clients: Option<&Path>) -> Result<Arc<ServerConfig>, TlsE
         rustls::pki_types::pem::Error::NoItemsFound => TlsError::NoKey(file.to_owned()),
         error => refused(error.to_string()),
     })?;
-    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
     let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
         .with_safe_default_protocol_versions()
         .map_err(|error| refused(error.to_string()))?;

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use electrode_lab::Host;
+use electrode_local::Host;
 use electrode_replica::{StatusReport, query};
 
 /// The time limit for an answer, which comes from the same machine.

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use electrode_lab::Host;
+use electrode_local::Host;
 
 use super::echo;
 use super::report::Floor;

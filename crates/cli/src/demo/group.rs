@@ -8,7 +8,7 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail};
-use electrode_lab::Child;
+use electrode_local::Child;
 use electrode_replica::StatusReport;
 
 use super::ask::ask;

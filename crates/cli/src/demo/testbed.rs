@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Context, Result};
-use electrode_lab::{Host, Lab, is_root};
+use electrode_local::{Host, Lab, is_root};
 
 /// The replicas' port.
 const PORT: u16 = 7077;

@@ -1,5 +1,5 @@
 //! Takes time out of a driver's state, for the exploration of all states of a small group
-//! (`crates/sim/src/exhaustive`). There, between two turns, two drivers that differ only in when
+//! (`testing/sim/src/exhaustive`). There, between two turns, two drivers that differ only in when
 //! things happened are the same.
 
 use std::hash::{Hash, Hasher};

@@ -1,5 +1,5 @@
 //! Takes time out of a replica's state, for the exploration of all states of a small group
-//! (`crates/sim/src/exhaustive`). There, two replicas that differ only in when things happened are
+//! (`testing/sim/src/exhaustive`). There, two replicas that differ only in when things happened are
 //! the same, and time-outs are events that may happen.
 
 use super::Replica;

@@ -28,7 +28,7 @@ pub use child::Child;
 pub use disk::{Disk, Frozen, Full, Slow};
 pub use error::LabError;
 pub use faults::{FaultCounts, Faults};
-pub use guard::{has_time_namespaces, is_root, root_or_skip};
+pub use guard::{has_time_namespaces, is_root};
 pub use host::{Host, HostOptions};
 pub use keeper::clean_on_signals;
 pub use leftovers::sweep;
