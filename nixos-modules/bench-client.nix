@@ -37,7 +37,7 @@ in
     clientKeyFile = lib.mkOption {
       type = lib.types.nullOr lib.types.path;
       default = null;
-      description = "This client's name and key, where the group wants one (docs/security.md). It is passed as the systemd credential `client-key`.";
+      description = "This client's name and key, where the group wants one (docs/operating/security.md). It is passed as the systemd credential `client-key`.";
     };
 
     clients = lib.mkOption {

@@ -192,7 +192,7 @@ in
     clientKeysFile = lib.mkOption {
       type = lib.types.nullOr lib.types.path;
       default = null;
-      description = "The keys of clients, a line for each (docs/security.md); null: clients need none. It is passed as the systemd credential `client-keys`.";
+      description = "The keys of clients, a line for each (docs/operating/security.md); null: clients need none. It is passed as the systemd credential `client-keys`.";
     };
 
     redisUsersFile = lib.mkOption {

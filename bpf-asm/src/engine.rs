@@ -1,7 +1,7 @@
 //! Engines that run a raw program: its memory in r1, the memory's length in r2, the result in r0.
 //! If two engines give different results, one of them is wrong.
 //!
-//! The interpreter is always built. The crate `rbpf` (docs/bpf-asm.md lists its errors) and the
+//! The interpreter is always built. The crate `rbpf` (bpf-asm/docs/internals.md lists its errors) and the
 //! kernel (`BPF_PROG_TEST_RUN`, needs root) are features of this crate, off by default.
 
 #[cfg(feature = "kernel")]

@@ -1,5 +1,5 @@
 //! Tests the engines with handwritten programs: results that all engines share, and deviations of
-//! rbpf. Each entry of the list in docs/bpf-asm.md has a test here.
+//! rbpf. Each entry of the list in bpf-asm/docs/internals.md has a test here.
 
 #[path = "machine/skip.rs"]
 mod skip;

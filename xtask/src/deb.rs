@@ -31,8 +31,33 @@ const FILES: &[(&str, &str, u32)] = &[
     ),
     ("usr/share/doc/electrode/README.md", "README.md", 0o644),
     (
-        "usr/share/doc/electrode/operations.md",
-        "docs/operations.md",
+        "usr/share/doc/electrode/operating/install.md",
+        "docs/operating/install.md",
+        0o644,
+    ),
+    (
+        "usr/share/doc/electrode/operating/maintenance.md",
+        "docs/operating/maintenance.md",
+        0o644,
+    ),
+    (
+        "usr/share/doc/electrode/operating/monitoring.md",
+        "docs/operating/monitoring.md",
+        0o644,
+    ),
+    (
+        "usr/share/doc/electrode/operating/networking.md",
+        "docs/operating/networking.md",
+        0o644,
+    ),
+    (
+        "usr/share/doc/electrode/operating/recovery.md",
+        "docs/operating/recovery.md",
+        0o644,
+    ),
+    (
+        "usr/share/doc/electrode/operating/security.md",
+        "docs/operating/security.md",
         0o644,
     ),
     ("usr/share/doc/electrode/copyright", "LICENSE-MIT", 0o644),

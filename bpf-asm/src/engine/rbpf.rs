@@ -13,7 +13,7 @@ use crate::interpreter::LoadError;
 /// The interpreter of the crate `rbpf`. It has no instruction budget, so a program that doesn't end
 /// never returns.
 ///
-/// docs/bpf-asm.md lists where its results differ from the instruction set.
+/// bpf-asm/docs/internals.md lists where its results differ from the instruction set.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Rbpf;
 

@@ -1,5 +1,5 @@
 //! `electrode backup` and `electrode restore`: the state of a running group in a file, and a new group
-//! that begins with it (docs/operations.md, "Backups").
+//! that begins with it (docs/operating/maintenance.md, "Backups").
 
 use std::path::PathBuf;
 use std::process::ExitCode;

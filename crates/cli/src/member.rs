@@ -1,4 +1,4 @@
-//! `electrode member`: shows the members of a group, and changes them (docs/operations.md, "Members").
+//! `electrode member`: shows the members of a group, and changes them (docs/operating/maintenance.md, "Changing the members").
 
 use std::fmt::Write as _;
 use std::net::SocketAddr;

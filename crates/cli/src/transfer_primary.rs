@@ -1,4 +1,4 @@
-//! `electrode transfer-primary`: another replica leads (docs/operations.md, "Changing the primary").
+//! `electrode transfer-primary`: another replica leads (docs/operating/maintenance.md, "Changing the primary").
 
 use std::path::PathBuf;
 use std::process::ExitCode;

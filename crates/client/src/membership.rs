@@ -1,5 +1,5 @@
 //! The members of a group: who they are, and how an operator changes them, or has another one lead
-//! (docs/operations.md).
+//! (docs/operating/maintenance.md).
 //!
 //! Any host may ask who the members are. Everything else takes the group's key, if it has one.
 

@@ -1,5 +1,5 @@
 //! Follows the interface that the programs belong on. It may be renamed, changed, removed and made
-//! again while the replica runs (docs/fast-path.md, "The interface is followed").
+//! again while the replica runs (docs/internals/fast-path.md, "The interface is followed").
 
 use std::io;
 use std::net::IpAddr;

@@ -5,7 +5,7 @@
 //! Generations alternate: an even one is fenced (its block has no flags), an odd one armed.
 //! [`Host::fence`] ends an armed generation, and [`Host::arm`] a fenced one. Each raises the
 //! generation by exactly one, and a generation's block is written whole before the tail names it
-//! (docs/fast-path.md).
+//! (docs/internals/fast-path.md).
 
 use std::collections::VecDeque;
 use std::sync::atomic::{Ordering, fence};

@@ -2,7 +2,7 @@
 //!
 //! `dispatch` is attached to XDP. It continues in `prepare`, `slice`, `prepare_ok` or `alive` through
 //! a jump table, so that each can be left out. `broadcast` is attached to TC egress. Their behaviour
-//! is specified in docs/fast-path.md, in the same order of steps as here.
+//! is specified in docs/internals/fast-path.md, in the same order of steps as here.
 
 mod alive;
 mod answer;

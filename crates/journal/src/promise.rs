@@ -1,5 +1,5 @@
 //! The promise: the one thing that a replica must not forget in memory mode either
-//! (docs/protocol.md, rule 4).
+//! (docs/internals/protocol.md, rule 4).
 //!
 //! The file has two slots, each as long as the most that a disk writes at once. They are filled
 //! with zeros from the start, not only allocated, so that a disk that is full later still takes a

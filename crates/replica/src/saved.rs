@@ -1,5 +1,5 @@
 //! Saved states: saves that of a running group, and gives it to replicas of a new one
-//! (docs/operations.md, "Backups").
+//! (docs/operating/maintenance.md, "Backups").
 
 use std::fs::{self, File};
 use std::io;

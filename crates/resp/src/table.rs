@@ -287,9 +287,9 @@ mod tests {
         for command in all() {
             groups.entry(command.group).or_default().push(command);
         }
-        let mut page = "# Commands of Redis
+        let mut page = "# Redis commands
 
-Generated from the tables in the source. [redis.md](redis.md) says how they differ from Redis's.
+Generated from the tables in the source. [redis.md](../redis.md) lists the differences from Redis.
 "
         .to_owned();
         for (group, mut commands) in groups {
@@ -314,7 +314,10 @@ Generated from the tables in the source. [redis.md](redis.md) says how they diff
 
     #[test]
     fn the_reference_has_every_command() {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/redis-commands.md");
+        let path = concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/../../docs/reference/redis-commands.md"
+        );
         if std::env::var("GOLDEN").is_ok_and(|golden| golden == "write") {
             std::fs::write(path, page()).unwrap();
         }

@@ -1,5 +1,5 @@
 //! Slices of a Prepare with one op that is longer than a packet. Each is a packet that the backups'
-//! kernels can store; the last one stands for the whole Prepare (docs/fast-path.md, "Slices").
+//! kernels can store; the last one stands for the whole Prepare (docs/internals/fast-path.md, "Slices").
 //!
 //! A slice has the Prepare's header with another kind and a check of its own. Its `first` says where
 //! it is: the number of bytes before it in the upper half, and in the lower half the bytes from its

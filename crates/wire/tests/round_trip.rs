@@ -180,10 +180,13 @@ fn every_message_is_among_the_random_ones() {
     }
 }
 
-/// docs/protocol.md has a table of the messages between replicas.
+/// docs/internals/protocol.md has a table of the messages between replicas.
 #[test]
 fn every_message_is_in_the_documentation() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/protocol.md");
+    let path = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../../docs/internals/protocol.md"
+    );
     let text = std::fs::read_to_string(path).unwrap();
     let documented = |name: &str| text.contains(&format!("\n| {name} |"));
     for name in NAMES.iter().chain(&["Part", "PartsMissing", "Challenge"]) {

@@ -5,7 +5,7 @@
 //!
 //! Each round first breaks things and then heals them. After that the group must make progress in
 //! bounded time, all replicas must agree, and the kernel must take part again. See
-//! docs/simulator.md.
+//! docs/internals/testing.md.
 
 #![forbid(unsafe_code)]
 

@@ -3,7 +3,7 @@
 //! can stand still while user space goes on.
 //!
 //! The search runs `electrode_vr`'s core and `electrode_fastpath::host`, with a model of the
-//! programs (`program.rs`). docs/simulator.md says what it leaves out. The network is a set of
+//! programs (`program.rs`). docs/internals/testing.md says what it leaves out. The network is a set of
 //! messages that only grows: a message that is never delivered is lost, and each may be delivered
 //! any number of times. The search forgets a message that no replica can take any more.
 

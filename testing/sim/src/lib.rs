@@ -1,6 +1,6 @@
 //! A simulator of whole groups, from a seed. It runs the real core, the real programs' bytecode on
 //! real maps and packets, and the shipped driver. Network and machines fail in every way that
-//! docs/simulator.md lists.
+//! docs/internals/testing.md lists.
 //!
 //! First there are faults, and the checkers judge every step. Then the faults end, and the group
 //! has to make progress in bounded simulated time, with the fast path armed again. A seed and a

@@ -25,39 +25,39 @@ use crate::world::World;
 
 const PROGRESS: Rule = Rule {
     name: "a healed group works again in bounded time, its fast path armed",
-    source: "VR Revisited 8.2; docs/fast-path.md R5, R6",
+    source: "VR Revisited 8.2; docs/internals/fast-path.md R5, R6",
 };
 const MEMBERS: Rule = Rule {
     name: "a healed group takes new members and lets them vote",
-    source: "docs/protocol.md, rule 28",
+    source: "docs/internals/protocol.md, rule 28",
 };
 const STALLS: Rule = Rule {
     name: "a lost packet stalls no op for longer than the resend time-out",
-    source: "docs/fast-path.md R5",
+    source: "docs/internals/fast-path.md R5",
 };
 const STORES: Rule = Rule {
     name: "a healed group's kernels store again",
-    source: "docs/fast-path.md R6",
+    source: "docs/internals/fast-path.md R6",
 };
 const HANDS_OVER: Rule = Rule {
     name: "whoever hands over is succeeded at once",
-    source: "docs/protocol.md, rule 18",
+    source: "docs/internals/protocol.md, rule 18",
 };
 const DISKS: Rule = Rule {
     name: "up to f disks are never waited for, and none of them is a primary's for long",
-    source: "docs/protocol.md, rule 20 and \"Durability\"",
+    source: "docs/internals/protocol.md, rule 20; docs/internals/storage.md",
 };
 const DECIDES: Rule = Rule {
     name: "a primary that can't decide gives way to one that can",
-    source: "docs/protocol.md, rule 20",
+    source: "docs/internals/protocol.md, rule 20",
 };
 const LINEARIZABLE: Rule = Rule {
     name: "histories are linearizable",
-    source: "Herlihy & Wing 1990; docs/protocol.md, \"Invariants\"",
+    source: "Herlihy & Wing 1990; docs/internals/protocol.md, \"Invariants\"",
 };
 const KEPT: Rule = Rule {
     name: "what a client was told is never lost",
-    source: "VR Revisited 8.1; docs/protocol.md, \"Invariants\"",
+    source: "VR Revisited 8.1; docs/internals/protocol.md, \"Invariants\"",
 };
 const ASSERTED: Rule = Rule {
     name: "the code's own assertions hold",

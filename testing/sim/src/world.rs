@@ -45,7 +45,7 @@ const TURNS: usize = 64;
 
 const DRIVER: Rule = Rule {
     name: "the driver never has to stop",
-    source: "docs/fast-path.md R1; house rule: a broken invariant stops the process",
+    source: "docs/internals/fast-path.md R1; house rule: a broken invariant stops the process",
 };
 const SPINS: Rule = Rule {
     name: "a replica with nothing to do sleeps",
@@ -58,7 +58,7 @@ const CLIENT: Rule = Rule {
 
 const STORM: Rule = Rule {
     name: "no packet brings forth more and more of them",
-    source: "docs/protocol.md, \"Parts\"",
+    source: "docs/internals/transport.md, \"Fragmentation\"",
 };
 /// Events of one simulated millisecond. A busy group has some hundred.
 const BUSIEST: u64 = 20_000;

@@ -1,4 +1,4 @@
-//! A group goes over from one key to the next while it works (docs/operations.md, "The group's key").
+//! A group goes over from one key to the next while it works (docs/operating/security.md, "Group key").
 
 use std::time::Duration;
 

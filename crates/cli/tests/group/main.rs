@@ -2,7 +2,7 @@
 //! in the kernel.
 //!
 //! Every test needs root, and prints a notice without it. The tests run one at a time, because each
-//! needs the whole machine. The rules (R1 to R10) are those of `docs/fast-path.md`.
+//! needs the whole machine. The rules (R1 to R10) are those of `docs/internals/fast-path.md`.
 
 mod backup;
 mod chaos;

@@ -1,4 +1,4 @@
-//! `alive` on the primary (docs/protocol.md, rule 22): it answers for a live process that is the
+//! `alive` on the primary (docs/internals/protocol.md, rule 22): it answers for a live process that is the
 //! primary, and for no other.
 
 use std::time::Duration;

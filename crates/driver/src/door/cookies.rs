@@ -1,4 +1,4 @@
-//! Cookies show that a client receives at the address that it sends from (protocol.md,
+//! Cookies show that a client receives at the address that it sends from (transport.md,
 //! "Authentication"). The replica keeps no state for them.
 //!
 //! A cookie is a hash of the address and of the time, by a secret of this process. A client that

@@ -1,5 +1,5 @@
 //! `alive` (XDP, primary): answers for the process, even if that gets no processor at present
-//! (docs/protocol.md, rule 22). The program ends with the process. While the process is being torn
+//! (docs/internals/protocol.md, rule 22). The program ends with the process. While the process is being torn
 //! down, its owner word tells that it is dying.
 
 use bpf_asm::builder::{BuildError, XDP_DROP, XDP_PASS, XDP_TX, xdp};

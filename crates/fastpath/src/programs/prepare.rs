@@ -1,5 +1,5 @@
 //! `prepare` (XDP, backup): stores a Prepare in the ring and answers it. The steps and their order
-//! are in docs/fast-path.md, "One tail word".
+//! are in docs/internals/fast-path.md, "One tail word".
 
 use bpf_asm::builder::{
     BPF_RB_AVAIL_DATA, BPF_RB_FORCE_WAKEUP, BPF_RB_NO_WAKEUP, BuildError, Cond, Function, Packet,

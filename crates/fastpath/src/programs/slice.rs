@@ -1,5 +1,5 @@
 //! `slice` (XDP, backup): stores a slice of a Prepare that is longer than a packet, and answers the
-//! last one. The steps and their order are in docs/fast-path.md, "Slices".
+//! last one. The steps and their order are in docs/internals/fast-path.md, "Slices".
 
 use bpf_asm::builder::{
     BPF_RB_NO_WAKEUP, BuildError, Cond, Function, Packet, Val, View, XDP_DROP, XDP_PASS, Xdp, xdp,

@@ -1,4 +1,4 @@
-/* The same as src/programs/prepare.rs; the numbered steps are those of docs/fast-path.md. */
+/* The same as src/programs/prepare.rs; the numbered steps are those of docs/internals/fast-path.md. */
 
 enum { WAKE_BYTES = RING_BYTES / 4 };
 

@@ -1,4 +1,4 @@
-/* The same as src/programs/slice.rs; the numbered steps are those of docs/fast-path.md, "Slices". */
+/* The same as src/programs/slice.rs; the numbered steps are those of docs/internals/fast-path.md, "Slices". */
 
 enum { FIELD_BITS = 24 };
 

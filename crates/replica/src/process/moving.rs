@@ -1,5 +1,5 @@
 //! A replica that comes back at another address: the others take nothing from there until their group
-//! lists it (docs/operations.md, "Containers").
+//! lists it (docs/operating/networking.md, "Names and addresses").
 //!
 //! A thread of its own asks the group for that, as an operator would. It runs only while the replica
 //! isn't normal.

@@ -1,5 +1,5 @@
 //! Primaries whose processes get no processor, while their kernels answer for them
-//! (docs/protocol.md, rule 22).
+//! (docs/internals/protocol.md, rule 22).
 
 use std::thread;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! Disk mode (docs/protocol.md, "Durability"): the writes to the log on disk, the steps that wait
+//! Disk mode (docs/internals/storage.md, "Durability"): the writes to the log on disk, the steps that wait
 //! for them, and the start of a replica from its disk.
 //!
 //! Appends are written while the protocol goes on; acknowledgements, and the primary's own vote,

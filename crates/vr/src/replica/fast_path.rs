@@ -1,4 +1,4 @@
-//! The core's side of the kernel's fast path (docs/fast-path.md): when it is armed, and the
+//! The core's side of the kernel's fast path (docs/internals/fast-path.md): when it is armed, and the
 //! Prepares that it stored.
 //!
 //! Every change of view, status or role, and every change of the log but appending, lies between a

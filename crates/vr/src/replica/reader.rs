@@ -1,4 +1,4 @@
-//! A tool that reads the state of a running group, for a backup (docs/operations.md). Any replica
+//! A tool that reads the state of a running group, for a backup (docs/operating/maintenance.md). Any replica
 //! gives it: a checkpoint at its commit number, piece by piece.
 //!
 //! There is one reader at a time, and a silent one is forgotten, since ops have to copy what they

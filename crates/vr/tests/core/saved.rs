@@ -1,4 +1,4 @@
-//! The state of a group is read while it works (docs/operations.md, "Backups"), and a new group begins
+//! The state of a group is read while it works (docs/operating/maintenance.md, "Backups"), and a new group begins
 //! with it (protocol.md, rule 4).
 
 use std::sync::Arc;

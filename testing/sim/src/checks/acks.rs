@@ -10,12 +10,12 @@ use crate::process::Seen;
 
 pub(crate) const RULE: Rule = Rule {
     name: "an ack is for what is there, by who may give it",
-    source: "VR Revisited 4.1 step 4; docs/fast-path.md R1, R3; docs/protocol.md rule 5",
+    source: "VR Revisited 4.1 step 4; docs/internals/fast-path.md R1, R3; docs/internals/protocol.md rule 5",
 };
 
 pub(super) const ANSWERS: Rule = Rule {
     name: "a program answers with the view and the op that it was asked about",
-    source: "docs/fast-path.md, \"One tail word\"",
+    source: "docs/internals/fast-path.md, \"One tail word\"",
 };
 
 pub(crate) fn by_user_space(

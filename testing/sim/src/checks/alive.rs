@@ -12,12 +12,12 @@ use crate::process::Seen;
 
 pub(super) const RULE: Rule = Rule {
     name: "a kernel answers for a process that leads the asked view and had a turn lately",
-    source: "docs/protocol.md, rule 22",
+    source: "docs/internals/protocol.md, rule 22",
 };
 
 pub(super) const NO_SIGN: Rule = Rule {
     name: "an answer of the primary's kernel is no sign of life",
-    source: "docs/protocol.md, rule 22",
+    source: "docs/internals/protocol.md, rule 22",
 };
 
 /// Nanoseconds for which a program may stand still between its last look and its answer.

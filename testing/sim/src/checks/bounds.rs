@@ -9,7 +9,7 @@ use crate::process::Seen;
 
 pub(super) const RULE: Rule = Rule {
     name: "every queue has a bound and keeps to it",
-    source: "docs/protocol.md rule 14 and \"Batching and pipelining\"; VR Revisited 5.1",
+    source: "docs/internals/protocol.md rule 14 and \"Batching and pipelining\"; VR Revisited 5.1",
 };
 
 pub(super) fn check(process: Seen<'_>, now: &Snapshot) -> Verdict {

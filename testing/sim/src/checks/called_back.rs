@@ -9,7 +9,7 @@ use super::{Rule, Verdict};
 
 pub(super) const RULE: Rule = Rule {
     name: "who begins to lead calls the clients that it sent away lately",
-    source: "docs/protocol.md rule 26",
+    source: "docs/internals/protocol.md rule 26",
 };
 
 /// The calls that one life of a replica owes its clients.

@@ -9,7 +9,7 @@ use super::{Rule, Verdict};
 
 pub(super) const RULE: Rule = Rule {
     name: "checkpoints of the same op are equal",
-    source: "VR Revisited 5.1; docs/protocol.md rule 14",
+    source: "VR Revisited 5.1; docs/internals/protocol.md rule 14",
 };
 
 /// The checkpoints that any replica had.

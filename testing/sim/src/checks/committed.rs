@@ -8,7 +8,7 @@ use crate::machine::Ledger;
 
 pub(super) const RULE: Rule = Rule {
     name: "a committed op has one value",
-    source: "VR Revisited 8.1; docs/protocol.md rule 13",
+    source: "VR Revisited 8.1; docs/internals/protocol.md rule 13",
 };
 
 pub(super) fn check(

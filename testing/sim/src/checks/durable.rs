@@ -9,12 +9,12 @@ use crate::disk::Disk;
 
 pub(crate) const RULE: Rule = Rule {
     name: "nothing is acknowledged or counted before it is durable",
-    source: "docs/protocol.md, \"Durability\"",
+    source: "docs/internals/storage.md, \"Durability\"",
 };
 
 pub(super) const READ_BACK: Rule = Rule {
     name: "what was durable is read back, and nothing else",
-    source: "docs/protocol.md, \"Durability\" (records, torn writes, damage)",
+    source: "docs/internals/storage.md, \"Durability\" (records, torn writes, damage)",
 };
 
 /// A PrepareOk leaves, by user space or kernel.

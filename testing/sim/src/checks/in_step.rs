@@ -12,7 +12,7 @@ use crate::process::Seen;
 
 pub(super) const RULE: Rule = Rule {
     name: "the kernel's part is armed, and in step with the log, when the turn that repaired either ends",
-    source: "docs/fast-path.md R6",
+    source: "docs/internals/fast-path.md R6",
 };
 
 /// Checks a replica between two turns of its user space.

@@ -6,7 +6,7 @@ use super::{Rule, Verdict};
 
 pub(crate) const RULE: Rule = Rule {
     name: "one message moves a replica by n views at most",
-    source: "docs/protocol.md rule 19",
+    source: "docs/internals/protocol.md rule 19",
 };
 
 /// `promised` has the promised view before a step and after it. The rule doesn't hold for a

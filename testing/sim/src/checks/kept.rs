@@ -10,7 +10,7 @@ use crate::machine::Ledger;
 
 pub(super) const RULE: Rule = Rule {
     name: "a committed op survives into every later view",
-    source: "VR Revisited 8.1 (\"Correctness of the view change protocol\"); docs/protocol.md rules 1 to 3",
+    source: "VR Revisited 8.1 (\"Correctness of the view change protocol\"); docs/internals/protocol.md rules 1 to 3",
 };
 
 /// The group's one log: the digest at each op that any replica committed, and the views in which

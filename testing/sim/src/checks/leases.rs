@@ -8,7 +8,7 @@ use super::{Life, Rule, Verdict};
 
 pub(super) const RULE: Rule = Rule {
     name: "a lease holds while no newer view begins, and ends when its primary resigns",
-    source: "VR Revisited 6.3; docs/protocol.md, rules 15 and 18",
+    source: "VR Revisited 6.3; docs/internals/protocol.md, rules 15 and 18",
 };
 
 /// Notes whether the sender of this message has resigned.

@@ -16,7 +16,7 @@ use crate::machine::{REPLY_FRONT, key_of, place_of};
 
 pub(super) const RULE: Rule = Rule {
     name: "a retry gets the same reply",
-    source: "VR Revisited 4.1 (client table); docs/protocol.md rule 7",
+    source: "VR Revisited 4.1 (client table); docs/internals/protocol.md rule 7",
 };
 
 /// Every result that was ever sent.

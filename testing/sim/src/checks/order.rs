@@ -8,7 +8,7 @@ use crate::machine::Ledger;
 
 pub(super) const RULE: Rule = Rule {
     name: "commit, log and views only grow",
-    source: "VR Revisited 4.1 and 8.1; docs/protocol.md rules 1 and 2",
+    source: "VR Revisited 4.1 and 8.1; docs/internals/protocol.md rules 1 and 2",
 };
 
 pub(super) fn check(life: &Life, now: &Snapshot, replica: &Replica<Ledger>) -> Verdict {

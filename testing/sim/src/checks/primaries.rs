@@ -9,7 +9,7 @@ use super::{Rule, Verdict};
 
 pub(super) const RULE: Rule = Rule {
     name: "one primary commits per view",
-    source: "VR Revisited 4 and 8.1; docs/protocol.md rule 6",
+    source: "VR Revisited 4 and 8.1; docs/internals/protocol.md rule 6",
 };
 
 /// The replica that committed in each view, and the number of its life.

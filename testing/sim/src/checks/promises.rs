@@ -10,7 +10,7 @@ use super::{Rule, Verdict};
 
 pub(crate) const RULE: Rule = Rule {
     name: "a view is promised on disk first, and no promise is taken back",
-    source: "Michael et al., DISC 2017; docs/protocol.md rule 4; docs/fast-path.md R2",
+    source: "Michael et al., DISC 2017; docs/internals/protocol.md rule 4; docs/internals/fast-path.md R2",
 };
 
 pub(crate) fn persisted(old: Option<Promise>, new: Promise, node: usize) -> Verdict {

@@ -10,7 +10,7 @@ use crate::process::Seen;
 
 pub(super) const RULE: Rule = Rule {
     name: "a quorum holds each committed op",
-    source: "VR Revisited 4.1 step 5; docs/fast-path.md R1, R4",
+    source: "VR Revisited 4.1 step 5; docs/internals/fast-path.md R1, R4",
 };
 
 /// A primary believes of its backups only what they have said in this view.

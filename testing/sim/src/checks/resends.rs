@@ -12,7 +12,7 @@ use electrode_driver::DISK_RESEND;
 
 pub(super) const RULE: Rule = Rule {
     name: "an undecided Prepare leaves again in time for whoever hasn't acknowledged it",
-    source: "docs/fast-path.md R5; VR Revisited 4.1",
+    source: "docs/internals/fast-path.md R5; VR Revisited 4.1",
 };
 
 /// Nanoseconds that a timer may be late on a machine that has nothing else to do.

@@ -9,7 +9,7 @@ use super::{Rule, Verdict};
 
 pub(super) const RULE: Rule = Rule {
     name: "a message in parts that is said again isn't sent again whole",
-    source: "docs/protocol.md, \"Parts\"",
+    source: "docs/internals/transport.md, \"Fragmentation\"",
 };
 
 /// Prepares that are remembered: fewer than their sender keeps.

@@ -10,7 +10,7 @@ use super::{Acked, Rule, Verdict};
 
 pub(super) const RULE: Rule = Rule {
     name: "a slot holds only acks that were sent for its op",
-    source: "docs/fast-path.md R4 and \"Quorum slots\"",
+    source: "docs/internals/fast-path.md R4 and \"Quorum slots\"",
 };
 
 /// The ops for which a replica's slots are open in their present generation.

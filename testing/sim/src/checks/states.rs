@@ -9,7 +9,7 @@ use super::{Rule, Verdict};
 
 pub(super) const RULE: Rule = Rule {
     name: "the same op, the same state",
-    source: "VR Revisited 2 (state machine replication); docs/protocol.md rule 13; docs/fast-path.md R7",
+    source: "VR Revisited 2 (state machine replication); docs/internals/protocol.md rule 13; docs/internals/fast-path.md R7",
 };
 
 /// The digests of log and state at each op at which any replica stood.

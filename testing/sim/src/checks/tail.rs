@@ -13,17 +13,17 @@ use crate::process::Seen;
 
 pub(crate) const RULE: Rule = Rule {
     name: "the kernel's last op is in log or ring, in the promised view",
-    source: "docs/fast-path.md R1, R2, R3 and \"One tail word\"",
+    source: "docs/internals/fast-path.md R1, R2, R3 and \"One tail word\"",
 };
 
 pub(super) const UNTOUCHED: Rule = Rule {
     name: "what is refused changes nothing but counters",
-    source: "docs/fast-path.md R8",
+    source: "docs/internals/fast-path.md R8",
 };
 
 pub(super) const SOUND: Rule = Rule {
     name: "programs do what the kernel's verifier allows",
-    source: "docs/fast-path.md, \"What runs where\"",
+    source: "docs/internals/fast-path.md, \"What runs where\"",
 };
 
 /// How far log and ring reach without a gap.

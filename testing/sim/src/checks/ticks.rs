@@ -8,7 +8,7 @@ use crate::plan::MS;
 
 pub(super) const RULE: Rule = Rule {
     name: "a replica that works gets a tick every second",
-    source: "docs/protocol.md rule 30",
+    source: "docs/internals/protocol.md rule 30",
 };
 
 /// Of the time between two inputs only so much counts: the process may have stood still.

@@ -5,7 +5,7 @@ use super::{Rule, Verdict};
 
 pub(super) const RULE: Rule = Rule {
     name: "a forged source is sent no more than was sent in its name",
-    source: "docs/protocol.md \"Authentication\"",
+    source: "docs/internals/transport.md \"Authentication\"",
 };
 
 /// `asked` bytes came in the name of an address that receives nothing, and `answered` bytes left

@@ -17,7 +17,7 @@ pub(crate) enum Notice {
     /// no damage.
     Undue,
     /// The last sync is damaged, and the mark doesn't cover it yet. That looks like a torn write
-    /// (docs/protocol.md says so). The simulator doesn't do such damage: the log would be lost, and
+    /// (docs/internals/storage.md says so). The simulator doesn't do such damage: the log would be lost, and
     /// no replica could notice it.
     Impossible,
 }

@@ -7,27 +7,27 @@ use crate::checks::{Rule, Violation};
 
 const COMMITTED: Rule = Rule {
     name: "a committed op has one value",
-    source: "VR Revisited 8.1; docs/protocol.md rule 13",
+    source: "VR Revisited 8.1; docs/internals/protocol.md rule 13",
 };
 const KEPT: Rule = Rule {
     name: "a committed op survives into every later view",
-    source: "VR Revisited 8.1; docs/protocol.md rules 1 to 3",
+    source: "VR Revisited 8.1; docs/internals/protocol.md rules 1 to 3",
 };
 const QUORUM: Rule = Rule {
     name: "a quorum holds each committed op",
-    source: "VR Revisited 4.1 step 5; docs/fast-path.md R1, R4",
+    source: "VR Revisited 4.1 step 5; docs/internals/fast-path.md R1, R4",
 };
 const PRIMARIES: Rule = Rule {
     name: "one primary commits per view",
-    source: "VR Revisited 4 and 8.1; docs/protocol.md rule 6",
+    source: "VR Revisited 4 and 8.1; docs/internals/protocol.md rule 6",
 };
 const ONCE: Rule = Rule {
     name: "a request has one place in the order, and a retry hears the same",
-    source: "VR Revisited 4.1 (client table); docs/protocol.md rule 7",
+    source: "VR Revisited 4.1 (client table); docs/internals/protocol.md rule 7",
 };
 const REMEMBERED: Rule = Rule {
     name: "who is normal in a view has what it acknowledged in it",
-    source: "docs/fast-path.md R1; docs/protocol.md rule 5",
+    source: "docs/internals/fast-path.md R1; docs/internals/protocol.md rule 5",
 };
 
 /// The group's history, as far as rules can still depend on it.

@@ -8,7 +8,7 @@ use crate::world::World;
 
 const NOTICED: Rule = Rule {
     name: "a primary notices within a second that its kernel makes no copies",
-    source: "docs/fast-path.md, \"Copies are counted\"",
+    source: "docs/internals/fast-path.md, \"Copies are counted\"",
 };
 
 /// Simulated nanoseconds in which it has to notice.

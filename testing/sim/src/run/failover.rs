@@ -7,7 +7,7 @@ use crate::world::World;
 
 const REPLACED: Rule = Rule {
     name: "a primary that is dead, or hears nobody, is replaced in bounded time, whatever recorded packets come again",
-    source: "docs/protocol.md, rules 11 and 20",
+    source: "docs/internals/protocol.md, rules 11 and 20",
 };
 
 /// How long packets are recorded, in nanoseconds.

@@ -9,12 +9,12 @@ use crate::world::World;
 
 const KEPT: Rule = Rule {
     name: "a process that gets no turn for a while loses no office by it",
-    source: "docs/protocol.md, rules 11 and 22",
+    source: "docs/internals/protocol.md, rules 11 and 22",
 };
 
 const REPLACED: Rule = Rule {
     name: "a primary that gets no turn for long, or can't hear its backups, is replaced in bounded time",
-    source: "docs/protocol.md, rules 11 and 22",
+    source: "docs/internals/protocol.md, rules 11 and 22",
 };
 
 /// In some runs, after the faults:

@@ -16,19 +16,19 @@ use crate::process::{Journal, Keeper};
 
 const DAMAGE: Rule = Rule {
     name: "a torn write is no damage, and damage is never passed over",
-    source: "docs/protocol.md, \"Durability\"",
+    source: "docs/internals/storage.md, \"Durability\"",
 };
 const PROMISED: Rule = Rule {
     name: "a promise that was made is kept, whatever becomes of one of its copies",
-    source: "docs/protocol.md rule 4",
+    source: "docs/internals/protocol.md rule 4",
 };
 const VERSION: Rule = Rule {
     name: "another version of the format on disk is no damage, and nothing of it changes",
-    source: "docs/protocol.md, \"Durability\"",
+    source: "docs/internals/storage.md, \"Durability\"",
 };
 const REASON: Rule = Rule {
     name: "a disk that can't be written stops its replica, with a reason",
-    source: "docs/protocol.md, \"Durability\"",
+    source: "docs/internals/storage.md, \"Durability\"",
 };
 
 /// Damage that no start could notice isn't done. Then another one is drawn, up to so many in all.

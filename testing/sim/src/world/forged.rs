@@ -9,7 +9,7 @@ use super::World;
 use crate::frame::{Host, parse};
 
 impl World {
-    /// The same message, but of a view that may be as far away as any (docs/protocol.md, rule 19).
+    /// The same message, but of a view that may be as far away as any (docs/internals/protocol.md, rule 19).
     /// Messages that could tell of a false log are left out, since only a key helps against those.
     /// So are votes where replicas have disks: one that restarts would take its disk for an old copy
     /// (rule 24), and f+1 of those at a time can't recover.

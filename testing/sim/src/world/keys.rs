@@ -1,4 +1,4 @@
-//! The group goes over from one key to the next, again and again (docs/operations.md, "The group's
+//! The group goes over from one key to the next, again and again (docs/operating/security.md, "Group
 //! key"): an operator changes the files one after the other, and the replicas read them again.
 
 use electrode_wire::{Key, Keys};

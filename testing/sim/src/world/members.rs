@@ -1,4 +1,4 @@
-//! Changes of the group's members (docs/protocol.md, rule 28): an operator asks for them, amid all
+//! Changes of the group's members (docs/internals/protocol.md, rule 28): an operator asks for them, amid all
 //! faults, and a replica that is removed comes back later with an empty disk.
 
 use std::collections::BTreeMap;

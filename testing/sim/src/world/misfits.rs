@@ -9,7 +9,7 @@ use crate::plan::Plan;
 
 const FITS: Rule = Rule {
     name: "a replica whose settings aren't the group's ends before it takes part, and no other one does",
-    source: "docs/protocol.md, rule 23",
+    source: "docs/internals/protocol.md, rule 23",
 };
 
 impl World {

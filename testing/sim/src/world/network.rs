@@ -21,12 +21,12 @@ use crate::trace::{Arrow, summary};
 
 const FRAMES: Rule = Rule {
     name: "programs build frames that stacks can read",
-    source: "docs/fast-path.md, \"Broadcast\"; RFC 791, 768, 8200",
+    source: "docs/internals/fast-path.md, \"Broadcast\"; RFC 791, 768, 8200",
 };
 
 pub(crate) const PACKETS: Rule = Rule {
     name: "no datagram is longer than a packet",
-    source: "docs/protocol.md, \"Parts\"",
+    source: "docs/internals/transport.md, \"Fragmentation\"",
 };
 
 /// Old packets that are kept to come again.

@@ -1,4 +1,4 @@
-//! Questions that a primary's kernel hears from replicas in other views (docs/protocol.md, rule
+//! Questions that a primary's kernel hears from replicas in other views (docs/internals/protocol.md, rule
 //! 22).
 
 use electrode_vr::message::Alive;

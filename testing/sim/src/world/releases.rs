@@ -1,5 +1,5 @@
 //! An upgrade of a group: replicas of two releases, of which the later one knows an operation more
-//! (docs/protocol.md, rule 29).
+//! (docs/internals/protocol.md, rule 29).
 
 use super::World;
 use crate::machine::LATER;

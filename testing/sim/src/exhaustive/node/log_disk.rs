@@ -10,7 +10,7 @@ use crate::checks::Rule;
 /// The log that a start reads back is the result of the writes, one after the other.
 pub(super) const WRITTEN: Rule = Rule {
     name: "each write follows what the disk has",
-    source: "docs/protocol.md, \"Durability\"",
+    source: "docs/internals/storage.md, \"Durability\"",
 };
 
 #[derive(Clone, Debug, Hash)]

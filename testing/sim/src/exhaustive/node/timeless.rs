@@ -27,7 +27,7 @@ use crate::exhaustive::sequence::Sequence;
 
 pub(super) const STOPS: Rule = Rule {
     name: "the driver never has to stop",
-    source: "docs/fast-path.md R1",
+    source: "docs/internals/fast-path.md R1",
 };
 
 /// Claims of one event. More means that user space asks for ever.
