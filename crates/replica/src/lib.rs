@@ -19,6 +19,7 @@ mod interface;
 mod journal;
 mod linux;
 mod log;
+mod machine;
 mod metrics;
 mod options;
 mod page;

@@ -32,6 +32,7 @@ use crate::error::RunError;
 use crate::fast_path::FastPath;
 use crate::journal;
 use crate::linux::{Linux, Outgoing};
+use crate::machine::AnyMachine;
 use crate::metrics;
 use crate::options::{Options, Reload};
 use crate::reactor::{Reactor, Ready, Source};
@@ -46,8 +47,8 @@ use moving::Moving;
 
 /// One replica, started and not yet running: [`crate::run`] in two steps, for callers that need to
 /// know that it has started.
-pub struct Process<S: StateMachine> {
-    driver: Driver<S>,
+pub struct Process<'m> {
+    driver: Driver<AnyMachine<'m>>,
     linux: Linux,
     reactor: Reactor,
     background: Background,
@@ -69,13 +70,18 @@ pub struct Process<S: StateMachine> {
     stop: Option<Stop>,
 }
 
-impl<S: StateMachine> Process<S> {
+impl<'m> Process<'m> {
     /// Gets the replica's resources from the system, in the order in which a mistake does the least
     /// harm.
     ///
     /// # Errors
     /// The replica can't start.
-    pub fn new(mut options: Options, machine: S) -> Result<Process<S>, RunError> {
+    pub fn new<S: StateMachine + 'm>(mut options: Options, machine: S) -> Result<Self, RunError> {
+        let app = options.app.take().unwrap_or_else(type_name::<S>);
+        Process::start(options, app, AnyMachine::new(machine))
+    }
+
+    fn start(mut options: Options, app: String, machine: AnyMachine<'m>) -> Result<Self, RunError> {
         let index = options.index;
         is_listed(&options)?;
         let client_keys = read_client_keys(options.client_keys.as_deref());
@@ -106,7 +112,6 @@ impl<S: StateMachine> Process<S> {
             index,
             replicas: kept.replicas,
         };
-        let app = options.app.clone().unwrap_or_else(type_name::<S>);
         let given = opening::given(&options.state_dir, start, &app)?;
         let has_state = given.is_some();
         let begins_at = given.as_ref().map_or(OpNumber(0), |given| given.op);

@@ -189,6 +189,16 @@ impl<A: Pieces, B: Pieces> Joined<A, B> {
         }
     }
 
+    /// An empty pair, whose second part starts from `second`.
+    #[must_use]
+    pub fn empty_with(second: B) -> Joined<A, B> {
+        Joined {
+            front: Vec::new(),
+            first: A::default(),
+            second,
+        }
+    }
+
     /// Both.
     #[must_use]
     pub fn both(&self) -> (&A, &B) {

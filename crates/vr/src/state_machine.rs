@@ -48,6 +48,12 @@ pub trait StateMachine {
     /// else meanwhile, so the time that this takes must not grow with a large state. It is called
     /// at each checkpoint, when a peer needs one, and for status requests.
     fn snapshot(&self) -> Self::Snapshot;
+    /// The snapshot to which received pieces are added. Only a wrapper that hides the type of a
+    /// state machine needs more than the default.
+    #[doc(hidden)]
+    fn empty_snapshot(&self) -> Self::Snapshot {
+        Self::Snapshot::default()
+    }
     /// Replaces the state by a snapshot, which was checked to be whole. On an error the state is
     /// unchanged.
     ///

@@ -34,6 +34,11 @@ use crate::state_machine::{RestoreError, StateMachine};
 /// The content of a checkpoint, with a snapshot `P` of the state machine.
 pub(super) type Content<P> = Joined<Vec<u8>, Joined<Sessions, P>>;
 
+/// The content to which the received pieces of a checkpoint are added.
+pub(super) fn empty_content<S: StateMachine>(machine: &S) -> Content<S::Snapshot> {
+    Joined::empty_with(Joined::empty_with(machine.empty_snapshot()))
+}
+
 /// A checkpoint. Clones share its content.
 #[derive(Clone, Debug)]
 pub(super) struct Checkpoint<P> {

@@ -8,7 +8,7 @@
 use alloc::sync::Arc;
 
 use super::Replica;
-use super::checkpoint::{Checkpoint, Content};
+use super::checkpoint::{Checkpoint, empty_content};
 use super::recovery::Recovering;
 use super::stored::{Stored, StoredCheckpoint};
 use crate::config::{Config, Durability, Start};
@@ -57,10 +57,11 @@ impl Disk {
 const READ: usize = 1 << 20;
 
 /// Puts a checkpoint together from its bytes on disk.
-pub(super) fn read_back<P: Pieces>(
+pub(super) fn read_back<S: StateMachine>(
     stored: &StoredCheckpoint,
-) -> Result<Checkpoint<P>, RestoreError> {
-    let mut content = Content::default();
+    machine: &S,
+) -> Result<Checkpoint<S::Snapshot>, RestoreError> {
+    let mut content = empty_content(machine);
     while content.length() < stored.content.length() {
         let piece = stored.content.read(content.length(), READ)?;
         if piece.is_empty() {
@@ -112,7 +113,7 @@ impl<S: StateMachine> Replica<S> {
             )));
         }
         if let Some(stored) = checkpoint {
-            replica.restore_checkpoint(read_back(&stored)?)?;
+            replica.restore_checkpoint(read_back(&stored, &replica.machine)?)?;
         }
         let (commit, digest) = (replica.commit, replica.log.digest());
         let joins = log.digest_at(commit) == Some(digest);

@@ -98,7 +98,7 @@ impl<S: StateMachine> Replica<S> {
         let mut replica = Replica::new(config, start, machine, now, entropy);
         // Nothing was ever executed in a group at op 0.
         if saved.op > OpNumber(0) {
-            replica.restore_checkpoint(read_back(saved)?)?;
+            replica.restore_checkpoint(read_back(saved, &replica.machine)?)?;
             // A client may have gone on in its old group. Its next request wouldn't follow the last one
             // here, so it has to begin a new session.
             replica.table = ClientTable::default();

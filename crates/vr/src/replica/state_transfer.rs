@@ -17,7 +17,7 @@ use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
 
 use super::Replica;
-use super::checkpoint::Checkpoint;
+use super::checkpoint::{Checkpoint, empty_content};
 use super::fast_path::{AfterFence, Held};
 use super::log::{chain, wire_bytes};
 use crate::effect::Write;
@@ -595,7 +595,7 @@ impl<S: StateMachine> Replica<S> {
                     op,
                     log_digest,
                     digest,
-                    content: Arc::default(),
+                    content: Arc::new(empty_content(&self.machine)),
                 },
                 total,
             };

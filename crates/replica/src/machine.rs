@@ -1,0 +1,201 @@
+//! Any state machine behind a pointer. Core and driver are then compiled once, in this crate,
+//! instead of once for each state machine in the crate that names it. The price is one indirect call
+//! for each op.
+
+use std::any::Any;
+use std::fmt::Debug;
+
+use electrode_vr::{Context, Digest, Pieces, RestoreError, StateMachine};
+
+/// A state machine of any type.
+pub(crate) struct AnyMachine<'m>(Box<dyn DynMachine + 'm>);
+
+impl<'m> AnyMachine<'m> {
+    pub(crate) fn new(machine: impl StateMachine + 'm) -> AnyMachine<'m> {
+        AnyMachine(Box::new(machine))
+    }
+}
+
+/// [`StateMachine`] without its associated type.
+trait DynMachine {
+    fn dyn_apply(&mut self, context: &Context, op: &[u8]) -> Vec<u8>;
+    fn dyn_is_read(&self, op: &[u8]) -> bool;
+    fn dyn_is_within(&self, op: &[u8], prefix: &[u8]) -> bool;
+    fn dyn_read(&self, op: &[u8]) -> Option<Vec<u8>>;
+    fn dyn_level(&self) -> u32;
+    fn dyn_snapshot(&self) -> Box<dyn DynPieces>;
+    fn dyn_empty_snapshot(&self) -> Box<dyn DynPieces>;
+    fn dyn_restore(&mut self, snapshot: Box<dyn Any>) -> Result<(), RestoreError>;
+}
+
+impl<S: StateMachine> DynMachine for S {
+    fn dyn_apply(&mut self, context: &Context, op: &[u8]) -> Vec<u8> {
+        self.apply(context, op)
+    }
+
+    fn dyn_is_read(&self, op: &[u8]) -> bool {
+        self.is_read(op)
+    }
+
+    fn dyn_is_within(&self, op: &[u8], prefix: &[u8]) -> bool {
+        self.is_within(op, prefix)
+    }
+
+    fn dyn_read(&self, op: &[u8]) -> Option<Vec<u8>> {
+        self.read(op)
+    }
+
+    fn dyn_level(&self) -> u32 {
+        self.level()
+    }
+
+    fn dyn_snapshot(&self) -> Box<dyn DynPieces> {
+        Box::new(self.snapshot())
+    }
+
+    fn dyn_empty_snapshot(&self) -> Box<dyn DynPieces> {
+        Box::new(self.empty_snapshot())
+    }
+
+    fn dyn_restore(&mut self, snapshot: Box<dyn Any>) -> Result<(), RestoreError> {
+        self.restore(*snapshot.downcast().map_err(|_| foreign())?)
+    }
+}
+
+impl StateMachine for AnyMachine<'_> {
+    type Snapshot = AnySnapshot;
+
+    fn apply(&mut self, context: &Context, op: &[u8]) -> Vec<u8> {
+        self.0.dyn_apply(context, op)
+    }
+
+    fn is_read(&self, op: &[u8]) -> bool {
+        self.0.dyn_is_read(op)
+    }
+
+    fn is_within(&self, op: &[u8], prefix: &[u8]) -> bool {
+        self.0.dyn_is_within(op, prefix)
+    }
+
+    fn read(&self, op: &[u8]) -> Option<Vec<u8>> {
+        self.0.dyn_read(op)
+    }
+
+    fn level(&self) -> u32 {
+        self.0.dyn_level()
+    }
+
+    fn snapshot(&self) -> AnySnapshot {
+        AnySnapshot(Some(self.0.dyn_snapshot()))
+    }
+
+    fn empty_snapshot(&self) -> AnySnapshot {
+        AnySnapshot(Some(self.0.dyn_empty_snapshot()))
+    }
+
+    fn restore(&mut self, snapshot: AnySnapshot) -> Result<(), RestoreError> {
+        self.0.dyn_restore(snapshot.0.ok_or_else(foreign)?)
+    }
+}
+
+/// The snapshot of an [`AnyMachine`]. The default belongs to no machine and takes no bytes; the core
+/// starts from [`StateMachine::empty_snapshot`] instead.
+#[derive(Debug, Default)]
+pub(crate) struct AnySnapshot(Option<Box<dyn DynPieces>>);
+
+/// [`Pieces`] without the methods that return `Self`.
+trait DynPieces: Any + Debug + Send + Sync {
+    fn dyn_length(&self) -> u64;
+    fn dyn_piece(&self, offset: u64, count: usize) -> Vec<u8>;
+    fn dyn_add(&mut self, piece: &[u8]) -> Result<(), RestoreError>;
+    fn dyn_digest(&self) -> Digest;
+    fn dyn_clone(&self) -> Box<dyn DynPieces>;
+}
+
+impl<P: Pieces> DynPieces for P {
+    fn dyn_length(&self) -> u64 {
+        self.length()
+    }
+
+    fn dyn_piece(&self, offset: u64, count: usize) -> Vec<u8> {
+        self.piece(offset, count)
+    }
+
+    fn dyn_add(&mut self, piece: &[u8]) -> Result<(), RestoreError> {
+        self.add(piece)
+    }
+
+    fn dyn_digest(&self) -> Digest {
+        self.digest()
+    }
+
+    fn dyn_clone(&self) -> Box<dyn DynPieces> {
+        Box::new(self.clone())
+    }
+}
+
+impl Clone for AnySnapshot {
+    fn clone(&self) -> AnySnapshot {
+        AnySnapshot(self.0.as_deref().map(DynPieces::dyn_clone))
+    }
+}
+
+impl Pieces for AnySnapshot {
+    fn length(&self) -> u64 {
+        self.0.as_deref().map_or(0, DynPieces::dyn_length)
+    }
+
+    fn piece(&self, offset: u64, count: usize) -> Vec<u8> {
+        let snapshot = self.0.as_deref();
+        snapshot.map_or_else(Vec::new, |snapshot| snapshot.dyn_piece(offset, count))
+    }
+
+    fn add(&mut self, piece: &[u8]) -> Result<(), RestoreError> {
+        self.0.as_deref_mut().ok_or_else(foreign)?.dyn_add(piece)
+    }
+
+    fn digest(&self) -> Digest {
+        self.0.as_deref().map_or(Digest(0), DynPieces::dyn_digest)
+    }
+}
+
+fn foreign() -> RestoreError {
+    RestoreError("another state machine made it".into())
+}
+
+#[cfg(test)]
+mod tests {
+    use electrode_apps::{Kv, KvOp, Null};
+    use electrode_vr::{ClientId, OpNumber, UnixTime};
+
+    use super::*;
+
+    #[test]
+    fn a_snapshot_copied_in_pieces_restores_the_same_state() {
+        let context = Context::new(OpNumber(1), ClientId(1), UnixTime(1));
+        let (key, value) = (&b"key"[..], &b"value"[..]);
+        let mut source = AnyMachine::new(Kv::default());
+        source.apply(&context, &KvOp::Put { key, value }.encode());
+        let snapshot = source.snapshot().clone();
+
+        let mut target = AnyMachine::new(Kv::default());
+        let mut copy = target.empty_snapshot();
+        while copy.length() < snapshot.length() {
+            copy.add(&snapshot.piece(copy.length(), 3)).unwrap();
+        }
+        assert_eq!(copy.digest(), snapshot.digest());
+        target.restore(copy).unwrap();
+        let get = KvOp::Get { key }.encode();
+        assert!(target.is_read(&get) && target.is_within(&get, b"k"));
+        assert_eq!(target.read(&get), source.read(&get));
+        assert_eq!(target.level(), Kv::default().level());
+    }
+
+    #[test]
+    fn a_snapshot_of_another_machine_is_refused() {
+        let mut store = AnyMachine::new(Kv::default());
+        let echo = AnyMachine::new(Null::default());
+        assert_eq!(store.restore(echo.snapshot()), Err(foreign()));
+        assert_eq!(store.restore(AnySnapshot::default()), Err(foreign()));
+    }
+}
