@@ -99,7 +99,7 @@ fn config(file: &Path, clients: Option<&Path>) -> Result<Arc<ServerConfig>, TlsE
         rustls::pki_types::pem::Error::NoItemsFound => TlsError::NoKey(file.to_owned()),
         error => refused(error.to_string()),
     })?;
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(provider());
     let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
         .with_safe_default_protocol_versions()
         .map_err(|error| refused(error.to_string()))?;
@@ -234,4 +234,18 @@ impl Session {
         self.0.send_close_notify();
         let _ = self.send(socket);
     }
+}
+
+/// The ciphers, with the hybrid key exchange X25519MLKEM768.
+#[cfg(feature = "post-quantum")]
+fn provider() -> rustls::crypto::CryptoProvider {
+    rustls::crypto::aws_lc_rs::default_provider()
+}
+
+/// The ciphers. rustls deprecates ring for its lack of a post-quantum key exchange, but aws-lc takes
+/// as long to build as all of Electrode.
+#[cfg(not(feature = "post-quantum"))]
+#[allow(deprecated)]
+fn provider() -> rustls::crypto::CryptoProvider {
+    rustls::crypto::ring::default_provider()
 }
