@@ -4,19 +4,28 @@
 //! copies nothing. A [`KvTxn`] contains only plain ops, never another transaction, so that decoding
 //! can't recurse.
 
+#[cfg(feature = "machines")]
 pub mod commands;
+#[cfg(feature = "machines")]
 mod cost;
+#[cfg(feature = "machines")]
 mod history;
+#[cfg(feature = "machines")]
 mod keyspace;
+#[cfg(feature = "machines")]
 mod machine;
+#[cfg(feature = "machines")]
 mod snapshot;
+#[cfg(feature = "machines")]
 mod tree;
+#[cfg(feature = "machines")]
 mod value;
 
 use serde::{Deserialize, Serialize};
 
 use crate::pipeline::{PIPELINE, Received, put, take};
 
+#[cfg(feature = "machines")]
 pub use machine::Kv;
 
 /// The longest key, in bytes.

@@ -12,10 +12,9 @@ use std::time::Duration;
 
 use anyhow::bail;
 use argh::FromArgs;
-use electrode_config::{Config, ResolveError};
-use electrode_replica::{Accelerate, Options};
+use electrode::{Accelerate, Builder, Config, Durability, ResolveError, RunError, StateMachine};
+use electrode_apps::Null;
 use electrode_resp::Server;
-use electrode_vr::{Durability, ReplicaId, Timing};
 use electrode_wire::Key;
 use tracing_subscriber::filter::LevelFilter;
 
@@ -149,18 +148,10 @@ pub(crate) fn run(arguments: Replica) -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    let (app, quota_mib) = (arguments.app, arguments.quota_mib);
     let prepared = resp::Front::new(&arguments)
-        .and_then(|front| options(arguments).map(|options| (front, options)));
-    let (front, options) = match prepared {
-        Ok((front, options)) => (
-            front,
-            Options {
-                log: Some(words.log()),
-                reload: words.reload(),
-                ..options
-            },
-        ),
+        .and_then(|front| Checked::new(&arguments).map(|checked| (front, checked)));
+    let (front, checked) = match prepared {
+        Ok(prepared) => prepared,
         Err(error) => {
             words.last(&format!("{error:#}"));
             // The resolver may know the name when the next start asks it.
@@ -169,22 +160,29 @@ pub(crate) fn run(arguments: Replica) -> ExitCode {
         }
     };
     // It serves until the process ends.
-    let server = match front.map(|front| front.start(&options)).transpose() {
+    let start = |front: resp::Front| front.start(&checked.replicas, arguments.durability);
+    let server = match front.map(start).transpose() {
         Ok(server) => server,
         Err(error) => {
             words.last(&format!("--resp {error}"));
             return ExitCode::FAILURE;
         }
     };
-    let watcher = server.as_ref().map(Server::watcher);
-    match app.run(options, quota_mib, watcher) {
+    let ended = match arguments.app {
+        App::Null => builder(Null::default(), arguments, checked, &words).run(),
+        App::Kv => {
+            let store = app::store(arguments.quota_mib, server.as_ref().map(Server::watcher));
+            builder(store, arguments, checked, &words).run()
+        }
+    };
+    match ended {
         Ok(()) => {
             words.end();
             ExitCode::SUCCESS
         }
         Err(error) => {
             words.last(&error.to_string());
-            if error.wants_a_person() {
+            if matches!(error, RunError::Replica(error) if error.wants_a_person()) {
                 // Another start would end alike, and after this code the units try none.
                 return ExitCode::from(2);
             }
@@ -206,52 +204,94 @@ fn durability(text: &str) -> Result<Durability, String> {
     }
 }
 
-fn options(arguments: Replica) -> anyhow::Result<Options> {
-    let config = Config::load(config_path(arguments.config))?;
-    for warning in &config.warnings {
-        tracing::warn!("{warning}");
+/// The arguments that need a check. The library checks them too, but its errors name its methods,
+/// not the flags.
+struct Checked {
+    config: Config,
+    replicas: Vec<SocketAddr>,
+    key_file: Option<PathBuf>,
+    client_keys: Option<PathBuf>,
+    http: Option<SocketAddr>,
+    watchdog: Option<Duration>,
+    timeout_factor: u32,
+}
+
+impl Checked {
+    fn new(arguments: &Replica) -> anyhow::Result<Checked> {
+        let config = Config::load(config_path(arguments.config.clone()))?;
+        let index = arguments.index;
+        match config.replicas.get(usize::from(index)) {
+            Some(Some(_)) => {}
+            Some(None) => bail!(
+                "--index {index}: the configuration has no replica there: it was removed from the group"
+            ),
+            None => bail!(
+                "--index {index}: the configuration has {} replicas, counted from 0",
+                config.replicas.len()
+            ),
+        }
+        if arguments.quota_mib.is_some() && arguments.app != App::Kv {
+            bail!("--quota-mib needs --app kv");
+        }
+        let credentials = std::env::var_os("CREDENTIALS_DIRECTORY").map(PathBuf::from);
+        let credentials = credentials.as_deref();
+        let keys = key::group_keys(arguments.group_key_file.as_deref(), credentials)?;
+        Ok(Checked {
+            // A credential that says `none` has no key to read.
+            key_file: key::key_file(arguments.group_key_file.clone(), credentials)
+                .filter(|_| keys.own != Key::UNKEYED),
+            client_keys: key::client_keys(arguments.client_keys.clone(), credentials),
+            http: http_address(arguments.http, arguments.metrics)?,
+            watchdog: watchdog(arguments.watchdog_seconds)?,
+            timeout_factor: timeout_factor(arguments.timeout_factor)?,
+            replicas: config.resolve()?,
+            config,
+        })
     }
-    let index = arguments.index;
-    if usize::from(index) >= config.replicas.len() {
-        bail!(
-            "--index {index}: the configuration has {} replicas, counted from 0",
-            config.replicas.len()
-        );
-    }
-    if config.replicas[usize::from(index)].is_none() {
-        bail!(
-            "--index {index}: the configuration has no replica there: it was removed from the group"
-        );
-    }
-    if arguments.quota_mib.is_some() && arguments.app != App::Kv {
-        bail!("--quota-mib needs --app kv");
-    }
+}
+
+/// The replica of `machine` that the arguments describe.
+fn builder<S: StateMachine>(
+    machine: S,
+    arguments: Replica,
+    checked: Checked,
+    words: &log::Words,
+) -> Builder<S> {
     let quota = arguments.quota_mib.map(|mib| mib.to_string());
-    let quota = ("quota_mib".to_owned(), quota.unwrap_or("none".into()));
-    let state_dir = arguments.state_dir.or_else(|| directory("STATE_DIRECTORY"));
-    let state_dir = state_dir.unwrap_or_else(|| format!("electrode-{index}.state").into());
-    let credentials = std::env::var_os("CREDENTIALS_DIRECTORY").map(PathBuf::from);
-    let keys = key::group_keys(arguments.group_key_file.as_deref(), credentials.as_deref())?;
-    Ok(Options {
-        keys,
-        // A credential that says `none` has no key to read again.
-        key_file: key::key_file(arguments.group_key_file, credentials.as_deref())
-            .filter(|_| keys.own != Key::UNKEYED),
-        client_keys: key::client_keys(arguments.client_keys, credentials.as_deref()),
-        app: Some(arguments.app.to_string()),
-        settings: vec![quota],
-        accelerate: arguments.accelerate,
-        interface: arguments.interface,
-        durability: arguments.durability,
-        read_leases: arguments.read_leases,
-        bootstrap: arguments.bootstrap,
-        metrics: http_address(arguments.http, arguments.metrics)?,
-        busy_poll: arguments.busy_poll,
-        watchdog: watchdog(arguments.watchdog_seconds)?,
-        handle_signals: true,
-        timing: Timing::default().slower(timeout_factor(arguments.timeout_factor)?),
-        ..Options::new(config.resolve()?, ReplicaId(index), state_dir)
-    })
+    let mut builder = electrode::Replica::builder(machine)
+        .group(checked.config)
+        .index(arguments.index)
+        .name(arguments.app.to_string())
+        .setting("quota_mib", quota.unwrap_or("none".into()))
+        .accelerate(arguments.accelerate)
+        .durability(arguments.durability)
+        .read_leases(arguments.read_leases)
+        .bootstrap(arguments.bootstrap)
+        .busy_poll(arguments.busy_poll)
+        .timeout_factor(checked.timeout_factor)
+        .log(words.log());
+    if let Some(directory) = arguments.state_dir.or_else(|| directory("STATE_DIRECTORY")) {
+        builder = builder.state_dir(directory);
+    }
+    if let Some(name) = arguments.interface {
+        builder = builder.interface(name);
+    }
+    if let Some(file) = checked.key_file {
+        builder = builder.group_key_file(file);
+    }
+    if let Some(file) = checked.client_keys {
+        builder = builder.client_keys_file(file);
+    }
+    if let Some(address) = checked.http {
+        builder = builder.metrics(address);
+    }
+    if let Some(timeout) = checked.watchdog {
+        builder = builder.watchdog(timeout);
+    }
+    if let Some(reload) = words.reload() {
+        builder = builder.on_reload(move || reload());
+    }
+    builder
 }
 
 fn timeout_factor(factor: u8) -> anyhow::Result<u32> {

@@ -2,9 +2,11 @@
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
 
 use electrode_config::Config;
-use electrode_replica::{Accelerate, Options};
+use electrode_replica::{Accelerate, Log, Options, Reload};
 use electrode_vr::{Durability, ReplicaId, Timing};
 use electrode_wire::{Key, Keys};
 
@@ -32,6 +34,10 @@ pub struct Builder<S> {
     busy_poll: bool,
     timeout_factor: u32,
     handle_signals: bool,
+    settings: Vec<(String, String)>,
+    watchdog: Option<Duration>,
+    reload: Option<Reload>,
+    log: Option<Log>,
 }
 
 /// The source of the configuration.
@@ -60,6 +66,10 @@ impl<S: StateMachine> Builder<S> {
             busy_poll: false,
             timeout_factor: 1,
             handle_signals: true,
+            settings: Vec::new(),
+            watchdog: None,
+            reload: None,
+            log: None,
         }
     }
 
@@ -177,6 +187,34 @@ impl<S: StateMachine> Builder<S> {
         self
     }
 
+    /// A setting of the state machine that has to be the same on all replicas, such as a quota.
+    /// Replicas compare their settings when they connect, and report those that differ.
+    pub fn setting(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
+        self.settings.push((name.into(), value.into()));
+        self
+    }
+
+    /// The timeout of systemd's watchdog, if the unit has one. The default is the unit's own, and at
+    /// most ten seconds with [`Durability::Disk`].
+    pub fn watchdog(mut self, timeout: Duration) -> Self {
+        self.watchdog = Some(timeout);
+        self
+    }
+
+    /// Called at each SIGHUP, after the keys were reloaded, if the replica handles signals. It runs
+    /// on the replica's thread and must return quickly.
+    pub fn on_reload(mut self, reload: impl Fn() + Send + Sync + 'static) -> Self {
+        self.reload = Some(Reload(Arc::new(reload)));
+        self
+    }
+
+    /// The writer that the program's `tracing` subscriber logs to. Status and metrics then count the
+    /// lines that it dropped.
+    pub fn log(mut self, log: Log) -> Self {
+        self.log = Some(log);
+        self
+    }
+
     /// Runs the replica on the calling thread until a signal stops it. Under systemd it reports its
     /// readiness, its status and its watchdog signal, if the unit asks for them.
     ///
@@ -241,6 +279,10 @@ impl<S: StateMachine> Builder<S> {
             metrics: self.metrics,
             busy_poll: self.busy_poll,
             handle_signals: self.handle_signals,
+            settings: self.settings,
+            watchdog: self.watchdog,
+            reload: self.reload,
+            log: self.log,
             timing: Timing::default().slower(self.timeout_factor),
             ..Options::new(config.resolve()?, ReplicaId(index), state_dir)
         };

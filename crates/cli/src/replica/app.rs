@@ -4,10 +4,8 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
-use electrode_apps::pipeline::MAX_PIPELINE_BYTES;
+use electrode_apps::Kv;
 use electrode_apps::watch::Watcher;
-use electrode_apps::{Kv, Null};
-use electrode_replica::{Options, RunError};
 
 /// A state machine, by its name on the command line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,30 +16,13 @@ pub(super) enum App {
     Kv,
 }
 
-impl App {
-    /// Runs a replica with this state machine.
-    pub(super) fn run(
-        self,
-        mut options: Options,
-        quota_mib: Option<u32>,
-        watcher: Option<Arc<dyn Watcher>>,
-    ) -> Result<(), RunError> {
-        if self == App::Kv {
-            // What the store can't execute has no place in the log.
-            options.limits.op_bytes = MAX_PIPELINE_BYTES;
-        }
-        match self {
-            App::Null => electrode_replica::run(options, Null::default()),
-            App::Kv => {
-                let quota = quota_mib.map(|mib| u64::from(mib) << 20);
-                let store = quota.map_or_else(Kv::default, Kv::with_quota);
-                let store = match watcher {
-                    Some(watcher) => store.watched_by(watcher),
-                    None => store,
-                };
-                electrode_replica::run(options, store)
-            }
-        }
+/// The empty store.
+pub(super) fn store(quota_mib: Option<u32>, watcher: Option<Arc<dyn Watcher>>) -> Kv {
+    let quota = quota_mib.map(|mib| u64::from(mib) << 20);
+    let store = quota.map_or_else(Kv::default, Kv::with_quota);
+    match watcher {
+        Some(watcher) => store.watched_by(watcher),
+        None => store,
     }
 }
 
@@ -72,6 +53,12 @@ mod tests {
     use argh::FromArgs as _;
 
     use super::*;
+
+    #[test]
+    fn a_group_accepts_exactly_the_ops_that_the_store_can_execute() {
+        let accepted = electrode_vr::Limits::default().op_bytes;
+        assert_eq!(accepted, electrode_apps::pipeline::MAX_PIPELINE_BYTES);
+    }
 
     #[test]
     fn every_state_machine_is_in_the_help_and_in_the_nixos_module() {

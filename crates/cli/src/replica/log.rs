@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use electrode_replica::{Log, Reload};
+use electrode::Log;
 use nix::sys::stat::fstat;
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::filter::LevelFilter;
@@ -60,7 +60,7 @@ pub(super) fn start(level: LevelFilter, file: Option<PathBuf>) -> io::Result<Wor
             Err(why) => tracing::error!("{}: {why}; the level stays as it is", file.display()),
         };
         read();
-        Reload(Arc::new(read))
+        Arc::new(read) as Reload
     });
     let words = Words {
         log,
@@ -76,6 +76,8 @@ pub(super) fn start(level: LevelFilter, file: Option<PathBuf>) -> io::Result<Wor
     }));
     Ok(words)
 }
+
+type Reload = Arc<dyn Fn() + Send + Sync>;
 
 type SetLevel = Box<dyn Fn(LevelFilter) + Send + Sync>;
 

@@ -4,11 +4,10 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use anyhow::{Context, bail};
-use electrode_replica::{Options, without_signals};
+use electrode::{Durability, without_signals};
 use electrode_resp::tls::Tls;
 use electrode_resp::users::Users;
 use electrode_resp::{Server, Settings};
-use electrode_vr::Durability;
 use electrode_wire::{ClientKey, ClientKeys};
 
 use super::Replica;
@@ -119,15 +118,19 @@ impl Front {
     }
 
     /// Begins to serve, for the group of this replica.
-    pub(super) fn start(self, options: &Options) -> anyhow::Result<Server> {
+    pub(super) fn start(
+        self,
+        replicas: &[SocketAddr],
+        durability: Durability,
+    ) -> anyhow::Result<Server> {
         let settings = Settings {
             users: self.users,
             connections: CONNECTIONS,
-            replicas: options.replicas.len(),
-            on_disk: options.durability == Durability::Disk,
+            replicas: replicas.len(),
+            on_disk: durability == Durability::Disk,
             quota: self.quota,
         };
-        let mut group = electrode_client::Options::new(options.replicas.clone());
+        let mut group = electrode_client::Options::new(replicas.to_vec());
         group.key = self.key;
         let encrypted = self.tls.is_some();
         let server = without_signals(|| Server::start(self.address, settings, self.tls, group))??;
