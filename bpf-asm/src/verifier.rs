@@ -96,6 +96,22 @@ pub fn explain(log: &str, linked: &Linked, sources: &[(&str, &str)]) -> Explanat
     }
 }
 
+/// The verifier's complaint in one line, or `None` if the log has none. This works without the
+/// program; [`explain`] gives more.
+///
+/// ```
+/// let log = "0: (bf) r0 = r9\nR9 !read_ok\nprocessed 1 insns";
+/// assert_eq!(bpf_asm::verifier::complaint(log).as_deref(), Some("R9 !read_ok"));
+/// ```
+#[must_use]
+pub fn complaint(log: &str) -> Option<String> {
+    let read = log::read(log);
+    match read.complaint.is_empty() {
+        true => read.reason,
+        false => Some(read.complaint.join("; ")),
+    }
+}
+
 impl fmt::Display for Explanation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.complaint.split_first() {
