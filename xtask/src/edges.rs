@@ -53,13 +53,13 @@ edges! {
     "electrode-resp" may ["electrode-apps", "electrode-client"] never LOADERS;
     "electrode-local" may ["bpf-asm"] never &["smol", "tokio"];
     "electrode-testkit" may [] never EFFECTS;
-    "electrode-lab" may ["electrode-local", "electrode-testkit"] never &["tokio"];
+    "electrode-lab" may ["bpf-asm", "electrode-local", "electrode-testkit"] never &["tokio"];
     "electrode-sim" may [
         "bpf-asm", "electrode-apps", "electrode-driver", "electrode-fastpath", "electrode-journal", "electrode-parts",
         "electrode-vr", "electrode-wire"
     ] never NEVER_IN_SIM;
     "electrode-chaos" may [
-        "bpf-asm", "electrode-apps", "electrode-client", "electrode-config", "electrode-lab", "electrode-replica",
+        "electrode-apps", "electrode-client", "electrode-config", "electrode-lab", "electrode-replica",
         "electrode-sim", "electrode-vr", "electrode-wire"
     ] never LOADERS;
     "electrode" may [

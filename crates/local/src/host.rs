@@ -1,9 +1,10 @@
 //! One host of a lab.
 
+use std::any::Any;
 use std::ffi::OsStr;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::process::Command;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use crate::keeper::Keeper;
@@ -44,8 +45,7 @@ pub struct Host {
     pub(crate) ipv6: Ipv6Addr,
     pub(crate) mac: [u8; 6],
     pub(crate) keeper: Arc<Keeper>,
-    /// The program that makes faults on the way to this host, once one is set.
-    pub(crate) faults: Arc<Mutex<Option<Loaded>>>,
+    pub(crate) extension: Arc<Mutex<Option<Box<dyn Any + Send>>>>,
 }
 
 /// The namespaces and the port of a host; only in a lab with namespaces.
@@ -224,6 +224,19 @@ impl Host {
     /// The kernel refuses it, or the lab is on the loopback device.
     pub fn filter_egress(&self) -> Result<Loaded, LabError> {
         self.attach(crate::program::accept()?)
+    }
+
+    /// As [`Host::in_namespace`], in the namespace of the switch that this host is on.
+    ///
+    /// # Errors
+    /// The lab is gone, or on the loopback device.
+    pub fn in_switch<R: Send>(&self, work: impl FnOnce() -> R + Send) -> Result<R, LabError> {
+        namespace::run(&self.wired("a switch")?.switch, work)
+    }
+
+    /// A place for a tool's state, shared by this host's clones and dropped with the last one.
+    pub fn extension(&self) -> MutexGuard<'_, Option<Box<dyn Any + Send>>> {
+        self.extension.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Attaches a classifier to the egress of this host's port on the switch, where it sees every

@@ -1,4 +1,4 @@
-//! Network namespaces on one machine: hosts, links, faults.
+//! Network namespaces on one machine: hosts and links.
 //!
 //! A [`Lab`] is a switch and any number of [`Host`]s, each in a network namespace of its own with
 //! one interface `eth0`. The demo, the benchmarks and the tests run real replicas in them. All
@@ -13,13 +13,11 @@
 mod child;
 mod disk;
 mod error;
-mod faults;
 mod guard;
 mod host;
 mod ip;
 mod keeper;
 mod leftovers;
-mod maps;
 mod namespace;
 mod program;
 mod switch;
@@ -27,11 +25,9 @@ mod switch;
 pub use child::Child;
 pub use disk::{Disk, Frozen, Full, Slow};
 pub use error::LabError;
-pub use faults::{FaultCounts, Faults};
 pub use guard::{has_time_namespaces, is_root};
 pub use host::{Host, HostOptions};
 pub use keeper::clean_on_signals;
 pub use leftovers::sweep;
-pub use maps::Ring;
 pub use program::Loaded;
 pub use switch::Lab;

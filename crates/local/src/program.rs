@@ -22,7 +22,7 @@ const XDP_PASS: i32 = 2;
 pub struct Loaded {
     name: String,
     kind: ProgramKind,
-    pub(crate) ebpf: Ebpf,
+    ebpf: Ebpf,
 }
 
 impl Loaded {
@@ -61,9 +61,9 @@ impl Loaded {
         Ok(Loaded { name, kind, ebpf })
     }
 
-    /// Its name.
-    pub(crate) fn name(&self) -> &str {
-        &self.name
+    /// The loader's handle, for access to the program's maps.
+    pub fn ebpf(&mut self) -> &mut Ebpf {
+        &mut self.ebpf
     }
 
     /// Attaches it to an interface in the namespace: XDP in native mode, a classifier to the

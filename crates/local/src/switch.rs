@@ -115,15 +115,6 @@ impl Lab {
         self.switch.as_deref()
     }
 
-    /// Moves the calling thread to the switch for good. Only for threads that the caller owns.
-    ///
-    /// # Errors
-    /// The lab is on the loopback device.
-    pub fn enter_switch(&self) -> Result<(), LabError> {
-        let switch = self.switch().ok_or(LabError::OnLoopback("a switch"))?;
-        namespace::enter(switch)
-    }
-
     /// Adds a host with an MTU of 1500.
     ///
     /// # Errors
@@ -163,7 +154,7 @@ impl Lab {
             ipv6: Ipv6Addr::LOCALHOST,
             mac: [0; 6],
             keeper: Arc::clone(&self.keeper),
-            faults: Arc::default(),
+            extension: Arc::default(),
         }
     }
 
@@ -183,7 +174,7 @@ impl Lab {
             ipv6: Ipv6Addr::new(0xfd77, 0, 0, 0, 0, 0, 0, number.into()),
             mac,
             keeper: Arc::clone(&self.keeper),
-            faults: Arc::default(),
+            extension: Arc::default(),
             wiring: Some(Wiring {
                 namespace: namespace.clone(),
                 switch: switch.to_owned(),

@@ -11,7 +11,7 @@ use electrode_lab::Host;
 use crate::deck::{Card, Deck};
 use crate::flood::Flood;
 use crate::group::{Group, Start};
-use crate::network::{Network, Weather};
+use crate::network::{Network, draw_faults};
 use crate::plan::Segment;
 use crate::watch::Watch;
 use troubles::Trouble;
@@ -100,8 +100,8 @@ impl<'a> Chaos<'a> {
             self.later(later, &mut done)?;
         }
         if now >= self.next_weather {
-            let weather = Weather::draw(&mut self.deck.random);
-            self.network.set_weather(weather)?;
+            let weather = draw_faults(&mut self.deck.random);
+            self.network.set_faults(weather)?;
             done.push(format!("{weather:?}"));
             self.next_weather = now + self.between(500, 3000);
         }

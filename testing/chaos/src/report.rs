@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use electrode_lab::FaultCounts;
 use electrode_replica::StatusReport;
 use serde::Serialize;
-
-use crate::network::Frames;
 
 /// The work of the replicas' programs in the kernel.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
@@ -80,7 +79,7 @@ pub struct Report {
     /// Faults of processes and links, by kind.
     pub faults: BTreeMap<&'static str, u64>,
     /// Faults of frames.
-    pub frames: Frames,
+    pub frames: FaultCounts,
     /// How often the highest view of a normal replica rose.
     pub view_changes: u64,
     /// How often a restarted replica became normal.
@@ -105,25 +104,15 @@ pub struct Report {
 impl Report {
     /// The kinds of faults that didn't happen.
     pub(crate) fn missing(&self) -> Vec<String> {
-        let Frames {
-            seen: _,
-            cut,
-            lost,
-            corrupted,
-            duplicated,
-            reordered,
-            delayed,
-            late,
-            ring_full: _,
-        } = self.frames;
+        let counts = self.frames;
         let frames = [
-            ("frames cut", cut),
-            ("frames lost", lost),
-            ("frames corrupted", corrupted),
-            ("frames duplicated", duplicated),
-            ("frames reordered", reordered),
-            ("frames delayed", delayed),
-            ("frames sent again late", late),
+            ("frames cut", counts.cut),
+            ("frames lost", counts.dropped),
+            ("frames corrupted", counts.corrupted),
+            ("frames duplicated", counts.duplicated),
+            ("frames reordered", counts.reordered),
+            ("frames delayed", counts.delayed),
+            ("frames sent again late", counts.late),
         ];
         let faults = self.faults.iter().map(|(kind, count)| (*kind, *count));
         let all = faults.chain(frames);
@@ -134,16 +123,17 @@ impl Report {
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Frames {
+        let FaultCounts {
             seen,
             cut,
-            lost,
+            dropped: lost,
             corrupted,
             duplicated,
             reordered,
             delayed,
             late,
             ring_full,
+            held: _,
         } = self.frames;
         writeln!(
             f,

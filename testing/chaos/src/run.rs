@@ -179,7 +179,7 @@ impl Testbed<'_> {
         }
         self.timeline.extend(noted);
         ended?;
-        self.network.check()?;
+        self.network.counts()?;
         self.watch.check()
     }
 }

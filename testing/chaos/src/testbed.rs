@@ -71,7 +71,7 @@ impl<'a> Testbed<'a> {
             .collect::<Result<_, _>>()?;
         let (observer, stranger) = (lab.host("observer")?, lab.host("stranger")?);
         let all: Vec<Host> = replicas.iter().chain(&clients).cloned().collect();
-        let network = Network::new(&lab, &all, PORT, segment.seed)?;
+        let network = Network::new(all, PORT, segment.seed)?;
         let group = Group::start(
             &lab,
             &replicas,
@@ -186,7 +186,7 @@ impl<'a> Testbed<'a> {
     pub(crate) fn look(&mut self) -> Result<()> {
         look(&self.watch.seen().violations, &self.clients)?;
         no_ends(&mut self.group)?;
-        self.network.check()?;
+        self.network.counts()?;
         self.watch.check()
     }
 
@@ -203,7 +203,7 @@ impl<'a> Testbed<'a> {
         report.answered += answered;
         report.unknown += unknown;
         report.refused += refused;
-        report.frames.add(&self.network.frames()?);
+        report.frames += self.network.counts()?;
         let seen = self.watch.seen();
         report.view_changes += seen.view_changes;
         report.recoveries += seen.recoveries;

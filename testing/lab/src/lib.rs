@@ -2,7 +2,10 @@
 
 #![forbid(unsafe_code)]
 
+mod faults;
+
 pub use electrode_local::*;
+pub use faults::{FaultCounts, Faults, HostFaults, Link};
 
 /// True for root. Otherwise reports the calling test as skipped, since `what` needs root.
 #[must_use]

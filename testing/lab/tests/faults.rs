@@ -3,7 +3,7 @@
 use std::net::UdpSocket;
 use std::time::{Duration, Instant};
 
-use electrode_lab::{Faults, Host, Lab, root_or_skip};
+use electrode_lab::{FaultCounts, Faults, Host, HostFaults, Lab, root_or_skip};
 use nix::sched::{CpuSet, sched_getcpu, sched_setaffinity};
 use nix::unistd::Pid;
 
@@ -90,6 +90,15 @@ fn settle((sender, receiver): &(UdpSocket, UdpSocket), number: u64) {
     panic!("mark {number} doesn't arrive");
 }
 
+/// Waits until the injector has sent all frames that it held on their way to this host.
+fn wait_for_held(host: &Host) {
+    let give_up = Instant::now() + PATIENCE;
+    while host.fault_counts().unwrap().held > 0 {
+        assert!(Instant::now() < give_up, "held frames aren't sent");
+        std::thread::sleep(Duration::from_millis(1));
+    }
+}
+
 /// Sends numbered datagrams one by one, and reads those that arrive. The link's queues are short, and
 /// so is the queue that waits for a neighbour's address. So the sender waits for the link after each
 /// burst, however long that takes.
@@ -106,6 +115,7 @@ fn exchange(from: &Host, to: &Host, ipv6: bool) -> Seen {
         sender.send_to(&datagram, target).unwrap();
         if number % BURST == 0 {
             settle(&marks, number);
+            wait_for_held(to);
             seen.read(&receiver);
         }
     }
@@ -149,7 +159,12 @@ fn a_good_link_brings_everything_once_and_in_order() {
         assert_eq!(seen.intact, (1..=PACKETS).collect::<Vec<_>>());
         assert_eq!(seen.damaged, 0);
     }
-    assert_eq!(b.fault_counts().unwrap(), Default::default());
+    let counts = b.fault_counts().unwrap();
+    let no_faults = FaultCounts {
+        seen: counts.seen,
+        ..FaultCounts::default()
+    };
+    assert!(counts.seen >= 2 * PACKETS && counts == no_faults, "{counts:?}");
 }
 
 #[test]

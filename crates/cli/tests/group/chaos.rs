@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use electrode_lab::{FaultCounts, Faults};
+use electrode_lab::{FaultCounts, Faults, HostFaults};
 
 use crate::counter::Counter;
 use crate::group::{Group, kernel};
@@ -14,6 +14,8 @@ const BAD: Faults = Faults {
     corrupt: 10,
     duplicate: 51,
     reorder: 102,
+    delay: 0,
+    late: 0,
 };
 
 /// The duration of the faults.
@@ -28,11 +30,7 @@ fn set_everywhere(group: &Group, faults: Faults) {
 fn counts(group: &Group) -> FaultCounts {
     let mut sum = FaultCounts::default();
     for host in group.hosts.iter().chain([&group.client]) {
-        let counts = host.fault_counts().unwrap();
-        sum.dropped += counts.dropped;
-        sum.corrupted += counts.corrupted;
-        sum.duplicated += counts.duplicated;
-        sum.reordered += counts.reordered;
+        sum += host.fault_counts().unwrap();
     }
     sum
 }

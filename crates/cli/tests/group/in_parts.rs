@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use electrode_apps::{KvOp, KvResult};
 use electrode_client::Client;
-use electrode_lab::{Faults, Host};
+use electrode_lab::{Faults, Host, HostFaults};
 
 use crate::group::{Group, connect};
 

@@ -4,7 +4,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use electrode_apps::KvOp;
-use electrode_lab::{Faults, Host};
+use electrode_lab::{Faults, Host, HostFaults};
 
 use crate::counter::Counter;
 use crate::group::{Group, PORT, connect, kernel};

@@ -4,7 +4,7 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::Result;
-use electrode_lab::Faults;
+use electrode_lab::{Faults, HostFaults};
 
 use super::load::Plan;
 use super::measured::{Measured, REPLICAS};

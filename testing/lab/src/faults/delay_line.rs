@@ -1,7 +1,7 @@
 //! Holds frames back until they are due.
 //!
 //! It is a thread on the switch. It takes frames from the program's ring, keeps them, and sends
-//! each on by running the program [`sender`](crate::program::sender) once.
+//! each on by running the program [`sender`](super::program::sender) once.
 
 use std::collections::{BTreeMap, BinaryHeap, HashMap};
 use std::sync::Arc;
@@ -10,9 +10,14 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow};
-use electrode_lab::{Lab, Loaded, Ring};
+use aya::maps::{Array, MapData, RingBuf};
+use aya::programs::{SchedClassifier, TestRun, TestRunOptions};
+use electrode_local::Loaded;
+use rustix::event::{PollFd, PollFlags, poll};
+use zerocopy::FromBytes;
 
-use crate::program::{self, BLOCK, BLOCKS, DELAY, LATE, OVERTAKEN, REORDER};
+use super::program::{self, BLOCK, BLOCKS, DELAY, Front, LATE, OVERTAKEN, REORDER};
+use super::take_map;
 
 /// Most frames that are held back; if there are more, the oldest leaves at once.
 const MAX_HELD: usize = 4096;
@@ -25,36 +30,35 @@ const IDLE: Duration = Duration::from_millis(100);
 
 /// Counts of frames that were held back.
 #[derive(Debug, Default)]
-pub(crate) struct Released {
+struct Released {
     /// Frames that were sent on.
-    pub(crate) sent: AtomicU64,
+    sent: AtomicU64,
     /// Sent frames that another one had overtaken.
-    pub(crate) overtaken: AtomicU64,
+    overtaken: AtomicU64,
 }
 
 /// The thread. Dropping this ends it, and drops the frames that it holds.
 #[derive(Debug)]
 pub(crate) struct DelayLine {
-    pub(crate) released: Arc<Released>,
+    released: Arc<Released>,
     stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<Result<()>>>,
 }
 
 impl DelayLine {
-    /// Starts the thread on the switch of this lab; it reads from this ring.
-    pub(crate) fn start(lab: Arc<Lab>, ring: Ring) -> Result<DelayLine> {
-        let sender = Loaded::new(program::sender().context("building the sender")?)?;
+    /// Starts the thread, which reads from this ring. The caller is in the switch's namespace.
+    pub(crate) fn start(ring: RingBuf<MapData>) -> Result<DelayLine> {
+        let mut sender = Loaded::new(program::sender()?)?;
+        let target = take_map(&mut sender, program::TARGET)?.try_into()?;
         let released = Arc::new(Released::default());
         let stop = Arc::new(AtomicBool::new(false));
         let thread = std::thread::Builder::new().name("delay-line".to_owned());
         let (counts, stopped) = (Arc::clone(&released), Arc::clone(&stop));
         let thread = thread.spawn(move || {
-            lab.enter_switch()?;
-            // The thread must keep no part of the lab alive, or the lab would never be cleaned up.
-            drop(lab);
             Keeping {
                 ring,
                 sender,
+                target,
                 released: counts,
                 due: BinaryHeap::new(),
                 frames: BTreeMap::new(),
@@ -70,12 +74,13 @@ impl DelayLine {
         })
     }
 
-    /// An error if the thread has ended.
-    pub(crate) fn check(&mut self) -> Result<()> {
-        match &self.thread {
-            Some(thread) if thread.is_finished() => self.end(),
-            _ => Ok(()),
+    /// The numbers of frames that were sent, and that were overtaken. Fails if the thread has.
+    pub(crate) fn released(&mut self) -> Result<(u64, u64)> {
+        if self.thread.as_ref().is_some_and(JoinHandle::is_finished) {
+            self.end()?;
         }
+        let sent = self.released.sent.load(Ordering::Relaxed);
+        Ok((sent, self.released.overtaken.load(Ordering::Relaxed)))
     }
 
     fn end(&mut self) -> Result<()> {
@@ -91,7 +96,7 @@ impl DelayLine {
 impl Drop for DelayLine {
     fn drop(&mut self) {
         if let Err(error) = self.end() {
-            eprintln!("electrode-chaos: {error:#}");
+            eprintln!("fault injector: {error:#}");
         }
     }
 }
@@ -104,13 +109,15 @@ struct Frame {
 
 /// The thread's state.
 struct Keeping {
-    ring: Ring,
+    ring: RingBuf<MapData>,
     sender: Loaded,
+    /// The port that `sender` sends to.
+    target: Array<MapData, u64>,
     released: Arc<Released>,
     /// The times of the frames; the earliest first.
     due: BinaryHeap<std::cmp::Reverse<(Instant, u64)>>,
     frames: BTreeMap<u64, Frame>,
-    /// Per pair of hosts, the frames that wait until another one has overtaken them.
+    /// Per sending host, the frames that wait until another one has overtaken them.
     waiting: HashMap<u32, Vec<u64>>,
     next: u64,
 }
@@ -121,8 +128,10 @@ impl Keeping {
             let now = Instant::now();
             let next = self.due.peek().map(|due| due.0.0);
             let sleep = next.map_or(IDLE, |at| at.saturating_duration_since(now).min(IDLE));
-            self.ring.wait(sleep)?;
-            while let Some(record) = self.ring.next_record() {
+            let mut ring = [PollFd::new(&self.ring, PollFlags::IN)];
+            let sleep = sleep.try_into()?;
+            rustix::io::retry_on_intr(|| poll(&mut ring, Some(&sleep)))?;
+            while let Some(record) = self.ring.next().map(|record| record.to_vec()) {
                 self.take(&record)?;
             }
             let now = Instant::now();
@@ -138,22 +147,22 @@ impl Keeping {
     }
 
     fn take(&mut self, record: &[u8]) -> Result<()> {
-        let front = Front::of(record).context("a record without a front")?;
+        let (front, _) = Front::read_from_prefix(record).ok().context("a record without a front")?;
         if front.kind == OVERTAKEN {
-            for number in self.waiting.remove(&front.pair).unwrap_or_default() {
+            for number in self.waiting.remove(&front.from).unwrap_or_default() {
                 if self.send(number)? {
                     self.released.overtaken.fetch_add(1, Ordering::Relaxed);
                 }
             }
             return Ok(());
         }
-        let mut bytes = frame(record, front.length).context("a record without its frame")?;
+        let mut bytes = frame(record, front.length as usize).context("a record without its frame")?;
         complete_checksum(&mut bytes);
         let number = self.next;
         self.next += 1;
         let hold = match front.kind {
             REORDER => {
-                self.waiting.entry(front.pair).or_default().push(number);
+                self.waiting.entry(front.from).or_default().push(number);
                 OVERTAKING
             }
             // A few are held back for longer than a resend takes.
@@ -175,38 +184,21 @@ impl Keeping {
         let Some(frame) = self.frames.remove(&number) else {
             return Ok(false);
         };
-        self.sender.set::<u64>(program::TARGET, 0, frame.port)?;
-        self.sender.run_once(&frame.bytes)?;
+        self.target.set(0, frame.port, 0)?;
+        let sender = self.sender.ebpf().programs().next();
+        let sender: &SchedClassifier = sender.context("the sender is gone")?.1.try_into()?;
+        sender.test_run(TestRunOptions {
+            data_in: Some(&frame.bytes),
+            ..TestRunOptions::default()
+        })?;
         self.released.sent.fetch_add(1, Ordering::Relaxed);
         Ok(true)
     }
 }
 
-/// [`program::Front`], parsed from bytes.
-struct Front {
-    kind: u32,
-    pair: u32,
-    port: u32,
-    length: usize,
-    draw: u64,
-}
-
-impl Front {
-    fn of(record: &[u8]) -> Option<Front> {
-        let word = |at: usize| Some(u32::from_le_bytes(record.get(at..at + 4)?.try_into().ok()?));
-        Some(Front {
-            kind: word(0)?,
-            pair: word(4)?,
-            port: word(8)?,
-            length: usize::try_from(word(12)?).ok()?,
-            draw: u64::from_le_bytes(record.get(16..24)?.try_into().ok()?),
-        })
-    }
-}
-
 /// The frame in a record: its whole blocks, and the rest from the record's tail.
 fn frame(record: &[u8], length: usize) -> Option<Vec<u8>> {
-    const BLOCKS_AT: usize = size_of::<program::Front>();
+    const BLOCKS_AT: usize = size_of::<Front>();
     const TAIL_AT: usize = BLOCKS_AT + BLOCK * BLOCKS;
     let whole = length / BLOCK * BLOCK;
     let mut bytes = record.get(BLOCKS_AT..BLOCKS_AT + whole)?.to_vec();
@@ -215,43 +207,45 @@ fn frame(record: &[u8], length: usize) -> Option<Vec<u8>> {
     Some(bytes)
 }
 
-/// Makes the UDP checksum valid. A local sender writes only the pseudo-header's sum, and leaves the
-/// rest to the device; the flag for that isn't among the frame's bytes. Over IPv4 a checksum of 0
-/// is valid.
+/// Makes a UDP or TCP checksum valid. A local sender writes only the pseudo-header's sum, and leaves
+/// the rest to the device; the flag for that isn't among the frame's bytes.
 fn complete_checksum(frame: &mut [u8]) {
+    const TCP: u8 = 6;
     const UDP: u8 = 17;
-    let at = |at: usize| frame.get(at).copied();
-    match (at(12), at(13)) {
-        (Some(0x08), Some(0x00))
-            if at(14) == Some(0x45)
-                && at(23) == Some(UDP)
-                && at(20).is_some_and(|high| high & 0x1f == 0)
-                && at(21) == Some(0) =>
-        {
-            if let Some(sum) = frame.get_mut(40..42) {
-                sum.fill(0);
-            }
+    // The protocol, and the offsets of the addresses and of the protocol's header.
+    let (protocol, addresses, header) = match frame.get(12..24) {
+        Some(&[0x08, 0x00, 0x45, .., high, 0, _, protocol]) if high & 0x1f == 0 => {
+            (protocol, 26, 34)
         }
-        (Some(0x86), Some(0xdd)) if at(20) == Some(UDP) && frame.len() >= 62 => {
-            frame[60..62].fill(0);
-            // Addresses, length and protocol number of the pseudo-header, then the datagram (RFC
-            // 8200, 8.1).
-            let length = frame.len() - 54;
-            let words = frame[22..]
-                .chunks(2)
-                .map(|pair| u64::from(pair[0]) << 8 | pair.get(1).copied().map_or(0, u64::from));
-            let mut sum = words.sum::<u64>() + length as u64 + u64::from(UDP);
-            while sum > 0xffff {
-                sum = (sum & 0xffff) + (sum >> 16);
-            }
-            let sum = match !u16::try_from(sum).unwrap_or(u16::MAX) {
-                0 => u16::MAX,
-                sum => sum,
-            };
-            frame[60..62].copy_from_slice(&sum.to_be_bytes());
-        }
-        _ => {}
+        Some(&[0x86, 0xdd, .., protocol, _, _, _]) => (protocol, 22, 54),
+        _ => return,
+    };
+    let field = match protocol {
+        UDP => header + 6..header + 8,
+        TCP => header + 16..header + 18,
+        _ => return,
+    };
+    if field.end > frame.len() {
+        return;
     }
+    frame[field.clone()].fill(0);
+    // Over IPv4 a UDP checksum of 0 is valid, also in a first fragment.
+    if (protocol, header) == (UDP, 34) {
+        return;
+    }
+    // Addresses, length and protocol number of the pseudo-header, then the payload (RFC 8200, 8.1).
+    let words = frame[addresses..]
+        .chunks(2)
+        .map(|pair| u64::from(pair[0]) << 8 | pair.get(1).copied().map_or(0, u64::from));
+    let mut sum = words.sum::<u64>() + (frame.len() - header) as u64 + u64::from(protocol);
+    while sum > 0xffff {
+        sum = (sum & 0xffff) + (sum >> 16);
+    }
+    let sum = match !(sum as u16) {
+        0 => u16::MAX,
+        sum => sum,
+    };
+    frame[field].copy_from_slice(&sum.to_be_bytes());
 }
 
 #[cfg(test)]

@@ -14,16 +14,18 @@ const ONE: u8 = 1;
 const TWO: u8 = 2;
 
 /// The share of all frames.
-const ALWAYS: u64 = 1 << 16;
+const ALWAYS: u32 = 1024;
 
 fn harness() -> Harness {
-    Harness::new([chaos(REPLICAS).unwrap()]).unwrap()
+    Harness::new([injector().unwrap()]).unwrap()
 }
 
-fn set(harness: &Harness, from: u8, to: u8, fate: Fate) {
-    let index = u32::from(from) * HOSTS as u32 + u32::from(to);
-    let fates = harness.map(FATES).unwrap();
-    fates.update(&index.to_le_bytes(), fate.as_bytes()).unwrap();
+/// Sets the rule of the link from a host, for the replicas' port.
+fn set(harness: &Harness, from: u8, mut rule: Rule) {
+    (rule.source_port, rule.destination_port) = (REPLICAS.into(), REPLICAS.into());
+    let rules = harness.map(RULES).unwrap();
+    let index = u32::from(from).to_le_bytes();
+    rules.update(&index, rule.as_bytes()).unwrap();
 }
 
 /// A datagram over IPv4 whose frame has this length.
@@ -45,7 +47,7 @@ fn frame(from: u8, to: u8, ports: [u16; 2], length: usize) -> Vec<u8> {
 
 fn send(harness: &Harness, from: u8, to: u8) -> Outcome {
     harness
-        .tc("chaos", frame(from, to, [REPLICAS, REPLICAS], 300))
+        .tc("faults", frame(from, to, [REPLICAS, REPLICAS], 300))
         .unwrap()
 }
 
@@ -55,10 +57,9 @@ fn a_cut_holds_in_its_direction_and_for_the_groups_traffic_alone() {
     set(
         &harness,
         ONE,
-        TWO,
-        Fate {
+        Rule {
             cut: 1,
-            ..Fate::default()
+            ..Rule::default()
         },
     );
     assert_eq!(send(&harness, ONE, TWO).verdict, TC_ACT_SHOT);
@@ -70,7 +71,7 @@ fn a_cut_holds_in_its_direction_and_for_the_groups_traffic_alone() {
     ] {
         let other = frame(ONE, TWO, ports, 100);
         assert_eq!(
-            harness.tc("chaos", other).unwrap().verdict,
+            harness.tc("faults", other).unwrap().verdict,
             verdict,
             "{ports:?}"
         );
@@ -79,21 +80,21 @@ fn a_cut_holds_in_its_direction_and_for_the_groups_traffic_alone() {
     // between two hosts.
     let mut fragment = frame(ONE, TWO, [0, 0], 100);
     fragment[21] = 0xb9;
-    assert_eq!(harness.tc("chaos", fragment).unwrap().verdict, TC_ACT_SHOT);
+    assert_eq!(harness.tc("faults", fragment).unwrap().verdict, TC_ACT_SHOT);
     let mut broadcast = frame(ONE, TWO, [REPLICAS, REPLICAS], 100);
     broadcast[..6].fill(0xff);
-    assert_eq!(harness.tc("chaos", broadcast).unwrap().verdict, TC_ACT_OK);
+    assert_eq!(harness.tc("faults", broadcast).unwrap().verdict, TC_ACT_OK);
 }
 
 #[test]
 fn one_bit_behind_the_ethernet_header_is_flipped() {
     let harness = harness();
-    let fate = Fate {
+    let rule = Rule {
         seed: 3,
         corrupt: ALWAYS,
-        ..Fate::default()
+        ..Rule::default()
     };
-    set(&harness, ONE, TWO, fate);
+    set(&harness, ONE, rule);
     let sent = frame(ONE, TWO, [REPLICAS, REPLICAS], 300);
     for _ in 0..100 {
         let arrived = send(&harness, ONE, TWO).packet;
@@ -110,11 +111,11 @@ fn one_bit_behind_the_ethernet_header_is_flipped() {
 #[test]
 fn a_duplicate_leaves_before_the_frame_and_is_not_doubled_again() {
     let harness = harness();
-    let fate = Fate {
+    let rule = Rule {
         duplicate: ALWAYS,
-        ..Fate::default()
+        ..Rule::default()
     };
-    set(&harness, ONE, TWO, fate);
+    set(&harness, ONE, rule);
     let outcome = send(&harness, ONE, TWO);
     assert_eq!((outcome.verdict, outcome.outputs.len()), (TC_ACT_OK, 1));
 }
@@ -122,13 +123,13 @@ fn a_duplicate_leaves_before_the_frame_and_is_not_doubled_again() {
 #[test]
 fn what_is_held_back_is_in_the_ring_whole_and_the_next_one_says_that_it_has_passed() {
     let harness = harness();
-    let fate = Fate {
+    let rule = Rule {
         reorder: ALWAYS,
-        ..Fate::default()
+        ..Rule::default()
     };
-    set(&harness, ONE, TWO, fate);
+    set(&harness, ONE, rule);
     assert_eq!(send(&harness, ONE, TWO).verdict, TC_ACT_SHOT);
-    set(&harness, ONE, TWO, Fate::default());
+    set(&harness, ONE, Rule::default());
     assert_eq!(send(&harness, ONE, TWO).verdict, TC_ACT_OK);
     assert_eq!(send(&harness, ONE, TWO).verdict, TC_ACT_OK);
     let records = harness.records(RING).unwrap();
@@ -144,12 +145,12 @@ fn what_is_held_back_is_in_the_ring_whole_and_the_next_one_says_that_it_has_pass
 fn a_seed_decides_what_becomes_of_each_frame() {
     let fates = |seed| {
         let harness = harness();
-        let fate = Fate {
+        let rule = Rule {
             seed,
-            lose: ALWAYS / 3,
-            ..Fate::default()
+            drop: ALWAYS / 3,
+            ..Rule::default()
         };
-        set(&harness, ONE, TWO, fate);
+        set(&harness, ONE, rule);
         let lost = |_| send(&harness, ONE, TWO).verdict == TC_ACT_SHOT;
         (0..300).map(lost).collect::<Vec<bool>>()
     };
