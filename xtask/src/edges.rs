@@ -51,6 +51,9 @@ edges! {
     ] never LOADERS;
     "electrode-client" may ["electrode-parts", "electrode-vr", "electrode-wire"] never LOADERS;
     "electrode-resp" may ["electrode-apps", "electrode-client"] never LOADERS;
+    "electrode-load" may [
+        "electrode-apps", "electrode-client", "electrode-parts", "electrode-vr", "electrode-wire"
+    ] never LOADERS;
     "electrode-local" may ["bpf-asm"] never &["smol", "tokio"];
     "electrode-testkit" may [] never EFFECTS;
     "electrode-lab" may ["bpf-asm", "electrode-local", "electrode-testkit"] never &["tokio"];
@@ -67,7 +70,7 @@ edges! {
     ] never LOADERS;
     "electrode-cli" may [
         "bpf-asm", "electrode", "electrode-apps", "electrode-client", "electrode-config", "electrode-dataplane",
-        "electrode-fastpath", "electrode-local", "electrode-parts", "electrode-replica", "electrode-resp", "electrode-vr",
+        "electrode-fastpath", "electrode-load", "electrode-local", "electrode-parts", "electrode-replica", "electrode-resp", "electrode-vr",
         "electrode-wire"
     ] never &["tokio"];
     "xtask" may [] never &[];

@@ -1,22 +1,9 @@
 //! `electrode bench`: measures a group.
 
 mod check;
-mod client;
-mod clients;
-mod keys;
-mod load;
-mod numbers;
 mod plot;
-mod recorder;
-mod report;
-mod retwis;
-mod schedule;
-mod socket;
-mod timeline;
-mod workload;
-mod zipf;
 
-use std::io::IsTerminal;
+use std::io::{IsTerminal, Write};
 use std::net::SocketAddr;
 use std::num::NonZeroU32;
 use std::path::PathBuf;
@@ -24,17 +11,15 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use argh::FromArgs;
-use electrode_client::{Client, ClientKey, ConnectError, Options, RequestError};
+use electrode_client::{Client, ClientKey, ConnectError, Options};
 use electrode_config::{Config, ConfigError, ResolveError};
+use electrode_load::bench::{
+    self, Application, BenchReport, Distribution, Keys, Mix, Plan, Progress, RETWIS_KEYS, RunError,
+    Settings, Timing,
+};
+use indicatif::{ProgressBar, ProgressStyle};
 
 use crate::arguments::{Time, USAGE, client_key, config_path};
-use keys::{Distribution, Keys};
-use load::{Load, Plan};
-use report::Settings;
-use schedule::Timing;
-use workload::{Application, Mix};
-
-pub(crate) use report::BenchReport;
 
 /// The number of clients in an open loop, if none is given: so many that requests seldom wait.
 const OPEN_LOOP_CLIENTS: usize = 64;
@@ -127,7 +112,7 @@ impl Bench {
 
     /// How many keys the clients share, if they do.
     fn shared_keys(&self) -> Option<u32> {
-        let default = (self.op == Operation::Retwis).then_some(retwis::KEYS);
+        let default = (self.op == Operation::Retwis).then_some(RETWIS_KEYS);
         self.keys.or(default)
     }
 
@@ -173,14 +158,10 @@ enum BenchError {
     Resolve(#[from] ResolveError),
     #[error(transparent)]
     Connect(#[from] ConnectError),
-    #[error("no request was answered: {0}")]
-    Unavailable(#[from] RequestError),
+    #[error(transparent)]
+    Run(#[from] RunError),
     #[error("the group runs neither null nor kv: its answer can't be understood")]
     Application,
-    #[error("--preload: {0}")]
-    Preload(String),
-    #[error("socket: {0}")]
-    Socket(#[from] std::io::Error),
     #[error("{path}: {error}")]
     Plot { path: String, error: String },
 }
@@ -188,7 +169,13 @@ enum BenchError {
 pub(crate) fn run(arguments: Bench) -> ExitCode {
     match measure(&arguments) {
         Ok(report) => {
-            report.print(arguments.json);
+            let text = match arguments.json {
+                true => serde_json::to_string(&report)
+                    .unwrap_or_else(|error| format!("{{\"error\":\"{error}\"}}")),
+                false => report.text(),
+            };
+            // A reader that has closed the pipe is no error.
+            let _ = writeln!(std::io::stdout(), "{text}");
             if report.is_clean() {
                 ExitCode::SUCCESS
             } else {
@@ -199,11 +186,8 @@ pub(crate) fn run(arguments: Bench) -> ExitCode {
             eprintln!("electrode bench: {error}");
             ExitCode::from(match error {
                 BenchError::Usage(_) | BenchError::Config(_) | BenchError::Resolve(_) => USAGE,
-                BenchError::Unavailable(_) | BenchError::Connect(_) => 3,
-                BenchError::Application
-                | BenchError::Preload(_)
-                | BenchError::Socket(_)
-                | BenchError::Plot { .. } => 1,
+                BenchError::Run(RunError::Unavailable(_)) | BenchError::Connect(_) => 3,
+                BenchError::Application | BenchError::Run(_) | BenchError::Plot { .. } => 1,
             })
         }
     }
@@ -220,7 +204,19 @@ fn measure(arguments: &Bench) -> Result<BenchReport, BenchError> {
         Operation::Auto => detect(&replicas, key.clone(), arguments.deadline.0)?,
     };
     check::application(arguments, application)?;
-    let recorder = Load::new(plan(arguments, replicas, key, application))?.run()?;
+    let shows_progress = !arguments.json && std::io::stderr().is_terminal();
+    let mut bar = ProgressBar::hidden();
+    let plan = plan(arguments, replicas, key, application);
+    let recorder = bench::run(plan, &mut |progress| match progress {
+        Progress::Start(timing) if shows_progress => {
+            bar.finish_and_clear();
+            bar = progress_bar(timing);
+        }
+        Progress::Start(_) => {}
+        Progress::At(position) => bar.set_position(position),
+    });
+    bar.finish_and_clear();
+    let recorder = recorder?;
     let report = BenchReport::new(settings(arguments, application), &recorder);
     if let Some(path) = &arguments.plot {
         plot::draw(path, &recorder).map_err(|error| BenchError::Plot {
@@ -262,7 +258,6 @@ fn plan(
             rate: arguments.rate.and_then(NonZeroU32::new),
             deadline: arguments.deadline.0,
         },
-        progress: !arguments.json && std::io::stderr().is_terminal(),
     }
 }
 
@@ -291,7 +286,21 @@ fn detect(
         key,
         ..Options::new(replicas.to_vec())
     })?;
-    let probe = workload::probe();
-    let answer = smol::block_on(client.request(probe.clone()))?;
+    let probe = bench::probe();
+    let answer = smol::block_on(client.request(probe.clone())).map_err(RunError::from)?;
     Application::by_answer(&probe, &answer).ok_or(BenchError::Application)
+}
+
+/// A bar that counts requests or milliseconds.
+fn progress_bar(timing: &Timing) -> ProgressBar {
+    let total = timing.warmup + timing.seconds.unwrap_or_default();
+    let milliseconds = u64::try_from(total.as_millis()).unwrap_or(u64::MAX);
+    let (length, unit) = match timing.requests {
+        Some(requests) => (requests, "{pos}/{len} requests"),
+        None => (milliseconds, "{elapsed}"),
+    };
+    let style = ProgressStyle::with_template(&format!("{{bar:40}} {unit} {{eta}} left"));
+    let bar = ProgressBar::new(length);
+    bar.set_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()));
+    bar
 }

@@ -236,7 +236,9 @@ impl Host {
 
     /// A place for a tool's state, shared by this host's clones and dropped with the last one.
     pub fn extension(&self) -> MutexGuard<'_, Option<Box<dyn Any + Send>>> {
-        self.extension.lock().unwrap_or_else(PoisonError::into_inner)
+        self.extension
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Attaches a classifier to the egress of this host's port on the switch, where it sees every

@@ -164,7 +164,10 @@ fn a_good_link_brings_everything_once_and_in_order() {
         seen: counts.seen,
         ..FaultCounts::default()
     };
-    assert!(counts.seen >= 2 * PACKETS && counts == no_faults, "{counts:?}");
+    assert!(
+        counts.seen >= 2 * PACKETS && counts == no_faults,
+        "{counts:?}"
+    );
 }
 
 #[test]

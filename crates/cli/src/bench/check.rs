@@ -3,11 +3,10 @@
 use std::path::Path;
 
 use electrode_apps::kv::MAX_VALUE_BYTES;
+use electrode_load::bench::{Application, Distribution};
 use nix::errno::Errno;
 use nix::unistd::{AccessFlags, access};
 
-use super::keys::Distribution;
-use super::workload::Application;
 use super::{Bench, BenchError, Operation};
 
 /// The most clients of one run.

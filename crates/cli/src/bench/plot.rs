@@ -3,9 +3,8 @@
 use std::error::Error;
 use std::path::Path;
 
+use electrode_load::bench::Recorder;
 use plotters::prelude::*;
-
-use super::recorder::Recorder;
 
 const SIZE: (u32, u32) = (900, 1000);
 

@@ -147,7 +147,9 @@ impl Keeping {
     }
 
     fn take(&mut self, record: &[u8]) -> Result<()> {
-        let (front, _) = Front::read_from_prefix(record).ok().context("a record without a front")?;
+        let (front, _) = Front::read_from_prefix(record)
+            .ok()
+            .context("a record without a front")?;
         if front.kind == OVERTAKEN {
             for number in self.waiting.remove(&front.from).unwrap_or_default() {
                 if self.send(number)? {
@@ -156,7 +158,8 @@ impl Keeping {
             }
             return Ok(());
         }
-        let mut bytes = frame(record, front.length as usize).context("a record without its frame")?;
+        let mut bytes =
+            frame(record, front.length as usize).context("a record without its frame")?;
         complete_checksum(&mut bytes);
         let number = self.next;
         self.next += 1;

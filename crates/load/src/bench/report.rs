@@ -1,7 +1,5 @@
 //! The report of a run.
 
-use std::io::Write;
-
 use serde::{Deserialize, Serialize};
 
 use super::keys::Distribution;
@@ -9,78 +7,79 @@ use super::recorder::Recorder;
 
 /// The load of one run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Settings {
+pub struct Settings {
     /// The number of concurrent clients.
-    pub(crate) clients: usize,
+    pub clients: usize,
     /// The requests per second that were due; none in a closed loop.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) rate: Option<u32>,
+    pub rate: Option<u32>,
     /// The number of keys that all clients share; none if each has a key of its own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) keys: Option<u32>,
+    pub keys: Option<u32>,
     /// How often each shared key is used.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) distribution: Option<Distribution>,
+    pub distribution: Option<Distribution>,
     /// The share of gets; none if the group only echoes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) read_share: Option<f64>,
+    pub read_share: Option<f64>,
     /// Whether all shared keys were written before the measurement.
     #[serde(default)]
-    pub(crate) preload: bool,
+    pub preload: bool,
 }
 
 /// The result of one run, as `electrode bench --json` prints it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct BenchReport {
+pub struct BenchReport {
     /// The load. Its fields are beside the others.
     #[serde(flatten)]
-    pub(crate) settings: Settings,
+    pub settings: Settings,
     /// The number of answered requests.
-    pub(crate) requests: u64,
+    pub requests: u64,
     /// The time from the first measured request to the last reply.
-    pub(crate) seconds: f64,
+    pub seconds: f64,
     /// Answered requests per second.
-    pub(crate) requests_per_s: f64,
+    pub requests_per_s: f64,
     /// The median latency in microseconds.
-    pub(crate) p50_us: f64,
+    pub p50_us: f64,
     /// The 90th percentile.
-    pub(crate) p90_us: f64,
+    pub p90_us: f64,
     /// The 95th percentile.
-    pub(crate) p95_us: f64,
+    pub p95_us: f64,
     /// The 99th percentile.
-    pub(crate) p99_us: f64,
+    pub p99_us: f64,
     /// The highest latency.
-    pub(crate) max_us: f64,
+    pub max_us: f64,
     /// The number of replies that were checked and correct.
-    pub(crate) replies_verified: u64,
+    pub replies_verified: u64,
     /// The number of wrong replies and of requests without a reply.
-    pub(crate) errors: u64,
+    pub errors: u64,
     /// The number of requests that were due and never sent. They are errors too.
     #[serde(default)]
-    pub(crate) unsent: u64,
+    pub unsent: u64,
     /// The first failed request's error; none if all were answered.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) first_error: Option<String>,
+    pub first_error: Option<String>,
     /// The measurement second by second.
     #[serde(default)]
-    pub(crate) timeline: Vec<Second>,
+    pub timeline: Vec<Second>,
 }
 
 /// A second of the measurement. In a run of more than two hours, each entry covers several, up to
 /// where the next one begins.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Second {
+pub struct Second {
     /// The seconds from the start of the measurement to that of this entry.
-    pub(crate) second: u64,
+    pub second: u64,
     /// The number of answered requests.
-    pub(crate) requests: u64,
+    pub requests: u64,
     /// The 99th percentile of their latencies in microseconds; none without an answer. If the entry
     /// covers several seconds, it is that of the slowest.
-    pub(crate) p99_us: Option<f64>,
+    pub p99_us: Option<f64>,
 }
 
 impl BenchReport {
-    pub(super) fn new(settings: Settings, recorder: &Recorder) -> BenchReport {
+    /// The report of a run with these settings.
+    pub fn new(settings: Settings, recorder: &Recorder) -> BenchReport {
         let requests = recorder.verified + recorder.wrong;
         let seconds = recorder.elapsed.as_secs_f64();
         let quantile = |quantile| recorder.latencies.value_at_quantile(quantile) as f64 / 1e3;
@@ -107,21 +106,12 @@ impl BenchReport {
     }
 
     /// Whether every request got a correct answer.
-    pub(super) fn is_clean(&self) -> bool {
+    pub fn is_clean(&self) -> bool {
         self.errors == 0
     }
 
-    /// Prints the report on standard output. A reader that has closed the pipe is no error.
-    pub(super) fn print(&self, json: bool) {
-        let text = if json {
-            serde_json::to_string(self).unwrap_or_else(|error| format!("{{\"error\":\"{error}\"}}"))
-        } else {
-            self.text()
-        };
-        let _ = writeln!(std::io::stdout(), "{text}");
-    }
-
-    fn text(&self) -> String {
+    /// The report as `electrode bench` prints it.
+    pub fn text(&self) -> String {
         let mut text = format!(
             "clients     {}\nrequests    {} in {:.2} s, {} verified, {} errors\nthroughput  {:.0} requests/s\n\
              latency     p50 {:.1} us   p90 {:.1} us   p95 {:.1} us   p99 {:.1} us   max {:.1} us",

@@ -7,7 +7,7 @@ use super::keys::{self, Keys};
 use super::numbers::Numbers;
 
 /// Keys, if it isn't said how many.
-pub(super) const KEYS: u32 = 100_000;
+pub const KEYS: u32 = 100_000;
 
 /// The transactions of one client.
 #[derive(Debug, Default)]

@@ -17,30 +17,30 @@ const SECOND: Duration = Duration::from_secs(1);
 
 /// Counts and latencies of one run.
 #[derive(Debug)]
-pub(super) struct Recorder {
+pub struct Recorder {
     /// Latencies in nanoseconds, exact to three digits, without those of the current second.
-    pub(super) latencies: Histogram<u64>,
+    pub latencies: Histogram<u64>,
     /// The latencies of the current second. They are added to the others when it has ended, so that
     /// each reply is recorded only once.
     current: Histogram<u64>,
     /// The time of the last reply. It is in the current second.
     last: Duration,
     /// The number of correct replies.
-    pub(super) verified: u64,
+    pub verified: u64,
     /// The number of wrong replies.
-    pub(super) wrong: u64,
+    pub wrong: u64,
     /// The number of requests without a reply.
-    pub(super) failed: u64,
+    pub failed: u64,
     /// The number of requests that were due and never sent. They count as failed too.
-    pub(super) unsent: u64,
+    pub unsent: u64,
     /// The message of the first failure.
-    pub(super) first_failure: Option<String>,
+    pub first_failure: Option<String>,
     /// The time from the first measured request to the last reply.
-    pub(super) elapsed: Duration,
+    pub elapsed: Duration,
     /// The numbers of replies, in short steps.
-    pub(super) throughput: Timeline,
+    pub throughput: Timeline,
     /// The numbers of replies and their latencies, second by second.
-    pub(super) seconds: Timeline,
+    pub seconds: Timeline,
 }
 
 impl Recorder {

@@ -15,17 +15,17 @@ const SECOND: u128 = 1_000_000_000;
 
 /// The settings of a schedule.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Timing {
+pub struct Timing {
     /// The time before the measurement.
-    pub(super) warmup: Duration,
+    pub warmup: Duration,
     /// The duration of the measurement, or ...
-    pub(super) seconds: Option<Duration>,
+    pub seconds: Option<Duration>,
     /// ... the number of requests after which it ends, whichever comes first.
-    pub(super) requests: Option<u64>,
+    pub requests: Option<u64>,
     /// The requests per second of an open loop; none for a closed loop.
-    pub(super) rate: Option<NonZeroU32>,
+    pub rate: Option<NonZeroU32>,
     /// The longest time from a request to its answer.
-    pub(super) deadline: Duration,
+    pub deadline: Duration,
 }
 
 /// The course of a run.

@@ -16,7 +16,7 @@ use super::zipf::Zipf;
 /// How often each key is used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Distribution {
+pub enum Distribution {
     /// All keys are used equally often.
     Uniform,
     /// Few keys are used most of the time.
@@ -37,14 +37,16 @@ impl FromStr for Distribution {
 
 /// The keys, with the numbers from 0 to `count` - 1.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Keys {
+pub struct Keys {
     count: u32,
     /// None: all keys are equally frequent.
     zipf: Option<Zipf>,
 }
 
 impl Keys {
-    pub(super) fn new(count: u32, distribution: Distribution) -> Keys {
+    /// `count` keys with this distribution.
+    #[must_use]
+    pub fn new(count: u32, distribution: Distribution) -> Keys {
         let zipf = (distribution == Distribution::Zipf).then(|| Zipf::new(count));
         Keys { count, zipf }
     }

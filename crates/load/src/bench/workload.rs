@@ -8,7 +8,7 @@ use super::retwis::Retwis;
 
 /// The application that the group runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Application {
+pub enum Application {
     /// The group echoes each payload.
     Null,
     /// The group stores values.
@@ -17,7 +17,7 @@ pub(super) enum Application {
 
 impl Application {
     /// Finds the application from its answer to [`probe`].
-    pub(super) fn by_answer(probe: &[u8], answer: &[u8]) -> Option<Application> {
+    pub fn by_answer(probe: &[u8], answer: &[u8]) -> Option<Application> {
         if answer == probe {
             return Some(Application::Null);
         }
@@ -26,7 +26,7 @@ impl Application {
 }
 
 /// A request that both applications answer differently, and that changes no data.
-pub(super) fn probe() -> Vec<u8> {
+pub fn probe() -> Vec<u8> {
     KvOp::Get {
         key: b"electrode-bench",
     }
@@ -35,15 +35,15 @@ pub(super) fn probe() -> Vec<u8> {
 
 /// The kinds of requests, and their keys.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Mix {
+pub struct Mix {
     /// The keys that all clients share. Without them, each client has a key of its own.
-    pub(super) keys: Option<Keys>,
+    pub keys: Option<Keys>,
     /// The share of gets. Without it, each client puts and gets in turn.
-    pub(super) read_share: Option<f64>,
+    pub read_share: Option<f64>,
     /// Whether all shared keys were written before.
-    pub(super) preloaded: bool,
+    pub preloaded: bool,
     /// Whether the requests are transactions of a social network. They need shared keys.
-    pub(super) retwis: bool,
+    pub retwis: bool,
 }
 
 /// The requests of one client, and what it knows of the right answers.

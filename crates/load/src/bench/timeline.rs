@@ -9,7 +9,7 @@ const MAX_STEPS: usize = 7200;
 
 /// Steps of equal width. When there would be too many, each pair becomes one, twice as wide.
 #[derive(Debug)]
-pub(super) struct Timeline {
+pub struct Timeline {
     /// The width in nanoseconds.
     width: u64,
     steps: Vec<Step>,
@@ -17,11 +17,12 @@ pub(super) struct Timeline {
 
 /// The replies that came within a step.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Step {
-    pub(super) replies: u64,
+pub struct Step {
+    /// Their number.
+    pub replies: u64,
     /// The 99th percentile of their latencies, in nanoseconds. Where steps became one, it is that
     /// of the slowest.
-    pub(super) p99: u64,
+    pub p99: u64,
 }
 
 impl Step {
@@ -55,12 +56,12 @@ impl Timeline {
     }
 
     /// The width of all steps. The end of the run may cut the last one short.
-    pub(super) fn width(&self) -> Duration {
+    pub fn width(&self) -> Duration {
         Duration::from_nanos(self.width)
     }
 
     /// All steps up to the last one with a reply.
-    pub(super) fn steps(&self) -> &[Step] {
+    pub fn steps(&self) -> &[Step] {
         &self.steps
     }
 
