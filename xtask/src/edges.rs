@@ -54,9 +54,9 @@ edges! {
     "electrode-load" may [
         "electrode-apps", "electrode-client", "electrode-parts", "electrode-vr", "electrode-wire"
     ] never LOADERS;
-    "electrode-local" may ["bpf-asm"] never &["smol", "tokio"];
+    "electrode-local" may ["bpf-asm", "electrode-replica"] never &["smol", "tokio"];
     "electrode-testkit" may [] never EFFECTS;
-    "electrode-lab" may ["bpf-asm", "electrode-local", "electrode-testkit"] never &["tokio"];
+    "electrode-lab" may ["bpf-asm", "electrode-local", "electrode-replica", "electrode-testkit"] never &["tokio"];
     "electrode-sim" may [
         "bpf-asm", "electrode-apps", "electrode-driver", "electrode-fastpath", "electrode-journal", "electrode-parts",
         "electrode-vr", "electrode-wire"

@@ -5,7 +5,6 @@
 //! replicas and the load are this same binary, started again on the hosts of a lab. The demo itself
 //! only observes: it reads `/proc` and the replicas' status.
 
-mod ask;
 mod cpu;
 mod echo;
 mod floor;

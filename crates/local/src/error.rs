@@ -1,6 +1,9 @@
 //! The errors of a lab.
 
 use std::io;
+use std::net::Ipv4Addr;
+use std::process::ExitStatus;
+use std::time::Duration;
 
 /// Why a lab, a host or a part of it can't be made.
 #[derive(Debug, thiserror::Error)]
@@ -20,6 +23,29 @@ pub enum LabError {
     /// The lab has no namespaces (see [`crate::Lab::loopback`]), which this operation needs.
     #[error("{0}: not on the loopback device")]
     OnLoopback(&'static str),
+    /// Another lab has these loopback addresses.
+    #[error("another local group is using the addresses {0}/24")]
+    SubnetTaken(Ipv4Addr),
+    /// A replica exited without being stopped.
+    #[error("replica {replica} exited ({status}):\n{log}")]
+    Exited {
+        /// The replica.
+        replica: usize,
+        /// Its exit status.
+        status: ExitStatus,
+        /// The end of its log.
+        log: String,
+    },
+    /// A group didn't reach a state in time.
+    #[error("timed out after {timeout:?} waiting for: {what}\n{group}")]
+    Timeout {
+        /// The state.
+        what: String,
+        /// The time limit.
+        timeout: Duration,
+        /// The replicas' status and logs.
+        group: String,
+    },
     /// An `ip` command failed.
     #[error("`ip {arguments}`: {message}")]
     Ip {
@@ -58,7 +84,7 @@ pub enum LabError {
 
 impl LabError {
     /// For `map_err`: an I/O error with the operation that failed.
-    pub(crate) fn io(doing: impl Into<String>) -> impl FnOnce(io::Error) -> LabError {
+    pub fn io(doing: impl Into<String>) -> impl FnOnce(io::Error) -> LabError {
         let doing = doing.into();
         move |source| LabError::Io { doing, source }
     }

@@ -21,10 +21,14 @@ pub(crate) fn enter(name: &str) -> Result<(), LabError> {
 /// Runs `work` in the namespace `name`, on a thread of its own.
 pub(crate) fn run<R: Send>(name: &str, work: impl FnOnce() -> R + Send) -> Result<R, LabError> {
     std::thread::scope(|scope| {
-        let thread = scope.spawn(|| {
+        // It works for the calling thread, so it has the same name.
+        let caller = std::thread::current().name().unwrap_or(name).to_owned();
+        let thread = std::thread::Builder::new().name(caller);
+        let thread = thread.spawn_scoped(scope, || {
             enter(name)?;
             Ok(work())
         });
+        let thread = thread.map_err(LabError::io("starting a thread"))?;
         match thread.join() {
             Ok(result) => result,
             Err(panic) => std::panic::resume_unwind(panic),

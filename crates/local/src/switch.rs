@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use crate::claim::Claim;
 use crate::host::Wiring;
 use crate::keeper::Keeper;
 use crate::leftovers::{namespace_name, sweep};
@@ -17,6 +18,9 @@ const BRIDGE: &str = "br0";
 
 /// Most hosts of a lab; the last part of their addresses is one byte.
 const MAX_HOSTS: usize = 250;
+
+/// The subnets of labs on the loopback device: 127.64.0.0/24 to 127.127.255.0/24.
+const SUBNETS: std::ops::Range<u16> = 0x4000..0x8000;
 
 /// Number of labs that this process has made.
 static LABS: AtomicU32 = AtomicU32::new(0);
@@ -36,6 +40,8 @@ pub struct Lab {
     number: u32,
     /// The switch's namespace; None on the loopback device.
     switch: Option<String>,
+    /// On the loopback device: the middle two bytes of the hosts' addresses.
+    subnet: Option<Claim>,
     scratch: PathBuf,
     hosts: Mutex<Vec<Host>>,
     /// The XDP program on the ports; None on the loopback device.
@@ -79,7 +85,22 @@ impl Lab {
     /// # Errors
     /// The scratch directory can't be made.
     pub fn loopback(hint: &str) -> Result<Lab, LabError> {
-        Lab::bare(hint)
+        let mut lab = Lab::bare(hint)?;
+        lab.subnet = Some(Claim::any("subnet", SUBNETS)?);
+        Ok(lab)
+    }
+
+    /// As [`Lab::loopback`], with the addresses of an earlier lab in which a host had `address`.
+    ///
+    /// # Errors
+    /// As [`Lab::loopback`], or another lab has these addresses now.
+    pub fn loopback_at(hint: &str, address: Ipv4Addr) -> Result<Lab, LabError> {
+        let [_, high, low, _] = address.octets();
+        let subnet = Claim::exactly("subnet", u16::from_be_bytes([high, low]))?;
+        let taken = LabError::SubnetTaken(Ipv4Addr::new(127, high, low, 0));
+        let mut lab = Lab::bare(hint)?;
+        lab.subnet = Some(subnet.ok_or(taken)?);
+        Ok(lab)
     }
 
     fn bare(hint: &str) -> Result<Lab, LabError> {
@@ -96,6 +117,7 @@ impl Lab {
         Ok(Lab {
             number,
             switch: None,
+            subnet: None,
             scratch,
             hosts: Mutex::new(Vec::new()),
             pass: None,
@@ -123,6 +145,15 @@ impl Lab {
         self.host_with(name, HostOptions::default())
     }
 
+    /// Adds the hosts `r0`, `r1`, and so on.
+    ///
+    /// # Errors
+    /// As [`Lab::host_with`].
+    pub fn replica_hosts(&self, count: usize) -> Result<Vec<Host>, LabError> {
+        let hosts = (0..count).map(|index| self.host(&format!("r{index}")));
+        hosts.collect()
+    }
+
     /// Adds a host; it can be reached when this returns.
     ///
     /// # Errors
@@ -144,13 +175,12 @@ impl Lab {
     }
 
     fn loopback_host(&self, name: &str, number: u8) -> Host {
-        // One byte from the process id and one from the lab's number separate labs that run at the
-        // same time.
-        let [high, low] = [std::process::id() as u8, self.number as u8];
+        let subnet = self.subnet.as_ref().map_or(0, |subnet| subnet.number);
+        let [high, low] = subnet.to_be_bytes();
         Host {
             name: name.to_owned(),
             wiring: None,
-            ipv4: Ipv4Addr::new(127, 77 ^ low, high, number),
+            ipv4: Ipv4Addr::new(127, high, low, number),
             ipv6: Ipv6Addr::LOCALHOST,
             mac: [0; 6],
             keeper: Arc::clone(&self.keeper),

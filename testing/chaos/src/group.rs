@@ -133,7 +133,7 @@ impl Group {
         };
         if let Some(bytes) = disk_bytes {
             for index in 0..hosts.len() {
-                let disk = lab.disk(&state_dir(&group.scratch, index), bytes)?;
+                let disk = Disk::new(&state_dir(&group.scratch, index), bytes)?;
                 group.disks.push(disk);
             }
         }

@@ -2,10 +2,18 @@
 
 #![forbid(unsafe_code)]
 
+mod disk;
 mod faults;
+mod group;
+mod process;
+mod wait;
 
+pub use disk::{Disk, Frozen, Full, Slow};
 pub use electrode_local::*;
 pub use faults::{FaultCounts, Faults, HostFaults, Link};
+pub use group::TestGroup;
+pub use process::ran_in_own_process;
+pub use wait::{patience, slowness, wait_for, wait_until};
 
 /// True for root. Otherwise reports the calling test as skipped, since `what` needs root.
 #[must_use]

@@ -298,7 +298,7 @@ fn a_disk_that_hangs_or_is_slow_keeps_its_writers_waiting_and_goes_with_its_lab(
     }
     let lab = Lab::new("disk").unwrap();
     let place = lab.scratch().join("disk");
-    let disk = lab.disk(&place, 64 << 20).unwrap();
+    let disk = electrode_lab::Disk::new(&place, 64 << 20).unwrap();
     let write = |name: &str| {
         let begun = Instant::now();
         let file = std::fs::File::create(place.join(name)).unwrap();

@@ -1,15 +1,9 @@
 //! The demo's hosts: network namespaces, or the loopback device without root.
 
-use std::ffi::OsStr;
-use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::process::Command;
 
 use anyhow::{Context, Result};
-use electrode_local::{Host, Lab, is_root};
-
-/// The replicas' port.
-const PORT: u16 = 7077;
+use electrode_local::{Group, Host, Lab, Launch, is_root};
 
 /// The lab with its hosts.
 pub(super) struct Testbed {
@@ -33,9 +27,7 @@ impl Testbed {
             );
             Lab::loopback("demo")?
         };
-        let hosts = (0..replicas)
-            .map(|index| lab.host(&format!("r{index}")))
-            .collect::<Result<_, _>>()?;
+        let hosts = lab.replica_hosts(replicas)?;
         let client = lab.host("client")?;
         let binary = std::env::current_exe().context("finding this binary")?;
         Ok(Testbed {
@@ -51,32 +43,11 @@ impl Testbed {
         self.lab.switch().is_some()
     }
 
-    /// The addresses of the first `replicas` replicas.
-    pub(super) fn addresses(&self, replicas: usize) -> Vec<SocketAddr> {
-        let hosts = self.hosts.iter().take(replicas);
-        hosts.map(|host| (host.ip(), PORT).into()).collect()
-    }
-
-    /// Writes the configuration of a group of the first `replicas` replicas.
-    pub(super) fn configuration(&self, name: &str, replicas: usize) -> Result<PathBuf> {
-        let path = self.lab.scratch().join(format!("{name}.txt"));
-        let mut text = format!("f {}\n", (replicas - 1) / 2);
-        for address in self.addresses(replicas) {
-            text.push_str(&format!("replica {address}\n"));
-        }
-        std::fs::write(&path, text).with_context(|| format!("writing {}", path.display()))?;
-        Ok(path)
-    }
-
-    /// A file or directory of this demo, which is removed with it.
-    pub(super) fn file(&self, name: &str) -> PathBuf {
-        self.lab.scratch().join(name)
-    }
-
-    /// A command that runs this binary on `host`.
-    pub(super) fn electrode<S: AsRef<OsStr>>(&self, host: &Host, arguments: &[S]) -> Command {
-        let mut command = host.command(&self.binary);
-        command.args(arguments);
-        command
+    /// Configures a group of the echo application on the first hosts.
+    pub(super) fn group(&self, name: &str, replicas: usize, accelerate: &str) -> Result<Group> {
+        let launch = Launch::new(&self.binary).accelerate(accelerate);
+        let launch = launch.with(&["--app", "null"]);
+        let (directory, hosts) = (self.lab.scratch().join(name), &self.hosts[..replicas]);
+        Ok(Group::new(&directory, hosts, &self.client, false, &launch)?)
     }
 }

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use crate::{Lab, LabError};
+use crate::LabError;
 
 /// How long a slow disk works between two pauses.
 const WORKS: Duration = Duration::from_millis(5);
@@ -20,13 +20,13 @@ pub struct Disk {
     place: PathBuf,
 }
 
-impl Lab {
-    /// Makes a file system (ext4) of this size, and mounts it at `place`, a new directory in the
+impl Disk {
+    /// Makes a file system (ext4) of this size, and mounts it at `place`, a new directory in a
     /// lab's scratch directory. It is unmounted with the lab at the latest.
     ///
     /// # Errors
     /// Without root, `mkfs.ext4`, `mount` or loop devices; or if the machine has no room.
-    pub fn disk(&self, place: &Path, bytes: u64) -> Result<Disk, LabError> {
+    pub fn new(place: &Path, bytes: u64) -> Result<Disk, LabError> {
         let image = place.with_extension("image");
         let file = std::fs::File::create(&image).and_then(|file| file.set_len(bytes));
         file.map_err(LabError::io(format!("making {}", image.display())))?;
@@ -41,9 +41,7 @@ impl Lab {
             place: place.to_owned(),
         })
     }
-}
 
-impl Disk {
     /// Freezes the file system until the returned value is dropped: every write to it waits.
     ///
     /// # Errors
@@ -116,7 +114,7 @@ impl Drop for Frozen {
     fn drop(&mut self) {
         let thawed = run(Command::new("fsfreeze").arg("--unfreeze").arg(&self.0));
         if let Err(error) = thawed {
-            tracing::warn!("{error}");
+            eprintln!("{error}");
         }
     }
 }
