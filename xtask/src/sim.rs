@@ -5,23 +5,13 @@ use std::ffi::OsString;
 
 use anyhow::{Context, Result};
 
-use crate::cargo::{CargoFailed, Part, cargo};
+use crate::cargo::{CargoFailed, Part, cargo, target};
 
 /// Runs the simulator with these arguments. `--mutations` runs the test that removes one rule after
 /// the other.
 pub(crate) fn run(arguments: &[OsString]) -> Result<()> {
     if arguments.iter().any(|argument| argument == "--mutations") {
-        let test = ["test", "--profile", "ci", "--package", "electrode-sim"];
-        let mutations = [
-            "--features",
-            "mutations",
-            "--test",
-            "exhaustive_mutations",
-            "--test",
-            "mutations",
-        ];
-        return Part::new("mutations")
-            .cargo(&[&test[..], &mutations, &["--", "--nocapture"]].concat());
+        return Part::new("mutations").run(mutations);
     }
     let mut command = cargo();
     command.args(["run", "--quiet", "--release", "--package", "electrode-sim"]);
@@ -31,6 +21,27 @@ pub(crate) fn run(arguments: &[OsString]) -> Result<()> {
     let status = command.status().context("starting the simulator")?;
     if !status.success() {
         return Err(CargoFailed::new("run electrode-sim").into());
+    }
+    Ok(())
+}
+
+/// Builds and runs the mutation tests. Their flag changes every crate, so they have a target
+/// directory of their own, and no other build ever sees a mutated one.
+fn mutations() -> Result<()> {
+    let mut flags = std::env::var_os("RUSTFLAGS").unwrap_or_default();
+    flags.push(" --cfg electrode_mutations");
+    let status = cargo()
+        .args(["test", "--profile", "ci", "--package", "electrode-sim"])
+        .args(["--test", "sim", "--target-dir"])
+        .arg(target()?.join("mutations"))
+        .args(["--", "--nocapture"])
+        .env("RUSTFLAGS", flags)
+        // This would take precedence over RUSTFLAGS.
+        .env_remove("CARGO_ENCODED_RUSTFLAGS")
+        .status()
+        .context("starting the mutation tests")?;
+    if !status.success() {
+        return Err(CargoFailed::new("test electrode-sim").into());
     }
     Ok(())
 }

@@ -30,11 +30,7 @@ pub const GENERATION_STEP: u64 = 1 << OP_BITS;
 /// Quorum slots; slot = op mod `SLOTS`. There are at least window * batch ops of the core, so that
 /// no two undecided Prepares share one. (The builds for mutation tests have few, so that ops share
 /// slots within one short run.)
-pub const SLOTS: u32 = if cfg!(feature = "mutations") {
-    16
-} else {
-    1024
-};
+pub const SLOTS: u32 = if cfg!(electrode_mutations) { 16 } else { 1024 };
 /// Most ops in one Prepare that the kernel takes.
 pub const BATCH_OPS: u64 = 64;
 /// The longest message (header and body) that the kernel stores: the UDP payload of a 1500-byte

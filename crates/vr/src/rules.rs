@@ -1,7 +1,8 @@
 //! The rules of core, programs and disk format, by name. Each is named where it is checked, so that
 //! tests can take one out at a time (a mutation) and show that the simulator notices.
 //!
-//! Without the feature `mutations` none of this is compiled in, and [`kept`] is always `true`.
+//! Only `--cfg electrode_mutations` compiles the switch in. Otherwise [`kept`] is always `true`.
+//! It isn't a cargo feature, so that neither `--all-features` nor a dependent crate can enable it.
 
 macro_rules! rules {
     ($($(#[$doc:meta])* $name:ident,)*) => {
@@ -201,7 +202,7 @@ rules! {
     TickEverySecond,
 }
 
-#[cfg(feature = "mutations")]
+#[cfg(electrode_mutations)]
 mod switch {
     use core::sync::atomic::{AtomicUsize, Ordering};
 
@@ -223,11 +224,11 @@ mod switch {
     }
 }
 
-#[cfg(feature = "mutations")]
+#[cfg(electrode_mutations)]
 pub use switch::{kept, take_out};
 
-/// Whether this rule holds: always, without the feature.
-#[cfg(not(feature = "mutations"))]
+/// Whether this rule holds: always, in this build.
+#[cfg(not(electrode_mutations))]
 #[inline(always)]
 #[must_use]
 pub const fn kept(_: Rule) -> bool {

@@ -24,7 +24,7 @@ pub(crate) fn run(bounds: &Bounds) -> bool {
         bounds.around,
         bounds.resends
     );
-    let outcome = explore(bounds, |explored| {
+    let outcome = explore(bounds, &mut |explored| {
         eprintln!(
             "{:>7.0} s  {}",
             begun.elapsed().as_secs_f64(),

@@ -128,7 +128,8 @@ pub struct Counterexample {
 /// A rule was broken.
 pub fn explore(
     bounds: &Bounds,
-    progress: impl FnMut(&Explored),
+    progress: &mut dyn FnMut(&Explored),
 ) -> Result<Explored, Box<Counterexample>> {
+    // `dyn` keeps the search from being compiled again in each caller's crate.
     explore_within(bounds, progress)
 }

@@ -106,7 +106,7 @@ impl State {
     /// primary waits for its op. The words about backups matter only if they say more than the core
     /// knows. With mutations the programs may read more than that.
     pub(super) fn forget_unread(&mut self, commit: OpNumber, acked: &[(Time, OpNumber)]) {
-        if !self.programs.is_empty() || cfg!(feature = "mutations") {
+        if !self.programs.is_empty() || cfg!(electrode_mutations) {
             return;
         }
         let generation = self.generation();

@@ -536,7 +536,7 @@ impl Node {
     pub(super) fn takes(&self, message: &Message) -> bool {
         let state = self.host.memory().state();
         // Fenced programs pass everything up, and leave no trace.
-        let switched_off = cfg!(feature = "mutations");
+        let switched_off = cfg!(electrode_mutations);
         state.armed.is_some_and(|armed| match message {
             Message::Prepare(_) => !armed.primary || switched_off,
             Message::PrepareOk(_) => armed.primary,

@@ -1,8 +1,5 @@
 //! The simulator has to notice each rule that is taken out of core, programs or user space's half,
-//! within a stated number of seeds. Run by `cargo xtask sim --mutations`; needs the feature
-//! `mutations`.
-//!
-//! There is one test, since the switch holds for the whole process.
+//! within a stated number of seeds. Run by `cargo xtask sim --mutations`.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -22,7 +19,7 @@ const SEEDS: u64 = 4000;
 /// core has changed, others are searched. `GOLDEN=write` writes down what was found.
 const KNOWN: &str = "tests/mutations.txt";
 
-/// Seeds in which nothing is taken out: with the feature there are so few quorum slots that they
+/// Seeds in which nothing is taken out: in this build there are so few quorum slots that they
 /// come round within a run.
 const UNMUTATED: u64 = 150;
 
@@ -79,6 +76,7 @@ fn search(seeds: u64) -> (Option<Failure>, u64) {
 
 #[test]
 fn every_rule_that_is_taken_out_is_noticed() {
+    let _exclusive = crate::exclusive();
     let wanted = std::env::var("MUTATION").ok();
     let mut missed = Vec::new();
     let known = std::fs::read_to_string(KNOWN).unwrap();

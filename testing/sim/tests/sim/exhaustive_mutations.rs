@@ -1,8 +1,5 @@
 //! The exhaustive search has to notice each of these rules within stated bounds, when it is taken
-//! out of core, programs or user space's half. Needs the feature `mutations`; run by
-//! `cargo xtask sim --mutations`.
-//!
-//! There is one test, since the switch holds for the whole process.
+//! out of core, programs or user space's half. Run by `cargo xtask sim --mutations`.
 
 use std::time::Instant;
 
@@ -95,6 +92,7 @@ const NOTICED: &[(Rule, Bounds)] = &[
 
 #[test]
 fn rules_that_are_taken_out_are_noticed_within_small_bounds() {
+    let _exclusive = crate::exclusive();
     let wanted = std::env::var("MUTATION").ok();
     let mut missed = Vec::new();
     for (mutation, bounds) in NOTICED.iter().copied() {
@@ -107,7 +105,7 @@ fn rules_that_are_taken_out_are_noticed_within_small_bounds() {
         }
         take_out(Some(mutation));
         let begun = Instant::now();
-        let outcome = explore(&bounds, |_| {});
+        let outcome = explore(&bounds, &mut |_| {});
         take_out(None);
         let seconds = begun.elapsed().as_secs_f64();
         match outcome {

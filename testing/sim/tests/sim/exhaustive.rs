@@ -22,7 +22,7 @@ const QUIET: Bounds = Bounds {
 
 #[track_caller]
 fn all_hold(bounds: Bounds) -> Explored {
-    let explored = explore(&bounds, |_| {}).unwrap_or_else(|found| {
+    let explored = explore(&bounds, &mut |_| {}).unwrap_or_else(|found| {
         let steps = found.steps.join("\n");
         panic!("{found}\n{steps}")
     });

@@ -1,11 +1,12 @@
-//! Every change has to pass these tests: a thousand groups from seeds, and a few that show one
-//! behaviour.
+//! Groups from seeds: a thousand in the gate, a tenth of them by default. A few more show one
+//! behaviour each.
 
 use std::rc::Rc;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use electrode_sim::{Acceleration, Engine, Failure, Plan, Programs, Report, run, run_traced};
+use electrode_testkit::{cases, require};
 
 fn programs() -> Rc<Programs> {
     Rc::new(Programs::new().expect("the programs that ship load"))
@@ -60,7 +61,7 @@ fn seeds() -> u64 {
     std::env::var("SIM_SEEDS")
         .ok()
         .and_then(|text| text.parse().ok())
-        .unwrap_or(1000)
+        .unwrap_or_else(|| cases(1000))
 }
 
 #[test]
@@ -75,22 +76,26 @@ fn a_thousand_groups_survive_their_faults_and_work_again() {
         stored > 500 * seeds() / 2,
         "kernels stored only {stored} ops"
     );
-    if seeds() >= 1000 {
-        assert!(sum(|report| u64::from(report.on_disk)) > 200);
-        assert!(sum(|report| u64::from(report.replicas == 5)) > 100);
-        assert!(sum(|report| u64::from(report.replicas == 7)) > 30);
-        assert!(sum(|report| report.reads) > 50_000);
-        let faults = [
-            ("power cuts", sum(|report| report.power_cuts)),
-            ("disks that failed", sum(|report| report.disk_failures)),
-            ("damaged logs", sum(|report| report.damaged_logs)),
-            ("sessions that expired", sum(|report| report.expired)),
-            ("clogs", sum(|report| report.clogs)),
-            ("foreign packets", sum(|report| report.foreign)),
-            ("forged far views", sum(|report| report.far_views)),
-        ];
-        for (what, count) in faults {
-            assert!(count > 5, "{count} {what}");
+    // What a thousand seeds have to exceed. Fewer seeds have to exceed their share, so a hundred
+    // still have every fault.
+    let coverage = [
+        ("groups on disk", sum(|it| it.on_disk.into()), 200),
+        ("groups of five", sum(|it| (it.replicas == 5).into()), 100),
+        ("groups of seven", sum(|it| (it.replicas == 7).into()), 30),
+        ("reads", sum(|it| it.reads), 50_000),
+        ("power cuts", sum(|it| it.power_cuts), 5),
+        ("disks that failed", sum(|it| it.disk_failures), 5),
+        ("damaged logs", sum(|it| it.damaged_logs), 5),
+        ("sessions that expired", sum(|it| it.expired), 5),
+        ("clogs", sum(|it| it.clogs), 5),
+        ("foreign packets", sum(|it| it.foreign), 5),
+        ("forged far views", sum(|it| it.far_views), 5),
+    ];
+    if require(seeds() >= 100, "coverage needs SIM_SEEDS of 100 or more") {
+        for (what, count, per_thousand) in coverage {
+            println!("{count} {what}");
+            let least = per_thousand * seeds() / 1000;
+            assert!(count > least, "{count} {what} in {} seeds", seeds());
         }
     }
 }
@@ -98,7 +103,7 @@ fn a_thousand_groups_survive_their_faults_and_work_again() {
 /// Seeds of their own for each, so that no group of the thousand runs twice.
 fn some(first: u64, flags: &str, plan: impl Fn(u64) -> Plan + Sync) {
     let flags = format!("--requests 300 {flags} ");
-    let reports = all_hold(|seed| plan(first + seed), &flags, 30.min(seeds()));
+    let reports = all_hold(|seed| plan(first + seed), &flags, cases(30).min(seeds()));
     assert!(reports.iter().all(|report| all_ended(report, 300)));
 }
 
