@@ -1,42 +1,62 @@
 //! `cargo xtask chaos` tests real replicas under faults, and parses its own arguments (`cargo xtask
-//! chaos --help`). `cargo xtask figures` measures in the same lab.
+//! chaos --help`). `cargo xtask bench` measures in the same lab.
 
 use std::ffi::OsString;
 use std::process::Command;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 
 use crate::cargo::{CargoFailed, cargo, target};
 use crate::reproduce::export;
 
+/// The last release, which `upgrade` starts from.
+const PREVIOUS: &str = "706c809";
+
+/// The release before it, which the benchmark `clients` compares with.
+const FIRST: &str = "8659da8";
+
 /// Builds the replicas' binary and the chaos runner, and starts the runner with these arguments.
 pub(crate) fn run(arguments: &[OsString]) -> Result<()> {
     // This profile has assertions and overflow checks, which find bugs and cost little.
-    build_and_run("ci", arguments)
+    build_and_run("electrode-chaos", "ci", arguments)
 }
 
-/// The same for figures, with the release profile.
+/// The same for benchmarks, with the release profile.
 pub(crate) fn figures(arguments: &[OsString]) -> Result<()> {
-    let has = |word: &str| arguments.iter().any(|argument| argument == word);
-    let mut all = [&["figures".into()], arguments].concat();
-    if has("clients") && !has("--other") {
-        all.extend(previous("release")?);
-    }
-    build_and_run("release", &all)
+    let arguments = match arguments.iter().any(|argument| argument == "clients") {
+        true => with_baseline(arguments, FIRST, "release")?,
+        false => arguments.to_vec(),
+    };
+    build_and_run("electrode-bench", "release", &arguments)
 }
 
-/// The release before this one, and its commit.
-const PREVIOUS: (&str, &str) = ("0.1.0", "8659da8");
-
-/// As [`run`], with the previous release in half of the replicas.
+/// As [`run`], with an earlier release in half of the replicas.
 pub(crate) fn upgrade(arguments: &[OsString]) -> Result<()> {
-    build_and_run("ci", &[&previous("ci")?, arguments].concat())
+    run(&with_baseline(arguments, PREVIOUS, "ci")?)
 }
 
-/// The arguments that name the previous release. It is built from the history, once.
-fn previous(profile: &str) -> Result<[OsString; 2]> {
-    let (release, commit) = PREVIOUS;
-    let folder = target()?.join("releases").join(release);
+/// Replaces `--baseline COMMIT` by `--other` and that commit's binary, unless `--other` is there.
+fn with_baseline(arguments: &[OsString], default: &str, profile: &str) -> Result<Vec<OsString>> {
+    let mut arguments = arguments.to_vec();
+    let mut commit = default.to_owned();
+    if let Some(at) = arguments.iter().position(|word| word == "--baseline") {
+        let given = arguments.get(at + 1).and_then(|word| word.to_str());
+        commit = given.unwrap_or_default().to_owned();
+        ensure!(
+            !commit.is_empty() && commit.bytes().all(|byte| byte.is_ascii_hexdigit()),
+            "--baseline: expected a commit's hash, such as {PREVIOUS} or {FIRST}"
+        );
+        arguments.drain(at..at + 2);
+    }
+    if !arguments.iter().any(|it| it == "--other" || it == "--help") {
+        arguments.extend(previous(&commit, profile)?);
+    }
+    Ok(arguments)
+}
+
+/// The arguments that name the binary of a commit. It is built from the history, once.
+fn previous(commit: &str, profile: &str) -> Result<[OsString; 2]> {
+    let folder = target()?.join("releases").join(commit);
     let binary = folder.join("target").join(profile).join("electrode");
     if !binary.exists() {
         let tree = folder.join("tree");
@@ -55,24 +75,24 @@ fn previous(profile: &str) -> Result<[OsString; 2]> {
     Ok(["--other".into(), binary.into_os_string()])
 }
 
-fn build_and_run(profile: &str, arguments: &[OsString]) -> Result<()> {
+fn build_and_run(runner: &str, profile: &str, arguments: &[OsString]) -> Result<()> {
     // A single build, so that both share their dependencies.
     let built = cargo()
         .args(["build", "--quiet", "--profile", profile])
         .args(["--features", "bpf-asm/cli"])
-        .args(["--package", "electrode-cli", "--package", "electrode-chaos"])
+        .args(["--package", "electrode-cli", "--package", runner])
         .status()
         .context("starting cargo build")?;
     if !built.success() {
         return Err(CargoFailed::new("build").into());
     }
     // The runner looks for the replicas' binary in its own folder.
-    let status = Command::new(target()?.join(profile).join("electrode-chaos"))
+    let status = Command::new(target()?.join(profile).join(runner))
         .args(arguments)
         .status()
-        .context("starting electrode-chaos")?;
+        .with_context(|| format!("starting {runner}"))?;
     if !status.success() {
-        return Err(CargoFailed::new("xtask chaos").into());
+        return Err(CargoFailed::new(runner).into());
     }
     Ok(())
 }

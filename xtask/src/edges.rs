@@ -56,14 +56,20 @@ edges! {
     ] never LOADERS;
     "electrode-local" may ["bpf-asm", "electrode-replica"] never &["smol", "tokio"];
     "electrode-testkit" may [] never EFFECTS;
-    "electrode-lab" may ["bpf-asm", "electrode-local", "electrode-replica", "electrode-testkit"] never &["tokio"];
+    "electrode-lab" may [
+        "bpf-asm", "electrode-client", "electrode-local", "electrode-replica", "electrode-testkit"
+    ] never &["tokio"];
     "electrode-sim" may [
         "bpf-asm", "electrode-apps", "electrode-driver", "electrode-fastpath", "electrode-journal", "electrode-parts",
         "electrode-vr", "electrode-wire"
     ] never NEVER_IN_SIM;
     "electrode-chaos" may [
-        "electrode-apps", "electrode-client", "electrode-config", "electrode-lab", "electrode-replica",
-        "electrode-sim", "electrode-vr", "electrode-wire"
+        "electrode-client", "electrode-lab", "electrode-load", "electrode-replica", "electrode-sim", "electrode-vr",
+        "electrode-wire"
+    ] never LOADERS;
+    "electrode-bench" may [
+        "electrode-apps", "electrode-client", "electrode-config", "electrode-lab", "electrode-load",
+        "electrode-replica", "electrode-vr"
     ] never LOADERS;
     "electrode" may [
         "electrode-apps", "electrode-client", "electrode-config", "electrode-replica", "electrode-vr", "electrode-wire"

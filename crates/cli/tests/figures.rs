@@ -3,7 +3,7 @@
 
 use std::process::Command;
 
-use electrode_chaos::figures;
+use electrode_bench::figures;
 use electrode_lab::root_or_skip;
 use serde_json::Value;
 

@@ -6,14 +6,13 @@ mod troubles;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use electrode_lab::Host;
+use electrode_lab::{Host, Watch};
 
 use crate::deck::{Card, Deck};
 use crate::flood::Flood;
-use crate::group::{Group, Start};
 use crate::network::{Network, draw_faults};
 use crate::plan::Segment;
-use crate::watch::Watch;
+use crate::replicas::{Replicas, Start};
 use troubles::Trouble;
 
 /// Values for `--accelerate` after a restart.
@@ -40,7 +39,7 @@ enum Later {
 /// The faults that one group suffers.
 pub(crate) struct Chaos<'a> {
     pub(crate) deck: &'a mut Deck,
-    pub(crate) group: &'a mut Group,
+    pub(crate) group: &'a mut Replicas,
     pub(crate) network: &'a mut Network,
     pub(crate) watch: &'a Watch,
     pub(crate) segment: Segment,
@@ -61,13 +60,13 @@ pub(crate) struct Chaos<'a> {
 impl<'a> Chaos<'a> {
     pub(crate) fn new(
         deck: &'a mut Deck,
-        group: &'a mut Group,
+        group: &'a mut Replicas,
         network: &'a mut Network,
         watch: &'a Watch,
         segment: Segment,
         (clients, stranger): (usize, &'a Host),
     ) -> Chaos<'a> {
-        let f = (group.len() - 1) / 2;
+        let f = (group.size() - 1) / 2;
         let now = Instant::now();
         Chaos {
             deck,
@@ -131,7 +130,7 @@ impl<'a> Chaos<'a> {
         self.later.clear();
         self.troubles.clear();
         self.floods.drain(..).try_for_each(Flood::end)?;
-        for index in 0..self.group.len() {
+        for index in 0..self.group.size() {
             self.group.resume(index)?;
             if self.group.is_down(index) {
                 self.group.spawn(index, self.group.how_started(index))?;
@@ -192,7 +191,7 @@ impl<'a> Chaos<'a> {
                 found.map_or(Ok(None), |index| self.trouble_process(card, index))
             }
             Card::PowerCut => {
-                for index in 0..self.group.len() {
+                for index in 0..self.group.size() {
                     self.let_go(index);
                     self.group.kill(index)?;
                     let start = self.group.how_started(index);
@@ -269,7 +268,7 @@ impl<'a> Chaos<'a> {
 
     /// Plays a card that cuts links.
     fn trouble_links(&mut self, card: Card) -> Result<Option<String>> {
-        let replicas = self.group.len();
+        let replicas = self.group.size();
         let all: Vec<usize> = (0..replicas).collect();
         match card {
             Card::IsolatePrimary | Card::IsolateBackup => {
@@ -351,16 +350,16 @@ impl<'a> Chaos<'a> {
     fn lost(&self) -> usize {
         let seen = self.watch.seen();
         let knows = |index: &usize| {
-            let pid = self.group.pid(*index);
+            let pid = self.group.live_pid(*index);
             pid.is_some_and(|pid| seen.was_normal(*index, pid))
         };
-        (0..self.group.len()).filter(|index| !knows(index)).count()
+        (0..self.group.size()).filter(|index| !knows(index)).count()
     }
 
     /// A running replica: the primary, or any other one.
     fn find(&mut self, primary: bool) -> Option<usize> {
         let leads = self.watch.seen().primary();
-        let fit: Vec<usize> = (0..self.group.len())
+        let fit: Vec<usize> = (0..self.group.size())
             .filter(|index| (leads == Some(*index)) == primary && self.group.runs(*index))
             .collect();
         (!fit.is_empty()).then(|| self.pick(&fit))

@@ -2,13 +2,14 @@
 //! requests and answers.
 
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 use electrode_client::{Client, Options, RequestError};
 use electrode_lab::Host;
+use electrode_load::Load;
 use electrode_sim::{Action, Call, Outcome, Random, Step, Workload};
 
 /// Sessions, spread over the clients' hosts.
@@ -39,8 +40,6 @@ struct Asked {
 #[derive(Debug)]
 struct Shared {
     started: Instant,
-    stop: AtomicBool,
-    first_key: AtomicUsize,
     history: Mutex<Vec<Asked>>,
     violations: Mutex<Vec<String>>,
     answered: AtomicU64,
@@ -61,7 +60,7 @@ pub(crate) struct Clients {
     sessions: Vec<Client>,
     shared: Arc<Shared>,
     random: Random,
-    tasks: Vec<smol::Task<()>>,
+    load: Load,
     /// Per task, the number of its requests, which makes every written value unique.
     made: Vec<Arc<AtomicU64>>,
 }
@@ -88,8 +87,6 @@ impl Clients {
             sessions,
             shared: Arc::new(Shared {
                 started: Instant::now(),
-                stop: AtomicBool::new(false),
-                first_key: AtomicUsize::new(0),
                 history: Mutex::default(),
                 violations: Mutex::default(),
                 answered: AtomicU64::new(0),
@@ -101,20 +98,18 @@ impl Clients {
                 think: 1_000_000_000 * tasks as u64 / u64::from(rate),
             }),
             random: Random::new(seed),
-            tasks: Vec::new(),
+            load: Load::default(),
             made: (0..tasks).map(|_| Arc::default()).collect(),
         })
     }
 
     /// Starts the requests, on keys from this one on.
     pub(crate) fn begin(&mut self, first_key: usize) -> Result<()> {
-        self.shared.stop.store(false, Ordering::Relaxed);
-        self.shared.first_key.store(first_key, Ordering::Relaxed);
         self.shared
             .last_answer
             .store(self.shared.now(), Ordering::Relaxed);
         for task in 0..self.made.len() {
-            let one = One {
+            let mut one = One {
                 task,
                 client: self.sessions[task % SESSIONS].clone(),
                 shared: Arc::clone(&self.shared),
@@ -122,17 +117,18 @@ impl Clients {
                 made: Arc::clone(&self.made[task]),
                 random: self.random.fork(),
             };
-            self.tasks.push(smol::spawn(one.run()));
+            one.workload.move_to(first_key);
+            self.load.add(Box::new(move || {
+                smol::block_on(one.request());
+                Ok(())
+            }))?;
         }
         Ok(())
     }
 
     /// Sends no more requests, and waits for those in flight.
-    pub(crate) fn stop(&mut self) {
-        self.shared.stop.store(true, Ordering::Relaxed);
-        for task in self.tasks.drain(..) {
-            smol::block_on(task);
-        }
+    pub(crate) fn stop(&mut self) -> Result<()> {
+        std::mem::take(&mut self.load).end().map(drop)
     }
 
     /// Reads these keys, so that the history contains their final values; each read has to succeed
@@ -212,29 +208,22 @@ struct One {
 }
 
 impl One {
-    async fn run(mut self) {
-        self.workload
-            .move_to(self.shared.first_key.load(Ordering::Relaxed));
-        loop {
-            let think = self.random.below(2 * self.shared.think);
-            smol::Timer::after(Duration::from_nanos(think)).await;
-            if self.shared.stop.load(Ordering::Relaxed) {
-                return;
-            }
-            let number = self.made.fetch_add(1, Ordering::Relaxed);
-            let action = showing(self.workload.action(number, &mut self.random));
-            let reads = matches!(action, Action::Single(_, Step::Get));
-            let at = self.shared.ask(action.clone());
-            let begun = self.shared.now();
-            let answer = if reads && self.random.chance(700) {
-                self.client.read(action.encode()).await
-            } else {
-                self.client.request(action.encode()).await
-            };
-            if let Some(outcome) = self.shared.answer(at, &action, answer) {
-                self.shared.begun[self.task].store(begun, Ordering::Relaxed);
-                self.workload.learn(&action, &outcome);
-            }
+    async fn request(&mut self) {
+        let think = self.random.below(2 * self.shared.think);
+        std::thread::sleep(Duration::from_nanos(think));
+        let number = self.made.fetch_add(1, Ordering::Relaxed);
+        let action = showing(self.workload.action(number, &mut self.random));
+        let reads = matches!(action, Action::Single(_, Step::Get));
+        let at = self.shared.ask(action.clone());
+        let begun = self.shared.now();
+        let answer = if reads && self.random.chance(700) {
+            self.client.read(action.encode()).await
+        } else {
+            self.client.request(action.encode()).await
+        };
+        if let Some(outcome) = self.shared.answer(at, &action, answer) {
+            self.shared.begun[self.task].store(begun, Ordering::Relaxed);
+            self.workload.learn(&action, &outcome);
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The simulator's counterpart on a real kernel. Real replicas run as processes in network
-//! namespaces, with their programs in the kernel, under the simulator's workload. Meanwhile a
-//! program of its own makes the links bad, and processes are killed, paused and restarted. The
+//! namespaces, with their programs in the kernel, under the simulator's workload. Meanwhile the
+//! fault injector makes the links bad, and processes are killed, paused and restarted. The
 //! simulator's linearizability checker checks the histories.
 //!
 //! Each round first breaks things and then heals them. After that the group must make progress in
@@ -9,24 +9,19 @@
 
 #![forbid(unsafe_code)]
 
-mod ballast;
 mod chaos;
 mod clients;
 mod deck;
-mod figures;
 mod flood;
-mod group;
 mod history;
 mod network;
 mod plan;
+mod replicas;
 mod report;
 mod run;
 mod testbed;
-mod watch;
 
-pub use ballast::{SUBCOMMAND as REPLICA_WITH_BALLAST, replica_with_ballast};
-pub use figures::figures;
 pub use history::check as check_history;
 pub use plan::Plan;
-pub use report::{Kernel, Report};
+pub use report::Report;
 pub use run::run;

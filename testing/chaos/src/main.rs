@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, bail};
 use argh::FromArgs;
-use electrode_chaos::{Plan, REPLICA_WITH_BALLAST, figures, replica_with_ballast, run};
+use electrode_chaos::{Plan, run};
 
 /// Real replicas in network namespaces, with bad links and dying processes; what clients see has to be linearizable all the time.
 #[derive(FromArgs, Debug)]
@@ -32,7 +32,8 @@ struct Options {
     /// the replicas' binary (default: `electrode` beside this one)
     #[argh(option)]
     binary: Option<PathBuf>,
-    /// the binary of another release: a replica runs the two in turn, one at each start
+    /// the binary of another release: a replica runs the two in turn, one at each start. `cargo xtask upgrade` builds it from
+    /// --baseline COMMIT (default 706c809; the release before that is 8659da8)
     #[argh(option)]
     other: Option<PathBuf>,
     /// where history and logs go when something is violated (default chaos-SEED)
@@ -52,11 +53,6 @@ fn main() -> ExitCode {
         .map(|argument| argument.to_string_lossy().into_owned())
         .collect();
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
-    match arguments.split_first() {
-        Some((&"figures", rest)) => return exit(figures(rest).map(|table| println!("{table}"))),
-        Some((&REPLICA_WITH_BALLAST, rest)) => return exit(replica_with_ballast(rest)),
-        _ => {}
-    }
     let options = match options(&arguments) {
         Ok(options) => options,
         Err(code) => return code,
@@ -71,16 +67,6 @@ fn main() -> ExitCode {
     match work(&plan, options.json) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
-        Err(error) => {
-            eprintln!("electrode-chaos: {error:#}");
-            ExitCode::FAILURE
-        }
-    }
-}
-
-fn exit(done: Result<()>) -> ExitCode {
-    match done {
-        Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("electrode-chaos: {error:#}");
             ExitCode::FAILURE

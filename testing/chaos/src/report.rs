@@ -3,57 +3,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use electrode_lab::FaultCounts;
-use electrode_replica::StatusReport;
+use electrode_lab::{FaultCounts, Kernel};
 use serde::Serialize;
-
-/// The work of the replicas' programs in the kernel.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Kernel {
-    /// Prepares that arrived at replicas with the program `prepare`.
-    pub prepares: u64,
-    /// New Prepares that the kernel stored.
-    pub stored: u64,
-    /// Prepares that the kernel answered itself.
-    pub acked: u64,
-    /// PrepareOks that `prepare_ok` counted or found surplus.
-    pub counted: u64,
-    /// Prepares that `broadcast` copied.
-    pub broadcast: u64,
-}
-
-impl Kernel {
-    /// The counts that a replica reports of its own programs.
-    pub(crate) fn of(report: &StatusReport) -> Kernel {
-        let count = |program: &str, names: &[&str]| {
-            let counters = report.counters.get(program);
-            let count = |name: &&str| counters.and_then(|all| all.get(*name)).copied();
-            names.iter().filter_map(count).sum()
-        };
-        let counted = ["counted", "completed", "completed_noticed", "surplus"];
-        Kernel {
-            prepares: count("dispatch", &["prepare"]),
-            stored: count("prepare", &["stored"]),
-            acked: count("prepare", &["acked"]),
-            counted: count("prepare_ok", &counted),
-            broadcast: count("broadcast", &["handled"]),
-        }
-    }
-
-    pub(crate) fn add(&mut self, other: &Kernel) {
-        self.prepares += other.prepares;
-        self.stored += other.stored;
-        self.acked += other.acked;
-        self.counted += other.counted;
-        self.broadcast += other.broadcast;
-    }
-
-    /// The share of Prepares that the kernel answered, from 0 to 1; None if there were none.
-    #[must_use]
-    pub fn acked_share(&self) -> Option<f64> {
-        (self.prepares > 0).then(|| self.acked as f64 / self.prepares as f64)
-    }
-}
 
 /// The outcome of a run.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]

@@ -130,7 +130,7 @@ impl Testbed<'_> {
         let healing = milliseconds(healed.elapsed());
         report.longest_healing_ms = report.longest_healing_ms.max(healing);
         self.note(&format!("well after {healing} ms"));
-        self.clients.stop();
+        self.clients.stop()?;
         let keys = first_key..first_key + KEYS;
         self.clients
             .read(keys.clone(), within)

@@ -4,30 +4,25 @@
 use std::fmt;
 use std::fmt::Write as _;
 use std::path::Path;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use electrode_lab::{Host, Lab};
+use electrode_lab::{Host, Kernel, Lab, LabError, PORT, Watch};
 use electrode_replica::StatusReport;
 
 use crate::clients::Clients;
-use crate::group::{Group, PORT, Start};
 use crate::history;
 use crate::network::Network;
 use crate::plan::{Plan, Segment};
-use crate::report::{Kernel, Report};
+use crate::replicas::Replicas;
+use crate::report::Report;
 use crate::run::TURN;
-use crate::watch::Watch;
 
 /// Time between two progress lines.
 pub(crate) const PROGRESS: Duration = Duration::from_secs(10);
 
 /// After waiting this long, the replicas' states go to the timeline.
 const STRANGE: Duration = Duration::from_secs(4);
-
-/// Size of each replica's file system; unwritten bytes take no room.
-const DISK_BYTES: u64 = 256 << 20;
 
 /// Number of hosts with clients.
 pub(crate) const CLIENTS: usize = 2;
@@ -53,34 +48,23 @@ pub(crate) struct Testbed<'a> {
     pub(crate) timeline: String,
     pub(crate) clients: Clients,
     pub(crate) watch: Watch,
-    pub(crate) group: Group,
+    pub(crate) group: Replicas,
     pub(crate) network: Network,
     pub(crate) stranger: Host,
-    _lab: Arc<Lab>,
+    _lab: Lab,
 }
 
 impl<'a> Testbed<'a> {
     pub(crate) fn new(plan: &'a Plan, segment: Segment, begun: Instant) -> Result<Testbed<'a>> {
-        let lab = Arc::new(Lab::new("chaos").context("making network namespaces")?);
-        let host = |name: String| lab.host(&name);
-        let replicas: Vec<Host> = (0..plan.replicas)
-            .map(|index| host(format!("r{index}")))
-            .collect::<Result<_, _>>()?;
+        let lab = Lab::new("chaos").context("making network namespaces")?;
+        let replicas = lab.replica_hosts(plan.replicas)?;
         let clients: Vec<Host> = (0..CLIENTS)
-            .map(|index| host(format!("c{index}")))
+            .map(|index| lab.host(&format!("c{index}")))
             .collect::<Result<_, _>>()?;
         let (observer, stranger) = (lab.host("observer")?, lab.host("stranger")?);
         let all: Vec<Host> = replicas.iter().chain(&clients).cloned().collect();
         let network = Network::new(all, PORT, segment.seed)?;
-        let group = Group::start(
-            &lab,
-            &replicas,
-            &plan.binary,
-            plan.other.as_deref(),
-            segment.kind,
-            Start::PLAIN,
-            Some(DISK_BYTES),
-        )?;
+        let group = Replicas::new(&lab, &replicas, &observer, plan, segment.kind)?;
         let watch = Watch::start(observer, group.addresses.clone())?;
         let clients = Clients::connect(&clients, &group.addresses, plan.rate, segment.seed)?;
         Ok(Testbed {
@@ -102,12 +86,12 @@ impl<'a> Testbed<'a> {
     /// programs.
     pub(crate) fn ready(&self) -> Option<Vec<StatusReport>> {
         let seen = self.watch.seen();
-        let reports = (0..self.group.len()).map(|index| seen.fresh(index).cloned());
+        let reports = (0..self.group.size()).map(|index| seen.fresh(index).cloned());
         let reports: Vec<StatusReport> = reports.collect::<Option<_>>()?;
         let first = reports.first()?;
         let well = |report: &StatusReport| {
             let programs = self.group.how_started(report.index.into()).programs;
-            self.group.pid(report.index.into()) == Some(report.pid)
+            self.group.live_pid(report.index.into()) == Some(report.pid)
                 && report.status == "normal"
                 && report.view == first.view
                 && (report.accelerated.armed || programs == "none")
@@ -185,7 +169,7 @@ impl<'a> Testbed<'a> {
 
     pub(crate) fn look(&mut self) -> Result<()> {
         look(&self.watch.seen().violations, &self.clients)?;
-        no_ends(&mut self.group)?;
+        no_ends(&self.group)?;
         self.network.counts()?;
         self.watch.check()
     }
@@ -227,7 +211,7 @@ impl<'a> Testbed<'a> {
             let _ = writeln!(history, "{call:?}");
         }
         write("history.txt", history)?;
-        for index in 0..self.group.len() {
+        for index in 0..self.group.size() {
             let name = format!("r{index}.log");
             std::fs::copy(self.group.log(index), folder.join(&name))
                 .with_context(|| format!("copying to {shown}/{name}"))?;
@@ -246,10 +230,10 @@ pub(crate) fn look(violations: &[String], clients: &Clients) -> Result<()> {
 }
 
 /// An error if a replica ended by itself, since that means a broken invariant.
-pub(crate) fn no_ends(group: &mut Group) -> Result<()> {
-    match group.ended()?.into_iter().next() {
-        None => Ok(()),
-        Some(first) => Err(Violation(first).into()),
+pub(crate) fn no_ends(group: &Replicas) -> Result<()> {
+    match group.check_running() {
+        Err(exited @ LabError::Exited { .. }) => Err(Violation(exited.to_string()).into()),
+        checked => Ok(checked?),
     }
 }
 

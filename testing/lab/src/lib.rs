@@ -7,6 +7,7 @@ mod faults;
 mod group;
 mod process;
 mod wait;
+mod watch;
 
 pub use disk::{Disk, Frozen, Full, Slow};
 pub use electrode_local::*;
@@ -14,6 +15,7 @@ pub use faults::{FaultCounts, Faults, HostFaults, Link};
 pub use group::TestGroup;
 pub use process::ran_in_own_process;
 pub use wait::{patience, slowness, wait_for, wait_until};
+pub use watch::{Kernel, Seen, Watch};
 
 /// True for root. Otherwise reports the calling test as skipped, since `what` needs root.
 #[must_use]

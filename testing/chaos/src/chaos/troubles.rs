@@ -22,7 +22,7 @@ impl Chaos<'_> {
         let Some(index) = self.find(primary).filter(|_| self.troubles.is_empty()) else {
             return Ok(None);
         };
-        let _disk = self.group.disk(index).freeze()?;
+        let _disk = self.group.disks[index].freeze()?;
         self.trouble(index, Trouble::Frozen { _disk })
     }
 
@@ -35,8 +35,8 @@ impl Chaos<'_> {
         if self.lost() >= self.f {
             return Ok(None);
         }
-        for index in (0..self.group.len()).filter(|index| *index != primary) {
-            let _disk = self.group.disk(index).fill()?;
+        for index in (0..self.group.size()).filter(|index| *index != primary) {
+            let _disk = self.group.disks[index].fill()?;
             self.trouble(index, Trouble::Full { _disk })?;
         }
         self.kill(primary, self.group.how_started(primary))
@@ -49,7 +49,7 @@ impl Chaos<'_> {
         let Some(index) = self.find(primary) else {
             return Ok(None);
         };
-        let _before = self.group.host(index).filter_egress()?;
+        let _before = self.group.hosts[index].filter_egress()?;
         self.trouble(index, Trouble::Filtered { _before })
     }
 

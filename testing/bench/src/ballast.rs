@@ -1,4 +1,4 @@
-//! `electrode-chaos replica-with-ballast`: a replica that holds a given amount of unused memory.
+//! `electrode-bench replica-with-ballast`: a replica that holds a given amount of unused memory.
 //! When a large process is killed, the kernel frees its memory before it closes its files and
 //! links, and so before it detaches its programs. A state of that size would have the same effect,
 //! but would need checkpoints and transfers of that size as well.
@@ -10,6 +10,7 @@ use anyhow::{Context, Result, bail};
 use argh::FromArgs;
 use electrode_apps::Kv;
 use electrode_config::Config;
+use electrode_lab::Launch;
 use electrode_replica::{Accelerate, Options};
 use electrode_vr::ReplicaId;
 
@@ -34,9 +35,6 @@ struct Arguments {
     /// how much of the fast path to use
     #[argh(option, default = "Accelerate::Auto")]
     accelerate: Accelerate,
-    /// what survives the process: memory, and nothing else here
-    #[argh(option)]
-    durability: Option<String>,
     /// where the promise is kept
     #[argh(option)]
     state_dir: PathBuf,
@@ -45,9 +43,13 @@ struct Arguments {
     ballast_mib: u32,
 }
 
-/// This binary, which provides the command.
-pub(crate) fn binary() -> Result<PathBuf> {
-    std::env::current_exe().context("finding this binary")
+/// Replicas of this binary, which provides the command.
+pub(crate) fn launch(ballast_mib: u32) -> Result<Launch> {
+    let binary = std::env::current_exe().context("finding this binary")?;
+    Ok(Launch {
+        subcommand: SUBCOMMAND.to_owned(),
+        ..Launch::new(binary).with(&["--ballast-mib", &ballast_mib.to_string()])
+    })
 }
 
 /// Runs such a replica until it is told to stop.
@@ -63,9 +65,6 @@ pub fn replica_with_ballast(arguments: &[&str]) -> Result<()> {
         }
         Err(early) => bail!("{}", early.output.trim_end()),
     };
-    if let Some(other) = arguments.durability.filter(|it| it != "memory") {
-        bail!("--durability {other}: a replica with ballast keeps its log in memory");
-    }
     let pieces = usize::try_from(arguments.ballast_mib)? * (1 << 20) / PIECE;
     let ballast: Vec<Box<[u8]>> = (0..pieces).map(|_| vec![1; PIECE].into()).collect();
     let replicas = Config::load(&arguments.config)?.resolve()?;

@@ -1,15 +1,18 @@
-//! Figures: real groups in different settings, measured alternately in one run, as a table. They
-//! assert nothing about time. Run by `cargo xtask figures NAME`.
+//! Benchmarks: real groups in different settings, measured alternately in one run, as a table. They
+//! assert nothing about time. Run by `cargo xtask bench NAME`.
 
+#![forbid(unsafe_code)]
+
+mod ballast;
 mod clients;
 mod disk;
 mod etcd;
 mod failover;
 mod grpc;
-mod load;
 mod loss;
 mod measured;
 mod overload;
+mod peers;
 mod sizes;
 mod state;
 mod store;
@@ -20,6 +23,10 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use argh::FromArgs;
+use electrode_lab::Launch;
+
+pub use ballast::{SUBCOMMAND as REPLICA_WITH_BALLAST, replica_with_ballast};
+pub use state::resident_mib;
 use table::Table;
 
 /// The longest time that a setting is measured at once, in seconds: an hour.
@@ -78,7 +85,7 @@ pub(crate) struct Options {
     /// the replicas' binary (default: `electrode` beside this one)
     #[argh(option)]
     binary: Option<PathBuf>,
-    /// clients: the binary to compare with; `cargo xtask` builds the previous release for it
+    /// clients: the binary to compare with; `cargo xtask bench` builds it from --baseline COMMIT (default 8659da8)
     #[argh(option)]
     other: Option<PathBuf>,
 }
@@ -101,6 +108,11 @@ impl Options {
         }
     }
 
+    /// Replicas of that binary, with this value of `--accelerate`.
+    fn launch(&self, programs: &str) -> Result<Launch> {
+        Ok(Launch::new(self.binary()?).accelerate(programs))
+    }
+
     fn check(&self) -> Result<()> {
         if let Some(seconds) = self.seconds.filter(|it| !(1..=LONGEST).contains(it)) {
             bail!("--seconds {seconds}: from 1 to {LONGEST}");
@@ -120,7 +132,7 @@ impl Options {
 /// # Errors
 /// There is no such figure, or this machine can't measure it.
 pub fn figures(arguments: &[&str]) -> Result<String> {
-    let options = match Options::from_args(&["figures"], arguments) {
+    let options = match Options::from_args(&["electrode-bench"], arguments) {
         Ok(options) => options,
         Err(early) if early.status.is_ok() => return Ok(early.output),
         Err(early) => bail!("{}", early.output.trim_end()),
@@ -151,9 +163,4 @@ fn mode(programs: &str) -> &'static str {
         "none" => "plain",
         _ => "accelerated",
     }
-}
-
-fn median(rates: &mut [f64]) -> f64 {
-    rates.sort_unstable_by(f64::total_cmp);
-    rates.get(rates.len() / 2).copied().unwrap_or_default()
 }

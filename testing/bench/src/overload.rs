@@ -4,17 +4,14 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
 
 use anyhow::{Context, Result};
+use electrode_load::Load;
 
-use super::etcd::Etcd;
-use super::load::{Load, Plan};
-use super::measured::{Measured, REPLICAS};
-use super::table::{Cell, Table};
-use super::{Options, median, mode};
-use crate::group::Start;
-use crate::plan::Durability;
+use crate::etcd::Etcd;
+use crate::measured::{Measured, Plan, REPLICAS, Rounds};
+use crate::table::{Cell, Table};
+use crate::{Options, mode};
 
 const PLAN: Plan = Plan {
     clients: 32,
@@ -26,8 +23,8 @@ const LOOPS: usize = 4;
 
 /// A group that is measured.
 enum Setting {
-    Ours(&'static str, Measured),
-    Etcd(Etcd),
+    Ours(&'static str, Box<Measured>),
+    Etcd(Box<Etcd>),
 }
 
 impl Setting {
@@ -39,13 +36,13 @@ impl Setting {
     }
 
     /// Starts the clients, when the group is well.
-    fn load(&mut self) -> Result<Load> {
+    fn load(&self) -> Result<Load> {
         match self {
             Setting::Ours(_, measured) => {
                 measured.wait()?;
                 measured.load(PLAN)
             }
-            Setting::Etcd(etcd) => Load::of_etcd(etcd, PLAN),
+            Setting::Etcd(etcd) => etcd.load(PLAN.clients),
         }
     }
 
@@ -60,31 +57,26 @@ impl Setting {
 
 #[derive(Default)]
 struct Outcome {
-    rates: Vec<f64>,
+    rounds: Rounds,
     view_changes: u64,
-    gap: Duration,
 }
 
 /// Measures a plain group, an accelerated one, and one of etcd in turn, without load on the
 /// processors and with it.
-pub(super) fn measure(options: &Options) -> Result<Table> {
+pub(crate) fn measure(options: &Options) -> Result<Table> {
     let (rounds, seconds) = (options.rounds(1), options.seconds(60));
     let busy = LOOPS * thread::available_parallelism()?.get();
     let mut settings = Vec::new();
     for programs in ["none", "all"] {
-        let start = Start {
-            programs,
-            ..Start::PLAIN
-        };
-        let measured = Measured::start(&options.binary()?, Durability::Memory, start)?;
-        settings.push((Setting::Ours(programs, measured), outcomes()));
+        let measured = Measured::start(&options.launch(programs)?)?;
+        settings.push((Setting::Ours(programs, measured.into()), outcomes()));
     }
     let etcd = Etcd::start()?;
     let notes = match etcd {
         Some(_) => "etcd has its own time-outs (an election after 1 s).",
         None => "etcd isn't installed (Debian package etcd-server), so it isn't measured.",
     };
-    settings.extend(etcd.map(|etcd| (Setting::Etcd(etcd), outcomes())));
+    settings.extend(etcd.map(|etcd| (Setting::Etcd(etcd.into()), outcomes())));
     for round in 1..=rounds {
         for (setting, outcomes) in &mut settings {
             for (loops, outcome) in [0, busy].into_iter().zip(outcomes) {
@@ -95,8 +87,7 @@ pub(super) fn measure(options: &Options) -> Result<Table> {
                 drop(running);
                 let answers = load.end()?;
                 let changes = setting.changes()? - before;
-                outcome.rates.push(answers.rate());
-                outcome.gap = outcome.gap.max(answers.longest_gap(Duration::ZERO));
+                outcome.rounds.add(&answers);
                 outcome.view_changes += changes;
                 eprintln!(
                     "round {round}: {}, {loops} busy loops: {:.0}/s, {changes} view changes",
@@ -109,13 +100,13 @@ pub(super) fn measure(options: &Options) -> Result<Table> {
     let rows = settings.into_iter().flat_map(|(setting, outcomes)| {
         let name = setting.name();
         let with = [0, busy].into_iter().zip(outcomes);
-        with.map(move |(loops, mut outcome)| {
+        with.map(move |(loops, outcome)| {
             vec![
                 Cell::text(name),
                 Cell::count(loops),
-                Cell::whole(median(&mut outcome.rates)),
+                Cell::whole(outcome.rounds.rate()),
                 Cell::Number(outcome.view_changes as f64, 0),
-                Cell::ms(outcome.gap),
+                Cell::ms(outcome.rounds.gap),
             ]
         })
     });

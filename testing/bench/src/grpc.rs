@@ -22,7 +22,7 @@ const END_HEADERS: u8 = 4;
 const WINDOW: u32 = 1 << 30;
 
 /// A connection for calls of one method.
-pub(super) struct Channel {
+pub(crate) struct Channel {
     connection: BufReader<TcpStream>,
     fields: Vec<u8>,
     stream: u32,
@@ -31,7 +31,7 @@ pub(super) struct Channel {
 }
 
 impl Channel {
-    pub(super) fn new(connection: TcpStream, method: &str) -> Channel {
+    pub(crate) fn new(connection: TcpStream, method: &str) -> Channel {
         let mut fields = Vec::new();
         for field in [
             [":method", "POST"],
@@ -56,7 +56,7 @@ impl Channel {
     }
 
     /// Calls the method, and waits for its answer. A call that fails has no message in its answer.
-    pub(super) fn call(&mut self, message: &[u8]) -> Result<()> {
+    pub(crate) fn call(&mut self, message: &[u8]) -> Result<()> {
         let data = [&[0][..], &(message.len() as u32).to_be_bytes(), message].concat();
         put_frame(
             &mut self.out,
@@ -90,7 +90,7 @@ impl Channel {
 }
 
 /// Short bytes behind their length, as header fields and protocol buffers both have them.
-pub(super) fn with_length(bytes: &[u8]) -> Vec<u8> {
+pub(crate) fn with_length(bytes: &[u8]) -> Vec<u8> {
     assert!(bytes.len() < 127, "a longer length takes more bytes");
     [&[bytes.len() as u8], bytes].concat()
 }

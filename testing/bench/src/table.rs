@@ -7,7 +7,7 @@ use serde::{Serialize, Serializer};
 
 /// One cell of a table.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Cell {
+pub(crate) enum Cell {
     Text(String),
     /// A number, and its decimal places in the table.
     Number(f64, usize),
@@ -23,20 +23,20 @@ impl Serialize for Cell {
 }
 
 impl Cell {
-    pub(super) fn text(text: impl Into<String>) -> Cell {
+    pub(crate) fn text(text: impl Into<String>) -> Cell {
         Cell::Text(text.into())
     }
 
-    pub(super) fn whole(number: impl Into<f64>) -> Cell {
+    pub(crate) fn whole(number: impl Into<f64>) -> Cell {
         Cell::Number(number.into(), 0)
     }
 
-    pub(super) fn count(number: usize) -> Cell {
+    pub(crate) fn count(number: usize) -> Cell {
         Cell::Number(number as f64, 0)
     }
 
     /// Milliseconds.
-    pub(super) fn ms(time: std::time::Duration) -> Cell {
+    pub(crate) fn ms(time: std::time::Duration) -> Cell {
         Cell::Number(time.as_secs_f64() * 1000.0, 0)
     }
 }
@@ -52,13 +52,13 @@ impl fmt::Display for Cell {
 
 /// A figure's outcome.
 #[derive(Clone, Debug)]
-pub(super) struct Table {
+pub(crate) struct Table {
     /// The setting, in a sentence.
-    pub(super) setting: String,
-    pub(super) columns: Vec<&'static str>,
-    pub(super) rows: Vec<Vec<Cell>>,
+    pub(crate) setting: String,
+    pub(crate) columns: Vec<&'static str>,
+    pub(crate) rows: Vec<Vec<Cell>>,
     /// Sentences below the table.
-    pub(super) notes: Vec<String>,
+    pub(crate) notes: Vec<String>,
 }
 
 /// The table as JSON: rows are objects.
@@ -72,7 +72,7 @@ struct Json<'a> {
 
 impl Table {
     /// One line of JSON.
-    pub(super) fn json(&self, figure: &str) -> serde_json::Result<String> {
+    pub(crate) fn json(&self, figure: &str) -> serde_json::Result<String> {
         let rows = self.rows.iter();
         let rows = rows.map(|row| self.columns.iter().copied().zip(row).collect());
         serde_json::to_string(&Json {

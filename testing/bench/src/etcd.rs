@@ -4,26 +4,18 @@
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::process::{Command, Stdio};
-use std::sync::Arc;
-use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use electrode_lab::{Child, Host, Lab};
-use tempfile::TempDir;
+use electrode_lab::Host;
+use electrode_load::Load;
 
-use super::grpc::{Channel, with_length};
-use super::measured::REPLICAS;
+use crate::grpc::{Channel, with_length};
+use crate::measured::{DEADLINE, until_started};
+use crate::peers::Peers;
 
 const CLIENT_PORT: u16 = 2379;
 const PEER_PORT: u16 = 2380;
-
-/// The file system for its data.
-const MEMORY: &str = "/dev/shm";
-
-/// The longest time for a group to start.
-const STARTS: Duration = Duration::from_secs(60);
 
 /// How long a client waits for an answer before it asks another member.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -31,102 +23,67 @@ const PATIENCE: Duration = Duration::from_secs(5);
 /// The counter of elections that a member has seen.
 const ELECTIONS: &str = "etcd_server_leader_changes_seen_total ";
 
-/// Its processes. Dropping this kills them, and then removes their data.
-pub(super) struct Etcd {
-    members: Vec<Child>,
-    addresses: Vec<SocketAddr>,
-    pub(super) client: Host,
-    _data: TempDir,
-    _lab: Arc<Lab>,
-}
+/// Its members.
+pub(crate) struct Etcd(Peers);
 
 impl Etcd {
     /// Starts a group of three. `None` if etcd isn't installed.
-    pub(super) fn start() -> Result<Option<Etcd>> {
-        let found = Command::new("etcd")
-            .arg("--version")
-            .stdout(Stdio::null())
-            .status();
-        if !found.is_ok_and(|status| status.success()) {
-            return Ok(None);
-        }
-        let lab = Arc::new(Lab::new("etcd").context("making network namespaces")?);
-        let hosts: Vec<Host> = (0..REPLICAS)
-            .map(|index| lab.host(&format!("e{index}")))
-            .collect::<Result<_, _>>()?;
-        let client = lab.host("client")?;
-        let data = TempDir::new_in(MEMORY).with_context(|| format!("a directory in {MEMORY}"))?;
+    pub(crate) fn start() -> Result<Option<Etcd>> {
         let url = |host: &Host, port: u16| format!("http://{}:{port}", host.ipv4());
-        let cluster: Vec<String> = (0..)
-            .zip(&hosts)
-            .map(|(index, host)| format!("e{index}={}", url(host, PEER_PORT)))
-            .collect();
-        let mut members = Vec::new();
-        for (index, host) in hosts.iter().enumerate() {
+        let members = Peers::start("etcd", CLIENT_PORT, &|index, hosts, data| {
+            let member = |host: &Host| format!("{}={}", host.name(), url(host, PEER_PORT));
+            let cluster: Vec<String> = hosts.iter().map(member).collect();
+            let host = &hosts[index];
             let (clients, peers) = (url(host, CLIENT_PORT), url(host, PEER_PORT));
             let mut command = host.command("etcd");
             command
-                .args(["--name", &format!("e{index}")])
+                .args(["--name", host.name()])
                 .arg("--data-dir")
-                .arg(data.path().join(format!("e{index}")))
+                .arg(data.path().join(host.name()))
                 .args(["--listen-client-urls", &clients])
                 .args(["--advertise-client-urls", &clients])
                 .args(["--listen-peer-urls", &peers])
                 .args(["--initial-advertise-peer-urls", &peers])
-                .args(["--initial-cluster", &cluster.join(",")])
-                .stdin(Stdio::null())
-                .stdout(Stdio::null())
-                .stderr(Stdio::null());
-            members.push(host.spawn(command)?);
-        }
-        let etcd = Etcd {
-            members,
-            addresses: hosts
-                .iter()
-                .map(|host| SocketAddr::new(host.ip(), CLIENT_PORT))
-                .collect(),
-            client,
-            _data: data,
-            _lab: lab,
+                .args(["--initial-cluster", &cluster.join(",")]);
+            command
+        })?;
+        let Some(etcd) = members.map(Etcd) else {
+            return Ok(None);
         };
-        etcd.wait()?;
+        let mut client = etcd.connect(0);
+        until_started("etcd", || client.try_put())?;
         Ok(Some(etcd))
     }
 
-    /// Waits until it answers a put.
-    fn wait(&self) -> Result<()> {
-        let give_up = Instant::now() + STARTS;
-        let mut client = self.connect(0)?;
-        while let Err(error) = client.try_put() {
-            if Instant::now() > give_up {
-                return Err(error.context("etcd doesn't start"));
-            }
-            client.ask_another();
-            thread::sleep(Duration::from_millis(100));
+    /// Starts so many clients, with values of 64 bytes.
+    pub(crate) fn load(&self, clients: usize) -> Result<Load> {
+        let mut load = Load::default();
+        for number in 0..clients {
+            let mut client = self.connect(number);
+            load.add(Box::new(move || client.put()))?;
         }
-        Ok(())
+        Ok(load)
     }
 
     /// A client that puts a value under a key of its own.
-    pub(super) fn connect(&self, number: usize) -> Result<Client> {
-        let host = self.client.clone();
+    fn connect(&self, number: usize) -> Client {
         let key = with_length(format!("key-{number:05}").as_bytes());
         // A PutRequest has the key as its field 1, and the value as its field 2.
         let body = [vec![0x0a], key, vec![0x12], with_length(&[7; 64])].concat();
-        Ok(Client {
-            host,
-            addresses: self.addresses.clone(),
-            at: number % self.addresses.len(),
+        Client {
+            host: self.0.client.clone(),
+            addresses: self.0.addresses.clone(),
+            at: number % self.0.addresses.len(),
             connection: None,
             body,
-        })
+        }
     }
 
     /// Elections since its start, as the member says that saw most of them.
-    pub(super) fn elections(&self) -> Result<u64> {
+    pub(crate) fn elections(&self) -> Result<u64> {
         let mut most = None;
-        for address in &self.addresses {
-            let Ok(text) = self.client.in_namespace(|| get(*address, "/metrics"))? else {
+        for address in &self.0.addresses {
+            let Ok(text) = self.0.client.in_namespace(|| get(*address, "/metrics"))? else {
                 continue;
             };
             let counted = text.lines().find_map(|line| line.strip_prefix(ELECTIONS));
@@ -136,17 +93,8 @@ impl Etcd {
     }
 }
 
-impl Drop for Etcd {
-    fn drop(&mut self) {
-        for member in &mut self.members {
-            // It may have ended by itself.
-            let _ = member.kill();
-        }
-    }
-}
-
 /// One client, on a connection that it keeps.
-pub(super) struct Client {
+struct Client {
     host: Host,
     addresses: Vec<SocketAddr>,
     at: usize,
@@ -156,23 +104,25 @@ pub(super) struct Client {
 
 impl Client {
     /// Puts its value, at another member if one doesn't answer. Putting it twice does no harm.
-    pub(super) fn put(&mut self, deadline: Duration) -> Result<()> {
-        let give_up = Instant::now() + deadline;
+    fn put(&mut self) -> Result<()> {
+        let give_up = Instant::now() + DEADLINE;
         while let Err(error) = self.try_put() {
             if Instant::now() > give_up {
                 return Err(error);
             }
-            self.ask_another();
         }
         Ok(())
     }
 
-    fn ask_another(&mut self) {
-        self.connection = None;
-        self.at = (self.at + 1) % self.addresses.len();
+    /// After a failure the next attempt goes to another member.
+    fn try_put(&mut self) -> Result<()> {
+        self.call().inspect_err(|_| {
+            self.connection = None;
+            self.at = (self.at + 1) % self.addresses.len();
+        })
     }
 
-    fn try_put(&mut self) -> Result<()> {
+    fn call(&mut self) -> Result<()> {
         let address = self.addresses[self.at];
         let connection = match &mut self.connection {
             Some(connection) => connection,

@@ -5,15 +5,15 @@ use std::path::Path;
 use std::process::Stdio;
 
 use anyhow::{Context, Result, ensure};
+use electrode_lab::Launch;
+use electrode_load::median;
 use nix::errno::Errno;
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::unistd::Pid;
 
-use super::measured::{Measured, REPLICAS};
-use super::table::{Cell, Table};
-use super::{Options, median};
-use crate::group::Start;
-use crate::plan::Durability;
+use crate::Options;
+use crate::measured::{Measured, REPLICAS};
+use crate::table::{Cell, Table};
 
 /// Bytes of a request, and requests in flight.
 const SETTINGS: [(usize, usize); 5] = [(64, 1), (64, 64), (64, 256), (16, 64), (16, 256)];
@@ -29,7 +29,7 @@ enum Placement {
 }
 
 /// A row for each placement and setting.
-pub(super) fn measure(options: &Options) -> Result<Table> {
+pub(crate) fn measure(options: &Options) -> Result<Table> {
     let (rounds, seconds) = (options.rounds(3), options.seconds(2).as_secs());
     let other = options
         .other
@@ -44,14 +44,14 @@ pub(super) fn measure(options: &Options) -> Result<Table> {
             let groups = binaries.iter().map(|binary| start(binary, placement));
             let groups: Vec<Measured> = groups.collect::<Result<_>>()?;
             for (setting, rates) in SETTINGS.into_iter().zip(&mut rates) {
-                for ((binary, measured), rates) in binaries.iter().zip(&groups).zip(rates) {
-                    rates.push(bench(binary, measured, placement, setting, seconds)?);
+                for (measured, rates) in groups.iter().zip(rates) {
+                    rates.push(bench(measured, placement, setting, seconds)?);
                 }
             }
             eprintln!("{placement:?}: round {round} of {rounds}");
         }
         for ((bytes, clients), rates) in SETTINGS.into_iter().zip(rates) {
-            let [other, this] = rates.map(|mut rates| median(&mut rates));
+            let [other, this] = rates.map(median);
             rows.push(vec![
                 Cell::text(match placement {
                     Placement::Free => "any",
@@ -83,16 +83,12 @@ pub(super) fn measure(options: &Options) -> Result<Table> {
 }
 
 fn start(binary: &Path, placement: Placement) -> Result<Measured> {
-    let start = Start {
-        null: true,
-        ..Start::PLAIN
-    };
-    let measured = Measured::start(binary, Durability::Memory, start)?;
+    let launch = Launch::new(binary).accelerate("all");
+    let measured = Measured::start(&launch.with(&["--app", "null"]))?;
     if placement == Placement::Shared {
-        let primary = measured.primary()?;
+        let primary = measured.wait()?;
         for index in 0..REPLICAS {
-            let pid = measured.group.pid(index).context("it runs")?;
-            pin(pid, usize::from(index != primary))?;
+            pin(measured.pid(index)?, usize::from(index != primary))?;
         }
     }
     Ok(measured)
@@ -118,22 +114,20 @@ fn pin(pid: u32, which: usize) -> Result<()> {
 
 /// Requests per second.
 fn bench(
-    binary: &Path,
     measured: &Measured,
     placement: Placement,
     (bytes, clients): (usize, usize),
     seconds: u64,
 ) -> Result<f64> {
     let words = format!(
-        "bench --json --warmup 200ms --seconds {seconds} --clients {clients} --value-size {bytes}"
+        "--json --warmup 200ms --seconds {seconds} --clients {clients} --value-size {bytes}"
     );
-    let mut command = measured.client.command(binary);
+    let mut command = measured.group.electrode("bench");
     command
         .args(words.split(' '))
-        .env("ELECTRODE_CONFIG", measured.group.config())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped());
-    let client = measured.client.spawn(command)?;
+    let client = measured.group.client.spawn(command)?;
     if placement == Placement::Shared {
         pin(client.pid(), 0)?;
     }
@@ -141,8 +135,8 @@ fn bench(
     let said = String::from_utf8_lossy(&output.stderr);
     ensure!(
         output.status.success(),
-        "{} {words}: {said}",
-        binary.display()
+        "{} bench {words}: {said}",
+        measured.group.launch(0).binary.display()
     );
     let report: serde_json::Value = serde_json::from_slice(&output.stdout)?;
     let requests = report["requests"]

@@ -1,17 +1,14 @@
 //! Values of different sizes, plain and accelerated in turn: answers per second with many clients,
 //! and the processor time of the replicas with one.
 
-use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use electrode_load::median;
 
-use super::load::Plan;
-use super::measured::{Measured, REPLICAS};
-use super::table::{Cell, Table};
-use super::{Options, median};
-use crate::group::Start;
-use crate::plan::Durability;
+use crate::Options;
+use crate::measured::{Measured, Plan, REPLICAS, run_for};
+use crate::table::{Cell, Table};
 
 /// Bytes of a value.
 const SIZES: [usize; 5] = [64, 512, 1024, 1400, 4096];
@@ -31,15 +28,11 @@ struct Outcome {
 type Outcomes = [[Outcome; CLIENTS.len()]; SIZES.len()];
 
 /// A row for each size.
-pub(super) fn measure(options: &Options) -> Result<Table> {
+pub(crate) fn measure(options: &Options) -> Result<Table> {
     let (rounds, seconds) = (options.rounds(3), options.seconds(2));
     let mut modes = Vec::new();
     for programs in ["none", "all"] {
-        let start = Start {
-            programs,
-            ..Start::PLAIN
-        };
-        let measured = Measured::start(&options.binary()?, Durability::Memory, start)?;
+        let measured = Measured::start(&options.launch(programs)?)?;
         modes.push((measured, Outcomes::default()));
     }
     for round in 1..=rounds {
@@ -63,7 +56,7 @@ pub(super) fn measure(options: &Options) -> Result<Table> {
     let rows = rows.map(|((size, plain), accelerated)| {
         let [plain, accelerated] = [plain, accelerated].map(|of| {
             let [many, one] = of;
-            (median(&mut many.rates), median(&mut one.costs))
+            (median(many.rates.drain(..)), median(one.costs.drain(..)))
         });
         vec![
             Cell::count(*size),
@@ -96,9 +89,7 @@ pub(super) fn measure(options: &Options) -> Result<Table> {
 
 fn one(measured: &Measured, plan: Plan, length: Duration, outcome: &mut Outcome) -> Result<()> {
     let before = busy(measured)?;
-    let load = measured.load(plan)?;
-    thread::sleep(length);
-    let answers = load.end()?;
+    let answers = run_for(measured.load(plan)?, length)?;
     let cost = busy(measured)? - before;
     outcome.rates.push(answers.rate());
     outcome
@@ -111,7 +102,7 @@ fn one(measured: &Measured, plan: Plan, length: Duration, outcome: &mut Outcome)
 fn busy(measured: &Measured) -> Result<Duration> {
     let mut total = Duration::ZERO;
     for index in 0..REPLICAS {
-        let pid = measured.group.pid(index).context("it runs")?;
+        let pid = measured.pid(index)?;
         let tasks = format!("/proc/{pid}/task");
         for task in std::fs::read_dir(&tasks).with_context(|| tasks.clone())? {
             // A thread may end meanwhile.

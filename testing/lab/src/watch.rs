@@ -10,10 +10,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
 use electrode_client::datagrams::Datagrams;
-use electrode_lab::Host;
+use electrode_local::Host;
 use electrode_replica::{StatusReport, query};
-
-use crate::report::Kernel;
+use serde::Serialize;
 
 /// Time between two questions to the replicas.
 const EVERY: Duration = Duration::from_millis(150);
@@ -27,19 +26,68 @@ const FRESH: Duration = Duration::from_millis(1500);
 /// Most digests that are remembered. Reports of the same commit number are only seconds apart.
 const MAX_DIGESTS: usize = 65_536;
 
+/// The work of the replicas' programs in the kernel.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Kernel {
+    /// Prepares that arrived at replicas with the program `prepare`.
+    pub prepares: u64,
+    /// New Prepares that the kernel stored.
+    pub stored: u64,
+    /// Prepares that the kernel answered itself.
+    pub acked: u64,
+    /// PrepareOks that `prepare_ok` counted or found surplus.
+    pub counted: u64,
+    /// Prepares that `broadcast` copied.
+    pub broadcast: u64,
+}
+
+impl Kernel {
+    /// The counts that a replica reports of its own programs.
+    pub fn of(report: &StatusReport) -> Kernel {
+        let count = |program: &str, names: &[&str]| {
+            let counters = report.counters.get(program);
+            let count = |name: &&str| counters.and_then(|all| all.get(*name)).copied();
+            names.iter().filter_map(count).sum()
+        };
+        let counted = ["counted", "completed", "completed_noticed", "surplus"];
+        Kernel {
+            prepares: count("dispatch", &["prepare"]),
+            stored: count("prepare", &["stored"]),
+            acked: count("prepare", &["acked"]),
+            counted: count("prepare_ok", &counted),
+            broadcast: count("broadcast", &["handled"]),
+        }
+    }
+
+    /// Adds other counts.
+    pub fn add(&mut self, other: &Kernel) {
+        self.prepares += other.prepares;
+        self.stored += other.stored;
+        self.acked += other.acked;
+        self.counted += other.counted;
+        self.broadcast += other.broadcast;
+    }
+
+    /// The share of Prepares that the kernel answered, from 0 to 1; None if there were none.
+    #[must_use]
+    pub fn acked_share(&self) -> Option<f64> {
+        (self.prepares > 0).then(|| self.acked as f64 / self.prepares as f64)
+    }
+}
+
 /// The observations of all replicas.
 #[derive(Debug, Default)]
-pub(crate) struct Seen {
+pub struct Seen {
     replicas: Vec<Replica>,
     /// Per commit number, the digests of log and state, and the replica that reported them first.
     digests: BTreeMap<u64, (String, String, u8)>,
     highest_view: u64,
     /// How often the highest view of a normal replica rose.
-    pub(crate) view_changes: u64,
+    pub view_changes: u64,
     /// How often a replica became normal in a new process.
-    pub(crate) recoveries: u64,
+    pub recoveries: u64,
     /// Contradictions between reports.
-    pub(crate) violations: Vec<String>,
+    pub violations: Vec<String>,
     /// The work of programs whose processes have ended.
     kernel_before: Kernel,
 }
@@ -62,18 +110,18 @@ impl Seen {
     }
 
     /// A replica's last report, if it isn't old.
-    pub(crate) fn fresh(&self, index: usize) -> Option<&StatusReport> {
+    pub fn fresh(&self, index: usize) -> Option<&StatusReport> {
         let (at, report) = self.replicas.get(index)?.latest.as_ref()?;
         (at.elapsed() < FRESH).then_some(report)
     }
 
     /// Whether this process of a replica has been normal.
-    pub(crate) fn was_normal(&self, index: usize, pid: u32) -> bool {
+    pub fn was_normal(&self, index: usize, pid: u32) -> bool {
         self.replicas[index].normal_pid == Some(pid)
     }
 
     /// The primary of the highest view in which a replica is normal.
-    pub(crate) fn primary(&self) -> Option<usize> {
+    pub fn primary(&self) -> Option<usize> {
         let reports = (0..self.replicas.len()).filter_map(|index| self.fresh(index));
         let normal = reports.filter(|report| report.status == "normal" && report.role == "primary");
         let primary = normal.max_by_key(|report| report.view)?;
@@ -81,7 +129,7 @@ impl Seen {
     }
 
     /// The work of all programs, also of those that ended with their processes.
-    pub(crate) fn kernel(&self) -> Kernel {
+    pub fn kernel(&self) -> Kernel {
         let mut sum = self.kernel_before;
         for (_, report) in self.replicas.iter().filter_map(|one| one.latest.as_ref()) {
             sum.add(&Kernel::of(report));
@@ -90,7 +138,7 @@ impl Seen {
     }
 
     /// One line about each replica.
-    pub(crate) fn describe(&self) -> String {
+    pub fn describe(&self) -> String {
         let line = |(index, replica): (usize, &Replica)| match &replica.latest {
             None => format!("  replica {index}: never answered\n"),
             Some((at, report)) => format!(
@@ -167,7 +215,7 @@ impl Seen {
 
 /// The thread that observes. Dropping this ends it.
 #[derive(Debug)]
-pub(crate) struct Watch {
+pub struct Watch {
     seen: Arc<Mutex<Seen>>,
     stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<Result<()>>>,
@@ -175,7 +223,7 @@ pub(crate) struct Watch {
 
 impl Watch {
     /// Starts to observe these replicas from this host.
-    pub(crate) fn start(host: Host, replicas: Vec<SocketAddr>) -> Result<Watch> {
+    pub fn start(host: Host, replicas: Vec<SocketAddr>) -> Result<Watch> {
         let seen = Arc::new(Mutex::new(Seen::new(replicas.len())));
         let stop = Arc::new(AtomicBool::new(false));
         let (shared, stopped) = (Arc::clone(&seen), Arc::clone(&stop));
@@ -209,12 +257,12 @@ impl Watch {
     }
 
     /// The observations so far.
-    pub(crate) fn seen(&self) -> MutexGuard<'_, Seen> {
+    pub fn seen(&self) -> MutexGuard<'_, Seen> {
         lock(&self.seen)
     }
 
     /// An error if the thread has ended.
-    pub(crate) fn check(&mut self) -> Result<()> {
+    pub fn check(&mut self) -> Result<()> {
         match &self.thread {
             Some(thread) if thread.is_finished() => self.end(),
             _ => Ok(()),
@@ -234,7 +282,7 @@ impl Watch {
 impl Drop for Watch {
     fn drop(&mut self) {
         if let Err(error) = self.end() {
-            eprintln!("electrode-chaos: {error:#}");
+            eprintln!("watching the replicas: {error:#}");
         }
     }
 }

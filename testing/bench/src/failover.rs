@@ -3,16 +3,15 @@
 //! process's files and links.
 
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use electrode_lab::Launch;
+use electrode_load::quantile;
 
-use super::load::Plan;
-use super::measured::{Measured, REPLICAS};
-use super::table::{Cell, Table};
-use super::{Options, mode};
-use crate::group::Start;
-use crate::plan::Durability;
+use crate::measured::{Measured, Plan, REPLICAS, run_for};
+use crate::table::{Cell, Table};
+use crate::{Options, ballast, mode};
 
 const PLAN: Plan = Plan {
     clients: 8,
@@ -35,7 +34,7 @@ struct Outcome {
 }
 
 /// A row for each setting.
-pub(super) fn measure(options: &Options) -> Result<Table> {
+pub(crate) fn measure(options: &Options) -> Result<Table> {
     let (rounds, seconds) = (options.rounds(30), options.seconds(2));
     let mut rows = measure_pair(options, 0, rounds, seconds)?;
     if options.ballast_mib > 0 {
@@ -73,25 +72,22 @@ fn measure_pair(
     has_memory(ballast_mib)?;
     let mut settings = Vec::new();
     for programs in ["none", "all"] {
-        let start = Start {
-            programs,
-            ballast_mib,
-            ..Start::PLAIN
+        let launch = match ballast_mib {
+            0 => Launch::new(options.binary()?),
+            _ => ballast::launch(ballast_mib)?,
         };
-        let binary = options.binary()?;
-        let measured = Measured::start(&binary, Durability::Memory, start)?;
+        let measured = Measured::start(&launch.accelerate(programs))?;
         settings.push((programs, measured, Outcome::default()));
     }
     for round in 0..rounds {
         for (programs, measured, outcome) in &mut settings {
             let load = measured.load(PLAN)?;
             thread::sleep(BEFORE);
-            let primary = measured.primary()?;
-            let killed = load.now();
-            measured.kill(primary)?;
-            thread::sleep(after);
-            let answers = load.end()?;
-            let gap = answers.longest_gap(killed);
+            let primary = measured.wait()?;
+            let killed = Instant::now();
+            measured.group.kill(primary)?;
+            let answers = run_for(load, after)?;
+            let gap = answers.longest_gap_after(killed);
             outcome.gaps.push(gap);
             outcome.of_one.push(answers.longest_gap_of_one(killed));
             eprintln!(
@@ -103,10 +99,11 @@ fn measure_pair(
             measured.revive(primary)?;
         }
     }
-    let rows = settings.into_iter().map(|(programs, _, mut outcome)| {
-        outcome.gaps.sort_unstable();
+    let rows = settings.into_iter().map(|(programs, _, outcome)| {
         let late = outcome.gaps.iter().filter(|gap| gap.as_millis() > 250);
-        let at = |permille| Cell::ms(quantile(&outcome.gaps, permille));
+        let at = |permille| {
+            Cell::ms(quantile(outcome.gaps.iter().copied(), permille).unwrap_or_default())
+        };
         vec![
             Cell::text(mode(programs)),
             Cell::whole(ballast_mib),
@@ -120,13 +117,6 @@ fn measure_pair(
         ]
     });
     Ok(rows.collect())
-}
-
-/// The smallest value that at least this share (in thousandths) of the sorted ones don't exceed.
-fn quantile(sorted: &[Duration], permille: usize) -> Duration {
-    let rank = (sorted.len() * permille).div_ceil(1000);
-    let at = sorted.get(rank.saturating_sub(1));
-    at.copied().unwrap_or_default()
 }
 
 /// An error if the machine has no room for two groups with this ballast.
@@ -147,14 +137,6 @@ fn has_memory(ballast_mib: u32) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_quantile_is_one_of_what_was_measured() {
-        let sorted: Vec<Duration> = (1..=30).map(Duration::from_millis).collect();
-        let at = |permille| quantile(&sorted, permille).as_millis();
-        assert_eq!([at(500), at(900), at(990), at(1000)], [15, 27, 30, 30]);
-        assert_eq!(quantile(&[], 500), Duration::ZERO);
-    }
 
     #[test]
     fn a_ballast_that_no_machine_has_is_refused_with_words() {

@@ -1,0 +1,23 @@
+//! `electrode-bench`. `cargo xtask bench` builds it and the replicas' binary, and passes all
+//! arguments on.
+
+#![forbid(unsafe_code)]
+
+use std::process::ExitCode;
+
+use electrode_bench::{REPLICA_WITH_BALLAST, figures, replica_with_ballast};
+
+fn main() -> ExitCode {
+    let arguments = std::env::args_os().skip(1);
+    let arguments: Vec<String> = arguments.map(|it| it.to_string_lossy().into()).collect();
+    let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
+    let done = match arguments.split_first() {
+        Some((&REPLICA_WITH_BALLAST, rest)) => replica_with_ballast(rest),
+        _ => figures(&arguments).map(|table| println!("{table}")),
+    };
+    if let Err(error) = done {
+        eprintln!("electrode-bench: {error:#}");
+        return ExitCode::FAILURE;
+    }
+    ExitCode::SUCCESS
+}

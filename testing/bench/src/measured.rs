@@ -1,0 +1,189 @@
+//! A group that is measured, in a lab of its own, and its clients.
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result};
+use electrode_apps::KvOp;
+use electrode_client::{Client, Options};
+use electrode_lab::{Disk, Group, Lab, Launch, Watch, are_ready};
+use electrode_load::{Load, Replies, median};
+use electrode_replica::StatusReport;
+
+use crate::table::Cell;
+
+/// Replicas of a group.
+pub(crate) const REPLICAS: usize = 3;
+
+/// The longest time for servers to start, or to recover.
+pub(crate) const STARTS: Duration = Duration::from_secs(120);
+
+/// A request without a reply for this long ends the benchmark with an error.
+pub(crate) const DEADLINE: Duration = Duration::from_secs(30);
+
+/// Size of a replica's file system; unwritten bytes take no room.
+const DISK_BYTES: u64 = 256 << 20;
+
+/// The number of clients, and the size of their values.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Plan {
+    pub(crate) clients: usize,
+    pub(crate) value_bytes: usize,
+}
+
+/// A group of three, and a host for its clients. Fields are dropped in this order.
+pub(crate) struct Measured {
+    watch: Watch,
+    pub(crate) group: Group,
+    /// Each replica's own file system, if it has one.
+    pub(crate) disks: Vec<Disk>,
+    _lab: Lab,
+}
+
+impl Measured {
+    /// Starts a group. Returns when all replicas are normal, and armed if they have programs.
+    pub(crate) fn start(launch: &Launch) -> Result<Measured> {
+        Measured::with_disks(launch, 0)
+    }
+
+    /// The same in disk mode, with a file system of its own for each replica.
+    pub(crate) fn on_own_disks(launch: Launch) -> Result<Measured> {
+        Measured::with_disks(&launch.with(&["--durability", "disk"]), REPLICAS)
+    }
+
+    fn with_disks(launch: &Launch, disks: usize) -> Result<Measured> {
+        let lab = Lab::new("bench").context("making network namespaces")?;
+        let group = Group::in_lab(&lab, REPLICAS, launch)?;
+        let disks = (0..disks).map(|index| Disk::new(&group.state_dir(index), DISK_BYTES));
+        let mut measured = Measured {
+            disks: disks.collect::<Result<_, _>>()?,
+            watch: Watch::start(lab.host("observer")?, group.addresses.clone())?,
+            group,
+            _lab: lab,
+        };
+        measured.group.start_all()?;
+        measured.wait()?;
+        Ok(measured)
+    }
+
+    /// Starts the clients; each puts values under a key of its own.
+    pub(crate) fn load(&self, plan: Plan) -> Result<Load> {
+        self.load_of(plan.clients, |number| {
+            let (key, value) = (format!("key-{number}"), vec![7; plan.value_bytes]);
+            let key = key.as_bytes();
+            let op = KvOp::Put { key, value: &value }.encode();
+            move || op.clone()
+        })
+    }
+
+    /// Starts so many clients. For each client `ops` makes the source of its operations.
+    pub(crate) fn load_of<F: FnMut() -> Vec<u8> + Send + 'static>(
+        &self,
+        clients: usize,
+        ops: impl Fn(usize) -> F,
+    ) -> Result<Load> {
+        let mut load = Load::default();
+        for number in 0..clients {
+            let (client, mut next) = (self.connect()?, ops(number));
+            let request = move || Ok(smol::block_on(client.request(next())).map(drop)?);
+            load.add(Box::new(request))?;
+        }
+        Ok(load)
+    }
+
+    /// A client on the clients' host.
+    pub(crate) fn connect(&self) -> Result<Client> {
+        let options = Options {
+            deadline: DEADLINE,
+            ..Options::new(self.group.addresses.clone())
+        };
+        Ok((self.group.client).in_namespace(|| Client::connect(options))??)
+    }
+
+    /// Waits until all replicas are normal in one view, and armed if they have programs. Returns
+    /// the primary's index.
+    pub(crate) fn wait(&self) -> Result<usize> {
+        let programs = self.group.launch(0).accelerate != "none";
+        let reports = self.group.wait("a ready group", STARTS, |reports| {
+            let armed = |report: &StatusReport| report.accelerated.armed == programs;
+            are_ready(reports) && reports.iter().all(armed)
+        })?;
+        let primary = reports.iter().position(|report| report.role == "primary");
+        primary.context("the group has no primary")
+    }
+
+    /// Starts a killed replica again, and waits until all are ready.
+    pub(crate) fn revive(&mut self, index: usize) -> Result<()> {
+        self.group.start(index)?;
+        self.wait().map(drop)
+    }
+
+    /// The process of a replica that runs.
+    pub(crate) fn pid(&self, index: usize) -> Result<u32> {
+        let pid = self.group.pid(index);
+        pid.with_context(|| format!("replica {index} is down"))
+    }
+
+    /// View changes that were seen so far.
+    pub(crate) fn view_changes(&self) -> u64 {
+        self.watch.seen().view_changes
+    }
+}
+
+/// Lets a load run for so long, and ends it.
+pub(crate) fn run_for(load: Load, length: Duration) -> Result<Replies> {
+    thread::sleep(length);
+    load.end()
+}
+
+/// Repeats `attempt` until a server that is starting answers it.
+pub(crate) fn until_started(name: &str, mut attempt: impl FnMut() -> Result<()>) -> Result<()> {
+    let deadline = Instant::now() + STARTS;
+    while let Err(error) = attempt() {
+        if Instant::now() > deadline {
+            return Err(error.context(format!("{name} doesn't start")));
+        }
+        thread::sleep(Duration::from_millis(100));
+    }
+    Ok(())
+}
+
+/// The results of one setting over all rounds.
+#[derive(Debug, Default)]
+pub(crate) struct Rounds {
+    rates: Vec<f64>,
+    /// The longest time in which no client got a reply.
+    pub(crate) gap: Duration,
+    /// The highest latency.
+    slowest: Duration,
+}
+
+impl Rounds {
+    /// Adds a round.
+    pub(crate) fn add(&mut self, replies: &Replies) {
+        self.add_with_gap(replies, replies.longest_gap());
+    }
+
+    /// Adds a round of which only this gap counts.
+    pub(crate) fn add_with_gap(&mut self, replies: &Replies, gap: Duration) {
+        self.rates.push(replies.rate());
+        self.gap = self.gap.max(gap);
+        self.slowest = self.slowest.max(replies.latency(1000));
+    }
+
+    /// The median of the rounds' replies per second.
+    pub(crate) fn rate(&self) -> f64 {
+        median(self.rates.iter().copied())
+    }
+
+    /// A row: the name, the rate, its share of the baseline's, the gap and the highest latency.
+    pub(crate) fn row(&self, name: &str, baseline: &Rounds) -> Vec<Cell> {
+        vec![
+            Cell::text(name),
+            Cell::whole(self.rate()),
+            Cell::Number(self.rate() / baseline.rate(), 2),
+            Cell::ms(self.gap),
+            Cell::ms(self.slowest),
+        ]
+    }
+}

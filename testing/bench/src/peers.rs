@@ -1,0 +1,53 @@
+//! Three servers of another system, for comparison.
+
+use std::net::SocketAddr;
+use std::process::{Command, Stdio};
+
+use anyhow::{Context, Result};
+use electrode_lab::{Child, Host, Lab};
+use tempfile::TempDir;
+
+use crate::measured::REPLICAS;
+
+/// The file system for their data.
+const MEMORY: &str = "/dev/shm";
+
+/// The servers, each on a host of its own. Dropping this kills them, and then removes their data.
+pub(crate) struct Peers {
+    _processes: Vec<Child>,
+    /// Where clients connect.
+    pub(crate) addresses: Vec<SocketAddr>,
+    pub(crate) client: Host,
+    _data: TempDir,
+    _lab: Lab,
+}
+
+impl Peers {
+    /// Starts the servers; None if `program` isn't installed. `command` gets a server's index, all
+    /// hosts, and a directory in memory.
+    pub(crate) fn start(
+        program: &str,
+        port: u16,
+        command: &dyn Fn(usize, &[Host], &TempDir) -> Command,
+    ) -> Result<Option<Peers>> {
+        if Command::new(program).arg("--version").output().is_err() {
+            return Ok(None);
+        }
+        let lab = Lab::new("peers").context("making network namespaces")?;
+        let hosts = lab.replica_hosts(REPLICAS)?;
+        let data = TempDir::new_in(MEMORY).with_context(|| format!("a directory in {MEMORY}"))?;
+        let processes = hosts.iter().enumerate().map(|(index, host)| {
+            let mut command = command(index, &hosts, &data);
+            command.stdin(Stdio::null());
+            command.stdout(Stdio::null()).stderr(Stdio::null());
+            host.spawn(command)
+        });
+        Ok(Some(Peers {
+            _processes: processes.collect::<Result<_, _>>()?,
+            addresses: hosts.iter().map(|host| (host.ip(), port).into()).collect(),
+            client: lab.host("client")?,
+            _data: data,
+            _lab: lab,
+        }))
+    }
+}
