@@ -58,6 +58,7 @@ def check(what, interface, verdict, hook):
     with subtest(f"{what}: both ends are accelerated"):
         start(0, "", f"--interface {interface}")
         machine.succeed(f"electrode client --config {config} --deadline 180 put greeting hello", timeout=30)
+        wait_loaded(machine, f"--config {config}")
         bench = f"electrode bench --config {config} --clients 4 --requests 200 --deadline 60 --json"
         reports = []
 
@@ -66,7 +67,7 @@ def check(what, interface, verdict, hook):
             assert json.loads(machine.succeed(bench, timeout=60))["errors"] == 0
             said = machine.succeed(f"electrode status --config {config} --json --timeout-ms 3000")
             reports[:] = json.loads(said)["replicas"][:2]
-            wanted = {"xdp": hook, "tc": "tcx", "interface": interface, "armed": True, "why": None}
+            wanted = {"phase": "attached", "xdp": hook, "tc": "tcx", "interface": interface, "armed": True, "why": None}
             return all(report["accelerated"] == wanted for report in reports)
 
         try:
@@ -109,7 +110,7 @@ with subtest("below the VLAN device, broadcast is said to be off"):
         f"(electrode replica --config /tmp/below.txt --index 0 --state-dir /tmp/below --interface {vmxnet3}"
         " > /tmp/below.log 2>&1 < /dev/null & echo $! > /tmp/below.pid)",
     )
-    machine.wait_until_succeeds("grep 'TC off.*give --interface vlan7' /tmp/below.log", timeout=20)
+    machine.wait_until_succeeds("grep 'TC off.*give --interface vlan7' /tmp/below.log", timeout=LOADING)
     machine.succeed("kill -KILL $(cat /tmp/below.pid)")
     machine.wait_until_fails(f"ip link show {vmxnet3} | grep xdp", timeout=10)
 both("del vlan7")

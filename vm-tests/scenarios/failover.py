@@ -19,6 +19,6 @@ with subtest("it comes back, recovers, and every kernel helps again"):
     replicas[primary].wait_for_unit("electrode.service")
     wait_for("all normal", lambda all_reports: all(normal(report) for report in all_reports), timeout=60)
     put("after", "complete")
-    wait_for("every kernel helps", lambda all_reports: all(armed(report) for report in all_reports))
+    wait_for("every kernel helps", lambda all_reports: all(armed(report) for report in all_reports), LOADING)
     wait_for("all replicas agree", agree)
     assert get("during") == "served"

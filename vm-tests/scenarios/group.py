@@ -32,4 +32,4 @@ with subtest("programs end with their replica"):
     links = replicas[2].succeed("ip link show dev eth1")
     assert "xdp" not in links, links
     replicas[2].succeed("systemctl start electrode")
-    wait_for("it recovers and is helped again", lambda all_reports: all(armed(report) for report in all_reports))
+    wait_for("it recovers and is helped again", lambda all_reports: all(armed(report) for report in all_reports), LOADING)

@@ -37,6 +37,7 @@ def restart_and_ask(value):
     """Starts the service anew, then writes and reads this value."""
     machine.succeed("systemctl restart electrode", timeout=60)
     machine.succeed(f"{ASK} put greeting {value}", timeout=30)
+    wait_loaded(machine)
     assert machine.succeed(f"{ASK} get greeting", timeout=30).strip() == value
 
 

@@ -26,8 +26,7 @@ def stop():
 
 
 def accelerated():
-    _, said = machine.execute("electrode status --config /tmp/config.txt --json --timeout-ms 3000")
-    return [answer["accelerated"] for answer in json.loads(said)["replicas"]]
+    return [answer["accelerated"] for answer in wait_loaded(machine, "--config /tmp/config.txt")]
 
 
 with subtest("compiled programs run on lo"):
@@ -57,8 +56,9 @@ with subtest("a group works in user space and says why"):
     machine.succeed(f"{ask} put greeting hello", timeout=30)
     said = machine.succeed(f"electrode bench --config /tmp/config.txt --clients 4 --requests 200 --deadline 60 --json", timeout=60)
     assert json.loads(said)["errors"] == 0, said
-    machine.succeed("grep -q 'running in user space' /tmp/log-1")
     said = accelerated()
+    machine.wait_until_succeeds("grep -q 'running in user space' /tmp/log-1", timeout=10)
+    assert all(answer["phase"] == "failed" for answer in said), said
     assert all(answer["xdp"] == "off" and answer["tc"] == "off" and WHY in answer["why"] for answer in said), said
 
 with subtest("nothing was attached, and the machine is up"):

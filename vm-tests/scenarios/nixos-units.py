@@ -47,8 +47,8 @@ with subtest("the replica starts with its credentials, and its kernel helps"):
     ask = f"electrode client {CONFIG} --deadline 60"
     machine.succeed(f"{ask} --client-key-file /run/keys/bench put greeting hello", timeout=30)
     machine.fail(f"electrode client {CONFIG} --deadline 5 get greeting 2>&1", timeout=30)
-    said = machine.succeed(f"electrode status {CONFIG} --json --timeout-ms 3000", timeout=20)
-    accelerated = json.loads(said)["replicas"][0]["accelerated"]
+    said = wait_loaded(machine)
+    accelerated = said[0]["accelerated"]
     assert accelerated["interface"] == "eth0" and accelerated["xdp"] == "native", said
     assert accelerated["tc"] in ("tcx", "clsact"), said
 

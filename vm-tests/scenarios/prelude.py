@@ -4,6 +4,8 @@ import json
 import shlex
 
 CONFIG = "--config /etc/electrode/config.txt"
+# The timeout for building and verifying the programs. Under emulation that takes minutes.
+LOADING = 180
 
 
 def reports():
@@ -26,6 +28,22 @@ def wait_for(what, holds, timeout=30):
     except Exception as error:
         raise Exception(f"{what}: {json.dumps(latest)[:6000]}") from error
     return latest[0]
+
+
+def wait_loaded(where: object, config: str = CONFIG) -> list[dict]:
+    """Waits until all replicas reply to `where` and none is loading its programs; returns their reports."""
+    latest: list[dict] = []
+
+    def try_once(_last: bool) -> bool:
+        _, said = where.execute(f"electrode status {config} --json --timeout-ms 3000")
+        latest[:] = json.loads(said)["replicas"]
+        return all(report["reachable"] and report["accelerated"].get("phase") != "loading" for report in latest)
+
+    try:
+        retry(try_once, LOADING)
+    except Exception as error:
+        raise Exception(f"still loading: {json.dumps(latest)[:6000]}") from error
+    return latest
 
 
 def normal(report):
@@ -71,6 +89,7 @@ def start_group(accelerated=True):
         replica.wait_for_unit("electrode.service")
     wait_for("a new group", lambda all_reports: all(normal(report) for report in all_reports))
     put("first", "1")
+    wait_loaded(client)
     if accelerated:
         wait_for("every kernel helps", lambda all_reports: all(armed(report) for report in all_reports))
     return replicas
@@ -79,7 +98,7 @@ def start_group(accelerated=True):
 def begin_anew(command):
     """Stops every replica, forgets what all of them know, and has each run a command that starts its service."""
     replicas = [machine for machine in machines if machine.name.startswith("replica")]
-    # A replica that is still loading its programs ends at once only if it is killed.
+    # A replica that is stopped normally would wait until others have its state.
     for replica in replicas:
         replica.execute("systemctl kill --signal=KILL electrode")
     for replica in replicas:

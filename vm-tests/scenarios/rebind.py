@@ -5,7 +5,7 @@ index = (primary_of(reports()) + 1) % 3
 backup = replicas[index]
 first = reports()[index]["pid"]
 backup.succeed("electrode-options --http 127.0.0.1:9100", timeout=60)
-back = wait_for("it is back", lambda all_reports: armed(all_reports[index]) and all_reports[index]["pid"] != first)
+back = wait_for("it is back", lambda all_reports: armed(all_reports[index]) and all_reports[index]["pid"] != first, LOADING)
 pid = back[index]["pid"]
 device = backup.succeed("basename $(readlink /sys/class/net/eth1/device)").strip()
 address = backup.succeed("ip -4 -brief addr show dev eth1").split()[2]

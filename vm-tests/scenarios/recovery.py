@@ -19,7 +19,7 @@ with subtest("it recovers what it missed"):
     wait_for("all replicas agree", agree)
 
 with subtest("its kernel stores again"):
-    wait_for("every kernel helps", lambda all_reports: all(armed(report) for report in all_reports))
+    wait_for("every kernel helps", lambda all_reports: all(armed(report) for report in all_reports), LOADING)
     before = stored(reports()[backup])
     for number in range(5):
         put(f"again-{number}", str(number))

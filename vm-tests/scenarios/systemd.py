@@ -39,9 +39,7 @@ with subtest("a configured one becomes ready, and its line says what it is"):
     machine.succeed("systemctl reset-failed electrode && systemctl start electrode", timeout=30)
     wait_active()
     machine.wait_until_succeeds("systemctl show -p StatusText --value electrode | grep -x 'normal in view 0.*, primary'", timeout=10)
-    said = json.loads(
-        machine.succeed("electrode status --config /etc/electrode/config.txt --json --timeout-ms 3000")
-    )["replicas"][0]
+    [said] = wait_loaded(machine)
     assert said["accelerated"]["xdp"] == "native", said["accelerated"]
     machine.succeed("ip -details link show dev eth1 | grep -q xdp")
 

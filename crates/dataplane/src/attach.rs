@@ -3,6 +3,7 @@
 
 use std::io;
 use std::thread;
+use std::time::Duration;
 
 use aya::maps::{Map, MapData, PerCpuArray, ProgramArray, RingBuf};
 use aya::programs::links::{FdLink, Link};
@@ -109,6 +110,31 @@ pub enum AttachError {
 /// megabytes that take long, and our objects don't refer to it.
 pub(crate) fn with_maps(object: &[u8]) -> Result<Ebpf, EbpfError> {
     EbpfLoader::new().btf(None).load(object)
+}
+
+/// Loads a program of a few instructions in place of the one with this name. It has the newest
+/// instruction that the real programs use.
+pub(crate) fn check_kernel(name: &'static str) -> Result<(), AttachError> {
+    let mut ebpf = with_maps(&probe::minimal().map_err(AttachError::Build)?).map_err(from_ebpf)?;
+    ebpf.programs_mut()
+        .try_for_each(|(_, program)| load(name, program))
+}
+
+/// Fails if the interface has an XDP program. That of a replica gets a second to disappear: the
+/// kernel releases a killed process's state directory and its links in any order.
+pub(crate) fn check_vacant(interface: &str) -> Result<(), AttachError> {
+    for _ in 0..20 {
+        if crate::link::Link::named(interface)?.xdp.is_none() {
+            return Ok(());
+        }
+        match occupied(interface.to_owned()) {
+            AttachError::Occupied { program, .. }
+                if program.is_replica() || program == Foreign::unknown() => {}
+            error => return Err(error),
+        }
+        thread::sleep(Duration::from_millis(50));
+    }
+    Err(occupied(interface.to_owned()))
 }
 
 /// The loaded object and its links. Dropping it detaches the programs.

@@ -28,7 +28,7 @@ pub use attach::AttachError;
 use attach::Loaded;
 pub use electrode_fastpath::programs::Programs;
 use link::Link;
-pub use link::{Obstacle, interface_with};
+pub use link::{Obstacle, interface_mtu, interface_with};
 pub use memory::{Image, Maps};
 use neighbours::{Changed, Mac, Neighbours};
 pub use rights::missing_capabilities;
@@ -130,11 +130,37 @@ impl Dataplane {
     /// The kernel, the capabilities or the interface don't allow it; the error says which, and what
     /// to do.
     pub fn attach(options: &Options) -> Result<Dataplane, AttachError> {
-        Dataplane::start(options, &built()?, true)
+        let mut dataplane = Dataplane::load(options)?;
+        dataplane.attach_loaded()?;
+        dataplane
+            .take_turns_here()
+            .map_err(|error| AttachError::Maps(error.to_string()))?;
+        Ok(dataplane)
     }
 
-    /// Loads the programs without attaching them anywhere: for `doctor` and for tests, which run
-    /// them by [`Runner::run`].
+    /// Finds, within milliseconds and without attaching anything, most reasons for which
+    /// [`Dataplane::attach`] would fail: missing capabilities, a denied system call, an old kernel, no
+    /// JIT compiler.
+    ///
+    /// # Errors
+    /// As [`Dataplane::attach`].
+    pub fn check_kernel(programs: Programs) -> Result<(), AttachError> {
+        programs.names().next().map_or(Ok(()), attach::check_kernel)
+    }
+
+    /// Checks that the interface has no XDP program in the way of these programs.
+    ///
+    /// # Errors
+    /// [`AttachError::Occupied`].
+    pub fn check_vacant(interface: &str, programs: Programs) -> Result<(), AttachError> {
+        match programs.prepare || programs.prepare_ok {
+            true => attach::check_vacant(interface),
+            false => Ok(()),
+        }
+    }
+
+    /// Builds and loads the programs, which takes a second or more, without attaching them.
+    /// [`Dataplane::attach_loaded`] attaches them; tests run them by [`Runner::run`].
     ///
     /// # Errors
     /// As [`Dataplane::attach`].
@@ -148,13 +174,9 @@ impl Dataplane {
     /// # Errors
     /// As [`Dataplane::attach`], and for an object without these programs and maps.
     pub fn load_object(options: &Options, object: &[u8]) -> Result<Dataplane, AttachError> {
-        Dataplane::start(options, object, false)
-    }
-
-    fn start(options: &Options, object: &[u8], attach: bool) -> Result<Dataplane, AttachError> {
-        let interface = neighbours::interface_index(&options.interface)
-            .ok_or_else(|| AttachError::NoInterface(options.interface.clone()))?;
         let mut loaded = Loaded::load(options.programs, object)?;
+        // After the load, during which the interface may have changed.
+        let link = Link::named(&options.interface)?;
         let maps = loaded.maps()?;
         let peers = peers(&options.replicas);
         let identity = Identity {
@@ -167,33 +189,20 @@ impl Dataplane {
             count: options.programs.prepare_ok,
             starved: options.starved,
         };
-        let mut neighbours = Neighbours::new(
-            interface,
+        let neighbours = Neighbours::new(
+            link.index,
             options.replicas.iter().map(SocketAddr::ip).collect(),
         )
         .map_err(AttachError::Neighbours)?;
         let ring = loaded.ring()?;
         let counters = loaded.counters()?;
         let host = Host::new(maps, identity);
-        let mut attachment = Attachment {
+        let attachment = Attachment {
             interface: options.interface.clone(),
-            mtu: 0,
+            mtu: link.mtu,
             xdp: Hook::Off,
             tc: Hook::Off,
         };
-        if attach {
-            if let Err(error) = host.memory().take_turns_here() {
-                tracing::warn!(%error, "a dying process may be taken for a starved one for a while");
-            }
-            loaded.attach_xdp(interface, options.allow_generic, &mut attachment)?;
-            loaded.attach_tc(&mut attachment)?;
-        }
-        let link = neighbours
-            .link(interface)
-            .map_err(AttachError::Neighbours)?;
-        let link = link.ok_or_else(|| AttachError::NoInterface(options.interface.clone()))?;
-        let link = Link::from(&link);
-        attachment.mtu = link.mtu;
         let own = options.replicas.get(options.members.own().index());
         let mut dataplane = Dataplane {
             host,
@@ -204,7 +213,7 @@ impl Dataplane {
             link: Some(link),
             refused: None,
             address: own.map(SocketAddr::ip),
-            attaches: attach,
+            attaches: false,
             allow_generic: options.allow_generic,
             members: options.members,
             macs: vec![None; PEERS],
@@ -213,8 +222,27 @@ impl Dataplane {
             loaded: Arc::new(loaded),
         };
         dataplane.write_targets(true);
-        dataplane.refresh_neighbours();
         Ok(dataplane)
+    }
+
+    /// Attaches the loaded programs, fenced. Any thread may call it; the one that takes turns then
+    /// calls [`Dataplane::take_turns_here`].
+    ///
+    /// # Errors
+    /// As [`Dataplane::attach`].
+    ///
+    /// # Panics
+    /// The programs have a [`Runner`].
+    pub fn attach_loaded(&mut self) -> Result<(), AttachError> {
+        let loaded = Arc::get_mut(&mut self.loaded).expect("attached programs have no runner");
+        let index = Link::named(&self.attachment.interface)?.index;
+        loaded.attach_xdp(index, self.allow_generic, &mut self.attachment)?;
+        loaded.attach_tc(&mut self.attachment)?;
+        self.attaches = true;
+        // The notice of this very attachment must not cause another one.
+        self.link = Some(Link::named(&self.attachment.interface)?);
+        self.refresh_neighbours();
+        Ok(())
     }
 
     /// Attaches `broadcast` again, since other software may have removed it.

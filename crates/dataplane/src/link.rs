@@ -8,7 +8,7 @@ use std::sync::Arc;
 use netlink_packet_route::link::{LinkAttribute, LinkFlags, LinkMessage, LinkXdp};
 use nix::ifaddrs::getifaddrs;
 
-use crate::neighbours::{interface_index, interface_name};
+use crate::neighbours::{Neighbours, interface_index, interface_name};
 use crate::{AttachError, Dataplane, Hook};
 
 /// The properties of an interface that matter to attached programs.
@@ -21,6 +21,17 @@ pub(crate) struct Link {
     running: bool,
     /// The id of its XDP program, native or generic.
     pub(crate) xdp: Option<u32>,
+}
+
+impl Link {
+    /// Asks the kernel about the interface with this name.
+    pub(crate) fn named(name: &str) -> Result<Link, AttachError> {
+        let missing = || AttachError::NoInterface(name.to_owned());
+        let index = interface_index(name).ok_or_else(missing)?;
+        let link = Neighbours::new(index, Vec::new()).and_then(|mut netlink| netlink.link(index));
+        let link = link.map_err(AttachError::Neighbours)?;
+        link.as_ref().map(Link::from).ok_or_else(missing)
+    }
 }
 
 impl From<&LinkMessage> for Link {
@@ -156,6 +167,14 @@ impl Dataplane {
             None => Ok(None),
         }
     }
+}
+
+/// The MTU of the interface with this name.
+///
+/// # Errors
+/// There is no such interface, or netlink is denied.
+pub fn interface_mtu(name: &str) -> Result<u32, AttachError> {
+    Link::named(name).map(|link| link.mtu)
 }
 
 /// The name of the interface that has this address; `None` if there is none.

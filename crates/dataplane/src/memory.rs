@@ -17,6 +17,9 @@ pub(crate) struct Pages {
     length: NonZeroUsize,
 }
 
+// SAFETY: the mapping belongs to the process, not to a thread, and all accesses are atomic.
+unsafe impl Send for Pages {}
+
 impl Pages {
     /// Maps `length` bytes of a map from `offset` on.
     ///

@@ -99,12 +99,7 @@ const PROBES: &[Probe] = &[
         "64-bit atomic compare-and-exchange",
         "prepare, prepare_ok",
         None,
-        |a| {
-            a.st_dw(Reg::R10, -8, 0)
-                .mov64_imm(Reg::R0, 0)
-                .mov64_imm(Reg::R1, 1);
-            a.cmpxchg64(Reg::R10, -8, Reg::R1);
-        },
+        exchange,
     ),
     xdp_probe(
         "bounded loop",
@@ -210,6 +205,13 @@ const fn tc_probe(name: &'static str, code: fn(&mut Assembler)) -> Probe {
     }
 }
 
+fn exchange(a: &mut Assembler) {
+    a.st_dw(Reg::R10, -8, 0)
+        .mov64_imm(Reg::R0, 0)
+        .mov64_imm(Reg::R1, 1);
+    a.cmpxchg64(Reg::R10, -8, Reg::R1);
+}
+
 fn look_up(a: &mut Assembler) {
     a.st_w(Reg::R10, -4, 0).load_map(Reg::R1, MAP);
     a.mov64(Reg::R2, Reg::R10)
@@ -260,8 +262,17 @@ enum Refusal {
 /// The name of a probe's program.
 const PROGRAM: &str = "probe";
 
-/// Loads a program that runs `code` and passes the packet on.
-fn load(kind: ProgramKind, maps: Vec<MapDef>, code: fn(&mut Assembler)) -> Result<Ebpf, Refusal> {
+/// An object with one tiny XDP program that needs Linux 5.12 or later.
+pub(crate) fn minimal() -> Result<Vec<u8>, String> {
+    object(ProgramKind::Xdp, Vec::new(), exchange)
+}
+
+/// An object with a program that runs `code` and passes the packet on.
+fn object(
+    kind: ProgramKind,
+    maps: Vec<MapDef>,
+    code: fn(&mut Assembler),
+) -> Result<Vec<u8>, String> {
     let mut a = Assembler::new(PROGRAM);
     code(&mut a);
     let verdict = if kind == ProgramKind::Classifier {
@@ -270,13 +281,16 @@ fn load(kind: ProgramKind, maps: Vec<MapDef>, code: fn(&mut Assembler)) -> Resul
         XDP_PASS
     };
     a.mov64_imm(Reg::R0, verdict).exit();
-    let main = a
-        .finish()
-        .map_err(|error| Refusal::Because(error.to_string()))?;
+    let main = a.finish().map_err(|error| error.to_string())?;
     let program = Program::new(kind, main).with_maps(maps);
     // The licence of the real programs, since some helpers require it.
     let object = Object::new("Dual MIT/GPL").program(program).to_elf();
-    let object = object.map_err(|error| Refusal::Because(error.to_string()))?;
+    object.map_err(|error| error.to_string())
+}
+
+/// Loads the program of such an [`object`].
+fn load(kind: ProgramKind, maps: Vec<MapDef>, code: fn(&mut Assembler)) -> Result<Ebpf, Refusal> {
+    let object = object(kind, maps, code).map_err(Refusal::Because)?;
     let mut ebpf = with_maps(&object).map_err(|error| from_ebpf(&error))?;
     let program = ebpf.program_mut(PROGRAM).ok_or(Refusal::Forbidden)?;
     match kind {

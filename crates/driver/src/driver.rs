@@ -218,6 +218,7 @@ impl<S: StateMachine> Driver<S> {
             // The clock is read after the datagrams: a lease is judged by a time at which a read
             // had arrived for sure.
             self.now = system.now();
+            self.adopt_fast_path(system)?;
             self.look_at_copies(system);
             self.look_at_answers(system);
             self.door.set_now(self.now);

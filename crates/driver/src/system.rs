@@ -119,8 +119,8 @@ pub trait Kernel: Fallible {
     /// The memory that the fast path's programs share with user space.
     type Memory: Memory;
 
-    /// User space's half of the fast path, if there is one. That doesn't change while the driver
-    /// lives.
+    /// User space's half of the fast path, if there is one. It may arrive, fenced, between two
+    /// turns, and then stays. The driver brings its group, members and keys up to date.
     fn host(&mut self) -> Option<&mut Host<Self::Memory>>;
     /// From now on copies go to the other replicas that `door` names.
     fn reach(&mut self, door: &Door);

@@ -47,10 +47,10 @@ impl Running {
         let (started, starts) = mpsc::sync_channel(1);
         let name = format!("replica {}", options.index);
         let thread = thread::Builder::new().name(name).spawn(move || {
-            let process = Process::new(options, machine)?;
-            // Sending fails only if the caller no longer waits, and then it doesn't matter.
-            let _ = started.send(());
-            process.run()
+            Process::new(options, machine)?.run_notifying(|| {
+                // Sending fails only if the caller no longer waits, and then it doesn't matter.
+                let _ = started.send(());
+            })
         });
         let mut running = Running {
             stop,

@@ -1,21 +1,21 @@
-//! The kernel's part as the driver sees it: attached or off, and if off, why.
+//! The kernel's part as the driver sees it: loading, attached or off, and if off, why.
 
 mod ingress;
+mod loading;
 
 use std::net::SocketAddr;
+use std::os::fd::{AsFd, BorrowedFd};
 
-use electrode_dataplane::{
-    self as dataplane, AttachError, Attachment, Counter, Dataplane, Hook, Obstacle, Programs,
-};
+use electrode_dataplane::{Attachment, Counter, Dataplane, Hook, Obstacle};
 use electrode_driver::Taken;
-use electrode_vr::{Durability, GroupId, Members, Time};
+use electrode_vr::{Members, Time};
 
 use crate::clock::MS;
 use crate::error::RunError;
-use crate::interface;
 use crate::options::{Accelerate, Options};
 use crate::status::Accelerated;
 use ingress::Ingress;
+use loading::{Attached, Loading, Plan};
 
 /// How often the programs' counters are compared with the socket's messages, in nanoseconds.
 const LOOK: u64 = 250 * MS;
@@ -26,8 +26,22 @@ const NEIGHBOURS: u64 = 1000 * MS;
 /// The programs take no larger packet, in bytes.
 const FULL_MTU: u32 = 1500;
 
+/// How far the programs have come.
+enum Phase {
+    /// None are wanted.
+    Off,
+    /// The rest of the replica is still starting.
+    Planned(Plan),
+    Loading(Loading),
+    Attached,
+    Failed,
+}
+
 /// The attached programs, if any.
 pub(crate) struct FastPath {
+    phase: Phase,
+    /// Whether a failure to attach ends the replica.
+    required: bool,
     pub(crate) dataplane: Option<Dataplane>,
     why_off: Option<String>,
     /// Why the kernel makes no copies just now though its program is attached.
@@ -49,40 +63,108 @@ pub(crate) struct FastPath {
 }
 
 impl FastPath {
-    /// Attaches what the options ask for, for a replica of this group.
-    pub(crate) fn open(
-        options: &Options,
-        members: Members,
-        group: GroupId,
-    ) -> Result<FastPath, RunError> {
-        let (mut dataplane, why_off) = match options.accelerate {
-            Accelerate::None => (None, Some("--accelerate none".to_owned())),
-            Accelerate::Only(programs) => (Some(attach(options, members, programs)?), None),
-            Accelerate::Auto => as_much_as_possible(options, members),
-        };
-        if let Some(dataplane) = &mut dataplane {
-            dataplane.host_mut().set_group(group.0);
-        }
+    /// Decides what to load, and makes the checks that take no time. It loads nothing yet.
+    pub(crate) fn plan(options: &Options, members: Members) -> Result<FastPath, RunError> {
         let own = options.replicas[options.index.index()];
-        let mtu = dataplane
-            .as_ref()
-            .map_or(FULL_MTU, |it| it.attachment().mtu);
         let mut fast_path = FastPath {
-            dataplane,
-            why_off,
+            phase: Phase::Off,
+            required: matches!(options.accelerate, Accelerate::Only(_)),
+            dataplane: None,
+            why_off: Some("--accelerate none".to_owned()),
             no_copies: None,
             no_answers: None,
             ingress: Ingress::default(),
             told: None,
             changed: false,
             own,
-            first_mtu: mtu.min(FULL_MTU),
-            payload: payload(mtu, own),
+            first_mtu: FULL_MTU,
+            payload: payload(FULL_MTU, own),
             next_look: Time(0),
             next_neighbours: Time(0),
         };
-        fast_path.tell_changes();
+        match Plan::of(options, members) {
+            Ok(None) => {}
+            Ok(Some(plan)) => {
+                fast_path.first_mtu = plan.mtu.min(FULL_MTU);
+                fast_path.payload = payload(plan.mtu, own);
+                fast_path.phase = Phase::Planned(plan);
+            }
+            Err(error) => fast_path.fail(error)?,
+        }
         Ok(fast_path)
+    }
+
+    /// Starts to load and attach the planned programs. Attaching resets some links, so this comes
+    /// after everything else that can fail at a start.
+    pub(crate) fn start(&mut self) -> Result<(), RunError> {
+        let Phase::Planned(plan) = &self.phase else {
+            return Ok(());
+        };
+        let why = format!(
+            "loading the programs for {}; serving in user space meanwhile",
+            plan.interface()
+        );
+        match Loading::start(plan.clone()) {
+            Ok(loading) => {
+                tracing::info!("{why}");
+                (self.phase, self.why_off) = (Phase::Loading(loading), Some(why));
+                Ok(())
+            }
+            Err(error) => self.fail(RunError::system("starting a thread for the fast path")(
+                error,
+            )),
+        }
+    }
+
+    /// While the programs are loading: readable when [`FastPath::finish_loading`] is due.
+    pub(crate) fn loading(&self) -> Option<BorrowedFd<'_>> {
+        match &self.phase {
+            Phase::Loading(loading) => Some(loading.as_fd()),
+            _ => None,
+        }
+    }
+
+    /// Whether the replica can still end for lack of its programs.
+    pub(crate) fn may_fail(&self) -> bool {
+        self.required && self.loading().is_some()
+    }
+
+    /// Takes the result of the load, on the thread that runs the event loop.
+    pub(crate) fn finish_loading(&mut self) -> Result<(), RunError> {
+        let Phase::Loading(loading) = &self.phase else {
+            return Ok(());
+        };
+        let Attached { dataplane, partial } = match loading.take() {
+            None => return Ok(()),
+            Some(Err(error)) => return self.fail(error),
+            Some(Ok(attached)) => attached,
+        };
+        if let Err(error) = dataplane.take_turns_here() {
+            tracing::warn!(%error, "a dying process may be taken for a starved one for a while");
+        }
+        (self.phase, self.dataplane, self.why_off) = (Phase::Attached, Some(dataplane), partial);
+        // The programs couldn't have seen the messages so far.
+        self.ingress = Ingress::default();
+        self.tell_changes();
+        Ok(())
+    }
+
+    /// Attaches nothing any more: the replica is stopping.
+    pub(crate) fn cancel_loading(&mut self) {
+        if self.loading().is_some() {
+            self.phase = Phase::Off;
+            self.why_off = Some("the replica is stopping".to_owned());
+        }
+    }
+
+    /// Continues in user space, or returns the error if the programs are required.
+    fn fail(&mut self, error: RunError) -> Result<(), RunError> {
+        if self.required {
+            return Err(error);
+        }
+        tracing::warn!("running in user space: {error}");
+        (self.phase, self.why_off) = (Phase::Failed, Some(error.to_string()));
+        Ok(())
     }
 
     /// When [`FastPath::look`] is due.
@@ -266,7 +348,14 @@ impl FastPath {
             tc: Hook::Off,
         };
         let (attachment, why) = self.running().unwrap_or((off, None));
+        let phase = match self.phase {
+            Phase::Off => "off",
+            Phase::Planned(_) | Phase::Loading(_) => "loading",
+            Phase::Attached => "attached",
+            Phase::Failed => "failed",
+        };
         Accelerated {
+            phase: phase.to_owned(),
             xdp: hook(attachment.xdp).to_owned(),
             tc: match &self.no_copies {
                 None => hook(attachment.tc).to_owned(),
@@ -280,56 +369,6 @@ impl FastPath {
                 .or_else(|| self.no_answers.clone()),
         }
     }
-}
-
-/// Attaches all programs. Where other software has XDP, `broadcast` works alone, but not beside
-/// another replica's `broadcast`. The second value is the reason for less than all.
-fn as_much_as_possible(options: &Options, members: Members) -> (Option<Dataplane>, Option<String>) {
-    let error = match attach(options, members, Programs::ALL) {
-        Ok(dataplane) => return (Some(dataplane), None),
-        Err(error) => error,
-    };
-    let broadcast = Programs {
-        broadcast: true,
-        ..Programs::default()
-    };
-    if let RunError::Attach(AttachError::Occupied { program, .. }) = &error
-        && !program.is_replica()
-        && let Ok(dataplane) = attach(options, members, broadcast)
-    {
-        let why = format!("`broadcast` alone: {error}");
-        tracing::warn!("{why}");
-        return (Some(dataplane), Some(why));
-    }
-    tracing::warn!("running in user space: {error}");
-    (None, Some(error.to_string()))
-}
-
-fn attach(options: &Options, members: Members, programs: Programs) -> Result<Dataplane, RunError> {
-    let own = options.index.index();
-    let interface = match &options.interface {
-        Some(name) => name.clone(),
-        None => interface::find(own, &options.replicas)?,
-    };
-    let dataplane = Dataplane::attach(&dataplane::Options {
-        interface,
-        programs,
-        answer: options.durability == Durability::Memory,
-        starved: options.timing.starved,
-        allow_generic: true,
-        members,
-        replicas: options.replicas.clone(),
-        key: options.keys.own.0,
-        other_key: options.keys.other.map(|key| key.0),
-    })?;
-    let attachment = dataplane.attachment();
-    if attachment.xdp == Hook::Generic {
-        tracing::warn!(
-            "{0} has only generic XDP, which saves less; `electrode doctor --interface {0}` tells why",
-            attachment.interface
-        );
-    }
-    Ok(dataplane)
 }
 
 fn hook(hook: Hook) -> &'static str {

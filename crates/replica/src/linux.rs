@@ -67,11 +67,17 @@ impl Linux {
             (self.outgoing.socket.as_fd(), Source::Socket),
             (self.keeper.as_fd(), Source::Promise),
         ];
+        sources.extend(self.journal.as_ref().map(|it| (it.as_fd(), Source::Disk)));
+        sources
+    }
+
+    /// What wakes it for the fast path, in its present phase.
+    pub(crate) fn fast_path_sources(&self) -> Vec<(BorrowedFd<'_>, Source)> {
+        let mut sources = Vec::from_iter(self.fast_path.loading().map(|it| (it, Source::Loaded)));
         if let Some(dataplane) = &self.fast_path.dataplane {
             sources.push((dataplane.ring(), Source::Ring));
             sources.push((dataplane.netlink(), Source::Netlink));
         }
-        sources.extend(self.journal.as_ref().map(|it| (it.as_fd(), Source::Disk)));
         sources
     }
 }

@@ -72,7 +72,7 @@ pub struct Process<'m> {
 
 impl<'m> Process<'m> {
     /// Gets the replica's resources from the system, in the order in which a mistake does the least
-    /// harm.
+    /// harm. The fast path comes last: [`Process::run`] loads it in the background.
     ///
     /// # Errors
     /// The replica can't start.
@@ -126,10 +126,9 @@ impl<'m> Process<'m> {
         let secret = clock::secret().map_err(RunError::system("reading /dev/urandom"))?;
         let mut door = Door::new(index, options.keys, secret, &epoch, start);
         door.set_client_keys(client_keys);
-        let fast_path = FastPath::open(&options, members, door.group())?;
-
         let background = Background::new().map_err(RunError::system("making an eventfd"))?;
         let questions = serve_metrics(options.metrics, &background)?;
+        let fast_path = FastPath::plan(&options, members)?;
 
         tracing::info!("replica {index} of {replicas} at {address}, app {app}, {start:?}");
         let now = clock::now();
@@ -196,10 +195,34 @@ impl<'m> Process<'m> {
     ///
     /// # Panics
     /// A broken invariant of the protocol core panics, as a state machine may.
-    pub fn run(mut self) -> Result<(), RunError> {
+    pub fn run(self) -> Result<(), RunError> {
+        self.run_notifying(|| {})
+    }
+
+    /// As [`Process::run`]. It calls `started` once the fast path is no longer loading, or when the
+    /// replica ends before that, unless it ends because required programs can't be attached.
+    ///
+    /// # Errors
+    /// As [`Process::run`].
+    pub fn run_notifying(mut self, started: impl FnOnce()) -> Result<(), RunError> {
+        self.linux.fast_path.start()?;
+        self.watch_fast_path()?;
+        let mut started = Some(started);
+        let mut notify = || started.take().map_or((), |started| started());
+        let ended = self.serve(&mut notify);
+        if !matches!(ended, Err(RunError::Attach(_))) {
+            notify();
+        }
+        ended
+    }
+
+    fn serve(&mut self, notify: &mut dyn FnMut()) -> Result<(), RunError> {
         self.background.poll();
         self.turn(Ready::default())?;
         loop {
+            if self.linux.fast_path.loading().is_none() {
+                notify();
+            }
             let ready = self.sleep()?;
             if ready.has(Source::Stop) && self.told_by_handle()? {
                 return Ok(());
@@ -212,6 +235,11 @@ impl<'m> Process<'m> {
                 return Ok(());
             }
         }
+    }
+
+    fn watch_fast_path(&self) -> Result<(), RunError> {
+        let watched = self.reactor.watch(&self.linux.fast_path_sources());
+        watched.map_err(RunError::system("adding to an epoll"))
     }
 
     /// The handle was used; true when this replica is to end at once.
@@ -286,6 +314,7 @@ impl<'m> Process<'m> {
         tracing::info!("told to stop; told again, this replica leaves at once");
         let now = clock::now();
         self.linux.supervisor.stopping(now);
+        self.linux.fast_path.cancel_loading();
         let door = self.driver.door();
         let others = door.others().iter();
         let others = others.map(|other| door.addresses()[other.index()]);
@@ -342,6 +371,10 @@ impl<'m> Process<'m> {
     }
 
     fn turn(&mut self, ready: Ready) -> Result<(), RunError> {
+        if ready.has(Source::Loaded) {
+            self.linux.fast_path.finish_loading()?;
+            self.watch_fast_path()?;
+        }
         if ready.has(Source::Promise) {
             self.linux.keeper.silence();
         }
@@ -382,8 +415,13 @@ impl<'m> Process<'m> {
             {
                 saved::forget(&directory);
             }
-            self.coming
-                .tell(now, status, silent, &mut self.linux.supervisor);
+            let supervisor = &mut self.linux.supervisor;
+            // A rolling restart proceeds at READY, so a replica that may still fail isn't ready.
+            if self.linux.fast_path.may_fail() {
+                self.coming.postpone(now, supervisor);
+            } else {
+                self.coming.tell(now, status, silent, supervisor);
+            }
             if matches!(status, Status::Starting | Status::Recovering) {
                 self.moving.look(now, self.driver.door().keys().own);
             }
@@ -436,7 +474,8 @@ fn config(options: &Options, epoch: Arc<Epoch>, fast_path: &FastPath, app: &str)
             batch_bytes: options.limits.batch_bytes.min(packet),
             ..options.limits.clone()
         },
-        fast_path: fast_path.dataplane.is_some(),
+        // It arrives later.
+        fast_path: false,
         lease_reads: options.read_leases,
         durability: options.durability,
         terms: Some(terms),

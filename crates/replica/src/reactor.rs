@@ -32,6 +32,8 @@ pub(crate) enum Source {
     Disk = 64,
     /// The promise.
     Promise = 128,
+    /// The fast path is attached, or has failed to load.
+    Loaded = 256,
 }
 
 /// The sources that are readable.
@@ -53,15 +55,21 @@ pub(crate) struct Reactor {
 impl Reactor {
     /// Watches these sources. They have to stay open as long as the reactor.
     pub(crate) fn watching(sources: &[(BorrowedFd<'_>, Source)]) -> io::Result<Reactor> {
-        let epoll = epoll::create(CreateFlags::CLOEXEC)?;
+        let reactor = Reactor {
+            epoll: epoll::create(CreateFlags::CLOEXEC)?,
+            events: Vec::with_capacity(16),
+        };
+        reactor.watch(sources)?;
+        Ok(reactor)
+    }
+
+    /// Watches these sources too, until they are closed.
+    pub(crate) fn watch(&self, sources: &[(BorrowedFd<'_>, Source)]) -> io::Result<()> {
         for (fd, source) in sources {
             let data = EventData::new_u64(*source as u64);
-            epoll::add(&epoll, fd, data, EventFlags::IN)?;
+            epoll::add(&self.epoll, fd, data, EventFlags::IN)?;
         }
-        Ok(Reactor {
-            epoll,
-            events: Vec::with_capacity(8),
-        })
+        Ok(())
     }
 
     /// Waits at most `nanoseconds` (`None`: for ever) and returns the readable sources.

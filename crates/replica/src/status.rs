@@ -102,6 +102,11 @@ fn voter() -> String {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Accelerated {
+    /// `off` (not wanted), `loading` (the replica serves in user space meanwhile), `attached` (the
+    /// other fields say how the programs run now) or `failed` (`why` has the reason). Empty from
+    /// releases before 0.2.0.
+    #[serde(default)]
+    pub phase: String,
     /// `native`, `generic` or `off`: how the XDP programs run.
     pub xdp: String,
     /// `tcx`, `clsact` or `off`: how the TC program runs.

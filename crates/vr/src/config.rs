@@ -18,7 +18,8 @@ pub struct Config {
     pub timing: Timing,
     /// Bounds.
     pub limits: Limits,
-    /// Whether there is a fast path. Without one no [`crate::Effect::FastPath`] is ever given.
+    /// Whether there is a fast path. Without one no [`crate::Effect::FastPath`] is given, until
+    /// [`crate::FastPathEvent::Attached`].
     pub fast_path: bool,
     /// Whether this replica, as a primary, answers reads from its own state while its lease holds
     /// (rule 15).

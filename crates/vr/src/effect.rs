@@ -75,6 +75,8 @@ pub enum Input {
 /// A report of the fast path.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FastPathEvent {
+    /// A replica that started without a fast path has one from now on. It is fenced.
+    Attached,
     /// The kernel stored (and acknowledged) this Prepare; delivered in the order of the log.
     Stored(Prepare),
     /// Answers [`FastPathCommand::Fence`], after every record up to `last_op` was delivered as

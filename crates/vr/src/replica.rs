@@ -557,6 +557,7 @@ impl<S: StateMachine> Replica<S> {
 
     fn on_fast_path(&mut self, event: FastPathEvent) {
         match event {
+            FastPathEvent::Attached => self.on_attached(),
             FastPathEvent::Stored(prepare) => self.on_stored(prepare),
             FastPathEvent::Fenced { last_op } => self.on_fenced(last_op),
             FastPathEvent::Claimed => self.on_claimed(),

@@ -151,6 +151,8 @@ pub struct Plan {
     /// Machines have wall clocks that differ, and that people set; otherwise
     /// there are none.
     pub(crate) wall_clocks: bool,
+    /// Replicas start in user space, and get their fast path later.
+    pub(crate) late_attach: bool,
     /// The group is upgraded to a release that knows one more operation, and clients use it.
     pub(crate) upgrade: bool,
     /// The highest level of operations that this replica knows.
@@ -323,6 +325,7 @@ impl Plan {
             starves: Random::new(seed ^ 0xa11e).chance(250),
             resigns_in_vain: Random::new(seed ^ 0x4e51).chance(300),
             wall_clocks: true,
+            late_attach: Random::new(seed ^ 0x22aa).chance(200),
             upgrade: Random::new(seed ^ 0x1e7e).chance(200),
             level: 0,
             changes: changes(seed, replicas, only_loss),
@@ -383,7 +386,7 @@ impl Plan {
     pub(crate) fn change_of_view(&self) -> u64 {
         let timing = &self.timing;
         let change = 6 * timing.view_change + 2 * timing.lease + 4 * timing.retry;
-        let learns = self.programs.iter().any(|programs| !programs.any());
+        let learns = self.late_attach || self.programs.iter().any(|programs| !programs.any());
         change + if learns { 4 * timing.starved } else { 0 }
     }
 

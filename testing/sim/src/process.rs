@@ -109,6 +109,8 @@ pub(crate) struct Equipment {
 pub(crate) struct Process {
     driver: Driver<Ledger>,
     pub(crate) equipment: Equipment,
+    /// A fast path that is still loading, and when it is ready.
+    loading: Option<(Time, FastPath<CardMemory>)>,
 }
 
 /// The content of a disk at a start.
@@ -186,12 +188,18 @@ impl Process {
             other: plan.other_key.map(Key),
         };
         let door = Door::new(id, keys, Secret(secret), &epoch, start);
-        let host = programs.any().then(|| {
+        let mut host = programs.any().then(|| {
             // In disk mode the ring's content isn't on disk.
             let answer = journal.is_none();
             let mut host = fast_path(plan, door.members(), door.addresses(), answer, &card);
             host.set_group(door.group().0);
             host
+        });
+        let loading = host.take_if(|_| plan.late_attach).map(|host| {
+            // From a sequence of its own, so that no other draw shifts.
+            let mut random = Random::new(entropy.0);
+            let longest = random.pick(&[20_000_000, 300_000_000, 3_000_000_000]);
+            (now.plus(random.below(longest)), host)
         });
         let config = Config {
             epoch,
@@ -220,6 +228,7 @@ impl Process {
         let driver = Driver::new(setup, now, entropy);
         Process {
             driver: driver.expect("what this replica wrote it can restore"),
+            loading,
             equipment: Equipment {
                 index,
                 layout: plan.layout,
@@ -239,6 +248,13 @@ impl Process {
                 limits: plan.limits.clone(),
                 ring_bytes: plan.ring_bytes,
             },
+        }
+    }
+
+    /// Hands the driver a fast path that is ready by now, or that is wanted at once.
+    pub(crate) fn finish_loading(&mut self, now: Time, at_once: bool) {
+        if let Some((_, host)) = self.loading.take_if(|(ready, _)| at_once || *ready <= now) {
+            self.equipment.host = Some(host);
         }
     }
 

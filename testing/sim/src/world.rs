@@ -687,6 +687,7 @@ impl World {
         let mut leaves = std::mem::take(&mut self.machines[node].leaves);
         let new_keys = std::mem::take(&mut self.machines[node].reads_keys);
         let mut keys = new_keys.then_some(self.machines[node].keys);
+        process.finish_loading(Time(local), self.calm);
         let mut ended = None;
         let mut rest = Rest::Again;
         for turn in 0..=TURNS {

@@ -76,7 +76,22 @@ impl<S: StateMachine> Driver<S> {
         Ok(())
     }
 
-    /// The kernel's part is fenced, and the next promise comes right after this.
+    /// Gives the core a fast path that has arrived since the last turn. Group, members and keys may
+    /// have changed while it was loading. The gate is open, so the core's view is durable.
+    pub(super) fn adopt_fast_path<Y: System<S>>(&mut self, system: &mut Y) -> Result<(), Y::Error> {
+        if self.core.has_fast_path() {
+            return Ok(());
+        }
+        let Some(host) = system.host() else {
+            return Ok(());
+        };
+        host.set_group(self.door.group().0);
+        host.set_members(self.door.members(), peers(self.door.addresses()));
+        self.set_keys(system, self.door.keys());
+        system.reach(&self.door);
+        self.step(system, Input::FastPath(FastPathEvent::Attached))
+    }
+
     /// From now on these are the group's keys. There were or are two of them while the group goes over
     /// from one key to the next.
     pub fn set_keys<Y: System<S>>(&mut self, system: &mut Y, keys: Keys) {
@@ -91,6 +106,7 @@ impl<S: StateMachine> Driver<S> {
         self.door.set_client_keys(keys);
     }
 
+    /// The kernel's part is fenced, and the next promise comes right after this.
     fn set_members<Y: System<S>>(&mut self, system: &mut Y, epoch: &Arc<Epoch>) {
         self.door.set_members(epoch);
         if let Some(host) = system.host() {

@@ -44,9 +44,9 @@ impl Coming {
         silent: bool,
         supervisor: &mut Supervisor,
     ) {
-        let Some(next) = self.next else {
+        if self.next.is_none() {
             return;
-        };
+        }
         let first = status == Status::Starting && now >= self.began.plus(FIRST);
         if (status == Status::Normal && !silent) || first {
             if first {
@@ -54,7 +54,14 @@ impl Coming {
             }
             supervisor.ready(now);
             self.next = None;
-        } else if now >= next {
+        } else {
+            self.postpone(now, supervisor);
+        }
+    }
+
+    /// Tells the service manager to wait longer, if that is due.
+    pub(super) fn postpone(&mut self, now: Time, supervisor: &mut Supervisor) {
+        if self.next.is_some_and(|next| now >= next) {
             supervisor.extend(now, EXTENSION_US);
             self.next = Some(now.plus(EVERY));
         }

@@ -87,6 +87,11 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
+    /// Returns to the configured timeout: only replicas without a fast path extend it.
+    pub(super) fn forget_jitter(&mut self) {
+        self.jitter = Jitter::default();
+    }
+
     /// When a backup has to look at its doubt again.
     pub(super) fn doubt_deadline(&self) -> Time {
         let due = self.view_change.suspect_at;

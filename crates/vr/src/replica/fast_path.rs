@@ -99,6 +99,29 @@ impl<S: StateMachine> Replica<S> {
         );
     }
 
+    /// Whether there is a fast path, armed or not.
+    #[must_use]
+    pub fn has_fast_path(&self) -> bool {
+        self.config.fast_path
+    }
+
+    /// Arms a fast path that arrives late, unless one that had been there from the start would be
+    /// fenced now. Then the step that ends the fence arms it (R6).
+    pub(super) fn on_attached(&mut self) {
+        if core::mem::replace(&mut self.config.fast_path, true) {
+            return;
+        }
+        self.forget_jitter();
+        let fenced = match self.status {
+            Status::Normal if self.is_primary() => self.primary.resigned.is_some(),
+            Status::Normal => self.over_soft_limit(),
+            Status::Starting | Status::ViewChange | Status::Recovering | Status::Removed => true,
+        };
+        if !fenced {
+            self.arm();
+        }
+    }
+
     /// Starts the kernel's part, if there is one.
     pub(super) fn arm(&mut self) {
         assert!(

@@ -6,8 +6,8 @@ use electrode_vr::message::{
     Bootstrap, GetState, Hello, Recovery, RecoveryResponse, StartViewChange,
 };
 use electrode_vr::{
-    Config, Effect, Epoch, FastPathCommand, FastPathEvent, LifeSign, Message, Nonce, OpNumber,
-    Promise, ReplicaId, Start, Terms, View,
+    Config, Effect, Epoch, FastPathCommand, FastPathEvent, Input, LifeSign, Message, Nonce,
+    OpNumber, Promise, ReplicaId, Start, Status, Terms, View,
 };
 
 use crate::support::*;
@@ -456,4 +456,47 @@ fn hello_is_answered_without_touching_the_kernel() {
         terms: Terms::default(),
     });
     assert_eq!(bench.hear(2, hello), [send(2, answer)]);
+}
+
+fn attach(bench: &mut Bench) -> Vec<Effect> {
+    bench.step(Input::FastPath(FastPathEvent::Attached))
+}
+
+#[test]
+fn a_late_fast_path_is_armed_at_the_end_of_a_backups_log() {
+    let mut bench = Bench::normal(config(3, 1));
+    bench.hear(0, by_socket(0, 1, 0, &["a", "b"]));
+    assert_eq!(attach(&mut bench), [arm(0, false, 2)]);
+    assert_eq!(attach(&mut bench), [], "it is armed once");
+    assert_eq!(bench.hear(0, by_socket(0, 3, 0, &["c"])), [claim(2, 3)]);
+}
+
+#[test]
+fn a_late_fast_path_opens_slots_for_prepares_that_were_in_flight() {
+    let mut bench = Bench::normal(config(3, 0));
+    bench.request(1, 1, "a");
+    let prepare = Effect::Broadcast(by_socket(0, 1, 0, &["a"]));
+    assert_eq!(bench.flush(), std::slice::from_ref(&prepare));
+    assert_eq!(attach(&mut bench), [arm(0, true, 1)]);
+    assert_eq!(bench.tick_after(10), [open_slot(1, 0), prepare]);
+}
+
+#[test]
+fn r3_a_late_fast_path_stays_fenced_until_the_replica_is_normal() {
+    let mut starting = Bench::unstarted(config(3, 1), Start::Bootstrap(GROUP));
+    assert_eq!(attach(&mut starting), []);
+    assert_eq!(starting.tick().last(), Some(&arm(0, false, 0)));
+
+    let mut voting = Bench::normal(config(3, 2));
+    voting.vote(1, 1);
+    assert_eq!(voting.shows().status, Status::ViewChange);
+    assert_eq!(attach(&mut voting), []);
+}
+
+#[test]
+fn a_late_fast_path_stays_fenced_while_the_primary_hands_over() {
+    let mut bench = Bench::normal(config(3, 0));
+    bench.step(Input::HandOver);
+    assert_eq!(attach(&mut bench), []);
+    assert!(bench.tick_after(10_000).contains(&arm(0, true, 0)));
 }

@@ -200,6 +200,7 @@ fn name(input: &Input) -> &'static str {
         Input::Disk { .. } => "disk",
         Input::HandOver => "hand over",
         Input::Flush => "flush",
+        Input::FastPath(FastPathEvent::Attached) => "attached",
         Input::FastPath(FastPathEvent::Stored(_)) => "stored",
         Input::FastPath(FastPathEvent::Fenced { .. }) => "fenced",
         Input::FastPath(FastPathEvent::Claimed) => "claimed",
