@@ -475,16 +475,13 @@ fn refused(program: &'static str, error: &ProgramError) -> AttachError {
     }
 }
 
-/// The verifier's log in some twenty lines, with the program's Rust lines; the log's end, if there
-/// is no such program.
+/// The verifier's log in some twenty lines, with the program's Rust lines; only its complaint, if
+/// there is no such program.
 fn told(program: &str, log: &str) -> String {
     let built = programs::build(program).and_then(Result::ok);
     match built.and_then(|program| object::link(&program).ok()) {
         Some(linked) => verifier::explain(log, &linked, programs::SOURCES).to_string(),
-        None => {
-            let lines: Vec<&str> = log.lines().collect();
-            lines[lines.len().saturating_sub(20)..].join("\n  ")
-        }
+        None => verifier::complaint(log).unwrap_or_default(),
     }
 }
 
@@ -556,7 +553,8 @@ mod tests {
     use std::process::Stdio;
 
     use bpf_asm::builder::{self, TC_ACT_OK};
-    use electrode_lab::{Lab, root_or_skip};
+    use electrode_lab::Lab;
+    use electrode_testkit::require_root;
 
     use super::*;
 
@@ -583,7 +581,7 @@ mod tests {
     /// Kernels before Linux 6.6 have no TCX links, only clsact.
     #[test]
     fn a_filter_that_a_killed_process_left_is_replaced() {
-        if !root_or_skip("a clsact filter") {
+        if !require_root() {
             return;
         }
         let lab = Lab::new("clsact").unwrap();

@@ -323,13 +323,7 @@ fn from_program(error: &ProgramError) -> Refusal {
     else {
         return Refusal::Because(chain(error));
     };
-    let log = verifier_log.to_string();
-    // The last lines are statistics; the one before them is the verifier's complaint.
-    let statistics = ["processed ", "stack depth ", "verification time "];
-    let mut lines = log.lines().rev().map(str::trim);
-    let said = lines
-        .find(|line| !line.is_empty() && !statistics.iter().any(|start| line.starts_with(start)));
-    match said {
+    match bpf_asm::verifier::complaint(&verifier_log.to_string()) {
         Some(line) => Refusal::Because(format!("{io_error}: {line}")),
         None if io_error.kind() == std::io::ErrorKind::PermissionDenied => Refusal::Forbidden,
         None => Refusal::Because(io_error.to_string()),
@@ -394,7 +388,7 @@ mod tests {
         });
         match probe.ask() {
             Outcome::Missing(reason) => assert!(reason.contains("R9 !read_ok"), "{reason}"),
-            Outcome::Forbidden => eprintln!("SKIPPED: needs the right to load programs"),
+            Outcome::Forbidden => electrode_testkit::skip("needs root"),
             Outcome::Works => panic!("no kernel takes this"),
         }
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use electrode_dataplane::Runner;
 use electrode_fastpath::abi::{OWNER_DIED, Shared};
-use electrode_lab::root_or_skip;
+use electrode_testkit::require_root;
 use electrode_vr::message::{Alive, AliveOk};
 use electrode_vr::{GroupId, Message, Nonce, OpNumber, Time, View};
 use electrode_wire::Key;
@@ -49,7 +49,7 @@ fn refused(group: &mut Group, message: &[u8], verdict: u32, counter: &str) {
 /// It goes back the way that the question came, and no word of memory changes.
 #[test]
 fn a_process_that_had_a_turn_is_answered_for() {
-    if !root_or_skip("alive in the kernel") {
+    if !require_root() {
         return;
     }
     for net in NETS {
@@ -75,7 +75,7 @@ fn a_process_that_had_a_turn_is_answered_for() {
 
 #[test]
 fn an_answer_says_how_long_ago_the_last_turn_was() {
-    if !root_or_skip("alive in the kernel") {
+    if !require_root() {
         return;
     }
     let mut group = Group::primary(V4, 3);
@@ -110,7 +110,7 @@ fn an_answer_says_how_long_ago_the_last_turn_was() {
 
 #[test]
 fn who_is_not_in_office_is_answered_for_by_nobody() {
-    if !root_or_skip("alive in the kernel") {
+    if !require_root() {
         return;
     }
     // Before its first turn as a primary, and after it has stepped down.
@@ -137,7 +137,7 @@ fn who_is_not_in_office_is_answered_for_by_nobody() {
 
 #[test]
 fn a_dying_process_is_answered_for_by_nobody() {
-    if !root_or_skip("alive in the kernel") {
+    if !require_root() {
         return;
     }
     let mut group = primary(V4);
@@ -151,7 +151,7 @@ fn a_dying_process_is_answered_for_by_nobody() {
 /// turns ends.
 #[test]
 fn nobody_answers_for_a_process_whose_thread_that_takes_turns_is_dead() {
-    if !root_or_skip("programs' memory") {
+    if !require_root() {
         return;
     }
     let frame = V4.frame(1, 0, &question(1, VIEW)).bytes();
@@ -178,7 +178,7 @@ fn nobody_answers_for_a_process_whose_thread_that_takes_turns_is_dead() {
 
 #[test]
 fn a_process_whose_thread_takes_turns_is_answered_for() {
-    if !root_or_skip("programs' memory") {
+    if !require_root() {
         return;
     }
     let group = primary(V4);
@@ -194,7 +194,7 @@ fn a_process_whose_thread_takes_turns_is_answered_for() {
 
 #[test]
 fn questions_about_other_views_are_not_answered() {
-    if !root_or_skip("alive in the kernel") {
+    if !require_root() {
         return;
     }
     let mut group = primary(V4);
@@ -206,7 +206,7 @@ fn questions_about_other_views_are_not_answered() {
 
 #[test]
 fn only_the_group_s_own_questions_are_answered() {
-    if !root_or_skip("alive in the kernel") {
+    if !require_root() {
         return;
     }
     for net in [V4, V6] {
@@ -239,7 +239,7 @@ fn only_the_group_s_own_questions_are_answered() {
 
 #[test]
 fn any_single_bit_flip_of_a_question_is_never_answered() {
-    if !root_or_skip("alive in the kernel") {
+    if !require_root() {
         return;
     }
     let group = primary(V4);

@@ -7,7 +7,8 @@ use std::os::fd::{AsRawFd, OwnedFd};
 use std::time::{Duration, Instant};
 
 use electrode_dataplane::{Dataplane, Hook, Options, Programs};
-use electrode_lab::{Host, Lab, root_or_skip};
+use electrode_lab::{Host, Lab};
+use electrode_testkit::require_root;
 use electrode_vr::{Members, OpNumber, ReplicaId, View};
 use electrode_wire::FLAG_BROADCAST;
 use nix::sys::socket::{
@@ -198,14 +199,14 @@ fn flagged(mut message: Vec<u8>) -> Vec<u8> {
 
 #[test]
 fn a_copy_reaches_every_backup_over_ipv4() {
-    if root_or_skip("broadcast between namespaces") {
+    if require_root() {
         a_copy_reaches_every_backup(false);
     }
 }
 
 #[test]
 fn a_copy_reaches_every_backup_over_ipv6() {
-    if root_or_skip("broadcast between namespaces") {
+    if require_root() {
         a_copy_reaches_every_backup(true);
     }
 }
@@ -293,7 +294,7 @@ fn a_copy_reaches_every_backup(v6: bool) {
 /// BPF_PROG_TEST_RUN, whose frames belong to the loopback device.
 #[test]
 fn copies_of_finished_frames_have_right_sums() {
-    if !root_or_skip("broadcast between namespaces") {
+    if !require_root() {
         return;
     }
     for v6 in [false, true] {

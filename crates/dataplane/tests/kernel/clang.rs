@@ -4,12 +4,11 @@
 #[path = "../../../../bpf-asm/tests/clang/compiler.rs"]
 mod compiler;
 
-use std::cell::RefCell;
 use std::path::Path;
-use std::sync::OnceLock;
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 use electrode_dataplane::{Dataplane, Image, Options, Programs};
-use electrode_lab::root_or_skip;
+use electrode_testkit::require_root;
 use electrode_vr::{Members, ReplicaId};
 
 use crate::group::{ALL, V4};
@@ -17,19 +16,18 @@ use crate::group::{ALL, V4};
 /// Our instructions in relation to clang's, in hundredths.
 const MOST_INSTRUCTIONS: u32 = 110;
 
-thread_local! {
-    /// clang's programs that no test uses at present: loading them takes the verifier half a
-    /// second. (Tests run one at a time, so one thread runs them all.)
-    static IDLE: RefCell<Vec<Clang>> = const { RefCell::new(Vec::new()) };
+/// clang's programs that no test uses at present: loading them takes the verifier half a second.
+static IDLE: Mutex<Vec<Clang>> = Mutex::new(Vec::new());
+
+fn idle() -> MutexGuard<'static, Vec<Clang>> {
+    IDLE.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// clang's object; None if there is no clang, which is reported once.
+/// clang's object; None if there is no clang, which the last test of this file reports.
 fn object() -> Option<&'static [u8]> {
     static OBJECT: OnceLock<Option<Vec<u8>>> = OnceLock::new();
     let object = OBJECT.get_or_init(|| {
         if !compiler::has_clang() {
-            let why = "SKIPPED: there is no clang that compiles for BPF to compare programs with\n";
-            let _ = std::io::Write::write_all(&mut std::io::stderr(), why.as_bytes());
             return None;
         }
         let here = Path::new(env!("CARGO_MANIFEST_DIR"));
@@ -69,10 +67,11 @@ impl Clang {
     /// Borrows programs that no other test uses, with an empty ring; None without clang.
     pub(crate) fn borrow(programs: Programs) -> Option<Clang> {
         let object = object()?;
-        let idle = IDLE.with_borrow_mut(|idle| {
+        let idle = {
+            let mut idle = idle();
             let found = idle.iter().position(|clang| clang.programs == programs);
             found.map(|at| idle.swap_remove(at))
-        });
+        };
         let mut clang = idle.unwrap_or_else(|| Clang {
             programs,
             dataplane: load(programs, object),
@@ -86,7 +85,7 @@ impl Clang {
 
     /// Returns them for the next test.
     pub(crate) fn give_back(self) {
-        IDLE.with_borrow_mut(|idle| idle.push(self));
+        idle().push(self);
     }
 
     /// The maps, with the ring's positions as if it had been new.
@@ -103,10 +102,14 @@ impl Clang {
 /// their times.
 #[test]
 fn programs_are_at_most_a_tenth_longer_than_clang_s() {
-    if !root_or_skip("programs beside clang's") {
+    if !require_root() {
         return;
     }
-    let Some(object) = object() else { return };
+    let Some(object) = object() else {
+        return electrode_testkit::skip(
+            "clang with a BPF target isn't installed; no test compares with its programs",
+        );
+    };
     let theirs = load(ALL, object).runner();
     let built = electrode_fastpath::programs::object().expect("they build");
     let ours = load(ALL, &built).runner();

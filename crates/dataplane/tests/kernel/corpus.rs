@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use electrode_fastpath::abi::{OWNER_DIED, Shared, peers};
 use electrode_fastpath::counters::Counters;
-use electrode_lab::root_or_skip;
+use electrode_testkit::require_root;
 use electrode_vr::message::{Alive, PreVote, PrepareOk};
 use electrode_vr::{
     Entry, Epoch, GroupId, Members, Message, Nonce, OpNumber, Prepare, ReplicaId, Standing, Time,
@@ -60,7 +60,7 @@ struct Corpus {
 
 #[test]
 fn every_engine_agrees_on_every_way_through_the_programs() {
-    if !root_or_skip("the programs in the kernel") {
+    if !require_root() {
         return;
     }
     let mut corpus = Corpus {

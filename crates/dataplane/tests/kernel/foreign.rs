@@ -1,6 +1,6 @@
 //! Frames that aren't ours, or are too much for the kernel, are passed unchanged; also random ones.
 
-use electrode_lab::root_or_skip;
+use electrode_testkit::require_root;
 use electrode_vr::message::PreVote;
 use electrode_vr::{Message, View};
 
@@ -37,7 +37,7 @@ impl Noise {
 /// Datagrams of every size to our port that aren't our messages.
 #[test]
 fn garbage_of_every_size_is_passed() {
-    if !root_or_skip("dispatch in the kernel") {
+    if !require_root() {
         return;
     }
     for net in [V4, V6] {
@@ -60,7 +60,7 @@ fn garbage_of_every_size_is_passed() {
 /// The front of a Prepare, followed by noise of every size: only the check tells that it is none.
 #[test]
 fn noise_in_the_shape_of_a_prepare_is_never_acknowledged() {
-    if !root_or_skip("prepare in the kernel") {
+    if !require_root() {
         return;
     }
     for net in [V4, V6] {
@@ -102,7 +102,7 @@ fn noise_in_the_shape_of_a_prepare_is_never_acknowledged() {
 /// user space.
 #[test]
 fn prepares_of_every_size_up_to_one_mtu_go_the_fast_way() {
-    if !root_or_skip("prepare in the kernel") {
+    if !require_root() {
         return;
     }
     for net in [V4, V6] {
@@ -148,7 +148,7 @@ fn prepares_of_every_size_up_to_one_mtu_go_the_fast_way() {
 /// TCP, ICMP, ARP and others, to our address and port, with our message in them.
 #[test]
 fn other_protocols_are_untouched() {
-    if !root_or_skip("dispatch in the kernel") {
+    if !require_root() {
         return;
     }
     let foreign = ("dispatch", "passed_foreign");
@@ -176,7 +176,7 @@ fn other_protocols_are_untouched() {
 /// Kinds of messages that only user space handles.
 #[test]
 fn other_kinds_of_messages_are_passed() {
-    if !root_or_skip("dispatch in the kernel") {
+    if !require_root() {
         return;
     }
     let mut group = Group::backup(V4);
@@ -193,7 +193,7 @@ fn other_kinds_of_messages_are_passed() {
 /// is right.
 #[test]
 fn random_frames_change_nothing() {
-    if !root_or_skip("the programs in the kernel") {
+    if !require_root() {
         return;
     }
     for (net, rounds) in NETS.into_iter().zip([6000, 6000, 2000, 2000, 2000, 2000]) {

@@ -2,7 +2,7 @@
 //! whichever key they are signed with, and user space gets the Prepares that are signed with the other
 //! one.
 
-use electrode_lab::root_or_skip;
+use electrode_testkit::require_root;
 use electrode_vr::message::Alive;
 use electrode_vr::{Message, Nonce, OpNumber, Time, View};
 use electrode_wire::Key;
@@ -16,7 +16,7 @@ const STRANGE: Key = Key([8; 16]);
 
 #[test]
 fn a_primary_answers_and_counts_by_either_key() {
-    if !root_or_skip("the programs in the kernel") {
+    if !require_root() {
         return;
     }
     let mut group = Group::primary(V4, 3);
@@ -59,7 +59,7 @@ fn a_primary_answers_and_counts_by_either_key() {
 
 #[test]
 fn a_backup_passes_what_is_signed_with_the_other_key() {
-    if !root_or_skip("the programs in the kernel") {
+    if !require_root() {
         return;
     }
     let mut group = Group::backup(V4);

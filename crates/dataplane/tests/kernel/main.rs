@@ -6,7 +6,7 @@
 //! maps ([`shadow`]); any difference fails the test. So do the same programs in C, in the kernel,
 //! if there is a clang to compile them ([`clang`]).
 //!
-//! Needs root; without it every test says so and passes. "Fault n" names one of ten faults of a
+//! Needs root; without it every test is skipped. "Fault n" names one of ten faults of a
 //! published prototype of this design. Each has a test here if one replica's kernel part is enough
 //! to show it. The prototype
 //!

@@ -2,7 +2,7 @@
 //! the verifier doesn't need.
 
 use electrode_fastpath::programs::build;
-use electrode_lab::root_or_skip;
+use electrode_testkit::require_root;
 
 #[path = "../../../../bpf-asm/tests/mutation/checks.rs"]
 mod checks;
@@ -23,7 +23,7 @@ const PROGRAMS: [(&str, usize, usize); 6] = [
 
 #[test]
 fn a_program_without_any_of_its_checks_is_refused() {
-    if !root_or_skip("loading programs") {
+    if !require_root() {
         return;
     }
     let all = std::env::var_os("MUTATE_ALL").is_some();

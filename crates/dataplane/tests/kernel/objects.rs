@@ -5,7 +5,7 @@ use std::process::Command;
 
 use electrode_dataplane::{Hook, Programs};
 use electrode_fastpath::programs::{NAMES, object};
-use electrode_lab::root_or_skip;
+use electrode_testkit::require_root;
 use electrode_vr::{OpNumber, View};
 
 use crate::group::{ALL, Group, V4, VIEW, XDP_PASS, prepare};
@@ -13,7 +13,7 @@ use crate::group::{ALL, Group, V4, VIEW, XDP_PASS, prepare};
 /// Each subset of the programs: the others aren't loaded, and these work without them.
 #[test]
 fn every_program_loads() {
-    if !root_or_skip("loading the programs") {
+    if !require_root() {
         return;
     }
     for subset in 0..8u8 {
@@ -55,7 +55,7 @@ fn every_program_loads() {
 /// more of them, so the programs stay far below.
 #[test]
 fn the_verifier_has_an_easy_time() {
-    if !root_or_skip("loading the programs") {
+    if !require_root() {
         return;
     }
     let _group = Group::new(V4, 1, 3, ALL);
@@ -78,13 +78,10 @@ fn the_verifier_has_an_easy_time() {
 /// file system of the command's own mount namespace, which ends with it.
 #[test]
 fn objects_load_with_bpftool() {
-    if !root_or_skip("loading the programs") {
+    if !require_root() {
         return;
     }
-    if Command::new("bpftool").arg("version").output().is_err() {
-        // Written to standard error directly, since the test harness captures `eprintln!`: a
-        // skipped test must not look like a passed one.
-        let _ = std::io::stderr().write_all(b"SKIPPED: there is no bpftool\n");
+    if !electrode_testkit::require_tool("bpftool") {
         return;
     }
     // libbpf replaces each dot in a pin's path by an underscore, so the path must have none.

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use electrode_lab::root_or_skip;
+use electrode_testkit::require_root;
 use electrode_vr::{Message, OpNumber, View};
 
 use crate::group::{
@@ -13,7 +13,7 @@ use crate::waking::Sleeper;
 
 #[test]
 fn stores_and_answers() {
-    if !root_or_skip("prepare in the kernel") {
+    if !require_root() {
         return;
     }
     for net in NETS {
@@ -47,7 +47,7 @@ fn stores_and_answers() {
 /// answers.
 #[test]
 fn in_disk_mode_prepares_are_stored_and_passed_and_never_answered() {
-    if !root_or_skip("prepare in the kernel") {
+    if !require_root() {
         return;
     }
     for net in [V4, V6] {
@@ -73,7 +73,7 @@ fn in_disk_mode_prepares_are_stored_and_passed_and_never_answered() {
 
 #[test]
 fn padding_behind_the_datagram_is_neither_stored_nor_sent_back() {
-    if !root_or_skip("prepare in the kernel") {
+    if !require_root() {
         return;
     }
     for net in [V4, V6] {
@@ -91,7 +91,7 @@ fn padding_behind_the_datagram_is_neither_stored_nor_sent_back() {
 
 #[test]
 fn duplicate_is_answered_with_its_own_op() {
-    if !root_or_skip("prepare in the kernel") {
+    if !require_root() {
         return;
     }
     for net in [V4, V6] {
@@ -123,7 +123,7 @@ fn duplicate_is_answered_with_its_own_op() {
 /// takes the next Prepare.
 #[test]
 fn gap_is_passed_intact() {
-    if !root_or_skip("prepare in the kernel") {
+    if !require_root() {
         return;
     }
     for net in [V4, V6_TAGGED] {
@@ -144,7 +144,7 @@ fn gap_is_passed_intact() {
 
 #[test]
 fn partial_overlap_is_stored_whole() {
-    if !root_or_skip("prepare in the kernel") {
+    if !require_root() {
         return;
     }
     let mut group = Group::backup(V4);
@@ -164,7 +164,7 @@ fn partial_overlap_is_stored_whole() {
 /// space, which tells that primary of the new view.
 #[test]
 fn older_view_is_dropped_but_one_per_interval_passes() {
-    if !root_or_skip("prepare in the kernel") {
+    if !require_root() {
         return;
     }
     for net in [V4, V6] {
@@ -220,7 +220,7 @@ fn older_view_is_dropped_but_one_per_interval_passes() {
 /// Fault 8: a message of a newer view reaches user space, from any sender.
 #[test]
 fn newer_view_is_passed() {
-    if !root_or_skip("prepare in the kernel") {
+    if !require_root() {
         return;
     }
     let mut group = Group::backup(V4);
@@ -236,7 +236,7 @@ fn newer_view_is_passed() {
 /// Fault 2: a Prepare that there is no room for isn't acknowledged, and its ops aren't lost.
 #[test]
 fn ring_full_passes_and_leaves_the_tail_alone() {
-    if !root_or_skip("prepare in the kernel") {
+    if !require_root() {
         return;
     }
     let mut group = Group::backup(V4);
@@ -279,7 +279,7 @@ fn ring_full_passes_and_leaves_the_tail_alone() {
 /// Fault 5: a Prepare that was lost the first time is stored when it is sent again, in any batch.
 #[test]
 fn a_prepare_that_is_sent_again_is_stored() {
-    if !root_or_skip("prepare in the kernel") {
+    if !require_root() {
         return;
     }
     let mut group = Group::backup(V4);
@@ -293,7 +293,7 @@ fn a_prepare_that_is_sent_again_is_stored() {
 /// R2, R3: a fenced replica neither stores nor answers, new ops or old ones.
 #[test]
 fn fenced_never_stores_nor_answers() {
-    if !root_or_skip("prepare in the kernel") {
+    if !require_root() {
         return;
     }
     for net in [V4, V6] {
@@ -319,7 +319,7 @@ fn fenced_never_stores_nor_answers() {
 /// R3: a primary stores nothing, not even a Prepare in its own name.
 #[test]
 fn not_acked_when_role_is_primary() {
-    if !root_or_skip("prepare in the kernel") {
+    if !require_root() {
         return;
     }
     let mut group = Group::new(V4, 0, 3, INGRESS);
@@ -336,7 +336,7 @@ fn not_acked_when_role_is_primary() {
 /// The generation has 16 bits, and may wrap around.
 #[test]
 fn generations_wrap() {
-    if !root_or_skip("prepare in the kernel") {
+    if !require_root() {
         return;
     }
     let mut group = Group::backup(V4);
@@ -360,7 +360,7 @@ fn generations_wrap() {
 /// any case.
 #[test]
 fn a_stored_prepare_wakes_whom_it_should() {
-    if !root_or_skip("prepare in the kernel") {
+    if !require_root() {
         return;
     }
     let mut group = Group::backup(V4);

@@ -1,6 +1,6 @@
 //! `prepare_ok` on the primary: which acks count, and when user space is woken.
 
-use electrode_lab::root_or_skip;
+use electrode_testkit::require_root;
 use electrode_vr::message::PrepareOk;
 use electrode_vr::{GroupId, LifeSign, Message, OpNumber, ReplicaId, Time, View};
 use electrode_wire::Key;
@@ -33,7 +33,7 @@ fn ack(group: &mut Group, sender: u8, op: u64, verdict: u32, counter: &str) {
 /// Fault 4: a quorum of 5 needs acks of two different backups, not two of one.
 #[test]
 fn counts_distinct_backups_once() {
-    if !root_or_skip("prepare_ok in the kernel") {
+    if !require_root() {
         return;
     }
     for net in [V4, V6_TAGGED] {
@@ -53,7 +53,7 @@ fn counts_distinct_backups_once() {
 
 #[test]
 fn one_of_three_needs_one_other() {
-    if !root_or_skip("prepare_ok in the kernel") {
+    if !require_root() {
         return;
     }
     let mut group = Group::primary(V4, 3);
@@ -64,7 +64,7 @@ fn one_of_three_needs_one_other() {
 
 #[test]
 fn surplus_is_dropped_but_user_space_may_still_see_it() {
-    if !root_or_skip("prepare_ok in the kernel") {
+    if !require_root() {
         return;
     }
     let mut group = Group::primary(V6, 5);
@@ -80,7 +80,7 @@ fn surplus_is_dropped_but_user_space_may_still_see_it() {
 /// Each op has a slot of its own, up to 1024 at once.
 #[test]
 fn acks_of_a_whole_window_are_told_apart() {
-    if !root_or_skip("prepare_ok in the kernel") {
+    if !require_root() {
         return;
     }
     let mut group = Group::primary(V4, 5);
@@ -102,7 +102,7 @@ fn acks_of_a_whole_window_are_told_apart() {
 
 #[test]
 fn the_completing_ack_wakes_only_a_sleeper() {
-    if !root_or_skip("prepare_ok in the kernel") {
+    if !require_root() {
         return;
     }
     let mut group = Group::primary(V4, 5);
@@ -140,7 +140,7 @@ fn the_completing_ack_wakes_only_a_sleeper() {
 /// again.
 #[test]
 fn on_disk_the_ack_that_makes_the_own_copy_superfluous_wakes_too() {
-    if !root_or_skip("prepare_ok in the kernel") {
+    if !require_root() {
         return;
     }
     let mut group = Group::primary_on_disk(V4, 5);
@@ -168,7 +168,7 @@ fn on_disk_the_ack_that_makes_the_own_copy_superfluous_wakes_too() {
 /// the same.
 #[test]
 fn a_full_ring_passes_the_completing_ack() {
-    if !root_or_skip("prepare_ok in the kernel") {
+    if !require_root() {
         return;
     }
     let mut group = Group::primary(V4, 3);
@@ -201,7 +201,7 @@ fn a_full_ring_passes_the_completing_ack() {
 /// resend all acks count again.
 #[test]
 fn a_resent_op_is_counted_again() {
-    if !root_or_skip("prepare_ok in the kernel") {
+    if !require_root() {
         return;
     }
     let mut group = Group::primary(V4, 5);
@@ -227,7 +227,7 @@ fn a_resent_op_is_counted_again() {
 
 #[test]
 fn an_op_without_an_open_slot_is_passed() {
-    if !root_or_skip("prepare_ok in the kernel") {
+    if !require_root() {
         return;
     }
     let mut group = Group::primary(V4, 3);
@@ -252,7 +252,7 @@ fn an_op_without_an_open_slot_is_passed() {
 /// either direction.
 #[test]
 fn ops_that_share_their_low_bits_are_told_apart() {
-    if !root_or_skip("prepare_ok in the kernel") {
+    if !require_root() {
         return;
     }
     let far = 1 << 32;
@@ -278,7 +278,7 @@ fn ack_far(group: &Group, op: u64, verdict: u32) {
 /// R4: an ack for the same op of another view doesn't count, before a fence or after it.
 #[test]
 fn acks_of_another_generation_do_not_count() {
-    if !root_or_skip("prepare_ok in the kernel") {
+    if !require_root() {
         return;
     }
     let mut group = Group::primary(V4, 3);
@@ -310,7 +310,7 @@ fn acks_of_another_generation_do_not_count() {
 /// R8: every other wrong ack changes neither a slot nor a life sign.
 #[test]
 fn what_must_not_be_believed_changes_nothing() {
-    if !root_or_skip("prepare_ok in the kernel") {
+    if !require_root() {
         return;
     }
     for net in [V4, V6] {
@@ -384,7 +384,7 @@ fn what_must_not_be_believed_changes_nothing() {
 
 #[test]
 fn any_single_bit_flip_of_an_ack_counts_for_nothing() {
-    if !root_or_skip("prepare_ok in the kernel") {
+    if !require_root() {
         return;
     }
     for net in [V4, V6] {
@@ -409,7 +409,7 @@ fn any_single_bit_flip_of_an_ack_counts_for_nothing() {
 /// R3: a backup counts no acks.
 #[test]
 fn a_backup_passes_acks() {
-    if !root_or_skip("prepare_ok in the kernel") {
+    if !require_root() {
         return;
     }
     let mut group = Group::backup(V4);
@@ -420,7 +420,7 @@ fn a_backup_passes_acks() {
 /// R9 and fault 9: acks that the kernel keeps count as life signs, and as progress.
 #[test]
 fn acks_are_life_signs_and_progress() {
-    if !root_or_skip("prepare_ok in the kernel") {
+    if !require_root() {
         return;
     }
     let mut group = Group::primary(V4, 5);
@@ -495,7 +495,7 @@ fn acks_are_life_signs_and_progress() {
 /// space gets too, and no ack.
 #[test]
 fn op_0_is_a_life_sign_and_no_ack() {
-    if !root_or_skip("prepare_ok in the kernel") {
+    if !require_root() {
         return;
     }
     let mut group = Group::primary(V4, 3);

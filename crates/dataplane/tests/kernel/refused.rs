@@ -1,7 +1,7 @@
 //! R8: a message that `prepare` must not believe changes no map but counters, and is dropped or
 //! passed unchanged. Fault 10.
 
-use electrode_lab::root_or_skip;
+use electrode_testkit::require_root;
 use electrode_vr::{GroupId, Message, OpNumber, Prepare, View};
 use electrode_wire::Key;
 use electrode_wire::header::VERSION;
@@ -14,7 +14,7 @@ use crate::group::{
 /// Flips every bit of the message, also those that change its view, its sender or its kind.
 #[test]
 fn any_single_bit_flip_of_a_prepare_is_never_acknowledged() {
-    if !root_or_skip("prepare in the kernel") {
+    if !require_root() {
         return;
     }
     for net in [V4, V6] {
@@ -60,7 +60,7 @@ fn any_single_bit_flip_of_a_prepare_is_never_acknowledged() {
 
 #[test]
 fn wrong_source_is_dropped() {
-    if !root_or_skip("prepare in the kernel") {
+    if !require_root() {
         return;
     }
     for net in [V4, V6] {
@@ -102,7 +102,7 @@ fn wrong_source_is_dropped() {
 
 #[test]
 fn wrong_index_is_dropped() {
-    if !root_or_skip("prepare in the kernel") {
+    if !require_root() {
         return;
     }
     let mut group = Group::backup(V4);
@@ -118,7 +118,7 @@ fn wrong_index_is_dropped() {
 
 #[test]
 fn wrong_group_is_passed() {
-    if !root_or_skip("prepare in the kernel") {
+    if !require_root() {
         return;
     }
     let mut group = Group::backup(V4);
@@ -130,7 +130,7 @@ fn wrong_group_is_passed() {
 
 #[test]
 fn other_key_is_refused() {
-    if !root_or_skip("prepare in the kernel") {
+    if !require_root() {
         return;
     }
     let mut group = Group::backup(V4);
@@ -157,7 +157,7 @@ fn with(group: GroupId, key: &Key) -> Vec<u8> {
 
 #[test]
 fn another_destination_is_foreign() {
-    if !root_or_skip("dispatch in the kernel") {
+    if !require_root() {
         return;
     }
     for net in [V4, V6] {
@@ -176,7 +176,7 @@ fn another_destination_is_foreign() {
 /// Frames cut at every length: in the Ethernet header, in a tag, in the message.
 #[test]
 fn truncated_is_never_acknowledged() {
-    if !root_or_skip("prepare in the kernel") {
+    if !require_root() {
         return;
     }
     for net in [V4, V6_TAGGED] {
@@ -198,7 +198,7 @@ fn truncated_is_never_acknowledged() {
 /// what the network stack delivers.
 #[test]
 fn fragments_options_and_wrong_lengths_are_passed() {
-    if !root_or_skip("dispatch in the kernel") {
+    if !require_root() {
         return;
     }
     let foreign = ("dispatch", "passed_foreign");
@@ -269,7 +269,7 @@ fn fragments_options_and_wrong_lengths_are_passed() {
 /// IPv4 options, IPv6 extension headers and a third tag, each in a frame that is valid in itself.
 #[test]
 fn headers_that_the_programs_do_not_know_are_passed() {
-    if !root_or_skip("dispatch in the kernel") {
+    if !require_root() {
         return;
     }
     let message = prepare(VIEW, 1, &[3]);
@@ -305,7 +305,7 @@ fn headers_that_the_programs_do_not_know_are_passed() {
 /// The check is the primary's, but counts or lengths don't match the body.
 #[test]
 fn counts_and_lengths_that_do_not_match_the_body_are_dropped() {
-    if !root_or_skip("prepare in the kernel") {
+    if !require_root() {
         return;
     }
     let mut group = Group::backup(V4);
@@ -377,7 +377,7 @@ fn counts_and_lengths_that_do_not_match_the_body_are_dropped() {
 /// refuse it any more.
 #[test]
 fn what_user_space_cannot_decode_is_never_acknowledged() {
-    if !root_or_skip("prepare in the kernel") {
+    if !require_root() {
         return;
     }
     let mut group = Group::backup(V4);

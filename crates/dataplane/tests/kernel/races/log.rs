@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::time::{Duration, Instant};
 
 use electrode_dataplane::Runner;
-use electrode_lab::root_or_skip;
+use electrode_testkit::require_root;
 use electrode_vr::message::PrepareOk;
 use electrode_vr::{ClientId, Entry, Message, OpNumber, Prepare, RequestNumber, UnixTime, View};
 
@@ -41,7 +41,7 @@ fn prepare_of(view: u64, first: u64, ops: u64) -> Message {
 /// nothing but that log.
 #[test]
 fn two_cpus_race_with_fence_and_arm() {
-    if !root_or_skip("prepare in the kernel") {
+    if !require_root() {
         return;
     }
     let mut group = Group::new(V4, 1, 3, INGRESS);

@@ -7,7 +7,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use electrode_dataplane::Runner;
-use electrode_lab::root_or_skip;
+use electrode_testkit::require_root;
 use electrode_vr::{OpNumber, View};
 
 use super::{Dice, Network, PACKETS, PATIENCE};
@@ -37,7 +37,7 @@ fn voters(view: u64, op: u64) -> [u8; 2] {
 /// network still sends acks for the earlier ones.
 #[test]
 fn two_cpus_race_for_slots_that_ops_share() {
-    if !root_or_skip("prepare_ok in the kernel") {
+    if !require_root() {
         return;
     }
     let mut group = Group::new(V4, 0, 5, INGRESS);
