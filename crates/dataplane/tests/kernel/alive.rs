@@ -83,24 +83,28 @@ fn an_answer_says_how_long_ago_the_last_turn_was() {
         let now = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
         now.tv_sec as u64 * 1_000_000_000 + now.tv_nsec as u64
     };
-    let begun = now();
     // Runs only in the kernel: another engine would run at another nanosecond.
     let ran = |group: &Group| {
         let frame = V4.frame(1, 0, &question(1, VIEW)).bytes();
         group.runner.run("dispatch", &frame).expect("it runs")
     };
     let ago = STARVED / 2;
-    group.dataplane.host_mut().had_turn(Some(Time(begun - ago)));
-    let (verdict, frame) = ran(&group);
-    let late = now() - begun;
-    if late < STARVED / 2 {
-        assert_eq!(verdict, XDP_TX);
-        let (_, message) = crate::group::decoded(&Frame::parse(&frame).payload);
-        let Message::AliveOk(AliveOk { since, .. }) = message else {
-            panic!("{message:?}");
-        };
-        assert!((ago..=ago + late).contains(&since), "{since}");
-    }
+    // Repeated if this thread was kept from running for so long that the turn is too old.
+    let (late, (verdict, frame)) = loop {
+        let begun = now();
+        group.dataplane.host_mut().had_turn(Some(Time(begun - ago)));
+        let ran = ran(&group);
+        let late = now() - begun;
+        if late < STARVED / 2 {
+            break (late, ran);
+        }
+    };
+    assert_eq!(verdict, XDP_TX);
+    let (_, message) = crate::group::decoded(&Frame::parse(&frame).payload);
+    let Message::AliveOk(AliveOk { since, .. }) = message else {
+        panic!("{message:?}");
+    };
+    assert!((ago..=ago + late).contains(&since), "{since}");
     let long_ago = Time(now() - STARVED - 1);
     group.dataplane.host_mut().had_turn(Some(long_ago));
     assert_eq!(ran(&group).0, XDP_DROP);
@@ -167,7 +171,7 @@ fn nobody_answers_for_a_process_whose_thread_that_takes_turns_is_dead() {
     });
     let runner = thread.join().expect("it ends");
     // `join` may return before the kernel has finished with the thread.
-    for _ in 0..1000 {
+    for _ in 0..120_000 {
         if answered(&runner) == XDP_DROP {
             return;
         }

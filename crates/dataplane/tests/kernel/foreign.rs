@@ -211,7 +211,7 @@ fn random_frames_change_nothing() {
             let right = net.frame(from, group.me, &right);
             let mut noise = Noise(0xb0b + rounds);
             let before = group.dataplane.image();
-            for round in 0..rounds / 2 {
+            for round in 0..electrode_testkit::cases(rounds / 2) {
                 let frame = if round % 8 == 0 {
                     let length = 14 + noise.below(300);
                     noise.bytes(length)

@@ -1,6 +1,5 @@
 //! The object file in the kernel, and in a loader that isn't ours.
 
-use std::io::Write;
 use std::process::Command;
 
 use electrode_dataplane::{Hook, Programs};

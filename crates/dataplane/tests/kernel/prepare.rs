@@ -180,7 +180,7 @@ fn older_view_is_dropped_but_one_per_interval_passes() {
         // again.
         let mut intervals = 0;
         for attempt in 0.. {
-            assert!(attempt < 50, "this machine is too slow to say anything");
+            assert!(attempt < 2000, "this machine is too slow to say anything");
             std::thread::sleep(Duration::from_millis(55));
             let stale = |op| net.frame(0, 1, &prepare(VIEW, op, &[3])).bytes();
             let began = Instant::now();

@@ -7,10 +7,21 @@ mod slots;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
 
-/// Packets that the programs see, over all threads.
+use crate::group::Group;
+
+/// The fewest packets that the programs see in a full run, over all threads.
 const PACKETS: u64 = 200_000;
-/// Most time for a slow machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// A race goes on until each outcome was seen often. After this time its test has failed.
+const DEADLINE: Duration = Duration::from_secs(300);
+
+/// What a program has counted under this name.
+fn counted(group: &Group, program: &str, name: &str) -> u64 {
+    let counters = group.dataplane.counters().expect("the counters");
+    let found = counters
+        .iter()
+        .find(|it| (it.program, it.name) == (program, name));
+    found.expect("a counter of this name").value
+}
 
 /// Shared with the threads that play the network: the view, and (only as a hint) the log's last op.
 #[derive(Default)]
@@ -22,6 +33,10 @@ struct Network {
 }
 
 impl Network {
+    fn has_sent_enough(&self) -> bool {
+        self.packets.load(SeqCst) >= electrode_testkit::cases(PACKETS)
+    }
+
     /// Ends all threads when one of them fails.
     fn ends_with_me(&self) -> Ending<'_> {
         Ending(self)

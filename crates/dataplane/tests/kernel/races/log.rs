@@ -9,7 +9,7 @@ use electrode_testkit::require_root;
 use electrode_vr::message::PrepareOk;
 use electrode_vr::{ClientId, Entry, Message, OpNumber, Prepare, RequestNumber, UnixTime, View};
 
-use super::{Dice, Network, PACKETS, PATIENCE};
+use super::{DEADLINE, Dice, Network, counted};
 use crate::frame::Frame;
 use crate::group::{Group, INGRESS, V4, XDP_DROP, XDP_PASS, XDP_TX, decoded, encoded};
 
@@ -71,11 +71,7 @@ fn two_cpus_race_with_fence_and_arm() {
         );
     }
     let new = group.moved();
-    let of = |name| {
-        new.iter()
-            .find(|(key, _)| *key == ("prepare", name))
-            .map_or(0, |(_, by)| *by)
-    };
+    let of = |name| counted(&group, "prepare", name);
     println!(
         "{} packets, {} views, {} answers, {} ops; {new:?}",
         network.packets.load(SeqCst),
@@ -83,9 +79,7 @@ fn two_cpus_race_with_fence_and_arm() {
         answered.len(),
         backup.ops,
     );
-    // It was a race: each outcome was seen often.
-    assert!(backup.promised.len() > 30 && backup.claims.iter().all(|count| *count > 30));
-    assert!(of("stored") > 1000 && of("duplicate") > 1000 && of("passed_fenced") > 100);
+    assert!(backup.saw_each_outcome(&group), "{:?}", backup.claims);
     assert_eq!(of("acked"), answered.len() as u64);
     // (The ring may have been full, if user space had no CPU for a while.)
     assert_eq!(of("dropped_bad_check") + of("dropped_malformed"), 0);
@@ -153,8 +147,8 @@ impl Backup {
         let began = Instant::now();
         let mut stored = Vec::new();
         while !network.over.load(SeqCst)
-            && network.packets.load(SeqCst) < PACKETS
-            && began.elapsed() < PATIENCE
+            && !(network.has_sent_enough() && self.saw_each_outcome(group))
+            && began.elapsed() < DEADLINE
         {
             self.enter_view(group, network, &mut dice);
             // In some views this replica is the primary itself, and must take nothing.
@@ -168,10 +162,20 @@ impl Backup {
             }
             self.fence(group, &mut stored, backup);
         }
-        assert!(
-            network.packets.load(SeqCst) >= PACKETS / 20,
-            "this machine is too slow to say anything"
-        );
+    }
+
+    /// Whether it was a race.
+    fn saw_each_outcome(&self, group: &Group) -> bool {
+        let least = [
+            ("stored", 1000),
+            ("duplicate", 1000),
+            ("passed_fenced", 100),
+        ];
+        self.promised.len() > 30
+            && self.claims.iter().all(|count| *count > 30)
+            && least
+                .iter()
+                .all(|(name, least)| counted(group, "prepare", name) > *least)
     }
 
     fn enter_view(&mut self, group: &mut Group, network: &Network, dice: &mut Dice) {
@@ -246,10 +250,7 @@ impl Backup {
         while (self.log.len() as u64) < accepted {
             if !self.take(group, stored) {
                 // A program has accepted the op, and is about to submit its record.
-                assert!(
-                    began.elapsed() < Duration::from_secs(10),
-                    "a record never came"
-                );
+                assert!(began.elapsed() < DEADLINE, "a record never came");
                 std::thread::yield_now();
             }
         }

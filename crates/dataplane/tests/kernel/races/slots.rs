@@ -10,7 +10,7 @@ use electrode_dataplane::Runner;
 use electrode_testkit::require_root;
 use electrode_vr::{OpNumber, View};
 
-use super::{Dice, Network, PACKETS, PATIENCE};
+use super::{DEADLINE, Dice, Network, counted};
 use crate::group::{Group, INGRESS, V4, XDP_DROP, XDP_PASS, prepare_ok};
 
 /// Acks by view and op: the senders, as bits. An ack is entered before its packet is sent.
@@ -56,8 +56,8 @@ fn two_cpus_race_for_slots_that_ops_share() {
         let mut acks = Vec::new();
         let mut view = 0;
         while !network.over.load(SeqCst)
-            && network.packets.load(SeqCst) < PACKETS
-            && began.elapsed() < PATIENCE
+            && !(network.has_sent_enough() && saw_each_outcome(&group, decided.len()))
+            && began.elapsed() < DEADLINE
         {
             // Each view has the same ops again.
             view += 5;
@@ -76,7 +76,7 @@ fn two_cpus_race_for_slots_that_ops_share() {
                 loop {
                     let enough = network.packets.load(SeqCst) >= patience
                         || network.over.load(SeqCst)
-                        || began.elapsed() >= PATIENCE;
+                        || began.elapsed() >= DEADLINE;
                     acks.clear();
                     group.dataplane.acks(OpNumber(commit), &mut acks);
                     for &(op, bits) in &acks {
@@ -113,37 +113,33 @@ fn two_cpus_race_for_slots_that_ops_share() {
         }
     });
     let moved = group.moved();
-    let of = |name| {
-        moved
-            .iter()
-            .find(|(key, _)| *key == ("prepare_ok", name))
-            .map_or(0, |(_, by)| *by)
-    };
+    let of = |name| counted(&group, "prepare_ok", name);
     let packets = network.packets.load(SeqCst);
     println!(
         "{packets} acks, {rounds} rounds, {} decided; {moved:?}",
         decided.len()
     );
-    assert!(
-        packets >= PACKETS / 20,
-        "this machine is too slow to say anything"
+    assert!(saw_each_outcome(&group, decided.len()));
+    assert_eq!(
+        of("dropped_bad_check") + of("dropped_bad_index") + of("dropped_wrong_source"),
+        0
     );
-    // It was a race: acks were counted and completed, came late, and met slots that other ops had
-    // taken.
-    assert!(decided.len() > 1000, "{} decided", decided.len());
-    for name in [
+}
+
+/// Whether it was a race: acks were counted and completed, came late, and met slots that other ops
+/// had taken.
+fn saw_each_outcome(group: &Group, decided: usize) -> bool {
+    let names = [
         "counted",
         "completed",
         "surplus",
         "passed_no_slot",
         "dropped_older_view",
-    ] {
-        assert!(of(name) > 20, "{name}: {}", of(name));
-    }
-    assert_eq!(
-        of("dropped_bad_check") + of("dropped_bad_index") + of("dropped_wrong_source"),
-        0
-    );
+    ];
+    decided as u64 > electrode_testkit::cases(1000)
+        && names
+            .iter()
+            .all(|name| counted(group, "prepare_ok", name) > 20)
 }
 
 /// Sends acks for the newest ops and for those that had their slots before, in this view and the
