@@ -70,6 +70,11 @@ pub enum AttachError {
     /// The kernel doesn't answer questions about routes and neighbours.
     #[error("can't ask the kernel for routes and neighbours: {0}")]
     Neighbours(#[source] io::Error),
+    /// The kernel doesn't report changes of IPsec policies.
+    #[error(
+        "can't follow the IPsec policies, which the programs would bypass (that needs CAP_NET_ADMIN and NETLINK_XFRM sockets): {0}"
+    )]
+    Policies(#[source] io::Error),
     /// Another XDP program is attached to the interface.
     #[error(
         "interface {interface} has another XDP program, {program}; `{removal}` removes it",

@@ -4,6 +4,7 @@
 //! real memory.
 
 mod attach;
+mod ipsec;
 mod link;
 #[allow(unsafe_code, reason = "maps the programs' memory")]
 mod memory;
@@ -13,7 +14,7 @@ mod rights;
 mod uninterrupted;
 
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,6 +28,7 @@ use electrode_vr::{GroupId, Members, OpNumber, ReplicaId, View};
 pub use attach::AttachError;
 use attach::Loaded;
 pub use electrode_fastpath::programs::Programs;
+use ipsec::Policies;
 use link::Link;
 pub use link::{Obstacle, interface_mtu, interface_with};
 pub use memory::{Image, Maps};
@@ -107,8 +109,12 @@ pub struct Dataplane {
     link: Option<Link>,
     /// Why programs couldn't be attached again.
     refused: Option<String>,
-    /// The replica's own address.
-    address: Option<IpAddr>,
+    /// Every replica's address, by index.
+    replicas: Vec<SocketAddr>,
+    /// `None` until the programs are attached, and on a kernel without IPsec.
+    policies: Option<Policies>,
+    /// Why IPsec keeps the programs detached.
+    ipsec: Option<Obstacle>,
     /// Whether the programs are to be attached, and not only loaded.
     attaches: bool,
     allow_generic: bool,
@@ -189,11 +195,10 @@ impl Dataplane {
             count: options.programs.prepare_ok,
             starved: options.starved,
         };
-        let neighbours = Neighbours::new(
-            link.index,
-            options.replicas.iter().map(SocketAddr::ip).collect(),
-        )
-        .map_err(AttachError::Neighbours)?;
+        let own = options.replicas.get(options.members.own().index());
+        let mut neighbours = Neighbours::new(link.index).map_err(AttachError::Neighbours)?;
+        let followed = neighbours.set_peers(own.copied(), &options.replicas);
+        followed.map_err(AttachError::Neighbours)?;
         let ring = loaded.ring()?;
         let counters = loaded.counters()?;
         let host = Host::new(maps, identity);
@@ -203,7 +208,6 @@ impl Dataplane {
             xdp: Hook::Off,
             tc: Hook::Off,
         };
-        let own = options.replicas.get(options.members.own().index());
         let mut dataplane = Dataplane {
             host,
             ring,
@@ -212,7 +216,9 @@ impl Dataplane {
             attachment,
             link: Some(link),
             refused: None,
-            address: own.map(SocketAddr::ip),
+            replicas: options.replicas.clone(),
+            policies: None,
+            ipsec: None,
             attaches: false,
             allow_generic: options.allow_generic,
             members: options.members,
@@ -234,10 +240,14 @@ impl Dataplane {
     /// # Panics
     /// The programs have a [`Runner`].
     pub fn attach_loaded(&mut self) -> Result<(), AttachError> {
-        let loaded = Arc::get_mut(&mut self.loaded).expect("attached programs have no runner");
         let index = Link::named(&self.attachment.interface)?.index;
-        loaded.attach_xdp(index, self.allow_generic, &mut self.attachment)?;
-        loaded.attach_tc(&mut self.attachment)?;
+        self.policies = Policies::watch().map_err(AttachError::Policies)?;
+        self.ipsec = self.ipsec_obstacle();
+        if self.ipsec.is_none() {
+            let loaded = Arc::get_mut(&mut self.loaded).expect("attached programs have no runner");
+            loaded.attach_xdp(index, self.allow_generic, &mut self.attachment)?;
+            loaded.attach_tc(&mut self.attachment)?;
+        }
         self.attaches = true;
         // The notice of this very attachment must not cause another one.
         self.link = Some(Link::named(&self.attachment.interface)?);
@@ -251,7 +261,7 @@ impl Dataplane {
     /// It can't be attached; it is detached then.
     pub fn attach_broadcast_again(&mut self) -> Result<(), AttachError> {
         // `loaded` is shared only with a [`Runner`], and nobody makes one of attached programs.
-        match Arc::get_mut(&mut self.loaded) {
+        match Arc::get_mut(&mut self.loaded).filter(|_| self.ipsec.is_none()) {
             Some(loaded) => loaded.attach_tc(&mut self.attachment),
             None => Ok(()),
         }
@@ -288,14 +298,17 @@ impl Dataplane {
         self.ring.as_fd()
     }
 
-    /// Readable when interfaces, routes or neighbours changed; then call [`Dataplane::on_netlink`].
-    #[must_use]
-    pub fn netlink(&self) -> BorrowedFd<'_> {
-        self.neighbours.fd()
+    /// One of these is readable when interfaces, routes, neighbours or IPsec policies changed; then
+    /// call [`Dataplane::on_netlink`], before sending anything.
+    pub fn netlink(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
+        std::iter::once(self.neighbours.fd()).chain(self.policies.as_ref().map(Policies::fd))
     }
 
-    /// Takes the changes of interfaces, routes and neighbours.
+    /// Takes the changes of interfaces, routes, neighbours and IPsec policies.
     pub fn on_netlink(&mut self) {
+        if self.policies.as_ref().is_some_and(Policies::changed) {
+            self.follow_policies();
+        }
         match self.neighbours.update() {
             Ok(Changed::Nothing) => {}
             Ok(Changed::Neighbours) => self.write_targets(false),
@@ -312,6 +325,7 @@ impl Dataplane {
     /// Keeps the neighbour entries fresh. Call it about once a second.
     pub fn refresh_neighbours(&mut self) {
         if self.broadcast
+            && self.ipsec.is_none()
             && let Err(error) = self.neighbours.refresh()
         {
             tracing::debug!(%error, "a neighbour can't be refreshed just now");
@@ -322,12 +336,18 @@ impl Dataplane {
     /// blocks: [`Host::set_members`].
     pub fn set_members(&mut self, members: Members, replicas: &[SocketAddr]) {
         (self.members, self.peers) = (members, peers(replicas));
-        let hosts = replicas.iter().map(SocketAddr::ip).collect();
-        if let Err(error) = self.neighbours.set_peers(hosts) {
+        self.replicas = replicas.to_vec();
+        self.follow_policies();
+        if let Err(error) = self.neighbours.set_peers(self.address(), replicas) {
             tracing::warn!(%error, "can't look up the next hops of the new members");
         }
         self.write_targets(true);
         self.refresh_neighbours();
+    }
+
+    /// The replica's own address.
+    fn address(&self) -> Option<SocketAddr> {
+        self.replicas.get(self.members.own().index()).copied()
     }
 
     fn write_targets(&mut self, all: bool) {
@@ -463,7 +483,7 @@ impl Dataplane {
     /// whose neighbour is known; the backups appended to `plain` need a packet of their own. None:
     /// send one to each backup.
     pub fn carrier(&mut self, plain: &mut Vec<ReplicaId>) -> Option<ReplicaId> {
-        if !self.broadcast {
+        if !self.broadcast || self.ipsec.is_some() {
             return None;
         }
         let mut carrier = None;

@@ -2,7 +2,7 @@
 //! again while the replica runs (docs/internals/fast-path.md, "The interface is followed").
 
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use netlink_packet_route::link::{LinkAttribute, LinkFlags, LinkMessage, LinkXdp};
@@ -28,7 +28,7 @@ impl Link {
     pub(crate) fn named(name: &str) -> Result<Link, AttachError> {
         let missing = || AttachError::NoInterface(name.to_owned());
         let index = interface_index(name).ok_or_else(missing)?;
-        let link = Neighbours::new(index, Vec::new()).and_then(|mut netlink| netlink.link(index));
+        let link = Neighbours::new(index).and_then(|mut netlink| netlink.link(index));
         let link = link.map_err(AttachError::Neighbours)?;
         link.as_ref().map(Link::from).ok_or_else(missing)
     }
@@ -72,6 +72,11 @@ pub enum Obstacle {
     /// The kernel refused to attach a program again; the text of an [`AttachError`].
     #[error("{0}")]
     Refused(String),
+    /// The programs would bypass IPsec.
+    #[error(
+        "an IPsec policy covers the traffic with {0}, and the programs would bypass it; they stay detached while it does (`ip xfrm policy`)"
+    )]
+    Ipsec(SocketAddr),
     /// No other replica is reached by the interface, so `broadcast` has nothing to copy.
     #[error(
         "packets to the other replicas leave by {routed}, not by {own}: give --interface {routed}"
@@ -88,6 +93,9 @@ impl Dataplane {
     /// Why programs don't run just now, as far as the kernel's notices tell.
     #[must_use]
     pub fn obstacle(&self) -> Option<Obstacle> {
+        if self.ipsec.is_some() {
+            return self.ipsec.clone();
+        }
         let own = || self.attachment.interface.clone();
         match (&self.link, &self.refused) {
             (None, _) => Some(Obstacle::Gone(own())),
@@ -103,9 +111,60 @@ impl Dataplane {
     /// Asks the kernel about the interface, and attaches the programs that it has lost.
     /// [`Dataplane::on_netlink`] does that, too. But an XDP link comes and goes without a notice.
     pub fn follow_interface(&mut self) {
+        if let Some(Obstacle::Refused(_)) = self.ipsec {
+            self.follow_policies();
+        }
         if let Err(error) = self.try_to_follow() {
             tracing::warn!(%error, "can't ask the kernel about {}", self.attachment.interface);
         }
+    }
+
+    /// Detaches the programs when an IPsec policy starts to cover another replica, and attaches them
+    /// again when none does.
+    pub(crate) fn follow_policies(&mut self) {
+        let obstacle = self.ipsec_obstacle();
+        let before = std::mem::replace(&mut self.ipsec, obstacle);
+        if before.is_some() == self.ipsec.is_some() {
+            return;
+        }
+        if let Some(index) = self.link.as_ref().map(|link| link.index)
+            && let Err(error) = self.attach_again(index)
+        {
+            tracing::warn!(%error, "can't ask the kernel about {}", self.attachment.interface);
+        }
+    }
+
+    /// Why IPsec rules the programs out. Policies that can't be read do so too.
+    pub(crate) fn ipsec_obstacle(&self) -> Option<Obstacle> {
+        let (policies, own) = (self.policies.as_ref()?, self.address()?);
+        let peers = self.replicas.iter().copied();
+        let peers = peers.filter(|peer| *peer != own && !peer.ip().is_unspecified());
+        match policies.first_covered(own, peers) {
+            Ok(peer) => peer.map(Obstacle::Ipsec),
+            Err(error) => Some(Obstacle::Refused(AttachError::Policies(error).to_string())),
+        }
+    }
+
+    /// Detaches the programs, and attaches them to the interface with this index if IPsec allows it.
+    fn attach_again(&mut self, index: u32) -> io::Result<()> {
+        let Some(loaded) = Arc::get_mut(&mut self.loaded) else {
+            return Ok(());
+        };
+        let attachment = &mut self.attachment;
+        loaded.detach(attachment);
+        self.refused = None;
+        if self.ipsec.is_none() {
+            let xdp = loaded.attach_xdp(index, self.allow_generic, attachment);
+            let tc = match &xdp {
+                // Another replica's `broadcast` is there, and both would copy each packet.
+                Err(AttachError::Occupied { program, .. }) if program.is_replica() => Ok(()),
+                _ => loaded.attach_tc(attachment),
+            };
+            self.refused = xdp.and(tc).err().map(|error| error.to_string());
+        }
+        // The notice of this very attachment must not cause another one.
+        self.link = self.neighbours.link(index)?.as_ref().map(Link::from);
+        Ok(())
     }
 
     fn try_to_follow(&mut self) -> io::Result<()> {
@@ -129,16 +188,7 @@ impl Dataplane {
         let lacks_xdp = loaded.xdp_id().is_some_and(|ours| link.xdp != Some(ours));
         (attachment.interface, attachment.mtu) = (link.name, link.mtu);
         if is_new || may_be_native || lacks_xdp {
-            loaded.detach(attachment);
-            let xdp = loaded.attach_xdp(link.index, self.allow_generic, attachment);
-            let tc = match &xdp {
-                // Another replica's `broadcast` is there, and both would copy each packet.
-                Err(AttachError::Occupied { program, .. }) if program.is_replica() => Ok(()),
-                _ => loaded.attach_tc(attachment),
-            };
-            self.refused = xdp.and(tc).err().map(|error| error.to_string());
-            // The notice of this very attachment must not cause another one.
-            self.link = self.neighbours.link(link.index)?.as_ref().map(Link::from);
+            self.attach_again(link.index)?;
         } else if self.refused.is_some() {
             // XDP stays as it is: attaching it resets some links, which would lead here again.
             let tc = loaded.attach_tc(attachment);
@@ -161,7 +211,7 @@ impl Dataplane {
             return Ok(Some(Link::from(&same)));
         }
         let successor = interface_index(&self.attachment.interface)
-            .or_else(|| interface_index(&interface_with(self.address?)?));
+            .or_else(|| interface_index(&interface_with(self.address()?.ip())?));
         match successor {
             Some(index) => Ok(self.neighbours.link(index)?.as_ref().map(Link::from)),
             None => Ok(None),

@@ -3,16 +3,16 @@
 //!
 //! Copies that a program makes never confirm a neighbour entry. So [`Neighbours::refresh`] asks the
 //! kernel to use each entry (`NTF_USE`), and to probe it if need be, well before it would be
-//! dropped.
+//! dropped. That request makes a permanent entry dynamic, and clears the flags of one that other
+//! software manages. So it is made only for plain dynamic entries, and for missing ones.
 
 use std::collections::HashMap;
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{AsFd, BorrowedFd};
 
 use netlink_packet_core::{
-    NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLM_F_REPLACE, NLM_F_REQUEST, NetlinkMessage,
-    NetlinkPayload,
+    NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLM_F_EXCL, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload,
 };
 use netlink_packet_route::link::LinkMessage;
 use netlink_packet_route::neighbour::{
@@ -22,15 +22,17 @@ use netlink_packet_route::route::{
     RouteAddress, RouteAttribute, RouteMessage, RouteType, RouteVia,
 };
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
+use netlink_sys::Socket;
 use netlink_sys::protocols::NETLINK_ROUTE;
-use netlink_sys::{Socket, SocketAddr};
 use rustix::io::Errno;
 
 // Multicast groups of rtnetlink, `enum rtnetlink_groups` of linux/rtnetlink.h.
 const RTNLGRP_LINK: u32 = 1;
 const RTNLGRP_NEIGH: u32 = 3;
 const RTNLGRP_IPV4_ROUTE: u32 = 7;
+const RTNLGRP_IPV4_RULE: u32 = 8;
 const RTNLGRP_IPV6_ROUTE: u32 = 11;
+const RTNLGRP_IPV6_RULE: u32 = 19;
 
 /// Buffer for one netlink datagram, in bytes; the kernel's dumps have at most 32 KiB each.
 const BUFFER_BYTES: usize = 64 << 10;
@@ -57,7 +59,9 @@ pub(crate) struct Neighbours {
     questions: Socket,
     sequence: u32,
     interface: u32,
-    peers: Vec<IpAddr>,
+    /// The address from which the peers are reached: routing rules may depend on it.
+    own: Option<SocketAddr>,
+    peers: Vec<SocketAddr>,
     /// The next hop towards each peer, if it is on this interface.
     hops: Vec<Option<IpAddr>>,
     /// Another interface by which a peer is reached.
@@ -67,48 +71,52 @@ pub(crate) struct Neighbours {
 }
 
 impl Neighbours {
-    /// Starts to follow the next hops towards `peers` on the interface with this index.
+    /// Starts to follow the interface with this index, as yet without peers.
     ///
     /// # Errors
     /// Netlink sockets can't be made, or the kernel refuses a question.
-    pub(crate) fn new(interface: u32, peers: Vec<IpAddr>) -> io::Result<Neighbours> {
+    pub(crate) fn new(interface: u32) -> io::Result<Neighbours> {
         let mut events = Socket::new(NETLINK_ROUTE)?;
         events.bind_auto()?;
         for group in [
             RTNLGRP_LINK,
             RTNLGRP_NEIGH,
             RTNLGRP_IPV4_ROUTE,
+            RTNLGRP_IPV4_RULE,
             RTNLGRP_IPV6_ROUTE,
+            RTNLGRP_IPV6_RULE,
         ] {
             events.add_membership(group)?;
         }
         events.set_non_blocking(true)?;
         let mut questions = Socket::new(NETLINK_ROUTE)?;
         questions.bind_auto()?;
-        questions.connect(&SocketAddr::new(0, 0))?;
-        let hops = vec![None; peers.len()];
-        let mut neighbours = Neighbours {
+        questions.connect(&netlink_sys::SocketAddr::new(0, 0))?;
+        Ok(Neighbours {
             events,
             questions,
             sequence: 0,
             interface,
-            peers,
-            hops,
+            own: None,
+            peers: Vec::new(),
+            hops: Vec::new(),
             other: None,
             known: HashMap::new(),
             buffer: Vec::with_capacity(BUFFER_BYTES),
-        };
-        neighbours.reload()?;
-        Ok(neighbours)
+        })
     }
 
     /// Follows the next hops towards these peers from now on.
     ///
     /// # Errors
     /// The kernel refuses a question.
-    pub(crate) fn set_peers(&mut self, peers: Vec<IpAddr>) -> io::Result<()> {
+    pub(crate) fn set_peers(
+        &mut self,
+        own: Option<SocketAddr>,
+        peers: &[SocketAddr],
+    ) -> io::Result<()> {
         self.hops = vec![None; peers.len()];
-        self.peers = peers;
+        (self.own, self.peers) = (own, peers.to_vec());
         self.reload()
     }
 
@@ -173,6 +181,8 @@ impl Neighbours {
                 RouteNetlinkMessage::DelNeighbour(neighbour) => changed |= self.forget(&neighbour),
                 RouteNetlinkMessage::NewRoute(_)
                 | RouteNetlinkMessage::DelRoute(_)
+                | RouteNetlinkMessage::NewRule(_)
+                | RouteNetlinkMessage::DelRule(_)
                 | RouteNetlinkMessage::NewLink(_)
                 | RouteNetlinkMessage::DelLink(_) => routes = true,
                 _ => {}
@@ -197,15 +207,24 @@ impl Neighbours {
             let mut message = NeighbourMessage::default();
             message.header.family = family(hop);
             message.header.ifindex = self.interface;
-            message.header.flags = NeighbourFlags::Use;
             message
                 .attributes
                 .push(NeighbourAttribute::Destination(hop.into()));
-            self.ask(
-                RouteNetlinkMessage::NewNeighbour(message),
-                NLM_F_REQUEST | NLM_F_ACK | NLM_F_CREATE | NLM_F_REPLACE,
-                |_| {},
-            )?;
+            // The entry as it is now, since a notification may still be on its way.
+            let mut due = false;
+            let request = RouteNetlinkMessage::GetNeighbour(message.clone());
+            let found = self.ask(request, NLM_F_REQUEST, |reply| {
+                due = matches!(reply, RouteNetlinkMessage::NewNeighbour(entry) if needs_probe(&entry));
+            });
+            let flags = match found {
+                Ok(()) if due => 0,
+                Ok(()) => continue,
+                Err(error) if error.kind() == io::ErrorKind::NotFound => NLM_F_CREATE | NLM_F_EXCL,
+                Err(error) => return Err(error),
+            };
+            message.header.flags = NeighbourFlags::Use;
+            let request = RouteNetlinkMessage::NewNeighbour(message);
+            self.ask(request, NLM_F_REQUEST | NLM_F_ACK | flags, |_| {})?;
         }
         Ok(())
     }
@@ -237,22 +256,30 @@ impl Neighbours {
         Ok(())
     }
 
-    /// The next hop towards an address, if it is on our interface. A missing route is no error,
-    /// since the peer may come back.
-    fn route(&mut self, peer: IpAddr) -> Option<IpAddr> {
-        if peer.is_unspecified() {
+    /// The next hop that the replica's socket would use towards a peer, if it is on our interface. A
+    /// missing route is no error, since the peer may come back.
+    fn route(&mut self, peer: SocketAddr) -> Option<IpAddr> {
+        if peer.ip().is_unspecified() {
             return None;
         }
+        let bits = if peer.is_ipv4() { 32 } else { 128 };
         let mut message = RouteMessage::default();
-        message.header.address_family = family(peer);
-        message.header.destination_prefix_length = if peer.is_ipv4() { 32 } else { 128 };
-        message
-            .attributes
-            .push(RouteAttribute::Destination(match peer {
-                IpAddr::V4(address) => RouteAddress::Inet(address),
-                IpAddr::V6(address) => RouteAddress::Inet6(address),
-            }));
+        message.header.address_family = family(peer.ip());
+        message.header.destination_prefix_length = bits;
+        message.attributes = vec![
+            RouteAttribute::Destination(peer.ip().into()),
+            RouteAttribute::IpProto(nix::libc::IPPROTO_UDP as u8),
+            RouteAttribute::Dport(peer.port()),
+        ];
+        if let Some(own) = self.own.filter(|own| own.is_ipv4() == peer.is_ipv4()) {
+            message.header.source_prefix_length = bits;
+            message.attributes.extend([
+                RouteAttribute::Source(own.ip().into()),
+                RouteAttribute::Sport(own.port()),
+            ]);
+        }
         let (mut interface, mut gateway, mut is_local) = (None, None, false);
+        let mut encapsulated = false;
         self.ask(
             RouteNetlinkMessage::GetRoute(message),
             NLM_F_REQUEST,
@@ -263,6 +290,7 @@ impl Neighbours {
                 is_local = route.header.kind == RouteType::Local;
                 for attribute in route.attributes {
                     match attribute {
+                        RouteAttribute::EncapType(_) => encapsulated = true,
                         RouteAttribute::Oif(index) => interface = Some(index),
                         RouteAttribute::Gateway(RouteAddress::Inet(address))
                         | RouteAttribute::Via(RouteVia::Inet(address)) => {
@@ -281,7 +309,8 @@ impl Neighbours {
         if interface != Some(self.interface) && !is_local {
             self.other = interface;
         }
-        (interface == Some(self.interface)).then_some(gateway.unwrap_or(peer))
+        // A copy would lack the route's encapsulation.
+        (interface == Some(self.interface) && !encapsulated).then_some(gateway.unwrap_or(peer.ip()))
     }
 
     fn learn(&mut self, neighbour: &NeighbourMessage) -> bool {
@@ -364,6 +393,16 @@ impl Neighbours {
             }
         }
     }
+}
+
+/// Whether an entry needs a probe, and is the kernel's own: nobody configured or manages it.
+fn needs_probe(entry: &NeighbourMessage) -> bool {
+    let managed = |attribute: &NeighbourAttribute| matches!(attribute, NeighbourAttribute::ExtFlags(flags) if !flags.is_empty());
+    matches!(
+        entry.header.state,
+        NeighbourState::Stale | NeighbourState::Failed | NeighbourState::None
+    ) && !entry.header.flags.contains(NeighbourFlags::ExtLearned)
+        && !entry.attributes.iter().any(managed)
 }
 
 fn family(address: IpAddr) -> AddressFamily {

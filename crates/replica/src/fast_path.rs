@@ -172,7 +172,7 @@ impl FastPath {
         self.dataplane.as_ref().map(|_| self.next_look)
     }
 
-    /// Takes the kernel's notices about interfaces, routes and neighbours.
+    /// Takes the kernel's notices about interfaces, routes, neighbours and IPsec policies.
     pub(crate) fn on_netlink(&mut self) {
         if let Some(dataplane) = &mut self.dataplane {
             dataplane.on_netlink();
@@ -215,7 +215,7 @@ impl FastPath {
         match obstacle {
             Some(Obstacle::Down(_)) => (running.xdp, running.tc) = (Hook::Off, Hook::Off),
             Some(Obstacle::Elsewhere { .. }) => running.tc = Hook::Off,
-            Some(Obstacle::Gone(_) | Obstacle::Refused(_)) | None => {}
+            Some(Obstacle::Gone(_) | Obstacle::Refused(_) | Obstacle::Ipsec(_)) | None => {}
         }
         let mut why = obstacle.map(|obstacle| obstacle.to_string());
         let (interface, mtu) = (&running.interface, running.mtu);
@@ -312,7 +312,7 @@ impl FastPath {
         // The reason is known then, and has been told.
         if matches!(
             dataplane.obstacle(),
-            Some(Obstacle::Gone(_) | Obstacle::Down(_))
+            Some(Obstacle::Gone(_) | Obstacle::Down(_) | Obstacle::Ipsec(_))
         ) {
             return;
         }

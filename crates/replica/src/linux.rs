@@ -76,7 +76,7 @@ impl Linux {
         let mut sources = Vec::from_iter(self.fast_path.loading().map(|it| (it, Source::Loaded)));
         if let Some(dataplane) = &self.fast_path.dataplane {
             sources.push((dataplane.ring(), Source::Ring));
-            sources.push((dataplane.netlink(), Source::Netlink));
+            sources.extend(dataplane.netlink().map(|it| (it, Source::Netlink)));
         }
         sources
     }

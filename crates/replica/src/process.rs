@@ -375,6 +375,10 @@ impl<'m> Process<'m> {
             self.linux.fast_path.finish_loading()?;
             self.watch_fast_path()?;
         }
+        // Before anything is sent: a new IPsec policy or route may forbid the kernel's copies.
+        if ready.has(Source::Netlink) || ready.has(Source::Loaded) {
+            self.linux.fast_path.on_netlink();
+        }
         if ready.has(Source::Promise) {
             self.linux.keeper.silence();
         }
@@ -427,9 +431,6 @@ impl<'m> Process<'m> {
             }
         }
         self.linux.supervisor.feed(now);
-        if ready.has(Source::Netlink) {
-            self.linux.fast_path.on_netlink();
-        }
         self.linux.fast_path.look(now);
     }
 }

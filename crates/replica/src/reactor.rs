@@ -20,7 +20,7 @@ pub(crate) enum Source {
     Socket = 1,
     /// The kernel's ring buffer.
     Ring = 2,
-    /// Routes and neighbours.
+    /// Interfaces, routes, neighbours and IPsec policies.
     Netlink = 4,
     /// The executor was woken.
     Background = 8,

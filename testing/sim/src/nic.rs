@@ -3,6 +3,7 @@
 
 use std::net::SocketAddr;
 
+use bpf_asm::builder::TC_ACT_UNSPEC;
 use bpf_asm::builder::{BuildError, XDP_DROP, XDP_PASS, XDP_TX};
 use bpf_asm::engine::rbpf;
 use bpf_asm::interpreter::{
@@ -272,14 +273,16 @@ impl Engine {
             };
             if self.kind == Kind::Rbpf {
                 return match rbpf::run(&self.machine, broadcast, input) {
-                    Ok(run) if run.verdict == 0 => Ok((run.packet, run.outputs)),
+                    Ok(run) if run.verdict as u32 == TC_ACT_UNSPEC => Ok((run.packet, run.outputs)),
                     Ok(run) => Err(format!("broadcast ends with {}", run.verdict)),
                     Err(error) => Err(error.to_string()),
                 };
             }
             let mut run = self.machine.start_on(cpu, broadcast, input);
             match run.run() {
-                Ok(0) => Ok((run.packet().to_vec(), run.outputs().to_vec())),
+                Ok(action) if action as u32 == TC_ACT_UNSPEC => {
+                    Ok((run.packet().to_vec(), run.outputs().to_vec()))
+                }
                 Ok(action) => Err(format!("broadcast ends with {action}")),
                 Err(fault) => Err(fault.to_string()),
             }

@@ -140,7 +140,7 @@ fn xdp_finding(
         },
         (Attachable::No(reason), Attachable::Yes) => Finding::note(
             "XDP",
-            format!("generic only, which is slower; native: {reason}"),
+            format!("generic only, which is slower, and turns GRO off for all traffic on {name} while a replica runs (LRO and hardware GRO stay off afterwards); native: {reason}"),
         ),
         (Attachable::No(native), Attachable::No(generic)) => Finding::not_ok(
             "XDP",
@@ -226,6 +226,8 @@ mod tests {
         let verdict = |native, generic| xdp_finding("eth0", None, &native, &generic).verdict;
         assert_eq!(verdict(Attachable::Yes, Attachable::Yes), Verdict::Ok);
         assert_eq!(verdict(no(), Attachable::Yes), Verdict::Note);
+        let generic = xdp_finding("eth0", None, &no(), &Attachable::Yes).detail;
+        assert!(generic.contains("turns GRO off for all traffic on eth0"));
         assert_eq!(verdict(no(), no()), Verdict::NotOk);
         assert_eq!(verdict(Attachable::Busy, Attachable::Yes), Verdict::Note);
         assert_eq!(

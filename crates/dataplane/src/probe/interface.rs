@@ -72,7 +72,7 @@ pub fn interface(name: &str) -> io::Result<Option<Interface>> {
     let Some(index) = interface_index(name) else {
         return Ok(None);
     };
-    let mut netlink = Neighbours::new(index, Vec::new())?;
+    let mut netlink = Neighbours::new(index)?;
     let Some(mut interface) = netlink.link(index)?.as_ref().map(describe) else {
         return Ok(None);
     };

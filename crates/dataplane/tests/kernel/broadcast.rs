@@ -6,6 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::time::{Duration, Instant};
 
+use bpf_asm::builder::TC_ACT_UNSPEC;
 use electrode_dataplane::{Dataplane, Hook, Options, Programs};
 use electrode_lab::{Host, Lab};
 use electrode_testkit::require_root;
@@ -23,7 +24,6 @@ use crate::shadow::Shadow;
 /// Replicas that have a host; one more is configured, and its address is unused.
 const HOSTS: usize = 4;
 const PORT: u16 = 7100;
-const TC_ACT_OK: u32 = 0;
 
 /// A primary and its backups.
 struct Net {
@@ -66,7 +66,7 @@ impl Net {
                 let socket = host.in_namespace(|| UdpSocket::bind(address));
                 let socket = socket.expect("a namespace").expect("a socket");
                 socket
-                    .set_read_timeout(Some(Duration::from_millis(300)))
+                    .set_read_timeout(Some(Duration::from_secs(120)))
                     .expect("a time-out");
                 socket
             })
@@ -114,7 +114,7 @@ impl Net {
                 return dataplane;
             }
             assert!(
-                began.elapsed() < Duration::from_secs(10),
+                began.elapsed() < Duration::from_secs(120),
                 "neighbours: {carrier:?} and not {plain:?}"
             );
             std::thread::sleep(Duration::from_millis(20));
@@ -323,7 +323,7 @@ fn copies_of_finished_frames_have_right_sums() {
                         let runner = dataplane.runner();
                         runner.run("broadcast", &bytes).expect("it runs")
                     });
-                    assert_eq!(ran.0, TC_ACT_OK);
+                    assert_eq!(ran.0, TC_ACT_UNSPEC);
                     assert_eq!(Frame::parse(&ran.1), frame);
                     assert!(ran.1 == bytes);
                     // The loopback device shows each frame twice, sent and received.

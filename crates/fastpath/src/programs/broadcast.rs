@@ -1,8 +1,11 @@
 //! `broadcast` (TC egress, primary): user space sends one Prepare with `FLAG_BROADCAST` to one
 //! backup. The program sends a copy to each other backup whose next hop is known; the original
 //! leaves last.
+//!
+//! It never decides a packet's fate. Every path returns `TC_ACT_UNSPEC` (`TCX_NEXT`), so that later
+//! programs and filters see foreign packets, the original and each copy.
 
-use bpf_asm::builder::{BuildError, Function, TC_ACT_OK, Tc, Val, Var, View, classifier};
+use bpf_asm::builder::{BuildError, Function, TC_ACT_UNSPEC, Tc, Val, Var, View, classifier};
 use bpf_asm::field;
 use bpf_asm::program::Program;
 use electrode_wire::header::{FLAG_BROADCAST, Header};
@@ -31,9 +34,9 @@ struct Original<'f> {
 
 pub(super) fn build() -> Result<Program, BuildError> {
     classifier("broadcast", |f| {
-        let ok = || f.ret(TC_ACT_OK);
+        let next = || f.ret(TC_ACT_UNSPEC);
         // A copy passes through this program again.
-        f.if_(f.mark().eq(CLONE_MARK), ok);
+        f.if_(f.mark().eq(CLONE_MARK), next);
         let original = Original::read(f);
         count(f, Counters::broadcast_handled);
         let mark = f.mark();
@@ -77,18 +80,18 @@ pub(super) fn build() -> Result<Program, BuildError> {
             words: original.address.map(Var::get),
             port: original.port.get(),
         };
-        original.rewrite(f, to, ok);
-        f.ret(TC_ACT_OK);
+        original.rewrite(f, to, next);
+        f.ret(TC_ACT_UNSPEC);
     })
 }
 
 impl<'f> Original<'f> {
     /// Reads the packet. One that isn't to be copied ends the program.
     fn read(f: Function<'f, Tc>) -> Original<'f> {
-        let ok = || f.ret(TC_ACT_OK);
+        let next = || f.ret(TC_ACT_UNSPEC);
         let unfit = || {
             count(f, Counters::broadcast_unfit);
-            f.ret(TC_ACT_OK);
+            f.ret(TC_ACT_UNSPEC);
         };
         let original = Original {
             mac: f.var(0u64),
@@ -101,12 +104,12 @@ impl<'f> Original<'f> {
             port: f.var(0u32),
         };
         let packet = f.packet();
-        let parsed = parse(f, &packet, ok);
-        let header = header::view(&packet, parsed.udp, ok);
-        f.require(header::is_ours(header), ok);
+        let parsed = parse(f, &packet, next);
+        let header = header::view(&packet, parsed.udp, next);
+        f.require(header::is_ours(header), next);
         let flags = header.load(field!(Header, flags));
-        f.require((flags & FLAG_BROADCAST).ne(0), ok);
-        let shared = super::SHARED.lookup(f, 0u32, ok);
+        f.require((flags & FLAG_BROADCAST).ne(0), next);
+        let shared = super::SHARED.lookup(f, 0u32, next);
         let generation = ordered_tail(shared) >> u64::from(OP_BITS);
         // A fence and an arm write both blocks, so index, size and addresses are the present ones.
         let block = shared.at(Shared::blocks).index_masked(generation);
@@ -114,10 +117,10 @@ impl<'f> Original<'f> {
         let replicas = block.load(Block::replicas).cast::<u64>();
         original.replicas.set(replicas);
         let index = original.index.get() & (PEERS as u64 - 1);
-        let own = block.at(Block::peers).index(index, ok);
-        f.require(is_peer(own, parsed.family, parsed.source), ok);
+        let own = block.at(Block::peers).index(index, next);
+        f.require(is_peer(own, parsed.family, parsed.source), next);
         f.if_rare(f.gso_segs().gt(1), unfit);
-        let ethernet = packet.view::<Ethernet>(0, ok);
+        let ethernet = packet.view::<Ethernet>(0, next);
         let high = ethernet.at(Ethernet::destination_high);
         let high = high.reinterpret::<u32>().read().cast::<u64>();
         let low = ethernet.at(Ethernet::destination_low);

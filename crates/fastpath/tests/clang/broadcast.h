@@ -1,5 +1,6 @@
 /* The same as src/programs/broadcast.rs. */
 
+enum { TC_ACT_UNSPEC = -1 };
 enum { PSEUDO = 1 << 4, MANGLED_0 = 1 << 5 };
 
 struct destination {
@@ -56,23 +57,23 @@ SEC("classifier")
 int broadcast(struct skb *ctx) {
     /* Copies come through here again. */
     if (ctx->mark == CLONE_MARK)
-        return TC_ACT_OK;
+        return TC_ACT_UNSPEC;
     struct packet packet = PACKET(ctx);
     struct parsed parsed;
     if (!parse(packet, &parsed))
-        return TC_ACT_OK;
+        return TC_ACT_UNSPEC;
     struct header *header = packet.data + parsed.udp + 8;
     if (SHORT(packet, header) || header->magic != MAGIC || header->version != VERSION || !(header->flags & FLAG_BROADCAST))
-        return TC_ACT_OK;
+        return TC_ACT_UNSPEC;
     struct shared *shared = shared_words();
     if (!shared)
-        return TC_ACT_OK;
+        return TC_ACT_UNSPEC;
     struct block *block = &shared->blocks[ordered(&shared->tail) >> OP_BITS & 1];
     u64 index = block->index, replicas = block->replicas;
     if (!is_peer(&block->peers[index & (PEERS - 1)], parsed.family, &parsed.source))
-        return TC_ACT_OK;
+        return TC_ACT_UNSPEC;
     if (UNLIKELY(ctx->gso_segs > 1))
-        return leave(broadcast_unfit, TC_ACT_OK);
+        return leave(broadcast_unfit, TC_ACT_UNSPEC);
     struct ethernet *ethernet = packet.data;
     struct destination original = {
         *(u32 *)ethernet->destination | (u64) * (u16 *)(ethernet->destination + 4) << 32,
@@ -114,5 +115,5 @@ int broadcast(struct skb *ctx) {
     /* The original goes where it was sent to. */
     ctx->mark = mark;
     rewrite(ctx, parsed.ip, parsed.udp, parsed.family, original);
-    return TC_ACT_OK;
+    return TC_ACT_UNSPEC;
 }
