@@ -221,8 +221,8 @@ impl Checked {
         let config = Config::load(config_path(arguments.config.clone()))?;
         let index = arguments.index;
         match config.replicas.get(usize::from(index)) {
-            Some(Some(_)) => {}
-            Some(None) => bail!(
+            Some(endpoint) if !endpoint.is_none() => {}
+            Some(_) => bail!(
                 "--index {index}: the configuration has no replica there: it was removed from the group"
             ),
             None => bail!(
