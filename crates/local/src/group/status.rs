@@ -20,7 +20,9 @@ pub(super) const LOG_LINES: usize = 12;
 #[must_use]
 pub fn is_ready(report: &StatusReport) -> bool {
     let accelerated = &report.accelerated;
-    report.status == "normal" && (accelerated.armed || accelerated.mode() == "off")
+    report.status == "normal"
+        && accelerated.phase != "loading"
+        && (accelerated.armed || accelerated.mode() == "off")
 }
 
 /// Whether all these replicas [are ready](is_ready) in one view.
