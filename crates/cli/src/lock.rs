@@ -3,20 +3,22 @@
 //! The library keeps the lock. If that can't reach the group in time, the command ends before another
 //! process can have the lock.
 
-use std::os::unix::process::ExitStatusExt as _;
+mod family;
+
 use std::path::PathBuf;
-use std::process::{Command, ExitCode, ExitStatus};
+use std::process::ExitCode;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail};
+use anyhow::bail;
 use argh::FromArgs;
 use electrode::store::{self, LockOptions, Store, block_on};
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::sys::signal::Signal;
 
 use crate::arguments::{Time, USAGE};
 use crate::connect::connect;
+use crate::signals::StopSignal;
+use family::Family;
 
 /// The exit code if the lock wasn't had.
 const NOT_HAD: u8 = 3;
@@ -33,7 +35,8 @@ const PAUSE: Duration = Duration::from_millis(50);
     name = "lock",
     example = "{command_name} nightly -- backup.sh --all\n{command_name} --who nightly",
     note = "The command finds the lock's number in $ELECTRODE_LOCK. Each holder has a higher one than those before \
-            it, so that a store can refuse what an earlier holder sends late. The exit code is the command's, or:",
+            it, so that a store can refuse what an earlier holder sends late. No process that the command \
+            starts outlives the lock. The exit code is the command's, or:",
     error_code(1, "--who: nobody holds the lock"),
     error_code(2, "the command line or the configuration is wrong"),
     error_code(3, "the lock wasn't free within --wait, or the group is unavailable"),
@@ -73,6 +76,9 @@ pub(crate) struct Lock {
 
 pub(crate) fn run(arguments: &Lock) -> ExitCode {
     let complain = |error: &anyhow::Error| eprintln!("electrode lock: {error:#}");
+    if let Some(ended) = family::guard(arguments.words.get(1..).unwrap_or_default()) {
+        return ExitCode::from(ended.inspect_err(complain).unwrap_or(USAGE));
+    }
     let (name, store) = match prepare(arguments) {
         Ok(prepared) => prepared,
         Err(error) => {
@@ -96,9 +102,9 @@ pub(crate) fn run(arguments: &Lock) -> ExitCode {
             return ExitCode::from(NOT_HAD);
         }
     };
-    let ended = run_under(&lock, &arguments.words[1..]);
+    let ended = run_under(&lock);
     let code = match &ended {
-        Ok(Some(status)) => code(*status),
+        Ok(Some(code)) => ExitCode::from(*code),
         Ok(None) => {
             eprintln!("electrode lock: the lock {name} was lost, and the command was ended");
             return ExitCode::from(LOST);
@@ -153,43 +159,30 @@ fn own_name() -> String {
     format!("{}:{}", machine.to_string_lossy(), std::process::id())
 }
 
-/// The code of a shell for the end of a command.
-fn code(status: ExitStatus) -> ExitCode {
-    let code = status.code().or(status.signal().map(|signal| 128 + signal));
-    ExitCode::from(code.and_then(|code| u8::try_from(code).ok()).unwrap_or(1))
-}
-
-/// Runs the command for as long as the lock is held. `None`: the lock was lost.
-fn run_under(lock: &store::Lock, words: &[String]) -> anyhow::Result<Option<ExitStatus>> {
-    let mut command = Command::new(&words[0]);
-    command.args(&words[1..]);
-    command.env("ELECTRODE_LOCK", lock.number().to_string());
-    let mut child = command
-        .spawn()
-        .with_context(|| format!("running {}", words[0]))?;
+/// Runs the command for as long as the lock is held, and returns its exit code. `None`: the lock was
+/// lost. None of the command's processes is left when this returns.
+fn run_under(lock: &store::Lock) -> anyhow::Result<Option<u8>> {
+    let stop = StopSignal::catch()?;
+    let mut family = Family::guarded(lock.number())?;
     let pause = PAUSE.min(lock.ttl() / 20);
-    // When the command has been told to end.
-    let mut told = false;
+    // When the command got SIGTERM, and the outcome from then on.
+    let mut terminated: Option<(Instant, Option<u8>)> = None;
     loop {
-        if let Some(status) = child.try_wait()? {
-            return Ok((!told).then_some(status));
+        if let Some(code) = family.exit_code()? {
+            return Ok(terminated.map_or(Some(code), |(_, outcome)| outcome));
         }
-        let left = lock
-            .until()
-            .map(|until| until.saturating_duration_since(Instant::now()));
-        match left {
-            // Another one may have the lock.
-            None => {
-                let _ = child.kill();
-                child.wait()?;
-                return Ok(None);
+        // Without a time, another process may have the lock.
+        let Some(until) = lock.until() else {
+            return Ok(None);
+        };
+        let expires = until.saturating_duration_since(Instant::now()) <= lock.ttl() / 4;
+        match terminated {
+            Some((since, outcome)) if since.elapsed() > lock.ttl() => return Ok(outcome),
+            None if expires || stop.received().is_some() => {
+                family.signal(Signal::SIGTERM);
+                terminated = Some((Instant::now(), stop.received().map(|signal| 128 + signal)));
             }
-            Some(left) if left <= lock.ttl() / 4 && !told => {
-                told = true;
-                // It may have ended just now.
-                let _ = kill(Pid::from_raw(i32::try_from(child.id())?), Signal::SIGTERM);
-            }
-            Some(_) => {}
+            _ => {}
         }
         thread::sleep(pause);
     }

@@ -17,6 +17,7 @@ mod man;
 mod member;
 mod output;
 mod replica;
+mod signals;
 mod status;
 mod transfer_primary;
 mod wait_normal;

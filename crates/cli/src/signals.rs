@@ -1,0 +1,36 @@
+//! The signals that ask a command to stop.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use anyhow::{Context, Result};
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
+
+/// Records SIGINT, SIGTERM and SIGHUP, which then no longer end the process.
+pub(crate) struct StopSignal(Arc<AtomicUsize>);
+
+impl StopSignal {
+    /// Installs the handlers. Under `nohup`, SIGHUP stays ignored.
+    pub(crate) fn catch() -> Result<StopSignal> {
+        let received = Arc::new(AtomicUsize::new(0));
+        let hangup = (!is_ignored(SIGHUP)).then_some(SIGHUP);
+        for signal in [SIGINT, SIGTERM].into_iter().chain(hangup) {
+            signal_hook::flag::register_usize(signal, Arc::clone(&received), signal.try_into()?)
+                .context("handling signals")?;
+        }
+        Ok(StopSignal(received))
+    }
+
+    /// The number of the latest signal, if there was one.
+    pub(crate) fn received(&self) -> Option<u8> {
+        let signal = u8::try_from(self.0.load(Ordering::Relaxed)).ok();
+        signal.filter(|signal| *signal != 0)
+    }
+}
+
+fn is_ignored(signal: i32) -> bool {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
+    mask.is_some_and(|mask| mask >> (signal - 1) & 1 == 1)
+}
