@@ -10,6 +10,7 @@ mod client;
 mod completions;
 mod connect;
 mod demo;
+mod dev;
 mod doctor;
 mod dump;
 mod lock;
@@ -37,6 +38,7 @@ struct Electrode {
 #[derive(FromArgs, Debug)]
 #[argh(subcommand)]
 enum Command {
+    Dev(dev::Dev),
     Replica(replica::Replica),
     Check(check::Check),
     Client(client::Client),
@@ -62,6 +64,7 @@ fn main() -> ExitCode {
         Err(code) => return code,
     };
     match arguments.command {
+        Command::Dev(arguments) => dev::run(&arguments),
         Command::Replica(arguments) => replica::run(arguments),
         Command::Check(arguments) => check::run(arguments),
         Command::Client(arguments) => client::run(arguments),

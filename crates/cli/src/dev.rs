@@ -1,0 +1,155 @@
+//! `electrode dev`: three replicas of the store on this machine, until Ctrl-C.
+//!
+//! The replicas are this binary again, in disk mode, so that any number of them may be killed. Each
+//! has an address of its own: on the loopback device, or in a namespace. This process owns the ports
+//! on 127.0.0.1 and forwards their connections, so the ports stay open while replicas come and go.
+
+mod banner;
+mod data_dir;
+mod forward;
+mod relay;
+mod supervisor;
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::sync::Arc;
+
+use anyhow::{Context, Result, bail};
+use argh::FromArgs;
+use electrode_local::{Group, Host, Lab, Launch, is_root};
+
+use crate::arguments::USAGE;
+use crate::signals::StopSignal;
+use data_dir::DataDir;
+use forward::{Ports, Routes, Service};
+use supervisor::Supervisor;
+
+/// The size of the group.
+const REPLICAS: usize = 3;
+
+/// run three replicas of the store on this machine, with a Redis port and a status page, until Ctrl-C
+#[derive(FromArgs, Debug)]
+#[argh(
+    subcommand,
+    name = "dev",
+    note = "A replica that is killed is restarted after 2 seconds, so that you can watch a failover. All ports are \
+            on 127.0.0.1, without authentication.",
+    error_code(1, "a port or the data directory is in use, or a replica can't start"),
+    error_code(2, "the options are wrong, or --accelerate is given without root")
+)]
+pub(crate) struct Dev {
+    /// keep the data in this directory, for the next run (default: a temporary directory)
+    #[argh(option)]
+    data_dir: Option<PathBuf>,
+
+    /// run the replicas in network namespaces, on the fast path; needs root
+    #[argh(switch)]
+    accelerate: bool,
+
+    /// the group's Redis port; the next three ports are those of the replicas. 0 picks free ports (default: 6379)
+    #[argh(option, default = "6379")]
+    resp_port: u16,
+
+    /// port of the group's status page; the next three ports are those of the replicas. 0 picks free ports
+    /// (default: 7080)
+    #[argh(option, default = "7080")]
+    http_port: u16,
+}
+
+pub(crate) fn run(arguments: &Dev) -> ExitCode {
+    let checked = check(arguments).map_err(|error| (error, USAGE));
+    match checked.and_then(|()| serve(arguments).map_err(|error| (error, 1))) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err((error, code)) => {
+            eprintln!("electrode dev: {}", format!("{error:#}").trim_end());
+            ExitCode::from(code)
+        }
+    }
+}
+
+fn check(arguments: &Dev) -> Result<()> {
+    let (resp, http) = (arguments.resp_port, arguments.http_port);
+    for (flag, port) in [("--resp-port", resp), ("--http-port", http)] {
+        if usize::from(u16::MAX - port) < REPLICAS {
+            bail!("{flag} {port}: expected at most 65532, since the replicas take the next three");
+        }
+    }
+    if resp != 0 && http != 0 && usize::from(resp.abs_diff(http)) <= REPLICAS {
+        bail!("--resp-port {resp} and --http-port {http} overlap: each takes four ports");
+    }
+    if arguments.accelerate && !is_root() {
+        bail!(
+            "--accelerate needs root, to create network namespaces and load eBPF programs: run it \
+             with sudo, or leave out --accelerate"
+        );
+    }
+    Ok(())
+}
+
+fn serve(arguments: &Dev) -> Result<()> {
+    let stop = StopSignal::catch()?;
+    let resp = Ports::bind(Service::Resp, arguments.resp_port)?;
+    let http = Ports::bind(Service::Http, arguments.http_port)?;
+    let data_dir = arguments.data_dir.as_deref().map(DataDir::open);
+    let data_dir = data_dir.transpose()?;
+    let earlier = data_dir.as_ref().map(|it| it.address(arguments.accelerate));
+    let lab = match earlier.transpose()?.flatten() {
+        _ if arguments.accelerate => Lab::new("dev").context("creating network namespaces")?,
+        Some(address) => Lab::loopback_at("dev", address)
+            .context("--data-dir: its group needs the addresses of its first run")?,
+        None => Lab::loopback("dev")?,
+    };
+    let directory = data_dir.as_ref().map_or(lab.scratch(), DataDir::path);
+    let binary = std::env::current_exe().context("finding this binary")?;
+    let launch = Launch::new(binary).with(&["--durability", "disk"]);
+    let launch = launch.accelerate(if arguments.accelerate { "all" } else { "none" });
+    let (hosts, client) = (lab.replica_hosts(REPLICAS)?, lab.host("client")?);
+    let mut group = Group::new(directory, &hosts, &client, false, &launch)?;
+    for (replica, host) in hosts.iter().enumerate() {
+        let [resp, http] = [&resp, &http].map(|ports| listens_at(host, ports.group()).to_string());
+        *group.launch_mut(replica) = launch.clone().with(&["--resp", &resp, "--http", &http]);
+    }
+    let routes = Arc::new(Routes::new(hosts));
+    resp.forward(&routes)?;
+    http.forward(&routes)?;
+
+    let mut supervisor = Supervisor::start(group, routes)?;
+    let mut announced = false;
+    while stop.received().is_none() {
+        supervisor.step()?;
+        if !announced && let Some(primary) = supervisor.primary() {
+            announced = true;
+            let kept = data_dir.is_some();
+            say(&banner::text(
+                supervisor.group(),
+                primary,
+                &resp,
+                &http,
+                kept,
+            ));
+        }
+    }
+    drop(supervisor);
+    drop(lab);
+    say(&match data_dir {
+        Some(kept) => format!("\nStopped. The data is in {}.", kept.path().display()),
+        None => "\nStopped. The data is deleted; --data-dir would keep it.".to_owned(),
+    });
+    Ok(())
+}
+
+/// Where a replica listens for the connections to one of the group's ports.
+///
+/// A replica reports this address to Sentinel clients, so it must be valid outside the namespace.
+fn listens_at(host: &Host, port: u16) -> SocketAddr {
+    match host.namespace() {
+        Some(_) => (Ipv4Addr::LOCALHOST, port).into(),
+        None => (host.ip(), port).into(),
+    }
+}
+
+/// Prints a line. The group doesn't depend on a reader, so errors are ignored.
+fn say(line: &str) {
+    let _ = crate::output::print(format!("{line}\n").as_bytes());
+}

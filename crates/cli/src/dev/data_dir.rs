@@ -1,0 +1,67 @@
+//! `--data-dir`: a directory that one `dev` uses at a time.
+
+use std::fs::{self, File, TryLockError};
+use std::net::{IpAddr, Ipv4Addr};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, bail};
+use electrode_config::Config;
+
+/// The file that is locked. It also marks the directory as one of `dev`.
+const LOCK: &str = "dev.lock";
+
+/// A locked data directory.
+pub(super) struct DataDir {
+    path: PathBuf,
+    _lock: File,
+}
+
+impl DataDir {
+    /// Creates the directory if it is missing.
+    pub(super) fn open(path: &Path) -> Result<DataDir> {
+        let flag = format!("--data-dir {}", path.display());
+        fs::create_dir_all(path).context(flag.clone())?;
+        // The printed commands have to work in any directory.
+        let path = path.canonicalize().context(flag.clone())?;
+        let mut entries = fs::read_dir(&path).context(flag.clone())?.flatten();
+        if entries.any(|entry| entry.file_name() != "lost+found") && !path.join(LOCK).exists() {
+            bail!(
+                "{flag} has files that `electrode dev` didn't write: name an empty or new directory"
+            );
+        }
+        let lock = File::create(path.join(LOCK)).context(flag.clone())?;
+        match lock.try_lock() {
+            Ok(()) => Ok(DataDir { path, _lock: lock }),
+            Err(TryLockError::WouldBlock) => bail!(
+                "{flag} is in use by another `electrode dev`: stop that, or name another directory"
+            ),
+            Err(TryLockError::Error(error)) => Err(error).context(flag),
+        }
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// The first replica's address in earlier runs, if there were any. The replicas store their
+    /// addresses, so a group can't move between the loopback device and namespaces.
+    pub(super) fn address(&self, accelerate: bool) -> Result<Option<Ipv4Addr>> {
+        let file = self.path.join("config.txt");
+        if !file.exists() {
+            return Ok(None);
+        }
+        let addresses = Config::load(&file)?.resolve()?;
+        let Some(IpAddr::V4(address)) = addresses.first().map(|first| first.ip()) else {
+            bail!("{}: the first replica has no IPv4 address", file.display());
+        };
+        if address.is_loopback() == accelerate {
+            let with = if accelerate { "without" } else { "with" };
+            bail!(
+                "--data-dir {} was created {with} --accelerate, and its replicas keep their \
+                 addresses: run it {with} --accelerate, or name another directory",
+                self.path.display()
+            );
+        }
+        Ok(Some(address))
+    }
+}
