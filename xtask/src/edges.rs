@@ -57,7 +57,8 @@ edges! {
     "electrode-local" may ["bpf-asm", "electrode-replica"] never &["smol", "tokio"];
     "electrode-testkit" may [] never EFFECTS;
     "electrode-lab" may [
-        "bpf-asm", "electrode-client", "electrode-local", "electrode-replica", "electrode-testkit"
+        "bpf-asm", "electrode-client", "electrode-local", "electrode-parts", "electrode-replica", "electrode-testkit",
+        "electrode-vr", "electrode-wire"
     ] never &["tokio"];
     "electrode-sim" may [
         "bpf-asm", "electrode-apps", "electrode-driver", "electrode-fastpath", "electrode-journal", "electrode-parts",

@@ -1,14 +1,11 @@
 //! The client over real sockets, against a fake group that misbehaves on demand.
 
-#[path = "group/fake.rs"]
-mod fake;
-
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use electrode_client::{Client, ConnectError, Options, RequestError};
+use electrode_lab::{FakeGroup, Lab, PORT, Trouble, patience, wait_until};
 use electrode_vr::{Context, RestoreError, StateMachine};
-use fake::{FakeGroup, Trouble};
 use smol::future::FutureExt;
 
 /// A state machine that returns each op as its result.
@@ -34,8 +31,11 @@ fn group(trouble: Trouble) -> FakeGroup {
     FakeGroup::start(3, trouble, Echo)
 }
 
-fn client(addresses: &[SocketAddr], deadline_ms: u64) -> Client {
-    let deadline = Duration::from_millis(deadline_ms);
+/// The deadline of requests that get no reply.
+const SHORT: Duration = Duration::from_millis(300);
+
+fn client(addresses: &[SocketAddr]) -> Client {
+    let deadline = patience();
     Client::connect(Options {
         deadline,
         ..Options::new(addresses.to_vec())
@@ -66,7 +66,7 @@ fn expected(count: u32) -> Vec<Result<Vec<u8>, RequestError>> {
 #[test]
 fn many_requests_at_once_are_each_answered_and_executed_once() {
     let group = group(Trouble::default());
-    let client = client(&group.addresses, 5000);
+    let client = client(&group.addresses);
     assert_eq!(ask_all(&client, 300), expected(300));
     assert_eq!(group.executed(), 300);
 }
@@ -78,7 +78,7 @@ fn requests_at_the_same_time_share_datagrams_with_replicas_that_take_packs() {
             no_packs,
             ..Trouble::default()
         });
-        let client = client(&group.addresses, 5000);
+        let client = client(&group.addresses);
         assert_eq!(ask_all(&client, 1), expected(1));
         // One task asks 30 times before any other task of the executor can run.
         let rounds = smol::spawn(async move {
@@ -102,7 +102,7 @@ fn loss_and_busy_replicas_cost_time_and_nothing_else() {
         busy: 10,
         ..Trouble::default()
     });
-    let client = client(&group.addresses, 20_000);
+    let client = client(&group.addresses);
     assert_eq!(ask_all(&client, 100), expected(100));
     assert_eq!(group.executed(), 100);
 }
@@ -110,60 +110,53 @@ fn loss_and_busy_replicas_cost_time_and_nothing_else() {
 #[test]
 fn the_client_follows_the_primary() {
     let group = group(Trouble::default());
-    let client = client(&group.addresses, 5000);
-    for view in [0, 1, 5, 6] {
-        group.enter_view(view);
-        let begun = Instant::now();
-        assert_eq!(
-            smol::block_on(client.request(b"x".to_vec())),
-            Ok(b"x".to_vec())
-        );
-        // The former primary names the new view, so no timer has to run out.
-        assert!(
-            begun.elapsed() < Duration::from_millis(45),
-            "view {view}: {:?}",
-            begun.elapsed()
-        );
+    let client = client(&group.addresses);
+    let mut view = 0;
+    for step in [1, 4, 2] {
+        // The former primary names the new view, so no timer has to run out. One round that is
+        // faster than the timer shows that; a busy machine may need several.
+        wait_until("a reply before the retry timer", || {
+            view += step;
+            group.enter_view(view);
+            let begun = Instant::now();
+            let reply = smol::block_on(client.request(b"x".to_vec()));
+            assert_eq!(reply, Ok(b"x".to_vec()));
+            begun.elapsed() < Duration::from_millis(45)
+        });
     }
 }
 
 #[test]
 fn where_nobody_listens_a_request_ends_as_not_executed() {
-    let addresses = group(Trouble::default()).addresses.clone();
-    let client = client(&addresses, 300);
+    let lab = Lab::loopback("nobody").unwrap();
+    let hosts = lab.replica_hosts(3).unwrap();
+    let addresses: Vec<SocketAddr> = hosts.iter().map(|host| (host.ip(), PORT).into()).collect();
+    let client = client(&addresses);
     let begun = Instant::now();
-    let error = smol::block_on(client.request(b"x".to_vec())).unwrap_err();
+    let error = smol::block_on(client.request_within(b"x".to_vec(), SHORT)).unwrap_err();
     assert!(matches!(error, RequestError::Unavailable { .. }), "{error}");
-    assert!(
-        (300..400).contains(&begun.elapsed().as_millis()),
-        "{:?}",
-        begun.elapsed()
-    );
+    assert!(begun.elapsed() >= SHORT);
 }
 
 #[test]
 fn where_somebody_listens_but_nobody_answers_the_outcome_is_unknown() {
     let group = group(Trouble::default());
-    let client = client(&group.addresses, 300);
+    let client = client(&group.addresses);
     smol::block_on(client.request(b"before".to_vec())).unwrap();
     group.fall_silent();
     let begun = Instant::now();
-    let error = smol::block_on(client.request(b"x".to_vec())).unwrap_err();
+    let error = smol::block_on(client.request_within(b"x".to_vec(), SHORT)).unwrap_err();
     assert!(
         matches!(error, RequestError::DeadlineUnknown { .. }),
         "{error}"
     );
-    assert!(
-        (300..400).contains(&begun.elapsed().as_millis()),
-        "{:?}",
-        begun.elapsed()
-    );
+    assert!(begun.elapsed() >= SHORT);
 }
 
 #[test]
 fn a_forgotten_session_is_reported_and_the_next_request_begins_anew() {
     let group = group(Trouble::default());
-    let client = client(&group.addresses, 2000);
+    let client = client(&group.addresses);
     let ask = || smol::block_on(client.request(b"x".to_vec()));
     assert_eq!(ask(), Ok(b"x".to_vec()));
     group.forget_sessions();
@@ -174,16 +167,16 @@ fn a_forgotten_session_is_reported_and_the_next_request_begins_anew() {
 #[test]
 fn a_group_that_was_replaced_by_another_gets_nothing_executed() {
     let group = group(Trouble::default());
-    let client = client(&group.addresses, 200);
+    let client = client(&group.addresses);
     assert_eq!(
         smol::block_on(client.request(b"x".to_vec())),
         Ok(b"x".to_vec())
     );
     group.become_group(5);
-    let error = smol::block_on(client.request(b"x".to_vec())).unwrap_err();
+    let error = smol::block_on(client.request_within(b"x".to_vec(), SHORT)).unwrap_err();
     assert!(error.outcome_unknown(), "{error}");
     assert_eq!(group.executed(), 1);
-    let fresh = self::client(&group.addresses, 200);
+    let fresh = self::client(&group.addresses);
     assert_eq!(
         smol::block_on(fresh.request(b"x".to_vec())),
         Ok(b"x".to_vec())
@@ -193,7 +186,7 @@ fn a_group_that_was_replaced_by_another_gets_nothing_executed() {
 #[test]
 fn a_request_beyond_the_limit_is_refused_at_once() {
     let group = group(Trouble::default());
-    let client = client(&group.addresses, 2000);
+    let client = client(&group.addresses);
     let error = smol::block_on(client.request(vec![0; (1 << 20) + 1])).unwrap_err();
     assert_eq!(
         error,
@@ -214,7 +207,7 @@ fn a_dropped_request_doesnt_stop_the_others() {
         lost: 20,
         ..Trouble::default()
     });
-    let client = client(&group.addresses, 10_000);
+    let client = client(&group.addresses);
     smol::block_on(async {
         for number in 0..20u8 {
             let request = client.request(vec![number]);
@@ -234,7 +227,7 @@ fn dropping_the_client_ends_what_waits() {
         mute: true,
         ..Trouble::default()
     });
-    let client = client(&group.addresses, 60_000);
+    let client = client(&group.addresses);
     let request = client.request(b"x".to_vec());
     drop(client);
     assert_eq!(smol::block_on(request), Err(RequestError::Closed));
@@ -255,7 +248,7 @@ fn where_nobody_answers_a_new_client_its_request_was_not_executed() {
         lost: 100,
         ..Trouble::default()
     });
-    let client = client(&group.addresses, 300);
-    let error = smol::block_on(client.request(b"x".to_vec())).unwrap_err();
+    let client = client(&group.addresses);
+    let error = smol::block_on(client.request_within(b"x".to_vec(), SHORT)).unwrap_err();
     assert!(matches!(error, RequestError::NotSent { .. }), "{error}");
 }

@@ -3,6 +3,7 @@
 #![forbid(unsafe_code)]
 
 mod disk;
+mod fake;
 mod faults;
 mod group;
 mod process;
@@ -11,6 +12,7 @@ mod watch;
 
 pub use disk::{Disk, Frozen, Full, Slow};
 pub use electrode_local::*;
+pub use fake::{FakeGroup, Trouble};
 pub use faults::{FaultCounts, Faults, HostFaults, Link};
 pub use group::TestGroup;
 pub use process::ran_in_own_process;

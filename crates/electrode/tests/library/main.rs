@@ -1,8 +1,0 @@
-//! Tests the library as its users see it: the examples as real processes, replicas on threads of a
-//! program, and a crate outside this workspace.
-
-mod examples;
-mod group;
-mod program;
-mod store;
-mod stranger;

@@ -1,0 +1,138 @@
+//! Runs each figure for a moment and checks its output, but no times. `cargo xtask figures`
+//! measures those.
+
+use std::process::Command;
+
+use electrode_bench::figures;
+use electrode_lab::root_or_skip;
+use serde_json::Value;
+
+/// The rows of a figure's JSON, after a check of the rest.
+fn rows(name: &str, more: &[&str]) -> Vec<Value> {
+    let binary = crate::ELECTRODE;
+    let mut arguments = vec![name, "--seconds", "1", "--rounds", "1", "--json"];
+    arguments.extend(["--ballast-mib", "0", "--binary", binary]);
+    arguments.extend(more);
+    let said = figures(&arguments).unwrap();
+    let said: Value = serde_json::from_str(&said).unwrap();
+    assert_eq!(said["figure"], name);
+    assert!(!said["setting"].as_str().unwrap().is_empty());
+    said["rows"].as_array().unwrap().clone()
+}
+
+/// The values of one column in all rows.
+fn column<'a>(rows: &'a [Value], name: &str) -> Vec<&'a Value> {
+    rows.iter().map(|row| &row[name]).collect()
+}
+
+#[test]
+fn the_figure_of_failovers_kills_primaries_plainly_and_accelerated() {
+    if !root_or_skip("the figure `failover`") {
+        return;
+    }
+    let rows = rows("failover", &[]);
+    assert_eq!(column(&rows, "mode"), ["plain", "accelerated"]);
+    for row in &rows {
+        assert_eq!(row["kills"], 1.0);
+        assert!(row["max"].as_f64().unwrap() > 0.0, "{row}");
+    }
+}
+
+#[test]
+fn the_figure_of_clients_compares_two_builds() {
+    if !root_or_skip("the figure `clients`") {
+        return;
+    }
+    let rows = rows("clients", &["--other", crate::ELECTRODE]);
+    assert_eq!(
+        column(&rows, "in flight"),
+        [1.0, 64.0, 256.0, 64.0, 256.0].repeat(2)
+    );
+    for row in &rows {
+        assert!(row["this"].as_f64().unwrap() > 0.0, "{row}");
+    }
+}
+
+#[test]
+fn the_figure_of_losses_has_a_line_for_each_share() {
+    if !root_or_skip("the figure `loss`") {
+        return;
+    }
+    let rows = rows("loss", &[]);
+    assert_eq!(column(&rows, "lost"), ["none", "5 %", "10 %"]);
+    for row in &rows {
+        assert!(row["values/s (median)"].as_f64().unwrap() > 0.0, "{row}");
+    }
+}
+
+#[test]
+fn the_figure_of_disks_has_a_line_for_each_slow_one_and_for_one_that_hangs() {
+    if !root_or_skip("the figure `disk`, on loop devices") {
+        return;
+    }
+    let rows = rows("disk", &[]);
+    assert_eq!(rows.len(), 5);
+    for row in &rows {
+        assert!(row["puts/s (median)"].as_f64().unwrap() > 0.0, "{row}");
+    }
+}
+
+#[test]
+fn the_figure_of_overload_counts_view_changes_in_peace_and_under_it() {
+    if !root_or_skip("the figure `overload`") {
+        return;
+    }
+    let rows = rows("overload", &[]);
+    let mut modes = vec!["plain", "plain", "accelerated", "accelerated"];
+    let etcd = Command::new("etcd").arg("--version").output();
+    if etcd.is_ok_and(|said| said.status.success()) {
+        modes.extend(["etcd", "etcd"]);
+    }
+    assert_eq!(column(&rows, "mode"), modes);
+    for row in &rows {
+        assert!(row["view changes"].as_f64().unwrap() >= 0.0, "{row}");
+    }
+}
+
+#[test]
+fn the_figure_of_the_store_has_redis_beside_it() {
+    if !root_or_skip("the figure `store`") {
+        return;
+    }
+    let rows = rows("store", &[]);
+    let redis = Command::new("redis-check-rdb").arg("--version").output();
+    let servers = column(&rows, "server");
+    let count = |name: &str| servers.iter().filter(|server| **server == name).count();
+    assert_eq!((count("plain"), count("accelerated")), (6, 6));
+    assert_eq!(count("Redis"), if redis.is_ok() { 8 } else { 0 });
+    for row in &rows {
+        assert!(row["per second (median)"].as_f64().unwrap() > 0.0, "{row}");
+    }
+}
+
+#[test]
+fn the_figure_of_state_brings_a_replica_back_with_little_and_with_more() {
+    if !root_or_skip("the figure `state`") {
+        return;
+    }
+    let rows = rows("state", &["--state-mib", "8"]);
+    assert_eq!(column(&rows, "state, MiB"), [1.0, 8.0]);
+    for row in &rows {
+        assert!(row["puts/s"].as_f64().unwrap() > 0.0, "{row}");
+        assert!(row["back after, s"].as_f64().unwrap() > 0.0, "{row}");
+    }
+}
+
+#[test]
+fn what_is_no_figure_is_refused_with_words() {
+    for (arguments, words) in [
+        (&["speed"][..], "no figure is called speed"),
+        (&["loss", "--rounds", "0"], "--rounds 0: from 1"),
+        (&["loss", "--seconds", "90000"], "--seconds 90000: from 1"),
+        (&["loss", "--sometimes"], "--sometimes"),
+    ] {
+        let said = figures(arguments).unwrap_err().to_string();
+        assert!(said.contains(words), "{said}");
+    }
+    assert!(figures(&["--help"]).unwrap().contains("failover"));
+}

@@ -1,0 +1,22 @@
+//! Real groups under faults: the shipped binary, a network namespace per replica, and the programs
+//! in the kernel.
+//!
+//! Every test needs root. The rules (R1 to R10) are those of `docs/internals/fast-path.md`.
+
+mod backup;
+mod bad_links;
+mod clocks;
+mod counter;
+mod harness;
+mod in_parts;
+mod interface;
+mod keys;
+mod kill;
+mod load;
+mod members;
+mod mixed;
+mod network;
+mod pause;
+mod replacement;
+mod sizes;
+mod transfer;

@@ -1,0 +1,240 @@
+//! A group of the store in namespaces, with its clients and the changes that operators make.
+
+use std::fs;
+use std::net::SocketAddr;
+use std::ops::{Deref, DerefMut};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use electrode_apps::{KvOp, KvResult};
+use electrode_client::{Client, Options};
+use electrode_lab::{Host, HostOptions, Launch, PORT, State, TestGroup, patience};
+use electrode_replica::StatusReport;
+
+use crate::{launch, timeout_factor};
+
+/// A group that is ready for requests. Its constructors return None without root.
+pub(crate) struct Group(TestGroup);
+
+impl Deref for Group {
+    type Target = TestGroup;
+
+    fn deref(&self) -> &TestGroup {
+        &self.0
+    }
+}
+
+impl DerefMut for Group {
+    fn deref_mut(&mut self) -> &mut TestGroup {
+        &mut self.0
+    }
+}
+
+impl Group {
+    /// `n` replicas with all programs in the kernel.
+    pub(crate) fn accelerated(n: usize) -> Option<Group> {
+        Group::start(&vec!["all"; n], false)
+    }
+
+    /// The same in disk mode.
+    pub(crate) fn durable(n: usize) -> Option<Group> {
+        let launch = launch(timeout_factor()).with(&["--durability", "disk"]);
+        Some(Group::idle(n, false, launch)?.ready())
+    }
+
+    /// Three accelerated replicas with even longer timeouts, for tests that expect no view change.
+    /// They have this group key, if there is one.
+    pub(crate) fn steady(key: Option<&str>) -> Option<Group> {
+        let mut group = Group::idle(3, false, launch((3 * timeout_factor()).min(100)))?;
+        for (index, key) in key.iter().cycle().take(3).enumerate() {
+            let file = group.key_file(index);
+            fs::write(&file, key).unwrap();
+            let arguments = ["--group-key-file".to_owned(), file.display().to_string()];
+            group.launch_mut(index).arguments.extend(arguments);
+        }
+        Some(group.ready())
+    }
+
+    /// A replica for each value of `--accelerate`.
+    pub(crate) fn start(accelerate: &[&str], ipv6: bool) -> Option<Group> {
+        let mut group = Group::idle(accelerate.len(), ipv6, launch(timeout_factor()))?;
+        for (index, programs) in accelerate.iter().enumerate() {
+            group.launch_mut(index).accelerate = (*programs).to_owned();
+        }
+        Some(group.ready())
+    }
+
+    fn idle(n: usize, ipv6: bool, launch: Launch) -> Option<Group> {
+        let launch = launch.accelerate("all");
+        TestGroup::in_namespaces(n, ipv6, HostOptions::default(), &launch).map(Group)
+    }
+
+    fn ready(mut self) -> Group {
+        self.start_all().unwrap();
+        // A new group raises its level of operations at once, and that begins an epoch.
+        self.wait("the epoch of the store's level", |reports| {
+            reports.iter().all(|report| report.epoch > 0)
+        });
+        self.wait_ready();
+        self
+    }
+
+    /// Lets this process's clients reach new members: they make those sockets on the thread of
+    /// smol's global executor. Only for a test that has a process of its own.
+    pub(crate) fn adopt_executor(&self) {
+        let host = self.client.clone();
+        smol::block_on(smol::spawn(async move { host.enter() })).unwrap();
+    }
+
+    /// Adds a replica on one more machine to the group. [`TestGroup::spawn`] starts it.
+    #[track_caller]
+    pub(crate) fn add_machine(&mut self) -> usize {
+        let host = self.lab.host(&format!("r{}", self.size())).unwrap();
+        let address = SocketAddr::new(host.ip(), PORT);
+        self.change(&["add", &address.to_string()]);
+        let config = electrode_config::Config::load(self.config()).unwrap();
+        let listed = config.resolve().unwrap();
+        let index = listed.iter().position(|listed| *listed == address);
+        let launch = self.launch(0).clone();
+        self.add(host, false, index.unwrap(), &launch).unwrap()
+    }
+
+    /// A dead replica's state goes to another machine, with another address. Only the configuration file
+    /// says so.
+    pub(crate) fn move_machine(&mut self, index: usize) {
+        assert_eq!(self.state(index), State::Down);
+        let host = self.lab.host(&format!("moved{index}")).unwrap();
+        let address = SocketAddr::new(host.ip(), PORT);
+        let file = fs::read_to_string(self.config()).unwrap();
+        let old = format!("replica {}\n", self.addresses[index]);
+        let new = format!("replica {address}\n");
+        assert!(file.contains(&old));
+        fs::write(self.config(), file.replace(&old, &new)).unwrap();
+        (self.hosts[index], self.addresses[index]) = (host, address);
+    }
+
+    /// Changes the members by `electrode member`, and writes the new list to the configuration file.
+    #[track_caller]
+    pub(crate) fn change(&self, words: &[&str]) {
+        let output = self.run(&[&["member"], words].concat());
+        assert!(output.status.success(), "{output:?}\n{}", self.describe());
+        let output = self.run(&["member", "list", "--as-config"]);
+        assert!(output.status.success());
+        fs::write(self.config(), output.stdout).unwrap();
+    }
+
+    /// Simulates that a dead replica's machine is replaced: the next one with its index finds an
+    /// empty disk.
+    pub(crate) fn lose_disk(&self, index: usize) {
+        assert_eq!(self.state(index), State::Down);
+        fs::remove_dir_all(self.state_dir(index)).unwrap();
+    }
+
+    /// Starts a replica with other settings than the group has, and waits for its exit code.
+    pub(crate) fn spawn_with_settings(&mut self, index: usize, settings: &[&str]) -> Option<i32> {
+        let mut command = self.command(index);
+        command.args(settings);
+        self.start_command(index, command).unwrap();
+        self.wait_exit(index)
+    }
+
+    /// Copies a dead replica's state directory.
+    pub(crate) fn copy_disk(&self, index: usize) {
+        assert_eq!(self.state(index), State::Down);
+        let state_dir = self.state_dir(index);
+        copy(&state_dir, &state_dir.with_extension("copy"));
+    }
+
+    /// Puts that copy in the place of a dead replica's state directory.
+    pub(crate) fn restore_disk(&self, index: usize) {
+        self.lose_disk(index);
+        let state_dir = self.state_dir(index);
+        copy(&state_dir.with_extension("copy"), &state_dir);
+    }
+
+    fn key_file(&self, index: usize) -> PathBuf {
+        self.state_dir(index).with_extension("key")
+    }
+
+    /// Gives a running replica other keys, and has it read them.
+    pub(crate) fn set_keys(&self, index: usize, keys: &str) {
+        // The replica may be reading the file, for an earlier signal.
+        let (file, new) = (self.key_file(index), self.lab.scratch().join("new.key"));
+        fs::write(&new, keys).unwrap();
+        fs::rename(new, file).unwrap();
+        self.reload(index).unwrap();
+    }
+
+    /// A client on the clients' host.
+    pub(crate) fn connect(&self) -> Client {
+        connect(&self.client, &self.addresses, patience())
+    }
+
+    /// Commits this many small ops one after the other, and checks that the kernel did the work:
+    /// every live backup stored nearly all, and the primary's program counted acks. There may be
+    /// other load at the same time.
+    #[track_caller]
+    pub(crate) fn expect_kernel_commits(&self, ops: u64) {
+        let client = self.connect();
+        let (before, after) = self.poll("ops without a view change", || {
+            let before = self.wait_ready();
+            for number in 0..ops {
+                let value = number.to_string();
+                let op = KvOp::Put {
+                    key: b"kernel",
+                    value: value.as_bytes(),
+                };
+                let result = smol::block_on(client.request(op.encode())).unwrap();
+                assert_eq!(KvResult::decode(&result), Ok(KvResult::Stored));
+            }
+            let after = self.wait_ready();
+            let view = |reports: &[StatusReport]| (reports[0].epoch, reports[0].view);
+            (view(&before) == view(&after)).then_some((before, after))
+        });
+        for (before, after) in before.iter().zip(after) {
+            let rose =
+                |program, name| kernel(&after, program, name) - kernel(before, program, name);
+            let did = match after.role.as_str() {
+                "primary" => ["counted", "completed", "completed_noticed", "surplus"]
+                    .map(|name| rose("prepare_ok", name))
+                    .iter()
+                    .sum(),
+                _ => rose("prepare", "stored"),
+            };
+            assert!(
+                did >= ops * 9 / 10,
+                "of {ops} ops, replica {} ({}) handled {did} in the kernel\n{}",
+                after.index,
+                after.role,
+                self.describe()
+            );
+        }
+    }
+}
+
+/// Copies a directory with everything in it.
+fn copy(from: &Path, to: &Path) {
+    let copied = Command::new("cp").arg("-a").args([from, to]).status();
+    assert!(copied.unwrap().success());
+}
+
+/// One of a replica's kernel counters.
+pub(crate) fn kernel(report: &StatusReport, program: &str, name: &str) -> u64 {
+    let counters = report.counters.get(program);
+    counters
+        .and_then(|counters| counters.get(name))
+        .copied()
+        .unwrap_or(0)
+}
+
+/// A client on `host`.
+pub(crate) fn connect(host: &Host, replicas: &[SocketAddr], deadline: Duration) -> Client {
+    let options = Options {
+        deadline,
+        ..Options::new(replicas.to_vec())
+    };
+    host.in_namespace(|| Client::connect(options))
+        .unwrap()
+        .unwrap()
+}

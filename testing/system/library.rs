@@ -1,0 +1,8 @@
+//! Tests the library as its users see it: the examples as real processes, replicas on threads of a
+//! program, and a crate outside this workspace.
+
+mod examples;
+mod harness;
+mod program;
+mod store;
+mod stranger;

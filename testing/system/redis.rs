@@ -1,0 +1,126 @@
+//! Existing client programs of Redis against a group of real replicas.
+
+mod debian;
+mod failover;
+mod harness;
+mod hostility;
+mod jobs;
+mod listeners;
+mod lock;
+mod page;
+mod register;
+mod scripts;
+mod tls;
+mod watch;
+
+use harness::Group;
+
+/// Runs `redis-cli` with each line, and compares what it prints.
+#[track_caller]
+fn expect(group: &Group, index: usize, lines: &[(&str, &str)]) {
+    if !debian::has(&[debian::REDIS_CLI]) {
+        return;
+    }
+    for (line, expected) in lines {
+        let words: Vec<_> = line.split(' ').collect();
+        let output = group.addresses.redis_cli(index, &words);
+        let printed = String::from_utf8_lossy(&output.stdout);
+        assert_eq!(printed.trim_end(), *expected, "{line}");
+    }
+}
+
+#[test]
+fn redis_cli_speaks_to_each_replica_and_sees_the_same() {
+    let group = Group::start();
+    expect(
+        &group,
+        0,
+        &[
+            ("ping", "PONG"),
+            ("set greeting hello", "OK"),
+            ("get nothing", ""),
+            ("-3 exists greeting", "1"),
+        ],
+    );
+    for index in [1, 2] {
+        expect(&group, index, &[("get greeting", "hello")]);
+    }
+    expect(&group, 1, &[("del greeting", "1"), ("wait 1 0", "1")]);
+    expect(&group, 2, &[("get greeting", "")]);
+}
+
+#[test]
+fn a_file_of_users_says_what_clients_may_do() {
+    let directory = tempfile::tempdir().unwrap();
+    let users = directory.path().join("users");
+    std::fs::write(&users, "user web on >secret ~web:* +@all\n").unwrap();
+    let group = Group::start_with(&["--resp-users", users.to_str().unwrap()]);
+    let login = "--no-auth-warning --user web --pass secret";
+    expect(
+        &group,
+        0,
+        &[
+            ("get web:a", "NOAUTH Authentication required."),
+            (&format!("{login} set web:a 1"), "OK"),
+            (
+                &format!("{login} set a 1"),
+                "NOPERM No permissions to access a key",
+            ),
+        ],
+    );
+}
+
+#[test]
+fn the_rust_client_runs_pipelines_and_transactions() {
+    let group = Group::start();
+    let connect = |url: String| redis::Client::open(url).unwrap().get_connection().unwrap();
+    let mut two = connect(group.addresses.url(0));
+    let mut three = connect(format!("{}?protocol=resp3", group.addresses.url(1)));
+    for connection in [&mut two, &mut three] {
+        let mut pipeline = redis::pipe();
+        for number in 0..2000 {
+            pipeline.cmd("SET").arg(number).arg(number * 7).ignore();
+        }
+        for number in 0..2000 {
+            pipeline.cmd("GET").arg(number);
+        }
+        let values: Vec<u32> = pipeline.query(connection).unwrap();
+        assert!(
+            values
+                .iter()
+                .copied()
+                .eq((0..2000).map(|number| number * 7))
+        );
+    }
+    let long = vec![7_u8; 1_000_000];
+    redis::cmd("SET")
+        .arg("long")
+        .arg(&long)
+        .exec(&mut two)
+        .unwrap();
+    let read: Vec<u8> = redis::cmd("GET").arg("long").query(&mut three).unwrap();
+    assert!(read == long);
+    redis::cmd("WATCH").arg("a").exec(&mut two).unwrap();
+    redis::cmd("SET")
+        .arg("a")
+        .arg("other")
+        .exec(&mut three)
+        .unwrap();
+    let mut transaction = redis::pipe();
+    transaction.atomic().cmd("SET").arg("a").arg("mine");
+    let aborted: Option<(String,)> = transaction.query(&mut two).unwrap();
+    assert_eq!(aborted, None);
+    let done: Option<(String,)> = transaction.query(&mut two).unwrap();
+    assert_eq!(done, Some(("OK".to_owned(),)));
+}
+
+#[test]
+fn the_transactions_of_retwis_are_executed_and_verified() {
+    let group = Group::start();
+    let words =
+        "--op retwis --keys 100 --clients 4 --requests 200 --deadline 120 --json".split(' ');
+    let output = group.electrode("bench").args(words).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    let report: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+    assert_eq!(report["requests"], 200);
+}

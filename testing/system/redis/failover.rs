@@ -1,0 +1,237 @@
+//! The primary is killed while clients write: no write that they were told of is lost.
+
+use std::io::{BufRead, BufReader};
+use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use electrode_lab::patience;
+
+use super::debian;
+use super::harness::{Addresses, Group, StopOnDrop};
+
+/// Each client has to get so many answers before the primary dies, and again after it.
+const WRITES: usize = 50;
+
+/// Sets keys through the master that Redis Sentinel would name, and prints those that were
+/// acknowledged. A key whose outcome isn't known is given up.
+const PYTHON: &str = r#"
+import sys, redis, redis.sentinel
+from urllib.parse import urlsplit
+sentinel = redis.sentinel.Sentinel([(url.hostname, url.port) for url in map(urlsplit, sys.argv[1:])], socket_timeout=1)
+master = sentinel.master_for("mymaster", socket_timeout=10)
+number = 0
+while True:
+    number += 1
+    try:
+        if master.set(f"python:{number}", number):
+            print(number, flush=True)
+    except redis.exceptions.RedisError:
+        pass
+"#;
+
+/// The same with the addresses alone, one after the other.
+const NODE: &str = r#"
+const { createClient } = require("redis");
+const urls = process.argv.slice(1);
+(async () => {
+  let number = 0;
+  for (let at = 0; ; at++) {
+    const socket = { connectTimeout: 1000, reconnectStrategy: () => new Error("gone") };
+    const client = createClient({ url: urls[at % urls.length], socket });
+    client.on("error", () => {});
+    try {
+      await client.connect();
+      for (;;) {
+        number += 1;
+        await client.set(`node:${number}`, number);
+        console.log(number);
+      }
+    } catch {
+      await client.disconnect().catch(() => {});
+    }
+  }
+})();
+"#;
+
+/// The acknowledged writes of one client: the numbers of its keys. The highest count means that the
+/// client's program isn't here.
+struct Writer<'a> {
+    name: &'static str,
+    count: &'a AtomicUsize,
+    acknowledged: Vec<usize>,
+}
+
+impl Writer<'_> {
+    fn acknowledge(&mut self, number: usize) {
+        self.acknowledged.push(number);
+        self.count.store(self.acknowledged.len(), Ordering::Relaxed);
+    }
+}
+
+fn rust(group: Addresses, writer: &mut Writer<'_>, stop: &AtomicBool) {
+    let mut connection = None;
+    for number in 0.. {
+        if stop.load(Ordering::Relaxed) {
+            return;
+        }
+        let connected = connection.take().or_else(|| {
+            let client = redis::Client::open(group.url(number % 3)).unwrap();
+            client
+                .get_connection_with_timeout(Duration::from_secs(1))
+                .ok()
+        });
+        let Some(mut connected) = connected else {
+            continue;
+        };
+        let key = format!("{}:{number}", writer.name);
+        let set = redis::cmd("SET").arg(key).arg(number).exec(&mut connected);
+        if set.is_ok() {
+            writer.acknowledge(number);
+            connection = Some(connected);
+        }
+    }
+}
+
+fn redis_cli(group: Addresses, writer: &mut Writer<'_>, stop: &AtomicBool) {
+    if !debian::has(&[debian::REDIS_CLI]) {
+        return writer.count.store(usize::MAX, Ordering::Relaxed);
+    }
+    for number in 0.. {
+        let key = format!("{}:{number}", writer.name);
+        let set = ["set", &key, &number.to_string()];
+        let output = group.redis_cli(number % 3, &set);
+        if output.stdout == b"OK\n" {
+            writer.acknowledge(number);
+        }
+        if stop.load(Ordering::Relaxed) {
+            return;
+        }
+    }
+}
+
+fn python(group: Addresses, writer: &mut Writer<'_>, stop: &AtomicBool) {
+    program(
+        &mut debian::python(PYTHON),
+        debian::REDIS_PY,
+        group,
+        writer,
+        stop,
+    );
+}
+
+fn node(group: Addresses, writer: &mut Writer<'_>, stop: &AtomicBool) {
+    program(
+        &mut debian::node(NODE),
+        debian::NODE_REDIS,
+        group,
+        writer,
+        stop,
+    );
+}
+
+/// Runs a program that prints the numbers of its acknowledged writes.
+fn program(
+    command: &mut Command,
+    library: debian::Tool,
+    group: Addresses,
+    writer: &mut Writer<'_>,
+    stop: &AtomicBool,
+) {
+    if !debian::has(&[library]) {
+        return writer.count.store(usize::MAX, Ordering::Relaxed);
+    }
+    let child = command.args(group.urls()).stdout(Stdio::piped()).spawn();
+    let mut child = child.unwrap();
+    let lines = BufReader::new(child.stdout.take().unwrap()).lines();
+    for line in lines {
+        writer.acknowledge(line.unwrap().parse().unwrap());
+        if stop.load(Ordering::Relaxed) {
+            break;
+        }
+    }
+    child.kill().unwrap();
+    child.wait().unwrap();
+}
+
+type Program = fn(Addresses, &mut Writer<'_>, &AtomicBool);
+
+#[test]
+fn no_acknowledged_write_is_lost_when_the_primary_is_killed() {
+    Group::on_hosts(write_through_a_failover);
+}
+
+fn write_through_a_failover(mut group: Group) {
+    let programs: [(&str, Program); 5] = [
+        ("rust", rust),
+        ("rust-too", rust),
+        ("cli", redis_cli),
+        ("python", python),
+        ("node", node),
+    ];
+    let counts = [0; 5].map(|_| AtomicUsize::new(0));
+    let stop = AtomicBool::new(false);
+    let addresses = group.addresses;
+    let (killed, written) = thread::scope(|scope| {
+        let load = StopOnDrop(&stop);
+        let running: Vec<_> = programs
+            .iter()
+            .zip(&counts)
+            .map(|((name, program), count)| {
+                let mut writer = Writer {
+                    name,
+                    count,
+                    acknowledged: Vec::new(),
+                };
+                let stop = &stop;
+                // A skip is reported under the thread's name.
+                let test = thread::current().name().unwrap().to_owned();
+                let thread = thread::Builder::new().name(test);
+                let write = move || {
+                    program(addresses, &mut writer, stop);
+                    (writer.name, writer.acknowledged)
+                };
+                thread.spawn_scoped(scope, write).unwrap()
+            })
+            .collect();
+        wait_for_more(&counts);
+        let killed = group.kill_primary();
+        wait_for_more(&counts);
+        drop(load);
+        let written: Vec<_> = running
+            .into_iter()
+            .map(|writer| writer.join().unwrap())
+            .collect();
+        (killed, written)
+    });
+    assert!(!group.live().contains(&killed));
+    for index in group.live() {
+        let mut connection = redis::Client::open(addresses.url(index))
+            .unwrap()
+            .get_connection()
+            .unwrap();
+        for (name, acknowledged) in &written {
+            for number in acknowledged {
+                let key = format!("{name}:{number}");
+                let value: Option<usize> =
+                    redis::cmd("GET").arg(&key).query(&mut connection).unwrap();
+                assert_eq!(value, Some(*number), "{key} at replica {index}");
+            }
+        }
+    }
+}
+
+fn wait_for_more(counts: &[AtomicUsize]) {
+    let load = || counts.iter().map(|count| count.load(Ordering::Relaxed));
+    let wanted: Vec<_> = load().map(|count| count.saturating_add(WRITES)).collect();
+    let end = Instant::now() + patience();
+    while load().zip(&wanted).any(|(count, wanted)| count < *wanted) {
+        assert!(
+            Instant::now() < end,
+            "{:?} of {wanted:?}",
+            load().collect::<Vec<_>>()
+        );
+        thread::sleep(Duration::from_millis(10));
+    }
+}

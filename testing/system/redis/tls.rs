@@ -1,0 +1,195 @@
+//! Encrypted connections of Redis's clients, and certificates that are no good.
+
+use std::fs;
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output};
+
+use electrode_lab::{patience, wait_until};
+use tempfile::TempDir;
+
+use super::debian;
+use super::harness::Group;
+
+/// Long values in both directions, a list that a client waits for, and a client that gives up waiting.
+const PYTHON: &str = r#"
+import sys, threading, time, redis
+connect = lambda: redis.Redis(host=sys.argv[3], port=int(sys.argv[1]), ssl=True, ssl_ca_certs=sys.argv[2], socket_timeout=120, ssl_check_hostname=False)
+client = connect()
+long = bytes(range(256)) * 3900
+pipeline = client.pipeline(transaction=False)
+for number in range(20):
+    pipeline.set(f"long:{number}", long)
+for number in range(20):
+    pipeline.get(f"long:{number}")
+assert pipeline.execute() == [True] * 20 + [long] * 20
+gone = connect()
+gone.connection_pool.get_connection("BLPOP").send_command("BLPOP", "queue", 0)
+gone.connection_pool.disconnect()
+heard = []
+waiting = threading.Thread(target=lambda: heard.append(connect().blpop("queue", 0)))
+waiting.start()
+time.sleep(0.2)
+client.rpush("queue", "job")
+waiting.join()
+assert heard == [(b"queue", b"job")], heard
+print("done")
+"#;
+
+/// Makes certificates by openssl.
+struct Certificates(TempDir);
+
+impl Certificates {
+    /// `None`: the programs that these tests use aren't here.
+    fn new() -> Option<Certificates> {
+        let tools = [debian::OPENSSL, debian::REDIS_CLI, debian::REDIS_PY];
+        debian::has(&tools).then(|| Certificates(tempfile::tempdir().unwrap()))
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+
+    /// A certificate with its key below it, signed by another one or by itself.
+    fn make(&self, name: &str, authority: Option<&str>) -> PathBuf {
+        let (file, key) = (self.path(name), self.path(&format!("{name}.key")));
+        let mut openssl = Command::new("openssl");
+        openssl
+            .args(["req", "-x509", "-nodes", "-newkey", "ec", "-days", "2"])
+            .args(["-pkeyopt", "ec_paramgen_curve:P-256"])
+            .args(["-subj", &format!("/CN={name}")])
+            .args(["-addext", "subjectAltName=IP:127.0.0.1"])
+            .arg("-out")
+            .arg(&file)
+            .arg("-keyout")
+            .arg(&key);
+        if let Some(authority) = authority {
+            openssl
+                .args(["-addext", "basicConstraints=critical,CA:FALSE", "-CA"])
+                .arg(self.path(authority))
+                .arg("-CAkey")
+                .arg(self.path(authority));
+        }
+        let output = openssl.output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        let text = [fs::read(&file).unwrap(), fs::read(&key).unwrap()].concat();
+        fs::write(&file, text).unwrap();
+        file
+    }
+}
+
+fn text(path: &Path) -> &str {
+    path.to_str().unwrap()
+}
+
+/// Runs redis-cli with a file of trusted certificates.
+fn cli(group: &Group, trusted: &Path, words: &[&str]) -> Output {
+    let tls = ["--tls", "--cacert", text(trusted)];
+    group.addresses.redis_cli(0, &[&tls, words].concat())
+}
+
+#[test]
+fn connections_are_encrypted_and_a_new_certificate_is_used_at_once() {
+    let Some(certificates) = Certificates::new() else {
+        return;
+    };
+    let file = certificates.make("server", None);
+    let group = Group::start_with(&["--resp-tls", text(&file)]);
+    let ping = |trusted: &Path| cli(&group, trusted, &["dbsize"]).stdout;
+    wait_until("the group", || ping(&file).ends_with(b"0\n"));
+    let python = debian::python(PYTHON)
+        .arg(group.addresses.0[0].port().to_string())
+        .arg(&file)
+        .arg(group.addresses.0[0].ip().to_string())
+        .output()
+        .unwrap();
+    let errors = String::from_utf8_lossy(&python.stderr);
+    assert_eq!(python.stdout, b"done\n", "{errors}");
+
+    // Plain words are no greeting: the connection ends.
+    let mut plain = TcpStream::connect(group.addresses.0[0]).unwrap();
+    plain.set_read_timeout(Some(patience())).unwrap();
+    plain.write_all(b"*1\r\n$4\r\nPING\r\n").unwrap();
+    let mut heard = Vec::new();
+    // It may end by a reset.
+    let _ = plain.read_to_end(&mut heard);
+    assert!(!heard.windows(4).any(|bytes| bytes == b"PONG"), "{heard:?}");
+
+    let old = certificates.path("old");
+    fs::copy(&file, &old).unwrap();
+    // Half a file is no certificate, and the one before it stays.
+    fs::write(&file, "-----BEGIN CERTIFICATE-----\n").unwrap();
+    assert_eq!(ping(&old), b"20\n");
+    certificates.make("server", None);
+    wait_until("the new certificate", || !ping(&file).is_empty());
+    assert!(ping(&old).is_empty(), "the old certificate isn't used");
+}
+
+#[test]
+fn clients_may_need_a_certificate() {
+    let Some(certificates) = Certificates::new() else {
+        return;
+    };
+    let authority = certificates.make("authority", None);
+    let server = certificates.make("server", Some("authority"));
+    let client = certificates.make("client", Some("authority"));
+    let stranger = certificates.make("stranger", None);
+    let options = ["--resp-tls", text(&server), "--resp-tls-clients"];
+    let group = Group::start_with(&[&options[..], &[text(&authority)]].concat());
+    let ping = |own: &Path| {
+        let words = ["--cert", text(own), "--key", text(own), "dbsize"];
+        cli(&group, &authority, &words).stdout
+    };
+    wait_until("the group", || ping(&client).ends_with(b"0\n"));
+    assert!(ping(&stranger).is_empty());
+    assert!(cli(&group, &authority, &["dbsize"]).stdout.is_empty());
+}
+
+#[test]
+fn a_bad_certificate_ends_the_start_with_the_reason() {
+    let Some(certificates) = Certificates::new() else {
+        return;
+    };
+    let file = certificates.make("server", None);
+    let other = certificates.make("other", None);
+    let whole = fs::read_to_string(&file).unwrap();
+    let key = whole.find("-----BEGIN PRIVATE").unwrap();
+    let write = |name: &str, text: &str| {
+        let path = certificates.path(name);
+        fs::write(&path, text).unwrap();
+        path
+    };
+    let foreign = fs::read_to_string(&other).unwrap();
+    let foreign = &foreign[foreign.find("-----BEGIN PRIVATE").unwrap()..];
+    let cases = [
+        (certificates.path("missing"), "No such file"),
+        (write("keyless", &whole[..key]), "has no private key"),
+        (write("bare", &whole[key..]), "has no certificate"),
+        (
+            write("foreign", &[&whole[..key], foreign].concat()),
+            "private key is another's",
+        ),
+    ];
+    for (path, reason) in cases {
+        let output = Command::new(crate::ELECTRODE)
+            .args([
+                "replica",
+                "--index",
+                "0",
+                "--app",
+                "kv",
+                "--resp",
+                "127.0.0.1:0",
+            ])
+            .args(["--resp-tls", text(&path)])
+            .output()
+            .unwrap();
+        let errors = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(2), "{errors}");
+        assert!(
+            errors.contains(reason) && errors.contains(text(&path)),
+            "{errors}"
+        );
+    }
+}

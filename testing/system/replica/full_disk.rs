@@ -1,0 +1,87 @@
+//! State directories that are full when a view changes.
+
+use std::fs::{self, File};
+use std::io::Write as _;
+use std::path::{Path, PathBuf};
+
+use electrode_lab::{root_or_skip, wait_until};
+use nix::fcntl::{FallocateFlags, fallocate};
+
+use super::harness::{Client, Group, Mounted};
+
+/// Fills the rest of the file system.
+fn fill(directory: &Path) -> PathBuf {
+    let path = directory.join("filler");
+    let mut file = File::create(&path).unwrap();
+    while file.write_all(&[1; 4096]).is_ok() {}
+    path
+}
+
+fn in_memory() -> (Group, Vec<Mounted>) {
+    let mut group = Group::idle(3, false);
+    let small = (0..3).map(|index| Mounted::new(&group.state_dir(index), 64 << 10));
+    let small = small.collect();
+    for index in 0..3 {
+        group.spawn(index);
+    }
+    group.wait_normal();
+    (group, small)
+}
+
+#[test]
+fn a_full_disk_takes_a_promise_since_it_has_its_place_from_the_start() {
+    if !root_or_skip("a small file system") {
+        return;
+    }
+    let (mut group, _small) = in_memory();
+    let mut client = Client::new(&group, 1);
+    client.call(b"before");
+    for index in 0..3 {
+        fill(&group.state_dir(index));
+    }
+    group.kill(0);
+    client.call(b"in another view");
+    group.spawn(0);
+    group.wait_equal(2);
+}
+
+#[test]
+fn what_a_group_has_in_memory_outlives_disks_that_refuse_a_promise_for_a_while() {
+    if !root_or_skip("a small file system") {
+        return;
+    }
+    let (mut group, _small) = in_memory();
+    let mut client = Client::new(&group, 1);
+    client.call(b"before");
+    // A copy-on-write file system has no room for the promise, either, when it is full. This file
+    // system is made to behave like one: the promise's file becomes a hole.
+    let mut fillers = Vec::new();
+    for index in 1..3 {
+        let file = group.state_dir(index).join("promise");
+        let length = fs::metadata(&file).unwrap().len();
+        let file = File::options().write(true).open(file).unwrap();
+        let hole = FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_KEEP_SIZE;
+        fallocate(&file, hole, 0, length.try_into().unwrap()).unwrap();
+        fillers.push(fill(&group.state_dir(index)));
+    }
+    group.kill(0);
+    let silent = |index: usize| {
+        let report = group.status(index);
+        report.is_some_and(|report| {
+            let said = report.reason.unwrap_or_default();
+            report.status != "normal" && said.contains("No space left on device")
+        })
+    };
+    wait_until("some backup says why it is silent", || {
+        silent(1) || silent(2)
+    });
+    // It answers questions about its status all the while, and takes part in nothing.
+    std::thread::sleep(std::time::Duration::from_secs(2));
+    wait_until("it still says so", || silent(1) || silent(2));
+    for filler in fillers {
+        fs::remove_file(filler).unwrap();
+    }
+    client.call(b"after");
+    group.spawn(0);
+    group.wait_equal(2);
+}
