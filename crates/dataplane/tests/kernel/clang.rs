@@ -11,7 +11,7 @@ use electrode_dataplane::{Dataplane, Image, Options, Programs};
 use electrode_testkit::require_root;
 use electrode_vr::{Members, ReplicaId};
 
-use crate::group::{ALL, V4};
+use crate::group::{ALL, V4, built};
 
 /// Our instructions in relation to clang's, in hundredths.
 const MOST_INSTRUCTIONS: u32 = 110;
@@ -111,8 +111,7 @@ fn programs_are_at_most_a_tenth_longer_than_clang_s() {
         );
     };
     let theirs = load(ALL, object).runner();
-    let built = electrode_fastpath::programs::object().expect("they build");
-    let ours = load(ALL, &built).runner();
+    let ours = load(ALL, built()).runner();
     for name in electrode_fastpath::programs::NAMES {
         let [ours, theirs] = [&ours, &theirs].map(|runner| runner.size(name).expect("a size"));
         assert!(

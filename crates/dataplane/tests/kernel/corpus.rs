@@ -64,7 +64,7 @@ fn every_engine_agrees_on_every_way_through_the_programs() {
         return;
     }
     let mut corpus = Corpus {
-        group: Group::new(V4, ME, REPLICAS, ALL),
+        group: Group::new(V4, ME, REPLICAS, ALL).followed_in_full(),
         noise: Noise(0xc0de),
         taken: BTreeSet::new(),
         runs: 0,

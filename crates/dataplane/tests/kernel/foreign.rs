@@ -34,6 +34,13 @@ impl Noise {
     }
 }
 
+/// Payload sizes: all that fit a packet in a full run, otherwise a tenth; and some longer ones.
+fn sizes_from(least: usize) -> impl Iterator<Item = usize> {
+    let step = if electrode_testkit::is_full() { 1 } else { 11 };
+    let fitting = (least..1472).step_by(step).chain([1472]);
+    fitting.chain((1473..LONGEST_PAYLOAD).step_by(61))
+}
+
 /// Datagrams of every size to our port that aren't our messages.
 #[test]
 fn garbage_of_every_size_is_passed() {
@@ -44,9 +51,8 @@ fn garbage_of_every_size_is_passed() {
         let mut group = Group::backup(net);
         let before = group.dataplane.image();
         let mut noise = Noise(0x5eed);
-        let sizes = (0..=1472).chain((1473..LONGEST_PAYLOAD).step_by(61));
         let mut count = 0;
-        for size in sizes {
+        for size in sizes_from(0) {
             let frame = net.frame(0, 1, &noise.bytes(size)).bytes();
             let (verdict, after) = group.run(&frame);
             assert_eq!((verdict, after == frame), (XDP_PASS, true), "{size} bytes");
@@ -68,7 +74,7 @@ fn noise_in_the_shape_of_a_prepare_is_never_acknowledged() {
         let before = group.dataplane.image();
         let mut noise = Noise(0xface);
         let front = prepare(VIEW, 1, &[3]);
-        for size in (80..=1472).chain((1473..LONGEST_PAYLOAD).step_by(61)) {
+        for size in sizes_from(80) {
             let mut message = front.clone();
             message.resize(80, 0);
             message.extend(noise.bytes(size - 80));

@@ -105,7 +105,19 @@ pub(crate) struct Group {
     seen: BTreeMap<(&'static str, &'static str), u64>,
 }
 
+/// The object of our programs. Building it takes longer than most tests do.
+pub(crate) fn built() -> &'static [u8] {
+    static OBJECT: std::sync::OnceLock<Vec<u8>> = std::sync::OnceLock::new();
+    OBJECT.get_or_init(|| electrode_fastpath::programs::object().expect("the programs build"))
+}
+
 impl Group {
+    /// Has the other engines follow as many runs as in a full test run.
+    pub(crate) fn followed_in_full(self) -> Group {
+        self.shadow.borrow_mut().follow_in_full();
+        self
+    }
+
     /// A fenced replica, as at the start of a process.
     pub(crate) fn new(net: Net, me: u8, replicas: u8, programs: Programs) -> Group {
         Group::with(net, me, replicas, programs, true)
@@ -130,7 +142,7 @@ impl Group {
             key: KEY.0,
             other_key: None,
         };
-        let mut dataplane = Dataplane::load(&options).expect("the programs load");
+        let mut dataplane = Dataplane::load_object(&options, built()).expect("the programs load");
         dataplane.set_group(GROUP);
         Group {
             runner: dataplane.runner(),

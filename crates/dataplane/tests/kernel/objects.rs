@@ -57,14 +57,10 @@ fn the_verifier_has_an_easy_time() {
     if !require_root() {
         return;
     }
-    let _group = Group::new(V4, 1, 3, ALL);
+    let group = Group::new(V4, 1, 3, ALL);
     for name in NAMES {
-        let programs = aya::programs::loaded_programs().filter_map(Result::ok);
-        let verified = programs
-            .filter(|program| program.name_as_str() == Some(name))
-            .filter_map(|program| program.verified_instruction_count())
-            .max()
-            .expect("a kernel that says so (Linux 5.16)");
+        let size = group.runner.size(name);
+        let verified = size.expect("a kernel that says so (Linux 5.16)").verified;
         println!("{name}: {verified} instructions verified");
         assert!(
             verified < 400_000,

@@ -21,14 +21,14 @@ use crate::clang::Clang;
 /// The word of [`Shared`] that holds a time.
 const STALE_PASSED: usize = core::mem::offset_of!(Shared, stale_passed) / 8;
 
-/// Runs of one group that the others follow. A few tests fill a ring by tens of thousands; the rest
+/// Runs of one group that the others follow in a full run. A few tests fill a ring by tens of thousands; the rest
 /// need far fewer.
-const FOLLOWED_RUNS: u32 = 2_000;
+const FOLLOWED_RUNS: u64 = 2_000;
 
 /// The programs in the other engines.
 pub(crate) struct Shadow {
     /// Runs that they will still follow.
-    left: u32,
+    left: u64,
     others: [Other; 2],
     /// None if there is no clang.
     clang: Option<Compiled>,
@@ -71,7 +71,7 @@ impl Shadow {
             .get_or_init(|| NAMES.map(|name| build(name).expect("a program").expect("it builds")));
         let other = |engine| Other::new(engine, programs, built.clone());
         Shadow {
-            left: FOLLOWED_RUNS,
+            left: electrode_testkit::cases(FOLLOWED_RUNS),
             others: [other(EngineKind::Interpreter), other(EngineKind::Rbpf)],
             clang: Clang::borrow(Programs {
                 // A test may run clang's `broadcast` without having loaded ours.
@@ -80,6 +80,10 @@ impl Shadow {
             })
             .map(Compiled::new),
         }
+    }
+
+    pub(crate) fn follow_in_full(&mut self) {
+        self.left = FOLLOWED_RUNS;
     }
 
     /// Whether the next run will be compared, as all earlier ones were.
