@@ -6,7 +6,7 @@ use electrode_vr::{Message, View};
 
 use crate::frame::Frame;
 use crate::group::{
-    Group, NETS, V4, V6, VIEW, XDP_DROP, XDP_PASS, XDP_TX, assert_answer, encoded, prepare,
+    Group, NETS, Net, V4, V6, VIEW, XDP_DROP, XDP_PASS, XDP_TX, assert_answer, encoded, prepare,
     prepare_ok, sign,
 };
 
@@ -32,6 +32,12 @@ impl Noise {
     fn bytes(&mut self, length: usize) -> Vec<u8> {
         (0..length).map(|_| self.next() as u8).collect()
     }
+}
+
+/// Every kind of frame in a full run; otherwise IPv4 without tags and IPv6 with two.
+fn nets() -> impl Iterator<Item = Net> {
+    NETS.into_iter()
+        .step_by(if electrode_testkit::is_full() { 1 } else { 5 })
 }
 
 /// Payload sizes: all that fit a packet in a full run, otherwise a tenth; and some longer ones.
@@ -158,7 +164,7 @@ fn other_protocols_are_untouched() {
         return;
     }
     let foreign = ("dispatch", "passed_foreign");
-    for net in NETS {
+    for net in nets() {
         let mut group = Group::backup(net);
         let ours = net.frame(0, 1, &prepare(VIEW, 1, &[3]));
         let protocol = ours.ip_offset() + if net.v6 { 6 } else { 9 };
@@ -202,7 +208,7 @@ fn random_frames_change_nothing() {
     if !require_root() {
         return;
     }
-    for (net, rounds) in NETS.into_iter().zip([6000, 6000, 2000, 2000, 2000, 2000]) {
+    for (net, rounds) in nets().zip([6000, 6000, 2000, 2000, 2000, 2000]) {
         for primary in [false, true] {
             let mut group = if primary {
                 Group::primary(net, 3)
