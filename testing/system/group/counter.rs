@@ -2,34 +2,26 @@
 //! order.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
-use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use electrode_apps::{KvOp, KvResult};
 use electrode_client::Client;
-use electrode_lab::patience;
+use electrode_load::Load;
 
-use super::harness::{Group, connect};
+use super::harness::Group;
 
 const KEY: &[u8] = b"counter";
 
 /// Clients that increment one counter. Each reads it first.
 pub(crate) struct Counter {
     shared: Arc<Shared>,
-    clients: Vec<JoinHandle<()>>,
-}
-
-impl Drop for Counter {
-    fn drop(&mut self) {
-        self.shared.stop.store(true, Ordering::Relaxed);
-    }
+    clients: Load,
 }
 
 #[derive(Default)]
 struct Shared {
-    stop: AtomicBool,
     /// The highest value that any client has seen. Later reads may not return less.
     highest: AtomicU64,
     /// For each value, the client whose increment to it was acknowledged.
@@ -39,34 +31,26 @@ struct Shared {
 }
 
 impl Counter {
-    /// Starts `clients` clients on the clients' host.
-    pub(crate) fn start(group: &Group, clients: usize) -> Counter {
-        let shared = Arc::new(Shared::default());
-        let clients = (0..clients).map(|index| {
-            let (host, addresses) = (group.client.clone(), group.addresses.clone());
-            let shared = Arc::clone(&shared);
-            thread::spawn(move || {
-                let client = connect(&host, &addresses, patience());
-                while !shared.stop.load(Ordering::Relaxed) {
-                    shared.raise(index, &client);
-                    thread::sleep(Duration::from_millis(4));
-                }
-            })
-        });
-        Counter {
-            clients: clients.collect(),
-            shared,
+    /// Starts `count` clients on the clients' host.
+    pub(crate) fn start(group: &Group, count: usize) -> Counter {
+        let (shared, mut clients) = (Arc::new(Shared::default()), Load::default());
+        for index in 0..count {
+            let (shared, client) = (Arc::clone(&shared), group.connect());
+            let raise = move || {
+                shared.raise(index, &client);
+                std::thread::sleep(Duration::from_millis(4));
+                Ok(())
+            };
+            clients.add(Box::new(raise)).unwrap();
         }
+        Counter { shared, clients }
     }
 
     /// Ends the clients, and checks that the increments happened in a single order. Returns their
     /// number.
     #[track_caller]
-    pub(crate) fn prove(mut self, group: &Group) -> usize {
-        self.shared.stop.store(true, Ordering::Relaxed);
-        for client in self.clients.drain(..) {
-            client.join().unwrap();
-        }
+    pub(crate) fn prove(self, group: &Group) -> usize {
+        self.clients.end().unwrap();
         let last = read(&group.connect()).expect("the group answers");
         let raised = self.shared.raised.lock().unwrap();
         let unknown = self.shared.unknown.load(Ordering::Relaxed);

@@ -2,16 +2,16 @@
 //! order.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::thread::{self, JoinHandle};
+use std::pin::Pin;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use anyhow::Result;
 use electrode_apps::{KvOp, KvResult};
 use electrode_client::{Client, RequestError};
-use electrode_lab::patience;
+use electrode_load::{Connection, Outcome, Replies};
 
-use super::harness::{Group, connect};
+use super::harness::Group;
 
 /// The limit for the length of each key's value; the store allows 1,000 KiB.
 const KEY_BYTES: usize = 30_000;
@@ -43,25 +43,28 @@ impl Default for Shape {
 /// A running load.
 pub(crate) struct Load {
     shape: Shape,
-    stop: Arc<AtomicBool>,
-    acknowledged: Arc<AtomicU64>,
-    writers: Vec<JoinHandle<Writer>>,
+    running: electrode_load::Load,
+    records: Vec<Arc<Mutex<Record>>>,
 }
 
-impl Drop for Load {
-    fn drop(&mut self) {
-        self.stop.store(true, Ordering::Relaxed);
-    }
+/// A session that appends its numbers in order.
+struct Writer {
+    index: usize,
+    shape: Shape,
+    client: Client,
+    /// Slot, number and reply of each append in flight.
+    in_flight: VecDeque<(usize, u64, Pending)>,
+    record: Arc<Mutex<Record>>,
 }
+
+type Pending = Pin<Box<dyn Future<Output = Result<Vec<u8>, RequestError>> + Send>>;
 
 /// The record of one writer's appends.
 #[derive(Default)]
-struct Writer {
+struct Record {
     acknowledged: BTreeSet<u64>,
     /// The appends whose outcome isn't known.
     unknown: BTreeSet<u64>,
-    /// When each append that was acknowledged was made, and answered.
-    answers: Vec<(Instant, Instant)>,
     /// The number of numbers used.
     numbers: u64,
 }
@@ -74,54 +77,34 @@ pub(crate) struct Proved {
     pub(crate) failed: u64,
     /// The longest time that an append waited for its answer.
     pub(crate) slowest: Duration,
-    /// The time of each answer.
-    answers: Vec<Instant>,
-    /// When each append was made, and how long it waited for its answer.
-    waits: Vec<(Instant, Duration)>,
+    replies: Replies,
 }
 
 impl Load {
     /// Starts writing, from the clients' host.
     pub(crate) fn start(group: &Group, shape: Shape) -> Load {
-        let stop = Arc::new(AtomicBool::new(false));
-        let acknowledged = Arc::new(AtomicU64::new(0));
-        let writers = (0..shape.writers).map(|index| {
-            let (stop, acknowledged) = (Arc::clone(&stop), Arc::clone(&acknowledged));
-            let (host, addresses) = (group.client.clone(), group.addresses.clone());
-            thread::spawn(move || {
-                let client = connect(&host, &addresses, patience());
-                let mut writer = Writer::default();
-                let mut flying = VecDeque::new();
-                loop {
-                    if !stop.load(Ordering::Relaxed) && flying.len() < shape.depth {
-                        let number = writer.numbers;
-                        writer.numbers += 1;
-                        let answer = client.request(shape.append(index, number));
-                        flying.push_back((number, Instant::now(), answer));
-                        continue;
-                    }
-                    let Some((number, sent, answer)) = flying.pop_front() else {
-                        return writer;
-                    };
-                    let answer = smol::block_on(answer);
-                    if writer.on_answer(number, sent, answer) {
-                        acknowledged.fetch_add(1, Ordering::Relaxed);
-                    }
-                    thread::sleep(shape.pause);
-                }
-            })
-        });
+        let records: Vec<_> = (0..shape.writers).map(|_| Arc::default()).collect();
+        let mut running = electrode_load::Load::default();
+        for (index, record) in records.iter().cloned().enumerate() {
+            let writer = Writer {
+                index,
+                shape,
+                client: group.connect(),
+                in_flight: VecDeque::new(),
+                record,
+            };
+            running.add(Box::new(writer)).unwrap();
+        }
         Load {
-            writers: writers.collect(),
             shape,
-            stop,
-            acknowledged,
+            running,
+            records,
         }
     }
 
     /// The number of appends acknowledged so far.
     pub(crate) fn acknowledged(&self) -> u64 {
-        self.acknowledged.load(Ordering::Relaxed)
+        self.running.acknowledged()
     }
 
     /// Waits until this many more appends have been acknowledged.
@@ -157,44 +140,31 @@ impl Load {
     /// Ends the load and reads everything back. Each acknowledged number has to be there once and
     /// in order. Besides them there may only be appends with an unknown outcome.
     #[track_caller]
-    pub(crate) fn prove(mut self, group: &Group) -> Proved {
-        self.stop.store(true, Ordering::Relaxed);
-        let writers = self.writers.drain(..).map(|writer| writer.join().unwrap());
-        let writers: Vec<Writer> = writers.collect();
-        let client = group.connect();
-        let mut proved = Proved {
-            acknowledged: 0,
-            failed: 0,
-            slowest: Duration::ZERO,
-            answers: Vec::new(),
-            waits: Vec::new(),
-        };
-        for (index, writer) in writers.into_iter().enumerate() {
-            let mut there = Vec::new();
-            let keys = writer.numbers.div_ceil(self.shape.numbers_of_a_key());
-            for key in 0..keys {
-                there.extend(read(&client, index, key));
-            }
-            writer.check(index, &there);
-            proved.acknowledged += writer.acknowledged.len();
-            proved.failed += writer.numbers - writer.acknowledged.len() as u64;
-            for (made, answered) in writer.answers {
-                proved.answers.push(answered);
-                proved.waits.push((made, answered - made));
-                proved.slowest = proved.slowest.max(answered - made);
-            }
+    pub(crate) fn prove(self, group: &Group) -> Proved {
+        let replies = self.running.end().unwrap();
+        assert!(replies.count() > 0, "nothing was acknowledged");
+        let (client, mut sent) = (group.connect(), 0);
+        for (index, record) in self.records.iter().enumerate() {
+            let record = record.lock().unwrap();
+            let keys = 0..record.numbers.div_ceil(self.shape.numbers_of_a_key());
+            let there: Vec<u64> = keys.flat_map(|key| read(&client, index, key)).collect();
+            record.check(index, &there);
+            sent += record.numbers;
         }
-        proved.answers.sort_unstable();
-        assert!(proved.acknowledged > 0, "nothing was acknowledged");
-        proved
+        Proved {
+            acknowledged: replies.count(),
+            failed: sent - replies.count() as u64,
+            slowest: replies.latency(1000),
+            replies,
+        }
     }
 }
 
 impl Proved {
     /// The longest time between two answers to any writer that began within `span` after `since`.
     pub(crate) fn longest_silence_within(&self, since: Instant, span: Duration) -> Duration {
-        let within = |answer: &&Instant| **answer >= since && **answer <= since + span;
-        let answers = self.answers.iter().filter(within).copied();
+        let answers = self.replies.times().map(|(_, answered)| answered);
+        let answers = answers.filter(|answered| *answered >= since && *answered - since <= span);
         let times: Vec<Instant> = std::iter::once(since).chain(answers).collect();
         let silences = times.windows(2).map(|pair| pair[1] - pair[0]);
         silences.max().unwrap_or(Duration::MAX)
@@ -202,17 +172,15 @@ impl Proved {
 
     /// The longest time that an append waited, of those that were in flight between these moments.
     pub(crate) fn longest_wait(&self, since: Instant, until: Instant) -> Duration {
-        let between = |wait: &&(Instant, Duration)| wait.0 + wait.1 >= since && wait.0 <= until;
-        let waits = self.waits.iter().filter(between);
-        waits.map(|(_, wait)| *wait).max().unwrap_or(Duration::MAX)
+        let times = self.replies.times();
+        let between = times.filter(|(sent, answered)| *answered >= since && *sent <= until);
+        let waits = between.map(|(sent, answered)| answered - sent);
+        waits.max().unwrap_or(Duration::MAX)
     }
 
     /// The longest time between two answers to any writer, among those after `since`.
     pub(crate) fn longest_silence(&self, since: Instant) -> Duration {
-        let answers = self.answers.iter().filter(|answer| **answer > since);
-        let times: Vec<Instant> = std::iter::once(since).chain(answers.copied()).collect();
-        let silences = times.windows(2).map(|pair| pair[1] - pair[0]);
-        silences.max().unwrap_or(Duration::MAX)
+        self.longest_silence_within(since, Duration::MAX)
     }
 }
 
@@ -233,32 +201,44 @@ impl Shape {
     }
 }
 
-impl Writer {
-    /// Records an answer. Returns whether it was an acknowledgement.
-    fn on_answer(
-        &mut self,
-        number: u64,
-        sent: Instant,
-        answer: Result<Vec<u8>, RequestError>,
-    ) -> bool {
-        match answer {
-            Ok(result) => {
-                let Ok(KvResult::Appended { .. }) = KvResult::decode(&result) else {
-                    panic!("append {number} was answered by {result:?}");
-                };
-                self.answers.push((sent, Instant::now()));
-                self.acknowledged.insert(number);
-                true
-            }
-            Err(error) => {
-                if error.outcome_unknown() {
-                    self.unknown.insert(number);
-                }
-                false
-            }
-        }
+impl Connection for Writer {
+    fn slots(&self) -> usize {
+        self.shape.depth
     }
 
+    fn send(&mut self, slot: usize) -> Result<()> {
+        let next = &mut self.record.lock().unwrap().numbers;
+        let reply = self.client.request(self.shape.append(self.index, *next));
+        self.in_flight.push_back((slot, *next, Box::pin(reply)));
+        *next += 1;
+        Ok(())
+    }
+
+    fn receive(&mut self) -> Result<Outcome> {
+        let (slot, number, reply) = self.in_flight.pop_front().unwrap();
+        let reply = smol::block_on(reply);
+        let mut record = self.record.lock().unwrap();
+        match &reply {
+            Ok(result) => {
+                let Ok(KvResult::Appended { .. }) = KvResult::decode(result) else {
+                    panic!("append {number} was answered by {result:?}");
+                };
+                record.acknowledged.insert(number);
+            }
+            Err(error) => record
+                .unknown
+                .extend(error.outcome_unknown().then_some(number)),
+        }
+        let acknowledged = reply.is_ok();
+        Ok(Outcome { slot, acknowledged })
+    }
+
+    fn pause(&mut self) {
+        std::thread::sleep(self.shape.pause);
+    }
+}
+
+impl Record {
     #[track_caller]
     fn check(&self, writer: usize, there: &[u64]) {
         if let Some(pair) = there.windows(2).find(|pair| pair[0] >= pair[1]) {
