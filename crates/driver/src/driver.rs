@@ -168,6 +168,7 @@ impl<S: StateMachine> Driver<S> {
             config.timing.resend = config.timing.resend.max(DISK_RESEND);
         }
         door.begin(now, entropy);
+        let answers = answers::Answers::new(config.timing.heartbeat);
         let core = match (start, stored, saved) {
             (Start::Recover(promise), Some(stored), _) => {
                 Replica::restore(config, promise, stored, machine, now, entropy)?
@@ -198,7 +199,7 @@ impl<S: StateMachine> Driver<S> {
             disk_hangs: false,
             skipped_sleep: false,
             copies: copies::Copies::default(),
-            answers: answers::Answers::default(),
+            answers,
             counts: Counts::default(),
         })
     }

@@ -18,6 +18,9 @@ const LEAST: u64 = 4;
 /// other reasons: the primary sends plain messages beside its kernel's copies when it tries those
 /// again.
 const TIMES: u32 = 2;
+/// They also have to say so for this many heartbeats. A backup that has missed a Prepare gets each one
+/// twice for two heartbeats (protocol.md, rule 25), however long those are.
+const HEARTBEATS: u64 = 4;
 /// How long user space answers before the kernel is tried again, in nanoseconds; twice as long
 /// after each failure, up to [`LONGEST`]. During a trial that fails, requests take as long as the
 /// primary waits before it sends again.
@@ -42,6 +45,10 @@ pub(super) struct Answers {
     since: Taken,
     /// Comparisons in a row that found answers missing.
     missed: u32,
+    /// When the first of them was made.
+    missed_since: Time,
+    /// How long answers have to be missing, in nanoseconds.
+    grace: u64,
     next_look: Time,
     /// How long user space answers after the next failure.
     wait: u64,
@@ -56,6 +63,8 @@ impl Default for Answers {
             silent_until: None,
             since: Taken::default(),
             missed: 0,
+            missed_since: Time(0),
+            grace: 0,
             next_look: Time(0),
             wait: FIRST,
             again: 0,
@@ -64,6 +73,14 @@ impl Default for Answers {
 }
 
 impl Answers {
+    /// For a group with this interval between heartbeats, in nanoseconds.
+    pub(super) fn new(heartbeat: u64) -> Answers {
+        Answers {
+            grace: heartbeat.saturating_mul(HEARTBEATS),
+            ..Answers::default()
+        }
+    }
+
     /// A Prepare that the log has came to user space.
     pub(super) fn came_again(&mut self) {
         self.again += 1;
@@ -79,7 +96,7 @@ impl Answers {
 
     /// Compares, given what the kernel ever took. Returns whether its answers arrive; `None`: too
     /// few Prepares came to say.
-    fn judge(&mut self, taken: Taken) -> Option<bool> {
+    fn judge(&mut self, taken: Taken, now: Time) -> Option<bool> {
         let stored = taken.stored.wrapping_sub(self.since.stored);
         let again = taken.again.wrapping_sub(self.since.again);
         if stored.max(again) < LEAST {
@@ -87,10 +104,13 @@ impl Answers {
         }
         self.since = taken;
         let missing = again >= LEAST && again >= stored / 2;
+        if self.missed == 0 {
+            self.missed_since = now;
+        }
         self.missed = if missing { self.missed + 1 } else { 0 };
         match self.missed {
             0 => Some(true),
-            TIMES.. => Some(false),
+            TIMES.. if now >= self.missed_since.plus(self.grace) => Some(false),
             _ => None,
         }
     }
@@ -115,7 +135,7 @@ impl<S: StateMachine> Driver<S> {
             return;
         }
         let taken = system.taken().map(|taken| self.answers.with(taken));
-        let judged = taken.and_then(|taken| self.answers.judge(taken));
+        let judged = taken.and_then(|taken| self.answers.judge(taken, self.now));
         let answers = &mut self.answers;
         match judged {
             Some(false) => {
@@ -151,7 +171,7 @@ mod tests {
         let mut after = |stored, again| {
             taken.stored += stored;
             taken.again += again;
-            answers.judge(taken)
+            answers.judge(taken, Time(0))
         };
         assert_eq!(after(3, 3), None, "too few to say");
         assert_eq!(after(1, 1), None, "once may be by chance");
@@ -159,16 +179,33 @@ mod tests {
         assert_eq!((after(10, 10), after(10, 11)), (None, Some(false)));
         let mut answers = Answers::default();
         assert_eq!(
-            answers.judge(Taken {
-                stored: 0,
-                again: 9
-            }),
+            answers.judge(
+                Taken {
+                    stored: 0,
+                    again: 9
+                },
+                Time(0)
+            ),
             None
         );
-        let again = answers.judge(Taken {
-            stored: 0,
-            again: 18,
-        });
+        let again = answers.judge(
+            Taken {
+                stored: 0,
+                again: 18,
+            },
+            Time(0),
+        );
         assert_eq!(again, Some(false), "only one Prepare, again and again");
+    }
+
+    #[test]
+    fn duplicates_for_two_long_heartbeats_are_no_lost_answers() {
+        let mut answers = Answers::new(200 * MS);
+        let verdicts = (1..=9).map(|look| {
+            let (stored, again) = (10 * look, 10 * look);
+            answers.judge(Taken { stored, again }, Time(look * LOOK))
+        });
+        let lost = verdicts.map(|arrive| arrive == Some(false));
+        assert!(lost.eq((1..=9).map(|look| look == 9)));
     }
 }
