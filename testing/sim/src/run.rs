@@ -4,6 +4,7 @@ mod bypass;
 mod disks;
 mod failover;
 mod hand_over;
+mod loss;
 mod returning;
 mod starvation;
 
@@ -30,10 +31,6 @@ const PROGRESS: Rule = Rule {
 const MEMBERS: Rule = Rule {
     name: "a healed group takes new members and lets them vote",
     source: "docs/internals/protocol.md, rule 28",
-};
-const STALLS: Rule = Rule {
-    name: "a lost packet stalls no op for longer than the resend time-out",
-    source: "docs/internals/fast-path.md R5",
 };
 const STORES: Rule = Rule {
     name: "a healed group's kernels store again",
@@ -67,9 +64,6 @@ const ASSERTED: Rule = Rule {
 /// Simulated nanoseconds in which a healed group has to work: time-outs may have backed off, and
 /// packets and suspended programs may still be hundreds of milliseconds late.
 const MENDED_IN: u64 = 3_000 * MS;
-/// Simulated nanoseconds in which every client hears something while packets are lost: many resend
-/// time-outs, so that chance alone never fails a run.
-const STALL: u64 = 1_000 * MS;
 /// Of so many ops a backup's kernel stores at least one; the others may overtake each other, or be
 /// too long for it.
 const STORES_ONE_OF: u64 = 40;
@@ -335,7 +329,7 @@ fn break_things(world: &mut World) {
     world.set_calm(false);
     let end = world.now + world.plan.break_for;
     if world.plan.only_loss {
-        return lose_packets(world, end);
+        return loss::lose_packets(world, end);
     }
     while world.now < end && world.violation().is_none() && !nearly_done(world) {
         let gap = world.fault_gap();
@@ -367,35 +361,6 @@ fn break_things(world: &mut World) {
 fn nearly_done(world: &World) -> bool {
     let left: u64 = world.clients.iter().map(crate::client::Client::left).sum();
     left < world.plan.requests / 4
-}
-
-/// Packets are lost, and nothing else happens: no op stalls for longer than a few resend time-outs.
-fn lose_packets(world: &mut World, end: u64) {
-    world.run_until(world.now + 200 * MS);
-    let started = world.now + MENDED_IN;
-    while !world.works() && world.now < started && world.violation().is_none() {
-        world.run_until(world.now + 50 * MS);
-    }
-    // If few ops may be in flight, the others stand in line, and each takes some resend time-outs.
-    let (plan, limits) = (&world.plan, &world.plan.limits);
-    let line = plan.clients * plan.pipeline / (limits.window * limits.batch_ops).max(1);
-    let stall = STALL + 5 * line as u64 * plan.timing.resend;
-    while world.now < end && world.violation().is_none() && !nearly_done(world) {
-        let heard = world.clients.iter().map(crate::client::Client::heard);
-        let before: Vec<u64> = heard.collect();
-        world.run_until(world.now + stall);
-        for (index, before) in before.into_iter().enumerate() {
-            let client = &world.clients[index];
-            if client.heard() == before && !client.finished() {
-                let state = world.describe();
-                let text = format!(
-                    "client {index} hears nothing for {} ms: {state}",
-                    stall / MS
-                );
-                world.checks.require(STALLS, Err(text));
-            }
-        }
-    }
 }
 
 /// A primary is cut off while its log has ops that the others don't know. The next one commits a
