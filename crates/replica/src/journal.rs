@@ -1,6 +1,6 @@
 //! The log on disk, in disk mode. A thread of its own, the writer, writes and syncs it, so that the
 //! replica's thread never waits for the disk while requests are flowing. `electrode-journal`
-//! defines what is written and read.
+//! decides what is written and read, and in which order.
 //!
 //! Group commit comes by itself: the writer takes all writes that queued up while the disk was
 //! busy, and syncs them once. Then it signals an eventfd that the reactor watches.
@@ -23,14 +23,14 @@ use std::time::Duration;
 
 use electrode_driver::DISK_HANGS;
 pub use electrode_journal::DiskError;
-use electrode_journal::{DiskLog, Files};
-pub(crate) use electrode_journal::{Found, Identity};
+pub(crate) use electrode_journal::Identity;
+use electrode_journal::{DiskLog, Files, LogWriter, Opened, Opening};
 use electrode_vr::{Limits, OpNumber, Time, View, Write};
 use rustix::event::{EventfdFlags, eventfd};
 
 use crate::calls::counted;
 pub(crate) use directory::Directory;
-use writer::Writer;
+use writer::{CheckpointThread, Writer};
 
 /// The directory in the state directory.
 const DIRECTORY: &str = "log";
@@ -126,44 +126,53 @@ pub(crate) fn refuse_leftover(state_dir: &Path, identity: Identity) -> Result<()
 
 /// Moves a damaged log aside, so that a person can look at it. The replica then begins a new one.
 /// Returns the new path.
-pub(crate) fn set_aside(state_dir: &Path) -> Result<PathBuf, DiskError> {
+fn set_aside(state_dir: &Path) -> Result<PathBuf, DiskError> {
     let from = directory(state_dir);
     let mut names = (1_u32..).map(|number| state_dir.join(format!("{DIRECTORY}.damaged-{number}")));
     let to = names
         .find(|path| !path.exists())
         .expect("some number is free");
-    let failed = |what, path: &Path| {
-        let path = path.to_owned();
-        move |source| DiskError::Io { what, path, source }
-    };
     std::fs::rename(&from, &to).map_err(failed("renaming", &from))?;
-    std::fs::File::open(state_dir)
-        .and_then(|directory| directory.sync_all())
-        .map_err(failed("syncing", state_dir))?;
+    sync_directory(state_dir)?;
     Ok(to)
 }
 
+/// The log's directory, which is created if necessary.
+fn create(state_dir: &Path) -> Result<Directory, DiskError> {
+    let directory = directory(state_dir);
+    std::fs::create_dir_all(&directory).map_err(failed("creating", &directory))?;
+    sync_directory(state_dir)?;
+    Ok(Directory::new(&directory))
+}
+
+fn sync_directory(path: &Path) -> Result<(), DiskError> {
+    let synced = Directory::new(path).sync_directory();
+    synced.map_err(failed("syncing", path))
+}
+
+fn failed(what: &'static str, path: &Path) -> impl FnOnce(std::io::Error) -> DiskError + use<> {
+    let path = path.to_owned();
+    move |source| DiskError::Io { what, path, source }
+}
+
 impl Journal {
-    /// Opens the log of this state directory, and starts the writer thread. `Found` is `None` where
-    /// there is no log.
+    /// Opens the log of this state directory, and starts the writer thread.
     pub(crate) fn open(
         state_dir: &Path,
-        identity: Identity,
+        opening: Opening,
         limits: &Limits,
-    ) -> Result<(Journal, Option<Found>), DiskError> {
-        let directory = directory(state_dir);
-        let failed = |what, path: &Path| {
-            let path = path.to_owned();
-            move |source| DiskError::Io { what, path, source }
-        };
-        std::fs::create_dir_all(&directory).map_err(failed("creating", &directory))?;
-        std::fs::File::open(state_dir)
-            .and_then(|parent| parent.sync_all())
-            .map_err(failed("syncing", state_dir))?;
-        let (log, found) = DiskLog::open(Directory::new(&directory), identity)?;
+    ) -> Result<(Journal, Opened), DiskError> {
+        let (log, opened) = opening.open(create(state_dir)?, |damage| {
+            let place = set_aside(state_dir)?;
+            tracing::error!(
+                "the log on disk is damaged: {damage}. This replica recovers from the others; the damaged log is in {}",
+                place.display()
+            );
+            create(state_dir)
+        })?;
         let journal = Journal::start(log.within(limits), IDLE)
-            .map_err(failed("starting a thread for", &directory))?;
-        Ok((journal, found))
+            .map_err(failed("starting a thread for", &directory(state_dir)))?;
+        Ok((journal, opened))
     }
 
     fn start<F: Files>(log: DiskLog<F>, idle: Duration) -> std::io::Result<Journal> {
@@ -176,13 +185,9 @@ impl Journal {
             answered: AtomicU64::new(0),
         });
         let writer = Writer {
-            log,
+            log: LogWriter::new(log, CheckpointThread::new(commands.clone())),
             shared: shared.clone(),
             idle,
-            commands: commands.clone(),
-            checkpointing: None,
-            waiting: None,
-            installed: false,
             barrier: None,
         };
         let (ending, ended) = channel();

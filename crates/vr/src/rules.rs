@@ -200,6 +200,18 @@ rules! {
     LearnersHaveNoVote,
     /// A replica gets a tick every second, also while it waits for nothing.
     TickEverySecond,
+    /// A start sets a damaged log aside if other replicas can restore it.
+    DamagedLogSetAside,
+    /// A start refuses a used log whose promise is missing.
+    LogNeedsPromise,
+    /// The log writer syncs an append before it reports it.
+    SyncedBeforeReported,
+    /// A fetched checkpoint is durable before the log that follows it is written.
+    CheckpointBeforeEnter,
+    /// A promise is written after the log's earlier writes are durable.
+    PromiseAfterLog,
+    /// A promise that couldn't be written is retried, and doesn't count as made.
+    FailedPromiseRetried,
 }
 
 #[cfg(electrode_mutations)]

@@ -500,7 +500,7 @@ impl World {
             None if self.machines[node].removed => Start::New,
             promise => Process::start(&self.plan, node, promise),
         };
-        let Some((journal, stored)) = self.open_log(node, start) else {
+        let Some((journal, stored)) = self.open_log(node, start, &epoch) else {
             return;
         };
         let disk = OnDisk {

@@ -9,17 +9,31 @@ use std::time::{Duration, Instant};
 
 use electrode_journal::author::Author;
 use electrode_journal::forgetful::Forgetful;
-use electrode_vr::{Limits, ReplicaId, Time, View, Write};
+use electrode_journal::{Found, Opened, Opening};
+use electrode_vr::{GroupId, Limits, OpNumber, Promise, ReplicaId, Start, Time, View, Write};
 
-use super::{DiskError, DiskLog, Found, Identity, Journal, Waits};
+use super::{DiskError, DiskLog, Identity, Journal, Waits};
 use held::Held;
 
 const IDENTITY: Identity = Identity {
     index: ReplicaId(1),
     replicas: 3,
 };
+
 fn open(state_dir: &Path) -> Result<(Journal, Option<Found>), DiskError> {
-    Journal::open(state_dir, IDENTITY, &Limits::default())
+    let opening = Opening {
+        identity: IDENTITY,
+        alone: false,
+        start: Start::Recover(Promise {
+            group: GroupId(7),
+            view: View(1),
+        }),
+        begins_at: OpNumber(0),
+    };
+    match Journal::open(state_dir, opening, &Limits::default())? {
+        (journal, Opened::Resumed(found)) => Ok((journal, Some(found))),
+        (journal, _) => Ok((journal, None)),
+    }
 }
 
 /// Waits until everything that was written is durable.

@@ -5,14 +5,15 @@ use std::path::Path;
 use std::sync::Arc;
 
 use electrode_driver::{NOWHERE, Stopped};
+use electrode_journal::{Opened, Opening};
 use electrode_vr::{
     Durability, Epoch, GroupId, Members, OpNumber, Promise, Standing, Start, Stored,
-    StoredCheckpoint, View,
+    StoredCheckpoint,
 };
 
 use crate::clock::Entropy;
 use crate::error::RunError;
-use crate::journal::{self, DiskError, Found, Journal};
+use crate::journal::{self, Journal};
 use crate::options::Options;
 use crate::saved;
 use crate::state::StateDir;
@@ -122,8 +123,8 @@ fn at_present_address(epoch: Arc<Epoch>, options: &Options) -> Arc<Epoch> {
     }
 }
 
-/// Opens the log on disk, in disk mode. A damaged one is set aside where others can bring this
-/// replica back. In memory mode a log is refused. A new group begins after op `begins_at`.
+/// Opens the log on disk, in disk mode. In memory mode a log is refused. A new group begins after
+/// op `begins_at`.
 pub(super) fn open_journal(
     options: &Options,
     identity: journal::Identity,
@@ -132,66 +133,31 @@ pub(super) fn open_journal(
     begins_at: OpNumber,
 ) -> Result<(Option<Journal>, Option<Stored>), RunError> {
     let state_dir = &options.state_dir;
-    let alone = members.is_alone();
     if options.durability == Durability::Memory {
         journal::refuse_leftover(state_dir, identity)?;
         return Ok((None, None));
     }
-    let (journal, found) = match Journal::open(state_dir, identity, &options.limits) {
-        Err(damage @ DiskError::Damaged { .. }) if !alone => {
-            let place = journal::set_aside(state_dir)?;
-            tracing::error!(
-                "the log on disk is damaged: {damage}. This replica recovers from the others; the damaged log is in {}",
-                place.display()
-            );
-            Journal::open(state_dir, identity, &options.limits)?
-        }
-        Err(damage @ DiskError::Damaged { .. }) => {
-            let damage = Box::new(damage);
-            return Err(DiskError::Alone { damage }.into());
-        }
-        opened => opened?,
+    let opening = Opening {
+        identity,
+        alone: members.is_alone(),
+        start,
+        begins_at,
     };
-    let Start::Recover(promise) = start else {
-        // The log is begun right before the first promise is made. If it has more than its
-        // beginning, the replica has spoken to others, so there was a promise.
-        let more =
-            |found: &Found| found.stored.op() > begins_at || found.stored.last_normal() > View(0);
-        if found.as_ref().is_some_and(more) {
-            return Err(DiskError::NoPromise(journal::directory(state_dir)).into());
+    let (journal, opened) = Journal::open(state_dir, opening, &options.limits)?;
+    let Opened::Resumed(found) = opened else {
+        if let Start::Recover(_) = start {
+            tracing::warn!("there is no log on disk: this replica recovers from the others");
         }
         return Ok((Some(journal), None));
     };
-    let Some(Found {
-        group,
-        stored,
-        torn_bytes,
-    }) = found
-    else {
-        if alone {
-            return Err(DiskError::NoLog(journal::directory(state_dir)).into());
-        }
-        tracing::warn!("there is no log on disk: this replica recovers from the others");
-        return Ok((Some(journal), None));
-    };
-    if group != promise.group {
-        return Err(DiskError::Foreign {
-            path: journal::directory(state_dir),
-            index: options.index.0,
-            replicas: identity.replicas,
-            group,
-        }
-        .into());
-    }
     tracing::info!(
         "the log on disk ends with op {} of view {}{}",
-        stored.op(),
-        stored.last_normal(),
-        if torn_bytes > 0 {
-            format!("; {torn_bytes} bytes of an unfinished write were cut off")
-        } else {
-            String::new()
+        found.stored.op(),
+        found.stored.last_normal(),
+        match found.torn_bytes {
+            0 => String::new(),
+            torn => format!("; {torn} bytes of an unfinished write were cut off"),
         }
     );
-    Ok((Some(journal), Some(stored)))
+    Ok((Some(journal), Some(found.stored)))
 }

@@ -1,10 +1,6 @@
 //! Writes promises, each in a thread of its own. So a disk that is slow or full holds up only the
 //! messages that follow the promise. The reactor goes on, and reports the problem. Promises are
 //! rare, so no thread is kept for the next one.
-//!
-//! A promise that can't be written is tried again for as long as the process lives. Until it is
-//! durable, no message that follows it leaves, and the kernel's part is fenced. The replica's state
-//! stays in memory; it may be all that the group has left.
 
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-use electrode_journal::{DiskError, Files, PromiseFile};
+use electrode_journal::{Files, PromiseFile, PromiseStep, PromiseWriter};
 use electrode_vr::{Epoch, Promise};
 use rustix::event::{EventfdFlags, eventfd};
 
@@ -25,7 +21,7 @@ const RETRY: Duration = Duration::from_millis(500);
 #[derive(Debug)]
 struct Shared<F> {
     /// The thread that writes holds the lock.
-    file: Mutex<PromiseFile<F>>,
+    writer: Mutex<PromiseWriter<F>>,
     retry: Duration,
     event: OwnedFd,
     news: Mutex<News>,
@@ -72,7 +68,7 @@ impl<F: Files> Keeper<F> {
 
     fn with(file: PromiseFile<F>, retry: Duration) -> std::io::Result<Keeper<F>> {
         let shared = Shared {
-            file: Mutex::new(file),
+            writer: Mutex::new(PromiseWriter::new(file)),
             retry,
             event: eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?,
             news: Mutex::default(),
@@ -102,7 +98,7 @@ impl<F: Files> Keeper<F> {
         // The thread is never joined: a disk that hangs must not keep the process from ending.
         let thread = thread::Builder::new().name("promise".into());
         thread
-            .spawn(move || shared.make(promise, epoch, log.as_ref()))
+            .spawn(move || shared.make(promise, epoch, log))
             .map(drop)
     }
 
@@ -155,22 +151,20 @@ impl<F> Shared<F> {
 }
 
 impl<F: Files> Shared<F> {
-    fn make(&self, promise: Promise, epoch: Option<Arc<Epoch>>, log: Option<&Receiver<()>>) {
-        if log.is_some_and(|log| log.recv().is_err()) {
-            return self.tell(|news| news.log_failed = true);
-        }
-        let mut file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(epoch) = epoch {
-            file.remember(epoch);
-        }
-        file.begin(promise);
+    fn make(&self, promise: Promise, epoch: Option<Arc<Epoch>>, mut log: Option<Receiver<()>>) {
+        let mut writer = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
+        writer.begin(promise, epoch);
         let mut told = false;
         loop {
-            match file.go_on() {
-                Ok(true) => break,
-                Ok(false) => {}
-                Err(error) => {
-                    let trouble = words(promise, &error);
+            match writer.step(log.is_none()) {
+                PromiseStep::Made(_) => break,
+                PromiseStep::Unfinished => {}
+                PromiseStep::AwaitsLog => {
+                    if log.take().is_some_and(|log| log.recv().is_err()) {
+                        return self.tell(|news| news.log_failed = true);
+                    }
+                }
+                PromiseStep::Failed(trouble) => {
                     if !told {
                         tracing::error!("{trouble}");
                         told = true;
@@ -191,18 +185,6 @@ impl<F: Files> Shared<F> {
             news.trouble = None;
         });
     }
-}
-
-fn words(promise: Promise, error: &DiskError) -> String {
-    let cause = match error {
-        DiskError::Io { what, path, source } => format!("{what} {}: {source}", path.display()),
-        other => other.to_string(),
-    };
-    format!(
-        "the promise of view {} can't be written ({cause}): this replica takes part in nothing, keeps its state, and tries again \
-         until it can; don't stop it while the others need what it has in memory",
-        promise.view
-    )
 }
 
 #[cfg(test)]

@@ -1,15 +1,14 @@
-//! The log on disk and the thread that writes it; the counterpart of
-//! `crates/replica/src/journal.rs` and its `writer.rs`. The shipped `electrode-journal` writes the
-//! files. The thread is a sequence of moments here.
+//! The schedule of the threads that run the shipped [`LogWriter`] and its checkpoints: when they
+//! run, and how many writes share a sync. Each step is recorded for the checkers.
 
 use std::collections::VecDeque;
 
 use electrode_driver::DISK_HANGS;
 use electrode_journal::forgetful::Forgetful;
-use electrode_journal::{CheckpointWriter, DiskError, DiskLog, Files as _, Found, Identity};
-use electrode_vr::{Limits, OpNumber, StoredCheckpoint, View, Write};
+use electrode_journal::{CheckpointWriter, Checkpointer, DiskError, DiskLog, LogWriter, Written};
+use electrode_vr::{OpNumber, StoredCheckpoint, View, Write};
 
-use crate::disk::{Book, Disk};
+use crate::disk::Book;
 use crate::plan::US;
 use crate::random::Random;
 
@@ -30,18 +29,52 @@ enum Stage {
     Sync,
 }
 
+/// The thread that writes a checkpoint.
+#[derive(Default)]
+struct Pieces {
+    writer: Option<CheckpointWriter<Forgetful>>,
+    /// The checkpoint that is durable, until the log writer has seen it.
+    finished: Option<OpNumber>,
+}
+
+impl Pieces {
+    /// Writes one piece more.
+    fn go_on(&mut self) -> Result<(), DiskError> {
+        let writer = self.writer.as_mut().expect("a checkpoint was started");
+        if !writer.go_on()? {
+            self.finished = Some(writer.op());
+            self.writer = None;
+        }
+        Ok(())
+    }
+}
+
+impl Checkpointer<Forgetful> for Pieces {
+    fn start(&mut self, files: Forgetful, checkpoint: StoredCheckpoint) -> Result<(), DiskError> {
+        assert!(self.writer.is_none(), "one checkpoint at a time");
+        self.writer = Some(CheckpointWriter::begin(files, checkpoint, PIECE)?);
+        Ok(())
+    }
+
+    fn poll(&mut self) -> Result<Option<OpNumber>, DiskError> {
+        Ok(self.finished.take())
+    }
+
+    fn wait(&mut self) -> Result<OpNumber, DiskError> {
+        loop {
+            match self.finished.take() {
+                Some(op) => return Ok(op),
+                None => self.go_on()?,
+            }
+        }
+    }
+}
+
 /// The log of a process, and its queue; both go with it.
 pub(crate) struct Journal {
-    log: DiskLog<Forgetful>,
+    writer: LogWriter<Forgetful, Pieces>,
     queue: VecDeque<Write>,
     stage: Stage,
-    /// The last append that was written and isn't synced.
-    appended: Option<(View, OpNumber)>,
-    /// A checkpoint that is being written beside the log, and the one after it.
-    checkpointing: Option<CheckpointWriter<Forgetful>>,
-    waiting: Option<StoredCheckpoint>,
-    /// The log that is entered next begins where a checkpoint ends.
-    installed: bool,
     /// Nanoseconds that one of the thread's moments takes at most.
     delay: u64,
     /// And at least.
@@ -57,31 +90,19 @@ pub(crate) struct Journal {
 }
 
 impl Journal {
-    /// Opens the log in a machine's files.
-    pub(crate) fn open(
-        disk: &Disk,
-        identity: Identity,
-        delay: u64,
-        limits: &Limits,
-    ) -> Result<(Journal, Option<Found>), DiskError> {
-        let (log, found) = DiskLog::open(disk.files.clone(), identity)?;
-        let journal = Journal {
-            log: log.within(limits),
+    pub(crate) fn new(log: DiskLog<Forgetful>, delay: u64, slowness: u64) -> Journal {
+        Journal {
+            writer: LogWriter::new(log, Pieces::default()),
             queue: VecDeque::new(),
             stage: Stage::Write,
-            appended: None,
-            checkpointing: None,
-            waiting: None,
-            installed: false,
             delay,
-            slowness: disk.slowness,
+            slowness,
             due: None,
             persisted: None,
             failed: None,
             awaited: false,
             unanswered: None,
-        };
-        Ok((journal, found))
+        }
     }
 
     /// When the thread goes on.
@@ -169,7 +190,7 @@ impl Journal {
         }
         let waits = !self.queue.is_empty() || self.stage == Stage::Sync;
         self.unanswered = waits.then_some(now);
-        let unfinished = self.checkpointing.is_some() || !self.log.marked();
+        let unfinished = self.writer.is_checkpointing() || !self.writer.log().marked();
         if !self.queue.is_empty() || self.stage == Stage::Sync || unfinished {
             self.due = Some(now + self.moment(random));
         }
@@ -177,8 +198,9 @@ impl Journal {
 
     fn step(&mut self, book: &mut Book, random: &mut Random) -> Result<(), DiskError> {
         // The thread that writes the checkpoint gets on by some pieces.
-        while self.checkpointing.is_some() && random.chance(600) {
-            self.go_on_with_checkpoint()?;
+        while self.writer.is_checkpointing() && random.chance(600) {
+            self.writer.checkpointer().go_on()?;
+            self.writer.poll_checkpoint()?;
         }
         match self.stage {
             Stage::Write if self.queue.is_empty() => {
@@ -199,7 +221,7 @@ impl Journal {
                     .drain(..group.min(self.queue.len()))
                     .collect::<Vec<_>>()
                 {
-                    self.take(write, book)?;
+                    self.take(&write, book)?;
                 }
                 self.stage = Stage::Sync;
                 Ok(())
@@ -208,88 +230,38 @@ impl Journal {
         }
     }
 
-    fn take(&mut self, write: Write, book: &mut Book) -> Result<(), DiskError> {
-        match &write {
-            Write::Checkpoint(checkpoint)
-                if !self.log.checkpoint_is_due(checkpoint.content.length()) =>
-            {
-                return Ok(());
-            }
-            Write::Checkpoint(checkpoint) | Write::Installed(checkpoint) => {
-                // With the new file comes a mark.
+    fn take(&mut self, write: &Write, book: &mut Book) -> Result<(), DiskError> {
+        let written = self.writer.write(write).inspect_err(|_| {
+            if let Write::Checkpoint(_) | Write::Installed(_) = write {
+                // With the new file comes a mark, which may be torn.
                 book.unmarked();
-                self.log.rotate()?;
+            }
+        });
+        match written? {
+            Written::Record => book.wrote(write),
+            Written::Checkpoint => {
                 book.synced();
-                book.marked(self.log.files());
-                // An older checkpoint that was never begun is superfluous.
-                self.waiting = Some(checkpoint.clone());
-                self.installed |= matches!(write, Write::Installed(_));
-                return self.look_at_checkpoint();
+                book.marked(self.writer.log().files());
             }
-            // The view's log may begin where a checkpoint ends, so that checkpoint has to be there
-            // first.
-            Write::Enter { .. } => {
-                while self.installed && self.checkpointing.is_some() {
-                    self.go_on_with_checkpoint()?;
-                }
-                self.installed = false;
-            }
-            Write::Append {
-                view,
-                after,
-                entries,
-                ..
-            } => {
-                while self.log.is_full() && self.checkpointing.is_some() {
-                    self.go_on_with_checkpoint()?;
-                }
-                self.appended = Some((*view, OpNumber(after.0 + entries.len() as u64)));
-            }
+            Written::Skipped => {}
         }
-        self.log.write(&write)?;
-        book.wrote(&write);
         Ok(())
     }
 
     fn sync(&mut self, book: &mut Book) -> Result<(), DiskError> {
-        if self.log.dirty() {
-            self.log.sync()?;
-        }
+        self.persisted = self.writer.sync()?.or(self.persisted);
         book.synced();
         self.stage = Stage::Write;
-        self.persisted = self.appended.take().or(self.persisted);
         Ok(())
     }
 
     /// Writes the mark: there was nothing to write for a while, or the log has just been opened.
     pub(crate) fn mark(&mut self, book: &mut Book) -> Result<(), DiskError> {
-        if !self.log.marked() {
+        if !self.writer.log().marked() {
             // Until the mark is synced it may be torn.
             book.unmarked();
-            self.log.mark()?;
-            book.marked(self.log.files());
-        }
-        Ok(())
-    }
-
-    fn look_at_checkpoint(&mut self) -> Result<(), DiskError> {
-        if self.checkpointing.is_none()
-            && let Some(checkpoint) = self.waiting.take()
-        {
-            let files = self.log.files().another();
-            self.checkpointing = Some(CheckpointWriter::begin(files, checkpoint, PIECE)?);
-        }
-        Ok(())
-    }
-
-    fn go_on_with_checkpoint(&mut self) -> Result<(), DiskError> {
-        if let Some(writer) = &mut self.checkpointing
-            && !writer.go_on()?
-        {
-            let op = writer.op();
-            self.checkpointing = None;
-            self.log.trim(op)?;
-            self.look_at_checkpoint()?;
+            self.writer.mark()?;
+            book.marked(self.writer.log().files());
         }
         Ok(())
     }

@@ -1,11 +1,9 @@
-//! The thread that writes promises; the counterpart of `crates/replica/src/state/keeper.rs`. The
-//! shipped `electrode-journal` writes the file, and decides what to do after a failure. The thread
-//! is a sequence of moments here.
+//! The schedule of the thread that runs the shipped [`PromiseWriter`].
 
 use std::sync::Arc;
 
 use electrode_journal::forgetful::Forgetful;
-use electrode_journal::{DiskError, PromiseFile};
+use electrode_journal::{PromiseFile, PromiseStep, PromiseWriter};
 use electrode_vr::{Epoch, Promise};
 
 use crate::plan::{MS, US};
@@ -15,13 +13,13 @@ use crate::random::Random;
 const RETRY: u64 = 20 * MS;
 
 pub(crate) struct Keeper {
-    file: PromiseFile<Forgetful>,
+    writer: PromiseWriter<Forgetful>,
+    /// The epoch of the next promises, if the members have changed since the start.
+    epoch: Option<Arc<Epoch>>,
     /// Nanoseconds that a slot takes at most.
     delay: u64,
     /// When the thread goes on, in simulated nanoseconds; None: it has nothing to do.
     due: Option<u64>,
-    /// The promise that is being made.
-    making: Option<Promise>,
     /// The thread has rung, and the driver hasn't looked yet.
     rings: bool,
 }
@@ -29,10 +27,10 @@ pub(crate) struct Keeper {
 impl Keeper {
     pub(crate) fn new(file: PromiseFile<Forgetful>, delay: u64) -> Keeper {
         Keeper {
-            file,
+            writer: PromiseWriter::new(file),
+            epoch: None,
             delay,
             due: None,
-            making: None,
             rings: false,
         }
     }
@@ -44,7 +42,7 @@ impl Keeper {
 
     /// Whether a promise is being made.
     pub(crate) fn making(&self) -> bool {
-        self.making.is_some()
+        self.due.is_some()
     }
 
     /// Whether the thread has rung, and the driver hasn't looked yet.
@@ -54,46 +52,32 @@ impl Keeper {
 
     /// Every promise from now on is of this epoch.
     pub(super) fn remember(&mut self, epoch: Arc<Epoch>) {
-        self.file.remember(epoch);
+        self.epoch = Some(epoch);
     }
 
     /// Begins to make a promise.
     pub(super) fn store(&mut self, promise: Promise, at: u64, random: &mut Random) {
-        self.file.begin(promise);
-        self.making = Some(promise);
+        self.writer.begin(promise, self.epoch.clone());
         self.due = Some(at + self.moment(random));
     }
 
     /// Whether the promise is made.
     pub(super) fn settled(&mut self) -> bool {
         self.rings = false;
-        self.making.is_none()
+        !self.making()
     }
 
-    /// Writes one slot more, but not before the log is durable, which `log` says. Returns the
-    /// promise when it is made.
-    pub(crate) fn go_on(
-        &mut self,
-        log: bool,
-        now: u64,
-        random: &mut Random,
-    ) -> Result<Option<Promise>, DiskError> {
-        self.due = Some(now + self.moment(random));
-        if !log {
-            return Ok(None);
-        }
-        match self.file.go_on() {
-            Ok(false) => Ok(None),
-            Ok(true) => {
-                self.due = None;
-                self.rings = true;
-                Ok(self.making.take())
-            }
-            Err(error) => {
-                self.due = Some(now + RETRY);
-                Err(error)
-            }
-        }
+    /// Runs one step of the writer. `log` says whether the log is durable.
+    pub(crate) fn go_on(&mut self, log: bool, now: u64, random: &mut Random) -> PromiseStep {
+        let moment = self.moment(random);
+        let step = self.writer.step(log);
+        self.due = match step {
+            PromiseStep::AwaitsLog | PromiseStep::Unfinished => Some(now + moment),
+            PromiseStep::Failed(_) => Some(now + RETRY),
+            PromiseStep::Made(_) => None,
+        };
+        self.rings |= self.due.is_none();
+        step
     }
 
     fn moment(&self, random: &mut Random) -> u64 {

@@ -3,10 +3,13 @@
 use std::io::ErrorKind;
 
 use electrode_journal::forgetful::Failing;
-use electrode_journal::{DiskError, DiskLog, FORMAT, Identity, PromiseFile, written_by_another};
+use electrode_journal::{
+    DiskError, DiskLog, FORMAT, Identity, Opened, Opening, PromiseFile, PromiseStep,
+    written_by_another,
+};
 use std::sync::Arc;
 
-use electrode_vr::{Epoch, OpNumber, ReplicaId, Start, Stored, View};
+use electrode_vr::{Epoch, Members, OpNumber, ReplicaId, Start, Stored, View};
 
 use super::{Clock, Happening, Machine, World};
 use crate::checks::Rule;
@@ -35,7 +38,7 @@ const REASON: Rule = Rule {
 const TRIES: usize = 4;
 
 /// An opened log, and its content.
-type Opened = (Option<Journal>, Option<Stored>);
+type Log = (Option<Journal>, Option<Stored>);
 
 impl World {
     fn identity(&self, node: usize) -> Identity {
@@ -45,42 +48,60 @@ impl World {
         }
     }
 
-    /// A start opens the log on disk; the counterpart of `crates/replica/src/process/opening.rs`.
-    /// None: a rule is broken.
-    pub(super) fn open_log(&mut self, node: usize, start: Start) -> Option<Opened> {
+    /// A start opens the log on disk, and the checkers judge the result. None: a rule is broken.
+    pub(super) fn open_log(&mut self, node: usize, start: Start, epoch: &Epoch) -> Option<Log> {
         if !self.plan.disk {
             return Some((None, None));
         }
-        let (identity, delay) = (self.identity(node), self.plan.disk_delay);
+        let identity = self.identity(node);
+        let opening = Opening {
+            identity,
+            alone: Members::of(epoch, identity.index).is_alone(),
+            start,
+            begins_at: OpNumber(0),
+        };
         if !self.machines[node].disk.damaged && self.random.chance(100) {
             self.start_another_release(node);
+            self.start_without_promise(node, opening);
         }
         let disk = &mut self.machines[node].disk;
         disk.repair();
         disk.broken = false;
         let (damaged, expected) = (disk.damaged, disk.book.clone());
-        let (mut journal, found) = match Journal::open(disk, identity, delay, &self.plan.limits) {
-            Err(error @ DiskError::Damaged { .. }) if damaged => {
-                disk.set_aside();
-                self.fault(Some(node), || format!("its log is moved aside: {error}"));
-                let disk = &self.machines[node].disk;
-                Journal::open(disk, identity, delay, &self.plan.limits)
-                    .expect("there is nothing that could be wrong")
+        let mut aside = None;
+        let opened = opening.open(disk.files.clone(), |damage| {
+            aside = Some(damage.to_string());
+            disk.set_aside();
+            Ok(disk.files.clone())
+        });
+        let opened = match (opened.map_err(|error| error.to_string()), aside) {
+            (Ok(_), None) if damaged => Err("starts with a log that was damaged".to_owned()),
+            (Ok(opened), None) => Ok(opened),
+            (Ok(opened), Some(damage)) if damaged => {
+                self.fault(Some(node), || format!("its log is moved aside: {damage}"));
+                Ok(opened)
             }
-            Err(error) => {
-                let text = format!("replica {node} can't open its log ({expected:?}): {error}");
-                self.checks.require(DAMAGE, Err(text));
-                return None;
+            (Err(error), _) | (_, Some(error)) => {
+                Err(format!("can't open its log ({expected:?}): {error}"))
             }
-            Ok(_) if damaged => {
-                let text = format!("replica {node} starts with a log that was damaged");
-                self.checks.require(DAMAGE, Err(text));
-                return None;
-            }
-            Ok(opened) => opened,
         };
-        let stored = found.map(|found| found.stored);
-        let verdict = self.machines[node].disk.book.found(stored.as_ref());
+        let (log, opened) = match opened {
+            Ok(opened) => opened,
+            Err(text) => {
+                let text = format!("replica {node} {text}");
+                self.checks.require(DAMAGE, Err(text));
+                return None;
+            }
+        };
+        let (stored, resumed) = match opened {
+            Opened::Empty => (None, false),
+            Opened::Abandoned(stored) => (Some(stored), false),
+            Opened::Resumed(found) => (Some(found.stored), true),
+        };
+        let disk = &mut self.machines[node].disk;
+        let log = log.within(&self.plan.limits);
+        let mut journal = Journal::new(log, self.plan.disk_delay, disk.slowness);
+        let verdict = disk.book.found(stored.as_ref());
         self.checks.read_back(node, verdict);
         if self.random.chance(500) {
             // In the other half of the starts, the thread hasn't come to it yet when something
@@ -88,16 +109,22 @@ impl World {
             let marked = journal.mark(&mut self.machines[node].disk.book);
             marked.expect("the disk was repaired");
         }
-        if let (Start::New | Start::Bootstrap(_), Some(stored)) = (start, &stored) {
-            // The log is begun right before the first promise is made. If there were more in it,
-            // others would have been told, and that takes a promise.
-            let begun = stored.op() == OpNumber(0) && stored.last_normal() == View(0);
-            let text = || format!("replica {node} has a log, but no promise");
-            self.checks
-                .require(DAMAGE, if begun { Ok(()) } else { Err(text()) });
-            return Some((Some(journal), None));
+        Some((Some(journal), stored.filter(|_| resumed)))
+    }
+
+    /// An operator starts a replica on a copy of its log, and forgets the promise. If the log has
+    /// more than its beginning, the replica has voted, and must not start as a new one.
+    fn start_without_promise(&mut self, node: usize, opening: Opening) {
+        let files = self.machines[node].disk.files.copy();
+        files.disk().left = None;
+        let start = Start::New;
+        let opened = Opening { start, ..opening }.open(files, |_| Err(DiskError::Gone));
+        if let Ok((_, Opened::Abandoned(stored))) = opened
+            && (stored.op(), stored.last_normal()) != (OpNumber(0), View(0))
+        {
+            let text = format!("replica {node} starts with a log, but without its promise");
+            self.checks.require(PROMISED, Err(text));
         }
-        Some((Some(journal), stored))
     }
 
     /// An operator starts this release over a log of which another release wrote some file. This
@@ -194,7 +221,7 @@ impl World {
         let log = journal.is_none_or(Journal::quiet);
         let keeper = &mut process.equipment.keeper;
         match keeper.go_on(log, self.now, &mut self.random) {
-            Ok(None) => {
+            PromiseStep::AwaitsLog | PromiseStep::Unfinished => {
                 // The replica may die between the slots, or before the first one.
                 if !self.calm
                     && self.later_faults.chance(self.plan.promise_death / 4)
@@ -204,13 +231,13 @@ impl World {
                     return self.fail(node, after);
                 }
             }
-            Ok(Some(promise)) => {
+            PromiseStep::Made(promise) => {
                 machine.disk.promise = Some(promise);
                 let latency = self.latency(node);
                 self.schedule_wake(node, self.now + latency);
             }
-            Err(error) => {
-                let named = error.to_string().contains("/disk/promise");
+            PromiseStep::Failed(error) => {
+                let named = error.contains("/disk/promise");
                 let verdict = if named {
                     Ok(())
                 } else {
