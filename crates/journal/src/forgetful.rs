@@ -1,7 +1,7 @@
 //! A file system that forgets unsynced bytes, or keeps only a part of them: for tests, and for the
 //! simulator's disks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;
 use std::path::PathBuf;
@@ -26,6 +26,9 @@ pub struct Disk {
     appended: BTreeMap<String, Vec<usize>>,
     /// Ranges of each file that were synced together with a later append.
     together: BTreeMap<String, Vec<Range<usize>>>,
+    /// Bytes of each file that a failed sync has left in the cache only. Linux marks such pages
+    /// clean: programs still read them, but no later sync writes them unless they are written again.
+    clean: BTreeMap<String, BTreeSet<usize>>,
     /// Names as last synced.
     names: Vec<String>,
     /// Operations that still succeed, all if None. The ones after them fail with `error`.
@@ -72,6 +75,16 @@ impl Disk {
         self.confirmed.remove(name);
         self.appended.remove(name);
         self.together.remove(name);
+        self.clean.remove(name);
+    }
+
+    /// A sync has failed: the file's unsynced bytes aren't dirty any more.
+    fn mark_clean(&mut self, name: &str) {
+        let synced = self.synced.get(name).map_or(&[][..], Vec::as_slice);
+        let seen = self.seen.get(name).into_iter().flatten().enumerate();
+        let unsynced = seen.filter(|(at, byte)| synced.get(*at) != Some(byte));
+        let clean = unsynced.map(|(at, _)| at).collect();
+        self.clean.insert(name.to_owned(), clean);
     }
 
     fn spend(&mut self) -> io::Result<()> {
@@ -136,6 +149,7 @@ impl Disk {
         self.confirmed.retain(|name, _| after.contains_key(name));
         self.together.retain(|name, _| after.contains_key(name));
         self.appended.clear();
+        self.clean.clear();
         self.synced = after.clone();
         self.seen = after;
         self.left = None;
@@ -158,6 +172,7 @@ impl Forgetful {
     /// Changes or removes a file without the program's knowledge; confirmed bytes stay confirmed.
     pub fn tamper(&self, name: &str, bytes: Option<Vec<u8>>) {
         let mut disk = self.disk();
+        disk.clean.remove(name);
         match bytes {
             Some(bytes) => {
                 disk.seen.insert(name.to_owned(), bytes.clone());
@@ -234,6 +249,9 @@ impl Files for Forgetful {
         let file = disk.seen.entry(name.to_owned()).or_default();
         file.resize(file.len().max(end), 0);
         file[start..end].copy_from_slice(bytes);
+        if let Some(clean) = disk.clean.get_mut(name) {
+            clean.retain(|at| !(start..end).contains(at));
+        }
         Ok(())
     }
 
@@ -246,6 +264,9 @@ impl Files for Forgetful {
             confirmed.length = confirmed.length.min(length);
             confirmed.before = confirmed.before.min(length);
         }
+        if let Some(clean) = disk.clean.get_mut(name) {
+            clean.retain(|at| *at < length);
+        }
         disk.appended.remove(name);
         if let Some(together) = disk.together.get_mut(name) {
             together.retain(|range| range.end <= length);
@@ -255,8 +276,12 @@ impl Files for Forgetful {
 
     fn sync(&mut self, name: &str) -> io::Result<()> {
         let mut disk = self.disk();
-        disk.spend()?;
-        let bytes = disk.file(name)?.clone();
+        disk.spend().inspect_err(|_| disk.mark_clean(name))?;
+        let mut bytes = disk.file(name)?.clone();
+        for at in disk.clean.get(name).into_iter().flatten() {
+            let old = disk.synced.get(name).and_then(|synced| synced.get(*at));
+            bytes[*at] = old.copied().unwrap_or(0);
+        }
         let appended = disk.appended.remove(name).unwrap_or_default();
         if let [first, .., last] = appended[..] {
             let together = disk.together.entry(name.to_owned()).or_default();
@@ -290,6 +315,8 @@ impl Files for Forgetful {
         if let Some(bytes) = disk.synced.remove(from) {
             disk.synced.insert(to.to_owned(), bytes);
         }
+        let clean = disk.clean.remove(from).unwrap_or_default();
+        disk.clean.insert(to.to_owned(), clean);
         if let Some(confirmed) = disk.confirmed.remove(from) {
             disk.confirmed.insert(to.to_owned(), confirmed);
         }

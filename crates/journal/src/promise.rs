@@ -110,7 +110,7 @@ impl<F: Files> PromiseFile<F> {
             };
             return Ok((file, kept));
         }
-        let repaired = file.read()?;
+        let (repaired, first) = file.read()?;
         let (found, promise) = (file.slot, file.promise());
         // After a change of the members the group has another size than its configuration.
         let same_size = found.replicas == identity.replicas || file.epoch.is_some();
@@ -123,11 +123,12 @@ impl<F: Files> PromiseFile<F> {
             });
         }
         // The bytes, and the file's name, may be in memory only, if the writer was killed before its
-        // syncs.
-        file.sync()?;
+        // syncs. If a sync failed, Linux has marked the page clean, so both slots are written again.
         file.sync_directory()?;
-        if let Some(slot) = repaired.filter(|_| kept(Rule::SlotRepaired)) {
-            file.write(slot)?;
+        for slot in [first, 1 - first] {
+            if repaired != Some(slot) || kept(Rule::SlotRepaired) {
+                file.write(slot)?;
+            }
         }
         let promise = Some(promise).filter(|promise| *promise != Promise::default());
         let kept = Kept {
@@ -241,8 +242,9 @@ impl<F: Files> PromiseFile<F> {
         bytes
     }
 
-    /// Takes the newer slot; returns the other one if it differs.
-    fn read(&mut self) -> Result<Option<usize>, DiskError> {
+    /// Takes the newer slot; returns the other one if it differs, and the slot that is least
+    /// likely to be the only durable copy: a damaged one, or else the one that was written last.
+    fn read(&mut self) -> Result<(Option<usize>, usize), DiskError> {
         let bytes = self
             .files
             .read(PROMISE)
@@ -263,7 +265,9 @@ impl<F: Files> PromiseFile<F> {
         let newest = newest.ok_or(DiskError::LostPromise(path))?.clone();
         let differs = slots.iter().position(|slot| slot.as_ref() != Some(&newest));
         (self.slot, self.epoch) = newest;
-        Ok(differs)
+        let damaged = slots.iter().position(Option::is_none);
+        let written_last = differs.map_or(1, |older| 1 - older);
+        Ok((differs, damaged.unwrap_or(written_last)))
     }
 }
 
@@ -563,6 +567,30 @@ mod tests {
         assert_eq!(open(&files).1.promise, Some(promise(4)));
         files.disk().lose_power(|_| 0);
         assert_eq!(open(&files).1.promise, Some(promise(4)));
+    }
+
+    #[test]
+    fn both_slots_are_durable_after_a_start_that_follows_a_failed_sync() {
+        // The sync of slot A fails, or that of slot B.
+        for (operations, lost) in [(1, 0), (1, 1), (3, 0), (3, 1)] {
+            let files = Forgetful::default();
+            let (mut file, _) = open(&files);
+            store(&mut file, promise(3));
+            files.disk().left = Some(operations);
+            file.begin(promise(4));
+            assert!((0..2).any(|_| file.go_on().is_err()));
+            files.disk().left = None;
+            assert_eq!(open(&files).1.promise, Some(promise(4)));
+            files.disk().lose_power(|_| 0);
+            let mut bytes = files.disk().seen[PROMISE].clone();
+            bytes[lost * SLOT] ^= 1;
+            files.tamper(PROMISE, Some(bytes));
+            assert_eq!(
+                kept(&files).promise,
+                Some(promise(4)),
+                "{operations}, {lost}"
+            );
+        }
     }
 
     #[test]

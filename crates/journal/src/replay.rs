@@ -146,7 +146,7 @@ impl<F: Files> DiskLog<F> {
             offset: offset as u64,
             what,
         };
-        let mut at = 0;
+        let (mut at, mut synced) = (0, 0);
         while let Some(record) = decode(&bytes, number, at) {
             if at == 0 {
                 let header: Header = record
@@ -172,7 +172,7 @@ impl<F: Files> DiskLog<F> {
                 self.now.op = stored.op();
                 self.now.digest = stored.digest();
             }
-            at = record.end;
+            (at, synced) = (record.end, record.synced);
         }
         self.bytes += at as u64;
         let torn = (bytes.len() - at) as u64;
@@ -188,6 +188,7 @@ impl<F: Files> DiskLog<F> {
             return Err(damaged(0, "the file is empty".into()));
         }
         if last {
+            self.rewrite(&name, &bytes[..at], durable.max(synced))?;
             self.settle(&name, number, at as u64, torn)?;
         }
         Ok(torn)
@@ -207,6 +208,20 @@ impl<F: Files> DiskLog<F> {
             bytes: self.bytes,
         });
         true
+    }
+
+    /// Writes the bytes after `durable` again. After a failed sync Linux marks their pages clean, so
+    /// they may have been read from the cache, and another sync alone wouldn't write them.
+    fn rewrite(&mut self, name: &str, bytes: &[u8], durable: u64) -> Result<(), DiskError> {
+        let tail = usize::try_from(durable).ok().and_then(|at| bytes.get(at..));
+        match tail.filter(|tail| !tail.is_empty() && kept(Rule::TailRewritten)) {
+            Some(tail) => self.files.overwrite(name, durable, tail).map_err(failed(
+                &self.files,
+                "writing",
+                name,
+            )),
+            None => Ok(()),
+        }
     }
 
     /// Cuts a torn write off the last file, and syncs the rest, which may have been in memory only.

@@ -258,3 +258,21 @@ fn a_file_whose_name_was_not_durable_when_the_process_ended_is_there_after_a_pow
         assert_eq!(place(&found.unwrap().stored), place(&author.stored));
     }
 }
+
+#[test]
+fn records_that_a_start_reads_after_a_failed_sync_survive_a_power_cut() {
+    let files = Forgetful::default();
+    let mut author = Author::new();
+    let (mut log, _) = open(&files).unwrap();
+    log.write(&author.enter(|_| 1)).unwrap();
+    log.sync().unwrap();
+    log.write(&author.append(|_| 1)).unwrap();
+    log.write(&author.append(|_| 2)).unwrap();
+    files.disk().left = Some(0);
+    log.sync().unwrap_err();
+    files.disk().left = None;
+    let last_op = || open(&files).unwrap().1.unwrap().stored.op();
+    assert_eq!(last_op(), author.stored.op(), "from the cache");
+    files.disk().lose_power(|_| 0);
+    assert_eq!(last_op(), author.stored.op(), "from the disk");
+}

@@ -212,6 +212,8 @@ rules! {
     PromiseAfterLog,
     /// A promise that couldn't be written is retried, and doesn't count as made.
     FailedPromiseRetried,
+    /// A start rewrites the end of the log, which a failed sync may have left in the cache only.
+    TailRewritten,
 }
 
 #[cfg(electrode_mutations)]
