@@ -171,6 +171,22 @@ impl Disk {
         }
     }
 
+    /// A start relies on the log that it has read, so none of that may be in the cache only.
+    pub(crate) fn log_survives_power_cut(&self) -> Result<(), String> {
+        let Some(name) = self.files.last_log() else {
+            return Ok(());
+        };
+        let before = self.files.disk();
+        let mut after = before.clone();
+        after.lose_power(|_| 0);
+        if after.seen.get(&name) != before.seen.get(&name) {
+            return Err(format!(
+                "a start has read {name}, but a power cut would change it"
+            ));
+        }
+        Ok(())
+    }
+
     /// Unsynced data is lost, all of it or a part.
     pub(crate) fn lose_power(&mut self, random: &mut Random) {
         self.files.disk().lose_power(|below| random.index(below));

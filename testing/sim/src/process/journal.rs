@@ -35,6 +35,8 @@ struct Pieces {
     writer: Option<CheckpointWriter<Forgetful>>,
     /// The checkpoint that is durable, until the log writer has seen it.
     finished: Option<OpNumber>,
+    /// The latest checkpoint that this thread has made durable.
+    durable: OpNumber,
 }
 
 impl Pieces {
@@ -42,7 +44,7 @@ impl Pieces {
     fn go_on(&mut self) -> Result<(), DiskError> {
         let writer = self.writer.as_mut().expect("a checkpoint was started");
         if !writer.go_on()? {
-            self.finished = Some(writer.op());
+            (self.finished, self.durable) = (Some(writer.op()), writer.op());
             self.writer = None;
         }
         Ok(())
@@ -75,6 +77,8 @@ pub(crate) struct Journal {
     writer: LogWriter<Forgetful, Pieces>,
     queue: VecDeque<Write>,
     stage: Stage,
+    /// The fetched checkpoint that the next Enter relies on.
+    fetched: Option<OpNumber>,
     /// Nanoseconds that one of the thread's moments takes at most.
     delay: u64,
     /// And at least.
@@ -95,6 +99,7 @@ impl Journal {
             writer: LogWriter::new(log, Pieces::default()),
             queue: VecDeque::new(),
             stage: Stage::Write,
+            fetched: None,
             delay,
             slowness,
             due: None,
@@ -244,6 +249,14 @@ impl Journal {
                 book.marked(self.writer.log().files());
             }
             Written::Skipped => {}
+        }
+        match write {
+            Write::Installed(checkpoint) => self.fetched = Some(checkpoint.op),
+            Write::Enter { .. } => assert!(
+                self.fetched.take() <= Some(self.writer.checkpointer().durable),
+                "a log is entered before the checkpoint that it follows is durable"
+            ),
+            Write::Append { .. } | Write::Checkpoint(_) => {}
         }
         Ok(())
     }

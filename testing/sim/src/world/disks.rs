@@ -25,6 +25,10 @@ const PROMISED: Rule = Rule {
     name: "a promise that was made is kept, whatever becomes of one of its copies",
     source: "docs/internals/protocol.md rule 4",
 };
+const IN_ORDER: Rule = Rule {
+    name: "a promise releases messages only when the writes before it are durable",
+    source: "docs/internals/protocol.md rule 4",
+};
 const VERSION: Rule = Rule {
     name: "another version of the format on disk is no damage, and nothing of it changes",
     source: "docs/internals/storage.md, \"Durability\"",
@@ -102,6 +106,7 @@ impl World {
         let log = log.within(&self.plan.limits);
         let mut journal = Journal::new(log, self.plan.disk_delay, disk.slowness);
         let verdict = disk.book.found(stored.as_ref());
+        let verdict = verdict.and_then(|()| disk.log_survives_power_cut());
         self.checks.read_back(node, verdict);
         if self.random.chance(500) {
             // In the other half of the starts, the thread hasn't come to it yet when something
@@ -233,6 +238,11 @@ impl World {
             }
             PromiseStep::Made(promise) => {
                 machine.disk.promise = Some(promise);
+                if !log {
+                    let text =
+                        format!("replica {node} makes {promise:?} before its log is durable");
+                    self.checks.require(IN_ORDER, Err(text));
+                }
                 let latency = self.latency(node);
                 self.schedule_wake(node, self.now + latency);
             }
