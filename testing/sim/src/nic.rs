@@ -273,7 +273,7 @@ impl Engine {
             };
             if self.kind == Kind::Rbpf {
                 return match rbpf::run(&self.machine, broadcast, input) {
-                    Ok(run) if run.verdict as u32 == TC_ACT_UNSPEC => Ok((run.packet, run.outputs)),
+                    Ok(run) if run.verdict == TC_ACT_UNSPEC => Ok((run.packet, run.outputs)),
                     Ok(run) => Err(format!("broadcast ends with {}", run.verdict)),
                     Err(error) => Err(error.to_string()),
                 };
