@@ -16,6 +16,7 @@ use electrode_vr::{
 };
 use electrode_wire::pack::{datagrams, join, unpack};
 use electrode_wire::{Envelope, FLAG_PACKS, Key, Packet, Question, decode, encode_reply};
+use rustix::net::sockopt::{set_socket_recv_buffer_size, set_socket_recv_buffer_size_force};
 
 /// Faults; numbers are percentages of datagrams.
 #[derive(Clone, Copy, Debug, Default)]
@@ -160,6 +161,10 @@ impl Drop for FakeGroup {
 fn serve(index: u8, replicas: usize, socket: &UdpSocket, state: &Mutex<State>, stop: &AtomicBool) {
     socket
         .set_read_timeout(Some(Duration::from_millis(1)))
+        .unwrap();
+    // As a real replica's, the buffer has room for the fragments of the longest request.
+    set_socket_recv_buffer_size_force(socket, 4 << 20)
+        .or_else(|_| set_socket_recv_buffer_size(socket, 4 << 20))
         .unwrap();
     let (mut parts, began) = (Parts::new(index, Key::UNKEYED, [1, 2]), Instant::now());
     let mut buffer = vec![0; 65536];

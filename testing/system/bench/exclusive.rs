@@ -5,6 +5,7 @@ use std::process::Command;
 
 use electrode_bench::figures;
 use electrode_lab::root_or_skip;
+use electrode_testkit::{require, require_tool};
 use serde_json::Value;
 
 /// The rows of a figure's JSON, after a check of the rest.
@@ -85,7 +86,10 @@ fn the_figure_of_overload_counts_view_changes_in_peace_and_under_it() {
     let rows = rows("overload", &[]);
     let mut modes = vec!["plain", "plain", "accelerated", "accelerated"];
     let etcd = Command::new("etcd").arg("--version").output();
-    if etcd.is_ok_and(|said| said.status.success()) {
+    if require(
+        etcd.is_ok_and(|said| said.status.success()),
+        "etcd isn't installed",
+    ) {
         modes.extend(["etcd", "etcd"]);
     }
     assert_eq!(column(&rows, "mode"), modes);
@@ -100,11 +104,11 @@ fn the_figure_of_the_store_has_redis_beside_it() {
         return;
     }
     let rows = rows("store", &[]);
-    let redis = Command::new("redis-check-rdb").arg("--version").output();
+    let redis = require_tool("redis-check-rdb");
     let servers = column(&rows, "server");
     let count = |name: &str| servers.iter().filter(|server| **server == name).count();
     assert_eq!((count("plain"), count("accelerated")), (6, 6));
-    assert_eq!(count("Redis"), if redis.is_ok() { 8 } else { 0 });
+    assert_eq!(count("Redis"), if redis { 8 } else { 0 });
     for row in &rows {
         assert!(row["per second (median)"].as_f64().unwrap() > 0.0, "{row}");
     }

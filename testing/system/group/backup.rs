@@ -11,8 +11,11 @@ use super::load::{Load, Shape};
 
 /// Keys of a thousand bytes that the group has besides the load's. A million make a gibibyte:
 /// `BACKUP_KEYS=1000000 cargo test -p electrode-cli --test system -- --nocapture group::backup::`
-fn keys() -> String {
-    std::env::var("BACKUP_KEYS").unwrap_or_else(|_| "20000".to_owned())
+fn keys() -> u64 {
+    let keys = std::env::var("BACKUP_KEYS");
+    keys.map_or(electrode_testkit::cases(20_000), |keys| {
+        keys.parse().unwrap()
+    })
 }
 
 fn said(output: &Output) -> String {
@@ -38,7 +41,7 @@ fn a_backup_under_load_has_everything_that_was_acknowledged_and_begins_a_new_gro
         let filled = group.run(&[
             "bench",
             "--keys",
-            &keys(),
+            &keys().to_string(),
             "--preload",
             "--value-size",
             "1000",
@@ -75,7 +78,7 @@ fn a_backup_under_load_has_everything_that_was_acknowledged_and_begins_a_new_gro
         let new = group.wait_ready();
         let starting = began.elapsed();
         assert_ne!(new[0].group, old[0].group, "it is another group");
-        assert!(new[0].commit >= 20_000 && new[0].commit < old[0].commit);
+        assert!(new[0].commit >= keys() && new[0].commit < old[0].commit);
         let there = Load::count(&group, Shape::default());
         assert!(there >= before, "{there} of {before} acknowledged writes");
         println!(

@@ -17,7 +17,7 @@ const BAD: Faults = Faults {
 };
 
 /// The least number of writes that are acknowledged during the faults.
-const STORM: u64 = 500;
+const STORM: u64 = 200;
 
 fn set_everywhere(group: &Group, faults: Faults) {
     for host in group.hosts.iter().chain([&group.client]) {

@@ -144,6 +144,8 @@ fn a_path_that_swallows_full_packets_is_found_out_and_used_with_short_ones() {
         println!("{length} bytes: {:?}", begun.elapsed());
     }
     write(&group, 1300, 50);
+    // A status report is one long packet, and isn't sent again in short ones.
+    set_mtu(&group.client, 1500);
     // The backup behind this path has all ops too.
     let reports = group.wait_equal();
     assert!(

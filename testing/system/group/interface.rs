@@ -9,6 +9,7 @@ use electrode_replica::Accelerated;
 use electrode_testkit::{require, require_tool};
 
 use super::harness::{Group, kernel};
+use super::load::{Load, Shape};
 
 /// The replica whose interface changes; a backup at first.
 const OURS: usize = 1;
@@ -34,6 +35,15 @@ fn wait_status(group: &Group, mode: &str, words: &str) {
 /// Waits until status says that all programs run on this interface, and checks that they do.
 #[track_caller]
 fn expect_all_on(group: &Group, name: &str) {
+    // A replica that has doubted its programs' replies needs traffic to judge them again.
+    let load = Load::start(
+        group,
+        Shape {
+            writers: 1,
+            depth: 1,
+            ..Shape::default()
+        },
+    );
     group.wait(name, |reports| {
         let Accelerated {
             xdp,
@@ -44,6 +54,7 @@ fn expect_all_on(group: &Group, name: &str) {
         } = &reports[OURS].accelerated;
         xdp == "native" && tc != "off" && interface.as_deref() == Some(name) && why.is_none()
     });
+    load.stop();
     group.wait_equal();
     group.expect_kernel_commits(100);
 }

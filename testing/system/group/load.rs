@@ -137,6 +137,11 @@ impl Load {
         writers.sum()
     }
 
+    /// Ends the load without a check.
+    pub(crate) fn stop(self) {
+        self.running.end().unwrap();
+    }
+
     /// Ends the load and reads everything back. Each acknowledged number has to be there once and
     /// in order. Besides them there may only be appends with an unknown outcome.
     #[track_caller]

@@ -4,7 +4,7 @@ use std::process::{Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use electrode_lab::patience;
+use electrode_lab::{patience, wait_until};
 
 use super::debian;
 use super::harness::Group;
@@ -67,12 +67,10 @@ fn a_browser_shows_the_group_and_what_it_did() {
     assert!(page.contains("<p class=\"said good\">"), "{page}");
     assert_eq!(page.matches("<svg").count(), 2, "{page}");
     drop(connection);
-    let dead = group.kill_primary();
-    let left = group.primary();
-    let page = open(&group.page(left));
-    assert!(
-        page.contains("<p class=\"said weak\">"),
-        "{dead} is dead: {page}"
-    );
-    assert!(page.contains("unreachable"), "{page}");
+    group.kill_primary();
+    let url = group.page(group.primary());
+    wait_until("a page with one unreachable replica", || {
+        let page = open(&url);
+        page.contains("<p class=\"said weak\">") && page.contains("unreachable")
+    });
 }
