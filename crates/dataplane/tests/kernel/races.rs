@@ -33,8 +33,10 @@ struct Network {
 }
 
 impl Network {
-    fn has_sent_enough(&self) -> bool {
-        self.packets.load(SeqCst) >= electrode_testkit::cases(PACKETS)
+    /// Whether a thread has failed, or enough packets were sent and each outcome was seen.
+    fn is_done(&self, saw_each_outcome: impl FnOnce() -> bool) -> bool {
+        let enough = self.packets.load(SeqCst) >= electrode_testkit::cases(PACKETS);
+        self.over.load(SeqCst) || enough && saw_each_outcome()
     }
 
     /// Ends all threads when one of them fails.

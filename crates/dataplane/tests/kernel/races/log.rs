@@ -146,10 +146,7 @@ impl Backup {
         let mut dice = Dice(3);
         let began = Instant::now();
         let mut stored = Vec::new();
-        while !network.over.load(SeqCst)
-            && !(network.has_sent_enough() && self.saw_each_outcome(group))
-            && began.elapsed() < DEADLINE
-        {
+        while !network.is_done(|| self.saw_each_outcome(group)) && began.elapsed() < DEADLINE {
             self.enter_view(group, network, &mut dice);
             // In some views this replica is the primary itself, and must take nothing.
             let backup = self.view % 3 != 1;

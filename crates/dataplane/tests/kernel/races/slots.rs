@@ -55,8 +55,7 @@ fn two_cpus_race_for_slots_that_ops_share() {
         let began = Instant::now();
         let mut acks = Vec::new();
         let mut view = 0;
-        while !network.over.load(SeqCst)
-            && !(network.has_sent_enough() && saw_each_outcome(&group, decided.len()))
+        while !network.is_done(|| saw_each_outcome(&group, decided.len()))
             && began.elapsed() < DEADLINE
         {
             // Each view has the same ops again.
