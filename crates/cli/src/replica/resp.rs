@@ -26,6 +26,7 @@ pub(super) struct Front {
     users: Users,
     tls: Option<Tls>,
     quota: u64,
+    timeout_factor: u32,
     /// The key with which it speaks to the group.
     key: Option<ClientKey>,
 }
@@ -113,6 +114,7 @@ impl Front {
             users,
             tls: tls(arguments)?,
             quota,
+            timeout_factor: arguments.timeout_factor.into(),
             key: own_key(arguments)?,
         }))
     }
@@ -132,6 +134,8 @@ impl Front {
         };
         let mut group = electrode_client::Options::new(replicas.to_vec());
         group.key = self.key;
+        // A command has to outlast a failover.
+        group.deadline *= self.timeout_factor;
         let encrypted = self.tls.is_some();
         let server = without_signals(|| Server::start(self.address, settings, self.tls, group))??;
         tracing::info!(
