@@ -48,7 +48,7 @@ fn replica(group: &Group, index: u8) -> Builder<Numbers> {
         .group(group.config.clone())
         .index(index)
         .state_dir(group.state_dir(index))
-        .timeout_factor(crate::timeout_factor().try_into().unwrap())
+        .timeout_factor(crate::timeout_factor())
 }
 
 fn client(group: &Group) -> Client {

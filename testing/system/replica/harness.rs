@@ -31,9 +31,12 @@ pub(crate) fn state_after(ops: u64) -> String {
     format!("{:016x}", state.digest().0)
 }
 
+/// A replica in a thread, and the handle that stops it.
+type Thread = (Stop, JoinHandle<Result<(), RunError>>);
+
 /// A group whose replicas are threads of the test, or this test binary in processes of their own.
 pub(crate) struct Group {
-    threads: Vec<Option<(Stop, JoinHandle<Result<(), RunError>>)>>,
+    threads: Vec<Option<Thread>>,
     processes: TestGroup,
     pub(crate) key: Key,
     pub(crate) durability: Durability,
