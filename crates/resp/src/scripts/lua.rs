@@ -312,7 +312,7 @@ fn protect(lua: &Lua, end: Instant) -> mlua::Result<()> {
     globals.set("error", lua.create_function(error)?)?;
     let string: Table = globals.get("string")?;
     string.set("dump", Value::Nil)?;
-    for name in ["find", "match", "gmatch", "gsub"] {
+    for name in ["find", "match", "gmatch", "gfind", "gsub"] {
         let function: Function = string.get(name)?;
         let bounded = move |_: &Lua, arguments: MultiValue| {
             let mut texts = arguments.iter().map(|value| match value {

@@ -164,6 +164,10 @@ fn a_script_has_limits_that_it_cannot_catch() {
         let answer = eval(text);
         assert!(answer.starts_with("-ERR "), "{text}: {answer:.200}");
     }
+    // No function of the library, under any name, gets a pattern that overflows the stack.
+    let every = "local n = 0 for _, f in pairs(string) do n = n + 1 \
+        pcall(function() f(string.rep('a', 200000), string.rep('a?', 200000), 1)() end) end return n";
+    assert_eq!(eval(every), ":14 ");
     // These call C from Lua from C, and so on. They end somehow, and this process goes on.
     for text in [
         "local function f() return pcall(f) end f() return 1",
