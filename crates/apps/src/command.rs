@@ -138,6 +138,10 @@ bitflags! {
         const SCRIPTING = 1 << 17;
         /// Streams.
         const STREAM = 1 << 18;
+        /// Cardinality estimates. No command is in it, but ACL files name it.
+        const HYPERLOGLOG = 1 << 19;
+        /// Geospatial indexes, likewise.
+        const GEO = 1 << 20;
     }
 }
 
@@ -250,6 +254,10 @@ impl Command {
     /// The categories that it belongs to.
     #[must_use]
     pub fn categories(&self) -> Categories {
+        // Only its subcommands can be called.
+        if !self.subcommands.is_empty() && !self.accepts(1) {
+            return Categories::SLOW;
+        }
         let mut categories = self.more | self.group.categories();
         for (flag, category) in [
             (Flags::WRITE, Categories::WRITE),
@@ -262,7 +270,18 @@ impl Command {
                 categories |= category;
             }
         }
-        categories
+        // Where Redis departs from groups and flags.
+        let (added, removed) = match self.name {
+            "flushall" | "flushdb" | "keys" => (
+                Categories::KEYSPACE | Categories::DANGEROUS,
+                Categories::empty(),
+            ),
+            "dbsize" => (Categories::KEYSPACE, Categories::empty()),
+            "publish" | "watch" => (Categories::empty(), Categories::READ | Categories::WRITE),
+            "wait" => (Categories::CONNECTION, Categories::KEYSPACE),
+            _ => (Categories::empty(), Categories::empty()),
+        };
+        (categories | added).difference(removed)
             | if self.flags.contains(Flags::FAST) {
                 Categories::FAST
             } else {

@@ -139,7 +139,7 @@ impl Script {
         if self.only_reads && command.flags.contains(Flags::WRITE) {
             return Err("ERR Write commands are not allowed from read-only scripts.".into());
         }
-        self.user.permit(command, command, words)
+        self.user.permit(command, words)
     }
 }
 

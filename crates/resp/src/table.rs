@@ -4,11 +4,8 @@ use electrode_apps::command::{Categories, Command, Flags, Group, counted_keys};
 use electrode_apps::kv::commands;
 
 /// Answered at once, whatever the state of the group.
-const HERE: Flags = Flags::FAST
-    .union(Flags::NOSCRIPT)
-    .union(Flags::LOADING)
-    .union(Flags::STALE);
-const BEFORE_LOGIN: Flags = HERE.union(Flags::NO_AUTH);
+const HERE: Flags = Flags::NOSCRIPT.union(Flags::LOADING).union(Flags::STALE);
+const BEFORE_LOGIN: Flags = HERE.union(Flags::NO_AUTH).union(Flags::FAST);
 
 const fn connection(
     name: &'static str,
@@ -83,7 +80,8 @@ pub(crate) const COMMANDS: &[Command] = &[
             3,
             "7.0.0",
             "Does nothing: no client is evicted.",
-        ),
+        )
+        .with(Flags::ADMIN),
         connection(
             "no-touch",
             3,
@@ -99,18 +97,25 @@ pub(crate) const COMMANDS: &[Command] = &[
         ),
         connection("setname", 3, "2.6.9", "Names the connection."),
     ]),
-    server("command", -1, "2.8.13", "Describes the commands.").with_subcommands(&[
-        server("count", 2, "2.8.13", "Returns how many commands there are."),
-        server("docs", -2, "7.0.0", "Describes commands for people."),
-        server(
-            "getkeys",
-            -3,
-            "2.8.13",
-            "Finds the keys of a command with its arguments.",
-        ),
-        server("info", -2, "2.8.13", "Describes commands for programs."),
-        server("list", -2, "7.0.0", "Lists the names of the commands."),
-    ]),
+    server("command", -1, "2.8.13", "Describes the commands.")
+        .in_categories(Categories::CONNECTION)
+        .with_subcommands(&[
+            server("count", 2, "2.8.13", "Returns how many commands there are.")
+                .in_categories(Categories::CONNECTION),
+            server("docs", -2, "7.0.0", "Describes commands for people.")
+                .in_categories(Categories::CONNECTION),
+            server(
+                "getkeys",
+                -3,
+                "2.8.13",
+                "Finds the keys of a command with its arguments.",
+            )
+            .in_categories(Categories::CONNECTION),
+            server("info", -2, "2.8.13", "Describes commands for programs.")
+                .in_categories(Categories::CONNECTION),
+            server("list", -2, "7.0.0", "Lists the names of the commands.")
+                .in_categories(Categories::CONNECTION),
+        ]),
     server("config", -2, "2.0.0", "Returns settings.")
         .with(Flags::ADMIN)
         .with_subcommands(&[
@@ -129,8 +134,8 @@ pub(crate) const COMMANDS: &[Command] = &[
             )
             .with(Flags::ADMIN),
         ]),
-    transaction("discard", "2.0.0", "Forgets the commands since MULTI."),
-    connection("echo", 2, "1.0.0", "Returns its argument."),
+    transaction("discard", "2.0.0", "Forgets the commands since MULTI.").with(Flags::FAST),
+    connection("echo", 2, "1.0.0", "Returns its argument.").with(Flags::FAST),
     script("eval", "2.6.0", "Runs a script in Lua."),
     script("eval_ro", "7.0.0", "Runs a script that changes nothing."),
     script("evalsha", "2.6.0", "Runs a script that was sent before."),
@@ -152,8 +157,8 @@ pub(crate) const COMMANDS: &[Command] = &[
     )
     .with(BEFORE_LOGIN),
     server("info", -1, "1.0.0", "Describes this replica.").in_categories(Categories::DANGEROUS),
-    transaction("multi", "1.2.0", "Begins a transaction."),
-    connection("ping", -1, "1.0.0", "Returns PONG, or its argument."),
+    transaction("multi", "1.2.0", "Begins a transaction.").with(Flags::FAST),
+    connection("ping", -1, "1.0.0", "Returns PONG, or its argument.").with(Flags::FAST),
     listening(
         "psubscribe",
         -2,
@@ -190,7 +195,9 @@ pub(crate) const COMMANDS: &[Command] = &[
         1,
         "2.8.12",
         "Returns that this replica takes writes, as all do.",
-    ),
+    )
+    .in_categories(Categories::ADMIN.union(Categories::DANGEROUS))
+    .with(Flags::FAST),
     scripts("script", -2, "Concerns the scripts that were sent before.").with_subcommands(&[
         scripts("exists", -3, "Tells which scripts this replica knows."),
         scripts("flush", -2, "Forgets all scripts."),
@@ -201,7 +208,8 @@ pub(crate) const COMMANDS: &[Command] = &[
         2,
         "1.0.0",
         "Chooses the database; there is only 0.",
-    ),
+    )
+    .with(Flags::FAST),
     server(
         "sentinel",
         -2,
@@ -247,7 +255,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     )
     .with(Flags::FAST.union(Flags::LOADING).union(Flags::STALE)),
     listening("unsubscribe", -1, "Listens no more to channels."),
-    transaction("unwatch", "2.2.0", "Forgets the watched keys."),
+    transaction("unwatch", "2.2.0", "Forgets the watched keys.").with(Flags::FAST),
     Command::new(
         "wait",
         3,

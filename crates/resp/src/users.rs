@@ -7,12 +7,21 @@
 //! ```
 //! Rules apply from left to right, and the last one that concerns a command decides.
 
+mod access;
+#[cfg(test)]
+mod against_redis;
+mod rules;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
 use electrode_apps::command::{Categories, Command};
+use electrode_apps::kv::commands::matches;
 use sha2::{Digest, Sha256};
+
+use access::Access;
+pub use rules::category;
 
 /// The user of a connection that hasn't said who it is.
 pub const DEFAULT_USER: &str = "default";
@@ -29,26 +38,11 @@ pub struct User {
     no_password: bool,
     /// SHA-256 of each password.
     passwords: Vec<[u8; 32]>,
-    keys: Vec<KeyPattern>,
-    channels: Vec<KeyPattern>,
+    /// Glob patterns.
+    keys: Vec<(String, Access)>,
+    channels: Vec<String>,
     /// Later ones take precedence.
     commands: Vec<(bool, Commands)>,
-}
-
-/// The keys or channels that a pattern allows.
-#[derive(Clone, Debug, PartialEq, Eq)]
-enum KeyPattern {
-    Exactly(Vec<u8>),
-    Prefix(Vec<u8>),
-}
-
-impl KeyPattern {
-    fn allows(&self, name: &[u8]) -> bool {
-        match self {
-            KeyPattern::Exactly(only) => only == name,
-            KeyPattern::Prefix(prefix) => name.starts_with(prefix),
-        }
-    }
 }
 
 /// The commands that a rule concerns.
@@ -56,8 +50,8 @@ impl KeyPattern {
 enum Commands {
     All,
     Category(Categories),
-    /// In lower case.
-    Named(String),
+    /// A name, and a subcommand or first argument, in lower case.
+    Named(String, Option<String>),
 }
 
 /// A file of users that isn't one.
@@ -78,8 +72,8 @@ impl Default for Users {
             on: true,
             no_password: true,
             passwords: Vec::new(),
-            keys: vec![KeyPattern::Prefix(Vec::new())],
-            channels: vec![KeyPattern::Prefix(Vec::new())],
+            keys: vec![("*".to_owned(), Access::ALL)],
+            channels: vec!["*".to_owned()],
             commands: vec![(true, Commands::All)],
         };
         Users(BTreeMap::from([(DEFAULT_USER.to_owned(), Arc::new(user))]))
@@ -109,12 +103,9 @@ impl Users {
             let name = words
                 .next()
                 .ok_or_else(|| wrong("the user has no name".into()))?;
-            let mut user = User {
-                name: name.to_owned(),
-                ..User::default()
-            };
+            let mut user = User::named(name);
             for rule in words {
-                user.allow(rule).map_err(wrong)?;
+                user.apply(rule).map_err(wrong)?;
             }
             if users.insert(name.to_owned(), Arc::new(user)).is_some() {
                 return Err(wrong(format!("the user `{name}` is there already")));
@@ -162,112 +153,84 @@ impl User {
         &self.name
     }
 
-    /// Whether the user may run a command. `part` is its subcommand, which has categories of its own,
-    /// or the same command.
-    #[must_use]
-    pub fn may_run(&self, command: &Command, part: &Command) -> bool {
-        let concerns = |commands: &Commands| match commands {
-            Commands::All => true,
-            Commands::Category(category) => part.categories().contains(*category),
-            Commands::Named(name) => command.name == name,
-        };
-        let last = self.commands.iter().rfind(|rule| concerns(&rule.1));
-        last.is_some_and(|(allowed, _)| *allowed)
+    /// A user who is off, and may do nothing.
+    fn named(name: &str) -> User {
+        User {
+            name: name.to_owned(),
+            ..User::default()
+        }
     }
 
-    /// Whether the user may run a command with these words; if not, the error. `part` is as in
-    /// [`User::may_run`].
-    pub(crate) fn permit(
-        &self,
-        command: &Command,
-        part: &Command,
-        words: &[&[u8]],
-    ) -> Result<(), String> {
-        if !self.may_run(command, part) {
-            return Err(format!(
-                "NOPERM User {} has no permissions to run the '{}' command",
-                self.name(),
-                command.name
-            ));
+    /// Whether the user may run a command with these words; if not, the error.
+    pub(crate) fn permit(&self, command: &Command, words: &[&[u8]]) -> Result<(), String> {
+        self.permit_command(command, words.get(1).copied())?;
+        for (number, key) in command.keys(words).iter().enumerate() {
+            if !self.may_touch(key, Access::needed(command, words, number)) {
+                return Err("NOPERM No permissions to access a key".to_owned());
+            }
         }
-        if !command.keys(words).iter().all(|key| self.may_touch(key)) {
-            return Err("NOPERM No permissions to access a key".to_owned());
-        }
-        let channels = match command.name {
-            "publish" => words.get(1..2),
-            "subscribe" | "psubscribe" => words.get(1..),
-            _ => None,
+        let mut arguments = words.iter().skip(1);
+        let allowed = match command.name {
+            "publish" => arguments.take(1).all(|channel| self.may_use(channel)),
+            "subscribe" => arguments.all(|channel| self.may_use(channel)),
+            "psubscribe" => arguments.all(|pattern| self.may_subscribe_to(pattern)),
+            _ => true,
         };
-        let mut channels = channels.unwrap_or_default().iter();
-        match channels.all(|channel| self.may_hear(channel)) {
+        match allowed {
             true => Ok(()),
             false => Err("NOPERM No permissions to access a channel".to_owned()),
         }
     }
 
-    /// Whether the user may touch a key.
-    #[must_use]
-    pub fn may_touch(&self, key: &[u8]) -> bool {
-        self.keys.iter().any(|pattern| pattern.allows(key))
-    }
-
-    /// Whether the user may listen and publish in a channel, or listen to a pattern: `news:*` allows
-    /// the channel `news:a` and the pattern `news:?`.
-    #[must_use]
-    pub fn may_hear(&self, channel: &[u8]) -> bool {
-        self.channels.iter().any(|pattern| pattern.allows(channel))
-    }
-
-    fn allow(&mut self, rule: &str) -> Result<(), String> {
-        match rule {
-            "on" => self.on = true,
-            "off" => self.on = false,
-            "nopass" => self.no_password = true,
-            "allkeys" => self.keys.push(KeyPattern::Prefix(Vec::new())),
-            "resetkeys" => self.keys.clear(),
-            "allcommands" => self.commands.push((true, Commands::All)),
-            "nocommands" => self.commands.push((false, Commands::All)),
-            "allchannels" => self.channels.push(KeyPattern::Prefix(Vec::new())),
-            "resetchannels" => self.channels.clear(),
-            "sanitize-payload" => {}
-            _ => return self.allow_value(rule),
-        }
-        Ok(())
-    }
-
-    fn allow_value(&mut self, rule: &str) -> Result<(), String> {
-        let unknown = || format!("the rule `{rule}` isn't known");
-        let mut characters = rule.chars();
-        let first = characters.next();
-        let value = characters.as_str();
-        match first {
-            Some('>') => self.passwords.push(Sha256::digest(value).into()),
-            Some('#') => {
-                let wrong = "after # a password's SHA-256 is expected: 64 hexadecimal digits";
-                self.passwords.push(hash(value).ok_or(wrong)?);
+    /// `first` is the first argument. If it names a subcommand, that has categories of its own.
+    fn permit_command(&self, command: &Command, first: Option<&[u8]>) -> Result<(), String> {
+        let is_first =
+            |word: &str| first.is_some_and(|it| it.eq_ignore_ascii_case(word.as_bytes()));
+        let subcommand = command.subcommands.iter().find(|it| is_first(it.name));
+        let concerns = |commands: &Commands| match commands {
+            Commands::All => true,
+            Commands::Category(category) => {
+                (subcommand.unwrap_or(command).categories()).contains(*category)
             }
-            Some('~') => self.keys.push(pattern(value)?),
-            Some('&') => self.channels.push(pattern(value)?),
-            Some(sign @ ('+' | '-')) => {
-                let commands = match value.strip_prefix('@') {
-                    Some("all") => Commands::All,
-                    Some(name) => Commands::Category(category(name).ok_or_else(unknown)?),
-                    None if value.is_empty() || value.contains('|') => return Err(unknown()),
-                    None => Commands::Named(value.to_ascii_lowercase()),
-                };
-                self.commands.push((sign == '+', commands));
+            Commands::Named(name, argument) => {
+                command.name == name && argument.as_deref().is_none_or(is_first)
             }
-            _ => return Err(unknown()),
+        };
+        let last = self.commands.iter().rfind(|rule| concerns(&rule.1));
+        if last.is_some_and(|(allowed, _)| *allowed) {
+            return Ok(());
         }
-        Ok(())
+        let subcommand = subcommand.map_or(String::new(), |it| format!("|{}", it.name));
+        Err(format!(
+            "NOPERM User {} has no permissions to run the '{}{subcommand}' command",
+            self.name, command.name
+        ))
+    }
+
+    fn may_touch(&self, key: &[u8], needed: Access) -> bool {
+        let mut patterns = self.keys.iter();
+        patterns.any(|(pattern, access)| access.covers(needed) && allows(pattern, key))
+    }
+
+    fn may_use(&self, channel: &[u8]) -> bool {
+        self.channels.iter().any(|pattern| allows(pattern, channel))
+    }
+
+    /// Redis allows only the user's own patterns. A pattern that stays within an allowed prefix is
+    /// allowed too: `news:*` allows `news:?`.
+    fn may_subscribe_to(&self, wanted: &[u8]) -> bool {
+        self.channels.iter().any(|pattern| {
+            let prefix = pattern.strip_suffix('*');
+            let prefix = prefix.filter(|prefix| !prefix.contains(['*', '?', '[', '\\']));
+            pattern.as_bytes() == wanted
+                || prefix.is_some_and(|it| wanted.starts_with(it.as_bytes()))
+        })
     }
 }
 
-/// A category of commands by its name in lower case.
-#[must_use]
-pub fn category(name: &str) -> Option<Categories> {
-    let lower = name.bytes().all(|letter| letter.is_ascii_lowercase());
-    Categories::from_name(&name.to_ascii_uppercase()).filter(|_| lower)
+/// Most users have `*`, which needs no look at the name.
+fn allows(pattern: &str, name: &[u8]) -> bool {
+    pattern == "*" || matches(pattern.as_bytes(), name)
 }
 
 /// The user's rules, without passwords.
@@ -278,17 +241,16 @@ impl fmt::Display for User {
         if self.no_password {
             f.write_str(" nopass")?;
         }
-        for (sign, patterns) in [('~', &self.keys), ('&', &self.channels)] {
-            for pattern in patterns {
-                match pattern {
-                    KeyPattern::Exactly(it) => {
-                        write!(f, " {sign}{}", String::from_utf8_lossy(it))?;
-                    }
-                    KeyPattern::Prefix(it) => {
-                        write!(f, " {sign}{}*", String::from_utf8_lossy(it))?;
-                    }
-                }
-            }
+        for (pattern, access) in &self.keys {
+            let flags = match (access.read, access.write) {
+                (true, true) => "",
+                (true, false) => "%R",
+                (false, _) => "%W",
+            };
+            write!(f, " {flags}~{pattern}")?;
+        }
+        for pattern in &self.channels {
+            write!(f, " &{pattern}")?;
         }
         for (allowed, commands) in &self.commands {
             f.write_str(if *allowed { " +" } else { " -" })?;
@@ -299,40 +261,12 @@ impl fmt::Display for User {
                         write!(f, "@{}", name.to_ascii_lowercase())?;
                     }
                 }
-                Commands::Named(name) => f.write_str(name)?,
+                Commands::Named(name, None) => f.write_str(name)?,
+                Commands::Named(name, Some(argument)) => write!(f, "{name}|{argument}")?,
             }
         }
         Ok(())
     }
-}
-
-fn pattern(text: &str) -> Result<KeyPattern, String> {
-    let (text, prefix) = match text.strip_suffix('*') {
-        Some(prefix) => (prefix, true),
-        None => (text, false),
-    };
-    if text.contains(['*', '?', '[', '\\']) {
-        return Err(format!(
-            "the pattern `{text}` isn't supported; expected a key, or a prefix and *"
-        ));
-    }
-    let text = text.as_bytes().to_vec();
-    Ok(if prefix {
-        KeyPattern::Prefix(text)
-    } else {
-        KeyPattern::Exactly(text)
-    })
-}
-
-fn hash(digits: &str) -> Option<[u8; 32]> {
-    if digits.len() != 64 || !digits.bytes().all(|digit| digit.is_ascii_hexdigit()) {
-        return None;
-    }
-    let mut bytes = [0; 32];
-    for (byte, at) in bytes.iter_mut().zip((0..).step_by(2)) {
-        *byte = u8::from_str_radix(&digits[at..at + 2], 16).ok()?;
-    }
-    Some(bytes)
 }
 
 #[cfg(test)]
@@ -366,7 +300,7 @@ user gone off nopass ~* +@all
         let may = |user: &str, command: &str| {
             let user = users.authenticate(user.as_bytes(), b"secret").unwrap();
             let command = crate::table::find(command.as_bytes()).unwrap();
-            user.may_run(command, command)
+            user.permit_command(command, None).is_ok()
         };
         assert!(may("web", "set") && !may("web", "del"));
         assert!(may("report", "get") && !may("report", "set") && !may("report", "config"));
@@ -376,8 +310,8 @@ user gone off nopass ~* +@all
     fn keys_are_allowed_one_by_one_or_by_prefix() {
         let users = Users::parse(FILE).unwrap();
         let web = users.authenticate(b"web", b"secret").unwrap();
-        assert!(web.may_touch(b"web:1") && web.may_touch(b"shared"));
-        assert!(!web.may_touch(b"shared1") && !web.may_touch(b"we"));
+        assert!(web.may_touch(b"web:1", Access::ALL) && web.may_touch(b"shared", Access::ALL));
+        assert!(!web.may_touch(b"shared1", Access::ALL) && !web.may_touch(b"we", Access::ALL));
     }
 
     #[test]
@@ -387,7 +321,8 @@ user gone off nopass ~* +@all
             ("\nuser", 2, "no name"),
             ("user a on\nuser a off", 2, "already"),
             ("user a maybe", 1, "`maybe`"),
-            ("user a ~a*b", 1, "pattern"),
+            ("user a -flushal", 1, "no command `flushal`"),
+            ("user a (~a +get)", 1, "selectors"),
             ("user a +@nonsense", 1, "@nonsense"),
             ("user a #12", 1, "SHA-256"),
         ] {

@@ -6,7 +6,6 @@ use electrode_apps::answer::Answer;
 use electrode_apps::command::{Categories, Command, Flags};
 
 use super::Connection;
-use super::here::subcommand;
 use crate::encode::Protocol;
 use crate::service::REDIS_VERSION;
 use crate::table;
@@ -23,8 +22,7 @@ impl Connection {
         let Some(user) = &self.user else {
             return Err("NOAUTH Authentication required.".to_owned());
         };
-        let part = subcommand(command, words).ok().flatten();
-        user.permit(command, part.unwrap_or(command), words)
+        user.permit(command, words)
     }
 
     pub(super) fn become_user(&mut self, user: Option<Arc<User>>) {

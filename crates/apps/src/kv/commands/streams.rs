@@ -34,10 +34,20 @@ const NO_KEY: Failure = Failure::error("ERR no such key");
 
 /// The keys behind the word STREAMS. As many IDs follow them.
 pub(super) fn stream_keys<'a>(words: &[&'a [u8]]) -> Vec<&'a [u8]> {
-    let streams = |word: &&[u8]| word.eq_ignore_ascii_case(b"streams");
-    let at = words.iter().skip(1).position(streams);
-    let rest = at.map_or(&[][..], |at| &words[at + 2..]);
-    rest[..rest.len() / 2].to_vec()
+    let mut at = 1;
+    while let Some(word) = words.get(at) {
+        if word.eq_ignore_ascii_case(b"streams") {
+            let rest = &words[at + 1..];
+            return rest[..rest.len() / 2].to_vec();
+        }
+        // A group or a consumer may be called `streams`.
+        at += if word.eq_ignore_ascii_case(b"group") {
+            3
+        } else {
+            1
+        };
+    }
+    Vec::new()
 }
 
 /// A half of an ID.
