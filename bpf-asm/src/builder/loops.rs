@@ -131,6 +131,9 @@ impl<'f, K: Kind> Function<'f, K> {
     /// Repeats the code until `write` leaves the loop, or until the kernel's budget is used up
     /// (about 8 million iterations, or a quarter of a second): `may_goto`. The target has to have
     /// that instruction; probe the kernel to find out.
+    ///
+    /// When the budget is used up, Linux 7.3 cancels the whole program instead of continuing after
+    /// the loop. XDP and TC then drop the packet. So don't rely on the budget to end a loop.
     #[track_caller]
     pub fn loop_budget(self, write: impl FnOnce(Loop<'f>)) {
         let body = self.body;

@@ -198,11 +198,16 @@ impl Loaded {
         memory.copy_from_slice(left);
         match r0.first_chunk() {
             Some(r0) if result.return_value == XDP_PASS => Ok(u64::from_le_bytes(*r0)),
+            _ if result.return_value == XDP_ABORTED => Err(failed(
+                "the kernel cancelled the program, as Linux 7.3 does when the budget of may_goto is used up",
+            )),
             _ => Err(failed("the kernel gave the program another packet")),
         }
     }
 }
 
+/// What a cancelled program returns.
+const XDP_ABORTED: u32 = 0;
 const XDP_PASS: u32 = 2;
 
 /// The program around the code.
@@ -228,7 +233,7 @@ fn caller(length: usize) -> Result<Function, EngineError> {
     a.jgt64(Reg::R2, Reg::R3, out);
     a.stx_dw(Reg::R2, -8, Reg::R0);
     a.mov64_imm(Reg::R0, 2).exit();
-    a.bind(out).mov64_imm(Reg::R0, 0).exit();
+    a.bind(out).mov64_imm(Reg::R0, 1).exit();
     a.finish().map_err(other)
 }
 

@@ -11,6 +11,9 @@ const HEADINGS: &[&str] = &[REASON, "At:", "Causal path:", SUGGESTION];
 const REASON: &str = "Reason:";
 const SUGGESTION: &str = "Suggestion:";
 
+/// The lines with which the statistics can start.
+const STATISTICS: &[&str] = &["verification time ", "stack depth ", "processed "];
+
 /// The most text that is kept of a section.
 const MAX_SECTION_BYTES: usize = 4096;
 
@@ -38,6 +41,8 @@ pub(super) fn read(log: &str) -> Read {
     let mut steps: VecDeque<(usize, String)> = VecDeque::new();
     let mut state = State::default();
     let mut section = None;
+    // Each kernel adds lines to the statistics at the end, so none after their first is a complaint.
+    let mut in_statistics = false;
     // At a call, the verifier prints the states of caller and callee indented, and then the
     // callee's state once more.
     for line in log.lines() {
@@ -57,6 +62,7 @@ pub(super) fn read(log: &str) -> Read {
         if !text.is_empty() {
             section = None;
         }
+        in_statistics |= STATISTICS.iter().any(|start| text.starts_with(start));
         if text.is_empty() || text.starts_with([';', ' ']) || is_remark(text) {
             continue;
         }
@@ -71,6 +77,7 @@ pub(super) fn read(log: &str) -> Read {
                     // The walk went on after the earlier lines, so they were no complaint; the end
                     // of a branch is printed too.
                     read.complaint.clear();
+                    in_statistics = false;
                     (read.reason, read.suggestion) = (None, None);
                     if steps.len() == MAX_STEPS {
                         steps.pop_front();
@@ -86,7 +93,7 @@ pub(super) fn read(log: &str) -> Read {
         {
             // `from 5 to 9: R0=...`: the verifier goes on with another branch.
             state.replace(states);
-        } else if read.complaint.len() < MAX_COMPLAINT_LINES {
+        } else if !in_statistics && read.complaint.len() < MAX_COMPLAINT_LINES {
             read.complaint.push(text.to_owned());
         }
     }
@@ -111,13 +118,9 @@ fn numbered(text: &str) -> Option<(usize, &str)> {
     Some((number.parse().ok()?, rest.trim_start()))
 }
 
-/// Whether a line is about the verifier's own work, such as its statistics and its backtracking for
-/// precision.
+/// Whether a line is about the verifier's own work, such as its backtracking for precision.
 fn is_remark(text: &str) -> bool {
     const REMARKS: &[&str] = &[
-        "processed ",
-        "verification time ",
-        "stack depth ",
         "last_idx ",
         "regs=",
         "parent ",
@@ -132,6 +135,10 @@ fn is_remark(text: &str) -> bool {
         "Func#",
         "live regs ",
         "max_states",
+        "topo_order[",
+        "subprog#",
+        "stack use/def ",
+        "Program dump ",
     ];
     let is_scalar_check = text.starts_with('R') && text.ends_with(" is not a scalar");
     is_scalar_check || REMARKS.iter().any(|remark| text.starts_with(remark))

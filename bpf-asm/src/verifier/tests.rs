@@ -212,3 +212,19 @@ fn a_report_with_headings_keeps_its_reason_and_its_suggestion() {
     );
     assert!(!shown.contains("Causal path"), "{shown}");
 }
+
+#[test]
+fn statistics_and_analyses_of_any_kernel_are_no_complaint() {
+    let log = "func#0 @0
+topo_order[0] = main
+subprog#0: analyzing (depth 0)...
+unreachable insn 3
+verification time 343 usec
+stack depth max 0
+subprog 0 (main) main insns_self 4 insns_total 7 stack 0
+a line of a later kernel
+processed 7 insns (limit 0) max_states_per_insn 2
+";
+    assert_eq!(super::complaint(log).as_deref(), Some("unreachable insn 3"));
+    assert_eq!(super::complaint("processed 0 insns"), None);
+}
