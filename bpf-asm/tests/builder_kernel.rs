@@ -1,8 +1,5 @@
 //! Runs programs of the typed builder in the kernel, and compares the results with Rust's.
 
-#[path = "machine/skip.rs"]
-mod skip;
-
 use std::hash::Hasher as _;
 
 use aya::programs::{TestRun, TestRunOptions, Xdp as Loaded};
@@ -12,16 +9,18 @@ use bpf_asm::builder::{
 use bpf_asm::field;
 use bpf_asm::object::Object;
 use bpf_asm::program::Program;
+use electrode_testkit::require_root;
 use siphasher::sip::SipHasher24;
-use skip::is_root;
 use zerocopy::byteorder::{BE, LE, U16, U32, U64};
+
+use crate::loader::load_object;
 
 /// The program, loaded.
 fn load(program: Program) -> aya::Ebpf {
     let name = program.main.name.clone();
     let listing = bpf_asm::disasm::listing(&program.main).to_string();
     let elf = Object::new("GPL").program(program).to_elf().unwrap();
-    let mut ebpf = aya::Ebpf::load(&elf).unwrap();
+    let mut ebpf = load_object(&elf).unwrap();
     let loaded: &mut Loaded = ebpf.program_mut(&name).unwrap().try_into().unwrap();
     if let Err(error) = loaded.load() {
         panic!("{error}\n{listing}");
@@ -137,7 +136,7 @@ fn a_packet_is_hashed_and_copied_into_a_ring_in_one_loop() {
         f.ret(XDP_TX);
     })
     .unwrap();
-    if !is_root() {
+    if !require_root() {
         return;
     }
     let mut ebpf = load(program);
@@ -183,7 +182,7 @@ fn compare_and_exchange_in_a_loop_advances_a_word_once_a_packet() {
         f.ret(XDP_DROP);
     })
     .unwrap();
-    if !is_root() {
+    if !require_root() {
         return;
     }
     let mut ebpf = load(program);
@@ -217,7 +216,7 @@ fn byte_orders_are_converted_and_compared_without_mixing() {
         f.ret(XDP_TX);
     })
     .unwrap();
-    if !is_root() {
+    if !require_root() {
         return;
     }
     let mut ebpf = load(program);
@@ -253,7 +252,7 @@ fn a_packet_cut_at_its_end_is_looked_at_anew() {
         f.ret(XDP_TX);
     })
     .unwrap();
-    if !is_root() {
+    if !require_root() {
         return;
     }
     let mut ebpf = load(program);

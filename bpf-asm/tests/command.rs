@@ -1,22 +1,13 @@
 //! Tests the `bpf-asm` command.
 
-#[path = "clang/compiler.rs"]
-mod compiler;
-#[path = "command/project.rs"]
 mod project;
 
+use electrode_testkit::{require_root, skip};
 use std::io::Write;
 use std::os::unix::fs::MetadataExt;
 use std::process::{Command, Output, Stdio};
 
-/// Whether tests can load programs.
-fn is_root() -> bool {
-    let owner = std::fs::metadata("/proc/self").unwrap().uid();
-    if owner != 0 {
-        let _ = writeln!(std::io::stderr(), "SKIPPED: loading programs needs root");
-    }
-    owner == 0
-}
+use crate::against_clang::compiler;
 
 fn run(arguments: &[&str], input: &str) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_bpf-asm"));
@@ -152,7 +143,7 @@ fn a_listing_keeps_variables_maps_of_maps_and_addresses_of_functions() {
 #[test]
 fn clang_s_objects_are_disassembled_to_what_assembles_again() {
     if !compiler::has_clang() {
-        let _ = writeln!(std::io::stderr(), "SKIPPED: no clang for BPF");
+        skip("no clang for BPF");
         return;
     }
     let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/clang");
@@ -264,10 +255,8 @@ fn mistakes_in_a_text_are_told_with_file_line_and_column() {
 #[test]
 fn engines_agree_on_r0() {
     let mut engines = vec!["interpreter", "rbpf"];
-    if std::fs::metadata("/proc/self").unwrap().uid() == 0 {
+    if require_root() {
         engines.push("kernel");
-    } else {
-        let _ = writeln!(std::io::stderr(), "SKIPPED: the kernel's engine needs root");
     }
     let text = "r0 = *(u16 *)(r1 +1)\nr0 <<= 40\nexit";
     for engine in engines {
@@ -371,4 +360,12 @@ fn help_and_version_are_found_anywhere() {
     }
     assert!(printed(&["--version"], "").starts_with("bpf-asm 0."));
     assert!(printed(&["run", "-V"], "").starts_with("bpf-asm 0."));
+}
+
+#[test]
+fn no_flag_is_lost() {
+    use electrode_testkit::listing;
+    let helps = listing::helps(env!("CARGO_BIN_EXE_bpf-asm").as_ref());
+    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../testing/compat/flags-bpf-asm.txt");
+    listing::assert_only_grows(file.as_ref(), &listing::flags(&helps));
 }

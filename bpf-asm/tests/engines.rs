@@ -1,16 +1,13 @@
 //! Tests the engines with handwritten programs: results that all engines share, and deviations of
 //! rbpf. Each entry of the list in bpf-asm/docs/internals.md has a test here.
 
-#[path = "machine/skip.rs"]
-mod skip;
-
 use std::sync::LazyLock;
 
 use bpf_asm::asm::Assembler;
 use bpf_asm::engine::{Engine, EngineError, EngineKind, Interpreter, Kernel, Rbpf};
 use bpf_asm::insn::{Insn, Reg};
 use bpf_asm::target::{Feature, Target};
-use skip::{is_root, skipped};
+use electrode_testkit::{require_root, skip};
 
 const R0: Reg = Reg::R0;
 const R1: Reg = Reg::R1;
@@ -36,7 +33,7 @@ fn kernel_has(code: &[u8]) -> bool {
     let mut needed = insns.iter().filter_map(Feature::of);
     let missing = needed.find(|feature| !TARGET.has(*feature));
     if let Some(feature) = missing {
-        skipped(&format!("this kernel lacks {feature:?}"));
+        skip(&format!("this kernel lacks {feature:?}"));
     }
     missing.is_none()
 }
@@ -45,7 +42,7 @@ fn kernel_has(code: &[u8]) -> bool {
 #[track_caller]
 fn right(code: &[u8], memory: &[u8], r0: u64) {
     assert_eq!(Interpreter.run(code, memory).unwrap().r0, r0, "interpreter");
-    if is_root() && kernel_has(code) {
+    if require_root() && kernel_has(code) {
         assert_eq!(Kernel.run(code, memory).unwrap().r0, r0, "kernel");
     }
 }
@@ -78,7 +75,7 @@ fn all_engines_run_a_program_on_its_memory() {
             .exit();
     });
     for kind in EngineKind::ALL {
-        if kind == EngineKind::Kernel && !is_root() {
+        if kind == EngineKind::Kernel && !require_root() {
             continue;
         }
         assert_eq!(kind.name().parse(), Ok(kind));
@@ -268,7 +265,7 @@ fn what_an_engine_refuses_it_explains() {
     });
     let error = Interpreter.run(&uninitialised, &[]).unwrap_err();
     assert!(error.to_string().contains("r7 holds nothing"), "{error}");
-    if is_root() {
+    if require_root() {
         let error = Kernel.run(&uninitialised, &[]).unwrap_err();
         assert!(error.to_string().contains("R7 !read_ok"), "{error}");
     }

@@ -11,6 +11,7 @@ use bpf_asm::engine::{Answer, Engine, EngineError, Interpreter, Kernel, Rbpf};
 use bpf_asm::insn::{AluOp, AtomicOp, EndianKind, Insn, JumpOp, Reg, Size, Source, Width};
 use bpf_asm::program::{Function, Line};
 use bpf_asm::target::{Feature, Target};
+use electrode_testkit::require_root;
 
 const PROGRAMS: u64 = 2_000;
 /// The number of rbpf's programs that the kernel runs too. A few are enough, because the programs
@@ -454,7 +455,10 @@ fn batches() -> impl Iterator<Item = Vec<u64>> {
     let (from, to) = match variable("RAW_SEED") {
         Some(seed) => (seed, seed + 1),
         None if seconds.is_some() => (0, u64::MAX),
-        None => (0, variable("RAW_PROGRAMS").unwrap_or(PROGRAMS)),
+        None => (
+            0,
+            variable("RAW_PROGRAMS").unwrap_or(electrode_testkit::cases(PROGRAMS)),
+        ),
     };
     let began = Instant::now();
     let in_time =
@@ -463,10 +467,6 @@ fn batches() -> impl Iterator<Item = Vec<u64>> {
         .step_by(usize::try_from(BATCH).unwrap())
         .take_while(move |first| *first == from || in_time())
         .map(move |first| (first..to.min(first + BATCH)).collect())
-}
-
-fn is_root() -> bool {
-    std::fs::read_to_string("/proc/self/status").is_ok_and(|status| status.contains("\nUid:\t0\t"))
 }
 
 /// The kernel's results for the programs, which are first lowered to its instructions.
@@ -517,8 +517,7 @@ fn agree(seed: u64, insns: &[Insn], a: &Answer, b: Result<Answer, EngineError>, 
 
 #[test]
 fn the_kernel_ends_random_programs_in_the_state_of_the_interpreter() {
-    if !is_root() {
-        eprintln!("skipped: programs in the kernel need root");
+    if !require_root() {
         return;
     }
     let target = Kernel.target().unwrap();
@@ -544,11 +543,10 @@ fn the_kernel_ends_random_programs_in_the_state_of_the_interpreter() {
 
 #[test]
 fn all_engines_end_plain_random_programs_in_the_same_state() {
-    let root = is_root();
+    let root = require_root();
     let target = if root {
         Kernel.target().unwrap()
     } else {
-        eprintln!("skipped: programs in the kernel need root");
         Target::everything()
     };
     let dialect = Dialect {

@@ -4,6 +4,7 @@
 #[path = "../fuzz/bodies.rs"]
 mod bodies;
 
+use electrode_testkit::require_root;
 use proptest::prelude::*;
 use proptest::sample::select;
 use proptest::strategy::ValueTree;
@@ -129,9 +130,7 @@ proptest! {
 /// The code first writes all registers, so that the kernel accepts some of it.
 #[test]
 fn code_that_the_kernel_takes_ends_as_on_the_interpreter() {
-    let status = std::fs::read_to_string("/proc/self/status");
-    if !status.is_ok_and(|status| status.contains("\nUid:\t0\t")) {
-        eprintln!("SKIPPED: code in the kernel needs root");
+    if !require_root() {
         return;
     }
     let known: Vec<u8> = (3..10u8)

@@ -200,8 +200,9 @@ fn built_in(folder: &Path, target: &Path) -> Vec<u8> {
     copy(&own.join("src"), &workspace.join("bpf-asm/src"));
     let manifest = std::fs::read_to_string(own.join("Cargo.toml")).unwrap();
     write(&workspace.join("bpf-asm/Cargo.toml"), &manifest);
+    copy(&root.join("testing/kit"), &workspace.join("testing/kit"));
     // The manifest names this file, so it has to exist.
-    write(&workspace.join("bpf-asm/tests/command.rs"), "");
+    write(&workspace.join("bpf-asm/tests/main.rs"), "");
     let manifest = std::fs::read_to_string(root.join("Cargo.toml")).unwrap();
     let members: Vec<String> = manifest
         .lines()

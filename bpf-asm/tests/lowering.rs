@@ -2,9 +2,6 @@
 //! in both forms. `LOWER_SEED=7` runs only one seed. This needs root, and prints a notice without
 //! it.
 
-#[path = "machine/skip.rs"]
-mod skip;
-
 use aya::programs::{TestRun, TestRunOptions, Xdp};
 use bpf_asm::asm::Assembler;
 use bpf_asm::harness::Harness;
@@ -12,7 +9,9 @@ use bpf_asm::insn::{AluOp, AtomicOp, Insn, JumpOp, Reg, Size, Source, Width};
 use bpf_asm::object::Object;
 use bpf_asm::program::{Function, Program, ProgramKind};
 use bpf_asm::target::{Answer, Feature, LowerErrorKind, Target};
-use skip::is_root;
+use electrode_testkit::require_root;
+
+use crate::loader::load_object;
 
 const SEEDS: u64 = 12;
 /// The number of stack words that programs use.
@@ -212,7 +211,7 @@ fn answers(function: &Function, packets: &[[u8; PACKET_BYTES]]) -> Vec<u32> {
     let program = whole(function.clone());
     let listing = bpf_asm::disasm::listing(function).to_string();
     let elf = Object::new("GPL").program(program).to_elf().unwrap();
-    let mut ebpf = aya::Ebpf::load(&elf).unwrap();
+    let mut ebpf = load_object(&elf).unwrap();
     let loaded: &mut Xdp = ebpf.program_mut("random").unwrap().try_into().unwrap();
     if let Err(error) = loaded.load() {
         panic!("{error}\n{listing}");
@@ -302,7 +301,7 @@ fn lowered_programs_compute_what_they_did_on_the_interpreter() {
 
 #[test]
 fn lowered_programs_compute_in_the_kernel_what_they_did() {
-    if !is_root() {
+    if !require_root() {
         return;
     }
     let probed = Target::probe(|program| Ok::<_, String>(load(program))).unwrap();
@@ -405,7 +404,7 @@ fn signed_division_at_its_edges_is_that_of_rfc_9669_everywhere() {
     };
     let packets: Vec<_> = pairs.clone().map(packet).collect();
     let expected: Vec<u32> = pairs.map(|(a, b)| divided(a, b)).collect();
-    let is_root = is_root();
+    let is_root = require_root();
     let probed = is_root.then(|| Target::probe(|program| Ok::<_, String>(load(program))).unwrap());
     for (dst, src) in [
         (Reg::R0, Reg::R3),
@@ -434,7 +433,7 @@ fn signed_division_at_its_edges_is_that_of_rfc_9669_everywhere() {
 
 fn load(program: &Program) -> Answer {
     let object = Object::new("GPL").program(program.clone());
-    let mut ebpf = aya::Ebpf::load(&object.to_elf().unwrap()).unwrap();
+    let mut ebpf = load_object(&object.to_elf().unwrap()).unwrap();
     let name = &program.main.name;
     let loaded = match program.kind {
         ProgramKind::Classifier => {

@@ -3,9 +3,6 @@
 //!
 //! This needs root, and prints a notice without it.
 
-#[path = "machine/skip.rs"]
-mod skip;
-
 use aya::programs::{ProgramError, SchedClassifier};
 use aya::{EbpfLoader, VerifierLogLevel};
 use bpf_asm::asm::Assembler;
@@ -15,7 +12,7 @@ use bpf_asm::insn::{AluOp, AtomicOp, Insn, JumpOp, Reg, Size, Source, Width};
 use bpf_asm::object::Object;
 use bpf_asm::program::{Program, ProgramKind};
 use bpf_asm::target::Feature;
-use skip::{is_root, skipped};
+use electrode_testkit::{require_root, skip};
 
 #[test]
 fn arithmetic_reads_as_in_the_verifiers_log() {
@@ -97,9 +94,10 @@ fn jumps_and_calls_read_as_in_the_verifiers_log() {
     for width in [Width::W32, Width::W64] {
         for op in JumpOp::ALL {
             for src in [Source::Reg(Reg::R7), Source::Imm(77), Source::Imm(-77)] {
-                // Whether the jump is taken or not, the next instruction is the same.
+                // Linux 7.3 turns a jump over nothing into a `goto` before it prints it.
                 let next = a.label();
-                a.jump(width, op, Reg::R6, src, next).bind(next);
+                a.jump(width, op, Reg::R6, src, next);
+                a.mov64_imm(Reg::R8, 0).bind(next);
             }
         }
     }
@@ -114,7 +112,7 @@ fn jumps_and_calls_read_as_in_the_verifiers_log() {
 /// Loads the code with an invalid instruction at its end, because there is a log only if the
 /// verifier refuses the program. Then it compares each line of the log with the disassembly.
 fn compare(mut a: Assembler) {
-    if !is_root() {
+    if !require_root() {
         return;
     }
     a.mov64(Reg::R0, Reg::R9).exit();
@@ -126,7 +124,7 @@ fn compare(mut a: Assembler) {
     }
     for insn in &mut main.insns {
         if Feature::of(insn).is_some_and(|feature| !target.has(feature)) {
-            skipped(&format!("this kernel lacks {insn:?}"));
+            skip(&format!("this kernel lacks {insn:?}"));
             *insn = Insn::Goto { offset: 0 };
         }
     }
@@ -149,21 +147,21 @@ fn compare(mut a: Assembler) {
     // The verifier never reached the `exit`, so it isn't in the log.
     let mut ours: Vec<&str> = ours.lines().filter(|line| !line.starts_with(';')).collect();
     assert!(ours.pop().is_some_and(|exit| exit.ends_with("(95) exit")));
-    assert_eq!(ours, instructions(&log), "{log}");
+    for line in ours {
+        let slot = line.split_once(": (").unwrap().0;
+        match instruction(&log, slot) {
+            Some(theirs) => assert_eq!(line, theirs, "{log}"),
+            // A jump that is always taken passes over it.
+            None => assert!(line.ends_with("r8 = 0"), "no {line} in:
+{log}"),
+        }
+    }
 }
 
-/// The instructions in the log, each once, without register states.
-fn instructions(log: &str) -> Vec<&str> {
-    let mut next = 0;
-    let walked = log
-        .lines()
-        .skip_while(|line| !line.starts_with("0: R1=ctx"));
-    let is_insn = |line: &&str| {
-        let numbered = line.strip_prefix(&format!("{next}: ("));
-        next += usize::from(numbered.is_some()) * if line.contains("(18)") { 2 } else { 1 };
-        numbered.is_some()
-    };
-    let code = walked.filter(is_insn);
-    code.map(|line| line.split(" ; ").next().unwrap_or(line).trim_end())
-        .collect()
+/// The last text in the log for this slot, without register states. Dumps of the whole program come
+/// before the verifier's walk.
+fn instruction<'l>(log: &'l str, slot: &str) -> Option<&'l str> {
+    let start = format!("{slot}: (");
+    let line = log.lines().rfind(|line| line.starts_with(&start))?;
+    line.split(" ; ").next().map(str::trim_end)
 }

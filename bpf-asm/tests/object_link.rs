@@ -1,16 +1,15 @@
 //! Functions that call functions. They are linked as aya links them, and refused if they contradict
 //! each other.
 
-#[path = "machine/skip.rs"]
-mod skip;
-
 use aya::programs::{ProgramError, Xdp};
 use aya::{EbpfLoader, VerifierLogLevel};
 use bpf_asm::asm::Assembler;
 use bpf_asm::insn::{Insn, Reg};
 use bpf_asm::object::{Object, ObjectError, link};
 use bpf_asm::program::{Function, MapDef, MapType, Program, ProgramKind};
-use skip::is_root;
+use electrode_testkit::require_root;
+
+use crate::loader::load_object;
 
 #[test]
 fn the_kernel_numbers_the_instructions_as_link_does() {
@@ -25,7 +24,7 @@ fn the_kernel_numbers_the_instructions_as_link_does() {
     assert_eq!(names, ["main", "middle", "last", "other"]);
     assert_eq!(linked.maps, [(1, "m".to_owned())]);
 
-    if !is_root() {
+    if !require_root() {
         return;
     }
     let log = rejection(&program);
@@ -65,11 +64,11 @@ fn the_kernel_numbers_the_instructions_as_link_does() {
 
 #[test]
 fn functions_that_call_functions_run() {
-    if !is_root() {
+    if !require_root() {
         return;
     }
     let object = Object::new("GPL").program(nested(|_| {}));
-    let mut ebpf = EbpfLoader::new().load(&object.to_elf().unwrap()).unwrap();
+    let mut ebpf = load_object(&object.to_elf().unwrap()).unwrap();
     let program: &mut Xdp = ebpf.program_mut("main").unwrap().try_into().unwrap();
     program.load().unwrap();
     let options = aya::programs::TestRunOptions {

@@ -11,11 +11,12 @@ use bpf_asm::asm::Assembler;
 use bpf_asm::insn::{AluOp, AtomicOp, Insn, JumpOp, Reg, Size, Source, Width};
 use bpf_asm::object::Object;
 use bpf_asm::program::{Program, ProgramKind};
+use electrode_testkit::skip;
 
 #[test]
 fn llvm_disassembles_our_code_and_assembles_the_same() {
     let Some(suffix) = llvm_suffix() else {
-        skipped("no LLVM 19 tools");
+        skip("no LLVM 19 tools");
         return;
     };
     let tool = |name: &str| Command::new(format!("llvm-{name}{suffix}"));
@@ -64,7 +65,7 @@ fn llvm_disassembles_our_code_and_assembles_the_same() {
 #[test]
 fn llvm_shows_the_rust_lines_that_instructions_come_from() {
     let Some(suffix) = llvm_suffix() else {
-        skipped("no LLVM 19 tools");
+        skip("no LLVM 19 tools");
         return;
     };
     let mut a = Assembler::new("lined");
@@ -190,12 +191,4 @@ fn run(command: &mut Command) -> String {
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{command:?}: {errors}");
     String::from_utf8(output.stdout).unwrap()
-}
-
-/// Prints to standard error directly, because the test harness would capture a normal print.
-fn skipped(why: &str) {
-    let _ = std::io::Write::write_all(
-        &mut std::io::stderr(),
-        format!("SKIPPED: {why}\n").as_bytes(),
-    );
 }

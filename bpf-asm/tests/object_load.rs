@@ -2,9 +2,6 @@
 //!
 //! These tests need root, and print a notice without it.
 
-#[path = "machine/skip.rs"]
-mod skip;
-
 use std::process::{Command, Output};
 
 use aya::maps::Array;
@@ -14,7 +11,9 @@ use bpf_asm::asm::Assembler;
 use bpf_asm::insn::Reg;
 use bpf_asm::object::Object;
 use bpf_asm::program::{Function, MapDef, MapType, Program, ProgramKind};
-use skip::{is_root, skipped};
+use electrode_testkit::{require_root, skip};
+
+use crate::loader::load_object;
 
 const HERE: (&str, &str) = ("tests/object_load.rs", include_str!("object_load.rs"));
 
@@ -25,10 +24,10 @@ const MAP_LOOKUP_ELEM: u32 = 1;
 
 #[test]
 fn xdp_programs_share_a_map_and_a_subprogram_in_the_kernel() {
-    if !is_root() {
+    if !require_root() {
         return;
     }
-    let mut ebpf = Ebpf::load(&example().to_elf().unwrap()).unwrap();
+    let mut ebpf = load_object(&example().to_elf().unwrap()).unwrap();
     assert_eq!(run_xdp(&mut ebpf, "count", 60), XDP_DROP);
     assert_eq!(run_xdp(&mut ebpf, "count", 100), XDP_PASS);
     assert_eq!(run_xdp(&mut ebpf, "count", 101), XDP_PASS);
@@ -42,10 +41,10 @@ fn xdp_programs_share_a_map_and_a_subprogram_in_the_kernel() {
 
 #[test]
 fn a_classifier_reads_the_packet_and_exchanges_with_a_map() {
-    if !is_root() {
+    if !require_root() {
         return;
     }
-    let mut ebpf = Ebpf::load(&example().to_elf().unwrap()).unwrap();
+    let mut ebpf = load_object(&example().to_elf().unwrap()).unwrap();
     let program: &mut SchedClassifier = ebpf.program_mut("swap").unwrap().try_into().unwrap();
     program.load().unwrap();
     let mut packet = [0u8; 64];
@@ -62,7 +61,7 @@ fn a_classifier_reads_the_packet_and_exchanges_with_a_map() {
 
 #[test]
 fn the_verifier_quotes_the_rust_line_it_dislikes() {
-    if !is_root() {
+    if !require_root() {
         return;
     }
     let mut a = Assembler::new("uninitialised");
@@ -79,18 +78,18 @@ fn the_verifier_quotes_the_rust_line_it_dislikes() {
         "{log}"
     );
     if !log.contains(" @ ") {
-        return skipped("this kernel's verifier names no files");
+        return skip("this kernel's verifier names no files");
     }
     assert!(log.contains(&format!("@ object_load.rs:{line}")), "{log}");
 }
 
 #[test]
 fn bpftool_loads_the_same_object() {
-    if !is_root() {
+    if !require_root() {
         return;
     }
     if Command::new("bpftool").arg("version").output().is_err() {
-        skipped("bpftool is not installed");
+        skip("bpftool is not installed");
         return;
     }
     let scratch = tempfile::tempdir().unwrap();
@@ -138,12 +137,12 @@ fn bpftool_loads_the_same_object() {
 
 #[test]
 fn iproute2_attaches_the_same_object_to_xdp_and_to_tc() {
-    if !is_root() {
+    if !require_root() {
         return;
     }
     let tools = ["ip", "tc"].map(|tool| Command::new(tool).arg("-V").output().is_ok());
     if tools != [true, true] {
-        skipped("ip and tc (iproute2) are not installed");
+        skip("ip and tc (iproute2) are not installed");
         return;
     }
     let scratch = tempfile::tempdir().unwrap();
@@ -174,7 +173,7 @@ fn llvm_objdump_shows_global_variables_callbacks_and_our_rust_lines() {
         .output()
         .is_err()
     {
-        skipped("llvm-objdump is not installed");
+        skip("llvm-objdump is not installed");
         return;
     }
     let program = bpf_asm::builder::xdp("lines", |f| {
@@ -255,7 +254,7 @@ impl Drop for Namespace {
 /// Map types whose definitions lack different parts: keys, values, or both.
 #[test]
 fn every_map_type_is_created_by_aya_and_by_bpftool() {
-    if !is_root() {
+    if !require_root() {
         return;
     }
     const NO_PREALLOC: u32 = 1;
@@ -290,12 +289,12 @@ fn every_map_type_is_created_by_aya_and_by_bpftool() {
     a.mov64_imm(Reg::R0, 2).exit();
     let object = Object::new("GPL").program(program(ProgramKind::Xdp, a, vec![], maps));
     let elf = object.to_elf().unwrap();
-    let mut ebpf = EbpfLoader::new().load(&elf).unwrap();
+    let mut ebpf = load_object(&elf).unwrap();
     assert_eq!(run_xdp(&mut ebpf, "all_maps", 64), XDP_PASS);
     assert_eq!(ebpf.maps().count(), 12);
 
     if Command::new("bpftool").arg("version").output().is_err() {
-        skipped("bpftool is not installed");
+        skip("bpftool is not installed");
         return;
     }
     let scratch = tempfile::tempdir().unwrap();

@@ -2,7 +2,6 @@
 
 use std::cell::Cell;
 
-use aya::EbpfLoader;
 use aya::programs::{TestRun, TestRunOptions, Xdp as Loaded};
 use bpf_asm::builder::{BPF_ANY, XDP_DROP, XDP_PASS, xdp, xdp_for};
 use bpf_asm::engine::{Kernel, rbpf};
@@ -13,10 +12,13 @@ use bpf_asm::object::Object;
 use bpf_asm::program::Program;
 use bpf_asm::target::{Feature, Target};
 
-use crate::native::Machine;
-use crate::statement::{Random, Statement, retain, statements, uses_table};
-use crate::writer::{Writer, write_add, write_mix};
-use crate::{CELLS, Cells, Counter, KEYS, MOST_VARIABLES, PRESENT, Packet, SLOTS, Sum, TABLE};
+use crate::builder_random::native::Machine;
+use crate::builder_random::statement::{Random, Statement, retain, statements, uses_table};
+use crate::builder_random::writer::{Writer, write_add, write_mix};
+use crate::builder_random::{
+    CELLS, Cells, Counter, KEYS, MOST_VARIABLES, PRESENT, Packet, SLOTS, Sum, TABLE,
+};
+use crate::loader::load_unrelocated;
 
 /// The features of the running kernel that programs may use.
 #[derive(Clone, Copy)]
@@ -40,7 +42,7 @@ impl Has {
             f.ret(XDP_PASS);
         });
         let object = Object::new("GPL").program(program.unwrap()).to_elf();
-        let mut ebpf = EbpfLoader::new().btf(None).load(&object.unwrap()).unwrap();
+        let mut ebpf = load_unrelocated(&object.unwrap()).unwrap();
         let loaded: &mut Loaded = ebpf.program_mut("newest").unwrap().try_into().unwrap();
         let target = Kernel.target().unwrap();
         Has {

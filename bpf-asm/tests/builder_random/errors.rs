@@ -4,14 +4,16 @@
 use aya::programs::{TestRun, TestRunOptions, Xdp};
 use bpf_asm::builder::{BPF_ANY, BPF_EXIST, Queue, xdp};
 use bpf_asm::object::Object;
+use electrode_testkit::require_root;
 
-use crate::{ENOENT, TABLE, is_root};
+use crate::builder_random::{ENOENT, TABLE};
+use crate::loader::load_unrelocated;
 
 #[test]
 fn an_error_of_a_map_is_negative_in_all_64_bits() {
     const QUEUE: Queue<u64> = Queue::new("queue", 1);
     const E2BIG: i64 = 7;
-    if !is_root() {
+    if !require_root() {
         return;
     }
     let program = xdp("errors", |f| {
@@ -31,10 +33,7 @@ fn an_error_of_a_map_is_negative_in_all_64_bits() {
         f.ret(f.value(0u32));
     });
     let elf = Object::new("GPL").program(program.unwrap()).to_elf();
-    let mut ebpf = aya::EbpfLoader::new()
-        .btf(None)
-        .load(&elf.unwrap())
-        .unwrap();
+    let mut ebpf = load_unrelocated(&elf.unwrap()).unwrap();
     let loaded: &mut Xdp = ebpf.program_mut("errors").unwrap().try_into().unwrap();
     loaded.load().unwrap();
     let options = TestRunOptions {

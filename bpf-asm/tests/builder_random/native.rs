@@ -2,8 +2,8 @@
 
 use bpf_asm::builder::Int;
 
-use crate::statement::{Change, Operand, Statement, Test};
-use crate::{DIVIDE, ENOENT, KEYS, SLOTS};
+use crate::builder_random::statement::{Change, Operand, Statement, Test};
+use crate::builder_random::{DIVIDE, ENOENT, KEYS, SLOTS};
 
 /// The program's state in Rust.
 pub(crate) struct Machine {
@@ -25,14 +25,14 @@ pub(crate) fn mix(a: u64, b: i16, c: u8) -> i32 {
 macro_rules! with_width {
     ($width:expr, $function:ident ( $($argument:expr),* )) => {
         match $width {
-            $crate::statement::Width::U8 => $function::<u8>($($argument),*),
-            $crate::statement::Width::U16 => $function::<u16>($($argument),*),
-            $crate::statement::Width::U32 => $function::<u32>($($argument),*),
-            $crate::statement::Width::U64 => $function::<u64>($($argument),*),
-            $crate::statement::Width::I8 => $function::<i8>($($argument),*),
-            $crate::statement::Width::I16 => $function::<i16>($($argument),*),
-            $crate::statement::Width::I32 => $function::<i32>($($argument),*),
-            $crate::statement::Width::I64 => $function::<i64>($($argument),*),
+            $crate::builder_random::statement::Width::U8 => $function::<u8>($($argument),*),
+            $crate::builder_random::statement::Width::U16 => $function::<u16>($($argument),*),
+            $crate::builder_random::statement::Width::U32 => $function::<u32>($($argument),*),
+            $crate::builder_random::statement::Width::U64 => $function::<u64>($($argument),*),
+            $crate::builder_random::statement::Width::I8 => $function::<i8>($($argument),*),
+            $crate::builder_random::statement::Width::I16 => $function::<i16>($($argument),*),
+            $crate::builder_random::statement::Width::I32 => $function::<i32>($($argument),*),
+            $crate::builder_random::statement::Width::I64 => $function::<i64>($($argument),*),
         }
     };
 }

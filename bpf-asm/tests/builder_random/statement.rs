@@ -1,6 +1,6 @@
 //! Random programs as trees of statements.
 
-use crate::{DIVIDE, MOST_VARIABLES, SLOTS};
+use crate::builder_random::{DIVIDE, MOST_VARIABLES, SLOTS};
 
 /// xorshift64*: a generator that needs no crate.
 pub(crate) struct Random(u64);

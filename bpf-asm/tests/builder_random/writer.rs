@@ -5,9 +5,9 @@ use std::cell::Cell;
 use bpf_asm::builder::{BPF_ANY, Cond, Function, Memory, Ptr, Subprogram, Val, Var, Xdp};
 use bpf_asm::field;
 
-use crate::native::{Native, with_width};
-use crate::statement::{Change, Operand, Statement, Test};
-use crate::{Cells, Counter, DIVIDE, KEYS, SLOTS, Sum, TABLE};
+use crate::builder_random::native::{Native, with_width};
+use crate::builder_random::statement::{Change, Operand, Statement, Test};
+use crate::builder_random::{Cells, Counter, DIVIDE, KEYS, SLOTS, Sum, TABLE};
 
 fn built<'f, T: Native>(
     f: Function<'f, Xdp>,

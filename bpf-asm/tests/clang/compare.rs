@@ -8,7 +8,7 @@ use aya::programs::{TestRun, TestRunOptions, Xdp};
 use bpf_asm::object::Object;
 use bpf_asm::program::Program;
 
-use crate::compiler::compiled;
+use super::compiler::compiled;
 
 /// A program in both languages, the content of its maps, and a frame for the measurement.
 pub(crate) struct Pair {

@@ -3,9 +3,9 @@
 use aya::Ebpf;
 use aya::maps::{Array, HashMap, LpmTrie, lpm_trie::Key};
 
-use crate::compare::Pair;
-use crate::frames::{Frame, TCP, UDP};
-use crate::{echo, load_balancer, lpm_firewall, packet_counter, syn_flood};
+use super::compare::Pair;
+use super::frames::{Frame, TCP, UDP};
+use super::{echo, load_balancer, lpm_firewall, packet_counter, syn_flood};
 
 /// All pairs, each with the frame that takes the longest path.
 pub(crate) fn pairs() -> Vec<Pair> {

@@ -1,6 +1,6 @@
 //! Tests the commands for projects: `new`, `build`, `load` and `explain`.
 
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
@@ -9,8 +9,9 @@ use bpf_asm::builder::{CgroupSkb, SocketFilter, program};
 use bpf_asm::insn::Reg;
 use bpf_asm::object::Object;
 use bpf_asm::program::{Program, ProgramKind};
+use electrode_testkit::{require_root, skip};
 
-use crate::{is_root, printed, refused};
+use crate::command::{printed, refused};
 
 /// Runs a command in a folder. It has to succeed, and returns its output.
 #[track_caller]
@@ -74,7 +75,7 @@ fn a_new_project_passes_its_test_and_counts_packets() {
     let listing = printed(&["disasm", object], "");
     assert!(listing.contains("count_packets:\n"), "{listing}");
 
-    if !is_root() {
+    if !require_root() {
         return;
     }
     let checked = printed(&["load", "--check", object], "");
@@ -120,7 +121,7 @@ fn a_refusal_is_explained_by_the_lines_in_the_object() {
     let log =
         "0: R1=ctx() R10=fp0\n0: (b7) r0 = 1\n1: (bf) r0 = r9\nR9 !read_ok\nprocessed 2 insns";
     let mut told = vec![printed(&["explain", &object], log)];
-    if is_root() {
+    if require_root() {
         told.push(refused(&["load", "--check", &object], "", 1));
     }
     for told in told {
@@ -141,13 +142,13 @@ fn a_refusal_is_explained_by_the_lines_in_the_object() {
 
 #[test]
 fn a_program_of_control_groups_is_attached_to_the_given_one() {
-    if !is_root() {
+    if !require_root() {
         return;
     }
     let mounts = std::fs::read_to_string("/proc/mounts").unwrap();
     let mounted = mounts.lines().find(|line| line.starts_with("cgroup2 "));
     let Some(groups) = mounted.and_then(|line| line.split(' ').nth(1)) else {
-        let _ = writeln!(std::io::stderr(), "SKIPPED: no control groups of version 2");
+        skip("no control groups of version 2");
         return;
     };
     let group = format!("{groups}/bpf-asm-load-{}", std::process::id());
@@ -166,7 +167,7 @@ fn a_program_of_control_groups_is_attached_to_the_given_one() {
 
 #[test]
 fn a_program_without_a_place_says_what_it_needs() {
-    if !is_root() {
+    if !require_root() {
         return;
     }
     let folder = tempfile::tempdir().unwrap();

@@ -3,7 +3,7 @@
 //! ```text
 //!   # a comment
 //!   -- case what is claimed
-//!   -- rbpf differs: why                 (or `kernel refuses: why`, `hook classifier`)
+//!   -- rbpf differs: why                 (or `kernel refuses: why`, `kernel may cancel: why`, `hook classifier`)
 //!   -- asm                               (or `-- code`: bytes in hexadecimal)
 //!       ldxdw %r0, [%r1]
 //!       add %r0, $imm
@@ -34,6 +34,7 @@ pub(crate) struct Case {
     pub(crate) refused: Option<String>,
     pub(crate) rbpf_differs: Option<String>,
     pub(crate) kernel_refuses: Option<String>,
+    pub(crate) kernel_may_cancel: bool,
     pub(crate) is_classifier: bool,
 }
 
@@ -66,6 +67,7 @@ pub(crate) fn read(file: &str, text: &str) -> Vec<Case> {
             match name {
                 "rbpf differs" => case.rbpf_differs = Some(note.to_owned()),
                 "kernel refuses" => case.kernel_refuses = Some(note.to_owned()),
+                "kernel may cancel" => case.kernel_may_cancel = true,
                 "hook classifier" => case.is_classifier = true,
                 "code" => (section, case.is_code) = ("asm", true),
                 "asm" | "mem" | "rows" | "result" | "refused" => section = name,

@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use aya::Ebpf;
 use aya::maps::{Array, HashMap, RingBuf, SockHash, StackTraceMap};
 use aya::programs::perf_event::{PerfEventConfig, PerfEventScope, SamplePolicy, SoftwareEvent};
 use aya::programs::tc::TcAttachType;
@@ -17,12 +18,13 @@ use aya::programs::{
     BtfTracePoint, CgroupAttachMode, CgroupSockAddr, FEntry, FExit, Iter, PerfEvent, ProgramError,
     SchedClassifier, SkSkb, UProbe, Xdp, XdpMode,
 };
-use aya::{Btf, Ebpf};
 use bpf_asm::object::Object;
 use bpf_asm::program::Program;
+use electrode_testkit::{require_root, skip};
 
-use crate::load::{is_root, probed, say};
-use crate::{
+use crate::hooks::load::probed;
+use crate::loader::{BTF, load_object};
+use crate::programs::{
     block_latency, connections, fingerprint, iotop, mallocs, profile, read_latency, replies,
     socket_echo, tasks, tcp_lifetime,
 };
@@ -34,20 +36,20 @@ fn loaded(program: Program) -> Option<Ebpf> {
 
 /// The same for programs that share their maps.
 fn all_loaded<const N: usize>(programs: [Program; N]) -> Option<Ebpf> {
-    if !is_root() {
+    if !require_root() {
         return None;
     }
     let target = probed(&programs.each_ref().map(|program| program.kind), None);
     let lacking = |program: &&Program| target.has_hook(program.kind) == Some(false);
     if let Some(program) = programs.iter().find(lacking) {
         let section = program.section();
-        say(&format!("LACKING: this kernel takes no `{section}`"));
+        skip(&format!("this kernel takes no `{section}`"));
         return None;
     }
     let object = programs
         .into_iter()
         .fold(Object::new("GPL"), Object::program);
-    Some(Ebpf::load(&object.to_elf().unwrap()).unwrap())
+    Some(load_object(&object.to_elf().unwrap()).unwrap())
 }
 
 #[test]
@@ -56,7 +58,7 @@ fn tasks_lists_this_process_with_its_parent_and_name() {
         return;
     };
     let program: &mut Iter = ebpf.program_mut("tasks").unwrap().try_into().unwrap();
-    program.load("task", &Btf::from_sys_fs().unwrap()).unwrap();
+    program.load("task", &BTF).unwrap();
     let link = program.attach().unwrap();
     let mut file = program.take_link(link).unwrap().into_file().unwrap();
     let mut rows = Vec::new();
@@ -81,7 +83,7 @@ impl Drop for Group {
 
 #[test]
 fn connections_reports_who_connects_to_what() {
-    if !is_root() {
+    if !require_root() {
         return;
     }
     let mounts = std::fs::read_to_string("/proc/mounts").unwrap();
@@ -90,7 +92,7 @@ fn connections_reports_who_connects_to_what() {
         (parts.next() == Some("cgroup2")).then(|| parts.next())?
     });
     let Some(groups) = groups else {
-        say("SKIPPED: no control groups of version 2");
+        skip("no control groups of version 2");
         return;
     };
     let name = format!("bpf-asm-{}", std::process::id());
@@ -167,8 +169,7 @@ fn tcp_lifetime_reports_both_ends_of_a_connection() {
     };
     let program = ebpf.program_mut("tcp_lifetime").unwrap();
     let program: &mut BtfTracePoint = program.try_into().unwrap();
-    let btf = Btf::from_sys_fs().unwrap();
-    program.load("inet_sock_set_state", &btf).unwrap();
+    program.load("inet_sock_set_state", &BTF).unwrap();
     program.attach().unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
@@ -234,12 +235,11 @@ fn read_latency_counts_reads() {
     let Some(mut ebpf) = all_loaded(read_latency::programs().unwrap()) else {
         return;
     };
-    let btf = Btf::from_sys_fs().unwrap();
     let begins: &mut FEntry = ebpf.program_mut("read_begins").unwrap().try_into().unwrap();
-    begins.load("vfs_read", &btf).unwrap();
+    begins.load("vfs_read", &BTF).unwrap();
     begins.attach().unwrap();
     let ends: &mut FExit = ebpf.program_mut("read_ends").unwrap().try_into().unwrap();
-    ends.load("vfs_read", &btf).unwrap();
+    ends.load("vfs_read", &BTF).unwrap();
     ends.attach().unwrap();
     for _ in 0..100 {
         File::open("/dev/zero")
@@ -264,7 +264,7 @@ fn written_to_disk(bytes: usize) -> Option<()> {
         .unwrap();
     let kind = String::from_utf8_lossy(&stat.stdout).trim().to_owned();
     if ["tmpfs", "ramfs", "overlayfs"].contains(&&*kind) {
-        say(&format!("SKIPPED: {folder} is on no disk, but {kind}"));
+        skip(&format!("{folder} is on no disk, but {kind}"));
         return None;
     }
     let mut file = tempfile::tempfile_in(folder).unwrap();
@@ -278,13 +278,12 @@ fn block_latency_counts_writes_to_the_disk() {
     let Some(mut ebpf) = all_loaded(block_latency::programs().unwrap()) else {
         return;
     };
-    let btf = Btf::from_sys_fs().unwrap();
     for (name, tracepoint) in [
         ("request_begins", "block_rq_issue"),
         ("request_ends", "block_rq_complete"),
     ] {
         let program: &mut BtfTracePoint = ebpf.program_mut(name).unwrap().try_into().unwrap();
-        program.load(tracepoint, &btf).unwrap();
+        program.load(tracepoint, &BTF).unwrap();
         program.attach().unwrap();
     }
     if written_to_disk(1 << 20).is_none() {
@@ -298,32 +297,36 @@ fn block_latency_counts_writes_to_the_disk() {
     assert!(requests.iter().any(is_write), "{requests:?}");
 }
 
-#[test]
-fn iotop_knows_how_much_this_process_wrote() {
-    let Some(mut ebpf) = loaded(iotop::program().unwrap()) else {
-        return;
-    };
-    let program: &mut BtfTracePoint = ebpf.program_mut("iotop").unwrap().try_into().unwrap();
-    let btf = Btf::from_sys_fs().unwrap();
-    match program.load("block_bio_queue", &btf) {
-        // The log names the type of the argument that the program takes for a `bio`.
-        Err(ProgramError::LoadError { verifier_log, .. })
-            if verifier_log.to_string().contains("'request_queue'") =>
-        {
-            say("LACKING before Linux 5.11: `block_bio_queue` begins with the queue");
+/// The map has one thread name for each process, so no other test may use the disk meanwhile.
+mod exclusive {
+    use super::*;
+
+    #[test]
+    fn iotop_knows_how_much_this_process_wrote() {
+        let Some(mut ebpf) = loaded(iotop::program().unwrap()) else {
+            return;
+        };
+        let program: &mut BtfTracePoint = ebpf.program_mut("iotop").unwrap().try_into().unwrap();
+        match program.load("block_bio_queue", &BTF) {
+            // The log names the type of the argument that the program takes for a `bio`.
+            Err(ProgramError::LoadError { verifier_log, .. })
+                if verifier_log.to_string().contains("'request_queue'") =>
+            {
+                skip("this kernel is older than 5.11: `block_bio_queue` begins with the queue");
+                return;
+            }
+            loaded => loaded.unwrap(),
+        }
+        program.attach().unwrap();
+        if written_to_disk(1 << 20).is_none() {
             return;
         }
-        loaded => loaded.unwrap(),
+        let traffic: HashMap<_, u32, [u64; 4]> = ebpf.map("traffic").unwrap().try_into().unwrap();
+        let [name, _, _, written] = traffic.get(&std::process::id(), 0).unwrap();
+        // Tests run in threads that have their names.
+        assert!(name.to_ne_bytes().starts_with(b"example"), "{name:x}");
+        assert!(written >= 1 << 20, "{written}");
     }
-    program.attach().unwrap();
-    if written_to_disk(1 << 20).is_none() {
-        return;
-    }
-    let traffic: HashMap<_, u32, [u64; 4]> = ebpf.map("traffic").unwrap().try_into().unwrap();
-    let [name, _, _, written] = traffic.get(&std::process::id(), 0).unwrap();
-    // Tests run in threads that have their names.
-    assert!(name.to_ne_bytes().starts_with(b"attache"), "{name:x}");
-    assert!(written >= 1 << 20, "{written}");
 }
 
 #[test]

@@ -4,8 +4,8 @@ use bpf_asm::builder::{TC_ACT_OK, TC_ACT_SHOT, XDP_DROP, XDP_PASS, XDP_TX};
 use bpf_asm::harness::Harness;
 use bpf_asm::interpreter::EventInput;
 
-use crate::frames::{Frame, TCP, UDP, question};
-use crate::{
+use crate::examples::frames::{Frame, TCP, UDP, question};
+use crate::programs::{
     connections, dns_names, echo, fingerprint, knock, load_balancer, lpm_firewall, packet_counter,
     read_latency, replies, syn_flood,
 };

@@ -1,40 +1,30 @@
 //! Loads the examples into the kernel with aya, and compares the results with the harness. This
 //! needs root, and prints a notice without it.
 
-use std::os::unix::fs::MetadataExt;
-
 use aya::programs::{TestRun, TestRunOptions, Xdp};
 use bpf_asm::harness::Harness;
 use bpf_asm::object::Object;
 use bpf_asm::program::Program;
+use electrode_testkit::require_root;
 
-use crate::frames::mixed;
-use crate::harness::{server, service};
-use crate::{
+use crate::examples::frames::mixed;
+use crate::examples::harness::{server, service};
+use crate::loader::load_object;
+use crate::programs::{
     dns_names, echo, fingerprint, knock, load_balancer, lpm_firewall, packet_counter, syn_flood,
 };
 
 /// The content of a map: its name and its entries.
 type Entries<'a> = (&'a str, Vec<(Vec<u8>, Vec<u8>)>);
 
-/// Whether tests can load programs.
-pub(crate) fn is_root() -> bool {
-    let owner = std::fs::metadata("/proc/self").unwrap().uid();
-    if owner != 0 {
-        let note = b"SKIPPED: loading programs needs root\n";
-        let _ = std::io::Write::write_all(&mut std::io::stderr(), note);
-    }
-    owner == 0
-}
-
 fn agrees(program: Program, entries: &[Entries<'_>]) {
-    if !is_root() {
+    if !require_root() {
         return;
     }
     let name = program.main.name.clone();
     let harness = Harness::new([program.clone()]).unwrap();
     let elf = Object::new("GPL").program(program).to_elf().unwrap();
-    let mut ebpf = aya::Ebpf::load(&elf).unwrap();
+    let mut ebpf = load_object(&elf).unwrap();
     for (map, entries) in entries {
         for (key, value) in entries {
             harness.map(map).unwrap().update(key, value).unwrap();

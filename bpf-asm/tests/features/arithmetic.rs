@@ -4,9 +4,10 @@ use bpf_asm::builder::{Int, XDP_DROP, XDP_TX, xdp, xdp_for};
 use bpf_asm::field;
 use bpf_asm::program::Program;
 use bpf_asm::target::Target;
+use electrode_testkit::require_root;
 use zerocopy::byteorder::little_endian::U64;
 
-use crate::kernel::{Running, is_root, probed};
+use crate::features::kernel::{Running, probed};
 
 #[repr(C)]
 struct Numbers {
@@ -114,7 +115,7 @@ fn check<T: SignedOrNot + Int + From<bool>>(target: &Target) {
 
 #[test]
 fn division_shift_and_comparison_are_those_of_the_type() {
-    if !is_root() {
+    if !require_root() {
         return;
     }
     for target in [Target::common(), probed()] {
@@ -139,14 +140,14 @@ fn constants_are_folded_away() {
     })
     .unwrap();
     assert_eq!(folded.main.insns.len(), 2, "r0 = 2; exit");
-    if is_root() {
+    if require_root() {
         assert_eq!(Running::new(folded).verdict(), 2);
     }
 }
 
 #[test]
 fn division_by_a_negative_constant_is_right_in_every_instruction_set() {
-    if !is_root() {
+    if !require_root() {
         return;
     }
     for target in [Target::common(), probed()] {

@@ -3,8 +3,9 @@
 use bpf_asm::builder::{Array, Field, Function, Ptr, Val, XDP_PASS, Xdp, xdp_for};
 use bpf_asm::field;
 use bpf_asm::target::Target;
+use electrode_testkit::require_root;
 
-use crate::kernel::{Running, is_root, probed};
+use crate::features::kernel::{Running, probed};
 
 #[repr(C)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,7 +55,7 @@ every_operation!(narrow, u32);
 
 #[test]
 fn atomics_change_memory_and_give_what_was_there() {
-    if !is_root() {
+    if !require_root() {
         return;
     }
     let words = [22, 8, 14, 6, 22, 8, 14, 6, 10, 10, 6 * 12 + 10, 10];

@@ -7,12 +7,13 @@ use bpf_asm::field;
 use bpf_asm::harness::Harness;
 use bpf_asm::helper::{HELPERS, XDP_ADJUST_META};
 use bpf_asm::program::ProgramKind;
+use electrode_testkit::require_root;
 
-use crate::kernel::{Running, is_root, probed};
+use crate::features::kernel::{Running, probed};
 
 #[test]
 fn the_running_kernel_agrees_with_the_table_of_helpers() {
-    if !is_root() {
+    if !require_root() {
         return;
     }
     let target = probed();
@@ -38,7 +39,7 @@ fn is_older(than: (u8, u8)) -> bool {
 
 #[test]
 fn clocks_go_forward_and_the_cpu_has_a_number() {
-    if !is_root() {
+    if !require_root() {
         return;
     }
     let program = xdp("clocks", |f| {
@@ -55,7 +56,7 @@ fn clocks_go_forward_and_the_cpu_has_a_number() {
 
 #[test]
 fn a_checksum_changes_by_the_difference_of_what_it_sums() {
-    if !is_root() {
+    if !require_root() {
         return;
     }
     let program = xdp("checksum", |f| {
@@ -74,7 +75,7 @@ fn a_checksum_changes_by_the_difference_of_what_it_sums() {
 
 #[test]
 fn subprograms_take_arguments_and_return_early() {
-    if !is_root() {
+    if !require_root() {
         return;
     }
     let program = classifier("calls", |f| {
@@ -99,7 +100,7 @@ fn answer(program: bpf_asm::program::Program, packet: &[u8]) -> (u32, Vec<u8>) {
     let name = program.main.name.clone();
     let ours = harness.xdp(&name, packet.to_vec()).unwrap();
     let ours = (ours.verdict, ours.packet);
-    if is_root() {
+    if require_root() {
         assert_eq!(Running::new(program).run(packet), ours);
     }
     ours

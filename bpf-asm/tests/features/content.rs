@@ -7,9 +7,10 @@ use bpf_asm::builder::{
 use bpf_asm::harness::Harness;
 use bpf_asm::program::Program;
 use bpf_asm::{fields, layout};
+use electrode_testkit::require_root;
 use zerocopy::byteorder::big_endian::U16;
 
-use crate::kernel::{Running, is_root};
+use crate::features::kernel::Running;
 
 layout! {
     /// Parts of every size, some of them at odd places.
@@ -38,7 +39,7 @@ fn run(program: Program, packet: &[u8]) -> (u32, Vec<u8>) {
     let harness = Harness::new([program.clone()]).unwrap();
     let outcome = harness.xdp(&name, packet.to_vec()).unwrap();
     let result = (outcome.verdict, outcome.packet);
-    if is_root() {
+    if require_root() {
         assert_eq!(Running::new(program).run(packet), result);
     }
     result

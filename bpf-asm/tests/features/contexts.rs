@@ -1,12 +1,13 @@
 //! Reads every field of the contexts that the builder supports, and writes those that are writable.
 
 use bpf_asm::builder::{TC_ACT_OK, XDP_PASS, classifier, xdp};
+use electrode_testkit::require_root;
 
-use crate::kernel::{Running, is_root};
+use crate::features::kernel::Running;
 
 #[test]
 fn every_field_of_an_xdp_context_can_be_read() {
-    if !is_root() {
+    if !require_root() {
         return;
     }
     let program = xdp("fields", |f| {
@@ -21,7 +22,7 @@ fn every_field_of_an_xdp_context_can_be_read() {
 
 #[test]
 fn every_field_of_a_socket_buffer_can_be_read_and_the_open_ones_written() {
-    if !is_root() {
+    if !require_root() {
         return;
     }
     let program = classifier("fields", |f| {

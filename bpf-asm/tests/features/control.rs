@@ -3,9 +3,10 @@
 use bpf_asm::builder::{Be, Function, XDP_ABORTED, XDP_DROP, XDP_PASS, XDP_TX, Xdp, xdp, xdp_for};
 use bpf_asm::program::Program;
 use bpf_asm::target::{Feature, Target};
+use electrode_testkit::require_root;
 use zerocopy::byteorder::big_endian::U16;
 
-use crate::kernel::{Running, is_root, probed};
+use crate::features::kernel::{Running, probed};
 
 fn first_byte(write: impl FnOnce(Function<'_, Xdp>, bpf_asm::builder::Val<'_, u8>)) -> Program {
     let program = xdp("first_byte", |f| {
@@ -28,7 +29,7 @@ fn answers(program: Program, bytes: &[u8]) -> Vec<u32> {
 
 #[test]
 fn a_match_does_what_belongs_to_the_first_case_that_fits() {
-    if !is_root() {
+    if !require_root() {
         return;
     }
     let program = first_byte(|f, byte| {
@@ -61,7 +62,7 @@ fn a_match_in_network_order_needs_no_swap() {
     .unwrap();
     let listing = bpf_asm::disasm::listing(&program.main).to_string();
     assert!(!listing.contains("be16"), "{listing}");
-    if is_root() {
+    if require_root() {
         let mut running = Running::new(program);
         let mut packet = [0; 64];
         packet[12..14].copy_from_slice(&[8, 0]);
@@ -72,7 +73,7 @@ fn a_match_in_network_order_needs_no_swap() {
 
 #[test]
 fn unrolled_code_has_no_loop_and_can_be_left() {
-    if !is_root() {
+    if !require_root() {
         return;
     }
     let program = first_byte(|f, byte| {
@@ -98,7 +99,7 @@ fn goes_back(program: &Program) -> bool {
 
 #[test]
 fn a_counted_loop_ends_where_a_run_time_bound_says() {
-    if !is_root() {
+    if !require_root() {
         return;
     }
     let program = first_byte(|f, byte| {
@@ -121,7 +122,7 @@ fn a_loop_by_callback_runs_a_million_rounds_with_state_on_the_stack() {
         sum: u64,
         stop_at: u64,
     }
-    if !is_root() {
+    if !require_root() {
         return;
     }
     let program = first_byte(|f, byte| {
@@ -146,7 +147,7 @@ fn a_loop_by_callback_runs_a_million_rounds_with_state_on_the_stack() {
 
 #[test]
 fn a_loop_by_budget_ends_by_itself_where_the_kernel_has_it() {
-    if !is_root() {
+    if !require_root() {
         return;
     }
     let target = probed();

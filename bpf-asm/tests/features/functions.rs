@@ -9,14 +9,12 @@ use bpf_asm::builder::{
 };
 use bpf_asm::harness::Harness;
 use bpf_asm::program::Program;
+use electrode_testkit::{require_root, skip};
 
-use crate::kernel::{Running, is_root};
-
-/// The number of calls of the subprogram.
-const CALLS: u64 = 12;
+use crate::features::kernel::Running;
 
 /// Adds up the numbers below `limit`, several times.
-fn sums(is_global: bool) -> Program {
+fn sums(is_global: bool, calls: u64) -> Program {
     type Numbers = (u8, u16);
     let program = xdp("sums", |f| {
         fn add(
@@ -40,7 +38,7 @@ fn sums(is_global: bool) -> Program {
         let packet = f.packet();
         let limit = packet.view::<u8>(0, || f.ret(XDP_ABORTED)).read();
         let mut total = f.var(0u32);
-        f.unroll(CALLS, |first, _| {
+        f.unroll(calls, |first, _| {
             total += f.call(add, (limit, f.value(first as u16)));
         });
         f.ret(total.get());
@@ -50,27 +48,29 @@ fn sums(is_global: bool) -> Program {
 
 #[test]
 fn a_global_subprogram_is_checked_once_for_all_calls() {
-    // 12 times the sum of 0 to 4, and the sum of 0 to 11.
-    let expected = 12 * 10 + 66;
     let mut packet = [0; 64];
     packet[0] = 5;
-    let mut checked = Vec::new();
-    for is_global in [false, true] {
-        let program = sums(is_global);
+    // The caller's instructions, and how many instructions the verifier checked.
+    let sizes = |is_global, calls: u64| {
+        // For each call the sum of 0 to 4, and its number.
+        let expected = u32::try_from(calls * 10 + (0..calls).sum::<u64>()).unwrap();
+        let program = sums(is_global, calls);
+        let own = u32::try_from(program.main.insns.len()).unwrap();
         let harness = Harness::new([program.clone()]).unwrap();
         let outcome = harness.xdp("sums", packet.to_vec()).unwrap();
         assert_eq!(outcome.verdict, expected);
-        if !is_root() {
-            continue;
-        }
-        let mut running = Running::new(program);
+        let mut running = require_root().then(|| Running::new(program))?;
         assert_eq!(running.run(&packet).0, expected);
         let loaded = running.ebpf.program("sums").unwrap();
         let loaded: &LoadedXdp = loaded.try_into().unwrap();
-        checked.extend(loaded.info().unwrap().verified_instruction_count());
-    }
-    if let [for_each_call, once] = checked[..] {
-        assert!(4 * once < for_each_call, "{checked:?}");
+        let checked = loaded.info().unwrap().verified_instruction_count();
+        Some((own, checked?))
+    };
+    // How much a loop costs differs between kernels. But twelve more calls of a global subprogram
+    // cost only the caller's own instructions.
+    if let [Some(few), Some(many), Some(local)] = [sizes(true, 12), sizes(true, 24), sizes(false, 24)] {
+        assert!(many.1 - few.1 <= many.0 - few.0, "{few:?}, {many:?}");
+        assert!(many.1 < local.1, "{many:?}, {local:?}");
     }
 }
 
@@ -97,7 +97,7 @@ fn a_global_subprogram_takes_memory_and_the_context() {
     let harness = Harness::new([program.clone()]).unwrap();
     let verdict = harness.xdp("first_bytes", packet.to_vec()).unwrap().verdict;
     assert_eq!(verdict, 47);
-    if is_root() {
+    if require_root() {
         assert_eq!(Running::new(program).run(&packet).0, 47);
     }
 }
@@ -120,7 +120,7 @@ bpf_asm::kernel! {
 
 #[test]
 fn a_kernel_function_finds_a_process() {
-    if !is_root() {
+    if !require_root() {
         return;
     }
     let types = std::fs::read("/sys/kernel/btf/vmlinux").unwrap();
@@ -129,7 +129,7 @@ fn a_kernel_function_finds_a_process() {
     let [find, release] =
         ["bpf_task_from_pid", "bpf_task_release"].map(|name| types.function(name));
     let (Some(find), Some(release)) = (find, release) else {
-        eprintln!("LACKING: this kernel has no bpf_task_from_pid");
+        skip("this kernel has no bpf_task_from_pid");
         return;
     };
     let find = Kfunc::<(u32,)>::new(find);
@@ -148,7 +148,7 @@ fn a_kernel_function_finds_a_process() {
 #[test]
 fn a_record_is_as_long_as_the_program_says_when_it_runs() {
     const RECORDS: RingBuf = RingBuf::new("records", 4096);
-    if !is_root() {
+    if !require_root() {
         return;
     }
     let program = xdp("lengths", |f| {

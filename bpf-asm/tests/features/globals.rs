@@ -3,8 +3,10 @@
 use bpf_asm::builder::{Constant, Global, XDP_ABORTED, xdp};
 use bpf_asm::object::{Object, ObjectError};
 use bpf_asm::program::Program;
+use electrode_testkit::require_root;
 
-use crate::kernel::{Running, is_root};
+use crate::features::kernel::Running;
+use crate::loader::load_object;
 
 const LIMIT: Constant<u32> = Constant::new("limit", 5);
 const SQUARES: Constant<[u16; 4]> = Constant::new("squares", [0, 1, 4, 9]);
@@ -26,7 +28,7 @@ fn program(name: &str) -> Program {
 
 #[test]
 fn globals_begin_as_declared_and_keep_what_is_written() {
-    if !is_root() {
+    if !require_root() {
         return;
     }
     let mut running = Running::new(program("globals"));
@@ -38,7 +40,7 @@ fn globals_begin_as_declared_and_keep_what_is_written() {
 
 #[test]
 fn user_space_sets_constants_before_it_loads() {
-    if !is_root() {
+    if !require_root() {
         return;
     }
     let elf = Object::new("GPL")
@@ -62,7 +64,7 @@ fn user_space_sets_constants_before_it_loads() {
 #[test]
 fn programs_of_one_object_share_variables_whatever_else_each_has() {
     const OTHER: Global<u32> = Global::new("other", 3);
-    if !is_root() {
+    if !require_root() {
         return;
     }
     // Here `count` is the second variable of its section.
@@ -74,7 +76,7 @@ fn programs_of_one_object_share_variables_whatever_else_each_has() {
     let object = Object::new("GPL").program(program("first")).program(second);
     let elf = object.to_elf().unwrap();
     assert_eq!(elf, object.to_elf().unwrap());
-    let mut ebpf = aya::Ebpf::load(&elf).unwrap();
+    let mut ebpf = load_object(&elf).unwrap();
     let mut run = |name: &str| {
         use aya::programs::TestRun as _;
         let loaded: &mut aya::programs::Xdp = ebpf.program_mut(name).unwrap().try_into().unwrap();
@@ -102,7 +104,7 @@ fn one_name_for_two_variables_is_an_error() {
 
 #[test]
 fn printk_takes_its_format_from_constants() {
-    if !is_root() {
+    if !require_root() {
         return;
     }
     let program = xdp("printk", |f| {

@@ -1,6 +1,6 @@
 //! Loads and runs programs, for all tests in this folder.
 
-use std::os::unix::fs::MetadataExt;
+use std::sync::LazyLock;
 
 use aya::Ebpf;
 use aya::programs::{SchedClassifier, TestRun, TestRunOptions, Xdp};
@@ -8,17 +8,7 @@ use bpf_asm::object::Object;
 use bpf_asm::program::{Program, ProgramKind};
 use bpf_asm::target::{Answer, Target};
 
-/// Whether tests can load programs.
-pub(crate) fn is_root() -> bool {
-    let owner = std::fs::metadata("/proc/self").unwrap().uid();
-    if owner != 0 {
-        let _ = std::io::Write::write_all(
-            &mut std::io::stderr(),
-            b"SKIPPED: loading programs needs root\n",
-        );
-    }
-    owner == 0
-}
+use crate::loader::load_object;
 
 /// A loaded program.
 pub(crate) struct Running {
@@ -32,7 +22,7 @@ impl Running {
         let (name, kind) = (program.main.name.clone(), program.kind);
         let listing = bpf_asm::disasm::listing(&program.main).to_string();
         let elf = Object::new("GPL").program(program).to_elf().unwrap();
-        let mut ebpf = Ebpf::load(&elf).unwrap_or_else(|error| panic!("{error:?}\n{listing}"));
+        let mut ebpf = load_object(&elf).unwrap_or_else(|error| panic!("{error:?}\n{listing}"));
         let program = ebpf.program_mut(&name).unwrap();
         let loaded = if kind == ProgramKind::Classifier {
             <&mut SchedClassifier>::try_from(program).unwrap().load()
@@ -73,7 +63,9 @@ impl Running {
 
 /// The features of the running kernel.
 pub(crate) fn probed() -> Target {
-    Target::probe(|program| Ok::<_, String>(load(program))).unwrap()
+    static PROBED: LazyLock<Target> =
+        LazyLock::new(|| Target::probe(|program| Ok::<_, String>(load(program))).unwrap());
+    PROBED.clone()
 }
 
 /// The kernel's answer to a program without maps.
@@ -82,8 +74,7 @@ pub(crate) fn load(program: &Program) -> Answer {
         .program(program.clone())
         .to_elf()
         .unwrap();
-    let mut loader = aya::EbpfLoader::new();
-    let mut ebpf = loader.load(&elf).unwrap();
+    let mut ebpf = load_object(&elf).unwrap();
     let name = &program.main.name;
     let loaded = if program.kind == ProgramKind::Classifier {
         let program: &mut SchedClassifier = ebpf.program_mut(name).unwrap().try_into().unwrap();

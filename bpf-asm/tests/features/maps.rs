@@ -9,8 +9,9 @@ use bpf_asm::builder::{
 };
 use bpf_asm::field;
 use bpf_asm::program::MapType;
+use electrode_testkit::require_root;
 
-use crate::kernel::{Running, is_root};
+use crate::features::kernel::Running;
 
 #[repr(C)]
 #[derive(Clone, Copy, Debug)]
@@ -57,7 +58,7 @@ fn counting(table: Hash<Flow, Count>) -> bpf_asm::program::Program {
 
 #[test]
 fn hash_tables_of_every_kind_add_find_and_remove() {
-    if !is_root() {
+    if !require_root() {
         return;
     }
     for table in [
@@ -94,7 +95,7 @@ fn hash_tables_of_every_kind_add_find_and_remove() {
 
 #[test]
 fn keys_and_values_that_fit_a_register_need_no_place() {
-    if !is_root() {
+    if !require_root() {
         return;
     }
     const SQUARES: Hash<u32, u64> = Hash::new("squares", 16);
@@ -112,7 +113,7 @@ fn keys_and_values_that_fit_a_register_need_no_place() {
 
 #[test]
 fn the_longest_prefix_wins() {
-    if !is_root() {
+    if !require_root() {
         return;
     }
     const ROUTES: LpmTrie<[u8; 4], u32> = LpmTrie::new("routes", 8);
@@ -146,7 +147,7 @@ fn the_longest_prefix_wins() {
 
 #[test]
 fn queues_give_the_first_stacks_the_last_and_bloom_filters_what_may_be() {
-    if !is_root() {
+    if !require_root() {
         return;
     }
     const QUEUE: Queue<u64> = Queue::new("queue", 4);
@@ -185,7 +186,7 @@ fn queues_give_the_first_stacks_the_last_and_bloom_filters_what_may_be() {
 
 #[test]
 fn redirect_maps_say_what_to_do_when_nothing_is_there() {
-    if !is_root() {
+    if !require_root() {
         return;
     }
     const DEVICES: DevMap = DevMap::new("devices", 4);
@@ -208,7 +209,7 @@ fn redirect_maps_say_what_to_do_when_nothing_is_there() {
 
 #[test]
 fn a_device_in_the_map_is_where_the_packet_goes() {
-    if !is_root() {
+    if !require_root() {
         return;
     }
     const DEVICES: DevMap = DevMap::new("devices", 4);
@@ -223,7 +224,7 @@ fn a_device_in_the_map_is_where_the_packet_goes() {
 
 #[test]
 fn maps_in_maps_are_found_and_used_by_their_type() {
-    if !is_root() {
+    if !require_root() {
         return;
     }
     const OUTER: ArrayOfMaps<Array<u64>> = ArrayOfMaps::new("outer", 2, Array::new("inner", 4));
@@ -263,7 +264,7 @@ fn maps_in_maps_are_found_and_used_by_their_type() {
 #[test]
 fn each_entry_is_visited_until_the_function_says_stop() {
     const TABLE: Array<u64> = Array::new("table", 6);
-    if !is_root() {
+    if !require_root() {
         return;
     }
     let program = xdp("visit", |f| {
@@ -283,7 +284,7 @@ fn each_entry_is_visited_until_the_function_says_stop() {
 fn values_are_changed_under_their_locks() {
     const BY_KEY: Hash<u16, Locked<[u64; 2]>> = Hash::new("by_key", 4);
     const BY_INDEX: Array<Locked<u32>> = Array::new("by_index", 4);
-    if !is_root() {
+    if !require_root() {
         return;
     }
     let program = xdp("locks", |f| {

@@ -6,9 +6,10 @@ use bpf_asm::builder::{
     classifier, xdp, xdp_frags,
 };
 use bpf_asm::{field, layout};
+use electrode_testkit::require_root;
 use zerocopy::byteorder::big_endian::{U16, U32};
 
-use crate::kernel::{Running, is_root};
+use crate::features::kernel::Running;
 
 layout! {
     /// An IPv4 header without options.
@@ -29,7 +30,7 @@ layout! {
 
 #[test]
 fn a_header_of_variable_length_is_stepped_over() {
-    if !is_root() {
+    if !require_root() {
         return;
     }
     // Returns the 16 bits after an IPv4 header, which may have options.
@@ -61,7 +62,7 @@ fn structs_are_copied_between_the_packet_and_the_stack_at_any_alignment() {
         before: [u8; 3],
         piece: Piece,
     }
-    if !is_root() {
+    if !require_root() {
         return;
     }
     let program = xdp("pieces", |f| {
@@ -88,7 +89,7 @@ fn structs_are_copied_between_the_packet_and_the_stack_at_any_alignment() {
 
 #[test]
 fn a_packet_grows_at_its_head_and_shrinks_again() {
-    if !is_root() {
+    if !require_root() {
         return;
     }
     let program = xdp("grow", |f| {
@@ -113,7 +114,7 @@ fn a_packet_grows_at_its_head_and_shrinks_again() {
 
 #[test]
 fn bytes_are_copied_out_of_and_into_packets_of_both_hooks() {
-    if !is_root() {
+    if !require_root() {
         return;
     }
     let packet: Vec<u8> = (0..64).collect();
@@ -148,7 +149,7 @@ fn bytes_are_copied_out_of_and_into_packets_of_both_hooks() {
 
 #[test]
 fn a_socket_buffer_is_cut_tagged_and_given_room() {
-    if !is_root() {
+    if !require_root() {
         return;
     }
     let program = classifier("shape", |f| {
@@ -197,7 +198,7 @@ fn a_check_that_was_passed_is_not_written_again() {
 
 #[test]
 fn a_check_inside_a_branch_proves_nothing_behind_it() {
-    if !is_root() {
+    if !require_root() {
         return;
     }
     let program = xdp("branches", |f| {

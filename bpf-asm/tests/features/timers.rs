@@ -5,8 +5,9 @@ use std::time::{Duration, Instant};
 use aya::maps::{Array as LoadedArray, HashMap};
 use bpf_asm::builder::{Array, BPF_ANY, Hash, Timed, XDP_DROP, XDP_PASS, xdp};
 use bpf_asm::fields;
+use electrode_testkit::require_root;
 
-use crate::kernel::{Running, is_root};
+use crate::features::kernel::Running;
 
 /// Waits until `answer` has one.
 #[track_caller]
@@ -25,7 +26,7 @@ fn wait<T>(answer: impl Fn() -> Option<T>) -> T {
 fn an_entry_expires_a_while_after_its_last_packet() {
     const FLOWS: Hash<u32, Timed<u64>> = Hash::new("flows", 8);
     const ENDED: Hash<u32, u64> = Hash::new("ended", 8);
-    if !is_root() {
+    if !require_root() {
         return;
     }
     let program = xdp("expires", |f| {
@@ -54,7 +55,7 @@ fn an_entry_expires_a_while_after_its_last_packet() {
 #[test]
 fn a_timer_may_repeat_and_be_stopped() {
     const TICKS: Array<Timed<u64>> = Array::new("ticks", 2);
-    if !is_root() {
+    if !require_root() {
         return;
     }
     let program = xdp("beats", |f| {

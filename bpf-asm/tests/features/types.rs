@@ -7,9 +7,10 @@ use bpf_asm::builder::{Array, Constant, Global, Hash, XDP_DROP, XDP_PASS, xdp};
 use bpf_asm::object::Object;
 use bpf_asm::program::Program;
 use bpf_asm::{fields, layout};
+use electrode_testkit::{require_root, skip};
 use zerocopy::byteorder::big_endian::{U16, U32};
 
-use crate::kernel::{Running, is_root};
+use crate::features::kernel::Running;
 
 layout! {
     struct Flow: 8 bytes {
@@ -53,7 +54,7 @@ fn typed() -> Program {
 /// The output of bpftool; None if it isn't installed.
 fn bpftool(arguments: &[&str]) -> Option<String> {
     let Ok(output) = Command::new("bpftool").args(arguments).output() else {
-        eprintln!("SKIPPED: bpftool is not installed");
+        skip("bpftool is not installed");
         return None;
     };
     let errors = String::from_utf8_lossy(&output.stderr);
@@ -63,7 +64,7 @@ fn bpftool(arguments: &[&str]) -> Option<String> {
 
 #[test]
 fn bpftool_shows_the_fields_of_keys_and_values() {
-    if !is_root() {
+    if !require_root() {
         return;
     }
     let mut running = Running::new(typed());

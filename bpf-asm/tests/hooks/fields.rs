@@ -2,14 +2,16 @@
 
 use std::process::Command;
 
+use aya::Ebpf;
 use aya::maps::Array as LoadedArray;
 use aya::programs::{BtfTracePoint, RawTracePoint};
-use aya::{Btf, Ebpf, EbpfLoader};
 use bpf_asm::builder::{Array, Function, Kind, Pointer, RawTracepoint, Remote, TpBtf, program};
 use bpf_asm::object::{Object, ObjectError};
 use bpf_asm::program::{Program, ProgramKind};
+use electrode_testkit::{require_root, skip};
 
-use crate::load::{is_root, probed, say};
+use crate::hooks::load::probed;
+use crate::loader::{BTF, load_object};
 
 bpf_asm::kernel! {
     /// A thread.
@@ -103,7 +105,7 @@ fn asking() -> [Program; 2] {
 
 #[test]
 fn facts_are_those_of_this_kernel() {
-    if !is_root() || !has_types() {
+    if !require_root() || !has_types() {
         return;
     }
     for program in asking() {
@@ -134,7 +136,7 @@ fn known() -> Program {
 /// Loads a program and attaches it to the tracepoint that it names.
 fn attached(program: &Program) -> Ebpf {
     let object = Object::new("GPL").program(program.clone());
-    let mut ebpf = EbpfLoader::new().load(&object.to_elf().unwrap()).unwrap();
+    let mut ebpf = load_object(&object.to_elf().unwrap()).unwrap();
     let loaded = ebpf.program_mut(&program.main.name).unwrap();
     let tracepoint = program.attach.as_deref().unwrap();
     if program.kind == ProgramKind::RawTracepoint {
@@ -143,8 +145,7 @@ fn attached(program: &Program) -> Ebpf {
         loaded.attach(tracepoint).unwrap();
     } else {
         let loaded: &mut BtfTracePoint = loaded.try_into().unwrap();
-        let btf = Btf::from_sys_fs().unwrap();
-        loaded.load(tracepoint, &btf).unwrap();
+        loaded.load(tracepoint, &BTF).unwrap();
         loaded.attach().unwrap();
     }
     ebpf
@@ -152,7 +153,7 @@ fn attached(program: &Program) -> Ebpf {
 
 #[test]
 fn fields_are_read_where_this_kernel_has_them() {
-    if !is_root() || !has_types() {
+    if !require_root() || !has_types() {
         return;
     }
     let mut programs = vec![plain()];
@@ -160,7 +161,7 @@ fn fields_are_read_where_this_kernel_has_them() {
     if target.has_helper(ProgramKind::TpBtf, GET_CURRENT_TASK_BTF) == Some(true) {
         programs.push(known());
     } else {
-        say("LACKING: this kernel gives no typed pointer to the current thread");
+        skip("this kernel gives no typed pointer to the current thread");
     }
     for program in programs {
         let ebpf = attached(&program);
@@ -180,11 +181,11 @@ fn fields_are_read_where_this_kernel_has_them() {
 
 #[test]
 fn libbpf_finds_the_fields_too() {
-    if !is_root() || !has_types() {
+    if !require_root() || !has_types() {
         return;
     }
     if Command::new("bpftool").arg("version").output().is_err() {
-        say("SKIPPED: bpftool is not installed");
+        skip("bpftool is not installed");
         return;
     }
     let scratch = tempfile::tempdir().unwrap();
@@ -230,7 +231,7 @@ fn a_field_that_this_kernel_has_not_is_refused_by_the_loader() {
             field_of_no_kernel: i32,
         }
     }
-    if !is_root() || !has_types() {
+    if !require_root() || !has_types() {
         return;
     }
     let program = program(RawTracepoint("sys_enter"), "absent", |f| {
@@ -241,7 +242,7 @@ fn a_field_that_this_kernel_has_not_is_refused_by_the_loader() {
         .program(program.unwrap())
         .to_elf()
         .unwrap();
-    let loaded = EbpfLoader::new().load(&elf).and_then(|mut ebpf| {
+    let loaded = load_object(&elf).and_then(|mut ebpf| {
         let loaded: &mut RawTracePoint = ebpf.program_mut("absent").unwrap().try_into()?;
         Ok(loaded.load()?)
     });
@@ -253,7 +254,7 @@ fn a_field_that_this_kernel_has_not_is_refused_by_the_loader() {
 fn has_types() -> bool {
     let has = std::path::Path::new("/sys/kernel/btf/vmlinux").exists();
     if !has {
-        say("LACKING: this kernel has no BTF of its own");
+        skip("this kernel has no BTF of its own");
     }
     has
 }

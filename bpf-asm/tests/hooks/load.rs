@@ -1,28 +1,13 @@
 //! Loads programs of any hook, and finds out whether the kernel has the hook.
 
-use std::os::unix::fs::MetadataExt;
-
+use aya::Ebpf;
 use aya::programs::{Program as Loaded, ProgramError};
-use aya::{Btf, Ebpf};
 use bpf_asm::insn::Insn;
 use bpf_asm::object::Object;
 use bpf_asm::program::{Program, ProgramKind};
 use bpf_asm::target::{Answer, Target};
 
-/// Whether tests can load programs.
-pub(crate) fn is_root() -> bool {
-    let owner = std::fs::metadata("/proc/self").unwrap().uid();
-    if owner != 0 {
-        say("SKIPPED: loading programs needs root");
-    }
-    owner == 0
-}
-
-/// Prints a line on standard error, which the test harness doesn't capture.
-pub(crate) fn say(line: &str) {
-    let line = format!("{line}\n");
-    let _ = std::io::Write::write_all(&mut std::io::stderr(), line.as_bytes());
-}
+use crate::loader::{BTF, load_unrelocated};
 
 /// Loads a program as a loader does that relies on the section's name.
 pub(crate) fn load(program: &Program) -> Result<Ebpf, String> {
@@ -30,12 +15,9 @@ pub(crate) fn load(program: &Program) -> Result<Ebpf, String> {
         .program(program.clone())
         .to_elf()
         .unwrap();
-    let mut ebpf = aya::EbpfLoader::new()
-        .btf(None)
-        .load(&elf)
-        .map_err(|error| chain(&error))?;
+    let mut ebpf = load_unrelocated(&elf).map_err(|error| chain(&error))?;
     let loaded = ebpf.program_mut(&program.main.name).unwrap();
-    match load_for(loaded, program.attach.as_deref().unwrap_or_default()) {
+    match load_by_type(loaded, program.attach.as_deref().unwrap_or_default()) {
         Ok(()) => Ok(ebpf),
         Err(ProgramError::LoadError {
             io_error,
@@ -45,15 +27,7 @@ pub(crate) fn load(program: &Program) -> Result<Ebpf, String> {
     }
 }
 
-fn load_for(program: &mut Loaded, attach: &str) -> Result<(), ProgramError> {
-    // Parsing the BTF takes a second, so each thread does it only once.
-    thread_local! {
-        static BTF: Btf = Btf::from_sys_fs().unwrap();
-    }
-    BTF.with(|btf| load_by_type(program, attach, btf))
-}
-
-fn load_by_type(program: &mut Loaded, attach: &str, btf: &Btf) -> Result<(), ProgramError> {
+fn load_by_type(program: &mut Loaded, attach: &str) -> Result<(), ProgramError> {
     match program {
         Loaded::Xdp(p) => p.load(),
         Loaded::SchedClassifier(p) => p.load(),
@@ -62,11 +36,11 @@ fn load_by_type(program: &mut Loaded, attach: &str, btf: &Btf) -> Result<(), Pro
         Loaded::UProbe(p) => p.load(),
         Loaded::TracePoint(p) => p.load(),
         Loaded::RawTracePoint(p) => p.load(),
-        Loaded::BtfTracePoint(p) => p.load(attach, btf),
-        Loaded::FEntry(p) => p.load(attach, btf),
-        Loaded::FExit(p) => p.load(attach, btf),
-        Loaded::Lsm(p) => p.load(attach, btf),
-        Loaded::Iter(p) => p.load(attach, btf),
+        Loaded::BtfTracePoint(p) => p.load(attach, &BTF),
+        Loaded::FEntry(p) => p.load(attach, &BTF),
+        Loaded::FExit(p) => p.load(attach, &BTF),
+        Loaded::Lsm(p) => p.load(attach, &BTF),
+        Loaded::Iter(p) => p.load(attach, &BTF),
         Loaded::PerfEvent(p) => p.load(),
         Loaded::CgroupSkb(p) => p.load(),
         Loaded::CgroupSock(p) => p.load(),

@@ -5,7 +5,7 @@ use bpf_asm::insn::{Imm64, Insn, Reg};
 use bpf_asm::interpreter::{Fault, FaultKind, LoadError, Machine, Value, XdpInput};
 use bpf_asm::program::{MapDef, MapType, ProgramKind, Relocation, Target};
 
-use crate::support::{array, fault, function, map, program, ring, run, tc, xdp};
+use crate::interpreter::support::{array, fault, function, map, program, ring, run, tc, xdp};
 
 const R0: Reg = Reg::R0;
 const R1: Reg = Reg::R1;

@@ -10,7 +10,7 @@ use bpf_asm::interpreter::{
 };
 use bpf_asm::program::{MapType, ProgramKind};
 
-use crate::support::{map, program, tc, xdp};
+use crate::interpreter::support::{map, program, tc, xdp};
 
 const R0: Reg = Reg::R0;
 const R1: Reg = Reg::R1;

@@ -4,7 +4,7 @@ use bpf_asm::insn::Reg;
 use bpf_asm::interpreter::{Errno, Machine, MapError, XdpInput};
 use bpf_asm::program::{MapType, ProgramKind};
 
-use crate::support::{array, map, program, ring};
+use crate::interpreter::support::{array, map, program, ring};
 
 fn errno<T: std::fmt::Debug>(result: Result<T, MapError>) -> Errno {
     match result {

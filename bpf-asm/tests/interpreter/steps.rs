@@ -5,7 +5,7 @@ use bpf_asm::insn::Reg;
 use bpf_asm::interpreter::{Access, Machine, ProgramId, Progress, Run, Value, XdpInput};
 use bpf_asm::program::ProgramKind;
 
-use crate::support::{array, program};
+use crate::interpreter::support::{array, program};
 
 /// A machine, and a program that adds 1 to the second word of the array, with an atomic operation
 /// or with a load and a store.
@@ -160,7 +160,7 @@ fn a_register_calls_a_helper_by_number_and_a_function_by_address() {
     let mut by_address = program(ProgramKind::Xdp, &[], |a: &mut Assembler| {
         a.load_function(Reg::R6, "nine").callx(Reg::R6).exit();
     });
-    by_address.subprograms = vec![crate::support::function("nine", |a| {
+    by_address.subprograms = vec![crate::interpreter::support::function("nine", |a| {
         a.mov64_imm(Reg::R0, 9).exit();
     })];
     let id = machine.load(&by_address).unwrap();

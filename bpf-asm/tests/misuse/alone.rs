@@ -6,7 +6,7 @@ use bpf_asm::builder::{
 };
 use bpf_asm::field;
 
-use crate::{Row, finding, none, row, unused};
+use crate::misuse::{Row, finding, none, row, unused};
 
 const TABLE: Hash<u32, u64> = Hash::new("table", 4);
 const RING: RingBuf = RingBuf::new("ring", 4096);

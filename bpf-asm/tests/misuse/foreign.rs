@@ -7,7 +7,7 @@ use bpf_asm::builder::{
 };
 use bpf_asm::fields;
 
-use crate::{Row, finding, none, row, unused};
+use crate::misuse::{Row, finding, none, row, unused};
 
 const TABLE: Hash<u32, u64> = Hash::new("table", 4);
 const WORDS: Array<u64> = Array::new("words", 4);

@@ -276,13 +276,15 @@ pub(crate) fn take_out(program: &Program, every: usize) -> Taken {
     let mut taken = Taken::default();
     let checks = checks(program.kind, &program.main);
     let picked: Vec<Check> = checks.iter().copied().step_by(every).collect();
+    // Each new loader parses the kernel's BTF.
+    let mut loader = aya::EbpfLoader::new();
     for (part, some) in picked.chunks(AT_ONCE).enumerate() {
         let name = |number: usize| format!("without_{}", part * AT_ONCE + number);
         let mut object = Object::new("GPL");
         for (number, check) in some.iter().enumerate() {
             object = object.program(without(program, *check, name(number)));
         }
-        let mut ebpf = aya::Ebpf::load(&object.to_elf().unwrap()).unwrap();
+        let mut ebpf = loader.load(&object.to_elf().unwrap()).unwrap();
         for (number, check) in some.iter().enumerate() {
             let (count, what) = match check.known {
                 Known::End => (&mut taken.ends, "invalid access to packet"),

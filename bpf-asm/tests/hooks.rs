@@ -2,7 +2,7 @@
 //! running kernel accepts them if it has the hook.
 
 mod fields;
-mod load;
+pub(crate) mod load;
 mod maps;
 mod programs;
 mod refused;
@@ -11,8 +11,9 @@ use std::collections::BTreeSet;
 
 use bpf_asm::hook::HOOKS;
 use bpf_asm::program::{MapType, ProgramKind};
+use electrode_testkit::{require_root, skip};
 
-use load::{is_root, load, probed, say};
+use load::{load, probed};
 
 #[test]
 fn there_is_a_program_for_every_hook() {
@@ -29,7 +30,7 @@ fn there_is_a_program_for_every_hook() {
 
 #[test]
 fn the_kernel_takes_a_program_for_each_hook_and_map_that_it_has() {
-    if !is_root() {
+    if !require_root() {
         return;
     }
     // aya 0.14 doesn't know the section of netfilter programs.
@@ -46,16 +47,16 @@ fn the_kernel_takes_a_program_for_each_hook_and_map_that_it_has() {
         let lacking = lacking.filter(|map_type| target.has_map(*map_type) == Some(false));
         let lacking: Vec<&str> = lacking.map(MapType::name).collect();
         match target.has_hook(program.kind) {
-            None => say(&format!("NOT ASKED: aya has no `{section}`")),
-            Some(false) => say(&format!("LACKING: this kernel takes no `{section}`")),
+            None => skip(&format!("aya has no `{section}`")),
+            Some(false) => skip(&format!("this kernel takes no `{section}`")),
             Some(true) if !lacking.is_empty() => {
-                say(&format!(
-                    "LACKING: this kernel has no maps of type {}",
+                skip(&format!(
+                    "this kernel has no maps of type {}",
                     lacking.join(", ")
                 ));
             }
             Some(true) => match target.lower(&program) {
-                Err(error) => say(&format!("LACKING: `{section}`, {error}")),
+                Err(error) => skip(&format!("this kernel can't run `{section}`: {error}")),
                 Ok(program) => {
                     if let Err(why) = load(&program) {
                         let listing = bpf_asm::disasm::listing(&program.main).to_string();

@@ -5,8 +5,6 @@
 //! without it, this part prints a notice.
 
 mod case;
-#[path = "../machine/skip.rs"]
-mod skip;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,19 +15,22 @@ use bpf_asm::interpreter::{Input, Machine, SkbInput};
 use bpf_asm::program::ProgramKind;
 use bpf_asm::target::Feature;
 use case::{Case, Run};
-use skip::{is_root, skipped};
+use electrode_testkit::{require_root, skip};
 
 const FILES: &[(&str, &str)] = &[
-    ("alu32.cases", include_str!("alu32.cases")),
-    ("alu64.cases", include_str!("alu64.cases")),
-    ("atomic.cases", include_str!("atomic.cases")),
-    ("byteorder.cases", include_str!("byteorder.cases")),
-    ("control.cases", include_str!("control.cases")),
-    ("jump32.cases", include_str!("jump32.cases")),
-    ("jump64.cases", include_str!("jump64.cases")),
-    ("memory.cases", include_str!("memory.cases")),
-    ("packet.cases", include_str!("packet.cases")),
-    ("refused.cases", include_str!("refused.cases")),
+    ("alu32.cases", include_str!("conformance/alu32.cases")),
+    ("alu64.cases", include_str!("conformance/alu64.cases")),
+    ("atomic.cases", include_str!("conformance/atomic.cases")),
+    (
+        "byteorder.cases",
+        include_str!("conformance/byteorder.cases"),
+    ),
+    ("control.cases", include_str!("conformance/control.cases")),
+    ("jump32.cases", include_str!("conformance/jump32.cases")),
+    ("jump64.cases", include_str!("conformance/jump64.cases")),
+    ("memory.cases", include_str!("conformance/memory.cases")),
+    ("packet.cases", include_str!("conformance/packet.cases")),
+    ("refused.cases", include_str!("conformance/refused.cases")),
 ];
 
 fn cases() -> Vec<Case> {
@@ -176,7 +177,7 @@ fn every_operation_has_a_case() {
 
 #[test]
 fn the_kernel_agrees_with_every_case() {
-    if !is_root() {
+    if !require_root() {
         return;
     }
     let target = Kernel.target().unwrap();
@@ -195,9 +196,12 @@ fn the_kernel_agrees_with_every_case() {
             last = Some((run.text.clone(), length, loaded));
         }
         match (&last, &case.kernel_refuses) {
-            (Some((.., Ok(loaded))), None) => loaded
-                .run(&mut run.memory.clone())
-                .map_err(|error| error.to_string()),
+            (Some((.., Ok(loaded))), None) => match loaded.run(&mut run.memory.clone()) {
+                Err(error) if case.kernel_may_cancel && error.to_string().contains("cancelled") => {
+                    Ok(run.result)
+                }
+                result => result.map_err(|error| error.to_string()),
+            },
             (Some((.., Ok(_))), Some(why)) => Err(format!("the kernel was to refuse it: {why}")),
             (Some((.., Err(EngineError::Refused { .. }))), Some(_)) => Ok(run.result),
             (Some((.., Err(error))), _) => {
@@ -212,8 +216,8 @@ fn the_kernel_agrees_with_every_case() {
         }
     });
     if !lacking.is_empty() {
-        skipped(&format!(
-            "the cases that need {lacking:?}, which this kernel lacks"
+        skip(&format!(
+            "this kernel lacks {lacking:?}, which some cases need"
         ));
     }
 }

@@ -9,20 +9,19 @@
 mod case;
 mod errors;
 mod native;
-#[path = "../machine/skip.rs"]
-mod skip;
 mod statement;
 mod writer;
 
 use std::time::{Duration, Instant};
 
-use aya::EbpfLoader;
 use bpf_asm::builder::{Array, Hash};
 use bpf_asm::object::Object;
+use electrode_testkit::require_root;
 use zerocopy::byteorder::{LE, U64};
 
 use case::{Case, Has};
-use skip::is_root;
+
+use crate::loader::load_unrelocated;
 
 const MOST_VARIABLES: usize = 14;
 const SLOTS: usize = 3;
@@ -73,7 +72,7 @@ fn batches() -> impl Iterator<Item = Vec<u64>> {
     let (from, to) = match variable("BUILDER_SEED") {
         Some(seed) => (seed, seed + 1),
         None if seconds.is_some() => (0, u64::MAX),
-        None => (0, SEEDS),
+        None => (0, electrode_testkit::cases(SEEDS)),
     };
     let size = if seconds.is_some() {
         TIMED_BATCH
@@ -90,7 +89,7 @@ fn batches() -> impl Iterator<Item = Vec<u64>> {
 
 #[test]
 fn random_programs_load_and_agree_with_rust() {
-    if !is_root() {
+    if !require_root() {
         return;
     }
     let has = Has::of_the_kernel();
@@ -101,7 +100,7 @@ fn random_programs_load_and_agree_with_rust() {
         let object = cases.iter().fold(Object::new("GPL"), |object, case| {
             object.program(case.program())
         });
-        let loader = EbpfLoader::new().btf(None).load(&object.to_elf().unwrap());
+        let loader = load_unrelocated(&object.to_elf().unwrap());
         let mut ebpf = loader.unwrap();
         for case in &mut cases {
             case.check(&mut ebpf);

@@ -3,28 +3,15 @@
 //!
 //! This needs root, and prints a notice without it.
 
-#![allow(clippy::duplicate_mod)] // each example brings its headers
-
-#[path = "../../examples/echo.rs"]
-mod echo;
-#[path = "../../examples/load_balancer.rs"]
-mod load_balancer;
-#[path = "../../examples/lpm_firewall.rs"]
-mod lpm_firewall;
-#[path = "../../examples/packet_counter.rs"]
-mod packet_counter;
-#[path = "../../examples/syn_flood.rs"]
-mod syn_flood;
-
 mod checks;
-#[path = "../machine/skip.rs"]
-mod skip;
 
-use skip::is_root;
+use electrode_testkit::require_root;
+
+use crate::programs::{echo, load_balancer, lpm_firewall, packet_counter, syn_flood};
 
 #[test]
 fn an_example_without_any_of_its_checks_is_refused() {
-    if !is_root() {
+    if !require_root() {
         return;
     }
     let programs = [

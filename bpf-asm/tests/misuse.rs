@@ -19,7 +19,7 @@ struct Row {
 /// A row with its name, and the line where its code begins.
 macro_rules! row {
     ($name:literal) => {
-        crate::Row {
+        crate::misuse::Row {
             name: $name,
             file: file!(),
             line: line!(),
