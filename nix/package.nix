@@ -22,6 +22,8 @@ rustPlatform.buildRustPackage {
     ];
   };
   cargoLock.lockFile = ../Cargo.lock;
+  buildType = "dist";
+  buildFeatures = [ "post-quantum" ];
   cargoBuildFlags = [
     "--package"
     "electrode-cli"

@@ -1,5 +1,5 @@
 //! Prints the costs of the examples and of clang's programs with the same logic: `cargo run
-//! --release -p bpf-asm --example against_clang`. It needs clang, and root to load programs.
+//! --profile dist -p bpf-asm --example against_clang`. It needs clang, and root to load programs.
 
 #![allow(clippy::duplicate_mod)] // each example brings its headers
 

@@ -1,4 +1,4 @@
-//! Measures the speed of the interpreter: `cargo run --release -p bpf-asm --example
+//! Measures the speed of the interpreter: `cargo run --profile dist -p bpf-asm --example
 //! interpreter_speed`.
 //!
 //! It uses the process's CPU time, so that a busy machine gives the same result.

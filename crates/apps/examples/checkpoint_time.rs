@@ -2,7 +2,7 @@
 //! put one together from its pieces (docs/operating/maintenance.md, "State size"). A group of one
 //! fills the key-value store by requests to the core.
 //!
-//! `cargo run --release -p electrode-apps --example checkpoint_time -- 100` for 100 MB in values of
+//! `cargo run --profile dist -p electrode-apps --example checkpoint_time -- 100` for 100 MB in values of
 //! 1 KiB.
 
 use std::sync::Arc;

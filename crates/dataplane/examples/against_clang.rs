@@ -1,5 +1,5 @@
 //! Compares the cost of Electrode's programs with clang's for the same logic
-//! (`crates/fastpath/tests/clang`): `cargo run --release -p electrode-dataplane --example
+//! (`crates/fastpath/tests/clang`): `cargo run --profile dist -p electrode-dataplane --example
 //! against_clang`. Needs clang, and root to load programs.
 //!
 //! Times are medians of alternating series, from BPF_PROG_TEST_RUN. A run that changes the packet

@@ -1,4 +1,4 @@
-//! Measures how long it takes to build and assemble all programs: `cargo run --release -p
+//! Measures how long it takes to build and assemble all programs: `cargo run --profile dist -p
 //! electrode-fastpath --example build_time`. The aim is below 10 ms for the object with all of
 //! them. With a path as argument, the object is written there.
 
