@@ -8,15 +8,14 @@
   postInstall = "";
   buildPhase = ''
     runHook preBuild
-    cargo test --profile ci --offline --no-run -p bpf-asm --test builder_random --test engines_random --test hooks --test examples
+    cargo test --profile ci --offline --no-run -p bpf-asm --test bpf_asm
     cargo test --profile ci --offline --no-run -p electrode-dataplane --test kernel
     cargo test --profile ci --offline --no-run -p electrode-replica --test group
   '';
   installPhase = ''
     runHook preInstall
     mkdir -p $out/bin
-    for pair in builder_random:random-builder-tests engines_random:random-instructions-tests \
-      hooks:hooks-tests examples:examples-tests \
+    for pair in bpf_asm:bpf-asm-tests \
       kernel:dataplane-kernel-tests group:replica-group-tests; do
       built=$(find target -type f -executable -path "*/deps/''${pair%%:*}-*" | head -n 1)
       install -D "$built" "$out/bin/''${pair##*:}"

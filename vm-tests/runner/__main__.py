@@ -7,7 +7,6 @@ The plan is a JSON file:
   scripts      where the scenarios are
   slowness     how much slower than real machines the virtual ones are
   accelerator  tcg or kvm
-  budget       seconds after which no more scenario begins; those left out are named. None: no end
 """
 
 import json
@@ -65,8 +64,6 @@ def main() -> int:
     with open(sys.argv[1], encoding="utf-8") as file:
         plan = json.load(file)
     began = time.monotonic()
-    budget = plan["budget"]
-    end = None if budget is None else began + budget
     jobs = []
     for kernel in plan["kernels"]:
         qemu = find(kernel["architecture"])
@@ -89,7 +86,7 @@ def main() -> int:
                 cards=available(qemu, cards),
                 progress=Progress("--verbose" in sys.argv[2:], kernel["name"], began),
             )
-            run = partial(run_scenarios, common, kernel["name"], list(names), scenarios, plan["scripts"], end)
+            run = partial(run_scenarios, common, kernel["name"], list(names), scenarios, plan["scripts"])
             jobs.append(Job(processors=min(len(names), PROCESSORS), run=run))
     # Jobs with a single machine come first. They can share the processors, and every kernel has to
     # pass them.
@@ -100,9 +97,7 @@ def main() -> int:
     return 1 if failures else 0
 
 
-def run_scenarios(
-    common: Plan, kernel: str, names: list[str], scenarios: list[str], scripts: str, end: float | None
-) -> list[str]:
+def run_scenarios(common: Plan, kernel: str, names: list[str], scenarios: list[str], scripts: str) -> list[str]:
     """Runs scenarios with the same machines one after the other, without a boot in between; those that failed."""
     shutil.rmtree(common.folder, ignore_errors=True)
     try:
@@ -115,9 +110,6 @@ def run_scenarios(
         for number, name in enumerate(scenarios):
             label = f"{name} on {kernel}"
             started, used = time.monotonic(), machines.cpu_seconds()
-            if end is not None and started > end:
-                common.progress.line(f"SKIPPED {label}: no time left for it on this machine")
-                continue
             try:
                 if number > 0:
                     machines.reset()

@@ -210,7 +210,7 @@ def available(qemu: str, cards: tuple[str, ...]) -> tuple[str, ...]:
     listed = subprocess.run([qemu, "-device", "help"], capture_output=True, text=True).stdout
     missing = {card for card in cards if f'name "{card}"' not in listed}
     for card in sorted(missing):
-        print(f"SKIPPED the network card {card}: this QEMU has none", file=sys.stderr, flush=True)
+        print(f"SKIPPED: the network card {card}: this QEMU has none", file=sys.stderr, flush=True)
     return tuple(card for card in cards if card not in missing)
 
 

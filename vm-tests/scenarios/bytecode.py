@@ -21,20 +21,20 @@ def run(program, tests):
 
 with subtest("random instructions end in the same state on every engine"):
     tests = [
-        "the_kernel_ends_random_programs_in_the_state_of_the_interpreter",
-        "all_engines_end_plain_random_programs_in_the_same_state",
+        "engines_random::the_kernel_ends_random_programs_in_the_state_of_the_interpreter",
+        "engines_random::all_engines_end_plain_random_programs_in_the_same_state",
     ]
-    said = run("RAW_SECONDS=2 random-instructions-tests", tests)
+    said = run("RAW_SECONDS=2 bpf-asm-tests", tests)
     lacking = "this kernel lacks: atomics" in said
     assert lacking == old, said
     machine.log(said)
 
 with subtest("random programs of the builder load, and mean the same on every engine"):
-    said = run("BUILDER_SECONDS=3 random-builder-tests", ["random_programs_load_and_agree_with_rust"])
+    said = run("BUILDER_SECONDS=3 bpf-asm-tests", ["builder_random::random_programs_load_and_agree_with_rust"])
     machine.log(said)
 
 with subtest("the errors of maps are negative"):
-    run("random-builder-tests", ["errors::an_error_of_a_map_is_negative_in_all_64_bits"])
+    run("bpf-asm-tests", ["builder_random::errors::an_error_of_a_map_is_negative_in_all_64_bits"])
 
 if old:
     with subtest("the fast path is refused by name"):

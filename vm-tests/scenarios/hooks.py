@@ -13,14 +13,14 @@ def run(program, tests):
     assert "test result: ok" in said and " 0 passed" not in said, said
     # The guest has no bpftool. What needs it runs in other tests.
     skipped = [line for line in said.splitlines() if "SKIPPED" in line and "bpftool" not in line]
-    assert not skipped, said
-    return [line for line in said.splitlines() if line.startswith("LACKING")]
+    assert all(": this kernel " in line or ": aya has no " in line for line in skipped), said
+    return skipped
 
 
 with subtest("the kernel takes a program for each hook that it has"):
-    machine.log("\n".join(run("hooks-tests", "")))
+    machine.log("\n".join(run("bpf-asm-tests", "hooks::")))
 
 with subtest("the examples see what happens"):
-    lacking = run("DISK=/var/lib examples-tests", "attached::")
-    lacking = [line for line in lacking if not line.startswith("LACKING before Linux 5.11")]
+    lacking = run("DISK=/var/lib bpf-asm-tests", "examples::attached::")
+    lacking = [line for line in lacking if "older than 5.11" not in line]
     assert not lacking, lacking

@@ -1,7 +1,7 @@
 //! Runs cargo and the parts of a task, each with its name and its duration.
 
 use std::env;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
 use std::time::Instant;
@@ -18,6 +18,14 @@ pub(crate) fn root() -> PathBuf {
 pub(crate) fn cargo() -> Command {
     let mut command = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     command.current_dir(root());
+    // `cargo run` sets these for xtask. Build scripts that watch them would run again whenever
+    // cargo is called by hand in between.
+    for (name, _) in env::vars_os() {
+        let own = |start| name.to_string_lossy().starts_with(start);
+        if own("CARGO_PKG_") || own("CARGO_MANIFEST_") {
+            command.env_remove(name);
+        }
+    }
     command
 }
 
@@ -66,24 +74,20 @@ impl Part {
     }
 
     /// Runs the work and prints its duration.
-    pub(crate) fn run(self, work: impl FnOnce() -> Result<()>) -> Result<()> {
-        work()?;
+    pub(crate) fn run<T>(self, work: impl FnOnce() -> Result<T>) -> Result<T> {
+        let done = work()?;
         println!("== {}: {} s", self.name, self.started.elapsed().as_secs());
-        Ok(())
+        Ok(done)
     }
 
     /// Runs cargo and prints the duration.
     pub(crate) fn cargo(self, arguments: &[&str]) -> Result<()> {
         self.run(|| run(arguments))
     }
-
-    /// Runs cargo without printing the duration.
-    pub(crate) fn last(self, arguments: &[&str]) -> Result<()> {
-        run(arguments)
-    }
 }
 
-fn run(arguments: &[&str]) -> Result<()> {
+/// Runs cargo.
+pub(crate) fn run(arguments: &[&str]) -> Result<()> {
     let described = arguments.join(" ");
     let status = cargo()
         .args(arguments)
@@ -93,6 +97,55 @@ fn run(arguments: &[&str]) -> Result<()> {
         return Err(CargoFailed(described).into());
     }
     Ok(())
+}
+
+/// An executable that cargo has built.
+#[derive(Debug)]
+pub(crate) struct Executable {
+    /// The folder of its package.
+    pub(crate) folder: PathBuf,
+    pub(crate) name: String,
+    pub(crate) is_test: bool,
+    pub(crate) is_library: bool,
+    pub(crate) path: PathBuf,
+}
+
+/// Runs cargo with the profile of the tests. Returns the executables that it has built or that were up to date.
+pub(crate) fn executables(cargo: &mut Command) -> Result<Vec<Executable>> {
+    let output = cargo
+        .args([
+            "--profile",
+            "ci",
+            "--message-format",
+            "json-render-diagnostics",
+        ])
+        .stderr(std::process::Stdio::inherit())
+        .output()
+        .context("starting cargo")?;
+    if !output.status.success() {
+        return Err(CargoFailed::new("build").into());
+    }
+    let mut found = Vec::new();
+    for line in String::from_utf8_lossy(&output.stdout).lines() {
+        let message: serde_json::Value = serde_json::from_str(line).context("cargo's messages")?;
+        let text = |value: &serde_json::Value| value.as_str().map(str::to_owned);
+        let manifest = text(&message["manifest_path"]);
+        let (name, path) = (
+            text(&message["target"]["name"]),
+            text(&message["executable"]),
+        );
+        if let (Some(manifest), Some(name), Some(path)) = (manifest, name, path) {
+            let folder = Path::new(&manifest).parent().map(PathBuf::from);
+            found.push(Executable {
+                folder: folder.unwrap_or_default(),
+                name,
+                is_test: message["profile"]["test"] == true,
+                is_library: message["target"]["kind"][0] == "lib",
+                path: path.into(),
+            });
+        }
+    }
+    Ok(found)
 }
 
 /// A cargo command that failed. It has already printed the reason, so nothing else needs to be

@@ -12,7 +12,7 @@ use std::process::Command;
 use anyhow::{Context, Result, bail};
 use argh::FromArgs;
 
-use crate::cargo::{cargo, root, target};
+use crate::cargo::{root, target};
 use crate::tools;
 
 /// The files in the package: the path, the source in the repository, and the mode. The binary, its
@@ -63,6 +63,14 @@ const FILES: &[(&str, &str, u32)] = &[
     ("usr/share/doc/electrode/copyright", "LICENSE-MIT", 0o644),
 ];
 
+/// How cargo builds the binary of a package.
+pub(crate) const BUILD: &[&str] = &[
+    "build",
+    "--profile=dist",
+    "--features=post-quantum",
+    "--package=electrode-cli",
+];
+
 /// The version of the workspace, which all packages share.
 pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
 
@@ -90,14 +98,8 @@ pub(crate) fn run(arguments: &Deb) -> Result<()> {
     if !tools::present("dpkg-deb") {
         bail!("dpkg-deb is missing: apt-get install dpkg");
     }
-    let status = cargo()
-        .args(["build", "--release", "--package", "electrode-cli"])
-        .status()
-        .context("starting cargo")?;
-    if !status.success() {
-        bail!("cargo build --release failed");
-    }
-    let binary = target()?.join("release/electrode");
+    crate::cargo::run(BUILD)?;
+    let binary = target()?.join("dist/electrode");
     let folder = target()?.join("debian");
     let package = package(&binary, &folder, VERSION)?;
     println!("{}", package.display());
@@ -256,11 +258,7 @@ mod tests {
     fn the_package_of_this_build_has_manual_pages_and_completions() {
         let binary = target().unwrap().join("ci/electrode");
         if !binary.is_file() || !tools::present("dpkg-deb") {
-            let skipped = format!(
-                "SKIPPED: packaging needs dpkg-deb and {}\n",
-                binary.display()
-            );
-            let _ = std::io::Write::write_all(&mut std::io::stderr(), skipped.as_bytes());
+            electrode_testkit::skip(&format!("needs dpkg-deb and {}", binary.display()));
             return;
         }
         let folder = tempfile::tempdir().unwrap();

@@ -80,5 +80,5 @@ edges! {
         "electrode-fastpath", "electrode-load", "electrode-local", "electrode-parts", "electrode-replica", "electrode-resp", "electrode-vr",
         "electrode-wire"
     ] never &["tokio"];
-    "xtask" may [] never &[];
+    "xtask" may ["electrode-testkit"] never &[];
 }

@@ -1,18 +1,21 @@
-//! The repository's tasks: `cargo xtask test` runs everything, `verify` only the checks without
-//! tests, and `fix` repairs what can be repaired automatically.
+//! The repository's tasks. `cargo xtask test` runs the tests, `gate` what CI adds to them, `verify`
+//! only the checks without tests, and `fix` repairs what can be repaired automatically.
 
 #![forbid(unsafe_code)]
 
+mod api;
 mod cargo;
 mod chaos;
+mod checks;
 mod deb;
 mod edges;
 mod nix;
 mod packages;
+mod python;
 mod redis;
 mod reproduce;
-mod runner;
 mod sim;
+mod test;
 mod tidy;
 mod tools;
 mod vm;
@@ -34,7 +37,9 @@ struct Xtask {
 #[derive(FromArgs, Debug)]
 #[argh(subcommand)]
 enum Task {
-    Test(Test),
+    Test(test::Test),
+    Gate(test::Gate),
+    Api(api::Api),
     Verify(Verify),
     Fix(Fix),
     Tidy(Tidy),
@@ -49,12 +54,7 @@ enum Task {
     Figures(Figures),
 }
 
-/// install what is missing, verify, build and run every test
-#[derive(FromArgs, Debug)]
-#[argh(subcommand, name = "test")]
-struct Test {}
-
-/// check format, edges, words, lints, documentation and packages; writes nothing
+/// check format, edges, words, packages, lints, documentation and the public API; writes nothing
 #[derive(FromArgs, Debug)]
 #[argh(subcommand, name = "verify")]
 struct Verify {}
@@ -101,15 +101,12 @@ fn main() -> ExitCode {
         Some("figures") => return exit(chaos::figures(&arguments)),
         _ => {}
     }
-    // A test program parses its own arguments too.
-    let mut arguments = std::env::args_os().skip(1);
-    if arguments.next().is_some_and(|first| first == runner::TASK) {
-        return exit(runner::run(arguments));
-    }
     let Xtask { task } = argh::from_env();
     exit(match task {
-        Task::Test(_) => test(),
-        Task::Verify(_) => verify(),
+        Task::Test(arguments) => test::test(&arguments),
+        Task::Gate(_) => test::gate(),
+        Task::Api(arguments) => api::update(&arguments),
+        Task::Verify(_) => checks::verify(),
         Task::Fix(_) => fix(),
         Task::Tidy(_) => tidy::check(),
         Task::Vm(arguments) => vm::run(&arguments),
@@ -139,37 +136,14 @@ fn exit(done: Result<()>) -> ExitCode {
 /// Features that are off by default: commands with dependencies that their libraries don't need.
 const FEATURES: &[&str] = &["--features", "bpf-asm/cli"];
 
-fn verify() -> Result<()> {
-    Part::new("format").cargo(&["fmt", "--all", "--check"])?;
-    Part::new("tidy").run(tidy::check)?;
-    let clippy = ["clippy", "--workspace", "--all-targets", "--profile", "ci"];
-    Part::new("lints").cargo(&[&clippy[..], FEATURES, &["--", "-D", "warnings"]].concat())?;
-    // This finds links that lead nowhere.
-    let doc = ["doc", "--workspace", "--no-deps", "--profile", "ci"];
-    let strict = ["--config", "build.rustdocflags=['-D', 'warnings']"];
-    Part::new("documentation").cargo(&[&doc[..], FEATURES, &strict].concat())?;
-    packages::pack()
-}
-
-fn test() -> Result<()> {
-    Part::new("tools").run(tools::provide)?;
-    verify()?;
-    // All steps select the same packages, because another selection has other features and would be
-    // built again.
-    let test = ["test", "--profile", "ci", "--no-fail-fast", "--workspace"];
-    let test = [&test[..], FEATURES].concat();
-    Part::new("build").cargo(&[&test[..], &["--no-run"]].concat())?;
-    Part::new("tests in the documentation").cargo(&[&test[..], &["--doc"]].concat())?;
-    // The simulator has to notice each rule that is removed. It is built once more for this.
-    sim::run(&["--mutations".into()])?;
-    Part::new("nix").run(nix::run)?;
-    Part::new("virtual machines").run(vm::run_all)?;
-    // This comes last, so that cargo's own summary ends the output. The summary also has the
-    // duration.
-    let runner = runner::configuration()?;
-    let tests = [&test[..], &["--tests", "--config", &runner]].concat();
-    Part::new("tests").last(&tests)
-}
+/// The targets that tests need. The other examples are compiled into tests, and linted.
+const TEST_TARGETS: &[&str] = &[
+    "--tests",
+    "--bins",
+    "--example=client",
+    "--example=counter",
+    "--example=election",
+];
 
 fn fix() -> Result<()> {
     let clippy = ["clippy", "--workspace", "--all-targets", "--fix"];

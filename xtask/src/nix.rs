@@ -28,7 +28,7 @@ pub(crate) struct Nix {}
 /// Runs all checks whose tools are installed, and names the others.
 pub(crate) fn run() -> Result<()> {
     if !tools::provided("nix-instantiate", "nix-bin") {
-        println!("SKIPPED: checks of the Nix files: no nix-instantiate here (package nix-bin)");
+        println!("SKIPPED: the Nix files: no nix-instantiate here (package nix-bin)");
         return Ok(());
     }
     let binary = target()?.join("ci/electrode");

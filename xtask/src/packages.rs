@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use anyhow::Result;
 use serde_json::Value;
 
-use crate::cargo::Part;
+use crate::cargo::run;
 use crate::tidy::metadata;
 
 /// The package that other people's programs depend on.
@@ -77,7 +77,7 @@ pub(crate) fn pack() -> Result<()> {
             arguments.extend(["--package", name]);
         }
     }
-    Part::new("packages").cargo(&arguments)
+    run(&arguments)
 }
 
 /// The library, and the workspace's packages that it depends on, directly or not.

@@ -1,12 +1,10 @@
 //! `cargo xtask redis` runs the public tests of Redis against a group, and prints the table of
 //! `docs/redis.md`. They are those of Valkey, which have a free licence; `git` fetches them.
 
-use std::fs::{self, File};
-use std::net::TcpListener;
+use std::fs;
+use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::thread;
-use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use argh::FromArgs;
@@ -15,6 +13,9 @@ use crate::cargo::{cargo, target};
 
 const SOURCE: &str = "https://github.com/valkey-io/valkey";
 const VERSION: &str = "7.2.7";
+
+/// The tests that may fail, indented, each group under its reason.
+const KNOWN_FAILURES: &str = include_str!("redis/known-failures.txt");
 
 /// Each line of the table, and its files among the tests.
 const FAMILIES: &[(&str, &[&str])] = &[
@@ -63,27 +64,38 @@ pub(crate) struct Redis {
 }
 
 pub(crate) fn run(arguments: &Redis) -> Result<()> {
+    let is_known = |wanted: &&String| FAMILIES.iter().any(|(name, _)| name == wanted);
+    if let Some(wanted) = arguments.families.iter().find(|it| !is_known(it)) {
+        let names: Vec<_> = FAMILIES.iter().map(|(name, _)| *name).collect();
+        bail!("no line {wanted:?}; there are {}", names.join(", "));
+    }
     let tests = tests()?;
     let built = ["build", "--quiet", "--profile", "ci"];
     let built = cargo()
         .args(built)
-        .args(["--package", "electrode-cli"])
+        .args(["--workspace", "--bin", "electrode"])
+        .args(crate::FEATURES)
         .status();
     if !built.context("starting cargo build")?.success() {
         bail!("the build failed");
     }
-    let group = Group::start()?;
+    let group = Dev::start()?;
+    let mut new = Vec::new();
     println!("| tests | passed | of |\n| --- | --- | --- |");
     for (name, files) in FAMILIES {
         if arguments.families.is_empty() || arguments.families.iter().any(|it| it == name) {
             let (mut passed, mut failed) = (0, 0);
             for file in *files {
                 let found = play(&tests, file, group.port)?;
-                found.1.iter().for_each(|test| eprintln!("  {test}"));
+                new.extend(unexpected(&found.1, KNOWN_FAILURES).into_iter().cloned());
                 (passed, failed) = (passed + found.0, failed + found.1.len());
             }
             println!("| {name} | {passed} | {} |", passed + failed);
         }
+    }
+    if !new.is_empty() {
+        let new = new.join("\n  ");
+        bail!("these fail, and xtask/src/redis/known-failures.txt gives no reason:\n  {new}");
     }
     Ok(())
 }
@@ -147,62 +159,57 @@ fn play(tests: &Path, file: &str, port: u16) -> Result<(usize, Vec<String>)> {
             .skip(1)
             .flat_map(|rest| rest.lines().next())
     };
-    let failed = named("[err]: ").map(str::to_owned).collect();
+    let failed = named("[err]: ").map(|line| line.split(" in tests/").next().unwrap_or(line));
+    let failed = failed.map(str::to_owned).collect();
     Ok((named("[ok]: ").count(), failed))
 }
 
-/// Three replicas on loopback. Dropping it ends them.
-struct Group {
-    replicas: Vec<Child>,
-    /// Where the first one speaks Redis's protocol.
+/// The failed tests that [`KNOWN_FAILURES`] doesn't excuse.
+fn unexpected<'f>(failed: &'f [String], known: &str) -> Vec<&'f String> {
+    let is_known = |test: &str| known.lines().any(|line| line.strip_prefix("  ") == Some(test));
+    failed.iter().filter(|test| !is_known(test)).collect()
+}
+
+/// `electrode dev` on free ports. Dropping it ends the group.
+struct Dev {
+    process: Child,
+    /// The group's Redis port.
     port: u16,
 }
 
-impl Group {
-    fn start() -> Result<Group> {
-        let folder = target()?.join("redis/group");
-        let _ = fs::remove_dir_all(&folder);
-        fs::create_dir_all(&folder)?;
-        // These ports are free now, and for datagrams most probably, too.
-        let mut ports = Vec::new();
-        for socket in [(); 4].map(|()| TcpListener::bind("127.0.0.1:0")) {
-            ports.push(socket?.local_addr()?.port());
-        }
-        let lines = ports[1..]
-            .iter()
-            .map(|port| format!("replica 127.0.0.1:{port}\n"));
-        fs::write(folder.join("config.txt"), lines.collect::<String>())?;
-        let mut group = Group {
-            replicas: Vec::new(),
-            port: ports[0],
-        };
-        for index in 0..3 {
-            let mut command = Command::new(target()?.join("ci/electrode"));
-            command
-                .current_dir(&folder)
-                .args(["replica", "--accelerate", "none"])
-                .args(["--index", &index.to_string()])
-                .stdin(Stdio::null())
-                .stderr(File::create(folder.join(format!("{index}.log")))?);
-            if index == 0 {
-                command.args(["--resp", &format!("127.0.0.1:{}", group.port)]);
-            }
-            group
-                .replicas
-                .push(command.spawn().context("starting a replica")?);
-        }
-        // Commands wait until the group is there.
-        thread::sleep(Duration::from_secs(1));
-        Ok(group)
+impl Dev {
+    fn start() -> Result<Dev> {
+        let mut command = Command::new(target()?.join("ci/electrode"));
+        command.args(["dev", "--resp-port", "0", "--http-port", "0"]);
+        let process = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn();
+        let process = process.context("starting electrode dev")?;
+        let mut dev = Dev { process, port: 0 };
+        let output = dev.process.stdout.as_mut().context("its output")?;
+        let mut lines = BufReader::new(output).lines().map_while(Result::ok);
+        let port = lines.find_map(|line| {
+            let (_, rest) = line.strip_prefix("  Redis ")?.rsplit_once(':')?;
+            rest.parse().ok()
+        });
+        dev.port = port.context("electrode dev printed no Redis port")?;
+        Ok(dev)
     }
 }
 
-impl Drop for Group {
+impl Drop for Dev {
     fn drop(&mut self) {
-        for replica in &mut self.replicas {
-            // One that has ended already needs nothing more.
-            let _ = replica.kill();
-            let _ = replica.wait();
-        }
+        // Its replicas end with it. If it has ended already, nothing is left to do.
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_listed_failure_is_excused() {
+        let failed = ["LCS basic".to_owned(), "SET".to_owned()];
+        assert_eq!(unexpected(&failed, "No LCS.\n  LCS basic\n"), ["SET"]);
     }
 }

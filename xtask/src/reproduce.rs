@@ -57,19 +57,14 @@ fn build(folder: &Path) -> Result<PathBuf> {
         .env("RUSTFLAGS", flags)
         .env("SOURCE_DATE_EPOCH", "1")
         .env("CARGO_TARGET_DIR", tree.join("target"))
-        .args([
-            "build",
-            "--release",
-            "--locked",
-            "--package",
-            "electrode-cli",
-        ])
+        .args(crate::deb::BUILD)
+        .arg("--locked")
         .status()
         .context("starting cargo")?;
     if !status.success() {
-        return Err(CargoFailed::new("build --release").into());
+        return Err(CargoFailed::new("build").into());
     }
-    Ok(tree.join("target/release/electrode"))
+    Ok(tree.join("target/dist/electrode"))
 }
 
 /// Puts the files of a commit into a folder, in place of what is there.

@@ -31,7 +31,7 @@ pub(crate) fn check() -> Result<()> {
     let metadata = metadata()?;
     check_edges(&metadata, &mut findings);
     packages::check(&metadata, &mut findings);
-    for path in sources()? {
+    for path in files(".rs")? {
         let text = fs::read_to_string(root().join(&path)).with_context(|| path.clone())?;
         check_source(&path, &text, &mut findings);
     }
@@ -102,9 +102,9 @@ fn check_edges(metadata: &Value, findings: &mut Vec<String>) {
     }
 }
 
-/// The paths of all Rust files, relative to the repository's root, without hidden folders and build
+/// The paths of all files with this extension, relative to the repository's root, without hidden folders and build
 /// folders.
-fn sources() -> Result<Vec<String>> {
+pub(crate) fn files(extension: &str) -> Result<Vec<String>> {
     let (root, target) = (root(), target()?);
     let mut paths = Vec::new();
     let mut folders = vec![root.clone()];
@@ -121,7 +121,7 @@ fn sources() -> Result<Vec<String>> {
                 if !built && !name.starts_with('.') && path != target {
                     folders.push(path);
                 }
-            } else if name.ends_with(".rs") {
+            } else if name.ends_with(extension) {
                 let path = path.strip_prefix(&root).unwrap_or(&path);
                 paths.push(path.display().to_string());
             }

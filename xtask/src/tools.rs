@@ -1,104 +1,57 @@
 //! The tools that the tests need besides Rust. As root they are installed; otherwise the missing
 //! ones are named.
 
-use std::path::Path;
 use std::process::{Command, Stdio};
 
 use anyhow::{Result, bail};
+pub(crate) use electrode_testkit::{is_installed as present, is_root};
 
 use crate::cargo::cargo;
 
-/// A command, and the Debian package that contains it.
-struct Tool {
-    /// Its name, or the path of another file that the package has.
-    command: &'static str,
-    package: &'static str,
-    /// The consequence if it is missing; None if nothing works without it.
-    optional: Option<&'static str>,
+/// What a run needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Needed {
+    /// rustfmt and clippy.
+    ByLints,
+    /// [`TEST_TOOLS`].
+    ByTests,
+    /// Everything.
+    ByGate,
 }
 
-const TOOLS: &[Tool] = &[
-    Tool {
-        command: "ip",
-        package: "iproute2",
-        optional: None,
-    },
-    Tool {
-        command: "ethtool",
-        package: "ethtool",
-        optional: Some("one test changes an interface's queues, and will say that it didn't"),
-    },
-    Tool {
-        command: "bpftool",
-        package: "bpftool",
-        optional: Some("one test loads our objects with it, and will say that it didn't"),
-    },
-    Tool {
-        command: "clang",
-        package: "clang",
-        optional: Some(
-            "tests that compare our programs with the same ones in C will say that they didn't",
-        ),
-    },
-    Tool {
-        command: "llvm-mc-19",
-        package: "llvm-19",
-        optional: Some(
-            "one test has LLVM assemble what it disassembles of ours, and will say that it didn't",
-        ),
-    },
-    Tool {
-        command: "openssl",
-        package: "openssl",
-        optional: Some("tests of encrypted connections will say that they didn't run"),
-    },
-    Tool {
-        command: "redis-cli",
-        package: "redis-tools",
-        optional: Some("tests that speak to a group with it will say that they didn't"),
-    },
-    Tool {
-        command: "/usr/lib/python3/dist-packages/redis/__init__.py",
-        package: "python3-redis",
-        optional: Some("tests that write through this client library will say that they didn't"),
-    },
-    Tool {
-        command: "/usr/lib/python3/dist-packages/rq/__init__.py",
-        package: "python3-rq",
-        optional: Some("one test queues jobs with it, and will say that it didn't"),
-    },
-    Tool {
-        command: "node",
-        package: "nodejs",
-        optional: Some(
-            "one test writes through a client library for it, and will say that it didn't",
-        ),
-    },
-    Tool {
-        command: "/usr/share/nodejs/redis/package.json",
-        package: "node-redis",
-        optional: Some("one test writes through this client library, and will say that it didn't"),
-    },
-    Tool {
-        command: "chromium",
-        package: "chromium",
-        optional: Some("one test looks at the group's page in it, and will say that it didn't"),
-    },
-    Tool {
-        command: "zsh",
-        package: "zsh",
-        optional: Some("one test completes words in it, and will say that it didn't"),
-    },
-    Tool {
-        command: "fish",
-        package: "fish",
-        optional: Some("one test completes words in it, and will say that it didn't"),
-    },
-    Tool {
-        command: "mandoc",
-        package: "mandoc",
-        optional: Some("one test checks the manual pages with it, and will say that it didn't"),
-    },
+/// The commands that the default tier uses, with their Debian packages. A test whose command is
+/// missing is skipped by name.
+const TEST_TOOLS: &[(&str, &str)] = &[
+    ("ip", "iproute2"),
+    ("bpftool", "bpftool"),
+    ("ethtool", "ethtool"),
+    ("mke2fs", "e2fsprogs"),
+    ("nft", "nftables"),
+    ("openssl", "openssl"),
+    ("python3", "python3"),
+    ("redis-cli", "redis-tools"),
+];
+
+/// The same for the gate. A path names a file of a package that has no command.
+const GATE_TOOLS: &[(&str, &str)] = &[
+    (
+        "/usr/lib/python3/dist-packages/redis/__init__.py",
+        "python3-redis",
+    ),
+    (
+        "/usr/lib/python3/dist-packages/rq/__init__.py",
+        "python3-rq",
+    ),
+    ("/usr/share/nodejs/redis/package.json", "node-redis"),
+    ("chromium", "chromium"),
+    ("clang", "clang"),
+    ("fish", "fish"),
+    ("llvm-mc-19", "llvm-19"),
+    ("mandoc", "mandoc"),
+    ("mmdebstrap", "mmdebstrap"),
+    ("node", "nodejs"),
+    ("systemd-analyze", "systemd"),
+    ("zsh", "zsh"),
 ];
 
 /// The commands for virtual machines, with their packages.
@@ -118,108 +71,73 @@ const MACHINE_TOOLS: &[(&str, &str)] = &[
 
 /// The packages for virtual machines that are still missing after an attempt to install them.
 pub(crate) fn missing_for_machines() -> Vec<&'static str> {
-    let missing = || {
-        let absent = MACHINE_TOOLS
-            .iter()
-            .filter(|(command, _)| !present(command));
-        let mut packages: Vec<_> = absent.map(|(_, package)| *package).collect();
-        packages.dedup();
-        packages
-    };
-    let packages = missing();
-    if !packages.is_empty() && is_root() && present("apt-get") {
-        install(&packages);
-    }
-    missing()
+    missing_after_install(MACHINE_TOOLS)
 }
 
 /// Whether a command exists, after an attempt to install its package.
 pub(crate) fn provided(command: &str, package: &str) -> bool {
-    if !present(command) && is_root() && present("apt-get") {
-        install(&[package]);
-    }
-    present(command)
+    missing_after_install(&[(command, package)]).is_empty()
 }
 
-/// Installs the missing tools if possible. An error names those that are still missing.
-pub(crate) fn provide() -> Result<()> {
-    let missing = || TOOLS.iter().filter(|tool| !present(tool.command));
-    if missing().next().is_some() && is_root() && present("apt-get") {
-        let packages: Vec<_> = missing().map(|tool| tool.package).collect();
-        install(&packages);
-    }
-    for component in ["fmt", "clippy"] {
-        let works = cargo().args([component, "--version"]).output();
-        if !works.is_ok_and(|output| output.status.success()) {
-            let name = if component == "fmt" {
-                "rustfmt"
-            } else {
-                component
-            };
-            if !quietly("rustup", &["component", "add", name]) {
-                bail!("cargo {component} is missing: rustup component add {name}");
+/// Installs the missing tools if possible, and names those that are still missing.
+pub(crate) fn provide(needed: Needed) -> Result<()> {
+    if needed != Needed::ByTests {
+        for (command, component) in [("fmt", "rustfmt"), ("clippy", "clippy")] {
+            let works = cargo().args([command, "--version"]).output();
+            if !works.is_ok_and(|output| output.status.success())
+                && !quietly("rustup", &["component", "add", component])
+            {
+                bail!("cargo {command} is missing: rustup component add {component}");
             }
         }
     }
-    let mut needed = Vec::new();
-    for tool in missing() {
-        match tool.optional {
-            Some(loss) => println!(
-                "{} is missing (package {}): {loss}",
-                tool.command, tool.package
-            ),
-            None => needed.push(tool.package),
-        }
-    }
-    if !needed.is_empty() {
-        bail!(
-            "missing packages: {0}; sudo apt-get install {0}",
-            needed.join(" ")
-        );
+    let missing = match needed {
+        Needed::ByLints => return Ok(()),
+        Needed::ByTests => missing_after_install(TEST_TOOLS),
+        Needed::ByGate => missing_after_install(&[TEST_TOOLS, GATE_TOOLS].concat()),
+    };
+    if !missing.is_empty() {
+        let missing = missing.join(" ");
+        println!("Some tests will be skipped. To run them: sudo apt-get install {missing}");
     }
     if !is_root() {
-        println!(
-            "Not root: tests that need namespaces or load programs are SKIPPED, each by name."
-        );
+        println!("Not root: tests that need namespaces or load programs will be skipped.");
     }
     Ok(())
 }
 
-/// Installs packages one by one, so that an unknown package doesn't prevent the others. The caller
-/// notices failures, because the commands are still missing.
-fn install(packages: &[&str]) {
+fn missing_after_install<'p>(tools: &[(&str, &'p str)]) -> Vec<&'p str> {
+    let missing = || {
+        let absent = tools.iter().filter(|(command, _)| !present(command));
+        let mut packages: Vec<_> = absent.map(|(_, package)| *package).collect();
+        packages.dedup();
+        packages
+    };
+    install(&missing());
+    missing()
+}
+
+/// Installs packages, as root on a system with apt. The caller notices failures, because the
+/// commands are still missing.
+pub(crate) fn install(packages: &[&str]) {
+    if packages.is_empty() || !is_root() || !present("apt-get") {
+        return;
+    }
+    println!("installing {}", packages.join(" "));
     // On a fresh machine the package lists may never have been fetched.
     quietly("apt-get", &["update", "-qq"]);
-    for package in packages {
-        println!("installing {package}");
-        let install = [
-            // This waits for another installation that may be running.
-            "-o",
-            "DPkg::Lock::Timeout=120",
-            "install",
-            "-y",
-            "-qq",
-            "--no-install-recommends",
-            package,
-        ];
-        quietly("apt-get", &install);
+    let install = |packages: &[&str]| {
+        // This waits for another installation that may be running.
+        let options = ["-o", "DPkg::Lock::Timeout=120", "-y", "-qq"];
+        let install = ["install", "--no-install-recommends"];
+        quietly("apt-get", &[&options[..], &install, packages].concat())
+    };
+    // One unknown package makes apt refuse all of them.
+    if !install(packages) {
+        for package in packages {
+            install(&[package]);
+        }
     }
-}
-
-/// Whether a command is in PATH, or in `sbin`, which a user's PATH may lack.
-pub(crate) fn present(command: &str) -> bool {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    std::env::split_paths(&path)
-        .chain(["/usr/sbin".into(), "/sbin".into()])
-        .any(|directory| directory.join(command).is_file())
-}
-
-pub(crate) fn is_root() -> bool {
-    use std::os::unix::fs::MetadataExt;
-    // Files in /proc/self belong to the effective user.
-    Path::new("/proc/self")
-        .metadata()
-        .is_ok_and(|metadata| metadata.uid() == 0)
 }
 
 pub(crate) fn quietly(command: &str, arguments: &[&str]) -> bool {

@@ -16,6 +16,7 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, bail};
 use argh::FromArgs;
+use electrode_testkit::SKIPPED;
 use serde_json::{Value, json};
 
 use crate::cargo::{root, target};
@@ -27,15 +28,11 @@ use kernels::{KERNELS, Kernel};
 /// it.
 const EMULATED: u32 = 10;
 
-/// The time in seconds during which the whole test may start new scenarios. On a busy machine the
-/// remaining ones are named and skipped.
-const BUDGET_SECONDS: u32 = 480;
-
 /// The most disk space that a run needs, in MiB: for kernels, file systems and logs.
 const DISK_MIB: u64 = 4096;
 
 /// run scenarios in virtual machines; without options all that are meant for each kernel
-#[derive(FromArgs, Debug, Default)]
+#[derive(FromArgs, Debug)]
 #[argh(subcommand, name = "vm")]
 pub(crate) struct Vm {
     /// a kernel (repeatable; default: all): 5.10, 6.1, 6.12, newest; 6.12-cards: with drivers of real network cards; 6.12-aarch64; debian-12, debian-13: with their systemd
@@ -46,7 +43,7 @@ pub(crate) struct Vm {
     #[argh(option)]
     scenario: Vec<String>,
 
-    /// every scenario on every kernel that it is meant for, also what the whole test has no time for (the default)
+    /// every scenario on every kernel that it is meant for (the default)
     #[argh(switch)]
     all: bool,
 
@@ -62,13 +59,9 @@ pub(crate) struct Vm {
     #[argh(option)]
     previous: Option<PathBuf>,
 
-    /// only what the whole test runs: scenarios on the kernels that the table has them in `test` for
+    /// only what the gate runs: scenarios on the kernels that the table has them in `test` for
     #[argh(switch)]
     test: bool,
-
-    /// begin no more scenarios after so many seconds, but name them (default: run all)
-    #[argh(option)]
-    budget: Option<u32>,
 
     /// say every command
     #[argh(switch)]
@@ -80,7 +73,7 @@ pub(crate) struct Vm {
 struct Scenario {
     about: String,
     kernels: Vec<String>,
-    /// The kernels on which `cargo xtask test` runs it.
+    /// The kernels on which the gate runs it.
     test: Vec<String>,
 }
 
@@ -100,7 +93,7 @@ pub(crate) fn run(arguments: &Vm) -> Result<()> {
     if arguments.all && !(arguments.scenario.is_empty() && arguments.kernel.is_empty()) {
         bail!("--all is every scenario on every kernel: name none beside it");
     }
-    let chosen = choose(&scenarios, &arguments.scenario, &arguments.kernel)?;
+    let mut chosen = choose(&scenarios, &arguments.scenario, &arguments.kernel)?;
     let missing = tools::missing_for_machines();
     if !missing.is_empty() {
         bail!(
@@ -112,9 +105,23 @@ pub(crate) fn run(arguments: &Vm) -> Result<()> {
     fs::create_dir_all(&folder).with_context(|| folder.display().to_string())?;
     let _claimed = claim(&folder)?;
     enough_room(&folder, free_mib(&folder)?)?;
+    // A kernel that was asked for by name has to run. Of all kernels, one may lack its compiler.
+    let mut lacking = None;
+    chosen.retain(|(kernel, names)| match kernel.architecture.provide() {
+        Ok(()) => true,
+        Err(error) => {
+            for name in names {
+                println!("{SKIPPED}{name} on {}: {error:#}", kernel.name);
+            }
+            lacking = Some(error);
+            false
+        }
+    });
+    if let Some(error) = lacking.filter(|_| !arguments.kernel.is_empty() || chosen.is_empty()) {
+        return Err(error);
+    }
     let mut fetched = Vec::new();
     for (kernel, _) in &chosen {
-        kernel.architecture.provide()?;
         fetched.push(kernel.provide(&folder.join("kernels"))?);
     }
     let mut planned = Vec::new();
@@ -150,47 +157,11 @@ pub(crate) fn run(arguments: &Vm) -> Result<()> {
         "folder": folder.join("run"),
         "scripts": root().join("vm-tests/scenarios"),
         "slowness": if arguments.kvm { 1 } else { EMULATED },
-        "budget": arguments.budget,
         "accelerator": if arguments.kvm { "kvm" } else { "tcg" },
     });
     let path = folder.join("plan.json");
     fs::write(&path, serde_json::to_string_pretty(&plan)?)?;
     drive(&path, arguments.verbose)
-}
-
-/// Runs all scenarios on their kernels, as a part of the whole test. If QEMU is missing or a kernel
-/// can't be fetched, this is reported, and the rest still runs.
-pub(crate) fn run_all() -> Result<()> {
-    let missing = tools::missing_for_machines();
-    if !missing.is_empty() {
-        println!(
-            "SKIPPED: virtual machines: packages missing here: {}",
-            missing.join(", ")
-        );
-        return Ok(());
-    }
-    let folder = target()?.join("vm/kernels");
-    let scenarios = scenarios(&table()?)?;
-    let tested = |kernel: &&Kernel| {
-        let on = |scenario: &Scenario| scenario.test.iter().any(|name| name == kernel.name);
-        scenarios.values().any(on)
-    };
-    let mut kernels = Vec::new();
-    for kernel in KERNELS.iter().filter(tested) {
-        match kernel.provide(&folder) {
-            Ok(_) => kernels.push(kernel.name.to_owned()),
-            Err(error) => println!("SKIPPED: virtual machines on this kernel: {error:#}"),
-        }
-    }
-    if kernels.is_empty() {
-        return Ok(());
-    }
-    run(&Vm {
-        kernel: kernels,
-        budget: Some(BUDGET_SECONDS),
-        test: true,
-        ..Vm::default()
-    })
 }
 
 /// Starts the runner with a plan. The kernel kills the runner when this process ends.
@@ -284,8 +255,7 @@ fn choose<'s>(
             .iter()
             .filter(|(name, scenario)| meant(name, scenario));
         let mut names: Vec<_> = names.collect();
-        // Scenarios for most kernels come first, because the last ones are skipped when time runs
-        // out.
+        // Scenarios for most kernels come first, since a failure there matters most.
         names.sort_by_key(|(_, scenario)| Reverse(scenario.test.len()));
         let names: Vec<&str> = names.into_iter().map(|(name, _)| name.as_str()).collect();
         if !names.is_empty() {

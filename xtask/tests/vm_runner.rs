@@ -29,7 +29,7 @@ impl Place {
         let plan = format!(
             r#"{{"kernels": [{{"name": "6.12", "architecture": "x86_64", "image": "i", "archive": "a", "scenarios": ["boot"]}}],
                 "scenarios": {{"boot": {{"machines": ["machine"]}}}}, "folder": "{}", "scripts": "{}",
-                "slowness": 1, "accelerator": "tcg", "budget": null}}"#,
+                "slowness": 1, "accelerator": "tcg"}}"#,
             run.display(),
             place.path("scripts").display(),
         );
@@ -181,20 +181,23 @@ fn a_machine_that_does_not_start_fails_its_scenario_with_qemus_words() {
     assert_eq!(code, Some(1));
 }
 
-/// A slow host doesn't fail the test, but skipped scenarios must not look like passed ones.
 #[test]
-fn what_there_is_no_time_for_is_named_and_is_no_failure() {
+fn no_scenario_is_dropped_after_one_that_failed() {
     let place = Place::new();
     place.command("qemu-system-x86_64", "exit 1");
     let plan = fs::read_to_string(place.path("plan.json")).unwrap();
-    let plan = plan.replace("\"budget\": null", "\"budget\": 0");
+    let plan = plan.replace(r#"["boot"]"#, r#"["boot", "boot"]"#);
     fs::write(place.path("plan.json"), plan).unwrap();
     let (code, said, _) = place.run();
-    assert_eq!(
-        said,
-        "SKIPPED boot on 6.12: no time left for it on this machine\n"
+    assert!(
+        said.ends_with(
+            &"FAILED boot on 6.12
+"
+            .repeat(2)
+        ),
+        "{said}"
     );
-    assert_eq!(code, Some(0));
+    assert_eq!(code, Some(1));
 }
 
 #[test]

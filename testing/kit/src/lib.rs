@@ -1,10 +1,12 @@
-//! What every test needs: named skips, and the size of its random search.
+//! What every test needs: named skips, the size of its random search, and compatibility listings.
 //!
 //! Rust's test harness has no skip at run time, and it hides the output of tests that pass. So a
 //! test that can't run here calls [`skip`] and returns. `cargo xtask test` counts and names those
 //! tests, and in CI fails on one that it doesn't expect.
 
 #![forbid(unsafe_code)]
+
+pub mod listing;
 
 use std::env;
 use std::io::{self, Write};

@@ -12,7 +12,7 @@ use super::architecture::Architecture;
 use super::archive::Archive;
 use super::kernels::{Fetched, succeed};
 use crate::FEATURES;
-use crate::cargo::{cargo, root};
+use crate::cargo::{Executable, cargo, executables, root};
 use crate::deb;
 
 /// Tools that busybox supports only partly, or that scenarios need in their usual version.
@@ -34,10 +34,7 @@ const GUEST_COMMANDS: &[&str] = &[
 /// The test programs that scenarios run: the folder of the package, the test's name there, and its
 /// name in the guest.
 const TESTS: &[(&str, &str, &str)] = &[
-    ("bpf-asm", "builder_random", "random-builder-tests"),
-    ("bpf-asm", "engines_random", "random-instructions-tests"),
-    ("bpf-asm", "hooks", "hooks-tests"),
-    ("bpf-asm", "examples", "examples-tests"),
+    ("bpf-asm", "bpf_asm", "bpf-asm-tests"),
     ("crates/dataplane", "kernel", "dataplane-kernel-tests"),
     ("crates/replica", "group", "replica-group-tests"),
 ];
@@ -85,7 +82,9 @@ pub(crate) fn build(architecture: Architecture, which: Tests) -> Result<Built> {
         }
     }
     arguments.extend(FEATURES);
-    let built = executables(architecture, &arguments)?;
+    let mut command = cargo();
+    architecture.select(command.args(arguments).arg("--quiet"));
+    let built = executables(&mut command)?;
     let find = |folder: &str, name: &str, is_test: bool| {
         let folder = root().join(folder);
         let of = |built: &&Executable| {
@@ -335,54 +334,4 @@ fn on_path(command: &str) -> Result<PathBuf> {
         .map(|folder| folder.join(command))
         .find(|file| file.is_file())
         .with_context(|| format!("{command} is missing"))
-}
-
-/// An executable that cargo has built.
-#[derive(Debug)]
-struct Executable {
-    /// The folder of its package.
-    folder: PathBuf,
-    name: String,
-    is_test: bool,
-    path: PathBuf,
-}
-
-/// Runs cargo. Returns the executables that it has built or that were up to date.
-fn executables(architecture: Architecture, arguments: &[&str]) -> Result<Vec<Executable>> {
-    let mut cargo = cargo();
-    architecture.select(cargo.args(arguments));
-    let output = cargo
-        .args([
-            "--profile",
-            "ci",
-            "--quiet",
-            "--message-format",
-            "json-render-diagnostics",
-        ])
-        .stderr(std::process::Stdio::inherit())
-        .output()
-        .context("starting cargo")?;
-    if !output.status.success() {
-        bail!("cargo {} failed", arguments.join(" "));
-    }
-    let mut found = Vec::new();
-    for line in String::from_utf8_lossy(&output.stdout).lines() {
-        let message: serde_json::Value = serde_json::from_str(line).context("cargo's messages")?;
-        let text = |value: &serde_json::Value| value.as_str().map(str::to_owned);
-        let manifest = text(&message["manifest_path"]);
-        let (name, path) = (
-            text(&message["target"]["name"]),
-            text(&message["executable"]),
-        );
-        if let (Some(manifest), Some(name), Some(path)) = (manifest, name, path) {
-            let folder = Path::new(&manifest).parent().map(PathBuf::from);
-            found.push(Executable {
-                folder: folder.unwrap_or_default(),
-                name,
-                is_test: message["profile"]["test"] == true,
-                path: path.into(),
-            });
-        }
-    }
-    Ok(found)
 }

@@ -77,7 +77,7 @@ mod tests {
     #[test]
     fn an_image_that_cannot_be_made_is_named_in_one_line_and_leaves_nothing() {
         if !tools::is_root() || !tools::present("mmdebstrap") || !Path::new(KEYRING).exists() {
-            eprintln!("SKIPPED: making images needs root, mmdebstrap and Debian's keyring");
+            electrode_testkit::skip("making images needs root, mmdebstrap and Debian's keyring");
             return;
         }
         let folder = tempfile::tempdir().unwrap();

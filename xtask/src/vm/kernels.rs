@@ -373,7 +373,7 @@ mod tests {
     #[test]
     fn a_kernel_that_cannot_be_had_is_named_in_one_line() {
         if !Path::new(KEYRING).exists() || !crate::tools::present("apt-get") {
-            eprintln!("SKIPPED: fetching kernels needs apt and Debian's keyring");
+            electrode_testkit::skip("fetching kernels needs apt and Debian's keyring");
             return;
         }
         let folder = tempfile::tempdir().unwrap();

@@ -1,0 +1,125 @@
+//! `cargo xtask test` and `cargo xtask gate`: the tiers of tests.
+
+mod report;
+mod suite;
+mod tiers;
+
+use std::env;
+use std::process::Command;
+
+use anyhow::{Context, Result, bail};
+use argh::FromArgs;
+
+use crate::cargo::{Part, cargo};
+use crate::tools::{self, Needed};
+use crate::{FEATURES, checks};
+use report::Report;
+use suite::Suite;
+use tiers::Tier;
+
+/// install what is missing, build, and run the tests, fastest first
+#[derive(FromArgs, Debug)]
+#[argh(subcommand, name = "test")]
+pub(crate) struct Test {
+    /// run only the tests, of any tier, that have this in `package/target::name`
+    #[argh(positional)]
+    filter: Option<String>,
+
+    /// run everything: also the gate, and every VM scenario on every kernel
+    #[argh(switch)]
+    all: bool,
+}
+
+/// run what CI adds to `test`: lints, docs, packages, API listings, all seeds, mutations, real clients, Nix, some VMs
+#[derive(FromArgs, Debug)]
+#[argh(subcommand, name = "gate")]
+pub(crate) struct Gate {}
+
+pub(crate) fn test(arguments: &Test) -> Result<()> {
+    let mut report = Report::open()?;
+    match (&arguments.filter, arguments.all) {
+        (Some(_), true) => bail!("--all runs everything: give no filter with it"),
+        (Some(filter), false) => {
+            let suites = build(Needed::ByTests)?;
+            let chosen = |suite: &Suite, test: &str| suite.qualified(test).contains(filter);
+            if run(&suites, chosen, false, &mut report)? == 0 {
+                bail!("no test has {filter:?} in its `package/target::name`");
+            }
+        }
+        (None, false) => {
+            let suites = build(Needed::ByTests)?;
+            let chosen =
+                |suite: &Suite, test: &str| tiers::of(&suite.qualified(test)) != Tier::Gate;
+            run(&suites, chosen, false, &mut report)?;
+        }
+        (None, true) => {
+            let suites = build(Needed::ByGate)?;
+            run(&suites, |_, _| true, true, &mut report)?;
+            gate_checks(&mut report)?;
+            report.command("virtual machines", &mut xtask(&["vm", "--all"])?);
+        }
+    }
+    report.close()
+}
+
+pub(crate) fn gate() -> Result<()> {
+    let mut report = Report::open()?;
+    let suites = build(Needed::ByGate)?;
+    let chosen = |suite: &Suite, test: &str| tiers::of(&suite.qualified(test)) != Tier::Default;
+    run(&suites, chosen, true, &mut report)?;
+    gate_checks(&mut report)?;
+    report.command("virtual machines", &mut xtask(&["vm", "--test"])?);
+    report.close()
+}
+
+/// Installs the tools and builds the test binaries. Returns them, fastest first.
+fn build(needed: Needed) -> Result<Vec<Suite>> {
+    Part::new("tools").run(|| tools::provide(needed))?;
+    let mut suites = Part::new("build").run(Suite::build)?;
+    let names = suites.iter().flat_map(Suite::qualified_tests);
+    tiers::check(&names.collect::<Vec<_>>())?;
+    suites.sort_by_key(|suite| tiers::order(&suite.name));
+    Ok(suites)
+}
+
+/// Runs the chosen tests of each suite, at full size or not. Returns their number.
+fn run(
+    suites: &[Suite],
+    chosen: impl Fn(&Suite, &str) -> bool,
+    full: bool,
+    report: &mut Report,
+) -> Result<usize> {
+    Part::new("tests").run(|| {
+        let mut count = 0;
+        for suite in suites {
+            let tests = suite.tests.iter().map(String::as_str);
+            let tests: Vec<&str> = tests.filter(|test| chosen(suite, test)).collect();
+            count += tests.len();
+            if !tests.is_empty() {
+                report.suite(&suite.name, || suite.run(&tests, full))?;
+            }
+        }
+        Ok(count)
+    })
+}
+
+/// The gate without its test binaries and virtual machines. A failed check doesn't stop the others.
+fn gate_checks(report: &mut Report) -> Result<()> {
+    for (name, check) in checks::ALL {
+        report.check(name, Part::new(name).run(check));
+    }
+    let mut doc_tests = cargo();
+    doc_tests.args(["test", "--quiet", "--doc", "--workspace", "--no-fail-fast"]);
+    doc_tests.args(["--profile", "ci"]).args(FEATURES);
+    report.command("doc tests", &mut doc_tests);
+    report.command("mutations", &mut xtask(&["sim", "--mutations"])?);
+    report.command("nix", &mut xtask(&["nix"])?);
+    Ok(())
+}
+
+/// Another task, as a process whose output can be read.
+fn xtask(arguments: &[&str]) -> Result<Command> {
+    let mut command = Command::new(env::current_exe().context("the path of xtask")?);
+    command.args(arguments);
+    Ok(command)
+}

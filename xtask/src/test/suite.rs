@@ -1,0 +1,167 @@
+//! One test binary, and how it is run.
+//!
+//! The binaries run directly, not through cargo-nextest: installing that takes as long as the whole
+//! test run, and a process for each test would build the eBPF programs again in each.
+
+use std::fs::{self, File};
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail};
+
+use crate::cargo::{Executable, cargo, executables, root, target};
+use crate::{FEATURES, TEST_TARGETS};
+
+/// Tests with this in their name need the machine to themselves. They run last, one at a time.
+const EXCLUSIVE: &str = "exclusive::";
+
+/// Most tests of groups wait, so even two cores run this many at a time.
+const MIN_THREADS: usize = 4;
+
+/// More groups at a time would only load the machine.
+const MAX_THREADS: usize = 8;
+
+/// A binary that runs longer than this hangs, also on a slow machine.
+const TIMEOUT: Duration = Duration::from_secs(30 * 60);
+
+/// A test binary with the names of its tests.
+#[derive(Debug)]
+pub(super) struct Suite {
+    /// `package/target`: `vr/lib`, `cli/system`.
+    pub(super) name: String,
+    pub(super) tests: Vec<String>,
+    directory: PathBuf,
+    binary: PathBuf,
+}
+
+/// What a run printed, and whether it succeeded.
+#[derive(Debug)]
+pub(super) struct Outcome {
+    pub(super) output: String,
+    pub(super) success: bool,
+}
+
+impl Suite {
+    /// Builds all test binaries of the workspace.
+    pub(super) fn build() -> Result<Vec<Suite>> {
+        let mut command = cargo();
+        command.args(["build", "--workspace"]);
+        let built = executables(command.args(TEST_TARGETS).args(FEATURES))?;
+        let tests = built.into_iter().filter(|built| built.is_test);
+        tests.map(Suite::list).collect()
+    }
+
+    fn list(built: Executable) -> Result<Suite> {
+        let package = built.folder.file_name().unwrap_or_default().display();
+        let target = if built.is_library { "lib" } else { &built.name };
+        let mut suite = Suite {
+            name: format!("{package}/{target}"),
+            tests: Vec::new(),
+            directory: built.folder,
+            binary: built.path,
+        };
+        let listed = suite.command().args(["--list", "--format=terse"]).output();
+        let listed = listed.with_context(|| suite.binary.display().to_string())?;
+        if !listed.status.success() {
+            bail!("{} --list: {}", suite.binary.display(), listed.status);
+        }
+        let lines = String::from_utf8_lossy(&listed.stdout);
+        let names = lines.lines().filter_map(|line| line.strip_suffix(": test"));
+        suite.tests = names.map(str::to_owned).collect();
+        Ok(suite)
+    }
+
+    /// `package/target::name`, as filters and the table of tiers name a test.
+    pub(super) fn qualified(&self, test: &str) -> String {
+        format!("{}::{test}", self.name)
+    }
+
+    pub(super) fn qualified_tests(&self) -> impl Iterator<Item = String> {
+        self.tests.iter().map(|test| self.qualified(test))
+    }
+
+    /// Runs these tests; with `full`, their random searches at full size.
+    pub(super) fn run(&self, tests: &[&str], full: bool) -> Result<Outcome> {
+        let directory = target()?.join("test-logs");
+        fs::create_dir_all(&directory).with_context(|| directory.display().to_string())?;
+        let path = directory.join(self.name.replace('/', "-") + ".log");
+        // A file, unlike a pipe, ends with the binary even if a failed test leaves a child behind.
+        let log = File::create(&path).with_context(|| path.display().to_string())?;
+        let mut success = true;
+        for (threads, tests) in batches(tests) {
+            let mut command = self.command();
+            if full {
+                command.env(electrode_testkit::FULL, "1");
+            }
+            command.arg(format!("--test-threads={threads}"));
+            command.arg("--exact").args(tests);
+            command.stdout(log.try_clone()?).stderr(log.try_clone()?);
+            success &= wait(&mut command, TIMEOUT)?;
+        }
+        let output = String::from_utf8_lossy(&fs::read(&path)?).into_owned();
+        Ok(Outcome { output, success })
+    }
+
+    /// The binary, in the environment that `cargo test` would give it.
+    fn command(&self) -> Command {
+        let mut command = Command::new(&self.binary);
+        command
+            .current_dir(root().join(&self.directory))
+            .env("CARGO_MANIFEST_DIR", &self.directory)
+            .stdin(Stdio::null());
+        command
+    }
+}
+
+/// The tests in the order of their runs, each run with its number of threads.
+fn batches<'t>(tests: &[&'t str]) -> Vec<(usize, Vec<&'t str>)> {
+    let cores = thread::available_parallelism().map_or(1, usize::from);
+    let (alone, together) = tests.iter().partition(|test| test.contains(EXCLUSIVE));
+    let mut batches = vec![
+        (cores.clamp(MIN_THREADS, MAX_THREADS), together),
+        (1, alone),
+    ];
+    // Without a name, a binary would run all its tests.
+    batches.retain(|(_, tests): &(_, Vec<_>)| !tests.is_empty());
+    batches
+}
+
+/// Whether the command succeeds. It is killed at the timeout.
+fn wait(command: &mut Command, timeout: Duration) -> Result<bool> {
+    let name = command.get_program().display().to_string();
+    let mut child = command.spawn().with_context(|| name.clone())?;
+    let started = Instant::now();
+    while started.elapsed() < timeout {
+        if let Some(status) = child.try_wait()? {
+            return Ok(status.success());
+        }
+        thread::sleep(Duration::from_millis(20));
+    }
+    println!("{name} was killed after {} s", timeout.as_secs());
+    child.kill()?;
+    child.wait()?;
+    Ok(false)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tests_that_need_the_machine_run_last_and_one_at_a_time() {
+        let batches = batches(&["a::exclusive::x", "a::y", "z"]);
+        assert!(batches[0].0 >= MIN_THREADS);
+        assert_eq!(batches[0].1, ["a::y", "z"]);
+        assert_eq!(batches[1], (1, vec!["a::exclusive::x"]));
+        assert_eq!(super::batches(&["exclusive::x"]).len(), 1);
+    }
+
+    #[test]
+    fn a_binary_that_hangs_is_killed_and_fails() {
+        assert!(wait(&mut Command::new("true"), TIMEOUT).unwrap());
+        assert!(!wait(&mut Command::new("false"), TIMEOUT).unwrap());
+        assert!(!wait(Command::new("sleep").arg("600"), Duration::ZERO).unwrap());
+    }
+}

@@ -1,0 +1,86 @@
+//! Which tests run where, and in which order. Tests are named `package/target::name`, and a table
+//! lists the starts of such names.
+
+use anyhow::{Result, bail};
+
+/// Where a test runs. `cargo xtask test --all` runs every tier.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Tier {
+    /// In `cargo xtask test`.
+    Default,
+    /// There at a tenth of its size (`electrode_testkit::cases`), and in the gate at full size.
+    Scaled,
+    /// Only in the gate.
+    Gate,
+}
+
+const SCALED: &[&str] = &[
+    "bpf-asm/bpf_asm::builder_random::random_programs",
+    "bpf-asm/bpf_asm::engines_random::",
+];
+
+const GATE: &[&str] = &[
+    // They run cargo.
+    "bpf-asm/bpf_asm::builder_compile_fail::",
+    "bpf-asm/bpf_asm::command::project::a_new_project",
+    "bpf-asm/bpf_asm::lines::the_same_program_in_two_folders",
+    // It needs mmdebstrap.
+    "xtask/xtask::vm::images::",
+    // They need clang or LLVM.
+    "bpf-asm/bpf_asm::against_clang::",
+    "bpf-asm/bpf_asm::command::clang_s_objects",
+    "bpf-asm/bpf_asm::object_llvm::",
+];
+
+/// The suites that take more than a few seconds, fastest first. All others run before them.
+const SLOW: &[&str] = &["bpf-asm/bpf_asm"];
+
+pub(super) fn of(test: &str) -> Tier {
+    let listed = |table: &[&str]| table.iter().any(|start| test.starts_with(start));
+    if listed(GATE) {
+        Tier::Gate
+    } else if listed(SCALED) {
+        Tier::Scaled
+    } else {
+        Tier::Default
+    }
+}
+
+/// The key by which suites are sorted.
+pub(super) fn order(suite: &str) -> (Option<usize>, String) {
+    (
+        SLOW.iter().position(|slow| *slow == suite),
+        suite.to_owned(),
+    )
+}
+
+/// Fails if a line of the tables names none of these tests, as after a rename.
+pub(super) fn check(tests: &[String]) -> Result<()> {
+    for start in [SCALED, GATE, SLOW].concat() {
+        if !tests.iter().any(|test| test.starts_with(start)) {
+            bail!("xtask/src/test/tiers.rs: no test's name starts with {start}; correct the line");
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_test_that_no_table_lists_runs_by_default_and_before_the_slow_suites() {
+        assert_eq!(of("vr/lib::new"), Tier::Default);
+        assert_eq!(of(&format!("{}x", GATE[0])), Tier::Gate);
+        assert_eq!(of(&format!("{}x", SCALED[0])), Tier::Scaled);
+        assert!(order("vr/lib") < order(SLOW[0]));
+    }
+
+    #[test]
+    fn a_line_that_names_no_test_is_an_error() {
+        let mut tests: Vec<_> = [GATE, SLOW].concat().into_iter().map(Into::into).collect();
+        assert!(check(&tests).unwrap_err().to_string().contains("tiers.rs"));
+        tests.extend(SCALED.iter().map(|start| String::from(*start)));
+        assert!(check(&tests).is_ok());
+    }
+}
