@@ -63,7 +63,8 @@ in
   # Those that need no kernel; the others run in the virtual machines.
   tests = cargo "tests" [ ] ''
     cargo test --profile ci --offline --workspace --exclude electrode --exclude electrode-dataplane \
-      --exclude electrode-lab --exclude electrode-replica --exclude xtask
+      --exclude electrode-lab --exclude electrode-replica --exclude xtask -- \
+      --skip library:: --skip replica::
   '';
 
   nixfmt =

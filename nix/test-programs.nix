@@ -10,13 +10,13 @@
     runHook preBuild
     cargo test --profile ci --offline --no-run -p bpf-asm --test bpf_asm
     cargo test --profile ci --offline --no-run -p electrode-dataplane --test kernel
-    cargo test --profile ci --offline --no-run -p electrode-replica --test group
+    cargo test --profile ci --offline --no-run -p electrode-cli --test system
   '';
   installPhase = ''
     runHook preInstall
     mkdir -p $out/bin
     for pair in bpf_asm:bpf-asm-tests \
-      kernel:dataplane-kernel-tests group:replica-group-tests; do
+      kernel:dataplane-kernel-tests system:system-tests; do
       built=$(find target -type f -executable -path "*/deps/''${pair%%:*}-*" | head -n 1)
       install -D "$built" "$out/bin/''${pair##*:}"
     done

@@ -366,6 +366,9 @@ fn help_and_version_are_found_anywhere() {
 fn no_flag_is_lost() {
     use electrode_testkit::listing;
     let helps = listing::helps(env!("CARGO_BIN_EXE_bpf-asm").as_ref());
-    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../testing/compat/flags-bpf-asm.txt");
+    let file = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../testing/compat/flags-bpf-asm.txt"
+    );
     listing::assert_only_grows(file.as_ref(), &listing::flags(&helps));
 }

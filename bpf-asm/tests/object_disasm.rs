@@ -152,8 +152,11 @@ fn compare(mut a: Assembler) {
         match instruction(&log, slot) {
             Some(theirs) => assert_eq!(line, theirs, "{log}"),
             // A jump that is always taken passes over it.
-            None => assert!(line.ends_with("r8 = 0"), "no {line} in:
-{log}"),
+            None => assert!(
+                line.ends_with("r8 = 0"),
+                "no {line} in:
+{log}"
+            ),
         }
     }
 }

@@ -4,6 +4,7 @@
 //! No test has an upper bound on time: a deadline only ends a test that has failed.
 
 mod cli;
+mod compat;
 mod dev;
 mod group;
 mod library;

@@ -23,7 +23,7 @@ if old:
         machine.succeed("kill $(cat /tmp/pid-1) $(cat /tmp/pid-2)")
 else:
     with subtest("a group commits by the kernel, loses its primary, and is helped again"):
-        test = "kernel::a_killed_primary"
-        said = machine.succeed(f"replica-group-tests --test-threads=1 {test} 2>&1", timeout=60)
+        test = "replica::kernel::a_killed_primary"
+        said = machine.succeed(f"ELECTRODE_TEST_SLOWNESS=10 system-tests --test-threads=1 {test} 2>&1", timeout=60)
         assert "1 passed" in said, said
         assert "SKIPPED" not in said, said

@@ -7,16 +7,13 @@ machine.succeed("echo user:x:1000:1000::/tmp:/bin/bash >> /etc/passwd")
 # Packages and test programs that don't run here, with the reason.
 LEFT_OUT = {
     "xtask": "needs cargo",
-    "bpf-asm builder_compile_fail": "needs cargo",
-    "crates/cli demo": "writes into cargo's folder",
     "testing/sim": "too slow under emulation",
-    "crates/cli redis": "has time-outs for real machines",
-    "crates/replica group": "has time-outs for real machines; `one-machine` runs a part",
 }
-NEED_CARGO = ("a_crate_of_somebody_else", "the_same_program_in_two_folders", "a_new_project_passes")
+NEED_CARGO = ("a_crate_of_somebody_else", "the_same_program_in_two_folders", "a_new_project_passes", "builder_compile_fail")
+NEED_A_REAL_MACHINE = ("demo::", "dev::", "redis::", "replica::")
 
 failed, passed = [], 0
-skip = " ".join(f"--skip {name}" for name in NEED_CARGO)
+skip = " ".join(f"--skip {name}" for name in NEED_CARGO + NEED_A_REAL_MACHINE)
 for line in sorted(machine.succeed("cat /tests").splitlines()):
     package, name, folder, program = line.split("\t")
     label = f"{package} {name}"

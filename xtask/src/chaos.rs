@@ -21,13 +21,13 @@ pub(crate) fn run(arguments: &[OsString]) -> Result<()> {
     build_and_run("electrode-chaos", "ci", arguments)
 }
 
-/// The same for benchmarks, with the release profile.
+/// The same for benchmarks, with the profile of packages.
 pub(crate) fn figures(arguments: &[OsString]) -> Result<()> {
     let arguments = match arguments.iter().any(|argument| argument == "clients") {
         true => with_baseline(arguments, FIRST, "release")?,
         false => arguments.to_vec(),
     };
-    build_and_run("electrode-bench", "release", &arguments)
+    build_and_run("electrode-bench", "dist", &arguments)
 }
 
 /// As [`run`], with an earlier release in half of the replicas.

@@ -84,9 +84,9 @@ struct Chaos {}
 #[argh(subcommand, name = "upgrade")]
 struct Upgrade {}
 
-/// measure real groups: clients, disk, failover, loss, overload, sizes, state, store (more: cargo xtask figures --help)
+/// measure real groups: clients, disk, failover, loss, overload, sizes, state, store (more: cargo xtask bench --help)
 #[derive(FromArgs, Debug)]
-#[argh(subcommand, name = "figures")]
+#[argh(subcommand, name = "bench")]
 struct Figures {}
 
 fn main() -> ExitCode {
@@ -98,7 +98,7 @@ fn main() -> ExitCode {
         Some("sim") => return exit(sim::run(&arguments)),
         Some("chaos") => return exit(chaos::run(&arguments)),
         Some("upgrade") => return exit(chaos::upgrade(&arguments)),
-        Some("figures") => return exit(chaos::figures(&arguments)),
+        Some("bench" | "figures") => return exit(chaos::figures(&arguments)),
         _ => {}
     }
     let Xtask { task } = argh::from_env();

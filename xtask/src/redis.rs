@@ -166,7 +166,11 @@ fn play(tests: &Path, file: &str, port: u16) -> Result<(usize, Vec<String>)> {
 
 /// The failed tests that [`KNOWN_FAILURES`] doesn't excuse.
 fn unexpected<'f>(failed: &'f [String], known: &str) -> Vec<&'f String> {
-    let is_known = |test: &str| known.lines().any(|line| line.strip_prefix("  ") == Some(test));
+    let is_known = |test: &str| {
+        known
+            .lines()
+            .any(|line| line.strip_prefix("  ") == Some(test))
+    };
     failed.iter().filter(|test| !is_known(test)).collect()
 }
 

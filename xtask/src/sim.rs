@@ -14,7 +14,13 @@ pub(crate) fn run(arguments: &[OsString]) -> Result<()> {
         return Part::new("mutations").run(mutations);
     }
     let mut command = cargo();
-    command.args(["run", "--quiet", "--profile=dist", "--package", "electrode-sim"]);
+    command.args([
+        "run",
+        "--quiet",
+        "--profile=dist",
+        "--package",
+        "electrode-sim",
+    ]);
     command
         .args(["--bin", "electrode-sim", "--"])
         .args(arguments);

@@ -92,8 +92,11 @@ fn run(
     Part::new("tests").run(|| {
         let mut count = 0;
         for suite in suites {
+            let is_test = |test| tiers::of(&suite.qualified(test)) != Tier::Child;
             let tests = suite.tests.iter().map(String::as_str);
-            let tests: Vec<&str> = tests.filter(|test| chosen(suite, test)).collect();
+            let tests: Vec<&str> = tests
+                .filter(|test| is_test(test) && chosen(suite, test))
+                .collect();
             count += tests.len();
             if !tests.is_empty() {
                 report.suite(&suite.name, || suite.run(&tests, full))?;

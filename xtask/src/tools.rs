@@ -27,7 +27,6 @@ const TEST_TOOLS: &[(&str, &str)] = &[
     ("ethtool", "ethtool"),
     ("mke2fs", "e2fsprogs"),
     ("nft", "nftables"),
-    ("openssl", "openssl"),
     ("python3", "python3"),
     ("redis-cli", "redis-tools"),
 ];
@@ -47,9 +46,11 @@ const GATE_TOOLS: &[(&str, &str)] = &[
     ("clang", "clang"),
     ("fish", "fish"),
     ("llvm-mc-19", "llvm-19"),
+    ("llvm-objdump", "llvm"),
     ("mandoc", "mandoc"),
     ("mmdebstrap", "mmdebstrap"),
     ("node", "nodejs"),
+    ("openssl", "openssl"),
     ("systemd-analyze", "systemd"),
     ("zsh", "zsh"),
 ];

@@ -68,7 +68,9 @@ fn a_global_subprogram_is_checked_once_for_all_calls() {
     };
     // How much a loop costs differs between kernels. But twelve more calls of a global subprogram
     // cost only the caller's own instructions.
-    if let [Some(few), Some(many), Some(local)] = [sizes(true, 12), sizes(true, 24), sizes(false, 24)] {
+    if let [Some(few), Some(many), Some(local)] =
+        [sizes(true, 12), sizes(true, 24), sizes(false, 24)]
+    {
         assert!(many.1 - few.1 <= many.0 - few.0, "{few:?}, {many:?}");
         assert!(many.1 < local.1, "{many:?}, {local:?}");
     }

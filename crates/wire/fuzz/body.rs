@@ -1,4 +1,4 @@
-//! The body of the fuzz target, which the bounded test in `tests/round_trip.rs` uses as well.
+//! The body of the fuzz target, which the bounded test in `tests/wire/round_trip.rs` uses as well.
 
 use electrode_wire::header::VERSION;
 use electrode_wire::pack::unpack;

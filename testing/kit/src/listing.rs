@@ -74,7 +74,10 @@ pub fn helps(binary: &Path) -> Vec<(String, String)> {
     let commands = commands.filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
     let commands = commands.filter(|command| !command.is_empty());
     let each = commands.map(|command| (format!("{name} {command}"), help(&[command])));
-    [(name.clone(), all.clone())].into_iter().chain(each).collect()
+    [(name.clone(), all.clone())]
+        .into_iter()
+        .chain(each)
+        .collect()
 }
 
 /// The commands of these [`helps`], and their flags. A flag that takes a value ends in `=`.
@@ -88,7 +91,10 @@ pub fn flags(helps: &[(String, String)]) -> BTreeSet<String> {
         for line in options.filter(|line| !line.starts_with("  --help")) {
             let words = line.split_whitespace().take(2);
             let names: Vec<_> = words.take_while(|word| word.starts_with('-')).collect();
-            let names: Vec<_> = names.iter().map(|name| name.trim_end_matches(',')).collect();
+            let names: Vec<_> = names
+                .iter()
+                .map(|name| name.trim_end_matches(','))
+                .collect();
             // The usage line has `[--switch]`, but `[--option <value>]`.
             let is_switch = usage.clone().any(|word| word == format!("[{}]", names[0]));
             let value = if is_switch { "" } else { "=" };

@@ -18,7 +18,12 @@ use crate::cargo::{CargoFailed, Part};
 const SHARED: &str = "ELECTRODE_TEST_REPORT";
 
 /// The starts of the reasons for which CI may skip a test: what no installation can change.
-const EXPECTED: &[&str] = &["this kernel ", "this QEMU ", "aya has no "];
+const EXPECTED: &[&str] = &[
+    "this kernel ",
+    "this QEMU ",
+    "aya has no ",
+    "the machine stalled ",
+];
 
 /// The results so far.
 #[derive(Debug, Default)]

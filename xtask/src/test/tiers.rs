@@ -12,11 +12,23 @@ pub(super) enum Tier {
     Scaled,
     /// Only in the gate.
     Gate,
+    /// No test: another test runs it as its child process.
+    Child,
 }
 
 const SCALED: &[&str] = &[
     "bpf-asm/bpf_asm::builder_random::random_programs",
     "bpf-asm/bpf_asm::engines_random::",
+    // With the gate's clang, these also compare with the same programs in C.
+    "dataplane/kernel::",
+    "resp/lib::users::against_redis::random_rules",
+    "sim/sim::seeds::a_thousand",
+    "sim/sim::seeds::groups_",
+];
+
+const CHILDREN: &[&str] = &[
+    "cli/system::replica::replica_in_a_process_of_its_own",
+    "lab/lab::a_process_that_hangs_in_its_lab",
 ];
 
 const GATE: &[&str] = &[
@@ -24,20 +36,43 @@ const GATE: &[&str] = &[
     "bpf-asm/bpf_asm::builder_compile_fail::",
     "bpf-asm/bpf_asm::command::project::a_new_project",
     "bpf-asm/bpf_asm::lines::the_same_program_in_two_folders",
-    // It needs mmdebstrap.
+    "cli/system::library::stranger::",
+    // They take long.
+    "cli/system::bench::",
+    "cli/system::chaos::",
+    "sim/sim::exhaustive::",
+    // They need other programs: shells, a browser, Redis's clients for Python and Node.
+    "cli/system::cli::completions::fish",
+    "cli/system::cli::completions::zsh",
+    "cli/system::cli::man::all_pages",
+    "cli/system::redis::failover::",
+    "cli/system::redis::jobs::",
+    "cli/system::redis::page::",
+    "cli/system::redis::scripts::the_lock_of_redis_py",
+    "cli/system::redis::tls::",
     "xtask/xtask::vm::images::",
+    "xtask/xtask::vm::kernels::tests::a_kernel_that_cannot_be_had",
     // They need clang or LLVM.
     "bpf-asm/bpf_asm::against_clang::",
     "bpf-asm/bpf_asm::command::clang_s_objects",
     "bpf-asm/bpf_asm::object_llvm::",
+    "bpf-asm/bpf_asm::object_load::llvm_objdump",
+    "dataplane/kernel::clang::",
 ];
 
 /// The suites that take more than a few seconds, fastest first. All others run before them.
-const SLOW: &[&str] = &["bpf-asm/bpf_asm"];
+const SLOW: &[&str] = &[
+    "sim/sim",
+    "dataplane/kernel",
+    "bpf-asm/bpf_asm",
+    "cli/system",
+];
 
 pub(super) fn of(test: &str) -> Tier {
     let listed = |table: &[&str]| table.iter().any(|start| test.starts_with(start));
-    if listed(GATE) {
+    if listed(CHILDREN) {
+        Tier::Child
+    } else if listed(GATE) {
         Tier::Gate
     } else if listed(SCALED) {
         Tier::Scaled
@@ -56,7 +91,7 @@ pub(super) fn order(suite: &str) -> (Option<usize>, String) {
 
 /// Fails if a line of the tables names none of these tests, as after a rename.
 pub(super) fn check(tests: &[String]) -> Result<()> {
-    for start in [SCALED, GATE, SLOW].concat() {
+    for start in [SCALED, CHILDREN, GATE, SLOW].concat() {
         if !tests.iter().any(|test| test.starts_with(start)) {
             bail!("xtask/src/test/tiers.rs: no test's name starts with {start}; correct the line");
         }
@@ -78,7 +113,11 @@ mod tests {
 
     #[test]
     fn a_line_that_names_no_test_is_an_error() {
-        let mut tests: Vec<_> = [GATE, SLOW].concat().into_iter().map(Into::into).collect();
+        let mut tests: Vec<_> = [CHILDREN, GATE, SLOW]
+            .concat()
+            .into_iter()
+            .map(Into::into)
+            .collect();
         assert!(check(&tests).unwrap_err().to_string().contains("tiers.rs"));
         tests.extend(SCALED.iter().map(|start| String::from(*start)));
         assert!(check(&tests).is_ok());

@@ -36,7 +36,7 @@ const GUEST_COMMANDS: &[&str] = &[
 const TESTS: &[(&str, &str, &str)] = &[
     ("bpf-asm", "bpf_asm", "bpf-asm-tests"),
     ("crates/dataplane", "kernel", "dataplane-kernel-tests"),
-    ("crates/replica", "group", "replica-group-tests"),
+    ("crates/cli", "system", "system-tests"),
 ];
 
 /// Units of the NixOS modules, and a configuration, from `nix/golden`. Machines with Debian's
@@ -49,7 +49,7 @@ const NIXOS: &[&str] = &[
 
 /// A test of the command. Building it also builds the command with the same features as for all
 /// tests.
-const OF_COMMAND: &str = "cli_arguments";
+const OF_COMMAND: &str = "system";
 
 /// The test programs that a guest gets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

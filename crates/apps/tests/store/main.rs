@@ -1,7 +1,10 @@
 //! The key-value store as Redis's clients see it, and its snapshots.
 
+mod changes;
 mod commands;
+mod kv;
 mod nonsense;
+mod pipeline;
 mod redis;
 mod snapshot;
 mod support;

@@ -401,10 +401,7 @@ fn sequence(redis: &mut Redis, seed: u64) -> Result<(), (String, String)> {
 #[test]
 fn random_commands_are_answered_as_redis_does() {
     let Some(mut redis) = Redis::start() else {
-        let _ = std::io::stderr().write_all(
-            b"SKIPPED: answers aren't compared with Redis's: redis-tools isn't installed\n",
-        );
-        return;
+        return electrode_testkit::skip("redis-check-rdb isn't installed");
     };
     let number = |name| std::env::var(name).ok().map(|value| value.parse().unwrap());
     let seeds = match number("REDIS_SEED") {

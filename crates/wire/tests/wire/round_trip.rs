@@ -1,6 +1,6 @@
 //! `decode` undoes `encode`, and refuses everything else.
 
-#[path = "../fuzz/body.rs"]
+#[path = "../../fuzz/body.rs"]
 mod body;
 
 use electrode_vr::message::{

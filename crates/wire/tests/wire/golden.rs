@@ -1,7 +1,7 @@
 //! One packet of every kind, as this version sends it. A difference here is another protocol
 //! version. The files of earlier versions stay: their packets are refused by name.
 //!
-//! `GOLDEN=write cargo test -p electrode-wire --test golden` writes the file of this version anew.
+//! `GOLDEN=write cargo test -p electrode-wire golden` writes the file of this version anew.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
