@@ -6,13 +6,13 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::os::fd::{AsFd, BorrowedFd};
+use std::os::fd::BorrowedFd;
 
-use netlink_packet_core::{NLM_F_DUMP, NLM_F_REQUEST, NLMSG_DONE, NLMSG_ERROR};
-use netlink_sys::Socket;
 use netlink_sys::protocols::NETLINK_XFRM;
 use nix::libc::{AF_INET, AF_INET6, IPPROTO_UDP};
 use rustix::io::Errno;
+
+use crate::netlink::{self, Netlink, attributes, field};
 
 const XFRMNLGRP_EXPIRE: u32 = 2;
 const XFRMNLGRP_POLICY: u32 = 4;
@@ -27,56 +27,32 @@ const XFRM_POLICY_IN: u8 = 0;
 const XFRM_POLICY_OUT: u8 = 1;
 const XFRM_POLICY_BLOCK: u8 = 1;
 const XFRM_USERPOLICY_BLOCK: u8 = 1;
-/// The size of `struct nlmsghdr`.
-const HEADER_BYTES: usize = 16;
 /// The size of `struct xfrm_userpolicy_info`.
 const POLICY_BYTES: usize = size_of::<[u64; 21]>();
-/// The kernel's dumps come in datagrams of at most 32 KiB.
-const BUFFER_BYTES: usize = 64 << 10;
 
 /// A subscription to changes of the policies.
 #[derive(Debug)]
-pub(crate) struct Policies {
-    /// Notifications; non-blocking.
-    events: Socket,
-    /// Requests. A socket belongs to the namespace in which it was made, whichever thread uses it.
-    requests: Socket,
-}
+pub(crate) struct Policies(Netlink);
 
 impl Policies {
     /// Subscribes. `None`: this kernel has no xfrm netlink interface, and so no policies.
     pub(crate) fn watch() -> io::Result<Option<Policies>> {
-        let mut events = match Socket::new(NETLINK_XFRM) {
-            Err(error) if Errno::from_io_error(&error) == Some(Errno::PROTONOSUPPORT) => {
-                return Ok(None);
-            }
-            socket => socket?,
-        };
-        events.bind_auto()?;
-        events.add_membership(XFRMNLGRP_POLICY)?;
-        events.add_membership(XFRMNLGRP_EXPIRE)?;
-        events.set_non_blocking(true)?;
-        let mut requests = Socket::new(NETLINK_XFRM)?;
-        requests.bind_auto()?;
-        requests.connect(&netlink_sys::SocketAddr::new(0, 0))?;
-        Ok(Some(Policies { events, requests }))
+        match Netlink::open(NETLINK_XFRM, &[XFRMNLGRP_POLICY, XFRMNLGRP_EXPIRE]) {
+            Err(error) if Errno::from_io_error(&error) == Some(Errno::PROTONOSUPPORT) => Ok(None),
+            netlink => Ok(Some(Policies(netlink?))),
+        }
     }
 
     /// Readable when a policy may have changed.
     pub(crate) fn fd(&self) -> BorrowedFd<'_> {
-        self.events.as_fd()
+        self.0.fd()
     }
 
     /// Takes notifications; true if there were any, or if some were lost.
     pub(crate) fn changed(&self) -> bool {
-        let is_empty = |error: io::Error| error.kind() == io::ErrorKind::WouldBlock;
-        let take = |_: &u32| {
-            !self
-                .events
-                .recv(&mut &mut [0; 16][..], 0)
-                .is_err_and(is_empty)
-        };
-        (0..1024).take_while(take).count() > 0
+        let mut any = false;
+        let lost = self.0.notifications(&mut |_, _| any = true);
+        any || lost.unwrap_or(true)
     }
 
     /// The first of `peers` whose traffic with `own` is protected or blocked, in either direction.
@@ -85,61 +61,16 @@ impl Policies {
         own: SocketAddr,
         peers: impl IntoIterator<Item = SocketAddr>,
     ) -> io::Result<Option<SocketAddr>> {
-        let mut policies = Vec::new();
-        self.request(XFRM_MSG_GETPOLICY, NLM_F_DUMP, &[], |body| {
-            policies.extend(Policy::parse(body));
-        })?;
+        let replies = self.0.request(XFRM_MSG_GETPOLICY, netlink::DUMP, &[])?;
+        let policies: Vec<_> = replies.iter().filter_map(|it| Policy::parse(it)).collect();
         // `struct xfrm_userpolicy_default`: in, fwd, out. Kernels before 5.16 have none, and refuse.
-        let mut blocked = [false; 2];
-        let _ = self.request(XFRM_MSG_GETDEFAULT, 0, &[0; 4], |body| {
-            blocked = [0, 2].map(|at| body.get(at) == Some(&XFRM_USERPOLICY_BLOCK));
-        });
+        let default = self.0.request(XFRM_MSG_GETDEFAULT, 0, &[0; 4]);
+        let default = default.unwrap_or_default().concat();
+        let blocked = [0, 2].map(|at| default.get(at) == Some(&XFRM_USERPOLICY_BLOCK));
         Ok(peers.into_iter().find(|&peer| {
             covers(&policies, XFRM_POLICY_IN, peer, own).unwrap_or(blocked[0])
                 || covers(&policies, XFRM_POLICY_OUT, own, peer).unwrap_or(blocked[1])
         }))
-    }
-
-    /// Sends one request; `take` gets the body of each reply.
-    fn request(
-        &self,
-        kind: u16,
-        flags: u16,
-        body: &[u8],
-        mut take: impl FnMut(&[u8]),
-    ) -> io::Result<()> {
-        let length = (HEADER_BYTES + body.len()) as u32;
-        let request: [&[u8]; 5] = [
-            &length.to_ne_bytes(),
-            &kind.to_ne_bytes(),
-            &(NLM_F_REQUEST | flags).to_ne_bytes(),
-            &[0; 8],
-            body,
-        ];
-        self.requests.send(&request.concat(), 0)?;
-        let mut buffer = Vec::with_capacity(BUFFER_BYTES);
-        loop {
-            buffer.clear();
-            self.requests.recv(&mut buffer, 0)?;
-            let mut rest = &buffer[..];
-            while rest.len() >= HEADER_BYTES {
-                let length = u32::from_ne_bytes(field(rest, 0)) as usize;
-                let body = rest
-                    .get(HEADER_BYTES..length)
-                    .ok_or(io::ErrorKind::InvalidData)?;
-                if matches!(u16::from_ne_bytes(field(rest, 4)), NLMSG_DONE | NLMSG_ERROR) {
-                    return match i32::from_ne_bytes(field(body, 0)) {
-                        0.. => Ok(()),
-                        code => Err(io::Error::from_raw_os_error(-code)),
-                    };
-                }
-                take(body);
-                if flags != NLM_F_DUMP {
-                    return Ok(());
-                }
-                rest = rest.get(length.next_multiple_of(4)..).unwrap_or_default();
-            }
-        }
     }
 }
 
@@ -177,9 +108,8 @@ impl Policy {
         };
         // Whether it applies only on one interface, or to packets with a mark or a label.
         let mut conditional = field(body, 48) != [0; 4];
-        let mut rest = body.get(POLICY_BYTES..)?;
-        while let Some(value) = rest.get(4..usize::from(u16::from_ne_bytes(field(rest, 0)))) {
-            match u16::from_ne_bytes(field(rest, 2)) {
+        for (kind, value) in attributes(body, POLICY_BYTES) {
+            match kind {
                 XFRMA_TMPL => policy.covers |= !value.is_empty(),
                 XFRMA_POLICY_TYPE => policy.is_sub = field(value, 0) != [0],
                 XFRMA_MARK | XFRMA_SEC_CTX => conditional = true,
@@ -187,8 +117,6 @@ impl Policy {
                 XFRMA_IF_ID if field(value, 0) != [0; 4] => return None,
                 _ => {}
             }
-            let length = (4 + value.len()).next_multiple_of(4);
-            rest = rest.get(length..).unwrap_or_default();
         }
         // A condition may hold, so it counts for protection and not for an exemption.
         (policy.covers || !(conditional || policy.is_sub)).then_some(policy)
@@ -216,12 +144,6 @@ impl Policy {
             && port(36, from.port())
             && [0, IPPROTO_UDP].contains(&selector[44].into())
     }
-}
-
-/// The bytes at this offset; zeros if the message is too short.
-fn field<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
-    let field = bytes.get(at..).and_then(<[u8]>::first_chunk);
-    field.copied().unwrap_or([0; N])
 }
 
 #[cfg(test)]

@@ -9,8 +9,10 @@ mod link;
 #[allow(unsafe_code, reason = "maps the programs' memory")]
 mod memory;
 mod neighbours;
+mod netlink;
 pub mod probe;
 mod rights;
+mod rtnetlink;
 mod uninterrupted;
 
 use std::io;
@@ -32,8 +34,9 @@ use ipsec::Policies;
 use link::Link;
 pub use link::{Obstacle, interface_mtu, interface_with};
 pub use memory::{Image, Maps};
-use neighbours::{Changed, Mac, Neighbours};
+use neighbours::{Changed, Neighbours};
 pub use rights::missing_capabilities;
+use rtnetlink::Mac;
 
 /// The settings for [`Dataplane::attach`].
 #[derive(Clone, Debug)]
@@ -287,6 +290,7 @@ impl Dataplane {
 
     /// How the programs are attached.
     #[must_use]
+    #[inline]
     pub fn attachment(&self) -> &Attachment {
         &self.attachment
     }
@@ -373,6 +377,7 @@ impl Dataplane {
     }
 
     /// User space's half of the fast path, on the programs' maps.
+    #[inline]
     pub fn host_mut(&mut self) -> &mut Host<Maps> {
         &mut self.host
     }
@@ -395,11 +400,13 @@ impl Dataplane {
 
     /// Claims `after + 1 ..= last` for a backup that appends them itself; false if the kernel
     /// accepted an op first.
+    #[inline]
     pub fn claim(&mut self, after: OpNumber, last: OpNumber) -> bool {
         self.host.claim(after, last)
     }
 
     /// Opens the quorum slot of `op`, the primary's last op. Its Prepare is about to leave.
+    #[inline]
     pub fn open_slot(&mut self, op: OpNumber) {
         self.host.open_slot(op);
     }
@@ -410,6 +417,7 @@ impl Dataplane {
     /// # Panics
     /// The ring holds a record that none of our programs writes: memory is corrupt, and going on
     /// could lose acknowledged ops.
+    #[inline]
     pub fn take_stored(&mut self, message: &mut Vec<u8>) -> bool {
         while let Some(record) = self.ring.next() {
             if let Some(bytes) = self.host.message(&record) {
@@ -424,6 +432,7 @@ impl Dataplane {
     /// Takes one record from the ring as a program wrote it, front first and unchecked; false if
     /// there is none at present. For comparisons, with maps that were
     /// [restored](Dataplane::restore).
+    #[inline]
     pub fn take_record(&mut self, record: &mut Vec<u8>) -> bool {
         let Some(next) = self.ring.next() else {
             return false;
@@ -435,11 +444,13 @@ impl Dataplane {
 
     /// The open slots above `commit` with acks that weren't reported yet, newest first:
     /// `(op, acks)`.
+    #[inline]
     pub fn acks(&mut self, commit: OpNumber, out: &mut Vec<(OpNumber, u16)>) {
         self.host.acks(commit, out);
     }
 
     /// The life signs of each backup (acks that the kernel kept) since the last call.
+    #[inline]
     pub fn heard(&mut self, out: &mut Vec<Heard>) {
         self.host.heard(out);
     }
@@ -447,18 +458,21 @@ impl Dataplane {
     /// Call right before sleeping in epoll: from then on a completed quorum wakes the process. If
     /// it returns true, a quorum is complete already: don't sleep. With `wake_on_store` the next
     /// stored Prepare wakes it too (an idle backup); without, only a ring that fills up does.
+    #[inline]
     pub fn before_sleep(&mut self, wake_on_store: bool) -> bool {
         self.host.before_sleep(wake_on_store)
     }
 
     /// Call right after epoll returned: a completed quorum needs no notice while user space is
     /// awake.
+    #[inline]
     pub fn after_sleep(&mut self) {
         self.host.after_sleep();
     }
 
     /// Whether the ring holds a record (perhaps not yet submitted).
     #[must_use]
+    #[inline]
     pub fn ring_has_record(&self) -> bool {
         self.host.memory().ring_has_record()
     }
@@ -482,6 +496,7 @@ impl Dataplane {
     /// The backup to send one packet with `FLAG_BROADCAST` to. The kernel copies it to every backup
     /// whose neighbour is known; the backups appended to `plain` need a packet of their own. None:
     /// send one to each backup.
+    #[inline]
     pub fn carrier(&mut self, plain: &mut Vec<ReplicaId>) -> Option<ReplicaId> {
         if !self.broadcast || self.ipsec.is_some() {
             return None;

@@ -5,10 +5,10 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use netlink_packet_route::link::{LinkAttribute, LinkFlags, LinkMessage, LinkXdp};
 use nix::ifaddrs::getifaddrs;
 
 use crate::neighbours::{Neighbours, interface_index, interface_name};
+use crate::rtnetlink::LinkEntry;
 use crate::{AttachError, Dataplane, Hook};
 
 /// The properties of an interface that matter to attached programs.
@@ -28,35 +28,21 @@ impl Link {
     pub(crate) fn named(name: &str) -> Result<Link, AttachError> {
         let missing = || AttachError::NoInterface(name.to_owned());
         let index = interface_index(name).ok_or_else(missing)?;
-        let link = Neighbours::new(index).and_then(|mut netlink| netlink.link(index));
+        let link = Neighbours::new(index).and_then(|netlink| netlink.link(index));
         let link = link.map_err(AttachError::Neighbours)?;
         link.as_ref().map(Link::from).ok_or_else(missing)
     }
 }
 
-impl From<&LinkMessage> for Link {
-    fn from(message: &LinkMessage) -> Link {
-        let mut link = Link {
-            index: message.header.index,
-            name: String::new(),
-            mtu: 0,
-            running: message.header.flags.contains(LinkFlags::LowerUp),
-            xdp: None,
-        };
-        for attribute in &message.attributes {
-            match attribute {
-                LinkAttribute::IfName(name) => link.name.clone_from(name),
-                LinkAttribute::Mtu(mtu) => link.mtu = *mtu,
-                LinkAttribute::Xdp(xdp) => {
-                    link.xdp = xdp.iter().find_map(|attribute| match attribute {
-                        LinkXdp::DrvProgId(id) | LinkXdp::SkbProgId(id) => Some(*id),
-                        _ => None,
-                    });
-                }
-                _ => {}
-            }
+impl From<&LinkEntry> for Link {
+    fn from(entry: &LinkEntry) -> Link {
+        Link {
+            index: entry.index,
+            name: entry.name.clone(),
+            mtu: entry.mtu,
+            running: entry.has(nix::libc::IFF_LOWER_UP),
+            xdp: entry.xdp,
         }
-        link
     }
 }
 

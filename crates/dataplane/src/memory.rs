@@ -48,6 +48,7 @@ impl Pages {
 
     /// The 64-bit word at this byte offset. Programs and user space access the words by atomics
     /// only.
+    #[inline]
     fn word(&self, offset: usize) -> &AtomicU64 {
         assert!(
             offset.is_multiple_of(8) && offset + 8 <= self.length.get(),
@@ -255,6 +256,7 @@ impl Maps {
         self.robust.register(&self.shared, SHARED_OWNER)
     }
 
+    #[inline]
     fn word(&self, word: Word) -> &AtomicU64 {
         match word {
             Word::Tail => self.shared.word(SHARED_TAIL),
@@ -281,18 +283,22 @@ impl Drop for Maps {
 }
 
 impl Memory for Maps {
+    #[inline]
     fn load(&self, word: Word) -> u64 {
         self.word(word).load(Ordering::SeqCst)
     }
 
+    #[inline]
     fn store(&self, word: Word, value: u64) {
         self.word(word).store(value, Ordering::SeqCst);
     }
 
+    #[inline]
     fn fetch_add(&self, word: Word, value: u64) -> u64 {
         self.word(word).fetch_add(value, Ordering::SeqCst)
     }
 
+    #[inline]
     fn compare_exchange(&self, word: Word, expected: u64, new: u64) -> u64 {
         match self
             .word(word)
@@ -307,6 +313,7 @@ impl Memory for Maps {
             .write(SHARED_BLOCKS + which * size_of::<Block>(), block);
     }
 
+    #[inline]
     fn ring_has_record(&self) -> bool {
         self.ring_producer.word(0).load(Ordering::Acquire)
             != self.ring_consumer.word(0).load(Ordering::Acquire)

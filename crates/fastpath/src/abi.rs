@@ -233,12 +233,14 @@ pub struct Record<const WORDS: usize> {
 
 /// The tail word of a generation and an op.
 #[must_use]
+#[inline]
 pub const fn tail(generation: u16, op: u64) -> u64 {
     (generation as u64) << OP_BITS | (op & OP_MASK)
 }
 
 /// The word of a quorum slot that was just opened.
 #[must_use]
+#[inline]
 pub const fn slot(generation: u16, op: u64) -> u64 {
     (generation as u64) << OP_BITS | (op & 0xffff_ffff) << 16
 }

@@ -7,17 +7,14 @@ use aya::programs::links::FdLink;
 use aya::programs::tc::TcAttachOptions;
 use aya::programs::{LinkOrder, ProgramError, SchedClassifier, TcAttachType, Xdp, XdpMode};
 use bpf_asm::program::ProgramKind;
-use netlink_packet_core::{NLM_F_DUMP, NLM_F_REQUEST};
-use netlink_packet_route::link::{
-    InfoPortKind, LinkAttribute, LinkFlags, LinkInfo, LinkLayerType, LinkMessage, State,
-};
-use netlink_packet_route::neighbour::{NeighbourMessage, NeighbourState};
-use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
+use netlink_sys::protocols::NETLINK_ROUTE;
+use nix::libc;
 
 use super::{Foreign, PROGRAM, Refusal, load};
 use crate::attach::{chain, is_occupied};
-use crate::link::Link;
-use crate::neighbours::{Neighbours, address_and_mac, interface_index, interface_name};
+use crate::neighbours::{interface_index, interface_name};
+use crate::netlink::Netlink;
+use crate::rtnetlink::{LinkEntry, NeighbourEntry};
 
 /// An interface as the kernel describes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -72,25 +69,34 @@ pub fn interface(name: &str) -> io::Result<Option<Interface>> {
     let Some(index) = interface_index(name) else {
         return Ok(None);
     };
-    let mut netlink = Neighbours::new(index)?;
-    let Some(mut interface) = netlink.link(index)?.as_ref().map(describe) else {
+    let netlink = Netlink::open(NETLINK_ROUTE, &[])?;
+    let Some(link) = LinkEntry::get(&netlink, index)? else {
         return Ok(None);
     };
-    for family in [AddressFamily::Inet, AddressFamily::Inet6] {
-        let mut question = NeighbourMessage::default();
-        question.header.family = family;
-        let question = RouteNetlinkMessage::GetNeighbour(question);
-        netlink.ask(question, NLM_F_REQUEST | NLM_F_DUMP, |answer| {
-            if let RouteNetlinkMessage::NewNeighbour(neighbour) = answer
-                && neighbour.header.ifindex == index
-                && neighbour.header.state != NeighbourState::Noarp
-                && let Some((address, mac)) = address_and_mac(&neighbour)
-            {
-                interface.neighbours.push(Neighbour { address, mac });
-            }
-        })?;
-    }
-    Ok(Some(interface))
+    let all = NeighbourEntry::all(&netlink)?.into_iter();
+    let neighbours = all.filter(|it| it.interface == index && it.state != libc::NUD_NOARP);
+    let neighbours =
+        neighbours.map(|NeighbourEntry { address, mac, .. }| Neighbour { address, mac });
+    // A member of a VRF keeps its addresses.
+    let addressed = link
+        .controller_kind
+        .as_ref()
+        .is_none_or(|kind| kind == "vrf");
+    Ok(Some(Interface {
+        index,
+        up: link.has(libc::IFF_UP),
+        running: link.has(libc::IFF_RUNNING) || link.operational,
+        mtu: link.mtu,
+        // The loopback device's frames have an Ethernet header as well.
+        ethernet: matches!(link.hardware, libc::ARPHRD_ETHER | libc::ARPHRD_LOOPBACK),
+        kind: link.kind,
+        part_of: link
+            .controller
+            .filter(|_| !addressed)
+            .and_then(interface_name),
+        xdp_program: link.xdp.map(Foreign::of),
+        neighbours: neighbours.collect(),
+    }))
 }
 
 /// Attaches an XDP program that passes every packet, and detaches it. With some drivers this resets
@@ -165,46 +171,4 @@ impl From<Refusal> for Attachable {
             Refusal::Because(reason) => Attachable::No(reason),
         }
     }
-}
-
-fn describe(link: &LinkMessage) -> Interface {
-    let Link {
-        index, mtu, xdp, ..
-    } = Link::from(link);
-    let flags = link.header.flags;
-    let mut interface = Interface {
-        index,
-        up: flags.contains(LinkFlags::Up),
-        running: flags.contains(LinkFlags::Running),
-        mtu,
-        // The loopback device's frames have an Ethernet header as well.
-        ethernet: matches!(
-            link.header.link_layer_type,
-            LinkLayerType::Ether | LinkLayerType::Loopback
-        ),
-        kind: None,
-        part_of: None,
-        xdp_program: xdp.map(Foreign::of),
-        neighbours: Vec::new(),
-    };
-    let (mut controller, mut addressed) = (None, true);
-    for attribute in &link.attributes {
-        match attribute {
-            LinkAttribute::OperState(State::Up) => interface.running = true,
-            LinkAttribute::Controller(index) => controller = Some(*index),
-            LinkAttribute::LinkInfo(infos) => {
-                for info in infos {
-                    match info {
-                        LinkInfo::Kind(kind) => interface.kind = Some(kind.to_string()),
-                        // A member of a VRF keeps its addresses.
-                        LinkInfo::PortKind(kind) => addressed = *kind == InfoPortKind::Vrf,
-                        _ => {}
-                    }
-                }
-            }
-            _ => {}
-        }
-    }
-    interface.part_of = controller.filter(|_| !addressed).and_then(interface_name);
-    interface
 }
