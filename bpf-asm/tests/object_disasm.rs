@@ -90,11 +90,11 @@ fn memory_reads_as_in_the_verifiers_log() {
 #[test]
 fn jumps_and_calls_read_as_in_the_verifiers_log() {
     let mut a = Assembler::new("jumps");
-    a.mov64_imm(Reg::R6, 77).mov64_imm(Reg::R7, 77);
+    // Linux 7.3 turns a jump with constant operands into a `goto` before it prints it.
+    a.ldx_w(Reg::R6, Reg::R1, 0).ldx_w(Reg::R7, Reg::R1, 8);
     for width in [Width::W32, Width::W64] {
         for op in JumpOp::ALL {
             for src in [Source::Reg(Reg::R7), Source::Imm(77), Source::Imm(-77)] {
-                // Linux 7.3 turns a jump over nothing into a `goto` before it prints it.
                 let next = a.label();
                 a.jump(width, op, Reg::R6, src, next);
                 a.mov64_imm(Reg::R8, 0).bind(next);

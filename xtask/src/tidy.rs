@@ -208,10 +208,10 @@ mod tests {
     fn an_edge_of_the_table_that_is_not_used_is_found() {
         let mut findings = Vec::new();
         let metadata =
-            serde_json::json!({ "packages": [{ "name": "electrode-local", "dependencies": [] }] });
+            serde_json::json!({ "packages": [{ "name": "electrode-wire", "dependencies": [] }] });
         check_edges(&metadata, &mut findings);
         assert_eq!(findings.len(), 1);
-        assert!(findings[0].starts_with("electrode-local -> bpf-asm"));
+        assert!(findings[0].starts_with("electrode-wire -> electrode-vr"));
     }
 
     #[test]

@@ -184,6 +184,7 @@ fn a_machine_that_does_not_start_fails_its_scenario_with_qemus_words() {
 #[test]
 fn no_scenario_is_dropped_after_one_that_failed() {
     let place = Place::new();
+    place.command("mke2fs", "exit 0");
     place.command("qemu-system-x86_64", "exit 1");
     let plan = fs::read_to_string(place.path("plan.json")).unwrap();
     let plan = plan.replace(r#"["boot"]"#, r#"["boot", "boot"]"#);

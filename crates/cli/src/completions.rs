@@ -160,7 +160,8 @@ mod tests {
         let commands = commands();
         let options = || commands.iter().flat_map(|command| &command.options);
         for (name, words) in VALUES {
-            let option = options().find(|option| option.long() == *name).unwrap();
+            let option = options().find(|option| option.long() == *name && option.value.is_some());
+            let option = option.unwrap();
             let described: Vec<&str> = option
                 .description
                 .split(|each: char| !each.is_ascii_alphanumeric() && !"-_".contains(each))

@@ -232,8 +232,8 @@ mod tests {
         }
         let lab = Lab::new("rtnetlink").unwrap();
         let host = lab.host("a").unwrap();
-        let script = "ip link add a index 70 mtu 1400 type veth peer b index 71; ip link add c index 72 type bridge
-            ip link set b master c up; ip link set a up; ip address add 10.9.0.1/24 dev a
+        let script = "ip link add name a index 70 mtu 1400 type veth peer name b index 71; ip link add name c index 72 type bridge
+            ip link set dev b master c up; ip link set dev a up; ip address add 10.9.0.1/24 dev a
             ip neighbour add 10.9.0.2 lladdr 02:00:00:00:00:02 dev a
             ip neighbour add fe80::3 lladdr 02:00:00:00:00:03 dev a extern_learn nud stale
             ip route add 10.8.0.0/24 via 10.9.0.2; ip route add 10.7.0.0/24 via inet6 fe80::3 dev a

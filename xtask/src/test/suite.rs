@@ -91,6 +91,12 @@ impl Suite {
         let log = File::create(&path).with_context(|| path.display().to_string())?;
         let mut success = true;
         for (threads, tests) in batches(tests) {
+            // xtask's tests write scripts, which can't be run while another thread starts a process.
+            let threads = if self.name.starts_with("xtask/") {
+                1
+            } else {
+                threads
+            };
             let mut command = self.command();
             if full {
                 command.env(electrode_testkit::FULL, "1");

@@ -40,7 +40,10 @@ const GATE: &[&str] = &[
     // They take long.
     "cli/system::bench::",
     "cli/system::chaos::",
+    "dataplane/kernel::mutation::",
+    "sim/lib::exhaustive::",
     "sim/sim::exhaustive::",
+    "xtask/xtask::deb::tests::the_package_of_this_build",
     // They need other programs: shells, a browser, Redis's clients for Python and Node.
     "cli/system::cli::completions::fish",
     "cli/system::cli::completions::zsh",
@@ -62,6 +65,10 @@ const GATE: &[&str] = &[
 
 /// The suites that take more than a few seconds, fastest first. All others run before them.
 const SLOW: &[&str] = &[
+    "bpf-asm/lib",
+    "vr/core",
+    "lab/lab",
+    "sim/lib",
     "sim/sim",
     "dataplane/kernel",
     "bpf-asm/bpf_asm",

@@ -24,7 +24,7 @@ const CALLS: &str = "set K v get, bitfield K get u1 0, bitfield K set u1 0 1, bi
     bzmpop 0 2 K K min, sintercard 2 K K, zintercard 2 K K, zdiff 2 K K, zinter 2 K K, zunion 2 K K, \
     zdiffstore K 2 K K, zinterstore K 2 K K, zunionstore K 2 K K, xread streams K 0, \
     xreadgroup group g c streams K >, xreadgroup group streams c streams K K > >, xinfo stream K, \
-    xinfo groups K, xgroup create K g 0, xgroup destroy K g, object encoding K, mset K v K v, \
+    command getkeys get a, xinfo groups K, xgroup create K g 0, xgroup destroy K g, object encoding K, mset K v K v, \
     msetnx K v K v, select 0, select 1, publish news:a m, publish abc m, subscribe news:a abc, \
     psubscribe news:*, psubscribe a?c, psubscribe *";
 
@@ -126,7 +126,7 @@ fn calls() -> Vec<String> {
     let mut calls: Vec<String> = CALLS.split(", ").map(str::to_owned).collect();
     for (name, command) in declared() {
         let is_listed = command.flags.contains(Flags::MOVABLEKEYS)
-            || ["object", "xgroup", "xinfo"].contains(&command.name);
+            || ["getkeys", "object", "xgroup", "xinfo"].contains(&command.name);
         if !is_listed && command.subcommands.is_empty() && !command.flags.contains(Flags::NO_AUTH) {
             let arguments = command.arity.unsigned_abs() as usize - name.split('|').count();
             calls.push(name.replace('|', " ") + &" K".repeat(arguments));
