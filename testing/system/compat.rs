@@ -154,34 +154,38 @@ fn no_route_json_key_or_metric_is_lost_and_the_reference_has_all() {
     is_current("metrics.md", &page);
 }
 
-#[test]
-fn no_json_key_of_the_demo_is_lost() {
-    if !root_or_skip("an accelerated demo") {
-        return;
+mod exclusive {
+    use super::*;
+
+    #[test]
+    fn no_json_key_of_the_demo_is_lost() {
+        if !root_or_skip("an accelerated demo") {
+            return;
+        }
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let mut demo = std::process::Command::new(binary());
+        demo.args([
+            "demo",
+            "--clients",
+            "1",
+            "--rounds",
+            "1",
+            "--seconds",
+            "0.2",
+            "--json",
+        ]);
+        let output = demo.arg(file.path()).output().unwrap();
+        let report = serde_json::from_slice(&fs::read(file.path()).unwrap());
+        let mut keys = BTreeSet::new();
+        add_keys(
+            "",
+            &report.unwrap_or_else(|_| panic!("{output:?}")),
+            &mut keys,
+        );
+        // The status has all counters; a run has those that changed.
+        keys.retain(|key| !key.contains(".kernel."));
+        only_grows("json-keys-demo.txt", &keys);
     }
-    let file = tempfile::NamedTempFile::new().unwrap();
-    let mut demo = std::process::Command::new(binary());
-    demo.args([
-        "demo",
-        "--clients",
-        "1",
-        "--rounds",
-        "1",
-        "--seconds",
-        "0.2",
-        "--json",
-    ]);
-    let output = demo.arg(file.path()).output().unwrap();
-    let report = serde_json::from_slice(&fs::read(file.path()).unwrap());
-    let mut keys = BTreeSet::new();
-    add_keys(
-        "",
-        &report.unwrap_or_else(|_| panic!("{output:?}")),
-        &mut keys,
-    );
-    // The status has all counters; a run has those that changed.
-    keys.retain(|key| !key.contains(".kernel."));
-    only_grows("json-keys-demo.txt", &keys);
 }
 
 /// The body of a page, if its status is 200.
