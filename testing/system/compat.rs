@@ -141,7 +141,12 @@ fn no_route_json_key_or_metric_is_lost_and_the_reference_has_all() {
     }
     let body = |route| group.poll(route, || get(route));
     add("/status.json", body("/status.json").as_bytes());
-    let (metrics, page) = metrics(&body("/metrics"));
+    let (mut metrics, page) = metrics(&body("/metrics"));
+    // The kernel's counters appear only once they have counted something.
+    let counters = electrode_fastpath::counters::Counters::NAMES.iter();
+    metrics.extend(counters.map(|(program, name)| {
+        format!("electrode_kernel_total{{program={program},reason={name}}}")
+    }));
 
     // Replicas that are down give the keys for errors.
     (0..3).for_each(|replica| group.kill(replica));
@@ -182,7 +187,7 @@ mod exclusive {
             &report.unwrap_or_else(|_| panic!("{output:?}")),
             &mut keys,
         );
-        // The status has all counters; a run has those that changed.
+        // A run has only the counters that changed.
         keys.retain(|key| !key.contains(".kernel."));
         only_grows("json-keys-demo.txt", &keys);
     }
@@ -202,7 +207,9 @@ fn get(route: &str) -> Option<String> {
 fn add_keys(path: &str, value: &Value, keys: &mut BTreeSet<String>) {
     match value {
         // These have a key only for what has happened.
-        _ if path.ends_with(".dropped") || path.ends_with(".parts") => {}
+        _ if [".counters", ".dropped", ".parts"]
+            .iter()
+            .any(|end| path.ends_with(end)) => {}
         Value::Array(items) => {
             (items.iter()).for_each(|item| add_keys(&format!("{path}[]"), item, keys));
         }

@@ -56,11 +56,6 @@ impl Background {
         })
     }
 
-    /// Starts a task; it runs with the next [`Background::poll`].
-    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + 'static) {
-        self.executor.spawn(task).detach();
-    }
-
     /// The executor, so that tasks can start tasks.
     pub(crate) fn executor(&self) -> Rc<LocalExecutor<'static>> {
         Rc::clone(&self.executor)
@@ -100,10 +95,11 @@ mod tests {
         let mut reactor = Reactor::watching(&sources).unwrap();
         let done = Rc::new(Cell::new(false));
         let flag = Rc::clone(&done);
-        background.spawn(async move {
+        let task = background.executor().spawn(async move {
             smol::Timer::after(Duration::from_millis(5)).await;
             flag.set(true);
         });
+        task.detach();
         background.poll();
         assert!(!done.get());
         for _ in 0..100 {

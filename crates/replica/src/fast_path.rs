@@ -8,12 +8,13 @@ use std::os::fd::{AsFd, BorrowedFd};
 
 use electrode_dataplane::{Attachment, Counter, Dataplane, Hook, Obstacle};
 use electrode_driver::Taken;
+use electrode_status::report;
 use electrode_vr::{Members, Time};
 
+use crate::Accelerated;
 use crate::clock::MS;
 use crate::error::RunError;
 use crate::options::{Accelerate, Options};
-use crate::status::Accelerated;
 use ingress::Ingress;
 use loading::{Attached, Loading, Plan};
 
@@ -354,7 +355,7 @@ impl FastPath {
             Phase::Attached => "attached",
             Phase::Failed => "failed",
         };
-        Accelerated {
+        report!(Accelerated {
             phase: phase.to_owned(),
             xdp: hook(attachment.xdp).to_owned(),
             tc: match &self.no_copies {
@@ -367,7 +368,7 @@ impl FastPath {
                 .or_else(|| self.why_off.clone())
                 .or_else(|| self.no_copies.clone())
                 .or_else(|| self.no_answers.clone()),
-        }
+        })
     }
 }
 

@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use electrode_driver::{Door, Driver, NOWHERE, Rest, Setup};
+use electrode_status::metrics;
 use electrode_vr::{
     Config, Durability, Epoch, Limits, MAX_REPLICAS, Members, OpNumber, StateMachine, Status,
     Terms, Time,
@@ -33,7 +34,6 @@ use crate::fast_path::FastPath;
 use crate::journal;
 use crate::linux::{Linux, Outgoing};
 use crate::machine::AnyMachine;
-use crate::metrics;
 use crate::options::{Options, Reload};
 use crate::reactor::{Reactor, Ready, Source};
 use crate::saved;
@@ -488,16 +488,11 @@ fn serve_metrics(
     address: Option<SocketAddr>,
     background: &Background,
 ) -> Result<Receiver<metrics::Ask>, RunError> {
-    let (ask, questions) = metrics::questions();
-    if let Some(address) = address {
-        let listener = std::net::TcpListener::bind(address)
-            .and_then(smol::Async::new)
-            .map_err(|source| RunError::Metrics { address, source })?;
-        let site = metrics::Site::new(ask);
-        background.spawn(site.clone().remember());
-        background.spawn(metrics::serve(listener, background.executor(), site));
-    }
-    Ok(questions)
+    let Some(address) = address else {
+        return Ok(smol::channel::bounded(1).1);
+    };
+    metrics::start(address, background.executor())
+        .map_err(|source| RunError::Metrics { address, source })
 }
 
 /// The addresses of all replicas, as replicas compare them.

@@ -15,10 +15,10 @@ use electrode_journal::{DiskError, promised};
 use electrode_vr::{GroupId, OpNumber, StoredCheckpoint, UnixTime};
 use electrode_wire::Key;
 
+use crate::StatusReport;
 use crate::journal::Directory;
 use crate::query::{Answer, ask_group};
 use crate::state::{StateDir, StateError};
-use crate::status::StatusReport;
 
 /// The saved state in the state directory of a replica that hasn't started.
 const SAVED: &str = "saved-state";

@@ -54,6 +54,7 @@ impl Members {
 
     /// How many vote.
     #[must_use]
+    #[inline]
     pub fn count(self) -> usize {
         self.voters.count_ones() as usize
     }
@@ -90,6 +91,7 @@ impl Members {
 
     /// Whether this replica is alone in its group.
     #[must_use]
+    #[inline]
     pub fn is_alone(self) -> bool {
         self.others().next().is_none()
     }
@@ -135,6 +137,7 @@ impl Members {
 
     /// The primary of a view.
     #[must_use]
+    #[inline]
     pub fn primary(self, view: View) -> ReplicaId {
         let place = view.0 % self.count() as u64;
         let before = (0..place).fold(self.voters, |set, _| set & (set - 1));
@@ -143,6 +146,7 @@ impl Members {
 
     /// Whether this replica is the primary of a view.
     #[must_use]
+    #[inline]
     pub fn leads(self, view: View) -> bool {
         self.primary(view) == self.own
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use electrode_driver::{Counts, Driver};
+use electrode_status::report;
 use electrode_vr::{GroupId, Member, Nonce, Role, Standing, StateMachine, Status, View};
 use electrode_wire::admission::Refusal;
 use electrode_wire::{Key, Keys, Packet, encode};
@@ -12,7 +13,7 @@ use crate::calls;
 use crate::clock::{self, MS};
 use crate::journal::Journal;
 use crate::log::Log;
-use crate::status::{DriverReport, PeerReport, StatusReport};
+use crate::{DriverReport, PeerReport, StatusReport};
 
 /// How many status requests are answered per second. The limit is there because the answer is
 /// longer than the question, and any program may ask.
@@ -81,16 +82,16 @@ impl Linux {
         let others = epoch.members.iter().filter(|member| member.replica != own);
         let peers = others.map(|member| {
             let (heard, acked) = core.peers[member.replica.index()];
-            PeerReport {
+            report!(PeerReport {
                 index: member.replica.0,
                 address: member.address.clone(),
                 standing: standing(member).to_owned(),
                 heard_ms: (heard.0 > 0).then(|| now.0.saturating_sub(heard.0) / MS),
                 acked: acked.0,
-            }
+            })
         });
         let commit_times = self.commit_times.report();
-        StatusReport {
+        report!(StatusReport {
             index: own.0,
             address: door.addresses()[own.index()].to_string(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -128,16 +129,16 @@ impl Linux {
             accelerated: self.fast_path.report(driver.armed().is_some()),
             peers: peers.collect(),
             counters,
-            driver: DriverReport {
+            driver: report!(DriverReport {
                 parts: door
                     .part_counts()
                     .named()
                     .map(|(name, count)| (name.to_owned(), count))
                     .collect(),
                 ..self.driver_report(driver.counts(), core.refused)
-            },
+            }),
             notices: self.refusals.notices(),
-        }
+        })
     }
 
     /// The reason for this replica's silence, if it is the disk.
@@ -178,7 +179,7 @@ impl Linux {
         }
         let journal = self.journal.as_ref();
         let (disk_writes, disk_syncs) = journal.map_or((0, 0), Journal::counts);
-        DriverReport {
+        report!(DriverReport {
             disk_writes,
             disk_syncs,
             packets_in: socket.packets_in,
@@ -193,7 +194,7 @@ impl Linux {
             turns: counts.turns,
             dropped,
             parts: BTreeMap::new(),
-        }
+        })
     }
 }
 

@@ -203,7 +203,8 @@ impl StatusReport {
 
     /// The report as JSON that fits one datagram. If it is too long, the notices go first, then the
     /// kernel's counters.
-    pub(crate) fn into_datagram(mut self) -> Vec<u8> {
+    #[must_use]
+    pub fn into_datagram(mut self) -> Vec<u8> {
         let shorter: [fn(&mut StatusReport); 3] = [
             |_| {},
             |report| report.notices.clear(),
@@ -218,6 +219,19 @@ impl StatusReport {
         }
         Vec::new()
     }
+}
+
+/// A struct expression for the reports, which other crates can't write since they are
+/// `#[non_exhaustive]`. The other fields are those after `..`, or the default ones.
+#[macro_export]
+macro_rules! report {
+    ($type:ident { $($field:ident $(: $value:expr)?,)* $(..$base:expr)? }) => {{
+        let mut report = $crate::report!(@ $type::default() $(, $base)?);
+        $(report.$field = $crate::report!(@ $field $(, $value)?);)*
+        report
+    }};
+    (@ $default:expr) => { $default };
+    (@ $default:expr, $given:expr) => { $given };
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use crate::history::History;
 use crate::query::{Answer, Health};
-use crate::status::StatusReport;
+use crate::report::StatusReport;
 
 const HEAD: &str = r#"<!doctype html>
 <html lang="en">

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::fmt::Write as _;
 use std::time::{Duration, Instant};
 
-use crate::commit_times::quantile;
+use crate::histogram::quantile;
 use crate::query::Answer;
 
 /// How many moments are remembered.
@@ -131,7 +131,7 @@ fn chart(title: &str, unit: &str, lines: &[Vec<Option<f64>>], page: &mut String)
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::status::StatusReport;
+    use crate::report::StatusReport;
 
     fn answers(commit: u64, pid: u32, counts: [u64; 2]) -> Vec<Answer> {
         let report = StatusReport {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use super::Answer;
-use crate::status::StatusReport;
+use crate::report::StatusReport;
 
 /// The health of the group: of those of its replicas that vote.
 #[derive(Debug, PartialEq, Eq)]

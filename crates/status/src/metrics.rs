@@ -7,7 +7,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::io;
-use std::net::TcpListener;
+use std::net::{SocketAddr, TcpListener};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
@@ -15,10 +15,10 @@ use smol::channel::{Receiver, Sender, bounded};
 use smol::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use smol::{Async, LocalExecutor, Timer};
 
-use crate::commit_times::BOUNDS;
+use crate::histogram::BOUNDS;
 use crate::history::{self, History};
 use crate::query::Answer;
-use crate::status::{DriverReport, StatusReport};
+use crate::report::{DriverReport, StatusReport};
 use crate::{page, query};
 
 /// Connections served at a time.
@@ -32,7 +32,7 @@ const PATIENCE: Duration = Duration::from_secs(5);
 const ANSWER: Duration = Duration::from_millis(300);
 
 /// A connection that waits for the report.
-pub(crate) type Ask = Sender<StatusReport>;
+pub type Ask = Sender<StatusReport>;
 
 /// What the pages are made of.
 #[derive(Clone)]
@@ -116,9 +116,23 @@ impl Site {
     }
 }
 
-/// The questions of the metrics server, for the driver to answer.
-pub(crate) fn questions() -> (Sender<Ask>, Receiver<Ask>) {
-    bounded(CONNECTIONS)
+/// Serves at this address on the executor. Returns the requests for the report,
+/// which the replica's loop has to answer.
+///
+/// # Errors
+/// The address can't be bound.
+pub fn start(
+    address: SocketAddr,
+    executor: Rc<LocalExecutor<'static>>,
+) -> io::Result<Receiver<Ask>> {
+    let (ask, requests) = bounded(CONNECTIONS);
+    let listener = Async::new(TcpListener::bind(address)?)?;
+    let site = Site::new(ask);
+    executor.spawn(site.clone().remember()).detach();
+    executor
+        .spawn(serve(listener, executor.clone(), site))
+        .detach();
+    Ok(requests)
 }
 
 /// Serves until the executor is dropped.
@@ -376,7 +390,7 @@ impl Page {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::status::PeerReport;
+    use crate::report::PeerReport;
 
     #[test]
     fn the_page_has_each_counter_with_its_labels() {

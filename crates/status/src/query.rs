@@ -13,7 +13,7 @@ use electrode_client::datagrams::Datagrams;
 use electrode_vr::{GroupId, Nonce};
 use electrode_wire::{CLIENT, Envelope, Key, Packet, decode, encode};
 
-use crate::status::StatusReport;
+use crate::report::StatusReport;
 
 pub use health::Health;
 

@@ -1,0 +1,13 @@
+//! The status of a replica: its report, the requests for it, and the HTTP server with the status
+//! page, Prometheus metrics and health checks. None of it runs for a client's request.
+
+#![forbid(unsafe_code)]
+
+pub mod histogram;
+mod history;
+pub mod metrics;
+mod page;
+pub mod query;
+mod report;
+
+pub use report::{Accelerated, DriverReport, PeerReport, StatusReport};
