@@ -206,6 +206,8 @@ fn built_in(folder: &Path, target: &Path) -> Vec<u8> {
     let manifest = std::fs::read_to_string(root.join("Cargo.toml")).unwrap();
     let members: Vec<String> = manifest
         .lines()
+        // The profiles would optimise this crate, twice.
+        .take_while(|line| !line.starts_with("[profile."))
         .map(|line| match line.split_once(" = ") {
             Some(("members", _)) => "members = [\"bpf-asm\", \"program\"]".to_owned(),
             Some(("default-members", _)) => "default-members = [\"program\"]".to_owned(),

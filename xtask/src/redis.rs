@@ -177,7 +177,7 @@ fn unexpected<'f>(failed: &'f [String], known: &str) -> Vec<&'f String> {
 /// `electrode dev` on free ports. Dropping it ends the group.
 struct Dev {
     process: Child,
-    /// The group's Redis port.
+    /// The Redis port of its first replica.
     port: u16,
 }
 
@@ -185,14 +185,16 @@ impl Dev {
     fn start() -> Result<Dev> {
         let mut command = Command::new(target()?.join("ci/electrode"));
         command.args(["dev", "--resp-port", "0", "--http-port", "0"]);
+        // The tests send their commands one at a time, and each waits for an fsync.
+        command.env("TMPDIR", "/dev/shm");
         let process = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn();
         let process = process.context("starting electrode dev")?;
         let mut dev = Dev { process, port: 0 };
         let output = dev.process.stdout.as_mut().context("its output")?;
         let mut lines = BufReader::new(output).lines().map_while(Result::ok);
         let port = lines.find_map(|line| {
-            let (_, rest) = line.strip_prefix("  Redis ")?.rsplit_once(':')?;
-            rest.parse().ok()
+            let address = line.strip_prefix("  0 ")?.split_whitespace().nth(2)?;
+            address.rsplit_once(':')?.1.parse().ok()
         });
         dev.port = port.context("electrode dev printed no Redis port")?;
         Ok(dev)

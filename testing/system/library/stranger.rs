@@ -14,6 +14,10 @@ publish = false
 [dependencies]
 electrode = { path = "PATH" }
 
+[profile.dev]
+debug = false
+incremental = false
+
 [workspace]
 "#;
 
@@ -70,17 +74,8 @@ fn a_crate_of_somebody_else_builds_and_runs_a_group() {
     let folder = tempfile::tempdir().unwrap();
     let library = Path::new(env!("CARGO_MANIFEST_DIR")).with_file_name("electrode");
     let workspace = library.ancestors().nth(2).unwrap();
-    let own = std::env::current_exe().unwrap();
-    let built = own.ancestors().nth(2).unwrap();
-    let profile = match built.file_name().and_then(|name| name.to_str()).unwrap() {
-        "debug" => "dev",
-        profile => profile,
-    };
-
-    // The profile and the versions are those of this workspace, so that dependencies aren't built
-    // again.
-    let manifest = MANIFEST.replace("PATH", library.to_str().unwrap())
-        + &profiles(&fs::read_to_string(workspace.join("Cargo.toml")).unwrap());
+    // With the versions of this workspace, nothing has to be fetched.
+    let manifest = MANIFEST.replace("PATH", library.to_str().unwrap());
     fs::write(folder.path().join("Cargo.toml"), manifest).unwrap();
     fs::copy(
         workspace.join("Cargo.lock"),
@@ -91,15 +86,8 @@ fn a_crate_of_somebody_else_builds_and_runs_a_group() {
     fs::write(folder.path().join("src/main.rs"), MAIN).unwrap();
 
     let output = Command::new(env!("CARGO"))
-        .args([
-            "run",
-            "--quiet",
-            "--offline",
-            "--profile",
-            profile,
-            "--target-dir",
-        ])
-        .arg(built.parent().unwrap())
+        .args(["run", "--quiet", "--offline", "--target-dir"])
+        .arg(Path::new(env!("CARGO_TARGET_TMPDIR")).join("stranger"))
         .arg("--")
         .arg(group.config_file())
         .current_dir(folder.path())
@@ -108,20 +96,4 @@ fn a_crate_of_somebody_else_builds_and_runs_a_group() {
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{errors}");
     assert_eq!(String::from_utf8_lossy(&output.stdout), "one\n");
-}
-
-/// The sections of a manifest that describe profiles.
-fn profiles(manifest: &str) -> String {
-    let mut within = false;
-    let mut found = String::new();
-    for line in manifest.lines() {
-        if line.starts_with('[') {
-            within = line.starts_with("[profile.");
-        }
-        if within {
-            found.push_str(line);
-            found.push('\n');
-        }
-    }
-    found
 }

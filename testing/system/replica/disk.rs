@@ -10,6 +10,7 @@ use electrode_replica::{DiskError, Options, RunError, run};
 use electrode_vr::{Durability, Reply};
 
 use super::harness::{Client, Group, Mounted, state_after};
+use super::starts::refusal;
 
 /// `n` replicas on disk, in processes, normal.
 fn on_disk(n: usize) -> Group {
@@ -238,7 +239,7 @@ fn a_damaged_log_of_a_group_of_one_is_refused() {
 /// and what can be done. The byte is as before when this returns.
 fn refused_with_damage(group: &Group, file: &Path, at: usize, record: usize) {
     let bytes = damage(file, at);
-    let error = run(group.options(0), Null::default()).expect_err("it must not start");
+    let error = refusal(group.options(0));
     assert!(
         matches!(error, RunError::Disk(DiskError::Alone { .. })),
         "{error}"
@@ -261,12 +262,18 @@ fn a_log_is_neither_ignored_in_memory_mode_nor_used_without_its_promise() {
     }
     let mut group = on_disk(3);
     Client::new(&group, 1).call(b"op");
+    // The other two are a quorum, so the reply doesn't say that this one has the op.
+    wait_until("the op on replica 1's disk", || {
+        group
+            .status(1)
+            .is_some_and(|report| report.durable > Some(0))
+    });
     group.kill(1);
     let in_memory = Options {
         durability: Durability::Memory,
         ..group.options(1)
     };
-    let error = run(in_memory, Null::default()).expect_err("it must not start");
+    let error = refusal(in_memory);
     assert!(
         matches!(error, RunError::Disk(DiskError::InMemory(_))),
         "{error}"
@@ -274,7 +281,7 @@ fn a_log_is_neither_ignored_in_memory_mode_nor_used_without_its_promise() {
     let promise = group.state_dir(1).join("promise");
     let text = fs::read(&promise).unwrap();
     fs::remove_file(&promise).unwrap();
-    let error = run(group.options(1), Null::default()).expect_err("it must not start");
+    let error = refusal(group.options(1));
     assert!(
         matches!(error, RunError::Disk(DiskError::NoPromise(_))),
         "{error}"
@@ -290,7 +297,7 @@ fn a_group_of_one_whose_log_is_gone_says_so_instead_of_waiting_for_nobody() {
     Client::new(&group, 1).call(b"op");
     group.kill(0);
     fs::remove_dir_all(group.state_dir(0).join("log")).unwrap();
-    let error = run(group.options(0), Null::default()).expect_err("it must not start");
+    let error = refusal(group.options(0));
     assert!(
         matches!(error, RunError::Disk(DiskError::NoLog(_))),
         "{error}"

@@ -11,7 +11,7 @@ use electrode_vr::{MAX_REPLICAS, ReplicaId};
 
 use super::harness::{Client, Group};
 
-fn refusal(options: Options) -> RunError {
+pub(super) fn refusal(options: Options) -> RunError {
     // A replica that starts after all ends at once, and so does the test.
     let stop = Stop::new().unwrap();
     stop.stop();
