@@ -21,7 +21,7 @@ pub(crate) const ALL: &[(&str, Check)] = &[
 ];
 
 pub(crate) fn verify() -> Result<()> {
-    tools::provide(Needed::ByLints)?;
+    tools::provide(Needed::Lints)?;
     ALL.iter()
         .try_for_each(|(name, check)| Part::new(name).run(check))
 }

@@ -40,20 +40,20 @@ pub(crate) fn test(arguments: &Test) -> Result<()> {
     match (&arguments.filter, arguments.all) {
         (Some(_), true) => bail!("--all runs everything: give no filter with it"),
         (Some(filter), false) => {
-            let suites = build(Needed::ByTests)?;
+            let suites = build(Needed::Tests)?;
             let chosen = |suite: &Suite, test: &str| suite.qualified(test).contains(filter);
             if run(&suites, chosen, false, &mut report)? == 0 {
                 bail!("no test has {filter:?} in its `package/target::name`");
             }
         }
         (None, false) => {
-            let suites = build(Needed::ByTests)?;
+            let suites = build(Needed::Tests)?;
             let chosen =
                 |suite: &Suite, test: &str| tiers::of(&suite.qualified(test)) != Tier::Gate;
             run(&suites, chosen, false, &mut report)?;
         }
         (None, true) => {
-            let suites = build(Needed::ByGate)?;
+            let suites = build(Needed::Gate)?;
             run(&suites, |_, _| true, true, &mut report)?;
             gate_checks(&mut report)?;
             report.command("virtual machines", &mut xtask(&["vm", "--all"])?);
@@ -64,7 +64,7 @@ pub(crate) fn test(arguments: &Test) -> Result<()> {
 
 pub(crate) fn gate() -> Result<()> {
     let mut report = Report::open()?;
-    let suites = build(Needed::ByGate)?;
+    let suites = build(Needed::Gate)?;
     let chosen = |suite: &Suite, test: &str| tiers::of(&suite.qualified(test)) != Tier::Default;
     run(&suites, chosen, true, &mut report)?;
     gate_checks(&mut report)?;

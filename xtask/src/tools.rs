@@ -12,11 +12,11 @@ use crate::cargo::cargo;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Needed {
     /// rustfmt and clippy.
-    ByLints,
+    Lints,
     /// [`TEST_TOOLS`].
-    ByTests,
+    Tests,
     /// Everything.
-    ByGate,
+    Gate,
 }
 
 /// The commands that the default tier uses, with their Debian packages. A test whose command is
@@ -82,7 +82,7 @@ pub(crate) fn provided(command: &str, package: &str) -> bool {
 
 /// Installs the missing tools if possible, and names those that are still missing.
 pub(crate) fn provide(needed: Needed) -> Result<()> {
-    if needed != Needed::ByTests {
+    if needed != Needed::Tests {
         for (command, component) in [("fmt", "rustfmt"), ("clippy", "clippy")] {
             let works = cargo().args([command, "--version"]).output();
             if !works.is_ok_and(|output| output.status.success())
@@ -93,9 +93,9 @@ pub(crate) fn provide(needed: Needed) -> Result<()> {
         }
     }
     let missing = match needed {
-        Needed::ByLints => return Ok(()),
-        Needed::ByTests => missing_after_install(TEST_TOOLS),
-        Needed::ByGate => missing_after_install(&[TEST_TOOLS, GATE_TOOLS].concat()),
+        Needed::Lints => return Ok(()),
+        Needed::Tests => missing_after_install(TEST_TOOLS),
+        Needed::Gate => missing_after_install(&[TEST_TOOLS, GATE_TOOLS].concat()),
     };
     if !missing.is_empty() {
         let missing = missing.join(" ");
