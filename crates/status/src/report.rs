@@ -203,6 +203,7 @@ impl StatusReport {
 
     /// The report as JSON that fits one datagram. If it is too long, the notices go first, then the
     /// kernel's counters.
+    #[doc(hidden)]
     #[must_use]
     pub fn into_datagram(mut self) -> Vec<u8> {
         let shorter: [fn(&mut StatusReport); 3] = [
