@@ -18,7 +18,7 @@ use crate::{FEATURES, TEST_TARGETS};
 const EXCLUSIVE: &str = "exclusive::";
 
 /// Most tests of groups wait, so even two cores run this many at a time.
-const MIN_THREADS: usize = 4;
+const MIN_THREADS: usize = 6;
 
 /// More groups at a time would only load the machine.
 const MAX_THREADS: usize = 8;

@@ -40,8 +40,10 @@ const GATE: &[&str] = &[
     // They take long.
     "cli/system::bench::",
     "cli/system::chaos::",
+    "cli/system::compat::",
     "dataplane/kernel::mutation::",
     "sim/lib::exhaustive::",
+    "sim/lib::scenarios::",
     "sim/sim::exhaustive::",
     "xtask/xtask::deb::tests::the_package_of_this_build",
     // They need other programs: shells, a browser, Redis's clients for Python and Node.
