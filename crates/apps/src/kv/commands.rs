@@ -116,8 +116,8 @@ const fn level_of(group: Group) -> u32 {
     }
 }
 
-/// The highest of these levels.
-pub(super) const LEVEL: u32 = 1;
+/// The highest level that this release knows. Level 2 has no new commands, but changes results.
+pub(super) const LEVEL: u32 = 2;
 
 const COUNT: usize = {
     let (mut count, mut at) = (0, 0);
