@@ -10,6 +10,7 @@ mod group;
 mod library;
 mod redis;
 mod replica;
+mod stored;
 
 mod bench {
     mod exclusive;

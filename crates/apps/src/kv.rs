@@ -15,6 +15,8 @@ mod keyspace;
 #[cfg(feature = "machines")]
 mod machine;
 #[cfg(feature = "machines")]
+mod migrated;
+#[cfg(feature = "machines")]
 mod snapshot;
 #[cfg(feature = "machines")]
 mod tree;

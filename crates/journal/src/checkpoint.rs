@@ -7,13 +7,14 @@
 //! It is written under a temporary name, and renamed when all of it is synced. So a crash leaves
 //! the checkpoint before it in place, and the log after that one.
 
-use electrode_vr::{Digest, OpNumber, StoredCheckpoint};
+use electrode_vr::{Digest, OpNumber, StoredCheckpoint, migrated};
 use serde::{Deserialize, Serialize};
 
 use crate::disk_log::{checkpoint_name, failed};
 use crate::error::DiskError;
 use crate::files::Files;
 use crate::format::same_version;
+use crate::format_1;
 use crate::pieces::{Content, PieceWriter};
 use crate::record::{Kind, decode_at};
 
@@ -104,6 +105,13 @@ pub(crate) fn open_checkpoint<F: Files>(
         .read_at(&name, 0, FIRST)
         .map_err(failed(files, "reading", &name))?;
     same_version(files, &name, &bytes, op.0)?;
+    if format_1::starts_checkpoint(&bytes) {
+        let file = files.another().read(&name);
+        let file = file.map_err(failed(files, "reading", &name))?;
+        if let Some(old) = format_1::checkpoint(&file, op) {
+            return Ok(migrated::checkpoint(op, old.log_digest, old.snapshot));
+        }
+    }
     let first = decode_at(&bytes, op.0, 0);
     let front = first.as_ref().and_then(|it| it.read(Kind::Checkpoint));
     let front = front.filter(|front: &Front| front.op == op && front.piece > 0);

@@ -10,10 +10,11 @@ use electrode_vr::rules::{Rule, kept};
 use crate::disk_log::parse_name;
 use crate::error::DiskError;
 use crate::files::Files;
+use crate::format_1;
 use crate::mark::{MARK, NUMBER};
 use crate::record::{restamp, version_at};
 
-/// The version that this release reads and writes. Any change of the format on disk makes it one
+/// The version that this release writes; it also reads version 1. Any change of the format on disk makes it one
 /// more, and gets new files in `tests/golden`.
 pub const FORMAT: u16 = 2;
 
@@ -32,7 +33,7 @@ pub fn release_of(version: u16) -> &'static str {
     known.map_or("a later release than this one", |(_, release)| release)
 }
 
-/// Refuses a file of another version. `number` is the file number that the check of its first
+/// Refuses a file of a version that this release can't read. `number` is the file number that the check of its first
 /// record covers.
 pub(crate) fn same_version<F: Files>(
     files: &F,
@@ -41,12 +42,11 @@ pub(crate) fn same_version<F: Files>(
     number: u64,
 ) -> Result<(), DiskError> {
     match version_at(bytes, number) {
-        Some(version) if version != FORMAT && kept(Rule::OtherVersionRefused) => {
-            Err(DiskError::OtherVersion {
-                path: files.path(name),
-                version,
-            })
-        }
+        Some(format_1::VERSION | FORMAT) => Ok(()),
+        Some(version) if kept(Rule::OtherVersionRefused) => Err(DiskError::OtherVersion {
+            path: files.path(name),
+            version,
+        }),
         _ => Ok(()),
     }
 }

@@ -12,7 +12,7 @@ use crate::disk_log::{DiskLog, failed};
 use crate::error::DiskError;
 use crate::files::Files;
 use crate::format::same_version;
-use crate::record::{Kind, decode, encode};
+use crate::record::{Kind, decode_any, encode};
 
 /// The file's name.
 pub(crate) const MARK: &str = "durable";
@@ -85,5 +85,5 @@ pub(crate) fn read_mark<F: Files>(
     }
     let bytes = files.read(MARK).map_err(failed(files, "reading", MARK))?;
     same_version(files, MARK, &bytes, NUMBER)?;
-    Ok(decode(&bytes, NUMBER, 0).and_then(|record| record.read(Kind::Mark)))
+    Ok(decode_any(&bytes, NUMBER, 0).and_then(|(_, record)| record.read(Kind::Mark)))
 }

@@ -18,6 +18,7 @@ use crate::disk_log::{Identity, failed};
 use crate::error::DiskError;
 use crate::files::Files;
 use crate::format::same_version;
+use crate::format_1;
 use crate::record::{Kind, decode_any, encode, restamp, version_at};
 
 /// The file's name.
@@ -28,8 +29,6 @@ const NEW: &str = "promise.new";
 const SLOT: usize = 4096;
 /// Number of slots.
 const SLOTS: usize = 2;
-/// The beginning of a file of the first version, which was text.
-const FIRST_VERSION: &[u8] = b"electrode-state ";
 
 /// The version of a slot that has an epoch as well. A group whose members have never changed has none,
 /// so earlier releases can read its promises.
@@ -121,6 +120,9 @@ impl<F: Files> PromiseFile<F> {
                 replicas: found.replicas,
                 group: found.group,
             });
+        }
+        if file.step == Step::Renew {
+            file.go_on()?;
         }
         // The bytes, and the file's name, may be in memory only, if the writer was killed before its
         // syncs. If a sync failed, Linux has marked the page clean, so both slots are written again.
@@ -250,8 +252,13 @@ impl<F: Files> PromiseFile<F> {
             .read(PROMISE)
             .map_err(failed(&self.files, "reading", PROMISE))?;
         let path = self.files.path(PROMISE);
-        if bytes.starts_with(FIRST_VERSION) {
-            return Err(DiskError::OtherVersion { path, version: 1 });
+        if bytes.starts_with(format_1::PROMISE_START) {
+            let (owner, promise) = format_1::promise(&bytes).ok_or(DiskError::LostPromise(path))?;
+            (self.slot.index, self.slot.replicas) = (owner.index.0, owner.replicas);
+            self.begin(promise);
+            // The text is the only copy, so it is replaced by a rename and never overwritten.
+            self.step = Step::Renew;
+            return Ok((None, 0));
         }
         let mut slots: [Option<_>; SLOTS] = [None, None];
         for (at, slot) in slots.iter_mut().enumerate() {
@@ -508,15 +515,12 @@ mod tests {
     }
 
     #[test]
-    fn a_promise_of_the_first_version_or_of_a_later_one_is_refused_and_left_alone() {
+    fn a_cut_promise_of_the_first_version_or_one_of_a_later_version_is_refused_and_left_alone() {
         let files = Forgetful::default();
         let text = b"electrode-state 1\nindex 1\nreplicas 3\n".to_vec();
         files.tamper(PROMISE, Some(text.clone()));
         let error = PromiseFile::open(files.clone(), IDENTITY).unwrap_err();
-        assert!(
-            matches!(error, DiskError::OtherVersion { version: 1, .. }),
-            "{error}"
-        );
+        assert!(matches!(error, DiskError::LostPromise(_)), "{error}");
         assert_eq!(files.disk().seen[PROMISE], text);
 
         let files = Forgetful::default();

@@ -17,8 +17,9 @@ use crate::error::DiskError;
 use crate::files::Files;
 use crate::format::{number_of, same_version};
 use crate::mark::{MARK, read_mark};
+use crate::migration::{migrate, remove_old};
 use crate::pace::FileStart;
-use crate::record::{ALIGNMENT, Kind, decode};
+use crate::record::{ALIGNMENT, Kind, Record, decode};
 
 /// A log that was found on disk.
 #[derive(Debug)]
@@ -32,7 +33,8 @@ pub struct Found {
 }
 
 impl<F: Files> DiskLog<F> {
-    /// Opens the log in this directory; `None` if no view was ever entered in it.
+    /// Opens the log in this directory; `None` if no view was ever entered in it. A log of format 1
+    /// is migrated. With [`ReadOnly`](crate::ReadOnly) files nothing on disk changes.
     ///
     /// # Errors
     /// [`DiskError::Damaged`] when durable bytes are missing or changed;
@@ -55,22 +57,12 @@ impl<F: Files> DiskLog<F> {
         mut files: F,
         identity: Identity,
     ) -> Result<(DiskLog<F>, Option<Found>), DiskError> {
+        migrate(&mut files, identity)?;
         let names = files.list().map_err(failed(&files, "listing", ""))?;
-        let numbered = |prefix: &str| {
-            let mut numbers: Vec<u64> = names
-                .iter()
-                .filter_map(|name| parse_name(name, prefix))
-                .collect();
-            numbers.sort_unstable();
-            numbers
-        };
-        let mut numbers = numbered("log-");
-        // After a power cut, files may be back that had been removed. Only the unbroken row of
-        // files up to the last one counts.
-        let gap = numbers.windows(2).rposition(|pair| pair[0] + 1 != pair[1]);
-        numbers.drain(..gap.map_or(0, |at| at + 1));
-        let checkpoint = match numbered("checkpoint-").last() {
-            Some(op) => Some(open_checkpoint(&files, OpNumber(*op))?),
+        let numbers = log_numbers(&names);
+        let checkpoints = names.iter().filter_map(|it| parse_name(it, "checkpoint-"));
+        let checkpoint = match checkpoints.max() {
+            Some(op) => Some(open_checkpoint(&files, OpNumber(op))?),
             None => None,
         };
 
@@ -118,6 +110,7 @@ impl<F: Files> DiskLog<F> {
             stored.apply(Write::Checkpoint(checkpoint)).map_err(what)?;
             log.trim(op)?;
         }
+        remove_old(&mut log.files, &names, numbers[0])?;
         log.checkpointed = log.starts[0];
         let found = Found {
             group: log.now.group,
@@ -152,7 +145,7 @@ impl<F: Files> DiskLog<F> {
                 let header: Header = record
                     .read(Kind::Header)
                     .ok_or_else(|| damaged(0, "it doesn't begin with a header".into()))?;
-                self.check_owner(&header, &path)?;
+                check_owner(self.identity, &header, &path)?;
                 if !self.replay_header(number, header, stored) {
                     return Err(damaged(0, "it doesn't follow the file before it".into()));
                 }
@@ -178,7 +171,7 @@ impl<F: Files> DiskLog<F> {
         let torn = (bytes.len() - at) as u64;
         let marked = self.mark.filter(|mark| mark.number == number);
         let durable = marked.map_or(0, |mark| mark.length);
-        if durable > at as u64 || torn > 0 && (!last || vouched_for(&bytes, number, at)) {
+        if durable > at as u64 || torn > 0 && (!last || vouched_for(&bytes, number, at, decode)) {
             return Err(damaged(
                 at,
                 "it was durable, and isn't what was written".into(),
@@ -267,19 +260,6 @@ impl<F: Files> DiskLog<F> {
         Ok(())
     }
 
-    fn check_owner(&self, header: &Header, path: &std::path::Path) -> Result<(), DiskError> {
-        let Identity { index, replicas } = self.identity;
-        if (header.index, header.replicas) == (index.0, replicas) {
-            return Ok(());
-        }
-        Err(DiskError::Foreign {
-            path: path.to_owned(),
-            index: header.index,
-            replicas: header.replicas,
-            group: header.group,
-        })
-    }
-
     /// Removes a log in which no view was ever entered: no replica or client relies on it.
     fn discard(mut self, names: &[String]) -> Result<DiskLog<F>, DiskError> {
         // The mark goes first: left alone it would vouch for a log that is gone.
@@ -314,10 +294,42 @@ impl<F: Files> DiskLog<F> {
     }
 }
 
+/// The numbers of the log files that count. After a power cut, files may be back that had been
+/// removed. Only the unbroken row of files up to the last one counts.
+pub(crate) fn log_numbers(names: &[String]) -> Vec<u64> {
+    let numbers = names.iter().filter_map(|name| parse_name(name, "log-"));
+    let mut numbers: Vec<u64> = numbers.collect();
+    numbers.sort_unstable();
+    let gap = numbers.windows(2).rposition(|pair| pair[0] + 1 != pair[1]);
+    numbers.split_off(gap.map_or(0, |at| at + 1))
+}
+
+/// Refuses the file with this header if it is another replica's.
+pub(crate) fn check_owner(
+    Identity { index, replicas }: Identity,
+    header: &Header,
+    path: &std::path::Path,
+) -> Result<(), DiskError> {
+    if (header.index, header.replicas) == (index.0, replicas) {
+        return Ok(());
+    }
+    Err(DiskError::Foreign {
+        path: path.to_owned(),
+        index: header.index,
+        replicas: header.replicas,
+        group: header.group,
+    })
+}
+
 /// Whether any readable record after `at` says that the bytes at `at` were durable when it was
 /// written. The search goes on after a record that doesn't: records that are synced together all
 /// name the durable length from before that sync.
-fn vouched_for(bytes: &[u8], number: u64, at: usize) -> bool {
+pub(crate) fn vouched_for(
+    bytes: &[u8],
+    number: u64,
+    at: usize,
+    decode: fn(&[u8], u64, usize) -> Option<Record<'_>>,
+) -> bool {
     let mut later = at + ALIGNMENT;
     while later < bytes.len() {
         let Some(record) = decode(bytes, number, later) else {

@@ -3,6 +3,7 @@
 
 mod damage;
 mod golden;
+mod migration;
 mod opening;
 mod pace;
 mod saved;

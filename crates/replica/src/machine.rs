@@ -25,6 +25,7 @@ trait DynMachine {
     fn dyn_level(&self) -> u32;
     fn dyn_snapshot(&self) -> Box<dyn DynPieces>;
     fn dyn_empty_snapshot(&self) -> Box<dyn DynPieces>;
+    fn dyn_migrate_snapshot(&self, bytes: &[u8]) -> Result<Box<dyn DynPieces>, RestoreError>;
     fn dyn_restore(&mut self, snapshot: Box<dyn Any>) -> Result<(), RestoreError>;
 }
 
@@ -55,6 +56,10 @@ impl<S: StateMachine> DynMachine for S {
 
     fn dyn_empty_snapshot(&self) -> Box<dyn DynPieces> {
         Box::new(self.empty_snapshot())
+    }
+
+    fn dyn_migrate_snapshot(&self, bytes: &[u8]) -> Result<Box<dyn DynPieces>, RestoreError> {
+        Ok(Box::new(self.migrate_snapshot(bytes)?))
     }
 
     fn dyn_restore(&mut self, snapshot: Box<dyn Any>) -> Result<(), RestoreError> {
@@ -91,6 +96,10 @@ impl StateMachine for AnyMachine<'_> {
 
     fn empty_snapshot(&self) -> AnySnapshot {
         AnySnapshot(Some(self.0.dyn_empty_snapshot()))
+    }
+
+    fn migrate_snapshot(&self, bytes: &[u8]) -> Result<AnySnapshot, RestoreError> {
+        Ok(AnySnapshot(Some(self.0.dyn_migrate_snapshot(bytes)?)))
     }
 
     fn restore(&mut self, snapshot: AnySnapshot) -> Result<(), RestoreError> {

@@ -152,6 +152,9 @@ impl ClientId {
     /// The client under which changes of the members stand in the log. The number of such a request
     /// is that of the epoch that it begins.
     pub const GROUP: ClientId = ClientId(u64::MAX);
+    /// The client of ops that were logged in disk format 1.
+    #[doc(hidden)]
+    pub const MIGRATED: ClientId = ClientId(u64::MAX - 0x100);
 }
 
 impl QuotaClass {

@@ -17,6 +17,7 @@ pub mod epoch;
 pub mod ids;
 pub mod members;
 pub mod message;
+pub mod migrated;
 pub mod pieces;
 pub mod random;
 pub mod registration;

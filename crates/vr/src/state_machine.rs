@@ -54,6 +54,13 @@ pub trait StateMachine {
     fn empty_snapshot(&self) -> Self::Snapshot {
         Self::Snapshot::default()
     }
+    /// Converts a snapshot from a checkpoint of disk format 1. By default its bytes haven't changed.
+    #[doc(hidden)]
+    fn migrate_snapshot(&self, bytes: &[u8]) -> Result<Self::Snapshot, RestoreError> {
+        let mut snapshot = self.empty_snapshot();
+        snapshot.add(bytes)?;
+        Ok(snapshot)
+    }
     /// Replaces the state by a snapshot, which was checked to be whole. On an error the state is
     /// unchanged.
     ///

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use electrode_vr::{Context, RestoreError, StateMachine};
+use electrode_vr::{ClientId, Context, RestoreError, StateMachine};
 
 use super::commands::Failure;
 use super::history::History;
@@ -29,7 +29,7 @@ pub struct Kv {
     /// state.
     pub(super) quota: Option<u64>,
     watched: Watched,
-    history: History,
+    pub(super) history: History,
     /// Of a snapshot that is being put together.
     pub(super) arriving: Arriving,
 }
@@ -44,6 +44,10 @@ impl StateMachine for Kv {
     type Snapshot = Kv;
 
     fn apply(&mut self, context: &Context, op: &[u8]) -> Vec<u8> {
+        if context.session == ClientId::MIGRATED {
+            self.apply_migrated(op);
+            return Vec::new();
+        }
         let wanted = (self.watched.0.as_ref()).map(|watcher| watcher.wants());
         self.space.events.begin(wanted.unwrap_or_default());
         History::begin(&mut self.space.recent);
@@ -100,6 +104,10 @@ impl StateMachine for Kv {
 
     fn snapshot(&self) -> Kv {
         self.clone()
+    }
+
+    fn migrate_snapshot(&self, bytes: &[u8]) -> Result<Kv, RestoreError> {
+        Kv::from_format_1(bytes)
     }
 
     fn restore(&mut self, mut snapshot: Kv) -> Result<(), RestoreError> {

@@ -1,6 +1,6 @@
 //! The files on disk, byte for byte, in every version so far. Files of the present version must be
-//! equal to those that this release writes, and readable. Files of earlier versions are refused
-//! with their version's name, and stay unchanged.
+//! equal to those that this release writes, and readable. Files of later versions are refused with
+//! their version's name, and stay unchanged.
 //!
 //! `GOLDEN=write` writes the files of the present version again. If that version is released, any
 //! difference means that [`FORMAT`](crate::FORMAT) has to become one more.
@@ -117,12 +117,6 @@ fn another_version_is_no_damage_and_nothing_of_it_changes() {
         assert_eq!(&files.disk().seen, directory);
         error.unwrap_err().to_string()
     };
-    for version in 1..FORMAT {
-        let text = refused(&read(version), version);
-        let both = [format!("version {version}"), format!("version {FORMAT}")];
-        assert!(both.iter().all(|it| text.contains(it)), "{text}");
-        assert!(text.contains("nothing was changed"), "{text}");
-    }
     // The version stands in the same place in later versions, in each kind of file.
     let now = written().disk().seen.clone();
     for name in now.keys().filter(|name| *name != PROMISE) {
@@ -133,7 +127,17 @@ fn another_version_is_no_damage_and_nothing_of_it_changes() {
             text.contains("a later release") && text.contains(name.as_str()),
             "{text}"
         );
+        assert!(text.contains("nothing was changed"), "{text}");
     }
+}
+
+#[test]
+fn a_log_of_version_1_in_two_files_is_migrated() {
+    let mut directory = read(1);
+    // Its content is filler, which no replica wrote.
+    directory.retain(|name, _| !name.starts_with("checkpoint-"));
+    let (_, found) = open(&disk(&directory)).unwrap();
+    assert_eq!(found.unwrap().stored.op().0, 7);
 }
 
 #[test]

@@ -98,6 +98,12 @@ impl<P: Pieces> Checkpoint<P> {
         }
     }
 
+    /// A checkpoint of disk format 1. Its sessions are dropped: their clients speak wire protocol 1.
+    pub(super) fn migrated(stored: &StoredCheckpoint, state: P) -> Checkpoint<P> {
+        let sessions = Sessions::default();
+        Checkpoint::new(stored.op, stored.log_digest, UnixTime(0), sessions, state)
+    }
+
     /// How many bytes its content has.
     pub(super) fn length(&self) -> u64 {
         self.content.length()

@@ -15,6 +15,7 @@ use crate::config::{Config, Durability, Start};
 use crate::effect::{Promise, Write};
 use crate::ids::{Nonce, OpNumber, Time, View};
 use crate::message::Entry;
+use crate::migrated::CHECKPOINT_TAG;
 use crate::pieces::Pieces;
 use crate::rules::{Rule, kept};
 use crate::state_machine::{RestoreError, StateMachine};
@@ -61,6 +62,13 @@ pub(super) fn read_back<S: StateMachine>(
     stored: &StoredCheckpoint,
     machine: &S,
 ) -> Result<Checkpoint<S::Snapshot>, RestoreError> {
+    let tag = CHECKPOINT_TAG.len();
+    if stored.content.read(0, tag)? == CHECKPOINT_TAG {
+        let length = usize::try_from(stored.content.length()).unwrap_or(usize::MAX);
+        let snapshot = stored.content.read(tag as u64, length - tag)?;
+        let state = machine.migrate_snapshot(&snapshot)?;
+        return Ok(Checkpoint::migrated(stored, state));
+    }
     let mut content = empty_content(machine);
     while content.length() < stored.content.length() {
         let piece = stored.content.read(content.length(), READ)?;

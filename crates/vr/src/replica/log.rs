@@ -11,6 +11,7 @@ use siphasher::sip::SipHasher13;
 
 use crate::ids::{Digest, OpNumber};
 use crate::message::{Entry, LogEnd};
+use crate::migrated::Migrated;
 use crate::pieces::KEY;
 
 /// Bytes that an entry takes on the wire besides its op.
@@ -18,6 +19,9 @@ const ENTRY_HEADER: usize = 24;
 
 /// The digest of a log that had `previous` and got `entry` at `op`.
 pub(super) fn chain(previous: Digest, op: OpNumber, entry: &Entry) -> Digest {
+    if let Some(migrated) = Migrated::of(entry) {
+        return migrated.digest;
+    }
     let front = [
         previous.0,
         op.0,

@@ -13,6 +13,7 @@ use crate::MAX_REPLICAS;
 use crate::effect::FastPathCommand;
 use crate::ids::{OpNumber, ReplicaId, Time, View};
 use crate::message::{Commit, Entry, Prepare, PrepareOk, Reply};
+use crate::migrated::Migrated;
 use crate::rules::{Rule, kept};
 use crate::state_machine::{Context, StateMachine};
 use crate::status::Status;
@@ -338,6 +339,12 @@ impl<S: StateMachine> Replica<S> {
                 // Only the primary's client needs the result, and a read belongs to no session.
                 let result = answers.then(|| self.machine.read(&entry.op)).flatten();
                 result.map_or(Reply::NotRead, |bytes| Reply::Done(bytes.into()))
+            } else if let Some(migrated) = Migrated::of(entry) {
+                if let Some(bytes) = migrated.op {
+                    let context = Context::new(op, entry.client, entry.time);
+                    self.machine.apply(&context, bytes);
+                }
+                Reply::NoSession
             } else {
                 let context = Context::new(op, entry.client, entry.time);
                 let context = context.at_level(self.level_of(op));

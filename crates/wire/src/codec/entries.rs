@@ -1,6 +1,7 @@
 //! Entries of the log, in the layout that the kernel uses as well: an [`EntryHeader`], then the op,
 //! padded with zeros to 8 bytes.
 
+use electrode_vr::migrated::Migrated;
 use electrode_vr::{ClientId, Entry, RequestNumber, UnixTime};
 use zerocopy::{FromBytes, IntoBytes};
 
@@ -30,9 +31,10 @@ pub(super) fn put_entries(entries: &[Entry], out: &mut Vec<u8>) {
     }
 }
 
-/// The time of the first entry, as it stands in the header.
+/// The time of the first entry, as it stands in the header. Migrated entries have none.
 pub(super) fn first_time(entries: &[Entry]) -> UnixTime {
-    entries.first().map_or(UnixTime(0), |entry| entry.time)
+    let first = entries.iter().find(|entry| Migrated::of(entry).is_none());
+    first.map_or(UnixTime(0), |entry| entry.time)
 }
 
 fn low(time: UnixTime) -> u32 {
@@ -69,15 +71,19 @@ pub(super) fn take_entries(
         if zeros.iter().any(|byte| *byte != 0) {
             return Err(DecodeError::Entries("an op's padding isn't zero"));
         }
-        // The kernel may have stored this message, so no time is refused.
-        let later = header.time.get().wrapping_sub(low(time));
-        time = UnixTime(time.0.saturating_add(u64::from(later)));
-        entries.push(Entry {
+        let mut entry = Entry {
             client: ClientId(header.client.get()),
             request: RequestNumber(header.request.get()),
-            time,
+            time: UnixTime(0),
             op: op.into(),
-        });
+        };
+        if Migrated::of(&entry).is_none() {
+            // The kernel may have stored this message, so no time is refused.
+            let later = header.time.get().wrapping_sub(low(time));
+            time = UnixTime(time.0.saturating_add(u64::from(later)));
+            entry.time = time;
+        }
+        entries.push(entry);
         rest = after;
     }
     if rest.is_empty() {
@@ -154,6 +160,19 @@ mod tests {
             take_entries(&body, 1, TIME),
             Err(DecodeError::Entries("an op is longer than the body"))
         );
+    }
+
+    #[test]
+    fn an_op_after_migrated_ones_keeps_its_whole_time() {
+        let migrated = Migrated {
+            digest: electrode_vr::Digest(7),
+            op: Some(b"old"),
+        };
+        let mut entries = vec![migrated.entry()];
+        entries.extend(take_entries(&one_entry(), 1, TIME).unwrap());
+        let mut body = Vec::new();
+        put_entries(&entries, &mut body);
+        assert_eq!(take_entries(&body, 2, first_time(&entries)), Ok(entries));
     }
 
     #[test]
