@@ -46,12 +46,12 @@ edges! {
     "electrode-driver" may ["electrode-fastpath", "electrode-parts", "electrode-vr", "electrode-wire"] never EFFECTS;
     "electrode-dataplane" may ["bpf-asm", "electrode-fastpath", "electrode-vr"] never &["smol", "tokio"];
     "electrode-replica" may [
-        "electrode-client", "electrode-dataplane", "electrode-driver", "electrode-fastpath", "electrode-journal",
-        "electrode-parts", "electrode-status", "electrode-vr", "electrode-wire"
+        "electrode-client", "electrode-config", "electrode-dataplane", "electrode-driver", "electrode-fastpath",
+        "electrode-journal", "electrode-parts", "electrode-status", "electrode-vr", "electrode-wire"
     ] never LOADERS;
     "electrode-status" may ["electrode-client", "electrode-vr", "electrode-wire"] never LOADERS;
     "electrode-client" may ["electrode-parts", "electrode-vr", "electrode-wire"] never LOADERS;
-    "electrode-resp" may ["electrode-apps", "electrode-client"] never LOADERS;
+    "electrode-resp" may ["electrode-apps", "electrode-client", "electrode-config"] never LOADERS;
     "electrode-load" may [
         "electrode-apps", "electrode-client", "electrode-parts", "electrode-vr", "electrode-wire"
     ] never LOADERS;

@@ -16,6 +16,7 @@ use std::time::Duration;
 use anyhow::Context;
 use argh::{EarlyExit, FromArgs};
 use electrode_client::ClientKey;
+use electrode_config::text::{self, Comments};
 
 use help::Help;
 
@@ -83,7 +84,7 @@ pub(crate) fn client_key(given: Option<PathBuf>) -> anyhow::Result<Option<Client
         return Ok(None);
     };
     let name = file.display();
-    let text = std::fs::read_to_string(&file).with_context(|| format!("the key {name}"))?;
+    let text = text::read(&file, Comments::Separate).with_context(|| format!("the key {name}"))?;
     let key = ClientKey::parse(&text).with_context(|| format!("the key {name}"))?;
     Ok(Some(key))
 }

@@ -39,7 +39,7 @@ impl Endpoint {
     }
 
     pub(crate) fn parse(text: &str) -> Result<Endpoint, EndpointError> {
-        if text == NONE {
+        if text.eq_ignore_ascii_case(NONE) {
             return Ok(Endpoint::none());
         }
         let wrong = |offset, expected| Err(EndpointError { offset, expected });

@@ -18,9 +18,10 @@
 mod endpoint;
 mod parse;
 mod resolve;
+pub mod text;
 
 use std::fmt;
-use std::io::Read;
+use std::io::ErrorKind;
 use std::path::Path;
 
 pub use endpoint::Endpoint;
@@ -53,19 +54,15 @@ impl Config {
     pub fn load(path: impl AsRef<Path>) -> Result<Config, ConfigError> {
         let path = path.as_ref();
         let file = path.display().to_string();
-        let mut bytes = Vec::new();
-        std::fs::File::open(path)
-            .and_then(|open| open.take(MAX_FILE_BYTES as u64 + 1).read_to_end(&mut bytes))
-            .map_err(|error| ConfigError::Read {
-                file: file.clone(),
+        match text::read_bytes(path, MAX_FILE_BYTES) {
+            Ok(bytes) => Config::parse_bytes(&bytes, &file),
+            Err(error) if error.kind() == ErrorKind::FileTooLarge => {
+                Err(ConfigError::TooLong { file })
+            }
+            Err(error) => Err(ConfigError::Read {
+                file,
                 error: error.to_string(),
-            })?;
-        if bytes.len() > MAX_FILE_BYTES {
-            return Err(ConfigError::TooLong { file });
-        }
-        match std::str::from_utf8(&bytes) {
-            Ok(text) => Config::parse(text, &file),
-            Err(error) => Err(ConfigError::not_utf8(&bytes, error.valid_up_to(), &file)),
+            }),
         }
     }
 }

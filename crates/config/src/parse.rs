@@ -6,6 +6,7 @@ use electrode_vr::MAX_REPLICAS;
 
 use crate::Config;
 use crate::endpoint::Endpoint;
+use crate::text::{self, Comments, NotText};
 
 /// The most failures that a group of [`MAX_REPLICAS`] survives.
 const MAX_F: usize = (MAX_REPLICAS - 1) / 2;
@@ -63,6 +64,12 @@ impl Config {
     /// # Errors
     /// [`ConfigError::Unexpected`], for the first mistake.
     pub fn parse(text: &str, file_name: &str) -> Result<Config, ConfigError> {
+        Config::parse_bytes(text.as_bytes(), file_name)
+    }
+
+    pub(crate) fn parse_bytes(bytes: &[u8], file_name: &str) -> Result<Config, ConfigError> {
+        let text = text::decode(bytes, Comments::Anywhere);
+        let text = text.map_err(|error| ConfigError::not_text(error, file_name))?;
         let mut group = Group::default();
         let mut last = 1;
         for (index, line) in text.lines().enumerate() {
@@ -89,14 +96,7 @@ impl Config {
 }
 
 impl ConfigError {
-    pub(crate) fn not_utf8(bytes: &[u8], valid: usize, file: &str) -> ConfigError {
-        let before = &bytes[..valid];
-        let line = before.iter().filter(|byte| **byte == b'\n').count() + 1;
-        let start = before
-            .iter()
-            .rposition(|byte| *byte == b'\n')
-            .map_or(0, |at| at + 1);
-        let column = String::from_utf8_lossy(&before[start..]).chars().count() + 1;
+    fn not_text(NotText { line, column, byte }: NotText, file: &str) -> ConfigError {
         ConfigError::Unexpected {
             place: Place {
                 file: file.to_owned(),
@@ -104,7 +104,7 @@ impl ConfigError {
                 column,
             },
             expected: "UTF-8 text".to_owned(),
-            found: format!("the byte {:#04x}", bytes[valid]),
+            found: format!("the byte {byte:#04x}"),
         }
     }
 }
@@ -122,19 +122,19 @@ impl Group {
         let Some((at, keyword)) = words.next() else {
             return Ok(());
         };
-        let what = match keyword {
+        let what = match keyword.to_ascii_lowercase().as_str() {
             "f" => "a number, the failures to survive",
             "replica" => "host:port",
             _ => return Err(line.unexpected(at, "`f` or `replica`", keyword)),
         };
-        let end = line.content().trim_end().len();
+        let end = line.text.trim_end().len();
         let Some((value_at, value)) = words.next() else {
             return Err(line.unexpected(end, what, ""));
         };
         if let Some((at, extra)) = words.next() {
             return Err(line.unexpected(at, "the end of the line", extra));
         }
-        if keyword == "f" {
+        if keyword.eq_ignore_ascii_case("f") {
             self.take_f(line, at, value_at, value)
         } else {
             self.take_replica(line, value_at, value)
@@ -238,14 +238,9 @@ struct Line<'a> {
 }
 
 impl<'a> Line<'a> {
-    /// The line without its comment.
-    fn content(self) -> &'a str {
-        self.text.split('#').next().unwrap_or_default()
-    }
-
     /// The words and their byte offsets.
     fn words(self) -> impl Iterator<Item = (usize, &'a str)> {
-        let content = self.content();
+        let content = self.text;
         content
             .split_whitespace()
             .map(move |word| (word.as_ptr().addr() - content.as_ptr().addr(), word))
@@ -263,7 +258,8 @@ impl<'a> Line<'a> {
     fn unexpected(self, offset: usize, expected: &str, found: &str) -> ConfigError {
         let found = match found {
             "" => "the end of the line".to_owned(),
-            found => format!("`{found}`"),
+            // An invisible character would make the word look right.
+            found => format!("`{}`", found.escape_debug()),
         };
         ConfigError::Unexpected {
             place: self.place(offset),

@@ -138,8 +138,8 @@ fn errors_name_the_place_and_what_was_expected() {
             "config.txt:2:1: expected one `f` line only (the first is line 1), found `f`",
         ),
         (
-            "F 1\n",
-            "config.txt:1:1: expected `f` or `replica`, found `F`",
+            "f\u{200b} 1\n",
+            "config.txt:1:1: expected `f` or `replica`, found `f\\u{200b}`",
         ),
         (
             "é 1\n",
@@ -247,6 +247,20 @@ fn no_more_than_fifteen_replicas_are_read() {
 }
 
 #[test]
+fn a_file_means_the_same_however_it_was_saved() {
+    let plain = parse("f 1\nreplica a:1\nreplica none\nreplica c:1\n").unwrap();
+    let text = "\u{feff}F 1\rReplica a:1\r\nREPLICA None\nreplica c:1";
+    assert_eq!(parse(text).unwrap(), plain);
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("config.txt");
+    let utf16 = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for bytes in [utf16, [text.as_bytes(), b"# Z\xfcrich"].concat()] {
+        std::fs::write(&path, bytes).unwrap();
+        assert_eq!(Config::load(&path).unwrap().replicas, plain.replicas);
+    }
+}
+
+#[test]
 fn a_file_that_is_missing_too_long_or_not_text_is_refused_by_name() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("x.txt");
@@ -257,7 +271,7 @@ fn a_file_that_is_missing_too_long_or_not_text_is_refused_by_name() {
         "{}",
         load()
     );
-    std::fs::write(&path, b"f 1\n# \xc3\xa9 \xff\n").unwrap();
+    std::fs::write(&path, b"f 1\nf \xc3\xa9 \xff\n").unwrap();
     assert_eq!(
         load(),
         format!("{name}:2:5: expected UTF-8 text, found the byte 0xff")

@@ -292,11 +292,11 @@ impl<S: StateMachine> Builder<S> {
 
 fn read_keys(file: &Path) -> Result<Keys, KeyError> {
     let path = file.to_owned();
-    match std::fs::read(file) {
-        Ok(bytes) => Keys::parse(&bytes).map_err(|why| KeyError::Content {
+    electrode_replica::key_files::read_group_keys(file).map_err(|source| match source.kind() {
+        std::io::ErrorKind::InvalidData => KeyError::Content {
             path,
-            why: why.to_string(),
-        }),
-        Err(source) => Err(KeyError::Read { path, source }),
-    }
+            why: source.to_string(),
+        },
+        _ => KeyError::Read { path, source },
+    })
 }

@@ -16,6 +16,7 @@ mod error;
 mod fast_path;
 mod interface;
 mod journal;
+pub mod key_files;
 mod linux;
 mod log;
 mod machine;

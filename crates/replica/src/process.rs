@@ -21,7 +21,7 @@ use electrode_vr::{
     Terms, Time,
 };
 use electrode_wire::admission::Refusals;
-use electrode_wire::{ClientKeys, HEADER_BYTES, Keys};
+use electrode_wire::{ClientKeys, HEADER_BYTES};
 use nix::sys::signal::Signal;
 use nix::sys::signalfd::SignalFd;
 use smol::channel::Receiver;
@@ -32,6 +32,7 @@ use crate::commit_times::CommitTimes;
 use crate::error::RunError;
 use crate::fast_path::FastPath;
 use crate::journal;
+use crate::key_files;
 use crate::linux::{Linux, Outgoing};
 use crate::machine::AnyMachine;
 use crate::options::{Options, Reload};
@@ -287,9 +288,7 @@ impl<'m> Process<'m> {
             return;
         };
         let shown = file.display();
-        let read = std::fs::read(file).map_err(|error| error.to_string());
-        let keys = read.and_then(|bytes| Keys::parse(&bytes).map_err(|error| error.to_string()));
-        match keys {
+        match key_files::read_group_keys(file) {
             Ok(keys) => {
                 self.driver.set_keys(&mut self.linux, keys);
                 let other = keys
@@ -440,8 +439,7 @@ fn read_client_keys(file: Option<&Path>) -> Result<Option<Arc<ClientKeys>>, Stri
     let Some(file) = file else {
         return Ok(None);
     };
-    let text = std::fs::read_to_string(file).map_err(|error| error.to_string())?;
-    let keys = ClientKeys::parse(&text).map_err(|error| error.to_string())?;
+    let keys = key_files::read_client_keys(file).map_err(|error| error.to_string())?;
     Ok(Some(Arc::new(keys)))
 }
 

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::SystemTime;
 
+use electrode_config::text;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
@@ -130,7 +131,12 @@ fn config(file: &Path, clients: Option<&Path>) -> Result<Arc<ServerConfig>, TlsE
 }
 
 fn read(file: &Path) -> Result<Vec<u8>, TlsError> {
-    std::fs::read(file).map_err(|error| TlsError::Read(file.to_owned(), error))
+    let bytes = text::read_bytes(file, text::MAX_BYTES);
+    let bytes = bytes.map_err(|error| TlsError::Read(file.to_owned(), error))?;
+    // A certificate that was copied out of YAML is indented.
+    let text = text::normalize(&bytes);
+    let lines = text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
+    Ok(lines.collect::<Vec<_>>().join(&b'\n'))
 }
 
 fn certificates(file: &Path, text: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsError> {

@@ -97,8 +97,13 @@ impl Users {
             match words.next() {
                 None => continue,
                 Some(comment) if comment.starts_with('#') => continue,
-                Some("user") => {}
-                Some(word) => return Err(wrong(format!("expected `user`, not `{word}`"))),
+                Some(word) if word.eq_ignore_ascii_case("user") => {}
+                Some(word) => {
+                    return Err(wrong(format!(
+                        "expected `user`, not `{}`",
+                        word.escape_debug()
+                    )));
+                }
             }
             let name = words
                 .next()

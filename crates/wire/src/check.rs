@@ -72,28 +72,58 @@ pub struct Keys {
     pub other: Option<Key>,
 }
 
+/// The starts of comment lines in a key file.
+const COMMENTS: [&[u8]; 3] = [b"#", b"; ", b"// "];
+
 impl Keys {
-    /// The keys that a file holds: one as [`Key::parse`] reads it, or two lines of 32 hex digits. The
-    /// first is the one to sign with.
+    /// The keys that a file holds: one or two lines, each as [`Key::parse`] reads it. The first is the
+    /// one to sign with. `#` starts a comment.
     ///
     /// # Errors
-    /// As [`Key::parse`]; or there are more than two.
+    /// A line is no key, or zeros; there is no key, or more than two.
     pub fn parse(bytes: &[u8]) -> Result<Keys, KeyError> {
-        if bytes.len() == size_of::<Key>() {
-            return Key::parse(bytes).map(Keys::from);
+        if let Some(raw) = Keys::raw(bytes) {
+            return Key::parse(raw).map(Keys::from);
         }
-        let mut lines = bytes
-            .split(|byte| *byte == b'\n')
-            .map(<[u8]>::trim_ascii)
-            .filter(|line| !line.is_empty());
-        let (own, other) = (lines.next().unwrap_or_default(), lines.next());
-        if lines.next().is_some() {
-            return Err(KeyError::TooMany);
+        let mut keys = Vec::new();
+        for (number, line) in (1..).zip(bytes.split(|byte| *byte == b'\n')) {
+            let line = line.trim_ascii();
+            if line.is_empty() || COMMENTS.iter().any(|start| line.starts_with(start)) {
+                continue;
+            }
+            // Sixteen bytes may include a `#`; hex digits can't.
+            let digits = line.split(|byte| *byte == b'#').next().unwrap_or_default();
+            let key = if from_hex(digits).is_some() {
+                digits
+            } else {
+                line
+            };
+            keys.push(Key::parse(key).map_err(|error| match error {
+                KeyError::Form(_) => KeyError::Line(number),
+                error => error,
+            })?);
         }
-        Ok(Keys {
-            own: Key::parse(own)?,
-            other: other.map(Key::parse).transpose()?,
-        })
+        match keys[..] {
+            [] => Err(KeyError::Form(0)),
+            [own] => Ok(own.into()),
+            [own, other] => Ok(Keys {
+                own,
+                other: Some(other),
+            }),
+            _ => Err(KeyError::TooMany),
+        }
+    }
+
+    /// The 16 bytes of a file that has nothing else. Random bytes may look like a byte-order mark,
+    /// a line end or the start of a comment, but not like words with spaces between them.
+    #[must_use]
+    pub fn raw(file: &[u8]) -> Option<&[u8]> {
+        let mut forms = [file, file.trim_ascii()].into_iter();
+        let raw = forms.find(|form| form.len() == size_of::<Key>())?;
+        let is_comment = COMMENTS.iter().any(|start| raw.starts_with(start))
+            && raw.contains(&b' ')
+            && (raw.trim_ascii().iter()).all(|byte| (b' '..=b'~').contains(byte));
+        (!is_comment).then_some(raw)
     }
 
     /// Opens a message with one key, or else with the other.
@@ -124,6 +154,9 @@ pub enum KeyError {
     /// Neither the digits nor the bytes of a key; its length in bytes.
     #[error("expected 32 hex digits or 16 bytes, found {0} bytes")]
     Form(usize),
+    /// This line of a file, from 1, is no key.
+    #[error("line {0}: expected 32 hex digits or 16 bytes; `openssl rand -hex 16` makes a key")]
+    Line(usize),
     /// More than two.
     #[error("a group has two keys at most: the one to sign with, and the one before or after it")]
     TooMany,

@@ -93,7 +93,7 @@ impl ClientKey {
 impl ClientKeys {
     /// Reads a line for each client: `NAME KEY`, and after that `read` if it may only read, and
     /// `prefix=TEXT` if it may only use such keys of the store. A line `anyone` lets clients without a
-    /// key do everything. Empty lines, and those that begin with `#`, don't count.
+    /// key do everything. A word that begins with `#` starts a comment.
     ///
     /// # Errors
     /// [`ClientKeyError`] with the line.
@@ -102,7 +102,7 @@ impl ClientKeys {
         for (line, words) in lines(text) {
             let wrong = |why: String| ClientKeyError { line, why };
             let (name, key, more) = match words[..] {
-                ["anyone"] => {
+                [word] if word.eq_ignore_ascii_case("anyone") => {
                     keys.anyone = true;
                     continue;
                 }
@@ -112,13 +112,18 @@ impl ClientKeys {
             let client = ClientKey::of(name, key).map_err(|error| wrong(error.to_string()))?;
             let mut rights = Rights::default();
             for word in more {
-                match word.strip_prefix("prefix=") {
-                    Some(prefix) if !prefix.is_empty() => {
+                match word.split_once('=') {
+                    Some((key, prefix))
+                        if key.eq_ignore_ascii_case("prefix") && !prefix.is_empty() =>
+                    {
                         rights.prefix = Some(prefix.as_bytes().into());
                     }
-                    _ if *word == "read" => rights.read_only = true,
+                    _ if word.eq_ignore_ascii_case("read") => rights.read_only = true,
                     _ => {
-                        let why = format!("`{word}`: expected `read` or `prefix=TEXT`");
+                        let why = format!(
+                            "`{}`: expected `read` or `prefix=TEXT`",
+                            word.escape_debug()
+                        );
                         return Err(wrong(why));
                     }
                 }
@@ -152,9 +157,17 @@ impl ClientKeys {
 
 /// The lines that count, as words, with their numbers.
 fn lines(text: &str) -> impl Iterator<Item = (usize, Vec<&str>)> {
-    let lines = (1..).zip(text.lines());
-    let lines = lines.map(|(line, text)| (line, text.split_whitespace().collect::<Vec<_>>()));
-    lines.filter(|(_, words)| words.first().is_some_and(|word| !word.starts_with('#')))
+    // Programs pass the text of a file as they read it.
+    let lines = text.trim_start_matches('\u{feff}').lines().map(|line| {
+        let mut words: Vec<&str> = line.split_whitespace().collect();
+        // After a name comes its key, and a key of 16 characters may begin with `#`.
+        let is_key =
+            |at| at == 1 && words[1].len() == 16 && !words[0].eq_ignore_ascii_case("anyone");
+        let comment = (0..words.len()).find(|&at| words[at].starts_with('#') && !is_key(at));
+        words.truncate(comment.unwrap_or(words.len()));
+        words
+    });
+    (1..).zip(lines).filter(|(_, words)| !words.is_empty())
 }
 
 #[cfg(test)]
@@ -180,6 +193,19 @@ mod tests {
         assert_eq!(keys.unrestricted().unwrap().name, "backend");
         assert_eq!(keys.client(0), None);
         assert!(ClientKeys::parse("anyone\n").unwrap().anyone);
+    }
+
+    #[test]
+    fn comments_and_the_case_of_keywords_change_nothing() {
+        let parse = |text: String| ClientKeys::parse(&text).unwrap();
+        assert_eq!(
+            parse(format!(
+                "\u{feff}Web {ONE} READ Prefix=A#b #web\nAnyone #sixteen-letters"
+            )),
+            parse(format!("Web {ONE} read prefix=A#b\nanyone"))
+        );
+        let key = ClientKey::parse("web #sixteen-letters # a password").unwrap();
+        assert_eq!(key.key().0, *b"#sixteen-letters");
     }
 
     #[test]

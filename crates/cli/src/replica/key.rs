@@ -1,10 +1,11 @@
 //! The group's keys, from the named file or from the service manager's credentials.
 
-use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
+use electrode_config::text::{self, Comments};
+use electrode_replica::key_files::read_group_keys;
 use electrode_wire::{Key, Keys};
 
 /// The credential's name in `$CREDENTIALS_DIRECTORY`.
@@ -19,44 +20,40 @@ pub(crate) fn key_file(named: Option<PathBuf>, credentials: Option<&Path>) -> Op
 /// The credential with the keys of clients.
 const CLIENTS: &str = "client-keys";
 
-/// The credential's content if the unit asks for a key but the machine has none. An empty file is a
-/// mistake.
-const NONE: &[u8] = b"none";
+/// Whether a credential only says `none`: the unit asks for it, but the machine has no such file. An
+/// empty file is a mistake.
+pub(super) fn is_none(credential: &Path) -> bool {
+    let text = text::read(credential, Comments::Separate);
+    text.is_ok_and(|text| text.trim().eq_ignore_ascii_case("none"))
+}
 
 /// The file with the keys of clients, if there is one.
 pub(crate) fn client_keys(named: Option<PathBuf>, credentials: Option<&Path>) -> Option<PathBuf> {
     let credential = credentials.map(|folder| folder.join(CLIENTS));
-    let some = |file: &PathBuf| std::fs::read(file).is_ok_and(|text| text.trim_ascii() != NONE);
-    named.or(credential.filter(some))
+    named.or(credential.filter(|file| file.exists() && !is_none(file)))
 }
 
 /// The keys from the file `named`, else from the credentials, else none.
 pub(crate) fn group_keys(named: Option<&Path>, credentials: Option<&Path>) -> anyhow::Result<Keys> {
     if let Some(file) = named {
         let shown = file.display();
-        let bytes = std::fs::read(file).with_context(|| format!("--group-key-file {shown}"))?;
+        let keys = read_group_keys(file).with_context(|| format!("--group-key-file {shown}"))?;
         let mode = std::fs::metadata(file).map_or(0, |metadata| metadata.mode());
         if mode & 0o077 != 0 {
             tracing::warn!(
                 "{shown} holds the group's secret and others may read it: chmod 600 {shown}"
             );
         }
-        return keys(&bytes, &format!("--group-key-file {shown}"));
+        return Ok(keys);
     }
-    let Some(file) = credentials.map(|folder| folder.join(CREDENTIAL)) else {
-        return Ok(Key::UNKEYED.into());
-    };
-    let place = format!("the credential {}", file.display());
-    match std::fs::read(&file) {
-        Ok(bytes) if bytes.trim_ascii() == NONE => Ok(Key::UNKEYED.into()),
-        Ok(bytes) => keys(&bytes, &place),
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(Key::UNKEYED.into()),
-        Err(error) => Err(error).context(place),
+    let credential = credentials.map(|folder| folder.join(CREDENTIAL));
+    // A credential that can't be examined is an error, not a group without a key.
+    match credential.filter(|file| file.try_exists().unwrap_or(true) && !is_none(file)) {
+        Some(file) => {
+            read_group_keys(&file).with_context(|| format!("the credential {}", file.display()))
+        }
+        None => Ok(Key::UNKEYED.into()),
     }
-}
-
-fn keys(bytes: &[u8], place: &str) -> anyhow::Result<Keys> {
-    Keys::parse(bytes).with_context(|| place.to_owned())
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use electrode::Log;
+use electrode_config::text::{self, Comments};
 use nix::sys::stat::fstat;
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::filter::LevelFilter;
@@ -94,7 +95,7 @@ fn install(subscriber: impl Subscriber + Send + Sync, level: LevelFilter) -> Set
 
 /// The level in a file; `None` if that is empty or missing.
 fn read_level(file: &Path) -> Result<Option<LevelFilter>, String> {
-    let text = match std::fs::read_to_string(file) {
+    let text = match text::read(file, Comments::Anywhere) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         read => read.map_err(|error| error.to_string())?,
     };

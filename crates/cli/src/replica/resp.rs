@@ -5,17 +5,16 @@ use std::path::PathBuf;
 
 use anyhow::{Context, bail};
 use electrode::{Durability, without_signals};
+use electrode_config::text::{self, Comments};
+use electrode_replica::key_files::read_client_keys;
 use electrode_resp::tls::Tls;
 use electrode_resp::users::Users;
 use electrode_resp::{Server, Settings};
-use electrode_wire::{ClientKey, ClientKeys};
+use electrode_wire::ClientKey;
 
 use super::Replica;
 use super::app::App;
-use super::key::client_keys;
-
-/// A credential's content if the unit asks for it but the machine has no such file.
-const NONE: &str = "none";
+use super::key::{client_keys, is_none};
 
 /// Most clients at a time.
 const CONNECTIONS: usize = 10_000;
@@ -39,9 +38,7 @@ fn own_key(arguments: &Replica) -> anyhow::Result<Option<ClientKey>> {
         return Ok(None);
     };
     let name = file.display();
-    let text = std::fs::read_to_string(&file);
-    let text = text.with_context(|| format!("the keys of clients, {name}"))?;
-    let keys = ClientKeys::parse(&text).with_context(|| format!("the keys of clients, {name}"))?;
+    let keys = read_client_keys(&file).with_context(|| format!("the keys of clients, {name}"))?;
     match keys.unrestricted() {
         Some(key) => Ok(Some(key.clone())),
         None if keys.anyone => Ok(None),
@@ -58,11 +55,7 @@ fn credential(name: &str) -> Option<PathBuf> {
 /// The certificate, if connections are to be encrypted.
 fn tls(arguments: &Replica) -> anyhow::Result<Option<Tls>> {
     let file = arguments.resp_tls.clone();
-    let unit = || {
-        let file = credential("resp-tls")?;
-        let text = std::fs::read(&file);
-        (text.ok()?.trim_ascii() != NONE.as_bytes()).then_some(file)
-    };
+    let unit = || credential("resp-tls").filter(|file| !is_none(file));
     let Some(file) = file.or_else(unit) else {
         if arguments.resp_tls_clients.is_some() {
             bail!("--resp-tls-clients is given, but no --resp-tls");
@@ -99,9 +92,9 @@ impl Front {
             None => Users::default(),
             Some(file) => {
                 let name = file.display();
-                let text = std::fs::read_to_string(&file);
+                let text = text::read(&file, Comments::Separate);
                 let text = text.with_context(|| format!("the file of users {name}"))?;
-                if text.trim() == NONE {
+                if text.trim().eq_ignore_ascii_case("none") {
                     Users::default()
                 } else {
                     Users::parse(&text).with_context(|| format!("the file of users {name}"))?
