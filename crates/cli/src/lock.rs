@@ -10,13 +10,14 @@ use std::process::ExitCode;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::bail;
+use anyhow::{anyhow, bail};
 use argh::FromArgs;
 use electrode::store::{self, LockOptions, Store, block_on};
 use nix::sys::signal::Signal;
 
 use crate::arguments::{Time, USAGE};
 use crate::connect::connect;
+use crate::escape;
 use crate::signals::StopSignal;
 use family::Family;
 
@@ -74,8 +75,11 @@ pub(crate) struct Lock {
     words: Vec<String>,
 }
 
+fn complain(error: &anyhow::Error) {
+    eprintln!("electrode lock: {}", escape::message(format!("{error:#}")));
+}
+
 pub(crate) fn run(arguments: &Lock) -> ExitCode {
-    let complain = |error: &anyhow::Error| eprintln!("electrode lock: {error:#}");
     if let Some(ended) = family::guard(arguments.words.get(1..).unwrap_or_default()) {
         return ExitCode::from(ended.inspect_err(complain).unwrap_or(USAGE));
     }
@@ -106,7 +110,9 @@ pub(crate) fn run(arguments: &Lock) -> ExitCode {
     let code = match &ended {
         Ok(Some(code)) => ExitCode::from(*code),
         Ok(None) => {
-            eprintln!("electrode lock: the lock {name} was lost, and the command was ended");
+            complain(&anyhow!(
+                "the lock {name} was lost, and the command was ended"
+            ));
             return ExitCode::from(LOST);
         }
         Err(error) => {
@@ -139,15 +145,15 @@ fn prepare(arguments: &Lock) -> anyhow::Result<(&str, Store)> {
 fn tell_holder(store: &Store, name: &str) -> ExitCode {
     match block_on(store.holder(name)) {
         Ok(Some(holder)) => {
-            println!("{holder}");
+            println!("{}", escape::field(holder.as_bytes()));
             ExitCode::SUCCESS
         }
         Ok(None) => {
-            eprintln!("electrode lock: nobody holds {name}");
+            complain(&anyhow!("nobody holds {name}"));
             ExitCode::FAILURE
         }
         Err(error) => {
-            eprintln!("electrode lock: {error}");
+            complain(&error.into());
             ExitCode::from(NOT_HAD)
         }
     }

@@ -13,6 +13,7 @@ mod demo;
 mod dev;
 mod doctor;
 mod dump;
+mod escape;
 mod lock;
 mod man;
 mod member;

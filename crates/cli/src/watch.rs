@@ -11,6 +11,7 @@ use serde_json::json;
 use crate::arguments::USAGE;
 use crate::client::Printer;
 use crate::connect::connect;
+use crate::escape;
 
 /// The exit code if the group has forgotten changes.
 const FORGOTTEN: u8 = 1;
@@ -64,7 +65,8 @@ pub(crate) struct Watch {
 }
 
 pub(crate) fn run(arguments: &Watch) -> ExitCode {
-    let complain = |error: &dyn std::fmt::Display| eprintln!("electrode watch: {error}");
+    let complain =
+        |error: &dyn std::fmt::Display| eprintln!("electrode watch: {}", escape::message(error));
     let client = connect(
         arguments.config.as_ref(),
         arguments.client_key_file.as_ref(),
@@ -129,14 +131,9 @@ fn print(printer: Printer, change: &Change) -> std::io::Result<()> {
                 object.extend(part.clone());
             }
         }
-        return writeln!(out, "{object}");
+        return writeln!(out, "{}", escape::json(&object));
     }
-    let mut line = format!("{}\t{what}\t", change.number).into_bytes();
-    line.extend(printer.bytes(&change.key));
-    if let Some(value) = value {
-        line.push(b'\t');
-        line.extend(printer.bytes(value));
-    }
-    line.push(b'\n');
-    out.write_all(&line)
+    let key = printer.field(&change.key);
+    let value = value.map_or(String::new(), |value| format!("\t{}", printer.field(value)));
+    writeln!(out, "{}\t{what}\t{key}{value}", change.number)
 }

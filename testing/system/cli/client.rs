@@ -108,6 +108,21 @@ fn values_come_from_standard_input_as_they_are() {
 }
 
 #[test]
+fn no_key_or_value_forges_a_line_or_reaches_the_terminal() {
+    let setup = kv();
+    setup.expect("put a\tb c\n9\tdeleted\x1b[2J", 0, "ok\n");
+    setup.expect(r"put plain C:\new", 0, "ok\n");
+    let (key, value) = (r#""a\tb""#, r#""c\n9\tdeleted\x1b[2J""#);
+    setup.expect("scan", 0, &format!("{key}\t{value}\nplain\tC:\\new\n"));
+    let refused = setup.run("cas a\tb old new").2;
+    assert_eq!(refused, format!("not swapped: the value is {value}\n"));
+    let mut watch = Command::new(crate::ELECTRODE);
+    watch.args(["watch", "--after=0", "--limit=1", "--config"]);
+    let changes = watch.arg(setup.config()).output().unwrap().stdout;
+    assert_eq!(changes, format!("1\tset\t{key}\t{value}\n").as_bytes());
+}
+
+#[test]
 fn json_says_the_same() {
     let setup = kv();
     setup.expect("get k --json", 1, "{\"found\":false}\n");

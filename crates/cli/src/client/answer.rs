@@ -1,12 +1,14 @@
 //! Prints results as text or JSON, and turns them into exit codes.
 
 use std::fmt::Write as _;
-use std::io::Write as _;
+use std::io::{IsTerminal as _, Write as _};
 use std::process::ExitCode;
 
 use electrode::store::StoreError;
 use electrode_apps::KvResult;
 use serde_json::{Map, Value, json};
+
+use crate::escape;
 
 /// The exit code of "not found" and "compare failed".
 const NO: u8 = 1;
@@ -68,7 +70,7 @@ impl Printer {
     /// Prints an answer and returns its exit code.
     pub(super) fn answer(&self, answer: &Answer) -> ExitCode {
         let (code, text, object) = match answer {
-            Answer::Value(Some(value)) => (0, self.bytes(value), self.object("value", value)),
+            Answer::Value(Some(value)) => (0, self.value(value), self.object("value", value)),
             Answer::Value(None) => return self.no("not found", json!({"found": false})),
             Answer::Deleted(false) => return self.no("not found", json!({"deleted": false})),
             Answer::Mismatch(None) => {
@@ -79,12 +81,7 @@ impl Printer {
             }
             Answer::Mismatch(Some(actual)) => {
                 let object = self.object("actual", actual);
-                let text = [
-                    b"not swapped: the value is ".as_slice(),
-                    &self.bytes(actual),
-                ]
-                .concat();
-                let text = String::from_utf8_lossy(&text).into_owned();
+                let text = format!("not swapped: the value is {}", self.field(actual));
                 return self.no(&text, merge(json!({"swapped": false}), object));
             }
             Answer::TooLarge => {
@@ -134,13 +131,12 @@ impl Printer {
                 .collect();
             self.line(b"", &json!({"entries": entries, "more": more}));
         } else {
-            let lines = entries.iter().map(|(key, value)| {
-                let value = value.as_ref().map(|value| self.bytes(value));
-                let value = value.map(|value| [b"\t", &value[..]].concat());
-                [self.bytes(key), value.unwrap_or_default()].concat()
-            });
-            for line in lines {
-                self.line(&line, &Value::Null);
+            for (key, value) in entries {
+                let value = value
+                    .as_ref()
+                    .map(|value| format!("\t{}", self.field(value)));
+                let line = self.field(key) + &value.unwrap_or_default();
+                self.line(line.as_bytes(), &Value::Null);
             }
         }
         ExitCode::SUCCESS
@@ -154,7 +150,11 @@ impl Printer {
                 &json!({"error": problem, "outcome_unknown": outcome_unknown}),
             );
         } else {
-            let _ = writeln!(std::io::stderr(), "electrode client: {problem}");
+            let _ = writeln!(
+                std::io::stderr(),
+                "electrode client: {}",
+                escape::message(problem)
+            );
         }
     }
 
@@ -171,17 +171,26 @@ impl Printer {
     fn line(&self, text: &[u8], object: &Value) {
         let mut out = std::io::stdout().lock();
         let _ = if self.json {
-            writeln!(out, "{object}")
+            writeln!(out, "{}", escape::json(object))
         } else {
             out.write_all(&[text, b"\n"].concat())
         };
     }
 
-    pub(crate) fn bytes(self, bytes: &[u8]) -> Vec<u8> {
-        if self.hex {
-            to_hex(bytes).into_bytes()
-        } else {
-            bytes.to_vec()
+    /// A key or value as one field of a line.
+    pub(crate) fn field(self, bytes: &[u8]) -> String {
+        match self.hex {
+            true => to_hex(bytes),
+            false => escape::field(bytes),
+        }
+    }
+
+    /// A value that is the whole output. A pipe or a file gets it byte for byte.
+    fn value(self, bytes: &[u8]) -> Vec<u8> {
+        match (self.hex, std::io::stdout().is_terminal()) {
+            (true, _) => to_hex(bytes).into_bytes(),
+            (false, true) => escape::lines(bytes).into_bytes(),
+            (false, false) => bytes.to_vec(),
         }
     }
 
