@@ -10,6 +10,7 @@ mod group;
 mod library;
 mod redis;
 mod replica;
+mod sessions;
 mod stored;
 
 mod bench {

@@ -13,9 +13,7 @@ use std::time::{Duration, Instant};
 use electrode_parts::Parts;
 use electrode_vr::{MAX_REPLICAS, ReplicaId, Standing, Time};
 use electrode_wire::pack::{is_train, join, unpack};
-use electrode_wire::{
-    ClientKey, Key, MAX_DATAGRAM, decode_challenge, decode_reply_by, encode_request,
-};
+use electrode_wire::{ClientKey, Key, MAX_DATAGRAM, decode_challenge, decode_reply_by};
 use futures_channel::oneshot;
 use smol::channel::{Receiver, Sender};
 use smol::future::FutureExt;
@@ -72,13 +70,30 @@ pub enum ConnectError {
 /// A client of one group. Several tasks may send requests at once; clones share the session.
 ///
 /// Tasks on smol's global executor receive replies and retry. They end when the last clone is
-/// dropped.
+/// dropped, and so does the session.
 #[derive(Clone, Debug)]
 pub struct Client {
     shared: Arc<Shared>,
     deadline: Duration,
     /// The tasks; dropping one ends it.
     _tasks: Arc<Tasks>,
+    _closer: Arc<Closer>,
+}
+
+/// Closes the session when the last clone of a client is dropped. It never waits.
+#[derive(Debug)]
+struct Closer(Arc<Shared>);
+
+impl Drop for Closer {
+    fn drop(&mut self) {
+        let state = &mut *self.0.state();
+        if let Some(close) = state.session.close()
+            && let Some(peer) = &state.peers[close.to.index()]
+        {
+            close.encode(state.key.as_ref(), &mut state.datagram);
+            let _ = peer.socket.get_ref().send(&state.datagram);
+        }
+    }
 }
 
 /// The task that keeps the time, and those that receive, by replica.
@@ -168,6 +183,7 @@ impl Client {
             shared.reach(&mut shared.state(), replica, peer);
         }
         Ok(Client {
+            _closer: Arc::new(Closer(shared.clone())),
             shared,
             deadline: options.deadline,
             _tasks: tasks,
@@ -445,16 +461,7 @@ impl Shared {
         // The replica for which the pack waits.
         let mut waits = None;
         session.transmit(now, |transmit| {
-            encode_request(
-                &transmit.envelope,
-                transmit.question,
-                transmit.cookie,
-                transmit.op,
-                datagram,
-            );
-            if let Some(key) = key {
-                key.sign(datagram);
-            }
+            transmit.encode(key.as_ref(), datagram);
             if waits == Some(transmit.to) && join(pack, datagram) {
                 return;
             }

@@ -9,6 +9,7 @@
 //! long as later requests are in flight: the replicas may hold those back until it arrives.
 //! Afterwards a new session begins.
 
+mod close;
 mod evidence;
 mod members;
 mod reads;
@@ -20,7 +21,9 @@ use electrode_vr::{
     ClientId, GroupId, MAX_REPLICAS, Members, ReplicaId, RequestNumber, SplitMix64, Time, Token,
     View,
 };
-use electrode_wire::{CLIENT, Cookie, Envelope, FLAG_PACKS, Question, ReplyRef, ReplyView};
+use electrode_wire::{
+    CLIENT, ClientKey, Cookie, Envelope, FLAG_PACKS, Question, ReplyRef, ReplyView, encode_request,
+};
 
 use crate::RequestError;
 use evidence::Evidence;
@@ -122,6 +125,22 @@ pub struct Transmit<'a> {
     /// Whether it may leave in a pack with others ([`electrode_wire::pack`]): the receiver takes
     /// packs.
     pub packs: bool,
+}
+
+impl Transmit<'_> {
+    /// Encodes it in place of what is in `datagram`, signed if there is a key.
+    pub fn encode(&self, key: Option<&ClientKey>, datagram: &mut Vec<u8>) {
+        encode_request(
+            &self.envelope,
+            self.question,
+            self.cookie,
+            self.op,
+            datagram,
+        );
+        if let Some(key) = key {
+            key.sign(datagram);
+        }
+    }
 }
 
 /// A request that was executed, once.

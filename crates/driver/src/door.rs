@@ -341,7 +341,7 @@ impl Door {
                 token,
                 request,
                 op,
-            } if *client != ClientId::GROUP => {
+            } if *client != ClientId::GROUP && *request != RequestNumber::CLOSE => {
                 let (client, token, request) = (*client, *token, *request);
                 let question = Question {
                     client,

@@ -23,6 +23,7 @@ trait DynMachine {
     fn dyn_is_within(&self, op: &[u8], prefix: &[u8]) -> bool;
     fn dyn_read(&self, op: &[u8]) -> Option<Vec<u8>>;
     fn dyn_level(&self) -> u32;
+    fn dyn_session_close_level(&self) -> Option<u32>;
     fn dyn_snapshot(&self) -> Box<dyn DynPieces>;
     fn dyn_empty_snapshot(&self) -> Box<dyn DynPieces>;
     fn dyn_migrate_snapshot(&self, bytes: &[u8]) -> Result<Box<dyn DynPieces>, RestoreError>;
@@ -48,6 +49,10 @@ impl<S: StateMachine> DynMachine for S {
 
     fn dyn_level(&self) -> u32 {
         self.level()
+    }
+
+    fn dyn_session_close_level(&self) -> Option<u32> {
+        self.session_close_level()
     }
 
     fn dyn_snapshot(&self) -> Box<dyn DynPieces> {
@@ -88,6 +93,10 @@ impl StateMachine for AnyMachine<'_> {
 
     fn level(&self) -> u32 {
         self.0.dyn_level()
+    }
+
+    fn session_close_level(&self) -> Option<u32> {
+        self.0.dyn_session_close_level()
     }
 
     fn snapshot(&self) -> AnySnapshot {

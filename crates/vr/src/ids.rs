@@ -189,6 +189,10 @@ impl RequestNumber {
     /// has to remember them. The client tells them apart by the lower bits.
     pub const READS: u64 = 1 << 63;
 
+    /// A request with this number closes its session. Replicas that can't close sessions take it for
+    /// a request whose reply they have forgotten, and change nothing.
+    pub const CLOSE: RequestNumber = RequestNumber(0);
+
     /// Whether it is the number of a read.
     #[must_use]
     pub fn is_read(self) -> bool {

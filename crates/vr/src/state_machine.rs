@@ -44,6 +44,12 @@ pub trait StateMachine {
     fn level(&self) -> u32 {
         0
     }
+    /// The level from which a client that ends gives its session back. Every release of this state
+    /// machine that knows this level must be built with Electrode 0.2.0 or later, and return the same.
+    /// With `None`, sessions end only when they have been idle for ten minutes.
+    fn session_close_level(&self) -> Option<u32> {
+        None
+    }
     /// The whole state, as it is now. Later ops don't change the snapshot. The replica does nothing
     /// else meanwhile, so the time that this takes must not grow with a large state. It is called
     /// at each checkpoint, when a peer needs one, and for status requests.

@@ -71,6 +71,10 @@ impl StateMachine for Kv {
         commands::LEVEL
     }
 
+    fn session_close_level(&self) -> Option<u32> {
+        Some(2)
+    }
+
     fn is_read(&self, op: &[u8]) -> bool {
         match Operation::decode(op) {
             Some(Operation::Single(op)) => op.is_read(),

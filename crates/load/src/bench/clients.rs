@@ -14,7 +14,7 @@ use electrode_parts::{Parts, SMALL};
 use electrode_vr::{ReplicaId, Time};
 use electrode_wire::pack::unpack;
 use electrode_wire::part::is_part;
-use electrode_wire::{HEADER_BYTES, Key, decode_challenge, decode_reply_by, encode_request};
+use electrode_wire::{HEADER_BYTES, Key, decode_challenge, decode_reply_by};
 
 use super::client::{Asker, Client};
 use super::load::Plan;
@@ -44,6 +44,17 @@ pub(super) struct Clients {
     open: usize,
     /// Whether any request has been answered.
     answered: bool,
+}
+
+/// Gives the sessions back.
+impl Drop for Clients {
+    fn drop(&mut self) {
+        let key = self.plan.key.as_ref();
+        for close in self.clients.iter_mut().filter_map(|it| it.session.close()) {
+            (self.sender).push(close.to.index(), |datagram| close.encode(key, datagram));
+        }
+        self.sender.flush();
+    }
 }
 
 impl Clients {
@@ -142,18 +153,7 @@ impl Clients {
             let to = transmit.to.index();
             let asker = Asker::of(&transmit.question);
             client.names.note(asker, index, by_asker);
-            let encode = |datagram: &mut Vec<u8>| {
-                encode_request(
-                    &transmit.envelope,
-                    transmit.question,
-                    transmit.cookie,
-                    transmit.op,
-                    datagram,
-                );
-                if let Some(key) = &plan.key {
-                    key.sign(datagram);
-                }
-            };
+            let encode = |datagram: &mut Vec<u8>| transmit.encode(plan.key.as_ref(), datagram);
             if HEADER_BYTES + transmit.op.len() <= SMALL && parts.all_full() {
                 sender.push(to, encode);
                 if transmit.packs {

@@ -231,6 +231,10 @@ impl ClientTable {
         bounds: Bounds,
         apply: impl FnOnce(&[u8]) -> Vec<u8>,
     ) -> Reply {
+        if entry.request == RequestNumber::CLOSE {
+            self.evict(entry.client);
+            return Reply::NoSession;
+        }
         if !kept(Rule::SessionNeeded) && !self.sessions.contains_key(&entry.client) {
             let oldest = self.quotas.oldest();
             if let Some(oldest) = oldest.filter(|_| self.len() >= bounds.sessions) {

@@ -11,7 +11,7 @@ use super::Replica;
 use super::client_table::{Bounds, FULL_RETRY_MS, Room};
 use super::requests::Asker;
 use crate::config::{Limits, Timing};
-use crate::ids::{ClientId, OpNumber, QuotaClass, RequestNumber, Time, Token};
+use crate::ids::{ClientId, OpNumber, QuotaClass, RequestNumber, Time, Token, UnixTime};
 use crate::message::{Entry, Reply};
 use crate::registration::Registration;
 use crate::rules::{Rule, kept};
@@ -175,6 +175,22 @@ impl<S: StateMachine> Replica<S> {
             return self.reply(asker, busy);
         }
         self.enqueue(entry);
+    }
+
+    /// Orders the end of a session, if every replica is known to execute it. The client doesn't wait
+    /// for a reply: a session that stays is evicted when it is idle.
+    pub(super) fn on_close(&mut self, asker: Asker) {
+        let level = self.machine.session_close_level();
+        let known = level.is_some_and(|level| self.epoch.level() >= level);
+        if !known || self.primary.turns_away() || !self.primary.has_room(&self.config.limits) {
+            return;
+        }
+        self.primary.enqueue(Entry {
+            client: asker.client,
+            request: RequestNumber::CLOSE,
+            time: UnixTime::default(),
+            op: [].into(),
+        });
     }
 
     pub(super) fn execute_registration(

@@ -199,6 +199,7 @@ impl Primary {
 fn pending(log: &Log, commit: OpNumber) -> ByClient<RequestNumber> {
     let logged = log.after(commit).into_iter();
     let logged = logged.filter(|entry| !entry.is_read() && !entry.is_registration());
+    let logged = logged.filter(|entry| entry.request != RequestNumber::CLOSE);
     logged.map(|entry| (entry.client, entry.request)).collect()
 }
 
@@ -233,6 +234,9 @@ impl<S: StateMachine> Replica<S> {
         }
         if let Err(refusal) = self.session_is(asker) {
             return self.reply(asker, refusal);
+        }
+        if request == RequestNumber::CLOSE {
+            return self.on_close(asker);
         }
         if !kept(Rule::ExecutedOnce) && self.primary.has_room(&self.config.limits) {
             return self.enqueue(Entry {

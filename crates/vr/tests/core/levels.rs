@@ -1,6 +1,6 @@
 //! Levels of operations (protocol.md, rule 29).
 
-use electrode_vr::{Config, ReplicaId, Start, Terms};
+use electrode_vr::{ClientId, Config, Input, ReplicaId, RequestNumber, Start, Terms, Token};
 
 use crate::group::Group;
 use crate::support::*;
@@ -100,4 +100,29 @@ fn rule_29_a_group_of_one_changes_its_level_by_itself() {
     assert_ne!(&*group.executes(LATER), b"unknown");
     assert_eq!(group.leader(), Some(0));
     assert!(group.epoch().member(ReplicaId(0)).is_some());
+}
+
+#[test]
+fn rule_7_a_session_closes_only_when_every_release_can_close_it() {
+    let mut group = group(&[1, 1, 0]);
+    let close = |group: &mut Group, token| {
+        let close = Input::Request {
+            client: ClientId(SESSIONS),
+            token,
+            request: RequestNumber::CLOSE,
+            op: [].into(),
+        };
+        group.pass(3000);
+        for index in 0..3 {
+            group.give(index, close.clone());
+        }
+        group.pass(200);
+        let all = group.up.values();
+        let open = all.filter(|bench| bench.replica.session(ClientId(SESSIONS)).is_some());
+        open.count()
+    };
+    assert_eq!(close(&mut group, Token(SESSIONS)), 3);
+    group.restart_at_level(1, settings(3, 2));
+    assert_eq!(close(&mut group, Token(999)), 3, "another client's token");
+    assert_eq!(close(&mut group, Token(SESSIONS)), 0);
 }

@@ -53,6 +53,10 @@ impl StateMachine for Tape {
         self.level
     }
 
+    fn session_close_level(&self) -> Option<u32> {
+        (self.level > 0).then_some(1)
+    }
+
     fn snapshot(&self) -> Vec<u8> {
         self.ops
             .iter()
