@@ -41,7 +41,7 @@ tests:
               severity: critical
             exp_annotations:
               summary: No majority of the group's replicas is normal, so it answers nobody.
-              what_to_do: Bring back the replicas that are down; `electrode status` says which, and why.
+              what_to_do: Bring back the replicas that are down, or repair the network between them; `electrode status` says which.
       - eval_time: 2m
         alertname: ElectrodeViewsChange
         exp_alerts: []

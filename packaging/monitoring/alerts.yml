@@ -10,7 +10,7 @@ groups:
           severity: critical
         annotations:
           summary: No majority of the group's replicas is normal, so it answers nobody.
-          what_to_do: Bring back the replicas that are down; `electrode status` says which, and why.
+          what_to_do: Bring back the replicas that are down, or repair the network between them; `electrode status` says which.
 
       - alert: ElectrodeReplicaDown
         expr: up{job="electrode"} == 0 or on (instance) electrode_status{status="normal"} == 0

@@ -221,7 +221,14 @@ impl Page {
     fn replica(&mut self, report: &StatusReport) {
         let help = "1 for the replica's status, 0 for the others";
         self.metric("status", "gauge", help);
-        for status in ["starting", "normal", "view-change", "recovering", "removed"] {
+        for status in [
+            "starting",
+            "normal",
+            "no-quorum",
+            "view-change",
+            "recovering",
+            "removed",
+        ] {
             let is = u64::from(report.status == status);
             self.sample("status", &[("status", status)], is);
         }

@@ -27,7 +27,8 @@ pub struct StatusReport {
     /// The names of the group's keys, the one to sign with first; none without a key.
     #[serde(default)]
     pub keys: Vec<String>,
-    /// `starting`, `normal`, `view-change`, `recovering` or `removed`.
+    /// `starting`, `normal`, `view-change`, `recovering` or `removed`; or `no-quorum`: it has its
+    /// state, but no contact with a quorum.
     pub status: String,
     /// Why the status isn't normal.
     pub reason: Option<String>,

@@ -322,6 +322,7 @@ impl<S: StateMachine> Replica<S> {
         Snapshot {
             group: self.group,
             status: self.status,
+            no_quorum: self.has_no_quorum(),
             role: if self.is_primary() {
                 Role::Primary
             } else {
@@ -665,6 +666,9 @@ impl<S: StateMachine> Replica<S> {
     fn status_reason(&self) -> Option<alloc::string::String> {
         match self.status {
             Status::Normal if self.primary.resigned.is_some() => Some(self.resigned_reason()),
+            Status::Normal if !self.is_primary() => {
+                self.has_no_quorum().then(|| self.no_primary_reason())
+            }
             Status::Normal => self
                 .primary
                 .stepped_down

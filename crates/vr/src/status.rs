@@ -49,6 +49,8 @@ pub struct Snapshot {
     pub group: GroupId,
     /// The status.
     pub status: Status,
+    /// Whether it is normal, but has lost contact with its view's quorum and can serve nothing.
+    pub no_quorum: bool,
     /// The role that the view gives.
     pub role: Role,
     /// The view.

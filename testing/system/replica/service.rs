@@ -201,6 +201,20 @@ fn the_metrics_page_has_the_status() {
     });
     assert!(get(address, "GET /other HTTP/1.1\r\n\r\n").starts_with("HTTP/1.1 404"));
     assert!(get(address, "POST /metrics HTTP/1.1\r\n\r\n").starts_with("HTTP/1.1 405"));
+    // Nor is it ready when it has lost its group.
+    group.kill(2);
+    group.kill(0);
+    wait_until("it reports no quorum", || {
+        let ready = get(address, "GET /readyz HTTP/1.1\r\n\r\n");
+        ready.starts_with("HTTP/1.1 503") && ready.contains("no-quorum: no heartbeat")
+    });
+    let page = get(address, "GET /metrics HTTP/1.1\r\n\r\n");
+    assert!(
+        page.contains("electrode_status{status=\"normal\"} 0"),
+        "{page}"
+    );
+    assert!(page.contains("electrode_status{status=\"no-quorum\"} 1"));
+    assert!(get(address, "GET /healthz HTTP/1.1\r\n\r\n").starts_with("HTTP/1.1 200"));
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use electrode_driver::{Counts, Driver};
 use electrode_status::report;
-use electrode_vr::{GroupId, Member, Nonce, Role, Standing, StateMachine, Status, View};
+use electrode_vr::{GroupId, Member, Nonce, Role, Snapshot, Standing, StateMachine, Status, View};
 use electrode_wire::admission::Refusal;
 use electrode_wire::{Key, Keys, Packet, encode};
 
@@ -50,7 +50,7 @@ impl Linux {
         // The words of `Note::Entered`.
         let status = match core.status {
             Status::ViewChange => "view change",
-            status => name(status),
+            _ => name(&core),
         };
         line(
             status,
@@ -64,7 +64,7 @@ impl Linux {
     pub(crate) fn report<S: StateMachine>(&self, driver: &Driver<S>) -> StatusReport {
         let (core, door, now) = (driver.core().snapshot(), driver.door(), driver.now());
         let own = door.index();
-        let status = name(core.status);
+        let status = name(&core);
         let role = match core.role {
             Role::Primary => "primary",
             Role::Backup => "backup",
@@ -212,8 +212,9 @@ fn standing(member: &Member) -> &'static str {
     }
 }
 
-fn name(status: Status) -> &'static str {
-    match status {
+fn name(core: &Snapshot) -> &'static str {
+    match core.status {
+        Status::Normal if core.no_quorum => "no-quorum",
         Status::Starting => "starting",
         Status::Normal => "normal",
         Status::ViewChange => "view-change",

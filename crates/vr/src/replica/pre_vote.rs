@@ -4,6 +4,8 @@
 //! A pre-vote changes nothing at any replica, so a partitioned or slow replica that comes back
 //! deposes no working primary.
 
+use alloc::string::String;
+
 use super::Replica;
 use super::replica_set::ReplicaSet;
 use super::view_change::MAX_DOUBLINGS;
@@ -89,6 +91,34 @@ impl<S: StateMachine> Replica<S> {
         let heard = self.view_change.heard_primary;
         self.view_change.doubt.vouched_until > self.now
             || heard.is_some_and(|heard| heard.plus(patience) > self.now)
+    }
+
+    /// Whether this replica is normal only because no quorum supports another view. A backup's
+    /// primary is then as long silent as a primary's backups are when it steps down. A primary without
+    /// a quorum is silent, so this also covers a minority that includes the primary.
+    pub(super) fn has_no_quorum(&self) -> bool {
+        if self.status != Status::Normal {
+            return false;
+        }
+        if self.is_primary() {
+            return self.primary.stepped_down;
+        }
+        let change = &self.view_change;
+        let timeout = self.patience().saturating_mul(2);
+        match change.heard_primary {
+            _ if change.doubt.vouched_until > self.now => false,
+            // A backup that was stalled itself hasn't asked yet.
+            Some(at) => at.plus(timeout) <= self.now && (change.asked > 0 || self.disk.hangs),
+            // The primary has resigned.
+            None => change.asked > 2,
+        }
+    }
+
+    pub(super) fn no_primary_reason(&self) -> String {
+        alloc::format!(
+            "no heartbeat from the primary, replica {}, and no quorum for a new view; check the network and the other replicas",
+            self.members.primary(self.view)
+        )
     }
 
     pub(super) fn on_pre_vote_ok(&mut self, from: ReplicaId, PreVoteOk { view }: PreVoteOk) {

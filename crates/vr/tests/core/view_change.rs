@@ -122,6 +122,22 @@ fn rule_11_a_primary_that_stepped_down_shows_its_view_to_a_replica_that_missed_i
 }
 
 #[test]
+fn a_replica_that_is_cut_off_reports_no_quorum_until_it_is_back() {
+    for (index, from, message) in [(0, 1, prepare_ok(0, 0, 0)), (1, 0, commit(0, 0))] {
+        let mut bench = Bench::normal(config(3, index));
+        bench.tick_after(40);
+        assert!(!bench.shows().no_quorum);
+        for _ in 0..15 {
+            bench.tick_after(40);
+        }
+        assert!(bench.shows().no_quorum && bench.shows().reason.is_some());
+        bench.hear(from, message);
+        bench.tick_after(40);
+        assert!(!bench.shows().no_quorum && bench.shows().reason.is_none());
+    }
+}
+
+#[test]
 fn a_primary_steps_down_when_others_only_recover_or_ask_for_a_view_beyond_the_next() {
     let mut bench = Bench::normal(config(3, 0));
     bench.hear(1, prepare_ok(0, 0, 0));
