@@ -58,6 +58,11 @@ pub enum StoreError {
     /// The group runs another state machine.
     #[error("the group doesn't run the key-value store: start its replicas with --app kv")]
     NotAStore,
+    /// The primary runs the store, but a release from before this operation. Nothing changed.
+    #[error(
+        "the group's primary runs an older release that lacks this operation: upgrade all replicas to 0.2.0 or later"
+    )]
+    OlderRelease,
     /// The store refused the command, in Redis's words. Nothing changed.
     #[error("{0}")]
     Refused(String),

@@ -4,9 +4,9 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
 
-use electrode_apps::{Kv, Null};
+use electrode_apps::{Kv, KvResult, Null};
 use electrode_lab::{FakeGroup, Trouble};
-use electrode_vr::StateMachine;
+use electrode_vr::{Context, RestoreError, StateMachine};
 use tempfile::TempDir;
 
 /// A group, its configuration file, and the command that sends requests to it.
@@ -120,6 +120,48 @@ fn no_key_or_value_forges_a_line_or_reaches_the_terminal() {
     watch.args(["watch", "--after=0", "--limit=1", "--config"]);
     let changes = watch.arg(setup.config()).output().unwrap().stdout;
     assert_eq!(changes, format!("1\tset\t{key}\t{value}\n").as_bytes());
+}
+
+/// The store of release 0.1.0, to which a request for changes is no read.
+#[derive(Default)]
+struct WithoutWatches(Kv);
+
+impl StateMachine for WithoutWatches {
+    type Snapshot = Kv;
+
+    fn apply(&mut self, context: &Context, op: &[u8]) -> Vec<u8> {
+        self.0.apply(context, op)
+    }
+
+    fn is_read(&self, op: &[u8]) -> bool {
+        self.read(op).is_some()
+    }
+
+    fn read(&self, op: &[u8]) -> Option<Vec<u8>> {
+        let known =
+            |result: &Vec<u8>| !matches!(KvResult::decode(result), Ok(KvResult::Changes { .. }));
+        self.0.read(op).filter(known)
+    }
+
+    fn snapshot(&self) -> Kv {
+        self.0.snapshot()
+    }
+
+    fn restore(&mut self, snapshot: Kv) -> Result<(), RestoreError> {
+        self.0.restore(snapshot)
+    }
+}
+
+#[test]
+fn watch_tells_an_older_store_from_another_application() {
+    let older = Setup::new(Trouble::default(), WithoutWatches::default());
+    let other = Setup::new(Trouble::default(), Null::default());
+    for (setup, remedy) in [(older, "upgrade all replicas"), (other, "--app kv")] {
+        let mut watch = Command::new(crate::ELECTRODE);
+        watch.args(["watch", "--config"]).arg(setup.config());
+        let error = String::from_utf8(watch.output().unwrap().stderr).unwrap();
+        assert!(error.contains(remedy), "{error}");
+    }
 }
 
 #[test]

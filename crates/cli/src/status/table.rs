@@ -43,8 +43,25 @@ pub(super) fn render(answers: &[Answer], health: &Health) -> String {
             details(answer.index, report, &mut text);
         }
     }
+    releases(answers, &mut text);
     let _ = writeln!(text, "\n{health}");
     text
+}
+
+/// Lists the replicas' releases if they differ.
+fn releases(answers: &[Answer], text: &mut String) {
+    let reports = || answers.iter().filter_map(|it| it.report.as_ref().ok());
+    if reports()
+        .zip(reports().skip(1))
+        .any(|(a, b)| a.version != b.version)
+    {
+        let each = reports().map(|it| format!("{} runs {}", it.index, it.version));
+        let each = each.collect::<Vec<_>>().join(", ");
+        let _ = writeln!(
+            text,
+            "\nmixed releases: replica {each}; new operations wait for the last upgrade"
+        );
+    }
 }
 
 fn row(answer: &Answer, health: &Health) -> [String; HEAD.len()] {

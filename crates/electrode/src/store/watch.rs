@@ -101,7 +101,15 @@ impl Watch {
             .store
             .client
             .read(KvOp::Changes { prefix, after }.encode());
-        match KvResult::decode(&answer.await.map_err(of_read)?) {
+        let answer = answer.await.map_err(of_read);
+        if answer == Err(StoreError::NotAStore) {
+            // Every release of the store knows this read.
+            let probe = self.store.client.read(KvOp::Count { prefix }.encode());
+            if KvResult::decode(&probe.await.map_err(of_read)?).is_ok() {
+                return Err(StoreError::OlderRelease);
+            }
+        }
+        match KvResult::decode(&answer?) {
             Ok(KvResult::Changes {
                 changes,
                 upto,
