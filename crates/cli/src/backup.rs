@@ -5,23 +5,26 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{Duration, UNIX_EPOCH};
 
+use anyhow::bail;
 use argh::FromArgs;
 use electrode_client::MembershipError;
 use electrode_replica::saved::{self, Saved, SavedError};
+use electrode_vr::OpNumber;
 use indicatif::{BinaryBytes, HumanDuration, ProgressBar, ProgressStyle};
 
 use crate::arguments::{Time, USAGE};
 use crate::member::{addresses_and_key, replica};
 
-/// Save the state of a running group to a file.
+/// Save the state of a running group, or of a stopped replica, to a file.
 #[derive(FromArgs, Debug)]
 #[argh(
     subcommand,
     name = "backup",
-    note = "The file has everything that was acknowledged before the command began. The group works on meanwhile.",
+    note = "The file has everything that was acknowledged before the command began. The group works on meanwhile. With \
+            --state-dir, or with --replica and no quorum, it has all that this one replica has. Only its owner can read the file.",
     error_code(
         1,
-        "the file can't be written, or the group doesn't give its state: nothing was saved"
+        "the file can't be written, or it would be empty or partial: nothing was saved"
     ),
     error_code(2, "the command line, the configuration or the key is wrong"),
     error_code(3, "the group doesn't answer")
@@ -44,6 +47,14 @@ pub(crate) struct Backup {
     /// everything (default: a backup that does)
     #[argh(option)]
     replica: Option<String>,
+
+    /// read the state directory of a stopped replica instead of a running group; it isn't changed
+    #[argh(option)]
+    state_dir: Option<PathBuf>,
+
+    /// with --state-dir: leave out this op and all later ones
+    #[argh(option)]
+    before_op: Option<u64>,
 
     /// how long to wait for a replica that has everything, in seconds or as 200ms (default: 10)
     #[argh(option, default = "Time(Duration::from_secs(10))")]
@@ -97,8 +108,11 @@ pub(crate) fn back_up(arguments: &Backup) -> ExitCode {
 
 fn save(arguments: &Backup) -> anyhow::Result<Saved> {
     let from = arguments.replica.as_deref().map(replica).transpose()?;
-    let key_file = arguments.group_key_file.as_deref();
-    let (addresses, key) = addresses_and_key(arguments.config.clone(), key_file)?;
+    match (&arguments.state_dir, from, arguments.before_op) {
+        (Some(_), Some(_), _) => bail!("expected either --replica or --state-dir"),
+        (None, _, Some(_)) => bail!("--before-op needs --state-dir"),
+        _ => {}
+    }
     let bar = ProgressBar::new(0).with_style(
         ProgressStyle::with_template(
             "{bar:30} {binary_bytes} of {binary_total_bytes}, {binary_bytes_per_sec}, {eta} left",
@@ -111,7 +125,13 @@ fn save(arguments: &Backup) -> anyhow::Result<Saved> {
     };
     let from = from.map(|replica| replica.index());
     let (out, patience) = (&arguments.out, arguments.timeout.0);
-    let saved = saved::save(&addresses, key, from, out, patience, progress);
+    let saved = if let Some(state_dir) = &arguments.state_dir {
+        saved::save_directory(state_dir, arguments.before_op.map(OpNumber), out, progress)
+    } else {
+        let key_file = arguments.group_key_file.as_deref();
+        let (addresses, key) = addresses_and_key(arguments.config.clone(), key_file)?;
+        saved::save(&addresses, key, from, out, patience, progress)
+    };
     bar.finish_and_clear();
     Ok(saved?)
 }
@@ -150,9 +170,12 @@ fn describe(saved: &Saved) -> String {
         0..5 => "now".to_owned(),
         _ => format!("{} ago", HumanDuration(age)),
     };
+    let app = match &*saved.about.app {
+        "" => String::new(),
+        app => format!("of application {app} "),
+    };
     format!(
-        "the state of application {} of group {:016x} at op {}, {}, saved {age}",
-        saved.about.app,
+        "the state {app}of group {:016x} at op {}, {}, saved {age}",
         saved.about.group.0,
         saved.op,
         BinaryBytes(saved.bytes)

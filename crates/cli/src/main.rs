@@ -14,6 +14,7 @@ mod dev;
 mod doctor;
 mod dump;
 mod escape;
+mod inspect;
 mod lock;
 mod man;
 mod member;
@@ -55,6 +56,7 @@ enum Command {
     TransferPrimary(transfer_primary::TransferPrimary),
     Backup(backup::Backup),
     Restore(backup::Restore),
+    Inspect(inspect::Inspect),
     Man(man::Man),
     Completions(completions::Completions),
 }
@@ -81,6 +83,7 @@ fn main() -> ExitCode {
         Command::TransferPrimary(arguments) => transfer_primary::run(&arguments),
         Command::Backup(arguments) => backup::back_up(&arguments),
         Command::Restore(arguments) => backup::restore(&arguments),
+        Command::Inspect(arguments) => inspect::run(&arguments),
         Command::Man(arguments) => man::run(&arguments),
         Command::Completions(arguments) => completions::run(&arguments),
     }

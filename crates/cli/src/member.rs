@@ -122,7 +122,10 @@ fn act(arguments: &Member) -> anyhow::Result<String> {
         Wish::List => return Ok(table(&epoch)),
         Wish::Add(address) => {
             let (epoch, index) = add(&mut group, &epoch, address)?;
-            return Ok(format!("{}{}", table(&epoch), how_to_start(&epoch, index)));
+            let (table, start) = (table(&epoch), how_to_start(&epoch, index));
+            return Ok(format!(
+                "{table}{start}When it has caught up, give it a vote: electrode member promote {index}\n"
+            ));
         }
         Wish::Promote(index) => {
             let members = with(&epoch, index, Some(Standing::Voter))?;
@@ -136,7 +139,9 @@ fn act(arguments: &Member) -> anyhow::Result<String> {
             with(&epoch, index, None)?;
             let (epoch, new) = add(&mut group, &epoch, address)?;
             eprint!("{}", how_to_start(&epoch, new));
-            eprintln!("Replica {index} is removed when the new one has caught up.");
+            eprintln!(
+                "Replica {index} is removed when the new one has caught up; this command waits for that and promotes it."
+            );
             let mut members = with(&epoch, new, Some(Standing::Voter))?;
             members.retain(|member| member.replica != index);
             group.change(&epoch, &members, left(until))?
@@ -224,8 +229,7 @@ fn how_to_start(epoch: &Epoch, index: ReplicaId) -> String {
     let config = as_config(epoch);
     format!(
         "\nReplica {index} is a learner now. Start it on its machine, with an empty state directory, --index {index}, the \
-         options of the others, and this configuration:\n\n{config}\nWhen it has caught up, give it a vote: electrode \
-         member promote {index}\n"
+         options of the others, and this configuration:\n\n{config}\n"
     )
 }
 

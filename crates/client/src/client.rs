@@ -11,9 +11,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use electrode_parts::Parts;
-use electrode_vr::{MAX_REPLICAS, ReplicaId, Standing, Time};
+use electrode_vr::{Epoch, MAX_REPLICAS, ReplicaId, Time};
 use electrode_wire::pack::{is_train, join, unpack};
-use electrode_wire::{ClientKey, Key, MAX_DATAGRAM, decode_challenge, decode_reply_by};
+use electrode_wire::{ClientKey, Key, MAX_DATAGRAM, decode_challenge, decode_reply_by, peek};
 use futures_channel::oneshot;
 use smol::channel::{Receiver, Sender};
 use smol::future::FutureExt;
@@ -21,8 +21,12 @@ use smol::future::FutureExt;
 use crate::RequestError;
 use crate::datagrams::{is_too_long, never_fragment, parts_of_client};
 use crate::load::Load;
+use crate::routes::{Resolver, Routes};
 use crate::session::{Session, Settings};
 use crate::train::send_train;
+
+/// How long all replicas may be silent before their names are resolved again, in nanoseconds.
+const RESOLVE_AFTER: u64 = 1_000_000_000;
 
 /// The settings of a client.
 #[derive(Clone, Debug)]
@@ -35,6 +39,8 @@ pub struct Options {
     pub window: usize,
     /// The key to sign requests with, if the group wants one. Replies have to be signed with it, too.
     pub key: Option<ClientKey>,
+    /// Gives the addresses again while no replica answers, if they come from names.
+    pub resolver: Option<Resolver>,
 }
 
 impl Options {
@@ -46,6 +52,7 @@ impl Options {
             deadline: Duration::from_secs(5),
             window: 64,
             key: None,
+            resolver: None,
         }
     }
 }
@@ -115,6 +122,7 @@ struct Shared {
     tasks: Weak<Tasks>,
     /// Wakes the timer when its sleep has become too long.
     sooner: Sender<()>,
+    resolver: Option<Resolver>,
 }
 
 #[derive(Debug)]
@@ -123,6 +131,9 @@ struct State {
     key: Option<ClientKey>,
     /// The replicas, by index.
     peers: Vec<Option<Peer>>,
+    routes: Routes,
+    /// Before this time no names are resolved.
+    resolve_at: Time,
     /// Messages that are longer than a packet.
     parts: Parts,
     waiting: HashMap<u64, oneshot::Sender<Result<Vec<u8>, RequestError>>>,
@@ -157,15 +168,25 @@ impl Client {
             window: options.window.max(1),
             ..Settings::new(count)
         };
+        let mut session = Session::new(settings, RandomState::new().hash_one(std::process::id()));
+        let mut first = Epoch::first(&options.replicas);
+        first
+            .members
+            .retain(|member| peers[member.replica.index()].is_some());
+        if (1..count).contains(&first.members.len()) {
+            session.set_members(&first);
+        }
         let (sooner, told) = smol::channel::bounded(1);
         let tasks = Arc::new(Tasks::default());
         let shared = Arc::new(Shared {
             started: Instant::now(),
             tasks: Arc::downgrade(&tasks),
             state: Mutex::new(State {
-                session: Session::new(settings, RandomState::new().hash_one(std::process::id())),
+                session,
                 key: options.key,
                 peers: vec![None; MAX_REPLICAS],
+                routes: Routes::new(&options.replicas),
+                resolve_at: Time(0),
                 parts: parts_of_client(),
                 waiting: HashMap::new(),
                 next_token: 0,
@@ -175,6 +196,7 @@ impl Client {
                 pack: Vec::new(),
             }),
             sooner,
+            resolver: options.resolver,
         });
         let time = smol::spawn(keep_time(shared.clone(), told));
         tasks.lock().resize_with(1 + MAX_REPLICAS, || None);
@@ -357,26 +379,55 @@ impl Shared {
         let Some(epoch) = state.session.poll_members() else {
             return;
         };
+        state.routes.list(&epoch);
+        self.follow_routes(state);
+        state.session.set_members(&epoch);
+    }
+
+    /// Opens a socket for each replica whose address has changed.
+    fn follow_routes(self: &Arc<Shared>, state: &mut State) {
         for replica in (0..).take(MAX_REPLICAS).map(ReplicaId) {
-            let member = epoch.member(replica);
-            let member = member.filter(|member| member.standing != Standing::Former);
-            let address = member.and_then(|member| member.address.parse().ok());
+            let address = state.routes.address(replica);
             let known = state.peers[replica.index()].as_ref();
             if known.map(|peer| peer.address) == address {
                 continue;
             }
             match address.map(Peer::connect).transpose() {
                 Ok(peer) => self.reach(state, replica, peer),
-                // The next reply tells of the epoch again.
-                Err(error) => return tracing::debug!(%error, "a new member"),
+                // The next timeout tries again.
+                Err(error) => tracing::debug!(%error, "a new address"),
             }
         }
-        state.session.set_members(&epoch);
+    }
+
+    /// Resolves the names again, off this thread, if no replica answers.
+    fn resolve_if_silent(self: &Arc<Shared>, state: &mut State, now: Time) {
+        let silent = state.routes.silent_since();
+        let due =
+            silent.is_some_and(|since| since.plus(RESOLVE_AFTER).max(state.resolve_at) <= now);
+        let Some(Resolver(resolve)) = self.resolver.as_ref().filter(|_| due) else {
+            return;
+        };
+        state.resolve_at = Time(u64::MAX);
+        let (shared, resolve) = (Arc::downgrade(self), resolve.clone());
+        let resolving = smol::unblock(move || {
+            let addresses = resolve();
+            if let Some(shared) = shared.upgrade() {
+                let mut state = shared.state();
+                state.routes.configure(&addresses);
+                state.resolve_at = shared.now().plus(RESOLVE_AFTER);
+            }
+        });
+        resolving.detach();
     }
 
     fn on_datagram(self: &Arc<Shared>, from: ReplicaId, address: SocketAddr, bytes: &[u8]) {
         let now = self.now();
         let mut state = self.state();
+        // Another replica may have this address by now.
+        if peek(bytes).is_ok_and(|header| header.sender == from.0) {
+            state.routes.answered(from);
+        }
         let State {
             session,
             key,
@@ -411,10 +462,13 @@ impl Shared {
         self.flush(&mut state, now);
     }
 
-    fn on_time(&self) {
+    fn on_time(self: &Arc<Shared>) {
         let now = self.now();
         let mut state = self.state();
         state.session.on_time(now);
+        state.routes.switch_silent(now);
+        self.follow_routes(&mut state);
+        self.resolve_if_silent(&mut state, now);
         self.flush(&mut state, now);
     }
 
@@ -425,6 +479,7 @@ impl Shared {
             session,
             key,
             peers,
+            routes,
             parts,
             waiting,
             datagram,
@@ -437,6 +492,7 @@ impl Shared {
             let Some(Peer { address, socket }) = &peers[to.index()] else {
                 return;
             };
+            routes.sent(to, now);
             let train = is_train(datagram);
             if !train && !parts.fits(now, *address, datagram) {
                 return parts.send(now, *address, datagram);

@@ -28,6 +28,10 @@ const SOON: Duration = Duration::from_millis(10);
 /// Why a wish had to be repeated.
 const NEW_EPOCH: &str = "the group has just begun another epoch";
 
+/// Why replicas that answer change nothing.
+const NO_PRIMARY: &str =
+    "no primary has committed the change, which needs a quorum; see `electrode status`";
+
 /// Why a group doesn't do what an operator wants.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -212,7 +216,10 @@ impl Membership {
                         break;
                     }
                     Answer::Old => return Err(MembershipError::TooOld),
-                    Answer::Group(_) | Answer::Elsewhere => {}
+                    // Any reply shows that the key is right.
+                    Answer::Group(_) | Answer::Elsewhere => {
+                        reason.get_or_insert_with(|| NO_PRIMARY.into());
+                    }
                 }
             }
             thread::sleep(round.saturating_duration_since(Instant::now()));

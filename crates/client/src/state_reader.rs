@@ -44,6 +44,8 @@ pub struct StateReader {
     group: GroupId,
     name: Nonce,
     checkpoint: Shown,
+    /// The length of the log that follows the checkpoint's content.
+    log: u64,
     /// The next byte that is given out.
     next: u64,
     /// How many bytes a piece has, once one has come.
@@ -55,7 +57,8 @@ pub struct StateReader {
 }
 
 impl StateReader {
-    /// Has a replica that answers take a checkpoint that contains everything up to op `from`.
+    /// Has a replica that answers take a checkpoint that contains everything up to op `from`. With
+    /// `None` it also gives its log after the checkpoint, committed or not.
     ///
     /// # Errors
     /// The replica doesn't do that, or not within this time.
@@ -63,7 +66,7 @@ impl StateReader {
         replica: SocketAddr,
         group: GroupId,
         key: Key,
-        from: OpNumber,
+        from: Option<OpNumber>,
         patience: Duration,
     ) -> Result<StateReader, MembershipError> {
         let mut reader = StateReader {
@@ -78,15 +81,17 @@ impl StateReader {
                 digest: Digest(0),
                 length: 0,
             },
+            log: 0,
             next: 0,
             piece: 0,
             early: BTreeMap::new(),
             asked: BTreeMap::new(),
         };
         let until = Instant::now() + patience;
-        let wish = Wish::Checkpoint {
-            reader: reader.name,
-            from,
+        let name = reader.name;
+        let wish = match from {
+            Some(from) => Wish::Checkpoint { reader: name, from },
+            None => Wish::Everything { reader: name },
         };
         let mut reason = None;
         while Instant::now() < until {
@@ -98,7 +103,13 @@ impl StateReader {
                         reader.checkpoint = checkpoint;
                         return Ok(reader);
                     }
+                    GroupReply::Everything(checkpoint, log) => {
+                        (reader.checkpoint, reader.log) = (checkpoint, log);
+                        return Ok(reader);
+                    }
                     GroupReply::NotYet(why) => reason = Some(why),
+                    // A primary of an earlier release takes it for a change of the members.
+                    _ if from.is_none() => return Err(MembershipError::TooOld),
                     GroupReply::Refused(why) => return Err(MembershipError::Refused(why)),
                     _ => return Err(MembershipError::TooOld),
                 },
@@ -115,6 +126,12 @@ impl StateReader {
         self.checkpoint
     }
 
+    /// The length of the encoded log that follows the checkpoint's content; 0 if none was asked for.
+    #[must_use]
+    pub fn log_bytes(&self) -> u64 {
+        self.log
+    }
+
     /// The next piece of the content; empty at its end.
     ///
     /// # Errors
@@ -126,7 +143,7 @@ impl StateReader {
                 self.next += piece.len() as u64;
                 return Ok(piece);
             }
-            if self.next >= self.checkpoint.length {
+            if self.next >= self.checkpoint.length + self.log {
                 return Ok(Vec::new());
             }
             if heard.elapsed() >= SILENT {
@@ -161,7 +178,7 @@ impl StateReader {
             let offset = self.next + number * self.piece;
             let waits = |at: &Instant| at.elapsed() < AGAIN;
             let known = self.early.contains_key(&offset);
-            if offset >= self.checkpoint.length
+            if offset >= self.checkpoint.length + self.log
                 || known
                 || self.asked.get(&offset).is_some_and(waits)
             {
@@ -225,6 +242,13 @@ impl StateReader {
             return Ok(Some((reply.question.token, answer)));
         }
         Ok(None)
+    }
+}
+
+impl Drop for StateReader {
+    /// Frees the replica for the next reader. If this gets lost, it waits for a timeout.
+    fn drop(&mut self) {
+        let _ = self.ask(&self.wish_at(u64::MAX));
     }
 }
 

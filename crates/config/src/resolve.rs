@@ -103,6 +103,27 @@ impl Config {
         Ok(addresses)
     }
 
+    /// Whether some replica is given by a name, whose address may change.
+    #[must_use]
+    pub fn has_names(&self) -> bool {
+        let mut listed = self.replicas.iter().filter(|endpoint| !endpoint.is_none());
+        listed.any(|endpoint| endpoint.host.parse::<IpAddr>().is_err())
+    }
+
+    /// The addresses now, in the family of `before`, an earlier result of [`Config::resolve`]. A
+    /// replica whose name doesn't resolve keeps its address. This may block.
+    #[must_use]
+    pub fn resolve_again(&self, before: &[SocketAddr]) -> Vec<SocketAddr> {
+        let ipv6 = before.iter().any(SocketAddr::is_ipv6);
+        let each = self.replicas.iter().zip(before).map(|(endpoint, before)| {
+            let host = (endpoint.host.as_str(), endpoint.port);
+            let found = (!endpoint.is_none()).then(|| host.to_socket_addrs().ok());
+            let mut found = found.flatten().into_iter().flatten();
+            found.find(|it| it.is_ipv6() == ipv6).unwrap_or(*before)
+        });
+        each.collect()
+    }
+
     /// The first address of each replica, in a family that all of them have.
     fn choose(&self, candidates: &[Vec<SocketAddr>]) -> Result<Vec<SocketAddr>, ResolveError> {
         let of = |ipv4: bool| {

@@ -3,6 +3,8 @@
 
 mod cookies;
 mod in_parts;
+mod members;
+mod roster;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -12,7 +14,7 @@ use electrode_vr::{
     ClientId, Entry, Epoch, GroupId, Members, Message, Nonce, Prepare, QuotaClass, ReplicaId,
     Reply, RequestNumber, Start, Time, Token, View,
 };
-use electrode_wire::admission::{Refusal, admit};
+use electrode_wire::admission::Refusal;
 use electrode_wire::part::is_part;
 use electrode_wire::slice::{Joined, is_slice, read_slice};
 use electrode_wire::{
@@ -24,6 +26,7 @@ use crate::clients::{Caller, Clients, Known};
 use crate::{ReplyTo, Stopped};
 pub use cookies::Secret;
 pub(crate) use in_parts::Packets;
+use roster::Roster;
 
 /// The address of a replica that doesn't exist. Nothing comes from there.
 pub const NOWHERE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
@@ -42,8 +45,9 @@ pub struct Door {
     members: Members,
     /// The keys of clients, if they need some.
     client_keys: Option<Arc<ClientKeys>>,
-    /// Each replica's address, by index; [`NOWHERE`] where there is none.
-    addresses: Arc<[SocketAddr]>,
+    roster: Roster,
+    /// The latest authentic message that was refused for its source.
+    outsider: Option<(SocketAddr, Envelope)>,
     /// The replicas that get what goes to all.
     others: Vec<ReplicaId>,
     /// This replica's address, and then theirs.
@@ -155,7 +159,8 @@ impl Door {
             epoch: 0,
             members: Members::of(epoch, index),
             client_keys: None,
-            addresses: [].into(),
+            roster: Roster::new(index),
+            outsider: None,
             others: Vec::new(),
             reached: [].into(),
             clients: Clients::new(secret.seed()),
@@ -168,20 +173,6 @@ impl Door {
         };
         door.set_members(epoch);
         door
-    }
-
-    /// The group has other members from now on.
-    pub(crate) fn set_members(&mut self, epoch: &Epoch) {
-        let members = Members::of(epoch, self.index);
-        let mut addresses = vec![NOWHERE; members.places()];
-        for member in &epoch.members {
-            addresses[member.replica.index()] = member.address.parse().unwrap_or(NOWHERE);
-        }
-        (self.epoch, self.members) = (epoch.number, members);
-        self.others = members.others().collect();
-        let reached = [self.index].into_iter().chain(members.others());
-        self.reached = reached.map(|it| addresses[it.index()]).collect();
-        self.addresses = addresses.into();
     }
 
     /// This replica.
@@ -224,7 +215,7 @@ impl Door {
     /// Each replica's address, by index; [`NOWHERE`] where there is none.
     #[must_use]
     pub fn addresses(&self) -> &[SocketAddr] {
-        &self.addresses
+        self.roster.used()
     }
 
     /// The other replicas that follow, which get what goes to all.
@@ -259,14 +250,7 @@ impl Door {
             _ => read_verified(bytes),
         };
         let (envelope, packet) = decoded.map_err(Refusal::Undecodable)?;
-        admit(
-            &envelope,
-            &packet,
-            source,
-            self.index,
-            self.group,
-            &self.addresses,
-        )?;
+        self.admit(&envelope, &packet, source)?;
         let packs = envelope.flags & FLAG_PACKS;
         match packet {
             Packet::Message(message) => Ok(Received::Message {

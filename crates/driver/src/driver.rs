@@ -5,6 +5,7 @@
 //! the core's order. Messages are gathered and leave together, at the latest before the thread
 //! sleeps.
 
+mod addresses;
 mod answers;
 mod copies;
 mod effects;
@@ -20,8 +21,8 @@ use std::collections::VecDeque;
 use electrode_vr::Nonce;
 use electrode_vr::rules::{Rule, kept};
 use electrode_vr::{
-    Config, Durability, Effect, Input, OpNumber, Replica, ReplicaId, RestoreError, Start,
-    StateMachine, Stored, StoredCheckpoint, Time,
+    Config, Durability, Effect, Input, OpNumber, Replica, ReplicaId, RestoreError, SavedState,
+    Start, StateMachine, Stored, Time,
 };
 
 use crate::{Door, Happened, Received, System};
@@ -95,8 +96,9 @@ pub struct Setup<S> {
     pub start: Start,
     /// The log that was on disk, in disk mode.
     pub stored: Option<Stored>,
-    /// The state that a new group begins with, if another one had it.
-    pub saved: Option<StoredCheckpoint>,
+    /// The state that a new group begins with, if another one had it. For a replica with a promise
+    /// and no log: the state that it saved at its last stop.
+    pub saved: Option<SavedState>,
     /// The state machine, as new.
     pub machine: S,
     /// The door, which knows which replica this is and admits packets.
@@ -136,6 +138,8 @@ pub struct Driver<S: StateMachine> {
     /// A lower bound of the commit number. Slots at or below it are free.
     commit: OpNumber,
     next_heard: Time,
+    /// Before this time no outsider gets a reply.
+    next_outsider: Time,
     /// The ring has more than a turn could take.
     ring_left: bool,
     /// Whether the disk hangs, as the core was told.
@@ -173,12 +177,15 @@ impl<S: StateMachine> Driver<S> {
             (Start::Recover(promise), Some(stored), _) => {
                 Replica::restore(config, promise, stored, machine, now, entropy)?
             }
+            (Start::Recover(promise), None, Some(saved)) => {
+                Replica::restore_stopped(config, promise, saved, machine, now, entropy)
+            }
             (Start::New | Start::Bootstrap(_), _, Some(saved)) => {
-                Replica::begin_with(config, start, &saved, machine, now, entropy)?
+                Replica::begin_with(config, start, saved, machine, now, entropy)?
             }
             _ => Replica::new(config, start, machine, now, entropy),
         };
-        Ok(Driver {
+        let mut driver = Driver {
             core,
             door,
             busy_poll,
@@ -195,13 +202,16 @@ impl<S: StateMachine> Driver<S> {
             plain: Vec::new(),
             commit: OpNumber(0),
             next_heard: now,
+            next_outsider: Time(0),
             ring_left: false,
             disk_hangs: false,
             skipped_sleep: false,
             copies: copies::Copies::default(),
             answers,
             counts: Counts::default(),
-        })
+        };
+        driver.give_addresses();
+        Ok(driver)
     }
 
     /// Takes one turn: does everything that can be done now, until there is nothing left but to
@@ -227,6 +237,7 @@ impl<S: StateMachine> Driver<S> {
             // core sees the datagram.
             self.ring_left = self.drain_ring(system)?;
             self.take_datagrams(system, received)?;
+            self.look_at_addresses(system);
             if self.disk_rang && self.gate.is_none() {
                 self.disk_rang = false;
                 self.take_persisted(system)?;
@@ -274,6 +285,19 @@ impl<S: StateMachine> Driver<S> {
         self.step(system, Input::HandOver)?;
         system.flush(&mut self.door);
         Ok(())
+    }
+
+    /// Fences the kernel's part, and returns all that this replica has; `None` if it has no state.
+    /// The driver must take no further turn.
+    ///
+    /// # Panics
+    /// The gate is closed: the state would be ahead of the promise on disk.
+    pub fn stop<Y: System<S>>(&mut self, system: &mut Y) -> Result<Option<SavedState>, Y::Error> {
+        assert!(self.gate.is_none(), "the promise is durable");
+        if kept(Rule::StopDrainsRing) {
+            self.fence_and_drain(system)?;
+        }
+        Ok(self.core.saved_state())
     }
 
     fn tick_when_due<Y: System<S>>(&mut self, system: &mut Y) -> Result<(), Y::Error> {

@@ -266,7 +266,9 @@ impl<S: StateMachine> Builder<S> {
         let state_dir = self
             .state_dir
             .unwrap_or_else(|| format!("electrode-{index}.state").into());
+        let addresses = config.resolve()?;
         let options = Options {
+            resolver: crate::client::resolver(&config, &addresses),
             keys,
             key_file: self.key_file,
             client_keys: self.client_keys,
@@ -284,7 +286,7 @@ impl<S: StateMachine> Builder<S> {
             reload: self.reload,
             log: self.log,
             timing: Timing::default().slower(self.timeout_factor),
-            ..Options::new(config.resolve()?, ReplicaId(index), state_dir)
+            ..Options::new(addresses, ReplicaId(index), state_dir)
         };
         Ok((options, self.machine))
     }

@@ -1,9 +1,11 @@
 //! The client for async programs.
 
 use std::future::Future;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use electrode_client::{ClientKey, Options};
+use electrode_client::{ClientKey, Options, Resolver};
 use electrode_config::Config;
 
 use crate::{ConnectError, RequestError};
@@ -26,7 +28,7 @@ impl Client {
     /// # Errors
     /// A name can't be resolved, or the system provides no sockets.
     pub fn connect(config: &Config) -> Result<Client, ConnectError> {
-        Client::with_options(Options::new(config.resolve()?))
+        Client::with_options(options(config)?)
     }
 
     /// The same for a group whose clients have keys.
@@ -36,7 +38,7 @@ impl Client {
     pub fn connect_with_key(config: &Config, key: ClientKey) -> Result<Client, ConnectError> {
         Client::with_options(Options {
             key: Some(key),
-            ..Options::new(config.resolve()?)
+            ..options(config)?
         })
     }
 
@@ -77,4 +79,24 @@ impl Client {
     ) -> impl Future<Output = Result<Vec<u8>, RequestError>> + Send + use<O> {
         self.inner.read_within(op.into(), self.deadline)
     }
+}
+
+fn options(config: &Config) -> Result<Options, ConnectError> {
+    let addresses = config.resolve()?;
+    Ok(Options {
+        resolver: resolver(config, &addresses),
+        ..Options::new(addresses)
+    })
+}
+
+/// Resolves the configuration again, if it has names. `addresses` is what they resolve to now.
+pub(crate) fn resolver(config: &Config, addresses: &[SocketAddr]) -> Option<Resolver> {
+    let (config, last) = (config.clone(), Mutex::new(addresses.to_vec()));
+    config.has_names().then(|| {
+        Resolver(Arc::new(move || {
+            let mut last = last.lock().unwrap_or_else(PoisonError::into_inner);
+            *last = config.resolve_again(&last);
+            last.clone()
+        }))
+    })
 }

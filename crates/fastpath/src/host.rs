@@ -363,8 +363,16 @@ impl<M: Memory> Host<M> {
         self.rewrite();
     }
 
+    /// From now on the same members are at these addresses.
+    ///
+    /// A program may read half of an address. Then the packet isn't from a member, and is passed on.
+    pub fn set_peers(&mut self, peers: [Peer; PEERS]) {
+        self.identity.peers = peers;
+        self.rewrite();
+    }
+
     /// Writes the present generation's block again. While the tail names its generation, nothing in
-    /// it changes but flags and keys; all other words are written as they are.
+    /// it changes but flags, keys and addresses; all other words are written as they are.
     fn rewrite(&mut self) {
         if self.armed {
             let block = self.block(self.generation, self.flags(), self.view);

@@ -27,6 +27,7 @@ mod read_only;
 mod record;
 mod replay;
 pub mod saved;
+pub mod stopped;
 #[cfg(test)]
 mod tests;
 
@@ -37,7 +38,7 @@ pub use files::Files;
 pub use format::{FORMAT, release_of, written_by_another};
 pub use log_writer::{Checkpointer, LogWriter, Written};
 pub use opening::{Opened, Opening};
-pub use promise::{Kept, PROMISE, PromiseFile, promised};
+pub use promise::{Kept, PROMISE, PromiseFile, Promised, promised, read_promise};
 pub use promise_writer::{PromiseStep, PromiseWriter};
 pub use read_only::ReadOnly;
 pub use replay::Found;

@@ -11,7 +11,7 @@ use std::io;
 use std::sync::Arc;
 
 use electrode_vr::rules::{Rule, kept};
-use electrode_vr::{Epoch, GroupId, Promise, View};
+use electrode_vr::{Epoch, GroupId, Promise, ReplicaId, View};
 use serde::{Deserialize, Serialize};
 
 use crate::disk_log::{Identity, failed};
@@ -234,9 +234,13 @@ impl<F: Files> PromiseFile<F> {
         match &self.epoch {
             None => encode(Kind::Promise, slot as u64, 0, 0, &self.slot, &mut bytes),
             Some(epoch) => {
-                let content = (&self.slot, epoch.as_ref());
-                encode(Kind::Promise, slot as u64, 0, 0, &content, &mut bytes);
-                restamp(&mut bytes, slot as u64, WITH_EPOCH);
+                let (content, slot) = ((&self.slot, epoch.as_ref()), slot as u64);
+                // Earlier releases ignore what follows the epoch.
+                match epoch.incarnations.as_slice() {
+                    [] => encode(Kind::Promise, slot, 0, 0, &content, &mut bytes),
+                    more => encode(Kind::Promise, slot, 0, 0, &(content, more), &mut bytes),
+                }
+                restamp(&mut bytes, slot, WITH_EPOCH);
             }
         }
         assert!(bytes.len() <= SLOT, "a promise fits");
@@ -282,7 +286,28 @@ impl<F: Files> PromiseFile<F> {
 ///
 /// # Errors
 /// As [`PromiseFile::open`].
-pub fn promised<F: Files>(mut files: F) -> Result<Option<Promise>, DiskError> {
+pub fn promised<F: Files>(files: F) -> Result<Option<Promise>, DiskError> {
+    Ok(read_promise(files)?.map(|found| found.promise))
+}
+
+/// All that the file says of the last promise.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Promised {
+    /// The replica that made it.
+    pub identity: Identity,
+    /// The promise.
+    pub promise: Promise,
+    /// How many promises the replica has made. Every release counts them.
+    pub number: u64,
+    /// The group's epoch, unless it is the first.
+    pub epoch: Option<Arc<Epoch>>,
+}
+
+/// As [`promised`], with the rest of the file's content. Changes nothing.
+///
+/// # Errors
+/// As [`PromiseFile::open`].
+pub fn read_promise<F: Files>(mut files: F) -> Result<Option<Promised>, DiskError> {
     let names = files.list().map_err(failed(&files, "listing", ""))?;
     if !names.iter().any(|name| name == PROMISE) {
         return Ok(None);
@@ -294,14 +319,25 @@ pub fn promised<F: Files>(mut files: F) -> Result<Option<Promise>, DiskError> {
         step: Step::Nothing,
     };
     file.read()?;
-    Ok(Some(file.promise()).filter(|promise| *promise != Promise::default()))
+    let found = Promised {
+        identity: Identity {
+            index: ReplicaId(file.slot.index),
+            replicas: file.slot.replicas,
+        },
+        promise: file.promise(),
+        number: file.slot.number,
+        epoch: file.epoch,
+    };
+    Ok(Some(found).filter(|found| found.promise != Promise::default()))
 }
 
 /// The content of a slot, if it is undamaged.
 fn read_slot(bytes: &[u8], at: u64) -> Option<(Slot, Option<Arc<Epoch>>)> {
     let (version, record) = decode_any(bytes, at, 0)?;
     if version == WITH_EPOCH {
-        let (slot, epoch) = record.read::<(Slot, Epoch)>(Kind::Promise)?;
+        let (slot, mut epoch) = record.read::<(Slot, Epoch)>(Kind::Promise)?;
+        let longer = record.read::<(Slot, Epoch, _)>(Kind::Promise);
+        epoch.incarnations = longer.map(|(_, _, more)| more).unwrap_or_default();
         return Some((slot, Some(Arc::new(epoch))));
     }
     Some((record.read(Kind::Promise)?, None))
@@ -320,7 +356,7 @@ fn is_full(error: &DiskError) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use electrode_vr::{OpNumber, ReplicaId};
+    use electrode_vr::OpNumber;
 
     use super::*;
     use crate::forgetful::{Failing, Forgetful};

@@ -47,6 +47,8 @@ pub(crate) enum Kind {
     Piece = 6,
     /// The first record of a saved state.
     Saved = 7,
+    /// The same for a saved state with the log after its checkpoint.
+    SavedWithLog = 8,
 }
 
 /// A record that was read.

@@ -5,8 +5,14 @@
 //! record 0        Saved: what it is a state of, and the front of a checkpoint
 //! records 1 ...   Piece: the checkpoint's content
 //! ```
+//! The state of a single replica also has its log. Then record 0 is a `SavedWithLog`, and the
+//! encoded log follows the checkpoint's content in the pieces.
 
-use electrode_vr::{GroupId, Shown, StoredCheckpoint, UnixTime};
+use std::sync::Arc;
+
+use electrode_vr::{
+    GroupId, RestoreError, SavedState, Shown, Source, StoredCheckpoint, Tail, UnixTime,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::checkpoint::Front;
@@ -29,7 +35,8 @@ const FIRST: usize = 4096;
 /// What a saved state is a state of.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct About {
-    /// The state machine's name, as the group's replicas give it.
+    /// The state machine's name, as the group's replicas give it. Empty if it isn't known: a log on
+    /// disk doesn't name it.
     pub app: String,
     /// The group.
     pub group: GroupId,
@@ -37,11 +44,22 @@ pub struct About {
     pub saved: UnixTime,
 }
 
+/// What the first record says of the log after the checkpoint.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WithLog {
+    /// The length of the encoded log.
+    pub bytes: u64,
+    /// For the state of a stopped replica, the number of its last promise; otherwise 0.
+    pub promise: u64,
+}
+
 /// A state that is being saved.
 #[derive(Debug)]
 pub struct SavedWriter<F> {
     writer: PieceWriter<F>,
     name: String,
+    /// The start of the next record.
+    piece: Vec<u8>,
 }
 
 impl<F: Files> SavedWriter<F> {
@@ -54,28 +72,43 @@ impl<F: Files> SavedWriter<F> {
         name: &str,
         about: &About,
         checkpoint: &Shown,
+        log: Option<WithLog>,
     ) -> Result<SavedWriter<F>, DiskError> {
         let front = Front {
             op: checkpoint.op,
             log_digest: checkpoint.log_digest,
             digest: checkpoint.digest,
-            length: checkpoint.length,
+            length: checkpoint.length + log.map_or(0, |log| log.bytes),
             piece: PIECE,
         };
         let temporary = temporary(name);
-        let first = (about, front);
+        let writer = match log {
+            None => PieceWriter::begin(files, &temporary, NUMBER, Kind::Saved, &(about, front))?,
+            Some(log) => {
+                let first = (about, front, log);
+                PieceWriter::begin(files, &temporary, NUMBER, Kind::SavedWithLog, &first)?
+            }
+        };
         Ok(SavedWriter {
-            writer: PieceWriter::begin(files, &temporary, NUMBER, Kind::Saved, &first)?,
+            writer,
             name: name.to_owned(),
+            piece: Vec::new(),
         })
     }
 
-    /// Writes the next [`PIECE`] bytes of the content, or the last ones.
+    /// Writes the next bytes of the content.
     ///
     /// # Errors
     /// As the file system says.
-    pub fn put(&mut self, piece: &[u8]) -> Result<(), DiskError> {
-        self.writer.put(piece)
+    pub fn put(&mut self, bytes: &[u8]) -> Result<(), DiskError> {
+        self.piece.extend(bytes);
+        let pieces = self.piece.chunks_exact(PIECE as usize);
+        let whole = self.piece.len() - pieces.remainder().len();
+        pieces
+            .into_iter()
+            .try_for_each(|piece| self.writer.put(piece))?;
+        self.piece.drain(..whole);
+        Ok(())
     }
 
     /// Makes the file durable under its name.
@@ -83,8 +116,43 @@ impl<F: Files> SavedWriter<F> {
     /// # Errors
     /// As the file system says.
     pub fn finish(mut self) -> Result<(), DiskError> {
+        if !self.piece.is_empty() {
+            self.writer.put(&self.piece)?;
+        }
         self.writer.finish(&self.name)
     }
+}
+
+/// Writes a replica's whole state. `promise` is as in [`WithLog`]. `progress` gets the bytes so far,
+/// and how many there are.
+///
+/// # Errors
+/// As the file system says; the checkpoint can't be read.
+pub fn write_saved<F: Files>(
+    files: F,
+    name: &str,
+    (about, promise): (&About, u64),
+    state: &SavedState,
+    mut progress: impl FnMut(u64, u64),
+) -> Result<(), DiskError> {
+    let (checkpoint, log) = (&state.checkpoint, state.tail.encode());
+    let shown = Shown {
+        op: checkpoint.op,
+        log_digest: checkpoint.log_digest,
+        digest: checkpoint.digest,
+        length: checkpoint.content.length(),
+    };
+    let bytes = log.len() as u64;
+    let with_log = Some(WithLog { bytes, promise });
+    let mut writer = SavedWriter::begin(files, name, about, &shown, with_log)?;
+    for offset in (0..shown.length).step_by(PIECE as usize) {
+        progress(offset, shown.length + bytes);
+        let piece = checkpoint.content.read(offset, PIECE as usize);
+        let piece = piece.map_err(|error| writer.writer.unreadable(&error))?;
+        writer.put(&piece)?;
+    }
+    writer.put(&log)?;
+    writer.finish()
 }
 
 /// The name of a saved state while it is being written.
@@ -98,7 +166,14 @@ pub fn temporary(name: &str) -> String {
 /// # Errors
 /// [`DiskError::NoSavedState`], or [`DiskError::Damaged`] with the place; of another version; as the
 /// file system says.
-pub fn open_saved<F: Files>(files: &F, name: &str) -> Result<(About, StoredCheckpoint), DiskError> {
+pub fn open_saved<F: Files>(files: &F, name: &str) -> Result<(About, SavedState), DiskError> {
+    open_with_log(files, name).map(|(about, state, _)| (about, state))
+}
+
+pub(crate) fn open_with_log<F: Files>(
+    files: &F,
+    name: &str,
+) -> Result<(About, SavedState, WithLog), DiskError> {
     let bytes = files
         .read_at(name, 0, FIRST)
         .map_err(failed(files, "reading", name))?;
@@ -108,10 +183,35 @@ pub fn open_saved<F: Files>(files: &F, name: &str) -> Result<(About, StoredCheck
     if version != FORMAT {
         return Err(DiskError::SavedByAnother { path, version });
     }
-    let read: Option<(About, Front)> = first.read(Kind::Saved);
-    let (about, front) = read
-        .filter(|(_, front)| front.piece > 0)
-        .ok_or(DiskError::NoSavedState(path))?;
-    let checkpoint = front.open(files, name, NUMBER, first.end as u64)?;
-    Ok((about, checkpoint))
+    let plain = first.read(Kind::Saved);
+    let plain = plain.map(|(about, front)| (about, front, WithLog::default()));
+    let read: Option<(About, Front, WithLog)> = plain.or_else(|| first.read(Kind::SavedWithLog));
+    let read = read.filter(|(_, front, log)| front.piece > 0 && log.bytes <= front.length);
+    let (about, front, log) = read.ok_or_else(|| DiskError::NoSavedState(path.clone()))?;
+    let all = front.open(files, name, NUMBER, first.end as u64)?;
+    if log.bytes == 0 {
+        return Ok((about, (&all).into(), log));
+    }
+    let length = front.length - log.bytes;
+    let tail = all.content.read(length, usize::MAX).ok();
+    let tail = tail.and_then(|bytes| Tail::decode(&bytes));
+    let tail = tail.ok_or(DiskError::NoSavedState(path))?;
+    let content = Arc::new(Prefix(all.content, length));
+    let checkpoint = StoredCheckpoint { content, ..all };
+    Ok((about, SavedState { checkpoint, tail }, log))
+}
+
+/// The first bytes of a file's content.
+#[derive(Debug)]
+struct Prefix(Arc<dyn Source>, u64);
+
+impl Source for Prefix {
+    fn length(&self) -> u64 {
+        self.1
+    }
+
+    fn read(&self, offset: u64, count: usize) -> Result<Vec<u8>, RestoreError> {
+        let left = usize::try_from(self.1.saturating_sub(offset)).unwrap_or(usize::MAX);
+        self.0.read(offset, count.min(left))
+    }
 }

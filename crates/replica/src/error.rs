@@ -78,6 +78,11 @@ pub enum RunError {
         /// That of this replica.
         own: String,
     },
+    /// The replica was told to stop and couldn't save its state, and the others may not have it.
+    #[error(
+        "the state couldn't be saved at the stop, so it is lost unless f+1 other replicas have it: {0}"
+    )]
+    Unsaved(String),
     /// A group was bootstrapped here before.
     #[error(
         "--bootstrap starts a new group, but {0} says that this replica belongs to one already; without \

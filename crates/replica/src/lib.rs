@@ -14,6 +14,7 @@ mod clock;
 mod commit_times;
 mod error;
 mod fast_path;
+pub mod inspect;
 mod interface;
 mod journal;
 pub mod key_files;

@@ -7,6 +7,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use electrode_client::Resolver;
 use electrode_dataplane::Programs;
 use electrode_vr::{Durability, Limits, ReplicaId, Timing};
 use electrode_wire::{Key, Keys};
@@ -21,6 +22,8 @@ pub struct Options {
     pub replicas: Vec<SocketAddr>,
     /// This replica's index among them.
     pub index: ReplicaId,
+    /// Gives the addresses again while the group doesn't work, if they come from names.
+    pub resolver: Option<Resolver>,
     /// The keys for message authentication between replicas.
     pub keys: Keys,
     /// The file that they are from. With [`Options::handle_signals`], SIGHUP has the replica read it
@@ -76,6 +79,7 @@ impl Options {
         Options {
             replicas,
             index,
+            resolver: None,
             keys: Key::UNKEYED.into(),
             key_file: None,
             client_keys: None,

@@ -8,6 +8,8 @@ mod coming;
 mod leaving;
 mod moving;
 mod opening;
+mod resolving;
+mod saving;
 
 use std::net::SocketAddr;
 use std::os::fd::AsFd;
@@ -17,8 +19,7 @@ use std::sync::Arc;
 use electrode_driver::{Door, Driver, NOWHERE, Rest, Setup};
 use electrode_status::metrics;
 use electrode_vr::{
-    Config, Durability, Epoch, Limits, MAX_REPLICAS, Members, OpNumber, StateMachine, Status,
-    Terms, Time,
+    Config, Durability, Epoch, Limits, MAX_REPLICAS, Members, StateMachine, Status, Terms, Time,
 };
 use electrode_wire::admission::Refusals;
 use electrode_wire::{ClientKeys, HEADER_BYTES};
@@ -45,6 +46,7 @@ use crate::supervisor::{Supervisor, signals};
 use coming::Coming;
 use leaving::{Leaving, Verdict};
 use moving::Moving;
+use resolving::Resolving;
 
 /// One replica, started and not yet running: [`crate::run`] in two steps, for callers that need to
 /// know that it has started.
@@ -64,8 +66,10 @@ pub struct Process<'m> {
     reload: Option<Reload>,
     coming: Coming,
     moving: Moving,
-    /// The directory with the saved state that the group begins with, until it has begun.
-    given: Option<PathBuf>,
+    resolving: Resolving,
+    state_dir: PathBuf,
+    /// Whether it has been normal. Until then the saved states that it started with are kept.
+    was_normal: bool,
     /// Set when it was told to stop.
     leaving: Option<Leaving>,
     stop: Option<Stop>,
@@ -106,7 +110,7 @@ impl<'m> Process<'m> {
         };
         let (promises, kept) = state.promise(identity)?;
         let start = opening::start(&options, kept.promise, &state, &mut entropy)?;
-        let epoch = opening::epoch(&mut options, kept.epoch)?;
+        let (epoch, configured) = opening::epoch(&mut options, kept.epoch)?;
         let members = Members::of(&epoch, index);
         let (address, replicas) = (options.replicas[index.index()], members.count());
         let identity = journal::Identity {
@@ -114,10 +118,8 @@ impl<'m> Process<'m> {
             replicas: kept.replicas,
         };
         let given = opening::given(&options.state_dir, start, &app)?;
-        let has_state = given.is_some();
-        let begins_at = given.as_ref().map_or(OpNumber(0), |given| given.op);
         let (journal, found) =
-            opening::open_journal(&options, identity, members, start, begins_at)?;
+            opening::open_journal(&options, identity, members, start, given.as_ref())?;
         let keeper = Keeper::new(promises).map_err(RunError::system("making an eventfd"))?;
         let socket = Socket::bind(address).map_err(|source| RunError::Bind {
             address,
@@ -126,13 +128,16 @@ impl<'m> Process<'m> {
         })?;
         let secret = clock::secret().map_err(RunError::system("reading /dev/urandom"))?;
         let mut door = Door::new(index, options.keys, secret, &epoch, start);
+        door.configure(&configured);
         door.set_client_keys(client_keys);
         let background = Background::new().map_err(RunError::system("making an eventfd"))?;
         let questions = serve_metrics(options.metrics, &background)?;
         let fast_path = FastPath::plan(&options, members)?;
 
         tracing::info!("replica {index} of {replicas} at {address}, app {app}, {start:?}");
+        opening::log_risk(options.durability, members);
         let now = clock::now();
+        let moving = Moving::new(index, &options.replicas, &epoch, now);
         let setup = Setup {
             config: config(&options, epoch, &fast_path, &app),
             start,
@@ -182,8 +187,10 @@ impl<'m> Process<'m> {
             client_keys: options.client_keys,
             reload: options.reload,
             coming: Coming::begin(now),
-            moving: Moving::new(index, &options.replicas, now),
-            given: has_state.then_some(options.state_dir),
+            moving,
+            resolving: Resolving::new(options.resolver, now),
+            state_dir: options.state_dir,
+            was_normal: false,
             leaving: None,
             stop: options.stop,
         })
@@ -226,14 +233,14 @@ impl<'m> Process<'m> {
             }
             let ready = self.sleep()?;
             if ready.has(Source::Stop) && self.told_by_handle()? {
-                return Ok(());
+                return self.save(false);
             }
             if ready.has(Source::Signal) && self.told_by_signal()? {
-                return Ok(());
+                return self.save(true);
             }
             self.turn(ready)?;
-            if self.may_leave() {
-                return Ok(());
+            if let Some(kept_by_others) = self.may_leave() {
+                return self.save(!kept_by_others);
             }
         }
     }
@@ -315,30 +322,40 @@ impl<'m> Process<'m> {
         self.linux.supervisor.stopping(now);
         self.linux.fast_path.cancel_loading();
         let door = self.driver.door();
-        let others = door.others().iter();
+        // A learner keeps no state that a replica could recover from.
+        let others = door.members().voters();
         let others = others.map(|other| door.addresses()[other.index()]);
         let others = others.collect();
         let group = door.group().0;
-        self.leaving = Some(Leaving::begin(now, self.durability, others, group));
+        self.leaving = Some(Leaving::begin(
+            now,
+            self.durability,
+            door.members(),
+            others,
+            group,
+        ));
         self.driver.hand_over(&mut self.linux)?;
         Ok(false)
     }
 
     /// Whether this replica was told to stop, and the group can do without it, or has had time
-    /// enough.
-    fn may_leave(&mut self) -> bool {
-        let Some(leaving) = &self.leaving else {
-            return false;
-        };
+    /// enough. If so, returns whether the others have the state.
+    fn may_leave(&self) -> Option<bool> {
+        let leaving = self.leaving.as_ref()?;
         match leaving.verdict(clock::now(), &self.driver.core().snapshot()) {
-            Verdict::Stay => return false,
-            Verdict::Go => tracing::info!("leaving"),
-            Verdict::GoAllTheSame(normal) => tracing::warn!(
-                "leaving, though only {normal} of the others are normal: what this replica has in memory goes with it, and the \
-                 group may have lost its state"
-            ),
+            Verdict::Stay => None,
+            Verdict::Go => {
+                tracing::info!("leaving");
+                Some(leaving.has_keepers())
+            }
+            Verdict::GoAllTheSame(normal) => {
+                tracing::warn!(
+                    "leaving, though only {normal} of the other voters are normal: the group needs this replica's state directory \
+                     to continue"
+                );
+                Some(false)
+            }
         }
-        true
     }
 
     /// Waits for something to do, at most until the next deadline.
@@ -409,14 +426,13 @@ impl<'m> Process<'m> {
             let line = self.linux.line(&self.driver);
             self.linux.supervisor.status(now, &line);
         }
-        if self.coming.deadline().is_some() || self.given.is_some() {
+        if self.coming.deadline().is_some() || !self.was_normal {
             let status = self.driver.core().snapshot().status;
             let silent = self.driver.gate().is_some();
-            if status == Status::Normal
-                && !silent
-                && let Some(directory) = self.given.take()
-            {
-                saved::forget(&directory);
+            if status == Status::Normal && !silent && !self.was_normal {
+                self.was_normal = true;
+                saved::forget(&self.state_dir);
+                self.remove_last_stop();
             }
             let supervisor = &mut self.linux.supervisor;
             // A rolling restart proceeds at READY, so a replica that may still fail isn't ready.
@@ -425,12 +441,26 @@ impl<'m> Process<'m> {
             } else {
                 self.coming.tell(now, status, silent, supervisor);
             }
-            if matches!(status, Status::Starting | Status::Recovering) {
-                self.moving.look(now, self.driver.door().keys().own);
-            }
         }
+        self.look_at_addresses(now);
         self.linux.supervisor.feed(now);
         self.linux.fast_path.look(now);
+    }
+
+    /// Without a working group, this replica or the others may be at new addresses.
+    fn look_at_addresses(&mut self, now: Time) {
+        let core = self.driver.core();
+        if core.is_in_working_group() {
+            return self.moving.postpone(now);
+        }
+        self.moving
+            .look(now, self.driver.door().keys().own, core.epoch());
+        // In the first epoch replicas compare the addresses that they started with.
+        if core.epoch().number > 0
+            && let Some(addresses) = self.resolving.poll(now)
+        {
+            self.driver.configure(&addresses);
+        }
     }
 }
 

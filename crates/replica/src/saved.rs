@@ -4,24 +4,25 @@
 use std::fs::{self, File};
 use std::io;
 use std::net::SocketAddr;
-use std::os::unix::fs::{MetadataExt as _, chown};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use electrode_client::{MembershipError, StateReader};
 pub use electrode_journal::saved::About;
-use electrode_journal::saved::{PIECE, SavedWriter, open_saved, temporary};
+use electrode_journal::saved::{SavedWriter, WithLog, open_saved, temporary, write_saved};
 use electrode_journal::{DiskError, promised};
-use electrode_vr::{GroupId, OpNumber, StoredCheckpoint, UnixTime};
+use electrode_vr::{GroupId, OpNumber, SavedState, UnixTime};
 use electrode_wire::Key;
 
 use crate::StatusReport;
+use crate::inspect;
 use crate::journal::Directory;
 use crate::query::{Answer, ask_group};
 use crate::state::{StateDir, StateError};
 
 /// The saved state in the state directory of a replica that hasn't started.
-const SAVED: &str = "saved-state";
+pub(crate) const SAVED: &str = "saved-state";
 
 /// How long replicas may take to say how they are.
 const ANSWERING: Duration = Duration::from_millis(500);
@@ -39,7 +40,7 @@ pub enum SavedError {
     Group(#[from] MembershipError),
     /// A quorum would know all ops that were acknowledged.
     #[error(
-        "only {answer} of {voters} replicas answer, so nobody knows whether one of them has everything. To save what replica I \
+        "only {answer} of {voters} replicas answer with their state, so nobody knows whether one of them has everything. To save what replica I \
          has, name it: --replica I"
     )]
     NoQuorum {
@@ -51,6 +52,9 @@ pub enum SavedError {
     /// The replica that was named doesn't answer.
     #[error("replica {0} doesn't answer")]
     NoSuchReplica(usize),
+    /// A backup of this replica would be empty or partial.
+    #[error("{0}. Nothing was saved")]
+    Incomplete(String),
     /// A file can't be used.
     #[error(transparent)]
     Disk(#[from] DiskError),
@@ -116,8 +120,66 @@ pub fn save(
         group: group_of(source.group.as_deref()),
         saved: now(),
     };
+    write_to(out, |folder, name| {
+        write(&mut reader, &about, folder, name, progress)
+    })
+}
+
+/// Saves all that a stopped replica has in its state directory, which isn't changed. `before` leaves
+/// out that op and all later ones.
+///
+/// # Errors
+/// Nothing was saved: the replica runs, or the directory has no whole state.
+pub fn save_directory(
+    state_dir: &Path,
+    before: Option<OpNumber>,
+    out: &Path,
+    progress: impl FnMut(u64, u64),
+) -> Result<Saved, SavedError> {
+    let found = inspect::inspect(state_dir)?;
+    let incomplete = |why: &str| SavedError::Incomplete(format!("{}: {why}", state_dir.display()));
+    if found.running {
+        return Err(incomplete(
+            "its replica is running; stop it, or back it up with --replica I",
+        ));
+    }
+    let inspect::Held {
+        about, mut state, ..
+    } = found.state.map_err(|why| incomplete(&why))?;
+    if let Some(before) = before {
+        let first = state.checkpoint.op.next();
+        let Some(count) = before.0.checked_sub(first.0) else {
+            return Err(incomplete(&format!(
+                "op {before} is part of its checkpoint; its log starts with op {first}"
+            )));
+        };
+        state
+            .tail
+            .entries
+            .truncate(usize::try_from(count).unwrap_or(usize::MAX));
+    }
+    if state.op() == OpNumber(0) {
+        return Err(incomplete("the backup would have no op"));
+    }
+    let about = About {
+        saved: now(),
+        ..about
+    };
+    write_to(out, |folder, name| {
+        write_saved(Directory::new(folder), name, (&about, 0), &state, progress)?;
+        check(out)
+    })
+}
+
+/// Runs `write` with the directory and name of a backup, and removes what a failure leaves.
+fn write_to(
+    out: &Path,
+    write: impl FnOnce(&Path, &str) -> Result<Saved, SavedError>,
+) -> Result<Saved, SavedError> {
     let (folder, name) = split(out);
-    let written = write(&mut reader, &about, &folder, &name, progress);
+    // A leftover would keep its permissions.
+    let _ = fs::remove_file(folder.join(temporary(&name)));
+    let written = write(&folder, &name);
     if written.is_err() {
         let _ = fs::remove_file(folder.join(temporary(&name)));
     }
@@ -130,29 +192,13 @@ fn begin(
     key: Key,
     replica: Option<usize>,
 ) -> Result<(StateReader, StatusReport), SavedError> {
-    let voters = answers.iter().filter(|answer| answer.votes);
-    let reports = |answer: &&Answer| answer.report.is_ok();
-    let (count, answer) = (
-        voters.clone().count(),
-        voters.clone().filter(reports).count(),
-    );
-    let quorum = answer > count / 2;
-    if answer == 0 {
-        return Err(MembershipError::Silent.into());
-    }
-    if !quorum && replica.is_none() {
-        return Err(SavedError::NoQuorum {
-            answer,
-            voters: count,
-        });
-    }
     let known = answers.iter().filter_map(|answer| {
         let report = answer.report.as_ref().ok()?;
         Some((answer, report))
     });
-    // Any quorum has a replica whose log has every acknowledged op.
-    let last = known.clone().map(|(_, report)| report.op).max();
-    let last = last.filter(|_| quorum).unwrap_or(0);
+    if known.clone().next().is_none() {
+        return Err(MembershipError::Silent.into());
+    }
     // A backup has less to do than the primary.
     let source = match replica {
         Some(index) => known.clone().find(|(answer, _)| answer.index == index),
@@ -161,15 +207,46 @@ fn begin(
             .filter(|(_, report)| report.status == "normal")
             .max_by_key(|(_, report)| (report.role == "backup", report.commit)),
     };
+    // A replica without its state vouches for nothing, nor does one of another group.
+    let witnesses = known.filter(|(answer, report)| {
+        let has_state = !matches!(&*report.status, "starting" | "recovering" | "removed");
+        answer.votes && has_state && source.is_none_or(|(_, it)| it.group == report.group)
+    });
+    let voters = answers.iter().filter(|answer| answer.votes).count();
+    let quorum = witnesses.clone().count() > voters / 2;
+    if !quorum && replica.is_none() {
+        let answer = witnesses.count();
+        return Err(SavedError::NoQuorum { answer, voters });
+    }
     let Some((answer, report)) = source else {
         return Err(replica.map_or(MembershipError::Silent.into(), SavedError::NoSuchReplica));
     };
+    let incomplete = |why: &str| SavedError::Incomplete(format!("replica {} {why}", answer.index));
+    if !quorum && report.op == 0 {
+        return Err(incomplete(
+            "has no data; `electrode status` shows the last op of each replica",
+        ));
+    }
     let address = answer
         .address
         .parse()
         .map_err(|_| MembershipError::Silent)?;
     let group = group_of(report.group.as_deref());
-    let reader = StateReader::begin(address, group, key, OpNumber(last), CATCHING_UP)?;
+    let begin = |from: Option<u64>| {
+        StateReader::begin(address, group, key, from.map(OpNumber), CATCHING_UP)
+    };
+    // Any quorum has a replica whose log has every acknowledged op.
+    let last = witnesses.map(|(_, report)| report.op).max();
+    let reader = match begin(last.filter(|_| quorum)) {
+        // An earlier release gives only what it knows to be committed.
+        Err(MembershipError::TooOld) if !quorum && report.commit < report.op => {
+            return Err(incomplete(
+                "is of a release that can't give its whole log; stop it, and use --state-dir, or upgrade it",
+            ));
+        }
+        Err(MembershipError::TooOld) if !quorum => begin(Some(report.op))?,
+        begun => begun?,
+    };
     Ok((reader, report.clone()))
 }
 
@@ -180,28 +257,24 @@ fn write(
     name: &str,
     mut progress: impl FnMut(u64, u64),
 ) -> Result<Saved, SavedError> {
-    let checkpoint = reader.checkpoint();
-    let mut writer = SavedWriter::begin(Directory::new(folder), name, about, &checkpoint)?;
-    let (mut piece, mut done) = (Vec::new(), 0);
+    let (checkpoint, bytes) = (reader.checkpoint(), reader.log_bytes());
+    let log = (bytes > 0).then_some(WithLog { bytes, promise: 0 });
+    let mut writer = SavedWriter::begin(Directory::new(folder), name, about, &checkpoint, log)?;
+    let mut done = 0;
     loop {
-        let next = reader.next_piece()?;
-        let ends = next.is_empty();
-        done += next.len() as u64;
-        piece.extend(next);
-        while piece.len() >= PIECE as usize {
-            let rest = piece.split_off(PIECE as usize);
-            writer.put(&piece)?;
-            piece = rest;
-        }
-        progress(done, checkpoint.length);
-        if ends {
+        let piece = reader.next_piece()?;
+        done += piece.len() as u64;
+        writer.put(&piece)?;
+        progress(done, checkpoint.length + bytes);
+        if piece.is_empty() {
             break;
         }
     }
-    if !piece.is_empty() {
-        writer.put(&piece)?;
-    }
     writer.finish()?;
+    if log.is_some() {
+        // Only the log says what the last op is.
+        return check(&folder.join(name));
+    }
     Ok(Saved {
         about: about.clone(),
         op: checkpoint.op,
@@ -215,11 +288,12 @@ fn write(
 /// The file is none, or damaged; the error says where.
 pub fn check(path: &Path) -> Result<Saved, SavedError> {
     let (folder, name) = split(path);
-    let (about, checkpoint) = open_saved(&Directory::new(&folder), &name)?;
+    let (about, state) = open_saved(&Directory::new(&folder), &name)?;
+    let log = state.tail.entries.iter().map(|entry| entry.op.len() as u64);
     Ok(Saved {
         about,
-        op: checkpoint.op,
-        bytes: checkpoint.content.length(),
+        op: state.op(),
+        bytes: state.checkpoint.content.length() + log.sum::<u64>(),
     })
 }
 
@@ -241,7 +315,8 @@ pub fn restore(path: &Path, state_dir: &Path) -> Result<Saved, SavedError> {
         move |source| SavedError::Io { what, path, source }
     };
     let copied = fs::copy(path, &new)
-        .and_then(|_| File::open(&new))
+        .and_then(|_| fs::set_permissions(&new, fs::Permissions::from_mode(0o600)))
+        .and_then(|()| File::open(&new))
         .and_then(|file| file.sync_all());
     if let Err(error) = copied {
         let _ = fs::remove_file(&new);
@@ -260,7 +335,7 @@ pub fn restore(path: &Path, state_dir: &Path) -> Result<Saved, SavedError> {
 }
 
 /// The state with which this replica begins its group, if it was given one.
-pub(crate) fn given(state_dir: &Path) -> Result<Option<(About, StoredCheckpoint)>, DiskError> {
+pub(crate) fn given(state_dir: &Path) -> Result<Option<(About, SavedState)>, DiskError> {
     if !state_dir.join(SAVED).exists() {
         return Ok(None);
     }
@@ -289,7 +364,7 @@ fn group_of(digits: Option<&str>) -> GroupId {
     GroupId(group.unwrap_or(0))
 }
 
-fn now() -> UnixTime {
+pub(crate) fn now() -> UnixTime {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     let ms = since.unwrap_or_default().as_millis();
     UnixTime(u64::try_from(ms).unwrap_or(u64::MAX))

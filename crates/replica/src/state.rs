@@ -67,6 +67,12 @@ impl StateDir {
         })
     }
 
+    /// Whether a replica holds the lock of this directory. Creates nothing.
+    pub(crate) fn is_locked(directory: &Path) -> bool {
+        let lock = File::open(directory.join(LOCK));
+        lock.is_ok_and(|lock| flock(&lock, FlockOperation::NonBlockingLockShared).is_err())
+    }
+
     /// The file with the promise, for messages.
     pub(crate) fn file(&self) -> PathBuf {
         self.directory.join(PROMISE)

@@ -53,6 +53,11 @@ pub struct Epoch {
     /// The levels of operations that the group has used: the last op before each, and the level, both
     /// rising (protocol.md, rule 29). Up to the first of these ops it was level 0.
     pub levels: Vec<(OpNumber, u32)>,
+    /// For each member that was added or replaced: the epoch from which its present incarnation
+    /// holds its index (protocol.md, rule 35). Earlier releases don't know this field, so messages
+    /// and files carry it behind the epoch.
+    #[serde(skip)]
+    pub incarnations: Vec<(ReplicaId, u32)>,
 }
 
 /// What an operator wants of a group: the op of a request of [`ClientId::GROUP`]. The request's number
@@ -90,6 +95,11 @@ pub enum Wish {
         offset: u64,
         /// How many bytes it has at most. The replica may give fewer.
         count: u32,
+    },
+    /// As [`Wish::Checkpoint`], with the log after it, committed or not. This works without a quorum.
+    Everything {
+        /// The reader's name for it, at random.
+        reader: Nonce,
     },
 }
 
@@ -133,6 +143,9 @@ pub enum GroupReply {
     Checkpoint(Shown),
     /// A piece of its content; empty at the end.
     Piece(Vec<u8>),
+    /// The checkpoint that is kept for the reader, and the length of the encoded
+    /// [`Tail`](crate::Tail) that follows its content.
+    Everything(Shown, u64),
 }
 
 impl GroupReply {
@@ -165,6 +178,7 @@ impl Epoch {
             members: members.collect(),
             after: OpNumber(0),
             levels: Vec::new(),
+            incarnations: Vec::new(),
         }
     }
 
@@ -187,6 +201,13 @@ impl Epoch {
         self.members.iter().find(|it| it.replica == replica)
     }
 
+    /// The epoch from which this member's present incarnation holds its index.
+    #[must_use]
+    pub fn incarnation(&self, replica: ReplicaId) -> u32 {
+        let found = self.incarnations.iter().find(|(of, _)| *of == replica);
+        found.map_or(0, |(_, since)| *since)
+    }
+
     /// Whether a group can have it: someone votes, and each replica is listed once, in order. A
     /// forged message may name any epoch.
     #[must_use]
@@ -198,7 +219,7 @@ impl Epoch {
             .is_some_and(|it| it.replica.index() < MAX_REPLICAS);
         let voters = members.iter().any(|it| it.standing == Standing::Voter);
         let number = (1..=EPOCHS).contains(&self.number);
-        let levels = self.levels.len() <= LEVELS;
+        let levels = self.levels.len() <= LEVELS && self.incarnations.len() <= MAX_REPLICAS;
         in_order && few && voters && number && levels && self.after.0 < OpNumber::LIMIT
     }
 
@@ -235,7 +256,9 @@ impl Epoch {
             if members[..at].iter().any(|other| other.replica == *replica) {
                 return Err(alloc::format!("replica {replica} is listed twice"));
             }
-            if members[..at].iter().any(|other| other.address == *address) {
+            // A member that has moved may have the address that a silent one is still listed at.
+            let shares = |other: &Member| other.replica != *replica && other.address == *address;
+            if known.is_none() && members.iter().any(shares) {
                 return Err(alloc::format!("two replicas have the address {address}"));
             }
             if let Some(known) = known.filter(|known| known.address != *address) {
@@ -277,9 +300,6 @@ impl Epoch {
     ) -> Result<Vec<Member>, String> {
         let follows = |it: &&Member| it.standing != Standing::Former;
         let mut members: Vec<Member> = self.members.iter().filter(follows).cloned().collect();
-        if members.iter().any(|member| member.address == address) {
-            return Err(alloc::format!("another replica has the address {address}"));
-        }
         let moved = members.iter_mut().find(|member| member.replica == replica);
         match moved {
             Some(member) => member.address = address,
@@ -305,12 +325,30 @@ impl Epoch {
         }
     }
 
+    /// As [`Epoch::change`], and a new incarnation takes the index of `replica`. Earlier releases
+    /// ignore the added byte.
+    pub(crate) fn replacement(&self, members: &[Member], replica: ReplicaId) -> Entry {
+        let mut change = self.change(members, self.level());
+        change.op = [&change.op[..], &[replica.0]].concat().into();
+        change
+    }
+
     /// The epoch that begins with this entry, op `after`. `None`: it began before.
     pub(crate) fn next(&self, entry: &Entry, after: OpNumber) -> Option<Epoch> {
         let number = self.number + 1;
         let begins = entry.is_change() && entry.request.0 == u64::from(number);
-        let change = postcard::from_bytes(&entry.op).ok();
-        let (members, level): (Vec<Member>, u32) = change.filter(|_| begins)?;
+        let change = postcard::take_from_bytes(&entry.op).ok();
+        let ((members, level), replaced): ((Vec<Member>, u32), _) = change.filter(|_| begins)?;
+        let follows = |it: &&Member| it.standing != Standing::Former;
+        let incarnations = members.iter().filter(follows).map(|member| {
+            let replica = member.replica;
+            let added = self.member(replica).filter(follows).is_none();
+            match added || replaced == [replica.0] {
+                true => (replica, number),
+                false => (replica, self.incarnation(replica)),
+            }
+        });
+        let incarnations = incarnations.filter(|(_, since)| *since > 0).collect();
         let mut levels = self.levels.clone();
         if level > self.level() {
             levels.push((after, level));
@@ -320,6 +358,7 @@ impl Epoch {
             members,
             after,
             levels,
+            incarnations,
         };
         next.is_possible().then_some(next)
     }

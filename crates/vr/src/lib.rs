@@ -40,6 +40,7 @@ pub use pieces::Pieces;
 pub use random::SplitMix64;
 pub use registration::Registration;
 pub use replica::Replica;
+pub use replica::saved::{SavedState, Tail};
 pub use replica::sent_away::SENT_AWAY;
 pub use replica::stored::{Source, Stored, StoredCheckpoint, StoredError};
 pub use state_machine::{Context, RestoreError, StateMachine};

@@ -6,6 +6,7 @@
 //! tick, and before the datagrams received with them: they are signs of life, and they fill what
 //! would look like gaps.
 
+mod addresses;
 mod bad_path;
 mod by_client;
 mod checkpoint;
@@ -30,6 +31,7 @@ mod recovery;
 mod registrations;
 mod replica_set;
 mod requests;
+pub mod saved;
 pub mod sent_away;
 mod start;
 mod state_source;
@@ -55,7 +57,7 @@ use crate::random::SplitMix64;
 use crate::rules::{Rule, kept};
 use crate::state_machine::StateMachine;
 use crate::status::{Role, Snapshot, Status};
-use crate::terms::Past;
+use crate::terms::{INCARNATIONS, Past};
 
 use bad_path::Plainly;
 use checkpoint::Checkpoint;
@@ -115,6 +117,8 @@ struct Peer {
     /// The highest level of operations that its release knows. `None`: it hasn't said so, or its
     /// release has no epochs.
     level: Option<u32>,
+    /// Whether its release knows incarnations. `None`: it hasn't reported its settings.
+    knows_incarnations: Option<bool>,
 }
 
 /// One replica.
@@ -126,6 +130,8 @@ pub struct Replica<S: StateMachine> {
     members: Members,
     /// The next epoch, when the change that begins it was executed.
     successor: Option<Arc<Epoch>>,
+    /// The driver's address of each replica, by index, if any differs from the epoch's.
+    addresses: Option<Arc<[alloc::string::String]>>,
     machine: S,
     out: Output,
     /// The latest time that an input brought.
@@ -216,6 +222,7 @@ impl<S: StateMachine> Replica<S> {
             epoch: Arc::clone(&config.epoch),
             members,
             successor: None,
+            addresses: None,
             machine,
             out: Output::default(),
             now,
@@ -450,7 +457,9 @@ impl<S: StateMachine> Replica<S> {
 
     fn on_message(&mut self, from: ReplicaId, message: Message) {
         if let Message::NewEpoch(message) = message {
-            if self.members.is_other(from) || self.members.is_former(from) {
+            // A new replica's configuration may list none of the group's present members.
+            let new = self.status == Status::Starting;
+            if new || self.members.is_other(from) || self.members.is_former(from) {
                 self.on_new_epoch(from, message);
             }
             return;
@@ -495,6 +504,7 @@ impl<S: StateMachine> Replica<S> {
         | Message::Bootstrap(Bootstrap { terms, .. }) = message
         {
             peer.level = terms.level();
+            peer.knows_incarnations = Some(terms.has(INCARNATIONS));
         }
         match message {
             Message::Recovery(_) => peer.recovering = Some(self.now),
@@ -547,6 +557,7 @@ impl<S: StateMachine> Replica<S> {
         match self.status {
             Status::Normal if self.is_primary() => {
                 self.weigh_level();
+                self.record_addresses();
                 self.send_prepares();
             }
             Status::Normal => self.flush_backup(),

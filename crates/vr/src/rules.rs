@@ -196,6 +196,18 @@ rules! {
     ChangeEndsEpoch,
     /// A change of the members is decided when a quorum of the new group has it, too.
     ChangeByBothGroups,
+    /// A silent member blocks no change of the members.
+    SilentMemberBlocksNoChange,
+    /// A replica without a working group also uses the addresses of its configuration.
+    ConfiguredAddressesUsed,
+    /// A replica that isn't a member at its address is sent the present epoch.
+    OutsidersTold,
+    /// The state that a replica saves has the log after its commit number.
+    SavedStateHasLog,
+    /// A state that was saved at a stop is invalidated before the replica takes part with it.
+    StoppedStateUsedOnce,
+    /// An orderly stop takes the ops from the ring before it saves the state.
+    StopDrainsRing,
     /// A learner's votes don't count.
     LearnersHaveNoVote,
     /// A replica gets a tick every second, also while it waits for nothing.

@@ -13,6 +13,9 @@ use crate::ids::{OpNumber, View};
 /// The setting by which a release says that it has epochs.
 pub(crate) const EPOCHS: &str = "epochs";
 
+/// The setting by which a release says that it knows incarnations.
+pub(crate) const INCARNATIONS: &str = "incarnations";
+
 /// The highest level of operations that the state machine knows. Replicas differ in it while a group
 /// is upgraded.
 const LEVEL: &str = "operations";
@@ -38,6 +41,7 @@ impl Terms {
             .with("checkpoint_bytes", limits.checkpoint_bytes)
             .with("checkpoint_ops", limits.checkpoint_ops)
             .with(EPOCHS, "yes")
+            .with(INCARNATIONS, "yes")
             .with("lease_ns", timing.lease)
             .with("reply_bytes", limits.reply_bytes)
             .with("session_requests", limits.session_requests)

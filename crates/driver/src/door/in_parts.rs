@@ -159,7 +159,7 @@ impl Door {
             .open(|key| decode_slice(bytes, key))
             .map_err(Refusal::Undecodable)?;
         let from = slice.envelope();
-        admit_part(&from, source, self.index, self.group, &self.addresses)?;
+        admit_part(&from, source, self.index, self.group, self.addresses())?;
         match self.passed.take(&slice).map(read_verified).transpose() {
             Ok(Some((_, Packet::Message(message)))) => Ok(Received::Message {
                 from: ReplicaId(from.sender),
@@ -183,7 +183,7 @@ impl Door {
             .map_err(Refusal::Undecodable)?;
         let (PartPacket::Part(electrode_wire::part::Part { envelope, .. })
         | PartPacket::Missing(electrode_wire::part::Missing { envelope, .. })) = &packet;
-        admit_part(envelope, source, self.index, self.group, &self.addresses)?;
+        admit_part(envelope, source, self.index, self.group, self.addresses())?;
         let now = self.now;
         self.parts();
         // Taken out of the door, since a whole message is read where it lies.

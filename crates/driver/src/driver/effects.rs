@@ -109,6 +109,7 @@ impl<S: StateMachine> Driver<S> {
     /// The kernel's part is fenced, and the next promise comes right after this.
     fn set_members<Y: System<S>>(&mut self, system: &mut Y, epoch: &Arc<Epoch>) {
         self.door.set_members(epoch);
+        self.give_addresses();
         if let Some(host) = system.host() {
             host.set_members(self.door.members(), peers(self.door.addresses()));
         }
@@ -224,13 +225,21 @@ impl<S: StateMachine> Driver<S> {
     /// An empty ring isn't a drained one: a program on another CPU may have accepted an op whose
     /// record isn't submitted yet.
     fn fence<Y: System<S>>(&mut self, system: &mut Y) -> Result<(), Y::Error> {
+        let last_op = self.fence_and_drain(system)?;
+        self.give(system, Input::FastPath(FastPathEvent::Fenced { last_op }));
+        Ok(())
+    }
+
+    /// Returns the last op that the kernel accepted.
+    pub(super) fn fence_and_drain<Y: System<S>>(
+        &mut self,
+        system: &mut Y,
+    ) -> Result<OpNumber, Y::Error> {
         self.slots.clear();
         let armed = self.armed.take();
         let Some(host) = system.host().filter(|_| armed.is_some()) else {
             // Nothing was running, so nothing was accepted beyond the log.
-            let last_op = self.core.op();
-            self.give(system, Input::FastPath(FastPathEvent::Fenced { last_op }));
-            return Ok(());
+            return Ok(self.core.op());
         };
         let last_op = host.fence();
         system.saw(self, Happened::Fenced { last_op });
@@ -249,8 +258,7 @@ impl<S: StateMachine> Driver<S> {
             // more when the time is over.
             patient = waiting.pause(system);
         }
-        self.give(system, Input::FastPath(FastPathEvent::Fenced { last_op }));
-        Ok(())
+        Ok(last_op)
     }
 
     fn claim<Y: System<S>>(

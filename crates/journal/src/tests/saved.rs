@@ -1,6 +1,6 @@
 //! Saved states: read back as they were written, and refused with the place of any damage.
 
-use electrode_vr::{Digest, GroupId, OpNumber, Shown, UnixTime};
+use electrode_vr::{Digest, GroupId, OpNumber, SavedState, Shown, UnixTime};
 
 use crate::DiskError;
 use crate::forgetful::Forgetful;
@@ -26,7 +26,7 @@ fn saved(files: &Forgetful) -> Vec<u8> {
         digest: Digest(2),
         length: length as u64,
     };
-    let mut writer = SavedWriter::begin(files.clone(), NAME, &about(), &shown).unwrap();
+    let mut writer = SavedWriter::begin(files.clone(), NAME, &about(), &shown, None).unwrap();
     for piece in content.chunks(PIECE as usize) {
         writer.put(piece).unwrap();
     }
@@ -41,7 +41,7 @@ fn a_saved_state_is_read_back() {
     let files = Forgetful::default();
     let content = saved(&files);
     files.disk().lose_power(|_| 0);
-    let (read, checkpoint) = open_saved(&files, NAME).unwrap();
+    let (read, SavedState { checkpoint, .. }) = open_saved(&files, NAME).unwrap();
     assert_eq!(read, about());
     assert_eq!(
         (checkpoint.op, checkpoint.log_digest, checkpoint.digest),

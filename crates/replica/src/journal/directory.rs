@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
-use std::os::unix::fs::FileExt as _;
+use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use electrode_journal::Files;
@@ -72,7 +72,10 @@ impl Files for Directory {
 
     fn create(&mut self, name: &str) -> io::Result<()> {
         self.open = None;
-        File::create(self.path.join(name)).map(drop)
+        // Logs, checkpoints and backups hold users' data.
+        let mut options = File::options();
+        options.write(true).create(true).truncate(true).mode(0o600);
+        options.open(self.path.join(name)).map(drop)
     }
 
     fn append(&mut self, name: &str, bytes: &[u8]) -> io::Result<()> {

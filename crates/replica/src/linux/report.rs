@@ -84,7 +84,7 @@ impl Linux {
             let (heard, acked) = core.peers[member.replica.index()];
             report!(PeerReport {
                 index: member.replica.0,
-                address: member.address.clone(),
+                address: door.addresses()[member.replica.index()].to_string(),
                 standing: standing(member).to_owned(),
                 heard_ms: (heard.0 > 0).then(|| now.0.saturating_sub(heard.0) / MS),
                 acked: acked.0,

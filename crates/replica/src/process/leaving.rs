@@ -1,5 +1,5 @@
 //! A replica that is told to stop hands over if it leads. In memory mode it stays for a while if
-//! the group needs the state that it has. Told a second time, it ends at once.
+//! the group needs the state that it has, and then saves it. Told a second time, it ends at once.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -7,13 +7,16 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use electrode_vr::{Durability, Role, Snapshot, Status, Time};
+use electrode_vr::{Durability, Members, Role, Snapshot, Status, Time};
 
 use crate::clock::MS;
 use crate::query;
 
 /// How long the replica waits for the others at most.
 const PATIENCE: u64 = 20_000 * MS;
+/// The same if too few others answer for any to recover: all may be stopping. This leaves time for the
+/// save within the ten seconds that container runtimes allow.
+const WITHOUT_QUORUM: u64 = 5_000 * MS;
 /// How long the replica waits at most until another one leads.
 const HAND_OVER: u64 = 2_000 * MS;
 /// How often the replica checks whether it may go.
@@ -37,6 +40,8 @@ pub(super) struct Leaving {
 #[derive(Debug)]
 struct Others {
     normal: AtomicUsize,
+    /// Whether some other replica is recovering, and enough are normal for that.
+    recovers: AtomicBool,
     stop: AtomicBool,
 }
 
@@ -50,22 +55,35 @@ pub(super) enum Verdict {
 }
 
 impl Leaving {
-    /// Begins to leave; `others` are the other replicas' addresses.
+    /// Begins to leave; `others` are the other voters' addresses.
     pub(super) fn begin(
         now: Time,
         durability: Durability,
+        members: Members,
         others: Vec<SocketAddr>,
         group: u64,
     ) -> Leaving {
         // State on disk comes back with this replica, and a group of one has no others that could
         // keep the state.
         let asks = durability == Durability::Memory && !others.is_empty();
+        let needed = members.faults() + 1;
         Leaving {
             since: now,
             all: others.len(),
-            needed: others.len() / 2 + 1,
-            others: asks.then(|| Others::watch(others, group)),
+            needed,
+            others: (asks && members.votes()).then(|| Others::watch(others, group, needed)),
         }
+    }
+
+    /// Whether enough others have the state for this replica to recover it.
+    pub(super) fn has_keepers(&self) -> bool {
+        let normal = self
+            .others
+            .as_ref()
+            .map(|it| it.normal.load(Ordering::Relaxed));
+        normal.map_or(self.all > 0, |normal| {
+            normal != UNKNOWN && normal >= self.needed
+        })
     }
 
     pub(super) fn deadline(now: Time) -> Time {
@@ -80,8 +98,14 @@ impl Leaving {
             .map(|others| others.normal.load(Ordering::Relaxed));
         let replicas = self.all + 1;
         let waited = now.0.saturating_sub(self.since.0);
+        let others = self.others.as_ref();
+        let recovers = others.is_some_and(|others| others.recovers.load(Ordering::Relaxed));
         verdict(
-            waited,
+            if recovers || waited < WITHOUT_QUORUM {
+                waited
+            } else {
+                PATIENCE
+            },
             (core.status, core.role, replicas),
             normal,
             self.needed,
@@ -123,9 +147,10 @@ fn verdict(
 }
 
 impl Others {
-    fn watch(addresses: Vec<SocketAddr>, group: u64) -> Arc<Others> {
+    fn watch(addresses: Vec<SocketAddr>, group: u64, needed: usize) -> Arc<Others> {
         let others = Arc::new(Others {
             normal: AtomicUsize::new(UNKNOWN),
+            recovers: AtomicBool::new(false),
             stop: AtomicBool::new(false),
         });
         let theirs = others.clone();
@@ -138,10 +163,13 @@ impl Others {
                         let reports = answers
                             .iter()
                             .filter_map(|answer| answer.report.as_ref().ok());
-                        let normal = reports.filter(|report| {
+                        let normal = reports.clone().filter(|report| {
                             report.status == "normal" && report.group.as_ref() == Some(&group)
                         });
-                        theirs.normal.store(normal.count(), Ordering::Relaxed);
+                        let normal = normal.count();
+                        let recovers = reports.count() > normal && normal + 1 >= needed;
+                        theirs.recovers.store(recovers, Ordering::Relaxed);
+                        theirs.normal.store(normal, Ordering::Relaxed);
                     }
                     Err(error) => tracing::warn!("the others can't be asked how they are: {error}"),
                 }

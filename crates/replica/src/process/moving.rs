@@ -1,8 +1,8 @@
 //! A replica that comes back at another address: the others take nothing from there until their group
 //! lists it (docs/operating/networking.md, "Names and addresses").
 //!
-//! A thread of its own asks the group for that, as an operator would. It runs only while the replica
-//! isn't normal.
+//! A thread of its own asks the group for that, as an operator would. It starts when the replica
+//! has had no working group for a second, and ends when the group lists the address.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
@@ -35,22 +35,45 @@ pub(super) struct Moving {
 
 impl Moving {
     /// For a replica that starts now, at this address.
-    pub(super) fn new(own: ReplicaId, addresses: &[SocketAddr], now: Time) -> Moving {
+    pub(super) fn new(
+        own: ReplicaId,
+        addresses: &[SocketAddr],
+        epoch: &Epoch,
+        now: Time,
+    ) -> Moving {
         let address = addresses[own.index()];
-        let others = addresses.iter().filter(|other| **other != address);
+        let listed = epoch
+            .members
+            .iter()
+            .filter_map(|it| it.address.parse().ok());
+        let listed = listed.filter(|listed| !addresses.contains(listed));
+        let others = addresses.iter().copied().chain(listed);
+        let others = others.filter(|other| *other != address && other.port() != 0);
         Moving {
             due: Some(now.plus(SOON)),
             own,
             address,
-            others: others.copied().collect(),
+            others: others.collect(),
             alive: Arc::new(()),
         }
     }
 
-    /// Asks the group whether it lists another address, if this replica has been starting for long.
-    pub(super) fn look(&mut self, now: Time, key: Key) {
+    /// The group works with this replica, so no request is due.
+    pub(super) fn postpone(&mut self, now: Time) {
+        self.due = self.due.map(|_| now.plus(SOON));
+    }
+
+    /// Asks the group to list this replica's address, if that is due. `epoch` is the one that the
+    /// replica knows.
+    pub(super) fn look(&mut self, now: Time, key: Key, epoch: &Epoch) {
         if self.others.is_empty() || self.due.is_none_or(|due| now < due) {
             return;
+        }
+        // If the group lists another address than an epoch that had this one, then this replica was
+        // replaced, and must not take its index back. The first epoch is only its configuration.
+        let listed = epoch.number > 0 && is_listed(epoch, self.own, self.address);
+        if listed {
+            return self.postpone(now);
         }
         self.due = None;
         let (own, address, alive) = (self.own, self.address, Arc::downgrade(&self.alive));

@@ -5,15 +5,15 @@ use std::path::Path;
 use std::sync::Arc;
 
 use electrode_driver::{NOWHERE, Stopped};
+use electrode_journal::stopped::{self, STOPPED, open_stopped};
 use electrode_journal::{Opened, Opening};
 use electrode_vr::{
-    Durability, Epoch, GroupId, Members, OpNumber, Promise, Standing, Start, Stored,
-    StoredCheckpoint,
+    Durability, Epoch, GroupId, Members, OpNumber, Promise, SavedState, Standing, Start, Stored,
 };
 
 use crate::clock::Entropy;
 use crate::error::RunError;
-use crate::journal::{self, Journal};
+use crate::journal::{self, Directory, Journal};
 use crate::options::Options;
 use crate::saved;
 use crate::state::StateDir;
@@ -33,119 +33,132 @@ pub(super) fn start(
     }
 }
 
-/// The saved state that a new replica was given, to begin its group with.
+/// The saved state that this replica starts with: a backup if it is new, otherwise its own from
+/// the last stop.
 pub(super) fn given(
     state_dir: &Path,
     start: Start,
     app: &str,
-) -> Result<Option<StoredCheckpoint>, RunError> {
-    if let Start::Recover(_) = start {
-        // The group has begun, and this replica ended before it removed the file.
-        saved::forget(state_dir);
-        return Ok(None);
-    }
-    let Some((about, checkpoint)) = saved::given(state_dir)? else {
+) -> Result<Option<SavedState>, RunError> {
+    let found = match start {
+        Start::Recover(_) => {
+            // The group has begun, and this replica ended before it removed the file.
+            saved::forget(state_dir);
+            last_stop(state_dir)?
+        }
+        Start::New | Start::Bootstrap(_) => saved::given(state_dir)?,
+    };
+    let Some((about, state)) = found else {
         return Ok(None);
     };
-    if about.app != app {
+    if about.app != app && !about.app.is_empty() {
         return Err(RunError::StateOfAnother {
             path: state_dir.to_owned(),
             theirs: about.app,
             own: app.to_owned(),
         });
     }
-    tracing::info!(
-        "begins a new group with the saved state of group {:016x}, op {}",
-        about.group.0,
-        checkpoint.op
-    );
-    Ok(Some(checkpoint))
+    let (group, op) = (about.group.0, state.op());
+    match start {
+        Start::Recover(_) => tracing::info!("the state saved at the last stop ends with op {op}"),
+        _ => {
+            tracing::info!("begins a new group with the saved state of group {group:016x}, op {op}")
+        }
+    }
+    Ok(Some(state))
 }
 
-/// The epoch that this replica starts in. If the group's members have changed, the configuration
-/// lists those that it began with, and the addresses in `options` are replaced.
+fn last_stop(state_dir: &Path) -> Result<Option<(saved::About, SavedState)>, RunError> {
+    match open_stopped(Directory::new(state_dir))? {
+        stopped::Stopped::Valid(about, state) => return Ok(Some((about, *state))),
+        stopped::Stopped::Nothing => {}
+        stopped::Stopped::Outdated => {
+            let path = state_dir.join(STOPPED);
+            tracing::warn!("{} isn't used: this replica has run since", path.display());
+        }
+        stopped::Stopped::Damaged(error) => {
+            tracing::error!("the state saved at the last stop isn't used: {error}");
+        }
+    }
+    Ok(None)
+}
+
+/// The epoch that this replica starts in, and the configured addresses with the one to bind as its
+/// own. Afterwards `options` has an address for each member, and none for others.
 pub(super) fn epoch(
     options: &mut Options,
     kept: Option<Arc<Epoch>>,
-) -> Result<Arc<Epoch>, RunError> {
-    let (index, replicas) = (options.index, options.replicas.len());
-    let kept = kept.map(|kept| at_present_address(kept, options));
-    let epoch = kept.unwrap_or_else(|| {
-        let mut first = Epoch::first(&options.replicas);
-        first.members.retain(|member| {
-            let address = options.replicas[member.replica.index()];
-            address != NOWHERE
-        });
-        Arc::new(first)
-    });
+) -> Result<(Arc<Epoch>, Vec<SocketAddr>), RunError> {
+    let index = options.index;
+    let mut configured = options.replicas.clone();
+    let Some(epoch) = kept else {
+        let mut first = Epoch::first(&configured);
+        first
+            .members
+            .retain(|member| configured[member.replica.index()] != NOWHERE);
+        return Ok((Arc::new(first), configured));
+    };
     let member = epoch.member(index);
-    let member = member.ok_or(RunError::NoSuchReplica { index, replicas })?;
-    if member.standing == Standing::Former {
+    let Some(member) = member.filter(|member| member.standing != Standing::Former) else {
         let epoch = epoch.number;
         return Err(Stopped::Removed { epoch }.into());
-    }
-    if epoch.number > 0 {
-        let places = Members::of(&epoch, index).places();
-        let mut addresses = vec![NOWHERE; places];
-        for member in &epoch.members {
-            addresses[member.replica.index()] = member.address.parse().unwrap_or(NOWHERE);
-        }
-        if options.replicas != addresses {
-            tracing::info!(
-                "the group's members have changed since its configuration was written: this is epoch {}, and its list counts",
-                epoch.number
-            );
-        }
-        options.replicas = addresses;
-    }
-    Ok(epoch)
-}
-
-/// The same epoch with this replica's address from its configuration, if this machine has that one and
-/// not the one that the group lists.
-fn at_present_address(epoch: Arc<Epoch>, options: &Options) -> Arc<Epoch> {
-    let is_here = |address: &SocketAddr| UdpSocket::bind((address.ip(), 0)).is_ok();
-    let configured = options.replicas.get(options.index.index());
-    let Some(configured) = configured.filter(|it| **it != NOWHERE && is_here(it)) else {
-        return epoch;
     };
-    let mut here = Epoch::clone(&epoch);
-    let own = here
-        .members
-        .iter_mut()
-        .find(|it| it.replica == options.index);
-    match own {
-        Some(own) if !own.address.parse().is_ok_and(|listed| is_here(&listed)) => {
-            own.address = configured.to_string();
-            Arc::new(here)
-        }
-        _ => epoch,
+    // The configuration may be from before this replica moved.
+    let is_here = |address: &SocketAddr| UdpSocket::bind((address.ip(), 0)).is_ok();
+    let own = &mut configured[index.index()];
+    if !is_here(own)
+        && let Some(listed) = member.address.parse().ok().filter(is_here)
+    {
+        *own = listed;
     }
+    let mut addresses = vec![NOWHERE; Members::of(&epoch, index).places()];
+    for member in &epoch.members {
+        addresses[member.replica.index()] = member.address.parse().unwrap_or(NOWHERE);
+    }
+    if configured != addresses {
+        tracing::info!(
+            "the configuration differs from the member list of epoch {}: the list says who the members are, and both \
+             addresses of a member are tried",
+            epoch.number
+        );
+    }
+    for (address, configured) in addresses.iter_mut().zip(&configured) {
+        if *address != NOWHERE && *configured != NOWHERE {
+            *address = *configured;
+        }
+    }
+    options.replicas = addresses;
+    Ok((epoch, configured))
 }
 
-/// Opens the log on disk, in disk mode. In memory mode a log is refused. A new group begins after
-/// op `begins_at`.
+/// Opens the log on disk, in disk mode. In memory mode a log is refused. `saved` is the state that
+/// the replica was given.
 pub(super) fn open_journal(
     options: &Options,
     identity: journal::Identity,
     members: Members,
     start: Start,
-    begins_at: OpNumber,
+    saved: Option<&SavedState>,
 ) -> Result<(Option<Journal>, Option<Stored>), RunError> {
     let state_dir = &options.state_dir;
     if options.durability == Durability::Memory {
         journal::refuse_leftover(state_dir, identity)?;
         return Ok((None, None));
     }
+    let resumes = saved.is_some() && matches!(start, Start::Recover(_));
+    let begins_at = saved
+        .filter(|_| !resumes)
+        .map_or(OpNumber(0), SavedState::op);
     let opening = Opening {
         identity,
-        alone: members.is_alone(),
+        // A log that is set aside needs another source, and a stop in memory mode has left one.
+        alone: members.is_alone() && !resumes,
         start,
         begins_at,
     };
     let (journal, opened) = Journal::open(state_dir, opening, &options.limits)?;
     let Opened::Resumed(found) = opened else {
-        if let Start::Recover(_) = start {
+        if matches!(start, Start::Recover(_)) && !resumes {
             tracing::warn!("there is no log on disk: this replica recovers from the others");
         }
         return Ok((Some(journal), None));
@@ -160,4 +173,16 @@ pub(super) fn open_journal(
         }
     );
     Ok((Some(journal), Some(found.stored)))
+}
+
+/// Says what memory mode risks.
+pub(super) fn log_risk(durability: Durability, members: Members) {
+    if durability == Durability::Memory {
+        tracing::info!(
+            "memory mode: the state is saved at an orderly stop only. If more than {} of the {} voters crash or lose power at \
+             once, all data is lost; --durability disk prevents that",
+            members.faults(),
+            members.count()
+        );
+    }
 }

@@ -132,7 +132,11 @@ impl<S: StateMachine> Replica<S> {
     pub(super) fn take_checkpoint(&mut self) {
         self.keep_checkpoint();
         (self.checkpointed, self.unsaved_bytes) = (self.commit, 0);
-        self.write_checkpoint(Write::Checkpoint);
+        // A checkpoint doesn't show that its op ended an epoch. A replica that started from it would
+        // continue that epoch.
+        if self.successor.is_none() {
+            self.write_checkpoint(Write::Checkpoint);
+        }
         self.trim_log();
         self.release_pinned();
     }

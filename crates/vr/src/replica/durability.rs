@@ -10,9 +10,11 @@ use alloc::sync::Arc;
 use super::Replica;
 use super::checkpoint::{Checkpoint, empty_content};
 use super::recovery::Recovering;
+use super::saved::SavedState;
 use super::stored::{Stored, StoredCheckpoint};
 use crate::config::{Config, Durability, Start};
 use crate::effect::{Promise, Write};
+use crate::epoch::Epoch;
 use crate::ids::{Nonce, OpNumber, Time, View};
 use crate::message::Entry;
 use crate::migrated::CHECKPOINT_TAG;
@@ -32,6 +34,8 @@ pub(super) struct Disk {
     entered: Option<View>,
     /// The state came from disk, and the first tick begins with it.
     pub(super) resuming: bool,
+    /// That state was saved at an orderly stop. The next promise invalidates its file.
+    stopped: bool,
     /// The disk hasn't answered for long.
     pub(super) hangs: bool,
     /// Prepares that were refused since too many ops waited for the disk.
@@ -109,28 +113,67 @@ impl<S: StateMachine> Replica<S> {
     ) -> Result<Replica<S>, RestoreError> {
         assert!(config.durability == Durability::Disk, "there is no disk");
         let mut replica = Replica::new(config, Start::Recover(promise), machine, now, entropy);
-        if replica.epoch.level() > replica.machine.level() {
-            // It can't read this state, and ends before it would use it.
-            return Ok(replica);
+        replica.load(stored)?;
+        Ok(replica)
+    }
+
+    /// A replica that starts with the state that it saved at an orderly stop (rule 36). If the state
+    /// machine can't read that state, the replica logs a warning and recovers from the others.
+    ///
+    /// # Panics
+    /// As [`Replica::new`].
+    pub fn restore_stopped(
+        config: Config,
+        promise: Promise,
+        saved: SavedState,
+        machine: S,
+        now: Time,
+        entropy: Nonce,
+    ) -> Replica<S> {
+        let mut replica = Replica::new(config, Start::Recover(promise), machine, now, entropy);
+        let successor = saved.tail.successor.clone();
+        if let Err(error) = saved.into_stored().and_then(|stored| replica.load(stored)) {
+            replica.recovery.warning = Some(alloc::format!(
+                "the state that was saved at the last stop can't be used: {error}. This replica recovers from the others"
+            ));
+            return replica;
         }
+        replica.successor = successor.map(|(next, incarnations)| {
+            Arc::new(Epoch {
+                incarnations,
+                ..next
+            })
+        });
+        // No log on disk has any of it.
+        replica.disk.restarted_after(replica.commit);
+        (replica.disk.entered, replica.disk.stopped) = (None, true);
+        replica
+    }
+
+    fn load(&mut self, stored: Stored) -> Result<(), RestoreError> {
+        if self.epoch.level() > self.machine.level() {
+            // It can't read this state, and ends before it would use it.
+            return Ok(());
+        }
+        let promised = self.promised;
         let (last_normal, log, checkpoint) = stored.into_parts();
-        if last_normal > promise.view {
+        if last_normal > promised {
             return Err(RestoreError(alloc::format!(
                 "its log is of view {last_normal}, but only view {} was promised",
-                promise.view
+                promised
             )));
         }
         if let Some(stored) = checkpoint {
-            replica.restore_checkpoint(read_back(&stored, &replica.machine)?)?;
+            self.restore_checkpoint(read_back(&stored, &self.machine)?)?;
         }
-        let (commit, digest) = (replica.commit, replica.log.digest());
+        let (commit, digest) = (self.commit, self.log.digest());
         let joins = log.digest_at(commit) == Some(digest);
         if joins {
             if let Some(newest) = log.entry(log.op()) {
-                replica.op_time.saw(newest.time);
+                self.op_time.saw(newest.time);
             }
-            replica.log = log;
-            replica.trim_log();
+            self.log = log;
+            self.trim_log();
         } else if log.base() > commit {
             return Err(RestoreError(alloc::format!(
                 "the log begins after op {}, but there is no checkpoint of it",
@@ -140,18 +183,18 @@ impl<S: StateMachine> Replica<S> {
         // Otherwise the log ends before the checkpoint, or has ops that lost to those in the
         // checkpoint. Then it begins anew after the checkpoint; on disk, too, when a view is
         // entered.
-        let op = replica.log.op();
-        replica.last_normal = last_normal;
-        replica.view = last_normal;
-        replica.floor = (last_normal, promise.view, commit);
-        replica.disk = Disk {
+        let op = self.log.op();
+        self.last_normal = last_normal;
+        self.view = last_normal;
+        self.floor = (last_normal, promised, commit);
+        self.disk = Disk {
             durable: op,
             written: op,
             entered: joins.then_some(last_normal),
             resuming: true,
             ..Disk::default()
         };
-        Ok(replica)
+        Ok(())
     }
 
     /// Takes part again, with the state from the disk.
@@ -159,6 +202,17 @@ impl<S: StateMachine> Replica<S> {
         self.disk.resuming = false;
         self.recovery = Recovering::new(self.members);
         let view = self.promised;
+        if core::mem::take(&mut self.disk.stopped) {
+            // In disk mode the log takes the place of the file.
+            if self.commit > OpNumber(0) {
+                self.write_checkpoint(Write::Installed);
+            }
+            self.write_entered();
+            // The file lacks what this replica acknowledges from now on.
+            if kept(Rule::StoppedStateUsedOnce) {
+                self.promise(view);
+            }
+        }
         if self.last_normal < view && !self.members.votes() {
             return self.leave_normal();
         }

@@ -15,10 +15,11 @@ use super::meeting::Meeting;
 use super::recovery::Recovering;
 use super::requests::Asker;
 use super::{Peer, Replica};
+use crate::effect::Write;
 use crate::epoch::{Epoch, GroupReply, Member, Standing, Wish};
 use crate::ids::{ClientId, LifeSign, OpNumber, ReplicaId, View};
 use crate::members::Members;
-use crate::message::{Entry, Hello, NewEpoch, PreVote, Reply};
+use crate::message::{Entry, NewEpoch, PreVote, Reply};
 use crate::rules::{Rule, kept};
 use crate::state_machine::StateMachine;
 use crate::status::Status;
@@ -46,6 +47,10 @@ impl<S: StateMachine> Replica<S> {
         let wish = match Wish::decode(op) {
             Some(Wish::Checkpoint { reader, from }) => {
                 let reply = self.begin_reading(reader, from);
+                return self.reply_group(asker, reply);
+            }
+            Some(Wish::Everything { reader }) => {
+                let reply = self.begin_reading_everything(reader);
                 return self.reply_group(asker, reply);
             }
             Some(Wish::Piece {
@@ -80,11 +85,18 @@ impl<S: StateMachine> Replica<S> {
         if self.primary.pending.contains_key(&ClientId::GROUP) {
             return self.ignore_request_in_flight();
         }
+        let replaced = match wish {
+            Some(Wish::Move { replica, .. }) => Some(replica),
+            _ => None,
+        };
         let members = match wish {
             Some(Wish::Members(members)) => self.epoch.successor(members),
             Some(Wish::Move { replica, .. }) if self.is_heard(replica) => {
                 let why = alloc::format!("replica {replica} still answers at its old address");
                 return self.reply_group(asker, GroupReply::NotYet(why));
+            }
+            Some(Wish::Move { address, .. }) if self.answers_at(&address) => {
+                Err(alloc::format!("another replica has the address {address}"))
             }
             Some(Wish::Move { replica, address }) => self.epoch.with_address(replica, address),
             Some(Wish::HandOver { view, to }) => return self.hand_over_to(asker, view, to),
@@ -94,12 +106,17 @@ impl<S: StateMachine> Replica<S> {
             Ok(members) => members,
             Err(why) => return self.reply_group(asker, GroupReply::Refused(why)),
         };
-        if let Err(why) = self.can_work(&members) {
+        if let Err(why) = self
+            .can_work(&members)
+            .and_then(|()| self.have_epochs(&members))
+        {
             return self.reply_group(asker, GroupReply::NotYet(why));
         }
-        let change = self.epoch.change(&members, self.epoch.level());
-        let room = self.primary.has_room(&self.config.limits);
-        if self.asks_for_release() || !room {
+        let change = match replaced {
+            Some(replica) => self.epoch.replacement(&members, replica),
+            None => self.epoch.change(&members, self.epoch.level()),
+        };
+        if !self.primary.has_room(&self.config.limits) {
             return self.reply_busy(asker);
         }
         self.enqueue(change);
@@ -115,6 +132,12 @@ impl<S: StateMachine> Replica<S> {
         let patience = self.config.timing.view_change;
         let other = self.members.is_other(replica);
         replica == self.members.own() || other && self.follows(replica, patience)
+    }
+
+    /// Whether a member answers at this address. A silent one may have left it to another.
+    fn answers_at(&self, address: &str) -> bool {
+        let mut members = self.epoch.members.iter();
+        members.any(|member| member.address == address && self.is_heard(member.replica))
     }
 
     /// An operator wants another primary than that of `view`. The answer comes from the next one, and
@@ -143,7 +166,7 @@ impl<S: StateMachine> Replica<S> {
 
     /// Whether a quorum of these members would be able to decide something at once. The group could
     /// do nothing until they are there.
-    fn can_work(&self, members: &[Member]) -> Result<(), String> {
+    pub(super) fn can_work(&self, members: &[Member]) -> Result<(), String> {
         let voters = members.iter().filter(|it| it.standing == Standing::Voter);
         let (mut count, mut ready, mut first) = (0, 0, None);
         for voter in voters.map(|member| member.replica) {
@@ -164,7 +187,7 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Whether a replica could decide something with others at once.
-    fn is_ready(&self, replica: ReplicaId) -> Result<(), String> {
+    pub(super) fn is_ready(&self, replica: ReplicaId) -> Result<(), String> {
         if replica == self.members.own() {
             return Ok(());
         }
@@ -182,28 +205,40 @@ impl<S: StateMachine> Replica<S> {
         Ok(())
     }
 
-    /// Whether the release of some member isn't known yet. Then it is asked. Releases before 0.2.0
-    /// have no epochs, and would be left behind by a change.
-    fn asks_for_release(&mut self) -> bool {
-        self.asks_for_level(0)
+    /// Whether every one of these members that answers has a release with epochs. Releases before
+    /// 0.2.0 have none, and would be left behind by a change. A silent member blocks nothing: the
+    /// change may be the one that repairs the group.
+    fn have_epochs(&mut self, members: &[Member]) -> Result<(), String> {
+        if self.config.terms.is_none() {
+            return Ok(());
+        }
+        let silent_counts = !kept(Rule::SilentMemberBlocksNoChange);
+        let stays = |other: ReplicaId| {
+            let listed = |it: &Member| it.replica == other && it.standing != Standing::Former;
+            self.epoch.number == 0 && members.iter().any(listed) && self.is_ready(other).is_ok()
+        };
+        let unknown = |other: &ReplicaId| self.peers[other.index()].level.is_none();
+        let mut unknown = self.others().filter(unknown);
+        let Some(other) = unknown.find(|other| silent_counts || stays(*other)) else {
+            return Ok(());
+        };
+        self.ask_for_level(0);
+        Err(alloc::format!(
+            "replica {other} hasn't reported release 0.2.0 or later; upgrade it first"
+        ))
     }
 
-    /// Whether some member isn't known to have this level of operations. Then it is asked.
-    fn asks_for_level(&mut self, level: u32) -> bool {
+    /// Asks the members that aren't known to have this level of operations.
+    fn ask_for_level(&mut self, level: u32) {
         if self.config.terms.is_none() {
-            return false;
+            return;
         }
-        let unknown = |other: &ReplicaId| self.peers[other.index()].level < Some(level);
-        let unknown: Vec<ReplicaId> = self.others().filter(unknown).collect();
-        for to in unknown.iter().copied() {
-            let hello = Hello {
-                nonce: self.first_start.nonce,
-                group: self.group,
-                terms: self.terms(),
-            };
-            self.out.send(to, hello);
+        for to in self.others() {
+            if self.peers[to.index()].level < Some(level) {
+                let hello = self.hello();
+                self.out.send(to, hello);
+            }
         }
-        !unknown.is_empty()
     }
 
     /// Changes the group to the highest level of operations that the releases of all members know
@@ -221,7 +256,7 @@ impl<S: StateMachine> Replica<S> {
             // A replica of an older release may stay for long.
             self.primary.level_at = self.now.plus(self.config.timing.starved);
             // It may have been upgraded since it was heard of last. The answer counts the next time.
-            self.asks_for_level(own);
+            self.ask_for_level(own);
             return;
         }
         if self.others().any(|other| self.is_ready(other).is_err()) {
@@ -251,8 +286,8 @@ impl<S: StateMachine> Replica<S> {
     /// Whether the log ends with a change that ends this epoch. Nothing may follow it.
     pub(super) fn is_closing(&self) -> bool {
         let last = self.log.entry(self.log.op());
-        last.is_some_and(|last| last.is_change() && last.request.0 > u64::from(self.epoch.number))
-            && kept(Rule::ChangeEndsEpoch)
+        let ends = |last: &Entry| last.is_change() && last.request.0 > u64::from(self.epoch.number);
+        (self.successor.is_some() || last.is_some_and(ends)) && kept(Rule::ChangeEndsEpoch)
     }
 
     /// Whether a quorum of the next epoch's members has the log's last op, which is the change.
@@ -267,10 +302,12 @@ impl<S: StateMachine> Replica<S> {
             return true;
         };
         let own = self.members.own();
+        // What a replaced incarnation acknowledged says nothing about its successor.
+        let replaced = |voter: ReplicaId| next.incarnation(voter) == next.number;
         let next = Members::of(&next, own);
         let have = next.voters().filter(|voter| {
             let peer = self.peers.get(voter.index());
-            peer.is_some_and(|peer| peer.acked >= op)
+            peer.is_some_and(|peer| peer.acked >= op) && !replaced(*voter)
         });
         let own = usize::from(next.votes() && self.durable() >= op);
         have.count() + own >= next.quorum()
@@ -294,7 +331,7 @@ impl<S: StateMachine> Replica<S> {
         };
         // A primary's lease may rely on this replica. When the primary has gone on itself, it says
         // so.
-        if self.fast.waits() || self.is_bound() || self.disk.hangs {
+        if self.fast.waits() || self.is_bound() || self.disk.hangs || self.disk.resuming {
             return;
         }
         // The primary stays in office if it can.
@@ -319,6 +356,11 @@ impl<S: StateMachine> Replica<S> {
             self.turn_away();
         }
         self.status = Status::ViewChange;
+        if self.successor.is_some() && self.checkpointed == self.commit {
+            // This checkpoint had to wait for the promise of the next epoch.
+            self.keep_checkpoint();
+            self.write_checkpoint(Write::Checkpoint);
+        }
         self.adopt(epoch);
         if !self.is_member() {
             return self.leave_group();
@@ -351,7 +393,7 @@ impl<S: StateMachine> Replica<S> {
             }
         }
         self.recovery = Recovering::new(self.members);
-        let met = self.meeting.over;
+        let met = self.meeting.over && self.status != Status::Starting;
         self.meeting = Meeting::new(self.members, self.config.terms.as_ref());
         self.meeting.over |= met;
         self.successor = None;
@@ -383,12 +425,26 @@ impl<S: StateMachine> Replica<S> {
     pub(super) fn tell_all(&mut self) {
         let all: Vec<ReplicaId> = self.others().chain(self.members.former()).collect();
         for to in all {
-            let message = self.new_epoch();
-            self.out.send(to, message);
+            self.send_epoch(to);
         }
     }
 
-    fn new_epoch(&self) -> NewEpoch {
+    /// Sends the epoch in a form that the receiver's release can read.
+    fn send_epoch(&mut self, to: ReplicaId) {
+        let mut message = self.new_epoch();
+        let knows = self.peers[to.index()].knows_incarnations;
+        if knows == Some(false) {
+            message.epoch.incarnations.clear();
+        }
+        let asks = knows.is_none() && !message.epoch.incarnations.is_empty();
+        self.out.send(to, message);
+        if asks && self.config.terms.is_some() && self.members.is_other(to) {
+            let hello = self.hello();
+            self.out.send(to, hello);
+        }
+    }
+
+    pub(super) fn new_epoch(&self) -> NewEpoch {
         NewEpoch {
             view: self.promised,
             group: self.group,
@@ -407,8 +463,7 @@ impl<S: StateMachine> Replica<S> {
     /// Tells a replica of this epoch.
     pub(super) fn tell_epoch(&mut self, to: ReplicaId) {
         if self.epoch.number > 0 && self.may_tell(to) {
-            let message = self.new_epoch();
-            self.out.send(to, message);
+            self.send_epoch(to);
         }
     }
 
@@ -453,6 +508,9 @@ impl<S: StateMachine> Replica<S> {
             } else if self.status == Status::Normal && self.members.is_former(from) {
                 self.tell_epoch(from);
             }
+            return;
+        }
+        if self.status != Status::Starting && self.is_superseded_in(&epoch) {
             return;
         }
         let epoch = Arc::new(epoch);

@@ -58,11 +58,16 @@ impl<S: StateMachine> Replica<S> {
             self.out.warn(self.meeting_reason());
         }
         if !self.meeting.over {
-            self.out.broadcast(Hello {
-                nonce: self.first_start.nonce,
-                group: self.group,
-                terms: self.terms(),
-            });
+            let hello = self.hello();
+            self.out.broadcast(hello);
+        }
+    }
+
+    pub(super) fn hello(&self) -> Hello {
+        Hello {
+            nonce: self.first_start.nonce,
+            group: self.group,
+            terms: self.terms(),
         }
     }
 

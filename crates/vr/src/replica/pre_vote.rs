@@ -76,7 +76,7 @@ impl<S: StateMachine> Replica<S> {
 
     /// Whether the primary of this replica's view was heard lately, or its kernel has answered for
     /// it. If this replica is the primary: whether it hears f backups.
-    fn has_live_primary(&self) -> bool {
+    pub(super) fn has_live_primary(&self) -> bool {
         let patience = self.patience();
         if self.status == Status::Normal && self.is_primary() {
             if self.primary.resigned.is_some() {

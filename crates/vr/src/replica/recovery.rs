@@ -38,6 +38,8 @@ pub(super) struct Recovering {
     pub(super) rounds: u32,
     pub(super) warned: bool,
     pub(super) again_at: Time,
+    /// Why the replica has to recover, until the first tick logs it.
+    pub(super) warning: Option<String>,
 }
 
 impl Recovering {
@@ -48,6 +50,7 @@ impl Recovering {
             rounds: 0,
             warned: false,
             again_at: Time(0),
+            warning: None,
         }
     }
 }
@@ -63,6 +66,9 @@ impl<S: StateMachine> Replica<S> {
     }
 
     pub(super) fn tick_recovering(&mut self) {
+        if let Some(warning) = self.recovery.warning.take() {
+            self.out.warn(warning);
+        }
         if self.disk.resuming && self.meeting.over {
             return self.resume();
         }
@@ -212,9 +218,13 @@ impl<S: StateMachine> Replica<S> {
             return self.meeting_reason();
         }
         if self.too_many_recover() {
+            let what = match self.on_disk() {
+                true => "their logs are gone, and the group's state",
+                false => "the group's state was in memory and",
+            };
             return alloc::format!(
-                "more than f replicas are recovering: the group's state was in memory and is lost \
-                 unless a replica that still has it comes back ({answers} of {needed} answers)"
+                "more than f replicas are recovering: {what} is lost unless a replica that still has it comes back \
+                 ({answers} of {needed} answers). To save what another replica has: electrode backup --replica I"
             );
         }
         alloc::format!(

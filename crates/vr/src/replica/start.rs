@@ -2,7 +2,7 @@
 //! when all n turn out to be new.
 //!
 //! f + 1 would be unsafe: a replica that lost its disk must not look like one at its first start.
-//! Replica 0 asks all others. Once all have said that they are new, it gives the group its id. A
+//! The first member asks all others. Once all have said that they are new, it gives the group its id. A
 //! replica that restarts in between has another nonce. A replica with the same nonce hasn't been
 //! normal since, so a Bootstrap may be repeated to it, whatever happened meanwhile.
 //!
@@ -19,7 +19,7 @@ use super::Replica;
 use super::client_table::ClientTable;
 use super::durability::read_back;
 use super::replica_set::ReplicaSet;
-use super::stored::StoredCheckpoint;
+use super::saved::SavedState;
 use crate::config::{Config, Start};
 use crate::effect::Write;
 use crate::ids::{Digest, GroupId, Nonce, OpNumber, ReplicaId, Time, View};
@@ -33,6 +33,11 @@ use crate::terms::{BEGINS_WITH, Terms};
 /// The new replicas must not all go to recovery then, since none could finish it.
 const GRACE: u64 = 10;
 
+/// How long a new replica that is alone in its configuration listens before it starts a group, in
+/// nanoseconds. Its group may have grown since; then the others send to it within this time, even
+/// if they have no quorum and their pre-votes have backed off.
+const LISTEN: u64 = 1_200_000_000;
+
 /// A replica before its group is known.
 #[derive(Clone, Debug, Hash)]
 pub(super) struct FirstStart {
@@ -43,6 +48,8 @@ pub(super) struct FirstStart {
     /// A group that another replica named, and since when.
     pub(super) rumour: Option<(GroupId, Time)>,
     pub(super) again_at: Time,
+    /// When it first could have started a group of one.
+    listens_since: Option<Time>,
     /// The checkpoint that the group begins with: its op, and the digest of its content.
     saved: Option<(OpNumber, Digest)>,
 }
@@ -55,6 +62,7 @@ impl FirstStart {
             new: ReplicaSet::default(),
             rumour: None,
             again_at: now,
+            listens_since: None,
             saved: None,
         }
     }
@@ -89,22 +97,27 @@ impl<S: StateMachine> Replica<S> {
     pub fn begin_with(
         config: Config,
         start: Start,
-        saved: &StoredCheckpoint,
+        saved: impl Into<SavedState>,
         machine: S,
         now: Time,
         entropy: Nonce,
     ) -> Result<Replica<S>, RestoreError> {
         assert!(!matches!(start, Start::Recover(_)), "the group is new");
         let mut replica = Replica::new(config, start, machine, now, entropy);
+        let saved: SavedState = saved.into();
+        let name = (saved.op(), saved.digest());
         // Nothing was ever executed in a group at op 0.
-        if saved.op > OpNumber(0) {
-            replica.restore_checkpoint(read_back(saved, &replica.machine)?)?;
+        if saved.checkpoint.op > OpNumber(0) {
+            replica.restore_checkpoint(read_back(&saved.checkpoint, &replica.machine)?)?;
+        }
+        replica.execute_tail(saved.tail)?;
+        if replica.commit > OpNumber(0) {
             // A client may have gone on in its old group. Its next request wouldn't follow the last one
             // here, so it has to begin a new session.
             replica.table = ClientTable::default();
             replica.checkpoint = None;
         }
-        replica.first_start.saved = Some((saved.op, saved.digest));
+        replica.first_start.saved = Some(name);
         Ok(replica)
     }
 
@@ -124,13 +137,15 @@ impl<S: StateMachine> Replica<S> {
             return self.recover_into(group);
         }
         if self.members.is_alone() {
+            if self.first_start.may_join() && self.config.terms.is_some() {
+                let since = *self.first_start.listens_since.get_or_insert(self.now);
+                if self.now < since.plus(LISTEN) {
+                    return;
+                }
+            }
             return self.name_group();
         }
-        let hello = Hello {
-            nonce: self.first_start.nonce,
-            group: self.group,
-            terms: self.terms(),
-        };
+        let hello = self.hello();
         self.out.broadcast(hello);
     }
 
@@ -205,18 +220,18 @@ impl<S: StateMachine> Replica<S> {
     }
 
     fn name_group_if_all_are_new(&mut self) {
-        let zero = self.status == Status::Starting
+        let first = self.status == Status::Starting
             && !self.first_start.explicit
-            && self.members.own() == ReplicaId(0);
+            && self.members.leads(View(0));
         let new = self.first_start.new;
         let known =
             |other: ReplicaId| new.contains(other) && self.peers[other.index()].hello.is_some();
-        if zero && self.others().all(known) {
+        if first && self.others().all(known) {
             self.name_group();
         }
     }
 
-    /// Replica 0 gives the group its random id, and tells the others.
+    /// The first member gives the group its random id, and tells the others.
     fn name_group(&mut self) {
         let group = GroupId(self.fresh_random().max(1));
         self.begin_group(group);
@@ -287,6 +302,9 @@ impl<S: StateMachine> Replica<S> {
                 "first start: there is a group ({:016x}) already; waiting for the word of the one that named it",
                 group.0
             ),
+            None if self.members.is_alone() => {
+                "first start: listening for a group that has this replica as a member".into()
+            }
             None => {
                 let differs = self.difference().map(|it| alloc::format!("; {it}"));
                 alloc::format!(

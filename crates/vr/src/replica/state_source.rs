@@ -209,6 +209,10 @@ impl<S: StateMachine> Replica<S> {
         nonce: Nonce,
         wanted: Option<(OpNumber, u64)>,
     ) {
+        if self.successor.is_some() {
+            // It would hide the epoch's end. The peer gets the next epoch first, and asks again.
+            return;
+        }
         let Some((checkpoint, offset)) = self.checkpoint_to_show(wanted) else {
             return self.ignore_get_state();
         };

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use electrode_vr::{
-    ClientId, Effect, GroupReply, Input, Member, ReplicaId, RequestNumber, Standing, Status, Token,
-    View, Wish,
+    ClientId, Durability, Effect, GroupReply, Input, Member, OpNumber, ReplicaId, RequestNumber,
+    Standing, Start, Status, Token, View, Wish, Write,
 };
 
 use crate::group::Group;
@@ -250,4 +250,57 @@ fn rule_28_a_silent_member_can_come_back_at_another_address() {
     // It has a vote as before.
     group.cut.insert(1);
     group.works();
+}
+
+#[test]
+fn rule_35_a_replaced_incarnation_stops_and_its_acknowledgement_is_not_its_successors() {
+    let mut group = Group::of(3);
+    group.works();
+    group.cut.insert(2);
+    group.pass(600);
+    // Replica 1 answered until just now. The old replica 2 comes back in time to acknowledge.
+    group.cut = BTreeSet::from([1]);
+    let (replica, address) = (ReplicaId(2), "elsewhere".to_owned());
+    assert_eq!(group.wish(Wish::Move { replica, address }), None);
+    group.pass(100);
+    let primary = group.up[&0].shows();
+    assert_eq!(primary.peers[2].1, primary.op, "{}", group.describe());
+    assert_eq!(
+        group.epoch().number,
+        0,
+        "only one of the next voters has the change"
+    );
+    group.cut.clear();
+    group.pass(600);
+    assert_eq!(group.epoch().incarnations, [(replica, 1)]);
+    assert!(!group.up.contains_key(&2), "{}", group.describe());
+    group.works();
+}
+
+#[test]
+fn rule_14_a_checkpoint_at_the_end_of_an_epoch_is_written_after_the_next_promise() {
+    let mut settings = config(1, 0);
+    (settings.durability, settings.limits.checkpoint_ops) = (Durability::Disk, 1);
+    let mut bench = Bench::unstarted(settings, Start::Bootstrap(GROUP));
+    bench.tick();
+    let members = bench.replica.epoch().members.clone();
+    bench.step(Input::Request {
+        client: ClientId::GROUP,
+        token: Token(1),
+        request: RequestNumber(1),
+        op: Wish::Members(members).encode().into(),
+    });
+    let mut effects = bench.flush();
+    let (view, op) = (View(0), OpNumber(1));
+    effects.extend(bench.step(Input::Persisted { view, op }));
+    effects.extend(bench.flush());
+    let written = effects.iter().filter_map(|effect| match effect {
+        Effect::Persist(promise) => Some(("promise of epoch", promise.view.epoch().into())),
+        Effect::Write(Write::Checkpoint(checkpoint)) => Some(("checkpoint of op", checkpoint.op.0)),
+        _ => None,
+    });
+    assert_eq!(
+        written.collect::<Vec<_>>(),
+        [("promise of epoch", 1), ("checkpoint of op", 1)]
+    );
 }

@@ -238,6 +238,7 @@ impl Random<'_> {
                 number,
                 members,
                 after: after.op,
+                incarnations: Vec::new(),
                 levels: (0..self.next() % 40).map(|at| (OpNumber(at), 0)).collect(),
             },
         }

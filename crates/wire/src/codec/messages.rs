@@ -414,11 +414,21 @@ impl Form for Bootstrap {
 impl Form for NewEpoch {
     fn write<'a>(&self, writer: Writer<'a>) -> Writer<'a> {
         let writer = writer.view(self.view);
-        writer.body(&(self.group, self.works, &self.epoch))
+        let body = (self.group, self.works, &self.epoch);
+        match self.epoch.incarnations.as_slice() {
+            [] => writer.body(&body),
+            incarnations => writer.body(&(body, incarnations)),
+        }
     }
 
     fn read(fields: &Fields, body: &[u8]) -> Result<NewEpoch, DecodeError> {
-        let (group, works, epoch): (_, _, Epoch) = whole(body)?;
+        let longer = whole(body).ok();
+        let longer = longer.filter(|(_, incarnations): &(_, Vec<_>)| !incarnations.is_empty());
+        let ((group, works, mut epoch), incarnations): ((_, _, Epoch), _) = match longer {
+            Some(longer) => longer,
+            None => (whole(body)?, Vec::new()),
+        };
+        epoch.incarnations = incarnations;
         op_number(epoch.after.0)?;
         Ok(NewEpoch {
             view: fields.view,

@@ -407,6 +407,7 @@ fn packets() -> Vec<(&'static str, Envelope, Packet)> {
                 works: true,
                 epoch: Epoch {
                     number: 3,
+                    incarnations: Vec::new(),
                     members: [Standing::Voter, Standing::Learner, Standing::Former]
                         .into_iter()
                         .zip(0..)
