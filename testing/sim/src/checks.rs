@@ -34,8 +34,8 @@ use std::sync::Arc;
 use electrode_vr::message::{CheckpointChunk, PrepareOk};
 use electrode_vr::{
     ClientId, Config, Durability, Epoch, Input, Limits, Message, Nonce, OpNumber, Promise, Replica,
-    ReplicaId, Reply, RequestNumber, Role, Snapshot, Start, Status, StoredCheckpoint, Time, Timing,
-    Token, View, Write,
+    ReplicaId, Reply, RequestNumber, Role, SavedState, Snapshot, Start, Status, StoredCheckpoint,
+    Time, Timing, Token, View, Write,
 };
 
 use crate::card::Event;
@@ -195,6 +195,17 @@ impl Checks {
             )),
         };
         self.require(states::RULE, verdict);
+    }
+
+    /// Whether a state has all that this replica, or its kernel, acknowledged in its last normal view.
+    pub(crate) fn has_acknowledged(&self, state: &SavedState, node: usize) -> Verdict {
+        match self.acked.highest.get(&(state.tail.last_normal, node)) {
+            Some(acked) if *acked > state.op() => Err(format!(
+                "replica {node} acknowledged op {acked}, and saves a log up to op {}",
+                state.op()
+            )),
+            _ => Ok(()),
+        }
     }
 
     /// Records the first violation.

@@ -355,6 +355,8 @@ struct Sum {
     hand_overs: u64,
     changes: u64,
     backups: u64,
+    stops: u64,
+    moves: u64,
     keys_changed: u64,
     later: (u64, u64),
     hangs: u64,
@@ -392,6 +394,8 @@ impl Sum {
                 self.hand_overs += report.hand_overs;
                 self.changes += report.changes;
                 self.backups += report.backups;
+                self.stops += report.stops;
+                self.moves += report.moves;
                 self.keys_changed += report.keys_changed;
                 self.later.0 += report.later.0;
                 self.later.1 += report.later.1;
@@ -444,12 +448,14 @@ impl Sum {
             self.mended as f64 / 1e6
         );
         println!(
-            "  {} clogs, {} disks that hung, {} hand-overs, {} changes of members, {} backups, {} changes of keys, {} operations of a later release and {} that weren't known yet, {} packets of other groups and versions, {} forged ones of far views, {} sessions that expired and left {} requests of unknown fate",
+            "  {} clogs, {} disks that hung, {} hand-overs, {} changes of members, {} backups, {} orderly stops, {} starts of all at new addresses, {} changes of keys, {} operations of a later release and {} that weren't known yet, {} packets of other groups and versions, {} forged ones of far views, {} sessions that expired and left {} requests of unknown fate",
             self.clogs,
             self.hangs,
             self.hand_overs,
             self.changes,
             self.backups,
+            self.stops,
+            self.moves,
             self.keys_changed,
             self.later.0,
             self.later.1,

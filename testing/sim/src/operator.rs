@@ -36,6 +36,8 @@ pub(crate) struct Operator {
     /// The latest view that a replica answered from.
     view: View,
     backup: Backup,
+    /// A machine that it removes, and then keeps out of the list for one more epoch.
+    pub(crate) without: Option<usize>,
 }
 
 impl Operator {
@@ -52,6 +54,7 @@ impl Operator {
             guess: 0,
             cookies: vec![Cookie(0); plan.replicas],
             view: View(0),
+            without: None,
             backup: Backup::new(
                 plan.replicas,
                 Key(plan.key),
@@ -169,6 +172,11 @@ impl Operator {
         use Standing::{Former, Learner, Voter};
         let mut members = epoch.members.clone();
         members.retain(|member| member.standing != Former);
+        if let Some(dead) = self.without {
+            members.retain(|member| member.replica.index() != dead);
+            let listed = epoch.members.iter().any(|it| it.replica.index() == dead);
+            return listed.then_some(members);
+        }
         let absent = self.first.members.iter();
         let absent = absent.filter(|it| !members.iter().any(|of| of.replica == it.replica));
         let absent: Vec<Member> = absent
@@ -233,7 +241,7 @@ impl Operator {
                 }
             }
             GroupReply::Refused(_) | GroupReply::NotYet(_) => self.wish = None,
-            GroupReply::Checkpoint(_) | GroupReply::Piece(_) => {}
+            GroupReply::Checkpoint(_) | GroupReply::Everything(..) | GroupReply::Piece(_) => {}
         }
         None
     }

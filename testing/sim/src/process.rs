@@ -16,8 +16,8 @@ use electrode_driver::{Armed, Door, Driver, Ready, Rest, Secret, Setup};
 use electrode_fastpath::abi::peers;
 use electrode_fastpath::host::{Host as FastPath, Identity};
 use electrode_vr::{
-    Config, Durability, Epoch, GroupId, Limits, Members, Nonce, Promise, Replica, ReplicaId, Start,
-    Status, Stored, Terms, Time, UnixTime,
+    Config, Durability, Epoch, GroupId, Limits, Members, Nonce, Promise, Replica, ReplicaId,
+    SavedState, Start, Status, Stored, Terms, Time, UnixTime,
 };
 use electrode_wire::slice::Joined;
 use electrode_wire::{Key, Keys};
@@ -120,6 +120,8 @@ pub(crate) struct OnDisk {
     /// The log and its content, in disk mode.
     pub(crate) journal: Option<Journal>,
     pub(crate) stored: Option<Stored>,
+    /// The state that it saved at its last stop.
+    pub(crate) saved: Option<SavedState>,
     /// The epoch that its promise is of.
     pub(crate) epoch: Arc<Epoch>,
 }
@@ -177,6 +179,7 @@ impl Process {
             keeper,
             journal,
             stored,
+            saved,
             epoch,
         } = disk;
         let programs = plan.programs[index];
@@ -187,7 +190,9 @@ impl Process {
             own: Key(plan.key),
             other: plan.other_key.map(Key),
         };
-        let door = Door::new(id, keys, Secret(secret), &epoch, start);
+        let mut door = Door::new(id, keys, Secret(secret), &epoch, start);
+        let configured = (0..plan.replicas).map(|of| plan.layout.address(Host::Replica(of)));
+        door.configure(&configured.collect::<Vec<_>>());
         let mut host = programs.any().then(|| {
             // In disk mode the ring's content isn't on disk.
             let answer = journal.is_none();
@@ -220,7 +225,7 @@ impl Process {
             config,
             start,
             stored,
-            saved: None,
+            saved,
             machine: Ledger::at_level(plan.level),
             door,
             busy_poll: false,
@@ -316,6 +321,15 @@ impl Process {
     pub(crate) fn hand_over(&mut self, around: &mut Surroundings<'_>) -> Result<(), End> {
         let (driver, mut system) = self.on(around);
         driver.hand_over(&mut system)
+    }
+
+    /// The replica stops in good order, and gives all that it has.
+    pub(crate) fn stop(
+        &mut self,
+        around: &mut Surroundings<'_>,
+    ) -> Result<Option<SavedState>, End> {
+        let (driver, mut system) = self.on(around);
+        driver.stop(&mut system)
     }
 
     /// The replica reads its keys again.

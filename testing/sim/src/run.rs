@@ -1,6 +1,7 @@
 //! One run: a group starts, faults happen, the faults end, and then the group has to work.
 
 mod bypass;
+mod disasters;
 mod disks;
 mod failover;
 mod hand_over;
@@ -109,6 +110,10 @@ pub struct Report {
     pub changes: u64,
     /// Backups that an operator read to their end.
     pub backups: u64,
+    /// Replicas that stopped in good order.
+    pub stops: u64,
+    /// Times at which all replicas came back at new addresses.
+    pub moves: u64,
     /// Replicas that got other keys.
     pub keys_changed: u64,
     /// Operations of a later release that were executed, and those that the group didn't know yet.
@@ -299,6 +304,7 @@ fn live(world: &mut World) -> Result<Report, Violation> {
         disks::demand_decisions(world)?;
         disks::demand(world)?;
         returning::demand(world)?;
+        disasters::demand(world)?;
     }
     let mut caught_up = CaughtUp(vec![None; world.plan.replicas]);
     caught_up.look(world);
@@ -306,10 +312,12 @@ fn live(world: &mut World) -> Result<Report, Violation> {
     settle(world, &mut caught_up)?;
     judge(world)?;
     caught_up.demand_stores(world)?;
-    Ok(Report {
+    let report = Report {
         mended,
         ..report(world)
-    })
+    };
+    disasters::lose_majority(world)?;
+    Ok(report)
 }
 
 fn checked(world: &World) -> Result<(), Violation> {
@@ -338,6 +346,7 @@ fn break_things(world: &mut World) {
         let victim = world.anybody_of_a_whim();
         world.refuse_promise(victim);
         world.delay_disks();
+        world.stop_some();
         if world.plan.lease_reads && world.chance(100) {
             asleep(world);
             continue;
@@ -698,6 +707,8 @@ fn report(world: &World) -> Report {
             .process(0)
             .map_or(0, |it| it.core().epoch().number.into()),
         backups: world.counts.backups,
+        stops: world.counts.stops,
+        moves: world.counts.moves,
         keys_changed: world.counts.keys_changed,
         later: world.clients.iter().fold((0, 0), |sum, client| {
             let (known, unknown) = client.later_done;

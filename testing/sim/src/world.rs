@@ -12,8 +12,10 @@ mod network;
 mod questions;
 mod recorded;
 mod releases;
+mod stops;
 
 pub(crate) use network::PACKETS;
+pub(crate) use stops::Addresses;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
@@ -117,6 +119,8 @@ struct Machine {
     level: u32,
     /// It was a member once, and was removed. Its next start is that of a new replica.
     removed: bool,
+    /// It has saved its state at a stop, and hasn't taken part since.
+    stopped: bool,
     /// Acks that were sent to it earlier. The network may bring them again.
     echoes: VecDeque<Vec<u8>>,
     /// The same for answers to its recoveries. They are apart, so that acks, which are many, don't
@@ -258,6 +262,12 @@ pub(crate) struct Counts {
     pub(crate) backups: u64,
     /// Replicas that got other keys.
     pub(crate) keys_changed: u64,
+    /// Replicas that stopped in good order.
+    pub(crate) stops: u64,
+    /// Times at which all replicas came back at other addresses than the listed ones.
+    pub(crate) moves: u64,
+    /// Replicas that ended because they had been removed.
+    pub(crate) removals: u64,
 }
 
 impl World {
@@ -284,6 +294,7 @@ impl World {
                 leaves: false,
                 level: 0,
                 removed: false,
+                stopped: false,
                 echoes: VecDeque::new(),
                 answers: VecDeque::new(),
                 late: None,
@@ -507,6 +518,7 @@ impl World {
             keeper,
             journal,
             stored,
+            saved: self.open_last_stop(node),
             epoch,
         };
         let now = Time(local);
@@ -648,6 +660,7 @@ impl World {
         // them never gets there, and one that waits amid them isn't there yet.
         let waits = self.process(node).is_some_and(Process::waits_for_disk);
         if ended.is_none() && !waits {
+            self.machines[node].stopped &= !self.has_state(node);
             self.look_at_misfit(node);
             self.look_at(node);
         }

@@ -45,7 +45,7 @@ const TRIES: usize = 4;
 type Log = (Option<Journal>, Option<Stored>);
 
 impl World {
-    fn identity(&self, node: usize) -> Identity {
+    pub(super) fn identity(&self, node: usize) -> Identity {
         Identity {
             index: ReplicaId(u8::try_from(node).expect("few replicas")),
             replicas: self.plan.replicas,

@@ -79,6 +79,7 @@ impl World {
         self.crash(node, Some(after));
         self.machines[node].disk = Disk::default();
         self.machines[node].removed = true;
+        self.counts.removals += 1;
     }
 
     /// Whether every machine's replica votes.
