@@ -8,6 +8,7 @@ mod compat;
 mod dev;
 mod group;
 mod library;
+mod recovery;
 mod redis;
 mod replica;
 mod sessions;

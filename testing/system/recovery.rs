@@ -1,0 +1,149 @@
+//! Damaged groups of the shipped binary, on loopback (docs/operating/recovery.md).
+
+mod addresses;
+mod backups;
+mod members;
+mod recipes;
+mod stops;
+
+use std::net::{SocketAddr, UdpSocket};
+use std::path::{Path, PathBuf};
+
+use electrode_lab::{TestGroup, patience};
+
+const DISK: &[&str] = &["--durability", "disk"];
+
+/// Replicas that don't run yet.
+fn idle(replicas: usize, flags: &[&str]) -> TestGroup {
+    TestGroup::on_loopback(replicas, false, &crate::launch(2).with(flags))
+}
+
+/// A group that has a member list, and a key `k` with the value `v` at every replica.
+fn started(replicas: usize, flags: &[&str]) -> TestGroup {
+    let mut group = idle(replicas, flags);
+    start_all(&mut group);
+    group.wait("a member list", |all| all.iter().all(|it| it.epoch > 0));
+    put(&group, "k", "v");
+    group.wait_equal();
+    group
+}
+
+fn start_all(group: &mut TestGroup) {
+    for replica in 0..group.size() {
+        group.spawn(replica);
+    }
+}
+
+fn kill_all(group: &mut TestGroup) {
+    for replica in group.live() {
+        group.kill(replica);
+    }
+}
+
+/// Runs a command that has to succeed, and returns its output.
+#[track_caller]
+fn ok(group: &TestGroup, arguments: &[&str]) -> String {
+    let output = group.run(arguments);
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(
+        output.status.success(),
+        "{arguments:?}: {errors}\n{}",
+        group.describe()
+    );
+    String::from_utf8(output.stdout)
+        .unwrap()
+        .trim_end()
+        .to_owned()
+}
+
+/// Runs a command that takes no configuration.
+fn plain(arguments: &[&str]) -> (Option<i32>, String) {
+    let output = std::process::Command::new(crate::ELECTRODE)
+        .args(arguments)
+        .output()
+        .unwrap();
+    let text = [output.stdout, output.stderr].concat();
+    (output.status.code(), String::from_utf8(text).unwrap())
+}
+
+#[track_caller]
+fn client(group: &TestGroup, words: &[&str]) -> String {
+    let timeout = patience().as_secs().to_string();
+    ok(
+        group,
+        &[&["client", "--deadline", &timeout], words].concat(),
+    )
+}
+
+#[track_caller]
+fn put(group: &TestGroup, key: &str, value: &str) {
+    client(group, &["put", key, value]);
+}
+
+#[track_caller]
+fn get(group: &TestGroup, key: &str) -> String {
+    client(group, &["get", key])
+}
+
+fn text(path: &Path) -> &str {
+    path.to_str().unwrap()
+}
+
+/// The directory with the configuration and the state directories.
+fn directory(group: &TestGroup) -> PathBuf {
+    group.config().parent().unwrap().to_owned()
+}
+
+/// Unused addresses on the group's own part of loopback.
+fn new_addresses(group: &TestGroup, count: usize) -> Vec<SocketAddr> {
+    let hosts = group.addresses.iter().cycle().take(count);
+    let sockets: Vec<UdpSocket> = hosts
+        .map(|it| UdpSocket::bind((it.ip(), 0)).unwrap())
+        .collect();
+    sockets
+        .iter()
+        .map(|socket| socket.local_addr().unwrap())
+        .collect()
+}
+
+fn write_config(path: &Path, addresses: &[SocketAddr]) {
+    let lines = addresses
+        .iter()
+        .map(|address| format!("replica {address}\n"));
+    std::fs::write(path, lines.collect::<String>()).unwrap();
+}
+
+/// The replicas start at these addresses from now on.
+fn readdress(group: &mut TestGroup, addresses: Vec<SocketAddr>) {
+    write_config(&group.config(), &addresses);
+    group.addresses = addresses;
+}
+
+/// Starts a replica that isn't one of the group's own processes.
+fn start_extra(config: &Path, index: usize, state_dir: &Path) -> crate::Running {
+    let log = std::fs::File::create(state_dir.with_extension("log")).unwrap();
+    let mut command = std::process::Command::new(crate::ELECTRODE);
+    command.args([
+        "replica",
+        "--accelerate",
+        "none",
+        "--timeout-factor",
+        "2",
+        "--index",
+        &index.to_string(),
+    ]);
+    command
+        .args(["--config", text(config), "--state-dir", text(state_dir)])
+        .args(DISK);
+    crate::Running::start(command.stderr(log))
+}
+
+/// Changes a byte near the start of a stopped replica's log.
+fn damage_log(state_dir: &Path) {
+    let files = std::fs::read_dir(state_dir.join("log")).unwrap();
+    let mut paths = files.map(|entry| entry.unwrap().path());
+    let path = paths.find(|path| text(path).contains("/log-")).unwrap();
+    let mut bytes = std::fs::read(&path).unwrap();
+    bytes[40] ^= 1;
+    std::fs::write(path, bytes).unwrap();
+}

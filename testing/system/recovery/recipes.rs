@@ -1,0 +1,171 @@
+//! The recipes of the page "Recovery", run as they are printed.
+
+use std::fs::File;
+use std::os::unix::process::CommandExt as _;
+use std::process::Command;
+
+use electrode::{Accelerate, Config, Context, Durability, Replica, RestoreError, StateMachine};
+use electrode_lab::patience;
+use nix::sys::signal::{SIGKILL, killpg};
+use nix::unistd::Pid;
+
+use super::*;
+
+const PAGE: &str = include_str!("../../../docs/operating/recovery.md");
+
+/// The process group of a recipe's shell. Dropping it ends the replicas that the recipe started.
+pub(super) struct Followed(Pid);
+
+impl Drop for Followed {
+    fn drop(&mut self) {
+        let _ = killpg(self.0, SIGKILL);
+    }
+}
+
+/// Runs the first block of commands under this heading, in the group's directory.
+#[track_caller]
+#[must_use]
+pub(super) fn follow(group: &TestGroup, heading: &str, variables: &[(&str, &str)]) -> Followed {
+    let section = PAGE.split(&format!("# {heading}\n")).nth(1).unwrap();
+    let block = section.split("```sh\n").nth(1).unwrap();
+    let commands = block.split("```").next().unwrap();
+    let binaries = Path::new(crate::ELECTRODE).parent().unwrap();
+    let path = format!("{}:{}", text(binaries), std::env::var("PATH").unwrap());
+    let log = directory(group).join("recipe.log");
+    let output = File::create(&log).unwrap();
+    let mut shell = Command::new("sh");
+    shell.args(["-exc", commands]).current_dir(directory(group));
+    shell
+        .env("PATH", path)
+        .env_remove("ELECTRODE_CONFIG")
+        .envs(variables.iter().copied());
+    shell.stdout(output.try_clone().unwrap()).stderr(output);
+    let mut shell = shell.process_group(0).spawn().unwrap();
+    let followed = Followed(Pid::from_raw(shell.id().cast_signed()));
+    assert!(
+        shell.wait().unwrap().success(),
+        "{}",
+        std::fs::read_to_string(log).unwrap()
+    );
+    followed
+}
+
+#[test]
+fn a_lost_replica() {
+    let mut group = started(3, DISK);
+    group.kill(2);
+    std::fs::remove_dir_all(group.state_dir(2)).unwrap();
+    let _replicas = follow(&group, "A lost replica", &[]);
+    group.kill(0);
+    assert_eq!(get(&group, "k"), "v");
+}
+
+#[test]
+fn a_lost_machine() {
+    let mut group = started(3, DISK);
+    group.kill(2);
+    let new = new_addresses(&group, 1)[0].to_string();
+    let _replicas = follow(&group, "A lost machine", &[("NEW", &new)]);
+    ok(&group, &["wait-normal", "--all"]);
+    group.kill(0);
+    assert_eq!(get(&group, "k"), "v");
+}
+
+#[test]
+fn a_lost_majority() {
+    let mut group = started(3, DISK);
+    kill_all(&mut group);
+    for lost in [0, 1] {
+        std::fs::remove_dir_all(group.state_dir(lost)).unwrap();
+    }
+    let _replicas = follow(&group, "A lost majority", &[]);
+    assert_eq!(get(&group, "k"), "v");
+}
+
+#[test]
+fn all_addresses_changed() {
+    let mut group = started(3, DISK);
+    kill_all(&mut group);
+    let addresses = new_addresses(&group, 3);
+    readdress(&mut group, addresses);
+    let _replicas = follow(&group, "All addresses changed", &[]);
+    assert_eq!(get(&group, "k"), "v");
+}
+
+#[test]
+fn a_damaged_log() {
+    let mut group = started(3, DISK);
+    group.kill(1);
+    damage_log(&group.state_dir(1));
+    let _replicas = follow(&group, "A damaged log", &[]);
+    group.kill(0);
+    assert_eq!(get(&group, "k"), "v");
+}
+
+/// Keeps the bytes of all ops, and panics on an empty one.
+struct Fragile(Vec<u8>);
+
+impl StateMachine for Fragile {
+    type Snapshot = Vec<u8>;
+
+    fn apply(&mut self, _: &Context, op: &[u8]) -> Vec<u8> {
+        self.0.push(op[0]);
+        self.0.clone()
+    }
+
+    fn snapshot(&self) -> Vec<u8> {
+        self.0.clone()
+    }
+
+    fn restore(&mut self, snapshot: Vec<u8>) -> Result<(), RestoreError> {
+        self.0 = snapshot;
+        Ok(())
+    }
+}
+
+#[test]
+fn an_op_that_panics() {
+    if electrode_lab::ran_in_own_process() {
+        return;
+    }
+    let group = idle(3, &[]);
+    let config = Config::load(group.config()).unwrap();
+    let start = || {
+        [0, 1, 2].map(|index| {
+            let builder = Replica::builder(Fragile(Vec::new()))
+                .group(config.clone())
+                .index(index);
+            let builder = builder
+                .state_dir(group.state_dir(index.into()))
+                .durability(Durability::Disk);
+            builder.accelerate(Accelerate::None).spawn().unwrap()
+        })
+    };
+    let connect = |deadline| {
+        electrode::blocking::Client::connect(&config)
+            .unwrap()
+            .with_deadline(deadline)
+    };
+    let replicas = start();
+    let client = connect(patience());
+    client.request(*b"a").unwrap();
+    let reports = || {
+        (0..3)
+            .map(|it| group.status(it))
+            .collect::<Option<Vec<_>>>()
+    };
+    let op = group.poll("the op at all replicas", || {
+        let all = reports()?;
+        all.iter()
+            .all(|it| it.durable == Some(it.commit) && it.op == all[0].op)
+            .then(|| all[0].op + 1)
+    });
+    let client = client.with_deadline(std::time::Duration::from_millis(500));
+    client.request([]).unwrap_err();
+    group.poll("a replica's end", || reports().is_none().then_some(()));
+    drop(replicas);
+
+    let _shell = follow(&group, "An op that panics", &[("OP", &op.to_string())]);
+    let _replicas = start();
+    assert_eq!(connect(patience()).request(*b"b").unwrap(), b"ab");
+}

@@ -1,0 +1,112 @@
+//! Orderly stops in memory mode (protocol.md, rule 36).
+
+use super::*;
+
+/// Stops all replicas at once. A second signal spares the wait for the others.
+fn stop_all(group: &mut TestGroup) {
+    let live = group.live();
+    for signal in [nix::sys::signal::SIGTERM, nix::sys::signal::SIGINT] {
+        live.iter()
+            .for_each(|it| crate::signal(group.pid(*it).unwrap(), signal));
+    }
+    for replica in live {
+        assert_eq!(group.wait_exit(replica), Some(0), "{}", group.describe());
+    }
+}
+
+#[test]
+fn a_group_in_memory_mode_survives_a_stop_of_all_and_may_come_back_in_disk_mode() {
+    let mut group = started(3, &[]);
+    assert_eq!(
+        group.logged(0, "all data is lost"),
+        1,
+        "the log names the risk"
+    );
+    stop_all(&mut group);
+    // A replica that hasn't taken part yet keeps its file, however it ends.
+    group.spawn(0);
+    let _ = group.expect_status(0);
+    group.kill(0);
+    let file = group.state_dir(2).join("stopped-state");
+    let bytes = std::fs::read(&file).unwrap();
+    std::fs::write(&file, &bytes[..bytes.len() - 8]).unwrap();
+    start_all(&mut group);
+    assert_eq!(get(&group, "k"), "v");
+    group.wait_equal();
+    assert_eq!(group.logged(2, "isn't used"), 1);
+
+    stop_all(&mut group);
+    for replica in 0..3 {
+        group
+            .launch_mut(replica)
+            .arguments
+            .extend(DISK.iter().map(ToString::to_string));
+    }
+    for _ in 0..2 {
+        start_all(&mut group);
+        assert_eq!(get(&group, "k"), "v");
+        group.wait_equal();
+        kill_all(&mut group);
+    }
+}
+
+#[test]
+fn a_saved_state_is_used_once_and_can_be_backed_up() {
+    let mut group = started(1, &[]);
+    assert_eq!(group.terminate(0), Some(0));
+    let (state_dir, out) = (group.state_dir(0), directory(&group).join("backup"));
+    let back_up = || {
+        plain(&[
+            "backup",
+            "--state-dir",
+            text(&state_dir),
+            "--out",
+            text(&out),
+        ])
+        .0
+    };
+    assert_eq!(back_up(), Some(0));
+    let file = state_dir.join("stopped-state");
+    let old = std::fs::read(&file).unwrap();
+    group.spawn(0);
+    assert_eq!(get(&group, "k"), "v");
+    put(&group, "k", "w");
+    group.kill(0);
+    assert!(!file.exists());
+    std::fs::write(&file, old).unwrap();
+    assert_eq!(back_up(), Some(1));
+    group.spawn(0);
+    group.wait_logged(0, "this replica has run since");
+    assert_eq!(group.expect_status(0).status, "recovering");
+}
+
+#[test]
+fn a_state_that_is_lost_at_a_stop_is_an_error() {
+    let mut group = started(1, &["--bootstrap"]);
+    std::fs::create_dir(group.state_dir(0).join("stopped-state.new")).unwrap();
+    assert_eq!(group.terminate(0), Some(1));
+    assert_eq!(group.logged(0, "couldn't be saved at the stop"), 1);
+}
+
+#[test]
+fn a_learner_does_not_count_as_a_keeper_of_the_state() {
+    let mut group = started(3, &[]);
+    ok(
+        &group,
+        &["member", "add", &new_addresses(&group, 1)[0].to_string()],
+    );
+    let config = directory(&group).join("four.txt");
+    std::fs::write(&config, ok(&group, &["member", "list", "--as-config"])).unwrap();
+    let _learner = start_extra(&config, 3, &group.state_dir(3));
+    ok(&group, &["wait-normal", "--all"]);
+    let backups = group.backups();
+    group.kill(backups[0]);
+    assert_eq!(group.terminate(backups[1]), Some(0));
+    assert_eq!(
+        group.logged(backups[1], "only 1 of the other voters are normal"),
+        1
+    );
+    group.spawn(backups[0]);
+    group.spawn(backups[1]);
+    assert_eq!(get(&group, "k"), "v");
+}
