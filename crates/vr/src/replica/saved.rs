@@ -78,9 +78,11 @@ impl SavedState {
         // The log may end before the checkpoint, or have ops that lost to those in it.
         let follows = log.digest_at(checkpoint.op) == Some(checkpoint.log_digest);
         let tail = Tail {
-            entries: follows
-                .then(|| log.after(checkpoint.op))
-                .unwrap_or_default(),
+            entries: if follows {
+                log.after(checkpoint.op)
+            } else {
+                Vec::new()
+            },
             levels: epoch.map(|epoch| epoch.levels.clone()).unwrap_or_default(),
             last_normal,
             successor: None,
