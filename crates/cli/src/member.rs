@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail};
 use argh::FromArgs;
 use electrode_client::{Membership, MembershipError};
-use electrode_config::Config;
+use electrode_config::{Config, ResolveError};
 use electrode_vr::{Epoch, MAX_REPLICAS, Member as Listed, ReplicaId, Standing};
 use electrode_wire::Key;
 
@@ -95,7 +95,17 @@ pub(crate) fn addresses_and_key(
     let config = Config::load(config_path(config))?;
     let credentials = std::env::var_os("CREDENTIALS_DIRECTORY").map(PathBuf::from);
     let keys = group_keys(group_key_file, credentials.as_deref())?;
-    Ok((config.resolve()?, keys.own))
+    Ok((known_addresses(&config)?, keys.own))
+}
+
+/// The addresses at which to ask a group. A name that doesn't resolve is only a warning, since the
+/// replicas that answer know the other members.
+pub(crate) fn known_addresses(config: &Config) -> Result<Vec<SocketAddr>, ResolveError> {
+    let (addresses, unknown) = config.resolve_known()?;
+    for error in unknown {
+        eprintln!("warning: {error}");
+    }
+    Ok(addresses)
 }
 
 /// Does what the words say; returns what is printed.

@@ -244,7 +244,8 @@ impl Checked {
             http: http_address(arguments.http, arguments.metrics)?,
             watchdog: watchdog(arguments.watchdog_seconds)?,
             timeout_factor: timeout_factor(arguments.timeout_factor)?,
-            replicas: config.resolve()?,
+            // The library decides whether the replica can start without some name.
+            replicas: config.resolve_known()?.0,
             config,
         })
     }

@@ -64,7 +64,7 @@ pub(crate) fn run(arguments: Status) -> ExitCode {
 /// Asks once and prints the answers. Returns also whether there is still a reader.
 fn show(arguments: &Status, patience: Duration) -> anyhow::Result<(Health, bool)> {
     let config = Config::load(config_path(arguments.config.clone()))?;
-    let addresses = config.resolve()?;
+    let addresses = crate::member::known_addresses(&config)?;
     let answers = query::ask_group(&addresses, patience)?;
     let health = Health::of(&answers);
     let text = if arguments.json {

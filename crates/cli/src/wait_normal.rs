@@ -61,7 +61,7 @@ pub(crate) fn run(arguments: WaitNormal) -> ExitCode {
 /// Waits. After the time limit, returns the replicas that aren't normal, with the reasons.
 fn wait(arguments: &WaitNormal) -> anyhow::Result<Option<String>> {
     let config = Config::load(config_path(arguments.config.clone()))?;
-    let addresses = config.resolve()?;
+    let addresses = crate::member::known_addresses(&config)?;
     let wanted = match (arguments.index, arguments.all) {
         (Some(index), false) => Some(index),
         (None, true) => None,

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 
-use crate::Config;
+use crate::{Config, Endpoint};
 
 /// Why the replicas have no addresses; displayed as `file:line: words`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -101,6 +101,28 @@ impl Config {
             }
         }
         Ok(addresses)
+    }
+
+    /// As [`Config::resolve`], but a replica whose name doesn't resolve gets no address, as if it were
+    /// `none`: its machine may be gone. Also returns the error of each such name.
+    ///
+    /// # Errors
+    /// No name resolves, or there is another [`ResolveError`].
+    pub fn resolve_known(&self) -> Result<(Vec<SocketAddr>, Vec<ResolveError>), ResolveError> {
+        let (mut known, mut unknown) = (self.clone(), Vec::new());
+        loop {
+            match known.resolve() {
+                Err(error @ ResolveError::Unknown { line, .. }) => {
+                    let index = known.lines.iter().position(|it| *it == line);
+                    known.replicas[index.expect("a replica's line")] = Endpoint::none();
+                    unknown.push(error);
+                    if known.replicas.iter().all(Endpoint::is_none) {
+                        return Err(unknown.swap_remove(0));
+                    }
+                }
+                resolved => return resolved.map(|addresses| (addresses, unknown)),
+            }
+        }
     }
 
     /// Whether some replica is given by a name, whose address may change.

@@ -266,7 +266,7 @@ impl<S: StateMachine> Builder<S> {
         let state_dir = self
             .state_dir
             .unwrap_or_else(|| format!("electrode-{index}.state").into());
-        let addresses = config.resolve()?;
+        let addresses = addresses(&config, index, &state_dir)?;
         let options = Options {
             resolver: crate::client::resolver(&config, &addresses),
             keys,
@@ -290,6 +290,20 @@ impl<S: StateMachine> Builder<S> {
         };
         Ok((options, self.machine))
     }
+}
+
+/// The replicas' addresses. A member of a group needs only its own: the name of a machine that is
+/// gone must not keep it from starting.
+fn addresses(config: &Config, index: u8, state_dir: &Path) -> Result<Vec<SocketAddr>, RunError> {
+    let (addresses, unknown) = config.resolve_known()?;
+    let has_own = addresses[usize::from(index)].port() != 0;
+    for error in unknown {
+        if !has_own || !electrode_replica::inspect::has_member_list(state_dir) {
+            return Err(error.into());
+        }
+        tracing::warn!("{error}; using the address in the member list");
+    }
+    Ok(addresses)
 }
 
 fn read_keys(file: &Path) -> Result<Keys, KeyError> {

@@ -79,6 +79,14 @@ pub fn inspect(state_dir: &Path) -> Result<Inspection, SavedError> {
     })
 }
 
+/// Whether the directory has a member list, so that its replica can start without the others'
+/// configured addresses.
+#[must_use]
+pub fn has_member_list(state_dir: &Path) -> bool {
+    let promise = read_promise(Directory::new(state_dir));
+    promise.is_ok_and(|promise| promise.is_some_and(|it| it.epoch.is_some()))
+}
+
 fn state(state_dir: &Path, promise: Option<&Promised>) -> Result<Held, String> {
     let damaged = |error: DiskError| format!("its state can't be read whole: {error}");
     let held = |origin, about, state| {

@@ -82,10 +82,24 @@ pub fn ask(addresses: &[SocketAddr], patience: Duration) -> io::Result<Vec<Answe
 pub fn ask_group(addresses: &[SocketAddr], patience: Duration) -> io::Result<Vec<Answer>> {
     let answers = ask(addresses, patience)?;
     let reports = answers.iter().filter_map(|it| it.report.as_ref().ok());
-    match reports.max_by_key(|report| report.epoch) {
-        Some(newest) if newest.epoch > 0 => ask_members(newest, patience),
-        _ => Ok(answers),
+    // A member whose name doesn't resolve has no address either.
+    let gaps = addresses.iter().any(|address| address.port() == 0);
+    let newest = reports.max_by_key(|report| report.epoch);
+    let Some(newest) = newest.filter(|newest| newest.epoch > 0 || gaps) else {
+        return Ok(answers);
+    };
+    let mut members = newest.members();
+    for (_, listed, _) in &mut members {
+        // The configuration may reach a member at another address than its own.
+        let mut configured = answers.iter().filter(|answer| {
+            let report = answer.report.as_ref();
+            report.is_ok_and(|it| it.group == newest.group && it.address == listed.to_string())
+        });
+        *listed = configured
+            .find_map(|it| it.address.parse().ok())
+            .unwrap_or(*listed);
     }
+    ask_at(members, patience)
 }
 
 /// Asks all members of the group that this report tells of, one that was removed aside.
@@ -93,7 +107,10 @@ pub fn ask_group(addresses: &[SocketAddr], patience: Duration) -> io::Result<Vec
 /// # Errors
 /// No socket can be opened.
 pub fn ask_members(report: &StatusReport, patience: Duration) -> io::Result<Vec<Answer>> {
-    let members = report.members();
+    ask_at(report.members(), patience)
+}
+
+fn ask_at(members: Vec<(usize, SocketAddr, bool)>, patience: Duration) -> io::Result<Vec<Answer>> {
     let addresses: Vec<SocketAddr> = members.iter().map(|member| member.1).collect();
     let mut answers = ask(&addresses, patience)?;
     for (answer, (index, _, votes)) in answers.iter_mut().zip(members) {

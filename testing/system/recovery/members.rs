@@ -78,3 +78,24 @@ fn a_new_group_starts_without_a_replica_0() {
     put(&group, "k", "v");
     group.wait_equal();
 }
+
+#[test]
+fn a_member_whose_name_is_gone_keeps_no_replica_from_starting_and_is_removed() {
+    let mut group = started(3, DISK);
+    kill_all(&mut group);
+    let config = std::fs::read_to_string(group.config()).unwrap();
+    let config = config.replace(&group.addresses[2].to_string(), "no-such-host.invalid:1");
+    std::fs::write(group.config(), config).unwrap();
+    group.spawn(0);
+    group.spawn(1);
+    group.wait_ready();
+    assert_eq!(
+        group
+            .run(&["wait-normal", "--all", "--timeout", "0"])
+            .status
+            .code(),
+        Some(1)
+    );
+    ok(&group, &["member", "remove", "2"]);
+    ok(&group, &["wait-normal", "--all"]);
+}
