@@ -59,7 +59,7 @@ pub(crate) struct Replica {
     #[argh(option)]
     quota_mib: Option<u32>,
 
-    /// where the group's name and the promised view are kept, in memory mode too (default: $STATE_DIRECTORY, then
+    /// where the group ID and the promised view are kept; also the log, or in memory mode the state at a stop (default: $STATE_DIRECTORY, then
     /// ./electrode-INDEX.state)
     #[argh(option)]
     state_dir: Option<PathBuf>,

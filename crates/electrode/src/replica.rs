@@ -64,7 +64,8 @@ impl Running {
     }
 
     /// Leaves the group in good order, and waits until that is done. A primary hands over its role.
-    /// A replica without a disk waits until enough others have its state, for 20 seconds at most.
+    /// A replica without a disk waits until enough others have its state, for 20 seconds at most,
+    /// and then saves that state for its next start.
     ///
     /// # Errors
     /// The reason, if the replica had already ended.

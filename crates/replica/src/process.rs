@@ -232,8 +232,20 @@ impl<'m> Process<'m> {
                 notify();
             }
             let ready = self.sleep()?;
-            if ready.has(Source::Stop) && self.told_by_handle()? {
-                return self.save(false);
+            match self
+                .stop
+                .as_ref()
+                .filter(|_| ready.has(Source::Stop))
+                .and_then(Stop::told)
+            {
+                Some(Told::Stop) => {
+                    // As in a crash, nothing is saved.
+                    tracing::info!("told to stop");
+                    self.linux.supervisor.stopping(clock::now());
+                    return Ok(());
+                }
+                Some(Told::Leave) if self.told_to_leave()? => return self.save(true),
+                _ => {}
             }
             if ready.has(Source::Signal) && self.told_by_signal()? {
                 return self.save(true);
@@ -248,19 +260,6 @@ impl<'m> Process<'m> {
     fn watch_fast_path(&self) -> Result<(), RunError> {
         let watched = self.reactor.watch(&self.linux.fast_path_sources());
         watched.map_err(RunError::system("adding to an epoll"))
-    }
-
-    /// The handle was used; true when this replica is to end at once.
-    fn told_by_handle(&mut self) -> Result<bool, RunError> {
-        match self.stop.as_ref().and_then(Stop::told) {
-            Some(Told::Stop) => {
-                tracing::info!("told to stop");
-                self.linux.supervisor.stopping(clock::now());
-                Ok(true)
-            }
-            Some(Told::Leave) => self.told_to_leave(),
-            None => Ok(false),
-        }
     }
 
     /// A signal came; true when this replica is to end at once.
