@@ -139,7 +139,9 @@ impl<S: StateMachine> Replica<S> {
         if self.members.is_alone() {
             if self.first_start.may_join() && self.config.terms.is_some() {
                 let since = *self.first_start.listens_since.get_or_insert(self.now);
-                if self.now < since.plus(LISTEN) {
+                // If this replica led, the others are silent for an election timeout.
+                let listen = LISTEN.max(2 * self.config.timing.view_change);
+                if self.now < since.plus(listen) {
                     return;
                 }
             }
