@@ -65,3 +65,32 @@ tests:
             exp_annotations:
               summary: "r0: the kernel takes no part any more. The group works, with more CPU time."
               what_to_do: "`electrode status` says why, and `electrode doctor` what helps."
+  # Replica 0 diverges briefly and is repaired. From the fifth minute on the states differ for good.
+  - interval: 5s
+    input_series:
+      - series: electrode_diverged{job="electrode", instance="r0"}
+        values: 0x10 1 0x48 1x60
+      - series: electrode_state_repairs_total{job="electrode", instance="r0"}
+        values: 0x11 1x109
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: ElectrodeStatesDiverged
+        exp_alerts: []
+      - eval_time: 3m
+        alertname: ElectrodeStateRepaired
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              instance: r0
+              job: electrode
+            exp_annotations:
+              summary: r0 had another state than the majority, and has replaced it.
+              what_to_do: Find the cause; see "Divergence" in docs/operating/recovery.md.
+      - eval_time: 7m
+        alertname: ElectrodeStatesDiverged
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+            exp_annotations:
+              summary: The replicas have different states, so a failover can change what clients read.
+              what_to_do: Follow "Divergence" in docs/operating/recovery.md.

@@ -21,6 +21,23 @@ groups:
           summary: "{{ $labels.instance }} doesn't take part. The group works, but can lose fewer replicas."
           what_to_do: "`electrode status` says why. A machine that is lost can be replaced under its address."
 
+      - alert: ElectrodeStatesDiverged
+        expr: max(electrode_diverged) == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: The replicas have different states, so a failover can change what clients read.
+          what_to_do: Follow "Divergence" in docs/operating/recovery.md.
+
+      - alert: ElectrodeStateRepaired
+        expr: increase(electrode_state_repairs_total[1h]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} had another state than the majority, and has replaced it."
+          what_to_do: Find the cause; see "Divergence" in docs/operating/recovery.md.
+
       - alert: ElectrodeViewsChange
         expr: changes(electrode_view[10m]) > 3
         labels:

@@ -20,5 +20,6 @@ mod network;
 mod pause;
 mod pod;
 mod replacement;
+mod restored_numbers;
 mod sizes;
 mod transfer;

@@ -1,6 +1,7 @@
 //! Tests the library as its users see it: the examples as real processes, replicas on threads of a
 //! program, and a crate outside this workspace.
 
+mod divergence;
 mod examples;
 mod harness;
 mod program;

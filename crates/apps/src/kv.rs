@@ -5,6 +5,8 @@
 //! can't recurse.
 
 #[cfg(feature = "machines")]
+mod clocks;
+#[cfg(feature = "machines")]
 pub mod commands;
 #[cfg(feature = "machines")]
 mod cost;

@@ -25,8 +25,8 @@ pub(crate) const PIPELINE_RESULT: u8 = 5;
 /// What the server that asks adds to the commands.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Asker {
-    /// Its wall clock, in milliseconds since 1970. It tells a read that a key may have expired
-    /// after the last op ([`PipelineResult::Overdue`]), and does nothing else.
+    /// Its wall clock, in milliseconds since 1970. It tells a read that a key with a deadline on
+    /// the wall clock may have expired after the last op ([`PipelineResult::Overdue`]), and does nothing else.
     pub time: u64,
     /// Any number, another each time: commands that choose at random begin with it.
     pub seed: u64,

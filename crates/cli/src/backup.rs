@@ -153,6 +153,10 @@ pub(crate) fn restore(arguments: &Restore) -> ExitCode {
                     "The replica of {} begins a new group with it, when all others have it as well.",
                     state_dir.display()
                 );
+                println!(
+                    "Fencing tokens continue above the old group's. Sequences and counters are \
+                     values: raise them past the last number that was used."
+                );
             }
             ExitCode::SUCCESS
         }

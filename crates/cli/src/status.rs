@@ -24,7 +24,8 @@ const WATCH_EVERY: Duration = Duration::from_secs(1);
     subcommand,
     name = "status",
     error_code(2, "the command line or the configuration is wrong"),
-    error_code(3, "no quorum is normal with one primary")
+    error_code(3, "no quorum is normal with one primary"),
+    error_code(5, "the group serves, but the replicas' states have diverged")
 )]
 pub(crate) struct Status {
     /// configuration file (default: $ELECTRODE_CONFIG, then ./config.txt)
@@ -55,7 +56,11 @@ pub(crate) fn run(arguments: Status) -> ExitCode {
             }
         };
         if !arguments.watch || !read {
-            return ExitCode::from(if health.is_healthy() { 0 } else { 3 });
+            return ExitCode::from(match (health.is_healthy(), health.has_diverged()) {
+                (true, false) => 0,
+                (true, true) => 5,
+                (false, _) => 3,
+            });
         }
         thread::sleep(WATCH_EVERY);
     }
@@ -91,7 +96,8 @@ fn as_json(answers: &[Answer], health: &Health) -> String {
     let replicas: Vec<serde_json::Value> =
         answers.iter().map(|answer| row(answer, health)).collect();
     let summary = serde_json::json!({
-        "healthy": health.is_healthy(),
+        "healthy": health.is_healthy() && !health.has_diverged(),
+        "diverged": health.has_diverged(),
         "summary": health.to_string(),
         "replicas": replicas,
     });

@@ -315,7 +315,11 @@ impl<S: StateMachine> Driver<S> {
             self.drain_ring(system)?;
             if due(self) {
                 let entropy = system.entropy();
-                let wall = system.wall();
+                // The core gets both clocks as of one moment. Otherwise a stall since the start of
+                // this round would look like a step of the wall clock.
+                let mut wall = system.wall();
+                let late_ms = system.now().0.saturating_sub(self.now.0) / MS;
+                wall.0 = wall.0.saturating_sub(late_ms);
                 self.step(system, Input::Tick { entropy, wall })?;
             }
         }

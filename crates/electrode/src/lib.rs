@@ -69,8 +69,8 @@ pub use client::Client;
 pub use electrode_client::{ClientKey, ConnectError as SocketError, RequestError};
 pub use electrode_config::{Config, ConfigError, Endpoint, Place, ResolveError};
 pub use electrode_replica::{
-    Accelerate, Accelerated, DriverReport, Log, PeerReport, Programs, StatusReport, query::Answer,
-    without_signals,
+    Accelerate, Accelerated, DivergenceReport, DriverReport, Log, PeerReport, Programs,
+    StatusReport, query::Answer, without_signals,
 };
 pub use electrode_vr::{
     ClientId, Context, Digest, Durability, GroupId, OpNumber, Pieces, RestoreError, StateMachine,

@@ -21,6 +21,7 @@
 //! # }
 //! ```
 
+mod boot_clock;
 mod lock;
 mod watch;
 

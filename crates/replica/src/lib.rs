@@ -31,7 +31,9 @@ mod stop;
 mod supervisor;
 
 pub use electrode_dataplane::Programs;
-pub use electrode_status::{Accelerated, DriverReport, PeerReport, StatusReport, query};
+pub use electrode_status::{
+    Accelerated, DivergenceReport, DriverReport, PeerReport, StatusReport, query,
+};
 pub use error::RunError;
 pub use interface::InterfaceError;
 pub use journal::DiskError;

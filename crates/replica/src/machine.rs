@@ -22,6 +22,11 @@ trait DynMachine {
     fn dyn_is_read(&self, op: &[u8]) -> bool;
     fn dyn_is_within(&self, op: &[u8], prefix: &[u8]) -> bool;
     fn dyn_read(&self, op: &[u8]) -> Option<Vec<u8>>;
+    fn dyn_read_at(&self, elapsed: u64, op: &[u8]) -> Option<Vec<u8>>;
+    fn dyn_elapsed_from_level(&self) -> Option<u32>;
+    fn dyn_has_timers(&self) -> bool;
+    fn dyn_advance(&mut self, context: &Context);
+    fn dyn_digest_version(&self) -> u32;
     fn dyn_level(&self) -> u32;
     fn dyn_session_close_level(&self) -> Option<u32>;
     fn dyn_snapshot(&self) -> Box<dyn DynPieces>;
@@ -45,6 +50,26 @@ impl<S: StateMachine> DynMachine for S {
 
     fn dyn_read(&self, op: &[u8]) -> Option<Vec<u8>> {
         self.read(op)
+    }
+
+    fn dyn_read_at(&self, elapsed: u64, op: &[u8]) -> Option<Vec<u8>> {
+        self.read_at(elapsed, op)
+    }
+
+    fn dyn_elapsed_from_level(&self) -> Option<u32> {
+        self.elapsed_from_level()
+    }
+
+    fn dyn_has_timers(&self) -> bool {
+        self.has_timers()
+    }
+
+    fn dyn_advance(&mut self, context: &Context) {
+        self.advance(context);
+    }
+
+    fn dyn_digest_version(&self) -> u32 {
+        self.digest_version()
     }
 
     fn dyn_level(&self) -> u32 {
@@ -89,6 +114,26 @@ impl StateMachine for AnyMachine<'_> {
 
     fn read(&self, op: &[u8]) -> Option<Vec<u8>> {
         self.0.dyn_read(op)
+    }
+
+    fn read_at(&self, elapsed: u64, op: &[u8]) -> Option<Vec<u8>> {
+        self.0.dyn_read_at(elapsed, op)
+    }
+
+    fn elapsed_from_level(&self) -> Option<u32> {
+        self.0.dyn_elapsed_from_level()
+    }
+
+    fn has_timers(&self) -> bool {
+        self.0.dyn_has_timers()
+    }
+
+    fn advance(&mut self, context: &Context) {
+        self.0.dyn_advance(context);
+    }
+
+    fn digest_version(&self) -> u32 {
+        self.0.dyn_digest_version()
     }
 
     fn level(&self) -> u32 {

@@ -10,4 +10,4 @@ mod page;
 pub mod query;
 mod report;
 
-pub use report::{Accelerated, DriverReport, PeerReport, StatusReport};
+pub use report::{Accelerated, DivergenceReport, DriverReport, PeerReport, StatusReport};

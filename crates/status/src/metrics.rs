@@ -201,6 +201,7 @@ pub(crate) fn render(report: &StatusReport) -> String {
     page.replica(report);
     page.disk(report);
     page.log(report);
+    page.divergence(report);
     page.commit_times(report);
     page.driver(&report.driver);
     page.metric(
@@ -291,6 +292,19 @@ impl Page {
             let index = peer.index.to_string();
             self.sample("peer_acked", &[("peer", &index)], peer.acked);
         }
+    }
+
+    /// Whether the replicas have the same state.
+    fn divergence(&mut self, report: &StatusReport) {
+        let help = "1 while this replica sees different state digests at the same op";
+        self.metric("diverged", "gauge", help);
+        self.sample("diverged", &[], u64::from(report.divergence.is_some()));
+        let help = "times that this replica found different state digests";
+        self.metric("divergences_total", "counter", help);
+        self.sample("divergences_total", &[], report.divergences);
+        let help = "times that this replica replaced its state by the majority's";
+        self.metric("state_repairs_total", "counter", help);
+        self.sample("state_repairs_total", &[], report.state_repairs);
     }
 
     /// How long ops took, as a histogram of Prometheus: each count includes those before it.

@@ -82,6 +82,15 @@ pub struct StatusReport {
     pub log_digest: String,
     /// The digest of the state machine at `commit`.
     pub state_digest: String,
+    /// How the replicas' states differ, if this replica has found that they do.
+    #[serde(default)]
+    pub divergence: Option<DivergenceReport>,
+    /// How often it has found that since its start.
+    #[serde(default)]
+    pub divergences: u64,
+    /// How often it has replaced its state by the majority's since its start.
+    #[serde(default)]
+    pub state_repairs: u64,
     /// How much of the fast path is in use.
     pub accelerated: Accelerated,
     /// The other replicas, as seen from here.
@@ -130,6 +139,19 @@ impl Accelerated {
             _ => "off",
         }
     }
+}
+
+/// Replicas have different state digests after the same op.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct DivergenceReport {
+    /// The latest op at which the digests are known to differ.
+    pub op: u64,
+    /// The replicas that differ from the one that reports; or that one alone, if a majority differs
+    /// from it.
+    pub replicas: Vec<u8>,
+    /// Whether a majority is known to agree there. Then the listed replicas fetch its state.
+    pub majority: bool,
 }
 
 /// Another replica, as seen from the one that reports.

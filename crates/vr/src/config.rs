@@ -66,6 +66,9 @@ pub struct Timing {
     pub session_idle: u64,
     /// A session that never executed anything may be evicted after this long already.
     pub session_unused: u64,
+    /// Replicas compare their state digests this often. The same on all replicas, since it decides
+    /// at which ops they do.
+    pub compare: u64,
 }
 
 impl Default for Timing {
@@ -80,6 +83,7 @@ impl Default for Timing {
             lease: 100 * MS,
             session_idle: 600_000 * MS,
             session_unused: 10_000 * MS,
+            compare: 1000 * MS,
         }
     }
 }
@@ -102,6 +106,7 @@ impl Timing {
             lease: self.lease,
             session_idle: self.session_idle,
             session_unused: self.session_unused,
+            compare: self.compare,
         }
     }
 }

@@ -34,7 +34,7 @@ pub const EPOCH_VIEWS: u64 = 360_360 << 28;
 
 number! {
     /// A position in the log; the first op is 1, 0 stands for "before the first". Always below
-    /// [`OpNumber::LIMIT`].
+    /// [`OpNumber::LIMIT`], except in the [`Context`](crate::Context) of a restored group.
     OpNumber(u64)
 }
 number! {

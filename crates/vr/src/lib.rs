@@ -44,5 +44,5 @@ pub use replica::saved::{SavedState, Tail};
 pub use replica::sent_away::SENT_AWAY;
 pub use replica::stored::{Source, Stored, StoredCheckpoint, StoredError};
 pub use state_machine::{Context, RestoreError, StateMachine};
-pub use status::{Refused, Role, Snapshot, Status};
+pub use status::{Divergence, Refused, Role, Snapshot, Status};
 pub use terms::{Past, Terms};

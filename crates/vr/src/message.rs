@@ -2,6 +2,7 @@
 //!
 //! The core gets a message only after its sender, group and authentication code were checked.
 
+mod digests;
 mod first_start;
 mod new_epoch;
 mod normal;
@@ -15,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::{ClientId, Digest, LifeSign, OpNumber, RequestNumber, UnixTime, View};
 
+pub use digests::StateDigests;
 pub use first_start::{Bootstrap, Hello, HelloOk};
 pub use new_epoch::NewEpoch;
 pub use normal::{Commit, Prepare, PrepareOk, Resign};
@@ -47,7 +49,8 @@ pub struct Entry {
     pub client: ClientId,
     /// The number that the client gave it; see [`RequestNumber::is_read`].
     pub request: RequestNumber,
-    /// When the primary ordered it, by its wall clock (protocol.md, rule 27).
+    /// When the primary ordered it: by its wall clock, and from the first clock entry on by the
+    /// elapsed clock (protocol.md, rules 27 and 31).
     pub time: UnixTime,
     /// The operation: bytes for the state machine.
     #[serde(with = "at_once")]
@@ -64,7 +67,13 @@ impl Entry {
     /// Whether it changes the group's members, and by that ends an epoch ([`crate::epoch`]).
     #[must_use]
     pub fn is_change(&self) -> bool {
-        self.client == ClientId::GROUP
+        self.client == ClientId::GROUP && !self.request.is_read()
+    }
+
+    /// Whether it sets the log's clocks (protocol.md, rule 31). Like a read, it has no session.
+    #[must_use]
+    pub fn is_clock(&self) -> bool {
+        self.client == ClientId::GROUP && self.request.is_read()
     }
 
     /// Whether it only reads. A read belongs to no session.
@@ -112,6 +121,7 @@ macro_rules! each_message {
             Recovery RecoveryResponse
             Hello HelloOk Bootstrap
             NewEpoch
+            StateDigests
         }
     };
 }
@@ -142,6 +152,7 @@ impl Message {
             Message::RecoveryResponse(it) => Some(it.view),
             Message::NewEpoch(it) => Some(it.view),
             Message::Hello(_) | Message::HelloOk(_) | Message::Bootstrap(_) => None,
+            Message::StateDigests(_) => None,
         }
     }
 
@@ -169,6 +180,7 @@ impl Message {
             | Message::Hello(_)
             | Message::HelloOk(_)
             | Message::Bootstrap(_)
+            | Message::StateDigests(_)
             | Message::NewEpoch(_) => None,
         }
     }

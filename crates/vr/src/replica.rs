@@ -11,6 +11,7 @@ mod bad_path;
 mod by_client;
 mod checkpoint;
 mod client_table;
+mod divergence;
 mod doubt;
 mod durability;
 mod epochs;
@@ -20,6 +21,7 @@ mod lease;
 mod leaving;
 mod life;
 mod log;
+mod log_clock;
 mod meeting;
 mod model;
 mod normal;
@@ -29,6 +31,7 @@ mod pre_vote;
 mod reader;
 mod recovery;
 mod registrations;
+mod repair;
 mod replica_set;
 mod requests;
 pub mod saved;
@@ -57,21 +60,24 @@ use crate::random::SplitMix64;
 use crate::rules::{Rule, kept};
 use crate::state_machine::StateMachine;
 use crate::status::{Role, Snapshot, Status};
-use crate::terms::{INCARNATIONS, Past};
+use crate::terms::{DIGESTS, INCARNATIONS, Past};
 
 use bad_path::Plainly;
 use checkpoint::Checkpoint;
 use client_table::ClientTable;
+use divergence::Comparison;
 use doubt::Jitter;
 use durability::Disk;
 use fast_path::{Fast, Held};
 use log::Log;
+use log_clock::LogClock;
 use meeting::Meeting;
 use op_time::OpTime;
 use output::Output;
 use reader::Reader;
 use recovery::Recovering;
 use registrations::Registrations;
+use repair::Repairs;
 use requests::{Asker, Primary};
 use sent_away::SentAway;
 use start::FirstStart;
@@ -119,6 +125,8 @@ struct Peer {
     level: Option<u32>,
     /// Whether its release knows incarnations. `None`: it hasn't reported its settings.
     knows_incarnations: Option<bool>,
+    /// Whether its release compares state digests. `None`: it hasn't sent its settings.
+    compares: Option<bool>,
 }
 
 /// One replica.
@@ -137,6 +145,8 @@ pub struct Replica<S: StateMachine> {
     /// The latest time that an input brought.
     now: Time,
     op_time: OpTime,
+    /// The log's clocks at the commit number.
+    clock: LogClock,
     /// Entropy, mixed anew by each tick.
     random: SplitMix64,
     group: GroupId,
@@ -182,6 +192,8 @@ pub struct Replica<S: StateMachine> {
     fetched: Option<Partial<S::Snapshot>>,
     /// Why fetching state makes no progress.
     obstacle: Option<Obstacle>,
+    comparison: Comparison,
+    repairs: Repairs<S::Snapshot>,
     recovery: Recovering,
     first_start: FirstStart,
     meeting: Meeting,
@@ -227,6 +239,7 @@ impl<S: StateMachine> Replica<S> {
             out: Output::default(),
             now,
             op_time: OpTime::default(),
+            clock: LogClock::default(),
             random: SplitMix64(entropy.0),
             group: promise.group,
             status: Status::Starting,
@@ -254,6 +267,8 @@ impl<S: StateMachine> Replica<S> {
             transfer: None,
             fetched: None,
             obstacle: None,
+            comparison: Comparison::default(),
+            repairs: Repairs::new(),
             recovery: Recovering::new(members),
             first_start: FirstStart::new(start, now),
             meeting: Meeting::new(members, config.terms.as_ref()),
@@ -316,7 +331,7 @@ impl<S: StateMachine> Replica<S> {
         // Traffic puts the other timers off, for ever if all goes well.
         let period = TICK_PERIOD * if kept(Rule::TickEverySecond) { 1 } else { 3600 };
         let regular = self.op_time.told_at.plus(period);
-        [own, transfer]
+        [own, transfer, self.repairs.deadline()]
             .into_iter()
             .flatten()
             .fold(regular, Time::min)
@@ -355,6 +370,9 @@ impl<S: StateMachine> Replica<S> {
             resigned: self.primary.resigned.is_some(),
             disk_hangs: self.disk.hangs,
             refused_by_disk: self.disk.refused,
+            divergence: self.comparison.found.clone(),
+            divergences: self.comparison.count,
+            repairs: self.repairs.count,
             reason: self.reason(),
             peers: self
                 .peers
@@ -443,7 +461,7 @@ impl<S: StateMachine> Replica<S> {
                 self.on_request(asker, op);
             }
             Input::Tick { entropy, wall } => {
-                self.op_time.tell(self.now, wall);
+                self.read_wall_clock(wall);
                 self.random.0 ^= entropy.0;
                 self.on_tick();
             }
@@ -505,6 +523,7 @@ impl<S: StateMachine> Replica<S> {
         {
             peer.level = terms.level();
             peer.knows_incarnations = Some(terms.has(INCARNATIONS));
+            peer.compares = Some(terms.has(DIGESTS));
         }
         match message {
             Message::Recovery(_) => peer.recovering = Some(self.now),
@@ -530,7 +549,11 @@ impl<S: StateMachine> Replica<S> {
             Message::GetState(question) => self.on_get_state(from, question),
             Message::GetCheckpoint(question) => self.on_get_checkpoint(from, question),
             Message::NewState(answer) => self.on_new_state(from, answer),
+            Message::CheckpointChunk(chunk) if self.repairs.asked_with(chunk.nonce) => {
+                self.on_repair_chunk(from, chunk);
+            }
             Message::CheckpointChunk(chunk) => self.on_checkpoint_chunk(from, chunk),
+            Message::StateDigests(report) => self.on_state_digests(from, report),
             // Taken in any status, or by a recovering replica alone.
             Message::Hello(_) | Message::HelloOk(_) | Message::Bootstrap(_) => {}
             Message::Recovery(_) | Message::RecoveryResponse(_) | Message::NewEpoch(_) => {}
@@ -538,6 +561,7 @@ impl<S: StateMachine> Replica<S> {
     }
 
     fn on_tick(&mut self) {
+        self.tick_repair();
         match self.status {
             Status::Starting => self.tick_starting(),
             Status::Recovering => self.tick_recovering(),
@@ -554,13 +578,19 @@ impl<S: StateMachine> Replica<S> {
     /// The primary sends queued requests. A backup does its work that must not happen between two
     /// of the kernel's records.
     fn on_flush(&mut self) {
+        self.report_digests();
         match self.status {
             Status::Normal if self.is_primary() => {
-                self.weigh_level();
-                self.record_addresses();
-                self.send_prepares();
+                if !self.hands_over_if_outvoted() {
+                    self.weigh_level();
+                    self.record_addresses();
+                    self.send_prepares();
+                }
             }
-            Status::Normal => self.flush_backup(),
+            Status::Normal => {
+                self.flush_repair();
+                self.flush_backup();
+            }
             Status::Starting | Status::ViewChange | Status::Recovering | Status::Removed => {}
         }
         self.begin_next_epoch();

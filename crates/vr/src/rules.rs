@@ -176,6 +176,26 @@ rules! {
     OldDiskNoticed,
     /// The time that a primary gives to an op is no earlier than that of the ops before it.
     TimeNeverFalls,
+    /// The elapsed clock doesn't follow a step of the wall clock.
+    DurationsIgnoreWallClock,
+    /// A new primary continues the elapsed clock by the time that it measured itself.
+    OnlyMeasuredTimeCounts,
+    /// While the state machine has timers, an idle primary logs the time.
+    IdleTimeLogged,
+    /// A restored group's numbers start above those of the old group.
+    RestoreRaisesNumbers,
+    /// A watch is told when changes that it hasn't seen are forgotten.
+    WatchReportsGaps,
+    /// Replicas compare the digests of their states.
+    StatesCompared,
+    /// A replica gives up its state only for one on which a majority agrees.
+    MajorityOutvotes,
+    /// A primary whose state differs from a majority's resigns.
+    OutvotedPrimaryResigns,
+    /// A replica whose state differs from a majority's fetches that state.
+    OutvotedStateReplaced,
+    /// The state that replaces a diverged one is written to disk.
+    RepairReachesDisk,
     /// A file that another version of the format wrote isn't judged as if this one had.
     OtherVersionRefused,
     /// Backups that complain get plain messages beside the kernel's copies.

@@ -37,6 +37,28 @@ pub trait StateMachine {
         let _ = op;
         None
     }
+    /// The same when the elapsed clock shows this time ([`Context::elapsed`]), which may be later
+    /// than the last op's. The next op's time may be earlier again.
+    #[doc(hidden)]
+    fn read_at(&self, elapsed: u64, op: &[u8]) -> Option<Vec<u8>> {
+        let _ = elapsed;
+        self.read(op)
+    }
+    /// The level of operations from which [`Context::elapsed`] ignores steps of the wall clock.
+    /// `None`: the state machine doesn't need that. A state machine that is already deployed has to
+    /// name a new level, since its earlier releases can't follow such a log.
+    fn elapsed_from_level(&self) -> Option<u32> {
+        None
+    }
+    /// Whether the state has something that expires. While it has, and the group uses the elapsed
+    /// clock, [`StateMachine::advance`] is called about once a second, also without requests.
+    fn has_timers(&self) -> bool {
+        false
+    }
+    /// Time has passed. This is a step of the log like an op, but has no bytes, session or result.
+    fn advance(&mut self, context: &Context) {
+        let _ = context;
+    }
     /// The highest level of operations that this release of the state machine knows. A release that
     /// adds an operation, or a new form of one, raises it by one. Its `apply` executes them only if
     /// [`Context::level`] is as high. Otherwise it answers as earlier releases do, which take them
@@ -50,9 +72,15 @@ pub trait StateMachine {
     fn session_close_level(&self) -> Option<u32> {
         None
     }
+    /// Replicas compare their snapshots' digests only if they have the same version here. A release
+    /// that gives an equal state another digest has to return another number.
+    fn digest_version(&self) -> u32 {
+        self.level()
+    }
     /// The whole state, as it is now. Later ops don't change the snapshot. The replica does nothing
     /// else meanwhile, so the time that this takes must not grow with a large state. It is called
-    /// at each checkpoint, when a peer needs one, and for status requests.
+    /// at each checkpoint, when a peer needs one, for status requests, and about once a second to
+    /// compare the replicas' digests.
     fn snapshot(&self) -> Self::Snapshot;
     /// The snapshot to which received pieces are added. Only a wrapper that hides the type of a
     /// state machine needs more than the default.
@@ -82,8 +110,12 @@ pub trait StateMachine {
 pub struct Context {
     /// The op's place in the log. It only grows, and no two ops have the same, so it can serve as a
     /// fencing token or as a random seed. The numbers in between belong to ops that don't change
-    /// the state machine (registrations, reads).
+    /// the state machine (registrations, reads). After a restore from a backup it jumps to
+    /// [`Context::floor`], and differs from [`Context::log_op`].
     pub op: OpNumber,
+    /// The op number that `electrode status` and `electrode backup` use. It may repeat after a
+    /// restore.
+    pub log_op: OpNumber,
     /// The client session that asks. A client whose session was evicted, or that began anew, comes
     /// back under another.
     pub session: ClientId,
@@ -93,6 +125,14 @@ pub struct Context {
     /// The level of operations that the group uses: the releases of all replicas know it. It rises by
     /// itself when the last replica has been upgraded ([`StateMachine::level`]).
     pub level: u32,
+    /// A clock for durations, in milliseconds; only differences have a meaning. It never falls.
+    /// From [`StateMachine::elapsed_from_level`] on, it advances between two ops by no more than
+    /// the time that passed. It omits time that no running replica measured.
+    pub elapsed: u64,
+    /// 0, unless the group was restored from a backup. Then it is the wall time of the restore in
+    /// microseconds, and so above any count of events in the old group. Raise counters to it whose
+    /// numbers must not repeat.
+    pub floor: u64,
 }
 
 impl Context {
@@ -102,10 +142,25 @@ impl Context {
     pub const fn new(op: OpNumber, session: ClientId, time: UnixTime) -> Context {
         Context {
             op,
+            log_op: op,
             session,
             time,
             level: 0,
+            elapsed: time.0,
+            floor: 0,
         }
+    }
+
+    /// The same at this time of the elapsed clock, which otherwise shows the wall time.
+    #[must_use]
+    pub const fn at_elapsed(self, elapsed: u64) -> Context {
+        Context { elapsed, ..self }
+    }
+
+    /// The same in a restored group with this floor.
+    #[must_use]
+    pub const fn above(self, floor: u64) -> Context {
+        Context { floor, ..self }
     }
 
     /// The same with this level of operations.

@@ -3,7 +3,7 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use crate::ids::{Digest, GroupId, OpNumber, Time, View};
+use crate::ids::{Digest, GroupId, OpNumber, ReplicaId, Time, View};
 
 /// The replica's status (VR Revisited, section 4.1), and the first start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -40,6 +40,17 @@ pub struct Refused {
     pub too_often: u64,
     /// Registrations that found no place, since no session could be evicted.
     pub no_room: u64,
+}
+
+/// Replicas have different states after the same op (protocol.md, rule 33).
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Divergence {
+    /// The latest op at which the digests are known to differ.
+    pub op: OpNumber,
+    /// The replicas that differ from this one; or this one alone, if a majority differs from it.
+    pub replicas: Vec<ReplicaId>,
+    /// Whether a majority is known to agree there. Then the listed replicas fetch its state.
+    pub majority: bool,
 }
 
 /// The core's part of `electrode status`.
@@ -87,6 +98,12 @@ pub struct Snapshot {
     pub disk_hangs: bool,
     /// Prepares that were refused since too many ops waited for the disk.
     pub refused_by_disk: u64,
+    /// How the replicas' states differ, if they do.
+    pub divergence: Option<Divergence>,
+    /// How often this replica has found that they do.
+    pub divergences: u64,
+    /// How often it has replaced its state by the majority's.
+    pub repairs: u64,
     /// Why the replica isn't normal, in words, if it isn't; or why it doesn't get the state that it
     /// lacks.
     pub reason: Option<String>,

@@ -16,6 +16,9 @@ pub(crate) const EPOCHS: &str = "epochs";
 /// The setting by which a release says that it knows incarnations.
 pub(crate) const INCARNATIONS: &str = "incarnations";
 
+/// The setting by which a release says that it compares state digests (protocol.md, rule 33).
+pub(crate) const DIGESTS: &str = "digests";
+
 /// The highest level of operations that the state machine knows. Replicas differ in it while a group
 /// is upgraded.
 const LEVEL: &str = "operations";
@@ -40,6 +43,7 @@ impl Terms {
         Terms::default()
             .with("checkpoint_bytes", limits.checkpoint_bytes)
             .with("checkpoint_ops", limits.checkpoint_ops)
+            .with(DIGESTS, "yes")
             .with(EPOCHS, "yes")
             .with(INCARNATIONS, "yes")
             .with("lease_ns", timing.lease)

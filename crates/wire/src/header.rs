@@ -160,4 +160,5 @@ kinds! {
     Challenge = 27,
     Slice = 28,
     NewEpoch = 29,
+    StateDigests = 30,
 }

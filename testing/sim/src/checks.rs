@@ -10,6 +10,7 @@ mod bounds;
 mod called_back;
 mod checkpoints;
 mod committed;
+mod divergence;
 pub(crate) mod durable;
 mod in_step;
 mod jumps;
@@ -106,6 +107,7 @@ pub(crate) struct Life {
     /// When its core took its latest input, by its own clock. The effects of that input may wait
     /// for a disk.
     stepped_at: Time,
+    repairs: divergence::Repairs,
     since_tick: ticks::SinceTick,
     /// The request that is being taken.
     asked: Option<(ClientId, RequestNumber)>,
@@ -134,6 +136,10 @@ pub(crate) struct Checks {
     remembers: u64,
     /// Whether the group is in disk mode.
     on_disk: bool,
+    /// Whether states get flaws. Then checkpoints of the same op may differ.
+    divergence: bool,
+    /// How many repairs there were.
+    pub(crate) repairs: u64,
     acked: Acked,
     committed: Committed,
     states: states::States,
@@ -165,6 +171,7 @@ impl Checks {
             starved: plan.timing.starved,
             remembers: plan.timing.view_change,
             on_disk: plan.disk,
+            divergence: plan.divergence,
             ..Checks::default()
         }
     }
@@ -189,6 +196,7 @@ impl Checks {
         let machine = Ledger::default();
         let begun = Replica::begin_with(config, Start::New, saved, machine, Time(0), Nonce(0));
         let verdict = match begun {
+            Ok(replica) if replica.machine().flaw() != 0 => Ok(()),
             Ok(replica) => self.states.check(&replica.snapshot(), node),
             Err(error) => Err(format!(
                 "the backup of replica {node} is of no use: {error}"
@@ -227,6 +235,11 @@ impl Checks {
         self.once.place(ClientId(client), RequestNumber(number))
     }
 
+    /// The earliest checkpoint that any replica had.
+    pub(crate) fn first_checkpoint(&self) -> Option<&StoredCheckpoint> {
+        self.checkpoints.first()
+    }
+
     /// The digests of committed ops.
     pub(crate) fn committed(&self) -> &Committed {
         &self.committed
@@ -260,6 +273,10 @@ impl Checks {
         let status = life.status;
         let verdict = jumps::check(status, promised, self.lives.len(), node);
         self.require(jumps::RULE, verdict);
+        let repairs = &mut self.lives[node].repairs;
+        self.repairs += now.repairs - repairs.count;
+        let verdict = repairs.check(&now, self.divergence, node);
+        self.require(divergence::RULE, verdict);
         let verdict = bounds::check(process, &now);
         self.require(bounds::RULE, verdict);
         if now.status == Status::Normal && now.role == Role::Primary {
@@ -275,6 +292,7 @@ impl Checks {
             self.committed_more(replica, disk, &now, node);
         }
         if now.checkpoint != self.lives[node].checkpoint
+            && !self.divergence
             && let Some(checkpoint) = replica.checkpoint()
         {
             let verdict = self.checkpoints.check(checkpoint, node);
@@ -309,8 +327,10 @@ impl Checks {
             node,
         );
         self.require(committed::RULE, verdict);
-        let verdict = self.states.check(now, node);
-        self.require(states::RULE, verdict);
+        if replica.machine().flaw() == 0 {
+            let verdict = self.states.check(now, node);
+            self.require(states::RULE, verdict);
+        }
         if leads {
             // In the step that enters the view, a primary executes the ops that it knows to be
             // committed; a group of one also executes the others. If the primary dies amid that
@@ -371,6 +391,7 @@ impl Checks {
 
     /// Before something is written to the log on disk.
     pub(crate) fn written(&mut self, node: usize, write: &Write) {
+        self.lives[node].repairs.written(write);
         if let Write::Checkpoint(checkpoint) | Write::Installed(checkpoint) = write {
             let verdict = self.checkpoints.written(checkpoint, node);
             self.require(checkpoints::RULE, verdict);

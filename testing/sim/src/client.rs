@@ -17,6 +17,7 @@ use electrode_wire::{
     CLIENT, Cookie, Envelope, Key, Question, decode_challenge, decode_reply, encode_request,
 };
 
+use crate::coordination::{Coordinator, Promises};
 use crate::frame::Host;
 use crate::history::{Action, Call, Step};
 use crate::machine::{LATER_OP, OP_FRONT, OpKey, REPLY_FRONT, key_of, place_of};
@@ -55,6 +56,8 @@ pub(crate) struct Known {
     pub(crate) latest: u64,
     /// Every op that was acknowledged.
     pub(crate) acknowledged: Vec<OpKey>,
+    /// What coordinating clients were told.
+    pub(crate) promises: Promises,
 }
 
 pub(crate) struct Client {
@@ -94,6 +97,8 @@ pub(crate) struct Client {
     pipeline: usize,
     think: u64,
     workload: Workload,
+    /// Replaces the workload. Its requests aren't in the history.
+    coordinator: Option<Coordinator>,
     open: BTreeMap<RequestNumber, Open>,
     pub(crate) history: Vec<Call>,
     /// The key of each call's op.
@@ -118,6 +123,7 @@ pub(crate) struct Client {
 impl Client {
     pub(crate) fn new(plan: &Plan, index: usize, requests: u64, mut random: Random) -> Client {
         let mut choices = random.fork();
+        let coordinates = plan.coordination && index > 0;
         Client {
             index,
             token: Token(choices.next()),
@@ -141,7 +147,8 @@ impl Client {
             next_read: RequestNumber::READS,
             reads: plan.reads,
             left: requests,
-            pipeline: plan.pipeline,
+            pipeline: if coordinates { 1 } else { plan.pipeline },
+            coordinator: coordinates.then(|| Coordinator::new(plan, index)),
             think: plan.think,
             workload: Workload::new(
                 u8::try_from(index).expect("few clients"),
@@ -294,6 +301,9 @@ impl Client {
     /// A replica's clock has jumped. By that clock the session was used longer ago, also by the
     /// requests whose answers are on their way.
     pub(crate) fn grow_older(&mut self, by: u64) {
+        if let Some(coordinator) = &mut self.coordinator {
+            coordinator.jump(by);
+        }
         self.used.0 = self.used.0.saturating_sub(by);
         if self.registering.0 > 0 {
             self.registering.0 = self.registering.0.saturating_sub(by).max(1);
@@ -355,21 +365,31 @@ impl Client {
         self.next = 1;
     }
 
-    fn begin(&mut self, now: u64, known: &Known) {
+    /// The next request: its action if it belongs in the history, its op, and whether it is a read.
+    fn choose(&mut self, now: u64) -> (Option<Action>, Vec<u8>, bool) {
+        if let Some(coordinator) = &mut self.coordinator {
+            let (op, read) = coordinator.next(now);
+            return (None, op, read);
+        }
         let read = self.reads && self.choices.chance(400);
-        let (action, number) = if read {
-            (self.workload.read(&mut self.choices), self.next_read)
-        } else {
-            let count = self.earlier + self.next;
-            let action = self.workload.action(count, &mut self.choices);
-            (action, self.next)
+        let count = self.earlier + self.next;
+        let action = match read {
+            true => self.workload.read(&mut self.choices),
+            false => self.workload.action(count, &mut self.choices),
         };
+        let op = action.encode();
+        (Some(action), op, read)
+    }
+
+    fn begin(&mut self, now: u64, known: &Known) {
+        let (action, bytes, read) = self.choose(now);
+        let number = if read { self.next_read } else { self.next };
         let session = self.session.expect("requests are of a session");
         let asker = if read { self.reader } else { session };
         let mut op = number.to_le_bytes().to_vec();
         op.extend(asker.0.to_le_bytes());
         debug_assert_eq!(op.len(), OP_FRONT);
-        op.extend(action.encode());
+        op.extend(bytes);
         if !read && self.later.as_mut().is_some_and(|random| random.chance(300)) {
             op[OP_FRONT] += LATER_OP;
         }
@@ -381,13 +401,15 @@ impl Client {
             call: self.history.len(),
             after: known.latest,
         };
-        self.history.push(Call {
-            action,
-            invoked: now,
-            returned: None,
-            hint: 0,
-        });
-        self.keys.push((number, asker.0));
+        if let Some(action) = action {
+            self.history.push(Call {
+                action,
+                invoked: now,
+                returned: None,
+                hint: 0,
+            });
+            self.keys.push((number, asker.0));
+        }
         self.open.insert(RequestNumber(number), open);
         if read {
             self.next_read += 1;
@@ -551,6 +573,10 @@ impl Client {
         if !read {
             // It was executed after it was asked.
             self.used = (self.used.0.max(open.uses), true);
+        }
+        if let Some(coordinator) = &mut self.coordinator {
+            coordinator.on_result(&bytes[REPLY_FRONT..], place, now, &mut known.promises);
+            return Ok(());
         }
         let call = &mut self.history[open.call];
         if open.op[OP_FRONT] >= LATER_OP {

@@ -12,6 +12,7 @@ mod backup;
 mod card;
 mod checks;
 mod client;
+mod coordination;
 mod disk;
 mod exhaustive;
 mod flood;

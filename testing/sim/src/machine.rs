@@ -9,6 +9,7 @@
 //! A later release has one more operation: the same with another first byte of the store's op.
 
 use std::borrow::Cow;
+use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use electrode_apps::Kv;
@@ -23,6 +24,11 @@ pub(crate) const REPLY_FRONT: usize = 24;
 /// The level of operations of the later release, and how the store's op begins in its operation.
 pub(crate) const LATER: u32 = 1;
 pub(crate) const LATER_OP: u8 = 0x80;
+
+/// The level from which the store's durations follow the elapsed clock, and the first byte of the ops
+/// that have durations. Below that level the ledger doesn't execute them.
+pub(crate) const ELAPSED: u32 = 2;
+const PIPELINE_OP: u8 = 4;
 
 /// How far an op's time may be beyond that of the op before it here, in milliseconds: wall clocks
 /// are set by up to a day in both directions.
@@ -42,6 +48,12 @@ pub(crate) struct Ledger {
     time: UnixTime,
     /// The highest level of operations that its release knows.
     level: u32,
+    /// A part of the state that no reply shows, and that is 0 unless the ledger has diverged.
+    flaw: u64,
+    /// The flaw that it gets with its next op; 0: none.
+    next_flaw: Cell<u64>,
+    /// How often its state was replaced.
+    pub(crate) restores: u64,
 }
 
 /// The first words of an op or of a reply's second part.
@@ -68,6 +80,19 @@ impl Ledger {
             level,
             ..Ledger::default()
         }
+    }
+
+    /// Makes this replica's state diverge with its next op; 0 withdraws that.
+    pub(crate) fn strike(&self, flaw: u64) {
+        self.next_flaw.set(flaw);
+    }
+
+    pub(crate) fn awaits_flaw(&self) -> bool {
+        self.next_flaw.get() != 0
+    }
+
+    pub(crate) fn flaw(&self) -> u64 {
+        self.flaw
     }
 
     /// Whether the op was executed.
@@ -97,14 +122,31 @@ impl StateMachine for Ledger {
         );
         self.time = context.time;
         self.executed += 1;
+        if self.awaits_flaw() {
+            self.flaw = self.next_flaw.take();
+        }
         let mut reply = self.executed.to_le_bytes().to_vec();
         reply.extend(&op[..OP_FRONT]);
         let mut op = Cow::from(&op[OP_FRONT..]);
         if context.level.min(self.level) >= LATER && op.first().is_some_and(|it| *it >= LATER_OP) {
             op.to_mut()[0] -= LATER_OP;
         }
-        reply.extend(self.store.apply(context, &op));
+        if op.first() != Some(&PIPELINE_OP) || context.level >= ELAPSED {
+            reply.extend(self.store.apply(context, &op));
+        }
         reply
+    }
+
+    fn elapsed_from_level(&self) -> Option<u32> {
+        self.store.elapsed_from_level()
+    }
+
+    fn has_timers(&self) -> bool {
+        self.store.has_timers()
+    }
+
+    fn advance(&mut self, context: &Context) {
+        self.store.advance(context);
     }
 
     fn level(&self) -> u32 {
@@ -115,16 +157,20 @@ impl StateMachine for Ledger {
         op.get(OP_FRONT..).is_some_and(|op| self.store.is_read(op))
     }
 
-    /// A read's reply has the place of the op that was executed last.
     fn read(&self, op: &[u8]) -> Option<Vec<u8>> {
+        self.read_at(0, op)
+    }
+
+    /// A read's reply has the place of the op that was executed last.
+    fn read_at(&self, elapsed: u64, op: &[u8]) -> Option<Vec<u8>> {
         let mut reply = self.executed.to_le_bytes().to_vec();
         reply.extend(op.get(..OP_FRONT)?);
-        reply.extend(self.store.read(&op[OP_FRONT..])?);
+        reply.extend(self.store.read_at(elapsed, &op[OP_FRONT..])?);
         Some(reply)
     }
 
     fn snapshot(&self) -> Joined<Vec<u8>, Kv> {
-        let mut numbers = vec![self.executed, self.time.0];
+        let mut numbers = vec![self.executed, self.time.0, self.flaw];
         for (client, number) in &self.latest {
             numbers.extend([*client, *number]);
         }
@@ -135,11 +181,13 @@ impl StateMachine for Ledger {
     fn restore(&mut self, snapshot: Joined<Vec<u8>, Kv>) -> Result<(), RestoreError> {
         let (numbers, store) = snapshot.both();
         let numbers: Vec<u64> = numbers.chunks(8).map(|number| word(number, 0)).collect();
-        let [executed, time, latest @ ..] = &numbers[..] else {
+        let [executed, time, flaw, latest @ ..] = &numbers[..] else {
             return Err(RestoreError("cut short".into()));
         };
         self.store.restore(store.clone())?;
         (self.executed, self.time) = (*executed, UnixTime(*time));
+        self.flaw = *flaw;
+        self.restores += 1;
         self.latest = latest.chunks(2).map(|pair| (pair[0], pair[1])).collect();
         Ok(())
     }

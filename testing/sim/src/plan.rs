@@ -4,6 +4,7 @@ use electrode_fastpath::programs::Programs;
 use electrode_vr::{Epoch, Limits, Timing};
 
 use crate::frame::{Host, Layout};
+use crate::machine::ELAPSED;
 use crate::random::Random;
 
 /// Nanoseconds of a microsecond and of a millisecond.
@@ -155,6 +156,10 @@ pub struct Plan {
     pub(crate) late_attach: bool,
     /// The group is upgraded to a release that knows one more operation, and clients use it.
     pub(crate) upgrade: bool,
+    /// All clients but the first use locks, keys that expire, a sequence and watches.
+    pub(crate) coordination: bool,
+    /// The state machine isn't deterministic: now and then one replica's state gets a flaw.
+    pub(crate) divergence: bool,
     /// The highest level of operations that this replica knows.
     pub(crate) level: u32,
     /// Nanoseconds: the longest pause between two wishes of an operator who changes the group's
@@ -327,9 +332,21 @@ impl Plan {
             wall_clocks: true,
             late_attach: Random::new(seed ^ 0x22aa).chance(200),
             upgrade: Random::new(seed ^ 0x1e7e).chance(200),
+            coordination: false,
+            divergence: false,
             level: 0,
             changes: changes(seed, replicas, only_loss),
         };
+        // From a sequence of its own.
+        let mut store = Random::new(seed ^ 0xc00d);
+        if store.chance(200) && !only_loss && !plan.upgrade {
+            (plan.coordination, plan.level) = (true, ELAPSED);
+            plan.clients = plan.clients.max(3);
+        }
+        if store.chance(120) && !only_loss && replicas > 1 {
+            plan.divergence = true;
+            plan.timing.compare = store.pick(&[10 * MS, 40 * MS]);
+        }
         let mut keys = Random::new(seed ^ 0x4e75);
         if plan.key != [0; 16] && keys.chance(250) {
             plan.new_keys = keys.pick(&[5 * MS, 50 * MS]);
@@ -411,6 +428,9 @@ impl Plan {
             flood: 0,
             wall_clocks: false,
             upgrade: false,
+            coordination: false,
+            divergence: false,
+            level: 0,
             ..self
         }
     }
@@ -456,6 +476,9 @@ impl Plan {
             disk_faults: false,
             promise_faults: 0,
             flood: 0,
+            coordination: false,
+            divergence: false,
+            level: 0,
             timing: Timing {
                 session_idle: Timing::default().session_idle,
                 session_unused: Timing::default().session_unused,

@@ -1,8 +1,10 @@
 //! One run: a group starts, faults happen, the faults end, and then the group has to work.
 
 mod bypass;
+mod coordination;
 mod disasters;
 mod disks;
+mod divergence;
 mod failover;
 mod hand_over;
 mod loss;
@@ -126,6 +128,10 @@ pub struct Report {
     pub far_views: u64,
     /// Reads that clients were answered.
     pub reads: u64,
+    /// Locks that were granted, keys that were seen to expire, and changes that watches reported.
+    pub coordinated: (u64, u64, u64),
+    /// Diverged states that were replaced by the majority's.
+    pub repairs: u64,
     /// Packets that were sent.
     pub packets: u64,
     /// Packets that were lost.
@@ -296,7 +302,10 @@ fn live(world: &mut World) -> Result<Report, Violation> {
     let healed = world.now;
     demand_progress(world)?;
     let mended = world.now - healed;
-    if world.plan.break_for > 0 {
+    if world.plan.divergence {
+        // A repair may change the view, which the other scenarios rule out.
+        divergence::demand(world)?;
+    } else if world.plan.break_for > 0 {
         bypass::demand(world)?;
         starvation::demand(world)?;
         failover::under_recorded_packets(world)?;
@@ -310,6 +319,8 @@ fn live(world: &mut World) -> Result<Report, Violation> {
     caught_up.look(world);
     demand_answers(world)?;
     settle(world, &mut caught_up)?;
+    divergence::settle(world)?;
+    coordination::demand(world)?;
     judge(world)?;
     caught_up.demand_stores(world)?;
     let report = Report {
@@ -347,6 +358,9 @@ fn break_things(world: &mut World) {
         world.refuse_promise(victim);
         world.delay_disks();
         world.stop_some();
+        if world.plan.divergence && world.whim(200) {
+            divergence::strike(world, victim);
+        }
         if world.plan.lease_reads && world.chance(100) {
             asleep(world);
             continue;
@@ -718,6 +732,12 @@ fn report(world: &World) -> Report {
         foreign: world.counts.foreign,
         far_views: world.counts.far_views,
         reads: world.clients.iter().map(|client| client.reads_done).sum(),
+        coordinated: {
+            let promises = &world.known.promises;
+            let grants = promises.tokens().count() as u64;
+            (grants, promises.expiries, promises.changes)
+        },
+        repairs: world.checks.repairs,
         packets: world.counts.packets,
         lost: world.counts.lost,
         stored: world.checks.stored_by_kernels,

@@ -292,7 +292,7 @@ impl World {
                 wake: None,
                 asleep: false,
                 leaves: false,
-                level: 0,
+                level: plan.level,
                 removed: false,
                 stopped: false,
                 echoes: VecDeque::new(),
@@ -372,7 +372,7 @@ impl World {
         self.checks.violation()
     }
 
-    fn fault(&mut self, node: Option<usize>, text: impl FnOnce() -> String) {
+    pub(crate) fn fault(&mut self, node: Option<usize>, text: impl FnOnce() -> String) {
         self.trace.line(self.now, node, Kind::Fault, text);
     }
 
@@ -614,7 +614,7 @@ impl World {
 
     /// A machine's wall clock: seconds away from the others', and now and then set by a person, by
     /// up to a day in either direction.
-    fn wall(&self, node: usize) -> UnixTime {
+    pub(crate) fn wall(&self, node: usize) -> UnixTime {
         const BEGIN: u64 = 1_700_000_000_000;
         const DAY: u64 = 86_400_000;
         if !self.plan.wall_clocks {
@@ -922,6 +922,9 @@ impl World {
         let heard = client.on_datagram(from, bytes, self.now, &mut self.known);
         let sent = client.parts_due(self.now);
         self.checks.require(CLIENT, heard);
+        if let Some(broken) = self.known.promises.broken.take() {
+            self.checks.require(broken.rule, Err(broken.text));
+        }
         self.client_sends(index, sent);
         self.schedule_client(index);
     }

@@ -33,6 +33,7 @@ use foldhash::fast::FixedState;
 
 use electrode_vr::Context;
 
+use super::clocks::Clocks;
 use super::keyspace::Keyspace;
 use super::{MAX_KEY_BYTES, MAX_RESULT_BYTES};
 use crate::answer::Answer;
@@ -198,22 +199,23 @@ impl Access<'_> {
 }
 
 /// Answers a pipeline that changes nothing; `None` for others.
-pub(super) fn read(space: &Keyspace, pipeline: &Received<'_>) -> Option<Vec<u8>> {
+pub(super) fn read(space: &Keyspace, elapsed: u64, pipeline: &Received<'_>) -> Option<Vec<u8>> {
     if !only_reads(pipeline) {
         return None;
     }
-    let time = pipeline.asker.time;
+    let time = space.clocks().at(pipeline.asker.time, elapsed);
     if space.any_expires_before(time) && pipeline.commands().any(|words| is_due(space, time, words))
     {
         return Some(put(&Outcome::Overdue, vec![PIPELINE_RESULT]));
     }
     // Nobody else executes a read.
-    let call = Call::new(pipeline.asker.seed, pipeline.atomic, LEVEL);
+    let mut call = Call::new(pipeline.asker.seed, pipeline.atomic, LEVEL);
+    (call.read_at, call.read_at_elapsed) = (pipeline.asker.time, elapsed);
     Some(run_all(Access::Read(space), pipeline, call, None))
 }
 
 /// Whether the answer may be another at this time, because a key has expired by then.
-fn is_due(space: &Keyspace, time: u64, words: &[&[u8]]) -> bool {
+fn is_due(space: &Keyspace, time: Clocks, words: &[&[u8]]) -> bool {
     find(words[0]).is_some_and(|command| {
         let keys = command.keys(words);
         keys.is_empty() || keys.iter().any(|key| space.expires_before(key, time))
@@ -256,9 +258,6 @@ fn run_all<'a>(
     let changed = |(key, version): &(&[u8], u64)| space.look().version(key) != *version;
     if pipeline.watched.iter().any(changed) {
         return result(Outcome::Aborted);
-    }
-    if matches!(space, Access::Read(_)) {
-        call.read_at = pipeline.asker.time;
     }
     let mut commands = 0;
     for words in pipeline.commands() {

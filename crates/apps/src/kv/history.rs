@@ -5,6 +5,8 @@
 
 use std::collections::VecDeque;
 
+use electrode_vr::rules::{Rule, kept};
+
 use super::value::{Bytes, ShortBytes, Value};
 use super::{Changed, KvResult, MAX_ANSWER_BYTES, MAX_RESULT_BYTES, NewValue};
 
@@ -67,7 +69,7 @@ impl Recent {
         self.add(version, key, New::Nothing);
     }
 
-    /// All keys are gone.
+    /// All keys are gone, or the numbers have jumped: earlier changes don't lead to this one.
     pub(super) fn cleared(&mut self, version: u64) {
         self.add(version, &ShortBytes::from(&[][..]), New::Cleared);
     }
@@ -148,7 +150,7 @@ impl History {
     pub(super) fn after(&self, after: u64, prefix: &[u8], present: u64) -> KvResult<'_> {
         // Most bytes of a change's number, its kind, and two lengths.
         const FRONT: usize = 17;
-        if after < self.since || after > present {
+        if after < self.since && kept(Rule::WatchReportsGaps) || after > present {
             return KvResult::Compacted { present };
         }
         let begin = self

@@ -6,8 +6,10 @@ use std::hash::Hasher;
 use std::sync::LazyLock;
 use std::sync::mpsc::{Sender, channel};
 
+use electrode_vr::Context;
 use siphasher::sip::SipHasher13;
 
+use super::clocks::{Clocks, clock_of};
 use super::commands::Failure;
 use super::history::Recent;
 use super::tree::{Item, Range, Tree, TreePath};
@@ -30,14 +32,14 @@ pub(super) struct Keyspace {
     entries: Tree<Entry>,
     /// By their hashes.
     names: Tree<Name>,
-    /// Those that expire, by the time when they do.
-    due: Tree<Due>,
+    /// Those that expire, by the time when they do: a tree for each clock.
+    due: [Tree<Due>; 2],
     /// The sum of the entries' digests.
     digest: u64,
     /// Number of changes of any key; the next version.
     changes: u64,
-    /// The last op's time, in milliseconds since 1970.
-    now: u64,
+    /// The last op's time.
+    clocks: Clocks,
     /// What the present op has done, for those who watch.
     pub(super) events: Events,
     /// What it has changed, for those who ask later.
@@ -49,7 +51,7 @@ pub(super) struct Keyspace {
 pub(super) struct Entry {
     pub(super) key: ShortBytes,
     pub(super) value: Value,
-    /// The last millisecond in which it exists; 0: it doesn't expire.
+    /// Its deadline ([`super::clocks`]); 0: it doesn't expire.
     pub(super) expires: u64,
     /// Another after each change, also if the key was removed in between.
     pub(super) version: u64,
@@ -116,10 +118,15 @@ impl Item for Due {
 
 impl Keyspace {
     /// An op begins: time goes on, and some of the keys that have expired are removed.
-    pub(super) fn begin(&mut self, now: u64) {
-        self.now = self.now.max(now);
+    pub(super) fn begin(&mut self, context: &Context) {
+        self.clocks = self.clocks.at_op(context);
+        if self.changes < context.floor {
+            // The group was restored. The old one may have issued the next versions already.
+            self.changes = context.floor;
+            self.recent.cleared(self.changes);
+        }
         for _ in 0..SWEPT_PER_OP {
-            let Some(due) = self.due.get(0).filter(|due| due.expires < self.now) else {
+            let Some(due) = self.first_due(self.clocks) else {
                 return;
             };
             let key = due.key.clone();
@@ -129,7 +136,23 @@ impl Keyspace {
 
     /// The last op's time, in milliseconds since 1970.
     pub(super) fn now(&self) -> u64 {
-        self.now
+        self.clocks.wall
+    }
+
+    /// The last op's time on both clocks.
+    pub(super) fn clocks(&self) -> Clocks {
+        self.clocks
+    }
+
+    /// A key that has expired by this time, and hasn't been removed.
+    fn first_due(&self, time: Clocks) -> Option<&Due> {
+        let mut first = self.due.iter().filter_map(|due| due.get(0));
+        first.find(|due| time.has_passed(due.expires))
+    }
+
+    /// Whether any key has a deadline.
+    pub(super) fn has_deadlines(&self) -> bool {
+        self.due.iter().any(|due| due.len() > 0)
     }
 
     /// Number of keys. Keys that have expired count until they are removed.
@@ -146,9 +169,9 @@ impl Keyspace {
         &self.names
     }
 
-    /// Three numbers that differ if the states do: a digest, the number of changes, and the time.
-    pub(super) fn state(&self) -> [u64; 3] {
-        [self.digest, self.changes, self.now]
+    /// What differs if the states do: a digest, the number of changes, and the time.
+    pub(super) fn state(&self) -> (u64, u64, Clocks) {
+        (self.digest, self.changes, self.clocks)
     }
 
     /// Number of changes so far, which is the version of the key that changed last.
@@ -157,7 +180,7 @@ impl Keyspace {
     }
 
     fn is_live(&self, entry: &Entry) -> bool {
-        entry.expires == 0 || entry.expires >= self.now
+        !self.clocks.has_passed(entry.expires)
     }
 
     fn place(&self, key: &[u8]) -> Result<TreePath, TreePath> {
@@ -184,14 +207,14 @@ impl Keyspace {
     }
 
     /// Whether a key exists as of the last op, but not at a later time.
-    pub(super) fn expires_before(&self, key: &[u8], time: u64) -> bool {
+    pub(super) fn expires_before(&self, key: &[u8], time: Clocks) -> bool {
         let entry = self.entry(key);
-        entry.is_some_and(|entry| entry.expires != 0 && entry.expires < time)
+        entry.is_some_and(|entry| time.has_passed(entry.expires))
     }
 
     /// Whether any key expires before a time.
-    pub(super) fn any_expires_before(&self, time: u64) -> bool {
-        self.due.get(0).is_some_and(|due| due.expires < time)
+    pub(super) fn any_expires_before(&self, time: Clocks) -> bool {
+        self.first_due(time).is_some()
     }
 
     /// The keys from one on, in the order of their bytes.
@@ -253,8 +276,8 @@ impl Keyspace {
     }
 
     /// Sets the number of changes and the time.
-    pub(super) fn set_clocks(&mut self, changes: u64, now: u64) {
-        (self.changes, self.now) = (changes, now);
+    pub(super) fn set_clocks(&mut self, changes: u64, clocks: Clocks) {
+        (self.changes, self.clocks) = (changes, clocks);
     }
 
     fn insert(&mut self, name: Name, entry: Entry) {
@@ -364,18 +387,19 @@ impl Keyspace {
     fn schedule(&mut self, key: &[u8], old: u64, new: u64) {
         let order = |expires| move |due: &Due| (due.expires, &*due.key).cmp(&(expires, key));
         if old != 0 {
-            let place = self.due.find(order(old));
-            self.due.remove(&place.expect("it was to expire"));
+            let tree = &mut self.due[clock_of(old)];
+            let place = tree.find(order(old));
+            tree.remove(&place.expect("it was to expire"));
         }
         if new != 0 {
             if new != old {
                 self.events.changed_by("expire", key);
             }
-            let place = self.due.find(order(new));
+            let tree = &mut self.due[clock_of(new)];
+            let place = tree.find(order(new));
             let (expires, key) = (new, key.into());
             let due = Due { expires, key };
-            self.due
-                .insert(&place.expect_err("a key expires once"), due);
+            tree.insert(&place.expect_err("a key expires once"), due);
         }
     }
 
@@ -390,12 +414,12 @@ impl Keyspace {
     /// Removes every key.
     pub(super) fn clear(&mut self) {
         if self.len() > 0 {
-            let (changes, now) = (self.changes + 1, self.now);
+            let (changes, clocks) = (self.changes + 1, self.clocks);
             let events = std::mem::take(&mut self.events);
             let recent = std::mem::take(&mut self.recent);
             std::mem::take(self).discard();
             (self.events, self.recent) = (events, recent);
-            self.set_clocks(changes, now);
+            self.set_clocks(changes, clocks);
             self.recent.cleared(changes);
         }
     }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use electrode_vr::{ClientId, Context, RestoreError, StateMachine};
 
+use super::clocks::ELAPSED_LEVEL;
 use super::commands::Failure;
 use super::history::History;
 use super::keyspace::Keyspace;
@@ -13,7 +14,7 @@ use super::{
     Compare, KvOp, KvResult, KvTxn, MAX_ANSWER_BYTES, MAX_COST, MAX_KEY_BYTES, MAX_RESULT_BYTES,
     MAX_VALUE_BYTES, Operation, SINGLE_RESULT, TXN_RESULT, commands, cost, put,
 };
-use crate::watch::{Event, Watched, Watcher};
+use crate::watch::{Event, Wanted, Watched, Watcher};
 
 /// The key-value store.
 ///
@@ -48,23 +49,29 @@ impl StateMachine for Kv {
             self.apply_migrated(op);
             return Vec::new();
         }
-        let wanted = (self.watched.0.as_ref()).map(|watcher| watcher.wants());
-        self.space.events.begin(wanted.unwrap_or_default());
-        History::begin(&mut self.space.recent);
-        self.space.begin(context.time.0);
+        let wanted = self.begin_op(context);
         let result = self.apply_op(context, op);
-        self.history.add(&mut self.space.recent);
-        let events = self.space.events.take();
-        if let (Some(watcher), false) = (&self.watched.0, events.is_empty()) {
-            watcher.take(events);
-        }
-        if let (Some(watcher), true) = (&self.watched.0, wanted.is_some_and(|it| it.copies))
+        self.end_op();
+        if let (Some(watcher), true) = (&self.watched.0, wanted.copies)
             && let Some(Operation::Pipeline(pipeline)) = Operation::decode(op)
         {
             let seed = pipeline.asker.seed;
             watcher.pass(seed, &mut || self.rehearse(seed, context.level));
         }
         result
+    }
+
+    fn elapsed_from_level(&self) -> Option<u32> {
+        Some(ELAPSED_LEVEL)
+    }
+
+    fn has_timers(&self) -> bool {
+        self.space.has_deadlines()
+    }
+
+    fn advance(&mut self, context: &Context) {
+        self.begin_op(context);
+        self.end_op();
     }
 
     fn level(&self) -> u32 {
@@ -92,16 +99,20 @@ impl StateMachine for Kv {
         }
     }
 
+    fn read(&self, op: &[u8]) -> Option<Vec<u8>> {
+        self.read_at(0, op)
+    }
+
     /// The time of a read is that of the last op. So a key that has expired since may still be
     /// there for it, but not for a pipeline: that is answered by
     /// [`PipelineResult::Overdue`](crate::pipeline::PipelineResult::Overdue).
-    fn read(&self, op: &[u8]) -> Option<Vec<u8>> {
+    fn read_at(&self, elapsed: u64, op: &[u8]) -> Option<Vec<u8>> {
         match Operation::decode(op)? {
             Operation::Single(op) => {
                 let result = self.look(&op, MAX_ANSWER_BYTES)?;
                 Some(put(&result, vec![SINGLE_RESULT]))
             }
-            Operation::Pipeline(pipeline) => commands::read(&self.space, &pipeline),
+            Operation::Pipeline(pipeline) => commands::read(&self.space, elapsed, &pipeline),
             Operation::Txn(_) => None,
         }
     }
@@ -144,6 +155,25 @@ impl Kv {
     pub fn watched_by(mut self, watcher: Arc<dyn Watcher>) -> Kv {
         self.watched = Watched(Some(watcher));
         self
+    }
+
+    /// Advances the time. Returns what the watcher wants to know of this op.
+    fn begin_op(&mut self, context: &Context) -> Wanted {
+        let wanted = (self.watched.0.as_ref()).map(|watcher| watcher.wants());
+        let wanted = wanted.unwrap_or_default();
+        self.space.events.begin(wanted);
+        History::begin(&mut self.space.recent);
+        self.space.begin(context);
+        wanted
+    }
+
+    /// Reports what the op has changed.
+    fn end_op(&mut self) {
+        self.history.add(&mut self.space.recent);
+        let events = self.space.events.take();
+        if let (Some(watcher), false) = (&self.watched.0, events.is_empty()) {
+            watcher.take(events);
+        }
     }
 
     fn apply_op(&mut self, context: &Context, op: &[u8]) -> Vec<u8> {

@@ -71,7 +71,7 @@ impl Kv {
 
     fn reset_versions(&mut self) {
         let changes = u64::from(!self.is_empty());
-        self.space.set_clocks(changes, 0);
+        self.space.set_clocks(changes, Default::default());
         self.space.recent = Default::default();
         self.history = History::since(changes);
     }

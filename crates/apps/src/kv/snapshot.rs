@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! record:  length of the rest (4) | the rest
-//! clocks:  number of changes (8) | time (8)
+//! clocks:  number of changes (8) | wall time (8) | elapsed time (8), from level 2 on
 //! key:     type (1) | expiry (8) | version (8) | length of the key (4) | key
 //!          | a string's bytes, or the number of elements (8), each of which is a record after it
 //! element: of a list or a set its bytes; of a hash the length of the field (4), the field and the
@@ -18,6 +18,7 @@ use std::sync::Arc;
 use electrode_vr::pieces::{Piece, Pieces, RECORD_FRONT, Records};
 use electrode_vr::{Digest, RestoreError};
 
+use super::clocks::Clocks;
 use super::keyspace::Entry;
 use super::tree::{Item, Range, Tree};
 use super::value::{
@@ -25,9 +26,6 @@ use super::value::{
     Stream, Value, hash_of,
 };
 use super::{Kv, MAX_KEY_BYTES, MAX_VALUE_BYTES};
-
-/// Bytes of the clocks' record.
-const CLOCKS: u64 = (RECORD_FRONT + 16) as u64;
 
 /// Bytes of a key's record without the key and the string.
 const KEY_FRONT: usize = RECORD_FRONT + 1 + 8 + 8 + LENGTH;
@@ -57,8 +55,7 @@ impl Pieces for Kv {
     fn length(&self) -> u64 {
         let Arriving { records, growing } = &self.arriving;
         let growing = growing.as_ref().map_or(0, |(entry, _)| entry.bytes());
-        let clocks = if self.is_untouched() { 0 } else { CLOCKS };
-        clocks + self.space.entries().bytes() + growing + records.unfinished() as u64
+        self.clocks_bytes() + self.space.entries().bytes() + growing + records.unfinished() as u64
     }
 
     fn piece(&self, offset: u64, count: usize) -> Vec<u8> {
@@ -66,7 +63,7 @@ impl Pieces for Kv {
             return Vec::new();
         }
         let (mut entries, mut piece);
-        if let Some(offset) = offset.checked_sub(CLOCKS) {
+        if let Some(offset) = offset.checked_sub(self.clocks_bytes()) {
             let skip;
             (entries, skip) = self.space.entries().range_from_byte(offset);
             let Some(first) = entries.next() else {
@@ -75,8 +72,7 @@ impl Pieces for Kv {
             piece = begin(first, skip, count);
         } else {
             piece = Piece::new(offset, count);
-            let [_, changes, now] = self.space.state();
-            put_record(&mut piece, &[&changes.to_le_bytes(), &now.to_le_bytes()]);
+            put_record(&mut piece, &[&self.clocks_record()]);
             entries = self.space.entries().iter();
         }
         while !piece.is_full()
@@ -98,13 +94,30 @@ impl Pieces for Kv {
     }
 
     fn digest(&self) -> Digest {
-        Digest(hash_of(&self.space.state().map(u64::to_le_bytes).concat()))
+        let (entries, ..) = self.space.state();
+        let parts = [&entries.to_le_bytes()[..], &self.clocks_record()];
+        Digest(hash_of(&parts.concat()))
     }
 }
 
 impl Kv {
     fn is_untouched(&self) -> bool {
-        self.space.state() == [0; 3]
+        self.space.state() == Default::default()
+    }
+
+    /// The first record, without its length.
+    fn clocks_record(&self) -> Vec<u8> {
+        let (_, changes, Clocks { wall, elapsed }) = self.space.state();
+        let numbers = [changes, wall].into_iter().chain(elapsed);
+        numbers.flat_map(u64::to_le_bytes).collect()
+    }
+
+    /// How many bytes the first record takes.
+    fn clocks_bytes(&self) -> u64 {
+        match self.is_untouched() {
+            true => 0,
+            false => (RECORD_FRONT + self.clocks_record().len()) as u64,
+        }
     }
 
     /// Whether a snapshot that was put together ends in the middle of an entry.
@@ -115,8 +128,9 @@ impl Kv {
     fn take_record(&mut self, record: &[u8]) -> Result<(), &'static str> {
         if self.is_untouched() {
             let (changes, rest) = number(record).ok_or("the clocks are cut off")?;
-            let (now, rest) = number(rest).ok_or("the clocks are cut off")?;
-            self.space.set_clocks(changes, now);
+            let (wall, rest) = number(rest).ok_or("the clocks are cut off")?;
+            let (elapsed, rest) = number(rest).map_or((None, rest), |(it, rest)| (Some(it), rest));
+            self.space.set_clocks(changes, Clocks { wall, elapsed });
             return match rest {
                 [] if !self.is_untouched() => Ok(()),
                 _ => Err("these are no clocks"),

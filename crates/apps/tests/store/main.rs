@@ -1,6 +1,7 @@
 //! The key-value store as Redis's clients see it, and its snapshots.
 
 mod changes;
+mod clocks;
 mod commands;
 mod kv;
 mod nonsense;

@@ -6,7 +6,7 @@ use electrode_apps::pipeline::{Asker, Pipeline, PipelineResult};
 use electrode_vr::{ClientId, Context, OpNumber, StateMachine, UnixTime};
 
 /// The level of operations at which all commands are known.
-const LEVEL: u32 = 1;
+const LEVEL: u32 = 2;
 
 /// A store and the number and time of its next op.
 #[derive(Clone, Debug, Default)]
@@ -46,7 +46,7 @@ impl Store {
         });
         assert!(pipeline.push(words), "the command is too long");
         let op = pipeline.encode();
-        let read = self.kv.read(&op);
+        let read = self.kv.read_at(self.time, &op);
         assert_eq!(read.is_some(), self.kv.is_read(&op));
         let result = match read.as_deref().map(PipelineResult::decode) {
             None | Some(Ok(PipelineResult::Overdue)) => self.apply(&op),

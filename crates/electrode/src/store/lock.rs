@@ -12,6 +12,7 @@ use smol::channel::{Receiver, Sender, bounded};
 use smol::future::FutureExt as _;
 use smol::{Task, Timer};
 
+use super::boot_clock::{self, sleep_until};
 use super::{Store, StoreError, answers, pipeline};
 use crate::RequestError;
 
@@ -23,6 +24,9 @@ const LAST_ATTEMPT: Duration = Duration::from_secs(2);
 
 /// The lowest time after which a lock expires. Below it, an ordinary fail-over could lose it.
 const LEAST: Duration = Duration::from_millis(500);
+
+/// A holder gives up one part in so many of the TTL, since the group's clock may run faster.
+const DRIFT: u32 = 100;
 
 /// How to get a lock. By default it lasts 10 s, and is waited for as long as it takes.
 #[derive(Clone, Debug)]
@@ -91,8 +95,8 @@ struct Key {
 /// What the keeper knows.
 #[derive(Debug)]
 struct Kept {
-    /// Until then nobody else can have the lock; `None`: somebody may have it.
-    until: Mutex<Option<Instant>>,
+    /// Until then, on the boot clock, nobody else can have the lock; `None`: somebody may have it.
+    until: Mutex<Option<Duration>>,
 }
 
 /// Whose the key is.
@@ -135,7 +139,7 @@ impl Store {
         // A question that had no answer may have set the key, or may do so later.
         let mut unanswered = false;
         loop {
-            let begun = Instant::now();
+            let until = lasts_until(ttl);
             let had = match key.take(ttl, within()).await {
                 // Nobody knows then since when the key is there, and when it expires.
                 Ok(Owner::Own(version)) if unanswered => key.renew(version, ttl, within()).await,
@@ -145,9 +149,16 @@ impl Store {
             };
             let waits = give_up.is_none_or(|give_up| Instant::now() < give_up);
             match had {
-                Ok(Some(version)) => return Ok(key.keep(version, ttl, begun + ttl)),
+                // The machine was suspended meanwhile, so the key may have expired.
+                Ok(Some(_)) if waits && boot_clock::now() >= until => {
+                    unanswered = true;
+                    continue;
+                }
+                Ok(Some(version)) if boot_clock::now() < until => {
+                    return Ok(key.keep(version, ttl, until));
+                }
                 Ok(None) if waits => {}
-                Ok(None) => return Err(StoreError::NotFree(name.to_owned())),
+                Ok(_) => return Err(StoreError::NotFree(name.to_owned())),
                 Err(error) if waits && may_pass(&error) => unanswered = true,
                 Err(error) => return Err(error),
             }
@@ -197,9 +208,14 @@ impl Lock {
 
     /// Until then nobody else can hold the lock, and the time is put off again and again. `None`: the
     /// lock is lost, and somebody else may hold it.
+    ///
+    /// Ask again before each piece of work: this counts the time for which the machine was suspended,
+    /// and an `Instant` that you keep doesn't.
     #[must_use]
     pub fn until(&self) -> Option<Instant> {
-        self.kept.until().filter(|until| Instant::now() < *until)
+        let now = Instant::now();
+        let left = self.kept.until()?.checked_sub(boot_clock::now())?;
+        Some(now + left)
     }
 
     /// How long the lock lasts if it isn't put off.
@@ -242,13 +258,18 @@ impl Drop for Lock {
 }
 
 impl Kept {
-    fn until(&self) -> Option<Instant> {
+    fn until(&self) -> Option<Duration> {
         *self.lock()
     }
 
-    fn lock(&self) -> MutexGuard<'_, Option<Instant>> {
+    fn lock(&self) -> MutexGuard<'_, Option<Duration>> {
         self.until.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Until when, on the boot clock, a key lasts whose TTL is set by a request that is sent after now.
+fn lasts_until(ttl: Duration) -> Duration {
+    boot_clock::now() + (ttl - ttl / DRIFT)
 }
 
 fn key_of(name: &str) -> Vec<u8> {
@@ -267,7 +288,7 @@ fn may_pass(error: &StoreError) -> bool {
 }
 
 impl Key {
-    fn keep(self, version: u64, ttl: Duration, until: Instant) -> Lock {
+    fn keep(self, version: u64, ttl: Duration, until: Duration) -> Lock {
         let kept = Arc::new(Kept {
             until: Mutex::new(Some(until)),
         });
@@ -384,20 +405,20 @@ async fn keep(key: Key, mut version: u64, ttl: Duration, kept: Arc<Kept>, _bell:
         let mut renew_at = until - ttl * 2 / 3;
         let renewed = async {
             loop {
-                Timer::at(renew_at).await;
-                let begun = Instant::now();
+                sleep_until(renew_at).await;
+                let until = lasts_until(ttl);
                 match key.renew(version, ttl, ttl).await {
-                    Ok(renewed) => break Some(renewed.map(|version| (version, begun + ttl))),
-                    Err(_) => renew_at = Instant::now() + ttl / 20,
+                    Ok(renewed) => break Some(renewed.map(|version| (version, until))),
+                    Err(_) => renew_at = boot_clock::now() + ttl / 20,
                 }
             }
         };
         // The holder needs the last quarter of the time to end its work.
         let late = async {
-            Timer::at(end).await;
+            sleep_until(end).await;
             None
         };
-        let Some(renewed) = renewed.or(late).await else {
+        let Some(renewed) = late.or(renewed).await else {
             return;
         };
         *kept.lock() = renewed.map(|(_, until)| until);

@@ -13,7 +13,7 @@ use crate::calls;
 use crate::clock::{self, MS};
 use crate::journal::Journal;
 use crate::log::Log;
-use crate::{DriverReport, PeerReport, StatusReport};
+use crate::{DivergenceReport, DriverReport, PeerReport, StatusReport};
 
 /// How many status requests are answered per second. The limit is there because the answer is
 /// longer than the question, and any program may ask.
@@ -126,6 +126,13 @@ impl Linux {
             group: (core.group != GroupId(0)).then(|| format!("{:016x}", core.group.0)),
             log_digest: format!("{:016x}", core.log_digest.0),
             state_digest: format!("{:016x}", core.state_digest.0),
+            divergence: core.divergence.map(|found| report!(DivergenceReport {
+                op: found.op.0,
+                replicas: found.replicas.iter().map(|replica| replica.0).collect(),
+                majority: found.majority,
+            })),
+            divergences: core.divergences,
+            state_repairs: core.repairs,
             accelerated: self.fast_path.report(driver.armed().is_some()),
             peers: peers.collect(),
             counters,

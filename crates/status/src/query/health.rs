@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use super::Answer;
-use crate::report::StatusReport;
+use crate::report::{DivergenceReport, StatusReport};
 
 /// The health of the group: of those of its replicas that vote.
 #[derive(Debug, PartialEq, Eq)]
@@ -20,6 +20,8 @@ pub struct Health {
     several_groups: bool,
     /// The highest commit number.
     commit: u64,
+    /// The divergence that a replica reports; one with a majority, if there is any.
+    divergence: Option<DivergenceReport>,
 }
 
 impl Health {
@@ -61,7 +63,17 @@ impl Health {
                 .map(|report| report.commit)
                 .max()
                 .unwrap_or(0),
+            divergence: answers
+                .iter()
+                .filter_map(|answer| answer.report.as_ref().ok()?.divergence.clone())
+                .max_by_key(|divergence| (divergence.majority, divergence.op)),
         }
+    }
+
+    /// Whether a replica has found that the states differ. The group serves nevertheless.
+    #[must_use]
+    pub fn has_diverged(&self) -> bool {
+        self.divergence.is_some()
     }
 
     /// Whether a quorum is normal in one view, with one primary.
@@ -93,6 +105,22 @@ impl fmt::Display for Health {
             normal,
             ..
         } = self;
+        if let Some(DivergenceReport {
+            op,
+            replicas,
+            majority,
+        }) = &self.divergence
+        {
+            let replicas: Vec<String> = replicas.iter().map(u8::to_string).collect();
+            let outcome = match majority {
+                true => format!(
+                    "replica {} differs from the majority",
+                    replicas.join(" and ")
+                ),
+                false => "no majority agrees".to_owned(),
+            };
+            write!(f, "the states have diverged at op {op} ({outcome}); ")?;
+        }
         if self.several_groups {
             return write!(
                 f,

@@ -24,6 +24,7 @@ use serde::{Deserialize, Serialize};
 use super::Replica;
 use super::client_table::{ClientTable, Sessions};
 use super::log::Log;
+use super::log_clock::{LogClock, Settings};
 use super::stored::StoredCheckpoint;
 use crate::effect::Write;
 use crate::ids::{Digest, OpNumber, UnixTime};
@@ -60,6 +61,9 @@ impl<P> Hash for Checkpoint<P> {
 /// one, and with it the version of the format on disk (`crates/journal/src/format.rs`), where the
 /// bytes are kept.
 const VERSION: u16 = 1;
+/// The same bytes with the clock's [`Settings`] after the [`Front`]. Only a group that has such
+/// settings writes it, and earlier releases can't take part in that group.
+const VERSION_WITH_CLOCK: u16 = 2;
 /// The version is in front of everything else, in every version.
 const VERSION_BYTES: usize = size_of::<u16>();
 
@@ -78,17 +82,21 @@ impl<P: Pieces> Checkpoint<P> {
     fn new(
         op: OpNumber,
         log_digest: Digest,
-        time: UnixTime,
+        clock: LogClock,
         sessions: Sessions,
         state: P,
     ) -> Checkpoint<P> {
-        let front = Front {
-            version: VERSION,
+        let front = |version| Front {
+            version,
             op,
             log_digest,
-            time,
+            time: clock.time(),
         };
-        let front = postcard::to_allocvec(&front).expect("memory takes some numbers");
+        let front = match clock.settings() {
+            None => postcard::to_allocvec(&front(VERSION)),
+            Some(settings) => postcard::to_allocvec(&(front(VERSION_WITH_CLOCK), settings)),
+        };
+        let front = front.expect("memory takes some numbers");
         let content = Joined::new(front, Joined::new(sessions, state));
         Checkpoint {
             op,
@@ -101,7 +109,13 @@ impl<P: Pieces> Checkpoint<P> {
     /// A checkpoint of disk format 1. Its sessions are dropped: their clients speak wire protocol 1.
     pub(super) fn migrated(stored: &StoredCheckpoint, state: P) -> Checkpoint<P> {
         let sessions = Sessions::default();
-        Checkpoint::new(stored.op, stored.log_digest, UnixTime(0), sessions, state)
+        Checkpoint::new(
+            stored.op,
+            stored.log_digest,
+            LogClock::default(),
+            sessions,
+            state,
+        )
     }
 
     /// How many bytes its content has.
@@ -157,7 +171,7 @@ impl<S: StateMachine> Replica<S> {
         Checkpoint::new(
             self.commit,
             log_digest,
-            self.op_time.executed,
+            self.clock,
             self.table.snapshot(),
             self.machine.snapshot(),
         )
@@ -179,11 +193,14 @@ impl<S: StateMachine> Replica<S> {
         loop {
             let behind = self.furthest_behind();
             let end = behind.map_or(needed, |(_, op)| op.min(needed));
+            let repair = self.repairs.needs_log_after();
+            let end = repair.map_or(end, |op| op.min(end));
             while self.log.base() < end && !fits(&self.log, kept) {
                 self.log.trim(self.log.base().next());
             }
             match behind {
                 Some((peer, _)) if !fits(&self.log, pinned) => self.give_up_on(peer),
+                None if repair.is_some() && !fits(&self.log, pinned) => self.repairs.abandon(),
                 _ => return,
             }
         }
@@ -199,20 +216,10 @@ impl<S: StateMachine> Replica<S> {
             checkpoint.op > self.commit,
             "a checkpoint must not undo what was executed"
         );
-        let (front, content) = checkpoint.content.both();
-        let (sessions, state) = content.both();
-        same_version(front)?;
-        let foreign = |_| RestoreError("not a checkpoint".into());
-        let front: Front = postcard::from_bytes(front).map_err(foreign)?;
-        if (front.op, front.log_digest) != (checkpoint.op, checkpoint.log_digest) {
-            return Err(RestoreError("the checkpoint is of another op".into()));
-        }
-        let table = ClientTable::try_from(sessions)?;
-        self.machine.restore(state.clone())?;
-        if kept(Rule::TableInCheckpoint) {
-            self.table = table;
-        }
-        self.op_time.execute(front.time);
+        self.restore_state(&checkpoint)?;
+        self.op_time.saw(self.clock.time(), self.now);
+        self.comparison.forget_samples();
+        self.repairs.abandon();
         self.log = Log::starting_after(checkpoint.op, checkpoint.log_digest);
         self.disk.restarted_after(checkpoint.op);
         self.commit = checkpoint.op;
@@ -223,16 +230,40 @@ impl<S: StateMachine> Replica<S> {
         self.pinned = None;
         Ok(())
     }
+
+    /// Replaces state, table and clocks by a checkpoint's. On an error nothing has changed.
+    pub(super) fn restore_state(
+        &mut self,
+        checkpoint: &Checkpoint<S::Snapshot>,
+    ) -> Result<(), RestoreError> {
+        let (front, content) = checkpoint.content.both();
+        let (sessions, state) = content.both();
+        same_version(front)?;
+        let foreign = |_| RestoreError("not a checkpoint".into());
+        let (front, rest) = postcard::take_from_bytes::<Front>(front).map_err(foreign)?;
+        if (front.op, front.log_digest) != (checkpoint.op, checkpoint.log_digest) {
+            return Err(RestoreError("the checkpoint is of another op".into()));
+        }
+        let settings = (front.version == VERSION_WITH_CLOCK).then(|| postcard::from_bytes(rest));
+        let settings: Option<Settings> = settings.transpose().map_err(foreign)?;
+        let table = ClientTable::try_from(sessions)?;
+        self.machine.restore(state.clone())?;
+        if kept(Rule::TableInCheckpoint) {
+            self.table = table;
+        }
+        self.clock = LogClock::new(front.time, settings);
+        Ok(())
+    }
 }
 
 /// Refuses a checkpoint of another version before anything else of it is read.
 fn same_version(bytes: &[u8]) -> Result<(), RestoreError> {
     let front = bytes.first_chunk::<VERSION_BYTES>();
     match front.map(|front| u16::from_le_bytes(*front)) {
-        Some(version) if version != VERSION => Err(RestoreError(alloc::format!(
-            "the checkpoint is of version {version}, and this release reads version {VERSION} only"
+        None | Some(VERSION | VERSION_WITH_CLOCK) => Ok(()),
+        Some(version) => Err(RestoreError(alloc::format!(
+            "the checkpoint is of version {version}, and this release reads version {VERSION} and version {VERSION_WITH_CLOCK} only"
         ))),
-        _ => Ok(()),
     }
 }
 
@@ -269,7 +300,7 @@ mod tests {
         let checkpoint = Checkpoint::new(
             OpNumber(300),
             log_digest,
-            UnixTime(0x55),
+            LogClock::new(UnixTime(0x55), None),
             table.snapshot(),
             state,
         );

@@ -170,7 +170,7 @@ impl<S: StateMachine> Replica<S> {
         let joins = log.digest_at(commit) == Some(digest);
         if joins {
             if let Some(newest) = log.entry(log.op()) {
-                self.op_time.saw(newest.time);
+                self.op_time.saw(newest.time, self.now);
             }
             self.log = log;
             self.trim_log();
@@ -249,7 +249,9 @@ impl<S: StateMachine> Replica<S> {
     pub(super) fn append(&mut self, entries: impl IntoIterator<Item = Entry>) {
         let after = self.log.op();
         for entry in entries {
-            self.op_time.saw(entry.time);
+            if !self.is_in_office() {
+                self.op_time.saw(entry.time, self.now);
+            }
             self.log.append(entry);
         }
         if !self.on_disk() || self.log.op() == after {

@@ -39,7 +39,7 @@ impl<S: StateMachine> Replica<S> {
             return self.reply(asker, Reply::NotRead);
         }
         if self.config.lease_reads && self.lease_holds() {
-            let result = self.machine.read(&op);
+            let result = self.machine.read_at(self.elapsed_now(), &op);
             let reply = result.map_or(Reply::NotRead, |bytes| Reply::Done(bytes.into()));
             return self.reply(asker, reply);
         }

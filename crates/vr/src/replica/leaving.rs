@@ -30,6 +30,8 @@ pub(super) enum Leaving {
     DiskIsLate,
     /// It hears its backups, and can't decide its oldest op.
     DecidesNothing,
+    /// A majority agrees on another state than the primary's.
+    Diverged,
 }
 
 /// A primary that has resigned.
@@ -46,6 +48,7 @@ impl Leaving {
             Leaving::HandsOver => "it was asked to hand over",
             Leaving::DiskIsLate => "the disk of its log is slower than the group",
             Leaving::DecidesNothing => "it hears its backups, and can't decide its oldest op",
+            Leaving::Diverged => "its state differs from the majority's",
         }
     }
 }

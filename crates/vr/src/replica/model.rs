@@ -7,7 +7,7 @@ use super::doubt::{Doubt, Jitter};
 use super::registrations::Registrations;
 use super::replica_set::ReplicaSet;
 use super::sent_away::SentAway;
-use crate::ids::{ClientId, LifeSign, Nonce, OpNumber, QuotaClass, Time, Token, UnixTime};
+use crate::ids::{ClientId, LifeSign, Nonce, OpNumber, QuotaClass, Time, Token};
 use crate::random::SplitMix64;
 use crate::rules::{Rule, kept};
 use crate::state_machine::StateMachine;
@@ -31,7 +31,7 @@ impl<S: StateMachine> Replica<S> {
         let soon = PRESENT.plus(self.config.timing.retry);
         let patience = PRESENT.plus(self.config.timing.view_change);
         self.now = PRESENT;
-        self.op_time.tell(PRESENT, UnixTime(0));
+        self.op_time.forget(PRESENT);
         self.random = SplitMix64(entropy.0);
         for peer in &mut self.peers {
             (peer.heard, peer.unanswered) = (PRESENT, None);
@@ -45,6 +45,7 @@ impl<S: StateMachine> Replica<S> {
         self.sent_away = SentAway::default();
         self.pinned = None;
         self.obstacle = None;
+        self.comparison = Default::default();
         self.primary.heartbeat_at = soon;
         self.primary.start_view_at = soon;
         (self.primary.since, self.primary.numbers_since) = (PRESENT, PRESENT);

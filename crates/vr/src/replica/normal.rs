@@ -15,7 +15,7 @@ use crate::ids::{OpNumber, ReplicaId, Time, View};
 use crate::message::{Commit, Entry, Prepare, PrepareOk, Reply};
 use crate::migrated::Migrated;
 use crate::rules::{Rule, kept};
-use crate::state_machine::{Context, StateMachine};
+use crate::state_machine::StateMachine;
 use crate::status::Status;
 
 impl<S: StateMachine> Replica<S> {
@@ -52,8 +52,14 @@ impl<S: StateMachine> Replica<S> {
                 if self.disk_is_full() || self.is_closing() {
                     return;
                 }
-                let mut batch = self.primary.next_batch(&self.config.limits);
-                let time = self.op_time.of_next(self.now);
+                let mut batch = match self.next_clock_entry() {
+                    Some(entry) => alloc::vec![entry],
+                    None if self.primary.has_queued() => {
+                        self.primary.next_batch(&self.config.limits)
+                    }
+                    None => return,
+                };
+                let time = self.time_of_next();
                 batch.iter_mut().for_each(|entry| entry.time = time);
                 self.append(batch);
             }
@@ -326,34 +332,38 @@ impl<S: StateMachine> Replica<S> {
         while self.commit < self.learned_commit.min(self.log.op()) {
             let op = self.commit.next();
             let entry = self.log.entry(op).expect("the log has what isn't executed");
-            let (time, bytes) = (entry.time, wire_bytes(entry));
+            let bytes = wire_bytes(entry);
+            let before = self.clock.time();
+            let context = self.clock.execute(op, entry).at_level(self.level_of(op));
             if answers {
                 self.primary.forget_executed(entry);
             }
+            let answers = answers && !entry.is_clock();
             let asker = answers.then(|| self.asker(entry.client, entry.request));
             let reply = if entry.is_registration() {
                 self.execute_registration(op, &entry.clone(), bounds)
             } else if entry.is_change() {
                 self.execute_change(op, &entry.clone())
+            } else if entry.is_clock() {
+                self.machine.advance(&context);
+                Reply::NotRead
             } else if entry.is_read() {
                 // Only the primary's client needs the result, and a read belongs to no session.
-                let result = answers.then(|| self.machine.read(&entry.op)).flatten();
+                let result = answers.then(|| self.machine.read_at(context.elapsed, &entry.op));
+                let result = result.flatten();
                 result.map_or(Reply::NotRead, |bytes| Reply::Done(bytes.into()))
             } else if let Some(migrated) = Migrated::of(entry) {
                 if let Some(bytes) = migrated.op {
-                    let context = Context::new(op, entry.client, entry.time);
                     self.machine.apply(&context, bytes);
                 }
                 Reply::NoSession
             } else {
-                let context = Context::new(op, entry.client, entry.time);
-                let context = context.at_level(self.level_of(op));
                 let machine = &mut self.machine;
                 self.table
                     .execute(op, entry, bounds, |bytes| machine.apply(&context, bytes))
             };
             self.commit = op;
-            self.op_time.execute(time);
+            self.sample_if_due(before);
             self.view_works();
             self.progressed();
             if let Some(asker) = asker {

@@ -53,6 +53,9 @@ impl<S: StateMachine> Replica<S> {
                 "this replica has op {commit}, and the group has op {from}"
             ));
         }
+        if !known && self.is_outvoted() {
+            return GroupReply::NotYet("this replica's state has diverged".into());
+        }
         match self.keep_for_reader(name, false) {
             Ok((shown, _)) => GroupReply::Checkpoint(shown),
             Err(why) => GroupReply::NotYet(why.into()),

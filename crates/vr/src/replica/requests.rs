@@ -13,6 +13,7 @@ use super::Replica;
 use super::by_client::ByClient;
 use super::leaving::Resigned;
 use super::log::{Log, entry_bytes, wire_bytes};
+use super::op_time::Ordered;
 use crate::config::Limits;
 use crate::ids::{ClientId, LifeSign, OpNumber, RequestNumber, Time, Token, UnixTime};
 use crate::message::{Entry, Reply};
@@ -86,6 +87,8 @@ pub(super) struct Primary {
     pub(super) resigned: Option<Resigned>,
     /// When the group's level of operations is weighed again.
     pub(super) level_at: Time,
+    /// Its last clock entry in this view.
+    pub(super) clock: Option<Ordered>,
     /// When StartView is due again for backups that haven't joined.
     pub(super) start_view_at: Time,
 }
@@ -144,6 +147,11 @@ impl Primary {
     /// and long ones don't, the long ones may wait for ever.
     pub(super) fn has_room(&self, limits: &Limits) -> bool {
         self.queue.len() < limits.queue && self.queue_bytes < limits.queue_bytes
+    }
+
+    /// Whether a request waits for the window.
+    pub(super) fn has_queued(&self) -> bool {
+        !self.queue.is_empty()
     }
 
     /// Puts a request at the end of the queue, which has room for it.
@@ -291,7 +299,7 @@ impl<S: StateMachine> Replica<S> {
         (self.primary.queue_bytes, self.primary.held_bytes) = (0, 0);
         self.primary.queued_registrations = 0;
         let logged = self.log.after(self.commit);
-        let waiting = logged.iter().chain(&queue);
+        let waiting = logged.iter().filter(|it| !it.is_clock()).chain(&queue);
         let waiting = waiting.map(|entry| (entry.client, entry.request));
         for (client, request) in waiting.chain(held.into_keys()) {
             self.send_away(self.asker(client, request), Reply::Unavailable);

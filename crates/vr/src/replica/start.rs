@@ -71,7 +71,12 @@ impl FirstStart {
     pub(super) fn with_beginning(&self, terms: Terms) -> Terms {
         match self.saved {
             Some((op, digest)) => {
-                let saved = alloc::format!("a saved state (op {op}, digest {:016x})", digest.0);
+                // Releases that don't raise the numbers (rule 32) word it differently, and so start
+                // no group with this one.
+                let saved = alloc::format!(
+                    "a saved state (op {op}, digest {:016x}) with raised tokens",
+                    digest.0
+                );
                 terms.with(BEGINS_WITH, saved)
             }
             None => terms,
@@ -117,6 +122,7 @@ impl<S: StateMachine> Replica<S> {
             replica.table = ClientTable::default();
             replica.checkpoint = None;
         }
+        replica.clock.restored();
         replica.first_start.saved = Some(name);
         Ok(replica)
     }

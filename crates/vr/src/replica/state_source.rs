@@ -213,6 +213,10 @@ impl<S: StateMachine> Replica<S> {
             // It would hide the epoch's end. The peer gets the next epoch first, and asks again.
             return;
         }
+        if self.is_outvoted() && self.status == Status::Normal {
+            // The peer turns to another replica. A new primary has no other, so it is served.
+            return self.ignore_get_state();
+        }
         let Some((checkpoint, offset)) = self.checkpoint_to_show(wanted) else {
             return self.ignore_get_state();
         };

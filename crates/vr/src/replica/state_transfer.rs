@@ -684,7 +684,7 @@ impl<S: StateMachine> Replica<S> {
             }
         }
         for entry in transfer.staged {
-            self.op_time.saw(entry.time);
+            self.op_time.saw(entry.time, self.now);
             self.log.append(entry);
         }
         self.learned_commit = self.learned_commit.max(transfer.commit);

@@ -184,7 +184,7 @@ impl Stored {
             }
             Write::Checkpoint(checkpoint) | Write::Installed(checkpoint) => {
                 let op = checkpoint.op;
-                if self.checkpoint().is_none_or(|known| known < op) {
+                if self.checkpoint().is_none_or(|known| known <= op) {
                     self.checkpoint = Some(checkpoint);
                     self.log.trim(op);
                 }

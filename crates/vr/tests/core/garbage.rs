@@ -6,7 +6,7 @@ use std::sync::Arc;
 use electrode_vr::message::{
     Alive, AliveOk, Bootstrap, CheckpointChunk, Commit, DoViewChange, GetCheckpoint, GetState,
     Hello, HelloOk, LogEnd, NewEpoch, NewState, PreVote, PreVoteOk, PrepareOk, Recovery,
-    RecoveryResponse, Resign, StartView, StartViewChange,
+    RecoveryResponse, Resign, StartView, StartViewChange, StateDigests,
 };
 use electrode_vr::{
     ClientId, Digest, Effect, Epoch, FastPathCommand, FastPathEvent, GroupId, Input, LifeSign,
@@ -92,7 +92,7 @@ impl Random<'_> {
                 )
             })
             .collect();
-        match self.next() % 23 {
+        match self.next() % 24 {
             0 | 1 => Message::Prepare(electrode_vr::Prepare {
                 sign: LifeSign(0),
                 view,
@@ -210,6 +210,10 @@ impl Random<'_> {
                 since: self.number(),
             }),
             21 => Message::NewEpoch(self.new_epoch(view, LogEnd { op, digest })),
+            22 => Message::StateDigests(StateDigests {
+                version: (self.next() % 2) as u32,
+                samples: vec![(op, digest); (self.next() % 10) as usize],
+            }),
             _ => Message::Bootstrap(Bootstrap {
                 nonce,
                 group: GroupId(self.number()),

@@ -1,6 +1,7 @@
 //! One event at a time: a test gives one input, and compares the whole list of effects.
 
 mod bad_path;
+mod divergence;
 mod doubt;
 mod durability;
 mod epochs;

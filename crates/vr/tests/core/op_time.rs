@@ -1,14 +1,14 @@
-//! Each op has a time (protocol.md, rule 27).
+//! Each op has a time (protocol.md, rules 27 and 31).
 
-use electrode_vr::{Effect, Input, Message, Nonce, UnixTime};
+use electrode_vr::{Effect, Entry, Input, Message, Nonce, Note, Start, UnixTime};
 
 use crate::support::*;
 
-fn told(bench: &mut Bench, wall: u64) {
+fn told(bench: &mut Bench, wall: u64) -> Vec<Effect> {
     bench.step(Input::Tick {
         entropy: Nonce(1),
         wall: UnixTime(wall),
-    });
+    })
 }
 
 /// The times of the entries of the next Prepare.
@@ -56,4 +56,71 @@ fn rule_27_a_new_primary_goes_on_from_the_newest_op_that_it_has() {
             if prepare.entries.iter().all(|entry| entry.time == UnixTime(900)))
     };
     assert!(effects.iter().any(newer), "{effects:?}");
+}
+
+/// A replica of three whose state machine uses the elapsed clock.
+fn timed(index: u8, wall: u64) -> Bench {
+    let mut bench = Bench::at_level(TIMED, config(3, index), Start::Bootstrap(GROUP));
+    bench.replica.begin_with_sessions(SESSIONS);
+    told(&mut bench, wall);
+    bench
+}
+
+/// Orders and commits a request. Returns for each new entry whether it sets the clock, and its time.
+fn committed(bench: &mut Bench, nth: u64) -> Vec<(bool, u64)> {
+    bench.request_nth(nth, "a");
+    let entries = bench.flush().into_iter().flat_map(|effect| match effect {
+        Effect::Broadcast(Message::Prepare(prepare)) => prepare.entries,
+        _ => Vec::new(),
+    });
+    let entries = entries.map(|it| (it.is_clock(), it.time.0)).collect();
+    let (view, op) = (bench.shows().view.0, bench.shows().op.0);
+    bench.hear(2, prepare_ok(view, op, op));
+    entries
+}
+
+#[test]
+fn rule_31_a_step_of_the_wall_clock_is_logged_and_changes_only_the_offset() {
+    let mut primary = timed(0, 100_000);
+    let first = committed(&mut primary, 1);
+    assert_eq!(first, [(true, 100_000), (false, 100_000)]);
+    for (nth, wall, words) in [
+        (2, 160_005, "forward by 60.000 s"),
+        (3, 10, "back by 160.000 s"),
+    ] {
+        primary.now = primary.now.plus(5 * MS);
+        let warning = Note::Warning(format!("the wall clock stepped {words}"));
+        assert!(told(&mut primary, wall).contains(&Effect::Note(warning)));
+        let time = 100_000 + 5 * (nth - 1);
+        assert_eq!(committed(&mut primary, nth), [(true, time), (false, time)]);
+    }
+    assert_eq!(committed(&mut primary, 4), [(false, 100_010)]);
+}
+
+#[test]
+fn rule_31_frequent_ops_lose_no_fractions_of_a_millisecond() {
+    let mut primary = timed(0, 100_000);
+    committed(&mut primary, 1);
+    let mut last = Vec::new();
+    for nth in 2..=11 {
+        primary.now = primary.now.plus(MS / 2);
+        last = committed(&mut primary, nth);
+    }
+    assert_eq!(last, [(false, 100_005)]);
+}
+
+#[test]
+fn rule_31_a_new_primary_adds_the_time_since_it_received_the_last_op() {
+    let mut backup = timed(1, 9_000_000);
+    backup.now = backup.now.plus(40 * MS);
+    let entry = Entry {
+        time: UnixTime(900),
+        ..entry(1, 1, "a")
+    };
+    backup.hear(0, Message::Prepare(prepare(0, 1, 0, vec![entry])));
+    backup.now = backup.now.plus(70 * MS);
+    backup.vote(2, 1);
+    backup.hear(2, do_view_change(1, 0, 0, &[]));
+    backup.hear(2, prepare_ok(1, 1, 1));
+    assert_eq!(committed(&mut backup, 2), [(true, 970), (false, 970)]);
 }

@@ -20,6 +20,9 @@ pub(crate) const SESSIONS: u64 = 20;
 /// An op that came with level 1.
 pub(crate) const LATER: &[u8] = b"later";
 
+/// A release of this level uses the elapsed clock from its first op on.
+pub(crate) const TIMED: u32 = 7;
+
 /// Replies with the number of ops so far and the op.
 #[derive(Debug, Default)]
 pub(crate) struct Tape {
@@ -55,6 +58,10 @@ impl StateMachine for Tape {
 
     fn session_close_level(&self) -> Option<u32> {
         (self.level > 0).then_some(1)
+    }
+
+    fn elapsed_from_level(&self) -> Option<u32> {
+        (self.level == TIMED).then_some(0)
     }
 
     fn snapshot(&self) -> Vec<u8> {

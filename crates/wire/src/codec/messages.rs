@@ -6,7 +6,7 @@
 use electrode_vr::message::{
     Alive, AliveOk, Bootstrap, CheckpointChunk, Commit, DoViewChange, GetCheckpoint, GetState,
     Hello, HelloOk, LogEnd, NewEpoch, NewState, PreVote, PreVoteOk, PrepareOk, Recovery,
-    RecoveryResponse, Resign, StartView, StartViewChange,
+    RecoveryResponse, Resign, StartView, StartViewChange, StateDigests,
 };
 use electrode_vr::{
     Digest, Epoch, LifeSign, Message, Nonce, OpNumber, Past, Prepare, UnixTime, View, each_message,
@@ -436,6 +436,17 @@ impl Form for NewEpoch {
             works,
             epoch,
         })
+    }
+}
+
+impl Form for StateDigests {
+    fn write<'a>(&self, writer: Writer<'a>) -> Writer<'a> {
+        writer.body(&(self.version, &self.samples))
+    }
+
+    fn read(_: &Fields, body: &[u8]) -> Result<StateDigests, DecodeError> {
+        let (version, samples) = whole(body)?;
+        Ok(StateDigests { version, samples })
     }
 }
 

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use electrode_vr::message::{
     Alive, AliveOk, Bootstrap, CheckpointChunk, Commit, DoViewChange, GetCheckpoint, GetState,
     Hello, HelloOk, LogEnd, NewEpoch, NewState, PreVote, PreVoteOk, PrepareOk, Recovery,
-    RecoveryResponse, Resign, StartView, StartViewChange,
+    RecoveryResponse, Resign, StartView, StartViewChange, StateDigests,
 };
 use electrode_vr::{
     ClientId, Digest, Entry, Epoch, GroupId, LifeSign, Member, Message, Nonce, OpNumber, Past,
@@ -420,6 +420,13 @@ fn packets() -> Vec<(&'static str, Envelope, Packet)> {
                     after: op,
                     levels: vec![(OpNumber(7), 1)],
                 },
+            })),
+        ),
+        (
+            "state-digests",
+            message(Message::StateDigests(StateDigests {
+                version: 2,
+                samples: vec![(op, Digest(0x0123_4567_89ab_cdef))],
             })),
         ),
         (

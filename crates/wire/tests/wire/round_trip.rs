@@ -6,7 +6,7 @@ mod body;
 use electrode_vr::message::{
     Alive, AliveOk, Bootstrap, CheckpointChunk, Commit, DoViewChange, GetCheckpoint, GetState,
     Hello, HelloOk, LogEnd, NewEpoch, NewState, PreVote, PreVoteOk, PrepareOk, Recovery,
-    RecoveryResponse, Resign, StartView, StartViewChange,
+    RecoveryResponse, Resign, StartView, StartViewChange, StateDigests,
 };
 use electrode_vr::{
     ClientId, Digest, Entry, Epoch, GroupId, LifeSign, Message, Nonce, OpNumber, Past, Prepare,
@@ -148,6 +148,8 @@ fn message() -> impl Strategy<Value = Message> {
                 let epoch = Epoch { number, after: op, ..Epoch::first(addresses) };
                 Message::NewEpoch(NewEpoch { view, group, works, epoch })
             }),
+        1 => (any::<u32>(), vec((op(), any::<u64>().prop_map(Digest)), 0..9)).prop_map(
+            |(version, samples)| Message::StateDigests(StateDigests { version, samples })),
     ]
 }
 

@@ -34,6 +34,10 @@ impl Checkpoints {
         Err(differs(op, node, "has"))
     }
 
+    pub(super) fn first(&self) -> Option<&StoredCheckpoint> {
+        self.0.values().next()
+    }
+
     /// A replica writes this checkpoint.
     pub(super) fn written(&self, checkpoint: &StoredCheckpoint, node: usize) -> Verdict {
         match self.0.get(&checkpoint.op) {

@@ -241,6 +241,7 @@ fn stale(message: &Message) -> Stale {
         Message::Hello(_) | Message::HelloOk(_) | Message::Bootstrap(_) => {
             unreachable!("the group has begun")
         }
+        Message::StateDigests(_) => unreachable!("replicas without settings compare no states"),
     }
 }
 

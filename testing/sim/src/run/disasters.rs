@@ -20,7 +20,7 @@ const ADDRESSES: Rule = Rule {
 pub(super) fn demand(world: &mut World) -> Result<(), Violation> {
     let (replicas, has_epochs) = (
         world.plan.replicas,
-        world.plan.changes > 0 || world.plan.upgrade,
+        world.plan.changes > 0 || world.plan.upgrade || world.plan.coordination,
     );
     if world.plan.replacement || !world.whim(if has_epochs { 700 } else { 150 }) {
         return Ok(());

@@ -75,6 +75,8 @@ pub(super) struct Call<'a> {
     /// The time of a read, in milliseconds since 1970. An op has that of its place in the log, so this
     /// is 0 then.
     pub(super) read_at: u64,
+    /// The same on the elapsed clock.
+    pub(super) read_at_elapsed: u64,
     /// The level of operations that the group uses.
     level: u32,
     /// Steps that are left to the pipeline.
@@ -91,6 +93,7 @@ impl<'a> Call<'a> {
             words: &[],
             answers: Vec::new(),
             read_at: 0,
+            read_at_elapsed: 0,
             steps: MAX_STEPS,
             random: SplitMix64(seed),
         }

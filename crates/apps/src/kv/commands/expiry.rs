@@ -1,6 +1,7 @@
 //! When keys expire. The time is that of the op, so it is the same at every replica.
 
 use super::{Call, Done, Failure, family};
+use crate::kv::clocks::Clocks;
 use crate::kv::keyspace::Keyspace;
 
 family! { Generic:
@@ -49,6 +50,14 @@ impl Span {
             Span::AtMillisecond => Some(number),
         }
     }
+
+    /// The deadline for such a time, which a duration puts after now.
+    fn deadline(self, time: u64, now: Clocks) -> u64 {
+        match self {
+            Span::Seconds | Span::Milliseconds => now.after(time.saturating_sub(now.wall)),
+            Span::AtSecond | Span::AtMillisecond => time,
+        }
+    }
 }
 
 fn invalid(call: &Call<'_>) -> Failure {
@@ -56,12 +65,13 @@ fn invalid(call: &Call<'_>) -> Failure {
     Failure::Error(format!("ERR invalid expire time in '{name}' command").into())
 }
 
-/// The time that the word at this place says, which has to be positive.
-pub(super) fn time(call: &Call<'_>, span: Span, at: usize, now: u64) -> Done<u64> {
+/// The deadline that the word at this place says, which has to be positive.
+pub(super) fn time(call: &Call<'_>, span: Span, at: usize, now: Clocks) -> Done<u64> {
     let number = call.number(at)?;
-    let time = span.time(number, now).filter(|_| number > 0);
+    let time = span.time(number, now.wall).filter(|_| number > 0);
     let time = time.and_then(|time| u64::try_from(time).ok());
-    time.ok_or_else(|| invalid(call))
+    let deadline = time.map(|time| span.deadline(time, now));
+    deadline.ok_or_else(|| invalid(call))
 }
 
 /// Conditions for a new expiry.
@@ -141,14 +151,15 @@ fn set(space: &mut Keyspace, call: &mut Call<'_>, span: Span) -> Done {
     let time = span.time(call.number(2)?, space.now());
     let time = time.ok_or_else(|| invalid(call))?;
     let key = call.words[1];
-    let known = space.entry(key).map(|entry| entry.expires);
+    let now = space.clocks();
+    let known = space.entry(key).map(|entry| now.wall_of(entry.expires));
     // A time before 1970 is as good as any other that has passed.
     let time = u64::try_from(time).unwrap_or(0).max(1);
     let holds = known.is_some_and(|known| conditions.hold(known, time));
     if holds && time <= space.now() {
         space.remove(key);
     } else if holds {
-        expire_at(space, call, key, time)?;
+        expire_at(space, call, key, span.deadline(time, now))?;
     }
     call.flag(holds)
 }
@@ -178,30 +189,35 @@ fn persist(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     call.flag(expires)
 }
 
-/// Answers when the key expires, in milliseconds after `since`, or in seconds.
-fn left(space: &Keyspace, call: &mut Call<'_>, since: u64, unit: u64) -> Done {
+/// Answers what `ms` makes of the key's deadline, in units of so many milliseconds.
+fn report(space: &Keyspace, call: &mut Call<'_>, unit: u64, ms: impl Fn(u64) -> u64) -> Done {
     match space.entry(call.words[1]).map(|entry| entry.expires) {
         None => call.integer(-2),
         Some(0) => call.integer(-1),
         Some(expires) => {
-            let rounded = (expires.saturating_sub(since) + unit / 2) / unit;
+            let rounded = ms(expires).saturating_add(unit / 2) / unit;
             call.integer(i64::try_from(rounded).unwrap_or(i64::MAX))
         }
     }
 }
 
+fn left(space: &Keyspace, call: &mut Call<'_>, unit: u64) -> Done {
+    let now = space.clocks().at(call.read_at, call.read_at_elapsed);
+    report(space, call, unit, |expires| now.left(expires))
+}
+
 fn ttl(space: &Keyspace, call: &mut Call<'_>) -> Done {
-    left(space, call, space.now().max(call.read_at), 1000)
+    left(space, call, 1000)
 }
 
 fn pttl(space: &Keyspace, call: &mut Call<'_>) -> Done {
-    left(space, call, space.now().max(call.read_at), 1)
+    left(space, call, 1)
 }
 
 fn expiretime(space: &Keyspace, call: &mut Call<'_>) -> Done {
-    left(space, call, 0, 1000)
+    report(space, call, 1000, |expires| space.clocks().wall_of(expires))
 }
 
 fn pexpiretime(space: &Keyspace, call: &mut Call<'_>) -> Done {
-    left(space, call, 0, 1)
+    report(space, call, 1, |expires| space.clocks().wall_of(expires))
 }

@@ -6,6 +6,7 @@ use super::{Call, Done, Failure, family};
 use crate::answer::Answer;
 use crate::command::Command;
 use crate::kv::MAX_VALUE_BYTES;
+use crate::kv::clocks::Clocks;
 use crate::kv::keyspace::Keyspace;
 use crate::kv::value::{Bytes, Value};
 
@@ -89,7 +90,7 @@ struct Options {
 }
 
 impl Options {
-    fn read(call: &Call<'_>, now: u64) -> Done<Options> {
+    fn read(call: &Call<'_>, now: Clocks) -> Done<Options> {
         let mut options = Options::default();
         let mut at = 3;
         while at < call.words.len() {
@@ -117,7 +118,7 @@ impl Options {
 }
 
 fn set(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
-    let options = Options::read(call, space.now())?;
+    let options = Options::read(call, space.clocks())?;
     let (key, value) = (call.words[1], call.words[2]);
     check_length(value.len())?;
     if options.answers_old {
@@ -148,7 +149,7 @@ fn set(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
 }
 
 fn set_for(space: &mut Keyspace, call: &mut Call<'_>, span: Span) -> Done {
-    let expires = time(call, span, 2, space.now())?;
+    let expires = time(call, span, 2, space.clocks())?;
     check_length(call.words[3].len())?;
     space.put(call.words[1], Value::String(call.words[3].into()), expires);
     call.ok()
@@ -233,7 +234,7 @@ fn getex(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
         return Ok(());
     };
     let expires = match span {
-        Some(span) => time(call, span, 3, space.now())?,
+        Some(span) => time(call, span, 3, space.clocks())?,
         None if call.words.len() == 3 => 0,
         None => known,
     };

@@ -1,0 +1,141 @@
+//! What the log says about time and numbering at the commit number (protocol.md, rules 31 and 32).
+//! It is the same at every replica, and part of every checkpoint.
+
+use serde::{Deserialize, Serialize};
+
+use crate::ids::{ClientId, OpNumber, RequestNumber, UnixTime};
+use crate::message::Entry;
+use crate::rules::{Rule, kept};
+use crate::state_machine::Context;
+
+/// A restored group's numbers start at its wall time, in units of which a millisecond has so many.
+/// No group issues numbers that fast for long, and they stay below 2^53 until the year 2255.
+const NUMBERS_PER_MS: u64 = 1000;
+
+/// They rise by so much instead if the wall clock is behind an earlier restore.
+const BLIND_RAISE: u64 = 1 << 40;
+
+/// No floor is higher, so that the numbers above it fit a signed integer.
+const HIGHEST_FLOOR: u64 = 1 << 62;
+
+/// The body of a clock entry.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct Setting {
+    /// The wall clock minus the elapsed clock, from this entry on.
+    pub(super) offset_ms: i64,
+    /// Where the numbers of a restored group start; otherwise 0.
+    pub(super) floor: u64,
+}
+
+impl Setting {
+    /// The log entry. No client can send one: a read of the group is answered without the log.
+    pub(super) fn entry(self) -> Entry {
+        let op = postcard::to_allocvec(&self).expect("memory takes two numbers");
+        Entry {
+            client: ClientId::GROUP,
+            request: RequestNumber(RequestNumber::READS),
+            time: UnixTime::default(),
+            op: op.into(),
+        }
+    }
+}
+
+/// What clock entries and a restore have set.
+#[derive(Clone, Copy, Debug, Default, Hash, Serialize, Deserialize)]
+pub(super) struct Settings {
+    offset_ms: i64,
+    /// The highest wall time of an op so far.
+    wall: UnixTime,
+    floor: u64,
+    /// [`Context::op`] minus the op's place in the log.
+    shift: u64,
+    /// The state comes from a backup, and its numbers haven't been raised yet.
+    restored: bool,
+}
+
+/// The clocks at the last executed op.
+#[derive(Clone, Copy, Debug, Default, Hash)]
+pub(super) struct LogClock {
+    time: UnixTime,
+    /// `None`: the entries' times are wall times.
+    settings: Option<Settings>,
+}
+
+impl LogClock {
+    pub(super) fn new(time: UnixTime, settings: Option<Settings>) -> LogClock {
+        LogClock { time, settings }
+    }
+
+    /// The time in the last executed entry.
+    pub(super) fn time(&self) -> UnixTime {
+        self.time
+    }
+
+    pub(super) fn settings(&self) -> Option<Settings> {
+        self.settings
+    }
+
+    /// Whether the entries' times are those of the elapsed clock. That never ends.
+    pub(super) fn is_set(&self) -> bool {
+        self.settings.is_some()
+    }
+
+    /// The elapsed clock at this wall time, if neither clock was set meanwhile.
+    pub(super) fn elapsed_at(&self, wall: UnixTime) -> UnixTime {
+        let offset_ms = self.settings.map_or(0, |it| it.offset_ms);
+        UnixTime(wall.0.saturating_sub_signed(offset_ms))
+    }
+
+    fn settings_mut(&mut self) -> &mut Settings {
+        self.settings.get_or_insert(Settings {
+            wall: self.time,
+            ..Settings::default()
+        })
+    }
+
+    /// This state starts a new group. The old one may have issued numbers beyond it.
+    pub(super) fn restored(&mut self) {
+        self.settings_mut().restored = kept(Rule::RestoreRaisesNumbers);
+    }
+
+    /// The floor for a clock entry that follows op `last`.
+    pub(super) fn next_floor(&self, last: OpNumber, wall: UnixTime) -> u64 {
+        let Some(settings) = self.settings.filter(|it| it.restored) else {
+            return 0;
+        };
+        let issued = last.0 + settings.shift;
+        match wall.0.saturating_mul(NUMBERS_PER_MS) {
+            floor if floor > issued => floor,
+            _ => issued + BLIND_RAISE,
+        }
+    }
+
+    /// Executes an entry's time, and returns the entry's context at level 0.
+    pub(super) fn execute(&mut self, op: OpNumber, entry: &Entry) -> Context {
+        if entry.is_clock()
+            && let Ok(Setting { offset_ms, floor }) = postcard::from_bytes(&entry.op)
+        {
+            let settings = self.settings_mut();
+            (settings.offset_ms, settings.restored) = (offset_ms, false);
+            let floor = floor.min(HIGHEST_FLOOR);
+            if floor > op.0 + settings.shift {
+                (settings.floor, settings.shift) = (floor, floor - op.0);
+            }
+        }
+        self.time = entry.time;
+        let Some(settings) = &mut self.settings else {
+            return Context::new(op, entry.client, entry.time);
+        };
+        let wall = UnixTime(entry.time.0.saturating_add_signed(settings.offset_ms));
+        settings.wall = match kept(Rule::TimeNeverFalls) {
+            true => settings.wall.max(wall),
+            false => wall,
+        };
+        Context {
+            op: OpNumber(op.0 + settings.shift),
+            elapsed: entry.time.0,
+            floor: settings.floor,
+            ..Context::new(op, entry.client, settings.wall)
+        }
+    }
+}

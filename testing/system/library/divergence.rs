@@ -1,0 +1,147 @@
+//! A state machine that isn't deterministic.
+
+use std::path::Path;
+use std::process::{Command, Output};
+
+use electrode::blocking::Client;
+use electrode::{Context, Durability, Replica, RestoreError, Running, StateMachine, StatusReport};
+use electrode_lab::{patience, ran_in_own_process, wait_for, wait_until};
+
+use super::harness::Group;
+
+/// A balance. Each op adds the byte whose position is the replica's index.
+#[derive(Debug)]
+struct Balance {
+    index: u8,
+    sum: u8,
+}
+
+impl StateMachine for Balance {
+    type Snapshot = Vec<u8>;
+
+    fn apply(&mut self, _: &Context, op: &[u8]) -> Vec<u8> {
+        self.sum += op[usize::from(self.index)];
+        self.snapshot()
+    }
+
+    fn snapshot(&self) -> Vec<u8> {
+        vec![self.sum]
+    }
+
+    fn restore(&mut self, snapshot: Vec<u8>) -> Result<(), RestoreError> {
+        self.sum = snapshot[0];
+        Ok(())
+    }
+}
+
+fn start(group: &Group) -> Vec<Running> {
+    let replicas = (0..3).map(|index| {
+        let replica = Replica::builder(Balance { index, sum: 0 })
+            .group(group.config.clone())
+            .index(index)
+            .state_dir(group.state_dir(index))
+            .durability(Durability::Disk)
+            .timeout_factor(crate::timeout_factor());
+        replica.spawn().unwrap()
+    });
+    let replicas = replicas.collect();
+    group.wait_normal(3);
+    replicas
+}
+
+fn add(group: &Group, amounts: [u8; 3]) -> u8 {
+    let client = Client::connect(&group.config).unwrap();
+    client.with_deadline(patience()).request(amounts).unwrap()[0]
+}
+
+/// Runs a line of the shell beside the group's configuration, for the replica with this index.
+fn shell(group: &Group, index: u8, line: &str) -> Output {
+    let binaries = Path::new(crate::ELECTRODE).parent().unwrap();
+    Command::new("/bin/sh")
+        .args(["-c", line])
+        .current_dir(group.config_file().parent().unwrap())
+        .env("PATH", binaries)
+        .env("ELECTRODE_CONFIG", group.config_file())
+        .env("STATE_DIR", group.state_dir(index))
+        .output()
+        .unwrap()
+}
+
+/// Waits until all three replicas answer and their reports are like this.
+fn wait_reports(group: &Group, what: &str, holds: impl Fn(&[StatusReport]) -> bool) {
+    wait_until(what, || {
+        let json = shell(group, 0, "electrode status --json").stdout;
+        let json: serde_json::Value = serde_json::from_slice(&json).unwrap();
+        let reports = serde_json::from_value::<Vec<StatusReport>>(json["replicas"].clone());
+        reports.is_ok_and(|reports| holds(&reports))
+    });
+}
+
+fn agree(reports: &[StatusReport]) -> bool {
+    let agrees = |it: &StatusReport| it.state_digest == reports[0].state_digest;
+    reports
+        .iter()
+        .all(|it| agrees(it) && it.divergence.is_none())
+}
+
+#[test]
+fn a_primary_that_diverges_hands_over_and_gets_the_majoritys_state() {
+    let group = Group::new(1);
+    let _replicas = start(&group);
+    let primary = usize::from(group.primary());
+    let mut amounts = [10; 3];
+    amounts[primary] = 99;
+    add(&group, amounts);
+    wait_reports(&group, "the repair", |reports| {
+        let repaired =
+            |it: &StatusReport| it.state_repairs == u64::from(it.index as usize == primary);
+        agree(reports) && reports.iter().all(repaired) && reports[primary].view > 0
+    });
+    assert_eq!(add(&group, [1; 3]), 11);
+    wait_until("exit code 0", || {
+        shell(&group, 0, "electrode status").status.success()
+    });
+}
+
+#[test]
+fn without_a_majority_the_group_alerts_and_serves_until_the_manuals_recipe_ends_it() {
+    if ran_in_own_process() {
+        return;
+    }
+    let page = include_str!("../../../docs/operating/recovery.md");
+    let section = page.split("\n## Divergence\n").nth(1).unwrap();
+    let section = section.split("\n## ").next().unwrap();
+    let lines = section.lines().map(str::trim);
+    let recipe: Vec<&str> = lines.filter(|it| it.starts_with("electrode ")).collect();
+    let [status, backup, restore] = recipe[..] else {
+        panic!("{recipe:?}");
+    };
+
+    let group = Group::new(1);
+    let replicas = start(&group);
+    add(&group, [10, 20, 30]);
+    wait_reports(&group, "three alerts", |reports| {
+        reports.iter().all(|it| it.divergence.is_some())
+    });
+    let shown = wait_for("exit code 5", || {
+        Some(shell(&group, 0, status)).filter(|it| it.status.code() == Some(5))
+    });
+    let shown = String::from_utf8(shown.stdout).unwrap();
+    assert!(shown.contains("no majority agrees"), "{shown}");
+    assert!([11, 21, 31].contains(&add(&group, [1; 3])));
+
+    // The recipe keeps the state of replica 1.
+    wait_until("a backup", || shell(&group, 0, backup).status.success());
+    for replica in replicas {
+        replica.stop().unwrap();
+    }
+    for index in 0..3 {
+        let state_dir = group.state_dir(index);
+        std::fs::rename(&state_dir, state_dir.with_extension("old")).unwrap();
+        let restored = shell(&group, index, restore);
+        assert!(restored.status.success(), "{restored:?}");
+    }
+    let _replicas = start(&group);
+    assert_eq!(add(&group, [1; 3]), 22);
+    wait_reports(&group, "equal states", agree);
+}
