@@ -52,6 +52,17 @@ pub enum RequestError {
         /// The limit in bytes.
         limit: usize,
     },
+    /// The operation was executed, but its result is too long to be delivered. The session remains
+    /// usable. [`RequestError::outcome_unknown`] is true, so that no program repeats the operation.
+    #[error(
+        "the operation was executed, but its result has {length} bytes, more than the limit of {limit}: request it in smaller parts"
+    )]
+    ResultTooLarge {
+        /// The result's length in bytes.
+        length: u64,
+        /// The limit in bytes.
+        limit: usize,
+    },
     /// Too many requests are waiting already; this one was not sent.
     #[error("{waiting} requests wait already: the operation was not executed")]
     QueueFull {
@@ -83,6 +94,11 @@ pub enum RequestError {
 }
 
 impl RequestError {
+    pub(crate) fn result_too_large(length: u64) -> RequestError {
+        let limit = electrode_wire::MAX_RESULT;
+        RequestError::ResultTooLarge { length, limit }
+    }
+
     /// Whether the operation may have been executed, or may still be. If not, it never will be.
     #[must_use]
     pub fn outcome_unknown(&self) -> bool {
@@ -90,6 +106,7 @@ impl RequestError {
             RequestError::DeadlineUnknown { .. }
             | RequestError::SessionLost
             | RequestError::WrongGroup { .. }
+            | RequestError::ResultTooLarge { .. }
             | RequestError::Closed => true,
             RequestError::Unavailable { .. }
             | RequestError::NotSent { .. }

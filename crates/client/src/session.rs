@@ -441,6 +441,13 @@ impl Session {
                 } = pending;
                 (!abandoned).then_some(Done { token, result, op })
             }
+            ReplyRef::ResultTooLarge { length } => {
+                let pending = self.pending.remove(index)?;
+                self.fail(pending, |_| RequestError::result_too_large(length));
+                self.retire_if_nobody_waits();
+                self.admit(now);
+                None
+            }
             // The reply's view has told the primary already.
             ReplyRef::NotPrimary => None,
             ReplyRef::Busy { retry_after_ms } => {

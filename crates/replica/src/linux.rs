@@ -144,7 +144,7 @@ impl<S: StateMachine> Network<S> for Linux {
     }
 
     fn reply(&mut self, door: &mut Door, to: SocketAddr, reply: ReplyTo<'_>) {
-        self.outgoing.compose(|out| door.encode_reply(reply, out));
+        self.outgoing.compose_reply(door, reply);
         self.outgoing.send_to(door, to, SockaddrStorage::from(to));
     }
 

@@ -215,4 +215,10 @@ pub enum Reply {
     Registered(ClientId),
     /// The client's key doesn't allow the operation. It wasn't executed.
     Forbidden,
+    /// The request was executed, but its result doesn't fit a message. The core never says this:
+    /// it replaces [`Reply::Done`] on the way out.
+    ResultTooLarge {
+        /// The result's length in bytes.
+        length: u64,
+    },
 }

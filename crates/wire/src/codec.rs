@@ -30,6 +30,9 @@ pub const MAX_DATAGRAM: usize = 65507;
 /// are longer than a packet travel in parts ([`crate::part`]).
 pub const MAX_MESSAGE: usize = (1 << 20) + (64 << 10);
 
+/// The longest result that fits a reply, in bytes. Four bytes hold the reply's kind and the length.
+pub const MAX_RESULT: usize = MAX_MESSAGE - crate::HEADER_BYTES - 4;
+
 /// The sender of a message, and its group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Envelope {
@@ -146,6 +149,11 @@ pub enum ReplyRef<'a> {
     Registered(ClientId),
     /// As [`Reply::Forbidden`].
     Forbidden,
+    /// As [`Reply::ResultTooLarge`].
+    ResultTooLarge {
+        /// The result's length in bytes.
+        length: u64,
+    },
 }
 
 /// Writes the bytes at once. The result is the same as one by one.
@@ -178,6 +186,7 @@ impl<'a> From<&'a Reply> for ReplyRef<'a> {
             Reply::NotRead => ReplyRef::NotRead,
             Reply::Registered(client) => ReplyRef::Registered(client),
             Reply::Forbidden => ReplyRef::Forbidden,
+            Reply::ResultTooLarge { length } => ReplyRef::ResultTooLarge { length },
         }
     }
 }
@@ -194,6 +203,7 @@ impl From<ReplyRef<'_>> for Reply {
             ReplyRef::NotRead => Reply::NotRead,
             ReplyRef::Registered(client) => Reply::Registered(client),
             ReplyRef::Forbidden => Reply::Forbidden,
+            ReplyRef::ResultTooLarge { length } => Reply::ResultTooLarge { length },
         }
     }
 }

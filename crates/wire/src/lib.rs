@@ -17,9 +17,10 @@ pub mod slice;
 pub use check::{Key, KeyError, Keys, check, proof};
 pub use client_keys::{ClientKey, ClientKeyError, ClientKeys, Rights};
 pub use codec::{
-    Cookie, DecodeError, Envelope, MAX_DATAGRAM, MAX_MESSAGE, Packet, Question, ReplyRef,
-    ReplyView, decode, decode_challenge, decode_reply, decode_reply_by, encode, encode_challenge,
-    encode_message, encode_reply, encode_request, peek, put_cookie, read_verified,
+    Cookie, DecodeError, Envelope, MAX_DATAGRAM, MAX_MESSAGE, MAX_RESULT, Packet, Question,
+    ReplyRef, ReplyView, decode, decode_challenge, decode_reply, decode_reply_by, encode,
+    encode_challenge, encode_message, encode_reply, encode_request, peek, put_cookie,
+    read_verified,
 };
 pub use header::{
     CLIENT, ENTRY_HEADER_BYTES, EntryHeader, FLAG_AGAIN, FLAG_BROADCAST, FLAG_CLIENT, FLAG_PACKS,

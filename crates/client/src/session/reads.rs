@@ -71,6 +71,7 @@ impl Session {
                 length: self.reads[index].asked.op.len(),
                 limit: usize::try_from(limit).unwrap_or(usize::MAX),
             },
+            ReplyRef::ResultTooLarge { length } => RequestError::result_too_large(length),
             ReplyRef::NotRead => RequestError::NotRead,
             ReplyRef::Forbidden => RequestError::Forbidden,
         };

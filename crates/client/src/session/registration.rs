@@ -94,6 +94,7 @@ impl Session {
             | ReplyRef::NoSession
             | ReplyRef::Done(_)
             | ReplyRef::TooLarge { .. }
+            | ReplyRef::ResultTooLarge { .. }
             | ReplyRef::NotRead => {}
         }
     }

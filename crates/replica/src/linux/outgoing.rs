@@ -2,9 +2,10 @@
 
 use std::net::SocketAddr;
 
-use electrode_driver::Door;
+use electrode_driver::{Door, ReplyTo};
 use electrode_parts::full_packet;
-use electrode_wire::FLAG_BROADCAST;
+use electrode_vr::Reply;
+use electrode_wire::{FLAG_BROADCAST, MAX_RESULT, Question};
 use nix::sys::socket::SockaddrStorage;
 
 use crate::socket::Socket;
@@ -20,6 +21,8 @@ pub(crate) struct Outgoing {
     /// The message that was composed last, if it is too long; otherwise the socket has it.
     long: Vec<u8>,
     is_long: bool,
+    /// The last request whose result was too long. Its retransmissions aren't logged again.
+    oversized: Option<Question>,
 }
 
 impl Outgoing {
@@ -29,6 +32,7 @@ impl Outgoing {
             packet: full_packet(own),
             long: Vec::new(),
             is_long: false,
+            oversized: None,
         }
     }
 
@@ -39,6 +43,28 @@ impl Outgoing {
         if self.is_long {
             self.socket.retract(&mut self.long);
         }
+    }
+
+    /// Takes a reply that is to be sent. A result that fits no message is replaced by its length.
+    pub(crate) fn compose_reply(&mut self, door: &Door, reply: ReplyTo<'_>) {
+        let length = match reply.reply {
+            Reply::Done(result) if result.len() > MAX_RESULT => result.len() as u64,
+            _ => return self.compose(|out| door.encode_reply(reply, out)),
+        };
+        let question = reply.question;
+        if self.oversized.replace(question) != Some(question) {
+            tracing::warn!(
+                "request {} of session {} was executed, but its result isn't delivered: it has {length} bytes, and the limit \
+                 is {MAX_RESULT}",
+                question.request,
+                question.client
+            );
+        }
+        let reply = ReplyTo {
+            reply: &Reply::ResultTooLarge { length },
+            ..reply
+        };
+        self.compose(|out| door.encode_reply(reply, out));
     }
 
     /// Sends the message that was composed last; `address` is `to`.

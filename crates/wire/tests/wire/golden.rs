@@ -222,6 +222,10 @@ fn packets() -> Vec<(&'static str, Envelope, Packet)> {
         ("reply-unavailable", reply(Reply::Unavailable)),
         ("reply-not-read", reply(Reply::NotRead)),
         ("reply-forbidden", reply(Reply::Forbidden)),
+        (
+            "reply-result-too-large",
+            reply(Reply::ResultTooLarge { length: 2 << 20 }),
+        ),
         ("reply-registered", reply(Reply::Registered(client))),
         ("challenge", Packet::Challenge { question, cookie }),
         (

@@ -207,6 +207,7 @@ fn packet() -> impl Strategy<Value = Packet> {
         Just(Reply::Unavailable),
         Just(Reply::NotRead),
         Just(Reply::Forbidden),
+        any::<u64>().prop_map(|length| Reply::ResultTooLarge { length }),
         any::<u64>().prop_map(|client| Reply::Registered(ClientId(client))),
     ];
     let question = || {
