@@ -4,6 +4,7 @@
 
 use std::any::Any;
 use std::fmt::Debug;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
 use electrode_vr::{Context, Digest, Pieces, RestoreError, StateMachine};
 
@@ -101,7 +102,8 @@ impl StateMachine for AnyMachine<'_> {
     type Snapshot = AnySnapshot;
 
     fn apply(&mut self, context: &Context, op: &[u8]) -> Vec<u8> {
-        self.0.dyn_apply(context, op)
+        let applied = catch_unwind(AssertUnwindSafe(|| self.0.dyn_apply(context, op)));
+        applied.unwrap_or_else(|panic| panic_in(context, panic))
     }
 
     fn is_read(&self, op: &[u8]) -> bool {
@@ -129,7 +131,8 @@ impl StateMachine for AnyMachine<'_> {
     }
 
     fn advance(&mut self, context: &Context) {
-        self.0.dyn_advance(context);
+        let advanced = catch_unwind(AssertUnwindSafe(|| self.0.dyn_advance(context)));
+        advanced.unwrap_or_else(|panic| panic_in(context, panic));
     }
 
     fn digest_version(&self) -> u32 {
@@ -220,6 +223,26 @@ impl Pieces for AnySnapshot {
     fn digest(&self) -> Digest {
         self.0.as_deref().map_or(Digest(0), DynPieces::dyn_digest)
     }
+}
+
+/// Continues a panic of `apply` or `advance`, with the op's number and the remedy in the log and in the message.
+#[cold]
+fn panic_in(context: &Context, panic: Box<dyn Any + Send>) -> ! {
+    let owned = panic.downcast_ref::<String>().map(String::as_str);
+    let message = owned.or_else(|| panic.downcast_ref::<&str>().copied());
+    let text = format!(
+        "the state machine panicked in op {} of session {}: {}. Every replica that executes this op will panic too. Deploy a \
+         binary that handles the op, or restore a backup without it (docs/operating/recovery.md, \"An op that panics\")",
+        context.log_op,
+        context.session,
+        message.unwrap_or("no message")
+    );
+    tracing::error!("{text}");
+    // The program may expect its own type of payload.
+    if message.is_none() {
+        resume_unwind(panic);
+    }
+    panic!("{text}");
 }
 
 fn foreign() -> RestoreError {
