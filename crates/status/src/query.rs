@@ -47,11 +47,16 @@ impl Answer {
 /// Questions to each replica within the patience: the first may get lost.
 const ROUNDS: u32 = 2;
 
-/// Asks all replicas. Returns one answer per address, in order.
+/// Asks all replicas. Returns one answer per address, in order. An address with port 0 stands for
+/// `replica none`, and has no answer.
 ///
 /// # Errors
 /// No socket can be opened.
 pub fn ask(addresses: &[SocketAddr], patience: Duration) -> io::Result<Vec<Answer>> {
+    let listed = (0..)
+        .zip(addresses)
+        .filter(|(_, address)| address.port() != 0);
+    let (indexes, addresses): (Vec<usize>, Vec<SocketAddr>) = listed.unzip();
     let Some(first) = addresses.first() else {
         return Ok(Vec::new());
     };
@@ -68,7 +73,7 @@ pub fn ask(addresses: &[SocketAddr], patience: Duration) -> io::Result<Vec<Answe
             reports[silent[at]] = report;
         })?;
     }
-    let answers = addresses.iter().zip(reports).enumerate();
+    let answers = indexes.into_iter().zip(addresses.iter().zip(reports));
     let answers =
         answers.map(|(index, (address, report))| Answer::new(index, &address.to_string(), report));
     Ok(answers.collect())
