@@ -8,9 +8,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use argh::FromArgs;
+use electrode_client::membership::{as_config, changed};
 use electrode_client::{Membership, MembershipError};
 use electrode_config::{Config, ResolveError};
-use electrode_vr::{Epoch, MAX_REPLICAS, Member as Listed, ReplicaId, Standing};
+use electrode_vr::{Epoch, MAX_REPLICAS, ReplicaId, Standing};
 use electrode_wire::Key;
 
 use crate::arguments::{Time, USAGE, config_path};
@@ -72,7 +73,7 @@ pub(crate) fn run(arguments: &Member) -> ExitCode {
 pub(crate) fn exit_code(error: &anyhow::Error) -> ExitCode {
     ExitCode::from(match error.downcast_ref::<MembershipError>() {
         Some(MembershipError::Silent) => 3,
-        Some(MembershipError::NoKey) => USAGE,
+        Some(MembershipError::NoKey | MembershipError::Invalid(_)) => USAGE,
         Some(_) => 1,
         None => USAGE,
     })
@@ -131,29 +132,28 @@ fn act(arguments: &Member) -> anyhow::Result<String> {
         Wish::List if arguments.as_config => return Ok(as_config(&epoch)),
         Wish::List => return Ok(table(&epoch)),
         Wish::Add(address) => {
-            let (epoch, index) = add(&mut group, &epoch, address)?;
+            let (epoch, index) = group.add_learner(&epoch, address, ANSWER)?;
             let (table, start) = (table(&epoch), how_to_start(&epoch, index));
             return Ok(format!(
                 "{table}{start}When it has caught up, give it a vote: electrode member promote {index}\n"
             ));
         }
         Wish::Promote(index) => {
-            let members = with(&epoch, index, Some(Standing::Voter))?;
+            let members = changed(&epoch, Some(index), None)?;
             group.change(&epoch, &members, left(until))?
         }
         Wish::Remove(index) => {
-            let members = with(&epoch, index, None)?;
+            let members = changed(&epoch, None, Some(index))?;
             group.change(&epoch, &members, left(until))?
         }
         Wish::Replace(index, address) => {
-            with(&epoch, index, None)?;
-            let (epoch, new) = add(&mut group, &epoch, address)?;
+            changed(&epoch, None, Some(index))?;
+            let (epoch, new) = group.add_learner(&epoch, address, ANSWER)?;
             eprint!("{}", how_to_start(&epoch, new));
             eprintln!(
                 "Replica {index} is removed when the new one has caught up; this command waits for that and promotes it."
             );
-            let mut members = with(&epoch, new, Some(Standing::Voter))?;
-            members.retain(|member| member.replica != index);
+            let members = changed(&epoch, Some(new), Some(index))?;
             group.change(&epoch, &members, left(until))?
         }
     };
@@ -189,52 +189,6 @@ fn resolve(word: &str) -> anyhow::Result<SocketAddr> {
         .with_context(|| format!("{word}: expected a host and a port"))
 }
 
-/// The members after a change of one: another standing, or none.
-fn with(
-    epoch: &Epoch,
-    index: ReplicaId,
-    standing: Option<Standing>,
-) -> anyhow::Result<Vec<Listed>> {
-    let mut members = epoch.members.clone();
-    members.retain(|member| member.standing != Standing::Former);
-    let member = members.iter_mut().find(|member| member.replica == index);
-    let member =
-        member.with_context(|| format!("{index}: no member of the group has this index"))?;
-    match standing {
-        Some(standing) => member.standing = standing,
-        None => members.retain(|member| member.replica != index),
-    }
-    Ok(members)
-}
-
-/// The group gets one more learner, unless it has one at this address. Returns its index.
-fn add(
-    group: &mut Membership,
-    epoch: &Epoch,
-    address: SocketAddr,
-) -> anyhow::Result<(Epoch, ReplicaId)> {
-    let mut members = epoch.members.clone();
-    members.retain(|member| member.standing != Standing::Former);
-    let address = address.to_string();
-    if let Some(member) = members.iter().find(|member| member.address == address) {
-        if member.standing == Standing::Learner {
-            return Ok((epoch.clone(), member.replica));
-        }
-        bail!("{address}: that is replica {} already", member.replica);
-    }
-    // A place that never had a replica, or has had none for longer than one epoch.
-    let free = |index: &u8| epoch.member(ReplicaId(*index)).is_none();
-    let index = (0..).take(MAX_REPLICAS).find(free);
-    let index = index.with_context(|| format!("a group has {MAX_REPLICAS} replicas at most"))?;
-    members.push(Listed {
-        replica: ReplicaId(index),
-        standing: Standing::Learner,
-        address,
-    });
-    let epoch = group.change(epoch, &members, ANSWER)?;
-    Ok((epoch, ReplicaId(index)))
-}
-
 fn how_to_start(epoch: &Epoch, index: ReplicaId) -> String {
     let config = as_config(epoch);
     format!(
@@ -261,23 +215,6 @@ fn table(epoch: &Epoch) -> String {
     text
 }
 
-/// The members as a configuration file.
-fn as_config(epoch: &Epoch) -> String {
-    let follow = |member: &&Listed| member.standing != Standing::Former;
-    let members = || epoch.members.iter().filter(follow);
-    let places = members()
-        .map(|member| member.replica.0 + 1)
-        .max()
-        .unwrap_or(0);
-    let mut text = String::new();
-    for index in 0..places {
-        let member = members().find(|member| member.replica.0 == index);
-        let address = member.map_or("none", |member| &member.address);
-        let _ = writeln!(text, "replica {address}");
-    }
-    text
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -300,7 +237,7 @@ mod tests {
     #[test]
     fn a_member_that_is_not_there_is_named() {
         let epoch = Epoch::first(["10.0.0.1:7000"]);
-        let error = with(&epoch, ReplicaId(3), None).unwrap_err();
+        let error = changed(&epoch, None, Some(ReplicaId(3))).unwrap_err();
         assert!(error.to_string().contains("3: no member"), "{error}");
         assert!(replica("15").is_err() && replica("x").is_err());
         assert!(resolve("none").is_err() && resolve("10.0.0.1").is_err());

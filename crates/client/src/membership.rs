@@ -3,6 +3,8 @@
 //!
 //! Any host may ask who the members are. Everything else takes the group's key, if it has one.
 
+mod changes;
+
 use std::collections::hash_map::RandomState;
 use std::hash::BuildHasher;
 use std::io;
@@ -18,6 +20,8 @@ use electrode_wire::{CLIENT, Cookie, Envelope, Key, Question, ReplyRef, encode_r
 use electrode_wire::{decode_reply, peek};
 
 use crate::datagrams::Datagrams;
+
+pub use changes::{as_config, changed};
 
 /// How long an answer may take before the question is asked again.
 const AGAIN: Duration = Duration::from_millis(100);
@@ -45,6 +49,9 @@ pub enum MembershipError {
     /// The replicas answer, but not to this request.
     #[error("the replicas answer, but take no such request: does the group have another key?")]
     NoKey,
+    /// The request names no member, or an unusable address. It wasn't sent.
+    #[error("{0}")]
+    Invalid(String),
     /// The group can't do that.
     #[error("{0}")]
     Refused(String),

@@ -1,0 +1,100 @@
+//! The changes of members that the command and the library offer.
+
+use std::fmt::Write as _;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use electrode_vr::{Epoch, MAX_REPLICAS, Member, ReplicaId, Standing};
+
+use super::{Membership, MembershipError};
+
+impl Membership {
+    /// Adds a learner, unless the group has one at this address. Returns the new epoch and its index.
+    ///
+    /// # Errors
+    /// As for [`Membership::change`].
+    pub fn add_learner(
+        &mut self,
+        epoch: &Epoch,
+        address: SocketAddr,
+        timeout: Duration,
+    ) -> Result<(Epoch, ReplicaId), MembershipError> {
+        let mut members = current(epoch);
+        if address.port() == 0 || address.ip().is_unspecified() {
+            return Err(invalid(format!("{address}: expected a host and a port")));
+        }
+        let address = address.to_string();
+        if let Some(member) = members.iter().find(|member| member.address == address) {
+            let index = member.replica;
+            return match member.standing {
+                Standing::Learner => Ok((epoch.clone(), index)),
+                _ => Err(invalid(format!(
+                    "{address}: that is replica {index} already"
+                ))),
+            };
+        }
+        // A place that never had a replica, or has had none for longer than one epoch.
+        let mut indexes = (0..).take(MAX_REPLICAS).map(ReplicaId);
+        let replica = indexes.find(|index| epoch.member(*index).is_none());
+        let replica = replica
+            .ok_or_else(|| invalid(format!("a group has {MAX_REPLICAS} replicas at most")))?;
+        members.push(Member {
+            replica,
+            standing: Standing::Learner,
+            address,
+        });
+        Ok((self.change(epoch, &members, timeout)?, replica))
+    }
+}
+
+/// The members after one change that gives `promote` a vote and takes `remove` out.
+///
+/// # Errors
+/// One of them is no member, or both are the same.
+pub fn changed(
+    epoch: &Epoch,
+    promote: Option<ReplicaId>,
+    remove: Option<ReplicaId>,
+) -> Result<Vec<Member>, MembershipError> {
+    let mut members = current(epoch);
+    let place = |members: &[Member], index: ReplicaId| {
+        let place = members.iter().position(|member| member.replica == index);
+        place.ok_or_else(|| invalid(format!("{index}: no member of the group has this index")))
+    };
+    if let Some(index) = promote {
+        if remove == promote {
+            return Err(invalid(format!("{index}: a replica can't replace itself")));
+        }
+        let place = place(&members, index)?;
+        members[place].standing = Standing::Voter;
+    }
+    if let Some(index) = remove {
+        members.remove(place(&members, index)?);
+    }
+    Ok(members)
+}
+
+/// The members as a configuration file, each at its index.
+#[must_use]
+pub fn as_config(epoch: &Epoch) -> String {
+    let members = current(epoch);
+    let places = members.iter().map(|member| member.replica.0 + 1).max();
+    let mut text = String::new();
+    for index in 0..places.unwrap_or(0) {
+        let member = members.iter().find(|member| member.replica.0 == index);
+        let address = member.map_or("none", |member| &member.address);
+        let _ = writeln!(text, "replica {address}");
+    }
+    text
+}
+
+/// The members without those that were removed.
+fn current(epoch: &Epoch) -> Vec<Member> {
+    let mut members = epoch.members.clone();
+    members.retain(|member| member.standing != Standing::Former);
+    members
+}
+
+fn invalid(why: String) -> MembershipError {
+    MembershipError::Invalid(why)
+}
