@@ -7,3 +7,4 @@ mod harness;
 mod program;
 mod store;
 mod stranger;
+mod user;

@@ -39,7 +39,7 @@ pub(crate) fn documentation() -> Result<()> {
     run(&[&doc[..], &["--profile", "ci"], FEATURES, &strict].concat())
 }
 
-/// A program that depends on `electrode` compiles neither C nor Redis's commands.
+/// A program that depends on `electrode` compiles no C, no Redis commands and no simulator.
 fn embedders() -> Result<()> {
     let mut tree = cargo();
     tree.args(["tree", "--package", "electrode", "--edges", "normal,build"]);
@@ -50,7 +50,8 @@ fn embedders() -> Result<()> {
     }
     for line in listed.lines() {
         let is_store = line.starts_with("electrode-apps ") && line.contains("machines");
-        if is_store || line.starts_with("cc ") || line.starts_with("electrode-resp ") {
+        let unwanted = ["cc ", "electrode-resp ", "electrode-sim "];
+        if is_store || unwanted.iter().any(|name| line.starts_with(name)) {
             bail!("embedders would compile {line}; see `cargo tree -p electrode -e features`");
         }
     }

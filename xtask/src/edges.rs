@@ -74,7 +74,8 @@ edges! {
         "electrode-replica", "electrode-vr"
     ] never LOADERS;
     "electrode" may [
-        "electrode-apps", "electrode-client", "electrode-config", "electrode-replica", "electrode-vr", "electrode-wire"
+        "electrode-apps", "electrode-client", "electrode-config", "electrode-replica", "electrode-sim", "electrode-vr",
+        "electrode-wire"
     ] never LOADERS;
     "electrode-cli" may [
         "bpf-asm", "electrode", "electrode-apps", "electrode-client", "electrode-config", "electrode-dataplane",

@@ -134,7 +134,7 @@ fn exit(done: Result<()>) -> ExitCode {
 }
 
 /// Features that are off by default: commands with dependencies that their libraries don't need.
-const FEATURES: &[&str] = &["--features", "bpf-asm/cli"];
+const FEATURES: &[&str] = &["--features", "bpf-asm/cli,electrode/testing"];
 
 /// The targets that tests need. The other examples are compiled into tests, and linted.
 const TEST_TARGETS: &[&str] = &[

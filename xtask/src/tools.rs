@@ -45,6 +45,7 @@ const GATE_TOOLS: &[(&str, &str)] = &[
     ("chromium", "chromium"),
     ("clang", "clang"),
     ("fish", "fish"),
+    ("git", "git"),
     ("llvm-mc-19", "llvm-19"),
     ("llvm-objdump", "llvm"),
     ("mandoc", "mandoc"),

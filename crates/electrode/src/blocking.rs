@@ -11,7 +11,7 @@ use crate::{ClientKey, ConnectError, RequestError};
 /// several threads may use them at the same time. In async code use [`crate::Client`] instead,
 /// because this one blocks its thread.
 #[derive(Clone, Debug)]
-pub struct Client(crate::Client);
+pub struct Client(pub(crate) crate::Client);
 
 impl Client {
     /// As [`crate::Client::connect`].

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use electrode_config::Config;
-use electrode_replica::{Accelerate, Log, Options, Reload};
+use electrode_replica::{Accelerate, Log, OnRole, Options, Reload, type_name};
 use electrode_vr::{Durability, ReplicaId, Timing};
 use electrode_wire::{Key, Keys};
 
 use crate::replica::Running;
-use crate::{KeyError, ReplicaError, RunError, StateMachine};
+use crate::{KeyError, ReplicaError, RoleChange, RunError, StateMachine};
 
 /// Describes a replica of a state machine. The configuration and the index are required; everything
 /// else has a default.
@@ -32,11 +32,12 @@ pub struct Builder<S> {
     bootstrap: bool,
     metrics: Option<SocketAddr>,
     busy_poll: bool,
-    timeout_factor: u32,
+    timeout_factor: Option<u32>,
     handle_signals: bool,
     settings: Vec<(String, String)>,
     watchdog: Option<Duration>,
     reload: Option<Reload>,
+    on_role: Vec<OnRole>,
     log: Option<Log>,
 }
 
@@ -64,11 +65,12 @@ impl<S: StateMachine> Builder<S> {
             bootstrap: false,
             metrics: None,
             busy_poll: false,
-            timeout_factor: 1,
+            timeout_factor: None,
             handle_signals: true,
             settings: Vec::new(),
             watchdog: None,
             reload: None,
+            on_role: Vec::new(),
             log: None,
         }
     }
@@ -92,7 +94,9 @@ impl<S: StateMachine> Builder<S> {
         self
     }
 
-    /// The state machine's name in status and log. The default is the name of its type.
+    /// The application's name. It must be equal on all replicas, and in the backups that they
+    /// restore. The default is [`Application::NAME`](crate::typed::Application::NAME), or for a
+    /// plain [`StateMachine`] the name of its type: set it before you rename that type.
     pub fn name(mut self, name: impl Into<String>) -> Self {
         self.name = Some(name.into());
         self
@@ -175,7 +179,7 @@ impl<S: StateMachine> Builder<S> {
     /// Multiplies the protocol's time-outs by 1 to 100, for slow machines and long distances. The
     /// factor has to be the same on all replicas.
     pub fn timeout_factor(mut self, factor: u32) -> Self {
-        self.timeout_factor = factor;
+        self.timeout_factor = Some(factor);
         self
     }
 
@@ -208,6 +212,14 @@ impl<S: StateMachine> Builder<S> {
         self
     }
 
+    /// Called with the replica's first role, whenever its role or the group's primary changes, and
+    /// with [`Role::Stopped`](crate::Role::Stopped) at the end. It runs on the replica's thread, so
+    /// it must return quickly, must not panic, and must not wait for the group.
+    pub fn on_role_change(mut self, call: impl Fn(RoleChange) + Send + Sync + 'static) -> Self {
+        self.on_role.push(OnRole(Arc::new(call)));
+        self
+    }
+
     /// The writer that the program's `tracing` subscriber logs to. Status and metrics then count the
     /// lines that it dropped.
     pub fn log(mut self, log: Log) -> Self {
@@ -226,7 +238,9 @@ impl<S: StateMachine> Builder<S> {
     /// should then end, which the group treats as a crash.
     pub fn run(self) -> Result<(), RunError> {
         let (options, machine) = self.options()?;
-        Ok(electrode_replica::run(options, machine).map_err(ReplicaError::from)?)
+        let unnamed = options.app.is_none();
+        let ended = electrode_replica::run(options, machine);
+        Ok(ended.map_err(|error| ReplicaError::explained(error, unnamed))?)
     }
 
     /// Starts the replica on a thread of its own, and returns once it has its address and its
@@ -243,8 +257,25 @@ impl<S: StateMachine> Builder<S> {
         Running::start(options, machine)
     }
 
-    fn options(self) -> Result<(Options, S), RunError> {
-        let config = match self.group.ok_or(RunError::NoConfig)? {
+    /// The settings for a replica in a test: no fast path, and timeouts that a busy machine meets.
+    #[cfg(feature = "testing")]
+    pub(crate) fn for_test(mut self) -> Self {
+        self.timeout_factor.get_or_insert(8);
+        self.accelerate(Accelerate::None)
+    }
+
+    #[cfg(feature = "testing")]
+    pub(crate) fn machine(&self) -> &S {
+        &self.machine
+    }
+
+    pub(crate) fn keys(&self) -> Result<Keys, KeyError> {
+        let file = self.key_file.as_deref();
+        file.map_or(Ok(Key::UNKEYED.into()), read_keys)
+    }
+
+    fn options(mut self) -> Result<(Options, S), RunError> {
+        let config = match self.group.take().ok_or(RunError::NoConfig)? {
             Group::File(file) => Config::load(file)?,
             Group::Given(config) => config,
         };
@@ -256,13 +287,17 @@ impl<S: StateMachine> Builder<S> {
         if usize::from(index) >= replicas {
             return Err(RunError::NoSuchReplica { index, replicas });
         }
-        if !(1..=100).contains(&self.timeout_factor) {
-            return Err(RunError::TimeoutFactor(self.timeout_factor));
+        let timeout_factor = self.timeout_factor.unwrap_or(1);
+        if !(1..=100).contains(&timeout_factor) {
+            return Err(RunError::TimeoutFactor(timeout_factor));
         }
-        let keys = match &self.key_file {
-            Some(file) => read_keys(file)?,
-            None => Key::UNKEYED.into(),
-        };
+        let keys = self.keys()?;
+        if self.name.is_none() {
+            let name = type_name::<S>();
+            tracing::warn!(
+                "application name not set: using the type's name. Call `.name({name:?})`, so that the type can be renamed"
+            );
+        }
         let state_dir = self
             .state_dir
             .unwrap_or_else(|| format!("electrode-{index}.state").into());
@@ -284,8 +319,9 @@ impl<S: StateMachine> Builder<S> {
             settings: self.settings,
             watchdog: self.watchdog,
             reload: self.reload,
+            on_role: self.on_role,
             log: self.log,
-            timing: Timing::default().slower(self.timeout_factor),
+            timing: Timing::default().slower(timeout_factor),
             ..Options::new(addresses, ReplicaId(index), state_dir)
         };
         Ok((options, self.machine))
@@ -306,7 +342,7 @@ fn addresses(config: &Config, index: u8, state_dir: &Path) -> Result<Vec<SocketA
     Ok(addresses)
 }
 
-fn read_keys(file: &Path) -> Result<Keys, KeyError> {
+pub(crate) fn read_keys(file: &Path) -> Result<Keys, KeyError> {
     let path = file.to_owned();
     electrode_replica::key_files::read_group_keys(file).map_err(|source| match source.kind() {
         std::io::ErrorKind::InvalidData => KeyError::Content {

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use electrode_client::ConnectError as SocketError;
 use electrode_config::{ConfigError, ResolveError};
+use electrode_replica::Stopped;
 
 /// Why a replica didn't start, or stopped without being told to.
 #[derive(Debug, thiserror::Error)]
@@ -54,6 +55,37 @@ pub enum RunError {
 pub struct ReplicaError(#[from] electrode_replica::RunError);
 
 impl ReplicaError {
+    /// Adds the remedy if the group refuses a replica whose name is that of its type.
+    pub(crate) fn explained(mut error: electrode_replica::RunError, unnamed: bool) -> ReplicaError {
+        if let electrode_replica::RunError::Stopped(Stopped::Unfit(why)) = &mut error
+            && unnamed
+            && why.contains("app is ")
+        {
+            why.push_str(
+                ". The application's name defaults to that of the Rust type: if you renamed the type, pass its former name to \
+                 `.name(..)`",
+            );
+        }
+        ReplicaError(error)
+    }
+
+    /// Whether another process holds the replica's port or its state directory.
+    #[cfg(feature = "testing")]
+    pub(crate) fn is_in_use(&self) -> bool {
+        use electrode_replica::{RunError, StateError};
+        matches!(
+            self.0,
+            RunError::Bind { .. } | RunError::State(StateError::Locked(_))
+        )
+    }
+
+    /// Whether the replica ended because it was removed from its group. That is no failure.
+    #[must_use]
+    pub fn was_removed(&self) -> bool {
+        use electrode_replica::RunError;
+        matches!(self.0, RunError::Stopped(Stopped::Removed { .. }))
+    }
+
     /// Whether another start would fail in the same way until an operator has changed something.
     #[must_use]
     pub fn wants_a_person(&self) -> bool {

@@ -49,6 +49,10 @@
 //! # }
 //! ```
 //!
+//! With [`typed`], operations, results and state are serde types instead of bytes. [`Admin`] changes
+//! the members, moves the leadership and takes backups. The feature `testing` adds the module
+//! `testing`: a group in one process, and a deterministic simulator for your state machine.
+//!
 //! The replica uses the kernel's fast path where it can: see [`Builder::accelerate`]. It logs
 //! through the `tracing` crate, and prints nothing itself. The rules for state machines, and their
 //! costs, are in
@@ -56,21 +60,29 @@
 
 #![forbid(unsafe_code)]
 
+mod admin;
 pub mod blocking;
 mod builder;
 mod client;
 mod error;
 mod replica;
+mod role;
 mod status;
 pub mod store;
+#[cfg(feature = "testing")]
+pub mod testing;
+pub mod typed;
 
+pub use admin::{Admin, AdminError, Backup, Inspection, Member, Members, StoredState, inspect};
 pub use builder::Builder;
 pub use client::Client;
 pub use electrode_client::{ClientKey, ConnectError as SocketError, RequestError};
 pub use electrode_config::{Config, ConfigError, Endpoint, Place, ResolveError};
 pub use electrode_replica::{
-    Accelerate, Accelerated, DivergenceReport, DriverReport, Log, PeerReport, Programs,
-    StatusReport, query::Answer, without_signals,
+    Accelerate, Accelerated, DivergenceReport, DriverReport, Log, PeerReport, Programs, Role,
+    RoleChange, StatusReport,
+    query::{Answer, Health},
+    without_signals,
 };
 pub use electrode_vr::{
     ClientId, Context, Digest, Durability, GroupId, OpNumber, Pieces, RestoreError, StateMachine,
@@ -78,6 +90,7 @@ pub use electrode_vr::{
 };
 pub use error::{ConnectError, KeyError, ReplicaError, RunError, StatusError};
 pub use replica::{Replica, Running};
+pub use role::RoleChanges;
 pub use status::status;
 
 /// Compiles the README's programs with the doc tests.

@@ -1,12 +1,14 @@
 //! One replica, on the calling thread or on a thread of its own.
 
 use std::panic::resume_unwind;
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use std::thread::{self, JoinHandle};
 
-use electrode_replica::{Options, Process, Stop};
+use electrode_replica::{OnRole, Options, Process, Stop};
 
-use crate::{Builder, ReplicaError, RunError, StateMachine};
+use crate::role::Roles;
+use crate::typed::{Application, Typed};
+use crate::{Builder, ReplicaError, Role, RoleChanges, RunError, StateMachine};
 
 /// A replica of a state machine. A [`Builder`] describes it. It exists while [`Builder::run`] runs,
 /// or until the [`Running`] of [`Builder::spawn`] ends.
@@ -20,6 +22,11 @@ impl Replica {
     pub fn builder<S: StateMachine>(machine: S) -> Builder<S> {
         Builder::new(machine)
     }
+
+    /// Describes a replica of a typed application, in its initial state.
+    pub fn typed<A: Application>(application: A) -> Builder<Typed<A>> {
+        Builder::new(Typed::new(application)).name(A::NAME)
+    }
 }
 
 /// A replica on a thread of its own. Dropping it stops the replica at once, as if its process had
@@ -31,6 +38,9 @@ impl Replica {
 #[derive(Debug)]
 pub struct Running {
     stop: Stop,
+    pub(crate) roles: Arc<Roles>,
+    /// Whether the application's name is that of its type.
+    unnamed: bool,
     /// None after the thread was joined.
     thread: Option<JoinHandle<Result<(), electrode_replica::RunError>>>,
 }
@@ -44,6 +54,12 @@ impl Running {
     ) -> Result<Running, RunError> {
         let stop = Stop::new().map_err(RunError::Thread)?;
         options.stop = Some(stop.clone());
+        let roles = Arc::new(Roles::default());
+        let published = Arc::clone(&roles);
+        let publish = move |change| published.publish(change);
+        // First, so that the program's own callbacks see the new role in `Running::role`.
+        options.on_role.insert(0, OnRole(Arc::new(publish)));
+        let unnamed = options.app.is_none();
         let (started, starts) = mpsc::sync_channel(1);
         let name = format!("replica {}", options.index);
         let thread = thread::Builder::new().name(name).spawn(move || {
@@ -54,6 +70,8 @@ impl Running {
         });
         let mut running = Running {
             stop,
+            roles,
+            unnamed,
             thread: Some(thread.map_err(RunError::Thread)?),
         };
         match starts.recv() {
@@ -91,6 +109,20 @@ impl Running {
         self.wait()
     }
 
+    /// The replica's present role. It may be outdated at once: see [`Role::Primary`].
+    #[must_use]
+    pub fn role(&self) -> Role {
+        let latest = self.roles.latest();
+        latest.map_or(Role::Starting, |change| change.role)
+    }
+
+    /// Subscribes to changes of the replica's role and of the group's primary. The first event is
+    /// the present state, and the last one has [`Role::Stopped`].
+    #[must_use]
+    pub fn role_changes(&self) -> RoleChanges {
+        self.roles.subscribe()
+    }
+
     /// Whether the replica is still running.
     #[must_use]
     pub fn is_running(&self) -> bool {
@@ -104,7 +136,7 @@ impl Running {
             return Ok(());
         };
         let ended = thread.join().unwrap_or_else(|panic| resume_unwind(panic));
-        ended.map_err(|error| ReplicaError::from(error).into())
+        ended.map_err(|error| ReplicaError::explained(error, self.unnamed).into())
     }
 }
 

@@ -1,18 +1,32 @@
 //! The status that replicas report.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use electrode_config::Config;
 use electrode_replica::query::{self, Answer};
 
-use crate::StatusError;
+use crate::{ResolveError, StatusError};
 
-/// Asks all replicas for their status, and waits for `patience` at most. Returns one answer for
-/// each, in the order of the configuration. This blocks, and uses the system's resolver for names.
+/// Asks all members of the group for their status. Returns one answer for each, ordered by
+/// [`Answer::index`]. [`Health::of`](crate::Health::of) tells whether they can serve requests.
+///
+/// The configuration may be outdated, as long as one of its replicas is still a member. The call
+/// blocks for `patience` at most, or twice that if the members have ever changed. It uses the
+/// system's resolver for names.
 ///
 /// # Errors
-/// A name can't be resolved, or the system provides no socket. A replica that doesn't answer is no
+/// No name can be resolved, or the system provides no socket. A replica that doesn't answer is no
 /// error: its entry says so.
 pub fn status(config: &Config, patience: Duration) -> Result<Vec<Answer>, StatusError> {
-    Ok(query::ask(&config.resolve()?, patience)?)
+    Ok(query::ask_group(&known_addresses(config)?, patience)?)
+}
+
+/// The addresses at which to ask a group. The name of a lost machine may no longer resolve.
+pub(crate) fn known_addresses(config: &Config) -> Result<Vec<SocketAddr>, ResolveError> {
+    let (addresses, unknown) = config.resolve_known()?;
+    for error in unknown {
+        tracing::warn!("{error}");
+    }
+    Ok(addresses)
 }

@@ -24,6 +24,7 @@ mod machine;
 mod options;
 mod process;
 mod reactor;
+mod role;
 pub mod saved;
 mod socket;
 mod state;
@@ -31,6 +32,7 @@ mod stop;
 mod supervisor;
 
 pub use electrode_dataplane::Programs;
+pub use electrode_driver::Stopped;
 pub use electrode_status::{
     Accelerated, DivergenceReport, DriverReport, PeerReport, StatusReport, query,
 };
@@ -39,7 +41,8 @@ pub use interface::InterfaceError;
 pub use journal::DiskError;
 pub use log::Log;
 pub use options::{Accelerate, AccelerateError, Options, Reload};
-pub use process::Process;
+pub use process::{Process, type_name};
+pub use role::{OnRole, Role, RoleChange};
 pub use state::StateError;
 pub use stop::Stop;
 pub use supervisor::without_signals;

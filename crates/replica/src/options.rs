@@ -13,6 +13,7 @@ use electrode_vr::{Durability, Limits, ReplicaId, Timing};
 use electrode_wire::{Key, Keys};
 
 use crate::log::Log;
+use crate::role::OnRole;
 use crate::stop::Stop;
 
 /// The options of [`crate::run`].
@@ -63,6 +64,8 @@ pub struct Options {
     pub log: Option<Log>,
     /// Called at each SIGHUP, after the keys were read again.
     pub reload: Option<Reload>,
+    /// Called when the replica's role or the group's primary changes.
+    pub on_role: Vec<OnRole>,
     /// How long a watchdog of the service manager waits; `None`: as long as the manager says, in
     /// disk mode ten seconds at most. If the manager has no watchdog, there is none.
     pub watchdog: Option<Duration>,
@@ -98,6 +101,7 @@ impl Options {
             stop: None,
             log: None,
             reload: None,
+            on_role: Vec::new(),
             watchdog: None,
             handle_signals: false,
         }

@@ -38,6 +38,7 @@ use crate::linux::{Linux, Outgoing};
 use crate::machine::AnyMachine;
 use crate::options::{Options, Reload};
 use crate::reactor::{Reactor, Ready, Source};
+use crate::role::RoleWatch;
 use crate::saved;
 use crate::socket::Socket;
 use crate::state::{Keeper, StateDir};
@@ -64,6 +65,7 @@ pub struct Process<'m> {
     /// Where those of clients are.
     client_keys: Option<PathBuf>,
     reload: Option<Reload>,
+    roles: RoleWatch,
     coming: Coming,
     moving: Moving,
     resolving: Resolving,
@@ -186,6 +188,7 @@ impl<'m> Process<'m> {
             key_file: options.key_file,
             client_keys: options.client_keys,
             reload: options.reload,
+            roles: RoleWatch::new(options.on_role),
             coming: Coming::begin(now),
             moving,
             resolving: Resolving::new(options.resolver, now),
@@ -405,6 +408,7 @@ impl<'m> Process<'m> {
         let core = self.driver.core();
         let (leads, op, commit) = (core.is_in_office(), core.op(), core.commit());
         (self.linux.commit_times).look(self.driver.now(), leads, op, commit);
+        self.roles.update(core);
         self.look_around(ready);
         Ok(())
     }
@@ -531,7 +535,8 @@ fn addresses(replicas: &[SocketAddr]) -> String {
 }
 
 /// The type's own name, without its path and its parameters.
-fn type_name<S>() -> String {
+#[must_use]
+pub fn type_name<S>() -> String {
     let path = std::any::type_name::<S>();
     let path = path.split('<').next().unwrap_or(path);
     path.rsplit("::").next().unwrap_or(path).to_owned()

@@ -382,6 +382,12 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
+    /// Its status and view. Unlike [`Replica::snapshot`], this is cheap.
+    #[must_use]
+    pub fn status_and_view(&self) -> (Status, View) {
+        (self.status, self.view)
+    }
+
     /// The last op of its log.
     #[must_use]
     pub fn op(&self) -> OpNumber {

@@ -11,10 +11,13 @@
 use std::borrow::Cow;
 use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
 use electrode_apps::Kv;
 use electrode_vr::pieces::Joined;
 use electrode_vr::{Context, RestoreError, StateMachine, UnixTime};
+
+use crate::guest::{Guest, Instance};
 
 /// Bytes in front of the store's op.
 pub(crate) const OP_FRONT: usize = 16;
@@ -41,6 +44,7 @@ pub(crate) type OpKey = (u64, u64);
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Ledger {
     store: Kv,
+    guest: Option<Rc<dyn Instance>>,
     executed: u64,
     /// Per client the number of its latest op.
     latest: BTreeMap<u64, u64>,
@@ -95,6 +99,12 @@ impl Ledger {
         self.flaw
     }
 
+    /// The same, with a new instance of a user's state machine for this replica.
+    pub(crate) fn with_guest(self, guest: Option<Rc<dyn Guest>>, replica: usize) -> Ledger {
+        let guest = guest.map(|guest| guest.start(replica));
+        Ledger { guest, ..self }
+    }
+
     /// Whether the op was executed.
     pub(crate) fn has(&self, (number, client): OpKey) -> bool {
         self.latest
@@ -124,6 +134,9 @@ impl StateMachine for Ledger {
         self.executed += 1;
         if self.awaits_flaw() {
             self.flaw = self.next_flaw.take();
+        }
+        if let Some(guest) = &self.guest {
+            guest.apply(self.executed, context);
         }
         let mut reply = self.executed.to_le_bytes().to_vec();
         reply.extend(&op[..OP_FRONT]);
@@ -189,6 +202,9 @@ impl StateMachine for Ledger {
         self.flaw = *flaw;
         self.restores += 1;
         self.latest = latest.chunks(2).map(|pair| (pair[0], pair[1])).collect();
+        if let Some(guest) = &self.guest {
+            guest.restore(self.executed);
+        }
         Ok(())
     }
 }

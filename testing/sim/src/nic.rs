@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 
 use bpf_asm::builder::TC_ACT_UNSPEC;
 use bpf_asm::builder::{BuildError, XDP_DROP, XDP_PASS, XDP_TX};
+#[cfg(feature = "cli")]
 use bpf_asm::engine::rbpf;
 use bpf_asm::interpreter::{
     Access, LoadError, Machine, Map, ProgramId, Progress, Run, SkbInput, XdpInput,
@@ -61,6 +62,11 @@ impl Programs {
         // A program that can't be loaded is reported here, not in the middle of a run.
         programs.load(4096)?;
         Ok(programs)
+    }
+
+    /// No programs, for a plan in which no replica is accelerated.
+    pub(crate) fn none() -> Programs {
+        Programs(Vec::new())
     }
 
     fn load(&self, ring_bytes: u32) -> Result<(Machine, Vec<ProgramId>), ProgramsError> {
@@ -214,6 +220,7 @@ impl Engine {
             ingress_ifindex: INTERFACE,
             ..XdpInput::default()
         };
+        #[cfg(feature = "cli")]
         if self.kind == Kind::Rbpf {
             return Some(match rbpf::run(&self.machine, self.dispatch, input) {
                 Ok(run) => verdict(u64::from(run.verdict), run.packet),
@@ -271,6 +278,7 @@ impl Engine {
                 ifindex: INTERFACE,
                 ..SkbInput::new(packet)
             };
+            #[cfg(feature = "cli")]
             if self.kind == Kind::Rbpf {
                 return match rbpf::run(&self.machine, broadcast, input) {
                     Ok(run) if run.verdict == TC_ACT_UNSPEC => Ok((run.packet, run.outputs)),

@@ -1,9 +1,12 @@
 //! A run's plan: everything that a seed decides before the run begins.
 
+use std::rc::Rc;
+
 use electrode_fastpath::programs::Programs;
 use electrode_vr::{Epoch, Limits, Timing};
 
 use crate::frame::{Host, Layout};
+use crate::guest::Guest;
 use crate::machine::ELAPSED;
 use crate::random::Random;
 
@@ -34,6 +37,7 @@ pub enum Engine {
     /// The reference interpreter, whole programs: nothing comes between their accesses.
     Whole,
     /// The crate `rbpf`, whole programs: a second opinion on what they compute.
+    #[cfg(feature = "cli")]
     Rbpf,
 }
 
@@ -53,6 +57,8 @@ pub(crate) enum PartFault {
 pub struct Plan {
     pub(crate) seed: u64,
     pub(crate) engine: Engine,
+    /// A user's state machine that runs in every replica.
+    pub(crate) guest: Option<Rc<dyn Guest>>,
     pub(crate) replicas: usize,
     pub(crate) programs: Vec<Programs>,
     pub(crate) layout: Layout,
@@ -220,6 +226,7 @@ impl Plan {
         let mut plan = Plan {
             seed,
             engine: Engine::Interpreter,
+            guest: None,
             replicas,
             programs: if plain {
                 vec![Programs::default(); replicas]

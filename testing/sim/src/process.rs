@@ -226,7 +226,7 @@ impl Process {
             start,
             stored,
             saved,
-            machine: Ledger::at_level(plan.level),
+            machine: Ledger::at_level(plan.level).with_guest(plan.guest.clone(), index),
             door,
             busy_poll: false,
         };

@@ -262,11 +262,14 @@ fn catch_words() {
 }
 
 /// The core asserts its invariants by panics: one of those is a violation like any other.
-pub(crate) fn caught<T>(work: impl FnOnce() -> T) -> Result<T, Violation> {
+///
+/// # Errors
+/// `work` panicked. The violation's text has the place and the message.
+pub fn caught<T>(work: impl FnOnce() -> T) -> Result<T, Violation> {
     catch_words();
-    QUIET.set(true);
+    let quiet = QUIET.replace(true);
     let ended = catch_unwind(AssertUnwindSafe(work));
-    QUIET.set(false);
+    QUIET.set(quiet);
     ended.map_err(|_| broken(ASSERTED, MESSAGE.take().unwrap_or_default()))
 }
 
@@ -305,7 +308,8 @@ fn live(world: &mut World) -> Result<Report, Violation> {
     if world.plan.divergence {
         // A repair may change the view, which the other scenarios rule out.
         divergence::demand(world)?;
-    } else if world.plan.break_for > 0 {
+    } else if world.plan.break_for > 0 && world.plan.guest.is_none() {
+        // These scenarios test the protocol's liveness, which no guest can affect.
         bypass::demand(world)?;
         starvation::demand(world)?;
         failover::under_recorded_packets(world)?;

@@ -96,7 +96,8 @@ impl<S: StateMachine> Replica<S> {
     /// Whether this replica is normal only because no quorum supports another view. A backup's
     /// primary is then as long silent as a primary's backups are when it steps down. A primary without
     /// a quorum is silent, so this also covers a minority that includes the primary.
-    pub(super) fn has_no_quorum(&self) -> bool {
+    #[must_use]
+    pub fn has_no_quorum(&self) -> bool {
         if self.status != Status::Normal {
             return false;
         }

@@ -1,0 +1,85 @@
+//! The bytes of typed operations and results. Logs and checkpoints hold them, so they never change.
+//!
+//! ```text
+//! op:      COMMAND or QUERY | FNV-1a of the application's name (4 bytes) | the value
+//! result:  DONE | the value
+//!          UNSUPPORTED
+//!          WRONG_APPLICATION | the group's application
+//!          UNENCODABLE
+//! ```
+//!
+//! Replicas keep results for retries, so no error has a text that could differ between releases.
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::{Application, Error};
+
+pub(crate) const COMMAND: u8 = 0xc0;
+pub(crate) const QUERY: u8 = 0xc1;
+
+const DONE: u8 = 0xd0;
+pub(super) const UNSUPPORTED: u8 = 0xd1;
+const WRONG_APPLICATION: u8 = 0xd2;
+const UNENCODABLE: u8 = 0xd3;
+
+const fn name_hash(name: &str) -> [u8; 4] {
+    let (mut hash, mut rest) = (0x811c_9dc5_u32, name.as_bytes());
+    while let [byte, more @ ..] = rest {
+        hash = (hash ^ *byte as u32).wrapping_mul(0x0100_0193);
+        rest = more;
+    }
+    hash.to_le_bytes()
+}
+
+/// Decodes one value that fills the bytes.
+pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
+    match postcard::take_from_bytes(bytes) {
+        Ok((value, [])) => Ok(value),
+        Ok((_, rest)) => Err(format!("{} bytes are left over", rest.len())),
+        Err(error) => Err(error.to_string()),
+    }
+}
+
+pub(crate) fn encode_op<A: Application>(
+    kind: u8,
+    value: &impl Serialize,
+) -> Result<Vec<u8>, Error> {
+    let op = (kind, const { name_hash(A::NAME) }, value);
+    postcard::to_allocvec(&op).map_err(|error| Error::Encode(error.to_string()))
+}
+
+/// The value in an op of this kind, or the result that rejects the op.
+pub(super) fn decode_op<A: Application, T: DeserializeOwned>(
+    kind: u8,
+    op: &[u8],
+) -> Result<T, Vec<u8>> {
+    match op.split_first_chunk::<5>() {
+        Some(([found, name @ ..], value)) if *found == kind => {
+            if *name != const { name_hash(A::NAME) } {
+                return Err([&[WRONG_APPLICATION], A::NAME.as_bytes()].concat());
+            }
+            decode(value).map_err(|_| vec![UNSUPPORTED])
+        }
+        _ => Err(vec![UNSUPPORTED]),
+    }
+}
+
+pub(super) fn encode_result(value: &impl Serialize) -> Vec<u8> {
+    postcard::to_allocvec(&(DONE, value)).unwrap_or_else(|_| vec![UNENCODABLE])
+}
+
+pub(crate) fn decode_result<A: Application, T: DeserializeOwned>(
+    result: &[u8],
+) -> Result<T, Error> {
+    match result {
+        [DONE, value @ ..] => decode(value).map_err(Error::Decode),
+        [UNSUPPORTED] => Err(Error::Unsupported),
+        [WRONG_APPLICATION, name @ ..] => Err(Error::WrongApplication {
+            expected: A::NAME,
+            found: String::from_utf8_lossy(name).into_owned(),
+        }),
+        [UNENCODABLE] => Err(Error::Decode("postcard can't encode it".into())),
+        _ => Err(Error::Decode("the group runs no typed application".into())),
+    }
+}

@@ -1,0 +1,99 @@
+//! An [`Application`] as a [`StateMachine`].
+
+use std::ops::Deref;
+
+use super::encoding::{COMMAND, QUERY, UNSUPPORTED, decode_op, encode_result};
+use super::{Application, decode_state};
+use crate::{Context, RestoreError, StateMachine};
+
+/// The state machine that [`Replica::typed`](crate::Replica::typed) makes of an [`Application`].
+#[derive(Debug)]
+pub struct Typed<A>(A);
+
+impl<A> Typed<A> {
+    /// Not public: [`crate::Replica::builder`] would name the application after this type.
+    pub(crate) fn new(application: A) -> Typed<A> {
+        Typed(application)
+    }
+}
+
+impl<A> Deref for Typed<A> {
+    type Target = A;
+
+    fn deref(&self) -> &A {
+        &self.0
+    }
+}
+
+impl<A: Application> StateMachine for Typed<A> {
+    /// The state's version, then the state.
+    type Snapshot = Vec<u8>;
+
+    fn apply(&mut self, context: &Context, op: &[u8]) -> Vec<u8> {
+        if let Some(answer) = self.read(op) {
+            return answer;
+        }
+        match decode_op::<A, A::Command>(COMMAND, op) {
+            // The same result as from a release that can't decode the command.
+            Ok(command) if A::level_of(&command) > context.level => vec![UNSUPPORTED],
+            Ok(command) => encode_result(&self.0.apply(context, command)),
+            Err(rejection) => rejection,
+        }
+    }
+
+    fn is_read(&self, op: &[u8]) -> bool {
+        op.first() == Some(&QUERY)
+    }
+
+    fn read(&self, op: &[u8]) -> Option<Vec<u8>> {
+        self.is_read(op)
+            .then(|| match decode_op::<A, _>(QUERY, op) {
+                Ok(query) => encode_result(&self.0.query(query)),
+                Err(rejection) => rejection,
+            })
+    }
+
+    fn level(&self) -> u32 {
+        A::LEVEL
+    }
+
+    fn elapsed_from_level(&self) -> Option<u32> {
+        Some(0)
+    }
+
+    fn has_timers(&self) -> bool {
+        self.0.has_timers()
+    }
+
+    fn advance(&mut self, context: &Context) {
+        self.0.advance(context);
+    }
+
+    fn digest_version(&self) -> u32 {
+        A::STATE_VERSION
+    }
+
+    /// No release without closing sessions has typed applications.
+    fn session_close_level(&self) -> Option<u32> {
+        Some(0)
+    }
+
+    fn snapshot(&self) -> Vec<u8> {
+        postcard::to_allocvec(&(A::STATE_VERSION, &self.0)).unwrap_or_else(|error| {
+            panic!(
+                "postcard can't encode the state of {} ({error}): does it use `#[serde(flatten)]`?",
+                A::NAME
+            )
+        })
+    }
+
+    fn restore(&mut self, snapshot: Vec<u8>) -> Result<(), RestoreError> {
+        let (version, state) = postcard::take_from_bytes::<u32>(&snapshot)
+            .map_err(|_| RestoreError("the state has no version".into()))?;
+        self.0 = match version == A::STATE_VERSION {
+            true => decode_state(state)?,
+            false => A::migrate(version, state)?,
+        };
+        Ok(())
+    }
+}

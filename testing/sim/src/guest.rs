@@ -1,0 +1,48 @@
+//! A user's state machine in the simulator (`electrode::testing`).
+//!
+//! The guest runs inside the ledger of every simulated process. It executes one operation of its own
+//! for each of the ledger's, and is restored whenever the ledger is. Its operations and snapshots are
+//! named by their place in the order, and their bytes stay with the guest. So a seed has the same
+//! faults for every guest, and a large state can't miss the simulator's deadlines.
+
+use std::fmt::Debug;
+use std::rc::Rc;
+
+use electrode_vr::Context;
+
+use crate::nic::Programs;
+use crate::plan::{Acceleration, Plan};
+use crate::random::Random;
+use crate::run::{Failure, Report, run};
+
+/// Makes instances of a state machine, and compares them.
+pub trait Guest: Debug {
+    /// An instance in its initial state, for a process of this replica that starts.
+    fn start(self: Rc<Self>, replica: usize) -> Rc<dyn Instance>;
+}
+
+/// The state machine of one process.
+pub trait Instance: Debug {
+    /// Executes the operation at this place in the order, from 1.
+    fn apply(&self, place: u64, context: &Context);
+    /// Restores the snapshot that was taken after so many operations.
+    fn restore(&self, place: u64);
+}
+
+/// Runs a guest through about `requests` operations, in a group of three or five that crashes.
+///
+/// # Errors
+/// Electrode broke one of its own rules. The guest keeps its own findings.
+pub fn run_guest(seed: u64, requests: u64, guest: Rc<dyn Guest>) -> Result<Report, Failure> {
+    let mut seeds = Random::new(seed);
+    let plan = loop {
+        let plan = Plan::of(seeds.next(), requests, Acceleration::None);
+        // These would cost time without reaching the guest.
+        let extras = plan.reads || plan.flood > 0 || plan.coordination || plan.divergence;
+        if (3..=5).contains(&plan.replicas) && !plan.only_loss && !extras {
+            break plan;
+        }
+    };
+    let guest = Some(guest);
+    run(&Plan { guest, ..plan }, &Rc::new(Programs::none()))
+}
