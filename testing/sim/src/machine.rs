@@ -154,6 +154,11 @@ impl StateMachine for Ledger {
         self.store.elapsed_from_level()
     }
 
+    /// All releases compute the same digests, so they are compared during an upgrade too.
+    fn digest_version(&self) -> u32 {
+        0
+    }
+
     fn has_timers(&self) -> bool {
         self.store.has_timers()
     }
