@@ -60,6 +60,14 @@ fn a_new_project_passes_its_test_and_counts_packets() {
     let again = refused(&["new", path], "", 1);
     assert!(again.contains("count-things: File exists"), "{again}");
 
+    // Nothing in it depends on its place, or on that of this crate.
+    let moved = folder.path().join("elsewhere");
+    std::fs::rename(project, &moved).unwrap();
+    let project = moved;
+    let manifest = std::fs::read_to_string(project.join("Cargo.toml")).unwrap();
+    let relative = "bpf-asm = { path = \"vendor/bpf-asm\" }";
+    assert!(manifest.contains(relative), "{manifest}");
+
     // The versions of the workspace are on this machine.
     let lock = Path::new(env!("CARGO_MANIFEST_DIR")).join("../Cargo.lock");
     std::fs::copy(lock, project.join("Cargo.lock")).unwrap();
@@ -84,6 +92,44 @@ fn a_new_project_passes_its_test_and_counts_packets() {
     assert_eq!(loaded, "count_packets (xdp): attached to lo");
     let built = Path::new(env!("CARGO_TARGET_TMPDIR")).join("projects/debug/count-things");
     first_line(&[built.to_str().unwrap(), "lo"], "UDP: 1");
+}
+
+#[test]
+fn an_installed_command_names_its_source_if_other_machines_can_reach_that() {
+    let root = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let command = root.path().join("bin/bpf-asm");
+    std::fs::create_dir(root.path().join("bin")).unwrap();
+    std::fs::hard_link(env!("CARGO_BIN_EXE_bpf-asm"), &command).unwrap();
+    let version = env!("CARGO_PKG_VERSION");
+    let copy = r#"{ path = "vendor/bpf-asm" }"#;
+    for (origin, dependency) in [
+        (
+            "git+https://example.org/e?branch=main#1f0c",
+            r#"{ git = "https://example.org/e", rev = "1f0c" }"#,
+        ),
+        (
+            "git+ssh://git@example.org/e#1f0c",
+            r#"{ git = "ssh://git@example.org/e", rev = "1f0c" }"#,
+        ),
+        (
+            "registry+https://example.org/index",
+            &format!("{version:?}"),
+        ),
+        ("git+https://token@example.org/e#1f0c", copy),
+        ("git+file:///home/me/e#1f0c", copy),
+        ("path+file:///home/me/e/bpf-asm", copy),
+    ] {
+        let installed = format!("[v1]\n\"bpf-asm {version} ({origin})\" = [\"bpf-asm\"]\n");
+        std::fs::write(root.path().join(".crates.toml"), installed).unwrap();
+        succeeds(Command::new(&command).args(["new", "it"]), root.path());
+        let project = root.path().join("it");
+        let manifest = std::fs::read_to_string(project.join("Cargo.toml")).unwrap();
+        let line = format!("\nbpf-asm = {dependency}\n");
+        assert!(manifest.contains(&line), "{origin}: {manifest}");
+        let is_copied = project.join("vendor/bpf-asm/src/lib.rs").exists();
+        assert_eq!(is_copied, dependency == copy, "{origin}");
+        std::fs::remove_dir_all(project).unwrap();
+    }
 }
 
 #[test]

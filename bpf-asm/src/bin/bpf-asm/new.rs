@@ -1,10 +1,13 @@
 //! `bpf-asm new`: makes a project.
 
+mod dependency;
+
 use std::path::Path;
 
 use argh::FromArgs;
 
 use crate::Failure;
+use dependency::Dependency;
 
 /// Make a project: an eBPF program with a test, and a loader that uses aya.
 #[derive(FromArgs, Debug)]
@@ -52,14 +55,24 @@ pub(crate) fn run(arguments: &New) -> Result<Vec<u8>, Failure> {
     }
     // This fails if the folder is there.
     std::fs::create_dir(folder).map_err(written(folder))?;
-    std::fs::create_dir(folder.join("src")).map_err(written(folder))?;
-    for (path, text) in FILES {
-        let path = folder.join(path);
-        let text = text.replace("{{bpf-asm}}", &dependency());
-        std::fs::write(&path, text.replace("{{name}}", name)).map_err(written(&path))?;
-    }
+    let copied = fill(folder, name).map_err(|error| {
+        let _ = std::fs::remove_dir_all(folder);
+        written(folder)(error)
+    })?;
     let folder = &arguments.folder;
-    Ok(format!("made {folder}: `cd {folder}`, then `cargo test`\n").into_bytes())
+    Ok(format!("{copied}made {folder}: `cd {folder}`, then `cargo test`\n").into_bytes())
+}
+
+/// Writes the files of a project. Returns what there is to report about its dependency.
+fn fill(folder: &Path, name: &str) -> std::io::Result<String> {
+    let dependency = Dependency::of_this_command();
+    std::fs::create_dir(folder.join("src"))?;
+    for (path, text) in FILES {
+        let text = text.replace("{{name}}", name);
+        let text = text.replace("{{bpf-asm}}", &dependency.in_manifest());
+        std::fs::write(folder.join(path), text)?;
+    }
+    dependency.install(folder)
 }
 
 fn is_package(name: &str) -> bool {
@@ -67,18 +80,4 @@ fn is_package(name: &str) -> bool {
         && name
             .chars()
             .all(|c| c.is_ascii_alphanumeric() || c == '-' || c == '_')
-}
-
-/// The dependency on this crate: the source that this command was built from, if it is a working
-/// copy, else the published version.
-fn dependency() -> String {
-    let source = Path::new(env!("CARGO_MANIFEST_DIR"));
-    // Cargo adds the second file to published packages.
-    let is_working_copy =
-        source.join("Cargo.toml").exists() && !source.join("Cargo.toml.orig").exists();
-    if is_working_copy {
-        format!("{{ path = {:?} }}", source.display().to_string())
-    } else {
-        format!("{:?}", env!("CARGO_PKG_VERSION"))
-    }
 }
