@@ -43,6 +43,11 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
+//! **A Rust assignment in the closure of a branch or a loop happens once, while the program is
+//! built.** Use a [`Var`] and its [`set`](Var::set), [`Function::choose_with`] or
+//! [`Function::fold_up_to`]. The builder refuses most such assignments, but it can't see one of a
+//! plain Rust number in a closure that also writes code.
+//!
 //! Keep in mind that the kernel's verifier follows every path. In a loop over the packet it learns
 //! an exact offset in each iteration. If code after the loop still uses the values that the loop
 //! compared, the verifier follows that code once per iteration. So load such values again after the
@@ -62,6 +67,7 @@ mod error;
 mod facts;
 mod fields;
 mod function;
+mod helpers;
 mod hooks;
 mod ir;
 mod kernel;
@@ -81,7 +87,9 @@ mod processes;
 mod remote;
 mod rules;
 mod scalar;
+mod scopes;
 mod shaped;
+mod slices;
 mod sockets;
 mod subprogram;
 mod value;
@@ -95,6 +103,8 @@ pub use context::{
     TC_ACT_STOLEN, TC_ACT_UNSPEC, XDP_ABORTED, XDP_DROP, XDP_PASS, XDP_REDIRECT, XDP_TX,
 };
 pub use copy::CopySource;
+#[allow(deprecated)]
+pub use copy::Place;
 pub use error::{BuildError, BuildErrorKind};
 pub use facts::KernelPart;
 pub use fields::Fields;
@@ -103,6 +113,7 @@ pub use fields::any;
 pub use function::{
     Function, classifier, classifier_for, program, program_for, xdp, xdp_for, xdp_frags,
 };
+pub use helpers::{HelperArgument, HelperArguments};
 pub use hooks::{
     CgroupDevice, CgroupSkb, CgroupSock, CgroupSockAddr, CgroupSockopt, CgroupSysctl, Fentry,
     Fexit, FlowDissector, Iter, Kind, Kprobe, Kretprobe, Lsm, Netfilter, Packets, PerfEvent,
@@ -127,6 +138,7 @@ pub use processes::BPF_F_USER_STACK;
 pub use remote::{FieldOf, Remote};
 pub use scalar::{Be, Cell, Field, Int, Le, Ordered, Scalar, Signed, Unsigned};
 pub use shaped::{Pointer, Shaped};
+pub use slices::Bytes;
 pub use sockets::Socket;
 pub use subprogram::{Argument, Arguments, Context, Memory, Subprogram};
 pub use value::{IntoVal, Val, Var};

@@ -19,6 +19,35 @@ pub struct Helper {
     pub gpl: bool,
     /// The program types that may call it, as [`ProgramType::bit`]s.
     types: u64,
+    /// Whether XDP programs may call it.
+    #[deprecated = "use `is_for(ProgramKind::Xdp)`"]
+    pub xdp: bool,
+    /// Whether TC programs may call it.
+    #[deprecated = "use `is_for(ProgramKind::Classifier)`"]
+    pub tc: bool,
+}
+
+/// The earlier type for the hooks of helpers.
+#[deprecated = "use `program::ProgramKind`"]
+pub type Hook = ProgramKind;
+
+/// The items of [`Hook`].
+#[doc(hidden)]
+#[allow(non_upper_case_globals)]
+impl ProgramKind {
+    #[deprecated = "use `ProgramKind::Classifier`"]
+    pub const Tc: ProgramKind = ProgramKind::Classifier;
+    #[deprecated = "use `hook::HOOKS`, which has all hooks"]
+    pub const ALL: [ProgramKind; 2] = [ProgramKind::Xdp, ProgramKind::Classifier];
+
+    #[deprecated = "use the `ProgramKind` itself"]
+    #[must_use]
+    pub const fn of(kind: ProgramKind) -> ProgramKind {
+        match kind {
+            ProgramKind::XdpFrags => ProgramKind::Xdp,
+            other => other,
+        }
+    }
 }
 
 impl Helper {
@@ -79,6 +108,7 @@ macro_rules! helpers {
         pub const $constant: u32 = $number;)*
 
         /// Every helper that this crate knows, by number.
+        #[allow(deprecated)]
         pub const HELPERS: &[Helper] = {
             use words::*;
             &[$(Helper {
@@ -87,6 +117,8 @@ macro_rules! helpers {
                 since: ($major, $minor),
                 gpl: $gpl,
                 types: $types,
+                xdp: ($types) & XDP != 0,
+                tc: ($types) & TC != 0,
             }),*]
         };
     };
@@ -214,6 +246,7 @@ helpers! {
     TCP_SOCK 96 "tcp_sock" 5 . 1 (TC | CGROUP_SKB | SOCK_OPS | CGROUP_SOCKOPT) ANY;
     GET_LISTENER_SOCK 98 "get_listener_sock" 5 . 1 (TC | CGROUP_SKB) ANY;
     SKC_LOOKUP_TCP 99 "skc_lookup_tcp" 5 . 2 (TC | XDP | CGROUP_SKB | SK_SKB | CGROUP_SOCK_ADDR) ANY;
+    TCP_CHECK_SYNCOOKIE 100 "tcp_check_syncookie" 5 . 2 (TC | XDP) GPL;
     SYSCTL_GET_NAME 101 "sysctl_get_name" 5 . 2 (CGROUP_SYSCTL) ANY;
     SYSCTL_GET_CURRENT_VALUE 102 "sysctl_get_current_value" 5 . 2 (CGROUP_SYSCTL) ANY;
     SYSCTL_GET_NEW_VALUE 103 "sysctl_get_new_value" 5 . 2 (CGROUP_SYSCTL) ANY;
@@ -223,6 +256,7 @@ helpers! {
     SK_STORAGE_GET 107 "sk_storage_get" 5 . 2 (BTF | TC | CGROUP_SKB | CGROUP_SOCK | SOCK_OPS | SK_MSG | CGROUP_SOCK_ADDR | CGROUP_SOCKOPT) ANY;
     SK_STORAGE_DELETE 108 "sk_storage_delete" 5 . 2 (BTF | TC | CGROUP_SKB | SOCK_OPS | SK_MSG | CGROUP_SOCK_ADDR | CGROUP_SOCKOPT) ANY;
     SEND_SIGNAL 109 "send_signal" 5 . 3 (ALL) ANY;
+    TCP_GEN_SYNCOOKIE 110 "tcp_gen_syncookie" 5 . 4 (TC | XDP) GPL;
     PROBE_READ_USER 112 "probe_read_user" 5 . 5 (ALL) GPL;
     PROBE_READ_KERNEL 113 "probe_read_kernel" 5 . 5 (ALL) GPL;
     PROBE_READ_USER_STR 114 "probe_read_user_str" 5 . 5 (ALL) GPL;
@@ -284,6 +318,10 @@ helpers! {
     RINGBUF_DISCARD_DYNPTR 200 "ringbuf_discard_dynptr" 5 . 19 (ALL) ANY;
     DYNPTR_READ 201 "dynptr_read" 5 . 19 (ALL) ANY;
     DYNPTR_WRITE 202 "dynptr_write" 5 . 19 (ALL) ANY;
+    TCP_RAW_GEN_SYNCOOKIE_IPV4 204 "tcp_raw_gen_syncookie_ipv4" 6 . 0 (TC | XDP) GPL;
+    TCP_RAW_GEN_SYNCOOKIE_IPV6 205 "tcp_raw_gen_syncookie_ipv6" 6 . 0 (TC | XDP) GPL;
+    TCP_RAW_CHECK_SYNCOOKIE_IPV4 206 "tcp_raw_check_syncookie_ipv4" 6 . 0 (TC | XDP) GPL;
+    TCP_RAW_CHECK_SYNCOOKIE_IPV6 207 "tcp_raw_check_syncookie_ipv6" 6 . 0 (TC | XDP) GPL;
     KTIME_GET_TAI_NS 208 "ktime_get_tai_ns" 6 . 1 (ALL) ANY;
     CGRP_STORAGE_GET 210 "cgrp_storage_get" 6 . 2 (ALL) ANY;
     CGRP_STORAGE_DELETE 211 "cgrp_storage_delete" 6 . 2 (ALL) ANY;

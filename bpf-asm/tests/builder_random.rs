@@ -9,6 +9,8 @@
 mod case;
 mod errors;
 mod native;
+mod numbers;
+mod operations;
 mod statement;
 mod writer;
 

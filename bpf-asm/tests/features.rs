@@ -4,6 +4,7 @@
 //! These tests need root, and print a notice without it.
 
 mod arithmetic;
+mod assignments;
 mod atomics;
 mod calls;
 mod content;
@@ -11,7 +12,9 @@ mod contexts;
 mod control;
 mod functions;
 mod globals;
-mod kernel;
+mod helpers;
+pub(crate) mod kernel;
+mod large;
 mod maps;
 mod packets;
 mod refused;

@@ -30,6 +30,8 @@ pub enum Fact {
     VariantExists = 10,
     /// The variant's value.
     VariantValue = 11,
+    /// Whether the field is signed.
+    FieldSigned = 3,
 }
 
 /// The largest line and column that a record can hold: 22 bits for the line, 10 for the column.

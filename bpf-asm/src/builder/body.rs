@@ -9,6 +9,7 @@ use std::rc::Rc;
 use super::error::{BuildError, BuildErrorKind};
 use super::ir::{At, Block, BlockId, Node, Op, Operand, Origin, Reg, RegInfo, Terminator};
 use super::scalar::Scalar;
+use super::scopes::{Closure, Runs, Scopes};
 use crate::program::{Function, KernelFact, MapDef, Parameter, ProgramKind};
 use crate::target::Target as TargetFeatures;
 
@@ -150,6 +151,7 @@ impl Session {
 #[derive(Debug)]
 pub struct Body {
     pub(super) state: RefCell<State>,
+    pub(super) scopes: RefCell<Scopes>,
     pub(super) session: Rc<RefCell<Session>>,
     /// The return type of a subprogram; the main function has none.
     pub(super) returned: Option<Returned>,
@@ -188,6 +190,7 @@ impl Body {
             name: name.to_owned(),
             at: Location::caller(),
             state: RefCell::default(),
+            scopes: RefCell::default(),
             session,
             returned,
             context: Cell::new(None),
@@ -326,21 +329,27 @@ impl Body {
         result
     }
 
-    /// Writes `f` as code that may be skipped or repeated. So the checks in it prove nothing for
-    /// the code after it.
-    pub(super) fn scoped<R>(&self, f: impl FnOnce() -> R) -> R {
+    /// Writes `f` as code that may be skipped.
+    #[track_caller]
+    pub(super) fn scoped(&self, f: impl FnOnce()) {
+        self.in_closure(Closure::of(&f, Runs::Maybe), f);
+    }
+
+    /// Writes `f`, which calls `closure`. The checks in it prove nothing for the code after it.
+    pub(super) fn in_closure(&self, closure: Closure, f: impl FnOnce()) {
+        let entered = self.scopes.borrow_mut().enter(closure);
         let (proven, open, enclosing) = {
             let state = &mut *self.state.borrow_mut();
             let open = state.open.len();
             let enclosing = std::mem::replace(&mut state.enclosing, open);
             (state.proven.len(), open, enclosing)
         };
-        let result = f();
+        f();
+        self.scopes.borrow_mut().leave(&entered);
         self.all_ended(open);
         let state = &mut *self.state.borrow_mut();
         state.proven.truncate(proven);
         state.enclosing = enclosing;
-        result
     }
 
     /// Records that `bytes` from `start` lie before `end`, from here to the end of the scope.
@@ -384,6 +393,7 @@ impl Body {
         let at = self.line.get().unwrap_or(Location::caller());
         let state = &mut *self.state.borrow_mut();
         let block = Body::current(state);
+        self.scopes.borrow_mut().written += 1;
         state.blocks[block].ops.push((op, at));
     }
 
@@ -395,13 +405,19 @@ impl Body {
         let at = self.line.get().unwrap_or(Location::caller());
         let state = &mut *self.state.borrow_mut();
         let block = Body::current(state);
+        self.scopes.borrow_mut().written += usize::from(!matches!(terminator, Terminator::Jump(_)));
         state.blocks[block].end = Some((terminator, at));
         state.current = None;
     }
 
+    /// The block being written, unless a terminator has ended it.
+    pub(super) fn current_block(&self) -> Option<BlockId> {
+        self.state.borrow().current
+    }
+
     /// Whether the code being written can go on at its end, because no terminator has ended it.
     pub(super) fn falls_through(&self) -> bool {
-        self.state.borrow().current.is_some()
+        self.current_block().is_some()
     }
 
     #[track_caller]

@@ -1,7 +1,6 @@
 //! The kernel's helpers as methods. [`crate::helper::HELPERS`] says which hooks may call a helper,
 //! and since which kernel.
 
-use super::body::Body;
 use super::content::{InMemory, Role};
 use super::error::BuildErrorKind;
 use super::function::Function;
@@ -37,8 +36,8 @@ impl<'f, K: Kind> Function<'f, K> {
         .cast()
     }
 
-    /// Calls a helper by its number (`enum bpf_func_id`), for helpers that have no method here.
-    /// Rust's types don't check the arguments.
+    /// Calls a helper by its number (`enum bpf_func_id`), with numbers as arguments.
+    /// [`Function::helper`] also takes pointers.
     #[track_caller]
     pub fn call_helper(self, number: u32, arguments: &[Val<'f, u64>]) -> Val<'f, u64> {
         let mut given = Vec::with_capacity(arguments.len());
@@ -75,7 +74,8 @@ impl<'f, K: Kind> Function<'f, K> {
     }
 
     /// The difference that changed bytes make to an Internet checksum: `bpf_csum_diff`. The bytes
-    /// are a [`Ptr`] or a [`View`](super::View), or `()` for none. Lengths are multiples of 4.
+    /// are a [`Ptr`] or a [`View`](super::View), or `()` for none. Lengths are multiples of 4,
+    /// also those of [`Bytes`](super::Bytes).
     #[track_caller]
     pub fn csum_diff<A, B>(
         self,
@@ -89,10 +89,8 @@ impl<'f, K: Kind> Function<'f, K> {
             ));
         }
         let seed = seed.operand(self.body);
-        let from = from.address(self.body, Role::Key);
-        let to = to.address(self.body, Role::Value);
-        let [from_len, to_len] =
-            [size_of::<A>(), size_of::<B>()].map(|bytes| Arg::Value(Operand::Const(bytes as u64)));
+        let [from, from_len] = from.sized(self.body, Role::Key);
+        let [to, to_len] = to.sized(self.body, Role::Value);
         let arguments = vec![from, from_len, to, to_len, Arg::Value(seed)];
         self.result(helper::CSUM_DIFF, arguments)
     }
@@ -104,7 +102,7 @@ impl<'f, K: Kind> Function<'f, K> {
     pub fn fib_lookup<Q>(self, query: Ptr<'f, Q>, flags: impl IntoVal<'f, u32>) -> Val<'f, i64> {
         const { assert!(size_of::<Q>() == 64, "struct bpf_fib_lookup has 64 bytes") };
         let flags = flags.operand(self.body);
-        let [query, len] = sized(self.body, query);
+        let [query, len] = query.with_length(self.body);
         let context = Arg::Value(self.context());
         let arguments = vec![context, query, len, Arg::Value(flags)];
         self.result(helper::FIB_LOOKUP, arguments)
@@ -161,13 +159,6 @@ impl<'f, K: Kind> Function<'f, K> {
         let context = std::iter::once(self.context());
         self.result(number, context.chain(arguments).map(Arg::Value).collect())
     }
-}
-
-/// An address and the length of the memory there, as two arguments.
-#[track_caller]
-fn sized<S>(body: &Body, ptr: Ptr<'_, S>) -> [Arg; 2] {
-    let len = Operand::Const(size_of::<S>() as u64);
-    [ptr.argument(body), Arg::Value(len)]
 }
 
 /// The number of values that a format needs; `None` if the kernel would refuse the format, or if it
@@ -241,7 +232,7 @@ impl<'f, K: Kind> Function<'f, K> {
     #[track_caller]
     fn bytes<S>(self, number: u32, offset: impl IntoVal<'f, u32>, at: Ptr<'f, S>) -> Val<'f, i64> {
         let offset = offset.operand(self.body);
-        let [at, len] = sized(self.body, at);
+        let [at, len] = at.with_length(self.body);
         let arguments = vec![Arg::Value(self.context()), Arg::Value(offset), at, len];
         self.result(number, arguments)
     }
@@ -273,7 +264,7 @@ impl<'f> Function<'f, Tc> {
     ) -> Val<'f, i64> {
         packet.give_up(self.body);
         let offset = offset.operand(self.body);
-        let [from, len] = sized(self.body, from);
+        let [from, len] = from.with_length(self.body);
         let context = Arg::Value(self.context());
         let flags = Arg::Value(Operand::Const(flags));
         let arguments = vec![context, Arg::Value(offset), from, len, flags];
@@ -310,7 +301,7 @@ impl<'f> Function<'f, Tc> {
         packet.give_up(self.body);
         let by = Val::<i32>::new(self.body, by.operand(self.body)).cast::<i64>();
         let arguments = [
-            by.operand,
+            by.used(),
             Operand::Const(mode.into()),
             Operand::Const(flags),
         ];

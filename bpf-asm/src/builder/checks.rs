@@ -3,6 +3,7 @@
 use super::body::Body;
 use super::error::BuildErrorKind;
 use super::ir::{BlockId, Operand, Terminator};
+use super::scopes::{Closure, Runs};
 use crate::insn::{JumpOp, Width};
 
 /// Branches to the code that follows, or to `or_else`, which has to end the program or leave the
@@ -12,7 +13,8 @@ pub(super) fn check(body: &Body, branch: impl FnOnce(usize, usize), or_else: imp
     let (failed, passed) = (body.coldly(|| body.block()), body.block());
     body.on_line(std::panic::Location::caller(), || branch(passed, failed));
     body.begin(failed);
-    body.coldly(|| body.scoped(or_else));
+    let closure = Closure::of(&or_else, Runs::Maybe);
+    body.coldly(|| body.in_closure(closure, or_else));
     if body.falls_through() {
         body.fail(BuildErrorKind::FallsThrough);
         body.jump(passed);

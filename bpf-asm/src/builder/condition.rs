@@ -5,7 +5,8 @@ use std::ops::{BitAnd, BitOr, Not};
 
 use super::body::Body;
 use super::ir::{BlockId, Node, Operand, Origin, Terminator};
-use super::scalar::{Int, Scalar, Signed};
+use super::scalar::{Be, Int, Le, Ordered, Scalar, Signed};
+use super::scopes::Mark;
 use super::value::{IntoVal, Val, Var};
 use crate::insn::{EndianKind, JumpOp, Width};
 
@@ -15,16 +16,25 @@ use crate::insn::{EndianKind, JumpOp, Width};
 pub struct Cond<'f> {
     body: &'f Body,
     node: usize,
+    mark: Mark,
 }
 
 impl<'f> Cond<'f> {
     fn new(body: &'f Body, node: Node) -> Cond<'f> {
+        let mark = body.mark();
         let nodes = &mut body.state.borrow_mut().conditions;
         nodes.push(node);
         Cond {
             body,
             node: nodes.len() - 1,
+            mark,
         }
+    }
+
+    #[track_caller]
+    fn used(self) -> usize {
+        self.body.used(self.mark);
+        self.node
     }
 
     /// The condition itself, if it belongs to `body`; else an error and a condition that never
@@ -57,7 +67,7 @@ impl<'f> Cond<'f> {
     pub(super) fn branch(self, then: BlockId, otherwise: BlockId) {
         let body = self.body;
         // This is no recursion, because nested conditions could overflow the thread's stack.
-        let mut left = vec![Step::Decide(self.node, then, otherwise)];
+        let mut left = vec![Step::Decide(self.used(), then, otherwise)];
         while let Some(step) = left.pop() {
             let (node, then, otherwise) = match step {
                 Step::Begin(block) => {
@@ -109,7 +119,7 @@ impl<'f> BitAnd for Cond<'f> {
     #[track_caller]
     fn bitand(self, other: Cond<'f>) -> Cond<'f> {
         let other = other.of(self.body);
-        Cond::new(self.body, Node::And(self.node, other.node))
+        Cond::new(self.body, Node::And(self.used(), other.used()))
     }
 }
 
@@ -118,14 +128,15 @@ impl<'f> BitOr for Cond<'f> {
     #[track_caller]
     fn bitor(self, other: Cond<'f>) -> Cond<'f> {
         let other = other.of(self.body);
-        Cond::new(self.body, Node::Or(self.node, other.node))
+        Cond::new(self.body, Node::Or(self.used(), other.used()))
     }
 }
 
 impl<'f> Not for Cond<'f> {
     type Output = Cond<'f>;
+    #[track_caller]
     fn not(self) -> Cond<'f> {
-        Cond::new(self.body, Node::Not(self.node))
+        Cond::new(self.body, Node::Not(self.used()))
     }
 }
 
@@ -135,7 +146,7 @@ impl<'f, T: Scalar> Val<'f, T> {
         let other = other.operand(self.body);
         Cond::new(
             self.body,
-            comparison::<T>(self.body, op, self.operand, other),
+            comparison::<T>(self.body, op, self.used(), other),
         )
     }
 
@@ -184,6 +195,27 @@ impl<'f, T: Int> Val<'f, T> {
     }
 }
 
+macro_rules! byte_orders {
+    ($($order:ident)*) => {$(
+        impl<'f, T: Ordered> Val<'f, $order<T>> {
+            /// `self & bits != 0`, in one jump.
+            #[track_caller]
+            pub fn has_any(self, bits: impl IntoVal<'f, $order<T>>) -> Cond<'f> {
+                self.compare(JumpOp::Set, bits)
+            }
+        }
+
+        impl<'f, T: Ordered> Var<'f, $order<T>> {
+            /// `has_any` of its current value.
+            #[track_caller]
+            pub fn has_any(self, bits: impl IntoVal<'f, $order<T>>) -> Cond<'f> {
+                self.get().has_any(bits)
+            }
+        }
+    )*};
+}
+byte_orders! { Be Le }
+
 macro_rules! variables {
     ($($bound:ident: $($name:ident)*;)*) => {$(
         impl<'f, T: $bound> Var<'f, T> {$(
@@ -224,7 +256,7 @@ fn comparison<T: Scalar>(body: &Body, op: JumpOp, a: Operand, b: Operand) -> Nod
                 src,
                 kind: EndianKind::ToBe,
                 bits,
-            }) if body.max(Operand::Reg(src)) <= u64::MAX >> (64 - bits) => {
+            }) if body.max(Operand::Reg(src)).max(constant) <= u64::MAX >> (64 - bits) => {
                 compared = (
                     op,
                     Operand::Reg(src),

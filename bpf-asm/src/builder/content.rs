@@ -3,6 +3,7 @@
 use zerocopy::byteorder::{BigEndian, LittleEndian, U16, U32, U64};
 
 use super::body::Body;
+use super::error::BuildErrorKind;
 use super::ir::{Arg, Base, Operand};
 use super::memory::{Ptr, size};
 use super::packet::View;
@@ -22,6 +23,16 @@ pub trait InMemory<'f, S>: Sealed {
     /// Its address, for a call that follows immediately.
     #[doc(hidden)]
     fn address(self, body: &'f Body, role: Role) -> Arg;
+    /// Its address and its length, for a call that follows immediately.
+    #[doc(hidden)]
+    #[track_caller]
+    fn sized(self, body: &'f Body, role: Role) -> [Arg; 2]
+    where
+        Self: Sized,
+    {
+        let len = Operand::Const(size_of::<S>() as u64);
+        [self.address(body, role), Arg::Value(len)]
+    }
     /// Adds it to the parts of something larger.
     #[doc(hidden)]
     fn add_to(self, parts: &mut Parts<'f>, at: usize);
@@ -56,6 +67,11 @@ impl<'f, S> InMemory<'f, S> for Ptr<'f, S> {
     }
 
     #[track_caller]
+    fn sized(self, body: &'f Body, _role: Role) -> [Arg; 2] {
+        self.with_length(body)
+    }
+
+    #[track_caller]
     fn add_to(self, parts: &mut Parts<'f>, at: usize) {
         self.load_parts(parts, at);
     }
@@ -70,6 +86,11 @@ impl<'f, S> InMemory<'f, S> for View<'_, 'f, S> {
     #[track_caller]
     fn address(self, body: &'f Body, _role: Role) -> Arg {
         self.ptr.argument(body)
+    }
+
+    #[track_caller]
+    fn sized(self, body: &'f Body, _role: Role) -> [Arg; 2] {
+        self.ptr.with_length(body)
     }
 
     #[track_caller]
@@ -92,6 +113,37 @@ impl<'f> InMemory<'f, ()> for () {
     fn add_to(self, _parts: &mut Parts<'f>, _at: usize) {}
 }
 
+impl<S> Sealed for Option<Ptr<'_, S>> {}
+/// The earlier form of the arguments of `csum_diff`. Pass the pointer, or `()` for `None`.
+impl<'f, S> InMemory<'f, S> for Option<Ptr<'f, S>> {
+    #[track_caller]
+    fn address(self, body: &'f Body, _role: Role) -> Arg {
+        let Some(ptr) = self else {
+            body.fail(BuildErrorKind::Misuse(NO_MEMORY));
+            return Arg::Value(Operand::Const(0));
+        };
+        ptr.argument(body)
+    }
+
+    #[track_caller]
+    fn sized(self, body: &'f Body, role: Role) -> [Arg; 2] {
+        match self {
+            Some(ptr) => ptr.with_length(body),
+            None => ().sized(body, role),
+        }
+    }
+
+    #[track_caller]
+    fn add_to(self, parts: &mut Parts<'f>, at: usize) {
+        match self {
+            Some(ptr) => ptr.load_parts(parts, at),
+            None => parts.refuse(BuildErrorKind::Misuse(NO_MEMORY)),
+        }
+    }
+}
+
+const NO_MEMORY: &str = "`None` is no memory: pass a pointer or a value";
+
 #[track_caller]
 fn on_stack<'f, S: Cell>(body: &'f Body, role: Role, value: impl IntoVal<'f, S::Value>) -> Arg {
     let value = value.operand(body);
@@ -107,8 +159,9 @@ impl<'f, S: Cell> InMemory<'f, S> for Val<'f, S::Value> {
         on_stack::<S>(body, role, self)
     }
 
+    #[track_caller]
     fn add_to(self, parts: &mut Parts<'f>, at: usize) {
-        parts.set(at, size::<S>(), self.operand, Some(self.body));
+        parts.set(at, size::<S>(), self.used(), Some(self.body));
     }
 
     #[track_caller]

@@ -77,7 +77,7 @@ impl<'f, K: Kind> Function<'f, K> {
     #[track_caller]
     fn context_port(self, offset: i32) -> Val<'f, Be<u16>> {
         let word = self.context_word(offset);
-        Val::new(self.body, (word & 0xffffu32).operand)
+        Val::new(self.body, (word & 0xffffu32).used())
     }
 
     /// The offset of element `number` in an array of words. After an error, that of the first
@@ -254,7 +254,7 @@ impl<'f> Function<'f, Tc> {
     #[track_caller]
     pub fn protocol(self) -> Val<'f, Be<u16>> {
         let word = self.context_word(16);
-        Val::new(self.body, (word & 0xffffu32).operand)
+        Val::new(self.body, (word & 0xffffu32).used())
     }
 
     /// `cb[number]`: scratch words that travel with the packet from program to program.

@@ -7,9 +7,9 @@ use super::packet::View;
 use super::scalar::Sealed;
 use crate::insn::Size;
 
-/// The most bytes that are copied by a row of instructions. Larger copies belong into a loop or a
-/// helper.
-pub(super) const MOST_BYTES: u64 = 512;
+/// The most bytes that are copied by a row of instructions: the largest value of a per-CPU map. A
+/// jump still reaches across such a copy.
+pub(super) const MOST_BYTES: u64 = 32 << 10;
 
 /// What an `S` can be copied from: a [`Ptr`] or a [`View`].
 pub trait CopySource<'f, S>: Sealed {
@@ -17,6 +17,13 @@ pub trait CopySource<'f, S>: Sealed {
     #[doc(hidden)]
     fn pointer(self) -> Ptr<'f, S>;
 }
+
+/// The earlier name of [`CopySource`].
+#[deprecated = "use `CopySource`"]
+pub trait Place<'f, S>: CopySource<'f, S> {}
+
+#[allow(deprecated)]
+impl<'f, S, T: CopySource<'f, S>> Place<'f, S> for T {}
 
 impl<'f, S> CopySource<'f, S> for Ptr<'f, S> {
     fn pointer(self) -> Ptr<'f, S> {
@@ -37,12 +44,16 @@ impl<'f, S> Ptr<'f, S> {
     #[track_caller]
     pub fn copy_from(self, from: impl CopySource<'f, S>) {
         let from = from.pointer();
-        let bytes = size_of::<S>() as u64;
+        self.check_fixed_len();
+        from.check_fixed_len();
+        self.copy_bytes(from, size_of::<S>() as u64);
+    }
+
+    /// Copies this many bytes.
+    #[track_caller]
+    pub(super) fn copy_bytes(self, from: Ptr<'f, S>, bytes: u64) {
         if bytes > MOST_BYTES {
-            self.body.fail(BuildErrorKind::OutOfRange {
-                index: bytes,
-                len: MOST_BYTES,
-            });
+            self.body.fail(BuildErrorKind::TooLarge { bytes });
             return;
         }
         if !self.body.owns(from.body) {

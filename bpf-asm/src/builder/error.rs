@@ -289,4 +289,34 @@ pub enum BuildErrorKind {
     /// a hundred values.
     #[error("no registers are left here: hold fewer values at a time")]
     OutOfRegisters,
+    /// The closure of a branch or a loop assigns to a Rust variable.
+    #[error(
+        "this seems to assign to a Rust variable, which happens once, while the program is built: make a variable by `var` \
+         and `set` it, or use `choose_with` or `fold_up_to`"
+    )]
+    Assigned,
+    /// A handle is used after the loop that made it, or after a branch that can be skipped.
+    #[error(
+        "this was made in the branch or loop at {}:{}, and a Rust assignment doesn't carry it out at run time: make a variable \
+         by `var` before that and `set` it there", from.file, from.line
+    )]
+    Escaped {
+        /// The line of the branch or the loop.
+        from: Line,
+    },
+    /// A variable is read through a copy of its handle that is older than a compound assignment.
+    #[error(
+        "this is another name of the variable that was changed at {}:{}, not its old value: keep a value by `get`, or change \
+         a shared variable by `set`", changed.file, changed.line
+    )]
+    StaleVariable {
+        /// The line of the assignment.
+        changed: Line,
+    },
+    /// Memory is too large to be written or copied by a row of instructions.
+    #[error("{bytes} bytes are written at once here, and 32768 is the limit: write them in a loop")]
+    TooLarge {
+        /// Its size.
+        bytes: u64,
+    },
 }

@@ -48,7 +48,8 @@ impl<'f, S> Fields<'f, S> {
 /// [`Ptr::write`](crate::builder::Ptr::write), or for a key or a value of a map. Values are
 /// constants, [`Val`](crate::builder::Val)s, or copies of memory by a
 /// [`Ptr`](crate::builder::Ptr) or a [`View`](crate::builder::View). With `..` at the end, all
-/// other bytes are 0. Without it, every field has to be there.
+/// other bytes are 0. Without it, every field has to be there. Memory is read here, except
+/// that a field of more than 256 bytes is read when the struct is written.
 ///
 /// ```
 /// use bpf_asm::builder::{BPF_ANY, Hash, XDP_PASS, xdp};

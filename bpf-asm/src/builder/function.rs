@@ -5,6 +5,7 @@ use std::marker::PhantomData;
 use std::panic::Location;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use super::arithmetic::covering_bits;
 use super::body::{Body, Named, Session};
 use super::checks::check;
 use super::compile;
@@ -14,6 +15,7 @@ use super::hooks::{Kind, Tc, Xdp, check_attach};
 use super::ir::{Base, Operand, Terminator};
 use super::memory::Ptr;
 use super::scalar::{Int, Scalar, Unsigned};
+use super::scopes::{Closure, Runs};
 use super::value::{IntoVal, Val, Var};
 use crate::hook::Hook;
 use crate::program::{Program, ProgramKind};
@@ -276,7 +278,8 @@ impl<'f, K: Kind> Function<'f, K> {
         let (yes, join) = (body.coldly(|| body.block()), body.block());
         cond.of(body).branch(yes, join);
         body.begin(yes);
-        body.coldly(|| body.scoped(then));
+        let closure = Closure::of(&then, Runs::Maybe);
+        body.coldly(|| body.in_closure(closure, then));
         body.jump(join);
         body.begin(join);
     }
@@ -304,7 +307,26 @@ impl<'f, K: Kind> Function<'f, K> {
         otherwise: impl IntoVal<'f, T>,
     ) -> Val<'f, T> {
         let (result, at) = (self.var(otherwise), Location::caller());
-        self.if_(cond, || self.body.on_line(at, || result.set(then)));
+        self.if_(cond, || result.set_on_line(at, then));
+        result.get()
+    }
+
+    /// The result of `then` if the condition holds, else that of `otherwise`. Only the code of one
+    /// of them runs. The closures can't assign to Rust variables.
+    #[track_caller]
+    pub fn choose_with<T: Scalar, A: IntoVal<'f, T>, B: IntoVal<'f, T>>(
+        self,
+        cond: Cond<'f>,
+        then: impl Fn() -> A,
+        otherwise: impl Fn() -> B,
+    ) -> Val<'f, T> {
+        let (body, at) = (self.body, Location::caller());
+        let result = Var::<T>::new(body, Operand::Const(0));
+        self.if_else(
+            cond,
+            || result.set_on_line(at, then()),
+            || result.set_on_line(at, otherwise()),
+        );
         result.get()
     }
 
@@ -318,7 +340,8 @@ impl<'f, K: Kind> Function<'f, K> {
     /// The number of bits that are set.
     #[track_caller]
     pub fn count_ones<T: Int>(self, value: Val<'f, T>) -> Val<'f, u64> {
-        let v = Val::<T>::new(self.body, value.operand(self.body)).cast::<u64>();
+        // A negative value is sign-extended in its register.
+        let v = Val::<u64>::new(self.body, value.operand(self.body)) & covering_bits(T::BITS);
         let v = v - ((v >> 1u64) & 0x5555_5555_5555_5555u64);
         let v = (v & 0x3333_3333_3333_3333u64) + ((v >> 2u64) & 0x3333_3333_3333_3333u64);
         let v = (v + (v >> 4u64)) & 0x0f0f_0f0f_0f0f_0f0fu64;

@@ -17,6 +17,8 @@ use super::function::Function;
 use super::hooks::Kind;
 use super::ir::{Arg, Operand, Terminator};
 use super::memory::Ptr;
+use super::scalar::Scalar;
+use super::scopes::{Closure, Runs};
 use super::subprogram::new_subprogram;
 use super::value::{IntoVal, Val};
 use crate::helper;
@@ -41,9 +43,14 @@ pub struct Loop<'f> {
 impl<'f> Loop<'f> {
     /// Runs `write`, which writes the loop's body, and passes it the loop's handle.
     #[track_caller]
-    fn written(body: &'f Body, next: usize, exit: usize, write: impl FnOnce(Loop<'f>)) {
+    fn written(
+        body: &'f Body,
+        closure: Closure,
+        [next, exit]: [usize; 2],
+        write: impl FnOnce(Loop<'f>),
+    ) {
         let number = body.open(false);
-        body.scoped(|| {
+        body.in_closure(closure, || {
             write(Loop {
                 body,
                 number,
@@ -90,8 +97,10 @@ impl<'f, K: Kind> Function<'f, K> {
         let (start, next) = body.in_loop(|| (body.block(), body.block()));
         body.jump(start);
         body.begin(start);
-        let number = counter.get();
-        body.in_loop(|| Loop::written(body, next, exit, |inner| write(number, inner)));
+        let number = counter.get().used();
+        let closure = Closure::of(&write, Runs::Repeatedly);
+        let write = |inner| write(Val::new(body, number), inner);
+        body.in_loop(|| Loop::written(body, closure, [next, exit], write));
         body.jump(next);
         body.begin(next);
         body.in_loop(|| {
@@ -101,6 +110,40 @@ impl<'f, K: Kind> Function<'f, K> {
             })
         });
         body.begin(exit);
+    }
+
+    /// A [`loop_up_to`](Function::loop_up_to) that carries a value from one iteration to the next.
+    /// `step` gets that value and returns the next one; `break_` and `continue_` keep it. The
+    /// closure can't assign to Rust variables.
+    ///
+    /// ```
+    /// use bpf_asm::builder::{XDP_DROP, xdp};
+    /// use bpf_asm::harness::Harness;
+    ///
+    /// let program = xdp("sum", |f| {
+    ///     let packet = f.packet();
+    ///     let sum = f.fold_up_to(10, 0u32, |sum, number, _| {
+    ///         let byte = packet.view_at::<u8>(number, 9, || f.ret(XDP_DROP)).read();
+    ///         sum + byte.widen::<u32>()
+    ///     });
+    ///     f.ret(sum);
+    /// })?;
+    /// assert_eq!(Harness::new([program])?.xdp("sum", [1; 14])?.verdict, 10);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[track_caller]
+    pub fn fold_up_to<T: Scalar, V: IntoVal<'f, T>>(
+        self,
+        iterations: u64,
+        init: impl IntoVal<'f, T>,
+        step: impl Fn(Val<'f, T>, Val<'f, u64>, Loop<'f>) -> V,
+    ) -> Val<'f, T> {
+        let (carried, at) = (self.var(init), Location::caller());
+        self.loop_up_to(iterations, |number, inner| {
+            let before = self.body.on_line(at, || carried.get());
+            carried.set_on_line(at, step(before, number, inner));
+        });
+        carried.get()
     }
 
     /// Writes the same code this many times, each with its number as a constant. The program
@@ -116,11 +159,12 @@ impl<'f, K: Kind> Function<'f, K> {
             return;
         }
         let exit = body.block();
+        let closure = Closure::of(&write, Runs::Once);
         for number in 0..times {
             let next = body.block();
             // An iteration that was left early may have skipped its checks, so they prove nothing
             // for the next one.
-            Loop::written(body, next, exit, |inner| write(number, inner));
+            Loop::written(body, closure, [next, exit], |inner| write(number, inner));
             body.jump(next);
             body.begin(next);
         }
@@ -146,8 +190,8 @@ impl<'f, K: Kind> Function<'f, K> {
         body.begin(start);
         body.end(Terminator::MayGoto { out: exit, go_on });
         body.begin(go_on);
-        let next = start;
-        body.in_loop(|| Loop::written(body, next, exit, write));
+        let closure = Closure::of(&write, Runs::Repeatedly);
+        body.in_loop(|| Loop::written(body, closure, [start, exit], write));
         body.jump(start);
         body.begin(exit);
     }

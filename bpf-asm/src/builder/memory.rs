@@ -10,6 +10,7 @@ use super::checks::check;
 use super::error::BuildErrorKind;
 use super::ir::{Arg, Base, Op, Operand};
 use super::scalar::{Cell, Field, Int, Scalar};
+use super::scopes::Mark;
 use super::value::{IntoVal, Val};
 use crate::insn::{AluOp, Size, Width};
 
@@ -22,6 +23,9 @@ pub struct Struct<'f, S> {
     pub(super) body: &'f Body,
     pub(super) base: Base,
     pub(super) offset: i32,
+    /// The length of [`Bytes`](super::Bytes).
+    pub(super) len: Option<Operand>,
+    mark: Mark,
     of: PhantomData<fn() -> S>,
 }
 
@@ -44,7 +48,10 @@ impl<S> Copy for Struct<'_, S> {}
 impl<'f, S> Deref for Ptr<'f, S> {
     type Target = Struct<'f, S>;
 
+    #[track_caller]
     fn deref(&self) -> &Struct<'f, S> {
+        // Every use of a pointer passes here.
+        self.0.body.used(self.0.mark);
         &self.0
     }
 }
@@ -65,8 +72,15 @@ impl<'f, S> Ptr<'f, S> {
             body,
             base,
             offset,
+            len: None,
+            mark: body.mark(),
             of: PhantomData,
         })
+    }
+
+    pub(super) fn with_len(mut self, len: Operand) -> Ptr<'f, S> {
+        self.0.len = Some(len);
+        self
     }
 
     /// Its address, for a call in `body`.
@@ -100,6 +114,21 @@ impl<'f, S> Ptr<'f, S> {
     #[track_caller]
     pub fn at<T>(self, field: Field<S, T>) -> Ptr<'f, T> {
         Ptr::new(self.body, self.base, self.offset(field))
+    }
+
+    /// A `T` this many bytes from here.
+    #[track_caller]
+    pub(super) fn moved<T>(self, by: Operand) -> Ptr<'f, T> {
+        let start = self.body.address(self.base, self.offset);
+        let dst = self.body.fresh(true, u64::MAX);
+        self.body.emit(Op::Alu {
+            width: Width::W64,
+            op: AluOp::Add,
+            dst,
+            a: Operand::Reg(start),
+            b: by,
+        });
+        Ptr::new(self.body, Base::Reg(dst), 0)
     }
 
     /// Reads a field.
@@ -190,19 +219,19 @@ impl<'f, T, const N: usize> Ptr<'f, [T; N]> {
         const { assert!(N > 0, "there is no element to index") };
         let body = self.body;
         let index = Val::new(body, index.operand(body));
-        if body.max(index.operand) < N as u64 {
+        if body.max(index.used()) < N as u64 {
             return self.displaced(index);
         }
         // The check compares the distance that is added to the pointer later, not the index. The
         // index lives longer, so it may be spilled, and verifiers before Linux 6.8 lose a bound
         // that was found on a copy of a spilled value.
-        let distance = match body.max(index.operand).checked_mul(size_of::<T>() as u64) {
-            Some(_) => self.distance(index.operand),
+        let distance = match body.max(index.used()).checked_mul(size_of::<T>() as u64) {
+            Some(_) => self.distance(index.used()),
             // The distance could wrap around to a value that is in range.
-            None => index.operand,
+            None => index.used(),
         };
         let checked = Val::<u64>::new(body, distance);
-        let scaled = distance != index.operand;
+        let scaled = distance != index.used();
         let unit = if scaled { size_of::<T>() as u64 } else { 1 };
         // The bound is the last element's distance. The verifier doesn't know that distances are
         // multiples of the size, so it would consider any smaller distance possible.
@@ -221,7 +250,7 @@ impl<'f, T, const N: usize> Ptr<'f, [T; N]> {
 
     #[track_caller]
     fn displaced(self, index: Val<'f, u64>) -> Ptr<'f, T> {
-        self.moved(self.distance(index.operand))
+        self.moved(self.distance(index.used()))
     }
 
     /// The distance of an element from the first one, in bytes.
@@ -229,19 +258,5 @@ impl<'f, T, const N: usize> Ptr<'f, [T; N]> {
     fn distance(self, index: Operand) -> Operand {
         let size = Operand::Const(size_of::<T>() as u64);
         alu(self.body, Width::W64, AluOp::Mul, index, size)
-    }
-
-    #[track_caller]
-    fn moved(self, by: Operand) -> Ptr<'f, T> {
-        let start = self.body.address(self.base, self.offset);
-        let dst = self.body.fresh(true, u64::MAX);
-        self.body.emit(Op::Alu {
-            width: Width::W64,
-            op: AluOp::Add,
-            dst,
-            a: Operand::Reg(start),
-            b: by,
-        });
-        Ptr::new(self.body, Base::Reg(dst), 0)
     }
 }

@@ -203,6 +203,13 @@ impl<'f, S> View<'_, 'f, S> {
 }
 
 impl<'p, 'f, S> View<'p, 'f, S> {
+    pub(super) fn of(ptr: Ptr<'f, S>) -> View<'p, 'f, S> {
+        View {
+            ptr,
+            packet: PhantomData,
+        }
+    }
+
     /// A view of a part of it.
     #[track_caller]
     pub fn at<T>(self, field: Field<S, T>) -> View<'p, 'f, T> {
@@ -216,6 +223,7 @@ impl<'p, 'f, S> View<'p, 'f, S> {
 impl<'p, 'f, S> View<'p, 'f, S> {
     /// The same bytes as another type of the same size.
     #[must_use]
+    #[track_caller]
     pub fn reinterpret<T>(self) -> View<'p, 'f, T> {
         const {
             assert!(

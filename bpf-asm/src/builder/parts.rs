@@ -15,7 +15,22 @@ use crate::insn::{AluOp, Size, Width};
 pub struct Parts<'f> {
     bytes: Vec<Byte>,
     values: Vec<Part<'f>>,
-    is_too_long: bool,
+    copies: Vec<LongCopy<'f>>,
+    refused: Option<BuildErrorKind>,
+}
+
+/// The longest part that is read into registers, which spill to the stack. Longer ones are copied
+/// from memory to memory.
+const MOST_LOADED_BYTES: usize = 256;
+
+/// A long part that is still in its source.
+#[derive(Clone, Copy, Debug)]
+struct LongCopy<'f> {
+    at: usize,
+    bytes: usize,
+    body: &'f Body,
+    base: Base,
+    offset: i32,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -26,6 +41,7 @@ enum Byte {
         joined: bool,
     },
     Value,
+    Copied,
 }
 
 /// A value in a register, with its place.
@@ -48,8 +64,16 @@ impl<'f> Parts<'f> {
         Parts {
             bytes: vec![zero; if is_too_long { 0 } else { bytes }],
             values: Vec::new(),
-            is_too_long,
+            copies: Vec::new(),
+            refused: is_too_long.then_some(BuildErrorKind::TooLarge {
+                bytes: bytes as u64,
+            }),
         }
+    }
+
+    /// Makes it an error to write these parts.
+    pub(super) fn refuse(&mut self, kind: BuildErrorKind) {
+        self.refused.get_or_insert(kind);
     }
 
     /// Sets a part to a constant, or to a value of `body`.
@@ -86,17 +110,20 @@ impl<'f> Parts<'f> {
             value.at += at;
             self.values.push(value);
         }
+        for mut copy in part.copies {
+            copy.at += at;
+            self.copies.push(copy);
+        }
+        self.refused = self.refused.take().or(part.refused);
     }
 
     /// Writes everything, from the first byte to the last.
     #[track_caller]
     pub(super) fn store<S>(mut self, to: Ptr<'f, S>) {
-        if self.is_too_long {
-            to.body.fail(BuildErrorKind::OutOfRange {
-                index: size_of::<S>() as u64,
-                len: MOST_BYTES,
-            });
+        if let Some(kind) = self.refused.take() {
+            return to.body.fail(kind);
         }
+        self.store_copies(to);
         self.values.sort_by_key(|part| part.at);
         let mut values = self.values.iter().peekable();
         let mut at = 0;
@@ -109,10 +136,36 @@ impl<'f> Parts<'f> {
                 at = part.at + usize::from(part.size.bytes());
                 continue;
             }
+            if matches!(self.bytes[at], Byte::Copied) {
+                at += 1;
+                continue;
+            }
             let (size, value) = self.constant(at, to);
             let place = to.offset.saturating_add(at as i32);
             to.body.store(size, to.base, place, Operand::Const(value));
             at += usize::from(size.bytes());
+        }
+    }
+
+    /// Copies the long parts, before anything else overwrites their sources.
+    #[track_caller]
+    fn store_copies<S>(&self, to: Ptr<'f, S>) {
+        for (number, copy) in self.copies.iter().enumerate() {
+            let start = to.offset.saturating_add(copy.at as i32);
+            // Within one copy, each piece is read before the pieces below it are overwritten.
+            let unread = &self.copies[number + usize::from(start <= copy.offset)..];
+            let overwrites = unread.iter().any(|other| {
+                other.base == to.base
+                    && start < other.offset.saturating_add(other.bytes as i32)
+                    && other.offset < start.saturating_add(copy.bytes as i32)
+            });
+            if overwrites {
+                to.body.fail(BuildErrorKind::Misuse(
+                    "a field of more than 256 bytes is overwritten before it is read: copy it to other memory first",
+                ));
+            }
+            let from = Ptr::<u8>::new(copy.body, copy.base, copy.offset);
+            Ptr::new(to.body, to.base, start).copy_bytes(from, copy.bytes as u64);
         }
     }
 
@@ -182,12 +235,17 @@ impl<'f, S> Ptr<'f, S> {
     #[track_caller]
     pub(super) fn load_parts(self, parts: &mut Parts<'f>, at: usize) {
         let bytes = size_of::<S>();
-        if bytes as u64 > MOST_BYTES {
-            self.body.fail(BuildErrorKind::OutOfRange {
-                index: bytes as u64,
-                len: MOST_BYTES,
+        self.check_fixed_len();
+        if bytes > MOST_LOADED_BYTES {
+            let places = parts.bytes.iter_mut().skip(at).take(bytes);
+            places.for_each(|place| *place = Byte::Copied);
+            return parts.copies.push(LongCopy {
+                at,
+                bytes,
+                body: self.body,
+                base: self.base,
+                offset: self.offset,
             });
-            return;
         }
         let mut done = 0;
         while done < bytes as i32 {

@@ -146,9 +146,9 @@ impl<'f> Function<'f, Iter> {
         let meta = self.context_word_pointer(0);
         let file = self.body.load(Size::DW, Base::Reg(meta), 0);
         self.body.state.borrow_mut().regs[file as usize].pointer = true;
-        let len = Arg::Value(Operand::Const(size_of::<S>() as u64));
+        let [data, len] = data.sized(self.body, Role::Value);
         let file = Arg::Value(Operand::Reg(file));
-        let arguments = vec![file, data.address(self.body, Role::Value), len];
+        let arguments = vec![file, data, len];
         let result = self.body.helper(helper::SEQ_WRITE, arguments);
         Val::new(self.body, Operand::Reg(result))
     }

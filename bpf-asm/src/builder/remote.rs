@@ -4,17 +4,21 @@ use std::marker::PhantomData;
 
 use super::arithmetic::alu;
 use super::body::Body;
+use super::content::InMemory;
 use super::function::Function;
 use super::hooks::Kind;
 use super::ir::{Arg, Base, Op, Operand, Reg};
 use super::kernel::KernelField;
 use super::memory::{Ptr, size};
-use super::scalar::{Cell, Field, Sealed};
+use super::parts::Parts;
+use super::scalar::{Cell, Field, Int, Sealed};
+use super::scopes::Mark;
 use super::shaped::Pointer;
+use super::slices::Bytes;
 use super::value::{IntoVal, Val};
 use crate::helper;
 use crate::insn::{AluOp, Size, Width};
-use crate::program::{FieldAccess, FieldFact, KernelFact};
+use crate::program::{FieldAccess, FieldFact, KernelFact, Shape};
 
 /// A field of an `S`, whose offset is fixed or filled in by the loader.
 pub trait FieldOf<S>: Sealed {
@@ -72,6 +76,7 @@ pub struct Remote<'f, S> {
     /// Bytes from the address.
     offset: i32,
     access: Access,
+    mark: Mark,
     of: PhantomData<fn() -> S>,
 }
 
@@ -104,6 +109,7 @@ impl<'f, S> Remote<'f, S> {
             address,
             offset: 0,
             access,
+            mark: body.mark(),
             of: PhantomData,
         }
     }
@@ -111,6 +117,19 @@ impl<'f, S> Remote<'f, S> {
     /// The target of a pointer whose type the verifier knows.
     pub(super) fn known(body: &'f Body, pointer: Reg) -> Remote<'f, S> {
         Remote::at(body, Operand::Reg(pointer), Access::Known)
+    }
+
+    /// Kernel memory that can't be read.
+    pub(super) fn null(body: &'f Body) -> Remote<'f, S> {
+        Remote::at(body, Operand::Const(0), Access::Kernel)
+    }
+
+    /// Its base and offset, if plain loads can read it.
+    pub(super) fn loadable(self) -> Option<(Base, i32)> {
+        match (self.access, self.address) {
+            (Access::Known, Operand::Reg(base)) => Some((Base::Reg(base), self.offset)),
+            _ => None,
+        }
     }
 
     /// Its address as an argument of a helper.
@@ -129,16 +148,22 @@ impl<'f, S> Remote<'f, S> {
         Val::new(self.body, self.whole_address())
     }
 
-    /// Reads a field.
+    /// Reads a field. An integer of [`kernel!`](crate::kernel) is read as the kernel has it, also a
+    /// bit field, and converted to the declared type as `as` does.
     #[track_caller]
     pub fn load<F: FieldOf<S>>(self, field: F) -> Val<'f, <F::Type as Cell>::Value>
     where
         F::Type: Cell,
     {
-        let (size, from) = (size::<F::Type>(), self.part(field));
-        if let (Access::Known, Operand::Reg(base)) = (from.access, from.address) {
-            let loaded = self.body.load(size, Base::Reg(base), from.offset);
-            return Val::loaded(self.body, loaded);
+        let (size, offset) = (size::<F::Type>(), field.field_offset());
+        let from = self.part_at::<F::Type>(&offset);
+        if let FieldOffset::Loaded(access) = offset
+            && matches!(access.shape, Shape::Int { .. })
+        {
+            return Val::normal(self.body, from.integer(access).0.used());
+        }
+        if let Some((base, offset)) = from.loadable() {
+            return Val::loaded(self.body, self.body.load(size, base, offset));
         }
         let place = Base::Stack(self.body.key_buffer(size.bytes().into(), true));
         let bytes = Operand::Const(size.bytes().into());
@@ -150,29 +175,68 @@ impl<'f, S> Remote<'f, S> {
     #[track_caller]
     pub fn follow<T: 'static, F: FieldOf<S, Type = Pointer<T>>>(self, field: F) -> Remote<'f, T> {
         let from = self.part(field);
-        if let (Access::Known, Operand::Reg(base)) = (from.access, from.address) {
-            let pointer = self.body.load(Size::DW, Base::Reg(base), from.offset);
+        let target = if let Some((base, offset)) = from.loadable() {
+            let pointer = self.body.load(Size::DW, base, offset);
             self.body.state.borrow_mut().regs[pointer as usize].pointer = true;
-            return Remote::known(self.body, pointer);
-        }
-        let whole = Field::<Pointer<T>, Pointer<T>>::whole();
-        Remote::at(self.body, from.load(whole).operand, self.access)
+            Remote::known(self.body, pointer)
+        } else {
+            let whole = Field::<Pointer<T>, Pointer<T>>::whole();
+            Remote::at(self.body, from.load(whole).used(), self.access)
+        };
+        self.body.expect_use(target.mark);
+        target
     }
 
-    /// Copies a field. Returns 0, or a negative error, after which `into` is all zeros.
+    /// Copies a field. Returns 0, or a negative error, after which `into` is all zeros. Integers of
+    /// [`kernel!`](crate::kernel) are converted as [`Remote::load`] does, and an array that is
+    /// shorter in the kernel is padded with zeros.
     #[track_caller]
     pub fn copy<F: FieldOf<S>>(self, field: F, into: Ptr<'f, F::Type>) -> Val<'f, i64> {
-        let into = into.argument(self.body);
-        self.part(field)
-            .fetch(into, Operand::Const(size_of::<F::Type>() as u64))
+        let offset = field.field_offset();
+        let from = self.part_at::<F::Type>(&offset);
+        let FieldOffset::Loaded(access) = offset else {
+            return from.fill(into);
+        };
+        match access.shape {
+            Shape::Int { bytes, .. } => {
+                let (value, failed) = from.integer(access);
+                match bytes {
+                    1 => store_integer::<u8, _>(into, value),
+                    2 => store_integer::<u16, _>(into, value),
+                    4 => store_integer::<u32, _>(into, value),
+                    _ => store_integer::<u64, _>(into, value),
+                }
+                failed
+            }
+            Shape::Array(..) => from.copy_array(access, into),
+            _ => from.fill(into),
+        }
+    }
+
+    /// Copies as many bytes from here as `into` has, a number that is computed at run time. Returns
+    /// 0, or a negative error, after which `into` is all zeros.
+    #[track_caller]
+    pub fn copy_bytes(self, into: Ptr<'f, Bytes>) -> Val<'f, i64> {
+        self.fill(into)
+    }
+
+    #[track_caller]
+    fn fill<T>(self, into: Ptr<'f, T>) -> Val<'f, i64> {
+        self.fetch(into.argument(self.body), into.len_in(self.body))
     }
 
     /// A part of it: a struct in a struct, or an array whose text is to be copied.
     #[track_caller]
     pub fn part<F: FieldOf<S>>(self, field: F) -> Remote<'f, F::Type> {
+        self.part_at(&field.field_offset())
+    }
+
+    #[track_caller]
+    fn part_at<T>(self, offset: &FieldOffset) -> Remote<'f, T> {
+        self.body.used(self.mark);
         let mut part = Remote::at(self.body, self.address, self.access);
         part.offset = self.offset;
-        match field.field_offset() {
+        match *offset {
             FieldOffset::At(offset) => {
                 let offset = i32::try_from(offset).unwrap_or(i32::MAX);
                 part.offset = self.offset.saturating_add(offset);
@@ -190,7 +254,8 @@ impl<'f, S> Remote<'f, S> {
     }
 
     /// Copies the text from here to its terminating zero byte, which is copied too. The text is cut
-    /// at the end of `into`. Returns the number of bytes, or a negative error.
+    /// at the end of `into`. Returns the number of bytes, or a negative error. To append to a text,
+    /// get `into` from [`Ptr::at_offset`].
     #[track_caller]
     pub fn copy_text<const N: usize>(self, into: Ptr<'f, [u8; N]>) -> Val<'f, i64> {
         let number = match self.access {
@@ -206,6 +271,7 @@ impl<'f, S> Remote<'f, S> {
     /// Its address as one operand.
     #[track_caller]
     fn whole_address(self) -> Operand {
+        self.body.used(self.mark);
         if self.offset == 0 {
             return self.address;
         }
@@ -240,4 +306,12 @@ impl<'f, S> Remote<'f, S> {
         let arguments = vec![into, Arg::Value(bytes), from];
         Val::new(self.body, Operand::Reg(self.body.helper(number, arguments)))
     }
+}
+
+/// Writes the lower bits of a value to memory that has the size of a `T`.
+#[track_caller]
+fn store_integer<'f, T: Int + Cell<Value = T>, S>(into: Ptr<'f, S>, value: Val<'f, u64>) {
+    let mut parts = Parts::new(size_of::<T>());
+    InMemory::<T>::add_to(value.cast::<T>(), &mut parts, 0);
+    parts.store(into);
 }

@@ -96,9 +96,8 @@ macro_rules! loaders {
             #[track_caller]
             pub fn load_bytes<S>(self, offset: impl IntoVal<'f, u32>, into: Ptr<'f, S>) -> Val<'f, i64> {
                 let offset = offset.operand(self.body);
-                let len = Operand::Const(size_of::<S>() as u64);
-                let into = into.argument(self.body);
-                let arguments = vec![Arg::Value(self.context()), Arg::Value(offset), into, Arg::Value(len)];
+                let [into, len] = into.with_length(self.body);
+                let arguments = vec![Arg::Value(self.context()), Arg::Value(offset), into, len];
                 let result = self.body.helper(helper::SKB_LOAD_BYTES, arguments);
                 Val::new(self.body, Operand::Reg(result))
             }

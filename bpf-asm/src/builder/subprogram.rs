@@ -23,10 +23,10 @@ use crate::program::Parameter;
 
 /// A subprogram of one program, with arguments `A` and a result `R`.
 pub struct Subprogram<A, R> {
-    number: usize,
+    pub(super) number: usize,
     /// The program that it belongs to.
-    session: u64,
-    is_checked_alone: bool,
+    pub(super) session: u64,
+    pub(super) is_checked_alone: bool,
     types: PhantomData<fn(A) -> R>,
 }
 
@@ -95,6 +95,7 @@ impl<S: 'static> Argument for Memory<S> {
 
     #[track_caller]
     fn passed<'f>(given: Ptr<'f, S>, body: &'f Body) -> Arg {
+        given.check_fixed_len();
         given.argument(body)
     }
 }

@@ -5,17 +5,21 @@ use std::ops::{
     Add, AddAssign, BitAnd, BitAndAssign, BitOr, BitOrAssign, BitXor, BitXorAssign, Div, DivAssign,
     Mul, MulAssign, Neg, Not, Rem, RemAssign, Shl, ShlAssign, Shr, ShrAssign, Sub, SubAssign,
 };
+use std::panic::Location;
 
 use super::arithmetic::{alu, covering_bits, sign_extended, zero_extended};
 use super::body::Body;
-use super::ir::{Op, Operand, Origin, Reg};
+use super::error::BuildErrorKind;
+use super::ir::{At, Op, Operand, Origin, Reg};
 use super::scalar::{Be, Int, Le, Ordered, Scalar, Sealed, Signed, Unsigned};
+use super::scopes::Mark;
 use crate::insn::{AluOp, EndianKind, Width};
 
 /// A value that is computed at run time. This is a handle: copying it costs nothing at run time.
 pub struct Val<'f, T> {
     pub(super) body: &'f Body,
-    pub(super) operand: Operand,
+    operand: Operand,
+    mark: Mark,
     of: PhantomData<fn() -> T>,
 }
 
@@ -26,6 +30,15 @@ impl<T> Clone for Val<'_, T> {
 }
 
 impl<T> Copy for Val<'_, T> {}
+
+impl<T> Val<'_, T> {
+    /// Its operand, for an operation of its own function.
+    #[track_caller]
+    pub(super) fn used(self) -> Operand {
+        self.body.used(self.mark);
+        self.operand
+    }
+}
 
 /// An argument that gives a value of type `T`: a [`Val`], a [`Var`] (its current value), or a
 /// constant.
@@ -48,7 +61,7 @@ impl<'f, T> IntoVal<'f, T> for Val<'f, T> {
     #[track_caller]
     fn operand(self, body: &'f Body) -> Operand {
         if body.owns(self.body) {
-            self.operand
+            self.used()
         } else {
             Operand::Const(0)
         }
@@ -64,6 +77,9 @@ impl<'f, T: Scalar> IntoVal<'f, T> for Var<'f, T> {
 
 /// A variable: a register that can be assigned again, by [`set`](Var::set) or `+=` and its kin. Its
 /// operators and comparisons are those of its current value.
+///
+/// This is a handle: after `let other = var`, both name the same variable. [`get`](Var::get) keeps
+/// the current value.
 ///
 /// ```
 /// use bpf_asm::builder::{XDP_DROP, XDP_PASS, xdp};
@@ -81,6 +97,10 @@ impl<'f, T: Scalar> IntoVal<'f, T> for Var<'f, T> {
 pub struct Var<'f, T> {
     body: &'f Body,
     reg: Reg,
+    mark: Mark,
+    declared: At,
+    /// Tells this handle from the copies that were made before its last compound assignment.
+    version: usize,
     of: PhantomData<fn() -> T>,
 }
 
@@ -100,6 +120,9 @@ impl<'f, T: Scalar> Var<'f, T> {
         Var {
             body,
             reg,
+            mark: body.mark(),
+            declared: Location::caller(),
+            version: 0,
             of: PhantomData,
         }
     }
@@ -107,6 +130,9 @@ impl<'f, T: Scalar> Var<'f, T> {
     /// Its value at this point. A later `set` doesn't change the result.
     #[track_caller]
     pub fn get(self) -> Val<'f, T> {
+        self.body.used(self.mark);
+        self.body
+            .check_version(self.reg, self.version, self.declared);
         let dst = self.body.fresh(false, mask::<T>());
         self.body.copy(dst, Operand::Reg(self.reg));
         Val::new(self.body, Operand::Reg(dst))
@@ -116,7 +142,13 @@ impl<'f, T: Scalar> Var<'f, T> {
     #[track_caller]
     pub fn set(self, value: impl IntoVal<'f, T>) {
         let value = value.operand(self.body);
+        self.body.used(self.mark);
         self.body.copy(self.reg, value);
+    }
+
+    /// [`Var::set`] in a closure of this crate, for the program's line `at`.
+    pub(super) fn set_on_line(self, at: At, value: impl IntoVal<'f, T>) {
+        self.body.on_line(at, || self.set(value));
     }
 }
 
@@ -143,6 +175,7 @@ impl<'f, T: Scalar> Val<'f, T> {
         Val {
             body,
             operand,
+            mark: body.mark(),
             of: PhantomData,
         }
     }
@@ -158,8 +191,9 @@ impl<'f, T: Scalar> Val<'f, T> {
     }
 
     /// The same bits as another type with the same representation.
+    #[track_caller]
     fn retyped<U: Scalar>(self) -> Val<'f, U> {
-        Val::new(self.body, self.operand)
+        Val::new(self.body, self.used())
     }
 
     /// Converts the result of 32- or 64-bit arithmetic to the representation of `T`.
@@ -186,7 +220,15 @@ impl<'f, T: Scalar> Val<'f, T> {
     #[track_caller]
     fn binary(self, op: AluOp, other: impl IntoVal<'f, T>) -> Val<'f, T> {
         let b = other.operand(self.body);
-        Val::normal(self.body, alu(self.body, width::<T>(), op, self.operand, b))
+        // The machine would shift all bits out of a narrow value: `byte << 8` lacks a `widen`.
+        if let (AluOp::Lsh, Operand::Const(by)) = (op, b)
+            && by >= u64::from(T::BITS)
+        {
+            self.body.fail(BuildErrorKind::Shift { by, bits: T::BITS });
+        }
+        let result = Val::normal(self.body, alu(self.body, width::<T>(), op, self.used(), b));
+        self.body.expect_use(result.mark);
+        result
     }
 
     /// A constant in the same function.
@@ -196,16 +238,7 @@ impl<'f, T: Scalar> Val<'f, T> {
 
     #[track_caller]
     fn binary_from(a: T, op: AluOp, b: Val<'f, T>) -> Val<'f, T> {
-        Val::normal(
-            b.body,
-            alu(
-                b.body,
-                width::<T>(),
-                op,
-                Operand::Const(a.register()),
-                b.operand,
-            ),
-        )
+        b.constant(a).binary(op, b)
     }
 }
 
@@ -267,6 +300,7 @@ macro_rules! variables {
             #[track_caller]
             fn $assign_method(&mut self, other: R) {
                 self.set(self.get() $op other);
+                self.version = self.body.changed(self.reg);
             }
         }
     )*};
@@ -300,6 +334,13 @@ macro_rules! constant_divisions {
                 other.constant(self) % other
             }
         }
+        impl<'f> Shr<Val<'f, $type>> for $type {
+            type Output = Val<'f, $type>;
+            #[track_caller]
+            fn shr(self, other: Val<'f, $type>) -> Val<'f, $type> {
+                other.constant(self) >> other
+            }
+        }
     )*};
 }
 constant_divisions! { u8 u16 u32 u64 i8 i16 i32 i64 }
@@ -331,7 +372,7 @@ impl<'f, T: Scalar> Not for Val<'f, T> {
         let ones = Operand::Const(mask::<T>());
         Val::normal(
             self.body,
-            alu(self.body, width::<T>(), AluOp::Xor, self.operand, ones),
+            alu(self.body, width::<T>(), AluOp::Xor, self.used(), ones),
         )
     }
 }
@@ -343,15 +384,15 @@ impl<'f, T: Int> Val<'f, T> {
     pub fn cast<U: Int>(self) -> Val<'f, U> {
         let body = self.body;
         if T::SIGNED && U::BITS == 64 && T::BITS < 64 {
-            return Val::new(body, sign_extended(body, Width::W64, 32, self.operand));
+            return Val::new(body, sign_extended(body, Width::W64, 32, self.used()));
         }
         if U::SIGNED && U::BITS < 32 && T::SIGNED && T::BITS <= U::BITS {
             return self.retyped();
         }
-        if U::SIGNED && U::BITS < 32 && self.body.max(self.operand) < 1 << (U::BITS - 1) {
+        if U::SIGNED && U::BITS < 32 && self.body.max(self.used()) < 1 << (U::BITS - 1) {
             return self.retyped();
         }
-        Val::normal(body, self.operand)
+        Val::normal(body, self.used())
     }
 
     /// Converts to a type that holds every value of this one.
@@ -383,14 +424,14 @@ impl<'f, T: Unsigned> Val<'f, T> {
             body,
             width,
             AluOp::Rsh,
-            self.operand,
+            self.used(),
             Operand::Const(u64::from(T::BITS - by)),
         );
         let high = alu(
             body,
             width,
             AluOp::Lsh,
-            self.operand,
+            self.used(),
             Operand::Const(u64::from(by)),
         );
         Val::normal(body, alu(body, width, AluOp::Or, high, low))
@@ -451,7 +492,7 @@ impl<'f, T: Ordered> Val<'f, T> {
     /// Reverses the order of its bytes.
     #[track_caller]
     pub fn swap_bytes(self) -> Val<'f, T> {
-        Val::new(self.body, swapped(self.body, self.operand, T::BITS))
+        Val::new(self.body, swapped(self.body, self.used(), T::BITS))
     }
 }
 
@@ -459,21 +500,23 @@ impl<'f, T: Ordered> Val<'f, Be<T>> {
     /// In network byte order.
     #[track_caller]
     pub fn from_native(native: Val<'f, T>) -> Val<'f, Be<T>> {
-        Val::new(native.body, swapped(native.body, native.operand, T::BITS))
+        Val::new(native.body, swapped(native.body, native.used(), T::BITS))
     }
 
     /// As a native integer.
     #[track_caller]
     pub fn to_native(self) -> Val<'f, T> {
-        Val::new(self.body, swapped(self.body, self.operand, T::BITS))
+        Val::new(self.body, swapped(self.body, self.used(), T::BITS))
     }
 
     /// The bits as they lie in memory, read as a native integer: for checksums, hashes and copies.
+    #[track_caller]
     pub fn raw(self) -> Val<'f, T> {
         self.retyped()
     }
 
     /// The opposite of [`raw`](Self::raw).
+    #[track_caller]
     pub fn from_raw(raw: Val<'f, T>) -> Val<'f, Be<T>> {
         raw.retyped()
     }
@@ -481,11 +524,13 @@ impl<'f, T: Ordered> Val<'f, Be<T>> {
 
 impl<'f, T: Ordered> Val<'f, Le<T>> {
     /// In little-endian byte order; no instruction on a little-endian target.
+    #[track_caller]
     pub fn from_native(native: Val<'f, T>) -> Val<'f, Le<T>> {
         native.retyped()
     }
 
     /// As a native integer; no instruction on a little-endian target.
+    #[track_caller]
     pub fn to_native(self) -> Val<'f, T> {
         self.retyped()
     }
@@ -499,6 +544,7 @@ impl<'f, T: Ordered> Val<'f, T> {
     }
 
     /// In little-endian byte order.
+    #[track_caller]
     pub fn to_le(self) -> Val<'f, Le<T>> {
         self.retyped()
     }

@@ -64,6 +64,14 @@ pub enum LoadError {
     /// An invalid map.
     #[error(transparent)]
     Map(#[from] super::map::MapError),
+    /// An instruction that no path leads to. The kernel refuses such a program.
+    #[error("{}:{}: the instruction at slot {slot} is unreachable: remove it, or jump to it", line.file, line.line)]
+    Unreachable {
+        /// The slot.
+        slot: usize,
+        /// The line that wrote it.
+        line: Line,
+    },
 }
 
 impl From<ObjectError> for LoadError {
@@ -265,7 +273,7 @@ impl Image {
             numbers[*at] = map(name);
         }
         let hook = Hook::try_from(program.kind)?;
-        Image::new(
+        let image = Image::new(
             &program.main.name,
             hook,
             insns,
@@ -285,7 +293,45 @@ impl Image {
                 }),
                 _ => None,
             },
-        )
+        )?;
+        match image.first_unreachable() {
+            Some(at) => Err(LoadError::Unreachable {
+                slot: image.slots[at],
+                line: image.lines[at],
+            }),
+            None => Ok(image),
+        }
+    }
+
+    /// The first instruction that no path reaches, whatever the conditions of its jumps are.
+    fn first_unreachable(&self) -> Option<usize> {
+        let mut reached = vec![false; self.ops.len()];
+        let mut next = vec![0];
+        while let Some(at) = next.pop() {
+            if at == self.ops.len() || std::mem::replace(&mut reached[at], true) {
+                continue;
+            }
+            match self.ops[at] {
+                Op::Exit => {}
+                Op::Goto { target } => next.push(target as usize),
+                Op::Jump64Imm { target, .. }
+                | Op::Jump64Reg { target, .. }
+                | Op::Jump32Imm { target, .. }
+                | Op::Jump32Reg { target, .. }
+                | Op::MayGoto { target }
+                | Op::CallLocal { target } => next.extend([target as usize, at + 1]),
+                Op::Address { constant, .. } => {
+                    next.push(at + 1);
+                    if let Value::Pointer(pointer) = self.constants[constant as usize]
+                        && let Region::Function { entry } = pointer.region
+                    {
+                        next.push(entry as usize);
+                    }
+                }
+                _ => next.push(at + 1),
+            }
+        }
+        reached.iter().position(|reached| !reached)
     }
 
     /// The image of instructions without source lines.

@@ -107,14 +107,14 @@ fn add_structures(
 
 /// A fact about a field at this offset of its declaration.
 fn about_field(access: &FieldAccess, fact: FieldFact, offset: u32) -> (Fact, u32) {
-    let bytes = access.shape.bytes();
-    let unused = 64u32.saturating_sub(bytes.saturating_mul(8));
+    let declared = KernelFact::Field(*access, fact).declared();
     match fact {
         FieldFact::Offset => (Fact::FieldOffset, offset),
-        FieldFact::Bytes => (Fact::FieldBytes, bytes),
+        FieldFact::Bytes => (Fact::FieldBytes, declared),
         FieldFact::Exists => (Fact::FieldExists, 1),
-        FieldFact::LeftShift => (Fact::LeftShift, unused),
-        FieldFact::RightShift => (Fact::RightShift, unused),
+        FieldFact::Signed => (Fact::FieldSigned, declared),
+        FieldFact::LeftShift => (Fact::LeftShift, declared),
+        FieldFact::RightShift => (Fact::RightShift, declared),
     }
 }
 

@@ -32,6 +32,8 @@ pub enum FieldFact {
     LeftShift,
     /// The distance by which to shift it back, so that only the field is left.
     RightShift,
+    /// 1 if it is a signed integer, else 0.
+    Signed,
 }
 
 /// A field of a kernel struct.
@@ -76,6 +78,23 @@ impl KernelVariant {
     }
 }
 
+impl KernelFact {
+    /// The number that stands for it without a loader. Fields have their declared types.
+    pub(crate) fn declared(self) -> u32 {
+        let KernelFact::Field(FieldAccess { shape, .. }, fact) = self else {
+            return 0;
+        };
+        match fact {
+            FieldFact::Offset | FieldFact::Exists => 0,
+            FieldFact::Bytes => shape.bytes(),
+            FieldFact::LeftShift | FieldFact::RightShift => {
+                64u32.saturating_sub(shape.bytes().saturating_mul(8))
+            }
+            FieldFact::Signed => matches!(shape, Shape::Int { signed: true, .. }).into(),
+        }
+    }
+}
+
 impl std::fmt::Display for KernelFact {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
@@ -85,6 +104,7 @@ impl std::fmt::Display for KernelFact {
                     FieldFact::Bytes => "size of",
                     FieldFact::Exists => "existence of",
                     FieldFact::LeftShift | FieldFact::RightShift => "shift for",
+                    FieldFact::Signed => "signedness of",
                 };
                 write!(f, "{what} {}.{}", access.structure, access.field)
             }

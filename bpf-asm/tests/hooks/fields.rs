@@ -9,6 +9,7 @@ use bpf_asm::builder::{Array, Function, Kind, Pointer, RawTracepoint, Remote, Tp
 use bpf_asm::object::{Object, ObjectError};
 use bpf_asm::program::{Program, ProgramKind};
 use electrode_testkit::{require_root, skip};
+use nix::libc;
 
 use crate::hooks::load::probed;
 use crate::loader::{BTF, load_object};
@@ -301,4 +302,88 @@ fn only_programs_with_fields_of_the_kernel_s_have_relocations() {
         [plain(), known()].map(lengths),
         uses.map(|uses| 4 + 8 + 16 * uses)
     );
+}
+
+bpf_asm::kernel! {
+    /// Each field is declared with another type than the kernel's.
+    struct Misdeclared: task_struct {
+        // `tgid` follows it.
+        pid: u64,
+        // An `int` that is -1 in all threads but the first.
+        exit_signal: i64,
+        // Unsigned bit fields in one word.
+        sched_reset_on_fork: i32,
+        sched_contributes_to_load: u32,
+        tgid: u64,
+        comm: [u8; 32],
+    }
+}
+
+const READ: Array<[u64; 6]> = Array::new("read", 1);
+const NAME: Array<[u8; 32]> = Array::new("name", 1);
+
+fn read_misdeclared<'f, K: Kind>(f: Function<'f, K>, task: Remote<'f, Misdeclared>, thread: u32) {
+    f.require(f.current_thread().eq(thread), || f.ret(0));
+    let read = READ.lookup(f, 0, || f.ret(0));
+    read.write([
+        task.load(Misdeclared::pid),
+        task.load(Misdeclared::exit_signal).cast(),
+        task.load(Misdeclared::sched_reset_on_fork).cast(),
+        (task.load(Misdeclared::sched_contributes_to_load) & !1).cast(),
+        f.value(u64::MAX),
+        f.value(1),
+    ]);
+    task.copy(Misdeclared::tgid, read.element(4));
+    let name = NAME.lookup(f, 0, || f.ret(0));
+    name.write([0xff; 32]);
+    task.copy(Misdeclared::comm, name);
+    f.ret(0);
+}
+
+/// Sets this thread's `sched_reset_on_fork`.
+#[allow(unsafe_code)]
+fn reset_on_fork() {
+    let policy = libc::SCHED_OTHER | libc::SCHED_RESET_ON_FORK;
+    // `struct sched_param` has only the priority.
+    let priority: libc::c_int = 0;
+    // SAFETY: the kernel reads one `int`, which outlives the call.
+    let failed =
+        unsafe { libc::syscall(libc::SYS_sched_setscheduler, 0, policy, &raw const priority) };
+    assert_eq!(failed, 0, "{}", std::io::Error::last_os_error());
+}
+
+#[test]
+fn fields_have_the_size_the_bits_and_the_sign_that_this_kernel_gives_them() {
+    if !require_root() || !has_types() {
+        return;
+    }
+    let test = || {
+        let thread = nix::unistd::gettid().as_raw().cast_unsigned();
+        reset_on_fork();
+        let probing = program(RawTracepoint("sys_enter"), "plain", |f| {
+            read_misdeclared(f, f.current_task(), thread);
+        });
+        let mut programs = vec![probing];
+        let target = probed(&[ProgramKind::TpBtf], Some(GET_CURRENT_TASK_BTF));
+        if target.has_helper(ProgramKind::TpBtf, GET_CURRENT_TASK_BTF) == Some(true) {
+            programs.push(program(TpBtf("sys_enter"), "known", |f| {
+                read_misdeclared(f, f.current_task_known(), thread);
+            }));
+        } else {
+            skip("this kernel gives no typed pointer to the current thread");
+        }
+        for program in programs {
+            let ebpf = attached(&program.unwrap());
+            let read = LoadedArray::<_, [u64; 6]>::try_from(ebpf.map("read").unwrap()).unwrap();
+            let process = std::process::id().into();
+            let expected = [thread.into(), u64::MAX, 1, 0, process, 1];
+            assert_eq!(read.get(&0, 0).unwrap(), expected);
+            let name = LoadedArray::<_, [u8; 32]>::try_from(ebpf.map("name").unwrap()).unwrap();
+            let mut expected = [0; 32];
+            expected[..15].copy_from_slice(b"fifteen letters");
+            assert_eq!(name.get(&0, 0).unwrap(), expected);
+        }
+    };
+    let named = std::thread::Builder::new().name("fifteen letters".to_owned());
+    named.spawn(test).unwrap().join().unwrap();
 }

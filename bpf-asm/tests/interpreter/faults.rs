@@ -526,3 +526,18 @@ fn programs_that_are_none_are_refused_when_they_are_loaded() {
         Err(LoadError::FramePointer { slot: 0 })
     );
 }
+
+#[test]
+fn the_harness_refuses_unreachable_code_with_its_line() {
+    let mut a = Assembler::new("dead");
+    a.mov64_imm(Reg::R0, 2).exit();
+    let line = line!() + 1;
+    a.mov64_imm(Reg::R0, 1).exit();
+    let program = bpf_asm::program::Program::new(ProgramKind::Xdp, a.finish().unwrap());
+    let error = bpf_asm::harness::Harness::new([program]).unwrap_err();
+    let expected = format!(
+        "{}:{line}: the instruction at slot 2 is unreachable",
+        file!()
+    );
+    assert!(error.to_string().starts_with(&expected), "{error}");
+}

@@ -524,13 +524,20 @@ fn other_rules_are_named() {
                 f.call_helper(19, &[]);
             },
         ),
+        (row!("a byte shifted out"), "of a value of 8 bits", |f| {
+            f.ret((f.cpu().cast::<u8>() << 8).widen());
+        }),
         (row!("a format of a string"), "at most three", |f| {
             f.printk("%s", &[f.value(1)])
         }),
-        (row!("a copy of a large struct"), "is outside of 512", |f| {
-            let place = f.stack::<[u64; 65]>();
-            place.copy_from(place);
-        }),
+        (
+            row!("a copy of a large struct"),
+            "32768 is the limit",
+            |f| {
+                let place = f.stack::<[u64; 4097]>();
+                place.copy_from(place);
+            },
+        ),
         (
             row!("a callback's context outside the stack"),
             "has to lie on the stack",

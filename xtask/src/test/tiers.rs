@@ -17,6 +17,7 @@ pub(super) enum Tier {
 }
 
 const SCALED: &[&str] = &[
+    "bpf-asm/bpf_asm::builder_random::operations::",
     "bpf-asm/bpf_asm::builder_random::random_programs",
     "bpf-asm/bpf_asm::engines_random::",
     // With the gate's clang, these also compare with the same programs in C.

@@ -67,18 +67,37 @@ pub(super) fn tidy(blocks: &mut [CodeBlock], order: &mut Vec<BlockId>) {
             changed |= end != blocks[block].end.0;
             blocks[block].end.0 = end;
         }
-        let mut reached = vec![false; blocks.len()];
-        let mut next: Vec<BlockId> = order.first().copied().into_iter().collect();
-        while let Some(block) = next.pop() {
-            if !std::mem::replace(&mut reached[block], true) {
-                next.extend(blocks[block].end.0.targets());
-            }
-        }
-        order.retain(|&block| reached[block]);
+        drop_unreachable(blocks, order);
         if !changed {
-            return;
+            break;
         }
     }
+    thread_jumps(blocks, order);
+    drop_unreachable(blocks, order);
+}
+
+/// A jump to a block that only compares becomes that comparison, so that loops test at their end.
+fn thread_jumps(blocks: &mut [CodeBlock], order: &[BlockId]) {
+    for (place, &block) in order.iter().enumerate() {
+        if let End::Jump(to) = blocks[block].end.0
+            && order.get(place + 1) != Some(&to)
+            && blocks[to].code.is_empty()
+        {
+            blocks[block].end.0 = blocks[to].end.0;
+        }
+    }
+}
+
+/// The kernel refuses a program with an instruction that no jump reaches.
+fn drop_unreachable(blocks: &[CodeBlock], order: &mut Vec<BlockId>) {
+    let mut reached = vec![false; blocks.len()];
+    let mut next: Vec<BlockId> = order.first().copied().into_iter().collect();
+    while let Some(block) = next.pop() {
+        if !std::mem::replace(&mut reached[block], true) {
+            next.extend(blocks[block].end.0.targets());
+        }
+    }
+    order.retain(|&block| reached[block]);
 }
 
 /// The distance of each frame object from r10, and the size of the frame. Objects are 8-byte
@@ -133,16 +152,7 @@ pub(super) fn emit(
             emitter.code(code, at);
         }
         let next = order.get(place + 1).copied();
-        let mut end = block.end.0;
-        // A jump to a block that only compares becomes that comparison, so that loops test at their
-        // end.
-        if let End::Jump(to) = end
-            && next != Some(to)
-            && blocks[to].code.is_empty()
-        {
-            end = blocks[to].end.0;
-        }
-        emitter.end(end, next, block.end.1);
+        emitter.end(block.end.0, next, block.end.1);
     }
     emitter.close(&starts);
     let lines = emitter.lines.iter().map(|&at| at.into()).collect();
@@ -336,7 +346,7 @@ impl Emitter<'_> {
                     width: Width::W64,
                     op: AluOp::Mov,
                     dst: register(dst),
-                    src: 0.into(),
+                    src: session.facts[fact].declared().cast_signed().into(),
                 };
                 (Target::Kernel(session.facts[fact]), insn)
             }

@@ -7,6 +7,7 @@
 use super::super::body::Body;
 use super::super::error::BuildErrorKind;
 use super::super::ir::{Arg, At, Base, Block, BlockId, Callee, Op, Operand, Reg};
+use super::super::scopes::Escape;
 use super::records::targets;
 use super::steps::step;
 use crate::helper;
@@ -32,6 +33,12 @@ pub(super) fn check(body: &Body, blocks: &[Block], begun: &[BlockId], order: &[B
     let ends = ends(body, blocks, order);
     if ends.iter().any(|ends| !ends.is_empty()) {
         flow.check_valid(body, begun, &ends);
+    }
+    let mut scopes = body.scopes.take();
+    scopes.escapes.sort_by_key(|escape| escape.made);
+    flow.check_escapes(body, &scopes.escapes);
+    if let Some((kind, at)) = scopes.trace {
+        body.fail_at(kind, at);
     }
 }
 
@@ -177,6 +184,31 @@ impl Flow<'_> {
                     }
                     let before = self.predecessors[block].iter().copied();
                     next.extend(before.filter(|before| written[*before] != reg));
+                }
+            }
+        }
+    }
+
+    /// Checks that every path to the use of a handle passes the block that made it. This covers the
+    /// handles that have no register of their own, such as constants.
+    fn check_escapes(&self, body: &Body, escapes: &[Escape]) {
+        let mut seen = vec![usize::MAX; self.blocks.len()];
+        let mut next = Vec::new();
+        for (round, escapes) in escapes.chunk_by(|a, b| a.made == b.made).enumerate() {
+            for escape in escapes {
+                next.push(escape.used);
+                while let Some(block) = next.pop() {
+                    step(1);
+                    if Some(block) == escape.made
+                        || std::mem::replace(&mut seen[block], round) == round
+                    {
+                        continue;
+                    }
+                    if block == self.entry {
+                        let from = escape.from.into();
+                        return body.fail_at(BuildErrorKind::Escaped { from }, escape.at);
+                    }
+                    next.extend(&self.predecessors[block]);
                 }
             }
         }

@@ -6,6 +6,7 @@ use super::definition::definition;
 use super::lookup::{get_or, if_found, look_up, update};
 use crate::builder::content::{InMemory, Role};
 use crate::builder::function::Function;
+use crate::builder::helpers::map_arguments;
 use crate::builder::hooks::Kind;
 use crate::builder::ir::Arg;
 use crate::builder::memory::Ptr;
@@ -131,3 +132,5 @@ impl<V> Array<V> {
         update(body, map, key, value, flags)
     }
 }
+
+map_arguments! { Array<V> }

@@ -8,6 +8,7 @@ use crate::builder::content::{InMemory, Role};
 use crate::builder::function::Function;
 use crate::builder::hooks::Kind;
 use crate::builder::ir::{Arg, Base, Op, Operand};
+use crate::builder::scopes::{Closure, Runs};
 use crate::builder::value::{IntoVal, Val};
 use crate::helper;
 
@@ -65,7 +66,8 @@ impl RingBuf {
             records.len() - 1
         };
         body.emit(Op::OpenRecord(number));
-        body.scoped(|| write(RecordBytes { body, pointer }));
+        let closure = Closure::of(&write, Runs::Once);
+        body.in_closure(closure, || write(RecordBytes { body, pointer }));
         body.on_line(at, || {
             body.helper(helper::RINGBUF_SUBMIT_DYNPTR, vec![pointer, flags]);
             body.emit(Op::CloseRecord(number));
@@ -84,8 +86,8 @@ impl<'f> RecordBytes<'f> {
         data: impl InMemory<'f, S>,
     ) -> Val<'f, i64> {
         let offset = Arg::Value(offset.operand(self.body));
-        let data = data.address(self.body, Role::Value);
-        let [len, flags] = [size_of::<S>() as u64, 0].map(|word| Arg::Value(Operand::Const(word)));
+        let [data, len] = data.sized(self.body, Role::Value);
+        let flags = Arg::Value(Operand::Const(0));
         let arguments = vec![self.pointer, offset, data, len, flags];
         let result = self.body.helper(helper::DYNPTR_WRITE, arguments);
         Val::new(self.body, Operand::Reg(result))

@@ -3,11 +3,12 @@
 use super::definition::definition;
 use crate::builder::content::{InMemory, Role};
 use crate::builder::function::Function;
+use crate::builder::helpers::map_arguments;
 use crate::builder::hooks::Kind;
 use crate::builder::ir::{Arg, Operand};
 use crate::builder::value::{IntoVal, Val};
 use crate::helper;
-use crate::program::MapType;
+use crate::program::{MapDef, MapType};
 
 /// Flags of [`PerfEventArray::output`]: the event of the CPU that runs the program.
 pub const BPF_F_CURRENT_CPU: u64 = 0xffff_ffff;
@@ -27,6 +28,10 @@ impl PerfEventArray {
         PerfEventArray { name, cpus }
     }
 
+    fn definition(&self) -> MapDef {
+        definition(self.name, MapType::PerfEventArray, [4, 4], self.cpus, 0)
+    }
+
     /// Sends an `S`: `bpf_perf_event_output`. `flags` is [`BPF_F_CURRENT_CPU`], or the number of a
     /// CPU. Returns 0 or a negative error.
     #[track_caller]
@@ -37,15 +42,10 @@ impl PerfEventArray {
         flags: impl IntoVal<'f, u64>,
     ) -> Val<'f, i64> {
         let flags = flags.operand(f.body);
-        let map = definition(self.name, MapType::PerfEventArray, [4, 4], self.cpus, 0);
-        let len = Operand::Const(size_of::<S>() as u64);
-        let arguments = vec![
-            Arg::Value(f.context()),
-            Arg::Map(f.body.map(map)),
-            Arg::Value(flags),
-            data.address(f.body, Role::Value),
-            Arg::Value(len),
-        ];
+        let context = Arg::Value(f.context());
+        let map = Arg::Map(f.body.map(self.definition()));
+        let [data, len] = data.sized(f.body, Role::Value);
+        let arguments = vec![context, map, Arg::Value(flags), data, len];
         let result = f.body.helper(helper::PERF_EVENT_OUTPUT, arguments);
         Val::new(f.body, Operand::Reg(result))
     }
@@ -68,16 +68,27 @@ impl StackTraces {
         StackTraces { name, entries }
     }
 
+    fn definition(&self) -> MapDef {
+        definition(
+            self.name,
+            MapType::StackTrace,
+            [4, 8 * DEPTH],
+            self.entries,
+            0,
+        )
+    }
+
     /// The number of the current call stack, or a negative error: `bpf_get_stackid`. `flags` is the
     /// number of functions to leave out, and
     /// [`BPF_F_USER_STACK`](crate::builder::BPF_F_USER_STACK).
     #[track_caller]
     pub fn id<'f, K: Kind>(&self, f: Function<'f, K>, flags: u64) -> Val<'f, i64> {
-        let sizes = [4, 8 * DEPTH];
-        let map = definition(self.name, MapType::StackTrace, sizes, self.entries, 0);
+        let map = self.definition();
         let flags = Arg::Value(Operand::Const(flags));
         let arguments = vec![Arg::Value(f.context()), Arg::Map(f.body.map(map)), flags];
         let id = f.body.helper(helper::GET_STACKID, arguments);
         Val::new(f.body, Operand::Reg(id))
     }
 }
+
+map_arguments! { PerfEventArray, StackTraces }

@@ -7,6 +7,7 @@ use super::definition::definition;
 use super::lookup::{delete, get_or, if_found, look_up, look_up_or_insert, update};
 use crate::builder::content::{InMemory, Role};
 use crate::builder::function::Function;
+use crate::builder::helpers::map_arguments;
 use crate::builder::hooks::Kind;
 use crate::builder::ir::Arg;
 use crate::builder::memory::Ptr;
@@ -317,3 +318,5 @@ impl<D, V> LpmTrie<D, V> {
         delete(f.body, map, key)
     }
 }
+
+map_arguments! { Hash<K, V>, LpmTrie<D, V> }

@@ -6,6 +6,7 @@ use std::panic::Location;
 use crate::builder::error::BuildErrorKind;
 use crate::builder::ir::{Arg, Base, Operand};
 use crate::builder::memory::Ptr;
+use crate::builder::scopes::{Closure, Runs};
 use crate::builder::shaped::Shaped;
 use crate::helper;
 use crate::insn::Size;
@@ -105,7 +106,8 @@ impl<'f, V> Ptr<'f, Locked<V>> {
             return;
         };
         let value = Ptr::new(body, self.base, self.offset.saturating_add(offset));
-        body.while_locked(|| body.scoped(|| write(value)));
+        let closure = Closure::of(&write, Runs::Once);
+        body.while_locked(|| body.in_closure(closure, || write(value)));
         body.on_line(at, || body.helper(helper::SPIN_UNLOCK, vec![lock]));
     }
 }

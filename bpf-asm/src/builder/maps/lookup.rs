@@ -7,6 +7,7 @@ use crate::builder::error::BuildErrorKind;
 use crate::builder::ir::{Arg, Base, Operand};
 use crate::builder::memory::Ptr;
 use crate::builder::scalar::Cell;
+use crate::builder::scopes::{Closure, Runs};
 use crate::builder::value::{Val, Var};
 use crate::helper;
 
@@ -82,7 +83,8 @@ pub(super) fn look_up_or_insert<'f, V>(
     let second = body.pointer_helper(helper::MAP_LOOKUP_ELEM, vec![map, key]);
     branch_if_null(body, second, failed, added);
     body.begin(failed);
-    body.coldly(|| body.scoped(full));
+    let closure = Closure::of(&full, Runs::Maybe);
+    body.coldly(|| body.in_closure(closure, full));
     if body.falls_through() {
         body.fail(BuildErrorKind::FallsThrough);
         body.jump(added);

@@ -10,6 +10,7 @@ use crate::builder::body::Body;
 use crate::builder::checks::non_null;
 use crate::builder::content::{InMemory, Role};
 use crate::builder::function::Function;
+use crate::builder::helpers::map_arguments;
 use crate::builder::hooks::Kind;
 use crate::builder::ir::{Arg, Operand, Reg};
 use crate::builder::memory::Ptr;
@@ -72,6 +73,11 @@ macro_rules! outer {
         }
 
         impl<M: Nestable> $name<M> {
+            fn definition(&self) -> MapDef {
+                definition(self.name, MapType::$map_type, [4, 4], self.entries, 0)
+                    .with_contents(Contents::Maps(Box::new(self.like.inner_definition())))
+            }
+
             /// The map at `key`. `missing` runs if there is none, and has to end the program or
             /// leave the loop.
             #[track_caller]
@@ -83,10 +89,7 @@ macro_rules! outer {
             ) -> InnerMap<'f, M> {
                 let body = f.body;
                 let key = Val::<u32>::new(body, key.operand(body));
-                let map = body.map(
-                    definition(self.name, MapType::$map_type, [4, 4], self.entries, 0)
-                        .with_contents(Contents::Maps(Box::new(self.like.inner_definition()))),
-                );
+                let map = body.map(self.definition());
                 let key = InMemory::<u32>::address(key, body, Role::Key);
                 let arguments = vec![Arg::Map(map), key];
                 let register = body.pointer_helper(helper::MAP_LOOKUP_ELEM, arguments);
@@ -145,3 +148,5 @@ impl<'f, K, V> InnerMap<'f, Hash<K, V>> {
         delete(self.body, self.arg(), key)
     }
 }
+
+map_arguments! { ArrayOfMaps<M: Nestable>, HashOfMaps<M: Nestable> }

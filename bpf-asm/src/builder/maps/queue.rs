@@ -7,12 +7,13 @@ use super::lookup::operate;
 use crate::builder::condition::Cond;
 use crate::builder::content::{InMemory, Role};
 use crate::builder::function::Function;
+use crate::builder::helpers::map_arguments;
 use crate::builder::hooks::Kind;
 use crate::builder::ir::{Arg, Operand};
 use crate::builder::memory::Ptr;
 use crate::builder::value::{IntoVal, Val};
 use crate::helper;
-use crate::program::MapType;
+use crate::program::{MapDef, MapType};
 
 macro_rules! ends {
     ($($(#[$doc:meta])* $name:ident $map_type:ident;)*) => {$(
@@ -62,10 +63,13 @@ macro_rules! ends {
                 operate(f.body, helper::MAP_PEEK_ELEM, arguments)
             }
 
+            fn definition(&self) -> MapDef {
+                definition(self.name, MapType::$map_type, [0, size_of::<V>()], self.entries, 0)
+            }
+
             #[track_caller]
             fn map<'f, K: Kind>(&self, f: Function<'f, K>) -> Arg {
-                let sizes = [0, size_of::<V>()];
-                Arg::Map(f.body.map(definition(self.name, MapType::$map_type, sizes, self.entries, 0)))
+                Arg::Map(f.body.map(self.definition()))
             }
         }
     )*};
@@ -98,11 +102,19 @@ impl<V> Bloom<V> {
         }
     }
 
+    fn definition(&self) -> MapDef {
+        definition(
+            self.name,
+            MapType::Bloom,
+            [0, size_of::<V>()],
+            self.entries,
+            0,
+        )
+    }
+
     #[track_caller]
     fn map<'f, K: Kind>(&self, f: Function<'f, K>) -> Arg {
-        let sizes = [0, size_of::<V>()];
-        let definition = definition(self.name, MapType::Bloom, sizes, self.entries, 0);
-        Arg::Map(f.body.map(definition))
+        Arg::Map(f.body.map(self.definition()))
     }
 
     /// Adds a value: 0 or a negative error.
@@ -128,3 +140,5 @@ impl<V> Bloom<V> {
         operate(f.body, helper::MAP_PEEK_ELEM, vec![self.map(f), value]).eq(0i64)
     }
 }
+
+map_arguments! { Queue<V>, Stack<V>, Bloom<V> }

@@ -2,11 +2,12 @@
 
 use super::definition::definition;
 use crate::builder::function::Function;
+use crate::builder::helpers::map_arguments;
 use crate::builder::hooks::Xdp;
 use crate::builder::ir::{Arg, Operand};
 use crate::builder::value::{IntoVal, Val};
 use crate::helper;
-use crate::program::MapType;
+use crate::program::{MapDef, MapType};
 
 macro_rules! destinations {
     ($($(#[$doc:meta])* $name:ident $map_type:ident $value:literal;)*) => {$(
@@ -25,6 +26,10 @@ macro_rules! destinations {
                 $name { name, entries, map_type: MapType::$map_type }
             }
 
+            fn definition(&self) -> MapDef {
+                definition(self.name, self.map_type, [4, $value], self.entries, 0)
+            }
+
             /// The action that sends the packet to the destination at `key`; the program has to
             /// return it. The lower two bits of `flags` are the action if there is no destination
             /// (`XDP_ABORTED` to `XDP_TX`).
@@ -36,7 +41,7 @@ macro_rules! destinations {
                 flags: impl IntoVal<'f, u64>,
             ) -> Val<'f, u32> {
                 let (key, flags) = (key.operand(f.body), flags.operand(f.body));
-                let map = f.body.map(definition(self.name, self.map_type, [4, $value], self.entries, 0));
+                let map = f.body.map(self.definition());
                 let arguments = vec![Arg::Map(map), Arg::Value(key), Arg::Value(flags)];
                 let action = f.body.helper(helper::REDIRECT_MAP, arguments);
                 Val::<u64>::new(f.body, Operand::Reg(action)).cast()
@@ -65,3 +70,5 @@ impl DevMap {
         }
     }
 }
+
+map_arguments! { DevMap, CpuMap, XskMap }

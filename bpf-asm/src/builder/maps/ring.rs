@@ -7,12 +7,13 @@ use crate::builder::checks::non_null;
 use crate::builder::content::{InMemory, Role};
 use crate::builder::error::BuildErrorKind;
 use crate::builder::function::Function;
+use crate::builder::helpers::map_arguments;
 use crate::builder::hooks::Kind;
 use crate::builder::ir::{Arg, Base, Op, Operand};
 use crate::builder::memory::Ptr;
 use crate::builder::value::{IntoVal, Val};
 use crate::helper;
-use crate::program::MapType;
+use crate::program::{MapDef, MapType};
 
 /// A ring buffer: `BPF_MAP_TYPE_RINGBUF`.
 #[derive(Clone, Copy, Debug)]
@@ -35,15 +36,13 @@ impl RingBuf {
         RingBuf { name, bytes }
     }
 
+    fn definition(&self) -> MapDef {
+        definition(self.name, MapType::RingBuf, [0, 0], self.bytes, 0)
+    }
+
     #[track_caller]
     pub(super) fn arg<'f, K: Kind>(&self, f: Function<'f, K>) -> Arg {
-        Arg::Map(f.body.map(definition(
-            self.name,
-            MapType::RingBuf,
-            [0, 0],
-            self.bytes,
-            0,
-        )))
+        Arg::Map(f.body.map(self.definition()))
     }
 
     /// Reserves memory for an `R`. `full` runs if there is no room, and has to end the program or
@@ -89,12 +88,9 @@ impl RingBuf {
         flags: impl IntoVal<'f, u64>,
     ) -> Val<'f, i64> {
         let flags = flags.operand(f.body);
-        let arguments = vec![
-            self.arg(f),
-            data.address(f.body, Role::Value),
-            Arg::Value(Operand::Const(size_of::<S>() as u64)),
-            Arg::Value(flags),
-        ];
+        let ring = self.arg(f);
+        let [data, len] = data.sized(f.body, Role::Value);
+        let arguments = vec![ring, data, len, Arg::Value(flags)];
         Val::new(
             f.body,
             Operand::Reg(f.body.helper(helper::RINGBUF_OUTPUT, arguments)),
@@ -166,3 +162,5 @@ impl<'f, R> Record<'f, R> {
         body.emit(Op::CloseRecord(self.number));
     }
 }
+
+map_arguments! { RingBuf }

@@ -5,6 +5,7 @@ use std::marker::PhantomData;
 use super::definition::definition;
 use crate::builder::content::{InMemory, Role};
 use crate::builder::function::Function;
+use crate::builder::helpers::map_arguments;
 use crate::builder::hooks::{Kind, SkMsg, SkReuseport, SkSkb, SockOps};
 use crate::builder::ir::{Arg, Operand};
 use crate::builder::value::{IntoVal, Val};
@@ -164,6 +165,16 @@ impl ReuseportSockets {
         ReuseportSockets { name, entries }
     }
 
+    fn definition(&self) -> MapDef {
+        definition(
+            self.name,
+            MapType::ReuseportSockArray,
+            [4, 8],
+            self.entries,
+            0,
+        )
+    }
+
     /// Chooses the socket at an index: `bpf_sk_select_reuseport`. Returns 0 or a negative error;
     /// after an error the kernel chooses.
     #[track_caller]
@@ -172,14 +183,10 @@ impl ReuseportSockets {
         f: Function<'f, SkReuseport>,
         index: impl InMemory<'f, u32>,
     ) -> Val<'f, i64> {
-        let map = definition(
-            self.name,
-            MapType::ReuseportSockArray,
-            [4, 8],
-            self.entries,
-            0,
-        );
+        let map = self.definition();
         let index = index.address(f.body, Role::Key);
         call(f, helper::SK_SELECT_REUSEPORT, map, index, 0)
     }
 }
+
+map_arguments! { SockMap, SockHash<K>, ReuseportSockets }

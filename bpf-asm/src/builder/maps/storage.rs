@@ -6,6 +6,7 @@ use std::marker::PhantomData;
 use super::definition::definition;
 use crate::builder::checks::non_null;
 use crate::builder::function::Function;
+use crate::builder::helpers::map_arguments;
 use crate::builder::hooks::Kind;
 use crate::builder::ir::{Arg, Base, Operand};
 use crate::builder::memory::Ptr;
@@ -90,3 +91,5 @@ storages! {
     /// whose type the verifier knows.
     CgrpStorage Remote [S], CGRP_STORAGE_GET CGRP_STORAGE_DELETE;
 }
+
+map_arguments! { SkStorage<V>, TaskStorage<V>, InodeStorage<V>, CgrpStorage<V> }
