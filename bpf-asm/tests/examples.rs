@@ -4,4 +4,5 @@
 mod attached;
 pub(crate) mod frames;
 mod harness;
+mod helpers;
 mod kernel;
