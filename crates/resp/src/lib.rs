@@ -15,6 +15,8 @@ pub mod encode;
 mod group;
 mod hub;
 pub mod parser;
+#[cfg(test)]
+mod real_redis;
 pub mod room;
 mod scripts;
 mod server;

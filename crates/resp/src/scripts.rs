@@ -92,6 +92,11 @@ impl Scripts {
     }
 }
 
+/// Whether a script's text compiles; if not, the error.
+pub(crate) fn check(text: &[u8]) -> Result<(), String> {
+    lua::check(&text[header::read(text)?.end..])
+}
+
 /// The digest of a script or another text: SHA-1, in hexadecimal digits.
 fn digest(text: &[u8]) -> String {
     let mut digits = String::with_capacity(40);
@@ -190,8 +195,14 @@ fn changes(copy: &Rehearsal) -> Option<Request> {
 mod lua {
     use super::{Rehearsal, Script, error};
 
+    const NO_LUA: &str = "ERR this replica was built without Lua";
+
+    pub(super) fn check(_: &[u8]) -> Result<(), String> {
+        Err(NO_LUA.into())
+    }
+
     pub(super) fn play(_: &Script, copy: Rehearsal) -> (Rehearsal, Vec<u8>) {
-        (copy, error("ERR this replica was built without Lua"))
+        (copy, error(NO_LUA))
     }
 }
 
@@ -200,5 +211,7 @@ fn error(text: &str) -> Vec<u8> {
     Answer::Error(text).append_to(Vec::new())
 }
 
+#[cfg(all(test, feature = "lua"))]
+mod against_redis;
 #[cfg(all(test, feature = "lua"))]
 mod tests;

@@ -11,7 +11,10 @@ use nix::unistd::Pid;
 
 use super::*;
 
-const PAGE: &str = include_str!("../../../docs/operating/recovery.md");
+const PAGE: &str = concat!(
+    env!("CARGO_MANIFEST_DIR"),
+    "/../../docs/operating/recovery.md"
+);
 
 /// The process group of a recipe's shell. Dropping it ends the replicas that the recipe started.
 pub(super) struct Followed(Pid);
@@ -26,7 +29,8 @@ impl Drop for Followed {
 #[track_caller]
 #[must_use]
 pub(super) fn follow(group: &TestGroup, heading: &str, variables: &[(&str, &str)]) -> Followed {
-    let section = PAGE.split(&format!("# {heading}\n")).nth(1).unwrap();
+    let page = std::fs::read_to_string(PAGE).unwrap();
+    let section = page.split(&format!("# {heading}\n")).nth(1).unwrap();
     let block = section.split("```sh\n").nth(1).unwrap();
     let commands = block.split("```").next().unwrap();
     let binaries = Path::new(crate::ELECTRODE).parent().unwrap();

@@ -43,6 +43,7 @@ const GATE: &[&str] = &[
     "cli/system::chaos::",
     "cli/system::compat::",
     "dataplane/kernel::mutation::",
+    "resp/lib::scripts::tests::a_script_has_limits",
     "sim/lib::exhaustive::",
     "sim/lib::scenarios::",
     "sim/sim::exhaustive::",

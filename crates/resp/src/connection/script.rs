@@ -36,6 +36,9 @@ impl Connection {
     pub(super) fn script(&mut self, sub: &str, words: &[&[u8]]) {
         match sub {
             "load" => {
+                if let Err(error) = crate::scripts::check(words[2]) {
+                    return self.say(&Answer::Error(&error));
+                }
                 let name = self.service.scripts().keep(words[2]);
                 self.say(&Answer::Bulk(name.as_bytes()));
             }

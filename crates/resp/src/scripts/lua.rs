@@ -1,51 +1,37 @@
-//! A script's Lua: its library, its limits, and its values as answers.
+//! Runs a script in a Lua of its own, with the libraries that Redis has, within limits.
 
-use std::cell::RefCell;
+mod bit;
+mod cjson;
+mod cmsgpack;
+mod limits;
+mod pattern;
+mod strings;
+mod structs;
+mod values;
+
+use std::cell::{Cell, RefCell};
+use std::panic::resume_unwind;
 use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::thread;
 
 use electrode_apps::answer::{Answer, Answers, format_double};
 use electrode_apps::kv::commands::Rehearsal;
 use mlua::chunk::{Chunk, ChunkMode};
 use mlua::{
-    Function, HookTriggers, Lua, LuaOptions, LuaSerdeExt, LuaString, MultiValue, StdLib, Table,
-    Value, Variadic, VmState,
+    Function, HookTriggers, Lua, LuaOptions, LuaString, MultiValue, StdLib, Table, Value, Variadic,
+    VmState,
 };
 
 use super::{Script, digest, error};
+use crate::encode::Protocol;
 use crate::service::time;
+use limits::{Deadline, INSTRUCTIONS, MEMORY, STACK, TOO_LONG};
 
-/// How long a script may run.
-const TIME: Duration = Duration::from_secs(2);
+/// Lua's error when it reaches its memory limit.
+const NO_MEMORY: &str = "not enough memory";
 
-/// Most bytes of its values.
-const MEMORY: usize = 64 << 20;
-
-/// After so many instructions the clock is looked at.
-const INSTRUCTIONS: u32 = 10_000;
-
-/// Most steps that matching a pattern may take: Lua can't be stopped amid that.
-const MATCHING: f64 = 1e8;
-
-/// The error of a script that ran for too long.
-const TOO_LONG: &str = "BUSY the script ran for too long: it changed nothing";
-
-/// How deep an answer and JSON may be nested.
-const DEPTH: usize = 32;
-
-/// Most bytes of an answer and of JSON. A small table that is in itself many times makes a long one.
-const LONGEST: usize = 1 << 20;
-
-/// Misspelt names are errors, as in Redis, and so are values that a script keeps by mistake.
-const STRICT: &[u8] = b"
-    local raise = ...
-    setmetatable(_G, {
-        __index = function(_, name)
-            raise(\"Script attempted to access nonexistent global variable '\" .. tostring(name) .. \"'\", 2)
-        end,
-        __newindex = function() raise('Attempt to modify a readonly table', 2) end,
-        __metatable = false,
-    })";
+/// Runs before each script.
+const PRELUDE: &[u8] = include_bytes!("lua/prelude.lua");
 
 /// An error that is answered as it is: that of a command, or one that the script makes.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -57,6 +43,23 @@ type Stage = Rc<RefCell<Rehearsal>>;
 
 /// Runs a script on a copy of the store. Returns the copy and the items of the answer.
 pub(super) fn play(script: &Script, copy: Rehearsal) -> (Rehearsal, Vec<u8>) {
+    let mut copy = Some(copy);
+    let played = thread::scope(|scope| {
+        let thread = thread::Builder::new()
+            .name("script".into())
+            .stack_size(STACK);
+        let thread = thread.spawn_scoped(scope, || {
+            play_here(script, copy.take().expect("it runs once"))
+        });
+        thread.map(|thread| thread.join().unwrap_or_else(|panic| resume_unwind(panic)))
+    });
+    played.unwrap_or_else(|failure| {
+        let answer = error(&format!("TRYAGAIN no thread for the script: {failure}"));
+        (copy.expect("nothing has run"), answer)
+    })
+}
+
+fn play_here(script: &Script, copy: Rehearsal) -> (Rehearsal, Vec<u8>) {
     let stage = Rc::new(RefCell::new(copy));
     let answer = run(script, &stage).unwrap_or_else(|failure| {
         if is_limit(&failure) {
@@ -70,50 +73,65 @@ pub(super) fn play(script: &Script, copy: Rehearsal) -> (Rehearsal, Vec<u8>) {
     (copy, answer)
 }
 
+/// Compiles a script's text without running it. The error is the one to answer.
+pub(super) fn check(source: &[u8]) -> Result<(), String> {
+    let compiled = Lua::new_with(StdLib::NONE, LuaOptions::default()).and_then(|lua| {
+        lua.set_memory_limit(MEMORY)?;
+        text(&lua, source).into_function().map(drop)
+    });
+    compiled.map_err(|failure| text_of(&failure))
+}
+
 fn run(script: &Script, stage: &Stage) -> mlua::Result<Vec<u8>> {
     let lua = Lua::new_with(
         StdLib::STRING | StdLib::TABLE | StdLib::MATH,
         LuaOptions::default(),
     )?;
     lua.set_memory_limit(MEMORY)?;
-    let end = Instant::now() + TIME;
+    let deadline = Deadline::start();
     let triggers = HookTriggers::new().every_nth_instruction(INSTRUCTIONS);
     lua.set_hook(triggers, move |_, _| {
-        in_time(end).map(|()| VmState::Continue)
+        deadline.check().map(|()| VmState::Continue)
     })?;
+    let protocol = Cell::new(Protocol::Two);
+    let protocol = &protocol;
     lua.scope(|scope| {
         let call = |raises: bool| {
             scope.create_function(move |lua, words: Variadic<Value>| {
-                in_time(end)?;
-                let answer = command(script, stage, &words)?;
+                deadline.check()?;
+                let answer = command(script, stage, &words);
                 let mut items = Answers::decode(&answer, 1).into_iter().flatten();
                 match items.next() {
-                    Some(Answer::Error(text)) if raises => {
-                        Err(mlua::Error::external(Reply(text.to_owned())))
-                    }
-                    Some(item) => to_lua(lua, item, &mut items),
+                    Some(Answer::Error(text)) if raises => Err(reply(text)),
+                    Some(item) => values::to_lua(lua, protocol.get(), item, &mut items),
                     None => Ok(Value::Nil),
                 }
             })
         };
+        let set_protocol = |_: &Lua, version: f64| {
+            protocol.set(match version {
+                2.0 => Protocol::Two,
+                3.0 => Protocol::Three,
+                _ => return Err(reply("ERR RESP version must be 2 or 3.")),
+            });
+            Ok(())
+        };
         let redis = library(&lua)?;
         redis.set("call", call(true)?)?;
         redis.set("pcall", call(false)?)?;
-        let raise: Function = lua.globals().get("error")?;
-        protect(&lua, end)?;
+        redis.set("setresp", scope.create_function(set_protocol)?)?;
         let globals = lua.globals();
         globals.set("redis", redis)?;
-        globals.set("cjson", json(&lua)?)?;
         for (name, words) in [("KEYS", &script.keys), ("ARGV", &script.arguments)] {
             let words = words.iter().map(|word| lua.create_string(word));
             let words: Vec<_> = words.collect::<mlua::Result<_>>()?;
             globals.set(name, lua.create_sequence_from(words)?)?;
         }
-        text(&lua, STRICT).call::<()>(raise)?;
-        let result: Value = text(&lua, &script.text).eval()?;
-        let mut answer = Vec::new();
-        to_answer(&result, &mut answer, DEPTH)?;
-        Ok(answer)
+        let run = protect(&lua, deadline)?;
+        match run.call(text(&lua, &script.text).into_function()?)? {
+            (true, result) => values::to_answer(&result, protocol.get()),
+            (false, thrown) => Err(failure_of(&lua, thrown)?),
+        }
     })
 }
 
@@ -124,35 +142,31 @@ fn text<'a>(lua: &Lua, text: &'a [u8]) -> Chunk<'a> {
     chunk.set_mode(ChunkMode::Text)
 }
 
-fn in_time(end: Instant) -> mlua::Result<()> {
-    match Instant::now() < end {
-        true => Ok(()),
-        false => Err(reply(TOO_LONG)),
-    }
-}
-
 fn reply(text: &str) -> mlua::Error {
     mlua::Error::external(Reply(text.to_owned()))
 }
 
+/// An error of a library's function.
+fn fail<T>(text: impl Into<String>) -> mlua::Result<T> {
+    Err(mlua::Error::RuntimeError(text.into()))
+}
+
 /// Tries a command, and returns the items of its answer.
-fn command(script: &Script, stage: &Stage, words: &[Value]) -> mlua::Result<Vec<u8>> {
+fn command(script: &Script, stage: &Stage, words: &[Value]) -> Vec<u8> {
     let words = words.iter().map(|word| match word {
-        Value::String(word) => Ok(word.as_bytes().to_vec()),
-        Value::Integer(number) => Ok(number.to_string().into_bytes()),
-        Value::Number(number) => Ok(format_double(*number).into_bytes()),
-        _ => Err(reply(
-            "ERR Lua redis lib command arguments must be strings or integers",
-        )),
+        Value::String(word) => Some(word.as_bytes().to_vec()),
+        Value::Integer(number) => Some(number.to_string().into_bytes()),
+        Value::Number(number) => Some(format_double(*number).into_bytes()),
+        _ => None,
     });
-    let words: Vec<Vec<u8>> = words.collect::<mlua::Result<_>>()?;
+    let Some(words) = words.collect::<Option<Vec<Vec<u8>>>>() else {
+        return error("ERR Lua redis lib command arguments must be strings or integers");
+    };
     let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
     if words.is_empty() {
-        return Err(reply(
-            "ERR Please specify at least one argument for this redis.call()",
-        ));
+        return error("ERR Please specify at least one argument for this redis.call()");
     }
-    Ok(match script.permits(&words) {
+    match script.permits(&words) {
         // The group executes only what the script makes of it.
         Ok(()) if words.len() == 1 && words[0].eq_ignore_ascii_case(b"time") => {
             let mut answer = Answer::Array(2).append_to(Vec::new());
@@ -163,21 +177,22 @@ fn command(script: &Script, stage: &Stage, words: &[Value]) -> mlua::Result<Vec<
         }
         Ok(()) => stage.borrow_mut().call(&words),
         Err(refused) => error(&refused),
-    })
+    }
 }
 
-/// The table `redis`, without the functions that call commands.
+/// The table `redis`, without the functions that need the script.
 fn library(lua: &Lua) -> mlua::Result<Table> {
     let redis = lua.create_table()?;
-    let single = |field: &'static str| {
-        lua.create_function(move |lua, text: LuaString| {
-            let table = lua.create_table()?;
-            table.set(field, text)?;
-            Ok(table)
-        })
+    let status = |lua: &Lua, text: LuaString| lua.create_table_from([("ok", text)]);
+    redis.set("status_reply", lua.create_function(status)?)?;
+    let error = |lua: &Lua, text: LuaString| {
+        let text = text.as_bytes();
+        let text = text.strip_prefix(b"-").unwrap_or(&text);
+        // The first word is the error's code.
+        let code: &[u8] = if text.contains(&b' ') { b"" } else { b"ERR " };
+        lua.create_table_from([("err", lua.create_string([code, text].concat())?)])
     };
-    redis.set("error_reply", single("err")?)?;
-    redis.set("status_reply", single("ok")?)?;
+    redis.set("error_reply", lua.create_function(error)?)?;
     let hash = |_: &Lua, text: LuaString| Ok(digest(&text.as_bytes()));
     redis.set("sha1hex", lua.create_function(hash)?)?;
     // What a script changes is replicated, never its text.
@@ -185,86 +200,15 @@ fn library(lua: &Lua) -> mlua::Result<Table> {
     redis.set("replicate_commands", lua.create_function(yes)?)?;
     let nothing = |_: &Lua, _: MultiValue| Ok(());
     redis.set("log", lua.create_function(nothing)?)?;
-    redis.set("setresp", lua.create_function(nothing)?)?;
     for (level, name) in (0..).zip(["LOG_DEBUG", "LOG_VERBOSE", "LOG_NOTICE", "LOG_WARNING"]) {
         redis.set(name, level)?;
     }
     Ok(redis)
 }
 
-/// The table `cjson`.
-fn json(lua: &Lua) -> mlua::Result<Table> {
-    let json = lua.create_table()?;
-    let decode = |lua: &Lua, text: LuaString| {
-        has_room(0, text.as_bytes().len())?;
-        let value: serde_json::Value =
-            serde_json::from_slice(&text.as_bytes()).map_err(mlua::Error::external)?;
-        lua.to_value(&value)
-    };
-    let encode = |lua: &Lua, value: Value| {
-        let mut json = Vec::new();
-        to_json(&value, &mut json, DEPTH)?;
-        lua.create_string(json)
-    };
-    json.set("decode", lua.create_function(decode)?)?;
-    json.set("encode", lua.create_function(encode)?)?;
-    json.set("null", Value::NULL)?;
-    Ok(json)
-}
-
-/// Appends a value as JSON.
-fn to_json(value: &Value, json: &mut Vec<u8>, depth: usize) -> mlua::Result<()> {
-    let Value::Table(table) = value else {
-        if let Value::String(text) = value {
-            has_room(json.len(), text.as_bytes().len())?;
-        }
-        has_room(json.len(), 0)?;
-        return serde_json::to_writer(json, value).map_err(mlua::Error::external);
-    };
-    let depth = deeper(depth)?;
-    if table.raw_len() > 0 {
-        for (value, front) in table.sequence_values::<Value>().zip(fronts(b'[')) {
-            json.push(front);
-            to_json(&value?, json, depth)?;
-        }
-        json.push(b']');
-        return Ok(());
-    }
-    let mut fronts = fronts(b'{');
-    for pair in table.pairs::<Value, Value>() {
-        let (key, value) = pair?;
-        let key = key.to_string()?;
-        has_room(json.len(), key.len())?;
-        json.extend(fronts.next());
-        serde_json::to_writer(&mut *json, &key).map_err(mlua::Error::external)?;
-        json.push(b':');
-        to_json(&value, json, depth)?;
-    }
-    // An empty table is an object, as in Redis.
-    json.extend(fronts.next().filter(|front| *front == b'{'));
-    json.push(b'}');
-    Ok(())
-}
-
-/// The text before an item: a bracket, and then commas.
-fn fronts(bracket: u8) -> impl Iterator<Item = u8> {
-    std::iter::once(bracket).chain(std::iter::repeat(b','))
-}
-
-fn has_room(length: usize, more: usize) -> mlua::Result<()> {
-    match length + more <= LONGEST {
-        true => Ok(()),
-        false => Err(reply("ERR the value is longer than 1 MiB")),
-    }
-}
-
-fn deeper(depth: usize) -> mlua::Result<usize> {
-    let depth = depth.checked_sub(1);
-    depth.ok_or_else(|| reply("ERR the value is nested too deeply"))
-}
-
-/// Takes away what reaches beyond the script, and replaces what could make it endless.
-fn protect(lua: &Lua, end: Instant) -> mlua::Result<()> {
+/// Takes away what reaches beyond the script, and replaces what could make it endless. Returns a
+/// function that runs a script, and returns success and the result or the error.
+fn protect(lua: &Lua, deadline: Deadline) -> mlua::Result<Function> {
     let globals = lua.globals();
     for name in [
         "dofile",
@@ -273,7 +217,6 @@ fn protect(lua: &Lua, end: Instant) -> mlua::Result<()> {
         "print",
         "coroutine",
         "newproxy",
-        "collectgarbage",
     ] {
         globals.set(name, Value::Nil)?;
     }
@@ -285,62 +228,51 @@ fn protect(lua: &Lua, end: Instant) -> mlua::Result<()> {
         })
     };
     globals.set("loadstring", lua.create_function(load)?)?;
-    // Otherwise a script could catch the error that ends it.
-    let pcall = move |lua: &Lua, (function, arguments): (Function, MultiValue)| match function
-        .call::<MultiValue>(
-        arguments,
-    ) {
-        Ok(mut results) => {
-            results.push_front(Value::Boolean(true));
-            Ok(results)
-        }
-        Err(failure) => {
-            in_time(end)?;
-            let caught = caught(lua, &failure)?;
-            Ok(MultiValue::from_iter([Value::Boolean(false), caught]))
-        }
-    };
-    globals.set("pcall", lua.create_function(pcall)?)?;
-    globals.set("xpcall", Value::Nil)?;
-    let raise: Function = globals.get("error")?;
-    let error = move |_: &Lua, (value, level): (Value, Option<i64>)| match &value {
-        Value::Table(table) if table.contains_key("err")? => {
-            Err(reply(&table.get::<String>("err")?))
-        }
-        _ => raise.call::<()>((value, level.unwrap_or(1) + 1)),
-    };
-    globals.set("error", lua.create_function(error)?)?;
-    let string: Table = globals.get("string")?;
-    string.set("dump", Value::Nil)?;
-    for name in ["find", "match", "gmatch", "gfind", "gsub"] {
-        let function: Function = string.get(name)?;
-        let bounded = move |_: &Lua, arguments: MultiValue| {
-            let mut texts = arguments.iter().map(|value| match value {
-                Value::String(text) => text.as_bytes().to_vec(),
-                _ => Vec::new(),
-            });
-            let (text, pattern) = (texts.next(), texts.next());
-            let plain = name == "find" && matches!(arguments.get(3), Some(Value::Boolean(true)));
-            if !plain && steps(&text.unwrap_or_default(), &pattern.unwrap_or_default()) > MATCHING {
-                return Err(reply(
-                    "ERR the pattern may take too long for so long a string",
-                ));
+    strings::replace(lua, &globals.get("string")?, deadline)?;
+    let caught = move |lua: &Lua, thrown: Value| {
+        deadline.check()?;
+        let failure = match thrown {
+            Value::Error(failure) => failure,
+            // A function that `pcall` calls itself has no line in the script.
+            Value::String(text) if text.as_bytes().starts_with(b"prelude:") => {
+                let text = text.as_bytes();
+                let rest = text.splitn(2, |byte| *byte == b' ').nth(1);
+                return lua
+                    .create_string(rest.unwrap_or_default())
+                    .map(Value::String);
             }
-            function.call::<MultiValue>(arguments)
+            other => return Ok(other),
         };
-        string.set(name, lua.create_function(bounded)?)?;
-    }
-    Ok(())
+        match failure.downcast_ref() {
+            Some(Reply(text)) => lua.create_table_from([("err", &**text)]).map(Value::Table),
+            None => lua.create_string(message(&failure)).map(Value::String),
+        }
+    };
+    let open = move |lua: &Lua, name: LuaString| match &*name.as_bytes() {
+        b"bit" => bit::library(lua).map(Some),
+        b"cjson" => cjson::library(lua).map(Some),
+        b"cmsgpack" => cmsgpack::library(lua).map(Some),
+        b"struct" => structs::library(lua).map(Some),
+        _ => Ok(None),
+    };
+    let prelude = text(lua, PRELUDE).set_name("=prelude");
+    prelude.call((lua.create_function(caught)?, lua.create_function(open)?))
 }
 
-/// The most steps that matching may take: each repetition in a pattern may try every length, and a
-/// pattern without an anchor every place.
-fn steps(text: &[u8], pattern: &[u8]) -> f64 {
-    let repetitions = pattern.iter().filter(|byte| b"*+-?".contains(byte)).count();
-    let places = usize::from(!pattern.starts_with(b"^"));
-    let power = i32::try_from(repetitions + places).unwrap_or(i32::MAX);
-    // Each repetition is a call in C, too, so there can't be many even for an empty string.
-    (text.len().max(2) as f64).powi(power)
+/// The error for a value that a script has thrown.
+fn failure_of(lua: &Lua, thrown: Value) -> mlua::Result<mlua::Error> {
+    Ok(match thrown {
+        Value::Error(failure) => *failure,
+        Value::Table(table) => match values::text_in(&table, "err")? {
+            Some(text) => reply(&text),
+            None => reply("ERR unknown error"),
+        },
+        other => match lua.coerce_string(other)?.map(|text| text.to_string_lossy()) {
+            Some(text) if text == NO_MEMORY => mlua::Error::MemoryError(text),
+            Some(text) => mlua::Error::RuntimeError(text),
+            None => reply("ERR unknown error"),
+        },
+    })
 }
 
 /// Whether a script was ended, and didn't end by itself. Then it changes nothing. After other errors,
@@ -360,114 +292,19 @@ fn cause_of(mut failure: &mlua::Error) -> &mlua::Error {
     failure
 }
 
-/// An error as a script sees it that catches it.
-fn caught(lua: &Lua, failure: &mlua::Error) -> mlua::Result<Value> {
-    let text = text_of(failure);
-    match failure.downcast_ref::<Reply>() {
-        Some(_) => {
-            let table = lua.create_table()?;
-            table.set("err", text)?;
-            Ok(Value::Table(table))
-        }
-        None => Ok(Value::String(lua.create_string(text)?)),
+/// The text of an error, as the client gets it.
+fn text_of(failure: &mlua::Error) -> String {
+    match failure.downcast_ref() {
+        Some(Reply(text)) => text.clone(),
+        None => format!("ERR {}", message(failure)),
     }
 }
 
-/// The text of an error, as the client gets it.
-fn text_of(failure: &mlua::Error) -> String {
-    if let Some(Reply(text)) = failure.downcast_ref() {
-        return text.clone();
-    }
+fn message(failure: &mlua::Error) -> String {
     let text = match cause_of(failure) {
         mlua::Error::RuntimeError(text) | mlua::Error::MemoryError(text) => text.clone(),
         mlua::Error::SyntaxError { message, .. } => format!("Error compiling script: {message}"),
         other => other.to_string(),
     };
-    format!("ERR {}", text.lines().next().unwrap_or_default())
-}
-
-/// The next item of an answer as a value, with those that belong to it.
-fn to_lua<'a>(
-    lua: &Lua,
-    item: Answer<'a>,
-    rest: &mut impl Iterator<Item = Answer<'a>>,
-) -> mlua::Result<Value> {
-    let count = match item {
-        Answer::Null | Answer::NullArray => return Ok(Value::Boolean(false)),
-        Answer::Integer(number) => return Ok(Value::Number(number as f64)),
-        Answer::Boolean(yes) => return Ok(Value::Number(f64::from(u8::from(yes)))),
-        Answer::Bulk(bytes) => return Ok(Value::String(lua.create_string(bytes)?)),
-        Answer::Verbatim(text) => return Ok(Value::String(lua.create_string(text)?)),
-        Answer::Double(number) => {
-            return Ok(Value::String(lua.create_string(format_double(number))?));
-        }
-        Answer::Status(text) | Answer::Error(text) => {
-            let table = lua.create_table()?;
-            let field = if matches!(item, Answer::Status(_)) {
-                "ok"
-            } else {
-                "err"
-            };
-            table.set(field, text)?;
-            return Ok(Value::Table(table));
-        }
-        Answer::Array(count) | Answer::Set(count) | Answer::Table(count) => count,
-        Answer::Row => 2,
-        // Scripts see answers as RESP2 has them: pairs one after the other.
-        Answer::Map(pairs) | Answer::Pairs(pairs) => pairs.saturating_mul(2),
-        Answer::Pair => 0,
-    };
-    let table = lua.create_table()?;
-    for _ in 0..count {
-        let next = rest.find(|item| !matches!(item, Answer::Pair));
-        if let Some(next) = next {
-            table.push(to_lua(lua, next, rest)?)?;
-        }
-    }
-    Ok(Value::Table(table))
-}
-
-/// Appends a value as the items of an answer.
-fn to_answer(value: &Value, answer: &mut Vec<u8>, depth: usize) -> mlua::Result<()> {
-    let more = match value {
-        Value::String(text) => text.as_bytes().len(),
-        _ => 0,
-    };
-    has_room(answer.len(), more)?;
-    let mut put = |item: Answer<'_>| *answer = item.append_to(std::mem::take(answer));
-    match value {
-        Value::Boolean(true) => put(Answer::Integer(1)),
-        Value::Integer(number) => put(Answer::Integer(*number)),
-        // As Redis does: the fraction is cut off.
-        Value::Number(number) => put(Answer::Integer(*number as i64)),
-        Value::String(text) => put(Answer::Bulk(&text.as_bytes())),
-        Value::Table(table) => {
-            if let Some(text) = text_in(table, "err")? {
-                put(Answer::Error(&text));
-                return Ok(());
-            }
-            if let Some(text) = text_in(table, "ok")? {
-                put(Answer::Status(&text));
-                return Ok(());
-            }
-            let depth = deeper(depth)?;
-            let items = table.sequence_values::<Value>();
-            let items: Vec<Value> = items.collect::<mlua::Result<_>>()?;
-            put(Answer::Array(
-                u32::try_from(items.len()).unwrap_or(u32::MAX),
-            ));
-            for item in &items {
-                to_answer(item, answer, depth)?;
-            }
-        }
-        _ => put(Answer::Null),
-    }
-    Ok(())
-}
-
-fn text_in(table: &Table, field: &str) -> mlua::Result<Option<String>> {
-    Ok(match table.raw_get(field)? {
-        Value::String(text) => Some(text.to_string_lossy()),
-        _ => None,
-    })
+    text.lines().next().unwrap_or_default().to_owned()
 }

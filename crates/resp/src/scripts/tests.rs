@@ -7,7 +7,7 @@ use super::*;
 use crate::users::Users;
 
 /// A store with the keys `n` (7), `l` (a, b) and `h` (f: v).
-fn store() -> Kv {
+pub(super) fn store() -> Kv {
     let mut store = Kv::default();
     let mut pipeline = Pipeline::new(Asker::default());
     for words in ["set n 7", "rpush l a b", "hset h f v"] {
@@ -19,7 +19,7 @@ fn store() -> Kv {
     store
 }
 
-fn script(name: &str, text: &str, arguments: &[&str], users: &Users) -> Script {
+pub(super) fn script(name: &str, text: &str, arguments: &[&str], users: &Users) -> Script {
     let words: Vec<&[u8]> = [name, text]
         .iter()
         .chain(arguments)
@@ -90,7 +90,7 @@ fn errors_say_what_happened_and_can_be_caught() {
         eval("return redis.pcall('incr', 'l').err"),
         format!("${} {wrong} ", wrong.len())
     );
-    let caught = "local ok, e = pcall(redis.call, 'incr', 'l') return {ok, e.err}";
+    let caught = "local ok, e = pcall(redis.call, 'incr', 'l') return {ok, e}";
     assert_eq!(eval(caught), format!("*2 $-1 ${} {wrong} ", wrong.len()));
     assert_eq!(eval("error({err = 'MINE x'})"), "-MINE x ");
     for (text, part) in [
@@ -146,7 +146,15 @@ fn a_script_has_limits_that_it_cannot_catch() {
         ),
         (
             "return string.find(string.rep('a', 9999), '.-.-.-.-b')",
-            "pattern",
+            "-BUSY ",
+        ),
+        (
+            "local function spin() while true do end end while true do xpcall(spin, spin) end",
+            "-BUSY ",
+        ),
+        (
+            "return string.gsub(string.rep('a', 1e5), '.+', string.rep('%0', 1e5))",
+            "memory",
         ),
         ("local t = {} t[1] = t return t", "nested"),
     ] {
@@ -171,6 +179,11 @@ fn a_script_has_limits_that_it_cannot_catch() {
     // These call C from Lua from C, and so on. They end somehow, and this process goes on.
     for text in [
         "local function f() return pcall(f) end f() return 1",
+        "local t = {} for i = 2, 999 do t = {t} end local json, packed = cjson.encode(t), string.rep('\\145', 998) .. '\\1' \
+         local function f() if pcall(string.gsub, 'a', 'a', f) then return end pcall(cjson.encode, t) pcall(cjson.decode, json) \
+         pcall(cmsgpack.unpack, packed) pcall(string.find, '', string.rep('a*', 499)) end f() return 1",
+        "local function f(n) if n > 0 then return (string.gsub('a', 'a', function() return f(n - 1) end)) end \
+         return cjson.encode(cjson.decode(string.rep('[', 999) .. string.rep(']', 999))) end return #f(190) / 1998",
         "local function f() return (string.gsub('a', 'a', f)) end pcall(f) return 1",
         "local t = setmetatable({}, {}) getmetatable(t).__index = function(t, k) return t[k] end pcall(function() return t.x end) return 1",
     ] {
@@ -223,4 +236,14 @@ fn scripts_are_known_by_their_digests_until_others_take_their_place() {
     assert!(scripts.known.len() <= KEPT && scripts.bytes <= KEPT_BYTES);
     scripts.keep(&vec![b' '; KEPT_BYTES]);
     assert_eq!(scripts.known.len(), 1);
+}
+
+#[test]
+fn a_text_is_compiled_before_it_is_kept() {
+    assert_eq!(check(b"#!lua\nwhile true do end"), Ok(()));
+    assert!(
+        check(b"return x y")
+            .unwrap_err()
+            .starts_with("ERR Error compiling script")
+    );
 }

@@ -1,15 +1,11 @@
 //! An ACL file means what it means to Redis, or is refused: random rules, for both.
 
-use std::os::unix::process::CommandExt;
-use std::process::{Child, Command as Process, Stdio};
-use std::time::{Duration, Instant};
-
 use electrode_apps::command::{Categories, Command, Flags};
-use electrode_testkit::require_tool;
 use electrode_vr::SplitMix64;
-use redis::{Connection, Value};
+use redis::Value;
 
 use super::{User, Users};
+use crate::real_redis::Redis;
 use crate::table;
 
 const RULES: &str = "on ON off nopass resetpass >one >two <one reset allkeys resetkeys ~a* ~b ~?:*:b \
@@ -30,51 +26,6 @@ const CALLS: &str = "set K v get, bitfield K get u1 0, bitfield K set u1 0 1, bi
 
 /// Newer than Redis 7.0, which Debian has; or only in Sentinel.
 const NEWER: [&str; 3] = ["client|no-touch", "client|setinfo", "sentinel"];
-
-struct Redis {
-    process: Child,
-    connection: Connection,
-    _directory: tempfile::TempDir,
-}
-
-impl Redis {
-    /// The server also has the name `redis-check-rdb`, in a package that starts no service.
-    fn start() -> Option<Redis> {
-        require_tool("redis-check-rdb").then_some(())?;
-        let directory = tempfile::tempdir().unwrap();
-        let socket = directory.path().join("socket");
-        let mut command = Process::new("redis-check-rdb");
-        command.arg0("redis-server").current_dir(&directory);
-        command.args(["--port", "0", "--save", "", "--unixsocket"]);
-        let mut process = command.arg(&socket).stdout(Stdio::null()).spawn().unwrap();
-        let client = redis::Client::open(format!("unix://{}", socket.display())).unwrap();
-        let deadline = Instant::now() + Duration::from_secs(120);
-        while Instant::now() < deadline {
-            if let Ok(connection) = client.get_connection() {
-                return Some(Redis {
-                    process,
-                    connection,
-                    _directory: directory,
-                });
-            }
-            std::thread::sleep(Duration::from_millis(10));
-        }
-        let _ = (process.kill(), process.wait());
-        panic!("redis-server doesn't listen");
-    }
-
-    fn call<T: redis::FromRedisValue>(&mut self, words: &[&str]) -> redis::RedisResult<T> {
-        redis::cmd(words[0])
-            .arg(&words[1..])
-            .query(&mut self.connection)
-    }
-}
-
-impl Drop for Redis {
-    fn drop(&mut self) {
-        let _ = (self.process.kill(), self.process.wait());
-    }
-}
 
 /// Every command and subcommand that Redis knows too, with its name in rules.
 fn declared() -> Vec<(String, &'static Command)> {
