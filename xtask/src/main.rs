@@ -9,6 +9,7 @@ mod chaos;
 mod checks;
 mod deb;
 mod edges;
+mod kubernetes;
 mod nix;
 mod packages;
 mod python;
@@ -46,6 +47,7 @@ enum Task {
     Vm(vm::Vm),
     Nix(nix::Nix),
     Deb(deb::Deb),
+    Kubernetes(kubernetes::Kubernetes),
     Reproduce(reproduce::Reproduce),
     Redis(redis::Redis),
     Sim(Sim),
@@ -112,6 +114,7 @@ fn main() -> ExitCode {
         Task::Vm(arguments) => vm::run(&arguments),
         Task::Nix(_) => nix::run(),
         Task::Deb(arguments) => deb::run(&arguments),
+        Task::Kubernetes(_) => kubernetes::run(),
         Task::Reproduce(_) => reproduce::run(),
         Task::Redis(arguments) => redis::run(&arguments),
         Task::Sim(_) => sim::run(&[]),

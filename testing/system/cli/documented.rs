@@ -20,6 +20,7 @@ const PAGES: &[&str] = &[
     "docs/internals/testing.md",
     "docs/internals/transport.md",
     "docs/operating/install.md",
+    "docs/operating/kubernetes.md",
     "docs/operating/maintenance.md",
     "docs/operating/monitoring.md",
     "docs/operating/networking.md",

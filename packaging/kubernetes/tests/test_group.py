@@ -1,0 +1,146 @@
+"""Applies the manifests to a real API server, and runs their pods under load: `cargo xtask kubernetes`.
+
+It runs in network and PID namespaces of its own, so nothing outlives it.
+"""
+
+import json
+import os
+import random
+import secrets
+import shutil
+import socket
+import sys
+import tempfile
+import threading
+import time
+from pathlib import Path
+
+from api_server import ApiServer
+from pods import DOMAIN, Node
+
+MANIFESTS = Path(__file__).parent.parent
+PASSWORD = secrets.token_hex()
+
+
+class Load(threading.Thread):
+    """Writes new keys through any ready pod, as the Service for Redis clients would have it."""
+
+    def __init__(self, node):
+        super().__init__(daemon=True)
+        self.node, self.acknowledged = node, []
+        [self.port] = [port["targetPort"] for port in node.objects["Service", "electrode-redis"]["spec"]["ports"]]
+
+    def connect(self):
+        stream = socket.create_connection((random.choice(self.node.ready).address, self.port), 10).makefile("rwb")
+        assert call(stream, f"AUTH {PASSWORD}") in (b"+OK\r\n", b"")
+        return stream
+
+    def run(self):
+        for batch in range(5000):
+            try:
+                with self.connect() as stream:
+                    for key in (f"{batch}:{number}" for number in range(20)):
+                        if call(stream, f"SET {key} 1") == b"+OK\r\n":
+                            self.acknowledged.append(key)
+            except (OSError, IndexError):
+                pass
+            time.sleep(0.1)
+
+    def check(self, step):
+        count = len(self.acknowledged)
+        self.node.wait("more writes", lambda: len(self.acknowledged) >= count + 40)
+        keys = list(self.acknowledged)
+        with self.connect() as stream:
+            for at in range(0, len(keys), 200):
+                some = keys[at : at + 200]
+                assert call(stream, "EXISTS " + " ".join(some)) == b":%d\r\n" % len(some), f"{step} lost writes"
+        print(f"ok  {step}: all {len(keys)} acknowledged writes are there", flush=True)
+
+
+def call(stream, line):
+    stream.write(line.encode() + b"\r\n")
+    stream.flush()
+    return stream.readline()
+
+
+def apply_all(directory):
+    """The objects of the base, of the base grown to five, and of that accelerated."""
+    server = ApiServer(directory)
+    server.kubectl("create", "namespace", "electrode")
+    server.kubectl("label", "namespace", "electrode", "pod-security.kubernetes.io/enforce=restricted")
+    key, users = f"group-key={secrets.token_hex(16)}", f"resp-users=user default on >{PASSWORD} ~* &* +@all"
+    server.kubectl("create", "secret", "generic", "electrode", f"--from-literal={key}", f"--from-literal={users}")
+    copy = shutil.copytree(MANIFESTS, directory / "manifests")
+
+    def apply(variant, restricted):
+        server.kubectl("apply", "--validate=strict", "--kustomize", str(copy / variant))
+        objects = server.objects()
+        template = objects["StatefulSet", "electrode"]["spec"]["template"]
+        assert server.admits(template) == restricted
+        selectors = [objects["Service", name]["spec"]["selector"] for name in ("electrode", "electrode-redis")]
+        selectors.append(objects["PodDisruptionBudget", "electrode"]["spec"]["selector"]["matchLabels"])
+        assert all(selector == template["metadata"]["labels"] for selector in selectors)
+        return objects
+
+    base = apply("base", True)
+    with (copy / "base/config.txt").open("a") as config:
+        config.writelines(f"replica electrode-{index}.{DOMAIN}:51510\n" for index in (3, 4))
+    stateful_set = copy / "base/statefulset.yaml"
+    stateful_set.write_text(stateful_set.read_text().replace("replicas: 3", "replicas: 5"))
+    variants = base, apply("base", True), apply("accelerated", False)
+    print(f"ok  Kubernetes {json.loads(server.kubectl('get', '--raw=/version'))['gitVersion']} accepts the manifests")
+    server.stop()
+    return variants
+
+
+def test(directory, binary):
+    node = Node(directory, binary)
+    node.objects, grown, accelerated = apply_all(directory)
+    load = Load(node)
+    load.start()
+    node.wait_ready()
+    load.check("the first start")
+
+    node.roll()
+    load.check("a rolling restart")
+
+    for index in range(3):
+        node.delete(index, force=True)
+    node.wait_ready()
+    load.check("all pods back at new addresses")
+
+    node.delete(1, force=True, with_claim=True)
+    node.wait_ready()
+    load.check("a lost volume")
+
+    node.objects = grown
+    node.wait("the new pods' names", lambda: all(pod.passes("startupProbe") for pod in node.pods.values()))
+    for index in (3, 4):
+        node.pods[0].execute("member", "add", f"electrode-{index}.{DOMAIN}:51510")
+        node.pods[0].execute("member", "--timeout", "60", "promote", str(index))
+    node.wait_ready()
+    assert node.pods[0].execute("member", "list").count("voter") == 5
+    load.check("growth from 3 to 5")
+
+    node.objects = accelerated
+    node.roll()
+
+    def are_accelerated():
+        replicas = json.loads(node.pods[0].execute("status", "--json"))["replicas"]
+        return all(each.get("accelerated", {}).get("xdp") in ("native", "generic") for each in replicas)
+
+    node.wait("the fast path", are_accelerated)
+    load.check("the accelerated overlay")
+
+
+if __name__ == "__main__":
+    missing = [tool for tool in ("kube-apiserver", "kubectl", "etcd", "openssl", "ip") if not shutil.which(tool)]
+    if missing:
+        sys.exit(f"missing: {', '.join(missing)}. conda-forge has kubernetes-server, kubernetes-client and etcd")
+    if os.geteuid() != 0:
+        sys.exit("this test needs root, for its namespaces")
+    if os.getpid() != 1:
+        isolated = ["unshare", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"]
+        with tempfile.TemporaryDirectory() as scratch:
+            sys.exit(os.spawnvp(os.P_WAIT, "unshare", [*isolated, sys.executable, "-B", *sys.argv[:2], scratch]))
+    test(Path(sys.argv[2]), Path(sys.argv[1]).resolve())
