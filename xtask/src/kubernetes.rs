@@ -15,7 +15,8 @@ pub(crate) struct Kubernetes {}
 pub(crate) fn run() -> Result<()> {
     Part::new("build").cargo(&["build", "--release", "--package", "electrode-cli"])?;
     let mut test = Command::new("python3");
-    test.arg("-B").arg(root().join("packaging/kubernetes/tests/test_group.py"));
+    test.arg("-B")
+        .arg(root().join("packaging/kubernetes/tests/test_group.py"));
     let status = test.arg(target()?.join("release/electrode")).status();
     match status.context("starting python3")?.success() {
         true => Ok(()),

@@ -139,7 +139,7 @@ impl<'m> Process<'m> {
         tracing::info!("replica {index} of {replicas} at {address}, app {app}, {start:?}");
         opening::log_risk(options.durability, members);
         let now = clock::now();
-        let moving = Moving::new(index, &options.replicas, &epoch, now);
+        let moving = Moving::new(index, &options.replicas, now);
         let setup = Setup {
             config: config(&options, epoch, &fast_path, &app),
             start,
@@ -463,6 +463,7 @@ impl<'m> Process<'m> {
             && let Some(addresses) = self.resolving.poll(now)
         {
             self.driver.configure(&addresses);
+            self.moving.configure(addresses);
         }
     }
 }

@@ -129,3 +129,20 @@ fn a_client_keeps_the_addresses_of_its_configuration() {
     });
     assert!(relayed_last);
 }
+
+#[test]
+fn a_replica_that_moves_after_the_others_asks_them_where_they_are_now() {
+    let mut group = started(3, DISK);
+    kill_all(&mut group);
+    let (old, new) = (group.addresses.clone(), new_addresses(&group, 3));
+    // Replica 2 knows the new address of replica 0 alone, and the others don't know its own.
+    readdress(&mut group, vec![new[0], new[1], old[2]]);
+    group.spawn(0);
+    group.spawn(1);
+    put(&group, "k", "w");
+    let config = directory(&group).join("late.txt");
+    write_config(&config, &[new[0], old[1], new[2]]);
+    let _late = start_extra(&config, 2, &group.state_dir(2));
+    ok(&group, &["wait-normal", "--all"]);
+    assert!(ok(&group, &["member", "list"]).contains(&new[2].to_string()));
+}

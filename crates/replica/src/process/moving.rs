@@ -1,64 +1,56 @@
 //! A replica that comes back at another address: the others take nothing from there until their group
 //! lists it (docs/operating/networking.md, "Names and addresses").
 //!
-//! A thread of its own asks the group for that, as an operator would. It starts when the replica
-//! has had no working group for a second, and ends when the group lists the address.
+//! A thread asks the group for that, as an operator would. It does so while the replica has no working
+//! group, until the group lists the address.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Weak};
-use std::thread;
+use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use electrode_client::Membership;
+use electrode_client::{Membership, MembershipError};
 use electrode_vr::{Epoch, ReplicaId, Standing, Time};
 use electrode_wire::Key;
 
 use crate::clock::MS;
 
-/// A replica that isn't normal after this time may have moved, in nanoseconds.
+/// A replica without a working group for this long may have moved, in nanoseconds. Also the pause
+/// between two attempts.
 const SOON: u64 = 1000 * MS;
-/// The pause between two questions to a group that doesn't answer, or refuses.
-const AGAIN: Duration = Duration::from_secs(2);
 /// How long an answer may take.
 const ANSWER: Duration = Duration::from_secs(3);
 
-/// The question to the group, until it is asked.
+/// The request to the group, until it has succeeded.
 pub(super) struct Moving {
-    /// When the question is due; `None`: it was asked.
+    /// When the next attempt is due; `None`: the group lists this address.
     due: Option<Time>,
     own: ReplicaId,
     address: SocketAddr,
-    others: Vec<SocketAddr>,
-    /// The thread ends when this is gone.
-    alive: Arc<()>,
+    configured: Vec<SocketAddr>,
+    attempt: Option<JoinHandle<Result<(), MembershipError>>>,
+    /// Why the last attempt failed.
+    failure: String,
 }
 
 impl Moving {
-    /// For a replica that starts now, at this address.
-    pub(super) fn new(
-        own: ReplicaId,
-        addresses: &[SocketAddr],
-        epoch: &Epoch,
-        now: Time,
-    ) -> Moving {
-        let address = addresses[own.index()];
-        let listed = epoch
-            .members
-            .iter()
-            .filter_map(|it| it.address.parse().ok());
-        let listed = listed.filter(|listed| !addresses.contains(listed));
-        let others = addresses.iter().copied().chain(listed);
-        let others = others.filter(|other| *other != address && other.port() != 0);
+    /// For a replica that starts now, with these addresses.
+    pub(super) fn new(own: ReplicaId, addresses: &[SocketAddr], now: Time) -> Moving {
         Moving {
             due: Some(now.plus(SOON)),
             own,
-            address,
-            others: others.collect(),
-            alive: Arc::new(()),
+            address: addresses[own.index()],
+            configured: addresses.to_vec(),
+            attempt: None,
+            failure: String::new(),
         }
     }
 
-    /// The group works with this replica, so no request is due.
+    /// The configuration's names resolve to these addresses now.
+    pub(super) fn configure(&mut self, addresses: Vec<SocketAddr>) {
+        self.configured = addresses;
+    }
+
+    /// No attempt is due for a while.
     pub(super) fn postpone(&mut self, now: Time) {
         self.due = self.due.map(|_| now.plus(SOON));
     }
@@ -66,49 +58,56 @@ impl Moving {
     /// Asks the group to list this replica's address, if that is due. `epoch` is the one that the
     /// replica knows.
     pub(super) fn look(&mut self, now: Time, key: Key, epoch: &Epoch) {
-        if self.others.is_empty() || self.due.is_none_or(|due| now < due) {
+        if let Some(ended) = self.attempt.take_if(|attempt| attempt.is_finished()) {
+            self.postpone(now);
+            match ended.join() {
+                Ok(Err(error)) => self.warn(error.to_string()),
+                _ => self.due = None,
+            }
+        }
+        if self.attempt.is_some() || self.due.is_none_or(|due| now < due) {
             return;
         }
+        self.postpone(now);
+        let (own, address) = (self.own, self.address);
+        let listed = epoch
+            .members
+            .iter()
+            .filter_map(|it| it.address.parse().ok());
+        let mut others: Vec<SocketAddr> = listed.chain(self.configured.clone()).collect();
+        others.retain(|other| *other != address && other.port() != 0);
+        others.sort_unstable();
+        others.dedup();
         // If the group lists another address than an epoch that had this one, then this replica was
         // replaced, and must not take its index back. The first epoch is only its configuration.
-        let listed = epoch.number > 0 && is_listed(epoch, self.own, self.address);
-        if listed {
-            return self.postpone(now);
+        if others.is_empty() || epoch.number > 0 && is_listed(epoch, own, address) {
+            return;
         }
-        self.due = None;
-        let (own, address, alive) = (self.own, self.address, Arc::downgrade(&self.alive));
-        let group = Membership::new(&self.others, key);
         let thread = thread::Builder::new().name("moving".into());
-        let started = group.map(|group| thread.spawn(move || ask(group, own, address, &alive)));
-        if !matches!(started, Ok(Ok(_))) {
-            tracing::warn!("the group can't be asked for this replica's address: no resources");
+        match thread.spawn(move || ask(Membership::new(&others, key)?, own, address)) {
+            Ok(attempt) => self.attempt = Some(attempt),
+            Err(error) => self.warn(error.to_string()),
+        }
+    }
+
+    fn warn(&mut self, failure: String) {
+        if failure != self.failure {
+            let address = self.address;
+            tracing::warn!(
+                "the group may list this replica at another address than {address}: {failure}"
+            );
+            self.failure = failure;
         }
     }
 }
 
-fn ask(mut group: Membership, own: ReplicaId, address: SocketAddr, alive: &Weak<()>) {
-    let mut last = String::new();
-    while alive.upgrade().is_some() {
-        let done = group.members(ANSWER).and_then(|epoch| {
-            if is_listed(&epoch, own, address) {
-                return Ok(());
-            }
-            group.move_member(&epoch, own, address, ANSWER)?;
-            tracing::info!("the group lists this replica at {address} from now on");
-            Ok(())
-        });
-        let Err(error) = done else {
-            return;
-        };
-        let error = error.to_string();
-        if error != last {
-            tracing::warn!(
-                "the group may list this replica at another address than {address}: {error}"
-            );
-            last = error;
-        }
-        thread::sleep(AGAIN);
+fn ask(mut group: Membership, own: ReplicaId, address: SocketAddr) -> Result<(), MembershipError> {
+    let epoch = group.members(ANSWER)?;
+    if !is_listed(&epoch, own, address) {
+        group.move_member(&epoch, own, address, ANSWER)?;
+        tracing::info!("the group lists this replica at {address} from now on");
     }
+    Ok(())
 }
 
 /// Whether there is nothing to ask for: the group lists this address, or has removed the replica.
