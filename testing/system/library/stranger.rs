@@ -198,7 +198,9 @@ fn a_crate_of_somebody_else_builds_and_runs_a_group() {
             .arg(&package),
     );
 
-    let tested = output(cargo(&package).args(["test", "--offline", "--test", "user"]));
+    // Megabyte results are slow in an unoptimised build. The workspace runs those tests.
+    let arguments = ["test", "--offline", "--test=user", "--", "--skip=faults::"];
+    let tested = output(cargo(&package).args(arguments));
     assert!(!tested.contains(" 0 passed"), "{tested}");
     let group = Group::new(0);
     let ran = output(

@@ -130,12 +130,13 @@ impl<S: StateMachine + 'static> Simulation<S> {
     /// The requests that clients send in each seed; the default is 200.
     ///
     /// # Panics
-    /// The number isn't 1 to 2,000. For more operations, run more seeds.
+    /// The number isn't 100 to 2,000. With fewer, a seed may end before its first fault. For more,
+    /// run more seeds.
     #[track_caller]
     pub fn ops(self, ops: u64) -> Self {
         assert!(
-            (1..=2_000).contains(&ops),
-            "{ops} ops per seed: expected 1 to 2000; for more, run more seeds"
+            (100..=2_000).contains(&ops),
+            "{ops} ops per seed: expected 100 to 2000; for more, run more seeds"
         );
         Simulation { ops, ..self }
     }
