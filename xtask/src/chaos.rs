@@ -30,7 +30,7 @@ pub(crate) fn figures(arguments: &[OsString]) -> Result<()> {
     build_and_run("electrode-bench", "dist", &arguments)
 }
 
-/// As [`run`], with an earlier release in half of the replicas.
+/// As [`run`], with groups that start on an earlier release and are upgraded under load.
 pub(crate) fn upgrade(arguments: &[OsString]) -> Result<()> {
     run(&with_baseline(arguments, PREVIOUS, "ci")?)
 }

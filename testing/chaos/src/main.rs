@@ -32,7 +32,7 @@ struct Options {
     /// the replicas' binary (default: `electrode` beside this one)
     #[argh(option)]
     binary: Option<PathBuf>,
-    /// the binary of another release: a replica runs the two in turn, one at each start. `cargo xtask upgrade` builds it from
+    /// the binary of an earlier release: each group starts on it, runs both, and is upgraded at its end. `cargo xtask upgrade` builds it from
     /// --baseline COMMIT (default 706c809; the release before that is 8659da8)
     #[argh(option)]
     other: Option<PathBuf>,

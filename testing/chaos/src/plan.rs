@@ -34,7 +34,7 @@ pub struct Plan {
     pub healing: Duration,
     /// The `electrode` binary.
     pub binary: PathBuf,
-    /// The binary of another release. A replica runs the two in turn, one at each start.
+    /// The binary of an earlier release. Each group starts on it, runs both, and is upgraded at its end.
     pub other: Option<PathBuf>,
     /// The directory for a violation's history and logs.
     pub keep: PathBuf,

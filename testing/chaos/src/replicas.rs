@@ -42,8 +42,8 @@ pub(crate) struct Replicas {
     pub(crate) disks: Vec<Disk>,
     starts: Vec<Starts>,
     binary: PathBuf,
-    /// The binary of an earlier release, if half of the replicas run that. One always does: when all
-    /// have the later one, the group uses its features, and no replica can go back.
+    /// The binary of an earlier release, until the upgrade is finished. All replicas start with it,
+    /// and one always keeps it: when all have the later one, no replica can go back.
     other: Option<PathBuf>,
 }
 
@@ -103,7 +103,7 @@ impl Replicas {
         let mut all = self.starts.iter().enumerate();
         let another_has_it = all.any(|(at, starts)| at != index && starts.is_other);
         let count = self.starts[index].count + 1;
-        let its_turn = !another_has_it || (index + count).is_multiple_of(2);
+        let its_turn = count == 1 || !another_has_it || (index + count).is_multiple_of(2);
         let other = self.other.as_ref().filter(|_| its_turn);
         self.starts[index] = Starts {
             last: start,
@@ -116,6 +116,14 @@ impl Replicas {
         launch.clock_ahead_s = start.clock_ahead_s;
         self.group.start(index)?;
         Ok(())
+    }
+
+    /// From now on every start is of the later release. Returns the replicas that run the earlier one.
+    pub(crate) fn end_downgrades(&mut self) -> Vec<usize> {
+        self.other = None;
+        (0..self.size())
+            .filter(|index| self.starts[*index].is_other)
+            .collect()
     }
 
     /// Gives its process only CPU time that no other process wants, or a normal share again.

@@ -19,6 +19,8 @@ pub struct Report {
     pub groups: u64,
     /// How often a group was broken and healed.
     pub rounds: u64,
+    /// Groups that began on an earlier release, and were upgraded completely under load.
+    pub upgrades: u64,
     /// Requests that were answered.
     pub answered: u64,
     /// Requests whose outcome is unknown.
@@ -124,6 +126,13 @@ impl fmt::Display for Report {
              {broadcast} Prepares broadcast",
             100.0 * self.kernel.acked_share().unwrap_or(0.0)
         )?;
+        if self.upgrades > 0 {
+            writeln!(
+                f,
+                "  {} groups finished their upgrade under load",
+                self.upgrades
+            )?;
+        }
         if !self.never_happened.is_empty() {
             writeln!(f, "  never happened: {}", self.never_happened.join(", "))?;
         }

@@ -89,6 +89,11 @@ impl Testbed<'_> {
             report.rounds += 1;
             first_key += KEYS;
         }
+        if self.plan.other.is_some() {
+            self.finish_upgrade(first_key)?;
+            report.upgrades += 1;
+            first_key += KEYS;
+        }
         // Reads the keys of earlier rounds again: a value must still be there, unless a request of
         // unknown outcome has overwritten it.
         self.clients
@@ -130,6 +135,45 @@ impl Testbed<'_> {
         let healing = milliseconds(healed.elapsed());
         report.longest_healing_ms = report.longest_healing_ms.max(healing);
         self.note(&format!("well after {healing} ms"));
+        self.check_round(first_key)
+    }
+
+    /// Upgrades the remaining replicas under load, one at a time as the manual says. The group then
+    /// has to raise its level.
+    fn finish_upgrade(&mut self, first_key: usize) -> Result<()> {
+        self.clients.begin(first_key)?;
+        let within = self.plan.healing;
+        let mut mixed_epoch = 0;
+        for index in self.group.end_downgrades() {
+            self.wait("not ready for an upgrade", within, |testbed| {
+                let reports = testbed.ready();
+                reports.inspect(|it| mixed_epoch = it[0].epoch).is_some()
+            })?;
+            self.note(&format!("replica {index} is upgraded"));
+            self.group.stop(index)?;
+            self.wait("the earlier release doesn't stop", within, |testbed| {
+                matches!(testbed.group.reap(index), Ok(Some(_)))
+            })?;
+            self.group.spawn(index, self.group.how_started(index))?;
+        }
+        self.wait(
+            "the upgraded group doesn't raise its level",
+            within,
+            |testbed| {
+                let reports = testbed.ready();
+                reports.is_some_and(|all| all.iter().all(|it| it.epoch > mixed_epoch))
+            },
+        )?;
+        let raised = Instant::now();
+        self.wait("no replies at the new level", within, |testbed| {
+            testbed.clients.all_answered_since(raised)
+        })?;
+        self.check_round(first_key)
+    }
+
+    /// Stops the load, and checks that the replicas agree and the round's history is linearizable.
+    fn check_round(&mut self, first_key: usize) -> Result<()> {
+        let within = self.plan.healing;
         self.clients.stop()?;
         let keys = first_key..first_key + KEYS;
         self.clients

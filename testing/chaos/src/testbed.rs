@@ -93,7 +93,7 @@ impl<'a> Testbed<'a> {
             let programs = self.group.how_started(report.index.into()).programs;
             self.group.live_pid(report.index.into()) == Some(report.pid)
                 && report.status == "normal"
-                && report.view == first.view
+                && (report.epoch, report.view) == (first.epoch, first.view)
                 && (report.accelerated.armed || programs == "none")
         };
         reports.iter().all(well).then_some(reports)

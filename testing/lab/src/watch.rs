@@ -12,6 +12,7 @@ use anyhow::{Result, anyhow};
 use electrode_client::datagrams::Datagrams;
 use electrode_local::Host;
 use electrode_replica::{StatusReport, query};
+use electrode_vr::View;
 use serde::Serialize;
 
 /// Time between two questions to the replicas.
@@ -81,7 +82,7 @@ pub struct Seen {
     replicas: Vec<Replica>,
     /// Per commit number, the digests of log and state, and the replica that reported them first.
     digests: BTreeMap<u64, (String, String, u8)>,
-    highest_view: u64,
+    highest_view: View,
     /// How often the highest view of a normal replica rose.
     pub view_changes: u64,
     /// How often a replica became normal in a new process.
@@ -96,7 +97,7 @@ pub struct Seen {
 struct Replica {
     latest: Option<(Instant, StatusReport)>,
     /// The highest view in which it was normal.
-    view: u64,
+    view: View,
     /// The last process that was normal.
     normal_pid: Option<u32>,
 }
@@ -124,7 +125,7 @@ impl Seen {
     pub fn primary(&self) -> Option<usize> {
         let reports = (0..self.replicas.len()).filter_map(|index| self.fresh(index));
         let normal = reports.filter(|report| report.status == "normal" && report.role == "primary");
-        let primary = normal.max_by_key(|report| report.view)?;
+        let primary = normal.max_by_key(|report| (report.epoch, report.view))?;
         Some(usize::from(primary.index))
     }
 
@@ -176,13 +177,14 @@ impl Seen {
             }
         }
         if report.status == "normal" {
-            if report.view < replica.view {
+            let view = View(View::first_of(report.epoch).0 + report.view);
+            if view < replica.view {
                 self.violations.push(format!(
                     "replica {index} was normal in view {}, and is normal in view {} now",
-                    replica.view, report.view
+                    replica.view, view
                 ));
             }
-            replica.view = report.view;
+            replica.view = view;
             if replica
                 .normal_pid
                 .replace(report.pid)
@@ -190,8 +192,8 @@ impl Seen {
             {
                 self.recoveries += 1;
             }
-            if report.view > self.highest_view {
-                self.highest_view = report.view;
+            if view > self.highest_view {
+                self.highest_view = view;
                 self.view_changes += 1;
             }
             let digests = (&report.log_digest, &report.state_digest);
