@@ -10,6 +10,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use electrode_parts::Parts;
+use electrode_vr::rules::{Rule, kept};
 use electrode_vr::{
     ClientId, Entry, Epoch, GroupId, Members, Message, Nonce, Prepare, QuotaClass, ReplicaId,
     Reply, RequestNumber, Start, Time, Token, View,
@@ -264,7 +265,7 @@ impl Door {
                 let source = Known {
                     address: source,
                     key: client,
-                    packs: packs != 0,
+                    packs: packs != 0 || !kept(Rule::CoalescedOnRequest),
                 };
                 self.asked(question, op, source)
             }

@@ -246,6 +246,10 @@ rules! {
     FailedPromiseRetried,
     /// A start rewrites the end of the log, which a failed sync may have left in the cache only.
     TailRewritten,
+    /// Replies are coalesced only for a client that asked for it.
+    CoalescedOnRequest,
+    /// The challenges to coalesced requests are coalesced too, so that they amplify nothing.
+    ChallengesCoalesced,
 }
 
 #[cfg(electrode_mutations)]

@@ -160,6 +160,8 @@ pub struct Plan {
     pub(crate) wall_clocks: bool,
     /// Replicas start in user space, and get their fast path later.
     pub(crate) late_attach: bool,
+    /// Some clients coalesce their requests.
+    pub(crate) coalescing: bool,
     /// The group is upgraded to a release that knows one more operation, and clients use it.
     pub(crate) upgrade: bool,
     /// All clients but the first use locks, keys that expire, a sequence and watches.
@@ -338,6 +340,7 @@ impl Plan {
             resigns_in_vain: Random::new(seed ^ 0x4e51).chance(300),
             wall_clocks: true,
             late_attach: Random::new(seed ^ 0x22aa).chance(200),
+            coalescing: Random::new(seed ^ 0xc0a1).chance(400),
             upgrade: Random::new(seed ^ 0x1e7e).chance(200),
             coordination: false,
             divergence: false,
@@ -434,6 +437,7 @@ impl Plan {
             reads: false,
             flood: 0,
             wall_clocks: false,
+            coalescing: false,
             upgrade: false,
             coordination: false,
             divergence: false,

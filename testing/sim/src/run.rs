@@ -106,6 +106,8 @@ pub struct Report {
     pub repaired_promises: u64,
     /// Links and queues that stood still for a while.
     pub clogs: u64,
+    /// Replies that reached clients in coalesced datagrams.
+    pub coalesced: u64,
     /// Primaries that were asked to hand over.
     pub hand_overs: u64,
     /// How often the members changed.
@@ -720,6 +722,7 @@ fn report(world: &World) -> Report {
         refused_promises: world.counts.refused_promises,
         repaired_promises: world.counts.repaired_promises,
         clogs: world.counts.clogs,
+        coalesced: world.counts.coalesced,
         hand_overs: world.counts.hand_overs,
         changes: world
             .process(0)

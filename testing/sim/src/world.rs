@@ -1,6 +1,7 @@
 //! Machines, clients, time, and a network with its faults. One seed decides everything that happens
 //! here.
 
+mod coalescing;
 mod disks;
 mod faults;
 mod forged;
@@ -248,6 +249,7 @@ pub(crate) struct Counts {
     pub(crate) repaired_promises: u64,
     /// Links and queues that were clogged.
     pub(crate) clogs: u64,
+    pub(crate) coalesced: u64,
     /// Copies of packets in the name of another group, or of another version.
     pub(crate) foreign: u64,
     /// Messages that named a view far ahead.
@@ -881,7 +883,7 @@ impl World {
     }
 
     fn client_sends(&mut self, index: usize, sent: Vec<(SocketAddr, Vec<u8>)>) {
-        for (to, bytes) in sent {
+        for (to, bytes) in self.coalesce(index, sent) {
             self.send_from_client(index, to, &bytes);
         }
     }

@@ -66,6 +66,11 @@ impl Door {
     /// datagrams than came from them.
     pub(super) fn challenge(&self, question: Question, source: SocketAddr, flags: u8) -> Received {
         let cookie = self.secret.cookie(source, self.now.0 / SLOT);
+        let flags = if kept(Rule::ChallengesCoalesced) {
+            flags
+        } else {
+            0
+        };
         let mut message = Vec::new();
         encode_challenge(&self.envelope(flags), question, cookie, &mut message);
         Received::Unproven { source, message }

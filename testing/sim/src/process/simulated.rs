@@ -15,6 +15,7 @@ use electrode_vr::{
     ReplicaId, Time, UnixTime, View, Write,
 };
 use electrode_wire::admission::Refusal;
+use electrode_wire::pack::{datagrams, join, may_join, unpack};
 
 use super::{End, Equipment, Journal, Seen, Surroundings, disk_failed};
 use crate::card::CardMemory;
@@ -102,7 +103,11 @@ impl Simulated<'_, '_> {
     fn post(&mut self, door: &mut Door, to: SocketAddr) {
         let Outbox { composed, waiting } = &mut self.equipment.outbox;
         let part = |to, bytes: &[u8]| waiting.push_back((to, bytes.to_vec()));
-        if door.goes_whole(to, composed, part) {
+        if !door.goes_whole(to, composed, part) {
+            return;
+        }
+        let last = waiting.iter_mut().rfind(|(known, _)| *known == to);
+        if !(may_join(composed) && last.is_some_and(|(_, datagram)| join(datagram, composed))) {
             waiting.push_back((to, composed.clone()));
         }
     }
@@ -137,15 +142,26 @@ impl Clock for Simulated<'_, '_> {
 
 impl Network<Ledger> for Simulated<'_, '_> {
     fn receive(&mut self) -> Result<usize, End> {
-        self.equipment.received = self.equipment.card.receive(BATCH);
-        Ok(self.equipment.received.len())
+        let Equipment {
+            card,
+            received,
+            victim,
+            ..
+        } = &mut *self.equipment;
+        received.clear();
+        for (datagram, source) in card.receive(BATCH) {
+            if source == victim.0 {
+                victim.1 += datagram.len();
+            }
+            unpack(&datagram, |message| {
+                received.push((message.to_vec(), source))
+            });
+        }
+        Ok(received.len())
     }
 
     fn received(&mut self, door: &mut Door, index: usize) -> Result<Received, Refusal> {
         let (bytes, source) = &self.equipment.received[index];
-        if *source == self.equipment.victim.0 {
-            self.equipment.victim.1 += bytes.len();
-        }
         door.open(bytes, Some(*source))
     }
 
@@ -166,7 +182,11 @@ impl Network<Ledger> for Simulated<'_, '_> {
         let waiting = &mut equipment.outbox.waiting;
         door.give_parts(|to, part| waiting.push_back((to, part.to_vec())));
         let count = equipment.outbox.waiting.len();
-        for (to, payload) in equipment.outbox.waiting.drain(..) {
+        let batches = std::mem::take(&mut equipment.outbox.waiting);
+        let split = batches
+            .iter()
+            .flat_map(|(to, batch)| datagrams(batch).map(|it| (*to, it)));
+        for (to, payload) in split {
             if to == equipment.victim.0 {
                 equipment.victim.2 += payload.len();
                 let (_, asked, answered) = equipment.victim;
@@ -176,10 +196,7 @@ impl Network<Ledger> for Simulated<'_, '_> {
             }
             equipment.packets = equipment.packets.wrapping_add(1);
             let from = Host::Replica(equipment.index);
-            match equipment
-                .layout
-                .frame(from, to, &payload, equipment.packets)
-            {
+            match equipment.layout.frame(from, to, payload, equipment.packets) {
                 Ok(frame) => self.around.sent.extend(equipment.card.egress(frame)),
                 Err(error) => {
                     let text = format!("replica {}: {error}", equipment.index);

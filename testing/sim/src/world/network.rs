@@ -395,7 +395,7 @@ impl World {
         if let Ok(datagram) = parse(frame)
             && datagram.destination == own
         {
-            self.client_heard(index, datagram.source, datagram.payload);
+            self.receive_at_client(index, datagram.source, datagram.payload);
         }
     }
 

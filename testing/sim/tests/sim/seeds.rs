@@ -91,6 +91,7 @@ fn a_thousand_groups_survive_their_faults_and_work_again() {
         ("keys that expired", sum(|it| it.coordinated.1), 500),
         ("changes watched", sum(|it| it.coordinated.2), 5000),
         ("repaired states", sum(|it| it.repairs), 30),
+        ("coalesced replies", sum(|it| it.coalesced), 2000),
         ("clogs", sum(|it| it.clogs), 5),
         ("foreign packets", sum(|it| it.foreign), 5),
         ("forged far views", sum(|it| it.far_views), 5),
