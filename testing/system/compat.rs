@@ -74,10 +74,28 @@ fn is_current(name: &str, page: &str) {
     );
 }
 
+/// Whether the command still takes a listed option that its help doesn't show. Without its value, a
+/// known option gets another error than an unknown one, and nothing runs.
+fn is_hidden_option(line: &str) -> bool {
+    line.strip_suffix('=').is_some_and(|line| {
+        let mut command = std::process::Command::new(binary());
+        let output = command.args(line.split(' ').skip(1)).output().unwrap();
+        String::from_utf8_lossy(&output.stderr).contains("No value provided")
+    })
+}
+
 #[test]
 fn no_flag_is_lost_and_the_reference_has_all() {
     let helps = listing::helps(&binary());
-    only_grows("flags-electrode.txt", &listing::flags(&helps));
+    let mut flags = listing::flags(&helps);
+    let listed =
+        fs::read_to_string(repository().join("testing/compat/flags-electrode.txt")).unwrap();
+    for line in listed.lines() {
+        if !flags.contains(line) && is_hidden_option(line) {
+            flags.insert(line.to_owned());
+        }
+    }
+    only_grows("flags-electrode.txt", &flags);
     let mut page = "# Command line\n\nGenerated from `electrode --help`. \
         [exit-codes.md](exit-codes.md) has the exit codes of all commands.\n"
         .to_owned();

@@ -31,7 +31,7 @@ use crate::member::{addresses_and_key, replica};
 )]
 pub(crate) struct Backup {
     /// the file to write
-    #[argh(option)]
+    #[argh(option, long = "output")]
     out: PathBuf,
 
     /// the configuration file (default: $ELECTRODE_CONFIG, then ./config.txt)

@@ -39,8 +39,8 @@ pub(crate) struct Bench {
     #[argh(option)]
     config: Option<PathBuf>,
 
-    /// file with this client's name and key, where the group wants one (default:
-    /// $ELECTRODE_CLIENT_KEY_FILE, then none)
+    /// file with this client's name and key, if the group requires one (default:
+    /// $ELECTRODE_CLIENT_KEY_FILE, otherwise none)
     #[argh(option)]
     client_key_file: Option<PathBuf>,
 
@@ -93,7 +93,7 @@ pub(crate) struct Bench {
 
     /// a request that isn't answered within this time counts as an error (default: 5)
     #[argh(option, default = "Time(Duration::from_secs(5))")]
-    deadline: Time,
+    timeout: Time,
 
     /// draw latencies, throughput and each second's p99 into this SVG file
     #[argh(option)]
@@ -201,7 +201,7 @@ fn measure(arguments: &Bench) -> Result<BenchReport, BenchError> {
     let application = match arguments.op {
         Operation::Echo => Application::Null,
         Operation::Put | Operation::Retwis => Application::Kv,
-        Operation::Auto => detect(&replicas, key.clone(), arguments.deadline.0)?,
+        Operation::Auto => detect(&replicas, key.clone(), arguments.timeout.0)?,
     };
     check::application(arguments, application)?;
     let shows_progress = !arguments.json && std::io::stderr().is_terminal();
@@ -256,7 +256,7 @@ fn plan(
             seconds,
             requests: arguments.requests,
             rate: arguments.rate.and_then(NonZeroU32::new),
-            deadline: arguments.deadline.0,
+            deadline: arguments.timeout.0,
         },
     }
 }

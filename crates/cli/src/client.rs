@@ -19,7 +19,7 @@ use answer::Answer;
 pub(crate) use answer::Printer;
 use question::Question;
 
-/// Ask a group that runs the key-value store.
+/// Read and write keys of a group that runs the key-value store.
 #[derive(FromArgs, Debug)]
 #[argh(
     subcommand,
@@ -28,25 +28,25 @@ use question::Question;
                {command_name} append KEY VALUE\n{command_name} cas KEY OLD NEW\n\
                {command_name} cas --absent KEY NEW\n\
                {command_name} take SEQUENCE COUNT\n{command_name} scan PREFIX\n{command_name} count PREFIX",
-    note = "A key or value may be - : standard input, byte by byte.",
+    note = "A key or value of - is read from standard input. scan quotes keys and values that have control characters; get writes the exact bytes to a pipe or file.",
     error_code(1, "not found, or the compare failed"),
     error_code(2, "the command line or the configuration is wrong"),
-    error_code(3, "unavailable, or a read wasn't answered in time"),
-    error_code(4, "a write wasn't answered in time: its outcome is unknown")
+    error_code(3, "the group is unavailable, or a read timed out"),
+    error_code(4, "a write timed out: its outcome is unknown")
 )]
 pub(crate) struct Client {
     /// the configuration file (default: $ELECTRODE_CONFIG, then ./config.txt)
     #[argh(option)]
     config: Option<PathBuf>,
 
-    /// file with this client's name and key, where the group wants one (default:
-    /// $ELECTRODE_CLIENT_KEY_FILE, then none)
+    /// file with this client's name and key, if the group requires one (default:
+    /// $ELECTRODE_CLIENT_KEY_FILE, otherwise none)
     #[argh(option)]
     client_key_file: Option<PathBuf>,
 
     /// how long to try, in seconds or as 200ms (default: 5)
     #[argh(option, default = "Time(Duration::from_secs(5))")]
-    deadline: Time,
+    timeout: Time,
 
     /// print JSON
     #[argh(switch)]
@@ -56,7 +56,7 @@ pub(crate) struct Client {
     #[argh(switch)]
     hex: bool,
 
-    /// cas: the key is expected not to be there
+    /// cas: succeed only if the key doesn't exist
     #[argh(switch)]
     absent: bool,
 
@@ -64,7 +64,7 @@ pub(crate) struct Client {
     #[argh(option)]
     limit: Option<u64>,
 
-    /// what to do
+    /// the operation and its arguments; see the examples
     #[argh(positional)]
     words: Vec<String>,
 }
@@ -134,7 +134,7 @@ fn ask(arguments: &Client, printer: &Printer) -> Result<ExitCode, (Problem, bool
         arguments.client_key_file.as_ref(),
     );
     let client = client.map_err(|error| (Problem::Configuration(format!("{error:#}")), writes))?;
-    let client = client.with_deadline(arguments.deadline.0);
+    let client = client.with_deadline(arguments.timeout.0);
     smol::block_on(async {
         match &question {
             Question::One(op) => {

@@ -55,7 +55,7 @@ pub(crate) struct Demo {
 
     /// write all runs to this file, as JSON
     #[argh(option)]
-    json: Option<String>,
+    output: Option<String>,
 }
 
 /// The checked arguments.
@@ -74,7 +74,7 @@ pub(crate) fn run(arguments: Demo) -> ExitCode {
             return ExitCode::from(2);
         }
     };
-    match demonstrate(&plan, arguments.json.as_deref()) {
+    match demonstrate(&plan, arguments.output.as_deref()) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::from(1),
         Err(error) => {

@@ -29,16 +29,16 @@ const LOST: u8 = 4;
 /// How often it looks whether the command has ended.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Run a command while holding a lock of the group: nobody else holds it meanwhile.
+/// Run a command while holding an exclusive lock of the group.
 #[derive(FromArgs, Debug)]
 #[argh(
     subcommand,
     name = "lock",
     example = "{command_name} nightly -- backup.sh --all\n{command_name} --who nightly",
-    note = "The command finds the lock's number in $ELECTRODE_LOCK. Each holder has a higher one than those before \
+    note = "The command finds the lock's fencing token in $ELECTRODE_LOCK. Each holder has a higher one than those before \
             it, so that a store can refuse what an earlier holder sends late. No process that the command \
             starts outlives the lock. The exit code is the command's, or:",
-    error_code(1, "--who: nobody holds the lock"),
+    error_code(1, "--who: the lock is free"),
     error_code(2, "the command line or the configuration is wrong"),
     error_code(3, "the lock wasn't free within --wait, or the group is unavailable"),
     error_code(4, "the lock was lost, and the command was ended")
@@ -48,8 +48,8 @@ pub(crate) struct Lock {
     #[argh(option)]
     config: Option<PathBuf>,
 
-    /// file with this client's name and key, where the group wants one (default:
-    /// $ELECTRODE_CLIENT_KEY_FILE, then none)
+    /// file with this client's name and key, if the group requires one (default:
+    /// $ELECTRODE_CLIENT_KEY_FILE, otherwise none)
     #[argh(option)]
     client_key_file: Option<PathBuf>,
 
@@ -61,8 +61,7 @@ pub(crate) struct Lock {
     #[argh(option)]
     wait: Option<Time>,
 
-    /// what --who tells others about this holder (default: the machine's name and the process's
-    /// number)
+    /// the name that --who prints for this holder (default: HOSTNAME:PID)
     #[argh(option)]
     holder: Option<String>,
 

@@ -82,10 +82,6 @@ pub(crate) struct Replica {
     #[argh(option)]
     http: Option<SocketAddr>,
 
-    /// the name of --http in release 0.1.0
-    #[argh(option)]
-    metrics: Option<SocketAddr>,
-
     /// address on which programs may speak Redis's protocol to the group, for example 127.0.0.1:6379 (see docs/redis.md)
     #[argh(option)]
     resp: Option<SocketAddr>,
@@ -241,7 +237,7 @@ impl Checked {
             key_file: key::key_file(arguments.group_key_file.clone(), credentials)
                 .filter(|_| keys.own != Key::UNKEYED),
             client_keys: key::client_keys(arguments.client_keys.clone(), credentials),
-            http: http_address(arguments.http, arguments.metrics)?,
+            http: arguments.http,
             watchdog: watchdog(arguments.watchdog_seconds)?,
             timeout_factor: timeout_factor(arguments.timeout_factor)?,
             // The library decides whether the replica can start without some name.
@@ -302,16 +298,6 @@ fn timeout_factor(factor: u8) -> anyhow::Result<u32> {
     }
 }
 
-fn http_address(
-    http: Option<SocketAddr>,
-    metrics: Option<SocketAddr>,
-) -> anyhow::Result<Option<SocketAddr>> {
-    if http.is_some() && metrics.is_some() {
-        bail!("--metrics is the former name of --http: give only --http");
-    }
-    Ok(http.or(metrics))
-}
-
 fn watchdog(seconds: Option<u32>) -> anyhow::Result<Option<Duration>> {
     match seconds {
         Some(0) => bail!("--watchdog-seconds 0: expected 1 or more"),
@@ -322,14 +308,6 @@ fn watchdog(seconds: Option<u32>) -> anyhow::Result<Option<Duration>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_former_name_of_http_works_but_not_beside_it() {
-        let address = Some(SocketAddr::from(([127, 0, 0, 1], 9100)));
-        assert_eq!(http_address(address, None).unwrap(), address);
-        assert_eq!(http_address(None, address).unwrap(), address);
-        assert!(http_address(address, address).is_err());
-    }
 
     #[test]
     fn a_timeout_factor_of_nothing_or_of_hours_is_refused() {

@@ -13,12 +13,12 @@ use argh::FromArgs;
 use electrode_config::Config;
 use electrode_replica::query::{self, Answer, Health};
 
-use crate::arguments::config_path;
+use crate::arguments::{Time, config_path};
 
 /// The interval of `--watch`.
 const WATCH_EVERY: Duration = Duration::from_secs(1);
 
-/// show the replicas of a group
+/// Show the status of each replica of a group.
 #[derive(FromArgs, Debug)]
 #[argh(
     subcommand,
@@ -36,17 +36,17 @@ pub(crate) struct Status {
     #[argh(switch)]
     json: bool,
 
-    /// ask again every second until interrupted
+    /// repeat every second until interrupted
     #[argh(switch)]
     watch: bool,
 
-    /// how long to wait for answers, in milliseconds (default: 500)
-    #[argh(option, default = "500")]
-    timeout_ms: u64,
+    /// how long to wait for replies, in seconds or as 200ms (default: 500ms)
+    #[argh(option, default = "Time(Duration::from_millis(500))")]
+    timeout: Time,
 }
 
 pub(crate) fn run(arguments: Status) -> ExitCode {
-    let patience = Duration::from_millis(arguments.timeout_ms.max(1));
+    let patience = arguments.timeout.0.max(Duration::from_millis(1));
     loop {
         let (health, read) = match show(&arguments, patience) {
             Ok(shown) => shown,

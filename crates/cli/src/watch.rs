@@ -18,17 +18,17 @@ const FORGOTTEN: u8 = 1;
 /// The exit code if the group doesn't answer.
 const UNAVAILABLE: u8 = 3;
 
-/// Print the changes of keys as they happen: all of them, in one order, also during a fail-over.
+/// Print the changes of keys as they happen: each once, in log order, also across a failover.
 #[derive(FromArgs, Debug)]
 #[argh(
     subcommand,
     name = "watch",
     example = "{command_name} config/\n{command_name} --after 1042 config/",
     note = "A line has the change's number, what happened (set, deleted, or other: the key has a list, a hash or a \
-            set), the key, and the new value, with tabs between them. To go on later, give the last number by --after.",
+            set), the key, and the new value, with tabs between them. Keys and values with control characters are quoted. To resume, pass the last number to --after.",
     error_code(
         1,
-        "the group has forgotten changes after that number: read the keys again"
+        "the changes after that number are no longer kept: read the keys again"
     ),
     error_code(2, "the command line or the configuration is wrong"),
     error_code(3, "the group is unavailable")
@@ -38,16 +38,16 @@ pub(crate) struct Watch {
     #[argh(option)]
     config: Option<PathBuf>,
 
-    /// file with this client's name and key, where the group wants one (default:
-    /// $ELECTRODE_CLIENT_KEY_FILE, then none)
+    /// file with this client's name and key, if the group requires one (default:
+    /// $ELECTRODE_CLIENT_KEY_FILE, otherwise none)
     #[argh(option)]
     client_key_file: Option<PathBuf>,
 
-    /// begin after the change with this number (default: with the next change)
+    /// start after the change with this number (default: with the next change)
     #[argh(option)]
     after: Option<u64>,
 
-    /// end after so many changes (default: never)
+    /// exit after this many changes (default: never)
     #[argh(option)]
     limit: Option<u64>,
 

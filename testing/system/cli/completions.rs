@@ -56,7 +56,7 @@ const LINES: &[(&str, &[&str], &[&str])] = &[
         &["--index"],
     ),
     ("electrode client ", &["put", "scan"], &["replica"]),
-    ("electrode client --deadline 5 ", &["put"], &["replica"]),
+    ("electrode client --timeout 5 ", &["put"], &["replica"]),
     ("electrode client put status --", &["--hex"], &["--watch"]),
     ("electrode client put ", &[], &["put", "replica"]),
     ("electrode man ", &["client", "replica"], &["put"]),
@@ -108,8 +108,8 @@ fn bash_completes_commands_options_and_values() {
     // Bash splits words at the equals sign.
     let found = completed(&["electrode", "replica", "--app", "=", "k"]).unwrap();
     check("bash", "--app=k", &found, &["kv"], &["null"]);
-    let found = completed(&["electrode", "client", "--deadline", "=", "5", ""]).unwrap();
-    check("bash", "--deadline=5", &found, &["put"], &[]);
+    let found = completed(&["electrode", "client", "--timeout", "=", "5", ""]).unwrap();
+    check("bash", "--timeout=5", &found, &["put"], &[]);
     let found = completed(&["electrode", "check", "--config", ""]).unwrap();
     check("bash", "--config", &found, &["compopt -o default"], &[]);
 }

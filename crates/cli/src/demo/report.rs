@@ -1,4 +1,4 @@
-//! The demo's results, as `--json` writes them.
+//! The demo's results, as `--output` writes them.
 
 use std::collections::BTreeMap;
 
