@@ -7,7 +7,7 @@ use std::process::Command;
 
 use electrode_lab::{TestGroup, patience};
 
-use crate::{launch, timeout_factor};
+use crate::{ELECTRODE, launch, timeout_factor};
 
 const KEPT: &str = "kept/after\tlog\nkept/before\tcheckpoint\nkept/both\tabc\nkept/swapped\tnew\n";
 
@@ -35,7 +35,7 @@ fn copy_state_dirs(commit: &str, group: &TestGroup) {
 
 #[track_caller]
 fn client(group: &TestGroup, words: &[&str]) -> String {
-    let output = group.run(&[&["client", "--deadline", "120"], words].concat());
+    let output = group.run(&[&["client", "--timeout", "120"], words].concat());
     assert!(output.status.success(), "{output:?}\n{}", group.describe());
     String::from_utf8(output.stdout).unwrap()
 }
@@ -102,4 +102,33 @@ fn a_backup_of_706c809_restores() {
     let restored = group.run(&["restore", backup, "--state-dir", state_dir]);
     assert!(restored.status.success(), "{restored:?}");
     expect_whole(group, 1);
+}
+
+#[test]
+fn a_directory_of_any_format_is_backed_up_offline_and_stays_as_it_is() {
+    for (commit, index) in [("9a1fcfe", 1), ("8659da8", 0), ("706c809", 0)] {
+        let (old, mut new) = (group(index + 1), group(1));
+        copy_state_dirs(commit, &old);
+        let paths = [
+            old.state_dir(index),
+            new.state_dir(0),
+            new.lab.scratch().join("backup"),
+            fixture(&format!("{commit}/{index}")),
+        ];
+        let [from, to, backup, original] = paths.each_ref().map(|path| path.to_str().unwrap());
+        for command in [
+            &[ELECTRODE, "inspect", from][..],
+            &[ELECTRODE, "backup", "--state-dir", from, "--output", backup],
+            &[ELECTRODE, "restore", backup, "--state-dir", to],
+            &["diff", "--recursive", original, from],
+        ] {
+            let output = Command::new(command[0])
+                .args(&command[1..])
+                .output()
+                .unwrap();
+            assert!(output.status.success(), "{command:?}: {output:?}");
+        }
+        new.spawn(0);
+        assert_eq!(client(&new, &["scan", "kept/"]), KEPT, "{commit}");
+    }
 }
