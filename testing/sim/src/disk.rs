@@ -157,6 +157,18 @@ impl Book {
     }
 }
 
+fn survives_power_cut(files: &Forgetful, name: &str) -> Result<(), String> {
+    let before = files.disk();
+    let mut after = before.clone();
+    after.lose_power(|_| 0);
+    if after.seen.get(name) != before.seen.get(name) {
+        return Err(format!(
+            "a start has read {name}, but a power cut would change it"
+        ));
+    }
+    Ok(())
+}
+
 impl Disk {
     /// Another disk with the same content, as if an operator had copied all files.
     pub(crate) fn copy(&self) -> Disk {
@@ -173,18 +185,13 @@ impl Disk {
 
     /// A start relies on the log that it has read, so none of that may be in the cache only.
     pub(crate) fn log_survives_power_cut(&self) -> Result<(), String> {
-        let Some(name) = self.files.last_log() else {
-            return Ok(());
-        };
-        let before = self.files.disk();
-        let mut after = before.clone();
-        after.lose_power(|_| 0);
-        if after.seen.get(&name) != before.seen.get(&name) {
-            return Err(format!(
-                "a start has read {name}, but a power cut would change it"
-            ));
-        }
-        Ok(())
+        let name = self.files.last_log();
+        name.map_or(Ok(()), |name| survives_power_cut(&self.files, &name))
+    }
+
+    /// The same for the promise.
+    pub(crate) fn promise_survives_power_cut(&self) -> Result<(), String> {
+        survives_power_cut(&self.state, PROMISE)
     }
 
     /// Unsynced data is lost, all of it or a part.

@@ -180,7 +180,7 @@ impl World {
             (made, _) => made.is_none(),
         };
         let verdict = if holds {
-            Ok(())
+            disk.promise_survives_power_cut()
         } else {
             Err(format!(
                 "replica {node} promised {:?}, and finds {:?}",
