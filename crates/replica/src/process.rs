@@ -450,16 +450,14 @@ impl<'m> Process<'m> {
         self.linux.fast_path.look(now);
     }
 
-    /// Without a working group, this replica or the others may be at new addresses.
+    /// This replica or the others may be at new addresses.
     fn look_at_addresses(&mut self, now: Time) {
         let core = self.driver.core();
-        if core.is_in_working_group() {
-            return self.moving.postpone(now);
-        }
-        self.moving
-            .look(now, self.driver.door().keys().own, core.epoch());
+        let (key, works) = (self.driver.door().keys().own, core.is_in_working_group());
+        self.moving.look(now, key, core.epoch(), works);
         // In the first epoch replicas compare the addresses that they started with.
-        if core.epoch().number > 0
+        if !works
+            && core.epoch().number > 0
             && let Some(addresses) = self.resolving.poll(now)
         {
             self.driver.configure(&addresses);

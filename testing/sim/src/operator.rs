@@ -160,6 +160,24 @@ impl Operator {
         self.datagram(question, &op)
     }
 
+    /// The request of a replica that isn't listed at its address, for the primary `to`.
+    pub(crate) fn move_member(
+        &mut self,
+        to: usize,
+        group: GroupId,
+        epoch: u32,
+        wish: &Wish,
+    ) -> Vec<u8> {
+        let (op, request) = (wish.encode(), RequestNumber(u64::from(epoch) + 1));
+        let question = Question {
+            client: ClientId::GROUP,
+            token: proof(&self.key, group, request, &op),
+            request,
+        };
+        self.guess = to;
+        self.datagram(question, &op).1
+    }
+
     fn datagram(&self, question: Question, op: &[u8]) -> (usize, Vec<u8>) {
         let mut bytes = Vec::new();
         let cookie = self.cookies[self.guess];

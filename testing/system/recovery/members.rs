@@ -94,7 +94,7 @@ fn a_member_whose_name_is_gone_keeps_no_replica_from_starting_and_is_removed() {
             .run(&["wait-normal", "--all", "--timeout", "0"])
             .status
             .code(),
-        Some(1)
+        Some(3)
     );
     ok(&group, &["member", "remove", "2"]);
     ok(&group, &["wait-normal", "--all"]);

@@ -1,8 +1,8 @@
 //! A replica that comes back at another address: the others take nothing from there until their group
 //! lists it (docs/operating/networking.md, "Names and addresses").
 //!
-//! A thread asks the group for that, as an operator would. It does so while the replica has no working
-//! group, until the group lists the address.
+//! A thread asks the group for that, as an operator would. It tries every second, until the group
+//! lists the address.
 
 use std::net::SocketAddr;
 use std::thread::{self, JoinHandle};
@@ -14,8 +14,7 @@ use electrode_wire::Key;
 
 use crate::clock::MS;
 
-/// A replica without a working group for this long may have moved, in nanoseconds. Also the pause
-/// between two attempts.
+/// The pause before each attempt, in nanoseconds.
 const SOON: u64 = 1000 * MS;
 /// How long an answer may take.
 const ANSWER: Duration = Duration::from_secs(3);
@@ -51,13 +50,14 @@ impl Moving {
     }
 
     /// No attempt is due for a while.
-    pub(super) fn postpone(&mut self, now: Time) {
+    fn postpone(&mut self, now: Time) {
         self.due = self.due.map(|_| now.plus(SOON));
     }
 
     /// Asks the group to list this replica's address, if that is due. `epoch` is the one that the
-    /// replica knows.
-    pub(super) fn look(&mut self, now: Time, key: Key, epoch: &Epoch) {
+    /// replica knows. `works`: it has a primary. That isn't enough, since it may be receiving what is
+    /// sent to the member that had this address.
+    pub(super) fn look(&mut self, now: Time, key: Key, epoch: &Epoch, works: bool) {
         if let Some(ended) = self.attempt.take_if(|attempt| attempt.is_finished()) {
             self.postpone(now);
             match ended.join() {
@@ -70,6 +70,10 @@ impl Moving {
         }
         self.postpone(now);
         let (own, address) = (self.own, self.address);
+        if works && is_listed(epoch, own, address) {
+            self.due = None;
+            return;
+        }
         let listed = epoch
             .members
             .iter()

@@ -243,6 +243,9 @@ fn rule_28_a_silent_member_can_come_back_at_another_address() {
     // Its process begins anew there, with its promise.
     group.cut.clear();
     group.restart(2);
+    let addresses = ["0", "1", "new"].map(String::from).into();
+    let restarted = group.up.get_mut(&2).unwrap();
+    restarted.replica.set_addresses(Some(addresses));
     group.pass(1500);
     let back = group.up[&2].shows();
     assert_eq!(back.status, Status::Normal, "{}", group.describe());

@@ -89,10 +89,13 @@ fn wait(
     otherwise: &str,
     done: impl Fn(&World) -> bool,
 ) -> Result<(), Violation> {
-    let deadline = world.now + 3 * MENDED_IN;
+    let (deadline, moves) = (world.now + 3 * MENDED_IN, world.now + 1_000 * MS);
     while !done(world) {
         if world.now >= deadline {
             return Err(broken(rule, format!("{otherwise}: {}", world.describe())));
+        }
+        if world.now >= moves {
+            world.ask_for_moves();
         }
         world.run_until(world.now + 10 * MS);
         checked(world)?;

@@ -8,9 +8,9 @@ use electrode_journal::forgetful::Forgetful;
 use electrode_journal::saved::{About, open_saved, write_saved};
 use electrode_journal::stopped::{STOPPED, Stopped, open_stopped, save_stopped};
 use electrode_journal::{DiskLog, PromiseFile, ReadOnly, read_promise};
-use electrode_vr::{Epoch, GroupId, SavedState, Time, UnixTime};
+use electrode_vr::{Epoch, GroupId, SavedState, Time, UnixTime, Wish};
 
-use super::World;
+use super::{OPERATOR, World};
 use crate::checks::Rule;
 use crate::frame::Host;
 use crate::plan::MS;
@@ -122,6 +122,30 @@ impl World {
         file.remember(Arc::new(epoch));
         file.begin(file.promise());
         while !file.go_on().expect("the disk works") {}
+    }
+
+    /// A member that the primary doesn't list at its address asks for that, as its process does after a
+    /// second.
+    pub(crate) fn ask_for_moves(&mut self) {
+        let Some((leader, primary)) = self
+            .leader()
+            .and_then(|it| Some((it, self.process(it)?.core())))
+        else {
+            return;
+        };
+        let (group, epoch) = (primary.snapshot().group, Arc::clone(primary.epoch()));
+        for member in &epoch.members {
+            let (replica, layout) = (member.replica, self.plan.layout);
+            let address = layout.address(Host::Replica(replica.index())).to_string();
+            if address != member.address {
+                let wish = Wish::Move { replica, address };
+                let request = self
+                    .operator
+                    .move_member(leader, group, epoch.number, &wish);
+                let to = layout.address(Host::Replica(leader));
+                self.client_sends(self.clients.len() + OPERATOR, vec![(to, request)]);
+            }
+        }
     }
 
     /// Whether the primary lists every member at its machine's address.
