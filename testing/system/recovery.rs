@@ -6,8 +6,9 @@ mod members;
 mod recipes;
 mod stops;
 
-use std::net::{SocketAddr, UdpSocket};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU16, Ordering};
 
 use electrode_lab::{TestGroup, patience};
 
@@ -94,15 +95,12 @@ fn directory(group: &TestGroup) -> PathBuf {
     group.config().parent().unwrap().to_owned()
 }
 
-/// Unused addresses on the group's own part of loopback.
+/// Unused addresses on the group's own part of loopback, below the ports that the kernel hands out.
 fn new_addresses(group: &TestGroup, count: usize) -> Vec<SocketAddr> {
+    static PORT: AtomicU16 = AtomicU16::new(7200);
     let hosts = group.addresses.iter().cycle().take(count);
-    let sockets: Vec<UdpSocket> = hosts
-        .map(|it| UdpSocket::bind((it.ip(), 0)).unwrap())
-        .collect();
-    sockets
-        .iter()
-        .map(|socket| socket.local_addr().unwrap())
+    hosts
+        .map(|it| SocketAddr::new(it.ip(), PORT.fetch_add(1, Ordering::Relaxed)))
         .collect()
 }
 

@@ -234,6 +234,8 @@ pub(crate) fn connect(host: &Host, replicas: &[SocketAddr], deadline: Duration) 
         deadline,
         ..Options::new(replicas.to_vec())
     };
+    // The executor's thread inherits the namespace of its first user, and other tests need the host's.
+    smol::block_on(smol::spawn(async {}));
     host.in_namespace(|| Client::connect(options))
         .unwrap()
         .unwrap()

@@ -1,7 +1,7 @@
 //! New addresses, and incarnations (protocol.md, rules 34 and 35).
 
 use std::net::UdpSocket;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use electrode::Config;

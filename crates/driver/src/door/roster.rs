@@ -24,6 +24,8 @@ pub(super) struct Roster {
     choices: Vec<Choice>,
     listed: Arc<[SocketAddr]>,
     configured: Arc<[SocketAddr]>,
+    /// As in [`Epoch::incarnations`].
+    incarnations: Vec<(ReplicaId, u32)>,
     /// Whether this replica is in a working group, whose member list is up to date.
     works: bool,
     /// Whether an address has changed since [`Roster::take_changed`].
@@ -56,6 +58,7 @@ impl Roster {
             choices: Vec::new(),
             listed: [].into(),
             configured: [].into(),
+            incarnations: Vec::new(),
             works: false,
             changed: false,
         }
@@ -94,6 +97,7 @@ impl Roster {
         });
         self.used = used.collect();
         self.listed = listed.into();
+        self.incarnations.clone_from(&epoch.incarnations);
         self.reset_choices();
     }
 
@@ -155,6 +159,10 @@ impl Roster {
         } else if envelope.group == GroupId(0) {
             return false;
         } else {
+            // A superseded incarnation must not draw the member's traffic to itself.
+            let is_newer =
+                |(of, since): &(ReplicaId, u32)| of.index() == index && *since > envelope.epoch;
+            let ours = ours && !self.incarnations.iter().any(is_newer);
             let configured = self.unlisted(index).filter(|_| !self.works);
             let known = configured.into_iter().chain([self.used[index]]);
             known.filter(|_| ours).find(|it| is_same(source, *it))

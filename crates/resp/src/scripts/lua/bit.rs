@@ -5,8 +5,8 @@ use mlua::{Lua, Table, Variadic};
 /// 2^52 + 2^51. Adding it rounds a number and leaves its low 32 bits in those of the sum.
 const BIAS: f64 = 6_755_399_441_055_744.0;
 
-/// A function of the library, and its name.
-type Named<F> = (&'static str, F);
+type Unary = fn(u32) -> u32;
+type Binary = fn(u32, u32) -> u32;
 
 fn bits(number: f64) -> u32 {
     (number + BIAS).to_bits() as u32
@@ -14,7 +14,7 @@ fn bits(number: f64) -> u32 {
 
 pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
     let bit = lua.create_table()?;
-    let unary: [Named<fn(u32) -> u32>; 3] = [
+    let unary: [(&str, Unary); 3] = [
         ("tobit", |x| x),
         ("bnot", |x| !x),
         ("bswap", u32::swap_bytes),
@@ -25,7 +25,7 @@ pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
             lua.create_function(move |_, x: f64| Ok(apply(bits(x)).cast_signed()))?,
         )?;
     }
-    let shifts: [Named<fn(u32, u32) -> u32>; 5] = [
+    let shifts: [(&str, Binary); 5] = [
         ("lshift", u32::wrapping_shl),
         ("rshift", u32::wrapping_shr),
         ("arshift", |x, by| {
@@ -38,7 +38,7 @@ pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
         let shift = move |_: &Lua, (x, by): (f64, f64)| Ok(apply(bits(x), bits(by)).cast_signed());
         bit.set(name, lua.create_function(shift)?)?;
     }
-    let folds: [Named<fn(u32, u32) -> u32>; 3] = [
+    let folds: [(&str, Binary); 3] = [
         ("band", |a, b| a & b),
         ("bor", |a, b| a | b),
         ("bxor", |a, b| a ^ b),
