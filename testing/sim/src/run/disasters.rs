@@ -48,6 +48,10 @@ pub(super) fn demand(world: &mut World) -> Result<(), Violation> {
         let after = (1 + 30 * world.anybody_of_a_whim() as u64) * MS;
         world.stop(node, addresses, Some(after).filter(|_| dead != Some(node)));
     }
+    if addresses != Addresses::Same {
+        // What is sent to an old address doesn't reach its replica in time.
+        (0..replicas).for_each(|node| world.checks.set_steady(node, None));
+    }
     if let Some(dead) = dead {
         remove(world, dead)?;
     }
@@ -57,6 +61,9 @@ pub(super) fn demand(world: &mut World) -> Result<(), Violation> {
         "old addresses are listed",
         World::lists_addresses,
     )?;
+    if addresses != Addresses::Same {
+        world.set_calm(true);
+    }
     demand_progress(world)
 }
 
