@@ -331,6 +331,12 @@ impl<S: StateMachine> Replica<S> {
         self.ask_state();
     }
 
+    /// Whether state is being fetched from a source that replies.
+    pub(super) fn transfer_progresses(&self) -> bool {
+        let transfer = self.transfer.as_ref();
+        transfer.is_some_and(|transfer| transfer.attempts < MAX_ATTEMPTS)
+    }
+
     /// Whether the view is known to have ops that this backup lacks.
     fn behind(&self) -> bool {
         let op = self.log.op();

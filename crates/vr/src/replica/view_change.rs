@@ -246,7 +246,7 @@ impl<S: StateMachine> Replica<S> {
     /// come up to it, as to a replica that recovers (rules 4, 19).
     fn is_stranded(&self) -> bool {
         let joined = self.status == Status::ViewChange && self.view != self.promised;
-        joined && self.transfer.is_none() && self.view_change.asked >= PATIENT_QUESTIONS
+        joined && !self.transfer_progresses() && self.view_change.asked >= PATIENT_QUESTIONS
     }
 
     pub(super) fn on_start_view_change(&mut self, from: ReplicaId, vote: StartViewChange) {
