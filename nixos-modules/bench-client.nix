@@ -170,7 +170,7 @@ in
           ++ given "seconds" cfg.seconds
           ++ given "requests" cfg.requests
           ++ given "warmup" cfg.warmup
-          ++ given "deadline" cfg.deadline
+          ++ given "timeout" cfg.deadline
           ++ given "op" cfg.operation
           ++ given "value-size" cfg.valueSize
           ++ given "keys" cfg.keys
