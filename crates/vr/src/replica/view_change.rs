@@ -235,6 +235,8 @@ impl<S: StateMachine> Replica<S> {
         }
         if self.now >= self.view_change.give_up_at {
             if self.is_stranded() {
+                // No primary of this view has sent the heartbeat that brought this replica here.
+                self.heard_of = None;
                 return self.vote(self.promised);
             }
             self.ask_pre_vote();
