@@ -155,6 +155,8 @@ in
       // {
         durability = "disk";
         readLeases = true;
+        kernelWrites = false;
+        kernelReads = false;
         stateDirectory = "electrode/locks";
         application = "kv";
       }

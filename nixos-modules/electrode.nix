@@ -204,6 +204,18 @@ in
       description = "Whether the primary serves reads locally while it holds a lease; assumes that no clock runs an eighth faster than another.";
     };
 
+    kernelWrites = lib.mkOption {
+      type = lib.types.bool;
+      default = true;
+      description = "Whether the primary's kernel orders and acknowledges writes that need no result, in memory mode.";
+    };
+
+    kernelReads = lib.mkOption {
+      type = lib.types.bool;
+      default = true;
+      description = "Whether the primary's kernel answers repeated reads; needs `readLeases`.";
+    };
+
     application = lib.mkOption {
       type = lib.types.enum [
         "kv"
@@ -395,6 +407,8 @@ in
             (toString each.value)
           ]) flags
           ++ lib.optional cfg.readLeases "--read-leases"
+          ++ lib.optional (!cfg.kernelWrites) "--no-kernel-writes"
+          ++ lib.optional (!cfg.kernelReads) "--no-kernel-reads"
           ++ cfg.extraArguments
         );
         # Interpolating a path, unlike toString, would copy the file into the store before it is refused.

@@ -1,7 +1,7 @@
 //! Real groups under faults: the shipped binary, a network namespace per replica, and the programs
 //! in the kernel.
 //!
-//! Every test needs root. The rules (R1 to R10) are those of `docs/internals/fast-path.md`.
+//! Every test needs root. The rules (R1 to R17) are those of `docs/internals/fast-path.md`.
 
 mod backup;
 mod bad_links;
@@ -23,3 +23,4 @@ mod replacement;
 mod restored_numbers;
 mod sizes;
 mod transfer;
+mod whole_requests;

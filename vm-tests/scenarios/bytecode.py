@@ -46,3 +46,6 @@ else:
         said = run("CORPUS_DAMAGED=3 dataplane-kernel-tests", tests)
         assert "the same in kernel, interpreter and rbpf" in said, said
         machine.log(said)
+
+    with subtest("so do the programs for whole requests"):
+        run("dataplane-kernel-tests", ["requests::every_engine_orders_confirms_and_looks_up_alike"])

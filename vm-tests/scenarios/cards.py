@@ -79,6 +79,7 @@ def check(what, interface, verdict, hook):
         copies = primary["counters"]["broadcast"]["cloned"]
         counted = primary["counters"]["prepare_ok"]
         acks = counted.get("completed", 0) + counted.get("completed_noticed", 0)
+        acks += primary["counters"].get("confirm", {}).get("answered", 0)
         assert min(copies, acks, stored(backup)) >= 20, reports
         machine.log(f"{what}: XDP {hook}; cloned {copies}, completed {acks}, stored {stored(backup)}")
 

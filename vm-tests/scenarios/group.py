@@ -27,6 +27,17 @@ with subtest("requests under load go through the kernels"):
     quorums = counters["prepare_ok"].get("completed", 0) + counters["prepare_ok"].get("completed_noticed", 0)
     assert quorums >= 20, counters
 
+with subtest("the primary's kernel acknowledges puts alone"):
+    def acknowledged(_):
+        said = client.succeed(f"electrode bench {CONFIG} --read-share 0 --requests 100 --deadline 60 --json", timeout=60)
+        assert json.loads(said)["errors"] == 0, said
+        counted = [report["counters"].get("confirm", {}).get("answered", 0) for report in reports()]
+        return sum(counted) >= 20
+
+    assert all(report["accelerated"]["writes"] for report in reports()), reports()
+    wait_for("puts without a process", acknowledged)
+    wait_for("all replicas agree", agree)
+
 with subtest("programs end with their replica"):
     replicas[2].succeed("systemctl stop electrode")
     links = replicas[2].succeed("ip link show dev eth1")

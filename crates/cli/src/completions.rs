@@ -61,7 +61,7 @@ const VALUES: &[(&str, &str)] = &[
     ("--op", "auto echo put"),
     (
         "--program",
-        "all dispatch prepare prepare_ok alive broadcast",
+        "all dispatch prepare slice prepare_ok alive broadcast order confirm lookup",
     ),
 ];
 

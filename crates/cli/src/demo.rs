@@ -5,7 +5,6 @@
 //! replicas and the load are this same binary, started again on the hosts of a lab. The demo itself
 //! only observes: it reads `/proc` and the replicas' status.
 
-mod cpu;
 mod echo;
 mod floor;
 mod group;
@@ -22,8 +21,9 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use argh::FromArgs;
 
-use group::{Group, Mode};
-use report::{Report, Run};
+use electrode_local::cpu;
+use group::{Group, Mode, Op};
+use report::{Report, Run, WholeRun};
 use testbed::Testbed;
 
 /// Benchmark a group on this machine, with and without the fast path.
@@ -135,7 +135,12 @@ fn demonstrate(plan: &Plan, json: Option<&str>) -> Result<bool> {
         }
     }
     measure(&testbed, plan, Mode::Unreplicated, 0, &mut runs)?;
-    let report = Report { floor, runs };
+    let whole_requests = measure_whole_requests(&testbed, plan)?;
+    let report = Report {
+        floor,
+        runs,
+        whole_requests,
+    };
     if let Some(mut file) = json {
         let text = serde_json::to_string_pretty(&report).context("writing JSON")?;
         writeln!(file, "{text}").context("writing JSON")?;
@@ -166,13 +171,18 @@ fn measure(
         Mode::Unreplicated => 1,
         Mode::Plain | Mode::Accelerated => plan.replicas,
     };
-    let group = Group::start(testbed, mode, replicas, round)
+    let group = Group::start(testbed, mode, replicas, round, Op::Echo)
         .with_context(|| format!("starting {replicas} replicas, {mode}"))?;
     // This fills caches and opens sessions, so that the measurement doesn't include start-up costs.
-    group.load(8, Duration::from_millis(200))?;
+    group.load(Op::Echo, 8, Duration::from_millis(200))?;
     for &clients in &plan.clients {
         let run = group
-            .measure(clients, Duration::from_secs_f64(plan.seconds), round)
+            .measure(
+                Op::Echo,
+                clients,
+                Duration::from_secs_f64(plan.seconds),
+                round,
+            )
             .with_context(|| format!("{clients} clients, {mode}"))?;
         eprintln!(
             "round {}/{}  {:<12} {clients:>4} clients  {:>8.0} requests/s",
@@ -184,6 +194,25 @@ fn measure(
         runs.push(run);
     }
     Ok(())
+}
+
+/// Measures one client's puts and gets once, on a single server and on an accelerated group.
+fn measure_whole_requests(testbed: &Testbed, plan: &Plan) -> Result<Vec<WholeRun>> {
+    let mut runs = Vec::new();
+    if !testbed.accelerates() {
+        return Ok(runs);
+    }
+    for (mode, replicas) in [(Mode::Unreplicated, 1), (Mode::Accelerated, plan.replicas)] {
+        let group = Group::start(testbed, mode, replicas, 0, Op::Put)
+            .with_context(|| format!("starting {replicas} replicas of the store, {mode}"))?;
+        group.load(Op::Put, 1, Duration::from_millis(200))?;
+        for op in [Op::Put, Op::Get] {
+            let run = group.measure(op, 1, Duration::from_secs_f64(plan.seconds), 0);
+            let run = run.with_context(|| format!("the store, {mode}"))?;
+            runs.push(WholeRun { op, run });
+        }
+    }
+    Ok(runs)
 }
 
 #[cfg(test)]

@@ -125,6 +125,14 @@ pub(crate) struct Replica {
     #[argh(switch)]
     no_batching: bool,
 
+    /// order all writes in user space, also those that the fast path could acknowledge alone
+    #[argh(switch)]
+    no_kernel_writes: bool,
+
+    /// answer all reads in user space, also those that the fast path could answer under --read-leases
+    #[argh(switch)]
+    no_kernel_reads: bool,
+
     /// multiply the protocol's timeouts, for slow machines and long distances: 1 to 100, the same on
     /// all replicas (default: 1)
     #[argh(option, default = "1")]
@@ -296,6 +304,8 @@ fn builder<S: StateMachine>(
         .bootstrap(arguments.bootstrap)
         .busy_poll(arguments.busy_poll)
         .batching(!arguments.no_batching)
+        .kernel_writes(!arguments.no_kernel_writes)
+        .kernel_reads(!arguments.no_kernel_reads)
         .timeout_factor(checked.timeout_factor)
         .log(words.log());
     if let Some(directory) = arguments.state_dir.or_else(|| directory("STATE_DIRECTORY")) {

@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use electrode_parts::Parts;
-use electrode_vr::{Epoch, MAX_REPLICAS, ReplicaId, Time};
+use electrode_vr::{Epoch, MAX_REPLICAS, OpNumber, ReplicaId, Time};
 use electrode_wire::pack::{is_train, join, unpack};
 use electrode_wire::{ClientKey, Key, MAX_DATAGRAM, decode_challenge, decode_reply_by, peek};
 use futures_channel::oneshot;
@@ -22,11 +22,14 @@ use crate::RequestError;
 use crate::datagrams::{is_too_long, never_fragment, parts_of_client};
 use crate::load::Load;
 use crate::routes::{Resolver, Routes};
-use crate::session::{Session, Settings};
+use crate::session::{Session, Settings, Wanted};
 use crate::train::send_train;
 
 /// How long all replicas may be silent before their names are resolved again, in nanoseconds.
 const RESOLVE_AFTER: u64 = 1_000_000_000;
+
+/// The result of a request, and its op's number if the reply has one.
+type Outcome = Result<(Vec<u8>, Option<OpNumber>), RequestError>;
 
 /// The settings of a client.
 #[derive(Clone, Debug)]
@@ -136,7 +139,7 @@ struct State {
     resolve_at: Time,
     /// Messages that are longer than a packet.
     parts: Parts,
-    waiting: HashMap<u64, oneshot::Sender<Result<Vec<u8>, RequestError>>>,
+    waiting: HashMap<u64, oneshot::Sender<Outcome>>,
     next_token: u64,
     load: Load,
     /// The end of the timer's sleep; None: it sleeps until it is woken.
@@ -234,7 +237,45 @@ impl Client {
         op: Vec<u8>,
         deadline: Duration,
     ) -> impl Future<Output = Result<Vec<u8>, RequestError>> + Send + use<> {
-        let answer = self.shared.submit(op, deadline, false);
+        let outcome = self.ask(op, deadline, Some(Wanted::Result));
+        async move { Ok(outcome.await?.0) }
+    }
+
+    /// As [`Client::request_within`], but the primary's kernel may answer as soon as the op is committed.
+    /// The result is empty then.
+    ///
+    /// # Errors
+    /// As [`Client::request`].
+    pub fn write_within(
+        &self,
+        op: Vec<u8>,
+        deadline: Duration,
+    ) -> impl Future<Output = Result<Vec<u8>, RequestError>> + Send + use<> {
+        let outcome = self.ask(op, deadline, Some(Wanted::Commit));
+        async move { Ok(outcome.await?.0) }
+    }
+
+    /// As [`Client::write_within`], but returns the op's number.
+    ///
+    /// # Errors
+    /// As [`Client::request`], and [`RequestError::NoNumber`].
+    pub fn append_within(
+        &self,
+        op: Vec<u8>,
+        deadline: Duration,
+    ) -> impl Future<Output = Result<OpNumber, RequestError>> + Send + use<> {
+        let outcome = self.ask(op, deadline, Some(Wanted::Number));
+        async move { outcome.await?.1.ok_or(RequestError::NoNumber) }
+    }
+
+    /// Sends a request, or with `None` a read.
+    fn ask(
+        &self,
+        op: Vec<u8>,
+        deadline: Duration,
+        wanted: Option<Wanted>,
+    ) -> impl Future<Output = Outcome> + Send + use<> {
+        let answer = self.shared.submit(op, deadline, wanted);
         async move { answer?.await.unwrap_or(Err(RequestError::Closed)) }
     }
 
@@ -260,8 +301,8 @@ impl Client {
         op: Vec<u8>,
         deadline: Duration,
     ) -> impl Future<Output = Result<Vec<u8>, RequestError>> + Send + use<> {
-        let answer = self.shared.submit(op, deadline, true);
-        async move { answer?.await.unwrap_or(Err(RequestError::Closed)) }
+        let outcome = self.ask(op, deadline, None);
+        async move { Ok(outcome.await?.0) }
     }
 }
 
@@ -336,18 +377,17 @@ impl Shared {
         &self,
         op: Vec<u8>,
         deadline: Duration,
-        read: bool,
-    ) -> Result<oneshot::Receiver<Result<Vec<u8>, RequestError>>, RequestError> {
+        wanted: Option<Wanted>,
+    ) -> Result<oneshot::Receiver<Outcome>, RequestError> {
         let now = self.now();
         let deadline = now.plus(u64::try_from(deadline.as_nanos()).unwrap_or(u64::MAX));
         let (answer, receiver) = oneshot::channel();
         let mut state = self.state();
         let token = state.next_token;
         state.next_token += 1;
-        if read {
-            state.session.submit_read(now, token, op, deadline)?;
-        } else {
-            state.session.submit(now, token, op, deadline)?;
+        match wanted {
+            Some(wanted) => state.session.submit_for(wanted, now, token, op, deadline)?,
+            None => state.session.submit_read(now, token, op, deadline)?,
         }
         state.waiting.insert(token, answer);
         let in_flight = state.waiting.len();
@@ -446,7 +486,7 @@ impl Shared {
                         && let Some(answer) = waiting.remove(&done.token)
                     {
                         // The caller may have dropped its future.
-                        let _ = answer.send(Ok(done.result.to_vec()));
+                        let _ = answer.send(Ok((done.result.to_vec(), done.number)));
                     }
                 }
                 Err(error) => match decode_challenge(message) {

@@ -89,6 +89,13 @@ pub enum RequestError {
     /// The client was dropped.
     #[error("the client was closed: whether the operation was executed isn't known")]
     Closed,
+    /// The append was executed, but the primary can't tell its number: it runs a release before 0.2.0, or
+    /// has the op only in a checkpoint. [`RequestError::outcome_unknown`] is true, so that no program
+    /// repeats the operation.
+    #[error(
+        "the operation was executed, but the primary doesn't know its number: if it runs a release before 0.2.0, upgrade it"
+    )]
+    NoNumber,
 }
 
 impl RequestError {
@@ -105,6 +112,7 @@ impl RequestError {
             | RequestError::SessionLost
             | RequestError::WrongGroup { .. }
             | RequestError::ResultTooLarge { .. }
+            | RequestError::NoNumber
             | RequestError::Closed => true,
             RequestError::Unavailable { .. }
             | RequestError::NotSent { .. }

@@ -18,11 +18,12 @@ mod registration;
 use std::collections::VecDeque;
 
 use electrode_vr::{
-    ClientId, GroupId, MAX_REPLICAS, Members, ReplicaId, RequestNumber, SplitMix64, Time, Token,
-    View,
+    ClientId, GroupId, MAX_REPLICAS, Members, OpNumber, ReplicaId, RequestNumber, SplitMix64, Time,
+    Token, View,
 };
 use electrode_wire::{
-    CLIENT, ClientKey, Cookie, Envelope, FLAG_PACKS, Question, ReplyRef, ReplyView, encode_request,
+    CLIENT, ClientKey, Cookie, Envelope, FLAG_AGAIN, FLAG_KERNEL, FLAG_NUMBER, FLAG_PACKS,
+    Question, ReplyRef, ReplyView, encode_request,
 };
 
 use crate::RequestError;
@@ -107,6 +108,22 @@ pub struct Session {
     next_read: u64,
     queue: VecDeque<Queued>,
     failed: VecDeque<Failed>,
+    /// Whether a request has wanted its op's number. All later ones ask for it, so that they can share a
+    /// datagram.
+    numbers: bool,
+    /// Whether other sessions of this process have requests in flight.
+    crowded: bool,
+}
+
+/// What the caller wants to hear of a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Wanted {
+    /// The state machine's result.
+    Result,
+    /// That it is committed. It gets the result too, unless the primary's kernel answers.
+    Commit,
+    /// The same, and the op's number.
+    Number,
 }
 
 /// A datagram to send.
@@ -148,8 +165,10 @@ impl Transmit<'_> {
 pub struct Done<'a> {
     /// The caller's token.
     pub token: u64,
-    /// The state machine's result.
+    /// The state machine's result; empty if the primary's kernel answered a request that wanted none.
     pub result: &'a [u8],
+    /// The op's number, if the request wanted it or the kernel answered.
+    pub number: Option<OpNumber>,
     /// The operation, returned so that its buffer can be used again.
     pub op: Vec<u8>,
 }
@@ -168,6 +187,7 @@ pub struct Failed {
 struct Queued {
     token: u64,
     op: Vec<u8>,
+    wanted: Wanted,
     since: Time,
     deadline: Time,
 }
@@ -183,6 +203,10 @@ struct Pending {
     retries: u32,
     retry_at: Time,
     due: Due,
+    /// Whether the kernel was allowed to answer it.
+    offered: bool,
+    /// Whether a reply lacked the number that it wants.
+    unnumbered: bool,
 }
 
 impl Pending {
@@ -194,6 +218,8 @@ impl Pending {
             retries: 0,
             retry_at: now,
             due: Due::Primary,
+            offered: false,
+            unnumbered: false,
         }
     }
 
@@ -261,6 +287,8 @@ impl Session {
             next_read: RequestNumber::READS,
             queue: VecDeque::new(),
             failed: VecDeque::new(),
+            numbers: false,
+            crowded: false,
         };
         session.reader = ClientId(session.random() | RequestNumber::READS);
         session.renew();
@@ -279,6 +307,22 @@ impl Session {
         op: Vec<u8>,
         deadline: Time,
     ) -> Result<(), RequestError> {
+        self.submit_for(Wanted::Result, now, token, op, deadline)
+    }
+
+    /// As [`Session::submit`], for a caller that may want less than the result.
+    ///
+    /// # Errors
+    /// As [`Session::submit`].
+    pub fn submit_for(
+        &mut self,
+        wanted: Wanted,
+        now: Time,
+        token: u64,
+        op: Vec<u8>,
+        deadline: Time,
+    ) -> Result<(), RequestError> {
+        self.numbers |= wanted == Wanted::Number;
         if op.len() > self.settings.op_bytes {
             return Err(RequestError::TooLarge {
                 length: op.len(),
@@ -293,11 +337,18 @@ impl Session {
         self.queue.push_back(Queued {
             token,
             op,
+            wanted,
             since: now,
             deadline,
         });
         self.admit(now);
         Ok(())
+    }
+
+    /// Says whether other sessions that share this one's datagrams have requests in flight. A request is
+    /// offered to the primary's kernel only while it is alone: several are cheaper in one datagram.
+    pub fn set_crowded(&mut self, crowded: bool) {
+        self.crowded = crowded;
     }
 
     /// Gives each datagram that is due to `send`.
@@ -328,6 +379,7 @@ impl Session {
         } else {
             (self.client.unwrap_or_default(), self.token)
         };
+        let alone = !self.crowded && self.pending.len() + self.reads.len() == 1;
         let mut list = std::mem::take(if reads {
             &mut self.reads
         } else {
@@ -341,8 +393,14 @@ impl Session {
             pending.retry_at = now.plus(self.wait_after(pending.retries));
             // A retry leaves alone: perhaps the replica takes no packs any more.
             let first = pending.retries == 0;
+            let offers = first && alone && (reads || pending.asked.wanted != Wanted::Result);
+            pending.offered |= offers;
+            let flag = |flag, is_set| if is_set { flag } else { 0 };
             let envelope = Envelope {
-                flags: if first { FLAG_PACKS } else { 0 },
+                flags: flag(FLAG_PACKS, first)
+                    | flag(FLAG_KERNEL, offers)
+                    | flag(FLAG_AGAIN, pending.offered && pending.retries == 1)
+                    | flag(FLAG_NUMBER, self.numbers),
                 ..envelope
             };
             for to in self.members.voters() {
@@ -427,17 +485,9 @@ impl Session {
         reply: &ReplyView<'a>,
     ) -> Option<Done<'a>> {
         match reply.reply {
-            ReplyRef::Done(result) => {
-                let pending = self.pending.remove(index)?;
-                self.left = None;
-                self.retire_if_nobody_waits();
-                self.admit(now);
-                let Pending {
-                    asked: Queued { token, op, .. },
-                    abandoned,
-                    ..
-                } = pending;
-                (!abandoned).then_some(Done { token, result, op })
+            ReplyRef::Done(result) => self.on_done(now, index, result, reply.op),
+            ReplyRef::Committed(op) if self.pending[index].offered => {
+                self.on_done(now, index, &[], Some(op))
             }
             ReplyRef::ResultTooLarge { length } => {
                 let pending = self.pending.remove(index)?;
@@ -496,9 +546,41 @@ impl Session {
                 self.ask_all(reply.view);
                 None
             }
-            // The request wasn't a read or a registration.
-            ReplyRef::NotRead | ReplyRef::Registered(_) => None,
+            // The request wasn't a read or a registration, or offered to the kernel.
+            ReplyRef::NotRead | ReplyRef::Registered(_) | ReplyRef::Committed(_) => None,
         }
+    }
+
+    /// The pending request with this index was executed, or is sure to be.
+    fn on_done<'a>(
+        &mut self,
+        now: Time,
+        index: usize,
+        result: &'a [u8],
+        number: Option<OpNumber>,
+    ) -> Option<Done<'a>> {
+        let pending = &mut self.pending[index];
+        let lacks_number = pending.asked.wanted == Wanted::Number && number.is_none();
+        // A new primary answers as the last request that it has seen asked it to, which may be an earlier one.
+        if lacks_number && !std::mem::replace(&mut pending.unnumbered, true) {
+            pending.due = Due::Primary;
+            return None;
+        }
+        let pending = self.pending.remove(index)?;
+        self.left = None;
+        self.retire_if_nobody_waits();
+        self.admit(now);
+        if lacks_number {
+            self.fail(pending, |_| RequestError::NoNumber);
+            return None;
+        }
+        let Queued { token, op, .. } = pending.asked;
+        (!pending.abandoned).then_some(Done {
+            token,
+            result,
+            number,
+            op,
+        })
     }
 
     /// Takes a cookie from replica `from`, which wants proof that this client receives at its

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use electrode_dataplane::{AttachError, Dataplane, Options, Programs, Runner};
 use electrode_fastpath::abi::{TARGET_RESOLVED, Target};
-use electrode_fastpath::programs::{NAMES, object};
+use electrode_fastpath::programs::object;
 use electrode_lab::Lab;
 use electrode_vr::message::PrepareOk;
 use electrode_vr::{
@@ -82,7 +82,7 @@ fn print_sizes(dataplanes: &[Dataplane; 2]) -> io::Result<()> {
         "builder / clang", "instructions", "machine code", "followed by the verifier"
     );
     let runners = dataplanes.each_ref().map(Dataplane::runner);
-    for name in NAMES {
+    for name in Programs::ALL.names() {
         let [ours, clang] = [runners[0].size(name)?, runners[1].size(name)?];
         println!(
             "{name:16} {:>20} {:>24} {:>28}",
@@ -182,6 +182,7 @@ fn armed(index: u8, object: &[u8]) -> Result<Dataplane, AttachError> {
             answer: true,
             starved: 1_000_000_000,
             allow_generic: false,
+            requests: electrode_dataplane::Requests::NONE,
             members: Members::new(REPLICAS.into(), ReplicaId(index)),
             replicas: (0..REPLICAS).map(address).collect(),
             key: KEY.0,

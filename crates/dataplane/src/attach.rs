@@ -22,7 +22,7 @@ use nix::errno::Errno;
 
 use crate::memory::Maps;
 use crate::probe::{self, Foreign};
-use crate::{Attachment, Hook, Programs, Ran, Size, missing_capabilities, uninterrupted};
+use crate::{Attachment, Hook, Programs, Ran, Requests, Size, missing_capabilities, uninterrupted};
 
 /// The priority of our clsact filter, so that one left behind by a killed process is found again.
 const TC_PRIORITY: u16 = 0xe1ec;
@@ -101,8 +101,8 @@ pub enum AttachError {
         "interface {0}: the kernel has no XDP links, so a program would outlive this process; `ip link set dev {0} xdp off`, and use Linux 5.15 or later"
     )]
     NoLink(String),
-    /// The kernel refuses to attach the program to TC egress.
-    #[error("interface {interface}: TC egress refuses the program: {reason}")]
+    /// The kernel refuses to attach a program to TC.
+    #[error("interface {interface}: TC refuses the program: {reason}")]
     Tc {
         /// The interface.
         interface: String,
@@ -146,20 +146,27 @@ pub(crate) fn check_vacant(interface: &str) -> Result<(), AttachError> {
 pub(crate) struct Loaded {
     ebpf: Ebpf,
     programs: Programs,
+    requests: Requests,
     _jumps: Option<ProgramArray<MapData>>,
     _xdp: Option<FdLink>,
     _tc: Option<SchedClassifierLink>,
+    /// That of `order`.
+    _ingress: Option<SchedClassifierLink>,
 }
 
 impl Loaded {
     /// Loads those programs of an object that `programs` asks for.
-    pub(crate) fn load(programs: Programs, object: &[u8]) -> Result<Loaded, AttachError> {
+    pub(crate) fn load(
+        programs: Programs,
+        requests: Requests,
+        object: &[u8],
+    ) -> Result<Loaded, AttachError> {
         let mut ebpf = with_maps(object).map_err(from_ebpf)?;
-        load_together(&mut ebpf, programs)?;
+        load_together(&mut ebpf, requests.names(programs).collect())?;
         let jumps = if programs.prepare || programs.prepare_ok {
             let map = take(&mut ebpf, "programs")?;
             let mut jumps = ProgramArray::try_from(map).map_err(from_map)?;
-            for (at, name) in programs.jumps() {
+            for (at, name) in requests.jumps(programs) {
                 let program: &mut Xdp = xdp(&mut ebpf, name)?;
                 let fd = program.fd().map_err(|error| refused(name, &error))?;
                 jumps.set(at as u32, fd, 0).map_err(from_map)?;
@@ -171,6 +178,8 @@ impl Loaded {
         Ok(Loaded {
             ebpf,
             programs,
+            requests,
+            _ingress: None,
             _jumps: jumps,
             _xdp: None,
             _tc: None,
@@ -188,6 +197,9 @@ impl Loaded {
             array("slots")?,
             array("heard")?,
             array("targets")?,
+            (self.requests != Requests::NONE)
+                .then(|| array("delegated"))
+                .transpose()?,
             array("ring")?,
         )
         .map_err(|error| AttachError::Maps(error.to_string()))
@@ -218,18 +230,31 @@ impl Loaded {
         Ok(())
     }
 
-    /// Attaches `broadcast`, if it is loaded, in place of its earlier attachment.
+    /// Attaches `broadcast` and `order`, if they are loaded, in place of their earlier attachments.
     pub(crate) fn attach_tc(&mut self, attachment: &mut Attachment) -> Result<(), AttachError> {
         if self.programs.broadcast {
-            (self._tc, attachment.tc) = (None, Hook::Off);
-            let (link, hook) = self.link_tc(&attachment.interface)?;
+            (self._ingress, self._tc, attachment.tc) = (None, None, Hook::Off);
+            let (link, hook) =
+                self.link_tc("broadcast", TcAttachType::Egress, &attachment.interface)?;
             (self._tc, attachment.tc) = (Some(link), hook);
+        }
+        if self.requests.writes {
+            match self.link_tc("order", TcAttachType::Ingress, &attachment.interface) {
+                Ok((link, _)) => self._ingress = Some(link),
+                Err(error) => tracing::warn!("user space orders all writes: {error}"),
+            }
         }
         Ok(())
     }
 
+    /// Whether `order` is attached.
+    pub(crate) fn orders(&self) -> bool {
+        self._ingress.is_some()
+    }
+
     /// Detaches all programs. They stay loaded, and keep their memory.
     pub(crate) fn detach(&mut self, attachment: &mut Attachment) {
+        self._ingress = None;
         (self._xdp, attachment.xdp) = (None, Hook::Off);
         (self._tc, attachment.tc) = (None, Hook::Off);
     }
@@ -319,19 +344,24 @@ impl Loaded {
         Ok((link, hook))
     }
 
-    fn link_tc(&mut self, interface: &str) -> Result<(SchedClassifierLink, Hook), AttachError> {
+    fn link_tc(
+        &mut self,
+        name: &'static str,
+        direction: TcAttachType,
+        interface: &str,
+    ) -> Result<(SchedClassifierLink, Hook), AttachError> {
         let refused = |reason: String| AttachError::Tc {
             interface: interface.to_owned(),
             reason,
         };
-        let program = classifier(&mut self.ebpf)?;
+        let program = classifier(&mut self.ebpf, name)?;
         let order = TcAttachOptions::TcxOrder(LinkOrder::default());
-        let (id, hook) = match program.attach_with_options(interface, TcAttachType::Egress, order) {
+        let (id, hook) = match program.attach_with_options(interface, direction, order) {
             Ok(id) => (id, Hook::Tcx),
             // Kernels before 6.6 don't know TCX links.
             Err(tcx) => {
                 tracing::debug!(error = chain(&tcx), "no TCX link; using clsact");
-                let id = attach_clsact(program, interface).map_err(refused)?;
+                let id = attach_clsact(program, direction, interface).map_err(refused)?;
                 (id, Hook::Clsact)
             }
         };
@@ -345,6 +375,7 @@ impl Loaded {
 /// Attaches by netlink. Such an attachment has no owner, so it outlives a process that is killed.
 fn attach_clsact(
     program: &mut SchedClassifier,
+    direction: TcAttachType,
     interface: &str,
 ) -> Result<SchedClassifierLinkId, String> {
     match tc::qdisc_add_clsact(interface) {
@@ -356,13 +387,7 @@ fn attach_clsact(
     }
     // A filter that a killed process left would still make copies, and has our place. It is found
     // by its priority and handle.
-    let left = SchedClassifierLink::attached(
-        interface,
-        TcAttachType::Egress,
-        TC_PRIORITY,
-        TC_HANDLE,
-        None,
-    );
+    let left = SchedClassifierLink::attached(interface, direction, TC_PRIORITY, TC_HANDLE, None);
     if let Err(error) = left.map_err(ProgramError::IOError).and_then(Link::detach) {
         // Usually there is none. If one stays, attaching fails, since its place is taken.
         tracing::debug!(error = chain(&error), "no filter of an earlier process");
@@ -373,7 +398,7 @@ fn attach_clsact(
         ..NlOptions::default()
     });
     program
-        .attach_with_options(interface, TcAttachType::Egress, options)
+        .attach_with_options(interface, direction, options)
         .map_err(|error| chain(&error))
 }
 
@@ -393,19 +418,19 @@ fn xdp<'e>(ebpf: &'e mut Ebpf, name: &'static str) -> Result<&'e mut Xdp, Attach
     program.try_into().map_err(|error| refused(name, &error))
 }
 
-fn classifier(ebpf: &mut Ebpf) -> Result<&mut SchedClassifier, AttachError> {
+fn classifier<'e>(
+    ebpf: &'e mut Ebpf,
+    name: &'static str,
+) -> Result<&'e mut SchedClassifier, AttachError> {
     let program = ebpf
-        .program_mut("broadcast")
-        .ok_or_else(|| AttachError::Build("no program broadcast".into()))?;
-    program
-        .try_into()
-        .map_err(|error| refused("broadcast", &error))
+        .program_mut(name)
+        .ok_or_else(|| AttachError::Build(format!("no program {name}")))?;
+    program.try_into().map_err(|error| refused(name, &error))
 }
 
 /// Loads the programs at the same time, each in a thread: the kernel's verifier takes some tenths of
 /// a second for each.
-fn load_together(ebpf: &mut Ebpf, programs: Programs) -> Result<(), AttachError> {
-    let wanted: Vec<&'static str> = programs.names().collect();
+fn load_together(ebpf: &mut Ebpf, wanted: Vec<&'static str>) -> Result<(), AttachError> {
     thread::scope(|scope| {
         let mut loading = Vec::new();
         for (name, program) in ebpf.programs_mut() {
@@ -599,9 +624,9 @@ mod tests {
         host.in_namespace(|| {
             for _ in 0..3 {
                 let mut ebpf = Ebpf::load(&elf).unwrap();
-                let program = classifier(&mut ebpf).unwrap();
+                let program = classifier(&mut ebpf, "broadcast").unwrap();
                 program.load().unwrap();
-                let id = attach_clsact(program, host.interface()).unwrap();
+                let id = attach_clsact(program, TcAttachType::Egress, host.interface()).unwrap();
                 // The filter stays attached, as after a kill.
                 std::mem::forget(program.take_link(id).unwrap());
             }

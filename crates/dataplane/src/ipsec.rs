@@ -4,6 +4,7 @@
 //! cleartext that a policy forbids. So no program is attached while a policy covers the traffic with
 //! any other replica. The layouts are those of linux/xfrm.h.
 
+use std::cell::RefCell;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::BorrowedFd;
@@ -32,14 +33,17 @@ const POLICY_BYTES: usize = size_of::<[u64; 21]>();
 
 /// A subscription to changes of the policies.
 #[derive(Debug)]
-pub(crate) struct Policies(Netlink);
+pub(crate) struct Policies(Netlink, RefCell<Option<Table>>);
+
+/// The policies as they were read last, and whether incoming and outgoing traffic without one is blocked.
+type Table = (Vec<Policy>, [bool; 2]);
 
 impl Policies {
     /// Subscribes. `None`: this kernel has no xfrm netlink interface, and so no policies.
     pub(crate) fn watch() -> io::Result<Option<Policies>> {
         match Netlink::open(NETLINK_XFRM, &[XFRMNLGRP_POLICY, XFRMNLGRP_EXPIRE]) {
             Err(error) if Errno::from_io_error(&error) == Some(Errno::PROTONOSUPPORT) => Ok(None),
-            netlink => Ok(Some(Policies(netlink?))),
+            netlink => Ok(Some(Policies(netlink?, RefCell::default()))),
         }
     }
 
@@ -61,16 +65,25 @@ impl Policies {
         own: SocketAddr,
         peers: impl IntoIterator<Item = SocketAddr>,
     ) -> io::Result<Option<SocketAddr>> {
+        self.1.take();
         let replies = self.0.request(XFRM_MSG_GETPOLICY, netlink::DUMP, &[])?;
         let policies: Vec<_> = replies.iter().filter_map(|it| Policy::parse(it)).collect();
         // `struct xfrm_userpolicy_default`: in, fwd, out. Kernels before 5.16 have none, and refuse.
         let default = self.0.request(XFRM_MSG_GETDEFAULT, 0, &[0; 4]);
         let default = default.unwrap_or_default().concat();
         let blocked = [0, 2].map(|at| default.get(at) == Some(&XFRM_USERPOLICY_BLOCK));
-        Ok(peers.into_iter().find(|&peer| {
-            covers(&policies, XFRM_POLICY_IN, peer, own).unwrap_or(blocked[0])
-                || covers(&policies, XFRM_POLICY_OUT, own, peer).unwrap_or(blocked[1])
-        }))
+        self.1.replace(Some((policies, blocked)));
+        Ok(peers
+            .into_iter()
+            .find(|&peer| self.covered_lately(own, peer)))
+    }
+
+    /// The same for one peer, by the policies that were read last. If that failed, all are covered.
+    pub(crate) fn covered_lately(&self, own: SocketAddr, peer: SocketAddr) -> bool {
+        self.1.borrow().as_ref().is_none_or(|(policies, blocked)| {
+            covers(policies, XFRM_POLICY_IN, peer, own).unwrap_or(blocked[0])
+                || covers(policies, XFRM_POLICY_OUT, own, peer).unwrap_or(blocked[1])
+        })
     }
 }
 
@@ -85,6 +98,7 @@ fn covers(policies: &[Policy], direction: u8, from: SocketAddr, to: SocketAddr) 
 }
 
 /// A policy that may apply to the replicas' sockets.
+#[derive(Debug)]
 struct Policy {
     /// `struct xfrm_selector`.
     selector: [u8; 56],

@@ -29,7 +29,7 @@ use electrode_vr::{GroupId, Members, OpNumber, ReplicaId, View};
 
 pub use attach::AttachError;
 use attach::Loaded;
-pub use electrode_fastpath::programs::Programs;
+pub use electrode_fastpath::programs::{Programs, Requests};
 use ipsec::Policies;
 use link::Link;
 pub use link::{Obstacle, interface_mtu, interface_with};
@@ -45,6 +45,8 @@ pub struct Options {
     pub interface: String,
     /// The programs to use.
     pub programs: Programs,
+    /// The whole requests to answer, as far as those programs allow.
+    pub requests: Requests,
     /// Whether `prepare` answers what it stored: not in disk mode, where stored is not yet durable.
     pub answer: bool,
     /// How long after the process's last turn `alive` still answers for it, in nanoseconds.
@@ -92,7 +94,7 @@ pub struct Attachment {
 /// One counter of one program.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Counter {
-    /// `dispatch`, `prepare`, `prepare_ok`, `alive` or `broadcast`.
+    /// The program's name.
     pub program: &'static str,
     /// The counted event, for example `acked`.
     pub name: &'static str,
@@ -174,7 +176,9 @@ impl Dataplane {
     /// # Errors
     /// As [`Dataplane::attach`].
     pub fn load(options: &Options) -> Result<Dataplane, AttachError> {
-        Dataplane::load_object(options, &built()?)
+        let object = electrode_fastpath::programs::object_for(options.programs, options.requests);
+        let object = object.map_err(|error| AttachError::Build(error.to_string()))?;
+        Dataplane::load_object(options, &object)
     }
 
     /// As [`Dataplane::load`], with another ELF object than ours; its programs and maps must have
@@ -183,7 +187,8 @@ impl Dataplane {
     /// # Errors
     /// As [`Dataplane::attach`], and for an object without these programs and maps.
     pub fn load_object(options: &Options, object: &[u8]) -> Result<Dataplane, AttachError> {
-        let mut loaded = Loaded::load(options.programs, object)?;
+        let requests = options.requests.beside(options.programs);
+        let mut loaded = Loaded::load(options.programs, requests, object)?;
         // After the load, during which the interface may have changed.
         let link = Link::named(&options.interface)?;
         let maps = loaded.maps()?;
@@ -204,7 +209,8 @@ impl Dataplane {
         followed.map_err(AttachError::Neighbours)?;
         let ring = loaded.ring()?;
         let counters = loaded.counters()?;
-        let host = Host::new(maps, identity);
+        let mut host = Host::new(maps, identity);
+        host.set_requests(requests);
         let attachment = Attachment {
             interface: options.interface.clone(),
             mtu: link.mtu,
@@ -293,6 +299,24 @@ impl Dataplane {
     #[inline]
     pub fn attachment(&self) -> &Attachment {
         &self.attachment
+    }
+
+    /// The whole requests whose programs are loaded, and attached if they need a hook of their own.
+    #[must_use]
+    pub fn requests(&self) -> Requests {
+        Requests {
+            writes: self.loaded.orders(),
+            ..self.host.requests()
+        }
+    }
+
+    /// Whether no IPsec policy covers the traffic with this client. Programs would bypass it.
+    #[must_use]
+    pub fn may_answer(&self, client: SocketAddr) -> bool {
+        match (&self.policies, self.address()) {
+            (Some(policies), Some(own)) => !policies.covered_lately(own, client),
+            _ => true,
+        }
     }
 
     /// Readable (level-triggered) when the kernel has a record that shouldn't wait; then call
@@ -588,10 +612,6 @@ pub struct Size {
     pub native_bytes: u32,
     /// Instructions that the verifier followed.
     pub verified: u32,
-}
-
-fn built() -> Result<Vec<u8>, AttachError> {
-    electrode_fastpath::programs::object().map_err(|error| AttachError::Build(error.to_string()))
 }
 
 impl std::fmt::Debug for Runner {

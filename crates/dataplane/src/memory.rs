@@ -6,6 +6,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::ptr::NonNull;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
+use electrode_fastpath::abi::delegation::Delegated;
 use electrode_fastpath::abi::{Block, Heard, PEERS, SLOTS, Shared, Target};
 use electrode_fastpath::host::{Memory, Word};
 use nix::sys::mman::{MapFlags, ProtFlags, mmap, munmap};
@@ -150,6 +151,8 @@ pub struct Maps {
     slots: Pages,
     heard: Pages,
     targets: Pages,
+    /// `None`: no program for whole requests is loaded.
+    delegated: Option<Pages>,
     ring_consumer: Pages,
     ring_producer: Pages,
     robust: &'static Robust,
@@ -167,6 +170,8 @@ pub struct Image {
     pub heard: Vec<u64>,
     /// [`Target`] of each replica, as words.
     pub targets: Vec<u64>,
+    /// [`Delegated`], as words; empty if no program uses it.
+    pub delegated: Vec<u64>,
     /// Bytes that have gone through the ring so far: reserved by programs, and taken by user space.
     pub ring: [u64; 2],
 }
@@ -175,6 +180,7 @@ const SHARED_TAIL: usize = core::mem::offset_of!(Shared, tail);
 const SHARED_WAKE: usize = core::mem::offset_of!(Shared, wake);
 const SHARED_TURN: usize = core::mem::offset_of!(Shared, turn);
 const SHARED_OWNER: usize = core::mem::offset_of!(Shared, owner);
+const SHARED_DELEGATION: usize = core::mem::offset_of!(Shared, delegation);
 const SHARED_BLOCKS: usize = core::mem::offset_of!(Shared, blocks);
 
 impl Maps {
@@ -187,6 +193,7 @@ impl Maps {
         slots: impl AsFd,
         heard: impl AsFd,
         targets: impl AsFd,
+        delegated: Option<impl AsFd>,
         ring: impl AsFd,
     ) -> io::Result<Maps> {
         let page = rustix::param::page_size();
@@ -195,6 +202,9 @@ impl Maps {
             slots: Pages::map(slots.as_fd(), 8 * SLOTS as usize, 0, true)?,
             heard: Pages::map(heard.as_fd(), size_of::<Heard>() * PEERS, 0, true)?,
             targets: Pages::map(targets.as_fd(), size_of::<Target>() * PEERS, 0, true)?,
+            delegated: delegated
+                .map(|map| Pages::map(map.as_fd(), size_of::<Delegated>(), 0, true))
+                .transpose()?,
             // The first page holds the consumer's position, the second the producer's
             // (kernel/bpf/ringbuf.c).
             ring_consumer: Pages::map(ring.as_fd(), page, 0, false)?,
@@ -228,6 +238,7 @@ impl Maps {
             slots: words(&self.slots),
             heard: words(&self.heard),
             targets: words(&self.targets),
+            delegated: self.delegated.as_ref().map(words).unwrap_or_default(),
             ring: [position(&self.ring_producer), position(&self.ring_consumer)],
         }
     }
@@ -239,7 +250,13 @@ impl Maps {
             (&self.slots, &image.slots),
             (&self.heard, &image.heard),
             (&self.targets, &image.targets),
-        ] {
+        ]
+        .into_iter()
+        .chain(
+            self.delegated
+                .as_ref()
+                .map(|pages| (pages, &image.delegated)),
+        ) {
             assert_eq!(8 * words.len(), pages.length.get(), "an image of such maps");
             for (at, word) in words.iter().enumerate() {
                 pages.word(8 * at).store(*word, Ordering::SeqCst);
@@ -257,11 +274,19 @@ impl Maps {
     }
 
     #[inline]
+    fn delegated(&self) -> &Pages {
+        let pages = self.delegated.as_ref();
+        pages.expect("a host delegates only to programs that are loaded")
+    }
+
+    #[inline]
     fn word(&self, word: Word) -> &AtomicU64 {
         match word {
             Word::Tail => self.shared.word(SHARED_TAIL),
             Word::Wake => self.shared.word(SHARED_WAKE),
             Word::Turn => self.shared.word(SHARED_TURN),
+            Word::Delegation => self.shared.word(SHARED_DELEGATION),
+            Word::Delegated(offset) => self.delegated().word(offset),
             Word::Slot(index) => self.slots.word(8 * index),
             Word::HeardAt(index) => self
                 .heard
@@ -311,6 +336,16 @@ impl Memory for Maps {
     fn write_block(&self, which: usize, block: &Block) {
         self.shared
             .write(SHARED_BLOCKS + which * size_of::<Block>(), block);
+    }
+
+    #[inline]
+    fn write_delegated(&self, offset: usize, bytes: &[u8]) {
+        let pages = self.delegated();
+        for (at, word) in (offset..).step_by(8).zip(bytes.as_chunks().0) {
+            pages
+                .word(at)
+                .store(u64::from_ne_bytes(*word), Ordering::Relaxed);
+        }
     }
 
     #[inline]

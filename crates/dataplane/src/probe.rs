@@ -80,6 +80,11 @@ const KTIME_GET_NS: u32 = 5;
 const L4_CSUM_REPLACE: u32 = 11;
 const TAIL_CALL: u32 = 12;
 const CLONE_REDIRECT: u32 = 13;
+const SKB_STORE_BYTES: u32 = 9;
+const REDIRECT: u32 = 23;
+const SKB_LOAD_BYTES: u32 = 26;
+const SKB_CHANGE_TAIL: u32 = 38;
+const KTIME_GET_BOOT_NS: u32 = 125;
 const XDP_ADJUST_TAIL: u32 = 65;
 const RINGBUF_OUTPUT: u32 = 130;
 const RINGBUF_RESERVE: u32 = 131;
@@ -163,6 +168,13 @@ const PROBES: &[Probe] = &[
         Some((MapType::Array, BPF_F_MMAPABLE)),
         look_up,
     ),
+    xdp_probe("ktime_get_boot_ns", "order, lookup", None, |a| {
+        a.call(KTIME_GET_BOOT_NS);
+    }),
+    Probe {
+        needed_by: "order",
+        ..tc_probe("helpers that rewrite and redirect a packet", rewrite)
+    },
     tc_probe("TC program", |_| {}),
     tc_probe("clone_redirect", |a| {
         a.mov64_imm(Reg::R2, 1)
@@ -210,6 +222,18 @@ fn exchange(a: &mut Assembler) {
         .mov64_imm(Reg::R0, 0)
         .mov64_imm(Reg::R1, 1);
     a.cmpxchg64(Reg::R10, -8, Reg::R1);
+}
+
+fn rewrite(a: &mut Assembler) {
+    a.mov64(Reg::R6, Reg::R1).st_dw(Reg::R10, -8, 0);
+    for helper in [SKB_LOAD_BYTES, SKB_STORE_BYTES] {
+        a.mov64(Reg::R1, Reg::R6).mov64_imm(Reg::R2, 0);
+        a.mov64(Reg::R3, Reg::R10).add64_imm(Reg::R3, -8);
+        a.mov64_imm(Reg::R4, 8).mov64_imm(Reg::R5, 0).call(helper);
+    }
+    a.mov64(Reg::R1, Reg::R6).mov64_imm(Reg::R2, 64);
+    a.mov64_imm(Reg::R3, 0).call(SKB_CHANGE_TAIL);
+    a.mov64_imm(Reg::R1, 1).mov64_imm(Reg::R2, 0).call(REDIRECT);
 }
 
 fn look_up(a: &mut Assembler) {

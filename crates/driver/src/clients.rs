@@ -23,6 +23,8 @@ pub(crate) struct Known {
     pub(crate) key: u32,
     /// Whether the answer may come in a pack.
     pub(crate) packs: bool,
+    /// Whether the answer is to name the op's number.
+    pub(crate) numbers: bool,
 }
 
 /// The addresses of sessions, in two generations. When the young one is full it becomes the old
@@ -79,6 +81,7 @@ mod tests {
             address: SocketAddr::from(([127, 0, 0, 1], port)),
             key: 0,
             packs: false,
+            numbers: false,
         }
     }
 

@@ -1,6 +1,7 @@
 //! The door between bytes and messages: it knows which replica this is, admits packets, and signs
 //! the replica's own.
 
+mod candidates;
 mod cookies;
 mod in_parts;
 mod members;
@@ -19,12 +20,14 @@ use electrode_wire::admission::Refusal;
 use electrode_wire::part::is_part;
 use electrode_wire::slice::{Joined, is_slice, read_slice};
 use electrode_wire::{
-    ClientKeys, Cookie, DecodeError, Envelope, FLAG_PACKS, Key, Keys, Kind, Packet, Question,
-    Rights, check, decode, encode_message, encode_reply, peek, proof, read_verified,
+    ClientKeys, Cookie, DecodeError, Envelope, FLAG_AGAIN, FLAG_KERNEL, FLAG_NUMBER, FLAG_PACKS,
+    Key, Keys, Kind, Packet, Question, Rights, check, decode, encode_message, encode_reply_of,
+    peek, proof, read_verified,
 };
 
 use crate::clients::{Caller, Clients, Known};
 use crate::{ReplyTo, Stopped};
+pub(crate) use candidates::Candidate;
 pub use cookies::Secret;
 pub(crate) use in_parts::Packets;
 use roster::Roster;
@@ -54,6 +57,8 @@ pub struct Door {
     /// This replica's address, and then theirs.
     reached: Arc<[SocketAddr]>,
     pub(crate) clients: Clients,
+    /// The client of the last request that was admitted, if the kernel could have answered that.
+    pub(crate) candidate: Option<Candidate>,
     now: Time,
     entropy: [u64; 2],
     /// Messages in parts, once there is one.
@@ -165,6 +170,7 @@ impl Door {
             others: Vec::new(),
             reached: [].into(),
             clients: Clients::new(secret.seed()),
+            candidate: None,
             now: Time(0),
             entropy: [0; 2],
             parts: None,
@@ -266,11 +272,19 @@ impl Door {
             Packet::Request {
                 question, cookie, ..
             } if !self.is_proven(source, cookie) => Ok(self.challenge(question, source, packs)),
-            Packet::Request { question, op, .. } => {
+            Packet::Request {
+                question,
+                cookie,
+                op,
+            } => {
+                if envelope.flags & (FLAG_KERNEL | FLAG_AGAIN) != 0 {
+                    self.note_candidate(&envelope, question, cookie, source, client);
+                }
                 let source = Known {
                     address: source,
                     key: client,
                     packs: packs != 0 || !kept(Rule::CoalescedOnRequest),
+                    numbers: envelope.flags & FLAG_NUMBER != 0,
                 };
                 self.asked(question, op, source)
             }
@@ -359,6 +373,7 @@ impl Door {
             view,
             reply: &Reply::Forbidden,
             packs: known.packs,
+            op: None,
         };
         self.encode_reply(reply, &mut message);
         let source = known.address;
@@ -451,6 +466,7 @@ impl Door {
             view,
             reply,
             packs,
+            op,
         } = reply;
         let keys = self.client_keys.as_ref().and_then(|keys| {
             let known = self.clients.known((question.client, question.token))?;
@@ -458,7 +474,7 @@ impl Door {
         });
         let key = keys.map_or(&Key::UNKEYED, |(key, _)| key);
         let flags = if packs { FLAG_PACKS } else { 0 };
-        encode_reply(&self.envelope(flags), key, view, question, reply, out);
+        encode_reply_of(&self.envelope(flags), key, view, question, (reply, op), out);
     }
 
     /// The envelope with which every message of this replica begins.

@@ -6,8 +6,10 @@
 //! sleeps.
 
 mod addresses;
+mod admitted;
 mod answers;
 mod copies;
+mod delegation;
 mod effects;
 mod front;
 mod gate;
@@ -152,6 +154,7 @@ pub struct Driver<S: StateMachine> {
     copies: copies::Copies,
     /// Whether the answers of a backup's kernel arrive.
     answers: answers::Answers,
+    delegation: delegation::Delegating,
     front: front::Exchange,
     counts: Counts,
 }
@@ -211,6 +214,7 @@ impl<S: StateMachine> Driver<S> {
             skipped_sleep: false,
             copies: copies::Copies::default(),
             answers,
+            delegation: delegation::Delegating::default(),
             front: front::Exchange::default(),
             counts: Counts::default(),
         };
@@ -223,6 +227,7 @@ impl<S: StateMachine> Driver<S> {
     pub fn turn<Y: System<S>>(&mut self, system: &mut Y, ready: Ready) -> Result<(), Y::Error> {
         self.counts.turns += 1;
         self.disk_rang |= ready.disk;
+        self.recall(system)?;
         if self.gate.is_some() && !self.pass_gate(system, ready)? {
             return Ok(());
         }
@@ -285,6 +290,7 @@ impl<S: StateMachine> Driver<S> {
     /// Hands over to another replica if this one leads, before its process stops, for example. The
     /// next turns do the rest.
     pub fn hand_over<Y: System<S>>(&mut self, system: &mut Y) -> Result<(), Y::Error> {
+        self.recall(system)?;
         self.now = system.now();
         self.step(system, Input::HandOver)?;
         system.flush(&mut self.door);
@@ -298,6 +304,7 @@ impl<S: StateMachine> Driver<S> {
     /// The gate is closed: the state would be ahead of the promise on disk.
     pub fn stop<Y: System<S>>(&mut self, system: &mut Y) -> Result<Option<SavedState>, Y::Error> {
         assert!(self.gate.is_none(), "the promise is durable");
+        self.recall(system)?;
         if kept(Rule::StopDrainsRing) {
             self.fence_and_drain(system)?;
         }

@@ -44,6 +44,10 @@ pub trait Clock {
     fn programs_clock(&mut self) -> Time;
     /// A time on the programs' clock, on the clock of [`Clock::now`].
     fn on_own_clock(&mut self, at: Time) -> Time;
+    /// By how many nanoseconds [`Clock::now`] is ahead of the kernel's boot clock.
+    fn boot_offset(&mut self) -> i64 {
+        0
+    }
 }
 
 /// The socket. A system that has bytes passes them through the [`Door`] that it is given; one
@@ -155,6 +159,15 @@ pub trait Kernel: Fallible {
     fn answers_lost(&mut self) {}
     /// The kernel's answers arrive again.
     fn answers_arrive(&mut self) {}
+    /// Whether programs may answer this client, whose packets they would send past the network stack.
+    fn may_answer(&mut self, _client: SocketAddr) -> bool {
+        true
+    }
+    /// How many requests of clients the programs ever answered; `None` on a system that doesn't count
+    /// them.
+    fn answered(&mut self) -> Option<u64> {
+        None
+    }
     /// Waits a moment for a program that hasn't submitted its record. Returns false when the
     /// program has had time enough.
     fn pause(&mut self, waiting: &Waiting) -> bool;
@@ -190,6 +203,8 @@ pub struct ReplyTo<'a> {
     pub reply: &'a Reply,
     /// Whether it may leave in a pack ([`electrode_wire::pack`]).
     pub packs: bool,
+    /// The op's number, for a client that asked for it.
+    pub op: Option<OpNumber>,
 }
 
 /// An event for an observer.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use electrode_config::Config;
 use smol::block_on;
 
-use crate::{ClientKey, ConnectError, RequestError};
+use crate::{ClientKey, ConnectError, OpNumber, RequestError};
 
 /// A client of one group whose calls block until the reply arrives. Clones share the session, and
 /// several threads may use them at the same time. In async code use [`crate::Client`] instead, because
@@ -43,6 +43,14 @@ impl Client {
     /// executed the op despite the error.
     pub fn request(&self, op: impl Into<Vec<u8>>) -> Result<Vec<u8>, RequestError> {
         block_on(self.0.request(op))
+    }
+
+    /// As [`crate::Client::append`].
+    ///
+    /// # Errors
+    /// As [`Client::request`], and [`RequestError::NoNumber`].
+    pub fn append(&self, op: impl Into<Vec<u8>>) -> Result<OpNumber, RequestError> {
+        block_on(self.0.append(op))
     }
 
     /// As [`crate::Client::read`].

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use electrode_config::Config;
-use electrode_replica::{Accelerate, Front, Log, OnRole, Options, Process, Reload, type_name};
+use electrode_replica::{
+    Accelerate, Front, Log, OnRole, Options, Process, Reload, Requests, type_name,
+};
 use electrode_vr::{Durability, Limits, ReplicaId, Timing};
 use electrode_wire::{Key, Keys};
 
@@ -25,6 +27,7 @@ pub struct Builder<S> {
     state_dir: Option<PathBuf>,
     durability: Durability,
     accelerate: Accelerate,
+    requests: Requests,
     interface: Option<String>,
     key_file: Option<PathBuf>,
     client_keys: Option<PathBuf>,
@@ -59,6 +62,7 @@ impl<S: StateMachine> Builder<S> {
             state_dir: None,
             durability: Durability::Memory,
             accelerate: Accelerate::Auto,
+            requests: Requests::ALL,
             interface: None,
             key_file: None,
             client_keys: None,
@@ -125,6 +129,21 @@ impl<S: StateMachine> Builder<S> {
     /// logs a warning with the reason.
     pub fn accelerate(mut self, accelerate: Accelerate) -> Self {
         self.accelerate = accelerate;
+        self
+    }
+
+    /// Whether the primary's kernel orders and acknowledges [appends](crate::Client::append) and the
+    /// store's puts without waking the process, which is the default. That needs memory mode, and the
+    /// programs `broadcast` and `prepare_ok`.
+    pub fn kernel_writes(mut self, kernel_writes: bool) -> Self {
+        self.requests.writes = kernel_writes;
+        self
+    }
+
+    /// Whether the primary's kernel answers short reads that were repeated since the last write, which is
+    /// the default. That needs [`Builder::read_leases`], and the program `prepare_ok`.
+    pub fn kernel_reads(mut self, kernel_reads: bool) -> Self {
+        self.requests.reads = kernel_reads;
         self
     }
 
@@ -340,6 +359,7 @@ impl<S: StateMachine> Builder<S> {
             on_role: self.on_role,
             log: self.log,
             timing: Timing::default().slower(timeout_factor),
+            requests: self.requests,
             limits: match self.batching {
                 true => Limits::default(),
                 false => Limits::default().without_batching(),

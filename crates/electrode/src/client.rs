@@ -8,7 +8,7 @@ use std::time::Duration;
 use electrode_client::{ClientKey, Options, Resolver};
 use electrode_config::Config;
 
-use crate::{ConnectError, RequestError};
+use crate::{ConnectError, OpNumber, RequestError};
 
 /// A client of one group, for async programs with any runtime. Clones share the session and its
 /// requests in flight.
@@ -65,6 +65,27 @@ impl Client {
         op: O,
     ) -> impl Future<Output = Result<Vec<u8>, RequestError>> + Send + use<O> {
         self.inner.request_within(op.into(), self.deadline)
+    }
+
+    /// Executes `op` once in the group, for a caller that needs no result. Returns the op's number
+    /// ([`Context::op`](crate::Context::op)) when it is committed; every later read or request sees it.
+    /// With the fast path, the replicas' kernels can do that without waking a process.
+    ///
+    /// # Errors
+    /// As [`Client::request`], and [`RequestError::NoNumber`].
+    pub fn append<O: Into<Vec<u8>>>(
+        &self,
+        op: O,
+    ) -> impl Future<Output = Result<OpNumber, RequestError>> + Send + use<O> {
+        self.inner.append_within(op.into(), self.deadline)
+    }
+
+    /// As [`Client::request`], but the result is empty if the primary's kernel answers.
+    pub(crate) fn write(
+        &self,
+        op: Vec<u8>,
+    ) -> impl Future<Output = Result<Vec<u8>, RequestError>> + Send + use<> {
+        self.inner.write_within(op, self.deadline)
     }
 
     /// Returns the result of `op`, which the state machine has to recognise as read-only

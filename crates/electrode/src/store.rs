@@ -24,6 +24,8 @@ mod lock;
 mod watch;
 
 use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use electrode_apps::answer::Answer;
@@ -44,6 +46,9 @@ pub fn block_on<T>(future: impl Future<Output = T>) -> T {
 #[derive(Clone, Debug)]
 pub struct Store {
     client: Client,
+    /// Whether the group has stored a put. Until then it may run another state machine, whose kernel
+    /// would acknowledge anything.
+    is_store: Arc<AtomicBool>,
 }
 
 /// Why a request to the store failed.
@@ -91,7 +96,8 @@ impl Store {
     /// The store of the group that this client belongs to.
     #[must_use]
     pub fn new(client: Client) -> Store {
-        Store { client }
+        let is_store = Arc::default();
+        Store { client, is_store }
     }
 
     /// The value of a key; `None` if it doesn't exist.
@@ -117,9 +123,19 @@ impl Store {
         value: impl AsRef<[u8]>,
     ) -> Result<(), StoreError> {
         let (key, value) = (key.as_ref(), value.as_ref());
-        let answer = self.client.request(KvOp::Put { key, value }.encode());
-        match KvResult::decode(&answer.await?) {
-            Ok(KvResult::Stored) => Ok(()),
+        let op = KvOp::Put { key, value }.encode();
+        let is_store = self.is_store.load(Ordering::Relaxed);
+        let answer = match is_store {
+            true => self.client.write(op).await?,
+            false => self.client.request(op).await?,
+        };
+        match KvResult::decode(&answer) {
+            // A store's kernel acknowledges only puts that will be stored.
+            _ if is_store && answer.is_empty() => Ok(()),
+            Ok(KvResult::Stored) => {
+                self.is_store.store(true, Ordering::Relaxed);
+                Ok(())
+            }
             other => Err(refused(other.ok())),
         }
     }

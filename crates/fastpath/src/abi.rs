@@ -9,11 +9,14 @@
 //!  24  turn   user space's last turn           heard (array, mmapable, PEERS entries)
 //!  32  owner  the thread that takes turns        last time, highest op and life sign of each
 //!  40  slice  the next slice of a Prepare
-//!  64  blocks[2]  used in turn                   backup
+//!  48  delegation  see [`delegation`]            backup
+//!  64  blocks[2]  used in turn
 //! ```
 //! The tail is written by both sides, by atomics. Blocks, wake, turn and targets are written by
 //! user space alone. Slots are opened by user space and marked by `prepare_ok`, which alone writes
 //! `heard`. The owner is written by user space, and by the kernel when that thread dies.
+
+pub mod delegation;
 
 use std::net::SocketAddr;
 
@@ -171,8 +174,10 @@ layout! {
         /// The slice of a Prepare that follows the last one stored: generation (16 bits) | low bits
         /// of the op (24) | bytes from there to the op's end (24). Only `slice` uses it.
         40 => slice: u64,
+        /// The state of the [`delegation`].
+        48 => delegation: u64,
         /// Keeps the blocks off the tail's cache line.
-        48 => padding: [u64; 2],
+        56 => padding: u64,
         /// The control blocks; generation mod 2 chooses.
         64 => blocks: [Block; 2],
     }

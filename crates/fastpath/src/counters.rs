@@ -156,6 +156,51 @@ counters! {
     "broadcast" broadcast_unresolved: "unresolved",
     /// A broadcast that is segmented or not writable: only the original left.
     "broadcast" broadcast_unfit: "unfit",
+
+    /// A write that was ordered and sent to the backups.
+    "order" order_ordered: "ordered",
+    /// Passed: user space is awake or has work, or an op is undecided.
+    "order" order_closed: "passed_not_delegated",
+    /// Passed: the process is dying, or hasn't run for too long.
+    "order" order_stalled: "passed_stalled",
+    /// Passed: user space hasn't verified this client, token, address, cookie and key lately.
+    "order" order_stranger: "passed_unknown_client",
+    /// Passed: not the session's next request.
+    "order" order_number: "passed_other_number",
+    /// Passed: empty, too long for one Prepare, or not of the kind or number that the state machine allows.
+    "order" order_credit: "passed_no_credit",
+    /// Passed: the check doesn't verify, or the message is cut short.
+    "order" order_check: "passed_bad_check",
+    /// Passed: the backup's neighbour isn't known, or the frame has a VLAN tag.
+    "order" order_no_route: "passed_no_route",
+    /// Passed: no room in the ring.
+    "order" order_full: "passed_ring_full",
+    /// Passed: user space or another CPU was first.
+    "order" order_race: "passed_lost_race",
+    /// Dropped after it was ordered: the Prepare couldn't be built (user space sends it).
+    "order" order_unsent: "dropped_unsent",
+
+    /// A quorum's last ack was turned into the client's reply.
+    "confirm" confirm_answered: "answered",
+    /// Dropped after the op was confirmed: the reply couldn't be built (the client asks again).
+    "confirm" confirm_unanswered: "dropped_unanswered",
+
+    /// A read that was answered from the cache.
+    "lookup" lookup_answered: "answered",
+    /// Passed: user space is awake or has work, or an op was ordered.
+    "lookup" lookup_closed: "passed_not_delegated",
+    /// Passed: the lease has ended, or the process is dying.
+    "lookup" lookup_lease: "passed_no_lease",
+    /// Passed: user space hasn't verified this client, address, cookie and key lately.
+    "lookup" lookup_stranger: "passed_unknown_client",
+    /// Passed: the cache has no valid result.
+    "lookup" lookup_miss: "passed_miss",
+    /// Passed: the check doesn't verify, or the message is cut short.
+    "lookup" lookup_check: "passed_bad_check",
+    /// Passed: the packet can't grow to the reply's length.
+    "lookup" lookup_no_room: "passed_no_room",
+    /// Dropped: the reply couldn't be built (the client asks again).
+    "lookup" lookup_unanswered: "dropped_unanswered",
 }
 
 const _: () = assert!(size_of::<Counters>() == 8 * Counters::LEN);

@@ -7,6 +7,8 @@
 //! generation by exactly one, and a generation's block is written whole before the tail names it
 //! (docs/internals/fast-path.md).
 
+mod delegation;
+
 use std::collections::VecDeque;
 use std::sync::atomic::{Ordering, fence};
 
@@ -18,6 +20,9 @@ use crate::abi::{
     PEERS, Peer, RECORD_NOTICE, RECORD_SLICE, RecordHeader, SLOTS, WAKE_ON_QUORUM, WAKE_ON_STORE,
     slot, tail,
 };
+use crate::programs::Requests;
+
+pub use delegation::Progress;
 
 /// One of the shared words.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -36,6 +41,31 @@ pub enum Word {
     HeardOp(usize),
     /// [`crate::abi::Heard::sign`] of this replica.
     HeardSign(usize),
+    /// [`crate::abi::Shared::delegation`].
+    Delegation,
+    /// The word at this offset in [`crate::abi::delegation::Delegated`].
+    Delegated(usize),
+}
+
+impl Word {
+    /// The name of its map, and its offset there.
+    #[must_use]
+    pub const fn place(self) -> (&'static str, usize) {
+        use crate::abi::{Heard, Shared};
+        use std::mem::offset_of;
+        const HEARD: usize = size_of::<Heard>();
+        match self {
+            Word::Tail => ("shared", offset_of!(Shared, tail)),
+            Word::Wake => ("shared", offset_of!(Shared, wake)),
+            Word::Turn => ("shared", offset_of!(Shared, turn)),
+            Word::Delegation => ("shared", offset_of!(Shared, delegation)),
+            Word::Slot(index) => ("slots", 8 * index),
+            Word::HeardAt(index) => ("heard", index * HEARD + offset_of!(Heard, at)),
+            Word::HeardOp(index) => ("heard", index * HEARD + offset_of!(Heard, op)),
+            Word::HeardSign(index) => ("heard", index * HEARD + offset_of!(Heard, sign)),
+            Word::Delegated(offset) => ("delegated", offset),
+        }
+    }
 }
 
 /// The memory that the programs share with user space. Every access to a word is a sequentially
@@ -54,6 +84,13 @@ pub trait Memory {
     fn write_block(&self, which: usize, block: &Block);
     /// Whether the ring has a record (perhaps not yet submitted).
     fn ring_has_record(&self) -> bool;
+    /// Writes whole words at this offset in [`crate::abi::delegation::Delegated`]. They needn't be
+    /// ordered: the next store of [`Word::Delegation`] publishes them.
+    fn write_delegated(&self, offset: usize, bytes: &[u8]) {
+        for (at, word) in (offset..).step_by(8).zip(bytes.as_chunks().0) {
+            self.store(Word::Delegated(at), u64::from_ne_bytes(*word));
+        }
+    }
 }
 
 /// The settings that are the same in all generations of an epoch.
@@ -119,6 +156,9 @@ pub struct Host<M> {
     open: VecDeque<OpenSlot>,
     /// Per replica, the time and op that were last reported from `heard`.
     reported: [(u64, u64); PEERS],
+    requests: Requests,
+    /// The serial number of the last delegation, and whether that is open.
+    delegated: (u32, bool),
 }
 
 impl<M: Memory> Host<M> {
@@ -136,6 +176,8 @@ impl<M: Memory> Host<M> {
             answers: true,
             open: VecDeque::new(),
             reported: [(0, 0); PEERS],
+            requests: Requests::NONE,
+            delegated: (0, false),
         };
         host.memory.write_block(0, &host.block(0, 0, View(0)));
         host.memory.store(Word::Tail, tail(0, 0));

@@ -1,18 +1,23 @@
 //! The programs, and the maps that they share.
 //!
-//! `dispatch` is attached to XDP. It continues in `prepare`, `slice`, `prepare_ok` or `alive` through
-//! a jump table, so that each can be left out. `broadcast` is attached to TC egress. Their behaviour
-//! is specified in docs/internals/fast-path.md, in the same order of steps as here.
+//! `dispatch` is attached to XDP. It continues in `prepare`, `slice`, `prepare_ok`, `alive`, `confirm`
+//! or `lookup` through a jump table, so that each can be left out. `broadcast` is attached to TC egress,
+//! and `order` to TC ingress. Their behaviour is specified in docs/internals/fast-path.md, in the same
+//! order of steps as here.
 
 mod alive;
 mod answer;
 mod broadcast;
+mod confirm;
 mod dispatch;
 mod frames;
 mod header;
+mod lookup;
+mod order;
 mod peer;
 mod prepare;
 mod prepare_ok;
+mod request;
 mod siphash;
 mod slice;
 
@@ -23,6 +28,7 @@ use bpf_asm::insn::{AluOp, Insn, Reg, Source};
 use bpf_asm::object::{Object, ObjectError};
 use bpf_asm::program::Program;
 
+use crate::abi::delegation::{Delegated, Scratch};
 use crate::abi::{Heard, PEERS, RING_BYTES, SLOTS, Shared, Target};
 use crate::counters::Counters;
 
@@ -30,6 +36,8 @@ const SHARED: Array<Shared> = Array::new("shared", 1).mmapable();
 const SLOT_WORDS: Array<u64> = Array::new("slots", SLOTS).mmapable();
 const HEARD: Array<Heard> = Array::new("heard", PEERS as u32).mmapable();
 const TARGETS: Array<Target> = Array::new("targets", PEERS as u32).mmapable();
+const DELEGATED: Array<Delegated> = Array::new("delegated", 1).mmapable();
+const SCRATCH: Array<Scratch> = Array::per_cpu("scratch", 1);
 const COUNTERS: Array<Counters> = Array::per_cpu("counters", 1);
 const RING: RingBuf = RingBuf::new("ring", RING_BYTES);
 const PROGRAMS: ProgArray = ProgArray::new("programs", TABLE.len() as u32);
@@ -61,14 +69,61 @@ impl Programs {
 
     /// The names of the programs that are needed.
     pub fn names(self) -> impl Iterator<Item = &'static str> {
-        let wanted = TABLE.iter().filter(move |listed| (listed.wanted)(&self));
-        wanted.map(|listed| listed.name)
+        Requests::NONE.names(self)
     }
 
     /// The programs in which `dispatch` continues.
     pub fn jumps(self) -> impl Iterator<Item = (Jump, &'static str)> {
-        let wanted = TABLE.iter().filter(move |listed| (listed.wanted)(&self));
-        wanted.filter_map(|listed| Some((listed.jump?, listed.name)))
+        Requests::NONE.jumps(self)
+    }
+}
+
+/// The whole requests that a primary's kernel answers, beside [`Programs`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Requests {
+    /// `order` and `confirm`: writes that need no result. They need `broadcast` and `prepare_ok`.
+    pub writes: bool,
+    /// `lookup`: reads under a lease. It needs `prepare_ok`.
+    pub reads: bool,
+}
+
+impl Requests {
+    /// Neither.
+    pub const NONE: Requests = Requests {
+        writes: false,
+        reads: false,
+    };
+
+    /// Both.
+    pub const ALL: Requests = Requests {
+        writes: true,
+        reads: true,
+    };
+
+    /// Those of them that can run beside these programs.
+    #[must_use]
+    pub fn beside(self, programs: Programs) -> Requests {
+        Requests {
+            writes: self.writes && programs.prepare_ok && programs.broadcast,
+            reads: self.reads && programs.prepare_ok,
+        }
+    }
+
+    /// The names of all programs that are needed, with these others.
+    pub fn names(self, programs: Programs) -> impl Iterator<Item = &'static str> {
+        self.listed(programs).map(|listed| listed.name)
+    }
+
+    /// All programs in which `dispatch` continues, with these others.
+    pub fn jumps(self, programs: Programs) -> impl Iterator<Item = (Jump, &'static str)> {
+        let listed = self.listed(programs);
+        listed.filter_map(|listed| Some((listed.jump?, listed.name)))
+    }
+
+    fn listed(self, programs: Programs) -> impl Iterator<Item = &'static Listed> {
+        let requests = self.beside(programs);
+        let table = TABLE.iter();
+        table.filter(move |listed| (listed.wanted)(programs, requests))
     }
 }
 
@@ -84,6 +139,10 @@ pub enum Jump {
     Alive,
     /// That of `slice`.
     Slice,
+    /// That of `confirm`.
+    Confirm,
+    /// That of `lookup`.
+    Lookup,
 }
 
 /// A program, as the table has it.
@@ -91,48 +150,66 @@ struct Listed {
     name: &'static str,
     build: fn() -> Result<Program, BuildError>,
     /// Whether it is needed for these parts of the fast path.
-    wanted: fn(&Programs) -> bool,
+    wanted: fn(Programs, Requests) -> bool,
     /// `dispatch` continues in it by this index.
     jump: Option<Jump>,
 }
 
 /// The table of programs.
-const TABLE: [Listed; 6] = [
+const TABLE: [Listed; 9] = [
     Listed {
         name: "dispatch",
         build: dispatch::build,
-        wanted: |of| of.prepare || of.prepare_ok,
+        wanted: |of, _| of.prepare || of.prepare_ok,
         jump: None,
     },
     Listed {
         name: "prepare",
         build: prepare::build,
-        wanted: |of| of.prepare,
+        wanted: |of, _| of.prepare,
         jump: Some(Jump::Prepare),
     },
     Listed {
         name: "slice",
         build: slice::build,
-        wanted: |of| of.prepare,
+        wanted: |of, _| of.prepare,
         jump: Some(Jump::Slice),
     },
     Listed {
         name: "prepare_ok",
         build: prepare_ok::build,
-        wanted: |of| of.prepare_ok,
+        wanted: |of, _| of.prepare_ok,
         jump: Some(Jump::PrepareOk),
     },
     Listed {
         name: "alive",
         build: alive::build,
-        wanted: |of| of.prepare_ok,
+        wanted: |of, _| of.prepare_ok,
         jump: Some(Jump::Alive),
     },
     Listed {
         name: "broadcast",
         build: broadcast::build,
-        wanted: |of| of.broadcast,
+        wanted: |of, _| of.broadcast,
         jump: None,
+    },
+    Listed {
+        name: "order",
+        build: order::build,
+        wanted: |_, of| of.writes,
+        jump: None,
+    },
+    Listed {
+        name: "confirm",
+        build: confirm::build,
+        wanted: |_, of| of.writes,
+        jump: Some(Jump::Confirm),
+    },
+    Listed {
+        name: "lookup",
+        build: lookup::build,
+        wanted: |_, of| of.reads,
+        jump: Some(Jump::Lookup),
     },
 ];
 
@@ -185,6 +262,17 @@ pub fn object_of(programs: Vec<Program>) -> Result<Vec<u8>, ProgramsError> {
 /// See [`ProgramsError`].
 pub fn object() -> Result<Vec<u8>, ProgramsError> {
     let built = TABLE.iter().map(|listed| (listed.build)());
+    object_of(built.collect::<Result<_, _>>()?)
+}
+
+/// The object of those programs that are needed.
+///
+/// # Errors
+/// See [`ProgramsError`].
+pub fn object_for(programs: Programs, requests: Requests) -> Result<Vec<u8>, ProgramsError> {
+    // The first six are always built, since the loader expects their maps.
+    let needed = requests.beside(programs).listed(Programs::ALL);
+    let built = needed.map(|listed| (listed.build)());
     object_of(built.collect::<Result<_, _>>()?)
 }
 
@@ -254,6 +342,16 @@ pub const SOURCES: &[(&str, &str)] = &[
     ),
     ("src/programs/frames.rs", include_str!("programs/frames.rs")),
     ("src/programs/header.rs", include_str!("programs/header.rs")),
+    (
+        "src/programs/confirm.rs",
+        include_str!("programs/confirm.rs"),
+    ),
+    ("src/programs/lookup.rs", include_str!("programs/lookup.rs")),
+    ("src/programs/order.rs", include_str!("programs/order.rs")),
+    (
+        "src/programs/request.rs",
+        include_str!("programs/request.rs"),
+    ),
     ("src/programs/peer.rs", include_str!("programs/peer.rs")),
     (
         "src/programs/prepare.rs",
@@ -315,7 +413,9 @@ mod tests {
                 .expect("it builds");
             stack_bytes(&program)
         };
-        let continued = Programs::ALL.jumps().map(|(_, name)| depth(name));
+        let continued = Requests::ALL
+            .jumps(Programs::ALL)
+            .map(|(_, name)| depth(name));
         let deepest = continued.max().expect("dispatch continues somewhere");
         assert!(deepest > 0, "these programs use their stack");
         // The kernel rounds to 32 bytes.

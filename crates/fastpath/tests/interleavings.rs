@@ -1,12 +1,15 @@
 //! Runs the shipped programs in the interpreter, and user space at every point where it can
 //! interrupt them. Needs no root.
 
+#[path = "interleavings/delegation.rs"]
+mod delegation;
+
 use std::sync::OnceLock;
 
 use bpf_asm::harness::Harness;
 use bpf_asm::interpreter::{Machine, Progress, XdpInput};
 use bpf_asm::program::Program;
-use electrode_fastpath::abi::{Block, Heard, PEERS, Peer, Shared};
+use electrode_fastpath::abi::{Block, PEERS, Peer, Shared};
 use electrode_fastpath::host::{Host, Identity, Memory, Word};
 use electrode_fastpath::programs::{Jump, NAMES, build};
 use electrode_vr::{
@@ -27,27 +30,10 @@ const VIEW: View = View(3);
 const MAX_POINTS: usize = 10_000;
 
 /// The machine's maps as the host's memory.
+#[derive(Clone)]
 struct Maps(Machine);
 
 impl Maps {
-    fn place(word: Word) -> (&'static str, usize) {
-        match word {
-            Word::Tail => ("shared", core::mem::offset_of!(Shared, tail)),
-            Word::Wake => ("shared", core::mem::offset_of!(Shared, wake)),
-            Word::Turn => ("shared", core::mem::offset_of!(Shared, turn)),
-            Word::Slot(index) => ("slots", 8 * index),
-            Word::HeardAt(index) => ("heard", index * size_of::<Heard>()),
-            Word::HeardOp(index) => (
-                "heard",
-                index * size_of::<Heard>() + core::mem::offset_of!(Heard, op),
-            ),
-            Word::HeardSign(index) => (
-                "heard",
-                index * size_of::<Heard>() + core::mem::offset_of!(Heard, sign),
-            ),
-        }
-    }
-
     fn map(&self, name: &str) -> bpf_asm::interpreter::Map {
         self.0.map(name).expect("a map of the programs")
     }
@@ -55,22 +41,22 @@ impl Maps {
 
 impl Memory for Maps {
     fn load(&self, word: Word) -> u64 {
-        let (map, at) = Maps::place(word);
+        let (map, at) = word.place();
         self.map(map).load_u64(at).expect("a word")
     }
 
     fn store(&self, word: Word, value: u64) {
-        let (map, at) = Maps::place(word);
+        let (map, at) = word.place();
         self.map(map).store_u64(at, value).expect("a word");
     }
 
     fn fetch_add(&self, word: Word, value: u64) -> u64 {
-        let (map, at) = Maps::place(word);
+        let (map, at) = word.place();
         self.map(map).fetch_add_u64(at, value).expect("a word")
     }
 
     fn compare_exchange(&self, word: Word, expected: u64, new: u64) -> u64 {
-        let (map, at) = Maps::place(word);
+        let (map, at) = word.place();
         let map = self.map(map);
         map.compare_exchange_u64(at, expected, new).expect("a word")
     }
@@ -191,12 +177,34 @@ fn prepare(op: u64, length: usize) -> Vec<u8> {
 
 /// A datagram from the primary, in its frame.
 fn framed(payload: &[u8]) -> Vec<u8> {
+    framed_between(0, 1, payload)
+}
+
+/// A datagram between two hosts with the addresses of [`peer`].
+fn framed_between(from: u8, to: u8, payload: &[u8]) -> Vec<u8> {
     let udp = 8 + payload.len() as u16;
     let mut frame = vec![0; 12];
     frame.extend([0x08, 0x00, 0x45, 0]);
     frame.extend((20 + udp).to_be_bytes());
-    frame.extend([0, 0, 0x40, 0, 64, 17, 0, 0, 10, 0, 0, 1, 10, 0, 0, 2]);
-    for word in [7000, 7001, udp, 0] {
+    frame.extend([
+        0,
+        0,
+        0x40,
+        0,
+        64,
+        17,
+        0,
+        0,
+        10,
+        0,
+        0,
+        from + 1,
+        10,
+        0,
+        0,
+        to + 1,
+    ]);
+    for word in [7000 + u16::from(from), 7000 + u16::from(to), udp, 0] {
         frame.extend(word.to_be_bytes());
     }
     frame.extend(payload);

@@ -14,6 +14,7 @@
 
 mod child;
 mod claim;
+pub mod cpu;
 mod error;
 mod group;
 mod guard;

@@ -26,16 +26,23 @@ pub(crate) fn wall() -> UnixTime {
 /// lives in a time namespace whose clocks have an offset (time_namespaces(7)).
 pub(crate) fn programs() -> Time {
     static OFFSET: OnceLock<i64> = OnceLock::new();
-    // A process can't change its namespace's offsets, so they are read once. Kernels without such
-    // namespaces have no file.
-    let offset = OFFSET.get_or_init(|| {
-        std::fs::read_to_string("/proc/self/timens_offsets")
-            .ok()
-            .and_then(|offsets| monotonic_offset(&offsets))
-            .unwrap_or(0)
-    });
+    let offset = OFFSET.get_or_init(|| own_offset("monotonic"));
     let here = read(ClockId::Monotonic).0;
     Time(here.saturating_add_signed(offset.saturating_neg()))
+}
+
+/// By how much [`now`] is ahead of the machine's boot clock, in nanoseconds.
+pub(crate) fn boot_offset() -> i64 {
+    static OFFSET: OnceLock<i64> = OnceLock::new();
+    *OFFSET.get_or_init(|| own_offset("boottime"))
+}
+
+/// A clock's offset in this process. That can't change its namespace's offsets, so each is read once.
+/// Kernels without such namespaces have no file.
+fn own_offset(clock: &str) -> i64 {
+    let offsets = std::fs::read_to_string("/proc/self/timens_offsets");
+    let offset = offsets.ok().and_then(|offsets| offset_of(clock, &offsets));
+    offset.unwrap_or(0)
 }
 
 /// By how much the boot clock is ahead of the programs', in nanoseconds.
@@ -43,11 +50,11 @@ pub(crate) fn programs_to_boot() -> i64 {
     now().0.wrapping_sub(programs().0).cast_signed()
 }
 
-/// The monotonic clock's offset in nanoseconds, from lines of a clock's name, seconds and
+/// A clock's offset in nanoseconds, from lines of a clock's name, seconds and
 /// nanoseconds.
-fn monotonic_offset(offsets: &str) -> Option<i64> {
+fn offset_of(clock: &str, offsets: &str) -> Option<i64> {
     let mut lines = offsets.lines().map(str::split_whitespace);
-    let mut line = lines.find(|line| line.clone().next() == Some("monotonic"))?;
+    let mut line = lines.find(|line| line.clone().next() == Some(clock))?;
     let (seconds, nanoseconds): (i64, i64) =
         (line.nth(1)?.parse().ok()?, line.next()?.parse().ok()?);
     seconds.checked_mul(1_000_000_000)?.checked_add(nanoseconds)
@@ -102,7 +109,7 @@ mod tests {
 
     #[test]
     fn the_offset_of_a_time_namespace_is_read() {
-        let offset = |text| monotonic_offset(text);
+        let offset = |text| offset_of("monotonic", text);
         assert_eq!(
             offset("monotonic        1000         5\nboottime  7  0\n"),
             Some(1_000_000_000_005)

@@ -282,6 +282,13 @@ impl FastPath {
         counted.map(|[stored, again]| Taken { stored, again })
     }
 
+    /// How many requests of clients the programs ever answered.
+    pub(crate) fn answered(&self) -> Option<u64> {
+        let [writes] = self.counted("confirm", ["answered"])?;
+        let [reads] = self.counted("lookup", ["answered"])?;
+        Some(writes + reads)
+    }
+
     /// The answers of `prepare` don't arrive, so user space answers.
     pub(crate) fn answers_lost(&mut self) {
         let Some(dataplane) = &self.dataplane else {
@@ -341,7 +348,7 @@ impl FastPath {
     }
 
     /// The report for status and metrics.
-    pub(crate) fn report(&self, armed: bool) -> Accelerated {
+    pub(crate) fn report(&self, armed: bool, replies_are_lost: bool) -> Accelerated {
         let off = Attachment {
             interface: String::new(),
             mtu: 0,
@@ -355,7 +362,19 @@ impl FastPath {
             Phase::Attached => "attached",
             Phase::Failed => "failed",
         };
+        let runs = attachment.xdp != Hook::Off && !replies_are_lost;
+        let requests = self
+            .dataplane
+            .as_ref()
+            .filter(|_| runs)
+            .map(Dataplane::requests);
+        let copies = attachment.tc != Hook::Off && self.no_copies.is_none();
+        let lost = || {
+            "clients don't receive the kernel's replies, so user space answers them: if the interface is one end of a veth pair, the other end needs GRO (`ethtool -K NAME gro on`) or an XDP program".to_owned()
+        };
         report!(Accelerated {
+            writes: copies && requests.is_some_and(|requests| requests.writes),
+            reads: requests.is_some_and(|requests| requests.reads),
             phase: phase.to_owned(),
             xdp: hook(attachment.xdp).to_owned(),
             tc: match &self.no_copies {
@@ -367,7 +386,8 @@ impl FastPath {
             why: why
                 .or_else(|| self.why_off.clone())
                 .or_else(|| self.no_copies.clone())
-                .or_else(|| self.no_answers.clone()),
+                .or_else(|| self.no_answers.clone())
+                .or_else(|| replies_are_lost.then(lost)),
         })
     }
 }

@@ -32,7 +32,7 @@ mod state;
 mod stop;
 mod supervisor;
 
-pub use electrode_dataplane::Programs;
+pub use electrode_dataplane::{Programs, Requests};
 pub use electrode_driver::{Front as PolledFront, Local, Stopped};
 pub use electrode_status::{
     Accelerated, DivergenceReport, DriverReport, PeerReport, StatusReport, query,

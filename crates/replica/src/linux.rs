@@ -106,6 +106,10 @@ impl Clock for Linux {
     fn on_own_clock(&mut self, at: Time) -> Time {
         Time(at.0.saturating_add_signed(clock::programs_to_boot()))
     }
+
+    fn boot_offset(&mut self) -> i64 {
+        clock::boot_offset()
+    }
 }
 
 impl<S: StateMachine> Network<S> for Linux {
@@ -283,6 +287,15 @@ impl Kernel for Linux {
 
     fn answers_arrive(&mut self) {
         self.fast_path.answers_arrive();
+    }
+
+    fn may_answer(&mut self, client: SocketAddr) -> bool {
+        let dataplane = self.fast_path.dataplane.as_ref();
+        dataplane.is_some_and(|dataplane| dataplane.may_answer(client))
+    }
+
+    fn answered(&mut self) -> Option<u64> {
+        counted(|| self.fast_path.answered())
     }
 
     fn pause(&mut self, waiting: &Waiting) -> bool {

@@ -6,7 +6,7 @@ use std::any::Any;
 use std::fmt::Debug;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
-use electrode_vr::{Context, Digest, Pieces, RestoreError, StateMachine};
+use electrode_vr::{Context, Credit, Digest, Pieces, RestoreError, StateMachine};
 
 /// A state machine of any type.
 pub(crate) struct AnyMachine<'m>(Box<dyn DynMachine + 'm>);
@@ -34,6 +34,8 @@ trait DynMachine {
     fn dyn_resolve(&mut self, context: &Context, op: &[u8]) -> Option<Vec<Vec<u8>>>;
     fn dyn_is_ready(&mut self, context: &Context, op: &[u8]) -> bool;
     fn dyn_is_urgent(&self, op: &[u8]) -> bool;
+    fn dyn_credit(&self, op_bytes: usize) -> Credit;
+    fn dyn_is_cacheable(&self, op: &[u8]) -> bool;
     fn dyn_snapshot(&self) -> Box<dyn DynPieces>;
     fn dyn_empty_snapshot(&self) -> Box<dyn DynPieces>;
     fn dyn_migrate_snapshot(&self, bytes: &[u8]) -> Result<Box<dyn DynPieces>, RestoreError>;
@@ -99,6 +101,14 @@ impl<S: StateMachine> DynMachine for S {
 
     fn dyn_is_urgent(&self, op: &[u8]) -> bool {
         self.is_urgent(op)
+    }
+
+    fn dyn_credit(&self, op_bytes: usize) -> Credit {
+        self.credit(op_bytes)
+    }
+
+    fn dyn_is_cacheable(&self, op: &[u8]) -> bool {
+        self.is_cacheable(op)
     }
 
     fn dyn_snapshot(&self) -> Box<dyn DynPieces> {
@@ -181,6 +191,14 @@ impl StateMachine for AnyMachine<'_> {
 
     fn is_urgent(&self, op: &[u8]) -> bool {
         self.0.dyn_is_urgent(op)
+    }
+
+    fn credit(&self, op_bytes: usize) -> Credit {
+        self.0.dyn_credit(op_bytes)
+    }
+
+    fn is_cacheable(&self, op: &[u8]) -> bool {
+        self.0.dyn_is_cacheable(op)
     }
 
     fn snapshot(&self) -> AnySnapshot {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use electrode_client::Resolver;
-use electrode_dataplane::Programs;
+use electrode_dataplane::{Programs, Requests};
 use electrode_vr::{Durability, Limits, ReplicaId, Timing};
 use electrode_wire::{Key, Keys};
 
@@ -40,6 +40,8 @@ pub struct Options {
     pub settings: Vec<(String, String)>,
     /// How much of the fast path to use.
     pub accelerate: Accelerate,
+    /// The whole requests that the fast path may answer.
+    pub requests: Requests,
     /// The interface to attach to; `None`: the one that reaches the other replicas.
     pub interface: Option<String>,
     /// The directory that keeps the promised view; created when it doesn't exist.
@@ -89,6 +91,7 @@ impl Options {
             app: None,
             settings: Vec::new(),
             accelerate: Accelerate::Auto,
+            requests: Requests::ALL,
             interface: None,
             state_dir,
             read_leases: false,

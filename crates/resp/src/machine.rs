@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use electrode_apps::Kv;
 use electrode_apps::batch::{self, Header, Kind, Marks};
-use electrode_vr::{Context, RestoreError, StateMachine};
+use electrode_vr::{Context, Credit, RestoreError, StateMachine};
 
 use crate::job::{Job, Workers};
 use crate::scripts::Run;
@@ -133,6 +133,14 @@ impl StateMachine for Machine {
 
     fn is_urgent(&self, op: &[u8]) -> bool {
         self.store().is_urgent(op)
+    }
+
+    fn credit(&self, op_bytes: usize) -> Credit {
+        self.store().credit(op_bytes)
+    }
+
+    fn is_cacheable(&self, op: &[u8]) -> bool {
+        self.store().is_cacheable(op)
     }
 
     fn is_read(&self, op: &[u8]) -> bool {

@@ -82,9 +82,13 @@ fn row(report: &StatusReport, behind: u64, page: &mut String) {
     let class = if status == "normal" { "" } else { " class=bad" };
     let reason = small(report.reason.as_deref());
     let mib = report.state_bytes.div_ceil(1 << 20);
+    let whole = report
+        .accelerated
+        .whole_requests()
+        .map(|which| format!("answers {which}"));
     let (mode, why) = (
         report.accelerated.mode(),
-        small(report.accelerated.why.as_deref()),
+        small(report.accelerated.why.as_deref().or(whole.as_deref())),
     );
     let _ = write!(
         page,

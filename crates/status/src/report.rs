@@ -125,6 +125,13 @@ pub struct Accelerated {
     pub interface: Option<String>,
     /// Whether the core has armed it (it is fenced while views change).
     pub armed: bool,
+    /// Whether the programs run that order and acknowledge writes without user space. They pass on those
+    /// of clients whose key is restricted.
+    #[serde(default)]
+    pub writes: bool,
+    /// The same for the program that answers reads under a lease.
+    #[serde(default)]
+    pub reads: bool,
     /// Why it is off.
     pub why: Option<String>,
 }
@@ -137,6 +144,17 @@ impl Accelerated {
             (xdp @ ("native" | "generic"), _) => xdp,
             (_, "tcx" | "clsact") => "tc",
             _ => "off",
+        }
+    }
+
+    /// The requests that the kernel answers alone, in words.
+    #[must_use]
+    pub fn whole_requests(&self) -> Option<&'static str> {
+        match (self.writes, self.reads) {
+            (true, true) => Some("writes and reads"),
+            (true, false) => Some("writes"),
+            (false, true) => Some("reads"),
+            (false, false) => None,
         }
     }
 }

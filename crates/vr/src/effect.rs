@@ -79,6 +79,16 @@ pub enum FastPathEvent {
     Attached,
     /// The kernel stored (and acknowledged) this Prepare; delivered in the order of the log.
     Stored(Prepare),
+    /// The primary's kernel ordered and sent this Prepare of one op, under a
+    /// [`Delegation`](crate::Delegation); delivered in the order of the log.
+    Ordered {
+        /// The Prepare.
+        prepare: Prepare,
+        /// It wasn't sent before this time.
+        sent: Time,
+        /// Whether the kernel counted a quorum for it, and answered the client.
+        confirmed: bool,
+    },
     /// Answers [`FastPathCommand::Fence`], after every record up to `last_op` was delivered as
     /// [`FastPathEvent::Stored`].
     Fenced {

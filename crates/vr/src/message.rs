@@ -230,4 +230,7 @@ pub enum Reply {
         /// The result's length in bytes.
         length: u64,
     },
+    /// The request is committed with this number ([`Context::op`](crate::Context::op)), and will be
+    /// executed. Only a primary's kernel says this, to a client that needs no result.
+    Committed(OpNumber),
 }

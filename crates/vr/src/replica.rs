@@ -11,6 +11,7 @@ mod bad_path;
 mod by_client;
 mod checkpoint;
 mod client_table;
+pub mod delegation;
 mod divergence;
 mod doubt;
 mod durability;
@@ -612,6 +613,11 @@ impl<S: StateMachine> Replica<S> {
         match event {
             FastPathEvent::Attached => self.on_attached(),
             FastPathEvent::Stored(prepare) => self.on_stored(prepare),
+            FastPathEvent::Ordered {
+                prepare,
+                sent,
+                confirmed,
+            } => self.on_ordered(prepare, sent, confirmed),
             FastPathEvent::Fenced { last_op } => self.on_fenced(last_op),
             FastPathEvent::Claimed => self.on_claimed(),
             FastPathEvent::Lost => self.on_lost(),

@@ -272,6 +272,40 @@ rules! {
     SubscribedInLogOrder,
     /// A subscriber whose replica skips part of the log is disconnected.
     SubscriberToldOfGap,
+    /// A primary delegates only when its whole log is executed.
+    DelegatedWhenIdle,
+    /// User space recalls a delegation before the core takes another input.
+    RecalledBeforeStep,
+    /// A recall waits for a program that is in the middle of ordering.
+    RecallWaitsForProgram,
+    /// `order` takes no request after the delegation's end.
+    DelegationEnds,
+    /// `order` takes no request while the one before it is undecided.
+    KernelOrdersOneAtATime,
+    /// `order` takes only a session's next request.
+    KernelOrdersNextRequest,
+    /// A program answers a client only with the token, address and cookie that user space verified.
+    KernelKnowsClient,
+    /// `order` takes no more ops than the state machine promised to accept.
+    KernelKeepsCredit,
+    /// `order` takes only ops of the kind that the state machine promised to accept.
+    KernelKeepsPattern,
+    /// The time that `order` gives to an op is no earlier than that of the op before it.
+    KernelTimeNeverFalls,
+    /// In disk mode the kernel orders nothing.
+    KernelOrdersNothingOnDisk,
+    /// `confirm` answers the client when a quorum has the op.
+    ConfirmedByQuorum,
+    /// User space sends an op again that its kernel ordered and didn't confirm.
+    KernelsOpSentAgain,
+    /// A reply names the op of its own request.
+    RetryGetsItsNumber,
+    /// `lookup` answers only while the lease holds.
+    KernelReadsUnderLease,
+    /// `lookup` answers only until the kernel orders an op.
+    KernelReadsBeforeOrdering,
+    /// `lookup` answers only with results of the present state.
+    CacheOfOneState,
 }
 
 #[cfg(electrode_mutations)]

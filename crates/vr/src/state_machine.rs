@@ -107,6 +107,21 @@ pub trait StateMachine {
         let _ = op;
         false
     }
+    /// Which ops of up to `op_bytes` bytes the primary's kernel may acknowledge before they are executed
+    /// (fast-path.md, R14). Their clients get no result, so by default all. A state machine whose clients
+    /// take an acknowledgement for a success, or that resolves some ops, has to grant less.
+    #[doc(hidden)]
+    fn credit(&self, op_bytes: usize) -> Credit {
+        let _ = op_bytes;
+        Credit::ANY
+    }
+    /// Whether this read's result stays the same until the next op that is no read, whatever time passes.
+    /// Under a lease, the primary's kernel may then repeat the result without calling
+    /// [`StateMachine::read`]. The default is `false`.
+    fn is_cacheable(&self, op: &[u8]) -> bool {
+        let _ = op;
+        false
+    }
     /// The whole state, as it is now. Later ops don't change the snapshot. The replica does nothing
     /// else meanwhile, so the time that this takes must not grow with a large state. It is called
     /// at each checkpoint, when a peer needs one, for status requests, and about once a second to
@@ -130,6 +145,27 @@ pub trait StateMachine {
     /// # Errors
     /// The snapshot doesn't belong to this kind of state machine.
     fn restore(&mut self, snapshot: Self::Snapshot) -> Result<(), RestoreError>;
+}
+
+/// A state machine's promise to accept its next ops, if they start with certain bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Credit {
+    /// How many ops.
+    pub ops: u64,
+    /// The bits that count, of an op's first eight bytes as a little-endian number. A shorter op is
+    /// padded with zeros.
+    pub mask: u64,
+    /// The value of those bits.
+    pub pattern: u64,
+}
+
+impl Credit {
+    /// Any number of any ops.
+    pub const ANY: Credit = Credit {
+        ops: u64::MAX,
+        mask: 0,
+        pattern: 0,
+    };
 }
 
 /// The input of an op besides its bytes. It is the same at every replica, and again whenever the log is

@@ -12,7 +12,9 @@ mod messages;
 
 use std::sync::Arc;
 
-use electrode_vr::{ClientId, GroupId, Message, Nonce, Reply, RequestNumber, Token, View};
+use electrode_vr::{
+    ClientId, GroupId, Message, Nonce, OpNumber, Reply, RequestNumber, Token, View,
+};
 
 use crate::header::{Header, Kind};
 
@@ -20,7 +22,8 @@ pub use decode::{
     DecodeError, decode, decode_challenge, decode_reply, decode_reply_by, peek, read_verified,
 };
 pub use encode::{
-    encode, encode_challenge, encode_message, encode_reply, encode_request, put_cookie,
+    encode, encode_challenge, encode_message, encode_reply, encode_reply_of, encode_request,
+    put_cookie,
 };
 
 /// The longest UDP datagram over IPv4, in bytes.
@@ -154,6 +157,16 @@ pub enum ReplyRef<'a> {
         /// The result's length in bytes.
         length: u64,
     },
+    /// As [`Reply::Committed`]. It has no body, and the number is the header's op.
+    #[serde(skip)]
+    Committed(OpNumber),
+}
+
+impl ReplyRef<'_> {
+    /// The body of this reply, at the start of `buffer`; `None` if it doesn't fit.
+    pub fn encode_into(self, buffer: &mut [u8]) -> Option<&[u8]> {
+        postcard::to_slice(&self, buffer).ok().map(|body| &*body)
+    }
 }
 
 /// Writes the bytes at once. The result is the same as one by one.
@@ -172,6 +185,8 @@ pub struct ReplyView<'a> {
     pub question: Question,
     /// The answer.
     pub reply: ReplyRef<'a>,
+    /// The op's number, if the request had [`crate::FLAG_NUMBER`] and the replica knows it.
+    pub op: Option<OpNumber>,
 }
 
 impl<'a> From<&'a Reply> for ReplyRef<'a> {
@@ -187,6 +202,7 @@ impl<'a> From<&'a Reply> for ReplyRef<'a> {
             Reply::Registered(client) => ReplyRef::Registered(client),
             Reply::Forbidden => ReplyRef::Forbidden,
             Reply::ResultTooLarge { length } => ReplyRef::ResultTooLarge { length },
+            Reply::Committed(op) => ReplyRef::Committed(op),
         }
     }
 }
@@ -204,6 +220,7 @@ impl From<ReplyRef<'_>> for Reply {
             ReplyRef::Registered(client) => Reply::Registered(client),
             ReplyRef::Forbidden => Reply::Forbidden,
             ReplyRef::ResultTooLarge { length } => Reply::ResultTooLarge { length },
+            ReplyRef::Committed(op) => Reply::Committed(op),
         }
     }
 }

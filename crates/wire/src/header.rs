@@ -47,6 +47,13 @@ pub const FLAG_AGAIN: u8 = 4;
 /// sender takes packs ([`crate::pack`]).
 pub const FLAG_PACKS: u8 = 8;
 
+/// `flags` of a client's request: the primary's kernel may answer it. It is a read, or a write whose
+/// result isn't needed. Only a first transmission has it; a retry has [`FLAG_AGAIN`] in its place.
+pub const FLAG_KERNEL: u8 = 16;
+
+/// `flags` of a client's request: a reply with a result is to name the op's number too.
+pub const FLAG_NUMBER: u8 = 32;
+
 /// The header of every message.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,

@@ -19,10 +19,10 @@ pub use client_keys::{ClientKey, ClientKeyError, ClientKeys, Rights};
 pub use codec::{
     Cookie, DecodeError, Envelope, MAX_DATAGRAM, MAX_MESSAGE, MAX_RESULT, Packet, Question,
     ReplyRef, ReplyView, decode, decode_challenge, decode_reply, decode_reply_by, encode,
-    encode_challenge, encode_message, encode_reply, encode_request, peek, put_cookie,
-    read_verified,
+    encode_challenge, encode_message, encode_reply, encode_reply_of, encode_request, peek,
+    put_cookie, read_verified,
 };
 pub use header::{
-    CLIENT, ENTRY_HEADER_BYTES, EntryHeader, FLAG_AGAIN, FLAG_BROADCAST, FLAG_CLIENT, FLAG_PACKS,
-    HEADER_BYTES, Header, Kind,
+    CLIENT, ENTRY_HEADER_BYTES, EntryHeader, FLAG_AGAIN, FLAG_BROADCAST, FLAG_CLIENT, FLAG_KERNEL,
+    FLAG_NUMBER, FLAG_PACKS, HEADER_BYTES, Header, Kind,
 };

@@ -14,6 +14,7 @@ mod measured;
 mod overload;
 mod paper;
 mod peers;
+mod requests;
 mod sizes;
 mod state;
 mod store;
@@ -52,6 +53,7 @@ const FIGURES: &[(&str, Measure)] = &[
     ("memory", store::memory::measure),
     ("overload", overload::measure),
     ("paper", paper::measure),
+    ("requests", requests::measure),
     ("sizes", sizes::measure),
     ("state", state::measure),
     ("store", store::measure),
@@ -62,6 +64,7 @@ const FIGURES: &[(&str, Measure)] = &[
 /// kill -9 of the primary, 8 clients, with little memory and with much, plain and accelerated; loss: 5 % of all packets lost,
 /// values of 20 kB, 4 clients, against none lost; overload: four busy loops for each core, 32 clients, plain and accelerated, and etcd if it is installed;
 /// paper: the Electrode paper's evaluation, with a plot; also on real hosts;
+/// requests: one client's puts and gets, answered by the kernels alone, beside a group of one;
 /// sizes: values of 64 bytes to 4 KiB, plain and accelerated, 32 clients and one;
 /// state: much state against 1 MiB, and how soon a replica that lost everything is back; store: Redis's protocol,
 /// beside Valkey or Redis with two replicas and beside etcd; growth: its CPU per command with more connections and keys;
@@ -71,12 +74,12 @@ pub(crate) struct Options {
     /// which figure
     #[argh(positional)]
     name: String,
-    /// how long each setting is measured, each time (default: 2 after each kill of failover and for clients and sizes, 60 for overload, 1 for paper,
+    /// how long each setting is measured, each time (default: 2 after each kill of failover and for clients and sizes, 60 for overload, 1 for paper and requests,
     /// otherwise 5)
     #[argh(option)]
     seconds: Option<u64>,
     /// how often each setting is measured (default: 30 kills for failover, and a third of them with ballast; 1 for
-    /// overload; otherwise 3)
+    /// overload; 5 for requests; otherwise 3)
     #[argh(option)]
     rounds: Option<usize>,
     /// failover: mebibytes that each replica has besides, in its second half (default 1024; 0: no second half)

@@ -28,6 +28,9 @@ const LARGE: usize = 1700;
 /// that some give up earlier.
 const DEADLINES: [Duration; 2] = [Duration::from_secs(4), Duration::from_millis(600)];
 
+/// The store's result of a put.
+const STORED: [u8; 2] = [2, 1];
+
 /// A call in the history.
 #[derive(Debug)]
 struct Asked {
@@ -112,6 +115,7 @@ impl Clients {
             let mut one = One {
                 task,
                 client: self.sessions[task % SESSIONS].clone(),
+                deadline: DEADLINES[task % SESSIONS % DEADLINES.len()],
                 shared: Arc::clone(&self.shared),
                 workload: Workload::new(u8::try_from(task)?, KEYS, LARGE),
                 made: Arc::clone(&self.made[task]),
@@ -201,6 +205,7 @@ impl Clients {
 struct One {
     task: usize,
     client: Client,
+    deadline: Duration,
     shared: Arc<Shared>,
     workload: Workload,
     made: Arc<AtomicU64>,
@@ -213,11 +218,32 @@ impl One {
         std::thread::sleep(Duration::from_nanos(think));
         let number = self.made.fetch_add(1, Ordering::Relaxed);
         let action = showing(self.workload.action(number, &mut self.random));
+        // A kernel answers only a read that is repeated.
+        if matches!(action, Action::Single(_, Step::Get)) && self.random.chance(300) {
+            self.perform(action.clone()).await;
+        }
+        self.perform(action).await;
+    }
+
+    async fn perform(&mut self, action: Action) {
         let reads = matches!(action, Action::Single(_, Step::Get));
         let at = self.shared.ask(action.clone());
         let begun = self.shared.now();
         let answer = if reads && self.random.chance(700) {
             self.client.read(action.encode()).await
+        } else if matches!(action, Action::Single(_, Step::Put(_))) {
+            // A kernel's acknowledgement has no result.
+            let stored = |result: Vec<u8>| {
+                if result.is_empty() {
+                    STORED.to_vec()
+                } else {
+                    result
+                }
+            };
+            self.client
+                .write_within(action.encode(), self.deadline)
+                .await
+                .map(stored)
         } else {
             self.client.request(action.encode()).await
         };

@@ -119,11 +119,13 @@ impl fmt::Display for Report {
             acked,
             counted,
             broadcast,
+            writes,
+            reads,
         } = self.kernel;
         writeln!(
             f,
             "  kernel: of {prepares} Prepares {stored} stored and {acked} ({:.1} %) acked; {counted} PrepareOks counted, \
-             {broadcast} Prepares broadcast",
+             {broadcast} Prepares broadcast; {writes} writes and {reads} reads answered",
             100.0 * self.kernel.acked_share().unwrap_or(0.0)
         )?;
         if self.upgrades > 0 {

@@ -8,6 +8,7 @@ mod delay_line;
 mod program;
 
 use std::ops::AddAssign;
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use aya::maps::{Array, Map, MapData};
@@ -64,6 +65,9 @@ pub trait HostFaults {
     /// it a test can disturb the replicas' messages, and not the clients'.
     fn set_faults_from(&self, source_port: u16, faults: Faults) -> Result<()>;
 
+    /// Delays all packets to this host by `latency`, and by the time that a thread takes to wake.
+    fn set_latency(&self, latency: Duration) -> Result<()>;
+
     /// Sets the link from one other host to this one.
     fn set_link(&self, from: &Host, link: Link) -> Result<()>;
 
@@ -81,6 +85,18 @@ impl HostFaults for Host {
         Injector::with(self, |injector| {
             (0..=u8::MAX).try_for_each(|from| injector.set(from, link))
         })
+    }
+
+    fn set_latency(&self, latency: Duration) -> Result<()> {
+        Injector::with(self, |injector| {
+            injector.line.set_latency(latency);
+            Ok(())
+        })?;
+        let all = Faults {
+            delay: 1024,
+            ..Faults::default()
+        };
+        self.set_faults(all)
     }
 
     fn set_link(&self, from: &Host, link: Link) -> Result<()> {

@@ -40,6 +40,10 @@ pub struct Kernel {
     pub counted: u64,
     /// Prepares that `broadcast` copied.
     pub broadcast: u64,
+    /// Writes that `confirm` acknowledged to their clients.
+    pub writes: u64,
+    /// Reads that `lookup` answered.
+    pub reads: u64,
 }
 
 impl Kernel {
@@ -57,6 +61,8 @@ impl Kernel {
             acked: count("prepare", &["acked"]),
             counted: count("prepare_ok", &counted),
             broadcast: count("broadcast", &["handled"]),
+            writes: count("confirm", &["answered"]),
+            reads: count("lookup", &["answered"]),
         }
     }
 
@@ -67,6 +73,8 @@ impl Kernel {
         self.acked += other.acked;
         self.counted += other.counted;
         self.broadcast += other.broadcast;
+        self.writes += other.writes;
+        self.reads += other.reads;
     }
 
     /// The share of Prepares that the kernel answered, from 0 to 1; None if there were none.

@@ -11,8 +11,10 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::rc::Rc;
 
+use electrode_fastpath::abi::delegation::UNDECIDED;
 use electrode_fastpath::abi::{Block, SLOTS};
 use electrode_fastpath::host::{Memory, Word};
+use electrode_wire::header::MAGIC;
 use electrode_wire::{Kind, peek};
 
 use crate::frame::parse;
@@ -25,6 +27,8 @@ pub(crate) const CPUS: usize = 2;
 /// drops the others, as systems do.
 pub(crate) const QUEUE: usize = 512;
 pub(crate) const SOCKET: usize = 256;
+/// More bytes than the headers in front of a message have.
+const HEADERS: usize = 80;
 /// The atomics of a program, counted from `dispatch`'s own look at the tail: the program's look at
 /// it, its exchange (of the tail or of a slot), and one that shouldn't be there.
 const LOOK: u32 = 2;
@@ -54,6 +58,16 @@ pub(crate) struct Interleaving {
 pub(crate) enum Event {
     /// The tail's op moved by a program's exchange.
     Accepted { generation: u16, from: u64, to: u64 },
+    /// `order` took an op. It began with the request at that time, on the machine's clock.
+    Ordered {
+        generation: u16,
+        op: u64,
+        began: u64,
+    },
+    /// `confirm` declared an op committed.
+    Confirmed { view: u64, op: u64 },
+    /// `lookup` answered a read that has only just arrived.
+    Read { view: u64 },
     /// A program changed memory for a frame that it then refused.
     Tainted { what: String },
     /// A program marked a slot for an ack of this view; the slot is of this generation.
@@ -80,6 +94,8 @@ struct State {
     held_over: [Option<(usize, u64)>; CPUS],
     /// View and op of the message that each CPU works on.
     asked: [Option<(u64, u64)>; CPUS],
+    /// Since when each CPU works on a client's request.
+    requested: [Option<u64>; CPUS],
     /// View and op of the PrepareOk that each CPU works on.
     acked: [Option<(u64, u64)>; CPUS],
     /// A Prepare that is on its way, and arrives right before user space stops the programs.
@@ -116,6 +132,7 @@ impl Card {
             held_until: [0; CPUS],
             held_over: [None; CPUS],
             asked: [None; CPUS],
+            requested: [None; CPUS],
             acked: [None; CPUS],
             late: None,
             socket: VecDeque::new(),
@@ -212,7 +229,7 @@ impl Card {
         state.run_some();
     }
 
-    /// Frames that programs sent (XDP_TX).
+    /// Frames that programs sent.
     pub(crate) fn take_sent(&self) -> Vec<Vec<u8>> {
         std::mem::take(&mut self.0.borrow_mut().sent)
     }
@@ -243,20 +260,7 @@ impl Card {
 
     /// A frame leaves user space. Returns the frames that the egress program makes of it.
     pub(crate) fn egress(&self, frame: Vec<u8>) -> Vec<Vec<u8>> {
-        let mut state = self.0.borrow_mut();
-        if state.bypassed {
-            return vec![frame];
-        }
-        match &mut state.engine {
-            Some(engine) => match engine.egress(frame) {
-                Ok(frames) => frames,
-                Err(what) => {
-                    state.events.push(Event::Fault { what });
-                    Vec::new()
-                }
-            },
-            None => vec![frame],
-        }
+        self.0.borrow_mut().egress(frame)
     }
 
     /// The next record of the ring that is submitted, in order.
@@ -303,6 +307,22 @@ impl Card {
 }
 
 impl State {
+    fn egress(&mut self, frame: Vec<u8>) -> Vec<Vec<u8>> {
+        if self.bypassed {
+            return vec![frame];
+        }
+        match &mut self.engine {
+            Some(engine) => match engine.egress(frame) {
+                Ok(frames) => frames,
+                Err(what) => {
+                    self.events.push(Event::Fault { what });
+                    Vec::new()
+                }
+            },
+            None => vec![frame],
+        }
+    }
+
     fn has_work(&self) -> bool {
         self.busy.contains(&true) || self.waiting.iter().any(|queue| !queue.is_empty())
     }
@@ -378,6 +398,17 @@ impl State {
         }
     }
 
+    /// Starts a request that waits, and stops `order` before or after the exchange that decides.
+    fn start_request(&mut self) {
+        let is_request = |frame: &Vec<u8>| is_of(frame, Kind::Request);
+        let waits =
+            |cpu: &usize| !self.busy[*cpu] && self.waiting[*cpu].front().is_some_and(is_request);
+        if let Some(cpu) = (0..CPUS).find(waits) {
+            let count = self.random.pick(&[EXCHANGE, BEHIND, BEHIND + 1]);
+            self.advance(cpu, Stop::BeforeAtomic(count));
+        }
+    }
+
     /// How far a program goes before it stops: in half of the cases up to one of the few atomics
     /// that decide, otherwise anywhere. Chance alone would seldom stop it there, since most of its
     /// accesses are to the record that it copies into.
@@ -411,7 +442,13 @@ impl State {
             return;
         };
         let before = engine.load(Word::Tail);
+        let undecided = |engine: &Engine| engine.load(Word::Delegation) & UNDECIDED != 0;
+        let was_undecided = undecided(engine);
         if !self.busy[cpu] {
+            let request = self.waiting[cpu]
+                .front()
+                .filter(|frame| is_of(frame, Kind::Request));
+            self.requested[cpu] = request.map(|_| self.now);
             self.acked[cpu] = self.waiting[cpu].front().and_then(|frame| acked(frame));
         }
         let slot = |engine: &Engine| {
@@ -443,30 +480,48 @@ impl State {
             self.events.push(Event::Marked { generation, view });
         }
         let after = engine.load(Word::Tail);
-        self.note_accepted(before, after);
+        if let Some((view, op)) = self.acked[cpu].filter(|_| was_undecided && !undecided(engine)) {
+            self.events.push(Event::Confirmed { view, op });
+        }
+        self.note_accepted(cpu, before, after);
         if let Some(verdict) = verdict {
             // No stack reads a frame with a damaged IP header, and `asked` is none for it. A
             // program may answer it all the same, since the message has a check of its own.
             if let Verdict::Send(answer) = &verdict
                 && let Some(asked) = self.asked[cpu]
                 && view_and_op(answer) != Some(asked)
+                && !is_of(answer, Kind::Reply)
             {
                 let told = view_and_op(answer);
                 let what =
                     format!("a program answers {told:?} (view, op) to a message of {asked:?}");
                 self.events.push(Event::Answered { what });
             }
+            if let (Verdict::Send(answer), true) = (&verdict, self.requested[cpu] == Some(self.now))
+            {
+                self.events
+                    .extend(view_and_op(answer).map(|(view, _)| Event::Read { view }));
+            }
             self.take_verdict(verdict);
         }
     }
 
-    fn note_accepted(&mut self, before: u64, after: u64) {
+    fn note_accepted(&mut self, cpu: usize, before: u64, after: u64) {
         use electrode_fastpath::abi::{OP_BITS, OP_MASK};
         if before != after {
-            self.events.push(Event::Accepted {
-                generation: u16::try_from(after >> OP_BITS).expect("16 bits"),
-                from: before & OP_MASK,
-                to: after & OP_MASK,
+            let generation = u16::try_from(after >> OP_BITS).expect("16 bits");
+            let (from, to) = (before & OP_MASK, after & OP_MASK);
+            self.events.push(match self.requested[cpu] {
+                Some(began) => Event::Ordered {
+                    generation,
+                    op: to,
+                    began,
+                },
+                None => Event::Accepted {
+                    generation,
+                    from,
+                    to,
+                },
             });
         }
     }
@@ -476,6 +531,10 @@ impl State {
             Verdict::Pass(frame) => self.pass(&frame),
             Verdict::Send(_) if self.mute => {}
             Verdict::Send(frame) => self.sent.push(frame),
+            Verdict::Redirect(frame) => {
+                let frames = self.egress(frame);
+                self.sent.extend(frames);
+            }
             Verdict::Drop => {}
             Verdict::Fault(what) => self.events.push(Event::Fault { what }),
         }
@@ -504,7 +563,7 @@ impl State {
                 }
                 self.pass(&after);
             }
-            Some(Verdict::Send(_)) => self
+            Some(Verdict::Send(_) | Verdict::Redirect(_)) => self
                 .events
                 .push(taint("a frame that is to be refused was answered")),
             Some(Verdict::Drop) => {}
@@ -528,6 +587,15 @@ impl State {
             self.socket.push_back((payload, source));
         }
     }
+}
+
+/// Whether a frame has a message of this kind. As for a program, the frame's own checksums don't matter.
+fn is_of(frame: &[u8], kind: Kind) -> bool {
+    let magic = MAGIC.to_le_bytes();
+    let starts = (0..frame.len().min(HEADERS)).filter(|at| frame[*at..].starts_with(&magic));
+    starts
+        .filter_map(|at| peek(&frame[at..]).ok())
+        .any(|header| header.kind == kind as u8)
 }
 
 /// View and op of a frame, if it is a PrepareOk.
@@ -568,6 +636,9 @@ impl Memory for CardMemory {
     fn fetch_add(&self, word: Word, value: u64) -> u64 {
         if word == Word::Tail {
             self.0.0.borrow_mut().start_late();
+        }
+        if word == Word::Delegation {
+            self.0.0.borrow_mut().start_request();
         }
         self.access(4, |engine| engine.fetch_add(word, value))
     }

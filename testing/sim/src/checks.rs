@@ -10,6 +10,7 @@ mod bounds;
 mod called_back;
 mod checkpoints;
 mod committed;
+pub(crate) mod delegation;
 mod divergence;
 pub(crate) mod durable;
 mod in_step;
@@ -145,6 +146,7 @@ pub(crate) struct Checks {
     states: states::States,
     primaries: primaries::Primaries,
     once: once::Once,
+    pub(crate) delegated: delegation::Delegated,
     checkpoints: checkpoints::Checkpoints,
     /// Commits by primaries that [`Checks::look_at_all`] hasn't seen yet.
     news: Vec<(usize, View, OpNumber)>,
@@ -161,7 +163,10 @@ pub(crate) struct Checks {
 
 impl Checks {
     pub(crate) fn new(plan: &Plan) -> Checks {
+        let mut delegated = delegation::Delegated::default();
+        delegated.heartbeat = plan.timing.heartbeat;
         Checks {
+            delegated,
             lives: vec![Life::default(); plan.replicas],
             steady: vec![None; plan.replicas],
             bad_path: plan.bad_path.map(|(from, _)| from),
@@ -232,7 +237,8 @@ impl Checks {
 
     /// An op's place in the order, as a replica's reply told it.
     pub(crate) fn place(&self, (number, client): OpKey) -> Option<u64> {
-        self.once.place(ClientId(client), RequestNumber(number))
+        let told = self.once.place(ClientId(client), RequestNumber(number));
+        told.or_else(|| self.delegated.place((number, client)))
     }
 
     /// The earliest checkpoint that any replica had.
@@ -260,6 +266,7 @@ impl Checks {
         let replica = process.core();
         let now = replica.snapshot();
         let at = self.at;
+        self.delegated.note(replica.machine());
         self.lives[node].offices.note(process, at);
         let verdict = self.lives[node].offices.taken(process, node);
         self.require(alive::NO_SIGN, verdict);
@@ -317,7 +324,7 @@ impl Checks {
         let before = self.lives[node].commit;
         let leads = now.status == Status::Normal && now.role == Role::Primary;
         // A step that takes a checkpoint may trim the log, so not every op has its digest here.
-        let known = self.committed.last() >= now.commit;
+        let known = self.committed.last().max(self.delegated.confirmed) >= now.commit;
         let verdict = committed::check(
             &mut self.committed,
             replica,
@@ -518,6 +525,10 @@ impl Checks {
             let verdict = durable::acknowledged(disk, message, true, node);
             self.require(durable::RULE, verdict);
         }
+        if let Message::Prepare(prepare) = message {
+            let verdict = delegation::prepared(&self.lives[node], prepare.view);
+            return self.require(delegation::ORDERS, verdict);
+        }
         if let Message::AliveOk(_) = message {
             let offices = &self.lives[node].offices;
             let verdict = offices.answers(node, message, self.starved, self.at);
@@ -534,7 +545,7 @@ impl Checks {
     }
 
     /// Something happened in a card.
-    pub(crate) fn card_event(&mut self, process: Seen<'_>, disk: Option<Promise>, event: Event) {
+    pub(crate) fn card_event(&mut self, process: Seen<'_>, disk: &Disk, event: Event) {
         let node = process.id();
         match event {
             Event::Accepted {
@@ -544,9 +555,47 @@ impl Checks {
             } => {
                 self.stored_by_kernels += to.saturating_sub(from);
                 self.stored_by[node] += to.saturating_sub(from);
-                let verdict =
-                    tail::accepted(&self.lives[node], process, disk, generation, from, to);
+                let verdict = tail::accepted(
+                    &self.lives[node],
+                    process,
+                    disk.promise,
+                    generation,
+                    from,
+                    to,
+                );
                 self.require(tail::RULE, verdict);
+            }
+            Event::Ordered {
+                generation,
+                op,
+                began,
+            } => {
+                let life = &self.lives[node];
+                let verdict = self
+                    .delegated
+                    .ordered(life, generation, began, process.now());
+                let named = |text| format!("the kernel of replica {node} orders op {op}: {text}");
+                self.require(delegation::ORDERS, verdict.map_err(named));
+            }
+            Event::Confirmed { view, op } => {
+                let (op, members) = (OpNumber(op), process.core().members());
+                let own = if self.on_disk {
+                    disk.book.durable_op()
+                } else {
+                    op
+                };
+                let verdict = quorum::counted(&self.acked, members, View(view), op, own);
+                self.require(quorum::RULE, verdict);
+                self.delegated.confirmed = self.delegated.confirmed.max(op);
+            }
+            Event::Read { view } => {
+                let verdict = leases::read(
+                    &self.lives[node],
+                    self.views.last().copied(),
+                    View(view),
+                    node,
+                );
+                self.require(leases::RULE, verdict);
             }
             Event::Marked { generation, view } => {
                 let of = self.lives[node].generations.get(&generation).copied();

@@ -6,6 +6,8 @@
 //! (`crates/client/src/session.rs`): the fate of the requests in flight isn't known, and the next
 //! request begins a new session.
 
+mod offers;
+
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -17,13 +19,15 @@ use electrode_wire::{
     CLIENT, Cookie, Envelope, Key, Question, decode_challenge, decode_reply, encode_request,
 };
 
+use crate::checks::delegation::Told;
 use crate::coordination::{Coordinator, Promises};
 use crate::frame::Host;
 use crate::history::{Action, Call, Step};
-use crate::machine::{LATER_OP, OP_FRONT, OpKey, REPLY_FRONT, key_of, place_of};
+use crate::machine::{BLIND, LATER_OP, OP_FRONT, OpKey, REPLY_FRONT, is_blind, key_of, place_of};
 use crate::plan::{MS, Plan};
 use crate::random::Random;
 use crate::workload::Workload;
+use offers::{HOT, Offers};
 
 /// Nanoseconds after which a client gives up its requests, where sessions expire.
 const PATIENCE: u64 = 250 * MS;
@@ -43,6 +47,8 @@ struct Open {
     /// The same by the replicas' clocks, which jump.
     uses: u64,
     again_at: u64,
+    /// How often it was sent.
+    sent: u32,
     /// The index of its call in the history.
     call: usize,
     /// The latest place in the order that any client knew when this request was made.
@@ -54,6 +60,10 @@ struct Open {
 #[derive(Debug, Default)]
 pub(crate) struct Known {
     pub(crate) latest: u64,
+    /// The same for the ops that surely changed the store. A cached read is behind no such op.
+    changed: u64,
+    /// The numbers that clients were told for their puts.
+    pub(crate) told: Vec<Told>,
     /// Every op that was acknowledged.
     pub(crate) acknowledged: Vec<OpKey>,
     /// What coordinating clients were told.
@@ -99,6 +109,7 @@ pub(crate) struct Client {
     workload: Workload,
     /// Replaces the workload. Its requests aren't in the history.
     coordinator: Option<Coordinator>,
+    offers: Option<Offers>,
     open: BTreeMap<RequestNumber, Open>,
     pub(crate) history: Vec<Call>,
     /// The key of each call's op.
@@ -149,6 +160,7 @@ impl Client {
             left: requests,
             pipeline: if coordinates { 1 } else { plan.pipeline },
             coordinator: coordinates.then(|| Coordinator::new(plan, index)),
+            offers: Offers::of(plan, index).filter(|_| !coordinates),
             think: plan.think,
             workload: Workload::new(
                 u8::try_from(index).expect("few clients"),
@@ -285,7 +297,12 @@ impl Client {
                     self.guess
                 };
                 let mut bytes = Vec::new();
-                encode_request(&ENVELOPE, question, self.cookies[to], &open.op, &mut bytes);
+                let envelope = self
+                    .offers
+                    .as_mut()
+                    .map_or(ENVELOPE, |it| it.envelope(open.sent));
+                open.sent += 1;
+                encode_request(&envelope, question, self.cookies[to], &open.op, &mut bytes);
                 let (now, to) = (Time(now), self.replicas[to]);
                 if self.parts.fits(now, to, &bytes) {
                     sent.push((to, bytes));
@@ -377,6 +394,10 @@ impl Client {
             true => self.workload.read(&mut self.choices),
             false => self.workload.action(count, &mut self.choices),
         };
+        let (action, read) = match &mut self.offers {
+            Some(offers) => offers.instead(now, action, (self.reads, read)),
+            None => (action, read),
+        };
         let op = action.encode();
         (Some(action), op, read)
     }
@@ -386,11 +407,18 @@ impl Client {
         let number = if read { self.next_read } else { self.next };
         let session = self.session.expect("requests are of a session");
         let asker = if read { self.reader } else { session };
-        let mut op = number.to_le_bytes().to_vec();
-        op.extend(asker.0.to_le_bytes());
+        let hot = read && self.offers.is_some();
+        let blind =
+            self.offers.is_some() && matches!(action, Some(Action::Single(_, Step::Put(_))));
+        let front = if hot {
+            HOT
+        } else {
+            (number | if blind { BLIND } else { 0 }, asker.0)
+        };
+        let mut op = [front.0, front.1].map(u64::to_le_bytes).concat();
         debug_assert_eq!(op.len(), OP_FRONT);
         op.extend(bytes);
-        if !read && self.later.as_mut().is_some_and(|random| random.chance(300)) {
+        if !read && !blind && self.later.as_mut().is_some_and(|random| random.chance(300)) {
             op[OP_FRONT] += LATER_OP;
         }
         let open = Open {
@@ -398,8 +426,9 @@ impl Client {
             since: now,
             uses: now,
             again_at: now,
+            sent: 0,
             call: self.history.len(),
-            after: known.latest,
+            after: if hot { known.changed } else { known.latest },
         };
         if let Some(action) = action {
             self.history.push(Call {
@@ -470,7 +499,7 @@ impl Client {
             return Ok(());
         };
         let question = reply.question;
-        let (view, number) = (reply.view, question.request);
+        let (view, number, op) = (reply.view, question.request, reply.op);
         let registers = question.client == ClientId::NOBODY;
         let mine = if question.client == self.reader {
             true
@@ -494,7 +523,16 @@ impl Client {
             return Ok(());
         };
         match reply {
-            Reply::Done(bytes) => return self.on_done(number, &bytes, now, known),
+            Reply::Done(bytes) => {
+                let told = op.filter(|_| is_blind(&open.op)).map(|number| Told {
+                    key: key_of(&open.op),
+                    number,
+                    by_kernel: false,
+                });
+                known.told.extend(told);
+                return self.on_done(number, &bytes, now, known);
+            }
+            Reply::Committed(op) => return self.on_committed(number, op, now, known),
             Reply::NotPrimary if newest => open.again_at = now + MS,
             Reply::Busy { retry_after_ms } => {
                 self.refused += 1;
@@ -579,6 +617,14 @@ impl Client {
             return Ok(());
         }
         let call = &mut self.history[open.call];
+        if is_blind(&open.op) && bytes.len() == REPLY_FRONT {
+            // The ledger had no room for it.
+            call.action = Action::Single(0, Step::Get);
+            return Ok(());
+        }
+        if is_blind(&open.op) {
+            known.changed = known.changed.max(place);
+        }
         if open.op[OP_FRONT] >= LATER_OP {
             if KvResult::decode(&bytes[REPLY_FRONT..]) == Ok(KvResult::BadOperation) {
                 // The group doesn't know the operation yet, and nothing was done.

@@ -5,9 +5,12 @@ use std::collections::VecDeque;
 
 use electrode_apps::KvOp;
 use electrode_vr::{ClientId, Reply, RequestNumber, Token};
-use electrode_wire::{Cookie, Question, decode_challenge, decode_reply, encode_request};
+use electrode_wire::{
+    Cookie, Envelope, FLAG_KERNEL, Question, decode_challenge, decode_reply, encode_request,
+};
 
 use crate::client::ENVELOPE;
+use crate::machine::BLIND;
 use crate::random::Random;
 
 /// The number in the front of an op that no replica may execute: its request has a made-up token.
@@ -28,6 +31,8 @@ pub(crate) enum Sender {
 #[derive(Debug)]
 pub(crate) struct Flood {
     replicas: usize,
+    /// It offers its requests to the kernel, where kernels take any.
+    envelope: Envelope,
     random: Random,
     guess: usize,
     /// Each replica's cookie for it.
@@ -39,9 +44,11 @@ pub(crate) struct Flood {
 }
 
 impl Flood {
-    pub(crate) fn new(replicas: usize, random: Random) -> Flood {
+    pub(crate) fn new(replicas: usize, offers: bool, random: Random) -> Flood {
+        let flags = if offers { FLAG_KERNEL } else { 0 };
         Flood {
             replicas,
+            envelope: Envelope { flags, ..ENVELOPE },
             random,
             guess: 0,
             cookies: vec![Cookie(0); replicas],
@@ -71,7 +78,7 @@ impl Flood {
         if self.random.chance(100) {
             let cookie = Cookie(self.random.next());
             let mut bytes = Vec::new();
-            encode_request(&ENVELOPE, question, cookie, &op(question), &mut bytes);
+            encode_request(&self.envelope, question, cookie, &op(question), &mut bytes);
             due.push((Sender::Victim, to, bytes));
         } else {
             due.push((Sender::Own, to, self.encode(to, question)));
@@ -128,7 +135,7 @@ impl Flood {
         } else {
             op(question)
         };
-        encode_request(&ENVELOPE, question, cookie, &op, &mut bytes);
+        encode_request(&self.envelope, question, cookie, &op, &mut bytes);
         bytes
     }
 
@@ -154,7 +161,7 @@ fn op(question: Question) -> Vec<u8> {
     if question.client == ClientId::NOBODY {
         return Vec::new();
     }
-    op_of(FORGED, question.client)
+    op_of(FORGED | BLIND, question.client)
 }
 
 fn op_of(number: u64, client: ClientId) -> Vec<u8> {

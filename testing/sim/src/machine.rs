@@ -6,16 +6,19 @@
 //! reply:  place in the order (8 bytes) | number and client (16 bytes) | the store's result
 //! ```
 //!
+//! An op with [`BLIND`] in its number is a put that a kernel may acknowledge. The ledger refuses such ops at
+//! certain places in the order, as a store does that is full.
+//!
 //! A later release has one more operation: the same with another first byte of the store's op.
 
 use std::borrow::Cow;
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use electrode_apps::Kv;
 use electrode_vr::pieces::Joined;
-use electrode_vr::{Context, RestoreError, StateMachine, UnixTime};
+use electrode_vr::{Context, Credit, OpNumber, RestoreError, StateMachine, UnixTime};
 
 use crate::guest::{Guest, Instance};
 use crate::service::Store;
@@ -38,6 +41,22 @@ const PIPELINE_OP: u8 = 4;
 /// are set by up to a day in both directions.
 const LONGEST_STEP: u64 = 3 * 86_400_000;
 
+/// The bit of an op's first word that marks a put whose client needs no result.
+pub(crate) const BLIND: u64 = 1 << 61;
+/// Of each so many places in the order, the first [`ROOM`] take such puts.
+const ROUND: u64 = 24;
+const ROOM: u64 = 20;
+
+/// The execution of an op with [`BLIND`].
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Blind {
+    pub(crate) key: OpKey,
+    /// Its [`Context::op`].
+    pub(crate) number: OpNumber,
+    pub(crate) place: u64,
+    pub(crate) refused: bool,
+}
+
 /// An op's key: its number among the client's ops, and the client.
 pub(crate) type OpKey = (u64, u64);
 
@@ -59,6 +78,8 @@ pub(crate) struct Ledger {
     next_flaw: Cell<u64>,
     /// How often its state was replaced.
     pub(crate) restores: u64,
+    /// The executions that the checks haven't seen yet.
+    pub(crate) blind: RefCell<Vec<Blind>>,
 }
 
 /// The ledger's store.
@@ -99,7 +120,12 @@ impl Inner {
 
 /// The first words of an op or of a reply's second part.
 pub(crate) fn key_of(bytes: &[u8]) -> OpKey {
-    (word(bytes, 0), word(bytes, 8))
+    (word(bytes, 0) & !BLIND, word(bytes, 8))
+}
+
+/// Whether an op has [`BLIND`].
+pub(crate) fn is_blind(op: &[u8]) -> bool {
+    word(op, 0) & BLIND != 0
 }
 
 /// The place in the order, from a reply.
@@ -186,6 +212,7 @@ impl StateMachine for Ledger {
             "time went from {before} to {time} ms"
         );
         self.time = context.time;
+        let refused = self.executed % ROUND >= ROOM;
         self.executed += 1;
         if self.awaits_flaw() {
             self.flaw = self.next_flaw.take();
@@ -195,6 +222,17 @@ impl StateMachine for Ledger {
         }
         let mut reply = self.executed.to_le_bytes().to_vec();
         reply.extend(&op[..OP_FRONT]);
+        if is_blind(op) {
+            self.blind.get_mut().push(Blind {
+                key: (number, client),
+                number: context.op,
+                place: self.executed,
+                refused,
+            });
+            if refused {
+                return reply;
+            }
+        }
         let mut op = Cow::from(&op[OP_FRONT..]);
         if context.level.min(self.level) >= LATER && op.first().is_some_and(|it| *it >= LATER_OP) {
             op.to_mut()[0] -= LATER_OP;
@@ -236,6 +274,19 @@ impl StateMachine for Ledger {
 
     fn is_urgent(&self, op: &[u8]) -> bool {
         self.is_of_front(op) && self.store.look(|store| store.is_urgent(op))
+    }
+
+    fn credit(&self, _op_bytes: usize) -> Credit {
+        Credit {
+            ops: ROOM.saturating_sub(self.executed % ROUND),
+            mask: BLIND,
+            pattern: BLIND,
+        }
+    }
+
+    fn is_cacheable(&self, op: &[u8]) -> bool {
+        let op = op.get(OP_FRONT..);
+        op.is_some_and(|op| self.store.look(|store| store.is_cacheable(op)))
     }
 
     fn level(&self) -> u32 {
@@ -297,7 +348,7 @@ impl StateMachine for Ledger {
 mod tests {
     use super::*;
     use electrode_apps::KvOp;
-    use electrode_vr::{ClientId, OpNumber};
+    use electrode_vr::ClientId;
 
     const CONTEXT: Context = Context::new(OpNumber(1), ClientId(1), UnixTime(1));
 

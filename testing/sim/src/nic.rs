@@ -3,8 +3,8 @@
 
 use std::net::SocketAddr;
 
-use bpf_asm::builder::TC_ACT_UNSPEC;
 use bpf_asm::builder::{BuildError, XDP_DROP, XDP_PASS, XDP_TX};
+use bpf_asm::builder::{TC_ACT_REDIRECT, TC_ACT_UNSPEC};
 #[cfg(feature = "cli")]
 use bpf_asm::engine::rbpf;
 use bpf_asm::interpreter::{
@@ -12,12 +12,13 @@ use bpf_asm::interpreter::{
 };
 use bpf_asm::program::{MapType, Program};
 use electrode_driver::NOWHERE;
+use electrode_fastpath::abi::delegation::Delegated;
 use electrode_fastpath::abi::{
-    Block, CLONE_MARK, Heard, PEERS, Peer, RecordHeader, Shared, TARGET_RESOLVED, Target,
+    Block, CLONE_MARK, PEERS, Peer, RecordHeader, Shared, TARGET_RESOLVED, Target,
 };
 use electrode_fastpath::counters::Counters;
 use electrode_fastpath::host::Word;
-use electrode_fastpath::programs::{NAMES, build};
+use electrode_fastpath::programs::{NAMES, Programs as Wanted, Requests, build};
 use zerocopy::IntoBytes;
 
 use crate::card::CPUS;
@@ -45,6 +46,9 @@ pub enum ProgramsError {
 #[derive(Debug)]
 pub struct Programs(Vec<(&'static str, Program)>);
 
+/// The programs of a machine, by name.
+type Loaded = Vec<(&'static str, ProgramId)>;
+
 impl Programs {
     /// Builds them.
     ///
@@ -60,7 +64,7 @@ impl Programs {
         };
         let programs = Programs(NAMES.into_iter().map(one).collect::<Result<_, _>>()?);
         // A program that can't be loaded is reported here, not in the middle of a run.
-        programs.load(4096)?;
+        programs.load(4096, Requests::ALL)?;
         Ok(programs)
     }
 
@@ -69,12 +73,17 @@ impl Programs {
         Programs(Vec::new())
     }
 
-    fn load(&self, ring_bytes: u32) -> Result<(Machine, Vec<ProgramId>), ProgramsError> {
+    fn load(
+        &self,
+        ring_bytes: u32,
+        requests: Requests,
+    ) -> Result<(Machine, Loaded), ProgramsError> {
         let cpus = u32::try_from(CPUS).expect("few CPUs");
         // One more CPU, for the frames that user space sends.
         let machine = Machine::with_cpus(cpus + 1);
         let mut ids = Vec::new();
-        for (name, program) in &self.0 {
+        let is_needed = |name: &str| requests.names(Wanted::ALL).any(|needed| needed == name);
+        for (name, program) in self.0.iter().filter(|(name, _)| is_needed(name)) {
             let mut program = program.clone();
             for map in &mut program.maps {
                 if map.map_type == MapType::RingBuf {
@@ -82,24 +91,25 @@ impl Programs {
                 }
             }
             let id = machine.load(&program);
-            ids.push(id.map_err(|error| ProgramsError::Load(name, error))?);
+            ids.push((*name, id.map_err(|error| ProgramsError::Load(name, error))?));
         }
         Ok((machine, ids))
     }
 
     /// Programs, maps and targets of one replica that starts.
     pub(crate) fn engine(&self, plan: &Plan, node: usize) -> Engine {
-        let (machine, ids) = self.load(plan.ring_bytes).expect("it was loaded before");
+        let requests = plan.requests_of(node);
+        let (machine, ids) = self
+            .load(plan.ring_bytes, requests)
+            .expect("it was loaded before");
         let map = |name: &str| machine.map(name).expect("the programs have this map");
         let id = |name: &str| {
-            ids[NAMES
-                .iter()
-                .position(|of| *of == name)
-                .expect("a program of ours")]
+            let found = ids.iter().find(|(of, _)| *of == name);
+            found.expect("a program of ours").1
         };
         let jumps = map("programs");
         let wanted = plan.programs[node];
-        for (index, name) in wanted.jumps() {
+        for (index, name) in requests.jumps(wanted) {
             let placed = jumps.set_program(index as u32, Some(id(name)));
             placed.expect("the jump table has this index");
         }
@@ -117,8 +127,10 @@ impl Programs {
             ring: map("ring"),
             counters: map("counters"),
             targets,
+            delegated: machine.map("delegated").ok(),
             dispatch,
             broadcast,
+            order: requests.writes.then(|| id("order")),
             lost_copies: lost.map(|(_, to)| Layout::mac(Host::Replica(to))),
             kind: plan.engine,
             runs: [None, None],
@@ -169,6 +181,8 @@ pub(crate) enum Verdict {
     Pass(Vec<u8>),
     /// It goes back where it came from.
     Send(Vec<u8>),
+    /// It leaves as if user space had sent it.
+    Redirect(Vec<u8>),
     /// It is dropped.
     Drop,
     /// The program broke a rule of the verifier's.
@@ -186,6 +200,22 @@ fn verdict(action: u64, packet: Vec<u8>) -> Verdict {
     }
 }
 
+/// The same for `order`.
+fn ordered(action: u32, packet: Vec<u8>) -> Verdict {
+    match action {
+        TC_ACT_UNSPEC => Verdict::Pass(packet),
+        TC_ACT_REDIRECT => Verdict::Redirect(packet),
+        _ => Verdict::Fault(format!("order ends with {action}")),
+    }
+}
+
+fn skb(packet: Vec<u8>) -> SkbInput {
+    SkbInput {
+        ifindex: INTERFACE,
+        ..SkbInput::new(packet)
+    }
+}
+
 /// Programs and maps of one replica.
 pub(crate) struct Engine {
     machine: Machine,
@@ -195,19 +225,22 @@ pub(crate) struct Engine {
     ring: Map,
     counters: Map,
     targets: Map,
+    delegated: Option<Map>,
     dispatch: ProgramId,
     broadcast: Option<ProgramId>,
+    order: Option<ProgramId>,
     /// Copies to this address are lost on their way.
     lost_copies: Option<[u8; 6]>,
     kind: Kind,
-    runs: [Option<Run>; CPUS],
+    /// The program that each CPU is in the middle of, and whether that is `order`.
+    runs: [Option<(Run, bool)>; CPUS],
     wakeups: u64,
 }
 
 /// Everything that a refused frame must leave alone.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Image {
-    maps: [Vec<u8>; 4],
+    maps: [Vec<u8>; 5],
     ring: (u64, u64),
 }
 
@@ -222,45 +255,67 @@ impl Engine {
         };
         #[cfg(feature = "cli")]
         if self.kind == Kind::Rbpf {
-            return Some(match rbpf::run(&self.machine, self.dispatch, input) {
-                Ok(run) => verdict(u64::from(run.verdict), run.packet),
-                Err(error) => Verdict::Fault(error.to_string()),
+            let run = rbpf::run(&self.machine, self.dispatch, input);
+            let ended = run.and_then(|run| {
+                match (verdict(u64::from(run.verdict), run.packet), self.order) {
+                    (Verdict::Pass(frame), Some(order)) => {
+                        rbpf::run(&self.machine, order, skb(frame))
+                            .map(|run| ordered(run.verdict, run.packet))
+                    }
+                    (verdict, _) => Ok(verdict),
+                }
             });
+            return Some(ended.unwrap_or_else(|error| Verdict::Fault(error.to_string())));
         }
-        self.runs[cpu] = Some(self.machine.start_on(number, self.dispatch, input));
+        self.runs[cpu] = Some((self.machine.start_on(number, self.dispatch, input), false));
         let whole = self.kind == Kind::Whole;
         self.go_on(cpu, if whole { Stop::Never } else { stop })
     }
 
     /// A program goes on where it stopped.
     pub(crate) fn go_on(&mut self, cpu: usize, stop: Stop) -> Option<Verdict> {
-        let run = self.runs[cpu].as_mut()?;
         // The first point is where it stands: nothing has been accessed yet.
         let mut left = match stop {
             Stop::Never => 0,
             Stop::After(accesses) => accesses + 1,
             Stop::BeforeAtomic(count) => count,
         };
+        loop {
+            let orders = self.runs[cpu].as_ref()?.1;
+            match (self.run_one(cpu, stop, &mut left)?, self.order) {
+                (Verdict::Pass(frame), Some(order)) if !orders => {
+                    let number = u32::try_from(cpu).expect("few CPUs");
+                    self.runs[cpu] = Some((self.machine.start_on(number, order, skb(frame)), true));
+                }
+                (verdict, _) => return Some(verdict),
+            }
+        }
+    }
+
+    /// Runs the CPU's program to its end, or until no points are `left`.
+    fn run_one(&mut self, cpu: usize, stop: Stop, left: &mut u32) -> Option<Verdict> {
+        let (run, _) = self.runs[cpu].as_mut()?;
         let ended = loop {
             if stop == Stop::Never {
                 break run.run();
             }
-            if left == 0 {
+            if *left == 0 {
                 return None;
             }
             match run.run_until_preemption_point() {
                 Ok(Progress::At(point)) => {
                     let atomic = matches!(point.access, Access::Atomic(_));
                     let counts = atomic || !matches!(stop, Stop::BeforeAtomic(_));
-                    left -= u32::from(counts);
+                    *left -= u32::from(counts);
                 }
                 Ok(Progress::Done(action)) => break Ok(action),
                 Err(fault) => break Err(fault),
             }
         };
-        let run = self.runs[cpu].take()?;
+        let (run, orders) = self.runs[cpu].take()?;
         Some(match ended {
             Err(fault) => Verdict::Fault(fault.to_string()),
+            Ok(action) if orders => ordered(action as u32, run.packet().to_vec()),
             Ok(action) => verdict(action, run.packet().to_vec()),
         })
     }
@@ -275,8 +330,7 @@ impl Engine {
         let send = |packet: Vec<u8>, mark| {
             let input = SkbInput {
                 mark,
-                ifindex: INTERFACE,
-                ..SkbInput::new(packet)
+                ..skb(packet)
             };
             #[cfg(feature = "cli")]
             if self.kind == Kind::Rbpf {
@@ -315,23 +369,13 @@ impl Engine {
     }
 
     fn word(&self, word: Word) -> (&Map, usize) {
-        use std::mem::offset_of;
-        match word {
-            Word::Tail => (&self.shared, offset_of!(Shared, tail)),
-            Word::Wake => (&self.shared, offset_of!(Shared, wake)),
-            Word::Turn => (&self.shared, offset_of!(Shared, turn)),
-            Word::Slot(index) => (&self.slots, 8 * index),
-            Word::HeardAt(index) => (
-                &self.heard,
-                index * size_of::<Heard>() + offset_of!(Heard, at),
-            ),
-            Word::HeardOp(index) => (
-                &self.heard,
-                index * size_of::<Heard>() + offset_of!(Heard, op),
-            ),
-            Word::HeardSign(index) => (
-                &self.heard,
-                index * size_of::<Heard>() + offset_of!(Heard, sign),
+        match word.place() {
+            ("shared", at) => (&self.shared, at),
+            ("slots", at) => (&self.slots, at),
+            ("heard", at) => (&self.heard, at),
+            (_, at) => (
+                self.delegated.as_ref().expect("its programs are loaded"),
+                at,
             ),
         }
     }
@@ -431,8 +475,20 @@ impl Engine {
         let mut shared = of(&self.shared);
         let excepted = std::mem::offset_of!(Shared, stale_passed);
         shared[excepted..excepted + 8].fill(0);
+        // Programs never write the cache.
+        let written = std::mem::offset_of!(Delegated, cache);
+        let delegated = self
+            .delegated
+            .as_ref()
+            .and_then(|map| map.read(0, written).ok());
         Image {
-            maps: [shared, of(&self.slots), of(&self.heard), of(&self.targets)],
+            maps: [
+                shared,
+                of(&self.slots),
+                of(&self.heard),
+                of(&self.targets),
+                delegated.unwrap_or_default(),
+            ],
             ring: self.ring.ring_positions().expect("it is a ring"),
         }
     }

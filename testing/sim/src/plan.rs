@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use electrode_fastpath::programs::Programs;
+use electrode_fastpath::programs::{Programs, Requests};
 use electrode_vr::{Epoch, Limits, Timing};
 
 use crate::frame::{Host, Layout};
@@ -163,6 +163,8 @@ pub struct Plan {
     pub(crate) wall_clocks: bool,
     /// Replicas start in user space, and get their fast path later.
     pub(crate) late_attach: bool,
+    /// Primaries delegate whole requests to their kernels, and clients offer them some.
+    pub(crate) delegation: bool,
     /// Some clients coalesce their requests.
     pub(crate) coalescing: bool,
     /// The group is upgraded to a release that knows one more operation, and clients use it.
@@ -344,6 +346,7 @@ impl Plan {
             resigns_in_vain: Random::new(seed ^ 0x4e51).chance(300),
             wall_clocks: true,
             late_attach: Random::new(seed ^ 0x22aa).chance(200),
+            delegation: false,
             coalescing: Random::new(seed ^ 0xc0a1).chance(400),
             upgrade: Random::new(seed ^ 0x1e7e).chance(200),
             coordination: false,
@@ -408,6 +411,12 @@ impl Plan {
         // power cut may take all machines: no more than f may be down at a time.
         plan.replacement =
             !disk && !plan.explicit_bootstrap && Random::new(seed ^ 0xdead).chance(100);
+        let mut whole = Random::new(seed ^ 0xde1e);
+        if whole.chance(300) && !only_loss && plan.programs.iter().any(|it| it.any()) {
+            plan.delegation = true;
+            // A primary is seldom idle on a slow network.
+            plan.delay = plan.delay.min(whole.pick(&[MS / 10, MS / 10, MS]));
+        }
         plan
     }
 
@@ -441,6 +450,7 @@ impl Plan {
             reads: false,
             flood: 0,
             wall_clocks: false,
+            delegation: false,
             coalescing: false,
             upgrade: false,
             coordination: false,
@@ -456,6 +466,20 @@ impl Plan {
         Plan {
             disk: false,
             ..self
+        }
+    }
+
+    /// Whether its primaries delegate to their kernels, and have leases.
+    #[must_use]
+    pub fn answers_reads_in_kernel(&self) -> bool {
+        self.delegation && self.lease_reads
+    }
+
+    /// The whole requests that this replica's kernel answers.
+    pub(crate) fn requests_of(&self, node: usize) -> Requests {
+        match self.delegation {
+            true => Requests::ALL.beside(self.programs[node]),
+            false => Requests::NONE,
         }
     }
 
@@ -488,6 +512,7 @@ impl Plan {
             recorded: false,
             starves: false,
             resigns_in_vain: false,
+            delegation: false,
             disk_faults: false,
             promise_faults: 0,
             flood: 0,

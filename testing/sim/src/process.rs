@@ -155,7 +155,9 @@ fn fast_path(
         starved: plan.timing.starved,
         answer,
     };
-    FastPath::new(CardMemory(Rc::clone(card)), identity)
+    let mut host = FastPath::new(CardMemory(Rc::clone(card)), identity);
+    host.set_requests(plan.requests_of(members.own().index()));
+    host
 }
 
 impl Process {

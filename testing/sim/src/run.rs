@@ -147,8 +147,10 @@ pub struct Report {
     pub claimed: u64,
     /// Prepares that programs passed up since those before them were missing.
     pub overtook: u64,
-    /// PrepareOks that programs sent.
+    /// Frames that programs sent.
     pub kernel_answers: u64,
+    /// Writes and reads of clients that programs answered.
+    pub kernel_replies: (u64, u64),
     /// Steps of cores, after each of which everything was checked.
     pub steps: u64,
     /// Simulated nanoseconds.
@@ -370,7 +372,7 @@ fn break_things(world: &mut World) {
         if world.plan.divergence && world.whim(200) {
             divergence::strike(world, victim);
         }
-        if world.plan.lease_reads && world.chance(100) {
+        if world.plan.lease_reads && world.chance(if world.plan.delegation { 250 } else { 100 }) {
             asleep(world);
             continue;
         }
@@ -665,6 +667,10 @@ fn judge(world: &World) -> Result<(), Violation> {
             }
         }
     }
+    for told in &world.known.told {
+        let verdict = world.checks.delegated.came_true(told);
+        verdict.map_err(|text| broken(crate::checks::delegation::TRUE, text))?;
+    }
     match linearizability::check(&history(world)) {
         Ok(()) => Ok(()),
         Err(error @ NotLinearizable::NoOrder { .. } | error @ NotLinearizable::GivenUp { .. }) => {
@@ -682,7 +688,7 @@ fn history(world: &World) -> Vec<Call> {
         .flat_map(|client| client.history.iter().zip(&client.keys));
     let told = |(call, key): (&Call, &OpKey)| {
         let mut call = call.clone();
-        if call.returned.is_none() {
+        if call.hint == 0 {
             call.hint = world.checks.place(*key).map_or(0, |place| 2 * place);
         }
         call
@@ -755,6 +761,7 @@ fn report(world: &World) -> Report {
         claimed: world.checks.claims.1,
         overtook: world.counted("prepare passed_gap"),
         kernel_answers: world.counts.kernel_answers,
+        kernel_replies: world.counts.kernel_replies,
         steps: world.checks.steps,
         simulated: world.now,
         mended: 0,

@@ -93,16 +93,16 @@ impl Trace {
 
     pub(crate) fn input(&mut self, at: u64, node: usize, input: &Input) {
         match input {
-            Input::FastPath(FastPathEvent::Stored(prepare)) => {
-                self.line(at, Some(node), Kind::Kernel, || {
-                    format!(
-                        "took from the ring: ops {}..={} of view {}",
-                        prepare.first,
-                        prepare.last(),
-                        prepare.view
-                    )
-                })
-            }
+            Input::FastPath(
+                FastPathEvent::Stored(prepare) | FastPathEvent::Ordered { prepare, .. },
+            ) => self.line(at, Some(node), Kind::Kernel, || {
+                format!(
+                    "took from the ring: ops {}..={} of view {}",
+                    prepare.first,
+                    prepare.last(),
+                    prepare.view
+                )
+            }),
             Input::FastPath(event) => {
                 self.line(at, Some(node), Kind::Kernel, || format!("{event:?}"))
             }

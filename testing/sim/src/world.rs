@@ -217,6 +217,8 @@ pub(crate) struct Counts {
     pub(crate) packets: u64,
     pub(crate) lost: u64,
     pub(crate) kernel_answers: u64,
+    /// Writes and reads of clients that kernels answered.
+    pub(crate) kernel_replies: (u64, u64),
     pub(crate) power_cuts: u64,
     pub(crate) disk_failures: u64,
     pub(crate) damaged_logs: u64,
@@ -300,7 +302,7 @@ impl World {
             client_wakes: vec![(u64::MAX, 0); clients.len()],
             clients,
             known: Known::default(),
-            flood: Flood::new(n, Random::new(plan.seed ^ 0xf100d)),
+            flood: Flood::new(n, plan.delegation, Random::new(plan.seed ^ 0xf100d)),
             operator: Operator::new(&plan),
             keys_changed: 0,
             cut: vec![vec![false; n]; n],

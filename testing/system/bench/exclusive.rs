@@ -55,6 +55,19 @@ fn the_figure_of_clients_compares_two_builds() {
 }
 
 #[test]
+fn the_figure_of_requests_shows_the_kernel_s_replies_only_where_it_gives_them() {
+    if !root_or_skip("the figure `requests`") {
+        return;
+    }
+    let rows = rows("requests", &[]);
+    assert_eq!(rows.len(), 16);
+    for row in &rows {
+        let answered = row["answered by the kernel"].as_f64().unwrap() > 0.0;
+        assert_eq!(answered, row["group"] == "accelerated", "{row}");
+    }
+}
+
+#[test]
 fn the_figure_of_losses_has_a_line_for_each_share() {
     if !root_or_skip("the figure `loss`") {
         return;

@@ -3,10 +3,13 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-const PROGRAMS: [&str; 6] = [
+const PROGRAMS: [&str; 9] = [
     "alive",
     "broadcast",
+    "confirm",
     "dispatch",
+    "lookup",
+    "order",
     "prepare",
     "prepare_ok",
     "slice",
@@ -30,7 +33,9 @@ fn what_does_not_exist_is_a_mistake_in_usage_that_names_what_does() {
     assert_eq!(output.status.code(), Some(2));
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert!(
-        stderr.contains("dispatch, prepare, slice, prepare_ok, alive, broadcast and all"),
+        stderr.contains(
+            "dispatch, prepare, slice, prepare_ok, alive, broadcast, order, confirm, lookup and all"
+        ),
         "{stderr}"
     );
     let output = dump(&["--program", "prepare", "--format", "pdf"]);

@@ -56,6 +56,16 @@ impl Group {
         Some(group.ready())
     }
 
+    /// Three accelerated replicas, which get the arguments that `more` makes in a scratch directory.
+    pub(crate) fn with_arguments(ipv6: bool, more: impl Fn(&Path) -> Vec<String>) -> Option<Group> {
+        let mut group = Group::idle(3, ipv6, launch(timeout_factor()))?;
+        let more = more(group.lab.scratch());
+        for index in 0..3 {
+            group.launch_mut(index).arguments.extend(more.clone());
+        }
+        Some(group.ready())
+    }
+
     /// A replica for each value of `--accelerate`.
     pub(crate) fn start(accelerate: &[&str], ipv6: bool) -> Option<Group> {
         let mut group = Group::idle(accelerate.len(), ipv6, launch(timeout_factor()))?;

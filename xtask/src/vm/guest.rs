@@ -90,7 +90,11 @@ pub(crate) fn build(architecture: Architecture, which: Tests) -> Result<Built> {
     let find = |folder: &str, name: &str, is_test: bool| {
         let folder = root().join(folder);
         let of = |built: &&Executable| {
-            built.folder == folder && built.name == name && built.is_test == is_test
+            // A library's unit tests may have the name of its integration tests.
+            built.folder == folder
+                && built.name == name
+                && built.is_test == is_test
+                && !built.is_library
         };
         let found = built.iter().find(of).map(|built| built.path.clone());
         found.with_context(|| format!("cargo built no {name} of {}", folder.display()))

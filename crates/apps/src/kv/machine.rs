@@ -1,6 +1,6 @@
 //! The state machine of the key-value store.
 
-use electrode_vr::{ClientId, Context, RestoreError, StateMachine};
+use electrode_vr::{ClientId, Context, Credit, RestoreError, StateMachine};
 
 use super::clocks::ELAPSED_LEVEL;
 use super::commands::Failure;
@@ -12,7 +12,7 @@ use super::snapshot::Arriving;
 use super::value::Value;
 use super::{
     Compare, KvOp, KvResult, KvTxn, MAX_ANSWER_BYTES, MAX_COST, MAX_KEY_BYTES, MAX_RESULT_BYTES,
-    MAX_VALUE_BYTES, Operation, SINGLE_RESULT, TXN_RESULT, commands, cost, put,
+    MAX_VALUE_BYTES, Operation, SINGLE, SINGLE_RESULT, TXN_RESULT, commands, cost, put,
 };
 use crate::batch::{self, Header, Marks};
 use crate::watch::{Event, Wanted, Watched};
@@ -64,6 +64,31 @@ impl StateMachine for Kv {
 
     fn is_urgent(&self, op: &[u8]) -> bool {
         batch::marks_of(op).contains(Marks::URGENT)
+    }
+
+    /// Puts, as many as are sure to start below the quota.
+    fn credit(&self, op_bytes: usize) -> Credit {
+        /// The second byte of an op: the place of [`KvOp::Put`] among the variants.
+        const PUT: u8 = 1;
+        /// A key takes fewer bytes than this in the store, besides those of its op.
+        const OVERHEAD: u64 = 64;
+        let room = |quota: Quota| quota.bytes.saturating_sub(self.used_bytes());
+        let room = self.quota.map_or(u64::MAX, room);
+        Credit {
+            ops: match op_bytes {
+                ..=MAX_KEY_BYTES => room / (op_bytes as u64 + OVERHEAD),
+                _ => 0,
+            },
+            mask: 0xffff,
+            pattern: u16::from_le_bytes([SINGLE, PUT]).into(),
+        }
+    }
+
+    fn is_cacheable(&self, op: &[u8]) -> bool {
+        matches!(
+            Operation::decode(op),
+            Some(Operation::Single(KvOp::Get { .. }))
+        )
     }
 
     fn elapsed_from_level(&self) -> Option<u32> {

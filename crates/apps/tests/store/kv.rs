@@ -700,3 +700,38 @@ fn reads_answer_as_execution_does_and_writes_are_no_reads() {
     assert_eq!(kv.read(&KvTxn::default().encode()), None);
     assert_eq!(kv.read(b"no operation"), None);
 }
+
+#[test]
+fn every_put_within_the_credit_is_stored_and_no_other_op_has_its_pattern() {
+    use electrode_vr::{ClientId, Context, OpNumber, StateMachine, UnixTime};
+    let context = Context::new(OpNumber(1), ClientId(1), UnixTime(1));
+    let mut store = Kv::with_quota(100_000);
+    let fits = |store: &Kv, op: &[u8]| {
+        let credit = store.credit(1128);
+        u64::from(u16::from_le_bytes([op[0], op[1]])) & credit.mask == credit.pattern
+    };
+    let mut keys = (0_u32..).map(u32::to_le_bytes);
+    while let ops @ 1.. = store.credit(1128).ops {
+        for key in keys.by_ref().take(usize::try_from(ops).unwrap()) {
+            let op = KvOp::Put {
+                key: &key,
+                value: &[7; 1119],
+            }
+            .encode();
+            assert!(op.len() == 1128 && fits(&store, &op));
+            assert_eq!(
+                KvResult::decode(&store.apply(&context, &op)),
+                Ok(KvResult::Stored)
+            );
+        }
+    }
+    assert!(store.used_bytes() > 98_000);
+    let key = &b"key"[..];
+    for other in [
+        KvOp::Get { key },
+        KvOp::Delete { key },
+        KvOp::Append { key, value: key },
+    ] {
+        assert!(!fits(&store, &other.encode()));
+    }
+}

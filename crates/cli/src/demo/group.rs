@@ -5,9 +5,9 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
+use electrode_local::cpu;
 use electrode_replica::StatusReport;
 
-use super::cpu;
 use super::report::{Attach, Bench, Counters, Run, add, difference};
 use super::testbed::Testbed;
 
@@ -35,6 +35,18 @@ impl fmt::Display for Mode {
     }
 }
 
+/// What the clients ask.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Op {
+    /// A request to the echo application, which needs its result.
+    Echo,
+    /// A put to the store.
+    Put,
+    /// A get of one key, under a lease.
+    Get,
+}
+
 /// A running group. Dropping it kills the replicas.
 pub(super) struct Group {
     mode: Mode,
@@ -49,12 +61,23 @@ struct Cpu {
 
 impl Group {
     /// Starts a new group on the first `count` hosts. It accepts requests when this returns.
-    pub(super) fn start(testbed: &Testbed, mode: Mode, count: usize, round: u32) -> Result<Group> {
+    pub(super) fn start(
+        testbed: &Testbed,
+        mode: Mode,
+        count: usize,
+        round: u32,
+        op: Op,
+    ) -> Result<Group> {
         let accelerate = match mode {
             Mode::Accelerated => "all",
             Mode::Plain | Mode::Unreplicated => "none",
         };
-        let mut replicas = testbed.group(&format!("{mode}-{round}"), count, accelerate)?;
+        let (app, arguments): (_, &[&str]) = match op {
+            Op::Echo => ("null", &["--app", "null"]),
+            Op::Put | Op::Get => ("kv", &["--read-leases"]),
+        };
+        let name = format!("{app}-{mode}-{round}");
+        let mut replicas = testbed.group(&name, count, accelerate, arguments)?;
         replicas.start_all()?;
         replicas.wait("all replicas normal and armed", TIMEOUT, |reports| {
             let armed = reports.iter().all(|report| report.accelerated.armed);
@@ -65,12 +88,26 @@ impl Group {
 
     /// Puts the group under the load of this many clients. Each waits for its reply before it sends
     /// the next request.
-    pub(super) fn load(&self, clients: usize, duration: Duration) -> Result<Bench> {
+    pub(super) fn load(&self, op: Op, clients: usize, duration: Duration) -> Result<Bench> {
+        let op: &[&str] = match op {
+            Op::Echo => &["--op", "echo"],
+            Op::Put => &["--op", "put", "--read-share", "0"],
+            Op::Get => &[
+                "--op",
+                "put",
+                "--read-share",
+                "1",
+                "--keys",
+                "1",
+                "--preload",
+            ],
+        };
         let mut command = self.replicas.electrode("bench");
         command
             .args(["--clients", &clients.to_string()])
             .args(["--seconds", &duration.as_secs_f64().to_string()])
-            .args(["--op", "echo", "--json"])
+            .args(op)
+            .arg("--json")
             .stdout(Stdio::piped())
             .stderr(Stdio::piped());
         let output = self.replicas.client.spawn(command)?.wait_with_output()?;
@@ -89,10 +126,16 @@ impl Group {
     }
 
     /// Loads the group and measures it.
-    pub(super) fn measure(&self, clients: usize, duration: Duration, round: u32) -> Result<Run> {
+    pub(super) fn measure(
+        &self,
+        op: Op,
+        clients: usize,
+        duration: Duration,
+        round: u32,
+    ) -> Result<Run> {
         let before = self.replicas.wait("a status report", TIMEOUT, |_| true)?;
         let before_cpu = self.cpu()?;
-        let bench = self.load(clients, duration)?;
+        let bench = self.load(op, clients, duration)?;
         let after_cpu = self.cpu()?;
         if bench.requests == 0 || bench.errors > 0 {
             bail!(

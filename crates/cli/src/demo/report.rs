@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::group::Op;
+
 /// Counters of the programs: program, then reason.
 pub(super) type Counters = BTreeMap<String, BTreeMap<String, u64>>;
 
@@ -14,6 +16,28 @@ pub(super) struct Report {
     pub(super) floor: Floor,
     /// One per mode, round and number of clients.
     pub(super) runs: Vec<Run>,
+    /// One client's puts and gets, which an accelerated group's kernels answer alone; none without root.
+    pub(super) whole_requests: Vec<WholeRun>,
+}
+
+/// One load on the store.
+#[derive(Clone, Debug, Serialize)]
+pub(super) struct WholeRun {
+    pub(super) op: Op,
+    #[serde(flatten)]
+    pub(super) run: Run,
+}
+
+impl WholeRun {
+    /// The share of its requests that a kernel answered.
+    pub(super) fn in_kernel(&self) -> f64 {
+        let program = if self.op == Op::Get {
+            "lookup"
+        } else {
+            "confirm"
+        };
+        self.run.counted(program, "answered") as f64 / self.run.requests as f64
+    }
 }
 
 /// Median round trips of 64 bytes between the same hosts, without any protocol.
@@ -139,6 +163,7 @@ mod tests {
         let json = serde_json::to_value(Report {
             floor: Floor::default(),
             runs: vec![Run::default()],
+            whole_requests: Vec::new(),
         })
         .unwrap();
         for field in ["udp_blocking_us", "udp_polling_us", "xdp_echo_us"] {

@@ -3,7 +3,7 @@
 use std::io::Write;
 
 use super::Plan;
-use super::group::Mode;
+use super::group::{Mode, Op};
 use super::report::{Report, Run};
 
 /// The median of the values; 0 if there are none.
@@ -60,6 +60,7 @@ pub(super) fn print(plan: &Plan, report: &Report) {
         }
     }
     lines.push(floor(report));
+    lines.extend(whole_requests(report));
     let _ = writeln!(std::io::stdout(), "{}", lines.join("\n"));
 }
 
@@ -98,6 +99,38 @@ fn kernel(runs: &[&Run]) -> String {
         per_request(&super::verdict::ACKS_IN_THE_KERNEL.map(|name| ("prepare_ok", name))),
         per_request(&[("broadcast", "cloned")])
     )
+}
+
+/// The lines for the store, if it was measured.
+fn whole_requests(report: &Report) -> Vec<String> {
+    if report.whole_requests.is_empty() {
+        return Vec::new();
+    }
+    let mut lines = vec![
+        String::new(),
+        "Whole requests: the store, one client, one round; unreplicated is a server in user space"
+            .to_owned(),
+        format!(
+            "{:>7}  {:<12} {:>8} {:>8} {:>8} {:>9}  answered by the kernel",
+            "op", "mode", "req/s", "p50 us", "p99 us", "machine"
+        ),
+    ];
+    for (op, name) in [(Op::Put, "put"), (Op::Get, "get")] {
+        for whole in report.whole_requests.iter().filter(|it| it.op == op) {
+            let run = &whole.run;
+            lines.push(format!(
+                "{name:>7}  {:<12} {:>8.0} {:>8.1} {:>8.1} {:>9.3}  {:.0} %",
+                run.mode,
+                run.requests_per_s,
+                run.p50_us,
+                run.p99_us,
+                run.system_cpu_s_per_10k,
+                100.0 * whole.in_kernel()
+            ));
+        }
+    }
+    lines.push(String::new());
+    lines
 }
 
 fn floor(report: &Report) -> String {

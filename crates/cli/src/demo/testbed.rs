@@ -43,10 +43,16 @@ impl Testbed {
         self.lab.switch().is_some()
     }
 
-    /// Configures a group of the echo application on the first hosts.
-    pub(super) fn group(&self, name: &str, replicas: usize, accelerate: &str) -> Result<Group> {
+    /// Configures a group on the first hosts. Its replicas get these further arguments.
+    pub(super) fn group(
+        &self,
+        name: &str,
+        replicas: usize,
+        accelerate: &str,
+        arguments: &[&str],
+    ) -> Result<Group> {
         let launch = Launch::new(&self.binary).accelerate(accelerate);
-        let launch = launch.with(&["--app", "null"]);
+        let launch = launch.with(arguments);
         let (directory, hosts) = (self.lab.scratch().join(name), &self.hosts[..replicas]);
         Ok(Group::new(&directory, hosts, &self.client, false, &launch)?)
     }

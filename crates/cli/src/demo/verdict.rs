@@ -44,6 +44,15 @@ fn faults(plan: &Plan, report: &Report) -> Vec<String> {
             faults.extend(outside(run).map(|fault| format!("{name}: {fault}")));
         }
     }
+    for whole in &report.whole_requests {
+        let name = format!("{}, {:?}", whole.run.mode, whole.op);
+        if !whole.run.digests_equal {
+            faults.push(format!("{name}: the replicas' logs or states differ"));
+        }
+        if whole.run.mode == Mode::Accelerated.to_string() && whole.in_kernel() == 0.0 {
+            faults.push(format!("{name}: the kernel answered no request"));
+        }
+    }
     for &clients in &plan.clients {
         let accelerated = runs(report, Mode::Accelerated, clients);
         let plain = runs(report, Mode::Plain, clients);
@@ -165,7 +174,14 @@ mod tests {
             rounds: 1,
         };
         let floor = Floor::default();
-        faults(&plan, &Report { floor, runs })
+        faults(
+            &plan,
+            &Report {
+                floor,
+                runs,
+                whole_requests: Vec::new(),
+            },
+        )
     }
 
     #[test]

@@ -4,7 +4,9 @@
 use std::net::{Ipv4Addr, SocketAddr};
 
 use electrode_dataplane::probe::{self, Outcome};
-use electrode_dataplane::{AttachError, Dataplane, Options, Programs, missing_capabilities};
+use electrode_dataplane::{
+    AttachError, Dataplane, Options, Programs, Requests, missing_capabilities,
+};
 use electrode_vr::{Members, ReplicaId};
 
 use super::finding::Finding;
@@ -49,6 +51,7 @@ pub(super) fn examine() -> Vec<Finding> {
                 prepare: true,
                 ..none
             },
+            Requests::NONE,
         ),
         load(
             "dispatch, prepare_ok, alive",
@@ -56,6 +59,7 @@ pub(super) fn examine() -> Vec<Finding> {
                 prepare_ok: true,
                 ..none
             },
+            Requests::NONE,
         ),
         load(
             "broadcast",
@@ -63,18 +67,21 @@ pub(super) fn examine() -> Vec<Finding> {
                 broadcast: true,
                 ..none
             },
+            Requests::NONE,
         ),
+        load("order, confirm, lookup", Programs::ALL, Requests::ALL),
     ]);
     findings
 }
 
 /// Loads the programs as a replica would, but doesn't attach them.
-fn load(names: &str, programs: Programs) -> Finding {
+fn load(names: &str, programs: Programs, requests: Requests) -> Finding {
     // These addresses are reserved for documentation (RFC 5737). Nothing is sent to them.
     let address = |host| SocketAddr::from((Ipv4Addr::new(192, 0, 2, host), 1));
     let options = Options {
         interface: "lo".into(),
         programs,
+        requests,
         answer: true,
         starved: 1_000_000_000,
         allow_generic: true,

@@ -122,7 +122,11 @@ fn accelerated(accelerated: &Accelerated) -> String {
         .collect();
     let interface = accelerated.interface.as_deref().unwrap_or("-");
     let fenced = if accelerated.armed { "" } else { "; fenced" };
-    let _ = write!(text, " ({}, {interface}{fenced})", hooks.join(", "));
+    let whole = accelerated
+        .whole_requests()
+        .map(|which| format!("; answers {which}"));
+    let whole = whole.unwrap_or_default();
+    let _ = write!(text, " ({}, {interface}{whole}{fenced})", hooks.join(", "));
     text
 }
 
@@ -222,5 +226,8 @@ mod tests {
         });
         let text = accelerated(&native.accelerated);
         assert_eq!(text, "native (XDP native, TC tcx, eth0)");
+        let mut whole = native.accelerated;
+        (whole.writes, whole.reads) = (true, true);
+        assert!(accelerated(&whole).ends_with("eth0; answers writes and reads)"));
     }
 }

@@ -4,7 +4,7 @@
 use electrode_vr::{RequestNumber, Time};
 use electrode_wire::{ReplyRef, ReplyView};
 
-use super::{Done, MS, Pending, Queued, Session};
+use super::{Done, MS, Pending, Queued, Session, Wanted};
 use crate::RequestError;
 
 impl Session {
@@ -35,6 +35,7 @@ impl Session {
         let asked = Queued {
             token,
             op,
+            wanted: Wanted::Result,
             since: now,
             deadline,
         };
@@ -54,9 +55,17 @@ impl Session {
             ReplyRef::Done(result) => {
                 self.left = None;
                 let Queued { token, op, .. } = self.reads.remove(index)?.asked;
-                return Some(Done { token, result, op });
+                return Some(Done {
+                    token,
+                    result,
+                    number: None,
+                    op,
+                });
             }
-            ReplyRef::NotPrimary | ReplyRef::NoSession | ReplyRef::Registered(_) => return None,
+            ReplyRef::NotPrimary
+            | ReplyRef::NoSession
+            | ReplyRef::Registered(_)
+            | ReplyRef::Committed(_) => return None,
             ReplyRef::Busy { retry_after_ms } => {
                 let wait = (u64::from(retry_after_ms) * MS).clamp(MS, self.settings.retry_most);
                 self.reads[index].retry_at = now.plus(wait);

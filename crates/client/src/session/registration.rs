@@ -95,6 +95,7 @@ impl Session {
             | ReplyRef::Done(_)
             | ReplyRef::TooLarge { .. }
             | ReplyRef::ResultTooLarge { .. }
+            | ReplyRef::Committed(_)
             | ReplyRef::NotRead => {}
         }
     }

@@ -103,6 +103,7 @@ fn answer_to<'a>(
     };
     let reply = ReplyView {
         envelope,
+        op: None,
         view: View(view),
         question,
         reply,
@@ -128,6 +129,7 @@ fn a_request_goes_to_the_primary_and_its_reply_ends_it() {
         Done {
             token: 9,
             result: b"yes",
+            number: None,
             op: vec![9]
         }
     );
@@ -540,6 +542,7 @@ fn a_reply_under_anothers_name_or_for_another_session_is_ignored() {
     };
     let reply = ReplyView {
         envelope,
+        op: None,
         view: View(0),
         question,
         reply: ReplyRef::Done(b""),
@@ -663,6 +666,7 @@ fn only_a_replica_that_takes_packs_gets_some_and_what_wasnt_answered_is_sent_alo
     let (view, reply) = (View(0), ReplyRef::Done(b""));
     let reply = ReplyView {
         envelope,
+        op: None,
         view,
         question,
         reply,
@@ -709,4 +713,54 @@ fn a_request_that_the_key_forbids_fails_and_the_next_one_begins_a_new_session() 
     answer_to(&mut reader, GROUP, 0, (0, question), ReplyRef::Forbidden);
     assert_eq!(failures(&mut reader), [(1, RequestError::Forbidden)]);
     assert_eq!(reader.deadline(), None);
+}
+
+/// The flags of the datagrams that are due, without that for coalescing.
+fn flags(session: &mut Session, now: Time) -> Vec<u8> {
+    let mut flags = Vec::new();
+    session.transmit(now, |transmit| {
+        flags.push(transmit.envelope.flags & !FLAG_PACKS)
+    });
+    flags.dedup();
+    flags
+}
+
+#[test]
+fn only_a_lone_first_transmission_that_needs_no_result_is_offered_to_the_kernel() {
+    let mut session = session(3);
+    submit(&mut session, 1);
+    assert_eq!(flags(&mut session, NOW), [0]);
+    let committed = ReplyRef::Committed(OpNumber(5));
+    assert_eq!(
+        answer(&mut session, 0, (0, 1), committed),
+        None,
+        "it needs its result"
+    );
+    session
+        .submit_for(Wanted::Commit, NOW, 2, vec![2], after(1000))
+        .unwrap();
+    assert_eq!(flags(&mut session, NOW), [0], "another is in flight");
+    for request in [1, 2] {
+        answer(&mut session, 0, (0, request), ReplyRef::Done(b"")).unwrap();
+    }
+    session
+        .submit_for(Wanted::Commit, NOW, 3, vec![3], after(1000))
+        .unwrap();
+    assert_eq!(flags(&mut session, NOW), [FLAG_KERNEL]);
+    assert_eq!(flags(&mut session, after(400)), [FLAG_AGAIN]);
+    let done = answer(&mut session, 0, (0, 3), committed).unwrap();
+    assert_eq!((done.token, done.number), (3, Some(OpNumber(5))));
+}
+
+#[test]
+fn an_append_asks_once_more_for_its_number_and_then_fails() {
+    let mut session = session(3);
+    session
+        .submit_for(Wanted::Number, NOW, 1, vec![1], after(1000))
+        .unwrap();
+    for _ in 0..2 {
+        assert!(flags(&mut session, NOW)[0] & FLAG_NUMBER != 0);
+        assert_eq!(answer(&mut session, 0, (0, 1), ReplyRef::Done(b"")), None);
+    }
+    assert_eq!(failures(&mut session), [(1, RequestError::NoNumber)]);
 }

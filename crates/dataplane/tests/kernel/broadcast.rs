@@ -94,6 +94,7 @@ impl Net {
             answer: true,
             starved: 1_000_000_000,
             allow_generic: false,
+            requests: electrode_dataplane::Requests::NONE,
             members: Members::new(self.addresses.len(), ReplicaId(0)),
             replicas: self.addresses.clone(),
             key: KEY.0,
@@ -304,7 +305,8 @@ fn copies_of_finished_frames_have_right_sums() {
             .in_namespace(|| {
                 let dataplane = net.attach();
                 let loopback = wire();
-                let mut shadow = Shadow::new(Programs::default());
+                let mut shadow =
+                    Shadow::new(Programs::default(), electrode_dataplane::Requests::NONE);
                 for tags in [
                     &[][..],
                     &[(TAG_8021Q, 0x6005)],

@@ -47,6 +47,7 @@ fn load(programs: Programs, object: &[u8]) -> Dataplane {
         answer: true,
         starved: 1_000_000_000,
         allow_generic: false,
+        requests: electrode_dataplane::Requests::NONE,
         members: Members::new(1, ReplicaId(0)),
         replicas: vec![V4.address(0)],
         key: [0; 16],
@@ -112,7 +113,7 @@ fn programs_are_at_most_a_tenth_longer_than_clang_s() {
     };
     let theirs = load(ALL, object).runner();
     let ours = load(ALL, built()).runner();
-    for name in electrode_fastpath::programs::NAMES {
+    for name in ALL.names() {
         let [ours, theirs] = [&ours, &theirs].map(|runner| runner.size(name).expect("a size"));
         assert!(
             ours.instructions * 100 <= theirs.instructions * MOST_INSTRUCTIONS,

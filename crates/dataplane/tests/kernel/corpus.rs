@@ -131,7 +131,10 @@ fn every_engine_agrees_on_every_way_through_the_programs() {
     corpus.receive(&dying.bytes());
     corpus.note();
 
-    let all: BTreeSet<_> = Counters::NAMES.iter().copied().collect();
+    let all = Counters::NAMES.iter().copied();
+    let all: BTreeSet<_> = all
+        .filter(|(program, _)| !crate::requests::PROGRAMS.contains(program))
+        .collect();
     let missed: Vec<_> = all.difference(&corpus.taken).copied().collect();
     let mut elsewhere = ELSEWHERE.to_vec();
     elsewhere.sort_unstable();

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 
-use electrode_dataplane::{Dataplane, Options, Programs, Runner};
+use electrode_dataplane::{Dataplane, Options, Programs, Requests, Runner};
 use electrode_vr::message::PrepareOk;
 use electrode_vr::{
     ClientId, Entry, GroupId, LifeSign, Members, Message, OpNumber, Prepare, ReplicaId,
@@ -118,6 +118,11 @@ impl Group {
         self
     }
 
+    /// Leaves the other engines out from now on.
+    pub(crate) fn unfollow(&self) {
+        self.shadow.borrow_mut().stop();
+    }
+
     /// A fenced replica, as at the start of a process.
     pub(crate) fn new(net: Net, me: u8, replicas: u8, programs: Programs) -> Group {
         Group::with(net, me, replicas, programs, true)
@@ -131,9 +136,28 @@ impl Group {
     }
 
     fn with(net: Net, me: u8, replicas: u8, programs: Programs, answer: bool) -> Group {
+        Group::loaded(net, (me, replicas), (programs, Requests::NONE), answer)
+    }
+
+    /// Replica 0 of 3, fenced, with the programs for whole requests.
+    pub(crate) fn for_requests() -> Group {
+        let programs = Programs {
+            prepare: false,
+            ..ALL
+        };
+        Group::loaded(V4, (0, 3), (programs, Requests::ALL), true).followed_in_full()
+    }
+
+    fn loaded(
+        net: Net,
+        (me, replicas): (u8, u8),
+        (programs, requests): (Programs, Requests),
+        answer: bool,
+    ) -> Group {
         let options = Options {
             interface: "lo".to_owned(),
             programs,
+            requests,
             answer,
             starved: STARVED,
             allow_generic: false,
@@ -149,7 +173,7 @@ impl Group {
             dataplane,
             net,
             me,
-            shadow: RefCell::new(Shadow::new(programs)),
+            shadow: RefCell::new(Shadow::new(programs, requests)),
             seen: BTreeMap::new(),
         }
     }
@@ -208,6 +232,14 @@ impl Group {
                 .expect("the kernel runs it")
         });
         ran
+    }
+
+    /// The same for `order`, on a frame that arrives.
+    pub(crate) fn order(&self, frame: &[u8]) -> (u32, Vec<u8>) {
+        let kernel = || self.runner.run("order", frame).expect("the kernel runs it");
+        self.shadow
+            .borrow_mut()
+            .order(&self.dataplane, frame, kernel)
     }
 
     /// Whether the other engines have run all frames so far.

@@ -57,9 +57,12 @@ fn the_verifier_has_an_easy_time() {
     if !require_root() {
         return;
     }
-    let group = Group::new(V4, 1, 3, ALL);
+    let groups = [Group::new(V4, 1, 3, ALL), Group::for_requests()];
     for name in NAMES {
-        let size = group.runner.size(name);
+        let size = groups[0]
+            .runner
+            .size(name)
+            .or_else(|_| groups[1].runner.size(name));
         let verified = size.expect("a kernel that says so (Linux 5.16)").verified;
         println!("{name}: {verified} instructions verified");
         assert!(
@@ -90,7 +93,7 @@ fn objects_load_with_bpftool() {
         mount -t bpf bpf "$2" &&
         bpftool prog loadall "$1" "$2/programs" pinmaps "$2/maps" &&
         ls "$2/maps" &&
-        for name in dispatch prepare slice prepare_ok alive broadcast; do
+        for name in dispatch prepare slice prepare_ok alive broadcast order confirm lookup; do
             bpftool --json prog show pinned "$2/programs/$name" || exit 1
         done"#;
     let run = Command::new("unshare")

@@ -10,16 +10,21 @@ use bpf_asm::engine::{EngineKind, rbpf};
 use bpf_asm::harness::Harness;
 use bpf_asm::interpreter::{Input, Output, SkbInput, XdpInput};
 use bpf_asm::program::Program;
-use electrode_dataplane::{Dataplane, Image, Programs};
+use electrode_dataplane::{Dataplane, Image, Programs, Requests};
+use electrode_fastpath::abi::delegation::{Delegated, LastOrdered};
 use electrode_fastpath::abi::{Heard, RECORD_NOTICE, RecordHeader, STALE_INTERVAL_NS, Shared};
 use electrode_fastpath::counters::Counters;
-use electrode_fastpath::programs::{NAMES, build};
+use electrode_fastpath::programs::{Jump, NAMES, build};
 use nix::time::{ClockId, clock_gettime};
 
 use crate::clang::Clang;
 
 /// The word of [`Shared`] that holds a time.
 const STALE_PASSED: usize = core::mem::offset_of!(Shared, stale_passed) / 8;
+
+/// The same in [`Delegated`].
+const SENT: usize =
+    (core::mem::offset_of!(Delegated, last) + core::mem::offset_of!(LastOrdered, sent)) / 8;
 
 /// Runs of one group that the others follow in a full run. A few tests fill a ring by tens of thousands; the rest
 /// need far fewer.
@@ -65,25 +70,30 @@ struct Moment {
 }
 
 impl Shadow {
-    pub(crate) fn new(programs: Programs) -> Shadow {
+    pub(crate) fn new(programs: Programs, requests: Requests) -> Shadow {
         static BUILT: OnceLock<[Program; NAMES.len()]> = OnceLock::new();
         let built = BUILT
             .get_or_init(|| NAMES.map(|name| build(name).expect("a program").expect("it builds")));
-        let other = |engine| Other::new(engine, programs, built.clone());
+        let other = |engine| Other::new(engine, requests.jumps(programs), built.clone());
+        // The programs for whole requests have no twins in C.
+        let in_c = (requests == Requests::NONE).then_some(Programs {
+            // A test may run clang's `broadcast` without having loaded ours.
+            broadcast: programs.broadcast || !(programs.prepare || programs.prepare_ok),
+            ..programs
+        });
         Shadow {
             left: electrode_testkit::cases(FOLLOWED_RUNS),
             others: [other(EngineKind::Interpreter), other(EngineKind::Rbpf)],
-            clang: Clang::borrow(Programs {
-                // A test may run clang's `broadcast` without having loaded ours.
-                broadcast: programs.broadcast || !(programs.prepare || programs.prepare_ok),
-                ..programs
-            })
-            .map(Compiled::new),
+            clang: in_c.and_then(Clang::borrow).map(Compiled::new),
         }
     }
 
     pub(crate) fn follow_in_full(&mut self) {
         self.left = FOLLOWED_RUNS;
+    }
+
+    pub(crate) fn stop(&mut self) {
+        self.left = 0;
     }
 
     /// Whether the next run will be compared, as all earlier ones were.
@@ -113,6 +123,17 @@ impl Shadow {
     ) -> ((u32, Vec<u8>), Vec<Vec<u8>>) {
         let input = SkbInput::new(frame).into();
         self.compare(dataplane, "broadcast", (frame, input), kernel)
+    }
+
+    /// The same for `order`.
+    pub(crate) fn order(
+        &mut self,
+        dataplane: &Dataplane,
+        frame: &[u8],
+        kernel: impl FnOnce() -> (u32, Vec<u8>),
+    ) -> (u32, Vec<u8>) {
+        let input = SkbInput::new(frame).into();
+        self.compare(dataplane, "order", (frame, input), kernel).0
     }
 
     /// Asserts that the messages just taken from the kernel's ring are also in the others' rings.
@@ -158,6 +179,10 @@ impl Shadow {
         } else {
             stale_passed
         };
+        let sent = after.image.delegated.get(SENT).copied();
+        let now = sent
+            .filter(|sent| *sent != before.image.delegated[SENT])
+            .unwrap_or(now);
         if let Some(clang) = &mut self.clang {
             clang.compare(program, frame, (&ran, now), (&before, &after));
         }
@@ -175,7 +200,7 @@ impl Shadow {
                 "verdict and frame of {program}: {engine}, kernel"
             );
             assert_eq!(
-                timeless(other.image(), &before.image),
+                timeless(other.image(sent.is_some()), &before.image),
                 timeless(after.image.clone(), &before.image),
                 "maps after {program}: {engine}, kernel"
             );
@@ -278,9 +303,13 @@ fn monotonic_ns() -> u64 {
 }
 
 impl Other {
-    fn new(engine: EngineKind, programs: Programs, built: [Program; NAMES.len()]) -> Other {
+    fn new(
+        engine: EngineKind,
+        jumps: impl Iterator<Item = (Jump, &'static str)>,
+        built: [Program; NAMES.len()],
+    ) -> Other {
         let harness = Harness::new(built).expect("the machine takes the programs");
-        for (index, name) in programs.jumps() {
+        for (index, name) in jumps {
             let placed = harness.jump("programs", index as u32, name);
             placed.expect("a place");
         }
@@ -332,6 +361,7 @@ impl Other {
             ("slots", &image.slots),
             ("heard", &image.heard),
             ("targets", &image.targets),
+            ("delegated", &image.delegated),
         ] {
             let bytes: Vec<u8> = words.iter().flat_map(|word| word.to_le_bytes()).collect();
             let map = self.harness.map(name).expect("a map");
@@ -339,7 +369,7 @@ impl Other {
         }
     }
 
-    fn image(&self) -> Image {
+    fn image(&self, delegates: bool) -> Image {
         let words = |name: &str| {
             let map = self.harness.map(name).expect("a map");
             let bytes = map.def().value_size as usize * map.def().max_entries as usize;
@@ -356,6 +386,11 @@ impl Other {
             slots: words("slots"),
             heard: words("heard"),
             targets: words("targets"),
+            delegated: if delegates {
+                words("delegated")
+            } else {
+                Vec::new()
+            },
             ring: [producer, consumer],
         }
     }

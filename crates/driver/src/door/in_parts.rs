@@ -99,6 +99,11 @@ impl Door {
         })
     }
 
+    /// Whether no path is known to carry less than a full packet.
+    pub(crate) fn paths_are_full(&self) -> bool {
+        self.parts.as_ref().is_none_or(|parts| parts.all_full())
+    }
+
     /// The system refused a datagram for `to` as too long, so it goes in parts, and `send` gets
     /// those that are due. Returns false if it can't be any shorter.
     pub fn too_long(

@@ -97,6 +97,8 @@ impl<S: StateMachine> Driver<S> {
     pub fn set_keys<Y: System<S>>(&mut self, system: &mut Y, keys: Keys) {
         self.door.set_keys(keys);
         if let Some(host) = system.host() {
+            // A program must not sign with half of a key. The next turn takes what it has ordered.
+            host.recall();
             host.set_keys(keys.own.0, keys.other.map(|key| key.0));
         }
     }
@@ -104,6 +106,7 @@ impl<S: StateMachine> Driver<S> {
     /// From now on these are the keys of clients; `None`: clients have none.
     pub fn set_client_keys(&mut self, keys: Option<Arc<ClientKeys>>) {
         self.door.set_client_keys(keys);
+        self.delegation.admitted.revoke_all();
     }
 
     /// The kernel's part is fenced, and the next promise comes right after this.
@@ -184,16 +187,27 @@ impl<S: StateMachine> Driver<S> {
     ) {
         // A client whose address isn't known, or not any more, asks again.
         let caller = (question.client, question.token);
-        if let Some(Known { address, packs, .. }) = self.door.clients.known(caller) {
+        if let Some(Known {
+            address,
+            packs,
+            numbers,
+            ..
+        }) = self.door.clients.known(caller)
+        {
             self.counts.replies += 1;
             if address == NOWHERE && self.front.exists {
                 return self.front.replies.push((question, view, reply.clone()));
             }
+            self.cache_if_wanted(system, question, reply);
+            let numbered =
+                numbers && matches!(reply, Reply::Done(_)) && !question.request.is_read();
+            let op = numbered.then(|| self.core.number_of(question.client, question.request));
             let reply = ReplyTo {
                 question,
                 view,
                 reply,
                 packs,
+                op: op.flatten(),
             };
             system.reply(&mut self.door, address, reply);
         }

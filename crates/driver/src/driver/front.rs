@@ -112,6 +112,7 @@ impl<S: StateMachine> Driver<S> {
             address: NOWHERE,
             key: 0,
             packs: false,
+            numbers: false,
         };
         self.door.clients.heard((client, token), known);
         if client == ClientId::NOBODY {

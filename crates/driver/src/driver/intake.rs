@@ -28,7 +28,10 @@ impl<S: StateMachine> Driver<S> {
         Ok(system.host().is_some())
     }
 
-    fn take_stored<Y: System<S>>(&mut self, system: &mut Y) -> Result<Option<Prepare>, Y::Error> {
+    pub(super) fn take_stored<Y: System<S>>(
+        &mut self,
+        system: &mut Y,
+    ) -> Result<Option<Prepare>, Y::Error> {
         let Some(prepare) = system.take_stored(&mut self.door)? else {
             return Ok(None);
         };
@@ -58,7 +61,9 @@ impl<S: StateMachine> Driver<S> {
         received: usize,
     ) -> Result<(), Y::Error> {
         for index in 0..received {
-            match system.received(&mut self.door, index) {
+            let received = system.received(&mut self.door, index);
+            let candidate = self.door.candidate.take();
+            match received {
                 Ok(Received::StatusRequest { nonce, source }) => {
                     match system.answer_status(self, nonce) {
                         Ok(answer) => system.answer(&mut self.door, source, answer),
@@ -77,7 +82,10 @@ impl<S: StateMachine> Driver<S> {
                         Some(Received::Forbidden { source, message }) => {
                             system.answer(&mut self.door, source, message);
                         }
-                        _ => self.take(system, received)?,
+                        _ => match candidate {
+                            Some(candidate) => self.take_from(system, candidate, received)?,
+                            None => self.take(system, received)?,
+                        },
                     }
                 }
                 Err(refusal) => system.refused(index, refusal),

@@ -62,7 +62,7 @@ impl<S: StateMachine> Driver<S> {
         if restless {
             Rest::Restless
         } else {
-            Rest::Until(Some(until))
+            Rest::Until(Some(self.delegate(system, now, until)))
         }
     }
 

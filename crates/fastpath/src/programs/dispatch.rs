@@ -4,10 +4,11 @@
 use bpf_asm::builder::{BuildError, XDP_PASS, xdp};
 use bpf_asm::field;
 use bpf_asm::program::Program;
-use electrode_wire::header::{HEADER_BYTES, Header, Kind as Message};
+use electrode_wire::header::{FLAG_KERNEL, HEADER_BYTES, Header, Kind as Message};
 
 use super::frames::{is_peer, parse};
 use super::{Jump, PROGRAMS, count, header, leave, ordered_tail, shared};
+use crate::abi::delegation::UNDECIDED;
 use crate::abi::{Block, OP_BITS, PEERS, Shared};
 use crate::counters::Counters;
 
@@ -61,6 +62,9 @@ pub(super) fn build() -> Result<Program, BuildError> {
         });
         f.if_(kind.eq(Message::PrepareOk as u8), || {
             count(f, Counters::dispatch_prepare_ok);
+            f.if_((shared.load(Shared::delegation) & UNDECIDED).ne(0), || {
+                PROGRAMS.tail_call(f, Jump::Confirm as u32);
+            });
             PROGRAMS.tail_call(f, Jump::PrepareOk as u32);
             f.ret(XDP_PASS);
         });
@@ -69,6 +73,12 @@ pub(super) fn build() -> Result<Program, BuildError> {
             PROGRAMS.tail_call(f, Jump::Alive as u32);
             f.ret(XDP_PASS);
         });
-        leave(f, Counters::dispatch_other, XDP_PASS);
+        count(f, Counters::dispatch_other);
+        let flagged = (header.load(field!(Header, flags)) & FLAG_KERNEL).ne(0);
+        let request = header::number(header, field!(Header, request));
+        f.if_(flagged & request.cast::<i64>().is_negative(), || {
+            PROGRAMS.tail_call(f, Jump::Lookup as u32);
+        });
+        f.ret(XDP_PASS);
     })
 }

@@ -5,7 +5,7 @@
 
 use bpf_asm::builder::Field;
 use bpf_asm::builder::{
-    BPF_RB_FORCE_WAKEUP, BuildError, Function, Ptr, Val, XDP_DROP, XDP_PASS, Xdp, xdp,
+    BPF_RB_FORCE_WAKEUP, BuildError, Cond, Function, Ptr, Val, XDP_DROP, XDP_PASS, Xdp, xdp,
 };
 use bpf_asm::field;
 use bpf_asm::program::Program;
@@ -34,7 +34,25 @@ const REFUSED: Refused = Refused {
 };
 
 pub(super) fn build() -> Result<Program, BuildError> {
-    xdp("prepare_ok", |f| {
+    counting("prepare_ok", |_, _| {})
+}
+
+/// An ack that was just marked in its slot.
+pub(super) struct Marked<'f> {
+    pub(super) shared: Ptr<'f, Shared>,
+    pub(super) op: Val<'f, u64>,
+    /// Whether a quorum has the op now.
+    pub(super) is_quorum: Cond<'f>,
+    /// This replica.
+    pub(super) index: Val<'f, u32>,
+}
+
+/// The program that counts acks. `marked` may end it; otherwise user space gets the quorum.
+pub(super) fn counting(
+    name: &str,
+    marked: for<'f> fn(Function<'f, Xdp>, &Marked<'f>),
+) -> Result<Program, BuildError> {
+    xdp(name, |f| {
         let foreign = || leave(f, Counters::dispatch_foreign, XDP_PASS);
         let malformed = || leave(f, Counters::prepare_ok_malformed, XDP_DROP);
         let packet = f.packet();
@@ -49,6 +67,7 @@ pub(super) fn build() -> Result<Program, BuildError> {
         let block = shared.at(Shared::blocks).index_masked(generation);
         let current_view = block.load(Block::view);
         let key = [0, 1].map(|at| block.at(Block::key).element(at).read());
+        let index = block.load(Block::index);
         let quorum = block.load(Block::quorum).cast::<u64>();
         let sufficient = block.load(Block::sufficient).cast::<u64>();
         let voters = block.load(Block::voters).cast::<u64>();
@@ -89,6 +108,16 @@ pub(super) fn build() -> Result<Program, BuildError> {
                 leave(f, Counters::prepare_ok_surplus, XDP_DROP)
             });
             mark(f, slot, word, bit, |acks| {
+                let is_quorum = acks.eq(quorum);
+                marked(
+                    f,
+                    &Marked {
+                        shared,
+                        op,
+                        is_quorum,
+                        index,
+                    },
+                );
                 f.if_(acks.lt(quorum), || {
                     leave(f, Counters::prepare_ok_counted, XDP_DROP)
                 });

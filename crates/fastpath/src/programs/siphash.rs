@@ -1,8 +1,5 @@
 //! SipHash-2-4 over 64-bit words, as the authenticator computes it (`electrode_wire::check`;
 //! Aumasson & Bernstein, 2012).
-//!
-//! Every message that the kernel checks has a length that is a multiple of 8, so there is never a
-//! partial word.
 
 use bpf_asm::builder::{Function, IntoVal, Kind, Val, Var};
 
@@ -33,9 +30,14 @@ impl<'f> SipHash<'f> {
         v0.set(v0.get() ^ word);
     }
 
-    /// Ends the hash of `bytes` bytes.
+    /// Ends the hash of `bytes` bytes, a multiple of 8.
     pub(super) fn finish(&self, bytes: Val<'f, u64>) -> Val<'f, u64> {
-        self.word(bytes << 56);
+        self.finish_by(bytes << 56)
+    }
+
+    /// Ends the hash. `last` has the bytes after the last whole word, and the length in its highest.
+    pub(super) fn finish_by(&self, last: Val<'f, u64>) -> Val<'f, u64> {
+        self.word(last);
         let [v0, v1, v2, v3] = self.v;
         v2.set(v2.get() ^ 0xffu64);
         for _ in 0..4 {

@@ -23,10 +23,11 @@
 enum { FLAG_STORE = 1, FLAG_ANSWER = 2, FLAG_COUNT = 4, FLAG_OTHER_KEY = 8 };
 enum { WAKE_ON_QUORUM = 1, WAKE_ON_STORE = 2 };
 enum { MMAPABLE = 1 << 10 };
-enum { PROGRAM_PREPARE, PROGRAM_PREPARE_OK, PROGRAM_ALIVE, PROGRAM_SLICE };
+enum { PROGRAM_PREPARE, PROGRAM_PREPARE_OK, PROGRAM_ALIVE, PROGRAM_SLICE, PROGRAM_CONFIRM, PROGRAM_LOOKUP };
+enum { UNDECIDED = 4 };
 enum { MESSAGE_PREPARE = 3, MESSAGE_PREPARE_OK = 4, MESSAGE_ALIVE = 24, MESSAGE_ALIVE_OK = 25, MESSAGE_SLICE = 28 };
 /* VERSION, the header's, is given to the compiler. */
-enum { FLAG_BROADCAST = 1, MAGIC = 0x54434c45 };
+enum { FLAG_BROADCAST = 1, FLAG_KERNEL = 16, MAGIC = 0x54434c45 };
 
 struct peer {
     u64 address[2];
@@ -42,7 +43,7 @@ struct block {
 };
 
 struct shared {
-    u64 tail, wake, stale_passed, turn, owner, slice, padding[2];
+    u64 tail, wake, stale_passed, turn, owner, slice, delegation, padding;
     struct block blocks[2];
 };
 
@@ -85,7 +86,8 @@ enum counter {
     alive_answered, alive_fenced, alive_group, alive_view, alive_silent, alive_starved, alive_dead, alive_check,
     alive_index, alive_source, alive_malformed, alive_unanswered,
     broadcast_handled, broadcast_cloned, broadcast_clone_failed, broadcast_unresolved, broadcast_unfit,
-    COUNTERS
+    /* Those of `order`, `confirm` and `lookup` follow, which have no twin in C. */
+    COUNTERS = broadcast_unfit + 1 + 21
 };
 
 struct counters {
@@ -138,7 +140,7 @@ struct {
 
 struct {
     INT(type, PROG_ARRAY);
-    INT(max_entries, 4);
+    INT(max_entries, 6);
     TYPE(key, u32);
     TYPE(value, u32);
 } programs SEC(".maps");

@@ -38,6 +38,8 @@ int dispatch(struct xdp_md *ctx) {
     }
     if (kind == MESSAGE_PREPARE_OK) {
         add(dispatch_prepare_ok, 1);
+        if (shared->delegation & UNDECIDED)
+            tail_call(ctx, &programs, PROGRAM_CONFIRM);
         tail_call(ctx, &programs, PROGRAM_PREPARE_OK);
         return XDP_PASS;
     }
@@ -46,5 +48,8 @@ int dispatch(struct xdp_md *ctx) {
         tail_call(ctx, &programs, PROGRAM_ALIVE);
         return XDP_PASS;
     }
-    return leave(dispatch_other, XDP_PASS);
+    add(dispatch_other, 1);
+    if (header->flags & FLAG_KERNEL && header->request >> 63)
+        tail_call(ctx, &programs, PROGRAM_LOOKUP);
+    return XDP_PASS;
 }

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use electrode_client::RequestError;
-use electrode_client::session::{Session, Settings};
+use electrode_client::session::{Session, Settings, Wanted};
 use electrode_vr::{ClientId, Time, Token};
 use electrode_wire::Question;
 
@@ -47,6 +47,9 @@ impl Client {
     ) -> Result<(), RequestError> {
         if self.workload.is_read() {
             self.session.submit_read(now, 0, op, deadline)
+        } else if self.workload.is_repeated_put() {
+            self.session
+                .submit_for(Wanted::Commit, now, 0, op, deadline)
         } else {
             self.session.submit(now, 0, op, deadline)
         }

@@ -127,6 +127,7 @@ impl Clients {
             None => client.workload.next(&mut op),
         }
         client.due = due;
+        client.session.set_crowded(self.open > 0);
         let deadline = now.plus(nanos(self.plan.timing.deadline));
         if let Err(error) = client.submit(now, op, deadline) {
             // This can't happen: the value's size was checked, and the only place in the queue is

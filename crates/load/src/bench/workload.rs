@@ -66,6 +66,8 @@ pub(super) struct Workload {
     retwis: Retwis,
     /// Whether the current request writes a shared key before the measurement.
     preloading: bool,
+    /// Whether the group has stored a put, and so runs the store.
+    has_stored: bool,
 }
 
 impl Workload {
@@ -88,6 +90,7 @@ impl Workload {
             known: false,
             retwis: Retwis::default(),
             preloading: false,
+            has_stored: false,
         }
     }
 
@@ -123,6 +126,12 @@ impl Workload {
     /// Whether the current request changes nothing.
     pub(super) fn is_read(&self) -> bool {
         self.getting && self.application == Application::Kv
+    }
+
+    /// Whether the current request is a put to a group that has stored one before. Like the library's, it
+    /// then needs no result.
+    pub(super) fn is_repeated_put(&self) -> bool {
+        self.has_stored && !self.getting && (self.preloading || !self.mix.retwis)
     }
 
     /// Writes a request into `op` that puts the shared key with this number.
@@ -163,7 +172,12 @@ impl Workload {
             return self.retwis.verify(result, self.mix.preloaded);
         }
         match KvResult::decode(result) {
+            _ if result.is_empty() && self.is_repeated_put() => {
+                self.known = true;
+                true
+            }
             Ok(KvResult::Stored) => {
+                self.has_stored = true;
                 self.known = !self.getting;
                 self.known
             }

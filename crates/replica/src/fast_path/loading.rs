@@ -7,7 +7,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 
-use electrode_dataplane::{self as dataplane, AttachError, Dataplane, Hook, Programs};
+use electrode_dataplane::{self as dataplane, AttachError, Dataplane, Hook, Programs, Requests};
 use electrode_vr::{Durability, Members};
 use rustix::event::{EventfdFlags, eventfd};
 
@@ -48,6 +48,10 @@ impl Plan {
         let options = dataplane::Options {
             interface,
             programs,
+            requests: Requests {
+                writes: options.requests.writes && options.durability == Durability::Memory,
+                reads: options.requests.reads && options.read_leases,
+            },
             answer: options.durability == Durability::Memory,
             starved: options.timing.starved,
             allow_generic: true,
@@ -156,6 +160,14 @@ impl Shared {
                 };
                 let partial = format!("`broadcast` alone: the fast path can't be used: {error}");
                 self.attach(&plan.options, Some(partial)).map_err(|_| error)
+            }
+            AttachError::Load {
+                program: "order" | "confirm" | "lookup",
+                ..
+            } => {
+                tracing::warn!("user space answers all requests: {error}");
+                plan.options.requests = Requests::NONE;
+                self.load(plan)
             }
             _ => Err(error),
         }

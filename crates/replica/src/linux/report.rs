@@ -133,7 +133,9 @@ impl Linux {
             })),
             divergences: core.divergences,
             state_repairs: core.repairs,
-            accelerated: self.fast_path.report(driver.armed().is_some()),
+            accelerated: self
+                .fast_path
+                .report(driver.armed().is_some(), driver.replies_are_lost()),
             peers: peers.collect(),
             counters,
             driver: report!(DriverReport {

@@ -110,6 +110,7 @@ impl Link {
                 view,
                 question,
                 reply: borrowed(&reply),
+                op: None,
             };
             take(session, ReplicaId(envelope.sender), &reply);
         }
@@ -221,6 +222,7 @@ fn borrowed(reply: &Reply) -> ReplyRef<'_> {
         Reply::TooLarge { limit } => ReplyRef::TooLarge { limit },
         Reply::Unavailable => ReplyRef::Unavailable,
         Reply::NotRead => ReplyRef::NotRead,
+        Reply::Committed(op) => ReplyRef::Committed(op),
         Reply::Registered(client) => ReplyRef::Registered(client),
         Reply::Forbidden => ReplyRef::Forbidden,
         Reply::ResultTooLarge { length } => ReplyRef::ResultTooLarge { length },

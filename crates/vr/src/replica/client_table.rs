@@ -111,6 +111,12 @@ impl ClientTable {
         self.sessions.get(&client).map(|seat| seat.session.highest)
     }
 
+    /// A session's highest executed number, and the op of that request.
+    pub(super) fn latest(&self, client: ClientId) -> Option<(RequestNumber, OpNumber)> {
+        let session = &self.sessions.get(&client)?.session;
+        Some((session.highest, session.used))
+    }
+
     /// A session's token.
     pub(super) fn token(&self, client: ClientId) -> Option<Token> {
         self.sessions.get(&client).map(|seat| seat.session.token)

@@ -75,6 +75,11 @@ impl LogClock {
         self.settings
     }
 
+    /// [`Context::op`] minus the op's place in the log.
+    pub(super) fn shift(&self) -> u64 {
+        self.settings.map_or(0, |it| it.shift)
+    }
+
     /// Whether the entries' times are those of the elapsed clock. That never ends.
     pub(super) fn is_set(&self) -> bool {
         self.settings.is_some()

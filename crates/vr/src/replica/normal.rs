@@ -374,7 +374,7 @@ impl<S: StateMachine> Replica<S> {
                     self.primary.changed = op;
                 }
             }
-            let answers = answers && !entry.is_clock();
+            let answers = answers && !entry.is_clock() && op > self.primary.confirmed;
             let is_urgent = answers && self.machine.is_urgent(&entry.op);
             let asker = answers.then(|| self.asker(entry.client, entry.request));
             let reply = if entry.is_registration() {

@@ -2,6 +2,7 @@
 //! log keeps from falling, or the elapsed clock once the group uses that.
 
 use super::Replica;
+use super::delegation::OpClock;
 use super::log_clock::Setting;
 use crate::ids::{Time, UnixTime};
 use crate::message::Entry;
@@ -146,6 +147,38 @@ impl<S: StateMachine> Replica<S> {
             self.op_time.saw(time, self.now);
         }
         time
+    }
+
+    /// The time of the next ops, for a kernel. `None`: a clock entry has to come first, or there is no
+    /// clock that can be followed.
+    pub(super) fn op_clock(&self) -> Option<OpClock> {
+        let clocks = &self.op_time;
+        let wall = clocks.wall_at(self.now)?;
+        let clock = if self.uses_elapsed_clock() {
+            let (time, at) = clocks.anchor;
+            let offset_ms = difference(wall, clocks.elapsed(self.now));
+            let ordered = self.primary.clock?;
+            let least = self.time_of_last_op();
+            let fits = ordered.offset_ms.abs_diff(offset_ms) <= TOLERANCE_MS;
+            fits.then_some(OpClock { least, time, at })?
+        } else {
+            OpClock {
+                least: clocks.latest,
+                time: clocks.wall,
+                at: clocks.told_at,
+            }
+        };
+        let step = later(clock.time, clock.at, self.now)
+            .0
+            .saturating_sub(clock.least.0);
+        (step < LONGEST_STEP / 2).then_some(clock)
+    }
+
+    /// The kernel gave this time to an op.
+    pub(super) fn kernel_gave_time(&mut self, time: UnixTime) {
+        if !self.uses_elapsed_clock() {
+            self.op_time.saw(time, self.now);
+        }
     }
 
     /// The clock entry that has to be ordered next, if any: before the first op of a view, before an

@@ -97,6 +97,8 @@ pub(super) struct Primary {
     /// The last executed op that was no read, and the last commit number that was sent.
     pub(super) changed: OpNumber,
     pub(super) announced: OpNumber,
+    /// The last op whose client the kernel has answered.
+    pub(super) confirmed: OpNumber,
 }
 
 impl Primary {
@@ -159,6 +161,12 @@ impl Primary {
     /// Whether a request waits for the window.
     pub(super) fn has_queued(&self) -> bool {
         !self.queue.is_empty()
+    }
+
+    /// Whether a request of this session waits for its predecessor.
+    pub(super) fn holds_for(&self, client: ClientId) -> bool {
+        let all = (client, RequestNumber(0))..=(client, RequestNumber(u64::MAX));
+        self.held.range(all).next().is_some()
     }
 
     /// Puts a request at the end of the queue, which has room for it.

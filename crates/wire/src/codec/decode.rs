@@ -217,11 +217,21 @@ fn open_verified(bytes: &[u8]) -> Result<Opened<'_>, DecodeError> {
 }
 
 fn reply<'a>(header: &Header, body: &'a [u8]) -> Result<ReplyView<'a>, DecodeError> {
+    let (reply, op) = if body.is_empty() && header.op.get() != 0 {
+        (ReplyRef::Committed(OpNumber(header.op.get())), None)
+    } else {
+        match part(body)? {
+            (reply, []) => (reply, None),
+            (reply @ ReplyRef::Done(_), number) => (reply, Some(whole(number)?)),
+            _ => return Err(DecodeError::Body),
+        }
+    };
     Ok(ReplyView {
         envelope: Envelope::from(header),
         view: View(header.view.get()),
         question: Question::from(header),
-        reply: whole::<ReplyRef<'a>>(body)?,
+        reply,
+        op,
     })
 }
 

@@ -4,7 +4,7 @@ use electrode_vr::{LifeSign, Message, Nonce, OpNumber, Reply, UnixTime, View};
 use serde::Serialize;
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
-use super::{Cookie, Envelope, Packet, Question, ReplyRef, messages};
+use super::{Cookie, Envelope, MAX_RESULT, Packet, Question, ReplyRef, messages};
 use crate::check::{CHECK, Key, check};
 use crate::header::{HEADER_BYTES, Header, Kind, MAGIC, VERSION};
 
@@ -74,9 +74,33 @@ pub fn encode_reply(
     reply: &Reply,
     out: &mut Vec<u8>,
 ) {
+    encode_reply_of(envelope, key, view, question, (reply, None), out);
+}
+
+/// As [`encode_reply`], with the op's number after a result, if both fit a message.
+///
+/// # Panics
+/// As [`encode`].
+pub fn encode_reply_of(
+    envelope: &Envelope,
+    key: &Key,
+    view: View,
+    question: Question,
+    (reply, op): (&Reply, Option<OpNumber>),
+    out: &mut Vec<u8>,
+) {
+    /// The most bytes of a number in postcard.
+    const NUMBER_BYTES: usize = 10;
     let writer = Writer::new(envelope, Kind::Reply, out).view(view);
     let writer = writer.question(question);
-    writer.body(&ReplyRef::from(reply)).finish_by(key);
+    let writer = match (reply, op) {
+        (Reply::Committed(op), _) => writer.op(*op),
+        (Reply::Done(result), Some(op)) if result.len() + NUMBER_BYTES <= MAX_RESULT => {
+            writer.body(&(ReplyRef::Done(result), op))
+        }
+        _ => writer.body(&ReplyRef::from(reply)),
+    };
+    writer.finish_by(key);
 }
 
 /// As [`encode`], for a question to a client that hasn't shown that it receives.

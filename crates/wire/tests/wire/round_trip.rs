@@ -207,6 +207,7 @@ fn packet() -> impl Strategy<Value = Packet> {
         Just(Reply::Unavailable),
         Just(Reply::NotRead),
         Just(Reply::Forbidden),
+        (1..OpNumber::LIMIT).prop_map(|op| Reply::Committed(OpNumber(op))),
         any::<u64>().prop_map(|length| Reply::ResultTooLarge { length }),
         any::<u64>().prop_map(|client| Reply::Registered(ClientId(client))),
     ];

@@ -35,6 +35,8 @@ struct Released {
     sent: AtomicU64,
     /// Sent frames that another one had overtaken.
     overtaken: AtomicU64,
+    /// If not 0, every delayed frame is held for so many nanoseconds.
+    latency: AtomicU64,
 }
 
 /// The thread. Dropping this ends it, and drops the frames that it holds.
@@ -81,6 +83,11 @@ impl DelayLine {
         }
         let sent = self.released.sent.load(Ordering::Relaxed);
         Ok((sent, self.released.overtaken.load(Ordering::Relaxed)))
+    }
+
+    pub(crate) fn set_latency(&self, latency: Duration) {
+        let nanoseconds = u64::try_from(latency.as_nanos()).unwrap_or(u64::MAX);
+        self.released.latency.store(nanoseconds, Ordering::Relaxed);
     }
 
     fn end(&mut self) -> Result<()> {
@@ -163,7 +170,9 @@ impl Keeping {
         complete_checksum(&mut bytes);
         let number = self.next;
         self.next += 1;
+        let latency = self.released.latency.load(Ordering::Relaxed);
         let hold = match front.kind {
+            DELAY if latency > 0 => Duration::from_nanos(latency),
             REORDER => {
                 self.waiting.entry(front.from).or_default().push(number);
                 OVERTAKING

@@ -223,6 +223,7 @@ impl Memory for Shared {
         match word {
             Word::Tail | Word::Slot(_) => self.interleave(),
             Word::Wake | Word::Turn | Word::HeardAt(_) | Word::HeardOp(_) | Word::HeardSign(_) => {}
+            Word::Delegation | Word::Delegated(_) => unreachable!("nothing is delegated here"),
         }
         let state = self.state.borrow();
         let heard = |index| state.heard.get(&index).copied().unwrap_or_default();
@@ -230,7 +231,7 @@ impl Memory for Shared {
             Word::Tail => state.tail,
             Word::Wake => state.wake,
             // There is no time here, so this word is always 0.
-            Word::Turn => 0,
+            Word::Turn | Word::Delegation | Word::Delegated(_) => 0,
             Word::Slot(index) => state.slots.get(&index).copied().unwrap_or_default(),
             Word::HeardAt(index) => heard(index).at,
             Word::HeardOp(index) => heard(index).op,
@@ -244,6 +245,7 @@ impl Memory for Shared {
             // a difference.
             Word::Slot(index) => value != 0 || self.state.borrow().slots.contains_key(&index),
             Word::Tail => true,
+            Word::Delegation | Word::Delegated(_) => unreachable!("nothing is delegated here"),
             Word::Wake | Word::Turn | Word::HeardAt(_) | Word::HeardOp(_) | Word::HeardSign(_) => {
                 false
             }
@@ -255,7 +257,7 @@ impl Memory for Shared {
         match word {
             Word::Tail => state.tail = value,
             Word::Wake => state.wake = value,
-            Word::Turn => {}
+            Word::Turn | Word::Delegation | Word::Delegated(_) => {}
             Word::Slot(index) if value == 0 => {
                 state.slots.remove(&index);
             }

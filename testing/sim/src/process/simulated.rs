@@ -86,7 +86,7 @@ impl Simulated<'_, '_> {
         } = self.watching(driver);
         for event in seen.card().take_events() {
             trace.card(at, seen.id(), &event);
-            checks.card_event(seen, disk.promise, event);
+            checks.card_event(seen, disk, event);
         }
     }
 
@@ -326,6 +326,10 @@ impl Kernel for Simulated<'_, '_> {
             stored: self.counted(stored)?,
             again: self.counted(again)?,
         })
+    }
+
+    fn answered(&mut self) -> Option<u64> {
+        Some(self.counted("confirm answered")? + self.counted("lookup answered")?)
     }
 
     fn answers_lost(&mut self) {

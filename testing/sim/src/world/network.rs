@@ -4,6 +4,8 @@
 use std::net::SocketAddr;
 
 use electrode_driver::Armed;
+use electrode_fastpath::abi::delegation::OPEN;
+use electrode_fastpath::host::Word;
 use electrode_vr::{OpNumber, View};
 use electrode_wire::header::VERSION;
 use electrode_wire::part::is_part;
@@ -406,7 +408,8 @@ impl World {
     /// run between its steps.
     pub(super) fn bring_racing(&mut self, node: usize, process: &Process) {
         let clogged = self.machines[node].clogged_until > self.now;
-        if clogged || !self.random.chance(self.plan.interleaving) {
+        let delegated = process.equipment.card.peek(Word::Delegation) & OPEN != 0;
+        if clogged || !(self.random.chance(self.plan.interleaving) || delegated && !self.calm) {
             return;
         }
         let racing: Vec<(u64, u64)> = self
@@ -439,7 +442,8 @@ impl World {
         let decoded = parse(frame).ok().and_then(|datagram| {
             let own = self.plan.layout.address(Host::Replica(node));
             // A program that stood still in the middle of its work signs with a key from before.
-            let mut read = self.keys().map(|key| decode(datagram.payload, &key));
+            let keys = self.keys().chain([Key::UNKEYED]);
+            let mut read = keys.map(|key| decode(datagram.payload, &key));
             let (envelope, packet) = read.find_map(Result::ok)?;
             let right = datagram.source == own && usize::from(envelope.sender) == node;
             right.then_some(packet)
@@ -448,6 +452,14 @@ impl World {
             Some(Packet::Message(message)) => {
                 self.checks
                     .kernel_sent(process.seen(), &self.machines[node].disk, &message)
+            }
+            Some(Packet::Reply { question, .. }) if self.plan.delegation => {
+                let (writes, reads) = &mut self.counts.kernel_replies;
+                *(if question.request.is_read() {
+                    reads
+                } else {
+                    writes
+                }) += 1;
             }
             other => {
                 let text =

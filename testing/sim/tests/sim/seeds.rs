@@ -236,6 +236,22 @@ fn without_faults_nobody_changes_the_view_and_kernels_store_every_op_that_overta
 }
 
 #[test]
+fn kernels_answer_whole_writes_and_reads_amid_faults() {
+    let programs = programs();
+    let (mut writes, mut reads) = (0, 0);
+    let plans = (0..).map(|seed| Plan::of(seed, 300, Acceleration::All));
+    for plan in plans.filter(Plan::answers_reads_in_kernel).take(4) {
+        let report =
+            run(&plan.in_memory(), &programs).unwrap_or_else(|failure| panic!("{failure}"));
+        (writes, reads) = (
+            writes + report.kernel_replies.0,
+            reads + report.kernel_replies.1,
+        );
+    }
+    assert!(writes > 10 && reads > 10, "{writes} writes, {reads} reads");
+}
+
+#[test]
 fn r7_the_same_plan_works_with_and_without_the_fast_path() {
     let programs = programs();
     for seed in 0..6 {

@@ -202,6 +202,7 @@ fn name(input: &Input) -> &'static str {
         Input::Flush => "flush",
         Input::FastPath(FastPathEvent::Attached) => "attached",
         Input::FastPath(FastPathEvent::Stored(_)) => "stored",
+        Input::FastPath(FastPathEvent::Ordered { .. }) => "ordered",
         Input::FastPath(FastPathEvent::Fenced { .. }) => "fenced",
         Input::FastPath(FastPathEvent::Claimed) => "claimed",
         Input::FastPath(FastPathEvent::Lost) => "lost",

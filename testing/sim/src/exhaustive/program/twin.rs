@@ -70,6 +70,7 @@ impl Twin {
         plan.replicas = REPLICAS;
         plan.programs = vec![electrode_fastpath::programs::Programs::ALL; REPLICAS];
         plan.ring_bytes = RING_BYTES;
+        plan.delegation = false;
         plan.engine = crate::plan::Engine::Interpreter;
         let mut engine = programs.engine(&plan, INDEX.index());
         // As if a message of an older view had been passed up just now, so that the programs drop

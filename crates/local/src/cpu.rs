@@ -12,7 +12,7 @@ const TICKS_PER_SECOND: f64 = 100.0;
 ///
 /// This reads the scheduler's nanoseconds, because the ticks of `/proc/PID/stat` are too coarse for
 /// a run of one second.
-pub(super) fn of_process(pid: u32) -> Result<f64> {
+pub fn of_process(pid: u32) -> Result<f64> {
     let directory = format!("/proc/{pid}/task");
     let threads = fs::read_dir(&directory).with_context(|| format!("reading {directory}"))?;
     let mut nanoseconds = 0;
@@ -36,7 +36,7 @@ pub(super) fn of_process(pid: u32) -> Result<f64> {
 
 /// The seconds that all CPUs of the machine have been busy: user, nice, system, and hard and soft
 /// interrupts.
-pub(super) fn of_system() -> Result<f64> {
+pub fn of_system() -> Result<f64> {
     let text = fs::read_to_string("/proc/stat").context("reading /proc/stat")?;
     let ticks = busy(&text).with_context(|| format!("/proc/stat: {text:?}"))?;
     Ok(ticks as f64 / TICKS_PER_SECOND)
@@ -44,7 +44,7 @@ pub(super) fn of_system() -> Result<f64> {
 
 /// The number of CPUs that other processes on this machine are using. If it is high, figures of the
 /// whole machine mean little.
-pub(super) fn used_by_others() -> Result<f64> {
+pub fn used_by_others() -> Result<f64> {
     const LOOKING: Duration = Duration::from_millis(300);
     let before = of_system()?;
     let started = Instant::now();
