@@ -85,6 +85,7 @@ const REDIRECT: u32 = 23;
 const SKB_LOAD_BYTES: u32 = 26;
 const SKB_CHANGE_TAIL: u32 = 38;
 const KTIME_GET_BOOT_NS: u32 = 125;
+const XDP_ADJUST_HEAD: u32 = 44;
 const XDP_ADJUST_TAIL: u32 = 65;
 const RINGBUF_OUTPUT: u32 = 130;
 const RINGBUF_RESERVE: u32 = 131;
@@ -152,6 +153,9 @@ const PROBES: &[Probe] = &[
     ),
     xdp_probe("xdp_adjust_tail", "prepare", None, |a| {
         a.mov64_imm(Reg::R2, 0).call(XDP_ADJUST_TAIL);
+    }),
+    xdp_probe("xdp_adjust_head", "lookup", None, |a| {
+        a.mov64_imm(Reg::R2, 0).call(XDP_ADJUST_HEAD);
     }),
     xdp_probe("ktime_get_ns", "prepare, prepare_ok, alive", None, |a| {
         a.call(KTIME_GET_NS);

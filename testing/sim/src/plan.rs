@@ -414,8 +414,12 @@ impl Plan {
         let mut whole = Random::new(seed ^ 0xde1e);
         if whole.chance(300) && !only_loss && plan.programs.iter().any(|it| it.any()) {
             plan.delegation = true;
-            // A primary is seldom idle on a slow network.
-            plan.delay = plan.delay.min(whole.pick(&[MS / 10, MS / 10, MS]));
+            // A kernel orders only with all programs, in memory mode, and for a primary that is idle.
+            if whole.chance(800) {
+                plan.programs.fill(Programs::ALL);
+                (plan.disk, plan.pipeline) = (false, whole.pick(&[1, 1, plan.pipeline]));
+                (plan.delay, plan.think) = (MS / 10, plan.think.max(4 * MS));
+            }
         }
         plan
     }

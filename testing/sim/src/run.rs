@@ -693,7 +693,8 @@ fn history(world: &World) -> Vec<Call> {
         }
         call
     };
-    calls.map(told).collect()
+    let counts = |(_, key): &(&Call, &OpKey)| !world.checks.delegated.was_refused(**key);
+    calls.filter(counts).map(told).collect()
 }
 
 /// A digest of the clients' calls and their answers.

@@ -35,6 +35,9 @@ const RECORDS_BYTES: usize = 1 << 17;
 const MAP_HANDLE: u64 = 0x4d41_5000_0000_0000;
 /// `bpf_tail_call`.
 const TAIL_CALL: u32 = 12;
+const SKB_STORE_BYTES: u32 = 9;
+const SKB_LOAD_BYTES: u32 = 26;
+const EFAULT: i64 = 14;
 /// The lowest stack offset that programs may use. Lowered atomics use the slot below it.
 const LOWEST: i16 = -504;
 
@@ -288,6 +291,33 @@ impl Session {
         }
     }
 
+    /// Copies between the packet and the program's memory.
+    fn copy_bytes(&mut self, stores: bool, arguments: [u64; 5]) -> Result<u64, String> {
+        let [_, offset, address, length, flags] = arguments;
+        if stores && flags != 0 {
+            return Err("skb_store_bytes with flags isn't supported here".into());
+        }
+        let (offset, length) = (offset as u32 as usize, length as u32 as usize);
+        let memory = std::ptr::with_exposed_provenance_mut::<u8>(address as usize);
+        // SAFETY: the program claims that so many bytes are there, in a map's value or on its stack,
+        // and the interpreter has checked that for the same input. Nothing else uses them meanwhile.
+        let memory = unsafe { std::slice::from_raw_parts_mut(memory, length) };
+        let packet = self.cpu.packet();
+        if offset + length > packet.len() {
+            if !stores {
+                memory.fill(0);
+            }
+            return Ok((-EFAULT).cast_unsigned());
+        }
+        let at =
+            BUFFER_AT + (packet.as_ptr().addr() - self.cpu.buffer_bytes().as_ptr().addr()) + offset;
+        match stores {
+            true => self.arena.write(at, memory),
+            false => self.arena.read(at, memory),
+        }
+        Ok(0)
+    }
+
     fn call(&mut self, number: u32, arguments: [u64; 5]) -> Result<u64, String> {
         let state = Rc::clone(&self.state);
         let mut state = state.borrow_mut();
@@ -372,6 +402,9 @@ impl Session {
                 }
                 Ok(state.output(map(arguments[0])?, &bytes, arguments[3]))
             }
+            SKB_STORE_BYTES | SKB_LOAD_BYTES => {
+                self.copy_bytes(number == SKB_STORE_BYTES, arguments)
+            }
             134 => Ok(state.query(map(arguments[0])?, arguments[1])),
             _ => {
                 self.read_arena();
@@ -425,7 +458,7 @@ macro_rules! helpers {
     };
 }
 
-helpers! { 1 5 7 8 10 11 12 13 18 19 23 31 32 34 38 39 41 43 44 48 54 65 118 125 130 131 132 133 134 160 188 208 }
+helpers! { 1 5 7 8 9 10 11 12 13 18 19 23 26 31 32 34 38 39 41 43 44 48 54 65 118 125 130 131 132 133 134 160 188 208 }
 
 /// The program's bytecode, lowered to what rbpf supports.
 fn lowered(image: &Image) -> Result<Vec<u8>, EngineError> {

@@ -747,6 +747,7 @@ fn only_a_lone_first_transmission_that_needs_no_result_is_offered_to_the_kernel(
         .submit_for(Wanted::Commit, NOW, 3, vec![3], after(1000))
         .unwrap();
     assert_eq!(flags(&mut session, NOW), [FLAG_KERNEL]);
+    session.on_time(after(400));
     assert_eq!(flags(&mut session, after(400)), [FLAG_AGAIN]);
     let done = answer(&mut session, 0, (0, 3), committed).unwrap();
     assert_eq!((done.token, done.number), (3, Some(OpNumber(5))));

@@ -425,6 +425,10 @@ impl Primary {
             self.delegate(&[(&op(20), b"result")], |_| {});
             let right = self.frame(&self.request(client, &op(20)));
             let frame = damaged(&right, &mut noise);
+            if frame.len() < right.payload_offset() {
+                // The kernel makes no socket buffer of less than its headers.
+                continue;
+            }
             let before = self.group.dataplane.image();
             let (xdp, tc) = (self.group.run(&frame), self.group.order(&frame));
             if frame

@@ -8,7 +8,7 @@ use std::sync::OnceLock;
 
 use bpf_asm::engine::{EngineKind, rbpf};
 use bpf_asm::harness::Harness;
-use bpf_asm::interpreter::{Input, Output, SkbInput, XdpInput};
+use bpf_asm::interpreter::{Input, Output, OutputKind, SkbInput, XdpInput};
 use bpf_asm::program::Program;
 use electrode_dataplane::{Dataplane, Image, Programs, Requests};
 use electrode_fastpath::abi::delegation::{Delegated, LastOrdered};
@@ -321,7 +321,12 @@ impl Other {
     }
 
     fn run(&self, program: &str, input: Input) -> Ran {
-        let packets = |outputs: Vec<Output>| outputs.into_iter().map(|output| output.packet);
+        let packets = |outputs: Vec<Output>| {
+            let clones = outputs
+                .into_iter()
+                .filter(|it| it.kind == OutputKind::Clone);
+            clones.map(|output| output.packet)
+        };
         if self.engine == EngineKind::Rbpf {
             let id = self.harness.program(program).expect("a program");
             let ran = rbpf::run(self.harness.machine(), id, input);

@@ -49,6 +49,11 @@ impl Delegated {
         Some(self.executed.get(&key)?.place)
     }
 
+    /// Whether the ledger refused this op, which then had no effect.
+    pub(crate) fn was_refused(&self, key: OpKey) -> bool {
+        self.executed.get(&key).is_some_and(|blind| blind.refused)
+    }
+
     /// `order` began with an op at `began`, and the process had its last turn at `turn`.
     pub(super) fn ordered(&self, life: &Life, generation: u16, began: u64, turn: Time) -> Verdict {
         if !matches!(life.generations.get(&generation), Some((_, true))) {
