@@ -44,6 +44,9 @@ pub trait Clock {
     fn programs_clock(&mut self) -> Time;
     /// A time on the programs' clock, on the clock of [`Clock::now`].
     fn on_own_clock(&mut self, at: Time) -> Time;
+    /// Lets other threads run for a moment. This one has done work that no client waits for, from
+    /// `since` until `now`.
+    fn make_way(&mut self, _since: Time, _now: Time) {}
     /// By how many nanoseconds [`Clock::now`] is ahead of the kernel's boot clock.
     fn boot_offset(&mut self) -> i64 {
         0

@@ -3,6 +3,7 @@
 
 mod outgoing;
 mod report;
+mod yielding;
 
 use std::net::SocketAddr;
 use std::os::fd::{AsFd, BorrowedFd};
@@ -58,6 +59,7 @@ pub(crate) struct Linux {
     /// One record of the ring.
     pub(crate) record: Vec<u8>,
     pub(crate) commit_times: CommitTimes,
+    pub(crate) yielding: yielding::Yielding,
 }
 
 impl Linux {
@@ -105,6 +107,13 @@ impl Clock for Linux {
 
     fn on_own_clock(&mut self, at: Time) -> Time {
         Time(at.0.saturating_add_signed(clock::programs_to_boot()))
+    }
+
+    fn make_way(&mut self, since: Time, now: Time) {
+        self.yielding.when_due(since, now, || {
+            counted(std::thread::yield_now);
+            clock::now()
+        });
     }
 
     fn boot_offset(&mut self) -> i64 {

@@ -158,6 +158,7 @@ impl<'m> Process<'m> {
                 source,
             })?;
         let linux = Linux {
+            yielding: Default::default(),
             app,
             read_leases: options.read_leases,
             started: now,

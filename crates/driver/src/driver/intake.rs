@@ -3,7 +3,7 @@
 use std::mem;
 
 use electrode_fastpath::host::Heard;
-use electrode_vr::{FastPathEvent, Input, Message, Prepare, StateMachine};
+use electrode_vr::{Durability, FastPathEvent, Input, Message, Prepare, StateMachine};
 
 use super::{Armed, Driver};
 use crate::{Happened, Received, System};
@@ -15,6 +15,7 @@ impl<S: StateMachine> Driver<S> {
     /// Gives the core the Prepares that the kernel stored; true when there may be more than one
     /// round's worth.
     pub(super) fn drain_ring<Y: System<S>>(&mut self, system: &mut Y) -> Result<bool, Y::Error> {
+        let begun = self.now;
         for _ in 0..RECORDS {
             // Behind a closed gate the kernel's part is fenced, and its ring drained.
             if self.gate.is_some() {
@@ -24,6 +25,10 @@ impl<S: StateMachine> Driver<S> {
                 return Ok(false);
             };
             self.step(system, Input::FastPath(FastPathEvent::Stored(prepare)))?;
+            // In disk mode the primary waits for this thread's acknowledgements.
+            if self.core.config().durability == Durability::Memory {
+                system.make_way(begun, self.now);
+            }
         }
         Ok(system.host().is_some())
     }
