@@ -48,9 +48,12 @@ impl Plan {
         let options = dataplane::Options {
             interface,
             programs,
+            // A primary that polls never sleeps, and so never delegates.
             requests: Requests {
-                writes: options.requests.writes && options.durability == Durability::Memory,
-                reads: options.requests.reads && options.read_leases,
+                writes: options.requests.writes
+                    && options.durability == Durability::Memory
+                    && !options.busy_poll,
+                reads: options.requests.reads && options.read_leases && !options.busy_poll,
             },
             answer: options.durability == Durability::Memory,
             starved: options.timing.starved,
