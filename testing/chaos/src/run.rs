@@ -99,7 +99,11 @@ impl Testbed<'_> {
         self.clients
             .read(0..first_key, self.plan.healing)
             .map_err(|error| Violation(format!("at the group's end: {error}")))?;
-        report.checked += self.check_history(0..first_key)?;
+        // Rounds share no keys. Together, bytes of one round's values could pass for a value of another, and
+        // mislead the search.
+        for first in (0..first_key).step_by(KEYS) {
+            report.checked += self.check_history(first..first + KEYS)?;
+        }
         self.look()
     }
 
