@@ -39,7 +39,10 @@ fn timeout_factor() -> u32 {
 
 /// An unaccelerated replica with this timeout factor.
 fn launch(timeout_factor: u32) -> Launch {
-    Launch::new(ELECTRODE).with(&["--timeout-factor", &timeout_factor.to_string()])
+    // A virtual machine has the command on its PATH instead.
+    let is_built = std::path::Path::new(ELECTRODE).exists();
+    Launch::new(if is_built { ELECTRODE } else { "electrode" })
+        .with(&["--timeout-factor", &timeout_factor.to_string()])
 }
 
 /// Whether a process exists, and is no zombie.

@@ -116,7 +116,8 @@ impl<'f> Draft<'f> {
     ) -> (Val<'f, u64>, Ptr<'f, Admitted>) {
         const HALF: u64 = CLIENTS as u64 / 2;
         let client = self.number(field!(Header, client));
-        let index = (client & (HALF - 1)) | ((client >> 63) * HALF);
+        // Older verifiers know no bound of an `or` of two variables.
+        let index = (client & (HALF - 1)) + (client >> 63) * HALF;
         let entry = delegated.at(Delegated::clients).index_masked(index);
         f.require(entry.load(Admitted::client).eq(client), &stranger);
         if kept(Rule::KernelKnowsClient) {

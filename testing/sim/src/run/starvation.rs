@@ -85,13 +85,15 @@ fn view(world: &World) -> Option<View> {
 /// These replicas get no turn for so long, and all replicas stay in the view.
 fn stands_still(world: &mut World, nodes: &[usize], time: u64) -> Result<(), Violation> {
     super::demand_progress(world)?;
-    let before = view(world);
+    let epoch = |world: &World| world.process(nodes[0]).map(|it| it.core().epoch().number);
+    let (before, epoch_before) = (view(world), epoch(world));
     for node in nodes {
         world.pause(*node, world.now + time);
     }
     world.run_until(world.now + time + 2 * world.plan.timing.view_change);
     super::checked(world)?;
-    if view(world) != before {
+    // A group that began amid faults may raise its level only now, and that begins an epoch.
+    if view(world) != before && epoch(world) == epoch_before {
         let state = world.describe();
         let text = format!("{nodes:?} got no turn for {} ms: {state}", time / MS);
         return Err(super::broken(KEPT, text));
