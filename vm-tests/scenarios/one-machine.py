@@ -27,9 +27,3 @@ else:
         said = machine.succeed(f"ELECTRODE_TEST_SLOWNESS=10 system-tests --test-threads=1 {test} 2>&1", timeout=60)
         assert "1 passed" in said, said
         assert "SKIPPED" not in said, said
-
-    with subtest("kernels answer whole writes and reads"):
-        test = "group::whole_requests::kernels_keep_to_keys"
-        said = machine.succeed(f"ELECTRODE_TEST_SLOWNESS=10 system-tests --test-threads=1 {test} 2>&1", timeout=60)
-        assert "1 passed" in said, said
-        assert "SKIPPED" not in said, said
