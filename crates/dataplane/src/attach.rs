@@ -2,6 +2,7 @@
 //! error says what to do.
 
 use std::io;
+use std::sync::{LazyLock, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
@@ -111,10 +112,16 @@ pub enum AttachError {
     },
 }
 
-/// Creates an object's maps, and loads no program yet. The kernel's own BTF isn't read: it is
-/// megabytes that take long, and our objects don't refer to it.
+/// Creates an object's maps, and loads no program yet.
 pub(crate) fn with_maps(object: &[u8]) -> Result<Ebpf, EbpfError> {
-    EbpfLoader::new().btf(None).load(object)
+    // Each new loader parses the kernel's BTF, which has megabytes. Our objects don't refer to it.
+    static LOADER: LazyLock<Mutex<EbpfLoader<'static>>> = LazyLock::new(|| {
+        let mut loader = EbpfLoader::new();
+        loader.btf(None);
+        Mutex::new(loader)
+    });
+    let mut loader = LOADER.lock().unwrap_or_else(PoisonError::into_inner);
+    loader.load(object)
 }
 
 /// Loads a program of a few instructions in place of the one with this name. It has the newest

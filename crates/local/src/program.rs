@@ -1,6 +1,7 @@
 //! Loads the lab's own programs, and attaches them to interfaces in its namespaces.
 
 use std::fmt::Display;
+use std::sync::{LazyLock, Mutex, PoisonError};
 
 use aya::programs::tc::{TcAttachOptions, TcAttachType};
 use aya::programs::xdp::XdpMode;
@@ -16,6 +17,13 @@ use crate::{LabError, namespace};
 
 /// Verdict of XDP programs: pass the packet to the network stack.
 const XDP_PASS: i32 = 2;
+
+/// Each new loader parses the kernel's BTF, which has megabytes. These programs don't refer to it.
+static LOADER: LazyLock<Mutex<EbpfLoader<'static>>> = LazyLock::new(|| {
+    let mut loader = EbpfLoader::new();
+    loader.btf(None);
+    Mutex::new(loader)
+});
 
 /// A loaded program. Dropping it detaches it everywhere.
 #[derive(Debug)]
@@ -40,11 +48,9 @@ impl Loaded {
             .program(program)
             .to_elf()
             .map_err(refused(&loading))?;
-        // The kernel's own BTF isn't read: parsing it takes long, and no relocation here needs it.
-        let mut ebpf = EbpfLoader::new()
-            .btf(None)
-            .load(&elf)
-            .map_err(refused(&loading))?;
+        let loader = LOADER.lock();
+        let loaded = loader.unwrap_or_else(PoisonError::into_inner).load(&elf);
+        let mut ebpf = loaded.map_err(refused(&loading))?;
         match kind {
             ProgramKind::Xdp | ProgramKind::XdpFrags => {
                 xdp(&mut ebpf, &name)?
