@@ -281,6 +281,12 @@ fn a_copy_reaches_every_backup(v6: bool) {
 
             // The program is detached when its owner is dropped.
             drop(dataplane);
+            // A process that another test starts holds the link between its fork and its exec.
+            let began = Instant::now();
+            while primary.egress_links().is_ok_and(|links| !links.is_empty()) {
+                assert!(began.elapsed() < Duration::from_secs(120), "still attached");
+                std::thread::sleep(Duration::from_millis(20));
+            }
             let message = flagged(prepare(VIEW, 1, &[3]));
             socket
                 .send_to(&message, net.addresses[1])
