@@ -44,8 +44,19 @@ pub enum Answer<'a> {
 }
 
 /// Copies them at once. By default serde writes bytes one by one.
-fn as_bytes<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
+pub(crate) fn as_bytes<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
     serializer.serialize_bytes(bytes)
+}
+
+/// The same for bytes that may be missing.
+pub(crate) fn as_optional_bytes<S: Serializer>(
+    bytes: &Option<&[u8]>,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    #[derive(Serialize)]
+    #[serde(transparent)]
+    struct Bytes<'a>(#[serde(serialize_with = "as_bytes")] &'a [u8]);
+    bytes.map(Bytes).serialize(serializer)
 }
 
 /// Most bytes of a number in postcard's format.

@@ -33,6 +33,7 @@ mod value;
 
 use serde::{Deserialize, Serialize};
 
+use crate::answer::{as_bytes, as_optional_bytes};
 use crate::pipeline::{PIPELINE, Received, put, take};
 
 #[cfg(feature = "machines")]
@@ -80,6 +81,7 @@ pub enum KvOp<'a> {
         /// The key.
         key: &'a [u8],
         /// Its new value.
+        #[serde(serialize_with = "as_bytes")]
         value: &'a [u8],
     },
     /// Removes a key: [`KvResult::Deleted`].
@@ -101,6 +103,7 @@ pub enum KvOp<'a> {
         /// The key.
         key: &'a [u8],
         /// The bytes to append.
+        #[serde(serialize_with = "as_bytes")]
         value: &'a [u8],
     },
     /// Lists the keys with a prefix, in order, with their values: [`KvResult::Entries`].
@@ -153,7 +156,7 @@ pub struct Compare<'a> {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum KvResult<'a> {
     /// The value, or `None` if the key doesn't exist.
-    Value(Option<&'a [u8]>),
+    Value(#[serde(serialize_with = "as_optional_bytes")] Option<&'a [u8]>),
     /// The key has the new value.
     Stored,
     /// The key doesn't exist any more.
@@ -324,6 +327,18 @@ impl<'a> KvTxn<'a> {
 }
 
 impl<'a> KvResult<'a> {
+    /// The bytes of the answer to a [`KvOp`].
+    fn encode(&self) -> Vec<u8> {
+        let value = match self {
+            KvResult::Value(Some(value)) => value.len(),
+            _ => 0,
+        };
+        // Tags and a number take less than 16 bytes, so most results are allocated once.
+        let mut bytes = Vec::with_capacity(16 + value);
+        bytes.push(SINGLE_RESULT);
+        put(self, bytes)
+    }
+
     /// Decodes the answer to a [`KvOp`].
     ///
     /// # Errors

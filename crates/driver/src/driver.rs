@@ -362,7 +362,9 @@ impl<S: StateMachine> Driver<S> {
     fn give<Y: System<S>>(&mut self, system: &mut Y, input: Input) {
         system.saw(self, Happened::Given(&input));
         self.core.step(self.now, input, &mut self.fresh);
-        self.effects.extend(self.fresh.drain(..));
+        if !self.fresh.is_empty() {
+            self.effects.extend(self.fresh.drain(..));
+        }
         system.saw(self, Happened::Stepped);
     }
 }

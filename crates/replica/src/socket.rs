@@ -17,6 +17,9 @@ use crate::calls::counted;
 /// Room for the longest datagram. Pages that no datagram reaches are never touched.
 const BUFFER_BYTES: usize = 1 << 16;
 
+/// After a short batch, only so many buffers are offered at first: each takes work to set up.
+const FEW: usize = 16;
+
 /// How many bytes the kernel is asked to queue: a burst of requests has to wait there while one
 /// turn of the loop lasts.
 const QUEUE_BYTES: usize = 4 << 20;
@@ -29,6 +32,8 @@ pub(crate) struct Socket {
     socket: UdpSocket,
     receive: MultiHeaders<SockaddrStorage>,
     buffers: Box<[u8]>,
+    /// The length and the source of each datagram of the last batch.
+    datagrams: Vec<(usize, Option<SocketAddr>)>,
     /// The messages of the last batch: where they lie in the buffers, and their sources.
     received: Vec<(Range<usize>, Option<SocketAddr>)>,
     send: MultiHeaders<SockaddrStorage>,
@@ -91,6 +96,7 @@ impl Socket {
             socket,
             receive: MultiHeaders::preallocate(BATCH, None),
             buffers: vec![0; BATCH * BUFFER_BYTES].into_boxed_slice(),
+            datagrams: Vec::with_capacity(BATCH),
             received: Vec::with_capacity(BATCH),
             send: MultiHeaders::preallocate(BATCH, None),
             messages: vec![Vec::new(); BATCH],
@@ -105,36 +111,21 @@ impl Socket {
     /// Receives the waiting datagrams, up to [`BATCH`], and returns how many messages they have.
     /// Fewer than [`BATCH`] means that no more are there.
     pub(crate) fn receive(&mut self) -> Result<usize, Errno> {
+        let was_quiet = self.datagrams.len() <= FEW / 2;
+        self.datagrams.clear();
+        if !was_quiet {
+            self.receive_up_to::<BATCH>()?;
+        } else if self.receive_up_to::<FEW>()? == FEW {
+            self.receive_up_to::<{ BATCH - FEW }>()?;
+        }
         let Socket {
-            socket,
-            receive,
             buffers,
+            datagrams,
             received,
             ..
         } = self;
         received.clear();
-        let mut chunks = buffers.chunks_exact_mut(BUFFER_BYTES);
-        let mut slices: [[IoSliceMut<'_>; 1]; BATCH] = std::array::from_fn(|_| {
-            [IoSliceMut::new(
-                chunks.next().expect("there are BATCH buffers"),
-            )]
-        });
-        let fd = socket.as_raw_fd();
-        let mut datagrams = [(0, None); BATCH];
-        let mut count = 0;
-        match counted(|| recvmmsg(fd, receive, slices.iter_mut(), MsgFlags::MSG_DONTWAIT, None)) {
-            Ok(results) => {
-                for (datagram, result) in datagrams.iter_mut().zip(results) {
-                    *datagram = (result.bytes, result.address.and_then(address));
-                    count += 1;
-                }
-            }
-            // No errors of the socket: nothing is there, a signal came, or an earlier datagram
-            // reached a closed port.
-            Err(Errno::EAGAIN | Errno::EINTR | Errno::ECONNREFUSED) => {}
-            Err(errno) => return Err(errno),
-        }
-        for (index, (length, source)) in datagrams[..count].iter().enumerate() {
+        for (index, (length, source)) in datagrams.iter().enumerate() {
             let begin = index * BUFFER_BYTES;
             let (datagram, spare) = buffers[begin..].split_at_mut(*length);
             let (before, mut used) = (received.len(), 0);
@@ -149,8 +140,31 @@ impl Socket {
                 received.push((at..at + message.len(), *source));
             });
         }
-        self.counts.packets_in += count as u64;
+        self.counts.packets_in += datagrams.len() as u64;
         Ok(self.received.len())
+    }
+
+    /// Receives at most `N` more datagrams by one system call. Returns how many the batch has.
+    fn receive_up_to<const N: usize>(&mut self) -> Result<usize, Errno> {
+        let free = &mut self.buffers[self.datagrams.len() * BUFFER_BYTES..];
+        let mut chunks = free.chunks_exact_mut(BUFFER_BYTES);
+        let mut slices: [[IoSliceMut<'_>; 1]; N] = std::array::from_fn(|_| {
+            [IoSliceMut::new(
+                chunks.next().expect("there are BATCH buffers"),
+            )]
+        });
+        let (fd, headers) = (self.socket.as_raw_fd(), &mut self.receive);
+        match counted(|| recvmmsg(fd, headers, slices.iter_mut(), MsgFlags::MSG_DONTWAIT, None)) {
+            Ok(results) => {
+                let datagrams = results.map(|it| (it.bytes, it.address.and_then(address)));
+                self.datagrams.extend(datagrams);
+            }
+            // No errors of the socket: nothing is there, a signal came, or an earlier datagram
+            // reached a closed port.
+            Err(Errno::EAGAIN | Errno::EINTR | Errno::ECONNREFUSED) => {}
+            Err(errno) => return Err(errno),
+        }
+        Ok(self.datagrams.len())
     }
 
     /// The `index`-th message of the last batch, and its source.

@@ -113,7 +113,7 @@ impl Members {
 
     fn except_own(self, set: u16) -> impl Iterator<Item = ReplicaId> {
         let set = set & !bit(self.own);
-        let all = (0..16).map(ReplicaId);
+        let all = (0..16 - set.leading_zeros() as u8).map(ReplicaId);
         all.filter(move |replica| set & bit(*replica) != 0)
     }
 

@@ -50,7 +50,7 @@ pub(crate) fn digest_of(bytes: &[u8]) -> Digest {
 /// The digest of a number and any bytes after it.
 pub(crate) fn digest_of_numbered(number: u64, bytes: &[u8]) -> Digest {
     let mut hasher = SipHasher13::new_with_keys(KEY.0, KEY.1);
-    hasher.write(&number.to_le_bytes());
+    hasher.write_u64(number.to_le());
     // `hash` goes on from what was written, and is faster than another `write`.
     Digest(hasher.hash(bytes))
 }

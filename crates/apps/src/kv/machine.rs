@@ -12,7 +12,7 @@ use super::snapshot::Arriving;
 use super::value::Value;
 use super::{
     Compare, KvOp, KvResult, KvTxn, MAX_ANSWER_BYTES, MAX_COST, MAX_KEY_BYTES, MAX_RESULT_BYTES,
-    MAX_VALUE_BYTES, Operation, SINGLE, SINGLE_RESULT, TXN_RESULT, commands, cost, put,
+    MAX_VALUE_BYTES, Operation, SINGLE, TXN_RESULT, commands, cost, put,
 };
 use crate::batch::{self, Header, Marks};
 use crate::watch::{Event, Wanted, Watched};
@@ -145,7 +145,7 @@ impl StateMachine for Kv {
         match Operation::decode(op)? {
             Operation::Single(op) => {
                 let result = self.look(&op, MAX_ANSWER_BYTES)?;
-                Some(put(&result, vec![SINGLE_RESULT]))
+                Some(result.encode())
             }
             Operation::Pipeline(pipeline) => commands::read(&self.space, elapsed, &pipeline),
             Operation::Txn(_) => None,
@@ -244,14 +244,12 @@ impl Kv {
     fn apply_op(&mut self, context: &Context, op: &[u8]) -> Vec<u8> {
         match Operation::decode(op) {
             // Replicas may remember different changes, so this is no part of the log.
-            Some(Operation::Single(KvOp::Changes { .. })) | None => {
-                put(&KvResult::BadOperation, vec![SINGLE_RESULT])
+            Some(Operation::Single(KvOp::Changes { .. })) | None => KvResult::BadOperation.encode(),
+            Some(Operation::Single(op)) => {
+                self.execute(&op, MAX_ANSWER_BYTES, |result| result.encode())
             }
-            Some(Operation::Single(op)) => self.execute(&op, MAX_ANSWER_BYTES, |result| {
-                put(&result, vec![SINGLE_RESULT])
-            }),
             Some(Operation::Txn(txn)) if cost::of_txn(&txn, self) > MAX_COST => {
-                put(&KvResult::TooCostly, vec![SINGLE_RESULT])
+                KvResult::TooCostly.encode()
             }
             Some(Operation::Txn(txn)) => self.execute_txn(&txn),
             Some(Operation::Pipeline(pipeline)) => {

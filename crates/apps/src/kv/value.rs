@@ -194,17 +194,14 @@ fn by_name(hash: u64, name: &[u8]) -> impl Fn(&Name) -> Ordering {
 
 /// The key is fixed, since all replicas have to agree.
 pub(super) fn hash_of(bytes: &[u8]) -> u64 {
-    let mut hasher = SipHasher13::new();
-    hasher.write(bytes);
-    hasher.finish()
+    SipHasher13::new().hash(bytes)
 }
 
 /// The hash of two parts, the first of which is a number.
 pub(super) fn hash_pair(first: u64, second: &[u8]) -> u64 {
     let mut hasher = SipHasher13::new();
     hasher.write_u64(first);
-    hasher.write(second);
-    hasher.finish()
+    hasher.hash(second)
 }
 
 #[cfg(test)]

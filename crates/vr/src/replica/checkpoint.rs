@@ -293,7 +293,13 @@ mod tests {
                 time: UnixTime::default(),
                 op: Vec::new().into(),
             };
-            table.execute(OpNumber(number), &entry, bounds, |_| alloc::vec![0xaa; 3]);
+            table.execute(
+                OpNumber(number),
+                &entry,
+                bounds,
+                true,
+                |_| alloc::vec![0xaa; 3],
+            );
         }
         let log_digest = Digest(0x0123_4567);
         let state = b"state".to_vec();

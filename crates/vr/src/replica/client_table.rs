@@ -229,12 +229,13 @@ impl ClientTable {
 
     /// Executes the entry at `op` by `apply`, unless the request was executed before, is out of
     /// order, or its session was evicted meanwhile. The table alone decides that, so every replica
-    /// decides the same.
+    /// decides the same. Only a replica that `answers` gets the result; that costs a copy.
     pub(super) fn execute(
         &mut self,
         op: OpNumber,
         entry: &Entry,
         bounds: Bounds,
+        answers: bool,
         apply: impl FnOnce(&[u8]) -> Vec<u8>,
     ) -> Reply {
         if entry.request == RequestNumber::CLOSE {
@@ -258,7 +259,7 @@ impl ClientTable {
         if entry.request != RequestNumber(session.highest.0 + 1) && !again {
             return Reply::NoSession;
         }
-        let reply: Arc<[u8]> = apply(&entry.op).into();
+        let result = apply(&entry.op);
         let session = Arc::make_mut(session);
         self.quotas.touch(*nodes, op);
         session.highest = entry.request;
@@ -268,10 +269,14 @@ impl ClientTable {
         while session.replies.len() >= bounds.replies.max(1) {
             session.replies.pop();
         }
-        session.replies.push(entry.request, &reply);
+        let reply = match session.replies.push(entry.request, &result) {
+            _ if !answers => Reply::NotRead,
+            Some(shared) => Reply::Done(Arc::clone(shared)),
+            None => Reply::Done(result.into()),
+        };
         self.reply_bytes += session.replies.bytes();
         self.shed_replies(bounds.reply_bytes);
-        Reply::Done(reply)
+        reply
     }
 
     /// Forgets replies until the rest fits; the latest one stays.

@@ -31,7 +31,9 @@ pub(super) fn chain(previous: Digest, op: OpNumber, entry: &Entry) -> Digest {
         entry.op.len() as u64,
     ];
     let mut hasher = SipHasher13::new_with_keys(KEY.0, KEY.1);
-    hasher.write(front.map(u64::to_le_bytes).as_flattened());
+    for number in front {
+        hasher.write_u64(number.to_le());
+    }
     // `hash` goes on from what was written, and is faster than another `write`.
     Digest(hasher.hash(&entry.op))
 }
@@ -160,7 +162,8 @@ impl Log {
     /// The entries after `after`: at most `ops` of them and `bytes` bytes, but always one if there
     /// is one.
     pub(super) fn batch(&self, after: OpNumber, bytes: usize, ops: usize) -> Vec<Entry> {
-        let mut entries = Vec::new();
+        let later = self.op().0.saturating_sub(after.0) as usize;
+        let mut entries = Vec::with_capacity(later.min(ops).min(bytes / ENTRY_HEADER));
         let mut left = bytes;
         let mut op = after.next();
         while let Some(entry) = self.entry(op) {

@@ -398,9 +398,8 @@ impl<S: StateMachine> Replica<S> {
                 }
                 Reply::NoSession
             } else {
-                let machine = &mut self.machine;
-                self.table
-                    .execute(op, entry, bounds, |bytes| machine.apply(&context, bytes))
+                let apply = |bytes: &[u8]| self.machine.apply(&context, bytes);
+                self.table.execute(op, entry, bounds, answers, apply)
             };
             self.commit = op;
             self.sample_if_due(before);

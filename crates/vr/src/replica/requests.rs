@@ -199,7 +199,7 @@ impl Primary {
         limits: &Limits,
         machine: &impl StateMachine,
     ) -> Vec<Entry> {
-        let mut batch: Vec<Entry> = Vec::new();
+        let mut batch: Vec<Entry> = Vec::with_capacity(self.queue.len().min(limits.batch_ops));
         let mut left = limits.batch_bytes;
         while let Some(entry) = self.queue.front() {
             let size = wire_bytes(entry);

@@ -72,16 +72,18 @@ impl Replies {
         })
     }
 
-    /// Adds the reply to the session's next request.
-    pub(super) fn push(&mut self, request: RequestNumber, reply: &Arc<[u8]>) {
+    /// Adds the reply to the session's next request. Returns a long one's bytes, to be shared.
+    pub(super) fn push(&mut self, request: RequestNumber, reply: &[u8]) -> Option<&Arc<[u8]>> {
         let hash = digest_of_numbered(request.0, reply).0;
         self.bytes += REPLY_OVERHEAD + reply.len();
         self.sum = self.sum.wrapping_add(hash);
         self.kept.push_back((reply.len(), hash));
-        match reply.len() {
-            ..=SHORT_BYTES => self.short.extend(&reply[..]),
-            _ => self.long.push_back(Arc::clone(reply)),
+        if reply.len() <= SHORT_BYTES {
+            self.short.extend(reply);
+            return None;
         }
+        self.long.push_back(reply.into());
+        self.long.back()
     }
 
     /// Forgets the oldest one.

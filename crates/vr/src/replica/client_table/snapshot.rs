@@ -82,7 +82,7 @@ impl Sessions {
             last.end += (RECORD_FRONT + record.len()) as u64;
             let session = Arc::make_mut(&mut last.session);
             let request = RequestNumber(session.highest.0.wrapping_sub(missing));
-            session.replies.push(request, &record.into());
+            session.replies.push(request, record);
             self.missing = missing;
             return Ok(());
         }

@@ -21,7 +21,7 @@ fn run(table: &mut ClientTable, op: u64, client: u64, request: u64) -> Reply {
         time: UnixTime::default(),
         op: Arc::from(&b"x"[..]),
     };
-    table.execute(OpNumber(op), &entry, BOUNDS, |_| {
+    table.execute(OpNumber(op), &entry, BOUNDS, true, |_| {
         alloc::vec![u8::try_from(op).unwrap()]
     })
 }
@@ -74,7 +74,9 @@ fn the_longest_unused_session_is_evicted_and_what_comes_of_it_is_never_executed(
         time: UnixTime::default(),
         op: Arc::from(&b"x"[..]),
     };
-    let reply = table.execute(OpNumber(7), &again, BOUNDS, |_| panic!("executed again"));
+    let reply = table.execute(OpNumber(7), &again, BOUNDS, true, |_| {
+        panic!("executed again")
+    });
     assert_eq!(reply, Reply::NoSession);
     assert_eq!(table.highest(ClientId(1)), Some(RequestNumber(2)));
 }
@@ -167,10 +169,10 @@ fn replies_keep_to_their_bytes_and_go_alike_by_log_and_by_checkpoint() {
             op: Arc::from(&b"x"[..]),
         };
         let apply = |_: &[u8]| alloc::vec![7; length];
-        let reply = by_log.execute(OpNumber(op), &entry, bounds, apply);
+        let reply = by_log.execute(OpNumber(op), &entry, bounds, true, apply);
         assert!(matches!(reply, Reply::Done(_)), "nobody lost its place");
         assert_eq!(
-            by_checkpoint.execute(OpNumber(op), &entry, bounds, apply),
+            by_checkpoint.execute(OpNumber(op), &entry, bounds, true, apply),
             reply
         );
         assert_eq!(by_log.answer(entry.client, entry.request), reply);
@@ -216,7 +218,7 @@ fn a_reply_that_was_forgotten_is_no_session_and_the_session_goes_on() {
             op: Arc::from(&b"x"[..]),
         };
         let byte = u8::try_from(op).unwrap();
-        table.execute(OpNumber(op), &entry, bounds, |_| alloc::vec![byte])
+        table.execute(OpNumber(op), &entry, bounds, true, |_| alloc::vec![byte])
     };
     run(1, 10, 1);
     run(2, 20, 1);
@@ -243,7 +245,13 @@ fn one_session_alone_keeps_its_latest_replies() {
             time: UnixTime::default(),
             op: Arc::from(&b"x"[..]),
         };
-        let reply = table.execute(OpNumber(number), &entry, bounds, |_| alloc::vec![1; 50]);
+        let reply = table.execute(
+            OpNumber(number),
+            &entry,
+            bounds,
+            true,
+            |_| alloc::vec![1; 50],
+        );
         assert_eq!(table.answer(ClientId(10), RequestNumber(number)), reply);
     }
     assert_eq!(table.reply_bytes, REPLY_OVERHEAD + 50);
