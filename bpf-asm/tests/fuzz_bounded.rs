@@ -77,7 +77,7 @@ fn log_line() -> impl Strategy<Value = String> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 4096, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: electrode_testkit::cases(4096) as u32, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
     fn bytes_decode_or_have_a_place_where_they_do_not(data in bytes()) {

@@ -2,6 +2,7 @@
 
 mod programs;
 mod report;
+mod schedule;
 mod suite;
 mod tiers;
 
@@ -15,7 +16,8 @@ use crate::cargo::{Part, cargo};
 use crate::tools::{self, Needed};
 use crate::{FEATURES, checks, sim};
 use report::Report;
-use suite::Suite;
+use schedule::Planned;
+use suite::{Mode, Suite};
 use tiers::Tier;
 
 /// install what is missing, build, and run the tests, fastest first
@@ -43,7 +45,7 @@ pub(crate) fn test(arguments: &Test) -> Result<()> {
         (Some(filter), false) => {
             let suites = build(Needed::Tests)?;
             let chosen = |suite: &Suite, test: &str| suite.qualified(test).contains(filter);
-            if run(&suites, chosen, false, &mut report)? == 0 {
+            if run(&suites, chosen, Mode::Scaled, &mut report)? == 0 {
                 bail!("no test has {filter:?} in its `package/target::name`");
             }
         }
@@ -55,11 +57,11 @@ pub(crate) fn test(arguments: &Test) -> Result<()> {
                     Tier::Default | Tier::Scaled
                 )
             };
-            run(&suites, chosen, false, &mut report)?;
+            run(&suites, chosen, Mode::Scaled, &mut report)?;
         }
         (None, true) => {
             let suites = build(Needed::Gate)?;
-            run(&suites, |_, _| true, true, &mut report)?;
+            run(&suites, |_, _| true, Mode::Full, &mut report)?;
             gate_checks(&mut report)?;
             report.command("mutations", &mut xtask(&["sim", "--mutations"])?);
             report.command("installation", &mut xtask(&["install"])?);
@@ -76,7 +78,7 @@ pub(crate) fn gate() -> Result<()> {
         matches!(tiers::of(&suite.qualified(test)), Tier::Scaled | Tier::Gate)
     };
     sim::while_building_mutations(|| -> Result<()> {
-        run(&suites, chosen, true, &mut report)?;
+        run(&suites, chosen, Mode::Full, &mut report)?;
         gate_checks(&mut report)?;
         report.command("virtual machines", &mut xtask(&["vm", "--test"])?);
         Ok(())
@@ -95,11 +97,11 @@ fn build(needed: Needed) -> Result<Vec<Suite>> {
     Ok(suites)
 }
 
-/// Runs the chosen tests of each suite, at full size or not. Returns their number.
+/// Runs the chosen tests of each suite. Returns their number.
 fn run(
     suites: &[Suite],
     chosen: impl Fn(&Suite, &str) -> bool,
-    full: bool,
+    mode: Mode,
     report: &mut Report,
 ) -> Result<usize> {
     let runs_programs = |suite: &Suite| {
@@ -109,21 +111,17 @@ fn run(
     if suites.iter().any(runs_programs) {
         report.check("programs", Part::new("programs").run(programs::install));
     }
-    Part::new("tests").run(|| {
-        let mut count = 0;
-        for suite in suites {
-            let is_test = |test| tiers::of(&suite.qualified(test)) != Tier::Child;
-            let tests = suite.tests.iter().map(String::as_str);
-            let tests: Vec<&str> = tests
-                .filter(|test| is_test(test) && chosen(suite, test))
-                .collect();
-            count += tests.len();
-            if !tests.is_empty() {
-                report.suite(&suite.name, || suite.run(&tests, full))?;
-            }
-        }
-        Ok(count)
-    })
+    let mut planned: Vec<Planned<'_>> = Vec::new();
+    for suite in suites {
+        let is_test = |test| tiers::of(&suite.qualified(test)) != Tier::Child;
+        let tests = suite.tests.iter().map(String::as_str);
+        let tests = tests.filter(|test| is_test(test) && chosen(suite, test));
+        planned.push((suite, tests.collect()));
+    }
+    planned.retain(|(_, tests)| !tests.is_empty());
+    let count = planned.iter().map(|(_, tests)| tests.len()).sum();
+    Part::new("tests").run(|| schedule::run(planned, mode, report))?;
+    Ok(count)
 }
 
 /// The gate without its test binaries, mutations and virtual machines. A failed check doesn't stop the others.

@@ -25,7 +25,7 @@ fn error(text: &str) -> String {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 8192, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: electrode_testkit::cases(8192) as u32, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
     fn what_the_disassembler_prints_is_assembled_to_the_same(insn in arbitrary::legal()) {

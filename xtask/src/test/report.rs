@@ -55,24 +55,18 @@ impl Report {
         })
     }
 
-    /// Runs a suite and prints one line; its whole output only if it fails.
-    pub(super) fn suite(
-        &mut self,
-        name: &str,
-        run: impl FnOnce() -> Result<Outcome>,
-    ) -> Result<()> {
-        let (started, before) = (Instant::now(), self.passed);
-        let outcome = run()?;
-        self.add(name, &outcome);
+    /// Counts a suite and prints one line; its whole output only if it fails.
+    pub(super) fn suite(&mut self, name: &str, outcome: &Outcome) {
+        let before = self.passed;
+        self.add(name, outcome);
         if !outcome.success {
             let lines = outcome.output.lines();
             let lines = lines.filter(|line| !line.ends_with(" ... ok"));
             lines.for_each(|line| println!("{line}"));
         }
         let verdict = if outcome.success { "ok" } else { "FAILED" };
-        let (passed, seconds) = (self.passed - before, started.elapsed().as_secs());
+        let (passed, seconds) = (self.passed - before, outcome.took.as_secs());
         println!("{verdict:6} {name:24} {passed:4} tests {seconds:4} s");
-        Ok(())
     }
 
     /// Runs a command, shows its output, and counts the tests in it.
@@ -174,6 +168,7 @@ fn count(result: &str, word: &str) -> usize {
 
 /// Runs a command, and both shows and keeps what it prints.
 fn tee(command: &mut Command) -> Result<Outcome> {
+    let started = Instant::now();
     let (reader, writer) = io::pipe()?;
     command.stdout(writer.try_clone()?).stderr(writer);
     let child = command.stdin(Stdio::null()).spawn();
@@ -187,7 +182,11 @@ fn tee(command: &mut Command) -> Result<Outcome> {
         output += &line;
     }
     let success = child.wait()?.success();
-    Ok(Outcome { output, success })
+    Ok(Outcome {
+        output,
+        success,
+        took: started.elapsed(),
+    })
 }
 
 #[cfg(test)]
@@ -196,7 +195,14 @@ mod tests {
 
     fn report(output: &str, success: bool) -> Report {
         let (mut report, output) = (Report::default(), output.to_owned());
-        report.add("vr/lib", &Outcome { output, success });
+        report.add(
+            "vr/lib",
+            &Outcome {
+                output,
+                success,
+                took: Default::default(),
+            },
+        );
         report
     }
 

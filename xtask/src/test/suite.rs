@@ -36,11 +36,23 @@ pub(super) struct Suite {
     binary: PathBuf,
 }
 
+/// How a suite is run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Mode {
+    /// With random searches at a tenth of their size.
+    Scaled,
+    /// The same, one test at a time, while another suite runs.
+    Beside,
+    /// With random searches at full size.
+    Full,
+}
+
 /// What a run printed, and whether it succeeded.
 #[derive(Debug)]
 pub(super) struct Outcome {
     pub(super) output: String,
     pub(super) success: bool,
+    pub(super) took: Duration,
 }
 
 impl Suite {
@@ -82,8 +94,14 @@ impl Suite {
         self.tests.iter().map(|test| self.qualified(test))
     }
 
-    /// Runs these tests; with `full`, their random searches at full size.
-    pub(super) fn run(&self, tests: &[&str], full: bool) -> Result<Outcome> {
+    /// Runs these tests. Those that need the machine to themselves wait until `vacate` returns.
+    pub(super) fn run(
+        &self,
+        tests: &[&str],
+        mode: Mode,
+        mut vacate: impl FnMut(),
+    ) -> Result<Outcome> {
+        let started = Instant::now();
         let directory = target()?.join("test-logs");
         fs::create_dir_all(&directory).with_context(|| directory.display().to_string())?;
         let path = directory.join(self.name.replace('/', "-") + ".log");
@@ -91,14 +109,17 @@ impl Suite {
         let log = File::create(&path).with_context(|| path.display().to_string())?;
         let mut success = true;
         for (threads, tests) in batches(tests) {
+            if tests[0].contains(EXCLUSIVE) {
+                vacate();
+            }
             // xtask's tests write scripts, which can't be run while another thread starts a process.
-            let threads = if self.name.starts_with("xtask/") {
+            let threads = if mode == Mode::Beside || self.name.starts_with("xtask/") {
                 1
             } else {
                 threads
             };
             let mut command = self.command();
-            if full {
+            if mode == Mode::Full {
                 command.env(electrode_testkit::FULL, "1");
             }
             command.arg(format!("--test-threads={threads}"));
@@ -107,7 +128,11 @@ impl Suite {
             success &= wait(&mut command, TIMEOUT)?;
         }
         let output = String::from_utf8_lossy(&fs::read(&path)?).into_owned();
-        Ok(Outcome { output, success })
+        Ok(Outcome {
+            output,
+            success,
+            took: started.elapsed(),
+        })
     }
 
     /// The binary, in the environment that `cargo test` would give it.

@@ -24,6 +24,8 @@ const SCALED: &[&str] = &[
     "bpf-asm/bpf_asm::builder_random::operations::",
     "bpf-asm/bpf_asm::builder_random::random_programs",
     "bpf-asm/bpf_asm::engines_random::",
+    "bpf-asm/bpf_asm::fuzz_bounded::",
+    "bpf-asm/lib::text::tests::",
     // With the gate's clang, these also compare with the same programs in C.
     "dataplane/kernel::",
     "resp/lib::users::against_redis::random_rules",
@@ -88,6 +90,9 @@ const SLOW: &[&str] = &[
     "cli/system",
 ];
 
+/// Suites that only compute. `cargo xtask test` runs them beside the last one, which mostly waits.
+pub(super) const COMPUTING: &[&str] = &["fastpath/interleavings", "sim/sim"];
+
 pub(super) fn of(test: &str) -> Tier {
     let listed = |table: &[&str]| table.iter().any(|start| test.starts_with(start));
     if listed(CHILDREN) {
@@ -115,7 +120,7 @@ pub(super) fn order(suite: &str) -> (Option<usize>, String) {
 
 /// Fails if a line of the tables names none of these tests, as after a rename.
 pub(super) fn check(tests: &[String]) -> Result<()> {
-    for start in [SCALED, ALL, PROGRAMS, CHILDREN, GATE, SLOW].concat() {
+    for start in [SCALED, ALL, PROGRAMS, CHILDREN, GATE, SLOW, COMPUTING].concat() {
         if !tests.iter().any(|test| test.starts_with(start)) {
             bail!("xtask/src/test/tiers.rs: no test's name starts with {start}; correct the line");
         }
@@ -137,7 +142,7 @@ mod tests {
 
     #[test]
     fn a_line_that_names_no_test_is_an_error() {
-        let mut tests: Vec<_> = [ALL, PROGRAMS, CHILDREN, GATE, SLOW]
+        let mut tests: Vec<_> = [ALL, PROGRAMS, CHILDREN, GATE, SLOW, COMPUTING]
             .concat()
             .into_iter()
             .map(Into::into)
