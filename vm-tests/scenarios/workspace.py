@@ -10,10 +10,11 @@ LEFT_OUT = {
     "testing/sim": "too slow under emulation",
 }
 NEED_CARGO = ("a_crate_of_somebody_else", "the_same_program_in_two_folders", "a_new_project_passes", "builder_compile_fail")
+NEED_THE_BUILD_FOLDER = ("an_installed_command_names_its_source",)
 NEED_A_REAL_MACHINE = ("demo::", "dev::", "redis::", "replica::")
 
 failed, passed = [], 0
-skip = " ".join(f"--skip {name}" for name in NEED_CARGO + NEED_A_REAL_MACHINE)
+skip = " ".join(f"--skip {name}" for name in NEED_CARGO + NEED_THE_BUILD_FOLDER + NEED_A_REAL_MACHINE)
 for line in sorted(machine.succeed("cat /tests").splitlines()):
     package, name, folder, program = line.split("\t")
     label = f"{package} {name}"
