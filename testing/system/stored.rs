@@ -24,12 +24,16 @@ fn group(replicas: usize) -> TestGroup {
 fn copy_state_dirs(commit: &str, group: &TestGroup) {
     for index in 0..group.size() {
         let mut copy = Command::new("cp");
-        copy.args(["-RT", "--no-preserve=mode"]);
+        copy.arg("-RT");
         copy.args([
             fixture(&format!("{commit}/{index}")),
             group.state_dir(index),
         ]);
         assert!(copy.status().unwrap().success());
+        // The fixtures may be read-only, and BusyBox's cp always keeps modes.
+        let mut chmod = Command::new("chmod");
+        chmod.args(["-R", "u+w"]).arg(group.state_dir(index));
+        assert!(chmod.status().unwrap().success());
     }
 }
 
