@@ -37,6 +37,11 @@ impl Lab {
 
     /// With this store, in a group of this level.
     pub(crate) fn with(users: &str, store: Kv, level: u32) -> Lab {
+        Lab::on(Workers::Threads, users, store, level)
+    }
+
+    /// With these workers. On simulated ones, a script's limits don't depend on the machine's speed.
+    pub(crate) fn on(workers: Workers, users: &str, store: Kv, level: u32) -> Lab {
         let users = match users {
             "" => Users::default(),
             users => Users::parse(users).unwrap(),
@@ -46,7 +51,7 @@ impl Lab {
             connections: 4,
             ..Settings::default()
         };
-        let machine = Machine::new(store, Workers::Threads);
+        let machine = Machine::new(store, workers);
         let mut epoch = Epoch::first(["a", "b", "c"]);
         epoch.levels = vec![(OpNumber(0), level)];
         Lab {
