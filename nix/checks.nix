@@ -60,12 +60,13 @@ in
 
   rustfmt = cargo "rustfmt" [ pkgs.rustfmt ] "cargo fmt --all --check";
 
-  # Those that need no kernel; the others run in the virtual machines. stdenv's bash has no `complete`.
-  tests = cargo "tests" [ pkgs.bashInteractive ] ''
-    cargo test --profile ci --offline --workspace --exclude electrode --exclude electrode-dataplane \
-      --exclude electrode-lab --exclude electrode-replica --exclude xtask -- \
-      --skip library:: --skip replica::
-  '';
+  # The README's tests. Those that need root skip themselves by name. stdenv's bash has no `complete`.
+  tests = cargo "tests" [
+    pkgs.bashInteractive
+    pkgs.iproute2
+    pkgs.procps
+    pkgs.python3
+  ] "cargo xtask test";
 
   nixfmt =
     pkgs.runCommand "electrode-nixfmt"

@@ -89,6 +89,8 @@ let
       "linuxPackages"
       "linuxPackages_6_12"
       "linuxPackages_latest"
+      "procps"
+      "python3"
     ] (name: name)
     // {
       stdenv.hostPlatform = {

@@ -78,8 +78,9 @@ impl Place {
         self.command("mke2fs", "exit 0");
         let id = self.path("id");
         let script = format!(
-            "echo $$ > {0}.new\n/bin/mv {0}.new {0}\nexec /bin/sleep 600",
-            id.display()
+            "PATH='{1}'\necho $$ > {0}.new\nmv {0}.new {0}\nexec sleep 600",
+            id.display(),
+            std::env::var("PATH").unwrap()
         );
         self.command("qemu-system-x86_64", &script);
         let runner = self.runner().spawn().unwrap();
