@@ -80,10 +80,13 @@ pub(crate) fn gate() -> Result<()> {
     sim::while_building_mutations(|| -> Result<()> {
         run(&suites, chosen, Mode::Full, &mut report)?;
         gate_checks(&mut report)?;
-        report.command("virtual machines", &mut xtask(&["vm", "--test"])?);
+        // Most of these scenarios use one CPU.
+        report.commands([
+            ("virtual machines", &mut xtask(&["vm", "--test"])?),
+            ("mutations", &mut xtask(&["sim", "--mutations"])?),
+        ]);
         Ok(())
     })??;
-    report.command("mutations", &mut xtask(&["sim", "--mutations"])?);
     report.close()
 }
 
