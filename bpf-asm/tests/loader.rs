@@ -26,5 +26,6 @@ pub(crate) fn load_object(elf: &[u8]) -> Result<Ebpf, EbpfError> {
 pub(crate) fn load_unrelocated(elf: &[u8]) -> Result<Ebpf, EbpfError> {
     static LOADER: LazyLock<Mutex<EbpfLoader<'_>>> = LazyLock::new(Mutex::default);
     let mut loader = LOADER.lock().unwrap_or_else(PoisonError::into_inner);
-    loader.btf(None).load(elf)
+    // aya has no type for task storage. Without this, no kernel would seem to have it.
+    loader.btf(None).allow_unsupported_maps().load(elf)
 }
