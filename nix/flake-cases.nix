@@ -164,8 +164,8 @@ let
           "electrode-binary"
           "electrode-options"
         ];
-    "the test programs are built from the whole tree, whose pages they include" = any (
-      package: package ? src
+    "a scenario that runs test programs has them" = any (
+      package: lib.hasInfix "test-programs.nix" (toString package)
     ) (packagesOf tests.vm-hooks.nodes.machine);
     "vm-upgrade starts from the previous release" =
       elem "L+ /opt/electrode-previous - - - - /previous/nix/package.nix" (buildsOf tests.vm-upgrade);

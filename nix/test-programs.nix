@@ -1,16 +1,25 @@
 # The test programs that scenarios run in a machine, under the names that they have in the plain runner's guests.
-{ callPackage, src }:
+{ lib, callPackage }:
 (callPackage ./package.nix { }).overrideAttrs (_: {
   pname = "electrode-test-programs";
-  # Tests include pages of the manual, which the package doesn't need.
-  inherit src;
+  # Tests include pages of the manual, which the package doesn't need. A changed scenario or machine rebuilds nothing.
+  src = lib.fileset.toSource {
+    root = ../.;
+    fileset = lib.fileset.difference ../. (
+      lib.fileset.unions [
+        ../nix
+        ../nixos-modules
+        ../vm-tests
+      ]
+    );
+  };
   # These programs have no manual pages.
   postInstall = "";
+  # In one command, so that the dependencies have one set of features and are built once.
   buildPhase = ''
     runHook preBuild
-    cargo test --profile ci --offline --no-run -p bpf-asm --test bpf_asm
-    cargo test --profile ci --offline --no-run -p electrode-dataplane --test kernel
-    cargo test --profile ci --offline --no-run -p electrode-cli --test system
+    cargo test --profile ci --offline --no-run -p bpf-asm --test bpf_asm \
+      -p electrode-dataplane --test kernel -p electrode-cli --test system
   '';
   installPhase = ''
     runHook preInstall

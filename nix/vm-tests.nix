@@ -45,7 +45,7 @@ let
     ) scenario.kernels;
 
   electrode = self.packages.${pkgs.stdenv.hostPlatform.system}.electrode;
-  tests = pkgs.callPackage ./test-programs.nix { src = self; };
+  tests = pkgs.callPackage ./test-programs.nix { };
 
   # The plain runner's own scripts. Bash takes their first line for a comment.
   guestCommand =
@@ -71,6 +71,8 @@ let
         "veth"
         "bridge"
       ];
+      # As in the plain runner. `patching` tests nothing on one processor.
+      virtualisation.cores = if builtins.length scenario.machines == 1 then 2 else 1;
       virtualisation.memorySize = 1024;
       virtualisation.vlans = [ 1 ];
       networking.firewall.enable = false;

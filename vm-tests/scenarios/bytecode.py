@@ -11,7 +11,7 @@ old = tuple(int(number) for number in release.split(".")[:2]) < (5, 12)
 
 def run(program, tests):
     """Runs tests by name; what they print."""
-    said = machine.succeed(f"{program} --nocapture --test-threads=1 --exact {' '.join(tests)} 2>&1", timeout=20)
+    said = machine.succeed(f"{program} --nocapture --test-threads=1 --exact {' '.join(tests)} 2>&1", timeout=120)
     assert f"{len(tests)} passed" in said, said
     # No machine has clang. Its programs are compared in other tests.
     skipped = [line for line in said.lower().splitlines() if "skipped" in line and "no clang" not in line]

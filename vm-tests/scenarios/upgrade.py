@@ -33,7 +33,7 @@ for index, replica in enumerate(replicas):
             "all normal and helped, and the load goes on",
             lambda all_reports: all(armed(report) for report in all_reports)
             and max(report["op"] for report in all_reports) > before,
-            timeout=60,
+            timeout=LOADING,
         )
 
 with subtest("every write was answered, and is there"):
