@@ -32,6 +32,8 @@ class Machine:
         # Whether `reset` has stopped the machine's services. The next start then starts them.
         self._reset = False
         self.serial = plan.folder / f"{name}.serial"
+        # More arguments for QEMU, from the next boot on. NixOS's driver has nothing like it.
+        self.qemu_arguments: list[str] = []
 
     # Power
 
@@ -46,7 +48,7 @@ class Machine:
         self._started = time.monotonic()
         self._cable = self._switch.port()
         number = self._names.index(self.name) + 1
-        self._qemu = Qemu(self.plan, self.name, number, self._names, self._cable, self.serial)
+        self._qemu = Qemu(self.plan, self.name, number, self._names, self._cable, self.serial, self.qemu_arguments)
 
     def connect(self) -> None:
         if self._connected:

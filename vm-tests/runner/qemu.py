@@ -46,7 +46,7 @@ BOARDS = {
 class Qemu:
     """A running virtual machine. The kernel ends it when the runner ends."""
 
-    def __init__(self, plan, name: str, number: int, names: list[str], cable, log: Path) -> None:
+    def __init__(self, plan, name: str, number: int, names: list[str], cable, log: Path, more: list[str]) -> None:
         self.disk = plan.folder / f"{name}.disk"
         if not self.disk.exists():
             make_disk(self.disk, plan.disk)
@@ -105,7 +105,7 @@ class Qemu:
             "-netdev", f"socket,id=net,fd={cable.fileno()}",
             "-device", f"virtio-net-pci,id=card,netdev=net,mac=52:54:00:12:01:{number:02x},romfile=",
         ]  # fmt: skip
-        arguments = with_cards(arguments, plan.cards)
+        arguments = with_cards(arguments + more, plan.cards)
         fds = [monitor.fileno(), shell.fileno(), cable.fileno()]
         with open(log, "ab") as output:
             try:

@@ -35,7 +35,7 @@ const DISK_MIB: u64 = 4096;
 #[derive(FromArgs, Debug)]
 #[argh(subcommand, name = "vm")]
 pub(crate) struct Vm {
-    /// a kernel (repeatable; default: all): 5.10, 6.1, 6.12, newest; 6.12-cards: with drivers of real network cards; 6.12-aarch64; debian-12, debian-13: with their systemd
+    /// a kernel (repeatable; default: all): 5.10, 6.1, 6.12, newest; 6.12-cards: with drivers of real network cards; 6.12-aarch64; debian-12, debian-13: with their systemd; debian-13-cloud: with cloud-init, too
     #[argh(option)]
     kernel: Vec<String>,
 
@@ -143,7 +143,11 @@ pub(crate) fn run(arguments: &Vm) -> Result<()> {
             None => guest::write(&archive, fetched, &built, previous).map(|()| None)?,
             Some(suite) => {
                 guest::write_debian(&archive, fetched, &built, previous)?;
-                Some(images::provide(suite, &folder.join("images"))?)
+                Some(images::provide(
+                    suite,
+                    kernel.cloud,
+                    &folder.join("images"),
+                )?)
             }
         };
         println!("kernel {}: {}", kernel.name, fetched.release);

@@ -147,6 +147,8 @@ pub(crate) fn write_debian(
         let name = path.trim_start_matches("golden/");
         archive.copy(&format!("packages/{name}"), &root().join("nix").join(path))?;
     }
+    let page = root().join("docs/operating/images.md");
+    archive.copy("packages/images.md", &page)?;
     add_modules(&mut archive, kernel)?;
     fs::write(path, archive.finish()?).with_context(|| format!("writing {}", path.display()))
 }

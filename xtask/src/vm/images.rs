@@ -15,19 +15,27 @@ use crate::tools;
 const PACKAGES: &str =
     "systemd,systemd-sysv,udev,dbus,iproute2,kmod,procps,libgcc-s1,ethtool,openssl";
 
+/// What a cloud's machine has in addition.
+const CLOUD: &str = "cloud-init,openssh-server";
+
 /// The size of the file system. The file is sparse, and has room for packages, states and journals.
 const SIZE: &str = "1G";
 
 /// The image of a suite in `folder`. It is made first if it doesn't exist.
-pub(crate) fn provide(suite: &str, folder: &Path) -> Result<PathBuf> {
-    let image = folder.join(format!("{suite}.ext4"));
+pub(crate) fn provide(suite: &str, cloud: bool, folder: &Path) -> Result<PathBuf> {
+    let (name, packages) = if cloud {
+        (format!("{suite}-cloud"), format!("{PACKAGES},{CLOUD}"))
+    } else {
+        (suite.to_owned(), PACKAGES.to_owned())
+    };
+    let image = folder.join(format!("{name}.ext4"));
     if image.is_file() {
         return Ok(image);
     }
     let tree = folder.join(format!("{suite}.tree"));
     let partial = folder.join(format!("{suite}.partial"));
     let mirror = mirror("Debian").unwrap_or_else(|| DEBIAN.to_owned());
-    let made = make(suite, &mirror, &tree, &partial)
+    let made = make(suite, &packages, &mirror, &tree, &partial)
         .and_then(|()| Ok(fs::rename(&partial, &image)?))
         .with_context(|| format!("Debian {suite} with systemd"));
     // These are removed after a failure too, because an incomplete image is useless. The first
@@ -40,7 +48,7 @@ pub(crate) fn provide(suite: &str, folder: &Path) -> Result<PathBuf> {
     made.and(removed).map(|()| image)
 }
 
-fn make(suite: &str, mirror: &str, tree: &Path, partial: &Path) -> Result<()> {
+fn make(suite: &str, packages: &str, mirror: &str, tree: &Path, partial: &Path) -> Result<()> {
     if !tools::is_root() {
         bail!("making its image takes root");
     }
@@ -58,7 +66,7 @@ fn make(suite: &str, mirror: &str, tree: &Path, partial: &Path) -> Result<()> {
     let mut mmdebstrap = Command::new("mmdebstrap");
     mmdebstrap
         .args(["--quiet", "--variant=essential"])
-        .arg(format!("--include={PACKAGES}"))
+        .arg(format!("--include={packages}"))
         .arg(suite)
         .args([tree, Path::new(mirror)]);
     succeed(&mut mmdebstrap)?;
@@ -82,13 +90,20 @@ mod tests {
         }
         let folder = tempfile::tempdir().unwrap();
         let (tree, partial) = (folder.path().join("tree"), folder.path().join("partial"));
-        let error = make("bookworm", "file:///nowhere/debian", &tree, &partial).unwrap_err();
+        let error = make(
+            "bookworm",
+            PACKAGES,
+            "file:///nowhere/debian",
+            &tree,
+            &partial,
+        )
+        .unwrap_err();
         let error = error.to_string();
         assert!(error.starts_with("mmdebstrap: E: "), "{error}");
         assert_eq!(error.lines().count(), 1, "{error}");
         assert!(!partial.exists());
         // `provide` leaves nothing behind either.
-        let error = provide("no-such-suite", folder.path()).unwrap_err();
+        let error = provide("no-such-suite", false, folder.path()).unwrap_err();
         assert!(format!("{error:#}").contains("no-such-suite"), "{error:#}");
         let left: Vec<_> = fs::read_dir(folder.path()).unwrap().flatten().collect();
         assert!(left.iter().all(|entry| entry.path() == tree), "{left:?}");

@@ -30,6 +30,8 @@ pub(crate) struct Kernel {
     /// If this entry is a machine with the suite's own systemd: the name of the entry whose
     /// packages it uses.
     below_systemd: Option<&'static str>,
+    /// Whether that machine has cloud-init and SSH, too.
+    pub(crate) cloud: bool,
 }
 
 /// The kernels, the oldest first. The oldest one has no 64-bit atomics in BPF, so everything runs
@@ -59,6 +61,11 @@ pub(crate) const KERNELS: &[Kernel] = &[
         below_systemd: Some("6.12"),
         ..Kernel::small("debian-13", "trixie")
     },
+    Kernel {
+        below_systemd: Some("6.12"),
+        cloud: true,
+        ..Kernel::small("debian-13-cloud", "trixie")
+    },
 ];
 
 /// The packages for a guest that can't run this machine's programs.
@@ -82,6 +89,7 @@ pub(crate) const MODULES: &[&str] = &[
     "cls_bpf",
     "sch_netem",
     "8021q",
+    "qemu_fw_cfg",
 ];
 
 /// The drivers of cards and bonds that scenarios load themselves, where the kernel has them.
@@ -122,6 +130,7 @@ impl Kernel {
             package: "linux-image-cloud-amd64",
             security: true,
             below_systemd: None,
+            cloud: false,
         }
     }
 
