@@ -68,7 +68,7 @@ def check(what, interface, verdict, hook):
             said = machine.succeed(f"electrode status --config {config} --json --timeout-ms 3000")
             reports[:] = json.loads(said)["replicas"][:2]
             wanted = {"phase": "attached", "xdp": hook, "tc": "tcx", "interface": interface, "armed": True, "why": None}
-            return all(report["accelerated"] == wanted for report in reports)
+            return all(wanted.items() <= report["accelerated"].items() for report in reports)
 
         try:
             retry(accelerated, timeout=6)
