@@ -372,3 +372,26 @@ fn no_flag_is_lost() {
     );
     listing::assert_only_grows(file.as_ref(), &listing::flags(&helps));
 }
+
+#[test]
+fn a_map_for_which_aya_has_no_type_is_loaded() {
+    use bpf_asm::builder::{Kprobe, TaskStorage, program};
+    const TASKS: TaskStorage<u64> = TaskStorage::new("tasks");
+    if !require_root() {
+        return;
+    }
+    let forget = program(Kprobe(""), "forget", |f| {
+        let task = f.current_task_known::<u64>();
+        TASKS.delete(f, task);
+        f.ret(0);
+    });
+    let forget = forget.unwrap();
+    if let Err(why) = crate::hooks::load::load(&forget) {
+        return skip(&format!("this kernel can't load the program: {why}"));
+    }
+    let elf = bpf_asm::object::Object::new("GPL").program(forget).to_elf();
+    let mut object = tempfile::NamedTempFile::new().unwrap();
+    object.write_all(&elf.unwrap()).unwrap();
+    let output = printed(&["load", "--check", object.path().to_str().unwrap()], "");
+    assert!(output.ends_with(": loaded\n"), "{output}");
+}

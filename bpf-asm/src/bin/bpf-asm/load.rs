@@ -11,7 +11,7 @@ use aya::programs::uprobe::UProbeScope;
 use aya::programs::{
     CgroupAttachMode, CgroupSkbAttachType, Program, ProgramError, TcAttachType, XdpMode,
 };
-use aya::{Btf, Ebpf};
+use aya::{Btf, EbpfLoader};
 use bpf_asm::hook::Hook;
 
 use crate::{Failure, read, refusal};
@@ -54,7 +54,9 @@ pub(crate) fn run(arguments: &Load) -> Result<Vec<u8>, Failure> {
     let bytes = read(path)?;
     let told = |error: String| Failure::Error(format!("{path}: {error}"));
     let programs = refusal::programs(&bytes).map_err(told)?;
-    let mut ebpf = Ebpf::load(&bytes).map_err(|error| told(chain(&error)))?;
+    // aya has no type for task storage, but it can create the map.
+    let loaded = EbpfLoader::new().allow_unsupported_maps().load(&bytes);
+    let mut ebpf = loaded.map_err(|error| told(chain(&error)))?;
     let mut done = String::new();
     for (name, section) in &programs {
         let Some(program) = ebpf.program_mut(name) else {
