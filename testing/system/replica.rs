@@ -13,8 +13,8 @@ mod service;
 mod starts;
 mod starvation;
 
-use electrode_apps::Null;
 use electrode_replica::{Options, run};
+use electrode_store::Null;
 use electrode_vr::{Durability, Limits, ReplicaId, Timing};
 
 /// Not a test of its own: other tests start this binary again to get replicas that they can kill

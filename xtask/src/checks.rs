@@ -49,9 +49,13 @@ fn embedders() -> Result<()> {
         bail!("cargo tree: {}", String::from_utf8_lossy(&output.stderr));
     }
     for line in listed.lines() {
-        let is_store = line.starts_with("electrode-apps ") && line.contains("machines");
-        let unwanted = ["cc ", "electrode-resp ", "electrode-sim "];
-        if is_store || unwanted.iter().any(|name| line.starts_with(name)) {
+        let unwanted = [
+            "cc ",
+            "electrode-redis-",
+            "electrode-store ",
+            "electrode-sim ",
+        ];
+        if unwanted.iter().any(|name| line.starts_with(name)) {
             bail!("embedders would compile {line}; see `cargo tree -p electrode -e features`");
         }
     }

@@ -40,7 +40,9 @@ edges! {
     "electrode-wire" may ["electrode-vr"] never EFFECTS;
     "electrode-parts" may ["electrode-vr", "electrode-wire"] never EFFECTS;
     "electrode-config" may ["electrode-vr"] never EFFECTS;
-    "electrode-apps" may ["electrode-vr"] never EFFECTS;
+    "electrode-store-api" may [] never EFFECTS;
+    "electrode-store" may ["electrode-store-api", "electrode-vr"] never EFFECTS;
+    "electrode-redis-machine" may ["electrode-store", "electrode-vr"] never EFFECTS;
     "electrode-journal" may ["electrode-vr"] never EFFECTS;
     "electrode-fastpath" may ["bpf-asm", "electrode-vr", "electrode-wire"] never EFFECTS;
     "electrode-driver" may ["electrode-fastpath", "electrode-parts", "electrode-vr", "electrode-wire"] never EFFECTS;
@@ -51,12 +53,12 @@ edges! {
     ] never LOADERS;
     "electrode-status" may ["electrode-client", "electrode-vr", "electrode-wire"] never LOADERS;
     "electrode-client" may ["electrode-parts", "electrode-vr", "electrode-wire"] never LOADERS;
-    "electrode-resp" may [
-        "electrode-apps", "electrode-client", "electrode-config", "electrode-driver", "electrode-parts", "electrode-vr",
-        "electrode-wire"
+    "electrode-redis-server" may [
+        "electrode-store", "electrode-client", "electrode-config", "electrode-driver", "electrode-parts",
+        "electrode-redis-machine", "electrode-vr", "electrode-wire"
     ] never LOADERS;
     "electrode-load" may [
-        "electrode-apps", "electrode-client", "electrode-parts", "electrode-vr", "electrode-wire"
+        "electrode-store-api", "electrode-client", "electrode-parts", "electrode-vr", "electrode-wire"
     ] never LOADERS;
     "electrode-local" may ["bpf-asm", "electrode-replica"] never &["smol", "tokio"];
     "electrode-testkit" may [] never EFFECTS;
@@ -65,7 +67,7 @@ edges! {
         "electrode-vr", "electrode-wire"
     ] never &["tokio"];
     "electrode-sim" may [
-        "bpf-asm", "electrode-apps", "electrode-driver", "electrode-fastpath", "electrode-journal", "electrode-parts",
+        "bpf-asm", "electrode-store", "electrode-driver", "electrode-fastpath", "electrode-journal", "electrode-parts",
         "electrode-vr", "electrode-wire"
     ] never NEVER_IN_SIM;
     "electrode-chaos" may [
@@ -73,17 +75,17 @@ edges! {
         "electrode-wire"
     ] never LOADERS;
     "electrode-bench" may [
-        "electrode-apps", "electrode-client", "electrode-config", "electrode-lab", "electrode-load",
+        "electrode-store", "electrode-client", "electrode-config", "electrode-lab", "electrode-load",
         "electrode-replica", "electrode-vr"
     ] never LOADERS;
     "electrode" may [
-        "electrode-apps", "electrode-client", "electrode-config", "electrode-replica", "electrode-sim", "electrode-vr",
+        "electrode-store-api", "electrode-client", "electrode-config", "electrode-replica", "electrode-sim", "electrode-vr",
         "electrode-wire"
     ] never LOADERS;
     "electrode-cli" may [
-        "bpf-asm", "electrode", "electrode-apps", "electrode-client", "electrode-config", "electrode-dataplane",
-        "electrode-fastpath", "electrode-load", "electrode-local", "electrode-parts", "electrode-replica", "electrode-resp", "electrode-vr",
-        "electrode-wire"
+        "bpf-asm", "electrode", "electrode-store", "electrode-client", "electrode-config", "electrode-dataplane",
+        "electrode-fastpath", "electrode-load", "electrode-local", "electrode-parts", "electrode-replica",
+        "electrode-redis-machine", "electrode-redis-server", "electrode-vr", "electrode-wire"
     ] never &["tokio"];
     "xtask" may ["electrode-testkit"] never &[];
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use argh::FromArgs;
 use electrode::store::{Store, StoreError};
 use electrode::{Client as Session, RequestError};
-use electrode_apps::{KvOp, KvResult};
+use electrode_store::{KvOp, KvResult};
 
 use crate::arguments::{Time, USAGE};
 use crate::connect::connect;
@@ -215,7 +215,7 @@ async fn scan(
 fn standard_input() -> Result<Vec<u8>, String> {
     let mut bytes = Vec::new();
     // Reads one byte more than the longest value, so that a longer value is refused instead of cut.
-    let most = electrode_apps::kv::MAX_VALUE_BYTES as u64 + 1;
+    let most = electrode_store::kv::MAX_VALUE_BYTES as u64 + 1;
     let read = std::io::stdin().lock().take(most).read_to_end(&mut bytes);
     read.map(|_| bytes)
         .map_err(|error| format!("standard input: {error}"))

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use argh::FromArgs;
-use electrode_apps::kv::rdb;
 use electrode_replica::saved::SnapshotReader;
+use electrode_store::rdb;
 use electrode_vr::OpNumber;
 use indicatif::HumanCount;
 use tempfile::NamedTempFile;

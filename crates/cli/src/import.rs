@@ -13,7 +13,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use anyhow::{Context as _, anyhow, ensure};
 use argh::FromArgs;
 use electrode::RequestError;
-use electrode_apps::kv::rdb::{self, Problem, Restore, Summary};
+use electrode_store::rdb::{self, Problem, Restore, Summary};
 use indicatif::HumanCount;
 
 use crate::arguments::{Time, USAGE};

@@ -13,8 +13,8 @@ use std::time::Duration;
 use anyhow::bail;
 use argh::FromArgs;
 use electrode::{Accelerate, Builder, Config, Durability, ResolveError, RunError, StateMachine};
-use electrode_apps::Null;
-use electrode_apps::kv::Policy;
+use electrode_store::Null;
+use electrode_store::Policy;
 use electrode_wire::Key;
 use tracing_subscriber::filter::LevelFilter;
 

@@ -28,9 +28,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use electrode_apps::answer::Answer;
-use electrode_apps::kv::{KvOp, KvResult};
-use electrode_apps::pipeline::{Asker, Pipeline, PipelineResult};
+use electrode_store_api::answer::Answer;
+use electrode_store_api::kv::{KvOp, KvResult};
+use electrode_store_api::pipeline::{Asker, Pipeline, PipelineResult};
 
 use crate::{Client, RequestError};
 

@@ -305,7 +305,7 @@ fn foreign() -> RestoreError {
 
 #[cfg(test)]
 mod tests {
-    use electrode_apps::{Kv, KvOp, Null};
+    use electrode_store::{Kv, KvOp, Null};
     use electrode_vr::{ClientId, OpNumber, UnixTime};
 
     use super::*;

@@ -8,10 +8,10 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail};
 use argh::FromArgs;
-use electrode_apps::Kv;
 use electrode_config::Config;
 use electrode_lab::Launch;
 use electrode_replica::{Accelerate, Options};
+use electrode_store::Kv;
 use electrode_vr::ReplicaId;
 
 /// The command's name.

@@ -4,11 +4,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use electrode_apps::KvOp;
 use electrode_client::{Client, Options};
 use electrode_lab::{Disk, Group, Lab, Launch, Watch, are_ready};
 use electrode_load::{Load, Replies, median};
 use electrode_replica::StatusReport;
+use electrode_store::KvOp;
 
 use crate::table::Cell;
 

@@ -5,8 +5,8 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use electrode_apps::{KvOp, KvTxn};
 use electrode_load::{Load, median};
+use electrode_store::{KvOp, KvTxn};
 use electrode_vr::SplitMix64;
 
 use crate::Options;

@@ -12,8 +12,8 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use electrode_apps::KvResult;
 use electrode_parts::Parts;
+use electrode_store::KvResult;
 use electrode_vr::{ClientId, GroupId, Reply, RequestNumber, Time, Token, View};
 use electrode_wire::{
     CLIENT, Cookie, Envelope, Key, Question, decode_challenge, decode_reply, encode_request,

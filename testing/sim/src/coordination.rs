@@ -6,10 +6,10 @@ mod promises;
 
 use std::rc::Rc;
 
-use electrode_apps::answer::Answer;
-use electrode_apps::kv::NewValue;
-use electrode_apps::pipeline::{Asker, Pipeline, PipelineResult};
-use electrode_apps::{KvOp, KvResult};
+use electrode_store::answer::Answer;
+use electrode_store::kv::NewValue;
+use electrode_store::pipeline::{Asker, Pipeline, PipelineResult};
+use electrode_store::{KvOp, KvResult};
 
 use crate::plan::{MS, Plan};
 use crate::random::Random;

@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use electrode_apps::KvOp;
+use electrode_store::KvOp;
 use electrode_vr::{ClientId, Reply, RequestNumber, Token};
 use electrode_wire::{
     Cookie, Envelope, FLAG_KERNEL, Question, decode_challenge, decode_reply, encode_request,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use electrode_apps::{Compare, KvOp, KvResult, KvTxn, TxnResult};
+use electrode_store::{Compare, KvOp, KvResult, KvTxn, TxnResult};
 
 /// A single step on one key.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

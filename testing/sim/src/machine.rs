@@ -16,7 +16,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use electrode_apps::Kv;
+use electrode_store::Kv;
 use electrode_vr::pieces::Joined;
 use electrode_vr::{Context, Credit, OpNumber, RestoreError, StateMachine, UnixTime};
 
@@ -347,7 +347,7 @@ impl StateMachine for Ledger {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use electrode_apps::KvOp;
+    use electrode_store::KvOp;
     use electrode_vr::ClientId;
 
     const CONTEXT: Context = Context::new(OpNumber(1), ClientId(1), UnixTime(1));

@@ -7,8 +7,8 @@ use std::fmt::Debug;
 use std::net::SocketAddr;
 use std::rc::Rc;
 
-use electrode_apps::Kv;
 use electrode_driver::Front;
+use electrode_store::Kv;
 use electrode_vr::StateMachine;
 
 use crate::machine::{ELAPSED, LATER};

@@ -6,8 +6,8 @@ use std::process::Command;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use electrode_apps::{Kv, Null};
 use electrode_lab::{FakeGroup, Trouble};
+use electrode_store::{Kv, Null};
 use electrode_vr::{Context, RestoreError, StateMachine};
 use serde_json::Value;
 

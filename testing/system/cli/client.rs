@@ -4,8 +4,8 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
 
-use electrode_apps::{Kv, KvResult, Null};
 use electrode_lab::{FakeGroup, Trouble};
+use electrode_store::{Kv, KvResult, Null};
 use electrode_vr::{Context, RestoreError, StateMachine};
 use tempfile::TempDir;
 

@@ -3,8 +3,8 @@
 
 use std::time::{Duration, Instant};
 
-use electrode_apps::KvOp;
 use electrode_lab::has_time_namespaces;
+use electrode_store::KvOp;
 
 use super::harness::Group;
 

@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use electrode_apps::{KvOp, KvResult};
 use electrode_client::Client;
 use electrode_load::Load;
+use electrode_store::{KvOp, KvResult};
 
 use super::harness::Group;
 

@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use electrode_apps::{KvOp, KvResult};
 use electrode_client::{Client, Options};
 use electrode_lab::{Host, HostOptions, Launch, PORT, State, TestGroup, patience};
 use electrode_replica::StatusReport;
+use electrode_store::{KvOp, KvResult};
 
 use crate::{launch, timeout_factor};
 

@@ -4,9 +4,9 @@ use std::process::Command;
 use std::thread;
 use std::time::Instant;
 
-use electrode_apps::{KvOp, KvResult};
 use electrode_client::Client;
 use electrode_lab::{Faults, Host, HostFaults};
+use electrode_store::{KvOp, KvResult};
 
 use super::harness::Group;
 

@@ -7,9 +7,9 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use electrode_apps::{KvOp, KvResult};
 use electrode_client::{Client, RequestError};
 use electrode_load::{Connection, Outcome, Replies};
+use electrode_store::{KvOp, KvResult};
 
 use super::harness::Group;
 

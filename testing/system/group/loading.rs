@@ -195,7 +195,7 @@ fn spawn_returns_with_the_programs_or_with_their_error() {
         return;
     };
     let spawn = |interface: &str| {
-        let replica = Replica::builder(electrode_apps::Null::default())
+        let replica = Replica::builder(electrode_store::Null::default())
             .config(group.config())
             .index(0)
             .state_dir(group.state_dir(0))

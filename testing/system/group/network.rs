@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use electrode_apps::KvOp;
 use electrode_lab::{Faults, Host, HostFaults, PORT, wait_until};
+use electrode_store::KvOp;
 
 use super::counter::Counter;
 use super::harness::{Group, connect, kernel};

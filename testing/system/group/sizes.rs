@@ -1,9 +1,9 @@
 //! Values of every size: those of up to eight packets go through the kernel, the others through user
 //! space.
 
-use electrode_apps::{KvOp, KvResult};
 use electrode_client::{Client, RequestError};
 use electrode_replica::StatusReport;
+use electrode_store::{KvOp, KvResult};
 
 use super::harness::{Group, kernel};
 

@@ -2,9 +2,9 @@
 
 use std::fs;
 
-use electrode_apps::{KvOp, KvResult};
 use electrode_client::{Client, Options};
 use electrode_lab::patience;
+use electrode_store::{KvOp, KvResult};
 use electrode_wire::ClientKey;
 use smol::block_on;
 

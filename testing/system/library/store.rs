@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use electrode::store::{Change, LockOptions, Store, StoreError, Value, block_on};
 use electrode::{Client, Replica, Running};
-use electrode_apps::{Kv, Null};
 use electrode_lab::{patience, wait_until};
+use electrode_store::{Kv, Null};
 
 use super::harness::Group;
 

@@ -4,9 +4,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use electrode_apps::Null;
 use electrode_lab::{ran_in_own_process, root_or_skip, wait_until};
 use electrode_replica::{DiskError, Options, RunError, run};
+use electrode_store::Null;
 use electrode_vr::{Durability, Reply};
 
 use super::harness::{Client, Group, Mounted, state_after};

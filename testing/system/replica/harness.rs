@@ -9,10 +9,10 @@ use std::process::Command;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use electrode_apps::Null;
 use electrode_client::datagrams::Datagrams;
 use electrode_lab::{HostOptions, Launch, TestGroup, patience};
 use electrode_replica::{Accelerate, Options, RunError, Stop, run};
+use electrode_store::Null;
 use electrode_vr::{
     ClientId, Durability, GroupId, Limits, Message, Pieces, ReplicaId, Reply, RequestNumber,
     StateMachine, Timing, Token,

@@ -7,9 +7,9 @@ use std::os::unix::net::UnixDatagram;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use electrode_apps::{Kv, KvOp, KvResult};
 use electrode_lab::{patience, ran_in_own_process, wait_until};
 use electrode_replica::{Accelerate, Options};
+use electrode_store::{Kv, KvOp, KvResult};
 use electrode_vr::Reply;
 use electrode_wire::Key;
 

@@ -2,11 +2,11 @@
 
 use std::fs;
 
-use electrode_apps::Null;
 use electrode_lab::ran_in_own_process;
 use electrode_replica::{
     Accelerate, DiskError, InterfaceError, Options, RunError, StateError, Stop, run,
 };
+use electrode_store::Null;
 use electrode_vr::{MAX_REPLICAS, ReplicaId};
 
 use super::harness::{Client, Group};

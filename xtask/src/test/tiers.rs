@@ -28,7 +28,7 @@ const SCALED: &[&str] = &[
     "bpf-asm/lib::text::tests::",
     // With the gate's clang, these also compare with the same programs in C.
     "dataplane/kernel::",
-    "resp/lib::users::against_redis::random_rules",
+    "redis-server/lib::tests::acl_against_redis::random_rules",
     "sim/sim::redis::",
     "sim/sim::seeds::a_thousand",
     "sim/sim::seeds::groups_",
@@ -54,7 +54,7 @@ const GATE: &[&str] = &[
     "cli/system::chaos::",
     "cli/system::compat::",
     "dataplane/kernel::mutation::",
-    "resp/lib::scripts::tests::a_script_has_limits",
+    "redis-server/lib::tests::scripts::a_script_has_limits",
     "sim/lib::exhaustive::",
     "sim/lib::scenarios::",
     "sim/sim::exhaustive::",

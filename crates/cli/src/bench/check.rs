@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use electrode_apps::kv::MAX_VALUE_BYTES;
 use electrode_load::bench::{Application, Distribution};
+use electrode_store::kv::MAX_VALUE_BYTES;
 use nix::errno::Errno;
 use nix::unistd::{AccessFlags, access};
 

@@ -5,7 +5,7 @@ use std::io::{IsTerminal as _, Write as _};
 use std::process::ExitCode;
 
 use electrode::store::StoreError;
-use electrode_apps::KvResult;
+use electrode_store::KvResult;
 use serde_json::{Map, Value, json};
 
 use crate::escape;

@@ -1,6 +1,6 @@
 //! Parses the words of the command line to an operation.
 
-use electrode_apps::KvOp;
+use electrode_store::KvOp;
 
 /// The request on the command line.
 #[derive(Debug, PartialEq)]

@@ -7,9 +7,9 @@ use std::thread::{self, JoinHandle};
 
 use anyhow::{Context as _, anyhow, bail};
 use electrode::Client;
-use electrode_apps::answer::{Answer, Answers};
-use electrode_apps::batch::{self, Commands, Header, Kind, Marks, Outcome, Results, Unit};
-use electrode_apps::kv::rdb::Restore;
+use electrode_store::answer::{Answer, Answers};
+use electrode_store::batch::{self, Commands, Header, Kind, Marks, Outcome, Results, Unit};
+use electrode_store::rdb::Restore;
 
 /// A batch is sent when it has so many bytes or commands.
 const BATCH_BYTES: usize = 256 << 10;

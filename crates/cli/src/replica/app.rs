@@ -3,9 +3,9 @@
 use std::fmt;
 use std::str::FromStr;
 
-use electrode_apps::Kv;
-use electrode_apps::kv::Policy;
-use electrode_resp::{Machine, Workers};
+use electrode_redis_server::{Machine, Workers};
+use electrode_store::Kv;
+use electrode_store::Policy;
 
 /// A state machine, by its name on the command line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,7 +54,7 @@ mod tests {
     #[test]
     fn a_group_accepts_exactly_the_ops_that_the_store_can_execute() {
         let accepted = electrode_vr::Limits::default().op_bytes;
-        assert_eq!(accepted, electrode_apps::pipeline::MAX_PIPELINE_BYTES);
+        assert_eq!(accepted, electrode_store::pipeline::MAX_PIPELINE_BYTES);
     }
 
     #[test]

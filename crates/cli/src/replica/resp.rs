@@ -7,11 +7,11 @@ use std::path::PathBuf;
 use anyhow::{Context, bail};
 use electrode::{Durability, without_signals};
 use electrode_config::text::{self, Comments};
+use electrode_redis_machine::acl::Users;
+use electrode_redis_server::net::tls::Tls;
+use electrode_redis_server::{Machine, Server, Settings};
 use electrode_replica::key_files::read_client_keys;
 use electrode_replica::{Local, PolledFront};
-use electrode_resp::tls::Tls;
-use electrode_resp::users::Users;
-use electrode_resp::{Machine, Server, Settings};
 use electrode_vr::Time;
 
 use super::Replica;

@@ -39,7 +39,7 @@ fn prepare(op: u64) -> Prepare {
     }
 }
 
-fn turn(driver: &mut Driver<electrode_apps::Null>, paper: &mut Paper) -> Result<(), Stopped> {
+fn turn(driver: &mut Driver<electrode_store::Null>, paper: &mut Paper) -> Result<(), Stopped> {
     driver.turn(
         paper,
         Ready {

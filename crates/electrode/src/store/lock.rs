@@ -6,8 +6,8 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use electrode_apps::answer::Answer;
-use electrode_apps::pipeline::{Pipeline, PipelineResult};
+use electrode_store_api::answer::Answer;
+use electrode_store_api::pipeline::{Pipeline, PipelineResult};
 use smol::channel::{Receiver, Sender, bounded};
 use smol::future::FutureExt as _;
 use smol::{Task, Timer};

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use electrode_apps::kv::{KvOp, KvResult, NewValue};
+use electrode_store_api::kv::{KvOp, KvResult, NewValue};
 use smol::Timer;
 
 use super::{Store, StoreError, of_read};

@@ -1,7 +1,7 @@
 //! Transactions of a small social network. The kinds, their shares, and their numbers of gets and puts
 //! are those that TAPIR measured (SOSP 2015, table 2).
 
-use electrode_apps::{KvOp, KvResult, KvTxn, TxnResult};
+use electrode_store_api::{KvOp, KvResult, KvTxn, TxnResult};
 
 use super::keys::{self, Keys};
 use super::numbers::Numbers;
@@ -83,7 +83,7 @@ impl Retwis {
 
 #[cfg(test)]
 mod tests {
-    use electrode_apps::Kv;
+    use electrode_store::Kv;
     use electrode_vr::{ClientId, Context, OpNumber, StateMachine, UnixTime};
 
     use super::super::keys::Distribution;

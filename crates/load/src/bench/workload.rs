@@ -1,6 +1,6 @@
 //! The requests of a client, and the check of their answers.
 
-use electrode_apps::{KvOp, KvResult};
+use electrode_store_api::{KvOp, KvResult};
 
 use super::keys::{self, Keys};
 use super::numbers::Numbers;
@@ -198,7 +198,7 @@ impl Workload {
 
 #[cfg(test)]
 mod tests {
-    use electrode_apps::{Kv, Null};
+    use electrode_store::{Kv, Null};
     use electrode_vr::{ClientId, Context, OpNumber, StateMachine, UnixTime};
 
     use super::super::keys::Distribution;

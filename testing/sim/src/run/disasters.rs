@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use electrode_apps::Kv;
+use electrode_store::Kv;
 use electrode_vr::{Config, Durability, Epoch, Nonce, Replica, ReplicaId, Start, Time};
 
 use super::{KEPT, MEMBERS, MENDED_IN, broken, checked, demand_members, demand_progress};

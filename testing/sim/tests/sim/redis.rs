@@ -14,12 +14,12 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::rc::Rc;
 
-use electrode_apps::Kv;
-use electrode_apps::batch::{Header, Kind};
 use electrode_driver::Local;
-use electrode_resp::memory::Sockets;
-use electrode_resp::{Front, Machine, Settings, Workers};
+use electrode_redis_server::net::memory::Sockets;
+use electrode_redis_server::{Front, Machine, Settings, Workers};
 use electrode_sim::{Failure, Port, Programs, Random, Service, Store, run_service};
+use electrode_store::Kv;
+use electrode_store::batch::{Header, Kind};
 use electrode_vr::{Context, RestoreError, StateMachine, Time, View};
 
 use clients::Client;

@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use electrode_apps::Null;
 use electrode_fastpath::abi::{Block, OP_BITS, PEERS, SLOTS};
 use electrode_fastpath::host::{Host, Identity, Memory, Word};
+use electrode_store::Null;
 use electrode_vr::message::Commit;
 use electrode_vr::{
     Config, Durability, Epoch, FastPathEvent, GroupId, Input, LifeSign, Limits, Members, Message,

@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::collections::VecDeque;
 use std::rc::Rc;
 
-use electrode_resp::memory::Stream;
+use electrode_redis_server::net::memory::Stream;
 use electrode_sim::Random;
 
 use super::history::{Call, History, Subscription};

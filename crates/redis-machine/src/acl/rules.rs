@@ -1,0 +1,164 @@
+//! One rule of an ACL file, applied to a user.
+
+use electrode_store::command::{Access, Categories};
+use sha2::{Digest, Sha256};
+
+use super::{Commands, User};
+use crate::table;
+
+/// The commands of Redis 7.2 that don't exist here. ACL files forbid many of them.
+const ABSENT: &str = "asking bgrewriteaof bgsave cluster debug failover fcall fcall_ro function \
+    lastsave lolwut migrate module pfdebug pfselftest psync readonly \
+    readwrite replicaof restore-asking save shutdown slaveof slowlog \
+    waitaof";
+
+/// The subcommands of Redis 7.2, besides `help`, that the table of commands doesn't declare.
+const UNDECLARED: &[(&str, &str)] = &[
+    (
+        "acl",
+        "deluser dryrun genpass getuser load log save setuser",
+    ),
+    (
+        "client",
+        "caching getredir kill pause tracking trackinginfo unblock unpause",
+    ),
+    ("command", "getkeysandflags"),
+    ("config", "resetstat rewrite"),
+    ("latency", "doctor graph histogram"),
+    ("memory", "doctor malloc-stats purge stats usage"),
+    ("object", "encoding freq idletime refcount"),
+    ("script", "debug kill"),
+    ("xgroup", "create createconsumer delconsumer destroy setid"),
+    ("xinfo", "consumers groups stream"),
+];
+
+impl User {
+    /// Applies a rule, or says what is wrong with it. An error never quotes a password.
+    pub(super) fn apply(&mut self, rule: &str) -> Result<(), String> {
+        match rule.to_ascii_lowercase().as_str() {
+            "on" => self.on = true,
+            "off" => self.on = false,
+            "nopass" => (self.no_password, self.passwords) = (true, Vec::new()),
+            "resetpass" => (self.no_password, self.passwords) = (false, Vec::new()),
+            "allkeys" => self.allow_keys("*", Access::Both),
+            "resetkeys" => self.keys.clear(),
+            "allcommands" => self.commands.push((true, Commands::All)),
+            "nocommands" => self.commands.push((false, Commands::All)),
+            "allchannels" => self.channels.push("*".to_owned()),
+            "resetchannels" => self.channels.clear(),
+            "reset" => *self = User::named(&self.name),
+            "sanitize-payload" | "skip-sanitize-payload" | "clearselectors" => {}
+            _ => return self.apply_value(rule),
+        }
+        Ok(())
+    }
+
+    fn apply_value(&mut self, rule: &str) -> Result<(), String> {
+        let unknown = || format!("the rule `{rule}` isn't known");
+        let (first, value) = rule.split_at_checked(1).ok_or_else(unknown)?;
+        match first {
+            ">" | "#" => {
+                self.passwords.push(password(first == "#", value)?);
+                self.no_password = false;
+            }
+            "<" | "!" => {
+                let removed = password(first == "!", value)?;
+                if !self.passwords.contains(&removed) {
+                    return Err(format!(
+                        "`{first}` removes a password that the user doesn't have"
+                    ));
+                }
+                self.passwords.retain(|password| *password != removed);
+            }
+            "~" => self.allow_keys(value, Access::Both),
+            "%" => {
+                let (flags, pattern) = value.split_once('~').ok_or_else(unknown)?;
+                let flags = flags.to_ascii_lowercase();
+                if flags.is_empty() || flags.contains(|flag| !matches!(flag, 'r' | 'w')) {
+                    return Err(format!("`{rule}`: expected %R~, %W~ or %RW~ and a pattern"));
+                }
+                let (read, write) = (flags.contains('r'), flags.contains('w'));
+                self.allow_keys(pattern, Access::of(read, write));
+            }
+            "&" => self.channels.push(value.to_owned()),
+            "+" | "-" => {
+                let allowed = first == "+";
+                let commands = commands(&value.to_ascii_lowercase(), allowed);
+                let commands = commands.map_err(|why| format!("`{rule}`: {why}"))?;
+                self.commands.push((allowed, commands));
+            }
+            "(" => return Err("selectors aren't supported; make a user for each".to_owned()),
+            _ => return Err(unknown()),
+        }
+        Ok(())
+    }
+
+    /// Permissions for the same pattern add up.
+    fn allow_keys(&mut self, pattern: &str, access: Access) {
+        match self.keys.iter_mut().find(|(known, _)| known == pattern) {
+            Some((_, known)) => *known = known.and(access),
+            None => self.keys.push((pattern.to_owned(), access)),
+        }
+    }
+}
+
+/// The commands that follow `+` or `-`. A misspelt name is an error: it would forbid nothing.
+fn commands(text: &str, allowed: bool) -> Result<Commands, String> {
+    match text.strip_prefix('@') {
+        Some("all") => return Ok(Commands::All),
+        Some(name) => {
+            let known = category(name).map(Commands::Category);
+            return known.ok_or_else(|| "no such category; ACL CAT lists them".to_owned());
+        }
+        None => {}
+    }
+    let among = |list: &str, word: &str| list.split(' ').any(|listed| listed == word);
+    let (name, argument) = match text.split_once('|') {
+        Some((name, argument)) => (name, Some(argument)),
+        None => (text, None),
+    };
+    let command = table::find(name.as_bytes());
+    if command.is_none() && !among(ABSENT, name) {
+        return Err(format!("Redis 7.2 has no command `{name}`"));
+    }
+    if let (Some(command), Some(argument)) = (command, argument) {
+        let undeclared = UNDECLARED.iter().find(|(parent, _)| *parent == name);
+        let is_known = match undeclared {
+            Some((_, names)) if argument == "help" || among(names, argument) => true,
+            // Any other command can be allowed for one first argument, as in `+select|0`.
+            None if command.subcommands.is_empty() => {
+                allowed && !argument.is_empty() && !argument.contains('|')
+            }
+            _ => command.subcommands.iter().any(|it| it.name == argument),
+        };
+        if !is_known {
+            return Err(format!("`{name}` has no subcommand `{argument}`"));
+        }
+    }
+    Ok(Commands::Named(
+        name.to_owned(),
+        argument.map(str::to_owned),
+    ))
+}
+
+/// A category of commands by its name, in any case.
+#[must_use]
+pub fn category(name: &str) -> Option<Categories> {
+    Categories::from_name(&name.to_ascii_uppercase())
+}
+
+/// The SHA-256 of a password, from the password or from its hexadecimal digits.
+fn password(is_hash: bool, text: &str) -> Result<[u8; 32], &'static str> {
+    if !is_hash {
+        return Ok(Sha256::digest(text).into());
+    }
+    let wrong = "after # or ! a password's SHA-256 is expected: 64 hexadecimal digits";
+    if text.len() != 64 || !text.bytes().all(|digit| digit.is_ascii_hexdigit()) {
+        return Err(wrong);
+    }
+    let mut bytes = [0; 32];
+    for (byte, at) in bytes.iter_mut().zip((0..).step_by(2)) {
+        *byte = u8::from_str_radix(&text[at..at + 2], 16).map_err(|_| wrong)?;
+    }
+    Ok(bytes)
+}

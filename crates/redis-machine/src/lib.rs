@@ -1,0 +1,28 @@
+//! The state machine that the command replicates: the store, with what Redis adds to it
+//! (docs/internals/redis-port.md).
+//!
+//! | what | where |
+//! | --- | --- |
+//! | the store, with long ops on other threads | [`Machine`] |
+//! | Lua scripts, which the primary runs | [`scripts`] |
+//! | users and their permissions | [`acl`] |
+//! | the commands that the store doesn't execute | [`table`] |
+
+#![forbid(unsafe_code)]
+
+pub mod acl;
+pub mod clock;
+mod job;
+mod machine;
+pub mod scripts;
+pub mod table;
+
+pub use job::{Job, Workers};
+pub use machine::Machine;
+
+/// The version of Redis whose protocol and words the server follows. Client libraries choose their
+/// commands by it.
+pub const REDIS_VERSION: &str = "7.2.0";
+
+/// The longest command or transaction, in bytes.
+pub const MAX_COMMAND_BYTES: usize = 128 << 20;

@@ -1,0 +1,201 @@
+//! The store as a replica's state machine. The front shares it, to read it and to take its events.
+//! Scripts and long ops run here, on another thread if they would hold up the replica.
+
+use std::cell::{Ref, RefCell, RefMut};
+use std::rc::Rc;
+
+use electrode_store::batch::{Header, Kind, Marks};
+use electrode_store::{Kv, level};
+use electrode_vr::{Context, Credit, RestoreError, StateMachine};
+
+use crate::job::{Job, Workers};
+use crate::scripts::Run;
+
+/// A store with scripts. Clones are handles to the same one.
+#[derive(Clone, Debug)]
+pub struct Machine(Rc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    store: RefCell<Kv>,
+    workers: Workers,
+    /// The scripts that the primary runs in the background.
+    resolving: Pending<Vec<Vec<u8>>>,
+    /// The store after the next op, and that op's result.
+    applying: Pending<(Kv, Vec<u8>)>,
+}
+
+/// A job, with the context and the header of its op.
+type Pending<T> = RefCell<Option<((Context, Header), Job<T>)>>;
+
+impl Machine {
+    /// Wraps a store.
+    #[must_use]
+    pub fn new(store: Kv, workers: Workers) -> Machine {
+        Machine(Rc::new(Shared {
+            store: RefCell::new(store),
+            workers,
+            resolving: RefCell::default(),
+            applying: RefCell::default(),
+        }))
+    }
+
+    /// The store, at the replica's commit number.
+    #[must_use]
+    pub fn store(&self) -> Ref<'_, Kv> {
+        self.0.store.borrow()
+    }
+
+    /// The same for what isn't state: events, uses and counters.
+    pub fn store_mut(&self) -> RefMut<'_, Kv> {
+        self.0.store.borrow_mut()
+    }
+
+    /// How it does long work.
+    pub fn workers(&self) -> Workers {
+        self.0.workers
+    }
+
+    /// A job that is for another state must not be used.
+    fn abandon_jobs(&self) {
+        self.0.resolving.take();
+        self.0.applying.take();
+    }
+}
+
+impl StateMachine for Machine {
+    type Snapshot = Kv;
+
+    fn apply(&mut self, context: &Context, op: &[u8]) -> Vec<u8> {
+        let applying = self.0.applying.take();
+        self.0.resolving.take();
+        let Some((_, job)) = applying.filter(|((known, _), _)| known == context) else {
+            return self.store_mut().apply(context, op);
+        };
+        let (fork, result) = job.join();
+        self.store_mut().adopt(fork);
+        result
+    }
+
+    fn needs_resolving(&self, op: &[u8]) -> bool {
+        // Effects skip the quota, so those of a client are refused.
+        Header::read(op).is_some_and(|(header, _)| {
+            header.kind == Kind::Effects || header.marks.contains(Marks::AT_PRIMARY)
+        })
+    }
+
+    fn resolve(&mut self, context: &Context, op: &[u8]) -> Option<Vec<Vec<u8>>> {
+        let header = Header::read(op).filter(|_| context.level >= level::BATCHES);
+        let Some((header, body)) = header else {
+            return Some(vec![op.to_vec()]);
+        };
+        let key = (*context, header);
+        let known = self.0.resolving.take().filter(|(known, _)| *known == key);
+        let mut job = match known {
+            Some((_, job)) => job,
+            None => {
+                let run = |long| Run::new(&self.store(), context, header, long, self.workers());
+                // Most scripts are short. One that isn't has changed nothing but its copy.
+                let is_short = !header.marks.contains(Marks::LONG);
+                if let (Workers::Threads, true) = (self.workers(), is_short)
+                    && let Some(ops) = run(false).resolve(body)
+                {
+                    return Some(ops);
+                }
+                let (run, body) = (run(true), body.to_vec());
+                let work = move || run.resolve(&body).expect("a long run ends");
+                self.workers().start(header.seed, work)
+            }
+        };
+        if job.poll() {
+            return Some(job.join());
+        }
+        self.0.resolving.replace(Some((key, job)));
+        None
+    }
+
+    fn is_ready(&mut self, context: &Context, op: &[u8]) -> bool {
+        let header = Header::read(op).map(|(header, _)| header);
+        let Some(header) = header.filter(|header| header.marks.contains(Marks::LONG)) else {
+            return true;
+        };
+        let key = (*context, header);
+        let mut applying = self.0.applying.borrow_mut();
+        applying.take_if(|(known, _)| *known != key);
+        let (_, job) = applying.get_or_insert_with(|| {
+            let (mut fork, context, op) = (self.store().fork(), *context, op.to_vec());
+            let work = move || {
+                let result = fork.apply(&context, &op);
+                (fork, result)
+            };
+            (key, self.workers().start(header.seed, work))
+        });
+        job.poll()
+    }
+
+    fn is_urgent(&self, op: &[u8]) -> bool {
+        self.store().is_urgent(op)
+    }
+
+    fn credit(&self, op_bytes: usize) -> Credit {
+        self.store().credit(op_bytes)
+    }
+
+    fn is_cacheable(&self, op: &[u8]) -> bool {
+        self.store().is_cacheable(op)
+    }
+
+    fn is_read(&self, op: &[u8]) -> bool {
+        self.store().is_read(op)
+    }
+
+    fn is_within(&self, op: &[u8], prefix: &[u8]) -> bool {
+        self.store().is_within(op, prefix)
+    }
+
+    fn read(&self, op: &[u8]) -> Option<Vec<u8>> {
+        self.store().read(op)
+    }
+
+    fn read_at(&self, elapsed: u64, op: &[u8]) -> Option<Vec<u8>> {
+        self.store().read_at(elapsed, op)
+    }
+
+    fn elapsed_from_level(&self) -> Option<u32> {
+        self.store().elapsed_from_level()
+    }
+
+    fn has_timers(&self) -> bool {
+        self.store().has_timers()
+    }
+
+    fn advance(&mut self, context: &Context) {
+        self.abandon_jobs();
+        self.store_mut().advance(context);
+    }
+
+    fn level(&self) -> u32 {
+        self.store().level()
+    }
+
+    fn session_close_level(&self) -> Option<u32> {
+        self.store().session_close_level()
+    }
+
+    fn digest_version(&self) -> u32 {
+        self.store().digest_version()
+    }
+
+    fn snapshot(&self) -> Kv {
+        self.store().snapshot()
+    }
+
+    fn migrate_snapshot(&self, bytes: &[u8]) -> Result<Kv, RestoreError> {
+        self.store().migrate_snapshot(bytes)
+    }
+
+    fn restore(&mut self, snapshot: Kv) -> Result<(), RestoreError> {
+        self.abandon_jobs();
+        self.store_mut().restore(snapshot)
+    }
+}

@@ -1,0 +1,298 @@
+//! Batches that only the primary runs: those with scripts, and transactions that watch an absent key.
+//!
+//! The primary runs them once, on a copy of the store after the log's last op ([`Stage`]). It then
+//! orders their writes together with their answers (docs/internals/protocol.md, rule 37). No backup
+//! runs Lua, and a script that is stopped has changed nothing but the copy.
+
+mod cache;
+mod header;
+#[cfg(feature = "lua")]
+mod lua;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use electrode_store::Kv;
+use electrode_store::answer::Answer;
+use electrode_store::batch::{Header, Kind, MAX_BYTES, Outcome, Results, Unit};
+use electrode_store::{OVER_QUOTA, Stage};
+use electrode_vr::Context;
+
+pub use cache::{KEPT_BYTES, TEXTS, digest};
+
+use crate::acl::User;
+use crate::job::Workers;
+use crate::table::{self, AtPrimary, Place};
+use electrode_store::commands::integer;
+
+/// How long the scripts of an op may run on a worker, and in the event loop.
+const TIME: Duration = Duration::from_secs(2);
+const SHORT_TIME: Duration = Duration::from_millis(5);
+
+/// The same in the simulator, whose seeds must not depend on the speed of the machine.
+const SIMULATED_TIME: Duration = Duration::from_hours(24);
+
+/// An op begins no further command after this time, or with answers of so many bytes.
+const ENOUGH_TIME: Duration = Duration::from_millis(2);
+const ENOUGH_BYTES: usize = 256 << 10;
+
+/// The error of a script that ran for too long.
+pub const TOO_LONG: &str = "BUSY the script ran for more than 2 s: it changed nothing";
+
+/// A script with its arguments.
+#[derive(Debug)]
+#[cfg_attr(not(feature = "lua"), expect(dead_code, reason = "only Lua reads it"))]
+struct Script<'a> {
+    /// The digest of its text.
+    name: &'a [u8],
+    keys: &'a [&'a [u8]],
+    arguments: &'a [&'a [u8]],
+    /// Whether it may change nothing.
+    only_reads: bool,
+    /// Its user, as rules and parsed; `None` may do everything.
+    rules: &'a [u8],
+    user: Option<Arc<User>>,
+    /// Whether it has the limits of a worker.
+    long: bool,
+    deadline: Instant,
+}
+
+/// A command has reached a limit, so its writes don't count. This is the error to answer.
+#[derive(Debug)]
+struct Stopped(String);
+
+/// One attempt to resolve an op.
+#[derive(Debug)]
+pub(crate) struct Run {
+    /// Lua has it while a script runs.
+    stage: Option<Box<Stage>>,
+    header: Header,
+    long: bool,
+    /// In the simulator, the number of commands after which it begins no further one.
+    simulated: Option<u64>,
+    started: Instant,
+    /// The commands that were executed, and the answers of the present unit.
+    executed: u64,
+    answers: Vec<u8>,
+}
+
+impl Run {
+    /// A run that isn't `long` is for the event loop, and has small limits.
+    pub(crate) fn new(
+        store: &Kv,
+        context: &Context,
+        header: Header,
+        long: bool,
+        workers: Workers,
+    ) -> Run {
+        Run {
+            stage: Some(Box::new(store.stage(context, header.seed, long))),
+            header,
+            long,
+            simulated: (workers != Workers::Threads).then_some(1 + (header.seed >> 32) % 8),
+            started: Instant::now(),
+            executed: 0,
+            answers: Vec::new(),
+        }
+    }
+
+    fn stage(&mut self) -> &mut Stage {
+        self.stage.as_mut().expect("no script runs")
+    }
+
+    /// The ops that replace the op with this body. `None`: its first command needs a long run.
+    pub(crate) fn resolve(mut self, body: &[u8]) -> Option<Vec<Vec<u8>>> {
+        let header = self.header;
+        let result = match header.kind {
+            Kind::Batch => self.run_units(body)?,
+            Kind::Part => match self.stage().join(header.seed, body) {
+                Ok(op) => self.run_units(&op[Header::BYTES..])?,
+                Err(result) => result,
+            },
+            Kind::Effects | Kind::Index | Kind::Evict | Kind::Uses => {
+                Results::refusal("ERR clients can't send this operation")
+            }
+        };
+        Some(self.stage?.into_ops(header, &result))
+    }
+
+    fn run_units(&mut self, body: &[u8]) -> Option<Vec<u8>> {
+        self.started = Instant::now();
+        let mut results = Results::default();
+        for unit in Unit::all(body) {
+            if !self.stage().is_unchanged(&unit) {
+                results.push(Outcome::Aborted);
+                continue;
+            }
+            if !self.stage().begin_unit(&unit) {
+                results.push(Outcome::Refused(OVER_QUOTA));
+                continue;
+            }
+            let is_first = self.executed == 0;
+            let (commands, stopped) = self.run_unit(&unit);
+            let answers = &self.answers;
+            match &stopped {
+                Some(_) if commands == 0 && !self.long && is_first => return None,
+                // It is first in the next op.
+                Some(_) if commands == 0 && !is_first => {}
+                Some(Stopped(error)) if commands == 0 => results.push(Outcome::Refused(error)),
+                _ => results.push(Outcome::Executed { commands, answers }),
+            }
+            // The copy still has the writes of a command that was stopped.
+            if stopped.is_some() || self.has_done_enough(results.bytes()) {
+                break;
+            }
+        }
+        Some(results.encode())
+    }
+
+    /// Runs the first commands of a unit, or all of an atomic one. Returns their number, and what
+    /// stopped the next one.
+    fn run_unit(&mut self, unit: &Unit<'_>) -> (u32, Option<Stopped>) {
+        self.answers.clear();
+        let user = User::of_rules(unit.user);
+        let (mut list, mut words) = (unit.commands, Vec::new());
+        let (mut mark, mut commands) = (self.stage().mark(), 0);
+        while list.next_into(&mut words) {
+            let length = self.answers.len();
+            if let Err(stopped) = self.run_command(unit, user.as_ref(), &words) {
+                self.stage().undo(mark);
+                self.answers.truncate(length);
+                return (if unit.atomic { 0 } else { commands }, Some(stopped));
+            }
+            commands += 1;
+            self.executed += 1;
+            if !unit.atomic {
+                mark = self.stage().mark();
+                if self.has_done_enough(self.answers.len()) {
+                    break;
+                }
+            }
+        }
+        (commands, None)
+    }
+
+    fn has_done_enough(&self, bytes: usize) -> bool {
+        bytes >= ENOUGH_BYTES
+            || match self.simulated {
+                Some(commands) => self.executed >= commands,
+                None => self.started.elapsed() >= ENOUGH_TIME,
+            }
+    }
+
+    fn deadline(&self) -> Instant {
+        self.started
+            + match (self.simulated, self.long) {
+                (Some(_), _) => SIMULATED_TIME,
+                (None, true) => TIME,
+                (None, false) => SHORT_TIME,
+            }
+    }
+
+    /// Runs a command, and appends its answer.
+    fn run_command(
+        &mut self,
+        unit: &Unit<'_>,
+        user: Option<&Arc<User>>,
+        words: &[&[u8]],
+    ) -> Result<(), Stopped> {
+        self.stage().begin_command(false);
+        let answer = match table::locate(words[0]) {
+            Some((command, Place::Primary(_))) if !command.accepts(words.len()) => {
+                error(&command.arity_error())
+            }
+            Some((_, Place::Primary(AtPrimary::Script))) => cache::command(self.stage(), words),
+            Some((
+                _,
+                Place::Primary(AtPrimary::Eval {
+                    by_digest,
+                    only_reads,
+                }),
+            )) => self.evaluate((by_digest, only_reads), (unit.user, user.cloned()), words)?,
+            _ => self.stage().call(words).to_vec(),
+        };
+        self.answers.extend(answer);
+        if self.stage().is_exceeded() || self.answers.len() > MAX_BYTES / 4 + ENOUGH_BYTES {
+            return Err(Stopped(Stage::TOO_LARGE.into()));
+        }
+        match unit.atomic && Instant::now() > self.deadline() {
+            true => Err(Stopped(TOO_LONG.into())),
+            false => Ok(()),
+        }
+    }
+
+    /// EVAL or one of its relatives.
+    fn evaluate(
+        &mut self,
+        (by_digest, only_reads): (bool, bool),
+        (rules, user): (&[u8], Option<Arc<User>>),
+        words: &[&[u8]],
+    ) -> Result<Vec<u8>, Stopped> {
+        let (keys, arguments) = match split_keys(words) {
+            Ok(split) => split,
+            Err(text) => return Ok(error(text)),
+        };
+        let name = match by_digest {
+            true => words[1].to_ascii_lowercase(),
+            false => cache::digest(words[1]).into(),
+        };
+        if !cache::has(self.stage(), &name) {
+            if by_digest {
+                return Ok(error("NOSCRIPT No matching script. Please use EVAL."));
+            }
+            if let Err(text) = cache::keep(self.stage(), &name, words[1], false) {
+                return Ok(error(&text));
+            }
+        }
+        let script = Script {
+            name: &name,
+            keys,
+            arguments,
+            only_reads,
+            rules,
+            user,
+            long: self.long,
+            deadline: self.deadline(),
+        };
+        let db = self.stage().db();
+        let (stage, answer) = lua::play(script, self.stage.take().expect("no script runs"));
+        self.stage.insert(stage).select(db);
+        answer
+    }
+}
+
+type Words<'a> = &'a [&'a [u8]];
+
+/// The keys and the other arguments of EVAL.
+fn split_keys<'a>(words: Words<'a>) -> Result<(Words<'a>, Words<'a>), &'static str> {
+    let count = integer(words[2]).ok_or("ERR value is not an integer or out of range")?;
+    let count = usize::try_from(count).map_err(|_| "ERR Number of keys can't be negative")?;
+    let split = words[3..].split_at_checked(count);
+    split.ok_or("ERR Number of keys can't be greater than number of args")
+}
+
+/// Whether a script's text compiles; if not, the error.
+pub fn check(text: &[u8]) -> Result<(), String> {
+    lua::check(&text[header::read(text)?.end..])
+}
+
+/// A build without Lua knows the commands, and refuses them.
+#[cfg(not(feature = "lua"))]
+mod lua {
+    use super::{Script, Stage, Stopped, error};
+
+    const NO_LUA: &str = "ERR the primary was built without Lua";
+
+    pub(super) fn check(_: &[u8]) -> Result<(), String> {
+        Err(NO_LUA.into())
+    }
+
+    pub(super) fn play(_: Script<'_>, stage: Box<Stage>) -> (Box<Stage>, Result<Vec<u8>, Stopped>) {
+        (stage, Ok(error(NO_LUA)))
+    }
+}
+
+/// An error as the answer to a script.
+fn error(text: &str) -> Vec<u8> {
+    Answer::Error(text).append_to(Vec::new())
+}

@@ -1,0 +1,353 @@
+//! Runs a script with the libraries that Redis has, within limits.
+//!
+//! Each script has a Lua of its own for each user, which is kept for its next run. Lua 5.1 can't make
+//! tables read-only, so no other script must see what this one does to a library.
+
+mod bit;
+mod cjson;
+mod cmsgpack;
+mod commands;
+mod limits;
+mod pattern;
+mod strings;
+mod structs;
+mod values;
+
+use std::cell::RefCell;
+use std::collections::HashMap;
+
+use electrode_store::Stage;
+use mlua::chunk::{Chunk, ChunkMode};
+use mlua::{
+    Function, HookTriggers, Lua, LuaOptions, LuaString, MultiValue, StdLib, Table, Value, VmState,
+};
+
+use super::cache::{self, digest};
+use super::header::{self, Header};
+use super::{Script, Stopped, TOO_LONG, error};
+use crate::REDIS_VERSION;
+use commands::{RUNNING, Running, with_running};
+use limits::{Deadline, INSTRUCTIONS, MEMORY, SHORT_MEMORY};
+use values::Protocol;
+
+/// Most interpreters that a thread keeps, and the most bytes of one that is kept.
+const INTERPRETERS: usize = 256;
+const KEPT_BYTES: usize = 1 << 20;
+
+/// Lua's error when it reaches its memory limit.
+const NO_MEMORY: &str = "not enough memory";
+
+/// Runs before each script.
+const PRELUDE: &[u8] = include_bytes!("lua/prelude.lua");
+
+/// An error that is answered as it is: that of a command, or one that the script makes.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{0}")]
+struct Reply(String);
+
+/// A Lua with one compiled script.
+struct Interpreter {
+    lua: Lua,
+    globals: Table,
+    /// Runs the script, and returns success and the result or the error.
+    run: Function,
+    script: Function,
+    header: Header,
+    /// The number of its last run.
+    used: u64,
+}
+
+/// A thread's interpreters, by the digest of the script and the rules of the user.
+#[derive(Default)]
+struct Interpreters {
+    kept: HashMap<Vec<u8>, Interpreter>,
+    runs: u64,
+}
+
+thread_local! {
+    static INTERPRETERS_HERE: RefCell<Interpreters> = RefCell::default();
+}
+
+/// Runs a script of the cache. Returns the stage and the items of the answer.
+pub(super) fn play(
+    script: Script<'_>,
+    stage: Box<Stage>,
+) -> (Box<Stage>, Result<Vec<u8>, Stopped>) {
+    Deadline::start(script.deadline, script.long);
+    RUNNING.set(Some(Running {
+        stage,
+        user: script.user.clone(),
+        only_reads: script.only_reads,
+        protocol: Protocol::Two,
+    }));
+    let played = INTERPRETERS_HERE.with_borrow_mut(|interpreters| interpreters.run(&script));
+    let stage = RUNNING.take().expect("it was set").stage;
+    // A script that fails by itself keeps the writes before that, as in Redis.
+    let answer = match played {
+        _ if stage.is_exceeded() => Err(Stopped(Stage::TOO_LARGE.into())),
+        _ if Deadline::has_expired() => Err(Stopped(TOO_LONG.into())),
+        Err(failure) if lacks_memory(&failure) => Err(Stopped(format!(
+            "ERR {NO_MEMORY}: the script needs more than {} MiB, and changed nothing",
+            MEMORY >> 20
+        ))),
+        Err(failure) => Ok(error(&text_of(&failure))),
+        Ok(answer) => Ok(answer),
+    };
+    (stage, answer)
+}
+
+impl Interpreters {
+    fn run(&mut self, script: &Script<'_>) -> mlua::Result<Vec<u8>> {
+        let key = [script.name, script.rules].concat();
+        let mut interpreter = match self.kept.remove(&key) {
+            Some(known) => known,
+            None => {
+                let text = with_running(|running| cache::text(&mut running.stage, script.name));
+                Interpreter::new(&text.unwrap_or_default())?
+            }
+        };
+        let answer = interpreter.run(script);
+        self.runs += 1;
+        interpreter.used = self.runs;
+        if interpreter.lua.used_memory() <= KEPT_BYTES && !Deadline::has_expired() {
+            if self.kept.len() == INTERPRETERS {
+                let oldest = self.kept.values().map(|it| it.used).min();
+                self.kept.retain(|_, it| Some(it.used) != oldest);
+            }
+            self.kept.insert(key, interpreter);
+        }
+        answer
+    }
+}
+
+impl Interpreter {
+    fn new(source: &[u8]) -> mlua::Result<Interpreter> {
+        let header = header::read(source).map_err(|text| reply(&text))?;
+        let libraries = StdLib::STRING | StdLib::TABLE | StdLib::MATH;
+        let lua = Lua::new_with(libraries, LuaOptions::default())?;
+        lua.set_memory_limit(MEMORY)?;
+        let triggers = HookTriggers::new().every_nth_instruction(INSTRUCTIONS);
+        lua.set_hook(triggers, |_, _| {
+            Deadline.check().map(|()| VmState::Continue)
+        })?;
+        let globals = lua.globals();
+        globals.set("redis", library(&lua)?)?;
+        Ok(Interpreter {
+            run: protect(&lua, Deadline)?,
+            script: text(&lua, &source[header.end..]).into_function()?,
+            lua,
+            globals,
+            header,
+            used: 0,
+        })
+    }
+
+    fn run(&self, script: &Script<'_>) -> mlua::Result<Vec<u8>> {
+        let lua = &self.lua;
+        lua.set_memory_limit(if script.long { MEMORY } else { SHORT_MEMORY })?;
+        with_running(|running| {
+            running.only_reads |= self.header.only_reads;
+            running.stage.begin_command(self.header.allows_oom);
+        });
+        for (name, words) in [("KEYS", script.keys), ("ARGV", script.arguments)] {
+            let table = lua.create_table_with_capacity(words.len(), 0)?;
+            for word in words {
+                table.raw_push(lua.create_string(word)?)?;
+            }
+            self.globals.raw_set(name, table)?;
+        }
+        match self.run.call(&self.script)? {
+            (true, result) => values::to_answer(&result, with_running(|running| running.protocol)),
+            (false, thrown) => Err(failure_of(lua, thrown)?),
+        }
+    }
+}
+
+/// Compiles a script's text without running it. The error is the one to answer.
+pub(super) fn check(source: &[u8]) -> Result<(), String> {
+    let compiled = Lua::new_with(StdLib::NONE, LuaOptions::default()).and_then(|lua| {
+        lua.set_memory_limit(MEMORY)?;
+        text(&lua, source).into_function().map(drop)
+    });
+    compiled.map_err(|failure| text_of(&failure))
+}
+
+/// A script's text. Compiled chunks are refused: Lua trusts them, and forged ones could do anything to
+/// this process.
+fn text<'a>(lua: &Lua, text: &'a [u8]) -> Chunk<'a> {
+    let chunk = lua.load(text).set_name("@user_script");
+    chunk.set_mode(ChunkMode::Text)
+}
+
+fn reply(text: &str) -> mlua::Error {
+    mlua::Error::external(Reply(text.to_owned()))
+}
+
+/// An error of a library's function.
+fn fail<T>(text: impl Into<String>) -> mlua::Result<T> {
+    Err(mlua::Error::RuntimeError(text.into()))
+}
+
+/// The table `redis`.
+fn library(lua: &Lua) -> mlua::Result<Table> {
+    let redis = lua.create_table()?;
+    for (name, raises) in [("call", true), ("pcall", false)] {
+        let call = move |lua: &Lua, words| commands::call(lua, &words, raises);
+        redis.set(name, lua.create_function(call)?)?;
+    }
+    let is_permitted = |_: &Lua, words| commands::is_permitted(&words);
+    redis.set("acl_check_cmd", lua.create_function(is_permitted)?)?;
+    let set_protocol = |_: &Lua, version: f64| {
+        let protocol = match version {
+            2.0 => Protocol::Two,
+            3.0 => Protocol::Three,
+            _ => return Err(reply("ERR RESP version must be 2 or 3.")),
+        };
+        with_running(|running| running.protocol = protocol);
+        Ok(())
+    };
+    redis.set("setresp", lua.create_function(set_protocol)?)?;
+    redis.set("REDIS_VERSION", REDIS_VERSION)?;
+    redis.set("REDIS_VERSION_NUM", 0x07_02_00)?;
+    let status = |lua: &Lua, text: LuaString| lua.create_table_from([("ok", text)]);
+    redis.set("status_reply", lua.create_function(status)?)?;
+    let error = |lua: &Lua, text: LuaString| {
+        let text = text.as_bytes();
+        let text = text.strip_prefix(b"-").unwrap_or(&text);
+        // The first word is the error's code.
+        let code: &[u8] = if text.contains(&b' ') { b"" } else { b"ERR " };
+        lua.create_table_from([("err", lua.create_string([code, text].concat())?)])
+    };
+    redis.set("error_reply", lua.create_function(error)?)?;
+    let hash = |_: &Lua, text: Option<LuaString>| match text {
+        Some(text) => Ok(digest(&text.as_bytes())),
+        None => Err(reply("ERR wrong number of arguments")),
+    };
+    redis.set("sha1hex", lua.create_function(hash)?)?;
+    // What a script changes is replicated, never its text.
+    let yes = |_: &Lua, _: MultiValue| Ok(true);
+    redis.set("replicate_commands", lua.create_function(yes)?)?;
+    let nothing = |_: &Lua, _: MultiValue| Ok(());
+    for name in ["log", "set_repl", "debug", "breakpoint"] {
+        redis.set(name, lua.create_function(nothing)?)?;
+    }
+    for (name, targets) in [
+        ("REPL_NONE", 0),
+        ("REPL_AOF", 1),
+        ("REPL_SLAVE", 2),
+        ("REPL_REPLICA", 2),
+        ("REPL_ALL", 3),
+    ] {
+        redis.set(name, targets)?;
+    }
+    for (level, name) in (0..).zip(["LOG_DEBUG", "LOG_VERBOSE", "LOG_NOTICE", "LOG_WARNING"]) {
+        redis.set(name, level)?;
+    }
+    Ok(redis)
+}
+
+/// Takes away what reaches beyond the script, and replaces what could make it endless. Returns a
+/// function that runs a script, and returns success and the result or the error.
+fn protect(lua: &Lua, deadline: Deadline) -> mlua::Result<Function> {
+    let globals = lua.globals();
+    for name in [
+        "dofile",
+        "loadfile",
+        "load",
+        "print",
+        "coroutine",
+        "newproxy",
+    ] {
+        globals.set(name, Value::Nil)?;
+    }
+    let load = |lua: &Lua, source: LuaString| {
+        let compiled = text(lua, &source.as_bytes()).into_function();
+        Ok(match compiled {
+            Ok(function) => (Value::Function(function), None),
+            Err(failure) => (Value::Nil, Some(text_of(&failure))),
+        })
+    };
+    globals.set("loadstring", lua.create_function(load)?)?;
+    strings::replace(lua, &globals.get("string")?, deadline)?;
+    let caught = move |lua: &Lua, thrown: Value| {
+        let is_memory = match &thrown {
+            Value::Error(failure) => lacks_memory(failure),
+            Value::String(text) => text.as_bytes() == NO_MEMORY.as_bytes(),
+            _ => false,
+        };
+        if is_memory {
+            limits::leave_event_loop();
+        }
+        deadline.check()?;
+        let failure = match thrown {
+            Value::Error(failure) => failure,
+            // A function that `pcall` calls itself has no line in the script.
+            Value::String(text) if text.as_bytes().starts_with(b"prelude:") => {
+                let text = text.as_bytes();
+                let rest = text.splitn(2, |byte| *byte == b' ').nth(1);
+                return lua
+                    .create_string(rest.unwrap_or_default())
+                    .map(Value::String);
+            }
+            other => return Ok(other),
+        };
+        match failure.downcast_ref() {
+            Some(Reply(text)) => lua.create_table_from([("err", &**text)]).map(Value::Table),
+            None => lua.create_string(message(&failure)).map(Value::String),
+        }
+    };
+    let open = move |lua: &Lua, name: LuaString| match &*name.as_bytes() {
+        b"bit" => bit::library(lua).map(Some),
+        b"cjson" => cjson::library(lua).map(Some),
+        b"cmsgpack" => cmsgpack::library(lua).map(Some),
+        b"struct" => structs::library(lua).map(Some),
+        _ => Ok(None),
+    };
+    let prelude = text(lua, PRELUDE).set_name("=prelude");
+    prelude.call((lua.create_function(caught)?, lua.create_function(open)?))
+}
+
+/// The error for a value that a script has thrown.
+fn failure_of(lua: &Lua, thrown: Value) -> mlua::Result<mlua::Error> {
+    Ok(match thrown {
+        Value::Error(failure) => *failure,
+        Value::Table(table) => match values::text_in(&table, "err")? {
+            Some(text) => reply(&text),
+            None => reply("ERR unknown error"),
+        },
+        other => match lua.coerce_string(other)?.map(|text| text.to_string_lossy()) {
+            Some(text) if text == NO_MEMORY => mlua::Error::MemoryError(text),
+            Some(text) => mlua::Error::RuntimeError(text),
+            None => reply("ERR unknown error"),
+        },
+    })
+}
+
+fn lacks_memory(failure: &mlua::Error) -> bool {
+    matches!(cause_of(failure), mlua::Error::MemoryError(_))
+}
+
+/// What went wrong first.
+fn cause_of(mut failure: &mlua::Error) -> &mlua::Error {
+    while let mlua::Error::CallbackError { cause, .. } = failure {
+        failure = cause;
+    }
+    failure
+}
+
+/// The text of an error, as the client gets it.
+fn text_of(failure: &mlua::Error) -> String {
+    match failure.downcast_ref() {
+        Some(Reply(text)) => text.clone(),
+        None => format!("ERR {}", message(failure)),
+    }
+}
+
+fn message(failure: &mlua::Error) -> String {
+    let text = match cause_of(failure) {
+        mlua::Error::RuntimeError(text) | mlua::Error::MemoryError(text) => text.clone(),
+        mlua::Error::SyntaxError { message, .. } => format!("Error compiling script: {message}"),
+        other => other.to_string(),
+    };
+    text.lines().next().unwrap_or_default().to_owned()
+}

@@ -1,0 +1,141 @@
+//! The commands that a script calls.
+
+use std::cell::RefCell;
+use std::sync::Arc;
+
+use electrode_store::Stage;
+use electrode_store::answer::{Answer, Answers, format_double};
+use electrode_store::command::Flags;
+use mlua::{Lua, Value, Variadic};
+
+use super::limits::Deadline;
+use super::values::Protocol;
+use super::{reply, values};
+use crate::acl::User;
+use crate::clock::time;
+use crate::table::{self, Here, Place};
+
+/// What the commands of a running script work on.
+#[derive(Debug)]
+pub(super) struct Running {
+    pub(super) stage: Box<Stage>,
+    /// `None` may do everything.
+    pub(super) user: Option<Arc<User>>,
+    pub(super) only_reads: bool,
+    pub(super) protocol: Protocol,
+}
+
+thread_local! {
+    /// The script that runs on this thread. Lua's functions outlive it, so they find it here.
+    pub(super) static RUNNING: RefCell<Option<Running>> = const { RefCell::new(None) };
+}
+
+/// Does something with the running script. It must not call Lua, which might call a command.
+pub(super) fn with_running<R>(work: impl FnOnce(&mut Running) -> R) -> R {
+    RUNNING.with_borrow_mut(|running| work(running.as_mut().expect("a script runs")))
+}
+
+/// `redis.call`, which `raises` a command's error, and `redis.pcall`.
+pub(super) fn call(lua: &Lua, words: &Variadic<Value>, raises: bool) -> mlua::Result<Value> {
+    Deadline.check()?;
+    let (answer, protocol) = with_running(|running| {
+        let answer = with_words(words, |words| running.call(words));
+        if running.stage.is_exceeded() {
+            Deadline::expire();
+        }
+        (
+            answer.unwrap_or_else(|text| super::error(&text)),
+            running.protocol,
+        )
+    });
+    let mut items = Answers::new(&answer);
+    match items.next() {
+        Some(Answer::Error(text)) if raises => Err(reply(text)),
+        Some(item) => values::to_lua(lua, protocol, item, &mut items),
+        None => Ok(Value::Nil),
+    }
+}
+
+/// `redis.acl_check_cmd`.
+pub(super) fn is_permitted(words: &Variadic<Value>) -> mlua::Result<bool> {
+    let permitted = with_words(words, |words| {
+        let command =
+            table::find(words[0]).ok_or("ERR Invalid command passed to redis.acl_check_cmd()")?;
+        let user = with_running(|running| running.user.clone());
+        Ok(user.is_none_or(|user| user.permit(command, words).is_ok()))
+    });
+    permitted.map_err(|text| reply(&text))
+}
+
+fn with_words<R>(
+    values: &[Value],
+    work: impl FnOnce(&[&[u8]]) -> Result<R, String>,
+) -> Result<R, String> {
+    let (mut bytes, mut ends) = (Vec::with_capacity(128), Vec::with_capacity(values.len()));
+    for value in values {
+        match value {
+            Value::String(word) => bytes.extend_from_slice(&word.as_bytes()),
+            Value::Integer(number) => bytes.extend(number.to_string().bytes()),
+            Value::Number(number) => bytes.extend(format_double(*number).bytes()),
+            _ => {
+                return Err(
+                    "ERR Lua redis lib command arguments must be strings or integers".into(),
+                );
+            }
+        }
+        if bytes.len() > crate::MAX_COMMAND_BYTES {
+            return Err("ERR the command is longer than 128 MiB".into());
+        }
+        ends.push(bytes.len());
+    }
+    if ends.is_empty() {
+        return Err("ERR Please specify at least one argument for this redis lib call".into());
+    }
+    let mut start = 0;
+    let words: Vec<&[u8]> = ends
+        .iter()
+        .map(|end| &bytes[std::mem::replace(&mut start, *end)..*end])
+        .collect();
+    work(&words)
+}
+
+impl Running {
+    /// Runs a command, and returns the items of its answer.
+    fn call(&mut self, words: &[&[u8]]) -> Result<Vec<u8>, String> {
+        let (command, place) =
+            table::locate(words[0]).ok_or("ERR Unknown Redis command called from script")?;
+        if !command.accepts(words.len()) {
+            return Err("ERR Wrong number of args calling Redis command from script".into());
+        }
+        if self.only_reads && command.flags.contains(Flags::WRITE) {
+            return Err("ERR Write commands are not allowed from read-only scripts.".into());
+        }
+        if let Some(user) = &self.user {
+            user.permit(command, words)?;
+        }
+        let items = |items: &[Answer<'_>]| {
+            items
+                .iter()
+                .fold(Vec::new(), |bytes, item| item.append_to(bytes))
+        };
+        Ok(match (place, words) {
+            (Place::Store, _) if !command.flags.contains(Flags::NOSCRIPT) => {
+                self.stage.call(words).to_vec()
+            }
+            (Place::Here(Here::Select), [_, db]) => self.stage.call(&[b"select", db]).to_vec(),
+            // The script's writes haven't been replicated yet.
+            (Place::Here(Here::Wait), _) => items(&[Answer::Integer(0)]),
+            (Place::Here(Here::Ping), [_]) => items(&[Answer::Status("PONG")]),
+            (Place::Here(Here::Ping | Here::Echo), [_, text]) => items(&[Answer::Bulk(text)]),
+            (Place::Here(Here::Time), _) => {
+                let [seconds, micros] = time();
+                items(&[
+                    Answer::Array(2),
+                    Answer::Bulk(seconds.as_bytes()),
+                    Answer::Bulk(micros.as_bytes()),
+                ])
+            }
+            _ => return Err("ERR This Redis command is not allowed from script".into()),
+        })
+    }
+}

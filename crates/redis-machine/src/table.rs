@@ -1,0 +1,580 @@
+//! The commands that the front answers itself. The store has a table of the others.
+
+mod place;
+
+use electrode_store::command::{Access, Categories, Command, Flags, Group, counted_keys};
+use electrode_store::commands;
+
+pub use place::{AtPrimary, Here, Place};
+
+/// Answered at once, whatever the state of the group.
+const HERE: Flags = Flags::NOSCRIPT.union(Flags::LOADING).union(Flags::STALE);
+const BEFORE_LOGIN: Flags = HERE.union(Flags::NO_AUTH).union(Flags::FAST);
+const AT_ANY_TIME: Flags = Flags::WHILE_SUBSCRIBED.union(Flags::UNQUEUED);
+const SUBSCRIBES: Flags = Flags::SUBSCRIBES.union(Flags::WHILE_SUBSCRIBED);
+const UNSUBSCRIBES: Flags = Flags::UNSUBSCRIBES.union(Flags::WHILE_SUBSCRIBED);
+
+const fn here(handler: Here, command: Command) -> (Command, Place) {
+    (command, Place::Here(handler))
+}
+
+const fn primary(handler: AtPrimary, command: Command) -> (Command, Place) {
+    (command, Place::Primary(handler))
+}
+
+const fn connection(
+    name: &'static str,
+    arity: i32,
+    since: &'static str,
+    summary: &'static str,
+) -> Command {
+    Command::new(name, arity, Group::Connection, since, summary).with(HERE)
+}
+
+const fn server(
+    name: &'static str,
+    arity: i32,
+    since: &'static str,
+    summary: &'static str,
+) -> Command {
+    Command::new(name, arity, Group::Server, since, summary).with(HERE)
+}
+
+const fn transaction(name: &'static str, since: &'static str, summary: &'static str) -> Command {
+    Command::new(name, 1, Group::Transactions, since, summary).with(HERE)
+}
+
+const fn listening(name: &'static str, arity: i32, summary: &'static str) -> Command {
+    Command::new(name, arity, Group::PubSub, "2.0.0", summary).with(HERE)
+}
+
+const fn sharded(name: &'static str, arity: i32, summary: &'static str) -> Command {
+    Command::new(name, arity, Group::PubSub, "7.0.0", summary).with(HERE.union(Flags::SHARDED))
+}
+
+/// A script, whose keys follow their number.
+const fn script(name: &'static str, since: &'static str, summary: &'static str) -> Command {
+    Command::new(name, -3, Group::Scripting, since, summary)
+        .with(Flags::NOSCRIPT)
+        .keys_by(|words| counted_keys(words, 2))
+}
+
+const fn scripts(name: &'static str, arity: i32, summary: &'static str) -> Command {
+    Command::new(name, arity, Group::Scripting, "2.6.0", summary).with(HERE)
+}
+
+/// The commands, by name.
+const COMMANDS: &[(Command, Place)] = &[
+    here(
+        Here::Acl,
+        server("acl", -2, "6.0.0", "Describes users and their permissions.").with_subcommands(&[
+            server(
+                "cat",
+                -2,
+                "6.0.0",
+                "Lists the categories, or the commands of one.",
+            ),
+            server("list", 2, "6.0.0", "Lists the rules of the users.").with(Flags::ADMIN),
+            server("users", 2, "6.0.0", "Lists the names of the users.").with(Flags::ADMIN),
+            server("whoami", 2, "6.0.0", "Returns the connection's user."),
+        ]),
+    ),
+    here(
+        Here::Auth,
+        connection("auth", -2, "1.0.0", "Authenticates the connection.").with(BEFORE_LOGIN),
+    ),
+    here(
+        Here::Client,
+        connection("client", -2, "2.4.0", "Manages client connections.").with_subcommands(&[
+            connection(
+                "caching",
+                3,
+                "6.0.0",
+                "Sets whether the next command's keys are tracked.",
+            ),
+            connection(
+                "getredir",
+                2,
+                "6.0.0",
+                "Returns the connection that gets this one's invalidations.",
+            ),
+            connection("kill", -3, "2.4.0", "Closes connections to this replica.")
+                .with(Flags::ADMIN),
+            connection(
+                "tracking",
+                -3,
+                "6.0.0",
+                "Asks for invalidations of cached keys.",
+            ),
+            connection(
+                "trackinginfo",
+                2,
+                "6.2.0",
+                "Describes the connection's tracking.",
+            ),
+            connection(
+                "unblock",
+                -3,
+                "5.0.0",
+                "Unblocks a connection to this replica.",
+            )
+            .with(Flags::ADMIN),
+            connection("getname", 2, "2.6.9", "Returns the connection's name."),
+            connection("id", 2, "5.0.0", "Returns the connection's ID."),
+            connection("info", 2, "6.2.0", "Describes the connection."),
+            connection(
+                "list",
+                -2,
+                "2.4.0",
+                "Describes the connections to this replica.",
+            )
+            .with(Flags::ADMIN),
+            connection(
+                "no-evict",
+                3,
+                "7.0.0",
+                "Does nothing: no client is evicted.",
+            )
+            .with(Flags::ADMIN),
+            connection(
+                "no-touch",
+                3,
+                "7.2.0",
+                "Chooses whether the connection's reads protect keys from eviction.",
+            ),
+            connection("reply", 3, "3.2.0", "Chooses which commands are answered."),
+            connection(
+                "setinfo",
+                4,
+                "7.2.0",
+                "Sets the name or version of the client's library.",
+            ),
+            connection("setname", 3, "2.6.9", "Names the connection."),
+        ]),
+    ),
+    here(
+        Here::Command,
+        server("command", -1, "2.8.13", "Describes the commands.")
+            .in_categories(Categories::CONNECTION)
+            .with_subcommands(&[
+                server("count", 2, "2.8.13", "Returns how many commands there are.")
+                    .in_categories(Categories::CONNECTION),
+                server(
+                    "docs",
+                    -2,
+                    "7.0.0",
+                    "Returns the documentation of commands.",
+                )
+                .in_categories(Categories::CONNECTION),
+                server(
+                    "getkeys",
+                    -3,
+                    "2.8.13",
+                    "Finds the keys of a command with its arguments.",
+                )
+                .in_categories(Categories::CONNECTION),
+                server(
+                    "info",
+                    -2,
+                    "2.8.13",
+                    "Returns the arity, flags and keys of commands.",
+                )
+                .in_categories(Categories::CONNECTION),
+                server("list", -2, "7.0.0", "Lists the names of the commands.")
+                    .in_categories(Categories::CONNECTION),
+            ]),
+    ),
+    here(
+        Here::Config,
+        server("config", -2, "2.0.0", "Returns settings.")
+            .with(Flags::ADMIN)
+            .with_subcommands(&[
+                server(
+                    "get",
+                    -3,
+                    "2.0.0",
+                    "Returns the settings whose names match.",
+                )
+                .with(Flags::ADMIN),
+                server(
+                    "set",
+                    -4,
+                    "2.0.0",
+                    "Sets notify-keyspace-events and the slow log at this replica.",
+                )
+                .with(Flags::ADMIN),
+                server("resetstat", 2, "2.0.0", "Resets this replica's statistics.")
+                    .with(Flags::ADMIN),
+            ]),
+    ),
+    here(
+        Here::Discard,
+        transaction("discard", "2.0.0", "Discards the commands since MULTI.")
+            .with(Flags::FAST)
+            .with(Flags::UNQUEUED),
+    ),
+    here(
+        Here::Echo,
+        connection("echo", 2, "1.0.0", "Returns its argument.").with(Flags::FAST),
+    ),
+    primary(
+        AtPrimary::Eval {
+            by_digest: false,
+            only_reads: false,
+        },
+        script("eval", "2.6.0", "Runs a script in Lua."),
+    ),
+    primary(
+        AtPrimary::Eval {
+            by_digest: false,
+            only_reads: true,
+        },
+        script("eval_ro", "7.0.0", "Runs a read-only script.").needs(Access::Read),
+    ),
+    primary(
+        AtPrimary::Eval {
+            by_digest: true,
+            only_reads: false,
+        },
+        script("evalsha", "2.6.0", "Runs a cached script."),
+    ),
+    primary(
+        AtPrimary::Eval {
+            by_digest: true,
+            only_reads: true,
+        },
+        script("evalsha_ro", "7.0.0", "Runs a cached read-only script.").needs(Access::Read),
+    ),
+    here(
+        Here::Exec,
+        transaction(
+            "exec",
+            "1.2.0",
+            "Executes the commands since MULTI in one step.",
+        )
+        .with(Flags::UNQUEUED),
+    ),
+    here(
+        Here::Hello,
+        connection(
+            "hello",
+            -1,
+            "6.0.0",
+            "Selects the protocol version, and may authenticate.",
+        )
+        .with(BEFORE_LOGIN),
+    ),
+    here(
+        Here::Info,
+        server("info", -1, "1.0.0", "Describes this replica.").in_categories(Categories::DANGEROUS),
+    ),
+    here(
+        Here::Latency,
+        server(
+            "latency",
+            -2,
+            "2.8.13",
+            "Reads the latency monitor, which is off.",
+        )
+        .with_subcommands(&[
+            server("history", 3, "2.8.13", "Returns an empty list.").with(Flags::ADMIN),
+            server("latest", 2, "2.8.13", "Returns an empty list.").with(Flags::ADMIN),
+            server("reset", -2, "2.8.13", "Returns 0.").with(Flags::ADMIN),
+        ]),
+    ),
+    here(
+        Here::Monitor,
+        server(
+            "monitor",
+            1,
+            "1.0.0",
+            "Shows the commands that arrive at this replica.",
+        )
+        .with(Flags::ADMIN),
+    ),
+    here(
+        Here::Multi,
+        transaction("multi", "1.2.0", "Starts a transaction.")
+            .with(Flags::FAST)
+            .with(Flags::UNQUEUED),
+    ),
+    here(
+        Here::Ping,
+        connection("ping", -1, "1.0.0", "Returns PONG, or its argument.")
+            .with(Flags::FAST)
+            .with(Flags::WHILE_SUBSCRIBED),
+    ),
+    here(
+        Here::Subscribe,
+        listening(
+            "psubscribe",
+            -2,
+            "Subscribes to the channels that match a pattern.",
+        )
+        .with(SUBSCRIBES.union(Flags::PATTERNS)),
+    ),
+    here(
+        Here::PubSub,
+        Command::new(
+            "pubsub",
+            -2,
+            Group::PubSub,
+            "2.8.0",
+            "Describes the group's subscriptions.",
+        )
+        .with(HERE)
+        .with_subcommands(&[
+            listening("channels", -2, "Returns the channels with subscribers."),
+            listening("numpat", 2, "Returns how many patterns have subscribers."),
+            listening("numsub", -2, "Returns how many subscribers channels have."),
+            sharded(
+                "shardchannels",
+                -2,
+                "Returns the shard channels with subscribers.",
+            ),
+            sharded(
+                "shardnumsub",
+                -2,
+                "Returns how many subscribers shard channels have.",
+            ),
+        ]),
+    ),
+    here(
+        Here::Unsubscribe,
+        listening("punsubscribe", -1, "Unsubscribes from patterns.")
+            .with(UNSUBSCRIBES.union(Flags::PATTERNS)),
+    ),
+    here(
+        Here::Quit,
+        connection("quit", -1, "1.0.0", "Closes the connection.")
+            .with(BEFORE_LOGIN)
+            .with(AT_ANY_TIME),
+    ),
+    here(
+        Here::ReplConf,
+        server(
+            "replconf",
+            -1,
+            "3.0.0",
+            "Accepts the options that come before SYNC.",
+        )
+        .with(Flags::ADMIN),
+    ),
+    here(
+        Here::Reset,
+        connection("reset", 1, "6.2.0", "Resets the connection.")
+            .with(BEFORE_LOGIN)
+            .with(AT_ANY_TIME),
+    ),
+    here(
+        Here::Role,
+        server(
+            "role",
+            1,
+            "2.8.12",
+            "Returns that this replica takes writes, as all do.",
+        )
+        .in_categories(Categories::ADMIN.union(Categories::DANGEROUS))
+        .with(Flags::FAST),
+    ),
+    primary(
+        AtPrimary::Script,
+        scripts("script", -2, "Manages the script cache.").with_subcommands(&[
+            scripts("exists", -3, "Returns which scripts are cached."),
+            scripts(
+                "kill",
+                2,
+                "Returns NOTBUSY: a script ends by its time limit.",
+            ),
+            scripts("flush", -2, "Empties the script cache."),
+            scripts("load", 3, "Caches a script, and returns its SHA-1."),
+        ]),
+    ),
+    here(
+        Here::Select,
+        connection("select", 2, "1.0.0", "Chooses the database, 0 to 15.").with(Flags::FAST),
+    ),
+    here(
+        Here::Sentinel,
+        server(
+            "sentinel",
+            -2,
+            "2.8.4",
+            "Directs Redis Sentinel clients to this replica.",
+        )
+        .with(Flags::NO_AUTH)
+        .with_subcommands(&[
+            server(
+                "get-master-addr-by-name",
+                3,
+                "2.8.4",
+                "Returns this replica's address.",
+            ),
+            server("master", 3, "2.8.4", "Describes this replica."),
+            server("masters", 2, "2.8.4", "Describes this replica."),
+            server(
+                "replicas",
+                3,
+                "5.0.0",
+                "Returns an empty list: no replica is only for reads.",
+            ),
+            server(
+                "sentinels",
+                3,
+                "2.8.4",
+                "Returns an empty list: name all replicas to the client.",
+            ),
+            server(
+                "slaves",
+                3,
+                "2.8.0",
+                "Returns an empty list, as `sentinel replicas`.",
+            ),
+        ]),
+    ),
+    here(
+        Here::SlowLog,
+        server("slowlog", -2, "2.2.12", "Manages this replica's slow log.").with_subcommands(&[
+            server("get", -2, "2.2.12", "Returns the latest slow commands.").with(Flags::ADMIN),
+            server("len", 2, "2.2.12", "Returns the length of the slow log.").with(Flags::ADMIN),
+            server("reset", 2, "2.2.12", "Empties the slow log.").with(Flags::ADMIN),
+        ]),
+    ),
+    here(
+        Here::Subscribe,
+        sharded("ssubscribe", -2, "Subscribes to shard channels.").with(SUBSCRIBES),
+    ),
+    here(
+        Here::Subscribe,
+        listening("subscribe", -2, "Subscribes to channels.").with(SUBSCRIBES),
+    ),
+    here(
+        Here::Unsubscribe,
+        sharded("sunsubscribe", -1, "Unsubscribes from shard channels.").with(UNSUBSCRIBES),
+    ),
+    here(
+        Here::Sync,
+        server(
+            "sync",
+            1,
+            "1.0.0",
+            "Sends one snapshot as an RDB file, and closes the connection.",
+        )
+        .with(Flags::ADMIN.union(Flags::NO_MULTI)),
+    ),
+    here(
+        Here::Time,
+        Command::new(
+            "time",
+            1,
+            Group::Server,
+            "2.6.0",
+            "Returns the time of this replica's machine.",
+        )
+        .with(Flags::FAST.union(Flags::LOADING).union(Flags::STALE)),
+    ),
+    here(
+        Here::Unsubscribe,
+        listening("unsubscribe", -1, "Unsubscribes from channels.").with(UNSUBSCRIBES),
+    ),
+    here(
+        Here::Unwatch,
+        transaction("unwatch", "2.2.0", "Unwatches all keys.").with(Flags::FAST),
+    ),
+    here(
+        Here::Wait,
+        Command::new(
+            "wait",
+            3,
+            Group::Generic,
+            "3.0.0",
+            "Returns how many backups have every acknowledged write.",
+        )
+        .with(HERE)
+        .in_categories(Categories::CONNECTION)
+        .not_in(Categories::KEYSPACE),
+    ),
+];
+
+/// Every command of the front and of the store. The front's come first.
+pub fn all() -> impl Iterator<Item = &'static Command> {
+    COMMANDS.iter().map(|row| &row.0).chain(commands::COMMANDS)
+}
+
+/// Finds a command by its name, in any case.
+pub fn find(name: &[u8]) -> Option<&'static Command> {
+    locate(name).map(|(command, _)| command)
+}
+
+/// Finds a command by its name, in any case, and where it is executed.
+#[must_use]
+pub fn locate(name: &[u8]) -> Option<(&'static Command, Place)> {
+    if let Some(command) = commands::find(name) {
+        return Some(match command.group {
+            Group::Transactions => (command, Place::Here(Here::Watch)),
+            _ => (command, Place::Store),
+        });
+    }
+    let named =
+        |(command, _): &&(Command, Place)| command.name.as_bytes().eq_ignore_ascii_case(name);
+    let (command, place) = COMMANDS.iter().find(named)?;
+    Some((command, *place))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::{BTreeMap, BTreeSet};
+    use std::fmt::Write as _;
+
+    use super::*;
+
+    /// The reference page, from the tables.
+    fn page() -> String {
+        let mut groups: BTreeMap<Group, Vec<&Command>> = BTreeMap::new();
+        for command in all() {
+            groups.entry(command.group).or_default().push(command);
+        }
+        let mut page = "# Redis commands
+
+Generated from the tables in the source. [redis.md](../redis.md) lists the differences from Redis.
+"
+        .to_owned();
+        for (group, mut commands) in groups {
+            commands.sort_by_key(|command| command.name);
+            let title = group.name().replace('-', " ");
+            write!(
+                page,
+                "\n## {title}\n\n| command | what it does |\n| --- | --- |\n"
+            )
+            .unwrap();
+            for command in commands {
+                let name = command.name.to_uppercase();
+                writeln!(page, "| {name} | {} |", command.summary).unwrap();
+                for part in command.subcommands {
+                    let part_name = part.name.to_uppercase();
+                    writeln!(page, "| {name} {part_name} | {} |", part.summary).unwrap();
+                }
+            }
+        }
+        page
+    }
+
+    #[test]
+    fn the_reference_has_every_command() {
+        let path = concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/../../docs/reference/redis-commands.md"
+        );
+        if std::env::var("GOLDEN").is_ok_and(|golden| golden == "write") {
+            std::fs::write(path, page()).unwrap();
+        }
+        let written = std::fs::read_to_string(path).unwrap();
+        assert!(written == page(), "GOLDEN=write regenerates it");
+    }
+
+    #[test]
+    fn no_command_is_declared_twice() {
+        let names: Vec<_> = all().map(|command| command.name).collect();
+        assert_eq!(names.iter().collect::<BTreeSet<_>>().len(), names.len());
+    }
+}

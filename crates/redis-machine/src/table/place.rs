@@ -1,0 +1,61 @@
+//! What executes a command. The server matches on these, so the compiler asks for each handler.
+
+/// Where a command is executed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Place {
+    /// In the store.
+    Store,
+    /// At the primary, which has the scripts.
+    Primary(AtPrimary),
+    /// In the connection. It may ask the group for that.
+    Here(Here),
+}
+
+/// The primary's handlers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AtPrimary {
+    /// Runs a script.
+    Eval {
+        /// Whether the call names it by its digest.
+        by_digest: bool,
+        /// Whether it may change nothing.
+        only_reads: bool,
+    },
+    /// Manages the script cache.
+    Script,
+}
+
+/// The connection's handlers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(missing_docs, reason = "they are named like their commands")]
+pub enum Here {
+    Acl,
+    Auth,
+    Client,
+    Command,
+    Config,
+    Discard,
+    Echo,
+    Exec,
+    Hello,
+    Info,
+    Latency,
+    Monitor,
+    Multi,
+    Ping,
+    PubSub,
+    Quit,
+    ReplConf,
+    Reset,
+    Role,
+    Select,
+    Sentinel,
+    SlowLog,
+    Subscribe,
+    Sync,
+    Time,
+    Unsubscribe,
+    Unwatch,
+    Wait,
+    Watch,
+}

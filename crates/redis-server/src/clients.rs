@@ -1,0 +1,220 @@
+//! A connection as the rest of the front sees it: its description, and its mail.
+
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use electrode_vr::Time;
+
+use crate::protocol::encode::Protocol;
+use crate::room::{Lease, Room};
+
+/// Most bytes that wait for one subscriber (Redis: `client-output-buffer-limit pubsub`).
+const MAIL_BYTES: usize = 32 << 20;
+
+const SECOND: u64 = 1_000_000_000;
+
+/// What all clients' mail shares.
+#[derive(Debug)]
+pub(crate) struct Post {
+    /// For messages, and for the names that clients listen to.
+    pub(crate) room: Arc<Room>,
+    /// The clients that have something to do.
+    pub(crate) rung: RefCell<Vec<u64>>,
+}
+
+/// A connection as others see it.
+#[derive(Debug)]
+pub(crate) struct Client {
+    /// Its number, from 1.
+    pub(crate) id: u64,
+    /// The client's address.
+    pub(crate) peer: SocketAddr,
+    /// This replica's address, by which the client reached it.
+    pub(crate) local: SocketAddr,
+    since: Time,
+    pub(crate) details: RefCell<Details>,
+    /// What it has been told to do.
+    pub(crate) order: Cell<Option<Order>>,
+    /// Whether it has a blocking command that hasn't ended.
+    pub(crate) wants_element: Cell<bool>,
+    post: Rc<Post>,
+    mail: RefCell<Mail>,
+}
+
+/// What changes in a connection's life.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Details {
+    pub(crate) name: String,
+    pub(crate) library: String,
+    pub(crate) library_version: String,
+    pub(crate) user: String,
+    pub(crate) protocol: Protocol,
+    pub(crate) db: u8,
+    /// The last command.
+    pub(crate) command: Option<&'static str>,
+    /// When the last bytes came.
+    pub(crate) active: Time,
+    /// Its numbers of channels, patterns and shard channels.
+    pub(crate) subscriptions: [usize; 3],
+    /// The number of commands since MULTI.
+    pub(crate) queued: Option<usize>,
+    pub(crate) is_blocked: bool,
+    pub(crate) is_tracking: bool,
+}
+
+/// What another connection, or the front, wants of a connection. Later ones take precedence.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Order {
+    /// Try the blocking command again.
+    Retry,
+    /// End its wait as if the time were over.
+    TimeOut,
+    /// End its wait with an error.
+    Fail,
+    /// Close.
+    Close,
+}
+
+/// A message for a client.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Message {
+    Published {
+        /// The pattern by which it came, if it did.
+        pattern: Option<Rc<[u8]>>,
+        channel: Rc<[u8]>,
+        text: Rc<[u8]>,
+    },
+    /// One in a shard channel.
+    Sharded { channel: Rc<[u8]>, text: Rc<[u8]> },
+    /// A line for MONITOR.
+    Monitored(Rc<str>),
+    /// A cached key has changed; `None`: any may have.
+    Invalidated(Option<Rc<[u8]>>),
+}
+
+#[derive(Debug, Default)]
+struct Mail {
+    messages: VecDeque<(Message, Lease)>,
+    bytes: usize,
+}
+
+impl Message {
+    fn size(&self) -> usize {
+        size_of::<Message>()
+            + match self {
+                Message::Published { channel, text, .. } | Message::Sharded { channel, text } => {
+                    channel.len() + text.len()
+                }
+                Message::Monitored(line) => line.len(),
+                Message::Invalidated(key) => key.as_ref().map_or(0, |key| key.len()),
+            }
+    }
+}
+
+impl Client {
+    pub(crate) fn new(
+        id: u64,
+        [peer, local]: [SocketAddr; 2],
+        now: Time,
+        post: &Rc<Post>,
+    ) -> Client {
+        Client {
+            id,
+            peer,
+            local,
+            since: now,
+            details: RefCell::new(Details {
+                active: now,
+                ..Details::default()
+            }),
+            order: Cell::new(None),
+            wants_element: Cell::default(),
+            post: Rc::clone(post),
+            mail: RefCell::default(),
+        }
+    }
+
+    /// Gives it an order.
+    pub(crate) fn tell(&self, order: Order) {
+        self.order.set(self.order.get().max(Some(order)));
+        if order == Order::Close {
+            // What waits is given up, for the others.
+            self.mail.take();
+        }
+        self.post.rung.borrow_mut().push(self.id);
+    }
+
+    /// Gives it a message. Without room for that it is closed: a subscriber that went on would take
+    /// what it hears for everything.
+    pub(crate) fn send(&self, message: Message) {
+        if self.order.get() == Some(Order::Close) {
+            return;
+        }
+        let (size, waiting) = (message.size(), self.mail.borrow().bytes);
+        let fits = waiting == 0 || waiting + size <= MAIL_BYTES;
+        let Some(lease) = self.post.room.take(size).filter(|_| fits) else {
+            return self.tell(Order::Close);
+        };
+        if waiting == 0 {
+            self.post.rung.borrow_mut().push(self.id);
+        }
+        let mut mail = self.mail.borrow_mut();
+        mail.bytes += size;
+        mail.messages.push_back((message, lease));
+    }
+
+    /// The next message.
+    pub(crate) fn next_message(&self) -> Option<Message> {
+        let mut mail = self.mail.borrow_mut();
+        let (message, _) = mail.messages.pop_front()?;
+        mail.bytes -= message.size();
+        if mail.bytes == 0 {
+            mail.messages.shrink_to(16);
+        }
+        Some(message)
+    }
+
+    /// Whether it has subscriptions.
+    pub(crate) fn listens(&self) -> bool {
+        self.details.borrow().subscriptions != [0; 3]
+    }
+
+    /// The connection in the words of CLIENT LIST: those fields that mean something here.
+    pub(crate) fn line(&self, now: Time) -> String {
+        let details = self.details.borrow();
+        let flags = [
+            (self.listens(), 'P'),
+            (details.queued.is_some(), 'x'),
+            (details.is_blocked, 'b'),
+            (details.is_tracking, 't'),
+        ];
+        let flags: String = flags.iter().filter(|it| it.0).map(|it| it.1).collect();
+        format!(
+            "id={} addr={} laddr={} name={} age={} idle={} flags={} db={} sub={} psub={} ssub={} multi={} omem={} cmd={} user={} \
+             lib-name={} lib-ver={} resp={}\n",
+            self.id,
+            self.peer,
+            self.local,
+            details.name,
+            now.0.saturating_sub(self.since.0) / SECOND,
+            now.0.saturating_sub(details.active.0) / SECOND,
+            if flags.is_empty() { "N" } else { &flags },
+            details.db,
+            details.subscriptions[0],
+            details.subscriptions[1],
+            details.subscriptions[2],
+            details
+                .queued
+                .map_or("-1".into(), |count| count.to_string()),
+            self.mail.borrow().bytes,
+            details.command.unwrap_or("NULL"),
+            details.user,
+            details.library,
+            details.library_version,
+            details.protocol.version(),
+        )
+    }
+}

@@ -1,0 +1,477 @@
+//! A connection without I/O: bytes go in, requests for the group come out, their outcomes go in,
+//! and bytes come out.
+//!
+//! Commands that arrive together become one request. One request of a connection is under way at a
+//! time, so that its commands are executed and answered in their order.
+
+mod answers;
+mod blocking;
+mod client;
+mod configure;
+mod describe;
+mod here;
+mod listen;
+mod login;
+mod monitor;
+mod sentinel;
+mod sync;
+mod tracking;
+mod transaction;
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use electrode_redis_machine::MAX_COMMAND_BYTES as MAX_BYTES;
+use electrode_store::answer::{Answer, Answers};
+use electrode_store::batch::Marks;
+use electrode_store::command::{Command, Flags};
+use electrode_store::pipeline::MAX_COMMANDS;
+use electrode_vr::Time;
+
+use crate::clients::{Client, Order};
+use crate::protocol::encode::Protocol;
+use crate::protocol::parser::{Found, Limits, Parser, ProtocolError};
+use crate::request::{Call, Outcome, Request};
+use crate::service::Service;
+use answers::Rest;
+use blocking::Blocked;
+use client::Replies;
+use electrode_redis_machine::acl::User;
+use electrode_redis_machine::table::{self, Place};
+use listen::Subscriptions;
+use sync::Transfer;
+use tracking::Caching;
+use transaction::{Queued, Transaction, Watched};
+
+/// Commands that arrive together go together up to this size, in bytes.
+const BATCH_BYTES: usize = 32 << 10;
+
+const LIMITS: Limits = Limits {
+    bytes: MAX_BYTES,
+    short: BATCH_BYTES,
+    arguments: 4 << 20,
+};
+
+/// With so many unsent bytes a connection stops working until they are taken.
+pub(crate) const FULL: usize = 64 << 10;
+
+/// What a connection needs next. In each case the caller takes [`Connection::output`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Step {
+    /// Ask the group for [`Connection::request`], and give the outcome to [`Connection::on_outcome`].
+    Ask,
+    /// There is more to do.
+    Flush,
+    /// A blocking command waits, until then or until the client gets an order or mail. Close instead if
+    /// the client has gone: an element that it waits for would be lost.
+    Wait(Option<Time>),
+    /// Wait for input, an order or mail.
+    Receive,
+    /// Close.
+    Close,
+}
+
+/// A client's connection.
+#[derive(Debug)]
+pub(crate) struct Connection {
+    service: Rc<Service>,
+    client: Rc<Client>,
+    parser: Parser,
+    /// What the parser has found, if it waits until the commands before it are answered.
+    held: Option<Result<Found, ProtocolError>>,
+    protocol: Protocol,
+    db: u8,
+    /// None: the client has to log in.
+    user: Option<Arc<User>>,
+    /// The commands since MULTI.
+    transaction: Option<Box<Transaction>>,
+    watched: Watched,
+    /// The request that is being gathered, or is under way.
+    pub(crate) request: Request,
+    /// What its outcome is for, while it is under way.
+    purpose: Option<Purpose>,
+    /// Long answers that haven't been encoded yet.
+    rest: Option<Rest>,
+    /// A command that waits for an element. Those after it wait for its answer.
+    blocked: Option<Box<Blocked>>,
+    subscriptions: Subscriptions,
+    caching: Caching,
+    replies: Replies,
+    /// Whether its reads don't count as uses of their keys.
+    pub(crate) no_touch: bool,
+    /// Whether the client has introduced itself as a replica of Redis.
+    is_replica: bool,
+    /// The snapshot that it is sent, after which it ends.
+    transfer: Option<Box<Transfer>>,
+    /// The bytes for the client. The caller takes them out.
+    pub(crate) output: Vec<u8>,
+    closes: bool,
+}
+
+#[derive(Debug)]
+enum Purpose {
+    /// Its answers are the client's.
+    Answers,
+    /// Its answer is an element, or that there is none yet.
+    Element,
+    /// Its answers are versions of keys to watch.
+    Versions,
+    /// Its answers are those of a transaction with these commands.
+    Transaction(Vec<Queued>),
+    /// This command of the connection runs at its place in the log.
+    Barrier(&'static Command, Call),
+    /// SYNC's snapshot is taken at its place in the log.
+    Snapshot,
+}
+
+/// What happens with a command.
+#[derive(Clone, Copy, Debug)]
+enum Route {
+    /// It joins the request.
+    Batch,
+    /// It is a request of its own, and may wait.
+    Block,
+    /// The connection executes it.
+    Here,
+    /// It waits for EXEC.
+    Queue(Place),
+}
+
+impl Connection {
+    /// A connection that begins.
+    pub(crate) fn new(service: Rc<Service>, client: Rc<Client>) -> Connection {
+        let mut connection = Connection {
+            service,
+            client,
+            parser: Parser::new(LIMITS),
+            held: None,
+            protocol: Protocol::Two,
+            db: 0,
+            user: None,
+            transaction: None,
+            watched: Watched::default(),
+            request: Request::default(),
+            purpose: None,
+            rest: None,
+            blocked: None,
+            subscriptions: Subscriptions::default(),
+            caching: Caching::default(),
+            replies: Replies::default(),
+            no_touch: false,
+            is_replica: false,
+            transfer: None,
+            output: Vec::new(),
+            closes: false,
+        };
+        connection.become_user(connection.service.settings.users.initial());
+        connection
+    }
+
+    /// Takes bytes from the client.
+    pub(crate) fn receive(&mut self, bytes: &[u8]) {
+        self.parser.receive(bytes);
+        self.client.details.borrow_mut().active = self.service.now.get();
+    }
+
+    /// Whether a long command is on its way, and keeps room from others.
+    pub(crate) fn holds_room(&self) -> bool {
+        self.parser.holds_room()
+    }
+
+    /// Whether the client has logged in, or needn't.
+    pub(crate) fn is_known(&self) -> bool {
+        self.user.is_some()
+    }
+
+    /// Whether it has room for more answers.
+    pub(crate) fn takes_answers(&self) -> bool {
+        self.rest.is_none() && self.output.len() < FULL
+    }
+
+    /// Whether it was told to close, whatever it still has to send.
+    pub(crate) fn is_killed(&self) -> bool {
+        self.client.order.get() == Some(Order::Close)
+    }
+
+    /// Goes on as far as possible.
+    pub(crate) fn advance(&mut self) -> Step {
+        if self.is_killed() {
+            return Step::Close;
+        }
+        self.encode_rest();
+        if self.rest.is_some() {
+            return Step::Flush;
+        }
+        if self.purpose.is_some() {
+            return Step::Ask;
+        }
+        if let Some(step) = self.go_on_transferring() {
+            return step;
+        }
+        self.deliver(FULL);
+        if self.output.len() >= FULL {
+            return Step::Flush;
+        }
+        if let Some(step) = self.go_on_waiting() {
+            return step;
+        }
+        for _ in 0..MAX_COMMANDS {
+            if self.closes || self.output.len() >= FULL {
+                break;
+            }
+            let found = self.held.take().unwrap_or_else(|| self.parser.advance());
+            if found == Ok(Found::Nothing) && !self.is_gathering() {
+                return Step::Receive;
+            }
+            if found == Ok(Found::Nothing) || !self.take_input(found) {
+                break;
+            }
+        }
+        if self.purpose.is_none() && self.is_gathering() {
+            self.ask(Purpose::Answers);
+        }
+        match (&self.purpose, self.closes) {
+            (Some(_), _) => Step::Ask,
+            (None, true) => Step::Close,
+            (None, false) => Step::Flush,
+        }
+    }
+
+    fn is_gathering(&self) -> bool {
+        !self.request.commands.list().is_empty()
+    }
+
+    /// Takes what the parser has found. False: the request has to be answered before anything else.
+    fn take_input(&mut self, found: Result<Found, ProtocolError>) -> bool {
+        let mut few = [&[][..]; 8];
+        let many: Vec<&[u8]>;
+        let words: &[&[u8]] = match self.parser.arguments() {
+            words if words.len() <= few.len() => {
+                let count = words.len();
+                few.iter_mut()
+                    .zip(words)
+                    .for_each(|(place, word)| *place = word);
+                &few[..count]
+            }
+            words => {
+                many = words.collect();
+                &many
+            }
+        };
+        let route = match &found {
+            Ok(Found::Command) => self.route(words),
+            Ok(_) => Err(self.too_long()),
+            Err(error) => Err(format!("ERR {error}")),
+        };
+        let gathered = self.request.commands.list();
+        let joins = matches!(route, Ok((_, Route::Batch))) && !self.parser.holds_room();
+        if !gathered.is_empty() && (!joins || gathered.bytes() >= BATCH_BYTES) {
+            // Answers keep the order of the commands.
+            self.held = Some(found);
+            return false;
+        }
+        self.replies.begin_command();
+        let (command, route) = match route {
+            Ok(route) => route,
+            Err(error) => {
+                self.closes = found.is_err();
+                if let (Ok(Found::Command), Some(command)) =
+                    (found, words.first().and_then(|name| table::find(name)))
+                {
+                    self.service
+                        .statistics
+                        .borrow_mut()
+                        .of(command.name)
+                        .rejected += 1;
+                }
+                self.refuse(&error);
+                return true;
+            }
+        };
+        self.note(command);
+        if !self.service.monitors.borrow().is_empty() {
+            self.show(command, words);
+        }
+        if !matches!(route, Route::Here) {
+            self.track(command, words);
+        }
+        match route {
+            Route::Batch => {
+                self.request.push(command, words);
+                if let Some(lease) = self.parser.take_lease() {
+                    lease.join(&mut self.request.lease);
+                    return false;
+                }
+                self.caching.end_command();
+                return self.replies != Replies::NotThis;
+            }
+            Route::Queue(place) => {
+                let transaction = self.transaction.as_mut().expect("it is open");
+                let queued = transaction.queue((command, place), words, &self.service.room);
+                self.on_queued(queued);
+            }
+            Route::Block => {
+                let call = Call::new(words);
+                self.block(command, call);
+            }
+            Route::Here => {
+                let call = Call::new(words);
+                self.begin_here(command, call);
+            }
+        }
+        self.purpose.is_none()
+    }
+
+    /// Takes the outcome of the request that [`Connection::advance`] asked for last.
+    pub(crate) fn on_outcome(&mut self, outcome: Outcome<'_>) {
+        let Some(purpose) = self.purpose.take() else {
+            return;
+        };
+        if matches!(purpose, Purpose::Answers | Purpose::Transaction(_)) {
+            self.note_time();
+        }
+        let errors = self.service.statistics.borrow().errors;
+        match purpose {
+            Purpose::Answers => return self.on_answers(outcome, errors),
+            Purpose::Element => self.on_element(outcome),
+            Purpose::Versions => self.on_versions(outcome),
+            Purpose::Transaction(queued) => self.on_transaction(&queued, outcome),
+            Purpose::Snapshot => self.begin_transfer(outcome),
+            Purpose::Barrier(command, call) => self.on_barrier(command, &call, outcome),
+        }
+        if let Outcome::Executed { answers, .. } = outcome {
+            self.note_failures(errors, answers);
+        }
+        self.request.clear();
+    }
+
+    fn ask(&mut self, purpose: Purpose) {
+        let request = &mut self.request;
+        (request.db, request.since) = (self.db, self.service.now.get());
+        request.needs_level |= self.db != 0;
+        if let (true, Some(user)) = (request.marks.contains(Marks::AT_PRIMARY), &self.user) {
+            request.user = user.rules().into();
+        }
+        self.purpose = Some(purpose);
+    }
+
+    fn too_long(&self) -> String {
+        if self.user.is_none() {
+            return "NOAUTH Authentication required.".to_owned();
+        }
+        match self.parser.is_crowded() {
+            true => "TRYAGAIN too many long commands at a time: it was not executed".to_owned(),
+            false => format!(
+                "ERR the command is longer than {MAX_BYTES} bytes ({BATCH_BYTES} if it is inline)"
+            ),
+        }
+    }
+
+    /// Decides what happens with a command, or why it isn't executed.
+    fn route(&self, words: &[&[u8]]) -> Result<(&'static Command, Route), String> {
+        let Some((command, place)) = table::locate(words[0]) else {
+            return Err(unknown(words));
+        };
+        if !command.accepts(words.len()) {
+            return Err(command.arity_error());
+        }
+        if place != Place::Store {
+            here::subcommand(command, words)?;
+        }
+        self.permit(command, words)?;
+        if self.transaction.is_some() && command.flags.contains(Flags::NO_MULTI) {
+            return Err("ERR Command not allowed inside a transaction".to_owned());
+        }
+        self.permit_listening(command)?;
+        let route = match place {
+            _ if self.transaction.is_some() && !command.flags.contains(Flags::UNQUEUED) => {
+                Route::Queue(place)
+            }
+            Place::Here(_) => Route::Here,
+            _ if blocking::may_wait(command, words) => Route::Block,
+            Place::Store | Place::Primary(_) => Route::Batch,
+        };
+        Ok((command, route))
+    }
+
+    /// Answers an error instead of executing a command. A transaction can't be executed then.
+    fn refuse(&mut self, error: &str) {
+        if let Some(transaction) = &mut self.transaction {
+            transaction.fail();
+        }
+        self.say(&Answer::Error(error));
+    }
+
+    fn note(&self, command: &'static Command) {
+        self.service.statistics.borrow_mut().count(command);
+        self.client.details.borrow_mut().command = Some(command.name);
+    }
+
+    /// Counts the failed calls among the request's commands, if there were errors after so many.
+    fn note_failures(&self, errors: u64, answers: &[u8]) {
+        let mut statistics = self.service.statistics.borrow_mut();
+        if statistics.errors == errors {
+            return;
+        }
+        let (mut list, mut words) = (self.request.commands.list(), Vec::new());
+        let mut answers = Answers::new(answers);
+        while let Some(mut answer) = answers.next_command()
+            && list.next_into(&mut words)
+        {
+            if let (Some(Answer::Error(_)), Some(command)) = (answer.next(), table::find(words[0]))
+            {
+                statistics.of(command.name).failed += 1;
+            }
+        }
+    }
+
+    /// Counts the time of the request, and logs its first command if it was slow.
+    fn note_time(&self) {
+        let time = self
+            .service
+            .now
+            .get()
+            .0
+            .saturating_sub(self.request.since.0);
+        let last = self.client.details.borrow().command.unwrap_or_default();
+        let mut statistics = self.service.statistics.borrow_mut();
+        let mut words = Vec::new();
+        if statistics.time(last, time) && self.request.commands.list().next_into(&mut words) {
+            statistics.log_slow(&self.client, &words, time);
+        }
+    }
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        self.leave_all();
+        self.stop_tracking();
+        self.stop_monitoring();
+        self.stop_waiting(true);
+        let mut hub = self.service.hub.borrow_mut();
+        hub.clients.remove(&self.client.id);
+        if hub.pending.remove(&self.client.id).is_some() {
+            // The other fronts may count a subscription that never began.
+            hub.announce_all();
+        }
+    }
+}
+
+/// The words of Redis, which repeats the beginning of what it doesn't know.
+fn unknown(words: &[&[u8]]) -> String {
+    let shown = |word: &[u8]| String::from_utf8_lossy(&word[..word.len().min(128)]).into_owned();
+    let mut error = format!(
+        "ERR unknown command '{}', with args beginning with: ",
+        shown(words[0])
+    );
+    for word in &words[1..] {
+        if error.len() >= 256 {
+            break;
+        }
+        error += &format!("'{}' ", shown(word));
+    }
+    error
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,140 @@
+//! Turns the group's answers into the client's bytes.
+
+use electrode_store::answer::{Answer, Answers};
+use electrode_store::batch::Marks;
+
+use super::listen::publishes_in;
+use super::{Connection, FULL, Purpose};
+use crate::request::Outcome;
+use crate::room::Lease;
+
+/// Answers of more bytes are encoded bit by bit, as the client takes them.
+const AT_ONCE: usize = 256 << 10;
+
+/// Long answers, and how many of their bytes have been encoded.
+#[derive(Debug)]
+pub(super) struct Rest {
+    answers: Vec<u8>,
+    done: usize,
+    _lease: Lease,
+}
+
+impl Connection {
+    /// `errors` is the number of error replies so far.
+    pub(super) fn on_answers(&mut self, outcome: Outcome<'_>, errors: u64) {
+        let done = match outcome {
+            Outcome::Executed { commands, answers } if commands > 0 => {
+                match self.request.publishes {
+                    true => self.say_with_audiences(answers),
+                    false => self.say_answers(answers),
+                }
+                self.note_failures(errors, answers);
+                commands as usize
+            }
+            Outcome::Failed { sent, .. } => {
+                let count = self.request.commands.list().len();
+                (0..count).for_each(|at| self.say(&Answer::Error(&outcome.error(at < sent))));
+                count
+            }
+            Outcome::Refused(_) | Outcome::Executed { .. } | Outcome::Aborted => {
+                self.say(&Answer::Error(&outcome.error(true)));
+                1
+            }
+        };
+        self.request.commands.skip(done);
+        if self.is_gathering() {
+            self.request.marks.remove(Marks::LONG);
+            self.ask(Purpose::Answers);
+        } else {
+            self.request.clear();
+        }
+    }
+
+    /// Says the items of answers.
+    pub(super) fn say_answers(&mut self, answers: &[u8]) {
+        if answers.len() <= AT_ONCE || !self.replies.are_wanted() {
+            return self.say_all(Answers::new(answers));
+        }
+        // Without room for them the client is given up, as one that doesn't read.
+        self.closes = true;
+        if let Some(lease) = self.service.room.take(answers.len()) {
+            self.closes = false;
+            self.rest = Some(Rest {
+                answers: answers.to_vec(),
+                done: 0,
+                _lease: lease,
+            });
+        }
+    }
+
+    /// Encodes long answers until there is enough to send.
+    pub(super) fn encode_rest(&mut self) {
+        let Some(rest) = &mut self.rest else {
+            return;
+        };
+        let mut answers = Answers::new(&rest.answers[rest.done..]);
+        while self.output.len() < FULL {
+            let Some(item) = answers.next() else {
+                self.rest = None;
+                return;
+            };
+            self.protocol.put(&item, &mut self.output);
+        }
+        rest.done = rest.answers.len() - answers.as_bytes().len();
+    }
+
+    /// The store doesn't know how many clients hear a message.
+    fn say_with_audiences(&mut self, answers: &[u8]) {
+        let commands = std::mem::take(&mut self.request.commands);
+        let (mut list, mut words) = (commands.list(), Vec::new());
+        let mut answers = Answers::new(answers);
+        while let Some(answer) = answers.next_command()
+            && list.next_into(&mut words)
+        {
+            match publishes_in(words[0]) {
+                Some(kind) => self.say_audience(kind, words[1], answer),
+                None => self.say_all(answer),
+            }
+        }
+        self.request.commands = commands;
+    }
+
+    pub(super) fn say(&mut self, item: &Answer<'_>) {
+        self.say_all([*item]);
+    }
+
+    /// Says OK, or the error.
+    pub(super) fn say_done(&mut self, done: Result<(), impl AsRef<str>>) {
+        self.say(&match &done {
+            Ok(()) => Answer::Status("OK"),
+            Err(error) => Answer::Error(error.as_ref()),
+        });
+    }
+
+    pub(super) fn say_count(&mut self, count: usize) {
+        self.say(&Answer::Integer(i64::try_from(count).unwrap_or(i64::MAX)));
+    }
+
+    /// Begins an array.
+    pub(super) fn say_array(&mut self, count: usize) {
+        self.say(&Answer::Array(u32::try_from(count).unwrap_or(u32::MAX)));
+    }
+
+    /// Answers a command, if the client wants that.
+    pub(super) fn say_all<'a>(&mut self, items: impl IntoIterator<Item = Answer<'a>>) {
+        if self.replies.are_wanted() {
+            self.tell(items);
+        }
+    }
+
+    /// Tells the client something, whether it wants answers or not.
+    pub(super) fn tell<'a>(&mut self, items: impl IntoIterator<Item = Answer<'a>>) {
+        let statistics = &self.service.statistics;
+        let items = items.into_iter().inspect(|item| {
+            if let Answer::Error(text) = item {
+                statistics.borrow_mut().count_error(text);
+            }
+        });
+        self.protocol.put_all(items, &mut self.output);
+    }
+}

@@ -1,0 +1,225 @@
+//! Commands that wait for an element: BLPOP and the like.
+//!
+//! The store never waits, so the connection sends the command again when it is the client's turn
+//! (`hub::Waiters`). A client without a place in the queues polls instead.
+
+use electrode_store::answer::{Answer, Answers};
+use electrode_store::command::{Command, Flags, Group};
+use electrode_store::finds_nothing;
+use electrode_vr::Time;
+
+use super::{Connection, Purpose, Step};
+use crate::clients::Order;
+use crate::pubsub::{Item, Needs, Who};
+use crate::request::{Call, Outcome};
+
+const MS: u64 = 1_000_000;
+
+/// How long a client without a place waits before it tries again, in nanoseconds.
+const POLL: u64 = 100 * MS;
+
+/// A command that waits.
+#[derive(Debug)]
+pub(super) struct Blocked {
+    command: &'static Command,
+    call: Call,
+    /// The keys that may end its wait.
+    keys: Vec<Vec<u8>>,
+    needs: Needs,
+    /// None: it waits for ever.
+    end: Option<Time>,
+    /// When it last found nothing.
+    tried: Option<Time>,
+}
+
+/// Whether a command waits for an element if it finds none.
+pub(super) fn may_wait(command: &Command, words: &[&[u8]]) -> bool {
+    command.flags.contains(Flags::BLOCKING)
+        && (command.group != Group::Stream || block_option(words).is_some())
+}
+
+impl Blocked {
+    /// Those that move an element have its new list behind the old one.
+    fn moves(command: &Command) -> bool {
+        command.keys.last == 2
+    }
+
+    /// The command goes on after these entries of its streams, which are its last words.
+    fn go_on_from(&mut self, answers: &[u8]) {
+        let ids = Answers::new(answers).filter_map(|item| match item {
+            Answer::Bulk(id) => Some(id),
+            _ => None,
+        });
+        let ids: Vec<&[u8]> = ids.collect();
+        let mut words = self.call.words();
+        words.truncate(words.len().saturating_sub(ids.len()).max(1));
+        words.extend(ids);
+        self.call = Call::new(&words);
+    }
+}
+
+impl Connection {
+    /// Begins a command that may wait.
+    pub(super) fn block(&mut self, command: &'static Command, call: Call) {
+        let words = call.words();
+        let mut keys: Vec<_> = command
+            .keys(&words)
+            .into_iter()
+            .map(<[u8]>::to_vec)
+            .collect();
+        if Blocked::moves(command) {
+            keys.truncate(1);
+        }
+        let end = timeout(command, &words).map(|time| self.service.now.get().plus(time));
+        let needs = match command.group {
+            Group::Stream if command.flags.contains(Flags::READONLY) => Needs::Entry,
+            Group::Stream => Needs::GroupEntry,
+            Group::SortedSet => Needs::SortedSet,
+            _ => Needs::List,
+        };
+        self.client.order.take();
+        self.client.wants_element.set(true);
+        self.blocked = Some(Box::new(Blocked {
+            command,
+            call,
+            keys,
+            needs,
+            end,
+            tried: None,
+        }));
+        self.try_blocked();
+    }
+
+    /// Sends the waiting command again. False: there is none, or it is under way.
+    pub(crate) fn try_blocked(&mut self) -> bool {
+        let is_free = self.purpose.is_none() && self.client.order.get() <= Some(Order::Retry);
+        let Some(blocked) = self.blocked.as_ref().filter(|_| is_free) else {
+            return false;
+        };
+        self.client.order.take();
+        self.request.push(blocked.command, &blocked.call.words());
+        // The log gives the client its place.
+        self.request.is_logged = true;
+        self.request.notice.push(Item::Take {
+            client: self.client.id,
+            db: self.db,
+            keys: blocked.keys.clone(),
+            needs: blocked.needs,
+        });
+        self.ask(Purpose::Element);
+        true
+    }
+
+    /// Whether a blocking command has found nothing, and waits.
+    pub(crate) fn is_waiting(&self) -> bool {
+        self.blocked.as_ref().is_some_and(|it| it.tried.is_some())
+    }
+
+    pub(super) fn on_element(&mut self, outcome: Outcome<'_>) {
+        let Some(blocked) = &mut self.blocked else {
+            return;
+        };
+        let Outcome::Executed { answers, .. } = outcome else {
+            self.say(&Answer::Error(&outcome.error(true)));
+            return self.stop_waiting(true);
+        };
+        // A key of another type ends no wait. The destination of a move is an exception.
+        let first = Answers::new(answers).next();
+        let is_other_type = matches!(first, Some(Answer::Error(text)) if text.starts_with("WRONGTYPE"))
+            && blocked.tried.is_some()
+            && blocked.needs != Needs::GroupEntry
+            && !Blocked::moves(blocked.command);
+        if !is_other_type && !finds_nothing(&self.request.unit(&[]), answers) {
+            self.say_answers(answers);
+            return self.stop_waiting(false);
+        }
+        if blocked.needs == Needs::Entry {
+            blocked.go_on_from(answers);
+        }
+        blocked.tried = Some(self.service.now.get());
+        self.client.details.borrow_mut().is_blocked = true;
+    }
+
+    /// What a waiting command needs next; `None` if there is none, or it has just ended.
+    pub(super) fn go_on_waiting(&mut self) -> Option<Step> {
+        let blocked = self.blocked.as_ref()?;
+        let (now, order) = (self.service.now.get(), self.client.order.get());
+        if order == Some(Order::Fail) {
+            self.say(&Answer::Error(
+                "UNBLOCKED client unblocked via CLIENT UNBLOCK",
+            ));
+        } else if order == Some(Order::TimeOut) || blocked.end.is_some_and(|end| end <= now) {
+            self.say(&Answer::NullArray);
+        } else {
+            let hub = self.service.hub.borrow();
+            let has_place = hub.waiters.has(Who {
+                front: hub.peers.own,
+                client: self.client.id,
+            });
+            drop(hub);
+            let poll = blocked.tried.filter(|_| !has_place).map(|at| at.plus(POLL));
+            if order != Some(Order::Retry) && poll.is_none_or(|poll| now < poll) {
+                return Some(Step::Wait(poll.into_iter().chain(blocked.end).min()));
+            }
+            self.try_blocked();
+            return Some(Step::Ask);
+        }
+        self.stop_waiting(true);
+        None
+    }
+
+    /// Ends the wait. With `cancel` the client may still have its place.
+    pub(super) fn stop_waiting(&mut self, cancel: bool) {
+        if self.blocked.take().is_none() {
+            return;
+        }
+        if !self.is_killed() {
+            self.client.order.take();
+        }
+        self.client.wants_element.set(false);
+        self.client.details.borrow_mut().is_blocked = false;
+        if cancel {
+            let client = self.client.id;
+            self.service
+                .hub
+                .borrow_mut()
+                .peers
+                .outbox
+                .push(Item::Cancel { client });
+        }
+    }
+}
+
+/// The word after BLOCK in XREAD or XREADGROUP. A group or consumer may have any name.
+fn block_option<'a>(words: &[&'a [u8]]) -> Option<&'a [u8]> {
+    let (mut at, mut found) = (1, None);
+    while let Some(word) = words
+        .get(at)
+        .filter(|it| !it.eq_ignore_ascii_case(b"streams"))
+    {
+        let is = |option: &[u8]| word.eq_ignore_ascii_case(option);
+        if is(b"block") {
+            found = words.get(at + 1).copied();
+        }
+        at += match (is(b"group"), is(b"noack")) {
+            (true, _) => 3,
+            (_, true) => 1,
+            _ => 2,
+        };
+    }
+    found
+}
+
+/// How long a command may wait, in nanoseconds; `None`: for ever. The store refuses times that make
+/// no sense.
+fn timeout(command: &Command, words: &[&[u8]]) -> Option<u64> {
+    if command.group == Group::Stream {
+        let ms: u64 = str::from_utf8(block_option(words)?).ok()?.parse().ok()?;
+        return (ms > 0).then(|| ms.saturating_mul(MS));
+    }
+    // Those that count their keys have the time in front.
+    let by_count = command.keys.first == 0;
+    let seconds = if by_count { words.get(1) } else { words.last() };
+    let seconds: f64 = str::from_utf8(seconds?).ok()?.parse().ok()?;
+    (seconds > 0.0).then_some((seconds * 1e9) as u64)
+}

@@ -1,0 +1,217 @@
+//! CLIENT: what a connection is called, and what others there are.
+
+use std::rc::Rc;
+
+use electrode_store::answer::Answer;
+
+use super::Connection;
+use crate::clients::{Client, Order};
+use crate::protocol::parser::number;
+
+/// The longest name of a client or of its library, in bytes.
+const NAME_BYTES: usize = 256;
+
+/// Which commands are answered.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Replies {
+    #[default]
+    All,
+    /// The next command isn't.
+    NotNext,
+    /// The present command isn't.
+    NotThis,
+    /// None is.
+    Off,
+}
+
+impl Replies {
+    pub(super) fn begin_command(&mut self) {
+        *self = match *self {
+            Replies::NotNext => Replies::NotThis,
+            Replies::NotThis => Replies::All,
+            other => other,
+        };
+    }
+
+    pub(super) fn are_wanted(self) -> bool {
+        self == Replies::All
+    }
+}
+
+impl Connection {
+    pub(super) fn client(&mut self, sub: &str, words: &[&[u8]]) {
+        let argument = words.get(2).copied().unwrap_or_default();
+        let done = match sub {
+            "getname" => {
+                let name = self.client.details.borrow_mut().name.clone();
+                return self.say(&match name.as_str() {
+                    "" => Answer::Null,
+                    name => Answer::Bulk(name.as_bytes()),
+                });
+            }
+            "id" => return self.say(&Answer::Integer(self.client.id.cast_signed())),
+            "info" => {
+                return self.say(&Answer::Verbatim(&self.client.line(self.service.now.get())));
+            }
+            "list" => match self.matching(&words[2..], false) {
+                Ok(found) => {
+                    let now = self.service.now.get();
+                    let list: String = found.iter().map(|client| client.line(now)).collect();
+                    return self.say(&Answer::Verbatim(&list));
+                }
+                Err(error) => Err(error),
+            },
+            "kill" => return self.kill(&words[2..]),
+            "unblock" => return self.unblock(&words[2..]),
+            "tracking" => self.set_tracking(&words[2..]).map_err(String::from),
+            "caching" => self.set_caching(argument).map_err(String::from),
+            "getredir" => return self.say(&Answer::Integer(self.redirection())),
+            "trackinginfo" => return self.describe_tracking(),
+            "reply" => self.choose_replies(argument),
+            "setname" => self.set_name(argument),
+            "setinfo" => self.set_library(argument, words[3]),
+            // No-evict and no-touch.
+            _ if [&b"on"[..], b"off"]
+                .iter()
+                .any(|word| argument.eq_ignore_ascii_case(word)) =>
+            {
+                if sub == "no-touch" {
+                    self.no_touch = argument.eq_ignore_ascii_case(b"on");
+                }
+                Ok(())
+            }
+            _ => Err("ERR syntax error".to_owned()),
+        };
+        self.say_done(done);
+    }
+
+    /// This replica's clients that pass the filters of CLIENT LIST or CLIENT KILL.
+    fn matching(
+        &self,
+        mut filters: &[&[u8]],
+        mut skips_own: bool,
+    ) -> Result<Vec<Rc<Client>>, String> {
+        let mut found: Vec<_> = self
+            .service
+            .hub
+            .borrow()
+            .clients
+            .values()
+            .cloned()
+            .collect();
+        while let [name, value, rest @ ..] = filters {
+            let is = |text: &dyn ToString| text.to_string().as_bytes() == *value;
+            let (name, word) = (name.to_ascii_lowercase(), value.to_ascii_lowercase());
+            filters = rest;
+            match (&name[..], &word[..]) {
+                (b"id", _) => {
+                    let more = rest.iter().map_while(|word| number(word));
+                    let first = number(value).ok_or("ERR Invalid client ID")?;
+                    let ids: Vec<i64> = [first].into_iter().chain(more).collect();
+                    filters = &rest[ids.len() - 1..];
+                    found.retain(|client| ids.contains(&client.id.cast_signed()));
+                }
+                (b"type", b"normal") => found.retain(|client| !client.listens()),
+                (b"type", b"pubsub") => found.retain(|client| client.listens()),
+                (b"type", b"master" | b"replica" | b"slave") => found.clear(),
+                (b"addr", _) => found.retain(|client| is(&client.peer)),
+                (b"laddr", _) => found.retain(|client| is(&client.local)),
+                (b"user", _) => found.retain(|client| is(&client.details.borrow().user)),
+                (b"skipme", b"yes" | b"no") => skips_own = word == b"yes",
+                _ => return Err("ERR syntax error".into()),
+            }
+        }
+        found.retain(|client| !skips_own || client.id != self.client.id);
+        filters
+            .is_empty()
+            .then_some(found)
+            .ok_or("ERR syntax error".into())
+    }
+
+    fn kill(&mut self, filters: &[&[u8]]) {
+        let found = match *filters {
+            [address] => self.matching(&[b"addr", address], false),
+            _ => self.matching(filters, true),
+        };
+        let Ok(found) = found.map_err(|error| self.say(&Answer::Error(&error))) else {
+            return;
+        };
+        for client in &found {
+            match client.id == self.client.id {
+                true => self.closes = true,
+                false => client.tell(Order::Close),
+            }
+        }
+        match filters.len() {
+            1 => self.say_done(found.first().map(drop).ok_or("ERR No such client")),
+            _ => self.say_count(found.len()),
+        }
+    }
+
+    fn unblock(&mut self, words: &[&[u8]]) {
+        let order = match &words[1..] {
+            [] => Order::TimeOut,
+            [word] if word.eq_ignore_ascii_case(b"timeout") => Order::TimeOut,
+            [word] if word.eq_ignore_ascii_case(b"error") => Order::Fail,
+            _ => {
+                return self.say(&Answer::Error(
+                    "ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR",
+                ));
+            }
+        };
+        let Some(id) = number(words[0]) else {
+            return self.say(&Answer::Error(
+                "ERR value is not an integer or out of range",
+            ));
+        };
+        let client = self
+            .service
+            .hub
+            .borrow()
+            .clients
+            .get(&id.cast_unsigned())
+            .cloned();
+        let client = client.filter(|client| client.details.borrow().is_blocked);
+        client.iter().for_each(|client| client.tell(order));
+        self.say_count(client.iter().count());
+    }
+
+    pub(super) fn set_name(&mut self, name: &[u8]) -> Result<(), String> {
+        self.client.details.borrow_mut().name = label(name, "Client names")?;
+        Ok(())
+    }
+
+    fn choose_replies(&mut self, which: &[u8]) -> Result<(), String> {
+        self.replies = match which.to_ascii_lowercase().as_slice() {
+            b"on" => Replies::All,
+            b"off" => Replies::Off,
+            b"skip" if self.replies == Replies::Off => Replies::Off,
+            b"skip" => Replies::NotNext,
+            _ => return Err("ERR syntax error".to_owned()),
+        };
+        Ok(())
+    }
+
+    fn set_library(&mut self, option: &[u8], value: &[u8]) -> Result<(), String> {
+        if option.eq_ignore_ascii_case(b"lib-name") {
+            self.client.details.borrow_mut().library = label(value, "lib-name")?;
+        } else if option.eq_ignore_ascii_case(b"lib-ver") {
+            self.client.details.borrow_mut().library_version = label(value, "lib-ver")?;
+        } else {
+            return Err("ERR Unrecognized option; expected LIB-NAME or LIB-VER".to_owned());
+        }
+        Ok(())
+    }
+}
+
+/// A name as CLIENT LIST can show it: one word.
+fn label(name: &[u8], of: &str) -> Result<String, String> {
+    let word = name.iter().all(u8::is_ascii_graphic);
+    match String::from_utf8(name.to_vec()) {
+        Ok(name) if word && name.len() <= NAME_BYTES => Ok(name),
+        _ => Err(format!(
+            "ERR {of} cannot contain spaces, newlines or special characters, nor be longer than \
+             {NAME_BYTES} bytes"
+        )),
+    }
+}

@@ -1,0 +1,164 @@
+//! COMMAND: what this server can do.
+
+use electrode_store::answer::Answer;
+use electrode_store::command::{Command, Flags, Group};
+use electrode_store::commands::matches;
+
+use super::Connection;
+use electrode_redis_machine::acl::category as category_of;
+use electrode_redis_machine::table;
+
+impl Connection {
+    pub(super) fn command(&mut self, sub: Option<&'static str>, words: &[&[u8]]) {
+        let named = words.get(2..).unwrap_or_default();
+        match sub {
+            Some("count") => self.say(&Answer::Integer(i64::from(count(table::all())))),
+            Some("list") => match named_by(named) {
+                Some(names) => self.say_texts(names.iter()),
+                None => self.say(&Answer::Error("ERR syntax error")),
+            },
+            Some("getkeys") => self.keys_of(named),
+            Some("docs") => {
+                let commands: Vec<_> = if named.is_empty() {
+                    table::all().collect()
+                } else {
+                    named.iter().filter_map(|name| table::find(name)).collect()
+                };
+                self.say(&Answer::Map(count(commands.iter())));
+                for command in commands {
+                    self.docs(command, command.name);
+                }
+            }
+            Some("info") if !named.is_empty() => {
+                self.say(&Answer::Array(count(named.iter())));
+                for name in named {
+                    match table::find(name) {
+                        Some(command) => self.info_of(command, command.name),
+                        None => self.say(&Answer::NullArray),
+                    }
+                }
+            }
+            _ => {
+                self.say(&Answer::Array(count(table::all())));
+                for command in table::all() {
+                    self.info_of(command, command.name);
+                }
+            }
+        }
+    }
+
+    fn keys_of(&mut self, words: &[&[u8]]) {
+        let error = match table::find(words[0]) {
+            None => "ERR Invalid command specified",
+            Some(command) if !command.accepts(words.len()) => {
+                "ERR Invalid number of arguments specified for command"
+            }
+            Some(command) => match &command.keys(words)[..] {
+                // A script may have none.
+                [] if command.group == Group::Scripting => return self.say(&Answer::Array(0)),
+                [] => "ERR The command has no key arguments",
+                keys => {
+                    self.say(&Answer::Array(count(keys.iter())));
+                    return self.say_all(keys.iter().map(|key| Answer::Bulk(key)));
+                }
+            },
+        };
+        self.say(&Answer::Error(error));
+    }
+
+    /// A command as COMMAND INFO has it: name, arity, flags, keys, categories, hints, key
+    /// specifications (neither is kept here) and subcommands.
+    fn info_of(&mut self, command: &Command, name: &str) {
+        self.say_all([
+            Answer::Array(10),
+            Answer::Bulk(name.as_bytes()),
+            Answer::Integer(command.arity.into()),
+        ]);
+        let flags = (command.flags & Flags::OF_REDIS)
+            .iter_names()
+            .map(|(name, _)| name);
+        self.words_set(flags.map(|name| name.to_ascii_lowercase()).collect());
+        let place = |place: usize| i64::try_from(place).unwrap_or(i64::MAX);
+        self.say_all([
+            Answer::Integer(place(command.keys.first)),
+            Answer::Integer(command.keys.last.into()),
+            Answer::Integer(place(command.keys.step)),
+        ]);
+        let categories = command.categories();
+        let categories = categories.iter_names().map(|(name, _)| name);
+        self.words_set(
+            categories
+                .map(|name| format!("@{}", name.to_ascii_lowercase()))
+                .collect(),
+        );
+        self.say_all([
+            Answer::Array(0),
+            Answer::Array(0),
+            Answer::Array(count(command.subcommands.iter())),
+        ]);
+        for sub in command.subcommands {
+            self.info_of(sub, &format!("{name}|{}", sub.name));
+        }
+    }
+
+    fn words_set(&mut self, words: Vec<String>) {
+        self.say(&Answer::Set(count(words.iter())));
+        self.say_all(words.iter().map(|word| Answer::Status(word)));
+    }
+
+    /// A command's name and what COMMAND DOCS says about it.
+    fn docs(&mut self, command: &Command, name: &str) {
+        let text = |text: &'static str| Answer::Bulk(text.as_bytes());
+        let subs = command.subcommands;
+        self.say_all([
+            Answer::Bulk(name.as_bytes()),
+            Answer::Map(if subs.is_empty() { 3 } else { 4 }),
+            text("summary"),
+            text(command.summary),
+            text("since"),
+            text(command.since),
+            text("group"),
+            text(command.group.name()),
+        ]);
+        if !subs.is_empty() {
+            self.say_all([text("subcommands"), Answer::Map(count(subs.iter()))]);
+            for sub in subs {
+                self.docs(sub, &format!("{name}|{}", sub.name));
+            }
+        }
+    }
+}
+
+/// The names of all commands and their parts that this filter of COMMAND LIST lets through; `None`: it
+/// is none.
+fn named_by(filter: &[&[u8]]) -> Option<Vec<String>> {
+    let (kind, wanted) = match filter {
+        [] => (Vec::new(), &b""[..]),
+        [by, kind, wanted] if by.eq_ignore_ascii_case(b"filterby") => {
+            (kind.to_ascii_lowercase(), *wanted)
+        }
+        _ => return None,
+    };
+    let category = String::from_utf8_lossy(wanted).to_ascii_lowercase();
+    let category = category_of(&category);
+    let lets_through: &dyn Fn(&Command, &str) -> bool = match &kind[..] {
+        b"" => &|_, _| true,
+        b"aclcat" => &|command, _| category.is_some_and(|it| command.categories().contains(it)),
+        b"pattern" => &|_, name| matches(wanted, name.as_bytes()),
+        b"module" => &|_, _| false,
+        _ => return None,
+    };
+    let mut names = Vec::new();
+    for command in table::all() {
+        let parts = command.subcommands.iter();
+        let parts = parts.map(|part| (part, format!("{}|{}", command.name, part.name)));
+        let all = std::iter::once((command, command.name.to_owned())).chain(parts);
+        let found = all.filter(|(command, name)| lets_through(command, name));
+        names.extend(found.map(|(_, name)| name));
+    }
+    Some(names)
+}
+
+fn count(items: impl Iterator) -> u32 {
+    u32::try_from(items.count()).expect("lists of names are short")
+}

@@ -1,0 +1,211 @@
+//! The commands that a connection answers itself.
+
+use electrode_store::answer::Answer;
+use electrode_store::batch::DATABASES;
+use electrode_store::command::{Command, Flags, Group};
+
+use electrode_redis_machine::table::{self, Here, Place};
+
+use super::client::Replies;
+use super::transaction::Watched;
+use super::{Connection, Purpose};
+use crate::protocol::encode::Protocol;
+use crate::protocol::parser::number;
+use crate::pubsub::Kind;
+use crate::request::{Call, Outcome};
+use electrode_redis_machine::clock::time;
+
+impl Connection {
+    /// Begins one of the front's own commands. Those about channels run at their place in the log, so
+    /// that all replicas know the same subscribers.
+    pub(super) fn begin_here(&mut self, command: &'static Command, call: Call) {
+        let words = call.words();
+        if handler_of(command) == Here::Sync {
+            return self.sync();
+        }
+        if command.group != Group::PubSub {
+            return self.run(command, &words);
+        }
+        self.request.notice = self.changes_of_subscriptions(command, &words[1..]);
+        let changes = self.request.notice.clone();
+        self.service
+            .hub
+            .borrow_mut()
+            .pending
+            .insert(self.client.id, changes);
+        (self.request.is_barrier, self.request.is_logged) = (true, true);
+        self.ask(Purpose::Barrier(command, call));
+    }
+
+    pub(super) fn on_barrier(
+        &mut self,
+        command: &'static Command,
+        call: &Call,
+        outcome: Outcome<'_>,
+    ) {
+        self.service
+            .hub
+            .borrow_mut()
+            .pending
+            .remove(&self.client.id);
+        // Messages from before that place come first.
+        self.deliver(usize::MAX);
+        self.subscriptions.are_announced = matches!(outcome, Outcome::Executed { .. });
+        if self.subscriptions.are_announced || command.flags.contains(Flags::UNSUBSCRIBES) {
+            self.run(command, &call.words());
+        } else {
+            // The notice may have been executed all the same.
+            self.service.hub.borrow_mut().announce_all();
+            let problem = "the group doesn't answer: the command was not executed";
+            self.say(&Answer::Error(&Outcome::unsent(problem).error(false)));
+        }
+        self.subscriptions.are_announced = false;
+    }
+
+    /// Answers one of the front's own commands.
+    pub(super) fn run(&mut self, command: &'static Command, words: &[&[u8]]) {
+        let errors = self.service.statistics.borrow().errors;
+        self.answer_here(command, words);
+        let mut statistics = self.service.statistics.borrow_mut();
+        if statistics.errors > errors {
+            statistics.of(command.name).failed += 1;
+        }
+    }
+
+    fn answer_here(&mut self, command: &'static Command, words: &[&[u8]]) {
+        let sub = subcommand(command, words)
+            .ok()
+            .flatten()
+            .map(|sub| sub.name);
+        match handler_of(command) {
+            Here::Acl => self.acl(sub.unwrap_or_default(), words),
+            Here::Auth => self.auth(words),
+            Here::Client => self.client(sub.unwrap_or_default(), words),
+            Here::Command => self.command(sub, words),
+            Here::Config => self.config(sub.unwrap_or_default(), &words[2..]),
+            Here::Discard => self.discard(),
+            Here::Echo => self.say(&Answer::Bulk(words[1])),
+            Here::Exec => self.exec(),
+            Here::Hello => self.hello(words),
+            Here::Info => {
+                let text = self.service.info(&words[1..]);
+                self.say(&Answer::Verbatim(&text));
+            }
+            // The latency monitor is off, as by default in Redis.
+            Here::Latency if sub == Some("reset") => self.say_count(0),
+            Here::Latency => self.say_array(0),
+            Here::Monitor => {
+                self.monitor();
+                self.say(&Answer::Status("OK"));
+            }
+            Here::Multi => self.multi(),
+            Here::Ping => self.ping(words),
+            Here::PubSub => self.pubsub(sub.unwrap_or_default(), words),
+            Here::Quit => {
+                self.closes = true;
+                self.say(&Answer::Status("OK"));
+            }
+            Here::ReplConf => self.replconf(&words[1..]),
+            Here::Reset => self.reset(),
+            // The last number would be the place in Redis's replication stream.
+            Here::Role => self.say_all([
+                Answer::Array(3),
+                Answer::Bulk(b"master"),
+                Answer::Integer(0),
+                Answer::Array(0),
+            ]),
+            Here::Select => self.select(words[1]),
+            Here::SlowLog => self.slowlog(sub.unwrap_or_default(), words),
+            Here::Sentinel => self.sentinel(sub.unwrap_or_default(), words),
+            Here::Subscribe => self.subscribe(Kind::of(command), &words[1..]),
+            Here::Time => {
+                let [seconds, micros] = time();
+                self.say_all([
+                    Answer::Array(2),
+                    Answer::Bulk(seconds.as_bytes()),
+                    Answer::Bulk(micros.as_bytes()),
+                ]);
+            }
+            Here::Unsubscribe => self.unsubscribe(Kind::of(command), &words[1..]),
+            Here::Unwatch => {
+                self.watched = Watched::default();
+                self.say(&Answer::Status("OK"));
+            }
+            // Each write was on so many backups before it was answered.
+            Here::Wait => self.say(&Answer::Integer(self.service.backups())),
+            Here::Watch => self.watch(words),
+            Here::Sync => unreachable!("it is refused in a transaction"),
+        }
+    }
+
+    pub(super) fn select(&mut self, word: &[u8]) {
+        let db = number(word).ok_or("ERR value is not an integer or out of range");
+        let db = db.and_then(|db| {
+            let db = u8::try_from(db).ok().filter(|db| *db < DATABASES);
+            db.ok_or("ERR DB index is out of range")
+        });
+        let done = db.map(|db| (self.db, self.client.details.borrow_mut().db) = (db, db));
+        self.say_done(done);
+    }
+
+    fn ping(&mut self, words: &[&[u8]]) {
+        let listens = self.protocol == Protocol::Two && self.subscriptions.len() > 0;
+        match *words {
+            [_] | [_, _] if listens => {
+                let text = words.get(1).copied().unwrap_or_default();
+                self.say_all([Answer::Array(2), Answer::Bulk(b"pong"), Answer::Bulk(text)]);
+            }
+            [_] => self.say(&Answer::Status("PONG")),
+            [_, text] => self.say(&Answer::Bulk(text)),
+            _ => self.say(&Answer::Error(
+                "ERR wrong number of arguments for 'ping' command",
+            )),
+        }
+    }
+
+    fn reset(&mut self) {
+        self.take_transaction();
+        self.watched = Watched::default();
+        self.stop_tracking();
+        self.stop_monitoring();
+        (self.db, self.client.details.borrow_mut().db) = (0, 0);
+        self.leave_all();
+        (self.replies, self.no_touch) = (Replies::default(), false);
+        self.speak(Protocol::Two);
+        self.client.details.borrow_mut().name = String::new();
+        self.become_user(self.service.settings.users.initial());
+        self.say(&Answer::Status("RESET"));
+    }
+}
+
+/// The handler of a command that the connection executes.
+fn handler_of(command: &Command) -> Here {
+    match table::locate(command.name.as_bytes()) {
+        Some((_, Place::Here(handler))) => handler,
+        _ => unreachable!("the group executes {}", command.name),
+    }
+}
+
+/// The subcommand that a call names, if its command has some.
+pub(super) fn subcommand(
+    command: &Command,
+    words: &[&[u8]],
+) -> Result<Option<&'static Command>, String> {
+    let Some(name) = words.get(1).filter(|_| !command.subcommands.is_empty()) else {
+        return Ok(None);
+    };
+    let named = |sub: &&Command| sub.name.as_bytes().eq_ignore_ascii_case(name);
+    let parent = command.name;
+    let Some(sub) = command.subcommands.iter().find(named) else {
+        let name = String::from_utf8_lossy(&name[..name.len().min(128)]);
+        return Err(format!("ERR unknown subcommand '{name}' of {parent}"));
+    };
+    if sub.accepts(words.len()) {
+        Ok(Some(sub))
+    } else {
+        let name = sub.name;
+        Err(format!(
+            "ERR wrong number of arguments for '{parent}|{name}' command"
+        ))
+    }
+}

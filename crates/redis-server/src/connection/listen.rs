@@ -1,0 +1,263 @@
+//! Channels: SUBSCRIBE and the like, PUBLISH and PUBSUB.
+
+use std::collections::BTreeMap;
+
+use electrode_store::answer::{Answer, Answers};
+use electrode_store::command::{Command, Flags};
+use electrode_store::commands::{find, matches};
+
+use super::Connection;
+use crate::clients::Message;
+use crate::protocol::encode::Protocol;
+use crate::pubsub::{Item, Kind};
+use crate::room::Lease;
+
+/// What a name costs besides its bytes.
+const NAME_BYTES: usize = 256;
+
+/// The channel in which a client of RESP2 gets the invalidations of others.
+const INVALIDATE: &[u8] = b"__redis__:invalidate";
+
+/// What a connection listens to.
+#[derive(Debug, Default)]
+pub(super) struct Subscriptions {
+    channels: BTreeMap<Vec<u8>, Lease>,
+    patterns: BTreeMap<Vec<u8>, Lease>,
+    shards: BTreeMap<Vec<u8>, Lease>,
+    /// Whether the other replicas know of the present command's changes already.
+    pub(super) are_announced: bool,
+}
+
+impl Subscriptions {
+    pub(super) fn len(&self) -> usize {
+        self.channels.len() + self.patterns.len() + self.shards.len()
+    }
+
+    fn named(&mut self, kind: Kind) -> &mut BTreeMap<Vec<u8>, Lease> {
+        match kind {
+            Kind::Pattern => &mut self.patterns,
+            Kind::Shard => &mut self.shards,
+            _ => &mut self.channels,
+        }
+    }
+}
+
+/// The kind of channel in which this command publishes, if it does.
+pub(super) fn publishes_in(command: &[u8]) -> Option<Kind> {
+    let command = find(command).filter(|it| it.flags.contains(Flags::FIRST_IS_CHANNEL));
+    command.map(Kind::of)
+}
+
+impl Connection {
+    /// Whether this command can be answered while the connection listens; if not, the error.
+    pub(super) fn permit_listening(&self, command: &Command) -> Result<(), String> {
+        let listens = self.protocol == Protocol::Two && self.subscriptions.len() > 0;
+        if !listens || command.flags.contains(Flags::WHILE_SUBSCRIBED) {
+            return Ok(());
+        }
+        Err(format!(
+            "ERR Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET \
+             are allowed in this context",
+            command.name
+        ))
+    }
+
+    /// What the other replicas have to know of this command.
+    pub(super) fn changes_of_subscriptions(
+        &mut self,
+        command: &Command,
+        names: &[&[u8]],
+    ) -> Vec<Item> {
+        if !(command.flags).intersects(Flags::SUBSCRIBES | Flags::UNSUBSCRIBES) {
+            return Vec::new();
+        }
+        let (client, kind) = (self.client.id, Kind::of(command));
+        let listens = command.flags.contains(Flags::SUBSCRIBES);
+        let item = |name| match listens {
+            true => Item::Listen { client, kind, name },
+            false => Item::Leave { client, kind, name },
+        };
+        match names {
+            [] => self
+                .subscriptions
+                .named(kind)
+                .keys()
+                .cloned()
+                .map(item)
+                .collect(),
+            names => names.iter().map(|name| item(name.to_vec())).collect(),
+        }
+    }
+
+    pub(super) fn subscribe(&mut self, kind: Kind, names: &[&[u8]]) {
+        for name in names {
+            if !self.subscriptions.named(kind).contains_key(*name) {
+                let Some(lease) = self.service.post.room.take(name.len() + NAME_BYTES) else {
+                    let (client, name) = (self.client.id, name.to_vec());
+                    let leave = Item::Leave { client, kind, name };
+                    self.service.hub.borrow_mut().peers.outbox.push(leave);
+                    self.say(&Answer::Error("ERR too many subscriptions"));
+                    continue;
+                };
+                self.subscriptions.named(kind).insert(name.to_vec(), lease);
+                self.listen(kind, name);
+            }
+            self.confirm("subscribe", kind, Some(name));
+        }
+    }
+
+    /// Listens to these no more, or to none at all.
+    pub(super) fn unsubscribe(&mut self, kind: Kind, names: &[&[u8]]) {
+        let all = self.subscriptions.named(kind).keys();
+        let all: Vec<Vec<u8>> = all.take_while(|_| names.is_empty()).cloned().collect();
+        if names.is_empty() && all.is_empty() {
+            return self.confirm("unsubscribe", kind, None);
+        }
+        for name in all.iter().map(Vec::as_slice).chain(names.iter().copied()) {
+            if self.subscriptions.named(kind).remove(name).is_some() {
+                self.unlisten(kind, name);
+            }
+            self.confirm("unsubscribe", kind, Some(name));
+        }
+    }
+
+    /// Listens to nothing any more, and says nothing about it.
+    pub(super) fn leave_all(&mut self) {
+        for kind in Kind::SUBSCRIBED {
+            for name in std::mem::take(self.subscriptions.named(kind)).into_keys() {
+                self.unlisten(kind, &name);
+            }
+        }
+    }
+
+    pub(super) fn listen(&self, kind: Kind, name: &[u8]) {
+        self.service
+            .hub
+            .borrow_mut()
+            .channels
+            .add(kind, name, &self.client);
+        let (client, name) = (self.client.id, name.to_vec());
+        self.announce(Item::Listen { client, kind, name });
+    }
+
+    pub(super) fn unlisten(&self, kind: Kind, name: &[u8]) {
+        let client = self.client.id;
+        self.service
+            .hub
+            .borrow_mut()
+            .channels
+            .remove(kind, name, client);
+        let name = name.to_vec();
+        self.announce(Item::Leave { client, kind, name });
+    }
+
+    fn announce(&self, item: Item) {
+        let Subscriptions {
+            channels,
+            patterns,
+            shards,
+            are_announced,
+        } = &self.subscriptions;
+        self.client.details.borrow_mut().subscriptions =
+            [channels, patterns, shards].map(BTreeMap::len);
+        if !are_announced {
+            self.service.hub.borrow_mut().peers.outbox.push(item);
+        }
+    }
+
+    fn confirm(&mut self, what: &str, kind: Kind, name: Option<&[u8]>) {
+        let (all, shards) = (self.subscriptions.len(), self.subscriptions.shards.len());
+        let (prefix, count) = match kind {
+            Kind::Shard => ("s", shards),
+            Kind::Pattern => ("p", all - shards),
+            _ => ("", all - shards),
+        };
+        self.protocol.push(3, &mut self.output);
+        let count = i64::try_from(count).unwrap_or(i64::MAX);
+        self.tell([
+            Answer::Bulk(format!("{prefix}{what}").as_bytes()),
+            name.map_or(Answer::Null, Answer::Bulk),
+            Answer::Integer(count),
+        ]);
+    }
+
+    /// Passes on messages until there are so many bytes to send.
+    pub(super) fn deliver(&mut self, enough: usize) {
+        while self.output.len() < enough
+            && let Some(message) = self.client.next_message()
+        {
+            self.pass_on(&message);
+        }
+    }
+
+    fn pass_on(&mut self, message: &Message) {
+        let start: &[&[u8]] = match message {
+            Message::Published {
+                pattern: None,
+                channel,
+                ..
+            } => &[b"message", channel],
+            Message::Published {
+                pattern: Some(pattern),
+                channel,
+                ..
+            } => &[b"pmessage", pattern, channel],
+            Message::Sharded { channel, .. } => &[b"smessage", channel],
+            Message::Monitored(line) => return self.tell([Answer::Status(line)]),
+            Message::Invalidated(_) if self.protocol == Protocol::Three => &[b"invalidate"],
+            Message::Invalidated(_) if self.subscriptions.len() > 0 => &[b"message", INVALIDATE],
+            // RESP2 couldn't tell it from an answer.
+            Message::Invalidated(_) => return,
+        };
+        let count = u32::try_from(start.len() + 1).expect("they are few");
+        self.protocol.push(count, &mut self.output);
+        self.tell(start.iter().map(|word| Answer::Bulk(word)));
+        match message {
+            Message::Published { text, .. } | Message::Sharded { text, .. } => {
+                self.tell([Answer::Bulk(text)])
+            }
+            Message::Invalidated(Some(key)) => self.tell([Answer::Array(1), Answer::Bulk(key)]),
+            _ => self.tell([Answer::Null]),
+        }
+    }
+
+    /// Says how many clients of the group heard a message, unless the store answered an error.
+    pub(super) fn say_audience(&mut self, kind: Kind, channel: &[u8], answer: Answers<'_>) {
+        match { answer }.next() {
+            Some(Answer::Integer(_)) => {
+                let hub = self.service.hub.borrow();
+                let audience = match kind {
+                    Kind::Shard => hub.channels.subscribers(kind, channel),
+                    _ => hub.channels.audience(channel),
+                };
+                drop(hub);
+                self.say_count(audience);
+            }
+            _ => self.say_all(answer),
+        }
+    }
+
+    pub(super) fn pubsub(&mut self, sub: &str, words: &[&[u8]]) {
+        let service = self.service.clone();
+        let channels = &service.hub.borrow().channels;
+        let (kind, sub) = sub
+            .strip_prefix("shard")
+            .map_or((Kind::Channel, sub), |sub| (Kind::Shard, sub));
+        match sub {
+            "channels" => {
+                let mut names = channels.names(kind);
+                names.retain(|name| words.get(2).is_none_or(|pattern| matches(pattern, name)));
+                self.say_array(names.len());
+                self.say_all(names.into_iter().map(Answer::Bulk));
+            }
+            "numsub" => {
+                self.say_array(2 * (words.len() - 2));
+                for channel in &words[2..] {
+                    self.say(&Answer::Bulk(channel));
+                    self.say_count(channels.subscribers(kind, channel));
+                }
+            }
+            _ => self.say_count(channels.names(Kind::Pattern).len()),
+        }
+    }
+}

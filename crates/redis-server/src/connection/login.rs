@@ -1,0 +1,171 @@
+//! Who the client is, and what it may do: HELLO, AUTH and ACL.
+
+use std::sync::Arc;
+
+use electrode_store::answer::Answer;
+use electrode_store::command::{Categories, Command, Flags};
+
+use super::Connection;
+use crate::protocol::encode::Protocol;
+use electrode_redis_machine::acl::{DEFAULT_USER, User, category};
+use electrode_redis_machine::table;
+
+const WRONG_PASSWORD: &str = "WRONGPASS invalid username-password pair or user is disabled.";
+
+/// The version in HELLO's reply. redis-py refuses client-side caching below 7.4, though it uses
+/// nothing that 7.2 lacks. Libraries choose their commands by INFO, which reports 7.2.
+const HELLO_VERSION: &str = "7.4.0";
+
+impl Connection {
+    /// Whether the user may run the command with these words; if not, the error.
+    pub(super) fn permit(&self, command: &Command, words: &[&[u8]]) -> Result<(), String> {
+        if command.flags.contains(Flags::NO_AUTH) {
+            return Ok(());
+        }
+        let Some(user) = &self.user else {
+            return Err("NOAUTH Authentication required.".to_owned());
+        };
+        user.permit(command, words)
+    }
+
+    pub(super) fn become_user(&mut self, user: Option<Arc<User>>) {
+        let name = user.as_ref().map_or(DEFAULT_USER, |user| user.name());
+        name.clone_into(&mut self.client.details.borrow_mut().user);
+        // A stranger's commands are short.
+        let room = user.as_ref().map(|_| self.service.room.clone());
+        self.parser.set_room(room);
+        self.user = user;
+    }
+
+    pub(super) fn speak(&mut self, protocol: Protocol) {
+        self.protocol = protocol;
+        self.client.details.borrow_mut().protocol = protocol;
+    }
+
+    pub(super) fn auth(&mut self, words: &[&[u8]]) {
+        let (name, password) = match *words {
+            [_, password] if self.service.settings.users.default_has_password() => {
+                (DEFAULT_USER.as_bytes(), password)
+            }
+            [_, _] => {
+                return self.say(&Answer::Error(
+                    "ERR AUTH <password> called without any password configured for the default \
+                     user. Are you sure your configuration is correct?",
+                ));
+            }
+            [_, name, password] => (name, password),
+            _ => return self.say(&Answer::Error("ERR syntax error")),
+        };
+        match self.service.settings.users.authenticate(name, password) {
+            Some(user) => {
+                self.become_user(Some(user));
+                self.say(&Answer::Status("OK"));
+            }
+            None => self.say(&Answer::Error(WRONG_PASSWORD)),
+        }
+    }
+
+    /// `HELLO [VERSION [AUTH USER PASSWORD] [SETNAME NAME]]`. Nothing changes if a part is wrong.
+    pub(super) fn hello(&mut self, words: &[&[u8]]) {
+        let protocol = match words.get(1).copied() {
+            None => self.protocol,
+            Some(b"2") => Protocol::Two,
+            Some(b"3") => Protocol::Three,
+            Some(_) => return self.say(&Answer::Error("NOPROTO unsupported protocol version")),
+        };
+        let mut user = self.user.clone();
+        let mut client_name = None;
+        let mut rest = words.get(2..).unwrap_or_default();
+        while let Some(option) = rest.first() {
+            rest = match *rest {
+                [_, name, password, ref rest @ ..] if option.eq_ignore_ascii_case(b"auth") => {
+                    user = self.service.settings.users.authenticate(name, password);
+                    if user.is_none() {
+                        return self.say(&Answer::Error(WRONG_PASSWORD));
+                    }
+                    rest
+                }
+                [_, name, ref rest @ ..] if option.eq_ignore_ascii_case(b"setname") => {
+                    client_name = Some(name);
+                    rest
+                }
+                _ => {
+                    let option = String::from_utf8_lossy(&option[..option.len().min(128)]);
+                    let error = format!("ERR Syntax error in HELLO option '{option}'");
+                    return self.say(&Answer::Error(&error));
+                }
+            };
+        }
+        if user.is_none() {
+            return self.say(&Answer::Error(
+                "NOAUTH HELLO must be called with the client already authenticated, otherwise the \
+                 HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client \
+                 and select the RESP protocol version at the same time",
+            ));
+        }
+        if let Some(Err(error)) = client_name.map(|name| self.set_name(name)) {
+            return self.say(&Answer::Error(&error));
+        }
+        self.become_user(user);
+        self.speak(protocol);
+        self.greet();
+    }
+
+    fn greet(&mut self) {
+        let text = |text: &'static str| Answer::Bulk(text.as_bytes());
+        self.say_all([
+            Answer::Map(7),
+            text("server"),
+            text("redis"),
+            text("version"),
+            text(HELLO_VERSION),
+            text("proto"),
+            Answer::Integer(self.protocol.version().into()),
+            text("id"),
+            Answer::Integer(self.client.id.cast_signed()),
+            text("mode"),
+            text("standalone"),
+            text("role"),
+            text("master"),
+            text("modules"),
+            Answer::Array(0),
+        ]);
+    }
+
+    pub(super) fn acl(&mut self, sub: &str, words: &[&[u8]]) {
+        let service = self.service.clone();
+        match sub {
+            "whoami" => {
+                let name = self.client.details.borrow_mut().user.clone();
+                self.say(&Answer::Bulk(name.as_bytes()));
+            }
+            "users" => self.say_texts(service.settings.users.iter().map(User::name)),
+            "list" => self.say_texts(service.settings.users.iter().map(User::to_string)),
+            _ => match words.get(2) {
+                None => {
+                    let names = Categories::all().iter_names();
+                    self.say_texts(names.map(|(name, _)| name.to_ascii_lowercase()));
+                }
+                Some(name) => match std::str::from_utf8(name).ok().and_then(category) {
+                    Some(category) => {
+                        let members = table::all()
+                            .filter(|command| command.categories().contains(category))
+                            .map(|command| command.name);
+                        self.say_texts(members);
+                    }
+                    None => self.say(&Answer::Error("ERR Unknown category")),
+                },
+            },
+        }
+    }
+
+    /// Answers an array of strings.
+    pub(super) fn say_texts<T: AsRef<str>>(&mut self, texts: impl Iterator<Item = T>) {
+        let texts: Vec<_> = texts.collect();
+        let count = u32::try_from(texts.len()).expect("lists of names are short");
+        self.say(&Answer::Array(count));
+        for text in &texts {
+            self.say(&Answer::Bulk(text.as_ref().as_bytes()));
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! MONITOR: the commands that arrive at this replica, as lines of text.
+
+use std::fmt::Write as _;
+use std::rc::Rc;
+
+use electrode_redis_machine::table::{self, Here, Place};
+use electrode_store::command::{Command, Flags};
+
+use super::Connection;
+use super::here::subcommand;
+use crate::clients::Message;
+use electrode_redis_machine::clock::wall_time;
+
+/// A line ends after about so many bytes.
+const LINE_BYTES: usize = 64 << 10;
+
+impl Connection {
+    pub(super) fn monitor(&mut self) {
+        let client = Rc::clone(&self.client);
+        let monitors = &mut self.service.monitors.borrow_mut();
+        monitors.insert(client.id, client);
+    }
+
+    pub(super) fn stop_monitoring(&self) {
+        self.service.monitors.borrow_mut().remove(&self.client.id);
+    }
+
+    /// Shows a command to the monitors. As in Redis, they see no admin commands and no passwords.
+    #[cold]
+    pub(super) fn show(&self, command: &Command, words: &[&[u8]]) {
+        let sub = subcommand(command, words).ok().flatten();
+        if sub.unwrap_or(command).flags.contains(Flags::ADMIN) {
+            return;
+        }
+        let (now, db, peer) = (wall_time(), self.db, self.client.peer);
+        let mut line = format!("{}.{:06} [{db} {peer}]", now.as_secs(), now.subsec_micros());
+        let public = match table::locate(words[0]).map(|found| found.1) {
+            Some(Place::Here(Here::Auth)) => 1,
+            Some(Place::Here(Here::Hello)) => 2,
+            _ => words.len(),
+        };
+        for (at, word) in words.iter().enumerate() {
+            if !quote(if at < public { word } else { b"(redacted)" }, &mut line) {
+                break;
+            }
+        }
+        let line: Rc<str> = line.into();
+        for monitor in self.service.monitors.borrow().values() {
+            monitor.send(Message::Monitored(Rc::clone(&line)));
+        }
+    }
+}
+
+/// Appends a word in quotes. Returns false if the line is full.
+fn quote(word: &[u8], line: &mut String) -> bool {
+    line.push_str(" \"");
+    for byte in word {
+        match byte {
+            _ if line.len() >= LINE_BYTES => break,
+            b'\'' => line.push('\''),
+            7 => line.push_str("\\a"),
+            8 => line.push_str("\\b"),
+            _ => write!(line, "{}", byte.escape_ascii()).expect("a string takes everything"),
+        }
+    }
+    let has_room = line.len() < LINE_BYTES;
+    line.push_str(if has_room { "\"" } else { "...\"" });
+    has_room
+}

@@ -1,0 +1,206 @@
+//! Client-side caching: CLIENT TRACKING, CACHING, GETREDIR and TRACKINGINFO.
+
+use electrode_store::answer::Answer;
+use electrode_store::command::{Command, Flags, Group};
+
+use super::Connection;
+use crate::protocol::parser::number;
+use crate::pubsub::{Kind, Tracker};
+
+/// Most bytes of a client's prefixes.
+const PREFIX_BYTES: usize = 16 << 10;
+
+const SYNTAX: &str = "ERR syntax error";
+
+/// Which keys a client caches.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Mode {
+    /// Those that it reads.
+    All,
+    /// Those that it reads after CLIENT CACHING YES.
+    OptIn,
+    /// Those that it reads, except after CLIENT CACHING NO.
+    OptOut,
+    /// Any with its prefixes.
+    Broadcast,
+}
+
+/// A connection's part of the tracking.
+#[derive(Debug, Default)]
+pub(super) struct Caching {
+    /// `None`: it is off.
+    mode: Option<Mode>,
+    /// Whether CLIENT CACHING came before this command.
+    is_flipped: bool,
+}
+
+impl Caching {
+    pub(super) fn end_command(&mut self) {
+        self.is_flipped = false;
+    }
+}
+
+impl Connection {
+    /// Registers the keys of a read before it is executed. So a change after it is never missed, and
+    /// the invalidation waits behind the answer.
+    pub(super) fn track(&self, command: &Command, words: &[&[u8]]) {
+        let caches = match self.caching.mode {
+            None | Some(Mode::Broadcast) => return,
+            Some(Mode::All) => true,
+            Some(Mode::OptIn) => self.caching.is_flipped,
+            Some(Mode::OptOut) => !self.caching.is_flipped,
+        };
+        if caches && (command.flags.contains(Flags::READONLY) || command.group == Group::Scripting)
+        {
+            let hub = &mut *self.service.hub.borrow_mut();
+            for key in command.keys(words) {
+                hub.tracking.track(self.client.id, key, &hub.clients);
+            }
+        }
+    }
+
+    pub(super) fn stop_tracking(&mut self) {
+        if self.caching.mode.take().is_some() {
+            self.service.hub.borrow_mut().tracking.stop(self.client.id);
+            self.client.details.borrow_mut().is_tracking = false;
+            self.unlisten(Kind::Tracking, b"");
+        }
+    }
+
+    /// CLIENT TRACKING, from ON or OFF on.
+    pub(super) fn set_tracking(&mut self, words: &[&[u8]]) -> Result<(), &'static str> {
+        if words[0].eq_ignore_ascii_case(b"off") {
+            self.stop_tracking();
+            return Ok(());
+        }
+        if !words[0].eq_ignore_ascii_case(b"on") {
+            return Err(SYNTAX);
+        }
+        let id = self.client.id;
+        let known = self
+            .service
+            .hub
+            .borrow()
+            .tracking
+            .trackers
+            .get(&id)
+            .cloned();
+        let mut tracker = Tracker {
+            target: id,
+            ..known.unwrap_or_default()
+        };
+        let (mut mode, mut has_prefix) = (Mode::All, false);
+        let mut words = words[1..].iter();
+        while let Some(word) = words.next() {
+            let chosen = match &word.to_ascii_lowercase()[..] {
+                b"redirect" => {
+                    let target =
+                        number(words.next().ok_or(SYNTAX)?).and_then(|it| u64::try_from(it).ok());
+                    let target =
+                        target.filter(|it| self.service.hub.borrow().clients.contains_key(it));
+                    tracker.target =
+                        target.ok_or("ERR The client ID you want redirect to does not exist")?;
+                    continue;
+                }
+                b"prefix" => {
+                    tracker.prefixes.push(words.next().ok_or(SYNTAX)?.to_vec());
+                    has_prefix = true;
+                    continue;
+                }
+                // The log doesn't say which client wrote, so its own writes invalidate too.
+                b"noloop" => continue,
+                b"bcast" => Mode::Broadcast,
+                b"optin" => Mode::OptIn,
+                b"optout" => Mode::OptOut,
+                _ => return Err(SYNTAX),
+            };
+            if mode != Mode::All && mode != chosen {
+                return Err("ERR BCAST, OPTIN and OPTOUT exclude each other");
+            }
+            mode = chosen;
+        }
+        if has_prefix && mode != Mode::Broadcast {
+            return Err("ERR PREFIX option requires BCAST mode to be enabled");
+        }
+        if self.caching.mode.is_some_and(|known| known != mode) {
+            return Err("ERR You can't switch the mode before disabling tracking for this client");
+        }
+        if tracker
+            .prefixes
+            .iter()
+            .map(|prefix| prefix.len() + 24)
+            .sum::<usize>()
+            > PREFIX_BYTES
+        {
+            return Err("ERR the prefixes are longer than 16384 bytes");
+        }
+        if mode == Mode::Broadcast && tracker.prefixes.is_empty() {
+            tracker.prefixes.push(Vec::new());
+        }
+        self.service.hub.borrow_mut().tracking.start(id, tracker);
+        self.client.details.borrow_mut().is_tracking = true;
+        self.caching.mode = Some(mode);
+        self.listen(Kind::Tracking, b"");
+        Ok(())
+    }
+
+    /// CLIENT CACHING.
+    pub(super) fn set_caching(&mut self, word: &[u8]) -> Result<(), &'static str> {
+        match (&word.to_ascii_lowercase()[..], self.caching.mode) {
+            (b"yes", Some(Mode::OptIn)) | (b"no", Some(Mode::OptOut)) => {
+                self.caching.is_flipped = true;
+                Ok(())
+            }
+            (b"yes", Some(_)) => {
+                Err("ERR CLIENT CACHING YES is only valid when tracking is enabled in OPTIN mode.")
+            }
+            (b"no", Some(_)) => {
+                Err("ERR CLIENT CACHING NO is only valid when tracking is enabled in OPTOUT mode.")
+            }
+            (_, Some(_)) => Err(SYNTAX),
+            (_, None) => Err(
+                "ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or OPTOUT mode enabled",
+            ),
+        }
+    }
+
+    fn tracker(&self) -> Option<Tracker> {
+        self.service
+            .hub
+            .borrow()
+            .tracking
+            .trackers
+            .get(&self.client.id)
+            .cloned()
+    }
+
+    /// The client that gets the invalidations: 0 for this one, -1 without tracking.
+    pub(super) fn redirection(&self) -> i64 {
+        match self.tracker().map(|tracker| tracker.target) {
+            None => -1,
+            Some(target) if target == self.client.id => 0,
+            Some(target) => target.cast_signed(),
+        }
+    }
+
+    pub(super) fn describe_tracking(&mut self) {
+        let flags: &[&str] = match self.caching.mode {
+            None => &["off"],
+            Some(Mode::All) => &["on"],
+            Some(Mode::OptIn) => &["on", "optin"],
+            Some(Mode::OptOut) => &["on", "optout"],
+            Some(Mode::Broadcast) => &["on", "bcast"],
+        };
+        self.say_all([Answer::Map(3), Answer::Bulk(b"flags")]);
+        self.say_texts(flags.iter());
+        let redirection = Answer::Integer(self.redirection());
+        self.say_all([
+            Answer::Bulk(b"redirect"),
+            redirection,
+            Answer::Bulk(b"prefixes"),
+        ]);
+        let prefixes = self.tracker().unwrap_or_default().prefixes;
+        self.say_array(prefixes.len());
+        self.say_all(prefixes.iter().map(|prefix| Answer::Bulk(prefix)));
+    }
+}

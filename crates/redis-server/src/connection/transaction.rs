@@ -1,0 +1,241 @@
+//! MULTI, EXEC, DISCARD, WATCH and UNWATCH.
+
+use std::collections::BTreeMap;
+use std::mem;
+use std::sync::Arc;
+
+use electrode_store::answer::{Answer, Answers};
+use electrode_store::batch::Marks;
+use electrode_store::command::Command;
+
+use super::listen::publishes_in;
+use super::{BATCH_BYTES, Connection, MAX_BYTES, Purpose};
+use crate::pubsub::Kind;
+use crate::request::{Call, Outcome, Request};
+use crate::room::{Lease, Room};
+use electrode_redis_machine::table::{Here, Place};
+
+/// Most bytes of watched keys.
+const WATCHED_BYTES: usize = 16 << 20;
+
+/// What a queued command or a watched key costs besides its bytes.
+const LINE_BYTES: usize = 64;
+
+/// The commands since MULTI.
+#[derive(Debug, Default)]
+pub(super) struct Transaction {
+    /// Those that the group executes.
+    request: Request,
+    queued: Vec<Queued>,
+    bytes: usize,
+    /// Whether a command was refused, so that EXEC will be, too.
+    failed: bool,
+}
+
+/// A command that waits for EXEC.
+#[derive(Debug)]
+pub(super) enum Queued {
+    /// The group executes it.
+    Group,
+    /// The same for a message to this channel.
+    Publish(Kind, Vec<u8>),
+    /// The same for SELECT. The connection follows.
+    Select(Call),
+    /// The connection executes it, when the group has executed the others.
+    Here(&'static Command, Call),
+}
+
+/// The watched keys, by database, and their versions.
+#[derive(Debug, Default)]
+pub(super) struct Watched {
+    versions: BTreeMap<(u8, Vec<u8>), i64>,
+    bytes: usize,
+    lease: Option<Lease>,
+}
+
+/// Accounts for more bytes of a connection. Few need no room.
+fn take_room(used: &mut usize, more: usize, room: &Arc<Room>, lease: &mut Option<Lease>) -> bool {
+    let fits = *used + more <= BATCH_BYTES || room.take(more).map(|it| it.join(lease)).is_some();
+    *used += if fits { more } else { 0 };
+    fits
+}
+
+impl Transaction {
+    pub(super) fn fail(&mut self) {
+        // They won't be executed.
+        *self = Transaction {
+            failed: true,
+            ..Transaction::default()
+        };
+    }
+
+    /// Adds a command. Returns the number of commands, or the error.
+    pub(super) fn queue(
+        &mut self,
+        (command, place): (&'static Command, Place),
+        words: &[&[u8]],
+        room: &Arc<Room>,
+    ) -> Result<usize, String> {
+        if self.failed {
+            return Ok(0);
+        }
+        let bytes = LINE_BYTES + words.iter().map(|word| word.len() + 4).sum::<usize>();
+        if self.bytes + bytes > MAX_BYTES {
+            return Err(format!(
+                "ERR the transaction is longer than {MAX_BYTES} bytes"
+            ));
+        }
+        if !take_room(&mut self.bytes, bytes, room, &mut self.request.lease) {
+            return Err("TRYAGAIN too many long commands at a time: it was not queued".into());
+        }
+        self.queued.push(match place {
+            Place::Here(Here::Select) => {
+                self.request.commands.push(&[b"select", words[1]]);
+                // A local read checks expiry in one database only.
+                (self.request.needs_level, self.request.is_logged) = (true, true);
+                Queued::Select(Call::new(words))
+            }
+            Place::Here(_) => Queued::Here(command, Call::new(words)),
+            Place::Store | Place::Primary(_) => {
+                self.request.push(command, words);
+                match publishes_in(words[0]) {
+                    Some(kind) => Queued::Publish(kind, words[1].to_vec()),
+                    None => Queued::Group,
+                }
+            }
+        });
+        Ok(self.queued.len())
+    }
+}
+
+impl Connection {
+    pub(super) fn on_queued(&mut self, queued: Result<usize, String>) {
+        match queued {
+            Ok(count) => {
+                self.client.details.borrow_mut().queued = Some(count);
+                self.say(&Answer::Status("QUEUED"));
+            }
+            Err(error) => self.refuse(&error),
+        }
+    }
+
+    pub(super) fn multi(&mut self) {
+        if self.transaction.is_some() {
+            return self.say(&Answer::Error("ERR MULTI calls can not be nested"));
+        }
+        self.transaction = Some(Box::default());
+        self.client.details.borrow_mut().queued = Some(0);
+        self.say(&Answer::Status("OK"));
+    }
+
+    /// Ends the transaction, if there is one.
+    pub(super) fn take_transaction(&mut self) -> Option<(Box<Transaction>, Watched)> {
+        let transaction = self.transaction.take()?;
+        self.client.details.borrow_mut().queued = None;
+        self.caching.end_command();
+        Some((transaction, mem::take(&mut self.watched)))
+    }
+
+    pub(super) fn discard(&mut self) {
+        let done = self.take_transaction().map(drop);
+        self.say_done(done.ok_or("ERR DISCARD without MULTI"));
+    }
+
+    pub(super) fn exec(&mut self) {
+        let Some((transaction, watched)) = self.take_transaction() else {
+            return self.say(&Answer::Error("ERR EXEC without MULTI"));
+        };
+        let Transaction {
+            mut request,
+            queued,
+            failed,
+            ..
+        } = *transaction;
+        if failed {
+            let error = "EXECABORT Transaction discarded because of previous errors.";
+            return self.say(&Answer::Error(error));
+        }
+        if request.commands.list().is_empty() && watched.versions.is_empty() {
+            return self.answer_transaction(&queued, &[]);
+        }
+        request.atomic = true;
+        for ((db, key), version) in &watched.versions {
+            request.watched.push(&[&[*db], key, &version.to_le_bytes()]);
+            request.is_logged = true;
+            request.needs_level |= *db != 0;
+            if *version < 0 {
+                // The primary knows whether the key was there in between.
+                request.marks |= Marks::AT_PRIMARY;
+            }
+        }
+        self.request = request;
+        self.ask(Purpose::Transaction(queued));
+    }
+
+    pub(super) fn on_transaction(&mut self, queued: &[Queued], outcome: Outcome<'_>) {
+        match outcome {
+            Outcome::Executed { answers, .. } => self.answer_transaction(queued, answers),
+            Outcome::Aborted => self.say(&Answer::NullArray),
+            _ => self.say(&Answer::Error(&outcome.error(true))),
+        }
+    }
+
+    fn answer_transaction(&mut self, queued: &[Queued], answers: &[u8]) {
+        self.say_array(queued.len());
+        if queued.iter().all(|queued| matches!(queued, Queued::Group)) {
+            return self.say_answers(answers);
+        }
+        let mut answers = Answers::new(answers);
+        let mut next = || answers.next_command().unwrap_or(Answers::new(&[]));
+        for queued in queued {
+            match queued {
+                Queued::Group => self.say_all(next()),
+                Queued::Publish(kind, channel) => self.say_audience(*kind, channel, next()),
+                Queued::Select(call) => {
+                    next();
+                    self.select(call.words()[1]);
+                }
+                Queued::Here(command, call) => self.run(command, &call.words()),
+            }
+        }
+    }
+
+    pub(super) fn watch(&mut self, words: &[&[u8]]) {
+        if self.transaction.is_some() {
+            return self.say(&Answer::Error("ERR WATCH inside MULTI is not allowed"));
+        }
+        let bytes: usize = words[1..].iter().map(|key| key.len() + LINE_BYTES).sum();
+        let Watched {
+            bytes: used, lease, ..
+        } = &mut self.watched;
+        if *used + bytes > WATCHED_BYTES || !take_room(used, bytes, &self.service.room, lease) {
+            let error =
+                format!("ERR no room for more watched keys: the limit is {WATCHED_BYTES} bytes");
+            return self.say(&Answer::Error(&error));
+        }
+        self.request
+            .commands
+            .push(&[&[&b"watch"[..]], &words[1..]].concat());
+        self.ask(Purpose::Versions);
+    }
+
+    pub(super) fn on_versions(&mut self, outcome: Outcome<'_>) {
+        let Outcome::Executed { answers, .. } = outcome else {
+            return self.say(&Answer::Error(&outcome.error(true)));
+        };
+        let versions = Answers::new(answers).filter_map(|item| match item {
+            Answer::Integer(version) => Some(version),
+            _ => None,
+        });
+        let mut words = Vec::new();
+        self.request.commands.list().next_into(&mut words);
+        for (key, version) in words[1..].iter().zip(versions) {
+            // The first version counts: the client may have read the value since.
+            self.watched
+                .versions
+                .entry((self.db, key.to_vec()))
+                .or_insert(version);
+        }
+        self.say(&Answer::Status("OK"));
+    }
+}

@@ -1,0 +1,395 @@
+//! All connections of a replica, without I/O: it reads and writes through a [`Transport`], and the
+//! driver polls it between its turns.
+//!
+//! A poll takes the group's replies and the store's events, lets the ready connections work within a
+//! budget, and makes ops of their requests. A request that finds nothing under way is sent at once.
+//! Otherwise requests gather and share an op, so many connections cost the group little more than one.
+
+mod eviction;
+mod link;
+mod outcomes;
+mod reads;
+mod slot;
+#[cfg(test)]
+mod tests;
+mod writes;
+
+use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::io;
+use std::net::SocketAddr;
+use std::rc::Rc;
+
+use electrode_driver::Local;
+use electrode_store::watch::Event;
+use electrode_store::{Policy, level};
+use electrode_vr::{ReplicaId, SplitMix64, Time, View};
+use foldhash::fast::FixedState;
+
+use crate::connection::Step;
+use crate::service::{Service, Settings};
+use electrode_redis_machine::Machine;
+use eviction::Evictor;
+use link::Link;
+use reads::Reads;
+use slot::Slot;
+use writes::{Flight, Lane};
+
+const MS: u64 = 1_000_000;
+
+/// How long a poll may work for clients before the protocol gets its turn, in nanoseconds.
+const BUDGET: u64 = 2 * MS;
+
+/// Most bytes that are read at a time.
+const READ_BYTES: usize = 64 << 10;
+
+/// Most events of the store that wait. Beyond it subscribers are told that they missed some.
+const EVENTS: usize = 4 << 20;
+
+/// Sockets that never wait: the clients' connections, by numbers that are never used again, and one
+/// for datagrams to the other replicas.
+pub trait Transport {
+    /// The next connection that has begun, or whose socket has changed.
+    fn next_ready(&mut self) -> Option<(u64, Readiness)>;
+    /// Reads from a connection. Returns the length, which is 0 at the end, and whether there may be more.
+    ///
+    /// # Errors
+    /// [`io::ErrorKind::WouldBlock`], or the connection is broken.
+    fn read(&mut self, id: u64, buffer: &mut [u8]) -> io::Result<(usize, bool)>;
+    /// Writes the first bytes, and returns their number.
+    ///
+    /// # Errors
+    /// As [`Transport::read`].
+    fn write(&mut self, id: u64, bytes: &[u8]) -> io::Result<usize>;
+    /// Whether it holds bytes that it has taken, and the socket hasn't.
+    fn holds(&mut self, id: u64) -> bool;
+    /// Closes a connection.
+    fn close(&mut self, id: u64);
+    /// Sends a datagram.
+    ///
+    /// # Errors
+    /// It has not left.
+    fn send_to(&mut self, to: SocketAddr, datagram: &[u8]) -> io::Result<()>;
+    /// Receives the next datagram, and returns its length and its source.
+    fn receive_from(&mut self, buffer: &mut [u8]) -> Option<(usize, SocketAddr)>;
+}
+
+/// What has happened to a connection. It is reported once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Readiness {
+    /// It has begun, with the client's address and this replica's. It may have input already.
+    Opened([SocketAddr; 2]),
+    /// The socket has changed.
+    Changed {
+        /// More input has come.
+        readable: bool,
+        /// There is room for output.
+        writable: bool,
+        /// The client sends nothing after the input that has come.
+        hung_up: bool,
+    },
+}
+
+/// The Redis port of a replica.
+#[derive(Debug)]
+pub struct Front {
+    service: Rc<Service>,
+    slots: HashMap<u64, Box<Slot>, FixedState>,
+    /// The connections that have something to do.
+    ready: VecDeque<u64>,
+    timers: BTreeSet<(Time, u64)>,
+    link: Link,
+    /// Requests for the log, by [`Lane`].
+    lanes: [VecDeque<u64>; Lane::COUNT],
+    /// The ops under way, by their seeds.
+    flights: Vec<(u64, Flight)>,
+    /// Requests that wait for this replica to be normal, for the group's level, or for eviction.
+    held: Vec<u64>,
+    reads: Reads,
+    /// The store's events that the clients haven't been told yet.
+    events: VecDeque<Event>,
+    standing: Standing,
+    /// When the primary looks for expired keys next, and the store's changes when it last did.
+    sweep: (Option<Time>, u64),
+    /// `None`: the store evicts nothing.
+    evictor: Option<Box<Evictor>>,
+    random: SplitMix64,
+    buffer: Vec<u8>,
+}
+
+/// The replica at the last poll.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Standing {
+    index: ReplicaId,
+    /// Its view, if it is normal, and the last one in which it was.
+    view: Option<View>,
+    last_view: Option<View>,
+    leads: bool,
+    /// The group's feature level.
+    level: u32,
+}
+
+impl Standing {
+    /// Whether the group knows the ops of `electrode_store::batch`.
+    fn has_batches(self) -> bool {
+        self.level >= level::BATCHES
+    }
+}
+
+impl Front {
+    /// A front for the replica of this machine. `entropy` must be random and secret.
+    #[must_use]
+    pub fn new(settings: Settings, machine: Machine, entropy: [u64; 3]) -> Front {
+        // Seeds and the front's name are in the log, so the session's token has a source of its own.
+        let mut random = SplitMix64(entropy[0]);
+        let evicts = machine.store().policy() != Policy::NoEviction;
+        Front {
+            service: Service::new(settings, machine, random.next()),
+            slots: HashMap::default(),
+            ready: VecDeque::new(),
+            timers: BTreeSet::new(),
+            link: Link::new(entropy[1], entropy[2]),
+            lanes: Default::default(),
+            flights: Vec::new(),
+            held: Vec::new(),
+            reads: Reads::default(),
+            events: VecDeque::new(),
+            standing: Standing::default(),
+            sweep: (None, 0),
+            evictor: evicts.then(Box::default),
+            random,
+            buffer: vec![0; READ_BYTES],
+        }
+    }
+
+    /// As [`electrode_driver::Front::poll`].
+    pub fn poll(&mut self, replica: &mut Local<'_>, sockets: &mut dyn Transport) {
+        let start = (replica.clock)();
+        self.service.now.set(start);
+        self.follow(replica);
+        self.take_readiness(sockets);
+        self.take_events(replica, start.plus(BUDGET));
+        self.take_replies(replica, sockets);
+        self.poll_reads();
+        self.take_timers();
+        self.work(replica, sockets, start.plus(2 * BUDGET));
+        self.sweep();
+        self.send_reads();
+        self.send_evictions();
+        self.send_writes();
+        self.link.transmit(self.now(), replica, sockets);
+        if self.events.is_empty() {
+            let wanted = self.service.hub.borrow().wanted();
+            self.service.machine.store_mut().want(wanted);
+        }
+    }
+
+    /// As [`electrode_driver::Front::deadline`].
+    #[must_use]
+    pub fn deadline(&self) -> Option<Time> {
+        let now = self.now();
+        if !self.ready.is_empty()
+            || !self.events.is_empty()
+            || !self.service.post.rung.borrow().is_empty()
+        {
+            return Some(now);
+        }
+        let waits = self
+            .flights
+            .iter()
+            .filter_map(|(_, flight)| flight.waits_until());
+        let deadlines = [
+            self.timers.first().map(|timer| timer.0),
+            self.link.deadline(),
+            self.reads.deadline(now),
+            self.service.hub.borrow().deadline(),
+            self.sweep.0,
+            self.evictor.as_ref().and_then(|evictor| evictor.deadline),
+            waits.min(),
+            (!self.held.is_empty()).then(|| now.plus(10 * MS)),
+        ];
+        deadlines.into_iter().flatten().min()
+    }
+
+    /// As [`electrode_driver::Front::follows_log`].
+    #[must_use]
+    pub fn follows_log(&self) -> bool {
+        self.reads.wait_for_state()
+            // A front that writes has to see when eviction is behind.
+            || (self.evictor.is_some() && !(self.flights.is_empty() && self.held.is_empty()))
+            || self.service.hub.borrow().has_local_interest()
+            || self
+                .flights
+                .iter()
+                .any(|(_, flight)| flight.waits_until().is_some())
+    }
+
+    #[cfg(test)]
+    pub(crate) fn has_jobs(&self) -> bool {
+        self.reads.has_jobs()
+    }
+
+    #[cfg(test)]
+    pub(crate) fn service(&self) -> &Service {
+        &self.service
+    }
+
+    fn now(&self) -> Time {
+        self.service.now.get()
+    }
+
+    /// When a request that is made now has waited too long.
+    fn timeout(&self) -> u64 {
+        u64::try_from(self.service.settings.timeout.as_nanos()).unwrap_or(u64::MAX)
+    }
+
+    fn follow(&mut self, replica: &Local<'_>) {
+        let service = &self.service;
+        service
+            .started
+            .set(service.started.get().or(Some(self.now())));
+        if let Some(voters) = self.link.follow(replica) {
+            service.replicas.set(voters);
+        }
+        let last_view = self.standing.last_view;
+        if replica
+            .view
+            .zip(last_view)
+            .is_some_and(|(new, old)| self.link.has_other_primary(new, old))
+        {
+            service.hub.borrow().announce_master();
+        }
+        self.standing = Standing {
+            index: ReplicaId(replica.envelope.sender),
+            view: replica.view,
+            last_view: replica.view.or(last_view),
+            leads: replica.leads,
+            level: replica.epoch.level(),
+        };
+        for id in std::mem::take(&mut self.held) {
+            self.enqueue(id);
+        }
+    }
+
+    fn take_readiness(&mut self, sockets: &mut dyn Transport) {
+        while let Some((id, readiness)) = sockets.next_ready() {
+            match readiness {
+                Readiness::Opened(addresses) => match self.service.connect(id, addresses) {
+                    Some(connection) => {
+                        drop(self.slots.insert(id, Box::new(Slot::new(id, connection))))
+                    }
+                    None => {
+                        // If the socket doesn't take these few bytes at once, the client hears nothing.
+                        let _ = sockets.write(id, b"-ERR max number of clients reached\r\n");
+                        sockets.close(id);
+                    }
+                },
+                Readiness::Changed {
+                    readable,
+                    writable,
+                    hung_up,
+                } => {
+                    if let Some(slot) = self.slots.get_mut(&id) {
+                        slot.has_changed(readable, writable, hung_up);
+                    }
+                }
+            }
+            self.wake(id);
+        }
+    }
+
+    /// Tells the clients what the store has executed.
+    fn take_events(&mut self, replica: &mut Local<'_>, until: Time) {
+        self.events
+            .extend(self.service.machine.store_mut().take_events());
+        if self.events.len() > EVENTS {
+            self.events = [Event::Missed].into();
+        }
+        let now = self.now();
+        for count in 1_u32.. {
+            match self.events.pop_front() {
+                None => break,
+                Some(Event::Result { seed, bytes }) => self.on_local_result(seed, bytes),
+                Some(event) => {
+                    if event == Event::Missed {
+                        self.on_gap();
+                    }
+                    let barrier = self.service.hub.borrow_mut().on_event(event, now);
+                    if let Some((id, seed)) = barrier {
+                        self.on_barrier(id, seed);
+                    }
+                }
+            }
+            if count % 16 == 0 && (replica.clock)() >= until {
+                break;
+            }
+        }
+        if self.events.is_empty() {
+            self.events.shrink_to(1024);
+        }
+        let store = self.service.machine.store();
+        self.service.hub.borrow_mut().settle(&store, now);
+    }
+
+    fn take_timers(&mut self) {
+        while let Some(&(at, id)) = self.timers.first()
+            && at <= self.now()
+        {
+            self.timers.pop_first();
+            self.wake(id);
+        }
+    }
+
+    fn wake(&mut self, id: u64) {
+        if let Some(slot) = self.slots.get_mut(&id)
+            && !std::mem::replace(&mut slot.is_ready, true)
+        {
+            self.ready.push_back(id);
+        }
+    }
+
+    /// Lets each ready connection take one step, as long as there is time.
+    fn work(&mut self, replica: &mut Local<'_>, sockets: &mut dyn Transport, until: Time) {
+        for id in self.service.post.rung.take() {
+            self.wake(id);
+        }
+        for _ in 0..self.ready.len() {
+            let Some(id) = self.ready.pop_front() else {
+                break;
+            };
+            self.step(id, sockets);
+            self.service.now.set((replica.clock)());
+            if self.now() >= until {
+                break;
+            }
+        }
+    }
+
+    fn step(&mut self, id: u64, sockets: &mut dyn Transport) {
+        self.read_if_indexed(id);
+        let Some(slot) = self.slots.get_mut(&id) else {
+            return;
+        };
+        slot.is_ready = false;
+        let timer = slot.timer;
+        let step = slot.step(&self.service, sockets, &mut self.buffer);
+        if slot.timer != timer {
+            timer.map(|at| self.timers.remove(&(at, id)));
+            slot.timer.map(|at| self.timers.insert((at, id)));
+        }
+        match step {
+            Step::Ask if slot.is_asking => {}
+            Step::Ask if slot.connection.request.index.is_some() => self.wake(id),
+            Step::Ask => {
+                self.note_uses(id);
+                self.enqueue(id);
+            }
+            Step::Flush => self.wake(id),
+            Step::Wait(_) | Step::Receive => {}
+            Step::Close => {
+                slot.timer.map(|at| self.timers.remove(&(at, id)));
+                self.slots.remove(&id);
+                sockets.close(id);
+            }
+        }
+    }
+}

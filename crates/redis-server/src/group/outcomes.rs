@@ -1,0 +1,211 @@
+//! Gives each connection its part of an op's result.
+
+use electrode_client::RequestError;
+use electrode_driver::Local;
+use electrode_store::batch::{self, LOCAL_RESULT, Marks, Results};
+use electrode_store::pipeline::PipelineResult;
+
+use super::writes::{Flight, Sent};
+use super::{Front, Transport};
+use crate::request::Outcome;
+
+const NO_RESULT: &str =
+    "this replica is behind its group: the command was executed, but its reply is lost";
+
+impl Front {
+    /// Ends a connection's request, or its first commands.
+    pub(super) fn end(&mut self, id: u64, outcome: Outcome<'_>) {
+        if let Some(slot) = self.slots.get_mut(&id) {
+            slot.is_asking = false;
+            slot.connection.on_outcome(outcome);
+            self.wake(id);
+        }
+    }
+
+    pub(super) fn take_replies(&mut self, replica: &mut Local<'_>, sockets: &mut dyn Transport) {
+        let now = self.now();
+        for (token, result) in self.link.receive(now, replica, sockets, &mut self.buffer) {
+            if !self.on_index(token, &result)
+                && let Some(flight) = self.take_flight(token)
+            {
+                self.on_reply(token, flight, result);
+            }
+        }
+        let is_late = |(_, flight): &mut (u64, Flight)| {
+            flight.waits_until().is_some_and(|until| until <= now)
+        };
+        let late: Vec<_> = self.flights.extract_if(.., is_late).collect();
+        for (_, flight) in late {
+            self.fail(&flight, true, NO_RESULT);
+        }
+    }
+
+    fn take_flight(&mut self, seed: u64) -> Option<Flight> {
+        let at = self.flights.iter().position(|flight| flight.0 == seed)?;
+        Some(self.flights.remove(at).1)
+    }
+
+    fn on_reply(&mut self, seed: u64, mut flight: Flight, result: Result<Vec<u8>, RequestError>) {
+        if flight.units.is_empty() {
+            // A sweep has moved the store's time, also if it removed nothing.
+            self.sweep.1 = u64::MAX;
+        }
+        let result = match result {
+            Ok(result) => result,
+            Err(error) => {
+                // Only the last part executes anything.
+                let unknown = error.outcome_unknown() && flight.parts.is_empty();
+                return self.fail(&flight, unknown, &error.to_string());
+            }
+        };
+        if let Some(part) = flight.parts.pop_front() {
+            self.link
+                .submit(self.now(), seed, part, (flight.deadline, false));
+            return self.flights.push((seed, flight));
+        }
+        flight.is_answered = true;
+        match flight.result.take() {
+            _ if flight.is_pipeline => self.on_pipeline(&flight, &result),
+            _ if result != LOCAL_RESULT => self.on_result(seed, flight, &result),
+            Some(result) => self.on_result(seed, flight, &result),
+            None => self.flights.push((seed, flight)),
+        }
+    }
+
+    fn on_result(&mut self, seed: u64, mut flight: Flight, result: &[u8]) {
+        let Some(mut outcomes) = Results::decode(result) else {
+            return self.fail(
+                &flight,
+                false,
+                "the group doesn't run the store: start it with --app kv",
+            );
+        };
+        // Units that weren't begun come before those that have waited less.
+        let later = std::mem::take(&mut self.lanes[flight.lane as usize]);
+        for unit in &mut flight.units {
+            let outcome = outcomes.next();
+            match (*unit, outcome) {
+                (Sent::Barrier(_), Some(batch::Outcome::Executed { .. })) if !flight.has_gap => {
+                    continue;
+                }
+                (Sent::Ended, _) | (Sent::Notice, Some(_)) => {}
+                (Sent::Notice, None) => self.service.hub.borrow_mut().announce_all(),
+                (Sent::Barrier(id), _) | (Sent::Request { id, .. }, None) => self.enqueue(id),
+                (Sent::Request { id, .. }, Some(outcome)) => self.on_unit(id, outcome),
+            }
+            *unit = Sent::Ended;
+        }
+        self.lanes[flight.lane as usize].extend(later);
+        self.keep_if_awaited(seed, flight);
+    }
+
+    fn keep_if_awaited(&mut self, seed: u64, flight: Flight) {
+        if !flight.is_answered || flight.units.iter().any(|unit| *unit != Sent::Ended) {
+            self.flights.push((seed, flight));
+        }
+    }
+
+    fn on_unit(&mut self, id: u64, outcome: batch::Outcome<'_>) {
+        match outcome {
+            batch::Outcome::Executed { commands, answers } => {
+                self.end(id, Outcome::Executed { commands, answers })
+            }
+            batch::Outcome::Aborted => self.end(id, Outcome::Aborted),
+            batch::Outcome::Refused(error) => self.end(id, Outcome::Refused(error)),
+            batch::Outcome::Long | batch::Outcome::Overdue => {
+                if let Some(slot) = self.slots.get_mut(&id) {
+                    slot.connection.request.marks |= Marks::LONG;
+                }
+                self.enqueue(id);
+            }
+        }
+    }
+
+    fn on_pipeline(&mut self, flight: &Flight, result: &[u8]) {
+        let [Sent::Request { id, .. }] = flight.units[..] else {
+            return;
+        };
+        let outcome = match PipelineResult::decode(result) {
+            Ok(PipelineResult::Executed { commands, answers }) => Outcome::Executed {
+                commands,
+                answers: answers.as_bytes(),
+            },
+            Ok(PipelineResult::Aborted) => Outcome::Aborted,
+            Ok(PipelineResult::Refused(error)) => Outcome::Refused(error),
+            Ok(PipelineResult::Overdue) | Err(_) => {
+                Outcome::Refused("ERR the group doesn't run the store: start it with --app kv")
+            }
+        };
+        self.end(id, outcome);
+    }
+
+    fn fail(&mut self, flight: &Flight, unknown: bool, problem: &str) {
+        for unit in &flight.units {
+            match *unit {
+                Sent::Notice => self.service.hub.borrow_mut().announce_all(),
+                Sent::Barrier(id) => self.end(id, Outcome::unsent(problem)),
+                Sent::Request {
+                    id,
+                    commands,
+                    writes,
+                } => {
+                    // A read can be asked again, whether it was executed or not.
+                    self.end(
+                        id,
+                        Outcome::Failed {
+                            sent: commands,
+                            unknown: unknown && writes,
+                            problem,
+                        },
+                    );
+                }
+                Sent::Ended => {}
+            }
+        }
+    }
+
+    /// This replica has executed an op whose result is too long for a reply.
+    pub(super) fn on_local_result(&mut self, seed: u64, result: Vec<u8>) {
+        match self.take_flight(seed) {
+            Some(flight) if flight.is_answered => self.on_result(seed, flight, &result),
+            Some(flight) => self.flights.push((
+                seed,
+                Flight {
+                    result: Some(result),
+                    ..flight
+                },
+            )),
+            None => {}
+        }
+    }
+
+    /// This replica has executed a connection's barrier.
+    pub(super) fn on_barrier(&mut self, id: u64, seed: u64) {
+        let Some(mut flight) = self.take_flight(seed) else {
+            return;
+        };
+        if let Some(unit) = flight
+            .units
+            .iter_mut()
+            .find(|unit| **unit == Sent::Barrier(id))
+        {
+            *unit = Sent::Ended;
+            self.end(id, Outcome::DONE);
+        }
+        self.keep_if_awaited(seed, flight);
+    }
+
+    /// This replica has skipped a part of the log, and perhaps barriers. They are sent again.
+    pub(super) fn on_gap(&mut self) {
+        for (seed, mut flight) in std::mem::take(&mut self.flights) {
+            flight.has_gap = true;
+            for unit in flight.units.iter_mut().filter(|_| flight.is_answered) {
+                if let Sent::Barrier(id) = *unit {
+                    *unit = Sent::Ended;
+                    self.enqueue(id);
+                }
+            }
+            self.keep_if_awaited(seed, flight);
+        }
+    }
+}

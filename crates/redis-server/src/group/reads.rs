@@ -1,0 +1,216 @@
+//! Reads, which every replica answers from its own store (docs/internals/protocol.md, rule 39).
+//!
+//! The front asks the primary for a read index, once for all reads that wait, and answers them when
+//! its store has got that far. The index is a read of the group like any other, so it is linearizable.
+
+use std::collections::VecDeque;
+
+use electrode_client::RequestError;
+use electrode_store::batch::{self, Header, Kind, Marks, ReadIndex};
+use electrode_vr::Time;
+use electrode_vr::rules::{Rule, kept};
+
+use super::{Front, MS};
+use crate::request::Outcome;
+use electrode_redis_machine::Job;
+
+/// Most read indexes under way.
+const UNDER_WAY: usize = 2;
+
+/// How long reads wait for this replica to catch up, in nanoseconds. Then they go through the log.
+const LAG: u64 = 100 * MS;
+
+/// Most long reads that run at a time.
+const JOBS: usize = 2;
+
+/// The reads of all connections, by their connections' numbers.
+#[derive(Debug, Default)]
+pub(super) struct Reads {
+    /// Those that need an index.
+    waiting: Vec<u64>,
+    /// Those whose index was asked for, by its token.
+    asked: Vec<(u64, Vec<u64>)>,
+    /// Those that have one, and until when they wait for the store.
+    indexed: VecDeque<(ReadIndex, Time, Vec<u64>)>,
+    /// Those that need a worker, and those that have one.
+    long: VecDeque<u64>,
+    jobs: Vec<(u64, Job<Vec<u8>>)>,
+    buffer: Vec<u8>,
+}
+
+impl Reads {
+    pub(super) fn push(&mut self, id: u64) {
+        match self
+            .asked
+            .last_mut()
+            .filter(|_| !kept(Rule::IndexAfterRead))
+        {
+            Some((_, asked)) => asked.push(id),
+            None => self.waiting.push(id),
+        }
+    }
+
+    pub(super) fn wait_for_state(&self) -> bool {
+        !self.indexed.is_empty()
+    }
+
+    pub(super) fn has_jobs(&self) -> bool {
+        !self.jobs.is_empty() || !self.long.is_empty()
+    }
+
+    pub(super) fn deadline(&self, now: Time) -> Option<Time> {
+        let lag = self.indexed.front().map(|(_, until, _)| *until);
+        lag.into_iter()
+            .chain(self.has_jobs().then(|| now.plus(MS)))
+            .min()
+    }
+}
+
+impl Front {
+    /// Asks for the index of the reads that have come since the last one was asked for.
+    pub(super) fn send_reads(&mut self) {
+        if self.reads.waiting.is_empty() || self.reads.asked.len() >= UNDER_WAY {
+            return;
+        }
+        let mut marks = Marks::empty();
+        marks.set(Marks::URGENT, !self.standing.leads);
+        let (kind, seed, now) = (Kind::Index, self.random.next(), self.now());
+        let op = Header { kind, marks, seed }.encode().to_vec();
+        self.link
+            .submit(now, seed, op, (now.plus(self.timeout()), true));
+        self.reads
+            .asked
+            .push((seed, std::mem::take(&mut self.reads.waiting)));
+    }
+
+    /// Takes the answer to a request. False: it is not for a read index.
+    pub(super) fn on_index(&mut self, token: u64, result: &Result<Vec<u8>, RequestError>) -> bool {
+        let Some(at) = self.reads.asked.iter().position(|asked| asked.0 == token) else {
+            return false;
+        };
+        let (_, ids) = self.reads.asked.remove(at);
+        match result.as_deref().map(ReadIndex::decode) {
+            Ok(Some(index)) => self
+                .reads
+                .indexed
+                .push_back((index, self.now().plus(LAG), ids)),
+            Ok(None) => ids.into_iter().for_each(|id| self.read_through_log(id)),
+            Err(error) => {
+                let problem = match error {
+                    RequestError::DeadlineUnknown { waited_ms } => {
+                        format!("no reply within {waited_ms} ms")
+                    }
+                    other => other.to_string(),
+                };
+                ids.into_iter()
+                    .for_each(|id| self.end(id, Outcome::unsent(&problem)));
+            }
+        }
+        true
+    }
+
+    /// Lets the reads go on whose index the store has reached, or whose worker is done.
+    pub(super) fn poll_reads(&mut self) {
+        let (changes, now) = (self.service.machine.store().changes(), self.now());
+        let is_reached =
+            |index: &ReadIndex| index.changes <= changes || !kept(Rule::ReadWaitsForIndex);
+        let is_due =
+            |(index, until, _): &mut (ReadIndex, Time, _)| is_reached(index) || *until <= now;
+        while let Some((index, _, ids)) = self.reads.indexed.pop_front_if(is_due) {
+            for id in ids {
+                match self.slots.get_mut(&id) {
+                    Some(slot) if is_reached(&index) => {
+                        (slot.connection.request.index, slot.is_asking) = (Some(index), false);
+                        self.wake(id);
+                    }
+                    _ => self.read_through_log(id),
+                }
+            }
+        }
+        let done: Vec<_> = self
+            .reads
+            .jobs
+            .extract_if(.., |(_, job)| job.poll())
+            .collect();
+        for (id, job) in done {
+            let result = job.join();
+            let outcome = batch::Results::decode(&result).and_then(|mut outcomes| outcomes.next());
+            self.on_read(id, outcome.expect("the worker wrote one"));
+        }
+        while self.reads.jobs.len() < JOBS
+            && let Some(id) = self.reads.long.pop_front()
+        {
+            self.start_long_read(id);
+        }
+    }
+
+    /// Answers the connection's next reads, if they have their index and the client takes answers.
+    pub(super) fn read_if_indexed(&mut self, id: u64) {
+        let Some(slot) = self
+            .slots
+            .get(&id)
+            .filter(|slot| !slot.is_asking && slot.connection.takes_answers())
+        else {
+            return;
+        };
+        let request = &slot.connection.request;
+        let Some(index) = request.index else {
+            return;
+        };
+        let mut buffer = std::mem::take(&mut self.reads.buffer);
+        let store = self.service.machine.store();
+        let outcome = store.read_unit(
+            &request.unit(&[]),
+            (index, self.random.next(), false),
+            &mut buffer,
+        );
+        drop(store);
+        self.on_read(id, outcome);
+        self.reads.buffer = buffer;
+    }
+
+    fn on_read(&mut self, id: u64, outcome: batch::Outcome<'_>) {
+        match outcome {
+            batch::Outcome::Executed { commands, answers } => {
+                self.end(id, Outcome::Executed { commands, answers })
+            }
+            batch::Outcome::Refused(error) => self.end(id, Outcome::Refused(error)),
+            // The time of an op decides whether a key has expired.
+            batch::Outcome::Overdue | batch::Outcome::Aborted => self.read_through_log(id),
+            batch::Outcome::Long => {
+                self.slots
+                    .get_mut(&id)
+                    .into_iter()
+                    .for_each(|slot| slot.is_asking = true);
+                self.reads.long.push_back(id);
+            }
+        }
+    }
+
+    fn start_long_read(&mut self, id: u64) {
+        let Some(slot) = self.slots.get(&id) else {
+            return;
+        };
+        let request = &slot.connection.request;
+        let (index, seed) = (request.index.unwrap_or_default(), self.random.next());
+        let (store, mut bytes) = (self.service.machine.store().clone(), Vec::new());
+        request.unit(&[]).write(&mut bytes);
+        let work = move || {
+            let unit = batch::Unit::all(&bytes).next().unwrap_or_default();
+            let mut results = batch::Results::default();
+            results.push(store.read_unit(&unit, (index, seed, true), &mut Vec::new()));
+            results.encode()
+        };
+        self.reads
+            .jobs
+            .push((id, self.service.machine.workers().start(seed, work)));
+    }
+
+    fn read_through_log(&mut self, id: u64) {
+        if let Some(slot) = self.slots.get_mut(&id) {
+            let request = &mut slot.connection.request;
+            (request.index, request.is_logged) = (None, true);
+            self.enqueue(id);
+        }
+    }
+}

@@ -1,0 +1,435 @@
+//! Makes ops of the requests that go through the log.
+
+use std::collections::VecDeque;
+
+use electrode_store::batch::{self, Header, Kind, Marks, Unit};
+use electrode_store::command::{Flags, Group};
+use electrode_store::commands::find;
+use electrode_store::pipeline::{Asker, MAX_PIPELINE_BYTES, Pipeline};
+use electrode_vr::Time;
+use electrode_vr::rules::{Rule, kept};
+
+use super::{Front, MS};
+use crate::pubsub::{Item, Notice};
+use crate::request::{Outcome, Request};
+
+/// Requests are put together up to this size, in bytes: the kernel programs still take such an op, in
+/// slices.
+const GATHERED_BYTES: usize = 10_000;
+
+/// How much longer a long op may take than others, in nanoseconds.
+const LONG_TIMEOUT: u64 = 30_000 * MS;
+
+/// The shortest time between two ops that only remove expired keys, in nanoseconds.
+const SWEEP: u64 = 10 * MS;
+
+/// Requests that may share an op.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Lane {
+    Plain,
+    /// Those that the primary runs.
+    AtPrimary,
+    /// Those that go alone: long ones, and all while the group has an earlier level.
+    Alone,
+}
+
+impl Lane {
+    pub(super) const COUNT: usize = 3;
+    const ALL: [Lane; Lane::COUNT] = [Lane::Plain, Lane::AtPrimary, Lane::Alone];
+
+    /// Most ops under way. All lanes together stay below the session's window.
+    fn window(self, has_batches: bool) -> usize {
+        match self {
+            Lane::Plain => 8,
+            // The primary resolves one op for each round trip.
+            Lane::AtPrimary => 2,
+            Lane::Alone if has_batches => 2,
+            Lane::Alone => 32,
+        }
+    }
+}
+
+/// An op under way.
+#[derive(Debug)]
+pub(super) struct Flight {
+    pub(super) lane: Lane,
+    /// Whether it is a pipeline of level 1.
+    pub(super) is_pipeline: bool,
+    pub(super) units: Vec<Sent>,
+    /// Its parts that haven't been sent yet.
+    pub(super) parts: VecDeque<Vec<u8>>,
+    /// Whether the group has answered, and the rest has to come from this replica's store.
+    pub(super) is_answered: bool,
+    /// The result, if this replica's store has given it.
+    pub(super) result: Option<Vec<u8>>,
+    /// Whether this replica has skipped a part of the log meanwhile.
+    pub(super) has_gap: bool,
+    pub(super) deadline: Time,
+}
+
+/// A unit of an op.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Sent {
+    /// The front's own notice.
+    Notice,
+    /// So many commands of a connection, and whether one of them may write.
+    Request {
+        id: u64,
+        commands: usize,
+        writes: bool,
+    },
+    /// A connection's barrier.
+    Barrier(u64),
+    /// One that has ended.
+    Ended,
+}
+
+impl Flight {
+    pub(super) fn waits_until(&self) -> Option<Time> {
+        self.is_answered.then_some(self.deadline)
+    }
+}
+
+/// An op while units are added.
+struct Op {
+    header: Header,
+    bytes: Vec<u8>,
+    units: Vec<Sent>,
+}
+
+impl Front {
+    /// Takes a connection's request.
+    pub(super) fn enqueue(&mut self, id: u64) {
+        let (standing, is_late) = (self.standing, self.is_late(id));
+        let Some(slot) = self.slots.get_mut(&id) else {
+            return;
+        };
+        slot.is_asking = true;
+        let request = &slot.connection.request;
+        let bytes = request.commands.list().bytes() + request.watched.list().bytes();
+        let needs_level = request.needs_level || bytes > MAX_PIPELINE_BYTES - 256;
+        let is_normal = standing.view.is_some();
+        // A replica that isn't normal may not know the group's level yet.
+        let waits =
+            !is_normal && (request.is_barrier || (request.atomic && !standing.has_batches()));
+        if waits || (needs_level && !standing.has_batches()) {
+            let problem = match is_normal {
+                true => "the command needs every replica to run 0.2.0 or later: finish the upgrade",
+                false => "this replica isn't ready: ask another",
+            };
+            return match is_late {
+                true => self.end(id, Outcome::unsent(problem)),
+                false => self.held.push(id),
+            };
+        }
+        let lane = match request.marks {
+            _ if !standing.has_batches() && request.is_barrier => {
+                return self.end(id, Outcome::DONE);
+            }
+            _ if !standing.has_batches() => Lane::Alone,
+            _ if !request.writes && !request.is_logged && is_normal => return self.reads.push(id),
+            marks if marks.contains(Marks::LONG) || bytes > MAX_PIPELINE_BYTES / 2 => Lane::Alone,
+            marks if marks.contains(Marks::AT_PRIMARY) => Lane::AtPrimary,
+            _ => Lane::Plain,
+        };
+        self.lanes[lane as usize].push_back(id);
+    }
+
+    fn is_late(&self, id: u64) -> bool {
+        let since = self
+            .slots
+            .get(&id)
+            .map(|slot| slot.connection.request.since);
+        since.is_some_and(|since| since.plus(self.timeout()) <= self.now())
+    }
+
+    /// Sends ops while there are requests, and room for them.
+    pub(super) fn send_writes(&mut self) {
+        if !self.standing.has_batches() {
+            // Other fronts ask for everything when they hear of this one.
+            self.service.hub.borrow_mut().peers.outbox.clear();
+        }
+        for lane in Lane::ALL {
+            let has_work = |front: &Front| {
+                let has_notice =
+                    lane == Lane::Plain && !front.service.hub.borrow().peers.outbox.is_empty();
+                has_notice || !front.lanes[lane as usize].is_empty()
+            };
+            while has_work(self) && self.under_way(lane) < lane.window(self.standing.has_batches())
+            {
+                match self.standing.has_batches() {
+                    true => self.send_batch(lane),
+                    false => self.send_pipeline(),
+                }
+            }
+        }
+    }
+
+    fn under_way(&self, lane: Lane) -> usize {
+        let flights = self.flights.iter().map(|(_, flight)| flight);
+        flights
+            .filter(|flight| flight.lane == lane && !flight.is_answered)
+            .count()
+    }
+
+    /// The next request of a lane that is still wanted.
+    fn next_of(&mut self, lane: Lane) -> Option<u64> {
+        while let Some(id) = self.lanes[lane as usize].pop_front() {
+            let Some(slot) = self.slots.get(&id) else {
+                continue;
+            };
+            let is_gone = slot.connection.is_waiting() && !slot.is_there();
+            if !is_gone && self.waits_for_eviction(id) {
+                self.held.push(id);
+                continue;
+            }
+            // Long requests wait for each other.
+            if !is_gone
+                && (!self.is_late(id) || (lane == Lane::Alone && self.standing.has_batches()))
+            {
+                return Some(id);
+            }
+            self.end(
+                id,
+                Outcome::unsent("the group doesn't answer: the command was not executed"),
+            );
+        }
+        None
+    }
+
+    fn begin_op(&mut self) -> Op {
+        let hub = self.service.hub.borrow();
+        let mut marks = Marks::empty();
+        let is_awaited =
+            hub.has_remote_interest() || (hub.has_local_interest() && !self.standing.leads);
+        marks.set(Marks::URGENT, is_awaited);
+        let (kind, seed) = (Kind::Batch, self.random.next());
+        let mut bytes = Vec::with_capacity(256);
+        bytes.resize(Header::BYTES, 0);
+        Op {
+            header: Header { kind, marks, seed },
+            bytes,
+            units: Vec::new(),
+        }
+    }
+
+    fn send_batch(&mut self, lane: Lane) {
+        let mut op = self.begin_op();
+        if lane == Lane::Plain {
+            // It comes before later requests of the same clients.
+            let items = std::mem::take(&mut self.service.hub.borrow_mut().peers.outbox);
+            if !items.is_empty() {
+                let notice = &self.notice(items);
+                Unit {
+                    notice,
+                    ..Unit::default()
+                }
+                .write(&mut op.bytes);
+                op.units.push(Sent::Notice);
+                op.header.marks |= Marks::URGENT;
+            }
+        }
+        while let Some(id) = self.next_of(lane) {
+            let bytes = self.slots[&id].connection.request.commands.list().bytes();
+            if !op.units.is_empty() && op.bytes.len() + bytes > GATHERED_BYTES {
+                self.lanes[lane as usize].push_front(id);
+                break;
+            }
+            self.add(&mut op, id);
+            match lane {
+                Lane::Plain => self.add_waiters(&mut op, id),
+                Lane::AtPrimary => {}
+                Lane::Alone => break,
+            }
+            if op.bytes.len() > GATHERED_BYTES {
+                break;
+            }
+        }
+        if !op.units.is_empty() {
+            self.send_op(lane, op);
+        }
+    }
+
+    fn notice(&self, items: Vec<Item>) -> Vec<u8> {
+        let (replica, front) = (self.standing.index.0, self.service.hub.borrow().peers.own);
+        Notice {
+            replica,
+            front,
+            items,
+        }
+        .encode()
+    }
+
+    fn add(&self, op: &mut Op, id: u64) {
+        let request = &self.slots[&id].connection.request;
+        let mut items = request.notice.clone();
+        if request.is_barrier {
+            items.push(Item::Barrier {
+                client: id,
+                ticket: op.header.seed,
+            });
+        }
+        let notice = if items.is_empty() {
+            Vec::new()
+        } else {
+            self.notice(items)
+        };
+        request.unit(&notice).write(&mut op.bytes);
+        op.header.marks |= request.marks;
+        if !notice.is_empty() || (request.marks.contains(Marks::LONG) && !self.standing.leads) {
+            op.header.marks |= Marks::URGENT;
+        }
+        op.units.push(
+            match request.is_barrier && kept(Rule::SubscribedInLogOrder) {
+                true => Sent::Barrier(id),
+                false => Sent::Request {
+                    id,
+                    commands: request.commands.list().len(),
+                    writes: request.writes,
+                },
+            },
+        );
+    }
+
+    /// Adds the commands of this replica's clients that are first to wait for what this request may
+    /// push. They get their elements in the same op.
+    fn add_waiters(&mut self, op: &mut Op, id: u64) {
+        let hub = self.service.hub.borrow();
+        if !hub.waiters.has_local() {
+            return;
+        }
+        let request = &self.slots[&id].connection.request;
+        let (mut list, mut words, mut first) = (request.commands.list(), Vec::new(), Vec::new());
+        while list.next_into(&mut words) {
+            let pushes = find(words[0]).filter(|it| {
+                let grows = (it.flags & (Flags::DENYOOM | Flags::BLOCKING)) == Flags::DENYOOM;
+                grows && matches!(it.group, Group::List | Group::SortedSet)
+            });
+            let keys = pushes.map_or(Vec::new(), |command| command.keys(&words));
+            first.extend(
+                keys.into_iter()
+                    .filter_map(|key| hub.waiters.first_local(request.db, key)),
+            );
+        }
+        drop(hub);
+        for id in first {
+            if let Some(slot) = self.slots.get_mut(&id)
+                && slot.is_there()
+                && slot.connection.try_blocked()
+            {
+                slot.is_asking = true;
+                self.add(op, id);
+            }
+        }
+    }
+
+    fn send_op(&mut self, lane: Lane, mut op: Op) {
+        op.bytes[..Header::BYTES].copy_from_slice(&op.header.encode());
+        let more = if lane == Lane::Alone { LONG_TIMEOUT } else { 0 };
+        self.launch(
+            op.header.seed,
+            (lane, false),
+            op.units,
+            batch::parts(op.bytes),
+            more,
+        );
+    }
+
+    /// Sends an op whose result no client waits for.
+    pub(super) fn send_own(&mut self, seed: u64, op: Vec<u8>) {
+        self.launch(seed, (Lane::Plain, false), Vec::new(), vec![op], 0);
+    }
+
+    fn launch(
+        &mut self,
+        seed: u64,
+        (lane, is_pipeline): (Lane, bool),
+        units: Vec<Sent>,
+        parts: Vec<Vec<u8>>,
+        more: u64,
+    ) {
+        let (now, mut parts) = (self.now(), VecDeque::from(parts));
+        let deadline = now.plus(self.timeout()).plus(more);
+        let first = parts.pop_front().expect("an op has a part");
+        self.link.submit(now, seed, first, (deadline, false));
+        let flight = Flight {
+            lane,
+            is_pipeline,
+            units,
+            parts,
+            is_answered: false,
+            result: None,
+            has_gap: false,
+            deadline,
+        };
+        self.flights.push((seed, flight));
+    }
+
+    /// Sends a request as the op that a group of level 1 knows.
+    fn send_pipeline(&mut self) {
+        let Some(id) = self.next_of(Lane::Alone) else {
+            return;
+        };
+        // Only a pipeline that is sent as a read needs the time.
+        let asker = Asker {
+            time: 0,
+            seed: self.random.next(),
+        };
+        let request = &self.slots[&id].connection.request;
+        let Some(pipeline) = pipeline_of(request, asker) else {
+            let error =
+                "TRYAGAIN the transaction is too long until every replica runs 0.2.0 or later";
+            return self.end(id, Outcome::Refused(error));
+        };
+        let sent = Sent::Request {
+            id,
+            commands: pipeline.len(),
+            writes: request.writes,
+        };
+        self.launch(
+            asker.seed,
+            (Lane::Alone, true),
+            vec![sent],
+            vec![pipeline.encode()],
+            0,
+        );
+    }
+
+    /// An idle primary orders an empty op when a key has expired, so that its event is prompt.
+    pub(super) fn sweep(&mut self) {
+        let (now, changes) = (self.now(), self.service.machine.store().changes());
+        if !self.standing.leads || !self.standing.has_batches() {
+            self.sweep = (None, u64::MAX);
+        } else if changes != self.sweep.1 {
+            // The last op was just now, so the store's time is the present.
+            let left = self.service.machine.store().next_expiry();
+            self.sweep = (
+                left.map(|ms| now.plus(ms.saturating_mul(MS).max(SWEEP))),
+                changes,
+            );
+        } else if self.sweep.0.take_if(|at| *at <= now).is_some() && self.under_way(Lane::Plain) < 2
+        {
+            let op = self.begin_op();
+            self.send_op(Lane::Plain, op);
+        }
+    }
+}
+
+fn pipeline_of(request: &Request, asker: Asker) -> Option<Pipeline> {
+    let (mut list, mut words, mut watched) = (request.watched.list(), Vec::new(), Vec::new());
+    while list.next_into(&mut words) {
+        let version = i64::from_le_bytes(words[2].try_into().ok()?);
+        watched.push((words[1], version.max(0).cast_unsigned()));
+    }
+    let mut pipeline = match request.atomic {
+        true => Pipeline::transaction(asker, &watched),
+        false => Pipeline::new(asker),
+    };
+    let mut list = request.commands.list();
+    while list.next_into(&mut words) {
+        if !pipeline.push(&words) {
+            return (!request.atomic && !pipeline.is_empty()).then_some(pipeline);
+        }
+    }
+    Some(pipeline)
+}

@@ -1,0 +1,31 @@
+//! Redis's protocol in a replica: existing programs speak to it by their client libraries.
+//!
+//! Everything runs on the replica's thread, between the driver's turns
+//! (docs/internals/redis-port.md). Only [`Server`] does I/O, so the simulator runs all the rest.
+//!
+//! | what | where |
+//! | --- | --- |
+//! | RESP2 and RESP3 | [`protocol`] |
+//! | one client: its user, its transaction, its own commands | `connection` |
+//! | all clients: batches, read indexes, the session with the primary | `group`, with [`Front`] |
+//! | subscribers, blocked clients and cached keys, here and at other replicas | `pubsub` |
+//! | sockets and TLS | [`net`], with [`Server`] |
+
+#![forbid(unsafe_code)]
+
+mod clients;
+mod connection;
+mod group;
+pub mod net;
+pub mod protocol;
+mod pubsub;
+mod request;
+pub mod room;
+mod service;
+#[cfg(test)]
+mod tests;
+
+pub use electrode_redis_machine::{Machine, REDIS_VERSION, Workers};
+pub use group::{Front, Readiness, Transport};
+pub use net::server::{Server, StartError};
+pub use service::Settings;

@@ -1,0 +1,232 @@
+//! The front's sockets. Connections are edge-triggered, so one that waits costs nothing.
+
+use std::collections::{HashMap, VecDeque};
+use std::io::{self, ErrorKind, Read as _, Write as _};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+
+use electrode_client::datagrams::never_fragment;
+use foldhash::fast::FixedState;
+use rustix::event::epoll::{self, CreateFlags, Event, EventData, EventFlags};
+use rustix::net::sockopt;
+use rustix::time::Timespec;
+
+use super::handshakes::Handshakes;
+use crate::group::{Readiness, Transport};
+use crate::net::tls::{Session, Tls};
+
+/// Most connections that are accepted at a time.
+pub(super) const ACCEPTED: usize = 64;
+
+/// Most events that are taken at a time.
+const EVENTS: usize = 512;
+
+/// Bytes of datagrams that may wait in the kernel. The parts of a long reply come all at once.
+const QUEUE_BYTES: usize = 4 << 20;
+
+/// The epoll's names for what is no connection.
+const LISTENER: u64 = 0;
+const DATAGRAMS: u64 = u64::MAX;
+
+/// Where connections come from.
+#[derive(Debug)]
+enum Listener {
+    Plain(TcpListener),
+    Encrypted(Handshakes),
+}
+
+#[derive(Debug)]
+pub(super) struct Sockets {
+    epoll: OwnedFd,
+    events: Events,
+    listener: Listener,
+    /// With the session, if the connection is encrypted.
+    streams: HashMap<u64, (TcpStream, Option<Session>), FixedState>,
+    last_id: u64,
+    ready: VecDeque<(u64, Readiness)>,
+    datagrams: UdpSocket,
+    has_datagrams: bool,
+}
+
+struct Events(Vec<Event>);
+
+impl std::fmt::Debug for Events {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Events")
+    }
+}
+
+impl Sockets {
+    pub(super) fn new(
+        listener: TcpListener,
+        tls: Option<Tls>,
+        replica: SocketAddr,
+    ) -> io::Result<Sockets> {
+        listener.set_nonblocking(true)?;
+        let any: IpAddr = match replica {
+            SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
+            SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
+        };
+        let datagrams = UdpSocket::bind((any, 0))?;
+        datagrams.set_nonblocking(true)?;
+        never_fragment(&datagrams, replica.is_ipv6())?;
+        // Without the privilege it is the system's limit.
+        let _ = sockopt::set_socket_recv_buffer_size_force(&datagrams, QUEUE_BYTES)
+            .or_else(|_| sockopt::set_socket_recv_buffer_size(&datagrams, QUEUE_BYTES));
+        let listener = match tls {
+            None => Listener::Plain(listener),
+            Some(tls) => Listener::Encrypted(Handshakes::start(listener, tls)?),
+        };
+        let epoll = epoll::create(CreateFlags::CLOEXEC)?;
+        epoll::add(
+            &epoll,
+            &datagrams,
+            EventData::new_u64(DATAGRAMS),
+            EventFlags::IN,
+        )?;
+        epoll::add(
+            &epoll,
+            listener.as_fd(),
+            EventData::new_u64(LISTENER),
+            EventFlags::IN,
+        )?;
+        Ok(Sockets {
+            epoll,
+            events: Events(Vec::with_capacity(EVENTS)),
+            listener,
+            streams: HashMap::default(),
+            last_id: 0,
+            ready: VecDeque::new(),
+            datagrams,
+            has_datagrams: false,
+        })
+    }
+
+    /// Takes the epoll's events.
+    pub(super) fn wait(&mut self) {
+        let mut events = std::mem::take(&mut self.events.0);
+        events.clear();
+        let spare = rustix::buffer::spare_capacity(&mut events);
+        // After an error the descriptor is still readable, so the replica calls again.
+        let _ = epoll::wait(&self.epoll, spare, Some(&Timespec::default()));
+        for Event { flags, data, .. } in events.iter().copied() {
+            match data.u64() {
+                LISTENER => self.accept(),
+                DATAGRAMS => self.has_datagrams = true,
+                id => {
+                    let changed = Readiness::Changed {
+                        readable: flags.contains(EventFlags::IN),
+                        writable: flags.contains(EventFlags::OUT),
+                        hung_up: flags
+                            .intersects(EventFlags::RDHUP | EventFlags::HUP | EventFlags::ERR),
+                    };
+                    self.holds(id);
+                    self.ready.push_back((id, changed));
+                }
+            }
+        }
+        self.events.0 = events;
+    }
+
+    fn accept(&mut self) {
+        for _ in 0..ACCEPTED {
+            let accepted = match &self.listener {
+                Listener::Plain(listener) => listener.accept().map(|(stream, _)| (stream, None)),
+                Listener::Encrypted(handshakes) => {
+                    handshakes.next().map(|(stream, tls)| (stream, Some(tls)))
+                }
+            };
+            match accepted.and_then(|(stream, tls)| self.open(stream, tls)) {
+                Ok(()) => {}
+                Err(error) if error.kind() == ErrorKind::WouldBlock => return,
+                Err(error) => tracing::debug!("a client can't connect: {error}"),
+            }
+        }
+    }
+
+    fn open(&mut self, stream: TcpStream, tls: Option<Session>) -> io::Result<()> {
+        let addresses = [stream.peer_addr()?, stream.local_addr()?];
+        stream.set_nonblocking(true)?;
+        stream.set_nodelay(true)?;
+        // As in Redis: a blocked client whose machine has failed is noticed after ten minutes.
+        sockopt::set_socket_keepalive(&stream, true)?;
+        sockopt::set_tcp_keepidle(&stream, std::time::Duration::from_secs(300))?;
+        sockopt::set_tcp_keepcnt(&stream, 4)?;
+        let id = self.last_id + 1;
+        let flags = EventFlags::IN | EventFlags::OUT | EventFlags::RDHUP | EventFlags::ET;
+        epoll::add(&self.epoll, &stream, EventData::new_u64(id), flags)?;
+        self.last_id = id;
+        self.streams.insert(id, (stream, tls));
+        self.ready.push_back((id, Readiness::Opened(addresses)));
+        Ok(())
+    }
+
+    fn stream(&mut self, id: u64) -> io::Result<(&TcpStream, Option<&mut Session>)> {
+        let (stream, tls) = self.streams.get_mut(&id).ok_or(ErrorKind::NotConnected)?;
+        Ok((stream, tls.as_mut()))
+    }
+}
+
+impl Transport for Sockets {
+    fn next_ready(&mut self) -> Option<(u64, Readiness)> {
+        self.ready.pop_front()
+    }
+
+    fn read(&mut self, id: u64, buffer: &mut [u8]) -> io::Result<(usize, bool)> {
+        match self.stream(id)? {
+            // The session keeps bytes of its own.
+            (stream, Some(tls)) => Ok((tls.read(stream, buffer)?, true)),
+            (mut stream, None) => stream
+                .read(buffer)
+                .map(|length| (length, length == buffer.len())),
+        }
+    }
+
+    fn write(&mut self, id: u64, bytes: &[u8]) -> io::Result<usize> {
+        match self.stream(id)? {
+            (stream, Some(tls)) => tls.write(stream, bytes),
+            (mut stream, None) => stream.write(bytes),
+        }
+    }
+
+    fn holds(&mut self, id: u64) -> bool {
+        matches!(self.listener, Listener::Encrypted(_))
+            && self.stream(id).is_ok_and(|(stream, tls)| {
+                tls.is_some_and(|tls| tls.send(stream).is_ok() && tls.holds())
+            })
+    }
+
+    fn close(&mut self, id: u64) {
+        if let Some((stream, Some(mut tls))) = self.streams.remove(&id) {
+            tls.close(&stream);
+        }
+    }
+
+    fn send_to(&mut self, to: SocketAddr, datagram: &[u8]) -> io::Result<()> {
+        self.datagrams.send_to(datagram, to).map(drop)
+    }
+
+    fn receive_from(&mut self, buffer: &mut [u8]) -> Option<(usize, SocketAddr)> {
+        let received = self
+            .has_datagrams
+            .then(|| self.datagrams.recv_from(buffer).ok())
+            .flatten();
+        self.has_datagrams = received.is_some();
+        received
+    }
+}
+
+impl AsFd for Sockets {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.epoll.as_fd()
+    }
+}
+
+impl AsFd for Listener {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        match self {
+            Listener::Plain(listener) => listener.as_fd(),
+            Listener::Encrypted(handshakes) => handshakes.as_fd(),
+        }
+    }
+}

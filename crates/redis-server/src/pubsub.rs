@@ -1,0 +1,242 @@
+//! Clients that wait for something to happen: subscribers, blocked clients, and those that cache keys.
+//!
+//! Each replica tells its own clients what its store executes, in the log's order. Fronts also send
+//! notices through the log, so that each knows the others' clients. That knowledge gives counts and
+//! an order of waiting. It is no part of the state, and no write depends on it.
+
+mod channels;
+mod notices;
+mod tracking;
+mod waiters;
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use electrode_store::Kv;
+use electrode_store::watch::{Event, Wanted, class_of};
+use electrode_vr::Time;
+use electrode_vr::rules::{Rule, kept};
+
+use crate::clients::{Client, Order};
+
+pub(crate) use channels::{Channels, Kind};
+pub(crate) use notices::{Item, Notice, Peers, Who};
+pub(crate) use tracking::{Tracker, Tracking};
+pub(crate) use waiters::{Needs, Waiters};
+
+/// The channel on which clients of Redis Sentinel hear of a failover.
+const SWITCH_MASTER: &[u8] = b"+switch-master";
+
+/// This replica's clients, by their numbers.
+pub(crate) type Clients = BTreeMap<u64, Rc<Client>>;
+
+/// All clients of a replica, and what they and those of other replicas wait for.
+#[derive(Debug)]
+pub(crate) struct Hub {
+    pub(crate) clients: Clients,
+    pub(crate) channels: Channels,
+    pub(crate) waiters: Waiters,
+    pub(crate) tracking: Tracking,
+    pub(crate) peers: Peers,
+    /// The changes of subscriptions that are on their way through the log, by client.
+    pub(crate) pending: BTreeMap<u64, Vec<Item>>,
+    /// The letters of `notify-keyspace-events`.
+    pub(crate) notify: String,
+    /// The names by which clients of Sentinel know the group.
+    pub(crate) master_names: Vec<Vec<u8>>,
+}
+
+impl Hub {
+    /// `front` is a random number that names this front until its process ends.
+    pub(crate) fn new(front: u64, master_name: &str) -> Hub {
+        Hub {
+            clients: Clients::new(),
+            channels: Channels::default(),
+            waiters: Waiters::default(),
+            tracking: Tracking::default(),
+            peers: Peers::new(front),
+            pending: BTreeMap::new(),
+            notify: "AKE".into(),
+            master_names: vec![master_name.into()],
+        }
+    }
+
+    /// The events that the store has to report.
+    pub(crate) fn wanted(&self) -> Wanted {
+        Wanted {
+            messages: self.channels.has_local(),
+            keys: self.channels.hears_of_keys()
+                || !self.waiters.is_empty()
+                || self.tracking.is_on(),
+            notices: true,
+        }
+    }
+
+    /// Whether a client of this replica waits for events.
+    pub(crate) fn has_local_interest(&self) -> bool {
+        self.channels.has_local() || self.waiters.has_local() || self.tracking.is_on()
+    }
+
+    /// Whether one of another replica does.
+    pub(crate) fn has_remote_interest(&self) -> bool {
+        self.channels.has_remote() || self.waiters.has_remote()
+    }
+
+    /// Tells the clients of an event. Returns the client and the ticket of a barrier that it ends.
+    pub(crate) fn on_event(&mut self, event: Event, now: Time) -> Option<(u64, u64)> {
+        match event {
+            Event::Published {
+                channel,
+                message,
+                is_shard,
+            } => match is_shard {
+                true => self.channels.say_in_shard(&channel, &message),
+                false => self.channels.say(&channel, &message),
+            },
+            Event::Changed { db, event, key } => {
+                self.notify(db, event, &key);
+                // The event of the command follows this one.
+                if event != "new" {
+                    self.tracking.invalidate(&key, &self.clients);
+                }
+                self.waiters.changed(db, &key, event);
+            }
+            Event::Flushed { db } => {
+                self.tracking.invalidate_all(&self.clients);
+                self.waiters.flushed(db);
+            }
+            Event::Notice { bytes, is_empty } => {
+                return self.on_notice(Notice::decode(&bytes)?, is_empty, now);
+            }
+            Event::Missed => self.on_gap(),
+            Event::Result { .. } => {}
+        }
+        None
+    }
+
+    fn notify(&self, db: u8, event: &str, key: &[u8]) {
+        if !self.channels.hears_of_keys() {
+            return;
+        }
+        let has = |letter: u8| self.notify.as_bytes().contains(&letter);
+        let class = class_of(event);
+        if class == 0 || !has(class) && (!has(b'A') || b"mn".contains(&class)) {
+            return;
+        }
+        if has(b'K') {
+            let channel = [format!("__keyspace@{db}__:").as_bytes(), key].concat();
+            self.channels.say(&channel, event.as_bytes());
+        }
+        if has(b'E') {
+            let channel = format!("__keyevent@{db}__:{event}");
+            self.channels.say(channel.as_bytes(), key);
+        }
+    }
+
+    fn on_notice(&mut self, notice: Notice, is_empty: bool, now: Time) -> Option<(u64, u64)> {
+        let front = notice.front;
+        let is_own = front == self.peers.own;
+        if !is_own && let Some(earlier) = self.peers.heard(&notice, now) {
+            self.forget_front(earlier);
+        }
+        let mut barrier = None;
+        for item in notice.items {
+            let is_cancellation = matches!(item, Item::Cancel { .. });
+            match item {
+                Item::Take {
+                    client,
+                    db,
+                    keys,
+                    needs,
+                } if is_empty => {
+                    self.waiters
+                        .add(Who { front, client }, is_own, (db, keys, needs));
+                }
+                Item::Take { client, .. } | Item::Cancel { client } => {
+                    self.waiters.remove(Who { front, client });
+                    // A cancellation that was sent again may follow the client's next command.
+                    if is_own
+                        && is_cancellation
+                        && let Some(client) = self.clients.get(&client)
+                        && client.details.borrow().is_blocked
+                    {
+                        client.tell(Order::Retry);
+                    }
+                }
+                Item::Barrier { client, ticket } if is_own => barrier = Some((client, ticket)),
+                _ if is_own => {}
+                Item::Listen { client, kind, name } => {
+                    self.channels.add_remote(kind, name, Who { front, client });
+                }
+                Item::Leave { client, kind, name } => {
+                    self.channels
+                        .remove_remote(kind, &name, Who { front, client });
+                }
+                Item::Complete => self.channels.forget_front(front),
+                Item::Hello => self.announce_all(),
+                Item::Barrier { .. } | Item::Alive => {}
+            }
+        }
+        barrier
+    }
+
+    /// Tells the other fronts all subscriptions of this one, in place of those that they know, and
+    /// which of its clients no longer wait.
+    /// Pending changes may be earlier in the log, so they are repeated.
+    pub(crate) fn announce_all(&mut self) {
+        self.peers.outbox.push(Item::Complete);
+        self.peers.outbox.extend(self.channels.local_items());
+        let stale = self.waiters.stale(&self.clients);
+        (self.peers.outbox).extend(stale.map(|client| Item::Cancel { client }));
+        self.peers
+            .outbox
+            .extend(self.pending.values().flatten().cloned());
+    }
+
+    fn forget_front(&mut self, front: u64) {
+        self.channels.forget_front(front);
+        self.waiters.forget_front(front);
+    }
+
+    /// The replica has skipped a part of the log.
+    fn on_gap(&mut self) {
+        if kept(Rule::SubscriberToldOfGap) {
+            self.channels
+                .local_clients()
+                .for_each(|it| it.tell(Order::Close));
+        }
+        self.tracking.invalidate_all(&self.clients);
+        for front in self.peers.forget_all() {
+            self.forget_front(front);
+        }
+        self.waiters.retry_all(&self.clients);
+    }
+
+    /// Wakes the blocked clients whose turn it is, and keeps the fronts' knowledge fresh.
+    pub(crate) fn settle(&mut self, store: &Kv, now: Time) {
+        self.waiters.wake(store, &self.clients, now);
+        for front in self.peers.tick(now, self.channels.has_local()) {
+            if self.channels.has_front(front) {
+                self.announce_master();
+            }
+            self.channels.forget_front(front);
+        }
+    }
+
+    /// When [`Hub::settle`] has to be called again.
+    pub(crate) fn deadline(&self) -> Option<Time> {
+        let has_channels = self.channels.has_local() || self.channels.has_remote();
+        let tick = has_channels.then(|| self.peers.next_tick());
+        tick.into_iter().chain(self.waiters.deadline()).min()
+    }
+
+    /// Another replica may have failed. Clients of Sentinel are told to come here.
+    pub(crate) fn announce_master(&self) {
+        for name in &self.master_names {
+            self.channels.say_to_each(SWITCH_MASTER, |client| {
+                let (ip, port) = (client.local.ip().to_canonical(), client.local.port());
+                [name, format!(" {ip} {port} {ip} {port}").as_bytes()].concat()
+            });
+        }
+    }
+}

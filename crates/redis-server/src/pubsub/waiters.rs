@@ -1,0 +1,279 @@
+//! Blocked clients of all replicas, in the order of their commands in the log.
+//!
+//! The store never holds an element for a client: one whose replica has failed would lose it. Instead
+//! the front of the first client in a key's queue sends that client's command again.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use electrode_store::Kv;
+use electrode_store::batch::DATABASES;
+use electrode_vr::Time;
+use serde::{Deserialize, Serialize};
+
+use super::{Clients, Who};
+use crate::clients::Order;
+
+/// How long another front may leave an element for its client, in nanoseconds. Then its clients lose
+/// their places.
+const TURN: u64 = 200_000_000;
+
+/// What a blocked client waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Needs {
+    List,
+    SortedSet,
+    /// A new entry of a stream. All who wait for it are woken.
+    Entry,
+    /// The same in a consumer group, or the end of the group.
+    GroupEntry,
+}
+
+impl Needs {
+    fn is_stream(self) -> bool {
+        matches!(self, Needs::Entry | Needs::GroupEntry)
+    }
+
+    /// Whether a key of this type, or no key, may end the wait.
+    fn is_met_by(self, type_name: Option<&str>) -> bool {
+        match self {
+            Needs::List => type_name == Some("list"),
+            Needs::SortedSet => type_name == Some("zset"),
+            Needs::Entry => type_name == Some("stream"),
+            Needs::GroupEntry => true,
+        }
+    }
+}
+
+#[derive(Debug)]
+struct Waiter {
+    place: u64,
+    is_local: bool,
+    db: u8,
+    keys: Vec<Vec<u8>>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Queued {
+    who: Who,
+    needs: Needs,
+    is_local: bool,
+}
+
+type Key = (u8, Vec<u8>);
+
+/// A client keeps its place until the log has its cancellation, and that may be lost.
+fn still_waits(clients: &Clients, client: u64) -> bool {
+    clients
+        .get(&client)
+        .is_some_and(|it| it.wants_element.get())
+}
+
+/// The queues of all keys.
+#[derive(Debug, Default)]
+pub(crate) struct Waiters {
+    all: BTreeMap<Who, Waiter>,
+    local: usize,
+    queues: [BTreeMap<Vec<u8>, BTreeMap<u64, Queued>>; DATABASES as usize],
+    next_place: u64,
+    /// Keys to look at, and whether a stream there may have news.
+    changed: BTreeMap<Key, bool>,
+    /// Keys whose element waits for a client of another replica: until when, and for whom.
+    turns: BTreeMap<Key, (Time, Who)>,
+}
+
+impl Waiters {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
+    pub(crate) fn has_local(&self) -> bool {
+        self.local > 0
+    }
+
+    /// The number of keys that clients of the group wait for.
+    pub(crate) fn keys(&self) -> usize {
+        self.queues.iter().map(BTreeMap::len).sum()
+    }
+
+    /// The number of those whose deletion ends a wait.
+    pub(crate) fn keys_of_groups(&self) -> usize {
+        let queues = self.queues.iter().flat_map(BTreeMap::values);
+        queues
+            .filter(|queue| queue.values().any(|it| it.needs == Needs::GroupEntry))
+            .count()
+    }
+
+    pub(super) fn has_remote(&self) -> bool {
+        self.all.len() > self.local
+    }
+
+    /// Whether this client has a place.
+    pub(crate) fn has(&self, who: Who) -> bool {
+        self.all.contains_key(&who)
+    }
+
+    /// The first in a key's queue, if that is a client of this replica that waits for an element.
+    pub(crate) fn first_local(&self, db: u8, key: &[u8]) -> Option<u64> {
+        let (_, first) = self.queues[usize::from(db)].get(key)?.first_key_value()?;
+        (first.is_local && !first.needs.is_stream()).then_some(first.who.client)
+    }
+
+    /// A client's command has found nothing. It keeps the place that it has for the same keys.
+    pub(super) fn add(
+        &mut self,
+        who: Who,
+        is_local: bool,
+        (db, keys, needs): (u8, Vec<Vec<u8>>, Needs),
+    ) {
+        let known = self.all.get(&who);
+        if db >= DATABASES || known.is_some_and(|known| (known.db, &known.keys) == (db, &keys)) {
+            return;
+        }
+        self.remove(who);
+        let place = self.next_place;
+        self.next_place += 1;
+        for key in &keys {
+            let queue = self.queues[usize::from(db)].entry(key.clone()).or_default();
+            queue.insert(
+                place,
+                Queued {
+                    who,
+                    needs,
+                    is_local,
+                },
+            );
+        }
+        self.local += usize::from(is_local);
+        self.all.insert(
+            who,
+            Waiter {
+                place,
+                is_local,
+                db,
+                keys,
+            },
+        );
+    }
+
+    pub(super) fn remove(&mut self, who: Who) {
+        let Some(waiter) = self.all.remove(&who) else {
+            return;
+        };
+        self.local -= usize::from(waiter.is_local);
+        let queues = &mut self.queues[usize::from(waiter.db)];
+        for key in waiter.keys {
+            let Some(queue) = queues.get_mut(&key) else {
+                continue;
+            };
+            queue.remove(&waiter.place);
+            if queue.is_empty() {
+                queues.remove(&key);
+            }
+            // It may be the next one's turn.
+            self.changed.entry((waiter.db, key)).or_default();
+        }
+    }
+
+    pub(super) fn forget_front(&mut self, front: u64) {
+        let gone = self.all.keys().filter(|who| who.front == front);
+        (gone.copied().collect::<Vec<_>>().into_iter()).for_each(|who| self.remove(who));
+    }
+
+    /// The clients of this replica that have a place, and no longer wait.
+    pub(super) fn stale(&self, clients: &Clients) -> impl Iterator<Item = u64> {
+        let local = self.all.iter().filter(|(_, waiter)| waiter.is_local);
+        (local.map(|(who, _)| who.client)).filter(|client| !still_waits(clients, *client))
+    }
+
+    /// Nobody knows what has happened: this replica's clients try again, and get new places.
+    pub(super) fn retry_all(&mut self, clients: &Clients) {
+        let local = self.all.iter().filter(|(_, waiter)| waiter.is_local);
+        let local = local.filter_map(|(who, _)| clients.get(&who.client));
+        local.for_each(|client| client.tell(Order::Retry));
+        *self = Waiters::default();
+    }
+
+    pub(super) fn changed(&mut self, db: u8, key: &[u8], event: &str) {
+        if self.queues[usize::from(db)].contains_key(key) {
+            // Readers of a group change their stream themselves.
+            let quiet = [
+                "xreadgroup",
+                "xgroup-createconsumer",
+                "xack",
+                "xclaim",
+                "xautoclaim",
+                "xdel",
+                "xtrim",
+            ];
+            *self.changed.entry((db, key.to_vec())).or_default() |= !quiet.contains(&event);
+        }
+    }
+
+    pub(super) fn flushed(&mut self, flushed: Option<u8>) {
+        for (db, queues) in (0..).zip(&self.queues) {
+            if flushed.is_none_or(|flushed| flushed == db) {
+                self.changed
+                    .extend(queues.keys().map(|key| ((db, key.clone()), true)));
+            }
+        }
+    }
+
+    /// Wakes the clients of this replica whose turn it is.
+    pub(super) fn wake(&mut self, store: &Kv, clients: &Clients, now: Time) {
+        if self.changed.is_empty() && self.turns.is_empty() {
+            return;
+        }
+        let late = self.turns.values().filter(|(until, _)| *until <= now);
+        let late: BTreeSet<u64> = late.map(|(_, who)| who.front).collect();
+        late.into_iter().for_each(|front| self.forget_front(front));
+        for (key, has_news) in std::mem::take(&mut self.changed) {
+            let turn = self.turns.remove(&key);
+            if let Some(who) = self.wake_queue(&key, has_news, store, clients) {
+                let known = turn.filter(|(_, known)| *known == who);
+                self.turns
+                    .insert(key, known.unwrap_or((now.plus(TURN), who)));
+            }
+        }
+    }
+
+    /// Returns the client of another replica that has to go first.
+    fn wake_queue(
+        &self,
+        (db, key): &Key,
+        has_news: bool,
+        store: &Kv,
+        clients: &Clients,
+    ) -> Option<Who> {
+        let queue = self.queues[usize::from(*db)].get(key)?;
+        let (type_name, mut elements) = store
+            .describe(*db, key)
+            .map_or((None, 0), |it| (Some(it.0), it.1));
+        let is_collection = matches!(type_name, Some("list" | "zset"));
+        if !is_collection && !has_news {
+            return None;
+        }
+        for queued in queue.values().filter(|it| it.needs.is_met_by(type_name)) {
+            if queued.is_local && !still_waits(clients, queued.who.client) {
+                continue;
+            } else if queued.needs.is_stream() {
+                if !has_news {
+                    continue;
+                }
+            } else if elements == 0 {
+                break;
+            } else if queued.is_local {
+                elements -= 1;
+            } else {
+                return Some(queued.who);
+            }
+            if let Some(client) = clients.get(&queued.who.client).filter(|_| queued.is_local) {
+                client.tell(Order::Retry);
+            }
+        }
+        None
+    }
+
+    pub(super) fn deadline(&self) -> Option<Time> {
+        self.turns.values().map(|(until, _)| *until).min()
+    }
+}

@@ -1,0 +1,151 @@
+//! What a connection asks of the group, and what becomes of it.
+
+use electrode_store::batch::{Commands, Marks, ReadIndex, Unit};
+use electrode_store::command::{Command, Flags, Group};
+use electrode_vr::Time;
+
+use crate::pubsub::Item;
+use crate::room::Lease;
+
+/// The words of a command that is kept, its name first.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Call(Commands);
+
+impl Call {
+    pub(crate) fn new(words: &[&[u8]]) -> Call {
+        let mut call = Call::default();
+        call.0.push(words);
+        call
+    }
+
+    pub(crate) fn words(&self) -> Vec<&[u8]> {
+        let mut words = Vec::new();
+        self.0.list().next_into(&mut words);
+        words
+    }
+}
+
+/// Commands of one connection for the group to execute, in order.
+#[derive(Debug, Default)]
+pub(crate) struct Request {
+    /// Those that haven't been executed yet.
+    pub(crate) commands: Commands,
+    pub(crate) db: u8,
+    /// Whether they are a transaction.
+    pub(crate) atomic: bool,
+    /// As [`Unit::watched`].
+    pub(crate) watched: Commands,
+    /// Whether it may change something.
+    pub(crate) writes: bool,
+    /// Whether it goes through the log although it doesn't.
+    pub(crate) is_logged: bool,
+    /// Whether one of them publishes.
+    pub(crate) publishes: bool,
+    /// Whether a store of level 1 can't execute it.
+    pub(crate) needs_level: bool,
+    pub(crate) marks: Marks,
+    /// The user's rules, for scripts.
+    pub(crate) user: Vec<u8>,
+    /// What all replicas are told with it.
+    pub(crate) notice: Vec<Item>,
+    /// Whether it has no commands, and ends when this replica executes its notice.
+    pub(crate) is_barrier: bool,
+    /// The read index that its reads have got, and this replica has reached.
+    pub(crate) index: Option<ReadIndex>,
+    /// When it was made.
+    pub(crate) since: Time,
+    /// The room of its long commands.
+    pub(crate) lease: Option<Lease>,
+}
+
+impl Request {
+    /// Adds a command of the store, or a script.
+    pub(crate) fn push(&mut self, command: &Command, words: &[&[u8]]) {
+        self.commands.push(words);
+        let is_script = command.group == Group::Scripting;
+        self.writes |= is_script || command.flags.contains(Flags::WRITE);
+        self.publishes |= command.group == Group::PubSub;
+        self.needs_level |= is_script || command.level >= electrode_store::level::BATCHES;
+        if is_script {
+            self.marks |= Marks::AT_PRIMARY;
+        }
+    }
+
+    /// Makes it empty, but keeps its buffer.
+    pub(crate) fn clear(&mut self) {
+        let mut commands = std::mem::take(&mut self.commands);
+        commands.clear();
+        *self = Request {
+            commands,
+            ..Request::default()
+        };
+    }
+
+    /// As a part of a batch, with its encoded notice.
+    pub(crate) fn unit<'a>(&'a self, notice: &'a [u8]) -> Unit<'a> {
+        Unit {
+            atomic: self.atomic,
+            db: self.db,
+            user: &self.user,
+            notice,
+            watched: self.watched.list(),
+            commands: self.commands.list(),
+        }
+    }
+}
+
+/// What became of a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Outcome<'a> {
+    /// The first commands were executed; a transaction's all. The others have to be asked again.
+    Executed { commands: u32, answers: &'a [u8] },
+    /// A watched key had changed: nothing of the transaction was executed.
+    Aborted,
+    /// The transaction, or the first command, can't be executed, for this reason.
+    Refused(&'a str),
+    /// The group didn't answer.
+    Failed {
+        /// Number of commands that were sent.
+        sent: usize,
+        /// Whether they may have been executed.
+        unknown: bool,
+        /// What happened.
+        problem: &'a str,
+    },
+}
+
+impl Outcome<'_> {
+    /// The outcome of a barrier.
+    pub(crate) const DONE: Outcome<'static> = Outcome::Executed {
+        commands: 0,
+        answers: &[],
+    };
+
+    /// The outcome of a request that was never sent.
+    pub(crate) fn unsent(problem: &str) -> Outcome<'_> {
+        Outcome::Failed {
+            sent: 0,
+            unknown: false,
+            problem,
+        }
+    }
+
+    /// The error for a command that has no answer. A command that was never sent can be sent again.
+    pub(crate) fn error(&self, was_sent: bool) -> String {
+        match self {
+            Outcome::Failed {
+                unknown: true,
+                problem,
+                ..
+            } if was_sent => format!("UNKNOWN {problem}"),
+            Outcome::Failed { unknown: true, .. } => {
+                "TRYAGAIN a command before it has no answer: it was not executed".to_owned()
+            }
+            Outcome::Failed { problem, .. } => format!("TRYAGAIN {problem}"),
+            Outcome::Refused(error) => (*error).to_owned(),
+            Outcome::Executed { .. } | Outcome::Aborted => {
+                "ERR unexpected reply from the group".to_owned()
+            }
+        }
+    }
+}

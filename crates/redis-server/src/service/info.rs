@@ -1,0 +1,201 @@
+//! The answer to INFO: those of Redis's fields that mean something here.
+
+use std::fmt::Write as _;
+
+use electrode_redis_machine::REDIS_VERSION;
+use electrode_redis_machine::clock::wall_time;
+
+use super::Service;
+use crate::pubsub::Kind;
+use electrode_redis_machine::scripts;
+
+type Fields = Vec<(String, String)>;
+
+macro_rules! fields {
+    ($($name:literal: $value:expr,)*) => {
+        vec![$(($name.to_owned(), $value.to_string()),)*]
+    };
+}
+
+/// A section's name, whether INFO has it without arguments, and its fields.
+type Section = (&'static str, bool, fn(&Service) -> Fields);
+
+const SECTIONS: [Section; 11] = [
+    ("Server", true, Service::server),
+    ("Clients", true, Service::clients),
+    ("Memory", true, Service::memory),
+    ("Persistence", true, Service::persistence),
+    ("Stats", true, Service::stats),
+    (
+        "Replication",
+        true,
+        |_| fields! { "role": "master", "connected_slaves": 0, },
+    ),
+    ("CPU", true, |_| cpu()),
+    ("Commandstats", false, Service::commands),
+    ("Errorstats", true, Service::errors),
+    ("Cluster", true, |_| fields! { "cluster_enabled": 0, }),
+    ("Keyspace", true, Service::keyspace),
+];
+
+impl Service {
+    /// These sections, or the usual ones.
+    pub(crate) fn info(&self, asked: &[&[u8]]) -> String {
+        let is_asked = |name: &str| {
+            asked
+                .iter()
+                .any(|it| it.eq_ignore_ascii_case(name.as_bytes()))
+        };
+        let mut text = String::new();
+        for (name, is_usual, fields) in SECTIONS {
+            let by_default = is_usual && (asked.is_empty() || is_asked("default"));
+            if by_default || [name, "all", "everything"].into_iter().any(is_asked) {
+                let start = if text.is_empty() { "" } else { "\r\n" };
+                write!(text, "{start}# {name}\r\n").expect("a string takes everything");
+                for (field, value) in fields(self) {
+                    write!(text, "{field}:{value}\r\n").expect("a string takes everything");
+                }
+            }
+        }
+        text
+    }
+
+    fn server(&self) -> Fields {
+        let now = self.now.get();
+        let up = (now.0 - self.started.get().unwrap_or(now).0) / 1_000_000_000;
+        fields! {
+            "redis_version": REDIS_VERSION,
+            "electrode_version": env!("CARGO_PKG_VERSION"),
+            "redis_mode": "standalone",
+            "os": std::env::consts::OS,
+            "arch_bits": usize::BITS,
+            "process_id": std::process::id(),
+            "run_id": format!("{:040x}", self.hub.borrow().peers.own),
+            "tcp_port": self.settings.port,
+            "server_time_usec": wall_time().as_micros(),
+            "uptime_in_seconds": up,
+            "uptime_in_days": up / 86_400,
+        }
+    }
+
+    fn clients(&self) -> Fields {
+        let hub = self.hub.borrow();
+        let clients = || hub.clients.values();
+        fields! {
+            "connected_clients": hub.clients.len(),
+            "maxclients": self.settings.connections,
+            "blocked_clients": clients().filter(|it| it.details.borrow().is_blocked).count(),
+            "total_blocking_keys": hub.waiters.keys(),
+            "total_blocking_keys_on_nokey": hub.waiters.keys_of_groups(),
+            "tracking_clients": hub.tracking.trackers.len(),
+            "pubsub_clients": clients().filter(|it| it.listens()).count(),
+        }
+    }
+
+    fn memory(&self) -> Fields {
+        let used = self.machine.store().used_bytes();
+        let mut fields = fields! {
+            "used_memory": used,
+            "used_memory_human": human(used),
+            "used_memory_dataset": used,
+            "number_of_cached_scripts": self.machine.store().internal_len(scripts::TEXTS),
+            "maxmemory": self.settings.quota,
+            "maxmemory_human": human(self.settings.quota),
+            "maxmemory_policy": self.machine.store().policy(),
+        };
+        let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+        for (line, name) in [
+            ("VmRSS:", "used_memory_rss"),
+            ("VmHWM:", "used_memory_peak"),
+        ] {
+            let value = status.lines().find_map(|it| it.strip_prefix(line));
+            let kib = value.and_then(|it| it.split_whitespace().next()?.parse::<u64>().ok());
+            if let Some(kib) = kib {
+                fields.push((name.into(), (kib << 10).to_string()));
+                fields.push((format!("{name}_human"), human(kib << 10)));
+            }
+        }
+        fields
+    }
+
+    fn persistence(&self) -> Fields {
+        fields! {
+            "loading": 0,
+            // No RDB file is ever saved, so these are all changes.
+            "rdb_changes_since_last_save": self.machine.store().changes(),
+            "aof_enabled": u8::from(self.settings.on_disk),
+        }
+    }
+
+    fn stats(&self) -> Fields {
+        let (statistics, hub) = (self.statistics.borrow(), self.hub.borrow());
+        fields! {
+            "total_connections_received": statistics.connections,
+            "rejected_connections": statistics.refused,
+            "total_commands_processed": statistics.calls().iter().map(|it| it.count).sum::<u64>(),
+            "total_net_input_bytes": statistics.bytes_in,
+            "total_net_output_bytes": statistics.bytes_out,
+            "evicted_keys": self.machine.store().evicted_keys(),
+            "pubsub_channels": hub.channels.names(Kind::Channel).len(),
+            "pubsub_patterns": hub.channels.names(Kind::Pattern).len(),
+            "pubsubshard_channels": hub.channels.names(Kind::Shard).len(),
+            "tracking_total_keys": hub.tracking.keys(),
+            "total_error_replies": statistics.errors,
+        }
+    }
+
+    fn commands(&self) -> Fields {
+        let calls = self.statistics.borrow().calls().into_iter();
+        let lines = calls.filter(|calls| calls.count + calls.rejected > 0).map(|calls| {
+            let (count, usec) = (calls.count, calls.time / 1000);
+            let each = usec as f64 / count.max(1) as f64;
+            let line = format!("calls={count},usec={usec},usec_per_call={each:.2},rejected_calls={},failed_calls={}", calls.rejected, calls.failed);
+            (format!("cmdstat_{}", calls.name), line)
+        });
+        lines.collect()
+    }
+
+    fn errors(&self) -> Fields {
+        let line = |(code, count)| (format!("errorstat_{code}"), format!("count={count}"));
+        self.statistics
+            .borrow()
+            .error_codes
+            .iter()
+            .map(line)
+            .collect()
+    }
+
+    fn keyspace(&self) -> Fields {
+        // Clients expect the third field, and Redis has 0 there when it doesn't know.
+        let line = |(db, keys, expires)| {
+            (
+                format!("db{db}"),
+                format!("keys={keys},expires={expires},avg_ttl=0"),
+            )
+        };
+        self.machine.store().databases().map(line).collect()
+    }
+}
+
+fn cpu() -> Fields {
+    let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
+    let after_name = stat.rsplit(')').next().unwrap_or_default();
+    let ticks = after_name
+        .split_whitespace()
+        .skip(11)
+        .filter_map(|it| it.parse::<f64>().ok());
+    let per_second = rustix::param::clock_ticks_per_second() as f64;
+    let names = ["used_cpu_user", "used_cpu_sys"].into_iter();
+    names
+        .zip(ticks)
+        .map(|(name, ticks)| (name.into(), format!("{:.6}", ticks / per_second)))
+        .collect()
+}
+
+fn human(bytes: u64) -> String {
+    let units = [(30, 'G'), (20, 'M'), (10, 'K')];
+    match units.into_iter().find(|(shift, _)| bytes >> shift > 0) {
+        Some((shift, unit)) => format!("{:.2}{unit}", bytes as f64 / f64::from(1 << shift)),
+        None => format!("{bytes}B"),
+    }
+}

@@ -1,0 +1,158 @@
+//! Counters of one replica's front, and its slow log.
+
+use std::collections::{BTreeMap, HashMap, VecDeque};
+
+use electrode_store::command::Command;
+use foldhash::fast::FixedState;
+
+use crate::clients::Client;
+use electrode_redis_machine::clock::wall_time;
+
+/// How many words of a slow command are kept, and how many bytes of each, as in Redis.
+const SLOW_WORDS: usize = 32;
+const SLOW_WORD_BYTES: usize = 128;
+
+/// Most error codes that are counted apart. Scripts can make up any number of them.
+const ERROR_CODES: usize = 128;
+
+/// The counters since the start, or since CONFIG RESETSTAT.
+#[derive(Debug)]
+pub(crate) struct Statistics {
+    pub(crate) connections: u64,
+    /// Connections that were refused because there were too many.
+    pub(crate) refused: u64,
+    pub(crate) bytes_in: u64,
+    pub(crate) bytes_out: u64,
+    /// Error replies: all, and by their codes.
+    pub(crate) errors: u64,
+    pub(crate) error_codes: BTreeMap<String, u64>,
+    /// By the address of each command's name, which is cheaper to hash than the name.
+    commands: HashMap<usize, Calls, FixedState>,
+    /// The latest first.
+    pub(crate) slow: VecDeque<Slow>,
+    next_slow: i64,
+    /// Microseconds from which a request is slow; negative: none is.
+    pub(crate) slow_after: i64,
+    pub(crate) slow_kept: usize,
+}
+
+/// The calls of one command.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Calls {
+    pub(crate) name: &'static str,
+    pub(crate) count: u64,
+    /// Those that were refused before their execution, and those that it ended with an error.
+    pub(crate) rejected: u64,
+    pub(crate) failed: u64,
+    /// The time that the requests took which ended with this command, in nanoseconds.
+    pub(crate) time: u64,
+}
+
+/// A line of the slow log.
+#[derive(Clone, Debug)]
+pub(crate) struct Slow {
+    pub(crate) id: i64,
+    /// Seconds since 1970.
+    pub(crate) at: i64,
+    pub(crate) microseconds: i64,
+    pub(crate) words: Vec<Vec<u8>>,
+    pub(crate) peer: String,
+    pub(crate) name: String,
+}
+
+impl Default for Statistics {
+    fn default() -> Statistics {
+        Statistics {
+            connections: 0,
+            refused: 0,
+            bytes_in: 0,
+            bytes_out: 0,
+            errors: 0,
+            error_codes: BTreeMap::new(),
+            commands: HashMap::default(),
+            slow: VecDeque::new(),
+            next_slow: 0,
+            slow_after: 10_000,
+            slow_kept: 128,
+        }
+    }
+}
+
+impl Statistics {
+    pub(crate) fn reset(&mut self) {
+        (
+            self.connections,
+            self.refused,
+            self.bytes_in,
+            self.bytes_out,
+            self.errors,
+            self.error_codes,
+        ) = Default::default();
+        self.commands.clear();
+    }
+
+    pub(crate) fn of(&mut self, name: &'static str) -> &mut Calls {
+        // Names such as `set` and `setex` may share their address.
+        let key = name.as_ptr().addr() ^ (name.len() << 48);
+        self.commands.entry(key).or_insert(Calls {
+            name,
+            ..Calls::default()
+        })
+    }
+
+    pub(crate) fn count(&mut self, command: &Command) {
+        self.of(command.name).count += 1;
+    }
+
+    /// Counts an error reply by its first word.
+    #[cold]
+    pub(crate) fn count_error(&mut self, text: &str) {
+        self.errors += 1;
+        let code = text.split_once(' ').map(|(code, _)| code);
+        let code = code.filter(|code| code.len() <= 32).unwrap_or("ERR");
+        // INFO's lines can't hold these.
+        let code = code.replace(['#', ':', '\r', '\n'], "_");
+        if self.error_codes.len() < ERROR_CODES || self.error_codes.contains_key(&code) {
+            *self.error_codes.entry(code).or_default() += 1;
+        }
+    }
+
+    /// A request took so many nanoseconds. Returns whether it is slow.
+    pub(crate) fn time(&mut self, last: &'static str, time: u64) -> bool {
+        self.of(last).time += time;
+        u64::try_from(self.slow_after).is_ok_and(|least| time / 1000 >= least)
+    }
+
+    pub(crate) fn log_slow(&mut self, client: &Client, words: &[&[u8]], time: u64) {
+        let shown = |word: &&[u8]| match word.len().saturating_sub(SLOW_WORD_BYTES) {
+            0 => word.to_vec(),
+            more => [
+                &word[..SLOW_WORD_BYTES],
+                format!("... ({more} more bytes)").as_bytes(),
+            ]
+            .concat(),
+        };
+        let mut kept: Vec<_> = words.iter().take(SLOW_WORDS).map(shown).collect();
+        if words.len() > SLOW_WORDS {
+            kept[SLOW_WORDS - 1] =
+                format!("... ({} more arguments)", words.len() - SLOW_WORDS + 1).into();
+        }
+        self.slow.push_front(Slow {
+            id: self.next_slow,
+            at: wall_time().as_secs().cast_signed(),
+            microseconds: (time / 1000).cast_signed(),
+            words: kept,
+            peer: client.peer.to_string(),
+            name: client.details.borrow().name.clone(),
+        });
+        self.next_slow += 1;
+        self.slow.truncate(self.slow_kept);
+    }
+
+    /// The commands that were called, by name.
+    pub(crate) fn calls(&self) -> Vec<Calls> {
+        let mut calls: Vec<_> = self.commands.values().copied().collect();
+        calls.sort_by_key(|calls| calls.name);
+        calls
+    }
+}

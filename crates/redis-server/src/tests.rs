@@ -1,0 +1,9 @@
+//! Tests of the server together with its state machine, and what the unit tests share.
+
+mod acl_against_redis;
+pub(crate) mod lab;
+mod real_redis;
+#[cfg(feature = "lua")]
+mod scripts;
+#[cfg(feature = "lua")]
+mod scripts_against_redis;

@@ -1,0 +1,166 @@
+//! A front for unit tests: the store and the front are real, and a few lines stand in for the replica.
+
+use std::sync::Arc;
+
+use electrode_driver::Local;
+use electrode_store::Kv;
+use electrode_vr::{
+    ClientId, Context, Epoch, GroupId, OpNumber, Reply, StateMachine, Time, UnixTime, View,
+};
+use electrode_wire::{Envelope, Question};
+
+use crate::net::memory::{Sockets, Stream};
+use crate::{Front, Machine, Settings, Workers};
+use electrode_redis_machine::acl::Users;
+
+const MS: u64 = 1_000_000;
+
+pub(crate) struct Lab {
+    pub(crate) front: Front,
+    pub(crate) machine: Machine,
+    pub(crate) sockets: Sockets,
+    epoch: Epoch,
+    /// The requests that were answered, and the entries of the log.
+    pub(crate) ops: u64,
+    entries: u64,
+    /// The time, in milliseconds.
+    now: u64,
+    /// Whether requests are lost.
+    pub(crate) is_broken: bool,
+    replies: Vec<(Question, View, Reply)>,
+}
+
+impl Lab {
+    pub(crate) fn new(users: &str) -> Lab {
+        Lab::with(users, Kv::default(), 2)
+    }
+
+    /// With this store, in a group of this level.
+    pub(crate) fn with(users: &str, store: Kv, level: u32) -> Lab {
+        Lab::on(Workers::Threads, users, store, level)
+    }
+
+    /// With these workers. On simulated ones, a script's limits don't depend on the machine's speed.
+    pub(crate) fn on(workers: Workers, users: &str, store: Kv, level: u32) -> Lab {
+        let users = match users {
+            "" => Users::default(),
+            users => Users::parse(users).unwrap(),
+        };
+        let settings = Settings {
+            users,
+            connections: 4,
+            ..Settings::default()
+        };
+        let machine = Machine::new(store, workers);
+        let mut epoch = Epoch::first(["a", "b", "c"]);
+        epoch.levels = vec![(OpNumber(0), level)];
+        Lab {
+            front: Front::new(settings, machine.clone(), [1, 2, 3]),
+            machine,
+            sockets: Sockets::default(),
+            epoch,
+            ops: 0,
+            entries: 0,
+            now: 1,
+            is_broken: false,
+            replies: Vec::new(),
+        }
+    }
+
+    pub(crate) fn connect(&self) -> Stream {
+        self.sockets.connect(usize::MAX)
+    }
+
+    /// Sends a client's bytes, and returns what comes back. Line ends are shown as spaces.
+    pub(crate) fn say(&mut self, stream: &Stream, bytes: &[u8]) -> String {
+        stream.send(bytes);
+        self.settle();
+        let closed = if stream.is_closed() { "(closed)" } else { "" };
+        String::from_utf8_lossy(&stream.take()).replace("\r\n", " ") + closed
+    }
+
+    /// Lets time pass.
+    pub(crate) fn wait(&mut self, ms: u64) {
+        self.now += ms;
+        self.settle();
+    }
+
+    /// Polls the front until it only waits for clients or for time.
+    pub(crate) fn settle(&mut self) {
+        loop {
+            let (now, mut requests) = (Time(self.now * MS), Vec::new());
+            let mut replica = Local {
+                clock: &mut || now,
+                envelope: Envelope {
+                    group: GroupId(1),
+                    epoch: 0,
+                    sender: 0,
+                    flags: 0,
+                },
+                epoch: &self.epoch,
+                addresses: &[],
+                client_keys: None,
+                view: Some(View(0)),
+                leads: true,
+                replies: &mut self.replies,
+                requests: &mut requests,
+            };
+            self.front.poll(&mut replica, &mut self.sockets);
+            requests.retain(|_| !self.is_broken);
+            let is_due = self
+                .front
+                .deadline()
+                .is_some_and(|deadline| deadline <= now);
+            if requests.is_empty() && !is_due && !self.front.has_jobs() {
+                return;
+            }
+            for (question, op) in requests {
+                let reply = self.answer(question, &op);
+                self.replies.push((question, View(0), reply));
+            }
+        }
+    }
+
+    fn context(&self) -> Context {
+        Context::new(OpNumber(self.entries + 1), ClientId(7), UnixTime(self.now))
+            .at_level(self.epoch.level())
+    }
+
+    fn answer(&mut self, question: Question, op: &Arc<[u8]>) -> Reply {
+        if question.client == ClientId::NOBODY {
+            return Reply::Registered(ClientId(7));
+        }
+        self.ops += 1;
+        if question.request.is_read() {
+            return Reply::Done(self.machine.read_at(self.now, op).unwrap().into());
+        }
+        let context = self.context();
+        let ops = match self.machine.needs_resolving(op) {
+            true => std::iter::repeat_with(|| self.machine.resolve(&context, op))
+                .flatten()
+                .next()
+                .unwrap(),
+            false => vec![op.to_vec()],
+        };
+        let mut result = Vec::new();
+        for op in ops {
+            assert!(op.len() <= 1 << 20);
+            let context = self.context();
+            while !self.machine.is_ready(&context, &op) {
+                std::thread::yield_now();
+            }
+            result = self.machine.apply(&context, &op);
+            self.entries += 1;
+        }
+        assert!(result.len() <= 1 << 20);
+        Reply::Done(result.into())
+    }
+}
+
+/// A command as clients send it.
+pub(crate) fn command(words: &[&str]) -> Vec<u8> {
+    let each = words
+        .iter()
+        .map(|word| format!("${}\r\n{word}\r\n", word.len()));
+    format!("*{}\r\n{}", words.len(), each.collect::<String>()).into_bytes()
+}

@@ -1,0 +1,14 @@
+//! The store's feature levels (docs/internals/protocol.md, rule 29). An op executes at the level of its
+//! place in the log. A released level is fixed: a changed result needs a new one.
+
+/// Release 0.1.0.
+pub const FIRST: u32 = 0;
+
+/// Commit 706c809: streams.
+pub const STREAMS: u32 = 1;
+
+/// Release 0.2.0: batches, scripts, 16 databases, eviction, the elapsed clock, and most of Redis 7.2.
+pub const BATCHES: u32 = 2;
+
+/// The highest level that this release knows.
+pub const LATEST: u32 = BATCHES;

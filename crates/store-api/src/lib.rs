@@ -1,0 +1,11 @@
+//! What clients of the key-value store encode and decode: single operations and transactions ([`kv`]),
+//! and Redis commands ([`pipeline`]) with their replies ([`answer`]).
+
+#![forbid(unsafe_code)]
+
+pub mod answer;
+pub mod kv;
+pub mod level;
+pub mod pipeline;
+
+pub use kv::{Compare, KvOp, KvResult, KvTxn, TxnResult};

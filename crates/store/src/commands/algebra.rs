@@ -1,0 +1,144 @@
+//! What several sets have in common, have together, or one has alone.
+
+use super::list_moves::counted;
+use super::{Call, Done, Failure, family};
+use crate::answer::Answer;
+use crate::command::counted_keys;
+use crate::data::keyspace::Keyspace;
+use crate::data::value::{Kind, Set, hash_of};
+use crate::level;
+
+family! { Set:
+    "sdiff" -2 Read(sdiff) [] (1 -1 1) "1.0.0" "Returns the members of the first set that no other has.";
+    "sdiffstore" -3 Write(sdiffstore) [DENYOOM] (1 -1 1) "1.0.0" "Stores the members of the first set that no other has."
+        .needs_first(Write, Read);
+    "sinter" -2 Read(sinter) [] (1 -1 1) "1.0.0" "Returns the members that all sets have.";
+    "sintercard" -3 Read(sintercard) [] (0 0 0 |words| counted_keys(words, 1)) "7.0.0" "Returns how many members all sets have.";
+    "sinterstore" -3 Write(sinterstore) [DENYOOM] (1 -1 1) "1.0.0" "Stores the members that all sets have."
+        .needs_first(Write, Read);
+    "sunion" -2 Read(sunion) [] (1 -1 1) "1.0.0" "Returns the members that any of the sets has.";
+    "sunionstore" -3 Write(sunionstore) [DENYOOM] (1 -1 1) "1.0.0" "Stores the members that any of the sets has."
+        .needs_first(Write, Read);
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Combination {
+    Difference,
+    Intersection,
+    Union,
+}
+
+fn combine<'s>(
+    space: &'s Keyspace,
+    call: &mut Call<'_>,
+    keys: &[&[u8]],
+    how: Combination,
+) -> Done<Vec<&'s [u8]>> {
+    let sets = keys.iter().map(|key| space.read::<Set>(key));
+    let sets = sets.collect::<Done<Vec<Option<&Set>>>>()?;
+    let len = |set: &Option<&Set>| set.map_or(0, Set::len);
+    let spend = |call: &mut Call<'_>, set: Option<&Set>, times| {
+        set.map_or(Ok(()), |set| call.spend_tree(set.members(), times))
+    };
+    let members = |set: Option<&'s Set>| set.into_iter().flat_map(|set| set.members().iter());
+    let has = |set: &Option<&Set>, name: &[u8]| set.is_some_and(|set| set.contains(name));
+    Ok(match how {
+        Combination::Difference => {
+            spend(call, sets[0], sets.len())?;
+            let others = &sets[1..];
+            let alone = |name: &&[u8]| !others.iter().any(|set| has(set, name));
+            members(sets[0]).filter(alone).collect()
+        }
+        Combination::Intersection => {
+            let smallest = sets.iter().min_by_key(|set| len(set)).copied().flatten();
+            spend(call, smallest, sets.len())?;
+            let shared = |name: &&[u8]| sets.iter().all(|set| has(set, name));
+            members(smallest).filter(shared).collect()
+        }
+        Combination::Union => {
+            sets.iter().try_for_each(|set| spend(call, *set, 1))?;
+            let all = sets.iter().flat_map(|set| members(*set));
+            let mut all: Vec<_> = all.map(|name| (hash_of(name), name)).collect();
+            // It merges the sets, each of which is in this order.
+            all.sort();
+            all.dedup();
+            all.into_iter().map(|(_, name)| name).collect()
+        }
+    })
+}
+
+fn answer(space: &Keyspace, call: &mut Call<'_>, how: Combination) -> Done {
+    let found = combine(space, call, &call.words[1..], how)?;
+    call.items(Answer::Set, found.len())?;
+    found.into_iter().try_for_each(|name| call.bulk(name))
+}
+
+fn sdiff(space: &Keyspace, call: &mut Call<'_>) -> Done {
+    answer(space, call, Combination::Difference)
+}
+
+fn sinter(space: &Keyspace, call: &mut Call<'_>) -> Done {
+    answer(space, call, Combination::Intersection)
+}
+
+fn sunion(space: &Keyspace, call: &mut Call<'_>) -> Done {
+    answer(space, call, Combination::Union)
+}
+
+fn sintercard(space: &Keyspace, call: &mut Call<'_>) -> Done {
+    let (keys, next) = counted(call, 1).map_err(|error| match error {
+        error if call.level() < level::BATCHES || error != Failure::SYNTAX => error,
+        _ => Failure::error("ERR Number of keys can't be greater than number of args"),
+    })?;
+    let limit = limit(call, next)?;
+    let found = combine(space, call, keys, Combination::Intersection)?;
+    call.count(found.len().min(limit))
+}
+
+/// The number after LIMIT, which may be the last option.
+pub(super) fn limit(call: &Call<'_>, at: usize) -> Done<usize> {
+    if call.words.len() == at {
+        return Ok(usize::MAX);
+    }
+    if call.words.len() != at + 2 || !call.is(at, "limit") {
+        return Err(Failure::SYNTAX);
+    }
+    let limit = call.number(at + 1).ok();
+    let limit = limit.and_then(|limit| usize::try_from(limit).ok());
+    let limit = limit.ok_or(Failure::error("ERR LIMIT can't be negative"))?;
+    Ok(if limit == 0 { usize::MAX } else { limit })
+}
+
+fn store(space: &mut Keyspace, call: &mut Call<'_>, how: Combination) -> Done {
+    let mut set = Set::default();
+    let found = combine(space, call, &call.words[2..], how)?;
+    call.spend(found.len())?;
+    call.spend_bytes(found.iter().map(|name| name.len()).sum())?;
+    for name in found {
+        set.add(name);
+    }
+    let count = set.len();
+    replace(space, call.words[1], set, count);
+    call.count(count)
+}
+
+/// Stores a value with so many elements in place of any other; without elements it is no value.
+pub(super) fn replace(space: &mut Keyspace, key: &[u8], value: impl Kind, count: usize) {
+    if count == 0 {
+        space.remove(key);
+    } else {
+        space.put(key, value.into_value(), 0);
+    }
+}
+
+fn sdiffstore(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
+    store(space, call, Combination::Difference)
+}
+
+fn sinterstore(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
+    store(space, call, Combination::Intersection)
+}
+
+fn sunionstore(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
+    store(space, call, Combination::Union)
+}

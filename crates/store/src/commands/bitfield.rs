@@ -1,0 +1,217 @@
+//! BITFIELD: numbers of up to 64 bits anywhere in a string.
+
+use super::strings::replace;
+use super::{Call, Done, Failure};
+use crate::answer::Answer;
+use crate::data::keyspace::Keyspace;
+use crate::data::value::Bytes;
+use crate::level;
+
+/// A number's type and place.
+#[derive(Clone, Copy)]
+struct Field {
+    signed: bool,
+    bits: usize,
+    offset: usize,
+}
+
+/// What happens to a number that its field can't hold.
+#[derive(Clone, Copy)]
+enum Overflow {
+    Wrap,
+    Saturate,
+    Fail,
+}
+
+enum Step {
+    Get(Field),
+    Set(Field, i64, Overflow),
+    Add(Field, i64, Overflow),
+}
+
+impl Field {
+    fn read(call: &Call<'_>, kind: &[u8], offset: &[u8]) -> Done<Field> {
+        let wrong = Failure::error(
+            "ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not supported but i64 is.",
+        );
+        let (signed, most, bits) = match kind {
+            [b'i', bits @ ..] => (true, 64, bits),
+            [b'u', bits @ ..] => (false, 63, bits),
+            _ => return Err(wrong),
+        };
+        let number = |word| super::numbers::integer(word).and_then(|it| usize::try_from(it).ok());
+        let bits = number(bits)
+            .filter(|bits| (1..=most).contains(bits))
+            .ok_or(wrong)?;
+        // With a # the offset counts fields of this type.
+        let offset = match offset {
+            [b'#', index @ ..] => number(index).and_then(|index| index.checked_mul(bits)),
+            _ => number(offset),
+        };
+        let offset = offset.filter(|at| at.saturating_add(bits) <= 8 * call.max_string());
+        let offset = offset.ok_or(Failure::error(
+            "ERR bit offset is not an integer or out of range",
+        ))?;
+        Ok(Field {
+            signed,
+            bits,
+            offset,
+        })
+    }
+
+    fn end(&self) -> usize {
+        (self.offset + self.bits).div_ceil(8)
+    }
+
+    fn get(&self, bytes: &[u8]) -> i128 {
+        let bit = |at: usize| {
+            let byte = bytes.get(at / 8).copied().unwrap_or(0);
+            i128::from(byte >> (7 - at % 8) & 1)
+        };
+        let bits = self.offset..self.offset + self.bits;
+        self.wrap(bits.fold(0, |number, at| number << 1 | bit(at)))
+    }
+
+    fn set(&self, bytes: &mut [u8], number: i128) {
+        for at in 0..self.bits {
+            let place = self.offset + self.bits - 1 - at;
+            let mask = 128 >> (place % 8);
+            if number >> at & 1 == 1 {
+                bytes[place / 8] |= mask;
+            } else {
+                bytes[place / 8] &= !mask;
+            }
+        }
+    }
+
+    /// The lowest bits of a number, as this type reads them.
+    fn wrap(&self, number: i128) -> i128 {
+        let range = 1_i128 << self.bits;
+        let number = number.rem_euclid(range);
+        if self.signed && number >= range / 2 {
+            number - range
+        } else {
+            number
+        }
+    }
+
+    /// A number as the field can have it.
+    fn fit(&self, number: i128, overflow: Overflow) -> Option<i128> {
+        let range = 1_i128 << self.bits;
+        let (least, most) = match self.signed {
+            true => (-range / 2, range / 2 - 1),
+            false => (0, range - 1),
+        };
+        match overflow {
+            _ if (least..=most).contains(&number) => Some(number),
+            Overflow::Wrap => Some(self.wrap(number)),
+            Overflow::Saturate => Some(number.clamp(least, most)),
+            Overflow::Fail => None,
+        }
+    }
+}
+
+fn steps(call: &Call<'_>) -> Done<Vec<Step>> {
+    let mut steps = Vec::new();
+    let mut overflow = Overflow::Wrap;
+    let mut rest = &call.words[2..];
+    while let [name, after @ ..] = rest {
+        rest = match (name.to_ascii_lowercase().as_slice(), after) {
+            (b"get", [kind, offset, rest @ ..]) => {
+                steps.push(Step::Get(Field::read(call, kind, offset)?));
+                rest
+            }
+            (b"overflow", [how, rest @ ..]) => {
+                overflow = match how.to_ascii_lowercase().as_slice() {
+                    b"wrap" => Overflow::Wrap,
+                    b"sat" => Overflow::Saturate,
+                    b"fail" => Overflow::Fail,
+                    _ => return Err(Failure::error("ERR Invalid OVERFLOW type specified")),
+                };
+                rest
+            }
+            (name @ (b"set" | b"incrby"), [kind, offset, number, rest @ ..]) => {
+                let field = Field::read(call, kind, offset)?;
+                let number = super::numbers::integer(number).ok_or(Failure::NO_INTEGER)?;
+                steps.push(match name {
+                    // Level 0 didn't look at it.
+                    b"set" if call.level() == level::FIRST => {
+                        Step::Set(field, number, Overflow::Wrap)
+                    }
+                    b"set" => Step::Set(field, number, overflow),
+                    _ => Step::Add(field, number, overflow),
+                });
+                rest
+            }
+            _ => return Err(Failure::SYNTAX),
+        };
+    }
+    Ok(steps)
+}
+
+fn answer(call: &mut Call<'_>, number: i128) -> Done {
+    call.integer(i64::try_from(number).expect("a field has 64 bits at most"))
+}
+
+pub(super) fn bitfield_ro(space: &Keyspace, call: &mut Call<'_>) -> Done {
+    let steps = steps(call)?;
+    let value = space.read::<Bytes>(call.words[1])?;
+    let value = value.map(|value| &**value).unwrap_or_default();
+    call.items(Answer::Array, steps.len())?;
+    for step in steps {
+        let Step::Get(field) = step else {
+            return Err(Failure::error(
+                "ERR BITFIELD_RO only supports the GET subcommand",
+            ));
+        };
+        answer(call, field.get(value))?;
+    }
+    Ok(())
+}
+
+pub(super) fn bitfield(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
+    let steps = steps(call)?;
+    let value = space.read::<Bytes>(call.words[1])?;
+    let old = value.map(|value| &**value).unwrap_or_default();
+    let ends = steps.iter().filter_map(|step| match step {
+        Step::Get(_) => None,
+        Step::Set(field, _, _) | Step::Add(field, _, _) => Some(field.end()),
+    });
+    let end = ends.max();
+    let length = old.len().max(end.unwrap_or(0));
+    call.spend_bytes(length)?;
+    call.items(Answer::Array, steps.len())?;
+    let mut value = old.to_vec();
+    value.resize(length, 0);
+    for step in steps {
+        match step {
+            Step::Get(field) => answer(call, field.get(&value))?,
+            Step::Set(field, number, overflow) => {
+                let number = match field.signed {
+                    true => i128::from(number),
+                    false => i128::from(number.cast_unsigned()),
+                };
+                match field.fit(number, overflow) {
+                    Some(number) => {
+                        answer(call, field.get(&value))?;
+                        field.set(&mut value, number);
+                    }
+                    None => call.answer(Answer::Null)?,
+                }
+            }
+            Step::Add(field, by, overflow) => {
+                match field.fit(field.get(&value) + i128::from(by), overflow) {
+                    Some(sum) => {
+                        field.set(&mut value, sum);
+                        answer(call, sum)?;
+                    }
+                    None => call.answer(Answer::Null)?,
+                }
+            }
+        }
+    }
+    if end.is_some() && (call.level() < level::BATCHES || value != old) {
+        replace(space, call.words[1], &value);
+    }
+    Ok(())
+}

@@ -1,0 +1,441 @@
+//! One command's words, its answer, and what it may cost.
+
+use std::borrow::Cow;
+use std::ops::RangeInclusive;
+
+use electrode_vr::SplitMix64;
+
+use super::SMALL_ANSWER;
+use super::numbers::{float, integer, long_float};
+use crate::answer::Answer;
+use crate::command::Command;
+use crate::data::value::{Row, Rows, Value};
+use crate::kv::{
+    MAX_ANSWER_BYTES, MAX_KEY_BYTES, MAX_REDIS_KEY_BYTES, MAX_REDIS_VALUE_BYTES, MAX_RESULT_BYTES,
+    MAX_VALUE_BYTES,
+};
+use crate::level;
+use crate::pipeline::MAX_PIPELINE_BYTES;
+
+/// Most steps of a pipeline. A step visits an element, finds it, or copies and hashes
+/// [`STEP_BYTES`]: some ten to some hundred nanoseconds. So a pipeline takes some milliseconds at
+/// most.
+pub(crate) const MAX_STEPS: usize = 32 << 10;
+
+const STEP_BYTES: usize = 128;
+
+/// Why a command wasn't executed. Nothing has changed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Failure {
+    /// It can't be: the error in Redis's words.
+    Error(Cow<'static, str>),
+    /// There is no room for its answer.
+    TooLong,
+    /// It would take more steps than its call has, with those before it.
+    TooCostly,
+}
+
+pub(crate) type Done<T = ()> = Result<T, Failure>;
+
+impl Failure {
+    pub(crate) const WRONG_TYPE: Failure =
+        Failure::error("WRONGTYPE Operation against a key holding the wrong kind of value");
+    pub(crate) const SYNTAX: Failure = Failure::error("ERR syntax error");
+    pub(crate) const NO_INTEGER: Failure =
+        Failure::error("ERR value is not an integer or out of range");
+    pub(crate) const NO_FLOAT: Failure = Failure::error("ERR value is not a valid float");
+    pub(crate) const NOT_POSITIVE: Failure =
+        Failure::error("ERR value is out of range, must be positive");
+
+    pub(crate) const fn error(text: &'static str) -> Failure {
+        Failure::Error(Cow::Borrowed(text))
+    }
+
+    /// The error to answer under the default limits; see [`Call::text_of`].
+    pub(crate) fn text(&self) -> &str {
+        match self {
+            Failure::Error(text) => text,
+            Failure::TooLong => {
+                "ERR the answer is longer than 1 MiB: ask for a part of it, or use the SCAN commands"
+            }
+            Failure::TooCostly => {
+                "ERR the command concerns too many elements at once: take fewer, or the SCAN commands"
+            }
+        }
+    }
+}
+
+/// The start of a word, for an error: on one line.
+pub(crate) fn shown(word: &[u8]) -> String {
+    String::from_utf8_lossy(&word[..word.len().min(128)]).replace(['\r', '\n'], " ")
+}
+
+/// A command while it is executed.
+#[derive(Debug)]
+pub(crate) struct Call<'a> {
+    /// The command's words; the first is its name.
+    pub(crate) words: &'a [&'a [u8]],
+    /// The answers of the pipeline up to here.
+    pub(crate) answers: Vec<u8>,
+    /// Most bytes of the answers when the present command has answered.
+    limit: usize,
+    /// The same for the commands after the first.
+    later_limit: usize,
+    /// Whether all commands have to be answered at once.
+    atomic: bool,
+    /// The time of a read, in milliseconds since 1970. An op has that of its place in the log, so this
+    /// is 0 then.
+    pub(crate) read_at: u64,
+    /// The same on the elapsed clock.
+    pub(crate) read_at_elapsed: u64,
+    /// The level of operations that the group uses.
+    level: u32,
+    /// Steps that are left to the pipeline.
+    steps: usize,
+    /// Steps that it had at first.
+    max_steps: usize,
+    random: SplitMix64,
+}
+
+impl<'a> Call<'a> {
+    pub(crate) fn new(seed: u64, atomic: bool, level: u32) -> Call<'a> {
+        let call = Call {
+            words: &[],
+            answers: Vec::new(),
+            limit: 0,
+            later_limit: 0,
+            atomic,
+            read_at: 0,
+            read_at_elapsed: 0,
+            level,
+            steps: 0,
+            max_steps: 0,
+            random: SplitMix64(seed),
+        };
+        let mut call = call.with_limits(MAX_STEPS, MAX_ANSWER_BYTES);
+        if !atomic {
+            // A long answer comes alone, or with the others of its transaction.
+            call.later_limit = MAX_RESULT_BYTES;
+        }
+        call
+    }
+
+    /// The same with other limits for all of its commands together.
+    pub(crate) fn with_limits(mut self, steps: usize, answer_bytes: usize) -> Call<'a> {
+        (self.steps, self.max_steps) = (steps, steps);
+        (self.limit, self.later_limit) = (answer_bytes, answer_bytes);
+        self
+    }
+
+    /// The error to answer. It names the limit that applied.
+    pub(crate) fn text_of<'f>(&self, failure: &'f Failure) -> Cow<'f, str> {
+        match failure {
+            Failure::TooLong if self.level >= level::BATCHES => {
+                let limit = match self.limit.trailing_zeros() {
+                    20.. => format!("{} MiB", self.limit >> 20),
+                    10.. => format!("{} KiB", self.limit >> 10),
+                    _ => format!("{} bytes", self.limit),
+                };
+                failure.text().replace("1 MiB", &limit).into()
+            }
+            Failure::TooCostly if self.level >= level::BATCHES => {
+                let (text, steps) = (failure.text(), self.max_steps);
+                format!("{text} (limit: {steps} steps of one element or {STEP_BYTES} bytes)").into()
+            }
+            _ => failure.text().into(),
+        }
+    }
+
+    /// The longest string, in bytes.
+    pub(crate) fn max_string(&self) -> usize {
+        match self.level {
+            ..level::BATCHES => MAX_VALUE_BYTES,
+            _ => MAX_REDIS_VALUE_BYTES,
+        }
+    }
+
+    /// Refuses what would be longer than a string may be.
+    pub(crate) fn check_length(&self, bytes: usize) -> Done {
+        let most = self.max_string();
+        if bytes > most {
+            let error = format!("ERR string exceeds maximum allowed size ({most} bytes)");
+            return Err(Failure::Error(error.into()));
+        }
+        Ok(())
+    }
+
+    /// Refuses a command with a key or another word that is too long. One that is larger than a
+    /// pipeline takes steps for its words, since nothing else bounds its work.
+    pub(crate) fn check_words(&mut self, command: &Command) -> Done {
+        let most = match self.level {
+            ..level::BATCHES => MAX_KEY_BYTES,
+            _ => MAX_REDIS_KEY_BYTES,
+        };
+        let words = self.words;
+        let bytes: usize = words.iter().map(|word| word.len()).sum();
+        let is_long = |word: &&[u8]| word.len() > most;
+        if bytes > most && words.iter().any(is_long) && command.keys(words).iter().any(is_long) {
+            let error = format!("ERR a key is longer than {most} bytes");
+            return Err(Failure::Error(error.into()));
+        }
+        if self.level >= level::BATCHES && bytes + words.len() > MAX_PIPELINE_BYTES {
+            (words.iter()).try_for_each(|word| self.check_length(word.len()))?;
+            self.spend(words.len())?;
+            self.spend_bytes(bytes)?;
+        }
+        Ok(())
+    }
+
+    /// Begins the next command. Returns where its answer begins; `None` if there may be no room even
+    /// for a small one.
+    pub(crate) fn begin(&mut self, words: &'a [&'a [u8]]) -> Option<usize> {
+        self.words = words;
+        let length = self.answers.len();
+        if length > 0 {
+            self.limit = self.later_limit;
+        }
+        (length + SMALL_ANSWER <= self.limit).then_some(length)
+    }
+
+    /// The level of operations that the group uses.
+    pub(crate) fn level(&self) -> u32 {
+        self.level
+    }
+
+    /// Whether all replicas know this command.
+    pub(crate) fn knows(&self, command: &Command) -> bool {
+        command.level <= self.level
+    }
+
+    /// Whether the commands are a transaction or a script's, which never waits.
+    pub(crate) fn is_atomic(&self) -> bool {
+        self.atomic
+    }
+
+    /// How many bytes the answer may still have.
+    pub(crate) fn room(&self) -> usize {
+        self.limit.saturating_sub(self.answers.len())
+    }
+
+    /// Writes items that were encoded before.
+    pub(crate) fn ready(&mut self, items: &[u8]) -> Done {
+        if items.len() > self.room() {
+            return Err(Failure::TooLong);
+        }
+        self.answers.extend(items);
+        Ok(())
+    }
+
+    /// Writes an item of the answer. A single number, state or null always has room.
+    #[inline]
+    pub(crate) fn answer(&mut self, answer: Answer<'_>) -> Done {
+        // Most bytes of an item besides its text.
+        const FRONT: usize = 12;
+        let bytes = match answer {
+            Answer::Bulk(bytes) => bytes.len(),
+            Answer::Status(text) | Answer::Error(text) | Answer::Verbatim(text) => text.len(),
+            _ => 0,
+        };
+        if self.answers.len() + bytes + FRONT > self.limit {
+            return Err(Failure::TooLong);
+        }
+        answer.write(&mut self.answers);
+        Ok(())
+    }
+
+    pub(crate) fn ok(&mut self) -> Done {
+        self.answer(Answer::Status("OK"))
+    }
+
+    pub(crate) fn integer(&mut self, number: i64) -> Done {
+        self.answer(Answer::Integer(number))
+    }
+
+    pub(crate) fn count(&mut self, number: usize) -> Done {
+        self.integer(i64::try_from(number).unwrap_or(i64::MAX))
+    }
+
+    pub(crate) fn flag(&mut self, flag: bool) -> Done {
+        self.integer(flag.into())
+    }
+
+    pub(crate) fn bulk(&mut self, bytes: &[u8]) -> Done {
+        self.answer(Answer::Bulk(bytes))
+    }
+
+    pub(crate) fn bulk_or_null<B: AsRef<[u8]>>(&mut self, bytes: Option<B>) -> Done {
+        match bytes {
+            Some(bytes) => self.bulk(bytes.as_ref()),
+            None => self.answer(Answer::Null),
+        }
+    }
+
+    /// Begins a container of so many items, each of which takes a step.
+    pub(crate) fn items(&mut self, container: fn(u32) -> Answer<'static>, count: usize) -> Done {
+        // Any item takes a byte at least.
+        if count > self.limit.saturating_sub(self.answers.len()) {
+            return Err(Failure::TooLong);
+        }
+        self.spend(count)?;
+        let count = u32::try_from(count).map_err(|_| Failure::TooLong)?;
+        self.answer(container(count))
+    }
+
+    /// Takes steps from what the pipeline may do.
+    pub(crate) fn spend(&mut self, steps: usize) -> Done {
+        self.steps = self.steps.checked_sub(steps).ok_or(Failure::TooCostly)?;
+        Ok(())
+    }
+
+    /// How many steps it has taken.
+    pub(crate) fn spent(&self) -> usize {
+        self.max_steps - self.steps
+    }
+
+    /// Takes the steps for copying, comparing or hashing so many bytes.
+    pub(crate) fn spend_bytes(&mut self, bytes: usize) -> Done {
+        self.spend(bytes / STEP_BYTES)
+    }
+
+    /// Takes the steps for every element of a value, and for all their bytes, so many times.
+    pub(crate) fn spend_tree<T: Row>(&mut self, tree: Rows<'_, T>, times: usize) -> Done {
+        let bytes = usize::try_from(tree.bytes()).unwrap_or(usize::MAX);
+        self.spend(tree.len().saturating_mul(times))?;
+        self.spend_bytes(bytes.saturating_mul(times))
+    }
+
+    /// Takes the steps for hashing a string anew. Other values keep their hashes.
+    pub(crate) fn spend_string(&mut self, value: &Value) -> Done {
+        match value {
+            Value::String(bytes) => self.spend_bytes(bytes.len()),
+            _ => Ok(()),
+        }
+    }
+
+    /// A word as a number.
+    pub(crate) fn number(&self, at: usize) -> Done<i64> {
+        integer(self.words[at]).ok_or(Failure::NO_INTEGER)
+    }
+
+    /// A word as a number that may have a fraction.
+    pub(crate) fn float(&self, word: &[u8]) -> Option<f64> {
+        match self.level {
+            ..level::BATCHES => float(word),
+            _ => long_float(word),
+        }
+    }
+
+    /// A word as a number whose negative is one, too.
+    pub(crate) fn symmetric(&self, at: usize) -> Done<i64> {
+        match self.number(at)? {
+            i64::MIN if self.level >= level::BATCHES => Err(Failure::error(
+                "ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807",
+            )),
+            number => Ok(number),
+        }
+    }
+
+    /// Finds the second word among subcommands, each with its number of words and its help. HELP is
+    /// answered here, and gives `None`.
+    pub(crate) fn subcommand(
+        &mut self,
+        all: &[(&'static str, RangeInclusive<usize>, &str)],
+    ) -> Done<Option<&'static str>> {
+        let command = String::from_utf8_lossy(self.words[0]).to_uppercase();
+        let help = ("help", 2..=2, "HELP: this list.");
+        let all = || all.iter().chain([&help]);
+        let Some((name, words, _)) = all().find(|it| self.is(1, it.0)) else {
+            let name = shown(self.words[1]);
+            let error = format!("ERR unknown subcommand '{name}'. Try {command} HELP.");
+            return Err(Failure::Error(error.into()));
+        };
+        if !words.contains(&self.words.len()) {
+            let command = command.to_lowercase();
+            let error = format!("ERR wrong number of arguments for '{command}|{name}' command");
+            return Err(Failure::Error(error.into()));
+        }
+        if *name != "help" {
+            return Ok(Some(name));
+        }
+        self.items(Answer::Array, 1 + all().count())?;
+        let title = format!("{command} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:");
+        self.answer(Answer::Status(&title))?;
+        all().try_for_each(|it| self.answer(Answer::Status(it.2)))?;
+        Ok(None)
+    }
+
+    /// Whether a word is this option, in any case.
+    pub(crate) fn is(&self, at: usize, option: &str) -> bool {
+        self.words[at].eq_ignore_ascii_case(option.as_bytes())
+    }
+
+    /// A random number below another one, which isn't 0.
+    pub(crate) fn random(&mut self, below: usize) -> usize {
+        let high = (u128::from(self.random.next()) * below as u128) >> 64;
+        usize::try_from(high).expect("it is below a usize")
+    }
+
+    /// Answers random parts of a value, alone or, with this option, each with what belongs to it.
+    pub(crate) fn random_parts<'t>(
+        &mut self,
+        len: usize,
+        option: &str,
+        part: impl Fn(usize) -> (&'t [u8], Answer<'t>),
+    ) -> Done {
+        if self.words.len() == 2 {
+            let at = (len > 0).then(|| self.random(len));
+            return self.bulk_or_null(at.map(|at| part(at).0));
+        }
+        let in_pairs = match self.words.len() {
+            3 => false,
+            4 if self.is(3, option) => true,
+            _ => return Err(Failure::SYNTAX),
+        };
+        let count = self.symmetric(2)?;
+        if self.level >= level::BATCHES
+            && in_pairs
+            && count.unsigned_abs() > i64::MAX.unsigned_abs() / 2
+        {
+            return Err(Failure::error("ERR value is out of range"));
+        }
+        let chosen = self.choose(len, count)?;
+        let container: fn(u32) -> Answer<'static> = match in_pairs {
+            true => Answer::Pairs,
+            false => Answer::Array,
+        };
+        self.items(container, chosen.len())?;
+        for at in chosen {
+            let (name, belonging) = part(at);
+            if in_pairs {
+                self.answer(Answer::Pair)?;
+            }
+            self.bulk(name)?;
+            if in_pairs {
+                self.answer(belonging)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Positions of elements chosen at random, as the commands do that take a count: so many
+    /// different ones, or if it is negative, so many of which some may be the same.
+    pub(crate) fn choose(&mut self, len: usize, count: i64) -> Done<Vec<usize>> {
+        let wanted = usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX);
+        if len == 0 {
+            return Ok(Vec::new());
+        }
+        if count < 0 {
+            self.spend(wanted)?;
+            return Ok((0..wanted).map(|_| self.random(len)).collect());
+        }
+        let wanted = wanted.min(len);
+        self.spend(wanted)?;
+        // Floyd's algorithm: every set of so many positions is equally likely.
+        let mut chosen = std::collections::BTreeSet::new();
+        for last in len - wanted..len {
+            let at = self.random(last + 1);
+            chosen.insert(if chosen.contains(&at) { last } else { at });
+        }
+        Ok(chosen.into_iter().collect())
+    }
+}

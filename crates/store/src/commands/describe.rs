@@ -1,0 +1,130 @@
+//! OBJECT and MEMORY: how a key is stored.
+
+use super::numbers::integer;
+use super::{Call, Done, Failure, family};
+use crate::answer::Answer;
+use crate::data::keyspace::Keyspace;
+use crate::data::tree::Item;
+use crate::data::value::Value;
+use crate::level;
+
+family! {
+Generic:
+    "object" -2 Read(object) [NO_USE] (2 2 1) "2.2.3" "Describes how Redis would store a value (ENCODING, REFCOUNT, IDLETIME, FREQ)."
+        .needs(Nothing);
+Server:
+    "memory" -2 Read(memory) [NO_USE] (2 2 1) "4.0.0" "Returns how many bytes of the quota a key takes (USAGE)."
+        .since_level(level::BATCHES).needs(Nothing);
+}
+
+/// Redis's default limits of the small encodings: bytes of a string, elements, bytes of one of them,
+/// bytes of a list, and members of a set of numbers.
+const SHORT_STRING: usize = 44;
+const FEW: usize = 128;
+const SHORT_ELEMENT: usize = 64;
+const SHORT_LIST: u64 = 8 << 10;
+const FEW_NUMBERS: usize = 512;
+
+fn object(space: &Keyspace, call: &mut Call<'_>) -> Done {
+    if call.level() < level::BATCHES {
+        if !call.is(1, "encoding") || call.words.len() != 3 {
+            return Err(Failure::error(
+                "ERR unknown subcommand or wrong number of arguments for 'object': there is ENCODING",
+            ));
+        }
+        let entry = space.entry(call.words[2]);
+        return call
+            .bulk_or_null(entry.map(|entry| encoding(&entry.value, entry.value.len() <= FEW)));
+    }
+    let subcommands = [
+        (
+            "encoding",
+            3..=3,
+            "ENCODING <key>: the encoding that Redis would choose for the value.",
+        ),
+        (
+            "freq",
+            3..=3,
+            "FREQ <key>: an error, since accesses aren't counted.",
+        ),
+        (
+            "idletime",
+            3..=3,
+            "IDLETIME <key>: 0, since access times aren't kept.",
+        ),
+        ("refcount", 3..=3, "REFCOUNT <key>: 1."),
+    ];
+    let Some(subcommand) = call.subcommand(&subcommands)? else {
+        return Ok(());
+    };
+    let Some(value) = space.entry(call.words[2]).map(|entry| &entry.value) else {
+        return call.answer(Answer::Null);
+    };
+    match subcommand {
+        "encoding" => {
+            call.spend(value.len().min(FEW_NUMBERS))?;
+            call.bulk(exact_encoding(value).as_bytes())
+        }
+        "idletime" => call.integer(0),
+        "refcount" => call.integer(1),
+        _ => Err(Failure::error(
+            "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please note that when \
+             switching between policies at runtime LRU and LFU data will take some time to adjust.",
+        )),
+    }
+}
+
+/// The encoding that Redis would choose if it loaded the value.
+fn exact_encoding(value: &Value) -> &'static str {
+    let is_short = |element: &[u8]| element.len() <= SHORT_ELEMENT;
+    let is_small = match value {
+        Value::Set(set)
+            if set.len() <= FEW_NUMBERS && set.members().iter().all(|it| integer(it).is_some()) =>
+        {
+            return "intset";
+        }
+        Value::List(_) => value.bytes() <= SHORT_LIST,
+        _ if value.len() > FEW => false,
+        Value::Set(set) => set.members().iter().all(is_short),
+        Value::Hash(hash) => hash
+            .fields()
+            .iter()
+            .all(|it| is_short(it.0) && is_short(it.1)),
+        Value::Sorted(sorted) => sorted.ranks().iter().all(|rank| is_short(rank.member)),
+        Value::String(_) | Value::Stream(_) => false,
+    };
+    encoding(value, is_small)
+}
+
+fn encoding(value: &Value, is_small: bool) -> &'static str {
+    match value {
+        Value::String(bytes) if integer(bytes).is_some() => "int",
+        Value::String(bytes) if bytes.len() <= SHORT_STRING => "embstr",
+        Value::String(_) => "raw",
+        Value::Stream(_) => "stream",
+        _ if is_small => "listpack",
+        Value::List(_) => "quicklist",
+        Value::Hash(_) | Value::Set(_) => "hashtable",
+        Value::Sorted(_) => "skiplist",
+    }
+}
+
+/// The bytes are those in a snapshot. Resident memory differs between replicas.
+fn memory(space: &Keyspace, call: &mut Call<'_>) -> Done {
+    let help = "USAGE <key> [SAMPLES <count>]: the bytes that the key counts for the quota.";
+    if call
+        .subcommand(&[("usage", 3..=usize::MAX, help)])?
+        .is_none()
+    {
+        return Ok(());
+    }
+    for at in (3..call.words.len()).step_by(2) {
+        if !call.is(at, "samples") || at + 1 == call.words.len() || call.number(at + 1)? < 0 {
+            return Err(Failure::SYNTAX);
+        }
+    }
+    match space.entry(call.words[2]) {
+        Some(entry) => call.integer(i64::try_from(entry.bytes()).unwrap_or(i64::MAX)),
+        None => call.answer(Answer::Null),
+    }
+}

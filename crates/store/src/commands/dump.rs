@@ -1,0 +1,117 @@
+//! DUMP and RESTORE: a value as bytes that Redis reads and writes too.
+
+use super::{Call, Done, Failure, family};
+use crate::answer::Answer;
+use crate::data::keyspace::Keyspace;
+use crate::data::value::Value;
+use crate::rdb::payload::{Payload, encode};
+use crate::rdb::{Builder, Problem};
+
+family! { Generic:
+    "dump" 2 Read(dump) [] (1 1 1) "2.6.0" "Returns a value in Redis's serialization format."
+        .since_level(level::BATCHES);
+    "restore" -4 Write(restore) [DENYOOM] (1 1 1) "2.6.0" "Creates a key from what DUMP returned."
+        .since_level(level::BATCHES).needs(Write).in_categories(Categories::DANGEROUS);
+}
+
+/// The steps for adding an element.
+const ADD: usize = 2;
+
+fn dump(space: &Keyspace, call: &mut Call<'_>) -> Done {
+    let Some(entry) = space.entry(call.words[1]) else {
+        return call.answer(Answer::Null);
+    };
+    call.spend(entry.value.len())?;
+    call.spend_bytes(usize::try_from(entry.value.bytes()).unwrap_or(usize::MAX))?;
+    call.bulk(&encode(&entry.value))
+}
+
+#[derive(Default)]
+struct Options {
+    replaces: bool,
+    is_absolute: bool,
+    /// APPEND isn't Redis's. It adds the payload's elements to the key's, so that an import can send
+    /// a collection of any size in short commands.
+    appends: bool,
+}
+
+impl Options {
+    fn read(call: &Call<'_>) -> Done<Options> {
+        let (mut options, mut at) = (Options::default(), 4);
+        let (mut has_idle_time, mut has_frequency) = (false, false);
+        while at < call.words.len() {
+            let has_value = at + 1 < call.words.len();
+            match call.words[at].to_ascii_lowercase().as_slice() {
+                b"replace" if !options.appends => options.replaces = true,
+                b"append" if !options.replaces => options.appends = true,
+                b"absttl" => options.is_absolute = true,
+                b"idletime" if has_value && !has_frequency => {
+                    (at, has_idle_time) = (at + 1, true);
+                    if call.number(at)? < 0 {
+                        return Err(Failure::error("ERR Invalid IDLETIME value, must be >= 0"));
+                    }
+                }
+                b"freq" if has_value && !has_idle_time => {
+                    (at, has_frequency) = (at + 1, true);
+                    if u8::try_from(call.number(at)?).is_err() {
+                        return Err(Failure::error(
+                            "ERR Invalid FREQ value, must be >= 0 and <= 255",
+                        ));
+                    }
+                }
+                _ => return Err(Failure::SYNTAX),
+            }
+            at += 1;
+        }
+        Ok(options)
+    }
+}
+
+/// The payload's value, after the elements of `known`.
+fn decode(call: &mut Call<'_>, known: Option<Value>) -> Done<Value> {
+    const BAD: Failure = Failure::error("ERR Bad data format");
+    let bytes = call.words[3];
+    call.spend_bytes(bytes.len())?;
+    let payload = Payload::verify(bytes).ok_or(Failure::error(
+        "ERR DUMP payload version or checksum are wrong",
+    ))?;
+    let mut builder = Builder { value: known };
+    let read = payload.read(&mut |item| {
+        let spent = call
+            .spend(ADD)
+            .and_then(|()| call.spend_bytes(item.bytes()));
+        spent.map_err(|_| Problem::Stopped)?;
+        builder.add(item)
+    });
+    match read {
+        Ok(()) => builder.value.ok_or(BAD),
+        Err(Problem::Stopped) => Err(Failure::TooCostly),
+        Err(problem @ (Problem::FieldTtl | Problem::TooLong(_))) => Err(Failure::Error(
+            format!("ERR Bad data format: {problem}").into(),
+        )),
+        Err(_) => Err(BAD),
+    }
+}
+
+fn restore(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
+    let (key, options) = (call.words[1], Options::read(call)?);
+    let known = match space.entry(key) {
+        Some(entry) if options.appends => Some(entry.value.clone()),
+        None if options.appends => return Err(Failure::error("ERR no such key")),
+        Some(_) if !options.replaces => {
+            return Err(Failure::error("BUSYKEY Target key name already exists."));
+        }
+        _ => None,
+    };
+    let ttl = u64::try_from(call.number(2)?);
+    let ttl = ttl.map_err(|_| Failure::error("ERR Invalid TTL value, must be >= 0"))?;
+    let value = decode(call, known)?;
+    call.ok()?;
+    match (ttl, options.is_absolute) {
+        (0, _) => space.put(key, value, 0),
+        (_, false) => space.put(key, value, space.clocks().after(ttl)),
+        (_, true) if ttl > space.now() => space.put(key, value, ttl),
+        (_, true) => drop(space.remove(key)),
+    }
+    Ok(())
+}

@@ -1,0 +1,182 @@
+//! Hashes: fields with values.
+
+use super::numbers::{digits, integer};
+use super::strings::{add_decimal, add_doubles, increment};
+use super::{Call, Done, Failure, family};
+use crate::answer::Answer;
+use crate::data::keyspace::Keyspace;
+use crate::data::value::Hash;
+
+family! { Hash:
+    "hdel" -3 Write(hdel) [FAST] (1 1 1) "2.0.0" "Deletes fields, and returns how many existed."
+        .needs(Write);
+    "hexists" 3 Read(hexists) [FAST] (1 1 1) "2.0.0" "Returns whether a field exists."
+        .needs(Nothing);
+    "hget" 3 Read(hget) [FAST] (1 1 1) "2.0.0" "Returns the value of a field.";
+    "hgetall" 2 Read(hgetall) [] (1 1 1) "2.0.0" "Returns all fields and their values.";
+    "hincrby" 4 Write(hincrby) [DENYOOM FAST ALWAYS_NOTIFIES] (1 1 1) "2.0.0" "Adds to a number in a field.";
+    "hincrbyfloat" 4 Write(hincrbyfloat) [DENYOOM FAST ALWAYS_NOTIFIES] (1 1 1) "2.6.0" "Adds to a number in a field that may have a fraction.";
+    "hkeys" 2 Read(hkeys) [] (1 1 1) "2.0.0" "Returns all fields.";
+    "hlen" 2 Read(hlen) [FAST] (1 1 1) "2.0.0" "Returns the number of fields."
+        .needs(Nothing);
+    "hmget" -3 Read(hmget) [FAST] (1 1 1) "2.0.0" "Returns the values of several fields.";
+    "hmset" -4 Write(hmset) [DENYOOM FAST ALWAYS_NOTIFIES] (1 1 1) "2.0.0" "Sets fields."
+        .needs(Write).event("hset");
+    "hrandfield" -2 Read(hrandfield) [] (1 1 1) "6.2.0" "Returns random fields.";
+    "hset" -4 Write(hset) [DENYOOM FAST ALWAYS_NOTIFIES] (1 1 1) "2.0.0" "Sets fields, and returns how many are new."
+        .needs(Write);
+    "hsetnx" 4 Write(hsetnx) [DENYOOM FAST] (1 1 1) "2.0.0" "Sets a field if it doesn't exist."
+        .needs(Write).event("hset");
+    "hstrlen" 3 Read(hstrlen) [FAST] (1 1 1) "3.2.0" "Returns the length of a field's value."
+        .needs(Nothing);
+    "hvals" 2 Read(hvals) [] (1 1 1) "2.0.0" "Returns the values of all fields.";
+}
+
+fn value<'a>(space: &'a Keyspace, call: &Call<'_>) -> Done<Option<&'a [u8]>> {
+    let hash = space.read::<Hash>(call.words[1])?;
+    Ok(hash.and_then(|hash| hash.value(call.words[2])))
+}
+
+fn hget(space: &Keyspace, call: &mut Call<'_>) -> Done {
+    call.bulk_or_null(value(space, call)?)
+}
+
+fn hexists(space: &Keyspace, call: &mut Call<'_>) -> Done {
+    let exists = value(space, call)?.is_some();
+    call.flag(exists)
+}
+
+fn hstrlen(space: &Keyspace, call: &mut Call<'_>) -> Done {
+    let length = value(space, call)?.map_or(0, <[u8]>::len);
+    call.count(length)
+}
+
+fn hlen(space: &Keyspace, call: &mut Call<'_>) -> Done {
+    let hash = space.read::<Hash>(call.words[1])?;
+    call.count(hash.map_or(0, Hash::len))
+}
+
+fn hmget(space: &Keyspace, call: &mut Call<'_>) -> Done {
+    let hash = space.read::<Hash>(call.words[1])?;
+    let fields = &call.words[2..];
+    call.items(Answer::Array, fields.len())?;
+    let mut values = fields.iter().map(|field| hash?.value(field));
+    values.try_for_each(|value| call.bulk_or_null(value))
+}
+
+/// Answers something of each field.
+fn all(
+    space: &Keyspace,
+    call: &mut Call<'_>,
+    container: fn(u32) -> Answer<'static>,
+    answer: impl Fn(&mut Call<'_>, &[u8], &[u8]) -> Done,
+) -> Done {
+    let Some(hash) = space.read::<Hash>(call.words[1])? else {
+        return call.answer(container(0));
+    };
+    call.items(container, hash.len())?;
+    hash.fields()
+        .iter()
+        .try_for_each(|(field, value)| answer(call, field, value))
+}
+
+fn hgetall(space: &Keyspace, call: &mut Call<'_>) -> Done {
+    all(space, call, Answer::Map, |call, field, value| {
+        call.bulk(field)?;
+        call.bulk(value)
+    })
+}
+
+fn hkeys(space: &Keyspace, call: &mut Call<'_>) -> Done {
+    all(space, call, Answer::Array, |call, field, _| {
+        call.bulk(field)
+    })
+}
+
+fn hvals(space: &Keyspace, call: &mut Call<'_>) -> Done {
+    all(space, call, Answer::Array, |call, _, value| {
+        call.bulk(value)
+    })
+}
+
+fn hrandfield(space: &Keyspace, call: &mut Call<'_>) -> Done {
+    let hash = space.read::<Hash>(call.words[1])?;
+    call.random_parts(hash.map_or(0, Hash::len), "withvalues", |at| {
+        let field = hash.and_then(|hash| hash.fields().get(at));
+        let (field, value) = field.expect("it is below len");
+        (field, Answer::Bulk(value))
+    })
+}
+
+/// Sets the fields, and returns how many are new.
+fn set_all(space: &mut Keyspace, call: &Call<'_>) -> Done<usize> {
+    let pairs = &call.words[2..];
+    if pairs.len() % 2 == 1 {
+        let command = super::find(call.words[0]).expect("it is being executed");
+        return Err(Failure::Error(command.arity_error().into()));
+    }
+    space.change(call.words[1], |hash: &mut Hash| {
+        let pairs = pairs.chunks_exact(2);
+        pairs
+            .filter(|pair| hash.set_at_level(call.level(), pair[0], pair[1]))
+            .count()
+    })
+}
+
+fn hset(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
+    let new = set_all(space, call)?;
+    call.count(new)
+}
+
+fn hmset(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
+    set_all(space, call)?;
+    call.ok()
+}
+
+fn hsetnx(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
+    let (field, value) = (call.words[2], call.words[3]);
+    let is_new = space.change(call.words[1], |hash: &mut Hash| {
+        hash.value(field).is_none() && hash.set_at_level(call.level(), field, value)
+    })?;
+    call.flag(is_new)
+}
+
+fn hdel(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
+    let fields = &call.words[2..];
+    let removed = space.change(call.words[1], |hash: &mut Hash| {
+        fields.iter().filter(|field| hash.remove(field)).count()
+    })?;
+    call.count(removed)
+}
+
+fn hincrby(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
+    let by = call.number(3)?;
+    let number = match value(space, call)? {
+        Some(value) => integer(value).ok_or(Failure::error("ERR hash value is not an integer"))?,
+        None => 0,
+    };
+    let sum = number.checked_add(by);
+    let sum = sum.ok_or(Failure::error("ERR increment or decrement would overflow"))?;
+    space.change(call.words[1], |hash: &mut Hash| {
+        hash.set_at_level(call.level(), call.words[2], &digits(sum))
+    })?;
+    call.integer(sum)
+}
+
+fn hincrbyfloat(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
+    let (known, by) = (value(space, call), call.words[3]);
+    let wrong = Failure::error("ERR hash value is not a float");
+    let sum = increment(by, "ERR value is NaN or Infinity")
+        .and_then(|by| add_decimal(known.clone()?, by, wrong))
+        .or_else(|error| {
+            known
+                .ok()
+                .and_then(|known| add_doubles(call, known, by))
+                .ok_or(error)
+        })?;
+    call.bulk(sum.as_bytes())?;
+    space.change(call.words[1], |hash: &mut Hash| {
+        hash.set_at_level(call.level(), call.words[2], sum.as_bytes())
+    })?;
+    Ok(())
+}

@@ -1,0 +1,84 @@
+//! HyperLogLog: estimates of how many different elements were added, kept in strings.
+
+mod estimate;
+mod sketch;
+
+use super::strings::replace;
+use super::{Call, Done, family};
+use crate::data::keyspace::Keyspace;
+use crate::data::value::Bytes;
+use estimate::{REGISTERS, Registers, estimate, register_of};
+use sketch::Sketch;
+
+family! { HyperLogLog:
+    "pfadd" -2 Write(pfadd) [DENYOOM FAST] (1 1 1) "2.8.9" "Adds elements to a HyperLogLog."
+        .needs(Write);
+    "pfcount" -2 Read(pfcount) [] (1 -1 1) "2.8.9" "Estimates how many different elements HyperLogLogs have together.";
+    "pfmerge" -2 Write(pfmerge) [DENYOOM] (1 -1 1) "2.8.9" "Merges HyperLogLogs into the first."
+        .needs_first(Both, Read);
+}
+
+/// The steps of a pass over all registers.
+const PASS: usize = REGISTERS / 128;
+
+fn read(space: &Keyspace, call: &mut Call<'_>, key: &[u8]) -> Done<Option<Sketch>> {
+    let Some(bytes) = space.read::<Bytes>(key)? else {
+        return Ok(None);
+    };
+    call.spend_bytes(bytes.len())?;
+    Sketch::parse(bytes).map(Some)
+}
+
+fn pfadd(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
+    let key = call.words[1];
+    let known = read(space, call, key)?;
+    let mut changed = known.is_none();
+    let mut sketch = known.unwrap_or_else(Sketch::empty);
+    for element in &call.words[2..] {
+        call.spend(sketch.steps_of_raise())?;
+        call.spend_bytes(element.len())?;
+        let (index, value) = register_of(element);
+        changed |= sketch.raise(index, value)?;
+    }
+    call.flag(changed)?;
+    if changed {
+        replace(space, key, &sketch.into_changed());
+    }
+    Ok(())
+}
+
+/// The highest registers of all keys, and whether one of them is dense.
+fn union(space: &Keyspace, call: &mut Call<'_>) -> Done<(Box<Registers>, bool)> {
+    let (mut registers, mut dense) = (Box::new([0; REGISTERS]), false);
+    call.spend(PASS)?;
+    for key in &call.words[1..] {
+        if let Some(sketch) = read(space, call, key)? {
+            call.spend(PASS)?;
+            sketch.merge_into(&mut registers)?;
+            dense |= sketch.is_dense();
+        }
+    }
+    Ok((registers, dense))
+}
+
+/// This is a read, so it doesn't cache the estimate in the string, as Redis does.
+fn pfcount(space: &Keyspace, call: &mut Call<'_>) -> Done {
+    if let [_, key] = call.words
+        && let Some(cached) = read(space, call, key)?.and_then(|it| it.cached())
+    {
+        return call.integer(cached);
+    }
+    let (registers, _) = union(space, call)?;
+    call.integer(estimate(&registers))
+}
+
+fn pfmerge(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
+    let key = call.words[1];
+    let (registers, dense) = union(space, call)?;
+    let mut sketch = read(space, call, key)?.unwrap_or_else(Sketch::empty);
+    sketch.set_all(&registers, dense);
+    call.ok()?;
+    space.events.begin_command("pfadd");
+    replace(space, key, &sketch.into_changed());
+    Ok(())
+}

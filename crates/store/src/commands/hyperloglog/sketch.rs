@@ -1,0 +1,228 @@
+//! A HyperLogLog in Redis's string format.
+//!
+//! ```text
+//! header: "HYLL" | 0: dense, 1: sparse | 3 unused bytes | cached count (8; stale if negative)
+//! dense:  six bits for each register, the lowest first
+//! sparse: runs of equal registers; lengths and values count from 1
+//!         00llllll: zeros | 01llllll llllllll: zeros | 1vvvvvll: a value
+//! ```
+
+use super::estimate::{REGISTERS, Registers};
+use crate::commands::{Done, Failure};
+
+const HEADER: usize = 16;
+const ENCODING: usize = 4;
+const DENSE_BYTES: usize = HEADER + REGISTERS * 6 / 8;
+
+/// A sparse string that would grow beyond this becomes dense: Redis's `hll-sparse-max-bytes`.
+const MAX_SPARSE_BYTES: usize = 3000;
+
+/// The highest value of a sparse register, and the longest run of one that isn't 0.
+const MAX_SPARSE_VALUE: u8 = 32;
+const MAX_VALUE_RUN: usize = 4;
+
+const CORRUPT: Failure = Failure::error("INVALIDOBJ Corrupted HLL object detected");
+
+/// The string. Its header is valid.
+pub(super) struct Sketch(Vec<u8>);
+
+/// Equal registers of a sparse string.
+#[derive(Clone, Copy)]
+struct Run {
+    value: u8,
+    count: usize,
+    /// The length of its encoding.
+    bytes: usize,
+}
+
+fn run_at(bytes: &[u8], at: usize) -> Option<Run> {
+    let first = *bytes.get(at)?;
+    let low = usize::from(first & 63);
+    let (value, count, bytes) = match first >> 6 {
+        0 => (0, low, 1),
+        1 => (0, low << 8 | usize::from(*bytes.get(at + 1)?), 2),
+        _ => ((first >> 2 & 31) + 1, low & 3, 1),
+    };
+    let count = count + 1;
+    Some(Run {
+        value,
+        count,
+        bytes,
+    })
+}
+
+/// Encodes any number of equal registers.
+fn put_runs(bytes: &mut Vec<u8>, value: u8, count: usize) {
+    match (value, count) {
+        (0, 1..=64) => bytes.push((count - 1) as u8),
+        (0, 65..) => bytes.extend((0x4000 | (count - 1) as u16).to_be_bytes()),
+        _ => {
+            for start in (0..count).step_by(MAX_VALUE_RUN) {
+                let count = (count - start).min(MAX_VALUE_RUN);
+                bytes.push(0x80 | (value - 1) << 2 | (count - 1) as u8);
+            }
+        }
+    }
+}
+
+/// Four registers share three bytes.
+fn unpack([first, second, third]: [u8; 3]) -> [u8; 4] {
+    let bits = u32::from_le_bytes([first, second, third, 0]);
+    [0, 6, 12, 18].map(|shift| (bits >> shift) as u8 & 63)
+}
+
+fn pack([a, b, c, d]: [u8; 4]) -> [u8; 3] {
+    [a | b << 6, b >> 2 | c << 4, c >> 4 | d << 2]
+}
+
+impl Sketch {
+    pub(super) fn empty() -> Sketch {
+        let mut bytes = b"HYLL\x01".to_vec();
+        bytes.resize(HEADER, 0);
+        put_runs(&mut bytes, 0, REGISTERS);
+        Sketch(bytes)
+    }
+
+    pub(super) fn parse(bytes: &[u8]) -> Done<Sketch> {
+        match (bytes.strip_prefix(b"HYLL"), bytes.len()) {
+            (Some([0, ..]), DENSE_BYTES) => Ok(Sketch(bytes.to_vec())),
+            (Some([1, ..]), length) if length > HEADER + 2 * REGISTERS => Err(CORRUPT),
+            (Some([1, ..]), HEADER..) => Ok(Sketch(bytes.to_vec())),
+            _ => Err(Failure::error(
+                "WRONGTYPE Key is not a valid HyperLogLog string value.",
+            )),
+        }
+    }
+
+    pub(super) fn is_dense(&self) -> bool {
+        self.0[ENCODING] == 0
+    }
+
+    /// The count that Redis has left in the header.
+    pub(super) fn cached(&self) -> Option<i64> {
+        let count = i64::from_le_bytes(*self.0[..HEADER].last_chunk()?);
+        (count >= 0).then_some(count)
+    }
+
+    /// The string, with its cached count marked as stale.
+    pub(super) fn into_changed(mut self) -> Vec<u8> {
+        self.0[HEADER - 1] |= 0x80;
+        self.0
+    }
+
+    /// Raises each of these registers to its own.
+    pub(super) fn merge_into(&self, registers: &mut Registers) -> Done {
+        if self.is_dense() {
+            let packed = self.0[HEADER..].as_chunks().0;
+            for (known, packed) in registers.as_chunks_mut::<4>().0.iter_mut().zip(packed) {
+                let own = unpack(*packed);
+                *known = [0, 1, 2, 3].map(|at| known[at].max(own[at]));
+            }
+            return Ok(());
+        }
+        let (mut at, mut index) = (HEADER, 0);
+        while at < self.0.len() {
+            let run = run_at(&self.0, at).ok_or(CORRUPT)?;
+            let known = registers.get_mut(index..index + run.count).ok_or(CORRUPT)?;
+            if run.value > 0 {
+                known.iter_mut().for_each(|it| *it = run.value.max(*it));
+            }
+            (at, index) = (at + run.bytes, index + run.count);
+        }
+        (index == REGISTERS).then_some(()).ok_or(CORRUPT)
+    }
+
+    /// Replaces the registers. Unless `dense`, the string is sparse if it can be.
+    pub(super) fn set_all(&mut self, registers: &Registers, dense: bool) {
+        self.0.truncate(HEADER);
+        self.0[ENCODING] = 1;
+        if !dense && registers.iter().all(|it| *it <= MAX_SPARSE_VALUE) {
+            for run in registers.chunk_by(u8::eq) {
+                put_runs(&mut self.0, run[0], run.len());
+            }
+            if self.0.len() <= MAX_SPARSE_BYTES {
+                return;
+            }
+        }
+        self.0.truncate(HEADER);
+        self.0[ENCODING] = 0;
+        let packed = registers.as_chunks().0.iter().flat_map(|four| pack(*four));
+        self.0.extend(packed);
+    }
+
+    /// A sparse string is searched from its start.
+    pub(super) fn steps_of_raise(&self) -> usize {
+        1 + if self.is_dense() {
+            0
+        } else {
+            self.0.len() / 64
+        }
+    }
+
+    /// Raises a register to a value; false if it is as high already.
+    pub(super) fn raise(&mut self, index: usize, value: u8) -> Done<bool> {
+        if !self.is_dense() {
+            if let Some(raised) = self.raise_sparse(index, value)? {
+                return Ok(raised);
+            }
+            let mut registers = [0; REGISTERS];
+            self.merge_into(&mut registers)?;
+            self.set_all(&registers, true);
+        }
+        let packed = &mut self.0[HEADER..].as_chunks_mut().0[index / 4];
+        let mut four = unpack(*packed);
+        let raised = four[index % 4] < value;
+        if raised {
+            four[index % 4] = value;
+            *packed = pack(four);
+        }
+        Ok(raised)
+    }
+
+    /// `None` if the string has to become dense first.
+    fn raise_sparse(&mut self, index: usize, value: u8) -> Done<Option<bool>> {
+        if value > MAX_SPARSE_VALUE {
+            return Ok(None);
+        }
+        let (mut previous, mut at, mut first) = (HEADER, HEADER, 0);
+        let run = loop {
+            let run = run_at(&self.0, at).ok_or(CORRUPT)?;
+            if index < first + run.count {
+                break run;
+            }
+            (previous, at, first) = (at, at + run.bytes, first + run.count);
+        };
+        if run.value >= value {
+            return Ok(Some(false));
+        }
+        let mut split = Vec::new();
+        put_runs(&mut split, run.value, index - first);
+        put_runs(&mut split, value, 1);
+        put_runs(&mut split, run.value, first + run.count - 1 - index);
+        if split.len() > run.bytes && self.0.len() + split.len() - run.bytes > MAX_SPARSE_BYTES {
+            return Ok(None);
+        }
+        self.0.splice(at..at + run.bytes, split);
+        self.join_runs(previous);
+        Ok(Some(true))
+    }
+
+    /// Joins equal neighbours among the next five runs, as Redis does.
+    fn join_runs(&mut self, mut at: usize) {
+        for _ in 0..5 {
+            let Some(run) = run_at(&self.0, at) else {
+                return;
+            };
+            let next = run_at(&self.0, at + run.bytes).filter(|next| {
+                run.value > 0 && next.value == run.value && run.count + next.count <= MAX_VALUE_RUN
+            });
+            match next {
+                Some(next) => {
+                    self.0.remove(at + 1);
+                    self.0[at] += next.count as u8;
+                }
+                None => at += run.bytes,
+            }
+        }
+    }
+}

@@ -1,0 +1,228 @@
+//! The SCAN commands: all elements, a page at a time.
+//!
+//! A cursor is a place in the order of the names' hashes. So an element that is there from the first
+//! call to the last is returned, whatever comes and goes meanwhile. A cursor has 48 bits, since some
+//! clients keep it in a double.
+
+use std::cmp::Ordering;
+
+use super::{Call, Done, Failure, family, glob};
+use crate::answer::{Answer, format_double};
+use crate::data::keyspace::Keyspace;
+use crate::data::tree::Item;
+use crate::data::value::{Hash, Name, Row, Rows, Set, Sorted, hash_of};
+use crate::kv::MAX_RESULT_BYTES;
+use crate::level;
+
+family! {
+Generic:
+    "scan" -2 Read(scan) [] (0 0 0) "2.8.0" "Iterates over the keys.";
+Hash:
+    "hscan" -3 Read(hscan) [] (1 1 1) "2.8.0" "Iterates over the fields of a hash.";
+Set:
+    "sscan" -3 Read(sscan) [] (1 1 1) "2.8.0" "Iterates over the members of a set.";
+SortedSet:
+    "zscan" -3 Read(zscan) [] (1 1 1) "2.8.0" "Iterates over the members of a sorted set.";
+}
+
+/// Bits of a hash that a cursor leaves out.
+const LEFT_OUT: u32 = 16;
+
+/// Most elements that a call looks at.
+const MOST: usize = 4096;
+
+/// Elements that a call looks at unless it says COUNT.
+const USUAL: usize = 10;
+
+/// From level 2 on, a value with at most so many elements of at most so many bytes is one page, as
+/// in Redis.
+const FEW: usize = 128;
+const SHORT: usize = 64;
+
+struct Options<'a> {
+    cursor: u64,
+    count: usize,
+    pattern: Option<&'a [u8]>,
+    /// Of keys: only those of this type.
+    kind: Option<&'a [u8]>,
+    /// Of hashes: only the fields.
+    no_values: bool,
+}
+
+impl<'a> Options<'a> {
+    /// Reads the cursor at a place, and the options after it.
+    fn read(call: &Call<'a>, mut at: usize) -> Done<Options<'a>> {
+        let cursor = str::from_utf8(call.words[at]).ok();
+        let cursor = cursor.and_then(|cursor| cursor.parse().ok());
+        let mut options = Options {
+            cursor: cursor.ok_or(Failure::error("ERR invalid cursor"))?,
+            count: USUAL,
+            pattern: None,
+            kind: None,
+            no_values: false,
+        };
+        let keys = at == 1;
+        let hash = call.is(0, "hscan");
+        at += 1;
+        while at < call.words.len() {
+            let value = call.words.get(at + 1).copied();
+            if hash && call.is(at, "novalues") {
+                options.no_values = true;
+                at += 1;
+                continue;
+            }
+            let value = value.ok_or(Failure::SYNTAX)?;
+            if call.is(at, "match") {
+                options.pattern = Some(value);
+            } else if call.is(at, "count") {
+                let count = usize::try_from(call.number(at + 1)?).unwrap_or(0);
+                if count == 0 {
+                    return Err(Failure::SYNTAX);
+                }
+                options.count = count.min(MOST);
+            } else if keys && call.is(at, "type") {
+                options.kind = Some(value);
+            } else {
+                return Err(Failure::SYNTAX);
+            }
+            at += 2;
+        }
+        Ok(options)
+    }
+
+    /// The lowest hash to look at.
+    fn start(&self) -> u64 {
+        self.cursor.saturating_mul(1 << LEFT_OUT)
+    }
+
+    /// As [`Options::page`], for the elements of a value.
+    fn page_of<'t, T: Row + Item<Key = Name>>(
+        &self,
+        call: &mut Call<'_>,
+        rows: Rows<'t, T>,
+        name_and_rest: impl Fn(T::View<'t>) -> (&'t [u8], usize),
+    ) -> Done<(u64, Vec<T::View<'t>>)> {
+        let start = self.start();
+        let position = if let Rows::Tree(tree) = rows {
+            let (Ok(place) | Err(place)) = tree.find(|name| match name.hash < start {
+                true => Ordering::Less,
+                false => Ordering::Greater,
+            });
+            tree.position(&place)
+        } else if call.level() >= level::BATCHES {
+            // A packed hash isn't sorted. It is one page, whatever the cursor, as in Redis.
+            0
+        } else {
+            rows.partition_point(|row| hash_of(name_and_rest(row).0) < start)
+        };
+        let is_short = |(name, rest): (&[u8], usize)| name.len().max(rest) <= SHORT;
+        let is_small = matches!(rows, Rows::Packed(_))
+            || rows.len() <= FEW && rows.iter().map(&name_and_rest).all(is_short);
+        let count = match is_small && call.level() >= level::BATCHES {
+            true => FEW,
+            false => self.count,
+        };
+        Options { count, ..*self }.page(call, rows.iter_from(position), name_and_rest)
+    }
+
+    /// Looks at the next elements, and returns those that match and where to go on. `name_and_rest`
+    /// gives an element's name, and how many more bytes it has in the answer.
+    fn page<'t, V: Copy>(
+        &self,
+        call: &mut Call<'_>,
+        rows: impl Iterator<Item = V>,
+        name_and_rest: impl Fn(V) -> (&'t [u8], usize),
+    ) -> Done<(u64, Vec<V>)> {
+        let cursor_of = |name| hash_of(name) >> LEFT_OUT;
+        let (mut found, mut room, mut last) = (Vec::new(), MAX_RESULT_BYTES / 2, None);
+        for (looked, row) in rows.enumerate() {
+            let (name, rest) = name_and_rest(row);
+            // Elements that the cursor can't tell apart stay together.
+            if looked >= self.count || room == 0 {
+                let cursor = cursor_of(name);
+                if last.map(cursor_of) != Some(cursor) {
+                    return Ok((cursor, found));
+                }
+            }
+            last = Some(name);
+            call.spend(1)?;
+            if let Some(pattern) = self.pattern {
+                call.spend(glob::steps(pattern, name))?;
+                if !glob::matches(pattern, name) {
+                    continue;
+                }
+            }
+            room = room.saturating_sub(name.len() + rest);
+            found.push(row);
+        }
+        Ok((0, found))
+    }
+}
+
+fn begin(call: &mut Call<'_>, cursor: u64, items: usize) -> Done {
+    call.answer(Answer::Array(2))?;
+    call.bulk(cursor.to_string().as_bytes())?;
+    call.items(Answer::Array, items)
+}
+
+fn scan(space: &Keyspace, call: &mut Call<'_>) -> Done {
+    let options = Options::read(call, 1)?;
+    let names = space.names().starting_at(options.start());
+    let (cursor, names) = options.page(call, names, |name| (name, 0))?;
+    let kind = options.kind.map(<[u8]>::to_ascii_lowercase);
+    let wanted = |name: &&[u8]| {
+        let entry = space.entry(name);
+        entry.is_some_and(|entry| {
+            let own = entry.value.type_name().as_bytes();
+            kind.as_ref().is_none_or(|kind| own == kind)
+        })
+    };
+    let names: Vec<_> = names.into_iter().filter(wanted).collect();
+    begin(call, cursor, names.len())?;
+    names.iter().try_for_each(|name| call.bulk(name))
+}
+
+fn hscan(space: &Keyspace, call: &mut Call<'_>) -> Done {
+    let options = Options::read(call, 2)?;
+    let Some(hash) = space.read::<Hash>(call.words[1])? else {
+        return begin(call, 0, 0);
+    };
+    let with_values = !options.no_values;
+    let (cursor, fields) = options.page_of(call, hash.fields(), |(field, value)| {
+        (field, if with_values { value.len() } else { 0 })
+    })?;
+    begin(call, cursor, fields.len() * (1 + usize::from(with_values)))?;
+    fields.iter().try_for_each(|(field, value)| {
+        call.bulk(field)?;
+        if with_values {
+            call.bulk(value)?;
+        }
+        Ok(())
+    })
+}
+
+fn sscan(space: &Keyspace, call: &mut Call<'_>) -> Done {
+    let options = Options::read(call, 2)?;
+    let Some(set) = space.read::<Set>(call.words[1])? else {
+        return begin(call, 0, 0);
+    };
+    let (cursor, names) = options.page_of(call, set.members(), |name| (name, 0))?;
+    begin(call, cursor, names.len())?;
+    names.iter().try_for_each(|name| call.bulk(name))
+}
+
+fn zscan(space: &Keyspace, call: &mut Call<'_>) -> Done {
+    let options = Options::read(call, 2)?;
+    let Some(sorted) = space.read::<Sorted>(call.words[1])? else {
+        return begin(call, 0, 0);
+    };
+    let (cursor, members) = options.page_of(call, sorted.members(), |member| {
+        (member.member, size_of::<u64>())
+    })?;
+    begin(call, cursor, 2 * members.len())?;
+    members.iter().try_for_each(|member| {
+        call.bulk(member.member)?;
+        // In both versions of the protocol it is a string here.
+        call.bulk(format_double(member.score.number()).as_bytes())
+    })
+}

@@ -1,0 +1,361 @@
+//! Strings.
+
+use super::expiry::{Span, expire_at, time};
+use super::numbers::{Decimal, digits, float, integer, span_of_string};
+use super::{Call, Done, Failure, family};
+use crate::answer::Answer;
+use crate::command::Command;
+use crate::data::clocks::Clocks;
+use crate::data::keyspace::Keyspace;
+use crate::data::value::{Bytes, Value};
+use crate::level;
+
+family! { String:
+    "append" 3 Write(append) [DENYOOM FAST] (1 1 1) "2.0.0" "Appends to a string, and returns its length."
+        .needs(Write);
+    "decr" 2 Write(decr) [DENYOOM FAST] (1 1 1) "1.0.0" "Subtracts one from a number."
+        .event("incrby");
+    "decrby" 3 Write(decrby) [DENYOOM FAST] (1 1 1) "1.0.0" "Subtracts from a number."
+        .event("incrby");
+    "get" 2 Read(get) [FAST] (1 1 1) "1.0.0" "Returns a string.";
+    "getdel" 2 Write(getdel) [FAST] (1 1 1) "6.2.0" "Returns a string, and deletes the key.";
+    "getex" -2 Write(getex) [FAST] (1 1 1) "6.2.0" "Returns a string, and sets when the key expires."
+        .event("expire");
+    "getrange" 4 Read(getrange) [] (1 1 1) "2.4.0" "Returns a part of a string.";
+    "getset" 3 Write(getset) [DENYOOM FAST] (1 1 1) "1.0.0" "Sets a string, and returns the old one."
+        .event("set");
+    "incr" 2 Write(incr) [DENYOOM FAST] (1 1 1) "1.0.0" "Adds one to a number."
+        .event("incrby");
+    "incrby" 3 Write(incrby) [DENYOOM FAST] (1 1 1) "1.0.0" "Adds to a number.";
+    "incrbyfloat" 3 Write(incrbyfloat) [DENYOOM FAST] (1 1 1) "2.6.0" "Adds to a number that may have a fraction.";
+    "mget" -2 Read(mget) [FAST] (1 -1 1) "1.0.0" "Returns several strings.";
+    "mset" -3 Write(mset) [DENYOOM NO_USE] (1 -1 2) "1.0.1" "Sets several strings."
+        .needs(Write).event("set");
+    "msetnx" -3 Write(msetnx) [DENYOOM] (1 -1 2) "1.0.1" "Sets several strings if none of the keys exists."
+        .needs(Write).event("set");
+    "psetex" 4 Write(psetex) [DENYOOM NO_USE] (1 1 1) "2.6.0" "Sets a string that expires after some milliseconds."
+        .needs(Write).event("set");
+    "set" -3 Write(set) [DENYOOM NO_USE] (1 1 1) "1.0.0" "Sets a string, perhaps under a condition or for some time."
+        .needs_by(|words| crate::command::Access::of(has_option(words, 3, "get"), true));
+    "setex" 4 Write(setex) [DENYOOM NO_USE] (1 1 1) "2.0.0" "Sets a string that expires after some seconds."
+        .needs(Write).event("set");
+    "setnx" 3 Write(setnx) [DENYOOM FAST] (1 1 1) "1.0.0" "Sets a string if the key doesn't exist."
+        .needs(Write).event("set");
+    "setrange" 4 Write(setrange) [DENYOOM] (1 1 1) "2.2.0" "Overwrites a part of a string."
+        .needs(Write);
+    "strlen" 2 Read(strlen) [FAST] (1 1 1) "2.2.0" "Returns the length of a string."
+        .needs(Nothing);
+    "substr" 4 Read(getrange) [] (1 1 1) "1.0.0" "Returns a part of a string, as GETRANGE.";
+}
+
+/// Replaces a string, and leaves alone when its key expires.
+pub(super) fn replace(space: &mut Keyspace, key: &[u8], value: &[u8]) {
+    let expires = space.entry(key).map_or(0, |entry| entry.expires);
+    space.put(key, Value::String(value.into()), expires);
+}
+
+fn get(space: &Keyspace, call: &mut Call<'_>) -> Done {
+    call.bulk_or_null(space.read::<Bytes>(call.words[1])?)
+}
+
+fn mget(space: &Keyspace, call: &mut Call<'_>) -> Done {
+    let keys = &call.words[1..];
+    call.items(Answer::Array, keys.len())?;
+    for key in keys {
+        // A key of another type counts as missing.
+        call.bulk_or_null(space.read::<Bytes>(key).unwrap_or_default())?;
+    }
+    Ok(())
+}
+
+fn strlen(space: &Keyspace, call: &mut Call<'_>) -> Done {
+    let value = space.read::<Bytes>(call.words[1])?;
+    call.count(value.map_or(0, |value| value.len()))
+}
+
+fn getrange(space: &Keyspace, call: &mut Call<'_>) -> Done {
+    let (start, end) = (call.number(2)?, call.number(3)?);
+    let value = space.read::<Bytes>(call.words[1])?;
+    let value = value.map(|value| &**value).unwrap_or_default();
+    if start < 0 && end < start {
+        return call.bulk(b"");
+    }
+    call.bulk(&value[span_of_string(start, end, value.len())])
+}
+
+/// The options of SET.
+#[derive(Default)]
+struct Options {
+    /// Set only if the key exists, or only if it doesn't.
+    if_exists: Option<bool>,
+    answers_old: bool,
+    keeps_expiry: bool,
+    expires: Option<u64>,
+}
+
+impl Options {
+    fn read(call: &Call<'_>, now: Clocks) -> Done<Options> {
+        let mut options = Options::default();
+        let mut at = 3;
+        while at < call.words.len() {
+            let is_timed = options.expires.is_some() || options.keeps_expiry;
+            if call.is(at, "nx") && options.if_exists != Some(true) {
+                options.if_exists = Some(false);
+            } else if call.is(at, "xx") && options.if_exists != Some(false) {
+                options.if_exists = Some(true);
+            } else if call.is(at, "get") {
+                options.answers_old = true;
+            } else if call.is(at, "keepttl") && options.expires.is_none() {
+                options.keeps_expiry = true;
+            } else if let (Some(span), false) = (Span::option(call, at), is_timed)
+                && at + 1 < call.words.len()
+            {
+                at += 1;
+                options.expires = Some(time(call, span, at, now)?);
+            } else {
+                return Err(Failure::SYNTAX);
+            }
+            at += 1;
+        }
+        Ok(options)
+    }
+}
+
+fn set(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
+    let options = Options::read(call, space.clocks())?;
+    let (key, value) = (call.words[1], call.words[2]);
+    call.check_length(value.len())?;
+    if options.answers_old {
+        call.bulk_or_null(space.read::<Bytes>(key)?)?;
+    }
+    let needs_old = options.if_exists.is_some() || options.keeps_expiry;
+    let known = needs_old.then(|| space.entry(key)).flatten();
+    if options
+        .if_exists
+        .is_some_and(|exists| exists != known.is_some())
+    {
+        return match options.answers_old {
+            true => Ok(()),
+            false => call.answer(Answer::Null),
+        };
+    }
+    let kept = known.map_or(0, |entry| entry.expires);
+    let kept = if options.keeps_expiry { kept } else { 0 };
+    space.put(
+        key,
+        Value::String(value.into()),
+        options.expires.unwrap_or(kept),
+    );
+    if options.expires.is_some() {
+        space.notify(Some("expire"), key);
+    }
+    if options.answers_old {
+        Ok(())
+    } else {
+        call.ok()
+    }
+}
+
+fn set_for(space: &mut Keyspace, call: &mut Call<'_>, span: Span) -> Done {
+    let expires = time(call, span, 2, space.clocks())?;
+    call.check_length(call.words[3].len())?;
+    space.put(call.words[1], Value::String(call.words[3].into()), expires);
+    space.notify(Some("expire"), call.words[1]);
+    call.ok()
+}
+
+fn setex(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
+    set_for(space, call, Span::Seconds)
+}
+
+fn psetex(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
+    set_for(space, call, Span::Milliseconds)
+}
+
+fn set_all(space: &mut Keyspace, pairs: &[&[u8]]) {
+    for pair in pairs.chunks_exact(2) {
+        space.put(pair[0], Value::String(pair[1].into()), 0);
+    }
+}
+
+/// The keys and values of MSET and MSETNX.
+fn pairs<'a>(call: &Call<'a>, command: &Command) -> Done<&'a [&'a [u8]]> {
+    let pairs = &call.words[1..];
+    if pairs.len() % 2 == 1 {
+        return Err(Failure::Error(command.arity_error().into()));
+    }
+    Ok(pairs)
+}
+
+fn mset(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
+    set_all(
+        space,
+        pairs(call, super::find(b"mset").expect("it is in the table"))?,
+    );
+    call.ok()
+}
+
+fn msetnx(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
+    let pairs = pairs(call, super::find(b"msetnx").expect("it is in the table"))?;
+    let mut keys = pairs.iter().step_by(2);
+    let any = keys.any(|key| space.entry(key).is_some());
+    if !any {
+        set_all(space, pairs);
+    }
+    call.flag(!any)
+}
+
+fn setnx(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
+    let key = call.words[1];
+    let is_new = space.entry(key).is_none();
+    if is_new {
+        call.check_length(call.words[2].len())?;
+        space.put(key, Value::String(call.words[2].into()), 0);
+    }
+    call.flag(is_new)
+}
+
+fn getset(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
+    let key = call.words[1];
+    call.check_length(call.words[2].len())?;
+    call.bulk_or_null(space.read::<Bytes>(key)?)?;
+    space.put(key, Value::String(call.words[2].into()), 0);
+    Ok(())
+}
+
+fn getdel(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
+    let key = call.words[1];
+    call.bulk_or_null(space.read::<Bytes>(key)?)?;
+    space.remove(key);
+    Ok(())
+}
+
+fn getex(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
+    let key = call.words[1];
+    let span = match call.words.len() {
+        2 => None,
+        3 if call.is(2, "persist") => None,
+        4 if let Some(span) = Span::option(call, 2) => Some(span),
+        _ => return Err(Failure::SYNTAX),
+    };
+    call.bulk_or_null(space.read::<Bytes>(key)?)?;
+    let Some(known) = space.entry(key).map(|entry| entry.expires) else {
+        return Ok(());
+    };
+    let expires = match span {
+        Some(span) => time(call, span, 3, space.clocks())?,
+        None if call.words.len() == 3 => 0,
+        None => known,
+    };
+    if call.level() >= level::BATCHES && span.is_some() && space.clocks().left(expires) == 0 {
+        space.remove(key);
+    } else if expires != known {
+        expire_at(space, call, key, expires)?;
+    } else if span.is_some() {
+        space.notify(Some("expire"), key);
+    }
+    Ok(())
+}
+
+fn append(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
+    let (key, more) = (call.words[1], call.words[2]);
+    let value = space.read::<Bytes>(key)?;
+    let value = value.map(|value| &**value).unwrap_or_default();
+    let length = value.len() + more.len();
+    call.check_length(length)?;
+    call.spend_bytes(length)?;
+    let longer = [value, more].concat();
+    replace(space, key, &longer);
+    call.count(length)
+}
+
+fn setrange(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
+    let (key, part) = (call.words[1], call.words[3]);
+    let offset = usize::try_from(call.number(2)?);
+    let offset = offset.map_err(|_| Failure::error("ERR offset is out of range"))?;
+    let value = space.read::<Bytes>(key)?;
+    let value = value.map(|value| &**value).unwrap_or_default();
+    if part.is_empty() {
+        return call.count(value.len());
+    }
+    let end = offset.saturating_add(part.len());
+    call.check_length(end)?;
+    let length = value.len().max(end);
+    call.spend_bytes(length)?;
+    let mut value = value.to_vec();
+    value.resize(length, 0);
+    value[offset..end].copy_from_slice(part);
+    replace(space, key, &value);
+    call.count(length)
+}
+
+fn add(space: &mut Keyspace, call: &mut Call<'_>, by: i64) -> Done {
+    let sum = space.update_string(call.words[1], |known| {
+        let number = known.map_or(Some(0), integer).ok_or(Failure::NO_INTEGER)?;
+        let sum = number.checked_add(by);
+        let sum = sum.ok_or(Failure::error("ERR increment or decrement would overflow"))?;
+        Ok((digits(sum), sum))
+    })?;
+    call.integer(sum)
+}
+
+fn incr(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
+    add(space, call, 1)
+}
+
+fn decr(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
+    add(space, call, -1)
+}
+
+fn incrby(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
+    let by = call.number(2)?;
+    add(space, call, by)
+}
+
+fn decrby(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
+    let by = call.number(2)?.checked_neg();
+    let by = by.ok_or(Failure::error("ERR decrement would overflow"))?;
+    add(space, call, by)
+}
+
+/// Reads an increment; `infinite` is the error for one that is a number, but too large.
+pub(super) fn increment(word: &[u8], infinite: &'static str) -> Done<Decimal> {
+    let is_number = float(word).is_some();
+    let error = if is_number {
+        Failure::error(infinite)
+    } else {
+        Failure::NO_FLOAT
+    };
+    Decimal::read(word).ok_or(error)
+}
+
+/// Adds to a stored number, exactly; `wrong` is the error if it is none.
+pub(super) fn add_decimal(known: Option<&[u8]>, by: Decimal, wrong: Failure) -> Done<String> {
+    let known = match known {
+        Some(value) => Decimal::read(value).ok_or(wrong)?,
+        None => Decimal::ZERO,
+    };
+    let sum = known.plus(by).ok_or(Failure::error(INFINITE))?;
+    Ok(sum.to_string())
+}
+
+/// Adds numbers that are too large or too long to be added exactly, from level 2 on.
+pub(super) fn add_doubles(call: &Call<'_>, known: Option<&[u8]>, by: &[u8]) -> Option<String> {
+    let sum = call.float(known.unwrap_or(b"0"))? + call.float(by)?;
+    (call.level() >= level::BATCHES && sum.is_finite()).then(|| sum.to_string())
+}
+
+const INFINITE: &str = "ERR increment would produce NaN or Infinity";
+
+fn incrbyfloat(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
+    let key = call.words[1];
+    let value = space.read::<Bytes>(key)?.map(|value| &**value);
+    // An error of the value comes before one of the increment.
+    let sum = add_decimal(value, Decimal::ZERO, Failure::NO_FLOAT)
+        .and_then(|_| increment(call.words[2], INFINITE))
+        .and_then(|by| add_decimal(value, by, Failure::NO_FLOAT))
+        .or_else(|error| add_doubles(call, value, call.words[2]).ok_or(error))?;
+    call.bulk(sum.as_bytes())?;
+    replace(space, key, sum.as_bytes());
+    Ok(())
+}

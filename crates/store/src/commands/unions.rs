@@ -1,0 +1,300 @@
+//! What several sorted sets have in common, have together, or one has alone. Plain sets take part as
+//! if each member had the score 1.
+
+use std::collections::BTreeMap;
+
+use super::algebra::{limit, replace};
+use super::list_moves::counted;
+use super::{Call, Done, Failure, family};
+use crate::answer::Answer;
+use crate::command::counted_keys;
+use crate::data::keyspace::Keyspace;
+use crate::data::value::{Score, Set, Sorted, Value};
+use crate::level;
+
+family! { SortedSet:
+    "zdiff" -3 Read(zdiff) [] (0 0 0 |words| counted_keys(words, 1)) "6.2.0" "Returns the members of the first sorted set that no other has.";
+    "zdiffstore" -4 Write(zdiffstore) [DENYOOM] (1 1 1 |words| counted_keys(words, 2)) "6.2.0" "Stores the members of the first sorted set that no other has."
+        .needs_first(Write, Read);
+    "zinter" -3 Read(zinter) [] (0 0 0 |words| counted_keys(words, 1)) "6.2.0" "Returns the members that all sorted sets have.";
+    "zintercard" -3 Read(zintercard) [] (0 0 0 |words| counted_keys(words, 1)) "7.0.0" "Returns how many members all sorted sets have.";
+    "zinterstore" -4 Write(zinterstore) [DENYOOM] (1 1 1 |words| counted_keys(words, 2)) "2.0.0" "Stores the members that all sorted sets have."
+        .needs_first(Write, Read);
+    "zunion" -3 Read(zunion) [] (0 0 0 |words| counted_keys(words, 1)) "6.2.0" "Returns the members that any of the sorted sets has.";
+    "zunionstore" -4 Write(zunionstore) [DENYOOM] (1 1 1 |words| counted_keys(words, 2)) "2.0.0" "Stores the members that any of the sorted sets has."
+        .needs_first(Write, Read);
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Combination {
+    Difference,
+    Intersection,
+    Union,
+}
+
+#[derive(Clone, Copy)]
+enum Source<'s> {
+    Nothing,
+    Set(&'s Set),
+    Sorted(&'s Sorted),
+}
+
+impl<'s> Source<'s> {
+    fn read(space: &'s Keyspace, key: &[u8]) -> Done<Source<'s>> {
+        match space.entry(key).map(|entry| &entry.value) {
+            None => Ok(Source::Nothing),
+            Some(Value::Set(set)) => Ok(Source::Set(set)),
+            Some(Value::Sorted(sorted)) => Ok(Source::Sorted(sorted)),
+            Some(_) => Err(Failure::WRONG_TYPE),
+        }
+    }
+
+    fn len(self) -> usize {
+        match self {
+            Source::Nothing => 0,
+            Source::Set(set) => set.len(),
+            Source::Sorted(sorted) => sorted.len(),
+        }
+    }
+
+    /// Takes the steps for all members, so many times.
+    fn spend(self, call: &mut Call<'_>, times: usize) -> Done {
+        match self {
+            Source::Nothing => Ok(()),
+            Source::Set(set) => call.spend_tree(set.members(), times),
+            Source::Sorted(sorted) => call.spend_tree(sorted.members(), times),
+        }
+    }
+
+    fn score(self, member: &[u8]) -> Option<f64> {
+        match self {
+            Source::Nothing => None,
+            Source::Set(set) => set.contains(member).then_some(1.0),
+            Source::Sorted(sorted) => sorted.score(member).map(Score::number),
+        }
+    }
+
+    fn members(self) -> Box<dyn Iterator<Item = (&'s [u8], f64)> + 's> {
+        match self {
+            Source::Nothing => Box::new(std::iter::empty()),
+            Source::Set(set) => Box::new(set.members().iter().map(|name| (name, 1.0))),
+            Source::Sorted(sorted) => {
+                let members = sorted.members().iter();
+                Box::new(members.map(|rank| (rank.member, rank.score.number())))
+            }
+        }
+    }
+}
+
+/// How several scores of a member become one.
+#[derive(Clone, Copy)]
+enum Aggregate {
+    Sum,
+    Min,
+    Max,
+}
+
+impl Aggregate {
+    fn join(self, left: f64, right: f64) -> f64 {
+        match self {
+            Aggregate::Sum => number(left + right),
+            Aggregate::Min => left.min(right),
+            Aggregate::Max => left.max(right),
+        }
+    }
+}
+
+/// A score that isn't a number counts as 0: infinity less infinity, or zero times infinity.
+fn number(score: f64) -> f64 {
+    if score.is_nan() { 0.0 } else { score }
+}
+
+/// Checks the number of keys, which is at a place.
+fn check_count(call: &Call<'_>, at: usize) -> Done {
+    if call.number(at)? < 1 {
+        let name = String::from_utf8_lossy(call.words[0]).to_lowercase();
+        let error = format!("ERR at least 1 input key is needed for '{name}' command");
+        return Err(Failure::Error(error.into()));
+    }
+    Ok(())
+}
+
+/// What a command asks for.
+struct Query<'a> {
+    keys: &'a [&'a [u8]],
+    weights: Vec<f64>,
+    aggregate: Aggregate,
+    with_scores: bool,
+}
+
+impl<'a> Query<'a> {
+    /// Reads the keys, whose number is at a place, and the options after them.
+    fn read(space: &Keyspace, call: &Call<'a>, at: usize, how: Combination) -> Done<Query<'a>> {
+        check_count(call, at)?;
+        // Those that store have the new key in front.
+        let stores = at == 2;
+        let (keys, mut at) = counted(call, at)?;
+        for key in keys {
+            Source::read(space, key)?;
+        }
+        let mut query = Query {
+            keys,
+            weights: vec![1.0; keys.len()],
+            aggregate: Aggregate::Sum,
+            with_scores: false,
+        };
+        while at < call.words.len() {
+            let weighs = how != Combination::Difference;
+            if weighs && call.is(at, "weights") && at + keys.len() < call.words.len() {
+                let weights = call.words[at + 1..=at + keys.len()].iter();
+                let weights: Option<_> = weights.map(|word| call.float(word)).collect();
+                query.weights = weights.ok_or(Failure::error("ERR weight value is not a float"))?;
+                at += keys.len();
+            } else if weighs && call.is(at, "aggregate") && at + 1 < call.words.len() {
+                at += 1;
+                query.aggregate = match call.words[at].to_ascii_lowercase().as_slice() {
+                    b"sum" => Aggregate::Sum,
+                    b"min" => Aggregate::Min,
+                    b"max" => Aggregate::Max,
+                    _ => return Err(Failure::SYNTAX),
+                };
+            } else if call.is(at, "withscores") && !stores {
+                query.with_scores = true;
+            } else {
+                return Err(Failure::SYNTAX);
+            }
+            at += 1;
+        }
+        Ok(query)
+    }
+
+    /// The members that are found, by their scores.
+    fn find<'s>(
+        &self,
+        space: &'s Keyspace,
+        call: &mut Call<'_>,
+        how: Combination,
+    ) -> Done<Vec<(Score, &'s [u8])>> {
+        let sources = self.keys.iter().map(|key| Source::read(space, key));
+        let sources: Vec<Source<'s>> = sources.collect::<Done<_>>()?;
+        let mut found: BTreeMap<&'s [u8], f64> = BTreeMap::new();
+        match how {
+            Combination::Difference => {
+                sources[0].spend(call, sources.len())?;
+                let others = &sources[1..];
+                let alone = |member: &[u8]| others.iter().all(|it| it.score(member).is_none());
+                found.extend(sources[0].members().filter(|(member, _)| alone(member)));
+            }
+            Combination::Intersection => {
+                let smallest = sources.iter().min_by_key(|source| source.len());
+                let smallest = smallest.expect("there is at least one key");
+                smallest.spend(call, sources.len())?;
+                for (member, _) in smallest.members() {
+                    let scores = sources.iter().zip(&self.weights);
+                    let scores =
+                        scores.map(|(it, weight)| Some(number(it.score(member)? * weight)));
+                    let scores: Option<Vec<f64>> = scores.collect();
+                    let join = |left, right| self.aggregate.join(left, right);
+                    let score = scores.and_then(|scores| scores.into_iter().reduce(join));
+                    found.extend(score.map(|score| (member, score)));
+                }
+            }
+            Combination::Union => {
+                sources
+                    .iter()
+                    .try_for_each(|source| source.spend(call, 1))?;
+                for (source, weight) in sources.iter().zip(&self.weights) {
+                    for (member, score) in source.members() {
+                        let score = number(score * weight);
+                        let known = found.entry(member);
+                        known
+                            .and_modify(|known| *known = self.aggregate.join(*known, score))
+                            .or_insert(score);
+                    }
+                }
+            }
+        }
+        let scored = |(member, score)| (Score::new(score).expect("it is a number"), member);
+        let mut found: Vec<_> = found.into_iter().map(scored).collect();
+        found.sort_unstable();
+        Ok(found)
+    }
+}
+
+fn answer(space: &Keyspace, call: &mut Call<'_>, how: Combination) -> Done {
+    let query = Query::read(space, call, 1, how)?;
+    let found = query.find(space, call, how)?;
+    let container = if query.with_scores {
+        Answer::Pairs
+    } else {
+        Answer::Array
+    };
+    call.items(container, found.len())?;
+    for (score, member) in found {
+        if query.with_scores {
+            call.answer(Answer::Pair)?;
+        }
+        call.bulk(member)?;
+        if query.with_scores {
+            call.answer(Answer::Double(score.number()))?;
+        }
+    }
+    Ok(())
+}
+
+fn store(space: &mut Keyspace, call: &mut Call<'_>, how: Combination) -> Done {
+    let query = Query::read(space, call, 2, how)?;
+    let found = query.find(space, call, how)?;
+    call.spend(2 * found.len())?;
+    call.spend_bytes(found.iter().map(|(_, member)| member.len()).sum())?;
+    let mut sorted = Sorted::default();
+    for (score, member) in found {
+        sorted.set(member, score);
+    }
+    let count = sorted.len();
+    replace(space, call.words[1], sorted, count);
+    call.count(count)
+}
+
+fn zdiff(space: &Keyspace, call: &mut Call<'_>) -> Done {
+    answer(space, call, Combination::Difference)
+}
+
+fn zinter(space: &Keyspace, call: &mut Call<'_>) -> Done {
+    answer(space, call, Combination::Intersection)
+}
+
+fn zunion(space: &Keyspace, call: &mut Call<'_>) -> Done {
+    answer(space, call, Combination::Union)
+}
+
+fn zdiffstore(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
+    store(space, call, Combination::Difference)
+}
+
+fn zinterstore(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
+    store(space, call, Combination::Intersection)
+}
+
+fn zunionstore(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
+    store(space, call, Combination::Union)
+}
+
+fn zintercard(space: &Keyspace, call: &mut Call<'_>) -> Done {
+    if call.level() >= level::BATCHES {
+        check_count(call, 1)?;
+    }
+    let (keys, next) = counted(call, 1)?;
+    for key in keys {
+        Source::read(space, key)?;
+    }
+    let limit = limit(call, next)?;
+    let query = Query {
+        keys,
+        weights: vec![1.0; keys.len()],
+        aggregate: Aggregate::Sum,
+        with_scores: false,
+    };
+    let found = query.find(space, call, Combination::Intersection)?;
+    call.count(found.len().min(limit))
+}

@@ -1,0 +1,8 @@
+//! Keys and values in memory. Clones share them.
+
+pub(crate) mod clocks;
+pub(crate) mod created;
+pub(crate) mod history;
+pub(crate) mod keyspace;
+pub(crate) mod tree;
+pub(crate) mod value;

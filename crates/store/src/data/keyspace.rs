@@ -1,0 +1,521 @@
+//! The databases, and what every change of a key brings along: a new version, an event, and a line
+//! in the history.
+
+mod database;
+mod names;
+
+use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::{Arc, LazyLock};
+
+use electrode_vr::Context;
+
+use super::clocks::Clocks;
+use super::history::Recent;
+use super::tree::{Tree, TreePath};
+use super::value::{Bytes, Kind, Value, hash_pair};
+use crate::commands::Failure;
+use crate::watch::Events;
+
+use database::forget;
+pub(crate) use database::{Database, Entry};
+use names::Names;
+
+/// The database in which the store's front keeps its own keys. Clients' databases have the numbers
+/// below it. It causes no events, and doesn't count for the quota.
+pub(crate) const INTERNAL: u8 = 16;
+
+/// Most keys that an op removes because they have expired. The rest is absent for every reader, and
+/// removed by the next ops.
+const SWEPT_PER_OP: usize = 32;
+
+/// All keys. Clones share them. Methods that take a key use the selected database.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Keyspace {
+    databases: Databases,
+    selected: Selected,
+    /// Number of changes of any key in any database; the next version.
+    changes: u64,
+    /// The last op's time.
+    clocks: Clocks,
+    /// What the present op has done, for those who watch.
+    pub(crate) events: Events,
+    /// What it has changed in database 0, for those who ask later.
+    pub(crate) recent: Recent,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Databases {
+    first: Database,
+    /// From database 1 on; `None` until one of them is written.
+    others: Option<Arc<[Database; INTERNAL as usize]>>,
+}
+
+impl Databases {
+    fn get(&self, db: u8) -> &Database {
+        static EMPTY: LazyLock<Database> = LazyLock::new(Database::default);
+        match (db, &self.others) {
+            (0, _) => &self.first,
+            (_, Some(others)) => &others[usize::from(db) - 1],
+            (_, None) => &EMPTY,
+        }
+    }
+
+    fn get_mut(&mut self, db: u8) -> &mut Database {
+        match db {
+            0 => &mut self.first,
+            _ => &mut Arc::make_mut(self.others.get_or_insert_default())[usize::from(db) - 1],
+        }
+    }
+
+    /// Those that have keys.
+    fn iter(&self) -> impl Iterator<Item = (u8, &Database)> {
+        let others = self.others.as_deref().map_or(&[][..], |others| others);
+        let all = (0..).zip([&self.first].into_iter().chain(others));
+        all.filter(|(_, database)| !database.entries().is_empty())
+    }
+}
+
+impl PartialEq for Databases {
+    fn eq(&self, other: &Databases) -> bool {
+        self.iter().eq(other.iter())
+    }
+}
+
+/// The number of the selected database. It is no part of the state: any two are equal.
+#[derive(Debug, Default)]
+struct Selected(AtomicU8);
+
+impl Clone for Selected {
+    fn clone(&self) -> Selected {
+        Selected(self.0.load(Ordering::Relaxed).into())
+    }
+}
+
+impl PartialEq for Selected {
+    fn eq(&self, _: &Selected) -> bool {
+        true
+    }
+}
+
+impl Keyspace {
+    /// An op begins in database 0: time goes on, and some of the keys that have expired are removed.
+    pub(crate) fn begin(&mut self, context: &Context) {
+        self.clocks = self.clocks.at_op(context);
+        if self.changes < context.floor {
+            // The group was restored. The old one may have issued the next versions already.
+            self.changes = context.floor;
+            self.recent.cleared(self.changes);
+        }
+        for _ in 0..SWEPT_PER_OP {
+            let Some((db, key)) = self.first_due(self.clocks) else {
+                break;
+            };
+            self.select(db);
+            let place = self.current().place(key).expect("a deadline has its key");
+            self.remove_at(&place, "expired");
+        }
+        self.select(0);
+    }
+
+    /// Selects a database, up to [`INTERNAL`]. A clone starts with the same one, and then has its own
+    /// selection: threads that select need a clone each.
+    pub(crate) fn select(&self, db: u8) {
+        assert!(db <= INTERNAL, "there is no database {db}");
+        self.selected.0.store(db, Ordering::Relaxed);
+    }
+
+    pub(crate) fn selected(&self) -> u8 {
+        self.selected.0.load(Ordering::Relaxed)
+    }
+
+    /// Does something in another database.
+    pub(crate) fn within<R>(&mut self, db: u8, work: impl FnOnce(&mut Keyspace) -> R) -> R {
+        let before = self.selected();
+        self.select(db);
+        let result = work(self);
+        self.select(before);
+        result
+    }
+
+    /// A database, whichever is selected.
+    pub(crate) fn database(&self, db: u8) -> &Database {
+        self.databases.get(db)
+    }
+
+    /// The databases that have keys, [`INTERNAL`] included, with their numbers.
+    pub(crate) fn databases(&self) -> impl Iterator<Item = (u8, &Database)> {
+        self.databases.iter()
+    }
+
+    fn current(&self) -> &Database {
+        self.databases.get(self.selected())
+    }
+
+    /// The bytes that count for the quota: those of clients' keys in a snapshot.
+    pub(crate) fn used_bytes(&self) -> u64 {
+        let public = self.databases().filter(|(db, _)| *db != INTERNAL);
+        public.map(|(_, database)| database.entries().bytes()).sum()
+    }
+
+    /// The last op's time, in milliseconds since 1970.
+    pub(crate) fn now(&self) -> u64 {
+        self.clocks.wall
+    }
+
+    /// The last op's time on both clocks.
+    pub(crate) fn clocks(&self) -> Clocks {
+        self.clocks
+    }
+
+    /// The first deadline of each database on each clock, with its key.
+    fn deadlines(&self) -> impl Iterator<Item = (u8, u64, &[u8])> {
+        self.databases().flat_map(|(db, database)| {
+            let next = database.next_due();
+            next.map(move |due| (db, due.expires, &*due.key))
+        })
+    }
+
+    /// A key of any database that has expired by this time, and hasn't been removed.
+    fn first_due(&self, time: Clocks) -> Option<(u8, &[u8])> {
+        let due = self.deadlines().find(|due| time.has_passed(due.1));
+        due.map(|(db, _, key)| (db, key))
+    }
+
+    /// Whether a key of any database has a deadline.
+    pub(crate) fn has_deadlines(&self) -> bool {
+        self.deadlines().next().is_some()
+    }
+
+    /// The milliseconds from a time until the first key of any database has expired; 0 if one has.
+    pub(crate) fn next_deadline_in(&self, time: Clocks) -> Option<u64> {
+        let left = |(_, deadline, _)| match time.has_passed(deadline) {
+            true => 0,
+            false => time.left(deadline) + 1,
+        };
+        self.deadlines().map(left).min()
+    }
+
+    /// Number of keys. Keys that have expired count until they are removed.
+    pub(crate) fn len(&self) -> usize {
+        self.entries().len()
+    }
+
+    pub(crate) fn entries(&self) -> &Tree<Entry> {
+        self.current().entries()
+    }
+
+    /// The keys by their hashes. Some may have expired.
+    pub(crate) fn names(&self) -> &Names {
+        self.current().names()
+    }
+
+    /// What differs if the states do: a digest of all databases, the number of changes, and the time.
+    pub(crate) fn state(&self) -> (u64, u64, Clocks) {
+        let digests = self.databases().map(|(db, database)| match db {
+            0 => database.digest(),
+            _ => hash_pair(database.digest(), &[db]),
+        });
+        let digest = digests.fold(0, u64::wrapping_add);
+        (digest, self.changes, self.clocks)
+    }
+
+    /// Number of changes so far, which is the version of the key that changed last.
+    pub(crate) fn changes(&self) -> u64 {
+        self.changes
+    }
+
+    /// A key that exists.
+    pub(crate) fn entry(&self, key: &[u8]) -> Option<&Entry> {
+        self.current().entry(key, self.clocks)
+    }
+
+    /// The value of a key, if it exists and has this type.
+    pub(crate) fn read<T: Kind>(&self, key: &[u8]) -> Result<Option<&T>, Failure> {
+        match self.entry(key) {
+            None => Ok(None),
+            Some(entry) => T::of(&entry.value).map(Some).ok_or(Failure::WRONG_TYPE),
+        }
+    }
+
+    /// A key's version; 0 if it doesn't exist.
+    pub(crate) fn version(&self, key: &[u8]) -> u64 {
+        self.entry(key).map_or(0, |entry| entry.version)
+    }
+
+    /// Whether a key exists as of the last op, but not at a later time.
+    pub(crate) fn expires_before(&self, key: &[u8], time: Clocks) -> bool {
+        let entry = self.entry(key);
+        entry.is_some_and(|entry| time.has_passed(entry.expires))
+    }
+
+    /// Whether a key of any database expires before a time.
+    pub(crate) fn any_expires_before(&self, time: Clocks) -> bool {
+        self.next_deadline_in(time) == Some(0)
+    }
+
+    /// The keys from one on, in the order of their bytes.
+    pub(crate) fn range(&self, start: &[u8], inclusive: bool) -> impl Iterator<Item = &Entry> {
+        let entries = self.current().range(start, inclusive);
+        entries.filter(|entry| !self.clocks.has_passed(entry.expires))
+    }
+
+    /// Number of keys with this prefix, counted as [`Keyspace::len`] does.
+    pub(crate) fn count_prefix(&self, prefix: &[u8]) -> usize {
+        self.current().positions_with(prefix).len()
+    }
+
+    /// Reports a change of a key, as the present command's event or as another one.
+    pub(crate) fn notify(&mut self, event: Option<&'static str>, key: &[u8]) {
+        let db = self.selected();
+        if db != INTERNAL {
+            self.events.changed(db, event, key);
+        }
+    }
+
+    /// Makes changes without their events, which the caller reports in another order.
+    pub(crate) fn quietly<R>(&mut self, work: impl FnOnce(&mut Keyspace) -> R) -> R {
+        self.events.muted = true;
+        let result = work(self);
+        self.events.muted = false;
+        result
+    }
+
+    /// Sets a key's value and when it expires (0: never).
+    pub(crate) fn put(&mut self, key: &[u8], value: Value, expires: u64) {
+        self.put_at(self.current().place(key), key, value, expires);
+    }
+
+    /// Replaces a string with what `make` makes of it, with one look-up. The key keeps its deadline.
+    pub(crate) fn update_string<R>(
+        &mut self,
+        key: &[u8],
+        make: impl FnOnce(Option<&[u8]>) -> Result<(Bytes, R), Failure>,
+    ) -> Result<R, Failure> {
+        let place = self.current().place(key);
+        let entry = place.ok().and_then(|place| self.entries().item(&place));
+        let entry = entry.filter(|entry| !self.clocks.has_passed(entry.expires));
+        let (new, result) = match entry.map(|entry| &entry.value) {
+            None => make(None)?,
+            Some(Value::String(old)) => make(Some(old))?,
+            Some(_) => return Err(Failure::WRONG_TYPE),
+        };
+        let expires = entry.map_or(0, |entry| entry.expires);
+        self.put_at(place, key, Value::String(new), expires);
+        Ok(result)
+    }
+
+    fn put_at(
+        &mut self,
+        place: Result<TreePath, TreePath>,
+        key: &[u8],
+        value: Value,
+        expires: u64,
+    ) {
+        self.changes += 1;
+        let (db, version) = (self.selected(), self.changes);
+        let database = self.databases.get_mut(db);
+        let replaced = match place {
+            Ok(place) => database.update(&place, |entry| {
+                self.recent.changed(db, version, &entry.key, &value);
+                forget(std::mem::replace(&mut entry.value, value));
+                let old = std::mem::replace(&mut entry.expires, expires);
+                entry.stamp(version);
+                Some(old)
+            }),
+            Err(place) => {
+                let entry = Entry::new(key.into(), value, expires, version);
+                self.recent.changed(db, version, &entry.key, &entry.value);
+                database.insert(&place, entry);
+                None
+            }
+        };
+        let has_expired = replaced.is_some_and(|old| self.clocks.has_passed(old));
+        if has_expired {
+            self.notify(Some("expired"), key);
+        }
+        if has_expired || replaced.is_none() {
+            self.events.created(db, key);
+            self.notify(Some("new"), key);
+        }
+        self.notify(None, key);
+    }
+
+    /// Adds an entry to a database as it is; false if there is one with the same key.
+    pub(crate) fn add(&mut self, db: u8, entry: Entry) -> bool {
+        let database = self.databases.get_mut(db);
+        let place = database.place(&entry.key).err();
+        place.map(|place| database.insert(&place, entry)).is_some()
+    }
+
+    /// Sets the number of changes and the time.
+    pub(crate) fn set_clocks(&mut self, changes: u64, clocks: Clocks) {
+        (self.changes, self.clocks) = (changes, clocks);
+    }
+
+    /// Changes a value of this type; a missing one begins empty, and one that has become empty is
+    /// removed. If `change` returns an error, it must not have changed anything.
+    pub(crate) fn change<T: Kind, R>(
+        &mut self,
+        key: &[u8],
+        change: impl FnOnce(&mut T) -> R,
+    ) -> Result<R, Failure> {
+        let Ok(place) = self.current().place(key) else {
+            return Ok(self.create(key, change));
+        };
+        let entry = self.entries().item(&place).expect("it was found");
+        if self.clocks.has_passed(entry.expires) {
+            self.remove_at(&place, "expired");
+            return Ok(self.create(key, change));
+        }
+        if T::of(&entry.value).is_none() {
+            return Err(Failure::WRONG_TYPE);
+        }
+        let (db, version) = (self.selected(), self.changes + 1);
+        let (result, has_changed, is_empty) = self.databases.get_mut(db).update(&place, |entry| {
+            let content = entry.value.digest();
+            let value = T::of_mut(&mut entry.value).expect("the type was checked");
+            let result = change(value);
+            let has_changed = entry.value.digest() != content;
+            if has_changed {
+                entry.stamp(version);
+                self.recent.changed(db, version, &entry.key, &entry.value);
+            }
+            (result, has_changed, entry.value.len() == 0)
+        });
+        if has_changed {
+            self.changes = version;
+        }
+        if has_changed || self.events.reports_always() {
+            self.notify(None, key);
+        }
+        if is_empty {
+            self.remove_at(&place, "del");
+        }
+        Ok(result)
+    }
+
+    fn create<T: Kind, R>(&mut self, key: &[u8], change: impl FnOnce(&mut T) -> R) -> R {
+        let mut value = T::default();
+        let result = change(&mut value);
+        let value = value.into_value();
+        if value.len() > 0 {
+            self.put(key, value, 0);
+        }
+        result
+    }
+
+    /// Sets when an existing key expires (0: never).
+    pub(crate) fn expire(&mut self, key: &[u8], expires: u64) {
+        let Ok(place) = self.current().place(key) else {
+            return;
+        };
+        self.changes += 1;
+        let (db, version) = (self.selected(), self.changes);
+        self.databases.get_mut(db).update(&place, |entry| {
+            entry.expires = expires;
+            entry.stamp(version);
+        });
+        self.notify(Some(if expires == 0 { "persist" } else { "expire" }), key);
+    }
+
+    /// Removes a key; false if it doesn't exist.
+    pub(crate) fn remove(&mut self, key: &[u8]) -> bool {
+        let Ok(place) = self.current().place(key) else {
+            return false;
+        };
+        let entry = self.entries().item(&place).expect("it was found");
+        let exists = !self.clocks.has_passed(entry.expires);
+        if exists {
+            self.remove_at(&place, "del");
+        }
+        exists
+    }
+
+    /// Evicts a key if it has this version. False: it hasn't, or it has expired, and was removed as that.
+    pub(crate) fn evict(&mut self, key: &[u8], version: u64) -> bool {
+        let Ok(place) = self.current().place(key) else {
+            return false;
+        };
+        let entry = self.entries().item(&place).expect("it was found");
+        let exists = !self.clocks.has_passed(entry.expires);
+        let is_same = entry.version == version;
+        if is_same {
+            self.remove_at(&place, if exists { "evicted" } else { "expired" });
+        }
+        is_same && exists
+    }
+
+    /// Removes a key because the command takes all its elements.
+    pub(crate) fn remove_emptied(&mut self, key: &[u8]) {
+        self.notify(None, key);
+        self.remove(key);
+    }
+
+    /// Removes an entry, also if it has expired.
+    fn remove_at(&mut self, place: &TreePath, event: &'static str) {
+        self.changes += 1;
+        let db = self.selected();
+        let entry = self.databases.get_mut(db).remove(place);
+        self.notify(Some(event), &entry.key);
+        self.recent.removed(db, self.changes, &entry.key);
+        forget(entry.value);
+    }
+
+    /// Removes every key of the selected database.
+    pub(crate) fn clear(&mut self) {
+        let db = self.selected();
+        self.empty(db);
+        if db != INTERNAL {
+            self.events.flushed(Some(db));
+        }
+    }
+
+    /// Removes every key of clients' databases.
+    pub(crate) fn clear_all(&mut self) {
+        (0..INTERNAL).for_each(|db| self.empty(db));
+        self.events.flushed(None);
+    }
+
+    fn empty(&mut self, db: u8) {
+        if !self.database(db).entries().is_empty() {
+            self.changes += 1;
+            self.replace(db, Database::default()).discard();
+        }
+    }
+
+    /// Swaps the keys of two of the clients' databases. Each key keeps its version.
+    pub(crate) fn swap(&mut self, one: u8, other: u8) {
+        let is_empty = |db| self.database(db).entries().is_empty();
+        if one == other || is_empty(one) && is_empty(other) {
+            return;
+        }
+        self.changes += 1;
+        let moved = self.replace(one, self.database(other).clone());
+        self.replace(other, moved);
+        self.events.flushed(Some(one));
+        self.events.flushed(Some(other));
+    }
+
+    fn replace(&mut self, db: u8, database: Database) -> Database {
+        if db == 0 {
+            self.recent.cleared(self.changes);
+        }
+        std::mem::replace(self.databases.get_mut(db), database)
+    }
+
+    /// Returns to a clone that was made earlier in the present op. What the op had changed until
+    /// then still reaches the history.
+    pub(crate) fn roll_back(&mut self, mut before: Keyspace) {
+        std::mem::swap(&mut self.recent, &mut before.recent);
+        before.recent.roll_back(before.changes);
+        std::mem::replace(self, before).discard();
+    }
+
+    /// Frees this clone. A large store is freed by another thread, unless most of it is shared.
+    pub(crate) fn discard(self) {
+        let Databases { first, others } = self.databases;
+        first.discard();
+        let others = others.and_then(Arc::into_inner);
+        others.into_iter().flatten().for_each(Database::discard);
+    }
+}

@@ -1,0 +1,198 @@
+//! A database's keys in the order of their hashes, for SCAN and RANDOMKEY.
+//!
+//! Those commands are rare, and every key pays for this index. So it stores no hashes: the keys of a
+//! range of hashes share a bucket in no order, and readers sort it.
+
+use std::sync::Arc;
+
+use crate::data::tree::{Item, Tree, TreePath};
+use crate::data::value::{Packed, ShortBytes, hash_of};
+
+/// A bucket with more keys is split.
+const MOST: usize = 32;
+
+/// The index. Clones share it.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Names(Tree<Bucket>);
+
+/// The keys from a hash up to the next bucket's. It is never empty.
+#[derive(Clone, Debug, Default)]
+struct Bucket {
+    low: u64,
+    /// Copies of keys that entries store in place.
+    short: Packed,
+    /// The others, shared with their entries.
+    long: Option<Arc<Vec<ShortBytes>>>,
+}
+
+impl Item for Bucket {
+    type Key = u64;
+
+    fn key(&self) -> &u64 {
+        &self.low
+    }
+
+    /// Each key counts as one byte, so the tree finds a key by its position.
+    fn bytes(&self) -> u64 {
+        (self.short.len() + self.long().len()) as u64
+    }
+}
+
+impl Bucket {
+    fn long(&self) -> &[ShortBytes] {
+        self.long.as_deref().map_or(&[], |long| long)
+    }
+
+    fn add(&mut self, key: &ShortBytes) {
+        if key.is_shared() || !self.short.splice(0..0, &[key]) {
+            let long = Arc::make_mut(self.long.get_or_insert_default());
+            long.reserve_exact(1);
+            long.push(key.clone());
+        }
+    }
+
+    fn remove(&mut self, key: &[u8]) {
+        if let Some(at) = self.short.cells().position(|known| known == key) {
+            return self.short.remove(at..at + 1);
+        }
+        let long = self.long.as_mut().expect("every key is in its bucket");
+        Arc::make_mut(long).retain(|known| **known != *key);
+    }
+
+    /// Its keys in order, with their hashes.
+    fn sorted(&self) -> Vec<(u64, &[u8])> {
+        let keys = self
+            .short
+            .cells()
+            .chain(self.long().iter().map(|key| &**key));
+        let mut keys: Vec<_> = keys.map(|key| (hash_of(key), key)).collect();
+        keys.sort_unstable();
+        keys
+    }
+
+    /// Splits off the upper half of its keys, if their hashes differ from the others'.
+    fn split(&mut self) -> Option<Bucket> {
+        let sorted = self.sorted();
+        let middle = sorted[sorted.len() / 2].0;
+        let (lower, upper) = sorted.split_at(sorted.partition_point(|key| key.0 < middle));
+        if lower.is_empty() {
+            return None;
+        }
+        let half = |low, keys: &[(u64, &[u8])]| {
+            let is_in = |key: &[u8]| keys.iter().any(|it| std::ptr::eq(it.1, key));
+            let short: Vec<_> = self.short.cells().filter(|key| is_in(key)).collect();
+            let long: Vec<_> = self
+                .long()
+                .iter()
+                .filter(|key| is_in(key))
+                .cloned()
+                .collect();
+            let mut bucket = Bucket {
+                low,
+                short: Packed::default(),
+                long: (!long.is_empty()).then(|| Arc::new(long[..].to_vec())),
+            };
+            assert!(bucket.short.splice(0..0, &short), "they were packed before");
+            bucket
+        };
+        let (lower, upper) = (half(self.low, lower), half(middle, upper));
+        *self = lower;
+        Some(upper)
+    }
+}
+
+impl Names {
+    /// The position of the last bucket that doesn't start after a hash.
+    fn bucket_for(&self, hash: u64) -> Option<usize> {
+        match self.0.find(|low| low.cmp(&hash)) {
+            Ok(place) => Some(self.0.position(&place)),
+            Err(place) => self.0.position(&place).checked_sub(1),
+        }
+    }
+
+    fn place_for(&self, key: &[u8]) -> Option<TreePath> {
+        self.bucket_for(hash_of(key)).map(|at| self.0.place(at))
+    }
+
+    /// Adds a key that is new.
+    pub(super) fn add(&mut self, key: &ShortBytes) {
+        let new = match self.place_for(key) {
+            Some(place) => self.0.update(&place, |bucket| {
+                bucket.add(key);
+                (bucket.bytes() > MOST as u64).then(|| bucket.split())?
+            }),
+            None => {
+                let mut first = Bucket::default();
+                first.add(key);
+                Some(first)
+            }
+        };
+        if let Some(new) = new {
+            let place = self.0.find(|low| low.cmp(&new.low));
+            self.0
+                .insert(&place.expect_err("its range had no bucket"), new);
+        }
+    }
+
+    /// Removes a key that is there.
+    pub(super) fn remove(&mut self, key: &[u8]) {
+        let place = self.place_for(key).expect("every key has a bucket");
+        let left = self.0.update(&place, |bucket| {
+            bucket.remove(key);
+            bucket.bytes()
+        });
+        if left == 0 {
+            self.0.remove(&place);
+        }
+    }
+
+    /// The key at a position.
+    pub(crate) fn get(&self, position: usize) -> Option<&[u8]> {
+        let (mut buckets, skip) = self.0.range_from_byte(position as u64);
+        let sorted = buckets.next()?.sorted();
+        sorted.get(usize::try_from(skip).ok()?).map(|key| key.1)
+    }
+
+    /// The keys from a hash on.
+    pub(crate) fn starting_at(&self, start: u64) -> impl Iterator<Item = &[u8]> {
+        let first = self.0.place(self.bucket_for(start).unwrap_or(0));
+        let keys = self.0.range(&first).flat_map(Bucket::sorted);
+        keys.skip_while(move |key| key.0 < start).map(|key| key.1)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use electrode_vr::SplitMix64;
+
+    use super::*;
+
+    #[test]
+    fn keys_keep_the_order_of_their_hashes_while_they_come_and_go() {
+        let (mut names, mut model, mut random) = (Names::default(), BTreeSet::new(), SplitMix64(1));
+        // The index grows, becomes nearly empty, and grows again.
+        for percent in [90, 1, 50, 0, 100] {
+            for number in 0..3000 {
+                let key = format!("{number}{}", "k".repeat(number % 30)).into_bytes();
+                let key = if number == 0 { Vec::new() } else { key };
+                let known = (hash_of(&key), key.clone());
+                if random.next() % 100 < percent {
+                    model.insert(known).then(|| names.add(&key.into()));
+                } else if model.remove(&known) {
+                    names.remove(&key);
+                }
+            }
+            assert!(names.starting_at(0).eq(model.iter().map(|key| &key.1)));
+            for (at, (hash, key)) in model.iter().enumerate().step_by(7) {
+                assert_eq!(
+                    [names.get(at), names.starting_at(*hash).next()],
+                    [Some(&key[..]); 2]
+                );
+                assert_eq!(names.starting_at(hash + 1).next(), names.get(at + 1));
+            }
+            assert_eq!(names.get(model.len()), None);
+        }
+    }
+}

@@ -1,0 +1,265 @@
+//! A list of byte strings.
+
+use std::ops::Range;
+
+use super::packed::{Cells, Form, Row, Rows};
+use super::{Bytes, LENGTH, hash_of};
+use crate::data::tree::{Item, Tree};
+
+/// A list.
+///
+/// Its digest is a polynomial of its elements' hashes, modulo 2^64: the hash at position n is
+/// multiplied by [`BASE`] n times. So it depends on the order, and can follow a change at either end
+/// without reading the rest.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct List(Form<Tree<Element>>);
+
+#[derive(Clone, Debug)]
+pub(crate) struct Element(Bytes);
+
+impl Row for Element {
+    type View<'a> = &'a [u8];
+    const CELLS: usize = 1;
+
+    fn view(&self) -> &[u8] {
+        &self.0
+    }
+
+    fn own(view: &[u8]) -> Element {
+        Element(view.into())
+    }
+
+    fn unpack<'a>(cells: &mut Cells<'a>) -> Option<&'a [u8]> {
+        cells.next()
+    }
+}
+
+impl Item for Element {
+    type Key = ();
+
+    fn key(&self) -> &() {
+        &()
+    }
+
+    fn bytes(&self) -> u64 {
+        (LENGTH + self.0.len()) as u64
+    }
+}
+
+/// An odd number, so that multiplying by it can be undone.
+const BASE: u64 = 0x9e37_79b9_7f4a_7c15;
+const INVERSE: u64 = inverse(BASE);
+
+/// Each step doubles the number of correct bits, from 3 on.
+const fn inverse(odd: u64) -> u64 {
+    let mut inverse = odd;
+    let mut step = 0;
+    while step < 5 {
+        inverse = inverse.wrapping_mul(2_u64.wrapping_sub(odd.wrapping_mul(inverse)));
+        step += 1;
+    }
+    inverse
+}
+
+fn power(base: u64, mut exponent: usize) -> u64 {
+    let (mut result, mut square) = (1_u64, base);
+    while exponent > 0 {
+        if exponent % 2 == 1 {
+            result = result.wrapping_mul(square);
+        }
+        square = square.wrapping_mul(square);
+        exponent /= 2;
+    }
+    result
+}
+
+/// An end of a list.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum End {
+    Left,
+    Right,
+}
+
+impl List {
+    pub(crate) fn elements(&self) -> Rows<'_, Element> {
+        self.0.rows()
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.elements().len()
+    }
+
+    pub(crate) fn digest(&self) -> u64 {
+        self.0.digest()
+    }
+
+    /// How many bytes the elements at these positions have in a snapshot.
+    pub(crate) fn bytes_between(&self, positions: Range<usize>) -> usize {
+        match self.elements() {
+            Rows::Tree(tree) => tree.bytes_between(positions),
+            rows => {
+                let elements = rows.iter_from(positions.start).take(positions.len());
+                elements.map(|element| LENGTH + element.len()).sum()
+            }
+        }
+    }
+
+    pub(crate) fn push(&mut self, end: End, element: &[u8]) {
+        let (hash, len) = (hash_of(element), self.len());
+        let (at, digest) = match end {
+            End::Left => (0, self.digest().wrapping_mul(BASE).wrapping_add(hash)),
+            End::Right => {
+                let term = hash.wrapping_mul(power(BASE, len));
+                (len, self.digest().wrapping_add(term))
+            }
+        };
+        self.put_in(at, element);
+        self.0.set_digest(digest);
+    }
+
+    pub(crate) fn pop(&mut self, end: End) -> Option<Bytes> {
+        let last = self.len().checked_sub(1)?;
+        let element = self.take_out(if end == End::Left { 0 } else { last });
+        let (digest, hash) = (self.digest(), hash_of(&element));
+        self.0.set_digest(match end {
+            End::Left => digest.wrapping_sub(hash).wrapping_mul(INVERSE),
+            End::Right => digest.wrapping_sub(hash.wrapping_mul(power(BASE, last))),
+        });
+        Some(element)
+    }
+
+    /// Replaces the element at a position that there is.
+    pub(crate) fn set(&mut self, at: usize, element: &[u8]) {
+        let old = self.take_out(at);
+        self.put_in(at, element);
+        let term = |element| hash_of(element).wrapping_mul(power(BASE, at));
+        self.0.replace_term(term(&old), term(element));
+    }
+
+    /// Inserts an element at a position. This reads the list from there to its nearer end.
+    pub(crate) fn insert(&mut self, at: usize, element: &[u8]) {
+        self.rework(at..at, |list| list.put_in(at, element));
+    }
+
+    /// Removes the elements at these positions, which ascend. This reads the list from the nearer
+    /// end to the farthest of them.
+    pub(crate) fn remove(&mut self, positions: &[usize]) {
+        if let (Some(first), Some(last)) = (positions.first(), positions.last()) {
+            self.rework(*first..last + 1, |list| {
+                (positions.iter().rev()).for_each(|at| drop(list.take_out(*at)));
+            });
+        }
+    }
+
+    /// A list of the elements at these positions.
+    pub(crate) fn part(&self, positions: Range<usize>) -> List {
+        let mut part = List::default();
+        let elements = self.elements().iter_from(positions.start);
+        for element in elements.take(positions.len()) {
+            part.push(End::Right, element);
+        }
+        part
+    }
+
+    /// Inserts an element, and leaves the digest to the caller.
+    fn put_in(&mut self, at: usize, element: &[u8]) {
+        if let Form::Packed(packed) = &mut self.0
+            && packed.splice(at..at, &[element])
+        {
+            return;
+        }
+        let tree = self.0.tree();
+        tree.insert(&tree.place(at), Element(element.into()));
+    }
+
+    /// Removes an element, and leaves the digest to the caller.
+    fn take_out(&mut self, at: usize) -> Bytes {
+        if let Form::Packed(packed) = &mut self.0 {
+            let element = packed.cells().nth(at).expect("it is in the list").into();
+            packed.remove(at..at + 1);
+            return element;
+        }
+        let tree = self.0.tree();
+        tree.remove(&tree.place(at)).0
+    }
+
+    /// Inserts or removes elements within a span, and hashes the shorter side of the list again.
+    fn rework(&mut self, span: Range<usize>, change: impl FnOnce(&mut List)) {
+        let len = self.len();
+        let is_front = span.end <= len - span.start;
+        let side = if is_front {
+            0..span.end
+        } else {
+            span.start..len
+        };
+        let rest = self.digest().wrapping_sub(self.terms(side.clone()));
+        change(self);
+        let new = self.len();
+        let shift = match is_front {
+            true => power(if new > len { BASE } else { INVERSE }, new.abs_diff(len)),
+            false => 1,
+        };
+        let terms = self.terms(side.start..side.end + new - len);
+        self.0
+            .set_digest(rest.wrapping_mul(shift).wrapping_add(terms));
+    }
+
+    /// What the elements at these positions add to the digest.
+    fn terms(&self, positions: Range<usize>) -> u64 {
+        let (mut sum, mut factor) = (0_u64, power(BASE, positions.start));
+        for element in self
+            .elements()
+            .iter_from(positions.start)
+            .take(positions.len())
+        {
+            sum = sum.wrapping_add(hash_of(element).wrapping_mul(factor));
+            factor = factor.wrapping_mul(BASE);
+        }
+        sum
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_digest_follows_every_change() {
+        let mut list = List::default();
+        let mut check = |change: &dyn Fn(&mut List)| {
+            change(&mut list);
+            assert_eq!(list.digest(), list.terms(0..list.len()));
+            list.digest()
+        };
+        for number in 0..100_u8 {
+            let end = if number % 3 == 0 {
+                End::Left
+            } else {
+                End::Right
+            };
+            check(&|list| list.push(end, &[number % 7]));
+        }
+        let before = check(&|list| list.set(40, b"new"));
+        let swapped = check(&|list| {
+            let last = list.pop(End::Right).unwrap();
+            list.push(End::Left, &last);
+        });
+        assert_ne!(before, swapped, "the order counts");
+        check(&|list| list.insert(3, b"x"));
+        check(&|list| list.remove(&[0, 3, 99]));
+        for (one, other) in [(2, 5), (90, 95)] {
+            check(&|list| list.insert(one, b"y"));
+            check(&|list| list.insert(other, b"z"));
+            check(&|list| list.remove(&[one + 1, other + 1]));
+        }
+        for number in 0..98 {
+            let end = if number % 5 == 0 {
+                End::Right
+            } else {
+                End::Left
+            };
+            check(&|list| assert!(list.pop(end).is_some()));
+        }
+        assert_eq!(check(&|list| assert_eq!(list.pop(End::Left), None)), 0);
+    }
+}

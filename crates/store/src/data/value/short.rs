@@ -1,0 +1,161 @@
+//! Byte strings that are mostly short: keys, strings and elements.
+
+use std::cmp::Ordering;
+use std::fmt;
+use std::ops::Deref;
+use std::sync::Arc;
+
+/// The longest string that is stored in place.
+const MOST: usize = 22;
+
+/// A byte string that is stored in place if it is short, and shared by its clones otherwise.
+///
+/// A search compares it with a few dozen others. If each of those lay somewhere else in memory, most
+/// of a search would be waiting for memory: in a store of 1 GiB a quarter of a replica's time.
+#[derive(Clone)]
+pub(crate) struct ShortBytes(Form);
+
+#[derive(Clone)]
+enum Form {
+    Here { length: u8, bytes: [u8; MOST] },
+    Elsewhere(Arc<[u8]>),
+}
+
+/// Bytes that are prepared to be compared with many short strings, without a call of `memcmp`.
+pub(crate) struct Probe<'a> {
+    /// Its first bytes, filled with zeros.
+    start: [u8; MOST],
+    bytes: &'a [u8],
+}
+
+/// A number that has the order of eight of these bytes.
+#[inline]
+fn word(bytes: &[u8; MOST], at: usize) -> u64 {
+    u64::from_be_bytes(*bytes[at..].first_chunk().expect("there are enough"))
+}
+
+impl<'a> Probe<'a> {
+    #[inline]
+    pub(crate) fn new(bytes: &'a [u8]) -> Probe<'a> {
+        let (mut start, length) = ([0; MOST], bytes.len().min(MOST));
+        start[..length].copy_from_slice(&bytes[..length]);
+        Probe { start, bytes }
+    }
+
+    /// Compares a string with these bytes.
+    #[inline]
+    pub(crate) fn order_of(&self, known: &ShortBytes) -> Ordering {
+        match &known.0 {
+            // Both are filled with zeros. If they are equal then, the shorter one comes first.
+            Form::Here { length, bytes } => {
+                for at in [0, 8, MOST - 8] {
+                    let (own, other) = (word(bytes, at), word(&self.start, at));
+                    if own != other {
+                        return own.cmp(&other);
+                    }
+                }
+                usize::from(*length).cmp(&self.bytes.len())
+            }
+            Form::Elsewhere(bytes) => (**bytes).cmp(self.bytes),
+        }
+    }
+}
+
+impl ShortBytes {
+    /// Whether its clones share one allocation.
+    pub(crate) fn is_shared(&self) -> bool {
+        matches!(self.0, Form::Elsewhere(_))
+    }
+}
+
+impl Default for ShortBytes {
+    fn default() -> ShortBytes {
+        ShortBytes::from(&[][..])
+    }
+}
+
+impl From<Vec<u8>> for ShortBytes {
+    fn from(from: Vec<u8>) -> ShortBytes {
+        ShortBytes::from(&from[..])
+    }
+}
+
+impl Deref for ShortBytes {
+    type Target = [u8];
+
+    #[inline]
+    fn deref(&self) -> &[u8] {
+        match &self.0 {
+            Form::Here { length, bytes } => &bytes[..usize::from(*length)],
+            Form::Elsewhere(bytes) => bytes,
+        }
+    }
+}
+
+impl AsRef<[u8]> for ShortBytes {
+    fn as_ref(&self) -> &[u8] {
+        self
+    }
+}
+
+impl From<&[u8]> for ShortBytes {
+    fn from(from: &[u8]) -> ShortBytes {
+        let mut bytes = [0; MOST];
+        ShortBytes(match bytes.get_mut(..from.len()) {
+            Some(start) => {
+                start.copy_from_slice(from);
+                let length = u8::try_from(from.len()).expect("at most MOST");
+                Form::Here { length, bytes }
+            }
+            None => Form::Elsewhere(from.into()),
+        })
+    }
+}
+
+impl fmt::Debug for ShortBytes {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        (**self).fmt(f)
+    }
+}
+
+impl PartialEq for ShortBytes {
+    fn eq(&self, other: &ShortBytes) -> bool {
+        **self == **other
+    }
+}
+
+impl Eq for ShortBytes {}
+
+impl PartialOrd for ShortBytes {
+    fn partial_cmp(&self, other: &ShortBytes) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Ord for ShortBytes {
+    fn cmp(&self, other: &ShortBytes) -> Ordering {
+        (**self).cmp(&**other)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn strings_of_every_length_are_what_they_were_made_of_and_in_order() {
+        assert_eq!(size_of::<ShortBytes>(), 24);
+        let ending = |length, (byte, last)| [vec![byte; length], vec![last]].concat();
+        let ends = [(0, 0), (0, 1), (7, 0), (7, 7), (7, 255)];
+        let strings = (0..30).flat_map(|length| ends.map(|end| ending(length, end)));
+        let strings: Vec<Vec<u8>> = strings.chain([vec![]]).collect();
+        for one in &strings {
+            let short = ShortBytes::from(&one[..]);
+            assert_eq!((&*short, &*short.clone()), (&one[..], &one[..]));
+            for other in &strings {
+                assert_eq!(short.cmp(&ShortBytes::from(&other[..])), one.cmp(other));
+                assert_eq!(Probe::new(other).order_of(&short), one.cmp(other));
+            }
+        }
+    }
+}

@@ -1,0 +1,501 @@
+//! A stream: entries in the order of their IDs, and groups of consumers that share the entries.
+
+use std::fmt;
+use std::ops::Range;
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::{Bytes, LENGTH, Probe, ShortBytes, hash_of, hash_pair};
+use crate::data::tree::{Item, Tree, TreePath};
+use crate::pipeline::{put, take};
+
+/// An entry's ID: a time in milliseconds, and a number among the entries of that time.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Id {
+    pub(crate) ms: u64,
+    pub(crate) seq: u64,
+}
+
+impl fmt::Display for Id {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}", self.ms, self.seq)
+    }
+}
+
+impl Id {
+    pub(crate) const MIN: Id = Id { ms: 0, seq: 0 };
+    pub(crate) const MAX: Id = Id {
+        ms: u64::MAX,
+        seq: u64::MAX,
+    };
+
+    pub(crate) fn next(self) -> Option<Id> {
+        let Id { ms, seq } = self;
+        match seq.checked_add(1) {
+            Some(seq) => Some(Id { ms, seq }),
+            None => ms.checked_add(1).map(|ms| Id { ms, seq: 0 }),
+        }
+    }
+
+    pub(crate) fn previous(self) -> Option<Id> {
+        let Id { ms, seq } = self;
+        match seq.checked_sub(1) {
+            Some(seq) => Some(Id { ms, seq }),
+            None => ms.checked_sub(1).map(|ms| Id { ms, seq: u64::MAX }),
+        }
+    }
+
+    /// These bytes have the order of the IDs.
+    fn bytes(self) -> [u8; 16] {
+        ((u128::from(self.ms) << 64) | u128::from(self.seq)).to_be_bytes()
+    }
+
+    fn at_end_of(key: &[u8]) -> Id {
+        let bytes = key.last_chunk().expect("the key ends with an ID");
+        let number = u128::from_be_bytes(*bytes);
+        let half = |number: u128| u64::try_from(number & u128::from(u64::MAX)).expect("64 bits");
+        Id {
+            ms: half(number >> 64),
+            seq: half(number),
+        }
+    }
+}
+
+/// A stream. All its parts are in one tree, sorted by keys that begin with the kind of part.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Stream {
+    parts: Tree<Part>,
+    /// The sum of the parts' digests.
+    digest: u64,
+}
+
+/// A part of a stream. Its key is one of [`keys`].
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Part {
+    pub(crate) key: ShortBytes,
+    pub(crate) value: Bytes,
+}
+
+impl Item for Part {
+    type Key = ShortBytes;
+
+    fn key(&self) -> &ShortBytes {
+        &self.key
+    }
+
+    fn bytes(&self) -> u64 {
+        (2 * LENGTH + self.key.len() + self.value.len()) as u64
+    }
+}
+
+impl Part {
+    fn digest(&self) -> u64 {
+        hash_pair(hash_of(&self.key), &self.value)
+    }
+
+    /// Whether a part can have this key.
+    pub(crate) fn may_have(key: &[u8]) -> bool {
+        match key {
+            [keys::ENTRY, id @ ..] => id.len() == 16,
+            [keys::GROUP | keys::CONSUMER, ..] => true,
+            [keys::PENDING | keys::OWNED, rest @ ..] => rest.len() >= 16,
+            key => *key == keys::HEAD,
+        }
+    }
+
+    /// The ID of an entry, or of one that waits for its acknowledgement.
+    pub(crate) fn id(&self) -> Id {
+        Id::at_end_of(&self.key)
+    }
+}
+
+/// The keys of parts. Names inside have their length in front, so that no key is the beginning of
+/// another one's.
+mod keys {
+    use super::Id;
+
+    /// What the stream remembers of all its entries: [`super::Head`].
+    pub(super) const HEAD: [u8; 1] = [0];
+    /// An entry. Its value is the answer with its fields, ready to be sent.
+    pub(super) const ENTRY: u8 = 1;
+    /// A group: [`super::Group`].
+    pub(super) const GROUP: u8 = 2;
+    /// A consumer of a group: [`super::Consumer`].
+    pub(super) const CONSUMER: u8 = 3;
+    /// An entry that a consumer got and hasn't acknowledged: [`super::Pending`].
+    pub(super) const PENDING: u8 = 4;
+    /// The same by consumer, without a value.
+    pub(super) const OWNED: u8 = 5;
+
+    pub(super) fn entry(id: Id) -> Vec<u8> {
+        [&[ENTRY][..], &id.bytes()].concat()
+    }
+
+    pub(super) fn group(name: &[u8]) -> Vec<u8> {
+        [&[GROUP], name].concat()
+    }
+
+    fn inside(kind: u8, names: &[&[u8]]) -> Vec<u8> {
+        let mut key = vec![kind];
+        for name in names {
+            let length = u32::try_from(name.len()).expect("names are short");
+            key.extend(length.to_be_bytes());
+            key.extend(*name);
+        }
+        key
+    }
+
+    /// What the keys of a group's consumers begin with.
+    pub(super) fn consumers(group: &[u8]) -> Vec<u8> {
+        inside(CONSUMER, &[group])
+    }
+
+    /// What the keys begin with of the entries that a group has got.
+    pub(super) fn pending(group: &[u8]) -> Vec<u8> {
+        inside(PENDING, &[group])
+    }
+
+    /// What the keys begin with of the entries that a consumer has got.
+    pub(super) fn owned(group: &[u8], consumer: &[u8]) -> Vec<u8> {
+        inside(OWNED, &[group, consumer])
+    }
+
+    pub(super) fn with_id(mut front: Vec<u8>, id: Id) -> Vec<u8> {
+        front.extend(id.bytes());
+        front
+    }
+}
+
+/// What a stream remembers of all its entries, those that are gone included.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Head {
+    /// The highest ID so far.
+    pub(crate) last: Id,
+    /// The highest ID that was deleted.
+    pub(crate) deleted: Id,
+    /// Number of entries that were ever added.
+    pub(crate) added: u64,
+}
+
+/// A group of consumers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Group {
+    /// The last entry that one of them got.
+    pub(crate) last: Id,
+}
+
+/// A consumer.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Consumer {
+    /// When it got or claimed entries last, or joined the group, in milliseconds since 1970.
+    pub(crate) seen: u64,
+    /// Whether it ever got entries.
+    pub(crate) active: bool,
+}
+
+/// An entry that waits for its acknowledgement.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Pending {
+    pub(crate) consumer: Vec<u8>,
+    /// When the consumer got it, in milliseconds since 1970.
+    pub(crate) time: u64,
+    /// How often it was given to consumers.
+    pub(crate) count: u64,
+}
+
+impl Stream {
+    pub(crate) fn parts(&self) -> &Tree<Part> {
+        &self.parts
+    }
+
+    pub(crate) fn digest(&self) -> u64 {
+        self.digest
+    }
+
+    fn find(&self, key: &[u8]) -> Result<TreePath, TreePath> {
+        let probe = Probe::new(key);
+        self.parts.find(|known| probe.order_of(known))
+    }
+
+    /// Sets a part; whether it is new.
+    pub(crate) fn set(&mut self, key: &[u8], value: &[u8]) -> bool {
+        match self.find(key) {
+            Ok(place) => {
+                let (old, new) = self.parts.update(&place, |part| {
+                    let old = part.digest();
+                    part.value = value.into();
+                    (old, part.digest())
+                });
+                self.digest = self.digest.wrapping_sub(old).wrapping_add(new);
+                false
+            }
+            Err(place) => {
+                let (key, value) = (key.into(), value.into());
+                let part = Part { key, value };
+                self.digest = self.digest.wrapping_add(part.digest());
+                self.parts.insert(&place, part);
+                true
+            }
+        }
+    }
+
+    fn remove(&mut self, key: &[u8]) -> bool {
+        let Ok(place) = self.find(key) else {
+            return false;
+        };
+        let part = self.parts.remove(&place);
+        self.digest = self.digest.wrapping_sub(part.digest());
+        true
+    }
+
+    fn get<T: DeserializeOwned>(&self, key: &[u8]) -> Option<T> {
+        let place = self.find(key).ok()?;
+        read(self.parts.item(&place)?)
+    }
+
+    fn put<T: Serialize>(&mut self, key: &[u8], value: &T) {
+        self.set(key, &put(value, Vec::new()));
+    }
+
+    /// The position of the first part whose key isn't lower.
+    fn position(&self, key: &[u8]) -> usize {
+        let (Ok(place) | Err(place)) = self.find(key);
+        self.parts.position(&place)
+    }
+
+    /// The positions of the parts whose keys begin so.
+    fn beginning(&self, front: &[u8]) -> Range<usize> {
+        let mut end = front.to_vec();
+        // No kind is 255, so this carries on to a byte that can take it.
+        while end.last() == Some(&u8::MAX) {
+            end.pop();
+        }
+        *end.last_mut().expect("a key has a kind") += 1;
+        self.position(front)..self.position(&end)
+    }
+
+    /// Removes the parts at these positions.
+    fn remove_all(&mut self, positions: Range<usize>) {
+        for _ in positions.clone() {
+            let place = self.parts.place(positions.start);
+            let part = self.parts.remove(&place);
+            self.digest = self.digest.wrapping_sub(part.digest());
+        }
+    }
+
+    pub(crate) fn head(&self) -> Head {
+        self.get(&keys::HEAD).unwrap_or_default()
+    }
+
+    /// From then on the stream exists, also without entries.
+    pub(crate) fn set_head(&mut self, head: Head) {
+        self.put(&keys::HEAD, &head);
+    }
+
+    /// Number of entries.
+    pub(crate) fn len(&self) -> usize {
+        self.beginning(&[keys::ENTRY]).len()
+    }
+
+    /// The positions of the entries from one ID to another, both included.
+    pub(crate) fn entries(&self, first: Id, last: Id) -> Range<usize> {
+        let start = self.position(&keys::entry(first));
+        let end = match last.next() {
+            Some(end) => self.position(&keys::entry(end)),
+            None => self.position(&[keys::GROUP]),
+        };
+        start..end.max(start)
+    }
+
+    /// The part at a position.
+    pub(crate) fn part(&self, position: usize) -> &Part {
+        self.parts.get(position).expect("it is a part's position")
+    }
+
+    /// The entry with this ID.
+    pub(crate) fn entry(&self, id: Id) -> Option<&Part> {
+        let key = keys::entry(id);
+        let place = self.find(&key).ok()?;
+        self.parts.item(&place)
+    }
+
+    /// Adds an entry at the end. Its fields are an answer that is ready.
+    pub(crate) fn add(&mut self, id: Id, fields: &[u8]) {
+        let head = self.head();
+        self.set_head(Head {
+            last: id,
+            added: head.added.saturating_add(1),
+            ..head
+        });
+        self.set(&keys::entry(id), fields);
+    }
+
+    /// Deletes an entry; false if there is none.
+    pub(crate) fn delete(&mut self, id: Id) -> bool {
+        let existed = self.remove(&keys::entry(id));
+        let head = self.head();
+        if existed && id > head.deleted {
+            self.set_head(Head {
+                deleted: id,
+                ..head
+            });
+        }
+        existed
+    }
+
+    /// Removes the first entries.
+    pub(crate) fn trim(&mut self, count: usize) {
+        let start = self.beginning(&[keys::ENTRY]).start;
+        self.remove_all(start..start + count);
+    }
+
+    pub(crate) fn group(&self, name: &[u8]) -> Option<Group> {
+        self.get(&keys::group(name))
+    }
+
+    pub(crate) fn set_group(&mut self, name: &[u8], group: Group) {
+        self.put(&keys::group(name), &group);
+    }
+
+    /// How many of the entries that were ever added a group has read, if that is known. It is stored
+    /// behind the group from level 2 on, and [`Stream::set_group`] makes it unknown.
+    pub(crate) fn entries_read(&self, name: &[u8]) -> Option<u64> {
+        let (_, read) = self.get::<(Group, u64)>(&keys::group(name))?;
+        Some(read)
+    }
+
+    /// Sets a group, and how many entries it has read.
+    pub(crate) fn set_group_read(&mut self, name: &[u8], group: Group, read: Option<u64>) {
+        match read {
+            Some(read) => self.put(&keys::group(name), &(group, read)),
+            None => self.set_group(name, group),
+        }
+    }
+
+    /// The ID of the first entry; the lowest ID if there is none.
+    pub(crate) fn first_id(&self) -> Id {
+        let first = self.beginning(&[keys::ENTRY]).next();
+        first.map_or(Id::MIN, |position| self.part(position).id())
+    }
+
+    /// Whether an entry with this ID or a higher one was deleted behind the first entry.
+    pub(crate) fn has_gap_from(&self, id: Id) -> bool {
+        let deleted = self.head().deleted;
+        deleted != Id::MIN && id <= deleted && self.len() > 0 && self.first_id() <= deleted
+    }
+
+    /// How many entries were ever added up to an ID, where Redis can tell: at the ends of the stream.
+    pub(crate) fn added_up_to(&self, id: Id) -> Option<u64> {
+        let (head, len, first) = (self.head(), self.len() as u64, self.first_id());
+        if head.added == 0 || id == head.last || len == 0 && id < head.last {
+            return Some(head.added);
+        }
+        let is_whole = head.deleted == Id::MIN || head.deleted < first;
+        let is_known = is_whole && id <= first && id < head.last;
+        is_known.then(|| head.added.saturating_sub(len) + u64::from(id == first))
+    }
+
+    /// The names of the groups.
+    pub(crate) fn groups(&self) -> impl ExactSizeIterator<Item = &[u8]> {
+        let groups = self.beginning(&[keys::GROUP]);
+        groups.map(|position| &self.part(position).key[1..])
+    }
+
+    /// How many parts belong to a group.
+    pub(crate) fn parts_of(&self, group: &[u8]) -> usize {
+        let pending = self.pending(group, Id::MIN, Id::MAX).len();
+        self.beginning(&keys::consumers(group)).len() + 2 * pending
+    }
+
+    /// Removes a group with all that belongs to it.
+    pub(crate) fn remove_group(&mut self, name: &[u8]) -> bool {
+        let consumers: Vec<_> = self.consumers(name).map(|(name, _)| name).collect();
+        for consumer in consumers {
+            self.remove_consumer(name, &consumer);
+        }
+        self.remove(&keys::group(name))
+    }
+
+    fn consumer_key(group: &[u8], name: &[u8]) -> Vec<u8> {
+        [&keys::consumers(group), name].concat()
+    }
+
+    pub(crate) fn consumer(&self, group: &[u8], name: &[u8]) -> Option<Consumer> {
+        self.get(&Stream::consumer_key(group, name))
+    }
+
+    pub(crate) fn set_consumer(&mut self, group: &[u8], name: &[u8], consumer: Consumer) {
+        self.put(&Stream::consumer_key(group, name), &consumer);
+    }
+
+    /// The consumers of a group, with their names.
+    pub(crate) fn consumers(
+        &self,
+        group: &[u8],
+    ) -> impl ExactSizeIterator<Item = (Vec<u8>, Consumer)> {
+        let front = keys::consumers(group);
+        self.beginning(&front).map(move |position| {
+            let part = self.part(position);
+            let consumer = read(part).unwrap_or_default();
+            (part.key[front.len()..].to_vec(), consumer)
+        })
+    }
+
+    /// Removes a consumer and what it has got.
+    pub(crate) fn remove_consumer(&mut self, group: &[u8], name: &[u8]) -> bool {
+        let owned = self.owned(group, name, Id::MIN);
+        let ids: Vec<_> = owned.map(|position| self.part(position).id()).collect();
+        for id in ids {
+            self.acknowledge(group, id);
+        }
+        self.remove(&Stream::consumer_key(group, name))
+    }
+
+    /// The positions of the entries between two IDs that consumers of a group have got.
+    pub(crate) fn pending(&self, group: &[u8], first: Id, last: Id) -> Range<usize> {
+        let front = keys::pending(group);
+        let start = self.position(&keys::with_id(front.clone(), first));
+        let end = match last.next() {
+            Some(end) => self.position(&keys::with_id(front, end)),
+            None => self.beginning(&front).end,
+        };
+        start..end.max(start)
+    }
+
+    /// The same from an ID on, for one consumer. Their parts have only IDs.
+    pub(crate) fn owned(&self, group: &[u8], consumer: &[u8], first: Id) -> Range<usize> {
+        let front = keys::owned(group, consumer);
+        let end = self.beginning(&front).end;
+        self.position(&keys::with_id(front, first))..end
+    }
+
+    /// The consumer that has got an entry, and the time.
+    pub(crate) fn given(&self, group: &[u8], id: Id) -> Option<Pending> {
+        self.get(&keys::with_id(keys::pending(group), id))
+    }
+
+    /// A consumer gets an entry, perhaps from another one.
+    pub(crate) fn give(&mut self, group: &[u8], id: Id, pending: &Pending) {
+        self.acknowledge(group, id);
+        self.put(&keys::with_id(keys::pending(group), id), pending);
+        self.set(
+            &keys::with_id(keys::owned(group, &pending.consumer), id),
+            &[],
+        );
+    }
+
+    /// An entry waits for no acknowledgement any more; false if it didn't.
+    pub(crate) fn acknowledge(&mut self, group: &[u8], id: Id) -> bool {
+        let Some(pending) = self.given(group, id) else {
+            return false;
+        };
+        self.remove(&keys::with_id(keys::owned(group, &pending.consumer), id));
+        self.remove(&keys::with_id(keys::pending(group), id))
+    }
+}
+
+/// What a part was made of.
+pub(crate) fn read<T: DeserializeOwned>(part: &Part) -> Option<T> {
+    take(&part.value).map(|(value, _)| value)
+}

@@ -1,0 +1,8 @@
+//! Executes ops on the data, and saves and restores it.
+
+pub(crate) mod batch;
+pub(crate) mod cost;
+pub(crate) mod eviction;
+pub(crate) mod machine;
+pub(crate) mod migrated;
+pub(crate) mod snapshot;

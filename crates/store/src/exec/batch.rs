@@ -1,0 +1,238 @@
+//! Executes the ops of the Redis port ([`crate::batch`]), and its reads.
+
+mod parts;
+mod runner;
+mod stage;
+#[cfg(test)]
+mod tests;
+
+use electrode_vr::Context;
+use electrode_vr::rules::{Rule, kept};
+
+use crate::Kv;
+use crate::answer::{Answer, Answers};
+use crate::batch::commands::{take_bytes, take_words};
+use crate::batch::{
+    Header, Kind, LOCAL_RESULT, MAX_REPLY_BYTES, Marks, Outcome, ReadIndex, Results, Unit,
+};
+use crate::commands::{Access, is_due};
+use crate::data::keyspace::{INTERNAL, Keyspace};
+use crate::level;
+use runner::Runner;
+
+pub use stage::{Mark, Stage};
+
+/// The error for a transaction that would grow a full store.
+pub const OVER_QUOTA: &str = "EXECABORT Transaction discarded because of: OOM command not allowed when used memory > 'maxmemory'.";
+
+/// An empty batch removes so many times the usual number of expired keys.
+const SWEEPS: usize = 32;
+
+impl Kv {
+    /// Executes an op of the Redis port.
+    pub(crate) fn apply_batch(
+        &mut self,
+        context: &Context,
+        mut header: Header,
+        body: &[u8],
+    ) -> Vec<u8> {
+        let long = header.marks.contains(Marks::LONG);
+        let (whole, mut body) = (body, body);
+        let joined;
+        if header.kind == Kind::Part {
+            let mut runner = Runner::new(header.seed, context.level, true);
+            let mut call = |words: &[&[u8]]| {
+                self.space.select(INTERNAL);
+                runner.answer(&mut self.space, words)
+            };
+            joined = match parts::take(header.seed, whole, &mut call) {
+                Ok(op) => op,
+                Err(result) => return result,
+            };
+            (header, body) = Header::read(&joined).expect("it was checked");
+        }
+        let runner = Runner::new(header.seed, context.level, long);
+        let result = match header.kind {
+            Kind::Index => self.read_index(context.elapsed).encode(),
+            Kind::Effects => self.apply_effects(context, body),
+            Kind::Evict => {
+                self.apply_evictions(body);
+                Results::default().encode()
+            }
+            Kind::Uses => {
+                self.apply_uses(body);
+                Results::default().encode()
+            }
+            Kind::Batch if header.marks.contains(Marks::AT_PRIMARY) => {
+                Results::refusal("ERR the primary can't run scripts")
+            }
+            Kind::Batch | Kind::Part => self.apply_units(context, runner, body),
+        };
+        if result.len() <= MAX_REPLY_BYTES {
+            return result;
+        }
+        self.space.events.result(header.seed, result);
+        LOCAL_RESULT.to_vec()
+    }
+
+    fn apply_units(&mut self, context: &Context, mut runner: Runner, body: &[u8]) -> Vec<u8> {
+        if body.is_empty() {
+            (1..SWEEPS).for_each(|_| self.space.begin(context));
+        }
+        let mut results = Results::default();
+        for unit in Unit::all(body) {
+            let outcome = match unit.atomic {
+                true => self.apply_transaction(&mut runner, &unit),
+                false => runner.run_unit(Access::Write(&mut self.space), &unit, self.quota),
+            };
+            if let Outcome::Executed { commands, answers } = outcome
+                && commands as usize == unit.commands.len()
+                && !unit.notice.is_empty()
+            {
+                let is_empty = finds_nothing(&unit, answers);
+                self.space.events.notice(unit.notice, is_empty);
+            }
+            results.push(outcome);
+            if runner.has_done_enough(results.bytes()) {
+                break;
+            }
+        }
+        results.encode()
+    }
+
+    fn apply_transaction<'r>(&mut self, runner: &'r mut Runner, unit: &Unit<'_>) -> Outcome<'r> {
+        if !is_unchanged(&self.space, unit) {
+            return Outcome::Aborted;
+        }
+        let mut quota = self.quota;
+        if kept(Rule::QuotaBeforeTransaction) {
+            if self.is_full() && runner::may_grow(unit) {
+                return Outcome::Refused(OVER_QUOTA);
+            }
+            quota = None;
+        }
+        // What earlier units did is reported now, so that the clone needn't copy it.
+        self.end_op();
+        let before = self.space.clone();
+        let outcome = runner.run_unit(Access::Write(&mut self.space), unit, quota);
+        if matches!(outcome, Outcome::Executed { .. }) {
+            before.discard();
+        } else {
+            self.space.roll_back(before);
+        }
+        outcome
+    }
+
+    /// The primary has run these writes on the same state, at the same time, so none is refused.
+    fn apply_effects(&mut self, context: &Context, mut body: &[u8]) -> Vec<u8> {
+        let result = take_bytes(&mut body).unwrap_or_default();
+        let quota = self.quota.filter(|_| !kept(Rule::QuotaSparesEffects));
+        let (mut runner, mut words) = (Runner::new(0, context.level, true), Vec::new());
+        while let Some(([seed @ .., db], rest)) = body.split_first_chunk::<9>() {
+            body = rest;
+            if take_words(&mut body, &mut words).is_none() || *db > INTERNAL {
+                break;
+            }
+            if kept(Rule::EffectsKeepSeeds) {
+                runner.seed = u64::from_le_bytes(*seed);
+            }
+            self.space.select(*db);
+            runner.begin(true);
+            let _ = runner.run(&mut Access::Write(&mut self.space), &words, quota);
+        }
+        result.to_vec()
+    }
+
+    /// The read index at this time of the elapsed clock.
+    #[must_use]
+    pub fn read_index(&self, elapsed: u64) -> ReadIndex {
+        let clocks = self.space.clocks();
+        let since = elapsed.saturating_sub(clocks.elapsed.unwrap_or(elapsed));
+        ReadIndex {
+            changes: self.space.changes(),
+            wall: clocks.wall.saturating_add(since),
+            elapsed: elapsed.max(clocks.elapsed.unwrap_or(0)),
+        }
+    }
+
+    /// Answers a unit that changes nothing. The store must have reached the index. `buffer` takes the
+    /// answers.
+    pub fn read_unit<'b>(
+        &self,
+        unit: &Unit<'_>,
+        (index, seed, long): (ReadIndex, u64, bool),
+        buffer: &'b mut Vec<u8>,
+    ) -> Outcome<'b> {
+        let time = self.space.clocks().at(index.wall, index.elapsed);
+        self.space.select(unit.db);
+        if self.space.any_expires_before(time) && kept(Rule::ExpiryByIndex) {
+            let (mut commands, mut words) = (unit.commands, Vec::new());
+            while commands.next_into(&mut words) {
+                if is_due(&self.space, time, &words) {
+                    return Outcome::Overdue;
+                }
+            }
+        }
+        let mut runner = Runner::new(seed, level::LATEST, long);
+        (runner.index, runner.answers) = (index, std::mem::take(buffer));
+        let outcome = runner.run_unit(Access::Read(&self.space), unit, None);
+        let commands = match outcome {
+            Outcome::Executed { commands, .. } => commands,
+            Outcome::Refused(_) => return Outcome::Refused(runner::TOO_LARGE),
+            _ => return Outcome::Long,
+        };
+        *buffer = runner.answers;
+        Outcome::Executed {
+            commands,
+            answers: buffer,
+        }
+    }
+
+    /// The type of a key, as TYPE names it, and the number of its elements.
+    #[must_use]
+    pub fn describe(&self, db: u8, key: &[u8]) -> Option<(&'static str, usize)> {
+        self.space.select(db);
+        let value = &self.space.entry(key)?.value;
+        Some((value.type_name(), value.len()))
+    }
+
+    /// How many milliseconds after the last op a key will have expired.
+    #[must_use]
+    pub fn next_expiry(&self) -> Option<u64> {
+        self.space.next_deadline_in(self.space.clocks())
+    }
+}
+
+fn watched<'a>(unit: &Unit<'a>) -> impl Iterator<Item = (u8, &'a [u8], i64)> {
+    let (mut list, mut words) = (unit.watched, Vec::new());
+    std::iter::from_fn(move || {
+        list.next_into(&mut words).then_some(())?;
+        let [&[db], key, version] = words[..] else {
+            return None;
+        };
+        let version = i64::from_le_bytes(version.try_into().ok()?);
+        (db < INTERNAL).then_some((db, key, version))
+    })
+}
+
+/// Whether the watched keys have their versions.
+fn is_unchanged(space: &Keyspace, unit: &Unit<'_>) -> bool {
+    watched(unit).all(|(db, key, version)| {
+        space.select(db);
+        space.version(key) == version.max(0).cast_unsigned()
+    })
+}
+
+/// Whether the answer to a unit's blocking command says that there is no element.
+#[must_use]
+pub fn finds_nothing(unit: &Unit<'_>, answers: &[u8]) -> bool {
+    match Answers::new(answers).next() {
+        Some(Answer::Null | Answer::NullArray) => true,
+        // XREAD gives a table. In place of one it says where to go on.
+        Some(Answer::Array(_)) => {
+            let (mut commands, mut words) = (unit.commands, Vec::new());
+            commands.next_into(&mut words) && words[0].eq_ignore_ascii_case(b"xread")
+        }
+        _ => false,
+    }
+}

@@ -1,0 +1,182 @@
+//! Runs the commands of units within the limits of an op.
+
+use crate::answer::Answer;
+use crate::batch::{DATABASES, MAX_BYTES, Outcome, ReadIndex, Unit};
+use crate::command::Flags;
+use crate::commands::call::{Call, Done, Failure, MAX_STEPS};
+use crate::commands::numbers::integer;
+use crate::commands::{Access, SMALL_ANSWER, find, run};
+use crate::data::keyspace::Keyspace;
+use crate::exec::eviction::Quota;
+use crate::kv::MAX_ANSWER_BYTES;
+
+/// Most steps of a long command or transaction: some seconds.
+const LONG_STEPS: usize = 64 << 20;
+
+/// What a command costs besides the steps that it counts itself.
+const COMMAND_STEPS: usize = 8;
+
+/// An op takes no further command when it has answers of so many bytes.
+const ENOUGH_BYTES: usize = 256 << 10;
+
+/// The error for what exceeds the limits of a long op.
+pub(super) const TOO_LARGE: &str = "ERR the command or transaction visits more than 67108864 elements, or its reply is longer \
+     than 256 MiB: nothing was changed; use smaller ranges or the SCAN commands";
+
+/// The limits of an op, and what it has used of them.
+#[derive(Debug)]
+pub(super) struct Runner {
+    /// The seed of the next command.
+    pub(super) seed: u64,
+    level: u32,
+    long: bool,
+    atomic: bool,
+    /// The time of a read.
+    pub(super) index: ReadIndex,
+    /// The answers since [`Runner::begin`].
+    pub(super) answers: Vec<u8>,
+    /// The steps of the whole op, and those before the present unit.
+    pub(super) steps: usize,
+    steps_before: usize,
+}
+
+impl Runner {
+    pub(super) fn new(seed: u64, level: u32, long: bool) -> Runner {
+        Runner {
+            seed,
+            level,
+            long,
+            atomic: false,
+            index: ReadIndex::default(),
+            answers: Vec::new(),
+            steps: 0,
+            steps_before: 0,
+        }
+    }
+
+    /// Begins commands whose answers belong together. Atomic ones also share their limits.
+    pub(super) fn begin(&mut self, atomic: bool) {
+        self.answers.clear();
+        (self.atomic, self.steps_before) = (atomic, self.steps);
+    }
+
+    /// Whether the rest has to wait for another op, given the length of the result so far.
+    pub(super) fn has_done_enough(&self, bytes: usize) -> bool {
+        self.steps >= MAX_STEPS || bytes >= ENOUGH_BYTES
+    }
+
+    /// Runs the first commands of a unit, or all of an atomic one. The caller undoes an atomic unit
+    /// that wasn't executed.
+    pub(super) fn run_unit(
+        &mut self,
+        mut space: Access<'_>,
+        unit: &Unit<'_>,
+        quota: Option<Quota>,
+    ) -> Outcome<'_> {
+        self.begin(unit.atomic);
+        space.look().select(unit.db);
+        let (mut list, mut words) = (unit.commands, Vec::new());
+        let mut commands = 0;
+        while list.next_into(&mut words) {
+            match self.run(&mut space, &words, quota) {
+                Ok(()) => commands += 1,
+                Err(_) if commands > 0 && !unit.atomic => break,
+                Err(_) if self.long => return Outcome::Refused(TOO_LARGE),
+                Err(_) => return Outcome::Long,
+            }
+            if !unit.atomic && self.has_done_enough(self.answers.len()) {
+                break;
+            }
+        }
+        Outcome::Executed {
+            commands,
+            answers: &self.answers,
+        }
+    }
+
+    /// Runs a command and appends its answer, which may be an error.
+    ///
+    /// # Errors
+    /// It exceeds the limits, and has neither changed nor answered anything.
+    pub(super) fn run(
+        &mut self,
+        space: &mut Access<'_>,
+        words: &[&[u8]],
+        quota: Option<Quota>,
+    ) -> Done {
+        let (mut steps, mut bytes) = match self.long {
+            true => (LONG_STEPS, MAX_BYTES),
+            false => (MAX_STEPS, MAX_ANSWER_BYTES),
+        };
+        let length = self.answers.len();
+        if self.atomic {
+            steps = steps.saturating_sub(self.steps - self.steps_before);
+        } else {
+            bytes += length;
+        }
+        if steps == 0 || length + SMALL_ANSWER > bytes {
+            return Err(Failure::TooCostly);
+        }
+        let mut call = Call::new(self.seed, self.atomic, self.level).with_limits(steps, bytes);
+        // An odd step visits every number.
+        self.seed = self.seed.wrapping_add(0x2545_f491_4f6c_dd1d);
+        (call.words, call.answers) = (words, std::mem::take(&mut self.answers));
+        (call.read_at, call.read_at_elapsed) = (self.index.wall, self.index.elapsed);
+        let done = match words[0] {
+            b"select" => select(space.look(), &mut call),
+            b"watch" => watch(space.look(), &mut call),
+            _ => run(space, &mut call, quota),
+        };
+        self.steps += call.spent() + COMMAND_STEPS;
+        self.answers = call.answers;
+        let Err(failure) = done else {
+            return Ok(());
+        };
+        self.answers.truncate(length);
+        let Failure::Error(text) = failure else {
+            self.steps += steps;
+            return Err(failure);
+        };
+        self.answers = Answer::Error(&text).append_to(std::mem::take(&mut self.answers));
+        Ok(())
+    }
+
+    /// Runs a command without a quota, and returns its answer.
+    pub(super) fn answer(&mut self, space: &mut Keyspace, words: &[&[u8]]) -> Vec<u8> {
+        self.begin(true);
+        let _ = self.run(&mut Access::Write(space), words, None);
+        std::mem::take(&mut self.answers)
+    }
+}
+
+fn select(space: &Keyspace, call: &mut Call<'_>) -> Done {
+    let [_, db] = call.words else {
+        return Err(Failure::SYNTAX);
+    };
+    let db = u8::try_from(integer(db).ok_or(Failure::NO_INTEGER)?).ok();
+    let db = db.filter(|db| *db < DATABASES);
+    space.select(db.ok_or(Failure::error("ERR DB index is out of range"))?);
+    call.ok()
+}
+
+fn watch(space: &Keyspace, call: &mut Call<'_>) -> Done {
+    let keys = &call.words[1..];
+    call.items(Answer::Array, keys.len())?;
+    keys.iter().try_for_each(|key| {
+        call.integer(match space.version(key) {
+            0 => -space.changes().cast_signed() - 1,
+            version => version.cast_signed(),
+        })
+    })
+}
+
+/// Whether a command of the unit may make the store larger.
+pub(super) fn may_grow(unit: &Unit<'_>) -> bool {
+    let (mut list, mut words) = (unit.commands, Vec::new());
+    while list.next_into(&mut words) {
+        if find(words[0]).is_some_and(|command| command.flags.contains(Flags::DENYOOM)) {
+            return true;
+        }
+    }
+    false
+}

@@ -1,0 +1,204 @@
+//! The working copy on which the primary runs scripts. It records the writes, which all replicas then
+//! execute on the same state, at the same time and with the same seeds, and so with the same results.
+
+use electrode_vr::Context;
+use electrode_vr::rules::{Rule, kept};
+
+use super::runner::{self, Runner};
+use super::{is_unchanged, parts, watched};
+use crate::Kv;
+use crate::answer::Answer;
+use crate::batch::commands::{put_bytes, put_words};
+use crate::batch::{self, Header, Kind, MAX_BYTES, Marks, Unit};
+use crate::command::{Flags, Group};
+use crate::commands::call::MAX_STEPS;
+use crate::commands::{Access, find};
+use crate::data::created::{Created, hash_of};
+use crate::data::keyspace::{INTERNAL, Keyspace};
+use crate::exec::eviction::Quota;
+use crate::watch::Wanted;
+
+/// Most bytes of the writes of one op. The rest of an op is for its result.
+const MAX_EFFECT_BYTES: usize = MAX_BYTES / 2;
+
+/// A copy of the store, and the writes that were made to it.
+#[derive(Debug)]
+pub struct Stage {
+    space: Keyspace,
+    created: Created,
+    quota: Option<Quota>,
+    /// Whether the quota no longer refuses commands.
+    is_exempt: bool,
+    /// Whether a transaction keeps it that way.
+    in_transaction: bool,
+    runner: Runner,
+    long: bool,
+    exceeded: bool,
+    effects: Vec<u8>,
+    write_steps: usize,
+}
+
+/// A place in the record of writes.
+#[derive(Clone, Copy, Debug)]
+pub struct Mark(usize);
+
+impl Kv {
+    /// A working copy for the op with this context. Only a `long` one takes commands that take long.
+    #[must_use]
+    pub fn stage(&self, context: &Context, seed: u64, long: bool) -> Stage {
+        let mut space = self.space.clone();
+        space.events.begin(Wanted::default());
+        space.begin(context);
+        Stage {
+            space,
+            created: self.created.share(),
+            quota: self.quota,
+            is_exempt: false,
+            in_transaction: false,
+            runner: Runner::new(seed, context.level, long),
+            long,
+            exceeded: false,
+            effects: Vec::new(),
+            write_steps: 0,
+        }
+    }
+}
+
+impl Drop for Stage {
+    fn drop(&mut self) {
+        std::mem::take(&mut self.space).discard();
+    }
+}
+
+impl Stage {
+    /// The error for what exceeds the limits of a long stage.
+    pub const TOO_LARGE: &str = runner::TOO_LARGE;
+
+    /// Whether the unit's watched keys have their versions, and the absent ones weren't there in
+    /// between.
+    #[must_use]
+    pub fn is_unchanged(&self, unit: &Unit<'_>) -> bool {
+        let was_created = |(db, key, version): (u8, &[u8], i64)| {
+            let (key, after) = (hash_of(db, key), version.unsigned_abs().saturating_sub(1));
+            let by_this_op = || self.space.events.created.contains(&key);
+            version < 0 && (self.created.may_have(key, after) || by_this_op())
+        };
+        let ignores = !kept(Rule::WatchSeesCreation);
+        is_unchanged(&self.space, unit) && (ignores || !watched(unit).any(was_created))
+    }
+
+    /// Whether the quota is reached.
+    #[must_use]
+    pub fn is_full(&self) -> bool {
+        (self.quota).is_some_and(|quota| quota.is_reached(&self.space))
+    }
+
+    /// Begins a unit. False: it is a transaction that the quota refuses.
+    pub fn begin_unit(&mut self, unit: &Unit<'_>) -> bool {
+        self.space.select(unit.db);
+        self.in_transaction = unit.atomic;
+        self.is_exempt = false;
+        !(unit.atomic && self.is_full() && runner::may_grow(unit))
+    }
+
+    /// Begins a command or script of the unit. As in Redis, the quota applies until its first write,
+    /// or in a transaction until the transaction's. With `exempt` it doesn't apply at all.
+    pub fn begin_command(&mut self, exempt: bool) {
+        self.is_exempt = exempt || (self.in_transaction && self.is_exempt);
+    }
+
+    /// The selected database.
+    #[must_use]
+    pub fn db(&self) -> u8 {
+        self.space.selected()
+    }
+
+    /// Selects a database.
+    pub fn select(&mut self, db: u8) {
+        self.space.select(db);
+    }
+
+    /// Runs a command, and returns the items of its answer.
+    pub fn call(&mut self, words: &[&[u8]]) -> &[u8] {
+        let (seed, db) = (self.runner.seed, self.db());
+        let (changes, steps) = (self.space.changes(), self.runner.steps);
+        let quota = self.quota.filter(|_| !self.is_exempt);
+        let was_full = quota.is_some() && self.is_full();
+        self.runner.begin(true);
+        let done = self
+            .runner
+            .run(&mut Access::Write(&mut self.space), words, quota);
+        let publishes = || find(words[0]).is_some_and(|it| it.group == Group::PubSub);
+        if self.space.changes() != changes || publishes() {
+            self.effects.extend(seed.to_le_bytes());
+            self.effects.push(db);
+            put_words(words, &mut self.effects);
+            self.write_steps += self.runner.steps - steps;
+        }
+        if quota.is_some() && db != INTERNAL && kept(Rule::QuotaSparesEffects) {
+            let flags = find(words[0]).map_or(Flags::empty(), |command| command.flags);
+            self.is_exempt =
+                flags.contains(Flags::WRITE) && !(was_full && flags.contains(Flags::DENYOOM));
+        }
+        let is_slow = !self.long && self.runner.steps > 2 * MAX_STEPS;
+        if done.is_err() || is_slow || self.effects.len() > MAX_EFFECT_BYTES {
+            self.exceeded = true;
+            self.runner.answers = Answer::Error(Stage::TOO_LARGE).append_to(Vec::new());
+        }
+        &self.runner.answers
+    }
+
+    /// Runs a command in the internal database, which clients can't select.
+    pub fn call_internal(&mut self, words: &[&[u8]]) -> &[u8] {
+        let (db, seed) = (self.db(), self.runner.seed);
+        self.select(INTERNAL);
+        self.call(words);
+        self.select(db);
+        // Whether a script was compiled before must not change its random numbers.
+        self.runner.seed = seed;
+        &self.runner.answers
+    }
+
+    /// Takes the last part of an op. Returns the whole op, or else the result to answer.
+    ///
+    /// # Errors
+    /// A part is missing.
+    pub fn join(&mut self, seed: u64, body: &[u8]) -> Result<Vec<u8>, Vec<u8>> {
+        parts::take(seed, body, &mut |words| self.call_internal(words).to_vec())
+    }
+
+    /// Whether a command has exceeded the stage's limits.
+    #[must_use]
+    pub fn is_exceeded(&self) -> bool {
+        self.exceeded
+    }
+
+    /// The present place in the record of writes.
+    #[must_use]
+    pub fn mark(&self) -> Mark {
+        Mark(self.effects.len())
+    }
+
+    /// Forgets the writes since a mark. The copy still has them, so no further command may run.
+    pub fn undo(&mut self, mark: Mark) {
+        self.effects.truncate(mark.0);
+    }
+
+    /// The ops that make the recorded writes, and return this result. `batch` is the op that they
+    /// replace.
+    #[must_use]
+    pub fn into_ops(self, batch: Header, result: &[u8]) -> Vec<Vec<u8>> {
+        let mut marks = batch.marks & Marks::URGENT;
+        marks.set(Marks::LONG, self.write_steps > MAX_STEPS);
+        let header = Header {
+            kind: Kind::Effects,
+            marks,
+            seed: batch.seed,
+        };
+        let mut op = Vec::with_capacity(2 * Header::BYTES + result.len() + self.effects.len());
+        op.extend(header.encode());
+        put_bytes(result, &mut op);
+        op.extend_from_slice(&self.effects);
+        batch::parts(op)
+    }
+}

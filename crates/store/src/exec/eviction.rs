@@ -1,0 +1,179 @@
+//! The quota, and what a cache does when it is reached (docs/internals/redis-port.md).
+//!
+//! The primary chooses the keys to evict, and orders an op that names them. Only that op and
+//! [`Quota::is_reached`] affect the state. The choice may use knowledge that replicas don't share.
+
+#[cfg(test)]
+mod tests;
+mod uses;
+mod victims;
+
+use std::fmt;
+use std::str::FromStr;
+
+use crate::Kv;
+use crate::batch::commands::take_words;
+use crate::data::keyspace::{INTERNAL, Keyspace};
+
+pub(crate) use uses::Uses;
+
+/// The keys of database 0 with this prefix are Electrode's locks, which are never evicted.
+const LOCKS: &[u8] = b"lock:";
+
+/// By how many bytes writes may outrun eviction before they are refused.
+const OVERDRAFT: u64 = 256 << 20;
+
+/// Among so many keys with a deadline, one that is no lock is looked for.
+const VISITED: usize = 64;
+
+/// Which keys a full store evicts: Redis's `maxmemory-policy`. The volatile policies evict only keys
+/// that have a deadline.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Policy {
+    /// None: writes are refused.
+    #[default]
+    NoEviction,
+    /// The least recently used.
+    AllKeysLru,
+    /// Any.
+    AllKeysRandom,
+    /// The least recently used.
+    VolatileLru,
+    /// Any.
+    VolatileRandom,
+    /// Those that expire first.
+    VolatileTtl,
+}
+
+const NAMES: [(Policy, &str); 6] = [
+    (Policy::NoEviction, "noeviction"),
+    (Policy::AllKeysLru, "allkeys-lru"),
+    (Policy::AllKeysRandom, "allkeys-random"),
+    (Policy::VolatileLru, "volatile-lru"),
+    (Policy::VolatileRandom, "volatile-random"),
+    (Policy::VolatileTtl, "volatile-ttl"),
+];
+
+impl Policy {
+    /// Whether it needs to know which keys are read.
+    #[must_use]
+    pub fn is_lru(self) -> bool {
+        matches!(self, Policy::AllKeysLru | Policy::VolatileLru)
+    }
+
+    fn takes_all_keys(self) -> bool {
+        matches!(self, Policy::AllKeysLru | Policy::AllKeysRandom)
+    }
+}
+
+impl fmt::Display for Policy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let named = NAMES.iter().find(|(policy, _)| policy == self);
+        f.write_str(named.map_or("", |(_, name)| name))
+    }
+}
+
+impl FromStr for Policy {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Policy, String> {
+        let named = NAMES.iter().find(|it| it.1.eq_ignore_ascii_case(text));
+        named.map(|(policy, _)| *policy).ok_or_else(|| {
+            let names = NAMES.map(|(_, name)| name).join(", ");
+            format!("there is no policy {text:?}; expected one of {names}")
+        })
+    }
+}
+
+/// How large the store may grow. It is the same at all replicas, and no part of the state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Quota {
+    pub(crate) bytes: u64,
+    pub(crate) policy: Policy,
+}
+
+impl Quota {
+    /// Whether writes that may grow the store are refused.
+    #[inline]
+    pub(crate) fn is_reached(self, space: &Keyspace) -> bool {
+        let excess = space.used_bytes().checked_sub(self.bytes);
+        excess.is_some_and(|excess| excess >= OVERDRAFT || !self.can_evict(space))
+    }
+
+    fn can_evict(self, space: &Keyspace) -> bool {
+        // The elapsed clock starts at level 2, as eviction does.
+        if self.policy == Policy::NoEviction || space.clocks().elapsed.is_none() {
+            return false;
+        }
+        space.databases().any(|(db, database)| {
+            let locks = match db {
+                INTERNAL => return false,
+                0 => database.positions_with(LOCKS).len(),
+                _ => 0,
+            };
+            if self.policy.takes_all_keys() {
+                return database.entries().len() > locks;
+            }
+            let mut first = (0..VISITED).map_while(|at| database.expiring_key(at));
+            database.expiring() > locks || first.any(|key| !is_lock(db, key))
+        })
+    }
+}
+
+fn is_lock(db: u8, key: &[u8]) -> bool {
+    db == 0 && key.starts_with(LOCKS)
+}
+
+impl Kv {
+    /// Sets the policy of a store that has a quota. All replicas need the same, and the front of each
+    /// has to send [`Kv::eviction_op`] while it is the primary.
+    #[must_use]
+    pub fn evicting(mut self, policy: Policy) -> Kv {
+        self.quota = self.quota.map(|quota| Quota { policy, ..quota });
+        self
+    }
+
+    /// Which keys it evicts.
+    #[must_use]
+    pub fn policy(&self) -> Policy {
+        self.quota.map(|quota| quota.policy).unwrap_or_default()
+    }
+
+    /// By how many bytes the quota is exceeded, if it is reached and a key can be evicted.
+    #[must_use]
+    pub fn evictable_excess(&self) -> Option<u64> {
+        let quota = self.quota?;
+        let excess = self.used_bytes().checked_sub(quota.bytes)?;
+        quota.can_evict(&self.space).then_some(excess)
+    }
+
+    /// How many keys this replica has evicted since it started.
+    #[must_use]
+    pub fn evicted_keys(&self) -> u64 {
+        self.uses.evicted
+    }
+
+    /// Resets that count.
+    pub fn reset_evicted_keys(&mut self) {
+        self.uses.evicted = 0;
+    }
+
+    /// Executes [`Kind::Evict`](crate::batch::Kind::Evict). A key that was written since it was chosen
+    /// stays, and so do those that are no longer in the way.
+    pub(crate) fn apply_evictions(&mut self, body: &[u8]) {
+        let Some((target, mut body)) = body.split_first_chunk() else {
+            return;
+        };
+        let mut words = Vec::new();
+        while self.used_bytes() > u64::from_le_bytes(*target)
+            && take_words(&mut body, &mut words).is_some()
+            && let [&[db @ ..INTERNAL], key, version] = words[..]
+            && let Ok(version) = version.try_into().map(u64::from_le_bytes)
+        {
+            self.space.select(db);
+            if !is_lock(db, key) && self.space.evict(key, version) {
+                self.uses.evicted += 1;
+            }
+        }
+    }
+}

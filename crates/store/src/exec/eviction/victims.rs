@@ -1,0 +1,106 @@
+//! Chooses the keys to evict: the worst of a sample, as Redis does.
+
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+use std::ops::Range;
+
+use electrode_vr::SplitMix64;
+
+use super::{LOCKS, Policy, is_lock};
+use crate::Kv;
+use crate::batch::commands::put_words;
+use crate::batch::{Header, Kind, Marks};
+use crate::data::keyspace::{Entry, INTERNAL};
+use crate::data::tree::Item;
+
+/// At most one in so many sampled keys is evicted.
+const SAMPLES_PER_VICTIM: usize = 8;
+
+/// The fewest and the most samples for one op. The most take about a millisecond.
+const LEAST_SAMPLES: usize = 64;
+const MOST_SAMPLES: usize = 2048;
+
+/// An op takes no further key at this size, so that it stays on the fast path.
+const OP_BYTES: usize = 9000;
+
+/// Eviction frees one part in so many of the quota more than it must, up to so many bytes. So not
+/// every write needs an op of its own.
+const MARGIN: u64 = 256;
+const MARGIN_BYTES: u64 = 64 << 10;
+
+impl Kv {
+    /// The op that evicts the next keys. `None`: there is no need, or no key was found this time.
+    #[must_use]
+    pub fn eviction_op(&self, seed: u64) -> Option<Vec<u8>> {
+        let (quota, excess) = (self.quota?, self.evictable_excess()?);
+        let margin = (quota.bytes / MARGIN).clamp(1, MARGIN_BYTES);
+        let mut missing = excess + margin;
+        let average = (self.used_bytes() / self.len() as u64).max(1);
+        let victims = usize::try_from(missing.div_ceil(average)).unwrap_or(usize::MAX);
+        let count = victims.saturating_mul(SAMPLES_PER_VICTIM);
+        let mut random = SplitMix64(seed);
+        let count = count.clamp(LEAST_SAMPLES, MOST_SAMPLES);
+        let sample = self.sample(quota.policy, count, &mut random);
+
+        // The lowest rank goes first. Reads only raise a rank, so they are looked up late.
+        let rank = |(at, (_, entry)): (usize, &(u8, &Entry))| {
+            let rank = match quota.policy {
+                Policy::AllKeysLru | Policy::VolatileLru => entry.version,
+                Policy::VolatileTtl => self.space.clocks().left(entry.expires),
+                _ => random.next(),
+            };
+            Reverse(((rank, false), !quota.policy.is_lru(), at))
+        };
+        let mut ranks: BinaryHeap<_> = sample.iter().enumerate().map(rank).collect();
+        // Backups delay their clients' writes until they have executed it.
+        let (kind, marks) = (Kind::Evict, Marks::URGENT);
+        let mut op = Header { kind, marks, seed }.encode().to_vec();
+        op.extend(quota.bytes.saturating_sub(margin).to_le_bytes());
+        let mut left = sample.len().div_ceil(SAMPLES_PER_VICTIM);
+        while left > 0 && missing > 0 && op.len() < OP_BYTES {
+            let Reverse((_, is_final, at)) = ranks.pop()?;
+            let (db, entry) = sample[at];
+            if is_final {
+                put_words(&[&[db], &entry.key, &entry.version.to_le_bytes()], &mut op);
+                (left, missing) = (left - 1, missing.saturating_sub(entry.bytes()));
+            } else {
+                ranks.push(Reverse((self.uses.last(db, entry), true, at)));
+            }
+        }
+        (!sample.is_empty()).then_some(op)
+    }
+
+    /// About so many different keys that the policy may evict, evenly from all databases.
+    fn sample(&self, policy: Policy, count: usize, random: &mut SplitMix64) -> Vec<(u8, &Entry)> {
+        let mut ranges: Vec<(u8, Range<usize>)> = Vec::new();
+        for (db, database) in self.space.databases().filter(|(db, _)| *db != INTERNAL) {
+            let keys = database.entries().len();
+            match (policy.takes_all_keys(), db) {
+                (true, 0) => {
+                    let locks = database.positions_with(LOCKS);
+                    ranges.extend([(db, 0..locks.start), (db, locks.end..keys)]);
+                }
+                (true, _) => ranges.push((db, 0..keys)),
+                (false, _) => ranges.push((db, 0..database.expiring())),
+            }
+        }
+        let total: usize = ranges.iter().map(|(_, range)| range.len()).sum();
+        let count = count.min(total);
+        let draw = |stratum: usize| {
+            let (start, end) = (stratum * total / count, (stratum + 1) * total / count);
+            let mut at = start + (random.next() >> 1) as usize % (end - start);
+            let (db, position) = ranges.iter().find_map(|(db, range)| {
+                let position = range.clone().nth(at);
+                at = at.saturating_sub(range.len());
+                Some((*db, position?))
+            })?;
+            let database = self.space.database(db);
+            let entry = match policy.takes_all_keys() {
+                true => database.entries().get(position)?,
+                false => database.stored(database.expiring_key(position)?)?,
+            };
+            (!is_lock(db, &entry.key)).then_some((db, entry))
+        };
+        (0..count).filter_map(draw).collect()
+    }
+}

@@ -1,0 +1,487 @@
+//! The state machine of the key-value store.
+
+use electrode_vr::{ClientId, Context, Credit, RestoreError, StateMachine};
+
+use super::cost;
+use super::eviction::{Policy, Quota, Uses};
+use super::snapshot::Arriving;
+use crate::batch::{self, Header, Marks};
+use crate::commands;
+use crate::commands::Failure;
+use crate::data::created::Created;
+use crate::data::history::History;
+use crate::data::keyspace::{INTERNAL, Keyspace};
+use crate::data::value::Value;
+use crate::kv::{
+    Compare, KvOp, KvResult, KvTxn, MAX_ANSWER_BYTES, MAX_COST, MAX_KEY_BYTES, MAX_RESULT_BYTES,
+    MAX_VALUE_BYTES, Operation, SINGLE, TXN_RESULT,
+};
+use crate::level;
+use crate::pipeline::put;
+use crate::watch::{Event, Wanted, Watched};
+
+/// The key-value store.
+///
+/// Its digest is made from the wrapping sum of a hash of each key with its value. So a write costs
+/// only the hash of what it changes. The digest detects accidents, not forgeries.
+///
+/// It is its own snapshot: clones share their entries, so a clone costs nothing but a copy of what
+/// is changed later.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Kv {
+    pub(crate) space: Keyspace,
+    /// `None`: the store may always grow.
+    pub(crate) quota: Option<Quota>,
+    pub(crate) uses: Uses,
+    watched: Watched,
+    pub(crate) created: Created,
+    pub(crate) history: History,
+    /// Of a snapshot that is being put together.
+    pub(crate) arriving: Arriving,
+}
+
+impl Drop for Kv {
+    fn drop(&mut self) {
+        std::mem::take(&mut self.space).discard();
+    }
+}
+
+impl StateMachine for Kv {
+    type Snapshot = Kv;
+
+    fn apply(&mut self, context: &Context, op: &[u8]) -> Vec<u8> {
+        if context.session == ClientId::MIGRATED {
+            self.apply_migrated(op);
+            return Vec::new();
+        }
+        self.begin_op(context);
+        let result = match Header::read(op) {
+            Some((header, body)) if context.level >= level::BATCHES => {
+                self.apply_batch(context, header, body)
+            }
+            _ => self.apply_op(context, op),
+        };
+        self.end_op();
+        result
+    }
+
+    fn is_urgent(&self, op: &[u8]) -> bool {
+        batch::marks_of(op).contains(Marks::URGENT)
+    }
+
+    /// Puts, as many as are sure to start below the quota.
+    fn credit(&self, op_bytes: usize) -> Credit {
+        /// The second byte of an op: the place of [`KvOp::Put`] among the variants.
+        const PUT: u8 = 1;
+        /// A key takes fewer bytes than this in the store, besides those of its op.
+        const OVERHEAD: u64 = 64;
+        let room = |quota: Quota| quota.bytes.saturating_sub(self.used_bytes());
+        let room = self.quota.map_or(u64::MAX, room);
+        Credit {
+            ops: match op_bytes {
+                ..=MAX_KEY_BYTES => room / (op_bytes as u64 + OVERHEAD),
+                _ => 0,
+            },
+            mask: 0xffff,
+            pattern: u16::from_le_bytes([SINGLE, PUT]).into(),
+        }
+    }
+
+    fn is_cacheable(&self, op: &[u8]) -> bool {
+        matches!(
+            Operation::decode(op),
+            Some(Operation::Single(KvOp::Get { .. }))
+        )
+    }
+
+    fn elapsed_from_level(&self) -> Option<u32> {
+        Some(level::BATCHES)
+    }
+
+    fn has_timers(&self) -> bool {
+        self.space.has_deadlines()
+    }
+
+    fn advance(&mut self, context: &Context) {
+        self.begin_op(context);
+        self.end_op();
+    }
+
+    fn level(&self) -> u32 {
+        level::LATEST
+    }
+
+    fn session_close_level(&self) -> Option<u32> {
+        Some(level::BATCHES)
+    }
+
+    fn is_read(&self, op: &[u8]) -> bool {
+        match Operation::decode(op) {
+            Some(Operation::Single(op)) => op.is_read(),
+            Some(Operation::Pipeline(pipeline)) => commands::only_reads(&pipeline),
+            Some(Operation::Txn(_)) => false,
+            None => is_index(op),
+        }
+    }
+
+    fn is_within(&self, op: &[u8], prefix: &[u8]) -> bool {
+        match Operation::decode(op) {
+            Some(Operation::Single(op)) => op.is_within(prefix),
+            Some(Operation::Txn(txn)) => txn.is_within(prefix),
+            Some(Operation::Pipeline(pipeline)) => commands::are_within(&pipeline, prefix),
+            None => false,
+        }
+    }
+
+    fn read(&self, op: &[u8]) -> Option<Vec<u8>> {
+        self.read_at(0, op)
+    }
+
+    /// The time of a read is that of the last op. So a key that has expired since may still be
+    /// there for it, but not for a pipeline: that is answered by
+    /// [`PipelineResult::Overdue`](crate::pipeline::PipelineResult::Overdue).
+    fn read_at(&self, elapsed: u64, op: &[u8]) -> Option<Vec<u8>> {
+        if is_index(op) {
+            return Some(self.read_index(elapsed).encode());
+        }
+        self.space.select(0);
+        match Operation::decode(op)? {
+            Operation::Single(op) => {
+                let result = self.look(&op, MAX_ANSWER_BYTES)?;
+                Some(result.encode())
+            }
+            Operation::Pipeline(pipeline) => commands::read(&self.space, elapsed, &pipeline),
+            Operation::Txn(_) => None,
+        }
+    }
+
+    fn snapshot(&self) -> Kv {
+        self.clone()
+    }
+
+    fn migrate_snapshot(&self, bytes: &[u8]) -> Result<Kv, RestoreError> {
+        Kv::from_format_1(bytes)
+    }
+
+    fn restore(&mut self, mut snapshot: Kv) -> Result<(), RestoreError> {
+        if snapshot.is_cut_off() {
+            return Err(RestoreError("the last entry is cut off".into()));
+        }
+        snapshot.quota = self.quota;
+        snapshot.uses = std::mem::take(&mut self.uses);
+        snapshot.watched = std::mem::take(&mut self.watched);
+        snapshot.created = Created::since(snapshot.space.changes());
+        snapshot.history = History::since(snapshot.space.changes());
+        *self = snapshot;
+        if self.watched.wanted.notices {
+            self.watched.events.push(Event::Missed);
+        }
+        Ok(())
+    }
+}
+
+impl Kv {
+    /// An empty store that refuses to grow when its keys and values have so many bytes. Reads and
+    /// deletions always work. All replicas need the same quota, since they have to decide alike.
+    #[must_use]
+    pub fn with_quota(bytes: u64) -> Kv {
+        let mut kv = Kv::default();
+        let policy = Policy::NoEviction;
+        kv.quota = Some(Quota { bytes, policy });
+        kv
+    }
+
+    /// From now on the store keeps these events for [`Kv::take_events`].
+    pub fn want(&mut self, wanted: Wanted) {
+        self.watched.wanted = wanted;
+    }
+
+    /// The events since the last call, in order.
+    pub fn take_events(&mut self) -> Vec<Event> {
+        std::mem::take(&mut self.watched.events)
+    }
+
+    /// Number of changes so far. It never falls, and is the same at all replicas after the same op.
+    #[must_use]
+    pub fn changes(&self) -> u64 {
+        self.space.changes()
+    }
+
+    /// A copy on which another thread can execute the next op, for [`Kv::adopt`].
+    #[must_use]
+    pub fn fork(&self) -> Kv {
+        let mut fork = self.clone();
+        fork.want(match self.watched.wanted.notices {
+            true => Wanted::ALL,
+            false => Wanted::default(),
+        });
+        fork
+    }
+
+    /// Takes the state of a fork, as if this store had executed its ops.
+    pub fn adopt(&mut self, mut fork: Kv) {
+        std::mem::swap(&mut self.space, &mut fork.space);
+        self.history.adopt(std::mem::take(&mut fork.history));
+        self.created.append(&fork.created);
+        self.watched.wanted = fork.watched.wanted;
+        self.watched.events.append(&mut fork.watched.events);
+    }
+
+    /// Advances the time.
+    fn begin_op(&mut self, context: &Context) {
+        self.space.events.begin(self.watched.wanted);
+        History::begin(&mut self.space.recent);
+        self.space.begin(context);
+    }
+
+    /// Reports what the op has changed so far.
+    pub(crate) fn end_op(&mut self) {
+        self.history.add(&mut self.space.recent);
+        let changes = self.space.changes();
+        for key in self.space.events.created.drain(..) {
+            self.created.add(changes, key);
+        }
+        self.space.events.report(&mut self.watched);
+    }
+
+    fn apply_op(&mut self, context: &Context, op: &[u8]) -> Vec<u8> {
+        match Operation::decode(op) {
+            // Replicas may remember different changes, so this is no part of the log.
+            Some(Operation::Single(KvOp::Changes { .. })) | None => KvResult::BadOperation.encode(),
+            Some(Operation::Single(op)) => {
+                self.execute(&op, MAX_ANSWER_BYTES, |result| result.encode())
+            }
+            Some(Operation::Txn(txn)) if cost::of_txn(&txn, self) > MAX_COST => {
+                KvResult::TooCostly.encode()
+            }
+            Some(Operation::Txn(txn)) => self.execute_txn(&txn),
+            Some(Operation::Pipeline(pipeline)) => {
+                commands::execute(&mut self.space, context, &pipeline, self.quota)
+            }
+        }
+    }
+
+    /// Whether the quota is reached.
+    pub(crate) fn is_full(&self) -> bool {
+        (self.quota).is_some_and(|quota| quota.is_reached(&self.space))
+    }
+
+    /// The bytes that count for the quota: those of all keys and values in a snapshot.
+    #[must_use]
+    pub fn used_bytes(&self) -> u64 {
+        self.space.used_bytes()
+    }
+
+    /// The databases that have keys: the number of each, its keys, and how many of those have a
+    /// deadline. Keys that have expired count until they are removed.
+    pub fn databases(&self) -> impl Iterator<Item = (u8, usize, usize)> {
+        let public = self.space.databases().filter(|(db, _)| *db != INTERNAL);
+        public.map(|(db, database)| (db, database.entries().len(), database.expiring()))
+    }
+
+    /// Number of elements of a key in the internal database; 0 if it doesn't exist.
+    #[must_use]
+    pub fn internal_len(&self, key: &[u8]) -> usize {
+        let entry = self
+            .space
+            .database(INTERNAL)
+            .entry(key, self.space.clocks());
+        entry.map_or(0, |entry| entry.value.len())
+    }
+
+    /// Number of keys in all databases.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.databases().map(|(_, keys, _)| keys).sum()
+    }
+
+    /// Whether there is no key.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// The present value of a key of database 0; `None` if it doesn't exist or is no string.
+    #[must_use]
+    pub fn value(&self, key: &[u8]) -> Option<&[u8]> {
+        self.string(key).ok().flatten()
+    }
+
+    fn string(&self, key: &[u8]) -> Result<Option<&[u8]>, Failure> {
+        let entry = self.space.database(0).entry(key, self.space.clocks());
+        match entry.map(|entry| &entry.value) {
+            None => Ok(None),
+            Some(Value::String(bytes)) => Ok(Some(bytes)),
+            Some(_) => Err(Failure::WRONG_TYPE),
+        }
+    }
+
+    /// Executes one op and gives its result to `then`, which may borrow it only for the call. A
+    /// scan returns at most `budget` bytes of keys and values; the caller checks whether other
+    /// results fit.
+    fn execute<R>(
+        &mut self,
+        op: &KvOp<'_>,
+        budget: usize,
+        then: impl FnOnce(KvResult<'_>) -> R,
+    ) -> R {
+        if let Some(result) = self.look(op, budget) {
+            return then(result);
+        }
+        self.space.events.begin_command(match op {
+            KvOp::Append { .. } => "append",
+            _ => "set",
+        });
+        match *op {
+            KvOp::Put { key, value } => then(self.put(key, value)),
+            KvOp::Delete { key } => then(KvResult::Deleted {
+                existed: self.space.remove(key),
+            }),
+            KvOp::CompareAndSwap { key, expected, new } => match self.string(key) {
+                Err(_) => then(KvResult::WrongType),
+                Ok(actual) if actual == expected => then(self.put(key, new)),
+                Ok(actual) => then(within(budget, actual, KvResult::Mismatch { actual })),
+            },
+            KvOp::Append { key, value } => then(self.append(key, value)),
+            KvOp::Get { .. } | KvOp::Scan { .. } | KvOp::Count { .. } | KvOp::Changes { .. } => {
+                unreachable!("what only looks was answered above")
+            }
+        }
+    }
+
+    /// The result of a read-only op; `None` for an op that may change something.
+    fn look<'a>(&'a self, op: &KvOp<'a>, budget: usize) -> Option<KvResult<'a>> {
+        match *op {
+            KvOp::Get { key } => Some(match self.string(key) {
+                Ok(value) => within(budget, value, KvResult::Value(value)),
+                Err(_) => KvResult::WrongType,
+            }),
+            KvOp::Scan {
+                prefix,
+                after,
+                limit,
+            } => Some(self.scan(prefix, after, limit, budget)),
+            KvOp::Count { prefix } => Some(KvResult::Count(self.space.count_prefix(prefix) as u64)),
+            KvOp::Changes { prefix, after } => {
+                let present = self.space.changes();
+                Some((self.history).after(after.unwrap_or(present), prefix, present))
+            }
+            _ => None,
+        }
+    }
+
+    fn execute_txn(&mut self, txn: &KvTxn<'_>) -> Vec<u8> {
+        let holds = |compare: &Compare<'_>| self.string(compare.key) == Ok(compare.expected);
+        let succeeded = txn.compares.iter().all(holds);
+        let branch = if succeeded {
+            &txn.success
+        } else {
+            &txn.failure
+        };
+        let mut bytes = put(&branch.len(), put(&succeeded, vec![TXN_RESULT]));
+        let mut budget = MAX_RESULT_BYTES;
+        for op in branch {
+            let before = bytes.len();
+            bytes = self.execute(op, budget, |result| {
+                put(&result, std::mem::take(&mut bytes))
+            });
+            if bytes.len() - before > budget {
+                bytes.truncate(before);
+                bytes = put(&KvResult::Omitted, bytes);
+            }
+            // Saturating, because the bytes of `Omitted` itself aren't in the budget. There are at
+            // most MAX_TXN_STEPS of them.
+            budget = budget.saturating_sub(bytes.len() - before);
+        }
+        bytes
+    }
+
+    fn scan<'a>(
+        &'a self,
+        prefix: &'a [u8],
+        after: Option<&'a [u8]>,
+        limit: u32,
+        budget: usize,
+    ) -> KvResult<'a> {
+        // Most bytes for the two lengths of an entry.
+        const LENGTHS: usize = 7;
+        let (start, inclusive) = match after {
+            Some(after) if after >= prefix => (after, false),
+            _ => (prefix, true),
+        };
+        let found = self.space.range(start, inclusive);
+        let found = found.take_while(|entry| entry.key.starts_with(prefix));
+        let mut entries = Vec::new();
+        let mut bytes = 0;
+        for entry in found {
+            let longest = MAX_ANSWER_BYTES - 2 * LENGTHS - entry.key.len();
+            let value = match &entry.value {
+                Value::String(value) if value.len() <= longest => Some(&**value),
+                _ => None,
+            };
+            bytes += entry.key.len() + value.map_or(0, <[u8]>::len) + LENGTHS;
+            // A single entry may be as long as any value.
+            let most = match entries.is_empty() {
+                true => budget,
+                false => budget.min(MAX_RESULT_BYTES),
+            };
+            if bytes > most.saturating_sub(LENGTHS) || entries.len() as u64 >= u64::from(limit) {
+                return KvResult::Entries {
+                    entries,
+                    more: true,
+                };
+            }
+            entries.push((&*entry.key, value));
+        }
+        KvResult::Entries {
+            entries,
+            more: false,
+        }
+    }
+
+    fn put<'a>(&mut self, key: &[u8], value: &[u8]) -> KvResult<'a> {
+        if key.len() > MAX_KEY_BYTES || value.len() > MAX_VALUE_BYTES {
+            return KvResult::TooLarge;
+        }
+        if self.is_full() {
+            return KvResult::Full;
+        }
+        self.space.put(key, Value::String(value.into()), 0);
+        KvResult::Stored
+    }
+
+    fn append<'a>(&mut self, key: &[u8], value: &[u8]) -> KvResult<'a> {
+        let Ok(known) = self.string(key) else {
+            return KvResult::WrongType;
+        };
+        let known = known.unwrap_or_default();
+        let length = known.len() + value.len();
+        if key.len() > MAX_KEY_BYTES || length > MAX_VALUE_BYTES {
+            return KvResult::TooLarge;
+        }
+        if self.is_full() {
+            return KvResult::Full;
+        }
+        let longer = [known, value].concat().into();
+        let expires = self.space.entry(key).map_or(0, |entry| entry.expires);
+        self.space.put(key, Value::String(longer), expires);
+        KvResult::Appended {
+            length: length as u64,
+        }
+    }
+}
+
+/// The result, or [`KvResult::Omitted`] if its value alone exceeds the budget: then no byte of it
+/// is copied.
+fn within<'a>(budget: usize, value: Option<&[u8]>, result: KvResult<'a>) -> KvResult<'a> {
+    // Bytes for the result's kind, the presence of a value, and its length.
+    const FRONT: usize = 5;
+    match value {
+        Some(value) if value.len() + FRONT > budget => KvResult::Omitted,
+        _ => result,
+    }
+}
+
+fn is_index(op: &[u8]) -> bool {
+    Header::read(op).is_some_and(|(header, _)| header.kind == batch::Kind::Index)
+}

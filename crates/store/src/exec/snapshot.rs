@@ -1,0 +1,357 @@
+//! The store as a sequence of bytes, which is read and put together again in pieces: a record with
+//! its clocks, then database by database each key in the order of their bytes.
+//! All numbers are little-endian.
+//!
+//! ```text
+//! record:  length of the rest (4) | the rest
+//! clocks:  number of changes (8) | wall time (8) | elapsed time (8), from level 2 on
+//! key:     8 * database + type (1) | expiry (8) | version (8) | length of the key (4) | key
+//!          | a string's bytes, or the number of elements (8), each of which is a record after it
+//! element: of a list or a set its bytes; of a hash the length of the field (4), the field and the
+//!          value; of a sorted set the score (8) and the member; of a stream a part's key, as a
+//!          field, and the part
+//! ```
+//!
+//! A store that no op has reached has no bytes.
+
+use electrode_vr::pieces::{Piece, Pieces, RECORD_FRONT, Records};
+use electrode_vr::{Digest, RestoreError};
+
+use crate::Kv;
+use crate::data::clocks::Clocks;
+use crate::data::keyspace::{Entry, INTERNAL};
+use crate::data::tree::Item;
+use crate::data::value::{
+    End, Hash, LENGTH, List, Part as StreamPart, Rank, Row, Rows, Score, Set, Sorted, Stream,
+    Value, hash_of,
+};
+use crate::kv::{MAX_REDIS_KEY_BYTES, MAX_REDIS_VALUE_BYTES};
+
+/// Bytes of a key's record without the key and the string.
+const KEY_FRONT: usize = RECORD_FRONT + 1 + 8 + 8 + LENGTH;
+
+/// The bits of a key's first byte that are its type. The others are its database.
+const TYPE_BITS: u8 = 3;
+
+/// The part of a snapshot that hasn't become an entry yet.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Arriving {
+    records: Records,
+    /// A database, and a key for it of which so many elements are missing.
+    growing: Option<(u8, Entry, u64)>,
+}
+
+/// How many bytes an entry has in a snapshot.
+pub(crate) fn entry_bytes(entry: &Entry) -> u64 {
+    let count = match entry.value {
+        Value::String(_) => 0,
+        _ => size_of::<u64>(),
+    };
+    (KEY_FRONT + entry.key.len() + count) as u64 + entry.value.bytes()
+}
+
+impl Pieces for Kv {
+    fn length(&self) -> u64 {
+        let Arriving { records, growing } = &self.arriving;
+        let growing = growing.as_ref().map_or(0, |(_, entry, _)| entry.bytes());
+        let databases = self.space.databases();
+        let entries: u64 = databases.map(|(_, it)| it.entries().bytes()).sum();
+        self.clocks_bytes() + entries + growing + records.unfinished() as u64
+    }
+
+    fn piece(&self, offset: u64, count: usize) -> Vec<u8> {
+        if self.is_untouched() {
+            return Vec::new();
+        }
+        let mut piece = None;
+        let mut offset = offset.checked_sub(self.clocks_bytes()).unwrap_or_else(|| {
+            let piece = piece.insert(Piece::new(offset, count));
+            put_record(piece, &[&self.clocks_record()]);
+            0
+        });
+        for (db, database) in self.space.databases() {
+            if let Some(rest) = offset.checked_sub(database.entries().bytes()) {
+                offset = rest;
+                continue;
+            }
+            let (entries, skip) = database.entries().range_from_byte(offset);
+            offset = 0;
+            for entry in entries {
+                match &mut piece {
+                    None => piece = Some(begin(db, entry, skip, count)),
+                    Some(piece) if piece.is_full() => break,
+                    Some(piece) => put_entry(db, entry, piece),
+                }
+            }
+        }
+        piece.map_or_else(Vec::new, Piece::into_bytes)
+    }
+
+    fn add(&mut self, piece: &[u8]) -> Result<(), RestoreError> {
+        let mut records = std::mem::take(&mut self.arriving.records);
+        let added = records.add(piece, |record| {
+            self.take_record(record)
+                .map_err(|problem| RestoreError(problem.to_owned()))
+        });
+        self.arriving.records = records;
+        added
+    }
+
+    fn digest(&self) -> Digest {
+        let (entries, ..) = self.space.state();
+        let parts = [&entries.to_le_bytes()[..], &self.clocks_record()];
+        Digest(hash_of(&parts.concat()))
+    }
+}
+
+impl Kv {
+    fn is_untouched(&self) -> bool {
+        self.space.state() == Default::default()
+    }
+
+    /// The first record, without its length.
+    fn clocks_record(&self) -> Vec<u8> {
+        let (_, changes, Clocks { wall, elapsed }) = self.space.state();
+        let numbers = [changes, wall].into_iter().chain(elapsed);
+        numbers.flat_map(u64::to_le_bytes).collect()
+    }
+
+    /// How many bytes the first record takes.
+    fn clocks_bytes(&self) -> u64 {
+        match self.is_untouched() {
+            true => 0,
+            false => (RECORD_FRONT + self.clocks_record().len()) as u64,
+        }
+    }
+
+    /// The key that is being put together: its database, what has come, and how many elements haven't.
+    pub(crate) fn growing(&mut self) -> Option<&mut (u8, Entry, u64)> {
+        self.arriving.growing.as_mut()
+    }
+
+    /// Whether a snapshot that was put together ends in the middle of an entry.
+    pub(crate) fn is_cut_off(&self) -> bool {
+        self.arriving.records.unfinished() > 0 || self.arriving.growing.is_some()
+    }
+
+    fn take_record(&mut self, record: &[u8]) -> Result<(), &'static str> {
+        if self.is_untouched() {
+            let (changes, rest) = number(record).ok_or("the clocks are cut off")?;
+            let (wall, rest) = number(rest).ok_or("the clocks are cut off")?;
+            let (elapsed, rest) = number(rest).map_or((None, rest), |(it, rest)| (Some(it), rest));
+            self.space.set_clocks(changes, Clocks { wall, elapsed });
+            return match rest {
+                [] if !self.is_untouched() => Ok(()),
+                _ => Err("these are no clocks"),
+            };
+        }
+        let (db, entry, missing) = match self.arriving.growing.take() {
+            Some((db, mut entry, missing)) => {
+                grow(&mut entry.value, record)?;
+                (db, entry, missing - 1)
+            }
+            None => read_entry(record)?,
+        };
+        if missing > 0 {
+            self.arriving.growing = Some((db, entry, missing));
+            return Ok(());
+        }
+        // The digest follows from all elements.
+        let entry = Entry::new(entry.key, entry.value, entry.expires, entry.version);
+        match self.space.add(db, entry) {
+            true => Ok(()),
+            false => Err("a key comes twice"),
+        }
+    }
+}
+
+fn put_record(piece: &mut Piece, parts: &[&[u8]]) {
+    let length: usize = parts.iter().map(|part| part.len()).sum();
+    piece.put(&short(length));
+    parts.iter().for_each(|part| piece.put(part));
+}
+
+fn short(length: usize) -> [u8; LENGTH] {
+    let length = u32::try_from(length).expect("keys and elements are short");
+    length.to_le_bytes()
+}
+
+/// Begins a piece at a byte of an entry.
+fn begin(db: u8, entry: &Entry, skip: u64, count: usize) -> Piece {
+    let front = (KEY_FRONT + entry.key.len() + 8) as u64;
+    match skip.checked_sub(front) {
+        Some(skip) if !matches!(entry.value, Value::String(_)) => match &entry.value {
+            Value::List(list) => begin_in(list.elements(), skip, count),
+            Value::Hash(hash) => begin_in(hash.fields(), skip, count),
+            Value::Set(set) => begin_in(set.members(), skip, count),
+            Value::Sorted(sorted) => begin_in(sorted.members(), skip, count),
+            Value::Stream(stream) => {
+                let (parts, skip) = stream.parts().range_from_byte(skip);
+                let mut piece = Piece::new(skip, count);
+                put_elements(parts, &mut piece);
+                piece
+            }
+            Value::String(_) => unreachable!("a string has no elements"),
+        },
+        _ => {
+            let mut piece = Piece::new(skip, count);
+            put_entry(db, entry, &mut piece);
+            piece
+        }
+    }
+}
+
+fn begin_in<'a, T: Row<View<'a>: Part>>(elements: Rows<'a, T>, skip: u64, count: usize) -> Piece {
+    let (elements, skip) = elements.iter_from_byte(skip);
+    let mut piece = Piece::new(skip, count);
+    put_elements(elements, &mut piece);
+    piece
+}
+
+fn put_entry(db: u8, entry: &Entry, piece: &mut Piece) {
+    let (kind, count) = match &entry.value {
+        Value::String(_) => (0, None),
+        Value::List(list) => (1, Some(list.len())),
+        Value::Hash(hash) => (2, Some(hash.len())),
+        Value::Set(set) => (3, Some(set.len())),
+        Value::Sorted(sorted) => (4, Some(sorted.len())),
+        Value::Stream(stream) => (5, Some(stream.parts().len())),
+    };
+    let count = count.map(|count| (count as u64).to_le_bytes());
+    let value = match (&count, &entry.value) {
+        (Some(count), _) => &count[..],
+        (None, Value::String(bytes)) => bytes,
+        (None, _) => unreachable!("others have a count"),
+    };
+    let (expires, version) = (entry.expires.to_le_bytes(), entry.version.to_le_bytes());
+    let length = short(entry.key.len());
+    let kind = db << TYPE_BITS | kind;
+    put_record(
+        piece,
+        &[&[kind], &expires, &version, &length, &entry.key, value],
+    );
+    match &entry.value {
+        Value::String(_) => {}
+        Value::List(list) => put_elements(list.elements().iter(), piece),
+        Value::Hash(hash) => put_elements(hash.fields().iter(), piece),
+        Value::Set(set) => put_elements(set.members().iter(), piece),
+        Value::Sorted(sorted) => put_elements(sorted.members().iter(), piece),
+        Value::Stream(stream) => put_elements(stream.parts().iter(), piece),
+    }
+}
+
+/// An element of a value.
+trait Part {
+    fn put(&self, piece: &mut Piece);
+}
+
+fn put_elements(mut elements: impl Iterator<Item: Part>, piece: &mut Piece) {
+    while !piece.is_full()
+        && let Some(element) = elements.next()
+    {
+        element.put(piece);
+    }
+}
+
+impl Part for &[u8] {
+    fn put(&self, piece: &mut Piece) {
+        put_record(piece, &[self]);
+    }
+}
+
+impl Part for (&[u8], &[u8]) {
+    fn put(&self, piece: &mut Piece) {
+        put_record(piece, &[&short(self.0.len()), self.0, self.1]);
+    }
+}
+
+impl Part for Rank<'_> {
+    fn put(&self, piece: &mut Piece) {
+        put_record(piece, &[&self.score.number().to_le_bytes(), self.member]);
+    }
+}
+
+impl Part for &StreamPart {
+    fn put(&self, piece: &mut Piece) {
+        (&*self.key, &*self.value).put(piece);
+    }
+}
+
+fn number(bytes: &[u8]) -> Option<(u64, &[u8])> {
+    let (number, rest) = bytes.split_first_chunk()?;
+    Some((u64::from_le_bytes(*number), rest))
+}
+
+/// Splits off bytes that have their length in front.
+fn name(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (length, rest) = bytes.split_first_chunk()?;
+    let length = usize::try_from(u32::from_le_bytes(*length)).ok()?;
+    rest.split_at_checked(length)
+}
+
+/// Reads a key's record. Returns its database, and how many elements are to come, too.
+fn read_entry(record: &[u8]) -> Result<(u8, Entry, u64), &'static str> {
+    let cut_off = "a key is cut off";
+    let (kind, rest) = record.split_first().ok_or(cut_off)?;
+    let (expires, rest) = number(rest).ok_or(cut_off)?;
+    let (version, rest) = number(rest).ok_or(cut_off)?;
+    let (key, rest) = name(rest).ok_or(cut_off)?;
+    if key.len() > MAX_REDIS_KEY_BYTES || rest.len() > MAX_REDIS_VALUE_BYTES {
+        return Err("an entry is too long");
+    }
+    let db = kind >> TYPE_BITS;
+    if db > INTERNAL {
+        return Err("there is no such database");
+    }
+    let value = match kind % (1 << TYPE_BITS) {
+        0 => Value::String(rest.into()),
+        1 => Value::List(List::default()),
+        2 => Value::Hash(Hash::default()),
+        3 => Value::Set(Set::default()),
+        4 => Value::Sorted(Sorted::default()),
+        5 => Value::Stream(Stream::default()),
+        _ => return Err("there is no such type"),
+    };
+    let count = match value {
+        Value::String(_) => 0,
+        _ => match number(rest) {
+            Some((count, [])) if count > 0 => count,
+            _ => return Err("a value has no elements"),
+        },
+    };
+    Ok((db, Entry::new(key.into(), value, expires, version), count))
+}
+
+/// Adds an element from its record.
+fn grow(value: &mut Value, record: &[u8]) -> Result<(), &'static str> {
+    let cut_off = "an element is cut off";
+    let is_new = match value {
+        Value::String(_) => unreachable!("a string has no elements"),
+        Value::List(list) => {
+            list.push(End::Right, record);
+            true
+        }
+        Value::Hash(hash) => {
+            let (field, value) = name(record).ok_or(cut_off)?;
+            hash.set(field, value)
+        }
+        Value::Set(set) => set.add(record),
+        Value::Sorted(sorted) => {
+            let (score, member) = record.split_first_chunk().ok_or(cut_off)?;
+            let score = Score::new(f64::from_le_bytes(*score)).ok_or("a score is no number")?;
+            sorted.set(member, score).is_none()
+        }
+        Value::Stream(stream) => {
+            let (key, value) = name(record).ok_or(cut_off)?;
+            if !StreamPart::may_have(key) {
+                return Err("a stream has no such part");
+            }
+            stream.set(key, value)
+        }
+    };
+    if is_new {
+        Ok(())
+    } else {
+        Err("an element comes twice")
+    }
+}

@@ -1,0 +1,28 @@
+//! State machines to replicate: [`Null`], which echoes, and [`Kv`], a key-value store that also
+//! executes Redis's data commands.
+//!
+//! | what | where |
+//! | --- | --- |
+//! | keys and values in memory | `data` |
+//! | the commands, a file for each family | [`commands`]; a row of their table is a [`command`] |
+//! | ops, snapshots, the quota | `exec`; the Redis server's ops are in [`batch`] |
+//! | RDB files and DUMP payloads | [`rdb`] |
+
+#![forbid(unsafe_code)]
+
+pub mod batch;
+pub mod command;
+pub mod commands;
+mod data;
+mod exec;
+pub mod null;
+pub mod rdb;
+pub mod watch;
+
+pub use electrode_store_api::{
+    Compare, KvOp, KvResult, KvTxn, TxnResult, answer, kv, level, pipeline,
+};
+pub use exec::batch::{Mark, OVER_QUOTA, Stage, finds_nothing};
+pub use exec::eviction::Policy;
+pub use exec::machine::Kv;
+pub use null::Null;

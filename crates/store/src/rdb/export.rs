@@ -1,0 +1,179 @@
+//! Writes the store as an RDB file.
+
+use std::fmt;
+use std::io::{self, BufWriter, Write};
+
+use crc::{Digest, Table};
+use electrode_vr::Pieces as _;
+
+use super::write::Output;
+use super::{CRC, VERSION, opcode};
+use crate::Kv;
+use crate::data::clocks::Clocks;
+use crate::data::keyspace::{Entry, INTERNAL, Keyspace};
+use crate::data::value::Value;
+
+/// Passes bytes on, and keeps their checksum.
+struct Checked<'a> {
+    out: &'a mut dyn Write,
+    digest: Digest<'static, u64, Table<16>>,
+}
+
+impl Write for Checked<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let written = self.out.write(bytes)?;
+        self.digest.update(&bytes[..written]);
+        Ok(written)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.out.flush()
+    }
+}
+
+/// A file that is being written.
+struct File<'a> {
+    output: Output<BufWriter<Checked<'a>>>,
+    database: Option<u8>,
+    keys: u64,
+    /// Whether elements of the last key are missing.
+    is_open: bool,
+}
+
+impl<'a> File<'a> {
+    fn begin(out: &'a mut dyn Write) -> io::Result<File<'a>> {
+        let digest = CRC.digest();
+        let mut out = BufWriter::with_capacity(64 << 10, Checked { out, digest });
+        write!(out, "REDIS{VERSION:04}")?;
+        Ok(File {
+            output: Output {
+                out,
+                version: VERSION,
+            },
+            database: None,
+            keys: 0,
+            is_open: false,
+        })
+    }
+
+    /// Writes a key, or continues the last one. So many of its elements come later.
+    fn entry(&mut self, database: u8, entry: &Entry, missing: u64, now: Clocks) -> io::Result<()> {
+        if database == INTERNAL {
+            return Ok(());
+        }
+        let output = &mut self.output;
+        if std::mem::replace(&mut self.is_open, missing > 0) {
+            return output.elements(&entry.value);
+        }
+        if self.database.replace(database) != Some(database) {
+            output.bytes(&[opcode::SELECT_DB])?;
+            output.number(database.into())?;
+        }
+        if entry.expires != 0 {
+            let time = i64::try_from(now.wall_of(entry.expires)).unwrap_or(i64::MAX);
+            output.bytes(&[opcode::EXPIRE_MS])?;
+            output.bytes(&time.to_le_bytes())?;
+        }
+        self.keys += 1;
+        output.kind(&entry.value)?;
+        output.string(&entry.key)?;
+        output.value(&entry.value, missing)
+    }
+
+    fn entries(&mut self, space: &Keyspace) -> io::Result<()> {
+        for (number, database) in space.databases() {
+            let mut entries = database.entries().iter();
+            entries.try_for_each(|entry| self.entry(number, entry, 0, space.clocks()))?;
+        }
+        Ok(())
+    }
+
+    /// Returns the number of keys.
+    fn finish(mut self) -> io::Result<u64> {
+        self.output.bytes(&[opcode::END])?;
+        let Checked { out, digest } = self.output.out.into_inner().map_err(|it| it.into_error())?;
+        out.write_all(&digest.finalize().to_le_bytes())?;
+        out.flush()?;
+        Ok(self.keys)
+    }
+}
+
+impl Kv {
+    /// Writes all databases as an RDB file that Redis 7.0 loads. This takes time that grows with the
+    /// store: use a clone, on a thread of its own.
+    ///
+    /// # Errors
+    /// Those of `out`.
+    pub fn write_rdb(&self, out: &mut dyn Write) -> io::Result<()> {
+        let mut file = File::begin(out)?;
+        file.entries(&self.space)?;
+        file.finish().map(drop)
+    }
+}
+
+/// Turns a snapshot of the store into an RDB file while its bytes arrive. Only a string or a stream
+/// is ever in memory whole.
+pub struct Export<'a> {
+    file: File<'a>,
+    arrived: Kv,
+}
+
+impl fmt::Debug for Export<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Export").finish_non_exhaustive()
+    }
+}
+
+fn invalid(problem: &str) -> io::Error {
+    let text = format!("the snapshot is not one of this release's store: {problem}");
+    io::Error::new(io::ErrorKind::InvalidData, text)
+}
+
+impl<'a> Export<'a> {
+    /// Starts the file.
+    ///
+    /// # Errors
+    /// Those of `out`.
+    pub fn begin(out: &'a mut dyn Write) -> io::Result<Export<'a>> {
+        let (file, arrived) = (File::begin(out)?, Kv::default());
+        Ok(Export { file, arrived })
+    }
+
+    /// Takes the next bytes of the snapshot, wherever they were cut.
+    ///
+    /// # Errors
+    /// Those of the output; the bytes are not a snapshot's.
+    pub fn add(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.arrived.add(bytes).map_err(|error| invalid(&error.0))?;
+        let space = std::mem::take(&mut self.arrived.space);
+        self.arrived
+            .space
+            .set_clocks(space.changes(), space.clocks());
+        self.file.entries(&space)?;
+        let Some((database, entry, missing)) = self.arrived.growing() else {
+            return Ok(());
+        };
+        let empty = match entry.value {
+            Value::List(_) => Value::List(Default::default()),
+            Value::Hash(_) => Value::Hash(Default::default()),
+            Value::Set(_) => Value::Set(Default::default()),
+            Value::Sorted(_) => Value::Sorted(Default::default()),
+            Value::String(_) | Value::Stream(_) => return Ok(()),
+        };
+        self.file
+            .entry(*database, entry, *missing, space.clocks())?;
+        entry.value = empty;
+        Ok(())
+    }
+
+    /// Ends the file, and returns the number of its keys.
+    ///
+    /// # Errors
+    /// Those of the output; the snapshot isn't whole.
+    pub fn finish(self) -> io::Result<u64> {
+        match self.arrived.is_cut_off() {
+            true => Err(invalid("its last key is cut off")),
+            false => self.file.finish(),
+        }
+    }
+}

@@ -1,0 +1,265 @@
+//! Reads an RDB file as SET and RESTORE commands of a bounded size.
+
+use std::io;
+use std::ops::ControlFlow;
+
+use super::builder::{Builder, Item};
+use super::input::Input;
+use super::payload::encode_as;
+use super::read::read_value;
+use super::{Error, Problem, Read, VERSION_WITH_ACTIVE_TIME, opcode};
+use crate::data::keyspace::INTERNAL;
+use crate::data::value::Value;
+use crate::kv::{MAX_REDIS_KEY_BYTES, MAX_REDIS_VALUE_BYTES};
+
+/// A command ends before it exceeds so many bytes, unless it has one element.
+const CHUNK_BYTES: usize = 128 << 10;
+
+/// What each element counts besides its bytes. So a command has 1,024 elements at most.
+const ELEMENT_BYTES: usize = 128;
+
+/// The longest element. Its payload, which is a little longer, is one argument of a command.
+const MAX_ELEMENT_BYTES: usize = MAX_REDIS_VALUE_BYTES - 1024;
+
+/// How a file is imported.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Import {
+    /// Keys and hash fields that expire before this are skipped; in milliseconds since 1970.
+    pub now: u64,
+    /// The only database that is imported.
+    pub database: Option<u64>,
+    /// Hash fields lose their TTLs, instead of being refused.
+    pub drops_field_ttls: bool,
+}
+
+/// What a file has.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Summary {
+    /// The imported keys of each database.
+    pub keys: [u64; 16],
+    /// Keys that were skipped because they have expired.
+    pub expired: u64,
+    /// Hash fields that lost their TTLs.
+    pub field_ttls: u64,
+    /// Function libraries, which were skipped.
+    pub functions: u64,
+}
+
+/// A key, or some elements of it.
+#[derive(Debug)]
+pub struct Restore<'a> {
+    /// Its database.
+    pub database: u8,
+    /// The key.
+    pub key: &'a [u8],
+    value: Value,
+    is_first: bool,
+    /// Only the last command of a key has its deadline, so that it can't expire in between.
+    expires: u64,
+}
+
+impl Restore<'_> {
+    /// The command. The first one of a key replaces it.
+    #[must_use]
+    pub fn words(&self) -> Vec<Vec<u8>> {
+        let (key, expires) = (self.key.to_vec(), self.expires.to_string().into());
+        match (&self.value, self.expires) {
+            (Value::String(bytes), 0) => vec!["SET".into(), key, bytes.to_vec()],
+            (Value::String(bytes), _) => {
+                vec!["SET".into(), key, bytes.to_vec(), "PXAT".into(), expires]
+            }
+            (value, _) => {
+                let payload = encode_as(value, VERSION_WITH_ACTIVE_TIME);
+                let how = if self.is_first { "REPLACE" } else { "APPEND" };
+                vec![
+                    "RESTORE".into(),
+                    key,
+                    expires,
+                    payload,
+                    "ABSTTL".into(),
+                    how.into(),
+                ]
+            }
+        }
+    }
+}
+
+struct Reader<'a> {
+    import: Import,
+    input: Input<'a>,
+    sink: &'a mut dyn FnMut(Restore<'_>) -> ControlFlow<()>,
+    summary: Summary,
+    /// The key that is being read.
+    key: Option<Vec<u8>>,
+}
+
+impl Import {
+    /// Reads a file, which should be buffered, and gives its keys to `sink`. The checksum comes last,
+    /// so read the file once without using the commands.
+    ///
+    /// # Errors
+    /// The file can't be imported whole, or `sink` has stopped the reading.
+    pub fn read(
+        self,
+        file: &mut dyn io::Read,
+        sink: &mut dyn FnMut(Restore<'_>) -> ControlFlow<()>,
+    ) -> Result<Summary, Error> {
+        let mut reader = Reader {
+            import: self,
+            input: Input::of_file(file),
+            sink,
+            summary: Summary::default(),
+            key: None,
+        };
+        match reader.file() {
+            Ok(()) => Ok(reader.summary),
+            Err(problem) => Err(Error {
+                offset: reader.input.offset,
+                key: reader.key,
+                problem,
+            }),
+        }
+    }
+}
+
+impl Reader<'_> {
+    fn version(&mut self) -> Read<u16> {
+        let header: [u8; 9] = self.input.array()?;
+        let digits = header
+            .strip_prefix(b"REDIS")
+            .or(header.strip_prefix(b"VALKEY"));
+        let version = digits.and_then(|digits| str::from_utf8(digits).ok()?.parse().ok());
+        version.ok_or(Problem::NoRdb)
+    }
+
+    fn file(&mut self) -> Read {
+        let version = self.version()?;
+        let (mut database, mut expires) = (0, None);
+        loop {
+            let input = &mut self.input;
+            match input.byte()? {
+                opcode::END => return self.end(version),
+                opcode::SELECT_DB => database = input.number()?,
+                opcode::EXPIRE_MS => expires = Some(input.time()?),
+                opcode::EXPIRE_SECONDS => {
+                    expires = Some(i64::from(i32::from_le_bytes(input.array()?)) * 1000);
+                }
+                opcode::AUX => drop((input.string()?, input.string()?)),
+                opcode::FREQUENCY => _ = input.byte()?,
+                opcode::IDLE => _ = input.number()?,
+                opcode::RESIZE_DB => _ = (input.number()?, input.number()?),
+                opcode::SLOT_INFO => _ = (input.number()?, input.number()?, input.number()?),
+                opcode::MODULE_AUX => skip_module_settings(input)?,
+                opcode::FUNCTION => {
+                    input.string()?;
+                    self.summary.functions += 1;
+                }
+                kind @ 0..128 => {
+                    let expires = expires.take().map(|time| u64::try_from(time).unwrap_or(0));
+                    self.entry(kind, version, database, expires)?;
+                }
+                other => return Err(Problem::UnknownType(other)),
+            }
+        }
+    }
+
+    fn end(&mut self, version: u16) -> Read {
+        const FIRST_VERSION_WITH_CHECKSUM: u16 = 5;
+        if version >= FIRST_VERSION_WITH_CHECKSUM {
+            let computed = self.input.checksum();
+            // With `rdbchecksum no` it is 0.
+            let stored = u64::from_le_bytes(self.input.array()?);
+            if stored != 0 && Some(stored) != computed {
+                return Err(Problem::Damaged(
+                    "the checksum of all bytes before is wrong",
+                ));
+            }
+        }
+        match self.input.byte() {
+            Err(Problem::Truncated) => Ok(()),
+            Err(other) => Err(other),
+            Ok(_) => Err(Problem::Trailing),
+        }
+    }
+
+    fn entry(&mut self, kind: u8, version: u16, database: u64, expires: Option<u64>) -> Read {
+        let Reader {
+            import,
+            input,
+            sink,
+            summary,
+            key: known,
+        } = self;
+        let key = &*known.insert(input.string()?);
+        let is_wanted = import.database.is_none_or(|only| only == database);
+        let has_expired = |expires: Option<u64>| expires.is_some_and(|it| it <= import.now);
+        if !is_wanted || has_expired(expires) {
+            summary.expired += u64::from(is_wanted);
+            read_value(input, kind, version, &mut |_| Ok(()))?;
+            *known = None;
+            return Ok(());
+        }
+        if key.len() > MAX_REDIS_KEY_BYTES {
+            return Err(Problem::TooLong(MAX_REDIS_KEY_BYTES));
+        }
+        let known_database = u8::try_from(database).ok().filter(|it| *it < INTERNAL);
+        let database = known_database.ok_or(Problem::Database(database))?;
+        let mut is_first = true;
+        let mut send = |value, expires| {
+            let is_first = std::mem::take(&mut is_first);
+            summary.keys[usize::from(database)] += u64::from(is_first);
+            let flow = sink(Restore {
+                database,
+                key,
+                value,
+                is_first,
+                expires,
+            });
+            flow.continue_value().ok_or(Problem::Stopped)
+        };
+        let (mut builder, mut bytes) = (Builder::default(), 0);
+        read_value(input, kind, version, &mut |mut item| {
+            if let Item::Field(_, _, expires @ Some(_)) = &mut item {
+                if has_expired(*expires) {
+                    return Ok(());
+                }
+                summary.field_ttls += 1;
+                expires.take_if(|_| import.drops_field_ttls);
+            }
+            if item.bytes() > MAX_ELEMENT_BYTES && !matches!(item, Item::String(_)) {
+                return Err(Problem::TooLong(MAX_ELEMENT_BYTES));
+            }
+            let size = item.bytes() + ELEMENT_BYTES;
+            if bytes + size > CHUNK_BYTES
+                && let Some(value) = builder.split_off()
+            {
+                send(value, 0)?;
+                bytes = 0;
+            }
+            bytes += size;
+            builder.add(item)
+        })?;
+        // Redis skips an empty collection too.
+        if let Some(value) = builder.value {
+            send(value, expires.unwrap_or(0))?;
+        }
+        *known = None;
+        Ok(())
+    }
+}
+
+/// Skips what a module has saved besides keys. Each of its values says what it is.
+fn skip_module_settings(input: &mut Input<'_>) -> Read {
+    // The module's ID.
+    input.number()?;
+    loop {
+        match input.number()? {
+            0 => return Ok(()),
+            1 | 2 => _ = input.number()?,
+            3 => _ = input.array::<4>()?,
+            4 => _ = input.array::<8>()?,
+            5 => drop(input.string()?),
+            _ => return Err(Problem::Damaged("invalid data of a module")),
+        }
+    }
+}

@@ -1,0 +1,52 @@
+//! The payload of DUMP and RESTORE: a value's kind, the value, the version (2 bytes) and a checksum
+//! (8 bytes).
+
+use super::input::Input;
+use super::read::{Sink, read_value};
+use super::write::Output;
+use super::{CRC, Problem, Read, VALKEY_VERSION, VERSION};
+use crate::data::value::Value;
+
+/// Redis 8.0's version.
+const LATEST_VERSION: u16 = 12;
+
+pub(crate) fn encode(value: &Value) -> Vec<u8> {
+    encode_as(value, VERSION)
+}
+
+pub(super) fn encode_as(value: &Value, version: u16) -> Vec<u8> {
+    let mut output = Output {
+        out: Vec::new(),
+        version,
+    };
+    let written = output.kind(value).and_then(|()| output.value(value, 0));
+    written.expect("a vector takes everything");
+    let mut bytes = output.out;
+    bytes.extend(version.to_le_bytes());
+    bytes.extend(CRC.checksum(&bytes).to_le_bytes());
+    bytes
+}
+
+/// A payload whose version is known and whose checksum is right.
+pub(crate) struct Payload<'a> {
+    body: &'a [u8],
+    version: u16,
+}
+
+impl<'a> Payload<'a> {
+    pub(crate) fn verify(bytes: &'a [u8]) -> Option<Payload<'a>> {
+        let (checked, checksum) = bytes.split_last_chunk()?;
+        let (body, version) = checked.split_last_chunk()?;
+        let version = u16::from_le_bytes(*version);
+        let is_known = version <= LATEST_VERSION || version == VALKEY_VERSION;
+        (is_known && CRC.checksum(checked) == u64::from_le_bytes(*checksum))
+            .then_some(Payload { body, version })
+    }
+
+    pub(crate) fn read(mut self, sink: Sink<'_>) -> Read {
+        let mut input = Input::of_payload(&mut self.body);
+        let kind = input.byte()?;
+        read_value(&mut input, kind, self.version, sink)?;
+        self.body.is_empty().then_some(()).ok_or(Problem::Trailing)
+    }
+}

@@ -1,0 +1,205 @@
+//! Writes values, in the plain encodings. Redis chooses its compact ones when it loads them.
+
+use std::io::{Result, Write};
+use std::ops::Range;
+
+use super::packed::Listpack;
+use super::{ENTRY_HAS_SAME_FIELDS, VERSION_WITH_ACTIVE_TIME, kind};
+use crate::answer::{Answer, Answers};
+use crate::data::value::{Id, Part, Stream, Value};
+
+/// A node of a stream ends at so many entries or bytes: Redis's defaults.
+const NODE_ENTRIES: usize = 100;
+const NODE_BYTES: usize = 4096;
+
+pub(super) struct Output<W> {
+    pub(super) out: W,
+    pub(super) version: u16,
+}
+
+impl<W: Write> Output<W> {
+    pub(super) fn bytes(&mut self, bytes: &[u8]) -> Result<()> {
+        self.out.write_all(bytes)
+    }
+
+    pub(super) fn number(&mut self, number: u64) -> Result<()> {
+        let bytes = number.to_be_bytes();
+        match number {
+            0..0x40 => self.bytes(&bytes[7..]),
+            0x40..0x4000 => self.bytes(&[0x40 | bytes[6], bytes[7]]),
+            0x4000..0x1_0000_0000 => self.bytes(&[0x80, bytes[4], bytes[5], bytes[6], bytes[7]]),
+            _ => self.bytes(&[&[0x81], &bytes[..]].concat()),
+        }
+    }
+
+    fn count(&mut self, count: usize) -> Result<()> {
+        self.number(count as u64)
+    }
+
+    pub(super) fn string(&mut self, bytes: &[u8]) -> Result<()> {
+        self.count(bytes.len())?;
+        self.bytes(bytes)
+    }
+
+    pub(super) fn kind(&mut self, value: &Value) -> Result<()> {
+        self.bytes(&[match value {
+            Value::String(_) => kind::STRING,
+            Value::List(_) => kind::LIST,
+            Value::Hash(_) => kind::HASH,
+            Value::Set(_) => kind::SET,
+            Value::Sorted(_) => kind::ZSET,
+            Value::Stream(_) if self.version < VERSION_WITH_ACTIVE_TIME => kind::STREAM_2,
+            Value::Stream(_) => kind::STREAM_3,
+        }])
+    }
+
+    /// Writes a value, of which [`Output::elements`] writes so many more elements afterwards. A string
+    /// or a stream is written whole.
+    pub(super) fn value(&mut self, value: &Value, more: u64) -> Result<()> {
+        if !matches!(value, Value::String(_) | Value::Stream(_)) {
+            self.number(value.len() as u64 + more)?;
+        }
+        self.elements(value)
+    }
+
+    pub(super) fn elements(&mut self, value: &Value) -> Result<()> {
+        match value {
+            Value::String(bytes) => self.string(bytes),
+            Value::List(list) => list.elements().iter().try_for_each(|it| self.string(it)),
+            Value::Set(set) => set.members().iter().try_for_each(|it| self.string(it)),
+            Value::Hash(hash) => hash.fields().iter().try_for_each(|(name, value)| {
+                self.string(name)?;
+                self.string(value)
+            }),
+            Value::Sorted(sorted) => sorted.ranks().iter().try_for_each(|rank| {
+                self.string(rank.member)?;
+                self.bytes(&rank.score.number().to_le_bytes())
+            }),
+            Value::Stream(stream) => self.stream(stream),
+        }
+    }
+
+    fn id(&mut self, id: Id) -> Result<()> {
+        self.number(id.ms)?;
+        self.number(id.seq)
+    }
+
+    fn stream(&mut self, stream: &Stream) -> Result<()> {
+        let entries = stream.entries(Id::MIN, Id::MAX);
+        let nodes = nodes(stream, entries.clone());
+        self.count(nodes.len())?;
+        for node in nodes {
+            self.string(&raw_id(stream.part(node.start).id()))?;
+            self.string(&listpack(stream, node))?;
+        }
+        self.count(entries.len())?;
+        let head = stream.head();
+        let first = entries
+            .clone()
+            .next()
+            .map_or(Id::MIN, |at| stream.part(at).id());
+        [head.last, first, head.deleted]
+            .into_iter()
+            .try_for_each(|id| self.id(id))?;
+        self.number(head.added)?;
+        self.count(stream.groups().len())?;
+        stream
+            .groups()
+            .try_for_each(|name| self.group(stream, name))
+    }
+
+    fn group(&mut self, stream: &Stream, name: &[u8]) -> Result<()> {
+        let last = stream.group(name).unwrap_or_default().last;
+        self.string(name)?;
+        self.id(last)?;
+        self.number(stream.entries_read(name).unwrap_or(u64::MAX))?;
+        let pending = stream.pending(name, Id::MIN, Id::MAX);
+        self.count(pending.len())?;
+        for id in pending.map(|at| stream.part(at).id()) {
+            let given = stream.given(name, id).expect("it is pending");
+            self.bytes(&raw_id(id))?;
+            self.bytes(&given.time.to_le_bytes())?;
+            self.number(given.count)?;
+        }
+        self.count(stream.consumers(name).len())?;
+        for (consumer, state) in stream.consumers(name) {
+            self.string(&consumer)?;
+            self.bytes(&state.seen.to_le_bytes())?;
+            if self.version >= VERSION_WITH_ACTIVE_TIME {
+                self.bytes(&if state.active { state.seen } else { u64::MAX }.to_le_bytes())?;
+            }
+            let mut owned = stream.owned(name, &consumer, Id::MIN);
+            self.count(owned.len())?;
+            owned.try_for_each(|at| self.bytes(&raw_id(stream.part(at).id())))?;
+        }
+        Ok(())
+    }
+}
+
+fn raw_id(id: Id) -> [u8; 16] {
+    (u128::from(id.ms) << 64 | u128::from(id.seq)).to_be_bytes()
+}
+
+/// Splits the positions of entries into those of nodes.
+fn nodes(stream: &Stream, entries: Range<usize>) -> Vec<Range<usize>> {
+    let (mut nodes, mut bytes) = (Vec::<Range<usize>>::new(), 0);
+    for at in entries {
+        let length = stream.part(at).value.len();
+        bytes += length;
+        match nodes.last_mut() {
+            Some(node) if node.len() < NODE_ENTRIES && bytes <= NODE_BYTES => node.end += 1,
+            _ => {
+                nodes.push(at..at + 1);
+                bytes = length;
+            }
+        }
+    }
+    nodes
+}
+
+/// An entry's names and values, in turn.
+fn fields(entry: &Part) -> Vec<&[u8]> {
+    let answers = Answers::decode(&entry.value, 1).expect("an entry is an answer");
+    let bulk = |answer| match answer {
+        Answer::Bulk(bytes) => Some(bytes),
+        _ => None,
+    };
+    answers.filter_map(bulk).collect()
+}
+
+/// A node, as [`super::read_stream`] describes it.
+fn listpack(stream: &Stream, entries: Range<usize>) -> Vec<u8> {
+    let first = stream.part(entries.start);
+    let names: Vec<&[u8]> = fields(first).into_iter().step_by(2).collect();
+    let mut node = Listpack::default();
+    for number in [entries.len(), 0, names.len()] {
+        node.integer(number as i64);
+    }
+    names.iter().for_each(|name| node.string(name));
+    node.integer(0);
+    for entry in entries.map(|at| stream.part(at)) {
+        let fields = fields(entry);
+        let shares_names = fields.iter().step_by(2).eq(&names);
+        node.integer(if shares_names {
+            ENTRY_HAS_SAME_FIELDS
+        } else {
+            0
+        });
+        node.integer(entry.id().ms.wrapping_sub(first.id().ms).cast_signed());
+        node.integer(entry.id().seq.wrapping_sub(first.id().seq).cast_signed());
+        let count = fields.len() as i64 / 2;
+        if shares_names {
+            fields
+                .iter()
+                .skip(1)
+                .step_by(2)
+                .for_each(|value| node.string(value));
+            node.integer(3 + count);
+        } else {
+            node.integer(count);
+            fields.iter().for_each(|field| node.string(field));
+            node.integer(4 + 2 * count);
+        }
+    }
+    node.finish()
+}
