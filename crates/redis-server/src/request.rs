@@ -43,6 +43,8 @@ pub(crate) struct Request {
     pub(crate) publishes: bool,
     /// Whether a store of level 1 can't execute it.
     pub(crate) needs_level: bool,
+    /// The highest [`Command::deterministic_from`] among them.
+    pub(crate) deterministic_from: u32,
     pub(crate) marks: Marks,
     /// The user's rules, for scripts.
     pub(crate) user: Vec<u8>,
@@ -66,6 +68,7 @@ impl Request {
         self.writes |= is_script || command.flags.contains(Flags::WRITE);
         self.publishes |= command.group == Group::PubSub;
         self.needs_level |= is_script || command.level >= electrode_store::level::BATCHES;
+        self.deterministic_from = self.deterministic_from.max(command.deterministic_from);
         if is_script {
             self.marks |= Marks::AT_PRIMARY;
         }

@@ -1,6 +1,7 @@
 //! Tests of the server together with its state machine, and what the unit tests share.
 
 mod acl_against_redis;
+mod determinism;
 pub(crate) mod lab;
 mod real_redis;
 #[cfg(feature = "lua")]

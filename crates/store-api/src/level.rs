@@ -10,5 +10,9 @@ pub const STREAMS: u32 = 1;
 /// Release 0.2.0: batches, scripts, 16 databases, eviction, the elapsed clock, and most of Redis 7.2.
 pub const BATCHES: u32 = 2;
 
+/// Release 0.3.0: settings and users are state, and no result depends on a value's form in memory or on
+/// the room for a reply.
+pub const SETTINGS: u32 = 3;
+
 /// The highest level that this release knows.
-pub const LATEST: u32 = BATCHES;
+pub const LATEST: u32 = SETTINGS;

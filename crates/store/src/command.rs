@@ -31,6 +31,8 @@ pub struct Command {
     /// The level of operations from which on the store knows it
     /// ([`StateMachine::level`](electrode_vr::StateMachine::level)).
     pub level: u32,
+    /// Below this level replicas may give different replies, so only one of them may execute it.
+    pub deterministic_from: u32,
     /// The keyspace event of its changes.
     pub event: &'static str,
     /// Categories that don't follow from `flags` and `group`, and those that do and don't apply.
@@ -211,6 +213,7 @@ impl Command {
             },
             subcommands: &[],
             level: 0,
+            deterministic_from: 0,
             event: name,
             more: Categories::empty(),
             fewer: Categories::empty(),
@@ -222,6 +225,13 @@ impl Command {
     #[must_use]
     pub const fn since_level(mut self, level: u32) -> Command {
         self.level = level;
+        self
+    }
+
+    /// The same for a read on whose reply replicas agree only from this level on.
+    #[must_use]
+    pub const fn deterministic_from(mut self, level: u32) -> Command {
+        self.deterministic_from = level;
         self
     }
 

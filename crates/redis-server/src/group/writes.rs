@@ -105,7 +105,11 @@ impl Front {
             return;
         };
         slot.is_asking = true;
-        let request = &slot.connection.request;
+        let request = &mut slot.connection.request;
+        if standing.level < request.deterministic_from {
+            // The log then has the primary's reply, and no other replica computes one.
+            request.marks |= Marks::AT_PRIMARY;
+        }
         let bytes = request.commands.list().bytes() + request.watched.list().bytes();
         let needs_level = request.needs_level || bytes > MAX_PIPELINE_BYTES - 256;
         let is_normal = standing.view.is_some();

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use electrode_driver::Local;
-use electrode_store::Kv;
+use electrode_store::{Kv, level};
 use electrode_vr::{
     ClientId, Context, Epoch, GroupId, OpNumber, Reply, StateMachine, Time, UnixTime, View,
 };
@@ -23,6 +23,9 @@ pub(crate) struct Lab {
     /// The requests that were answered, and the entries of the log.
     pub(crate) ops: u64,
     entries: u64,
+    /// The last op that the server sent for the log, and the last one that was executed.
+    pub(crate) sent: Vec<u8>,
+    pub(crate) executed: Vec<u8>,
     /// The time, in milliseconds.
     now: u64,
     /// Whether requests are lost.
@@ -32,7 +35,7 @@ pub(crate) struct Lab {
 
 impl Lab {
     pub(crate) fn new(users: &str) -> Lab {
-        Lab::with(users, Kv::default(), 2)
+        Lab::with(users, Kv::default(), level::LATEST)
     }
 
     /// With this store, in a group of this level.
@@ -61,6 +64,8 @@ impl Lab {
             epoch,
             ops: 0,
             entries: 0,
+            sent: Vec::new(),
+            executed: Vec::new(),
             now: 1,
             is_broken: false,
             replies: Vec::new(),
@@ -134,6 +139,7 @@ impl Lab {
         if question.request.is_read() {
             return Reply::Done(self.machine.read_at(self.now, op).unwrap().into());
         }
+        self.sent = op.to_vec();
         let context = self.context();
         let ops = match self.machine.needs_resolving(op) {
             true => std::iter::repeat_with(|| self.machine.resolve(&context, op))
@@ -151,6 +157,7 @@ impl Lab {
             }
             result = self.machine.apply(&context, &op);
             self.entries += 1;
+            self.executed = op;
         }
         assert!(result.len() <= 1 << 20);
         Reply::Done(result.into())

@@ -20,9 +20,11 @@ Generic:
 Hash:
     "hscan" -3 Read(hscan) [] (1 1 1) "2.8.0" "Iterates over the fields of a hash.";
 Set:
-    "sscan" -3 Read(sscan) [] (1 1 1) "2.8.0" "Iterates over the members of a set.";
+    "sscan" -3 Read(sscan) [] (1 1 1) "2.8.0" "Iterates over the members of a set."
+        .deterministic_from(level::SETTINGS);
 SortedSet:
-    "zscan" -3 Read(zscan) [] (1 1 1) "2.8.0" "Iterates over the members of a sorted set.";
+    "zscan" -3 Read(zscan) [] (1 1 1) "2.8.0" "Iterates over the members of a sorted set."
+        .deterministic_from(level::SETTINGS);
 }
 
 /// Bits of a hash that a cursor leaves out.
@@ -38,6 +40,10 @@ const USUAL: usize = 10;
 /// in Redis.
 const FEW: usize = 128;
 const SHORT: usize = 64;
+
+/// From level 3 on, so are as many elements that have at most so many bytes in all. Every packed
+/// value is among those, so the form of a value doesn't show.
+const FEW_BYTES: u64 = 4 << 10;
 
 struct Options<'a> {
     cursor: u64,
@@ -102,6 +108,18 @@ impl<'a> Options<'a> {
         rows: Rows<'t, T>,
         name_and_rest: impl Fn(T::View<'t>) -> (&'t [u8], usize),
     ) -> Done<(u64, Vec<T::View<'t>>)> {
+        let is_short = |(name, rest): (&[u8], usize)| name.len().max(rest) <= SHORT;
+        let is_small = rows.len() <= FEW
+            && (matches!(rows, Rows::Packed(_)) || rows.iter().map(&name_and_rest).all(is_short));
+        if call.level() >= level::SETTINGS
+            && (is_small || rows.len() <= FEW && rows.bytes() <= FEW_BYTES)
+        {
+            return Options {
+                count: FEW,
+                ..*self
+            }
+            .page(call, rows.iter(), name_and_rest);
+        }
         let start = self.start();
         let position = if let Rows::Tree(tree) = rows {
             let (Ok(place) | Err(place)) = tree.find(|name| match name.hash < start {
@@ -115,9 +133,6 @@ impl<'a> Options<'a> {
         } else {
             rows.partition_point(|row| hash_of(name_and_rest(row).0) < start)
         };
-        let is_short = |(name, rest): (&[u8], usize)| name.len().max(rest) <= SHORT;
-        let is_small = matches!(rows, Rows::Packed(_))
-            || rows.len() <= FEW && rows.iter().map(&name_and_rest).all(is_short);
         let count = match is_small && call.level() >= level::BATCHES {
             true => FEW,
             false => self.count,

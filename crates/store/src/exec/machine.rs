@@ -111,6 +111,11 @@ impl StateMachine for Kv {
         level::LATEST
     }
 
+    /// No later level has changed how digests are computed.
+    fn digest_version(&self) -> u32 {
+        level::BATCHES
+    }
+
     fn session_close_level(&self) -> Option<u32> {
         Some(level::BATCHES)
     }
