@@ -31,3 +31,21 @@ fn below_level_3_only_the_primary_executes_a_scan_that_goes_with_a_write() {
         }
     }
 }
+
+#[test]
+fn zscan_ends_with_a_long_member_at_each_level_alone_and_beside_a_write() {
+    for level in [level::BATCHES, level::SETTINGS] {
+        let mut lab = Lab::with("", Kv::default(), level);
+        let client = lab.connect();
+        let members = (0..19).map(|number| format!(" 1 m{number}"));
+        let members: String = members.collect();
+        lab.say(
+            &client,
+            format!("zadd z{members} 1 {}\r\n", "x".repeat(65)).as_bytes(),
+        );
+        for line in ["zscan z 0\r\n", "zscan z 0\r\nset k v\r\n"] {
+            let said = lab.say(&client, line.as_bytes());
+            assert!(said.starts_with("*2 $1 0 *40 "), "level {level}: {said}");
+        }
+    }
+}

@@ -28,7 +28,7 @@ pub(super) const TOO_LARGE: &str = "ERR the command or transaction visits more t
 pub(super) struct Runner {
     /// The seed of the next command.
     pub(super) seed: u64,
-    level: u32,
+    pub(super) level: u32,
     long: bool,
     atomic: bool,
     /// The time of a read.

@@ -10,12 +10,13 @@ use crate::Kv;
 use crate::answer::Answer;
 use crate::batch::commands::{put_bytes, put_words};
 use crate::batch::{self, Header, Kind, MAX_BYTES, Marks, Unit};
-use crate::command::{Flags, Group};
+use crate::command::{Command, Flags, Group};
 use crate::commands::call::MAX_STEPS;
 use crate::commands::{Access, find};
 use crate::data::created::{Created, hash_of};
 use crate::data::keyspace::{INTERNAL, Keyspace};
 use crate::exec::eviction::Quota;
+use crate::level;
 use crate::watch::Wanted;
 
 /// Most bytes of the writes of one op. The rest of an op is for its result.
@@ -32,6 +33,7 @@ pub struct Stage {
     /// Whether a transaction keeps it that way.
     in_transaction: bool,
     runner: Runner,
+    level: u32,
     long: bool,
     exceeded: bool,
     effects: Vec<u8>,
@@ -56,6 +58,7 @@ impl Kv {
             is_exempt: false,
             in_transaction: false,
             runner: Runner::new(seed, context.level, long),
+            level: context.level,
             long,
             exceeded: false,
             effects: Vec::new(),
@@ -124,6 +127,13 @@ impl Stage {
         let (changes, steps) = (self.space.changes(), self.runner.steps);
         let quota = self.quota.filter(|_| !self.is_exempt);
         let was_full = quota.is_some() && self.is_full();
+        // No other replica executes a read of the stage, so it gives this release's corrected reply.
+        let is_read = |it: &Command| it.flags.contains(Flags::READONLY) && it.level <= self.level;
+        self.runner.level = match self.level < level::LATEST && find(words[0]).is_some_and(is_read)
+        {
+            true => level::LATEST,
+            false => self.level,
+        };
         self.runner.begin(true);
         let done = self
             .runner
