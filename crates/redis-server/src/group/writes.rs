@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use electrode_store::batch::{self, Header, Kind, Marks, Unit};
 use electrode_store::command::{Flags, Group};
 use electrode_store::commands::find;
+use electrode_store::level;
 use electrode_store::pipeline::{Asker, MAX_PIPELINE_BYTES, Pipeline};
 use electrode_vr::Time;
 use electrode_vr::rules::{Rule, kept};
@@ -248,6 +249,10 @@ impl Front {
             if op.bytes.len() > GATHERED_BYTES {
                 break;
             }
+        }
+        if op.header.marks.contains(Marks::AT_PRIMARY) && self.standing.level < level::SETTINGS {
+            // A primary of 0.2.0 gives a short run less room for replies than its effects have.
+            op.header.marks |= Marks::LONG;
         }
         if !op.units.is_empty() {
             self.send_op(lane, op);

@@ -1,9 +1,9 @@
 //! What the server puts into the log, and what it keeps out of it.
 
-use electrode_store::batch::{Header, Kind};
+use electrode_store::batch::{Header, Kind, Marks};
 use electrode_store::{Kv, level};
 
-use super::lab::Lab;
+use super::lab::{Lab, command};
 
 fn header(op: &[u8]) -> Header {
     Header::read(op).unwrap().0
@@ -47,5 +47,27 @@ fn zscan_ends_with_a_long_member_at_each_level_alone_and_beside_a_write() {
             let said = lab.say(&client, line.as_bytes());
             assert!(said.starts_with("*2 $1 0 *40 "), "level {level}: {said}");
         }
+    }
+}
+
+#[cfg(feature = "lua")]
+#[test]
+fn a_script_gets_all_entries_that_its_xreadgroup_consumes() {
+    for level in [level::BATCHES, level::SETTINGS] {
+        let mut lab = Lab::on(crate::Workers::Simulated(0), "", Kv::default(), level);
+        let (client, value) = (lab.connect(), "x".repeat(100_000));
+        lab.say(&client, b"xgroup create s g 0 mkstream\r\n");
+        for _ in 0..40 {
+            lab.say(&client, &command(&["xadd", "s", "*", "f", &value]));
+        }
+        let script = "return #redis.call('xreadgroup','group','g','w','streams','s','>')[1][2]";
+        assert_eq!(lab.say(&client, &command(&["eval", script, "0"])), ":40 ");
+        let is_long = header(&lab.sent).marks.contains(Marks::LONG);
+        assert_eq!(
+            is_long,
+            level < level::SETTINGS,
+            "the primary may be of 0.2.0"
+        );
+        assert!(lab.say(&client, b"xpending s g\r\n").starts_with("*4 :40 "));
     }
 }

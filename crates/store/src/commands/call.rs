@@ -81,6 +81,8 @@ pub(crate) struct Call<'a> {
     limit: usize,
     /// The same for the commands after the first.
     later_limit: usize,
+    /// How many bytes a command that returns as much as fits may return. `None`: the room that is left.
+    pub(crate) page: Option<usize>,
     /// Whether all commands have to be answered at once.
     atomic: bool,
     /// The time of a read, in milliseconds since 1970. An op has that of its place in the log, so this
@@ -104,6 +106,7 @@ impl<'a> Call<'a> {
             answers: Vec::new(),
             limit: 0,
             later_limit: 0,
+            page: None,
             atomic,
             read_at: 0,
             read_at_elapsed: 0,
@@ -213,8 +216,19 @@ impl<'a> Call<'a> {
     }
 
     /// How many bytes the answer may still have.
-    pub(crate) fn room(&self) -> usize {
+    fn room(&self) -> usize {
         self.limit.saturating_sub(self.answers.len())
+    }
+
+    /// How many bytes of entries a command may choose. With a [`Call::page`] the first entry is chosen
+    /// whatever its size, and an answer that then has no room is [`Failure::TooLong`].
+    pub(crate) fn page_bytes(&self) -> usize {
+        self.page.unwrap_or_else(|| self.room())
+    }
+
+    /// More elements than this take too many steps, if each takes `steps`.
+    pub(crate) fn too_many(&self, steps: usize) -> usize {
+        self.steps / steps + 1
     }
 
     /// Writes items that were encoded before.

@@ -221,6 +221,8 @@ struct Reader<'a> {
     count: usize,
     /// Bytes that are left to the answer.
     room: usize,
+    /// Whether the next entry is chosen whatever its size.
+    takes_any: bool,
 }
 
 impl Reader<'_> {
@@ -249,7 +251,8 @@ impl Reader<'_> {
         for position in positions.take(self.count) {
             let id = stream.part(position).id();
             let bytes = stream.entry(id).map_or(0, |entry| entry.value.len()) + FRONT;
-            let Some(left) = self.room.checked_sub(bytes) else {
+            let any = std::mem::take(&mut self.takes_any).then_some(0);
+            let Some(left) = self.room.checked_sub(bytes).or(any) else {
                 // The first one of all may have room in the next op.
                 return match chosen.is_empty() {
                     true => Err(Failure::TooLong),
@@ -274,8 +277,9 @@ fn xreadgroup(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     let mut reader = Reader {
         group: name,
         consumer,
-        count: reading.count,
-        room: call.room(),
+        count: reading.count.min(call.too_many(GIVEN)),
+        room: call.page_bytes(),
+        takes_any: call.page.is_some(),
     };
     let mut given = Vec::new();
     for (key, from) in reading.keys.iter().zip(reading.from) {
@@ -637,7 +641,7 @@ fn xautoclaim(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     let now = space.now();
     let (mut taken, mut gone, mut visited) = (Vec::new(), Vec::new(), 0);
     let mut next = Id::MIN;
-    let mut room = call.room() / 2;
+    let mut room = call.page_bytes() / 2;
     for position in stream.pending(name, first, Id::MAX) {
         let part = stream.part(position);
         let entry = stream.entry(part.id());

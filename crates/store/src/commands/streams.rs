@@ -113,12 +113,12 @@ pub(super) fn answer_entry(call: &mut Call<'_>, entry: &Part) -> Done {
 fn fitting(call: &Call<'_>, stream: &Stream, entries: Range<usize>, taken: usize) -> usize {
     // Most bytes of an entry's ID, and of the items around its fields.
     const FRONT: usize = 64;
-    let mut room = call.room().saturating_sub(taken);
+    let mut room = call.page_bytes().saturating_sub(taken);
     let mut count = 0;
-    for position in entries {
+    for position in entries.take(call.too_many(1)) {
         let bytes = stream.part(position).value.len() + FRONT;
         let Some(left) = room.checked_sub(bytes) else {
-            break;
+            return count.max(usize::from(taken == 0 && call.page.is_some()));
         };
         (room, count) = (left, count + 1);
     }

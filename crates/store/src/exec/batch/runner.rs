@@ -9,6 +9,7 @@ use crate::commands::{Access, SMALL_ANSWER, find, run};
 use crate::data::keyspace::Keyspace;
 use crate::exec::eviction::Quota;
 use crate::kv::MAX_ANSWER_BYTES;
+use crate::level;
 
 /// Most steps of a long command or transaction: some seconds.
 const LONG_STEPS: usize = 64 << 20;
@@ -18,6 +19,9 @@ const COMMAND_STEPS: usize = 8;
 
 /// An op takes no further command when it has answers of so many bytes.
 const ENOUGH_BYTES: usize = 256 << 10;
+
+/// From level 3 on, XREAD and its relatives return entries of up to so many bytes, however they are run.
+const PAGE_BYTES: usize = 16 << 20;
 
 /// The error for what exceeds the limits of a long op.
 pub(super) const TOO_LARGE: &str = "ERR the command or transaction visits more than 67108864 elements, or its reply is longer \
@@ -30,6 +34,8 @@ pub(super) struct Runner {
     pub(super) seed: u64,
     pub(super) level: u32,
     long: bool,
+    /// Whether its writes are executed again, as effects.
+    pub(super) is_staged: bool,
     atomic: bool,
     /// The time of a read.
     pub(super) index: ReadIndex,
@@ -46,6 +52,7 @@ impl Runner {
             seed,
             level,
             long,
+            is_staged: false,
             atomic: false,
             index: ReadIndex::default(),
             answers: Vec::new(),
@@ -118,6 +125,11 @@ impl Runner {
             return Err(Failure::TooCostly);
         }
         let mut call = Call::new(self.seed, self.atomic, self.level).with_limits(steps, bytes);
+        call.page = match self.level {
+            level::SETTINGS.. => Some(PAGE_BYTES),
+            // This is the room that each command of the effects has.
+            _ => self.is_staged.then_some(MAX_BYTES),
+        };
         // An odd step visits every number.
         self.seed = self.seed.wrapping_add(0x2545_f491_4f6c_dd1d);
         (call.words, call.answers) = (words, std::mem::take(&mut self.answers));

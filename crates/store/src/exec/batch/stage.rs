@@ -51,13 +51,15 @@ impl Kv {
         let mut space = self.space.clone();
         space.events.begin(Wanted::default());
         space.begin(context);
+        let mut runner = Runner::new(seed, context.level, long);
+        runner.is_staged = true;
         Stage {
             space,
             created: self.created.share(),
             quota: self.quota,
             is_exempt: false,
             in_transaction: false,
-            runner: Runner::new(seed, context.level, long),
+            runner,
             level: context.level,
             long,
             exceeded: false,
