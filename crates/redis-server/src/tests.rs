@@ -4,6 +4,7 @@ mod acl_against_redis;
 mod determinism;
 pub(crate) mod lab;
 mod real_redis;
+mod replies;
 #[cfg(feature = "lua")]
 mod scripts;
 #[cfg(feature = "lua")]

@@ -5,11 +5,15 @@ use electrode_store::batch::Marks;
 
 use super::listen::publishes_in;
 use super::{Connection, FULL, Purpose};
+use crate::clients::Order;
 use crate::request::Outcome;
 use crate::room::Lease;
 
 /// Answers of more bytes are encoded bit by bit, as the client takes them.
 const AT_ONCE: usize = 256 << 10;
+
+const NO_ROOM: &str =
+    "TRYAGAIN no room for the reply: too many long commands and replies at a time";
 
 /// Long answers, and how many of their bytes have been encoded.
 #[derive(Debug)]
@@ -24,9 +28,12 @@ impl Connection {
     pub(super) fn on_answers(&mut self, outcome: Outcome<'_>, errors: u64) {
         let done = match outcome {
             Outcome::Executed { commands, answers } if commands > 0 => {
-                match self.request.publishes {
-                    true => self.say_with_audiences(answers),
-                    false => self.say_answers(answers),
+                if self.request.publishes {
+                    self.say_with_audiences(answers);
+                } else if self.request.writes {
+                    self.say_answers(answers);
+                } else if !self.try_to_say(answers) {
+                    (0..commands).for_each(|_| self.say(&Answer::Error(NO_ROOM)));
                 }
                 self.note_failures(errors, answers);
                 commands as usize
@@ -42,7 +49,7 @@ impl Connection {
             }
         };
         self.request.commands.skip(done);
-        if self.is_gathering() {
+        if self.is_gathering() && !self.is_killed() {
             self.request.marks.remove(Marks::LONG);
             self.ask(Purpose::Answers);
         } else {
@@ -50,21 +57,31 @@ impl Connection {
         }
     }
 
-    /// Says the items of answers.
+    /// Says the items of answers. Without room for them the client is given up: it would take any later
+    /// answer for one of these.
     pub(super) fn say_answers(&mut self, answers: &[u8]) {
+        if !self.try_to_say(answers) {
+            self.client.tell(Order::Close);
+        }
+    }
+
+    /// False: there is no room for them, and nothing was said.
+    fn try_to_say(&mut self, answers: &[u8]) -> bool {
         if answers.len() <= AT_ONCE || !self.replies.are_wanted() {
-            return self.say_all(Answers::new(answers));
+            self.say_all(Answers::new(answers));
+            return true;
         }
-        // Without room for them the client is given up, as one that doesn't read.
-        self.closes = true;
-        if let Some(lease) = self.service.room.take(answers.len()) {
-            self.closes = false;
-            self.rest = Some(Rest {
-                answers: answers.to_vec(),
-                done: 0,
-                _lease: lease,
-            });
-        }
+        let (lease, mut copy) = (self.service.room.take(answers.len()), Vec::new());
+        let Some(lease) = lease.filter(|_| copy.try_reserve_exact(answers.len()).is_ok()) else {
+            return false;
+        };
+        copy.extend_from_slice(answers);
+        self.rest = Some(Rest {
+            answers: copy,
+            done: 0,
+            _lease: lease,
+        });
+        true
     }
 
     /// Encodes long answers until there is enough to send.

@@ -1,0 +1,42 @@
+//! Each reply belongs to its command, whatever room there is.
+
+use super::lab::{Lab, command};
+
+#[test]
+fn nothing_follows_a_reply_for_which_there_is_no_room() {
+    const NO_ROOM: &str = "-TRYAGAIN no room for the reply";
+    // The lines, and the start of each reply. After the last one that is listed, the connection closes.
+    let cases: [(&str, &[&str]); 5] = [
+        ("get big;get other;quit", &[NO_ROOM, "$5", "value", "+OK"]),
+        ("get big;set n 1;get other", &[]),
+        ("get other;ping;getex big;ping", &["$5", "value", "+PONG"]),
+        (
+            "multi;get big;set n 1;exec;get other",
+            &["+OK", "+QUEUED", "+QUEUED", "*2"],
+        ),
+        ("blpop list 0;get other", &[]),
+    ];
+    for (lines, expected) in cases {
+        let (mut lab, big) = (Lab::new(""), "b".repeat(300_000));
+        let client = lab.connect();
+        for words in [
+            ["set", "big", &big],
+            ["set", "other", "value"],
+            ["rpush", "list", &big],
+        ] {
+            lab.say(&client, &command(&words));
+        }
+        let _all_but_a_little = lab.front.service().room.take((1 << 30) - 200_000).unwrap();
+        client.send((lines.replace(';', "\r\n") + "\r\n").as_bytes());
+        lab.settle();
+        let said = String::from_utf8(client.take()).unwrap();
+        assert!(client.is_closed(), "{lines}");
+        assert_eq!(said.lines().count(), expected.len(), "{lines}: {said}");
+        assert!(
+            said.lines()
+                .zip(expected)
+                .all(|(line, start)| line.starts_with(start)),
+            "{said}"
+        );
+    }
+}
