@@ -40,3 +40,33 @@ fn nothing_follows_a_reply_for_which_there_is_no_room() {
         );
     }
 }
+
+#[test]
+fn a_consumer_that_finds_nothing_is_inactive_but_not_idle_and_aborts_no_transaction() {
+    let mut lab = Lab::new("");
+    let (consumer, watcher) = (lab.connect(), lab.connect());
+    lab.say(
+        &consumer,
+        b"xgroup create s g 0 mkstream\r\nxadd s 1 f v\r\n",
+    );
+    let read = b"xreadgroup group g w noack streams s >\r\n";
+    lab.say(&consumer, read);
+    lab.say(&watcher, b"watch s\r\n");
+    for (polls, request) in (1..).zip([
+        &read[..],
+        b"xautoclaim s g w 0 0\r\n",
+        b"xclaim s g w 0 9\r\n",
+    ]) {
+        lab.wait(500);
+        lab.say(&consumer, request);
+        let info = lab.say(&consumer, b"xinfo consumers s g\r\n");
+        assert!(
+            info.ends_with(&format!("idle :0 $8 inactive :{} ", 500 * polls)),
+            "{info}"
+        );
+    }
+    assert_eq!(
+        lab.say(&watcher, b"multi\r\nxlen s\r\nexec\r\n"),
+        "+OK +QUEUED *1 :1 "
+    );
+}

@@ -1,8 +1,8 @@
 //! Groups of consumers: each entry of a stream goes to one of them, and waits until it is
 //! acknowledged.
 //!
-//! A consumer's time is that of the last entries it got. Asking in vain changes nothing, so that
-//! consumers that wait don't wake each other.
+//! A request that finds no entry only sets the consumer's idle time, from level 3 on. It has no event,
+//! so that consumers that wait don't wake each other.
 
 use std::ops::RangeInclusive;
 
@@ -67,8 +67,16 @@ fn short(name: &[u8]) -> Done {
 
 /// A consumer that gets entries now.
 fn see(stream: &mut Stream, group: &[u8], consumer: &[u8], now: u64) {
-    let active = true;
-    stream.set_consumer(group, consumer, Consumer { seen: now, active });
+    let (active, asked) = (true, None);
+    stream.set_consumer(
+        group,
+        consumer,
+        Consumer {
+            seen: now,
+            active,
+            asked,
+        },
+    );
 }
 
 fn xgroup(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
@@ -305,7 +313,7 @@ fn xreadgroup(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
         let pends = !(given.new && reading.acknowledged);
         give(space, call, given, pends)?;
     }
-    Ok(())
+    (reading.keys.iter()).try_for_each(|key| note_request(space, call, key, name, consumer))
 }
 
 fn answer_given(space: &Keyspace, call: &mut Call<'_>, given: &[Given<'_>]) -> Done {
@@ -370,10 +378,35 @@ fn add_consumer(space: &mut Keyspace, key: &[u8], group: &[u8], consumer: &[u8])
     let new = Consumer {
         seen: space.now(),
         active: false,
+        asked: None,
     };
     let add = |stream: &mut Stream| stream.set_consumer(group, consumer, new);
     space.quietly(|space| space.change(key, add))?;
     space.notify(Some("xgroup-createconsumer"), key);
+    Ok(())
+}
+
+/// A consumer has asked for entries, so it isn't idle.
+fn note_request(
+    space: &mut Keyspace,
+    call: &Call<'_>,
+    key: &[u8],
+    group: &[u8],
+    consumer: &[u8],
+) -> Done {
+    let (now, stream) = (space.now(), space.read::<Stream>(key)?);
+    if call.level() >= level::SETTINGS
+        && let Some(known) = stream.and_then(|stream| stream.consumer(group, consumer))
+        && known.last_asked() < now
+    {
+        let new = Consumer {
+            asked: Some(now),
+            ..known
+        };
+        space.annotate(key, |stream: &mut Stream| {
+            stream.set_consumer(group, consumer, new)
+        });
+    }
     Ok(())
 }
 
@@ -611,7 +644,8 @@ fn xclaim(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
                 .filter(|_| call.level() >= level::BATCHES);
             stream.set_group_read(name, Group { last }, read);
         }
-    })
+    })?;
+    note_request(space, call, key, name, consumer)
 }
 
 fn xautoclaim(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
@@ -681,5 +715,6 @@ fn xautoclaim(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     }
     space.change(key, |stream: &mut Stream| {
         claim.take(stream, now, &taken, &gone);
-    })
+    })?;
+    note_request(space, call, key, name, consumer)
 }

@@ -170,7 +170,7 @@ fn consumers(stream: &Stream, now: u64, call: &mut Call<'_>) -> Done {
     call.spend(stream.consumers(group).len() * GIVEN)?;
     call.items(Answer::Array, stream.consumers(group).len())?;
     for (name, consumer) in stream.consumers(group) {
-        let idle = number(now.saturating_sub(consumer.seen));
+        let since = |time| number(now.saturating_sub(time));
         call.answer(Answer::Map(4))?;
         field(call, "name", Answer::Bulk(&name))?;
         field(
@@ -178,11 +178,15 @@ fn consumers(stream: &Stream, now: u64, call: &mut Call<'_>) -> Done {
             "pending",
             number(stream.owned(group, &name, Id::MIN).len()),
         )?;
-        field(call, "idle", idle)?;
+        field(call, "idle", since(consumer.last_asked()))?;
         field(
             call,
             "inactive",
-            if consumer.active { idle } else { number(-1) },
+            if consumer.active {
+                since(consumer.seen)
+            } else {
+                number(-1)
+            },
         )?;
     }
     Ok(())
@@ -222,7 +226,7 @@ fn full(stream: &Stream, most: usize, call: &mut Call<'_>) -> Done {
             let seen = number(consumer.seen);
             call.answer(Answer::Map(5))?;
             field(call, "name", Answer::Bulk(&name))?;
-            field(call, "seen-time", seen)?;
+            field(call, "seen-time", number(consumer.last_asked()))?;
             field(
                 call,
                 "active-time",

@@ -394,6 +394,21 @@ impl Keyspace {
         Ok(result)
     }
 
+    /// Changes an existing value in a way that no watcher cares about: it keeps its version, and there is
+    /// no event.
+    pub(crate) fn annotate<T: Kind>(&mut self, key: &[u8], change: impl FnOnce(&mut T)) {
+        let Ok(place) = self.current().place(key) else {
+            return;
+        };
+        self.changes += 1;
+        self.databases
+            .get_mut(self.selected())
+            .update(&place, |entry| {
+                T::of_mut(&mut entry.value).map(change);
+                entry.stamp(entry.version);
+            });
+    }
+
     fn create<T: Kind, R>(&mut self, key: &[u8], change: impl FnOnce(&mut T) -> R) -> R {
         let mut value = T::default();
         let result = change(&mut value);

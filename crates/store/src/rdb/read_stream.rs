@@ -132,7 +132,14 @@ fn read_group(input: &mut Input<'_>, kind: u8, sink: Sink<'_>) -> Read {
     for _ in 0..input.number()? {
         let (name, seen) = (name(input)?, time(input)?);
         let active = kind < kind::STREAM_3 || input.time()? >= 0;
-        let consumer = Some((&name[..], Consumer { seen, active }));
+        let consumer = Some((
+            &name[..],
+            Consumer {
+                seen,
+                active,
+                asked: None,
+            },
+        ));
         add(consumer, None)?;
         for _ in 0..input.number()? {
             let id = raw_id(input.array()?);

@@ -124,7 +124,7 @@ impl<W: Write> Output<W> {
         self.count(stream.consumers(name).len())?;
         for (consumer, state) in stream.consumers(name) {
             self.string(&consumer)?;
-            self.bytes(&state.seen.to_le_bytes())?;
+            self.bytes(&state.last_asked().to_le_bytes())?;
             if self.version >= VERSION_WITH_ACTIVE_TIME {
                 self.bytes(&if state.active { state.seen } else { u64::MAX }.to_le_bytes())?;
             }

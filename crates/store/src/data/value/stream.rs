@@ -192,6 +192,22 @@ pub(crate) struct Consumer {
     pub(crate) seen: u64,
     /// Whether it ever got entries.
     pub(crate) active: bool,
+    /// When it last asked for entries, if that was later. It is stored behind the others, if at all.
+    #[serde(skip)]
+    pub(crate) asked: Option<u64>,
+}
+
+impl Consumer {
+    /// When it last did anything: Redis's seen time.
+    pub(crate) fn last_asked(self) -> u64 {
+        self.asked.unwrap_or(self.seen)
+    }
+
+    fn decode(part: &Part) -> Option<Consumer> {
+        let (consumer, rest) = postcard::take_from_bytes(&part.value).ok()?;
+        let asked = postcard::from_bytes(rest).ok();
+        Some(Consumer { asked, ..consumer })
+    }
 }
 
 /// An entry that waits for its acknowledgement.
@@ -422,11 +438,16 @@ impl Stream {
     }
 
     pub(crate) fn consumer(&self, group: &[u8], name: &[u8]) -> Option<Consumer> {
-        self.get(&Stream::consumer_key(group, name))
+        let place = self.find(&Stream::consumer_key(group, name)).ok()?;
+        Consumer::decode(self.parts.item(&place)?)
     }
 
     pub(crate) fn set_consumer(&mut self, group: &[u8], name: &[u8], consumer: Consumer) {
-        self.put(&Stream::consumer_key(group, name), &consumer);
+        let key = Stream::consumer_key(group, name);
+        match consumer.asked {
+            None => self.put(&key, &consumer),
+            Some(asked) => self.put(&key, &(consumer, asked)),
+        }
     }
 
     /// The consumers of a group, with their names.
@@ -437,7 +458,7 @@ impl Stream {
         let front = keys::consumers(group);
         self.beginning(&front).map(move |position| {
             let part = self.part(position);
-            let consumer = read(part).unwrap_or_default();
+            let consumer = Consumer::decode(part).unwrap_or_default();
             (part.key[front.len()..].to_vec(), consumer)
         })
     }
