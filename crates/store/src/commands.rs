@@ -8,6 +8,7 @@ mod algebra;
 mod bitfield;
 mod bits;
 pub(crate) mod call;
+mod chosen;
 mod describe;
 mod dump;
 mod expiry;

@@ -12,8 +12,13 @@ impl SplitMix64 {
         reason = "it never ends, so it is no iterator"
     )]
     pub fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        self.skip(1);
         mixed(self.0)
+    }
+
+    /// Skips so many numbers.
+    pub fn skip(&mut self, count: u64) {
+        self.0 = (self.0).wrapping_add(count.wrapping_mul(0x9e37_79b9_7f4a_7c15));
     }
 }
 

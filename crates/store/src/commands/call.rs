@@ -6,6 +6,7 @@ use std::ops::RangeInclusive;
 use electrode_vr::SplitMix64;
 
 use super::SMALL_ANSWER;
+use super::chosen::{Chosen, draw};
 use super::numbers::{float, integer, long_float};
 use crate::answer::Answer;
 use crate::command::Command;
@@ -70,6 +71,22 @@ pub(crate) fn shown(word: &[u8]) -> String {
     String::from_utf8_lossy(&word[..word.len().min(128)]).replace(['\r', '\n'], " ")
 }
 
+/// An answer of more bytes is measured before memory is taken for it.
+const UNMEASURED_BYTES: usize = 16 << 20;
+
+/// What a call does when its answer passes [`UNMEASURED_BYTES`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Sizing {
+    /// It fails, and becomes [`Sizing::Needed`].
+    Unknown,
+    /// It has failed, and has to be measured.
+    Needed,
+    /// It counts the bytes, and drops them. So many are dropped.
+    Measuring(usize),
+    /// It goes on.
+    Known,
+}
+
 /// A command while it is executed.
 #[derive(Debug)]
 pub(crate) struct Call<'a> {
@@ -79,7 +96,12 @@ pub(crate) struct Call<'a> {
     pub(crate) answers: Vec<u8>,
     /// Most bytes of the answers when the present command has answered.
     limit: usize,
-    /// The same for the commands after the first.
+    /// Up to so many bytes of answers, an item is simply written.
+    unchecked: usize,
+    /// Where the present command's answer begins, and what happens if it gets very long.
+    start: usize,
+    pub(crate) sizing: Sizing,
+    /// The limit for the commands after the first.
     later_limit: usize,
     /// How many bytes a command that returns as much as fits may return. `None`: the room that is left.
     pub(crate) page: Option<usize>,
@@ -105,6 +127,9 @@ impl<'a> Call<'a> {
             words: &[],
             answers: Vec::new(),
             limit: 0,
+            unchecked: 0,
+            start: 0,
+            sizing: Sizing::Known,
             later_limit: 0,
             page: None,
             atomic,
@@ -127,7 +152,14 @@ impl<'a> Call<'a> {
     pub(crate) fn with_limits(mut self, steps: usize, answer_bytes: usize) -> Call<'a> {
         (self.steps, self.max_steps) = (steps, steps);
         (self.limit, self.later_limit) = (answer_bytes, answer_bytes);
+        self.unchecked = answer_bytes.min(UNMEASURED_BYTES);
         self
+    }
+
+    /// Begins the only command of the call, whose answer follows these.
+    pub(crate) fn begin_after(&mut self, answers: Vec<u8>, words: &'a [&'a [u8]], sizing: Sizing) {
+        (self.start, self.answers) = (answers.len(), answers);
+        (self.words, self.sizing) = (words, sizing);
     }
 
     /// The error to answer. It names the limit that applied.
@@ -196,6 +228,7 @@ impl<'a> Call<'a> {
         let length = self.answers.len();
         if length > 0 {
             self.limit = self.later_limit;
+            self.unchecked = self.unchecked.min(self.limit);
         }
         (length + SMALL_ANSWER <= self.limit).then_some(length)
     }
@@ -233,10 +266,36 @@ impl<'a> Call<'a> {
 
     /// Writes items that were encoded before.
     pub(crate) fn ready(&mut self, items: &[u8]) -> Done {
-        if items.len() > self.room() {
-            return Err(Failure::TooLong);
+        if self.answers.len() + items.len() > self.unchecked {
+            self.make_room(items.len())?;
         }
         self.answers.extend(items);
+        Ok(())
+    }
+
+    /// Checks that a long answer may have so many more bytes.
+    fn make_room(&mut self, bytes: usize) -> Done {
+        if self.answers.len() + bytes > self.limit {
+            return Err(Failure::TooLong);
+        }
+        let own = self.answers.len() - self.start;
+        match &mut self.sizing {
+            Sizing::Unknown if own > UNMEASURED_BYTES => {
+                self.sizing = Sizing::Needed;
+                return Err(Failure::TooLong);
+            }
+            Sizing::Measuring(dropped) => {
+                self.answers.truncate(self.start);
+                (*dropped, self.limit) = (*dropped + own, self.limit - own);
+                self.unchecked = self.unchecked.min(self.limit);
+            }
+            _ => {}
+        }
+        if self.answers.capacity() - self.answers.len() < bytes {
+            // Doubling would go far beyond the limit.
+            let more = (self.answers.len() / 4).clamp(bytes, self.room());
+            self.answers.reserve_exact(more);
+        }
         Ok(())
     }
 
@@ -250,8 +309,8 @@ impl<'a> Call<'a> {
             Answer::Status(text) | Answer::Error(text) | Answer::Verbatim(text) => text.len(),
             _ => 0,
         };
-        if self.answers.len() + bytes + FRONT > self.limit {
-            return Err(Failure::TooLong);
+        if self.answers.len() + bytes + FRONT > self.unchecked {
+            self.make_room(bytes + FRONT)?;
         }
         answer.write(&mut self.answers);
         Ok(())
@@ -385,8 +444,7 @@ impl<'a> Call<'a> {
 
     /// A random number below another one, which isn't 0.
     pub(crate) fn random(&mut self, below: usize) -> usize {
-        let high = (u128::from(self.random.next()) * below as u128) >> 64;
-        usize::try_from(high).expect("it is below a usize")
+        draw(&mut self.random, below)
     }
 
     /// Answers random parts of a value, alone or, with this option, each with what belongs to it.
@@ -433,14 +491,14 @@ impl<'a> Call<'a> {
 
     /// Positions of elements chosen at random, as the commands do that take a count: so many
     /// different ones, or if it is negative, so many of which some may be the same.
-    pub(crate) fn choose(&mut self, len: usize, count: i64) -> Done<Vec<usize>> {
+    pub(crate) fn choose(&mut self, len: usize, count: i64) -> Done<Chosen> {
         let wanted = usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX);
         if len == 0 {
-            return Ok(Vec::new());
+            return Ok(Chosen::different([].into()));
         }
         if count < 0 {
             self.spend(wanted)?;
-            return Ok((0..wanted).map(|_| self.random(len)).collect());
+            return Ok(Chosen::any(&mut self.random, wanted, len));
         }
         let wanted = wanted.min(len);
         self.spend(wanted)?;
@@ -450,6 +508,6 @@ impl<'a> Call<'a> {
             let at = self.random(last + 1);
             chosen.insert(if chosen.contains(&at) { last } else { at });
         }
-        Ok(chosen.into_iter().collect())
+        Ok(Chosen::different(chosen))
     }
 }

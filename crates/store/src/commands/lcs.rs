@@ -39,7 +39,8 @@ fn matches(left: &[u8], right: &[u8]) -> Vec<Match> {
     }
     // A bit for each cell: whether dropping the byte of `left` leaves a longer subsequence.
     let mut drops_left = vec![0_u64; (left.len() * right.len()).div_ceil(64)];
-    let mut row = vec![0_u32; right.len()];
+    // The steps bound the product of the lengths, so the shorter one fits.
+    let mut row = vec![0_u16; right.len()];
     let mut cell = 0;
     for byte in left {
         let (mut diagonal, mut before) = (0, 0);

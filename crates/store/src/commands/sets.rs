@@ -101,8 +101,8 @@ fn spop(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
         return call.answer(if single { Answer::Null } else { Answer::Set(0) });
     };
     let chosen = call.choose(set.len(), count)?;
-    let member = |at: &usize| set.members().get(*at).expect("it is below len");
-    let names: Vec<&[u8]> = chosen.iter().map(member).collect();
+    let member = |at| set.members().get(at).expect("it is below len");
+    let names: Vec<&[u8]> = chosen.map(member).collect();
     if !single {
         call.items(Answer::Set, names.len())?;
     }
@@ -133,9 +133,9 @@ fn srandmember(space: &Keyspace, call: &mut Call<'_>) -> Done {
         }
         3 => {
             let count = call.symmetric(2)?;
-            let chosen = call.choose(len, count)?;
+            let mut chosen = call.choose(len, count)?;
             call.items(Answer::Array, chosen.len())?;
-            chosen.into_iter().try_for_each(|at| call.bulk(member(at)))
+            chosen.try_for_each(|at| call.bulk(member(at)))
         }
         _ => Err(Failure::SYNTAX),
     }

@@ -6,9 +6,11 @@ use super::algebra::replace;
 use super::numbers::float;
 use super::{Call, Done, Failure, family};
 use crate::answer::Answer;
+use crate::batch::MAX_BYTES;
 use crate::command::{Categories, Command, Flags};
 use crate::data::keyspace::Keyspace;
 use crate::data::value::{End, List, Value};
+use crate::level;
 
 family! { Generic:
     "sort" -2 Write(sort) [DENYOOM READS_BY_PATTERN] (1 1 1 destination) "1.0.0" "Sorts a list, a set or a sorted set, and may store the result."
@@ -16,6 +18,9 @@ family! { Generic:
     "sort_ro" -2 Read(sort_ro) [READS_BY_PATTERN] (1 1 1 |_| Vec::new()) "7.0.0" "Sorts a list, a set or a sorted set."
         .since_level(level::BATCHES).in_categories(CATEGORIES).not_in(Categories::KEYSPACE);
 }
+
+/// About how much memory an element of a list takes besides its bytes.
+const ELEMENT_BYTES: usize = 64;
 
 const CATEGORIES: Categories = (Categories::LIST.union(Categories::SET))
     .union(Categories::SORTEDSET.union(Categories::DANGEROUS));
@@ -81,28 +86,35 @@ impl<'a> Pattern<'a> {
         }
     }
 
-    fn find<'s>(
-        self,
-        space: &'s Keyspace,
-        call: &mut Call<'_>,
-        element: &'s [u8],
-    ) -> Done<Option<&'s [u8]>> {
+    /// Takes the steps for looking up an element.
+    fn spend(self, call: &mut Call<'_>, element: &[u8]) -> Done {
+        let Pattern::Key {
+            prefix,
+            suffix,
+            field,
+        } = self
+        else {
+            return Ok(());
+        };
+        call.spend(2)?;
+        call.spend_bytes(prefix.len() + element.len() + suffix.len() + field.map_or(0, <[u8]>::len))
+    }
+
+    fn find<'s>(self, space: &'s Keyspace, element: &'s [u8]) -> Option<&'s [u8]> {
         let (key, field) = match self {
-            Pattern::Element => return Ok(Some(element)),
-            Pattern::Nothing => return Ok(None),
+            Pattern::Element => return Some(element),
+            Pattern::Nothing => return None,
             Pattern::Key {
                 prefix,
                 suffix,
                 field,
             } => ([prefix, element, suffix].concat(), field),
         };
-        call.spend(2)?;
-        call.spend_bytes(key.len() + field.map_or(0, <[u8]>::len))?;
-        Ok(match (space.entry(&key).map(|entry| &entry.value), field) {
+        match (space.entry(&key).map(|entry| &entry.value), field) {
             (Some(Value::String(bytes)), None) => Some(bytes),
             (Some(Value::Hash(hash)), Some(field)) => hash.value(field),
             _ => None,
-        })
+        }
     }
 }
 
@@ -204,7 +216,8 @@ impl<'a> Query<'a> {
         call.spend(elements.len().saturating_mul(rounds) / 8)?;
         let mut weighted = Vec::with_capacity(elements.len());
         for element in elements {
-            let weight = by.find(space, call, element)?;
+            by.spend(call, element)?;
+            let weight = by.find(space, element);
             let (number, text) = match (alpha, weight) {
                 (true, _) => (0.0, weight),
                 (false, None) => (0.0, Some(*element)),
@@ -230,21 +243,28 @@ impl<'a> Query<'a> {
         Ok(weighted.into_iter().map(|it| it.2).collect())
     }
 
-    /// What GET makes of the selected elements.
-    fn run<'s>(&self, space: &'s Keyspace, call: &mut Call<'_>) -> Done<Vec<Option<&'s [u8]>>> {
+    /// What GET makes of the selected elements, and how many those are. They may be far more than the
+    /// elements, so they are looked up as they are needed.
+    fn run<'s>(
+        &'s self,
+        space: &'s Keyspace,
+        call: &mut Call<'_>,
+    ) -> Done<(
+        usize,
+        impl Iterator<Item = Option<&'s [u8]>> + Clone + use<'s, 'a>,
+    )> {
         let elements = self.elements(space, call)?;
         let patterns = match self.get.as_slice() {
             [] => &[Pattern::Element],
             patterns => patterns,
         };
-        call.spend(elements.len().saturating_mul(patterns.len()))?;
-        let mut found = Vec::new();
-        for element in elements {
-            for pattern in patterns {
-                found.push(pattern.find(space, call, element)?);
-            }
+        let count = elements.len().saturating_mul(patterns.len());
+        call.spend(count)?;
+        for element in &elements {
+            patterns.iter().try_for_each(|it| it.spend(call, element))?;
         }
-        Ok(found)
+        let find = move |element| patterns.iter().map(move |it| it.find(space, element));
+        Ok((count, elements.into_iter().flat_map(find)))
     }
 }
 
@@ -261,9 +281,9 @@ fn number(weight: &[u8]) -> Done<f64> {
 }
 
 fn answer(space: &Keyspace, call: &mut Call<'_>, query: &Query<'_>) -> Done {
-    let found = query.run(space, call)?;
-    call.items(Answer::Array, found.len())?;
-    found.into_iter().try_for_each(|it| call.bulk_or_null(it))
+    let (count, mut found) = query.run(space, call)?;
+    call.items(Answer::Array, count)?;
+    found.try_for_each(|it| call.bulk_or_null(it))
 }
 
 fn sort_ro(space: &Keyspace, call: &mut Call<'_>) -> Done {
@@ -276,14 +296,21 @@ fn sort(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     let Some(key) = query.store else {
         return answer(space, call, &query);
     };
-    let mut list = List::default();
-    for element in query.run(space, call)? {
-        let element = element.unwrap_or_default();
+    let (count, found) = query.run(space, call)?;
+    let mut bytes = 0;
+    for element in found.clone() {
+        let length = element.map_or(0, <[u8]>::len);
         call.spend(1)?;
-        call.spend_bytes(element.len())?;
-        list.push(End::Right, element);
+        call.spend_bytes(length)?;
+        bytes += length + ELEMENT_BYTES;
+        if bytes > MAX_BYTES && !query.get.is_empty() && call.level() >= level::SETTINGS {
+            return Err(Failure::error(
+                "ERR the list that SORT would store is larger than 256 MiB: use LIMIT, or fewer GET patterns",
+            ));
+        }
     }
-    let count = list.len();
+    let mut list = List::default();
+    found.for_each(|element| list.push(End::Right, element.unwrap_or_default()));
     call.count(count)?;
     space.events.begin_command("sortstore");
     replace(space, key, list, count);

@@ -3,7 +3,7 @@
 use crate::answer::Answer;
 use crate::batch::{DATABASES, MAX_BYTES, Outcome, ReadIndex, Unit};
 use crate::command::Flags;
-use crate::commands::call::{Call, Done, Failure, MAX_STEPS};
+use crate::commands::call::{Call, Done, Failure, MAX_STEPS, Sizing};
 use crate::commands::numbers::integer;
 use crate::commands::{Access, SMALL_ANSWER, find, run};
 use crate::data::keyspace::Keyspace;
@@ -27,6 +27,8 @@ const PAGE_BYTES: usize = 16 << 20;
 pub(super) const TOO_LARGE: &str = "ERR the command or transaction visits more than 67108864 elements, or its reply is longer \
      than 256 MiB: nothing was changed; use smaller ranges or the SCAN commands";
 
+const NO_MEMORY: &str = "OOM this replica has no memory for the reply: ask for less at once";
+
 /// The limits of an op, and what it has used of them.
 #[derive(Debug)]
 pub(super) struct Runner {
@@ -36,6 +38,8 @@ pub(super) struct Runner {
     long: bool,
     /// Whether its writes are executed again, as effects.
     pub(super) is_staged: bool,
+    /// Whether it reads for this replica alone.
+    pub(super) is_local: bool,
     atomic: bool,
     /// The time of a read.
     pub(super) index: ReadIndex,
@@ -53,6 +57,7 @@ impl Runner {
             level,
             long,
             is_staged: false,
+            is_local: false,
             atomic: false,
             index: ReadIndex::default(),
             answers: Vec::new(),
@@ -124,21 +129,15 @@ impl Runner {
         if steps == 0 || length + SMALL_ANSWER > bytes {
             return Err(Failure::TooCostly);
         }
-        let mut call = Call::new(self.seed, self.atomic, self.level).with_limits(steps, bytes);
-        call.page = match self.level {
-            level::SETTINGS.. => Some(PAGE_BYTES),
-            // This is the room that each command of the effects has.
-            _ => self.is_staged.then_some(MAX_BYTES),
-        };
+        let (answers, sizing) = (std::mem::take(&mut self.answers), Sizing::Unknown);
+        let (mut call, mut done) =
+            self.attempt(space, words, quota, (steps, bytes), (answers, sizing));
+        if call.sizing == Sizing::Needed {
+            call.answers.truncate(length);
+            (call, done) = self.run_measured(space, words, quota, (steps, bytes), call.answers);
+        }
         // An odd step visits every number.
         self.seed = self.seed.wrapping_add(0x2545_f491_4f6c_dd1d);
-        (call.words, call.answers) = (words, std::mem::take(&mut self.answers));
-        (call.read_at, call.read_at_elapsed) = (self.index.wall, self.index.elapsed);
-        let done = match words[0] {
-            b"select" => select(space.look(), &mut call),
-            b"watch" => watch(space.look(), &mut call),
-            _ => run(space, &mut call, quota),
-        };
         self.steps += call.spent() + COMMAND_STEPS;
         self.answers = call.answers;
         let Err(failure) = done else {
@@ -151,6 +150,65 @@ impl Runner {
         };
         self.answers = Answer::Error(&text).append_to(std::mem::take(&mut self.answers));
         Ok(())
+    }
+
+    /// Runs a command within so many steps and bytes, and appends its answer to others.
+    #[inline]
+    fn attempt<'w>(
+        &self,
+        space: &mut Access<'_>,
+        words: &'w [&'w [u8]],
+        quota: Option<Quota>,
+        (steps, bytes): (usize, usize),
+        (answers, sizing): (Vec<u8>, Sizing),
+    ) -> (Call<'w>, Done) {
+        let mut call = Call::new(self.seed, self.atomic, self.level).with_limits(steps, bytes);
+        call.page = match self.level {
+            level::SETTINGS.. => Some(PAGE_BYTES),
+            // This is the room that each command of the effects has.
+            _ => self.is_staged.then_some(MAX_BYTES),
+        };
+        call.begin_after(answers, words, sizing);
+        (call.read_at, call.read_at_elapsed) = (self.index.wall, self.index.elapsed);
+        let done = match words[0] {
+            b"select" => select(space.look(), &mut call),
+            b"watch" => watch(space.look(), &mut call),
+            _ => run(space, &mut call, quota),
+        };
+        (call, done)
+    }
+
+    /// The same for a very long answer. It is first counted, on a copy of the store, so that one which
+    /// exceeds the limits takes no memory.
+    #[cold]
+    fn run_measured<'w>(
+        &self,
+        space: &mut Access<'_>,
+        words: &'w [&'w [u8]],
+        quota: Option<Quota>,
+        limits: (usize, usize),
+        answers: Vec<u8>,
+    ) -> (Call<'w>, Done) {
+        let (length, mut copy) = (answers.len(), space.look().clone());
+        let measuring = (answers, Sizing::Measuring(0));
+        let (mut call, done) = self.attempt(
+            &mut Access::Write(&mut copy),
+            words,
+            quota,
+            limits,
+            measuring,
+        );
+        copy.discard();
+        let (Sizing::Measuring(dropped), Ok(())) = (call.sizing, &done) else {
+            return (call, done);
+        };
+        let bytes = dropped + call.answers.len() - length + SMALL_ANSWER;
+        call.answers.truncate(length);
+        // What is in the log can't depend on this machine's memory.
+        if call.answers.try_reserve_exact(bytes).is_err() && self.is_local {
+            return (call, Err(Failure::error(NO_MEMORY)));
+        }
+        self.attempt(space, words, quota, limits, (call.answers, Sizing::Known))
     }
 
     /// Runs a command without a quota, and returns its answer.
