@@ -2,6 +2,7 @@
 
 use electrode_store::batch::{Commands, Marks, ReadIndex, Unit};
 use electrode_store::command::{Command, Flags, Group};
+use electrode_store::commands::find;
 use electrode_vr::Time;
 
 use crate::pubsub::Item;
@@ -30,6 +31,10 @@ impl Call {
 pub(crate) struct Request {
     /// Those that haven't been executed yet.
     pub(crate) commands: Commands,
+    /// Those that follow when these reads are answered. The first of them writes.
+    later: Commands,
+    /// Whether its first command has been taken out of the log once.
+    was_unlogged: bool,
     pub(crate) db: u8,
     /// Whether they are a transaction.
     pub(crate) atomic: bool,
@@ -72,6 +77,57 @@ impl Request {
         if is_script {
             self.marks |= Marks::AT_PRIMARY;
         }
+    }
+
+    /// The number of commands that have no answer yet.
+    pub(crate) fn unanswered(&self) -> usize {
+        self.commands.list().len() + self.later.list().len()
+    }
+
+    /// So many commands have been answered. If only reads are left, they stay out of the log.
+    pub(crate) fn skip(&mut self, count: usize) {
+        self.later
+            .skip(count.saturating_sub(self.commands.list().len()));
+        self.commands.skip(count);
+        self.marks.remove(Marks::LONG);
+        self.was_unlogged = false;
+        if !self.commands.list().is_empty() {
+            self.writes = self.writes && self.leading_reads() < self.commands.list().len();
+        } else if !self.later.list().is_empty() {
+            self.commands = std::mem::take(&mut self.later);
+            (self.writes, self.index) = (true, None);
+        }
+    }
+
+    /// The first command exceeds the limits of an ordinary op. Every replica would have to compute a long
+    /// read in the log, so this one answers it alone, with the reads that follow it.
+    pub(crate) fn on_long(&mut self) {
+        let reads = self.leading_reads();
+        if reads == 0 || self.atomic || !self.notice.is_empty() || self.was_unlogged {
+            self.marks |= Marks::LONG;
+            return;
+        }
+        if reads < self.commands.list().len() {
+            let (mut list, mut words, mut first) =
+                (self.commands.list(), Vec::new(), Commands::default());
+            while first.list().len() < reads && list.next_into(&mut words) {
+                first.push(&words);
+            }
+            self.later = std::mem::replace(&mut self.commands, first);
+            self.later.skip(reads);
+        }
+        (self.writes, self.is_logged, self.was_unlogged) = (false, false, true);
+    }
+
+    /// The number of commands before the first that may write.
+    fn leading_reads(&self) -> usize {
+        let (mut list, mut words, mut count) = (self.commands.list(), Vec::new(), 0);
+        while list.next_into(&mut words)
+            && find(words[0]).is_some_and(|it| it.flags.contains(Flags::READONLY))
+        {
+            count += 1;
+        }
+        count
     }
 
     /// Makes it empty, but keeps its buffer.

@@ -1,7 +1,6 @@
 //! Turns the group's answers into the client's bytes.
 
 use electrode_store::answer::{Answer, Answers};
-use electrode_store::batch::Marks;
 
 use super::listen::publishes_in;
 use super::{Connection, FULL, Purpose};
@@ -39,7 +38,7 @@ impl Connection {
                 commands as usize
             }
             Outcome::Failed { sent, .. } => {
-                let count = self.request.commands.list().len();
+                let count = self.request.unanswered();
                 (0..count).for_each(|at| self.say(&Answer::Error(&outcome.error(at < sent))));
                 count
             }
@@ -48,9 +47,8 @@ impl Connection {
                 1
             }
         };
-        self.request.commands.skip(done);
+        self.request.skip(done);
         if self.is_gathering() && !self.is_killed() {
-            self.request.marks.remove(Marks::LONG);
             self.ask(Purpose::Answers);
         } else {
             self.request.clear();

@@ -2,7 +2,7 @@
 
 use electrode_client::RequestError;
 use electrode_driver::Local;
-use electrode_store::batch::{self, LOCAL_RESULT, Marks, Results};
+use electrode_store::batch::{self, LOCAL_RESULT, Results};
 use electrode_store::pipeline::PipelineResult;
 
 use super::writes::{Flight, Sent};
@@ -114,7 +114,7 @@ impl Front {
             batch::Outcome::Refused(error) => self.end(id, Outcome::Refused(error)),
             batch::Outcome::Long | batch::Outcome::Overdue => {
                 if let Some(slot) = self.slots.get_mut(&id) {
-                    slot.connection.request.marks |= Marks::LONG;
+                    slot.connection.request.on_long();
                 }
                 self.enqueue(id);
             }

@@ -71,3 +71,19 @@ fn a_script_gets_all_entries_that_its_xreadgroup_consumes() {
         assert!(lab.say(&client, b"xpending s g\r\n").starts_with("*4 :40 "));
     }
 }
+
+#[test]
+fn a_long_read_among_writes_stays_out_of_the_log_and_keeps_its_place() {
+    let mut lab = Lab::new("");
+    let client = lab.connect();
+    let lines = "sadd s a;srandmember s -40000;incr n;srandmember s -67000000;get n;incr n;srandmember s -40000;";
+    let said = lab.say(&client, lines.replace(';', "\r\n").as_bytes());
+    let said = said.replace(&"$1 a ".repeat(40_000), "... ");
+    let (first, last) = said.split_once("-ERR").unwrap();
+    assert_eq!(first, ":1 *40000 ... :1 ");
+    assert!(
+        last.ends_with("SCAN commands $1 1 :2 *40000 ... "),
+        "{last}"
+    );
+    assert_eq!(lab.long_entries, 0);
+}

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use electrode_driver::Local;
+use electrode_store::batch::{Marks, marks_of};
 use electrode_store::{Kv, level};
 use electrode_vr::{
     ClientId, Context, Epoch, GroupId, OpNumber, Reply, StateMachine, Time, UnixTime, View,
@@ -28,6 +29,8 @@ pub(crate) struct Lab {
     pub(crate) executed: Vec<u8>,
     /// The time, in milliseconds.
     now: u64,
+    /// How many entries were marked as long.
+    pub(crate) long_entries: u64,
     /// Whether requests are lost.
     pub(crate) is_broken: bool,
     replies: Vec<(Question, View, Reply)>,
@@ -64,6 +67,7 @@ impl Lab {
             epoch,
             ops: 0,
             entries: 0,
+            long_entries: 0,
             sent: Vec::new(),
             executed: Vec::new(),
             now: 1,
@@ -157,6 +161,7 @@ impl Lab {
             }
             result = self.machine.apply(&context, &op);
             self.entries += 1;
+            self.long_entries += u64::from(marks_of(&op).contains(Marks::LONG));
             self.executed = op;
         }
         assert!(result.len() <= 1 << 20);
