@@ -4,6 +4,7 @@ mod addresses;
 mod backups;
 mod members;
 mod recipes;
+mod signals;
 mod stops;
 
 use std::net::SocketAddr;

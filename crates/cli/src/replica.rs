@@ -3,6 +3,7 @@
 mod app;
 pub(crate) mod key;
 mod log;
+mod reload;
 mod resp;
 
 use std::net::SocketAddr;
@@ -326,10 +327,7 @@ fn builder<S: StateMachine>(
     if let Some(timeout) = checked.watchdog {
         builder = builder.watchdog(timeout);
     }
-    if let Some(reload) = words.reload() {
-        builder = builder.on_reload(move || reload());
-    }
-    builder
+    builder.on_reload(reload::on_sighup(words))
 }
 
 fn timeout_factor(factor: u8) -> anyhow::Result<u32> {
