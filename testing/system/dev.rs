@@ -1,6 +1,7 @@
 //! `electrode dev`, as a user runs it: by what it prints.
 
 mod quick_start;
+mod signals;
 
 use std::fs::{self, File};
 use std::io::{Read, Write};
@@ -117,7 +118,7 @@ impl Dev {
         // A terminal sends its signals to the process group.
         let group = nix::unistd::Pid::from_raw(pid.cast_signed());
         match by {
-            Signal::SIGINT | Signal::SIGHUP => nix::sys::signal::killpg(group, by).unwrap(),
+            Signal::SIGINT | Signal::SIGQUIT => nix::sys::signal::killpg(group, by).unwrap(),
             _ => signal(pid, by),
         }
         let code = self.process.wait();
@@ -271,10 +272,13 @@ fn the_data_survives_a_kill_of_all_replicas() {
 fn nothing_is_left_after_any_signal() {
     for (by, code) in [
         (Signal::SIGTERM, Some(0)),
-        (Signal::SIGHUP, Some(0)),
+        (Signal::SIGABRT, None),
         (Signal::SIGKILL, None),
     ] {
-        assert_eq!(Dev::start(&[]).stop(by), code, "{by}");
+        let mut without_core = Command::new("prlimit");
+        without_core.args(["--core=0", ELECTRODE]);
+        let mut dev = Dev::spawn(without_core, &[]).ready();
+        assert_eq!(dev.stop(by), code, "{by}");
     }
 }
 

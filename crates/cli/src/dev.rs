@@ -8,6 +8,7 @@ mod banner;
 mod data_dir;
 mod forward;
 mod relay;
+mod signals;
 mod supervisor;
 
 use std::net::{Ipv4Addr, SocketAddr};
@@ -20,9 +21,9 @@ use argh::FromArgs;
 use electrode_local::{Group, Host, Lab, Launch, is_root};
 
 use crate::arguments::USAGE;
-use crate::signals::StopSignal;
 use data_dir::DataDir;
 use forward::{Ports, Routes, Service};
+use signals::Signals;
 use supervisor::Supervisor;
 
 /// The size of the group.
@@ -88,7 +89,7 @@ fn check(arguments: &Dev) -> Result<()> {
 }
 
 fn serve(arguments: &Dev) -> Result<()> {
-    let stop = StopSignal::catch()?;
+    let mut signals = Signals::new()?;
     let resp = Ports::bind(Service::Resp, arguments.resp_port)?;
     let http = Ports::bind(Service::Http, arguments.http_port)?;
     let data_dir = arguments.data_dir.as_deref().map(DataDir::open);
@@ -116,7 +117,7 @@ fn serve(arguments: &Dev) -> Result<()> {
 
     let mut supervisor = Supervisor::start(group, routes)?;
     let mut announced = false;
-    while stop.received().is_none() {
+    while !signals.ask_to_stop(supervisor.group())? {
         supervisor.step()?;
         if !announced && let Some(primary) = supervisor.primary() {
             announced = true;

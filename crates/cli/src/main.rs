@@ -67,10 +67,15 @@ enum Command {
 }
 
 fn main() -> ExitCode {
+    // Before anything else, and before any thread starts: a signal must not end a replica.
+    let mask = signals::effects::block();
     let arguments: Electrode = match arguments::parse(std::env::args_os()) {
         Ok(arguments) => arguments,
         Err(code) => return code,
     };
+    if !matches!(arguments.command, Command::Dev(_) | Command::Replica(_)) {
+        signals::effects::unblock(&mask);
+    }
     match arguments.command {
         Command::Dev(arguments) => dev::run(&arguments),
         Command::Replica(arguments) => replica::run(arguments),

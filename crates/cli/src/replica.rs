@@ -5,6 +5,7 @@ pub(crate) mod key;
 mod log;
 mod reload;
 mod resp;
+mod signals;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -165,6 +166,10 @@ pub(crate) fn run(arguments: Replica) -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
+    if let Err(error) = signals::start() {
+        words.last(&format!("handling signals: {error}"));
+        return ExitCode::FAILURE;
+    }
     let prepared = resp::Front::new(&arguments)
         .and_then(|front| Checked::new(&arguments).map(|checked| (front, checked)));
     let (front, checked) = match prepared {

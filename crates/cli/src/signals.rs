@@ -1,5 +1,7 @@
 //! The signals that ask a command to stop.
 
+pub(crate) mod effects;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -28,7 +30,8 @@ impl StopSignal {
     }
 }
 
-fn is_ignored(signal: i32) -> bool {
+/// Whether the process was started with this signal ignored.
+pub(crate) fn is_ignored(signal: i32) -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());

@@ -18,7 +18,11 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use crate::LabError;
 
 const SCRIPT: &str = r#"
-trap '' INT TERM HUP
+# Only the end of the pipe ends the keeper. Signal 17 is SIGCHLD, which the shell needs.
+signal=0
+while [ $((signal += 1)) -le 64 ]; do
+    [ $signal = 17 ] || command trap '' $signal
+done
 pids= namespaces= directory=
 while read -r word value; do
     case $word in
