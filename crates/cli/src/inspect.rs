@@ -127,6 +127,9 @@ fn as_text(found: &Inspection) -> String {
     for path in &found.set_aside {
         line("set aside", path.display().to_string());
     }
+    for path in &found.outvoted {
+        line("outvoted state", path.display().to_string());
+    }
     text
 }
 
@@ -156,6 +159,7 @@ fn as_json(found: &Inspection) -> Value {
         "members": members.collect::<Vec<_>>(),
         "state": state,
         "problems": problems.into_iter().flatten().collect::<Vec<_>>(),
+        "outvoted_files": found.outvoted.iter().map(|it| it.display().to_string()).collect::<Vec<_>>(),
         "set_aside": found.set_aside.iter().map(|it| it.display().to_string()).collect::<Vec<_>>(),
     })
 }

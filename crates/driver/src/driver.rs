@@ -148,6 +148,8 @@ pub struct Driver<S: StateMachine> {
     ring_left: bool,
     /// Whether the disk hangs, as the core was told.
     disk_hangs: bool,
+    /// Whether the core waits for the file of an outvoted state.
+    saves_outvoted: bool,
     /// Whether the last sleep was left out because an ack was there already.
     skipped_sleep: bool,
     /// Whether the kernel makes its copies.
@@ -211,6 +213,7 @@ impl<S: StateMachine> Driver<S> {
             next_outsider: Time(0),
             ring_left: false,
             disk_hangs: false,
+            saves_outvoted: false,
             skipped_sleep: false,
             copies: copies::Copies::default(),
             answers,
@@ -252,6 +255,7 @@ impl<S: StateMachine> Driver<S> {
                 self.take_persisted(system)?;
             }
             self.look_at_disk(system)?;
+            self.look_at_outvoted(system)?;
             let acked = self.give_acks(system)?;
             // A datagram or record that still waits may be the sign of life that a time-out is
             // about.

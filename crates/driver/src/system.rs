@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use electrode_fastpath::host::{Host, Memory};
 use electrode_vr::{
-    Effect, Epoch, Input, Message, Nonce, Note, OpNumber, Prepare, Promise, ReplicaId, Reply,
-    StateMachine, Time, UnixTime, View, Write,
+    Effect, Epoch, GroupId, Input, Message, Nonce, Note, OpNumber, Prepare, Promise, ReplicaId,
+    Reply, StateMachine, StoredCheckpoint, Time, UnixTime, View, Write,
 };
 use electrode_wire::Question;
 use electrode_wire::admission::Refusal;
@@ -114,6 +114,11 @@ pub trait Storage: Fallible {
     /// # Errors
     /// As for [`Storage::write`].
     fn persisted(&mut self) -> Result<Option<(View, OpNumber)>, Self::Error>;
+    /// Begins to write an outvoted state of this group to a backup file. A file that can't be
+    /// written just now is no error: the system tries again.
+    fn save_outvoted(&mut self, group: GroupId, state: StoredCheckpoint);
+    /// Whether that file is durable. The driver asks in every turn until it is.
+    fn outvoted_saved(&mut self) -> bool;
     /// Whether the disk of the log was asked for something and hasn't answered for
     /// [`DISK_HANGS`](crate::DISK_HANGS).
     fn disk_hangs(&mut self, _now: Time) -> bool {

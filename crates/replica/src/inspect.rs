@@ -23,6 +23,8 @@ pub struct Inspection {
     pub state: Result<Held, String>,
     /// Logs that were found corrupt and set aside.
     pub set_aside: Vec<PathBuf>,
+    /// The backup files of states that a majority has outvoted, oldest first.
+    pub outvoted: Vec<PathBuf>,
 }
 
 /// A state in a directory.
@@ -76,6 +78,7 @@ pub fn inspect(state_dir: &Path) -> Result<Inspection, SavedError> {
         promise: promise.map_err(|error| error.to_string()),
         state,
         set_aside,
+        outvoted: crate::outvoted::list(state_dir),
     })
 }
 

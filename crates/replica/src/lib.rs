@@ -23,6 +23,7 @@ mod linux;
 mod log;
 mod machine;
 mod options;
+mod outvoted;
 mod process;
 mod reactor;
 mod role;

@@ -16,8 +16,8 @@ use electrode_driver::{
 };
 use electrode_fastpath::host::Host;
 use electrode_vr::{
-    Epoch, Message, Nonce, Note, OpNumber, Prepare, Promise, ReplicaId, Standing, StateMachine,
-    Time, UnixTime, View, Write,
+    Epoch, GroupId, Message, Nonce, Note, OpNumber, Prepare, Promise, ReplicaId, Standing,
+    StateMachine, StoredCheckpoint, Time, UnixTime, View, Write,
 };
 use electrode_wire::admission::{Refusal, Refusals};
 use nix::sys::socket::SockaddrStorage;
@@ -29,7 +29,9 @@ use crate::error::RunError;
 use crate::fast_path::FastPath;
 use crate::journal::{Directory, Journal};
 use crate::log::Log;
+use crate::outvoted::OutvotedFiles;
 use crate::reactor::Source;
+use crate::saved::{self, About};
 use crate::state::{Keeper, Promised, StateDir};
 use crate::supervisor::Supervisor;
 pub(crate) use outgoing::Outgoing;
@@ -47,6 +49,7 @@ pub(crate) struct Linux {
     pub(crate) promising: bool,
     /// The log on disk, in disk mode.
     pub(crate) journal: Option<Journal>,
+    pub(crate) outvoted: OutvotedFiles,
     pub(crate) fast_path: FastPath,
     pub(crate) outgoing: Outgoing,
     pub(crate) supervisor: Supervisor,
@@ -229,6 +232,15 @@ impl Storage for Linux {
             Some(journal) => Ok(journal.persisted()?),
             None => Ok(None),
         }
+    }
+
+    fn save_outvoted(&mut self, group: GroupId, state: StoredCheckpoint) {
+        let (app, saved) = (self.app.clone(), saved::now());
+        self.outvoted.save(About { app, group, saved }, state);
+    }
+
+    fn outvoted_saved(&mut self) -> bool {
+        self.outvoted.is_saved()
     }
 
     fn disk_hangs(&mut self, now: Time) -> bool {

@@ -38,6 +38,7 @@ use crate::key_files;
 use crate::linux::{Linux, Outgoing};
 use crate::machine::AnyMachine;
 use crate::options::{Options, Reload};
+use crate::outvoted::OutvotedFiles;
 use crate::reactor::{Reactor, Ready, Source};
 use crate::role::RoleWatch;
 use crate::saved;
@@ -166,6 +167,7 @@ impl<'m> Process<'m> {
             keeper,
             promising: false,
             journal,
+            outvoted: OutvotedFiles::open(&options.state_dir),
             fast_path,
             outgoing: Outgoing::new(socket, address),
             supervisor: Supervisor::from_environment(now, options.durability, options.watchdog),
@@ -238,6 +240,7 @@ impl<'m> Process<'m> {
         let mut started = Some(started);
         let mut notify = || started.take().map_or((), |started| started());
         let ended = self.serve(&mut notify);
+        self.finish_outvoted();
         if !matches!(ended, Err(RunError::Attach(_))) {
             notify();
         }

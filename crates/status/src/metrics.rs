@@ -311,6 +311,9 @@ impl Page {
         let help = "Times that this replica replaced its state by the majority's.";
         self.metric("state_repairs_total", "counter", help);
         self.sample("state_repairs_total", &[], report.state_repairs);
+        let help = "Backup files of outvoted states in this replica's state directory.";
+        self.metric("outvoted_files", "gauge", help);
+        self.sample("outvoted_files", &[], report.outvoted_files.len() as u64);
     }
 
     /// How long ops took, as a histogram of Prometheus: each count includes those before it.

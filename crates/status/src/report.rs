@@ -91,6 +91,12 @@ pub struct StatusReport {
     /// How often it has replaced its state by the majority's since its start.
     #[serde(default)]
     pub state_repairs: u64,
+    /// The backup files in its state directory with states that a majority has outvoted, oldest first.
+    #[serde(default)]
+    pub outvoted_files: Vec<String>,
+    /// Why such a file can't be written. The state isn't repaired meanwhile.
+    #[serde(default)]
+    pub outvoted_error: Option<String>,
     /// How much of the fast path is in use.
     pub accelerated: Accelerated,
     /// The other replicas, as seen from here.
@@ -243,14 +249,19 @@ impl StatusReport {
     }
 
     /// The report as JSON that fits one datagram. If it is too long, the notices go first, then the
-    /// kernel's counters.
+    /// kernel's counters, then the directory of the outvoted files.
     #[doc(hidden)]
     #[must_use]
     pub fn into_datagram(mut self) -> Vec<u8> {
-        let shorter: [fn(&mut StatusReport); 3] = [
+        let shorter: [fn(&mut StatusReport); 4] = [
             |_| {},
             |report| report.notices.clear(),
             |report| report.counters.clear(),
+            |report| {
+                for file in &mut report.outvoted_files {
+                    file.drain(..file.rfind('/').map_or(0, |slash| slash + 1));
+                }
+            },
         ];
         for shorten in shorter {
             shorten(&mut self);

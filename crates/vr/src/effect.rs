@@ -64,6 +64,8 @@ pub enum Input {
         /// Whether it hangs.
         hangs: bool,
     },
+    /// The file of the last [`Effect::SaveOutvoted`] is durable.
+    OutvotedSaved,
     /// This replica is to hand over, before its process stops, for example. Has no effect at a
     /// backup, or if no other replica could lead.
     HandOver,
@@ -216,6 +218,9 @@ pub enum Effect {
     /// Disk mode: change the log on disk, in the order given. Each kind says whether the next
     /// effects wait for it.
     Write(Write),
+    /// Write this state, which a majority has outvoted, to a backup file, in either mode. The next
+    /// effects don't wait; [`Input::OutvotedSaved`] says when it is durable.
+    SaveOutvoted(StoredCheckpoint),
     /// Send to one replica.
     Send {
         /// The receiver.

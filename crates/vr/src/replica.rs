@@ -28,6 +28,7 @@ mod model;
 mod normal;
 mod op_time;
 mod output;
+mod outvoted;
 mod pre_vote;
 mod reader;
 mod recovery;
@@ -76,6 +77,7 @@ use log_clock::LogClock;
 use meeting::Meeting;
 use op_time::OpTime;
 use output::Output;
+use outvoted::OutvotedFile;
 use reader::Reader;
 use recovery::Recovering;
 use registrations::Registrations;
@@ -197,6 +199,7 @@ pub struct Replica<S: StateMachine> {
     /// Why fetching state makes no progress.
     obstacle: Option<Obstacle>,
     comparison: Comparison,
+    outvoted_file: OutvotedFile,
     repairs: Repairs<S::Snapshot>,
     recovery: Recovering,
     first_start: FirstStart,
@@ -273,6 +276,7 @@ impl<S: StateMachine> Replica<S> {
             fetched: None,
             obstacle: None,
             comparison: Comparison::default(),
+            outvoted_file: OutvotedFile::default(),
             repairs: Repairs::new(),
             recovery: Recovering::new(members),
             first_start: FirstStart::new(start, now),
@@ -478,6 +482,7 @@ impl<S: StateMachine> Replica<S> {
             }
             Input::FastPath(event) => self.on_fast_path(event),
             Input::Persisted { view, op } => self.on_persisted(view, op),
+            Input::OutvotedSaved => self.outvoted_file.on_saved(),
             Input::HandOver => self.on_hand_over(),
             Input::Disk { hangs } => self.on_disk_hangs(hangs),
             Input::Flush => self.on_flush(),

@@ -396,6 +396,11 @@ impl Checks {
         self.require(promises::RULE, verdict);
     }
 
+    /// The file of a replica's outvoted state is durable.
+    pub(crate) fn outvoted_saved(&mut self, node: usize) {
+        self.lives[node].repairs.saved = true;
+    }
+
     /// Before something is written to the log on disk.
     pub(crate) fn written(&mut self, node: usize, write: &Write) {
         self.lives[node].repairs.written(write);

@@ -88,6 +88,8 @@ pub(crate) struct Equipment {
     pub(crate) keeper: Keeper,
     /// Whether the driver waits for a promise, and not for the log.
     promising: bool,
+    /// When the file of the last outvoted state is durable.
+    outvoted_saved_at: u64,
     /// Whether broadcasts are copied by the card.
     broadcasts: bool,
     /// Whether the driver has noticed that the card makes no copies.
@@ -255,6 +257,7 @@ impl Process {
                 journal,
                 keeper,
                 promising: false,
+                outvoted_saved_at: 0,
                 broadcasts: programs.broadcast,
                 bypassed: false,
                 answers_lost: false,

@@ -123,6 +123,11 @@ impl Trace {
                     format!("its disk hangs: {hangs}")
                 });
             }
+            Input::OutvotedSaved => {
+                self.line(at, Some(node), Kind::Plain, || {
+                    "its outvoted state is saved".into()
+                });
+            }
             Input::HandOver => self.line(at, Some(node), Kind::Plain, || "is to hand over".into()),
             Input::Message { .. } | Input::Tick { .. } | Input::Persisted { .. } | Input::Flush => {
             }
@@ -175,6 +180,11 @@ impl Trace {
             Effect::Removed { epoch } => {
                 self.line(at, Some(node), Kind::View, || {
                     format!("removed by epoch {epoch}")
+                });
+            }
+            Effect::SaveOutvoted(state) => {
+                self.line(at, Some(node), Kind::Plain, || {
+                    format!("saves its outvoted state at op {}", state.op)
                 });
             }
             Effect::Persist(promise) => {

@@ -35,17 +35,22 @@ impl StateMachine for Balance {
 }
 
 fn start(group: &Group) -> Vec<Running> {
-    let replicas = (0..3).map(|index| {
+    start_in(group, Durability::Disk)
+}
+
+fn start_in(group: &Group, durability: Durability) -> Vec<Running> {
+    let count = group.config.replicas.len();
+    let replicas = (0..).take(count).map(|index| {
         let replica = Replica::builder(Balance { index, sum: 0 })
             .group(group.config.clone())
             .index(index)
             .state_dir(group.state_dir(index))
-            .durability(Durability::Disk)
+            .durability(durability)
             .timeout_factor(crate::timeout_factor());
         replica.spawn().unwrap()
     });
     let replicas = replicas.collect();
-    group.wait_normal(3);
+    group.wait_normal(count);
     replicas
 }
 
@@ -100,6 +105,76 @@ fn a_primary_that_diverges_hands_over_and_gets_the_majoritys_state() {
     assert_eq!(add(&group, [1; 3]), 11);
     wait_until("exit code 0", || {
         shell(&group, 0, "electrode status").status.success()
+    });
+}
+
+/// Adds 99 at the primary alone, and returns its index.
+fn outvote_primary(group: &Group) -> u8 {
+    let primary = group.primary();
+    let mut amounts = [0; 3];
+    amounts[usize::from(primary)] = 99;
+    add(group, amounts);
+    primary
+}
+
+#[test]
+fn the_state_that_clients_saw_can_be_restored_from_the_outvoted_replicas_file() {
+    for durability in [Durability::Memory, Durability::Disk] {
+        let group = Group::new(1);
+        let _replicas = start_in(&group, durability);
+        let outvoted = outvote_primary(&group);
+        let file = group.state_dir(outvoted).join("outvoted-1.backup");
+        let name = file.to_str().unwrap();
+        wait_reports(&group, "the repair", |reports| {
+            let report = &reports[usize::from(outvoted)];
+            let named = report.outvoted_files == [name];
+            assert!(named || report.state_repairs == 0, "{report:?}");
+            assert!(!named || file.exists());
+            report.state_repairs == 1 && agree(reports)
+        });
+        assert_eq!(add(&group, [0; 3]), 0);
+        for command in ["electrode status", "electrode inspect \"$STATE_DIR\""] {
+            wait_until(command, || {
+                String::from_utf8_lossy(&shell(&group, outvoted, command).stdout).contains(name)
+            });
+        }
+
+        let rescue = Group::new(0);
+        let restore = format!("electrode restore '{name}' --state-dir \"$STATE_DIR\"");
+        let restored = shell(&rescue, 0, &restore);
+        assert!(restored.status.success(), "{restored:?}");
+        let _replica = start_in(&rescue, durability);
+        assert_eq!(add(&rescue, [0; 3]), 99);
+
+        std::fs::remove_file(&file).unwrap();
+        wait_reports(&group, "no file", |reports| {
+            reports.iter().all(|it| it.outvoted_files.is_empty())
+        });
+    }
+}
+
+#[test]
+fn a_state_that_cannot_be_saved_is_not_replaced_and_the_group_serves() {
+    let group = Group::new(1);
+    let _replicas = start_in(&group, Durability::Memory);
+    let obstacle = |index| group.state_dir(index).join("outvoted-1.backup.new");
+    (0..3).for_each(|index| std::fs::create_dir(obstacle(index)).unwrap());
+    let outvoted = outvote_primary(&group);
+    let at = usize::from(outvoted);
+    wait_reports(&group, "the error", |all| all[at].outvoted_error.is_some());
+    assert_eq!(add(&group, [1; 3]), 1);
+    wait_reports(&group, "its vote", |all| {
+        assert!(all[at].state_repairs == 0 && all[at].outvoted_files.is_empty());
+        all.iter().all(|it| it.commit == all[at].commit)
+    });
+    wait_until("the reason in the table", || {
+        let table = shell(&group, 0, "electrode status").stdout;
+        String::from_utf8_lossy(&table).contains("can't save its outvoted state: creating")
+    });
+
+    std::fs::remove_dir(obstacle(outvoted)).unwrap();
+    wait_reports(&group, "the repair", |all| {
+        agree(all) && all[at].outvoted_files.len() == 1 && all[at].outvoted_error.is_none()
     });
 }
 

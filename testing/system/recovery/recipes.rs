@@ -106,6 +106,23 @@ fn a_damaged_log() {
     assert_eq!(get(&group, "k"), "v");
 }
 
+/// `library::divergence` has the replica write such a file.
+#[test]
+fn an_outvoted_state() {
+    let group = started(1, DISK);
+    let file = group.state_dir(0).join("outvoted-1.backup");
+    ok(&group, &["backup", "--output", text(&file)]);
+    put(&group, "k", "later");
+    let address = new_addresses(&group, 1)[0].to_string();
+    let _replica = follow(&group, "An outvoted state", &[("ADDRESS", &address)]);
+    let rescue = directory(&group).join("rescue.txt");
+    assert_eq!(
+        client(&group, &["--config", text(&rescue), "get", "k"]),
+        "v"
+    );
+    assert!(directory(&group).join("outvoted.rdb").exists());
+}
+
 /// Keeps the bytes of all ops, and panics on an empty one.
 struct Fragile(Vec<u8>);
 

@@ -141,6 +141,12 @@ fn details(index: usize, report: &StatusReport, text: &mut String) {
     if let Some(reason) = &report.reason {
         let _ = writeln!(text, "  {index}: {}: {reason}", report.status);
     }
+    for file in &report.outvoted_files {
+        let _ = writeln!(text, "  {index}: an outvoted state is in {file}");
+    }
+    if let Some(why) = &report.outvoted_error {
+        let _ = writeln!(text, "  {index}: can't save its outvoted state: {why}");
+    }
     for (program, counters) in &report.counters {
         let counters: Vec<String> = counters
             .iter()

@@ -38,6 +38,10 @@ impl<S: StateMachine> Driver<S> {
                     self.close_gate(system, None)?;
                 }
             }
+            Effect::SaveOutvoted(state) => {
+                self.saves_outvoted = true;
+                system.save_outvoted(self.door.group(), state);
+            }
             Effect::Send { to, message } => {
                 system.send(&mut self.door, 0, &message, &[to]);
             }

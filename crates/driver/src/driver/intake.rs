@@ -170,6 +170,18 @@ impl<S: StateMachine> Driver<S> {
         Ok(())
     }
 
+    /// Tells the core when the file of its outvoted state is durable.
+    pub(super) fn look_at_outvoted<Y: System<S>>(
+        &mut self,
+        system: &mut Y,
+    ) -> Result<(), Y::Error> {
+        if self.saves_outvoted && self.gate.is_none() && system.outvoted_saved() {
+            self.saves_outvoted = false;
+            self.step(system, Input::OutvotedSaved)?;
+        }
+        Ok(())
+    }
+
     /// Gives the core the new acks in the quorum slots; true when there were any.
     pub(super) fn give_acks<Y: System<S>>(&mut self, system: &mut Y) -> Result<bool, Y::Error> {
         if self.armed != Some(Armed::Primary) {

@@ -91,6 +91,7 @@ impl Linux {
             })
         });
         let commit_times = self.commit_times.report();
+        let (outvoted_files, outvoted_error) = self.outvoted.report();
         report!(StatusReport {
             index: own.0,
             address: door.addresses()[own.index()].to_string(),
@@ -133,6 +134,8 @@ impl Linux {
             })),
             divergences: core.divergences,
             state_repairs: core.repairs,
+            outvoted_files,
+            outvoted_error,
             accelerated: self
                 .fast_path
                 .report(driver.armed().is_some(), driver.replies_are_lost()),

@@ -74,6 +74,16 @@ impl Process<'_> {
         Ok(written.map_err(|error| error.to_string()))
     }
 
+    /// Waits for the file of an outvoted state, if one is being written.
+    pub(super) fn finish_outvoted(&mut self) {
+        let supervisor = &mut self.linux.supervisor;
+        self.linux.outvoted.finish(|| {
+            let now = clock::now();
+            supervisor.feed(now);
+            supervisor.extend(now, EXTENSION_US);
+        });
+    }
+
     /// This replica is normal, so a promise has invalidated the file of the last stop.
     pub(super) fn remove_last_stop(&self) {
         for name in [STOPPED, &temporary(STOPPED)] {

@@ -216,7 +216,12 @@ impl<S: StateMachine> Replica<S> {
             checkpoint.op > self.commit,
             "a checkpoint must not undo what was executed"
         );
+        if self.is_outvoted() {
+            // Quorums may be waiting for this replica, so it doesn't wait for the file.
+            self.save_outvoted();
+        }
         self.restore_state(&checkpoint)?;
+        self.outvoted_file.outdate();
         self.op_time.saw(self.clock.time(), self.now);
         self.comparison.forget_samples();
         self.repairs.abandon();

@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
 
 use super::requests::Asker;
+use super::stored::StoredCheckpoint;
 use crate::effect::{Effect, FastPathCommand, Note, Promise, Write};
 use crate::epoch::Epoch;
 use crate::ids::{ReplicaId, View};
@@ -56,6 +57,11 @@ impl Output {
     /// Changes the log on disk.
     pub(super) fn write(&mut self, write: Write) {
         self.0.push(Effect::Write(write));
+    }
+
+    /// Has an outvoted state written to a backup file.
+    pub(super) fn save_outvoted(&mut self, state: StoredCheckpoint) {
+        self.0.push(Effect::SaveOutvoted(state));
     }
 
     /// Gives an order to the fast path.

@@ -101,6 +101,7 @@ impl<P: Pieces> Repairs<P> {
 impl<S: StateMachine> Replica<S> {
     /// A primary that is outvoted hands over. Returns whether it does so now.
     pub(super) fn hands_over_if_outvoted(&mut self) -> bool {
+        self.outvoted_file.served_up_to(self.commit);
         let leaves = self.is_outvoted() && self.primary.resigned.is_none();
         let leaves = leaves && kept(Rule::OutvotedPrimaryResigns);
         if leaves {
@@ -112,10 +113,15 @@ impl<S: StateMachine> Replica<S> {
     /// A backup starts a repair, or completes one.
     pub(super) fn flush_repair(&mut self) {
         if self.comparison.confirmed {
+            self.outvoted_file.outdate();
             return self.repairs.abandon();
         }
         if self.successor.is_some() {
             // A checkpoint of now would hide the epoch's end.
+            return;
+        }
+        let under_way = self.repairs.current.is_some();
+        if (under_way || self.is_outvoted()) && !self.save_outvoted() {
             return;
         }
         let commit = self.commit;
@@ -225,6 +231,7 @@ impl<S: StateMachine> Replica<S> {
         }
         (self.checkpoint, self.pinned, self.reader) = (None, None, None);
         self.comparison.forget_samples();
+        self.outvoted_file.outdate();
         let executed = core::mem::replace(&mut self.commit, op);
         self.learned_commit = self.learned_commit.max(executed);
         self.execute();

@@ -1,8 +1,9 @@
 //! Replicas compare their states (protocol.md, rule 33). The simulator has the repairs.
 
-use electrode_vr::message::{Hello, StateDigests};
+use electrode_vr::message::{GetState, Hello, StateDigests};
 use electrode_vr::{
-    Config, Digest, Divergence, Effect, Message, Nonce, OpNumber, ReplicaId, Terms,
+    Config, Digest, Divergence, Effect, Input, LifeSign, Message, Nonce, OpNumber, ReplicaId,
+    Terms, View,
 };
 
 use crate::support::*;
@@ -10,6 +11,12 @@ use crate::support::*;
 /// The last replica of an idle group. It has sampled its state at op 0, and knows that replica 0
 /// compares digests and that replica 1 doesn't.
 fn sampled(replicas: usize) -> (Bench, Vec<Effect>) {
+    let mut bench = comparing(replicas);
+    let effects = bench.flush();
+    (bench, effects)
+}
+
+fn comparing(replicas: usize) -> Bench {
     let config = config(replicas, u8::try_from(replicas - 1).unwrap());
     let terms = Terms::of(&config.limits, &config.timing);
     let mut bench = Bench::normal(Config {
@@ -25,8 +32,7 @@ fn sampled(replicas: usize) -> (Bench, Vec<Effect>) {
         };
         bench.hear(from, hello.into());
     }
-    let effects = bench.flush();
-    (bench, effects)
+    bench
 }
 
 fn report(version: u32, op: u64, digest: u64) -> Message {
@@ -81,4 +87,69 @@ fn rule_33_only_a_majority_outvotes() {
         assert_eq!(bench.shows().divergence, Some(outvoted));
         assert!(fetches(&mut bench));
     }
+}
+
+/// A backup replica that has executed an op, and is outvoted there.
+fn outvoted() -> Bench {
+    let mut bench = comparing(3);
+    bench.hear(0, prepare(0, 1, 1, entries(&["a"])).into());
+    for _ in 0..2 {
+        bench.now = bench.now.plus(1000 * MS);
+        bench.hear(0, commit(0, 1));
+        bench.flush();
+    }
+    for from in [0, 1] {
+        bench.hear_exactly(from, report(0, 1, 5));
+    }
+    assert!(bench.shows().divergence.is_some_and(|it| it.majority));
+    bench
+}
+
+fn saved_ops(effects: &[Effect]) -> Vec<u64> {
+    let saved = effects.iter().filter_map(|effect| match effect {
+        Effect::SaveOutvoted(state) => Some(state.op.0),
+        _ => None,
+    });
+    saved.collect()
+}
+
+#[test]
+fn rule_33_a_repair_waits_for_the_file_of_the_outvoted_state_and_the_log_does_not() {
+    let mut bench = outvoted();
+    assert_eq!(saved_ops(&bench.flush()), [1]);
+    let mut effects = bench.hear(0, prepare(0, 2, 1, vec![entry(2, 1, "b")]).into());
+    effects.extend(bench.flush());
+    assert!(
+        effects.contains(&send(0, prepare_ok(0, 2, 2))),
+        "{effects:?}"
+    );
+    assert_eq!(saved_ops(&effects), []);
+    assert!(!fetches(&mut bench));
+    bench.step_exactly(Input::OutvotedSaved);
+    assert!(fetches(&mut bench));
+}
+
+#[test]
+fn rule_33_an_outvoted_state_is_saved_when_a_checkpoint_of_a_later_op_replaces_it() {
+    let mut small = config(3, 0);
+    small.limits.checkpoint_ops = 4;
+    let mut primary = Bench::normal(small);
+    for op in 1..=20 {
+        primary.request(op, 1, "a");
+        primary.flush();
+        primary.hear(1, prepare_ok(0, op, op));
+    }
+    let mut bench = outvoted();
+    let (nonce, after) = asked_state(&bench.hear(0, commit(0, 20)));
+    let request = GetState {
+        sign: LifeSign(0),
+        view: View(0),
+        nonce,
+        after,
+    };
+    let Effect::Send { message, .. } = primary.hear(2, request.into()).remove(0) else {
+        panic!("no reply");
+    };
+    assert_eq!(saved_ops(&bench.hear(0, message)), [1]);
+    assert_eq!(bench.shows().commit, OpNumber(20));
 }

@@ -11,8 +11,8 @@ use electrode_driver::{
 use electrode_fastpath::abi::MESSAGE_BYTES;
 use electrode_fastpath::host::Host as FastPath;
 use electrode_vr::{
-    Effect, Epoch, FastPathCommand, Input, Message, Nonce, Note, OpNumber, Prepare, Promise,
-    ReplicaId, Time, UnixTime, View, Write,
+    Effect, Epoch, FastPathCommand, GroupId, Input, Message, Nonce, Note, OpNumber, Prepare,
+    Promise, ReplicaId, StoredCheckpoint, Time, UnixTime, View, Write,
 };
 use electrode_wire::admission::Refusal;
 use electrode_wire::pack::{datagrams, join, may_join, unpack};
@@ -222,6 +222,9 @@ impl Network<Ledger> for Simulated<'_, '_> {
     }
 }
 
+/// Nanoseconds that the file of an outvoted state takes: longer than most repairs.
+const SAVING_OUTVOTED: u64 = 20 * crate::plan::MS;
+
 impl Storage for Simulated<'_, '_> {
     fn store(&mut self, promise: Promise) -> Result<(), End> {
         let Surroundings {
@@ -269,6 +272,18 @@ impl Storage for Simulated<'_, '_> {
             return Err(End::Killed);
         }
         Ok(made)
+    }
+
+    fn save_outvoted(&mut self, _: GroupId, _: StoredCheckpoint) {
+        self.equipment.outvoted_saved_at = self.around.at + SAVING_OUTVOTED;
+    }
+
+    fn outvoted_saved(&mut self) -> bool {
+        let saved = self.around.at >= self.equipment.outvoted_saved_at;
+        if saved {
+            self.around.checks.outvoted_saved(self.equipment.index);
+        }
+        saved
     }
 
     fn persisted(&mut self) -> Result<Option<(View, OpNumber)>, End> {
@@ -404,6 +419,7 @@ impl Observer<Ledger> for Simulated<'_, '_> {
             | Effect::Note(_)
             | Effect::Members(_)
             | Effect::Removed { .. }
+            | Effect::SaveOutvoted(_)
             | Effect::Unfit(_) => {}
         }
         Ok(())

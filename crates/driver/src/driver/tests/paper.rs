@@ -198,6 +198,7 @@ fn name(input: &Input) -> &'static str {
         Input::Tick { .. } => "tick",
         Input::Persisted { .. } => "persisted",
         Input::Disk { .. } => "disk",
+        Input::OutvotedSaved => "outvoted saved",
         Input::HandOver => "hand over",
         Input::Flush => "flush",
         Input::FastPath(FastPathEvent::Attached) => "attached",
@@ -299,6 +300,14 @@ impl Storage for Paper {
     fn settled(&mut self) -> Result<bool, Stopped> {
         self.line("settled", !self.hangs);
         Ok(!self.hangs)
+    }
+
+    fn save_outvoted(&mut self, _: electrode_vr::GroupId, _: electrode_vr::StoredCheckpoint) {
+        unreachable!("its state machine is deterministic")
+    }
+
+    fn outvoted_saved(&mut self) -> bool {
+        unreachable!("nothing is being saved")
     }
 
     fn persisted(&mut self) -> Result<Option<(View, OpNumber)>, Stopped> {

@@ -232,6 +232,14 @@ impl Storage for Timeless<'_> {
         Ok(true)
     }
 
+    fn save_outvoted(&mut self, _: electrode_vr::GroupId, _: electrode_vr::StoredCheckpoint) {
+        unreachable!("its state machine is deterministic")
+    }
+
+    fn outvoted_saved(&mut self) -> bool {
+        unreachable!("nothing is being saved")
+    }
+
     fn persisted(&mut self) -> Result<Option<(View, OpNumber)>, Ended> {
         Ok(self.making.persisted.take())
     }
@@ -327,6 +335,7 @@ impl Observer<Sequence> for Timeless<'_> {
             | Effect::Note(_)
             | Effect::Members(_)
             | Effect::Removed { .. }
+            | Effect::SaveOutvoted(_)
             | Effect::Unfit(_) => {}
         }
         Ok(())

@@ -1,0 +1,306 @@
+//! The backup files of outvoted states (docs/operating/recovery.md, "An outvoted state").
+//!
+//! A thread writes and lists them, so the event loop never waits for the disk. It starts with the
+//! first file.
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use electrode_journal::saved::{About, temporary, write_saved};
+use electrode_vr::{SavedState, StoredCheckpoint};
+
+use crate::journal::Directory;
+use crate::without_signals;
+
+/// A file's name is these around a number that counts up.
+const PREFIX: &str = "outvoted-";
+const SUFFIX: &str = ".backup";
+
+/// How many files stay: the oldest, which is closest to the cause, and the newest ones.
+const MAX_FILES: usize = 3;
+
+/// How often the directory is listed while it has such files, since an operator removes them.
+const LISTING: Duration = Duration::from_secs(1);
+
+/// The pause after a failed write. It doubles up to the second value.
+const RETRY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(64));
+
+/// A replica that ends gives up on a write that makes no progress for this long.
+const STALLED: Duration = Duration::from_secs(5);
+
+/// How often it looks at the progress.
+const POLL: Duration = Duration::from_millis(50);
+
+/// What the event loop and the thread share. It is never locked during I/O.
+#[derive(Debug, Default)]
+struct Shared {
+    /// The state that has no file yet.
+    unsaved: Option<(About, StoredCheckpoint)>,
+    /// Why the last attempt to write it failed.
+    error: Option<String>,
+    /// When the write last made progress.
+    progress: Option<Instant>,
+    files: Vec<PathBuf>,
+}
+
+/// The files of one state directory.
+#[derive(Debug)]
+pub(crate) struct OutvotedFiles {
+    state_dir: PathBuf,
+    shared: Arc<Mutex<Shared>>,
+    /// Wakes the thread, which ends when this is dropped.
+    thread: Option<mpsc::Sender<()>>,
+}
+
+impl OutvotedFiles {
+    /// Finds the files of earlier processes, and removes an unfinished one.
+    pub(crate) fn open(state_dir: &Path) -> OutvotedFiles {
+        let state_dir = std::path::absolute(state_dir).unwrap_or_else(|_| state_dir.to_owned());
+        for (_, file) in numbered(&state_dir, &temporary(SUFFIX)).unwrap_or_default() {
+            if fs::remove_file(&file).is_ok() {
+                tracing::warn!("removed {}, which wasn't finished", file.display());
+            }
+        }
+        let files = list(&state_dir);
+        for file in &files {
+            tracing::warn!("{} holds a state that was outvoted", file.display());
+        }
+        let any = !files.is_empty();
+        let mut opened = OutvotedFiles {
+            state_dir,
+            shared: Arc::default(),
+            thread: None,
+        };
+        lock(&opened.shared).files = files;
+        if any {
+            opened.wake();
+        }
+        opened
+    }
+
+    /// Begins to write a file, and tries until it is durable.
+    pub(crate) fn save(&mut self, about: About, state: StoredCheckpoint) {
+        let mut shared = lock(&self.shared);
+        (shared.unsaved, shared.progress) = (Some((about, state)), Some(Instant::now()));
+        drop(shared);
+        self.wake();
+    }
+
+    /// Whether the last state is durable.
+    pub(crate) fn is_saved(&mut self) -> bool {
+        if self.thread.is_none() {
+            self.wake();
+        }
+        lock(&self.shared).unsaved.is_none()
+    }
+
+    /// The newest files, oldest first, and why another one can't be written.
+    pub(crate) fn report(&self) -> (Vec<String>, Option<String>) {
+        let shared = lock(&self.shared);
+        let newest = &shared.files[shared.files.len().saturating_sub(MAX_FILES + 1)..];
+        let files = newest.iter().map(|file| file.display().to_string());
+        (files.collect(), shared.error.clone())
+    }
+
+    /// The replica ends: waits for a write that makes progress, and calls `waiting` meanwhile.
+    pub(crate) fn finish(&mut self, mut waiting: impl FnMut()) {
+        let is_writing = || (lock(&self.shared).progress).is_some_and(|at| at.elapsed() < STALLED);
+        while is_writing() {
+            waiting();
+            thread::sleep(POLL);
+        }
+        if lock(&self.shared).unsaved.take().is_some() {
+            tracing::error!("exiting without a file of the outvoted state");
+        }
+    }
+
+    fn wake(&mut self) {
+        if let Some(thread) = &self.thread {
+            let _ = thread.send(());
+            return;
+        }
+        let (sender, woken) = mpsc::channel();
+        let (state_dir, shared) = (self.state_dir.clone(), Arc::clone(&self.shared));
+        let thread = thread::Builder::new().name("outvoted".into());
+        match without_signals(|| thread.spawn(move || run(&state_dir, &shared, &woken))).flatten() {
+            Ok(_) => self.thread = Some(sender),
+            Err(error) => failed(&self.shared, format!("starting a thread: {error}")),
+        }
+    }
+}
+
+fn lock(shared: &Mutex<Shared>) -> MutexGuard<'_, Shared> {
+    shared.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn failed(shared: &Mutex<Shared>, why: String) {
+    let mut shared = lock(shared);
+    if shared.error.is_none() {
+        tracing::error!(
+            "the outvoted state can't be saved, and isn't repaired until it is: {why}; trying again"
+        );
+    }
+    (shared.error, shared.progress) = (Some(why), None);
+}
+
+fn run(state_dir: &Path, shared: &Mutex<Shared>, woken: &mpsc::Receiver<()>) {
+    let (mut next_attempt, mut pause) = (Instant::now(), RETRY.0);
+    loop {
+        let unsaved = lock(shared).unsaved.clone();
+        if let Some((about, state)) = unsaved.filter(|_| next_attempt <= Instant::now()) {
+            let progress = |_, _| lock(shared).progress = Some(Instant::now());
+            match write(state_dir, &about, &state, progress) {
+                Ok(path) => {
+                    let (op, path) = (state.op, path.display());
+                    tracing::warn!("saved the outvoted state at op {op} in {path}");
+                    prune(state_dir);
+                    let files = list(state_dir);
+                    *lock(shared) = Shared {
+                        files,
+                        ..Shared::default()
+                    };
+                    pause = RETRY.0;
+                }
+                Err(why) => {
+                    failed(shared, why);
+                    next_attempt = Instant::now() + pause;
+                    pause = RETRY.1.min(pause * 2);
+                }
+            }
+        }
+        let files = list(state_dir);
+        lock(shared).files = files;
+        if woken.recv_timeout(LISTING) == Err(RecvTimeoutError::Disconnected) {
+            return;
+        }
+    }
+}
+
+/// Writes the next file. A failure leaves nothing behind.
+fn write(
+    state_dir: &Path,
+    about: &About,
+    state: &StoredCheckpoint,
+    progress: impl FnMut(u64, u64),
+) -> Result<PathBuf, String> {
+    let at = |error: io::Error| format!("{}: {error}", state_dir.display());
+    // The log on disk, or the save at a stop, must not find the disk full because of this file.
+    let needed = state.content.length().saturating_mul(2);
+    let space = rustix::fs::statvfs(state_dir).map_err(|errno| at(errno.into()))?;
+    let free = space.f_bavail.saturating_mul(space.f_frsize);
+    // Some file systems report no size.
+    if space.f_blocks > 0 && free < needed {
+        return Err(format!(
+            "{} has {free} bytes free, and needs {needed}: make room there",
+            state_dir.display()
+        ));
+    }
+    let last = numbered(state_dir, SUFFIX).map_err(at)?.pop();
+    let number = last.map_or(1, |(number, _)| number + 1);
+    let name = format!("{PREFIX}{number}{SUFFIX}");
+    let (path, state) = (state_dir.join(&name), SavedState::from(state));
+    let written = write_saved(
+        Directory::new(state_dir),
+        &name,
+        (about, 0),
+        &state,
+        progress,
+    );
+    if written.is_err() {
+        let _ = fs::remove_file(state_dir.join(temporary(&name)));
+        // Only the fsync of the directory may have failed.
+        let _ = fs::remove_file(&path);
+    }
+    written.map(|()| path).map_err(|error| error.to_string())
+}
+
+/// Removes the files beyond [`MAX_FILES`].
+fn prune(state_dir: &Path) {
+    let files = list(state_dir);
+    for file in files.iter().skip(1).rev().skip(MAX_FILES - 1) {
+        let shown = file.display();
+        match fs::remove_file(file) {
+            Ok(()) => tracing::warn!("removed {shown}: only {MAX_FILES} such files are kept"),
+            Err(error) => tracing::warn!("removing {shown}: {error}"),
+        }
+    }
+}
+
+/// The files of outvoted states, oldest first.
+pub(crate) fn list(state_dir: &Path) -> Vec<PathBuf> {
+    let files = numbered(state_dir, SUFFIX).unwrap_or_default().into_iter();
+    files.map(|(_, path)| path).collect()
+}
+
+fn numbered(state_dir: &Path, suffix: &str) -> io::Result<Vec<(u64, PathBuf)>> {
+    let number = |name: &str| {
+        let digits = name.strip_prefix(PREFIX)?.strip_suffix(suffix)?;
+        digits.parse().ok().filter(|number| *number < u64::MAX)
+    };
+    let mut files = Vec::new();
+    for entry in fs::read_dir(state_dir)? {
+        let entry = entry?;
+        files.extend(number(&entry.file_name().to_string_lossy()).zip(Some(entry.path())));
+    }
+    files.sort();
+    Ok(files)
+}
+
+#[cfg(test)]
+mod tests {
+    use electrode_vr::{Digest, GroupId, OpNumber, Pieces, UnixTime};
+
+    use super::*;
+    use crate::saved;
+
+    fn save(files: &mut OutvotedFiles, op: u64) {
+        let about = About {
+            app: "test".into(),
+            group: GroupId(1),
+            saved: UnixTime(1),
+        };
+        let content = vec![7_u8; 100];
+        let state = StoredCheckpoint {
+            op: OpNumber(op),
+            log_digest: Digest(1),
+            digest: content.digest(),
+            content: Arc::new(content),
+        };
+        files.save(about, state);
+        while !files.is_saved() {
+            assert_eq!(files.report().1, None);
+            thread::sleep(POLL);
+        }
+    }
+
+    #[test]
+    fn the_oldest_file_and_the_two_newest_stay_also_across_restarts() {
+        let directory = tempfile::tempdir().unwrap();
+        for op in 1..=11 {
+            save(&mut OutvotedFiles::open(directory.path()), op);
+        }
+        let (files, _) = OutvotedFiles::open(directory.path()).report();
+        let ops = files
+            .iter()
+            .map(|it| saved::check(Path::new(it)).unwrap().op.0);
+        assert_eq!(Vec::from_iter(ops), [1, 10, 11]);
+        assert_eq!(fs::read_dir(directory.path()).unwrap().count(), MAX_FILES);
+    }
+
+    #[test]
+    fn a_file_that_a_crash_left_unfinished_is_removed_and_never_named() {
+        let directory = tempfile::tempdir().unwrap();
+        let unfinished = directory.path().join("outvoted-4.backup.new");
+        fs::write(&unfinished, "half").unwrap();
+        assert_eq!(
+            OutvotedFiles::open(directory.path()).report(),
+            (vec![], None)
+        );
+        assert!(!unfinished.exists());
+    }
+}
