@@ -31,7 +31,7 @@ const LISTING: Duration = Duration::from_secs(1);
 const RETRY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(64));
 
 /// A replica that ends gives up on a write that makes no progress for this long.
-const STALLED: Duration = Duration::from_secs(5);
+const STALLED: Duration = Duration::from_secs(20);
 
 /// How often it looks at the progress.
 const POLL: Duration = Duration::from_millis(50);
@@ -253,29 +253,72 @@ fn numbered(state_dir: &Path, suffix: &str) -> io::Result<Vec<(u64, PathBuf)>> {
 
 #[cfg(test)]
 mod tests {
-    use electrode_vr::{Digest, GroupId, OpNumber, Pieces, UnixTime};
+    use electrode_vr::{Digest, GroupId, OpNumber, RestoreError, Source, UnixTime};
 
     use super::*;
     use crate::saved;
 
-    fn save(files: &mut OutvotedFiles, op: u64) {
+    fn begin(files: &mut OutvotedFiles, op: u64, content: impl Source + 'static) {
         let about = About {
             app: "test".into(),
             group: GroupId(1),
             saved: UnixTime(1),
         };
-        let content = vec![7_u8; 100];
         let state = StoredCheckpoint {
             op: OpNumber(op),
             log_digest: Digest(1),
-            digest: content.digest(),
+            digest: Digest(2),
             content: Arc::new(content),
         };
         files.save(about, state);
+    }
+
+    fn save(files: &mut OutvotedFiles, op: u64) {
+        begin(files, op, vec![7_u8; 100]);
         while !files.is_saved() {
             assert_eq!(files.report().1, None);
             thread::sleep(POLL);
         }
+    }
+
+    /// A state of this length whose bytes can't be read.
+    #[derive(Debug)]
+    struct Unreadable(u64);
+
+    impl Source for Unreadable {
+        fn length(&self) -> u64 {
+            self.0
+        }
+
+        fn read(&self, _: u64, _: usize) -> Result<Vec<u8>, RestoreError> {
+            Err(RestoreError("unreadable".into()))
+        }
+    }
+
+    #[test]
+    fn a_state_without_room_or_a_write_that_fails_midway_leaves_no_file_and_says_why() {
+        for (length, reason) in [(1 << 60, "make room there"), (100, "unreadable")] {
+            let directory = tempfile::tempdir().unwrap();
+            let mut files = OutvotedFiles::open(directory.path());
+            begin(&mut files, 1, Unreadable(length));
+            while files.report().1.is_none() {
+                assert!(!files.is_saved());
+                thread::sleep(POLL);
+            }
+            files.finish(|| {});
+            let (named, error) = files.report();
+            assert!(named.is_empty() && error.unwrap().contains(reason));
+            assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 0);
+        }
+    }
+
+    #[test]
+    fn a_replica_that_ends_waits_for_the_file() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut files = OutvotedFiles::open(directory.path());
+        begin(&mut files, 1, vec![7_u8; 3 << 20]);
+        files.finish(|| {});
+        assert_eq!(list(directory.path()).len(), 1);
     }
 
     #[test]
