@@ -13,6 +13,7 @@ use electrode_vr::{Durability, Limits, ReplicaId, Timing};
 use electrode_wire::{Key, Keys};
 
 use crate::replica::Running;
+use crate::typed::{Application, Release, Upgraded};
 use crate::{KeyError, ReplicaError, RoleChange, RunError, StateMachine};
 
 /// Describes a replica of a state machine. The configuration and the index are required; everything
@@ -101,7 +102,7 @@ impl<S: StateMachine> Builder<S> {
     }
 
     /// The application's name. It must be equal on all replicas, and in the backups that they
-    /// restore. The default is [`Application::NAME`](crate::typed::Application::NAME), or for a
+    /// restore. The default is [`Application::NAME`], or for a
     /// plain [`StateMachine`] the name of its type: set it before you rename that type.
     pub fn name(mut self, name: impl Into<String>) -> Self {
         self.name = Some(name.into());
@@ -306,6 +307,11 @@ impl<S: StateMachine> Builder<S> {
         &self.machine
     }
 
+    #[cfg(feature = "testing")]
+    pub(crate) fn into_machine(self) -> S {
+        self.machine
+    }
+
     pub(crate) fn keys(&self) -> Result<Keys, KeyError> {
         let file = self.key_file.as_deref();
         file.map_or(Ok(Key::UNKEYED.into()), read_keys)
@@ -367,6 +373,63 @@ impl<S: StateMachine> Builder<S> {
             ..Options::new(addresses, ReplicaId(index), state_dir)
         };
         Ok((options, self.machine))
+    }
+}
+
+impl<P: Release> Builder<P> {
+    /// Adds the application's next release, whose state has other fields. The replica runs the
+    /// previous release until all replicas have the next one. Then all of them call
+    /// [`Application::migrate`] at the same op. So a rolling upgrade is safe, and can be undone until
+    /// then. Keep the call in later releases: logs and backups may have ops of the previous one.
+    ///
+    /// It doesn't compile unless `A` has the same `NAME`, and a higher `LEVEL` and `STATE_VERSION`:
+    ///
+    /// ```compile_fail,E0080
+    /// # use electrode::{Context, Replica, typed::Application};
+    /// # #[derive(serde::Serialize, serde::Deserialize)]
+    /// # struct Counter<const VERSION: u32>;
+    /// impl<const VERSION: u32> Application for Counter<VERSION> {
+    ///     const STATE_VERSION: u32 = VERSION; // and `LEVEL` stays 0
+    /// #   const NAME: &str = "counter";
+    /// #   type Command = ();
+    /// #   type Output = ();
+    /// #   type Query = ();
+    /// #   type Answer = ();
+    /// #   fn apply(&mut self, _: &Context, (): ()) {}
+    /// #   fn query(&self, (): ()) {}
+    /// }
+    /// let replica = Replica::typed(Counter::<0>).upgrade_to::<Counter<1>>();
+    /// ```
+    ///
+    /// # Panics
+    /// `migrate` refuses the initial state.
+    #[track_caller]
+    pub fn upgrade_to<A: Application>(self) -> Builder<Upgraded<P, A>> {
+        Builder {
+            machine: Upgraded::new(self.machine),
+            group: self.group,
+            index: self.index,
+            name: self.name,
+            state_dir: self.state_dir,
+            durability: self.durability,
+            accelerate: self.accelerate,
+            requests: self.requests,
+            interface: self.interface,
+            key_file: self.key_file,
+            client_keys: self.client_keys,
+            read_leases: self.read_leases,
+            bootstrap: self.bootstrap,
+            metrics: self.metrics,
+            busy_poll: self.busy_poll,
+            batching: self.batching,
+            timeout_factor: self.timeout_factor,
+            handle_signals: self.handle_signals,
+            settings: self.settings,
+            watchdog: self.watchdog,
+            reload: self.reload,
+            on_role: self.on_role,
+            log: self.log,
+        }
     }
 }
 

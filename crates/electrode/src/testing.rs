@@ -6,7 +6,8 @@
 //! ```
 //!
 //! - [`Simulation`] runs it in Electrode's deterministic simulator, through crashes, partitions,
-//!   checkpoints and restores. It finds divergence, incomplete snapshots and panics.
+//!   checkpoints and restores. It finds divergence, incomplete snapshots and panics, and with
+//!   [`Simulation::upgrade`] the mistakes of a rolling upgrade.
 //! - [`Group`] runs real replicas on threads of the test, for the code around the state machine.
 
 mod group;

@@ -43,6 +43,7 @@ pub mod blocking;
 mod client;
 pub(crate) mod encoding;
 mod machine;
+mod upgraded;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -51,6 +52,7 @@ use crate::{Context, RequestError, RestoreError};
 
 pub use client::Client;
 pub use machine::Typed;
+pub use upgraded::{Release, Upgraded};
 
 /// A deterministic state machine with typed operations. The value itself is the replicated state.
 ///
@@ -61,11 +63,13 @@ pub trait Application: Serialize + DeserializeOwned {
     /// The application's identity among replicas, towards clients and in backups. Never change it.
     const NAME: &'static str;
 
-    /// The highest [`Application::level_of`] of any command in this release.
+    /// This release's feature level. Raise it when a command is added, or does something new. It is at
+    /// least the [`Application::level_of`] of every command.
     const LEVEL: u32 = 0;
 
-    /// The version of the serialized state. Raise it when the state's fields change, and read the
-    /// earlier versions in [`Application::migrate`].
+    /// The version of the serialized state. When the state's fields change, raise it and
+    /// [`Application::LEVEL`], implement [`Application::migrate`], and start the replica with
+    /// [`Builder::upgrade_to`](crate::Builder::upgrade_to).
     const STATE_VERSION: u32 = 0;
 
     /// An operation that may change the state. Decoding is recursive, so a type that contains itself
@@ -103,7 +107,11 @@ pub trait Application: Serialize + DeserializeOwned {
     }
 
     /// Reads a state of another [`Application::STATE_VERSION`]. [`decode_state`] decodes the bytes
-    /// as the type that the state had then.
+    /// as the type that the state had then. It must be deterministic, and accept every such state.
+    ///
+    /// With [`Builder::upgrade_to`](crate::Builder::upgrade_to), all replicas migrate at the same op.
+    /// Without it each one migrates when it is upgraded, so commands must leave new fields alone until
+    /// [`Context::level`] has risen.
     ///
     /// # Errors
     /// This release can't read that version, which is the default.

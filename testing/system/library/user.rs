@@ -8,6 +8,7 @@ mod faults;
 mod ledger;
 mod simulation;
 mod typed;
+mod upgrade;
 
 use std::time::Duration;
 

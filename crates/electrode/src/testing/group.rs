@@ -65,6 +65,15 @@ pub enum GroupError {
 
 type Spawn = Box<dyn Fn(Config, u8, PathBuf) -> Result<Running, RunError> + Send + Sync>;
 
+fn spawner<S: StateMachine + Send + 'static>(
+    replica: impl Fn() -> Builder<S> + Send + Sync + 'static,
+) -> Spawn {
+    Box::new(move |config, index, state_dir| {
+        let builder = replica().for_test().group(config).index(index);
+        builder.state_dir(state_dir).spawn()
+    })
+}
+
 /// Real replicas on threads of this process, with free loopback ports and a temporary directory.
 /// Groups of parallel tests don't interfere. Dropping it stops the replicas and removes their state.
 ///
@@ -152,10 +161,7 @@ impl Group {
             replicas: Vec::new(),
             config: config.clone(),
             key: sample.keys().map_err(AdminError::from)?.own,
-            spawn: Box::new(move |config, index, state_dir| {
-                let builder = replica().for_test().group(config).index(index);
-                builder.state_dir(state_dir).spawn()
-            }),
+            spawn: spawner(replica),
             directory: tempfile::Builder::new().prefix("electrode-").tempdir()?,
         };
         for index in 0..size {
@@ -261,6 +267,15 @@ impl Group {
         };
         self.slot(index)?.running = Some(running);
         Ok(())
+    }
+
+    /// From now on replicas start as `replica` describes them. Those that run don't change, so a
+    /// [`Group::restart`] of one after the other is a rolling upgrade.
+    pub fn deploy<S: StateMachine + Send + 'static>(
+        &mut self,
+        replica: impl Fn() -> Builder<S> + Send + Sync + 'static,
+    ) {
+        self.spawn = spawner(replica);
     }
 
     /// Adds a learner to the group, starts it, and returns its index. [`Admin::promote`] gives it a

@@ -14,9 +14,9 @@ use std::time::{Duration, UNIX_EPOCH};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::StateMachine;
 use crate::typed::encoding::{COMMAND, QUERY, decode_result, encode_op};
-use crate::typed::{Application, Typed};
+use crate::typed::{Application, Release, Typed, Upgraded};
+use crate::{Builder, StateMachine};
 use oracle::{Op, Oracle, Subject};
 
 pub use failure::{Failure, FailureKind};
@@ -73,6 +73,8 @@ pub struct Report {
     pub view_changes: u64,
     /// Snapshots that replicas restored, from disk or from a peer.
     pub restores: u64,
+    /// The operations after which a replica's upgrade was tried.
+    pub upgrades: u64,
 }
 
 impl<S: StateMachine + 'static> Simulation<S> {
@@ -97,6 +99,7 @@ impl<S: StateMachine + 'static> Simulation<S> {
                 command: Box::new(generate),
                 query: None,
                 invariants: Vec::new(),
+                previous: None,
             },
             seeds: 0..10,
             ops: 200,
@@ -108,6 +111,20 @@ impl<S: StateMachine + 'static> Simulation<S> {
         self.subject.query = Some(Box::new(move |random, state| {
             Op::plain(generate(random, state))
         }));
+        self
+    }
+
+    /// Simulates a rolling upgrade from the release that `previous` makes in its initial state. For a
+    /// typed application see [`Simulation::upgrade`].
+    ///
+    /// The first half of each seed runs at the previous release's level. Both releases execute those
+    /// operations, and must return the same results. After each of them, the new release restores the
+    /// previous one's snapshot, and must have the same state as if it had executed them itself.
+    pub fn upgrade_from<P: StateMachine + 'static>(
+        mut self,
+        previous: impl Fn() -> P + 'static,
+    ) -> Self {
+        self.subject.previous = Some(Box::new(move || Box::new(previous())));
         self
     }
 
@@ -167,13 +184,14 @@ impl<S: StateMachine + 'static> Simulation<S> {
         let mut report = Report::default();
         let mut first = None;
         for seed in seeds {
-            let oracle = Rc::new(Oracle::new(Rc::clone(&subject), seed)?);
+            let oracle = Rc::new(Oracle::new(Rc::clone(&subject), seed, self.ops)?);
             let run = electrode_sim::run_guest(seed, self.ops, oracle.clone());
             let (ops, restores) = oracle.finish()?;
             let run = run.map_err(|failure| oracle.protocol_failure(&failure))?;
             report.seeds += 1;
             report.ops += ops;
             report.restores += restores;
+            report.upgrades += oracle.upgrades();
             report.crashes += run.crashes;
             report.view_changes += run.views.saturating_sub(1) as u64;
             first.get_or_insert_with(|| (oracle, wall_clock().as_secs()));
@@ -205,6 +223,45 @@ impl<A: Application + 'static> Simulation<Typed<A>> {
         )
     }
 
+    /// Also runs one of these queries after each command.
+    pub fn queries(mut self, generate: impl Fn(&mut Random, &A) -> A::Query + 'static) -> Self
+    where
+        A::Query: Debug,
+        A::Answer: Debug,
+    {
+        self.subject.query = Some(Box::new(move |random, state| {
+            typed_op::<A, _, A::Answer>(QUERY, &generate(random, state))
+        }));
+        self
+    }
+}
+
+impl<A, R> Simulation<R>
+where
+    A: Application,
+    R: Release<Target = A> + 'static,
+{
+    /// Simulates a rolling upgrade of a typed application, as [`Simulation::upgrade_from`] describes.
+    /// `previous` and `next` describe a replica as the two releases do; only their state machines are
+    /// used. `generate` makes the next release's commands, the new ones too.
+    pub fn upgrade<P: Release + 'static>(
+        previous: impl Fn() -> Builder<P> + 'static,
+        next: impl Fn() -> Builder<R> + 'static,
+        generate: impl Fn(&mut Random, &A) -> A::Command + 'static,
+    ) -> Self
+    where
+        A::Command: Debug,
+        A::Output: Debug,
+    {
+        let simulation = Simulation::of(
+            move || next().into_machine(),
+            move |random, state| typed_op::<A, _, A::Output>(COMMAND, &generate(random, state)),
+        );
+        simulation.upgrade_from(move || previous().into_machine())
+    }
+}
+
+impl<P: Release + 'static, A: Application + 'static> Simulation<Upgraded<P, A>> {
     /// Also runs one of these queries after each command.
     pub fn queries(mut self, generate: impl Fn(&mut Random, &A) -> A::Query + 'static) -> Self
     where

@@ -19,7 +19,7 @@ pub(crate) const COMMAND: u8 = 0xc0;
 pub(crate) const QUERY: u8 = 0xc1;
 
 const DONE: u8 = 0xd0;
-pub(super) const UNSUPPORTED: u8 = 0xd1;
+pub(crate) const UNSUPPORTED: u8 = 0xd1;
 const WRONG_APPLICATION: u8 = 0xd2;
 const UNENCODABLE: u8 = 0xd3;
 

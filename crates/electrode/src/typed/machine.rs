@@ -17,6 +17,18 @@ impl<A> Typed<A> {
     }
 }
 
+impl<A: Application> Typed<A> {
+    /// The machine with the state in a snapshot.
+    pub(super) fn decode(snapshot: &[u8]) -> Result<Typed<A>, RestoreError> {
+        let (version, state) = postcard::take_from_bytes::<u32>(snapshot)
+            .map_err(|_| RestoreError("the state has no version".into()))?;
+        match version == A::STATE_VERSION {
+            true => decode_state(state).map(Typed),
+            false => A::migrate(version, state).map(Typed),
+        }
+    }
+}
+
 impl<A> Deref for Typed<A> {
     type Target = A;
 
@@ -88,12 +100,7 @@ impl<A: Application> StateMachine for Typed<A> {
     }
 
     fn restore(&mut self, snapshot: Vec<u8>) -> Result<(), RestoreError> {
-        let (version, state) = postcard::take_from_bytes::<u32>(&snapshot)
-            .map_err(|_| RestoreError("the state has no version".into()))?;
-        self.0 = match version == A::STATE_VERSION {
-            true => decode_state(state)?,
-            false => A::migrate(version, state)?,
-        };
+        *self = Typed::decode(&snapshot)?;
         Ok(())
     }
 }

@@ -21,6 +21,8 @@ pub enum FailureKind {
     Encoding,
     /// Electrode broke one of its own rules. This is no fault of your state machine.
     Protocol,
+    /// Replicas of two releases would diverge in a rolling upgrade, or the level isn't raised.
+    Upgrade,
 }
 
 /// The first failure of a [`Simulation`](super::Simulation). `Debug` prints the same text as
@@ -71,6 +73,10 @@ impl fmt::Display for Failure {
             FailureKind::Encoding => (
                 "an operation or its result doesn't decode",
                 "Look for serde attributes that postcard doesn't support, and check that `LEVEL` covers `level_of`.",
+            ),
+            FailureKind::Upgrade => (
+                "the rolling upgrade isn't safe",
+                "Raise the level, and change nothing below it: use `Builder::upgrade_to` for new fields, `level_of` for new commands, or check `context.level`.",
             ),
             FailureKind::Protocol => (
                 "Electrode broke one of its own rules",

@@ -4,6 +4,8 @@
 //! place's operation. A difference is then classified by replaying the history on new instances: if
 //! those agree with the reference, only a restore can have caused it.
 
+mod upgrade;
+
 use std::cell::{Cell, OnceCell, RefCell};
 use std::fmt;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -13,13 +15,16 @@ use electrode_sim::{Guest, Instance};
 
 use super::failure::shorten;
 use super::{Failure, FailureKind, Random};
+use crate::typed::encoding::UNSUPPORTED;
 use crate::{ClientId, Context, Digest, OpNumber, Pieces, StateMachine, UnixTime};
+use upgrade::{Previous, Upgrade};
 
 /// Replays that must agree before a restore is blamed. Two entries of a `HashMap` have the same order
 /// in all of them once in 2^24 times.
 const REPLAYS: usize = 24;
 
 type Generator<S> = Box<dyn Fn(&mut Random, &S) -> Op>;
+type PreviousRelease = Box<dyn Fn() -> Box<dyn Previous>>;
 type Invariant<S> = Box<dyn Fn(&S)>;
 
 /// The state machine under test, and its workload.
@@ -28,6 +33,8 @@ pub(super) struct Subject<S> {
     pub(super) command: Generator<S>,
     pub(super) query: Option<Generator<S>>,
     pub(super) invariants: Vec<Invariant<S>>,
+    /// Makes instances of the release from which the group is upgraded.
+    pub(super) previous: Option<PreviousRelease>,
 }
 
 /// A generated operation.
@@ -175,6 +182,7 @@ pub(super) struct Oracle<S: StateMachine> {
     subject: Rc<Subject<S>>,
     seed: u64,
     reference: RefCell<S>,
+    upgrade: Option<Upgrade>,
     /// For the generators.
     random: RefCell<Random>,
     /// For the lengths of chunks.
@@ -186,7 +194,8 @@ pub(super) struct Oracle<S: StateMachine> {
 }
 
 impl<S: StateMachine> Oracle<S> {
-    pub(super) fn new(subject: Rc<Subject<S>>, seed: u64) -> Result<Oracle<S>, Failure> {
+    /// In an upgrade, the first half of the `ops` has the previous release's level.
+    pub(super) fn new(subject: Rc<Subject<S>>, seed: u64, ops: u64) -> Result<Oracle<S>, Failure> {
         let initial = electrode_sim::caught(|| {
             let reference = (subject.machine)();
             let snapshot = reference.snapshot();
@@ -197,16 +206,20 @@ impl<S: StateMachine> Oracle<S> {
                 fingerprint: Fingerprint::of(&snapshot),
                 snapshot,
             };
-            (reference, step)
+            let half = usize::try_from(ops / 2).unwrap_or(usize::MAX);
+            let upgrade = subject.previous.as_ref();
+            let upgrade = upgrade.map(|previous| Upgrade::new(previous(), half));
+            (reference, step, upgrade)
         });
-        let (reference, step) = initial.map_err(|panic| Failure {
+        let (reference, step, upgrade) = initial.map_err(|panic| Failure {
             seed,
             op: 0,
             kind: FailureKind::Panic,
             detail: panic.text,
             history: Vec::new(),
         })?;
-        Ok(Oracle {
+        let oracle = Oracle {
+            upgrade,
             subject,
             seed,
             reference: RefCell::new(reference),
@@ -215,7 +228,15 @@ impl<S: StateMachine> Oracle<S> {
             steps: RefCell::new(vec![step]),
             restores: Cell::new(0),
             failure: OnceCell::new(),
-        })
+        };
+        oracle.check_upgrade()?;
+        Ok(oracle)
+    }
+
+    /// The number of ops after which an upgrade was tried.
+    pub(super) fn upgrades(&self) -> u64 {
+        let upgrade = self.upgrade.as_ref();
+        upgrade.map_or(0, |upgrade| upgrade.last.min(self.last()) as u64)
     }
 
     /// The numbers of operations and of restores, unless something failed.
@@ -267,7 +288,8 @@ impl<S: StateMachine> Oracle<S> {
         // Replicas restore only some snapshots. This finds the first op that needs a missing field.
         let mut probe = self.instance()?;
         self.restore(&mut probe, "a new instance", place - 1)?;
-        self.repeat(&mut probe, "a new instance", Some(place - 1), place)
+        self.repeat(&mut probe, "a new instance", Some(place - 1), place)?;
+        self.check_upgrade()
     }
 
     fn record(&self, context: &Context) -> Result<(), Failure> {
@@ -276,8 +298,10 @@ impl<S: StateMachine> Oracle<S> {
             &mut *self.random.borrow_mut(),
         );
         let mut text = None;
+        let upgrade = self.upgrade.as_ref();
+        let old_level = upgrade.and_then(|upgrade| upgrade.level_at(self.last() + 1));
         let recorded = electrode_sim::caught(|| {
-            let context = context.at_level(reference.level());
+            let context = context.at_level(old_level.unwrap_or_else(|| reference.level()));
             let timers = reference.elapsed_from_level().is_some() && reference.has_timers();
             let op = match timers && random.one_in(4) {
                 true => Op::advance(),
@@ -293,7 +317,10 @@ impl<S: StateMachine> Oracle<S> {
                 (op, answer)
             });
             let command = Some((op, result));
-            let mut both = command.iter().chain(&query);
+            // New commands are rejected until the level rises.
+            let is_early = |result: &[u8]| old_level.is_some() && result == [UNSUPPORTED];
+            let due = command.iter().filter(|(_, result)| !is_early(result));
+            let mut both = due.chain(&query);
             let unusable = both.find_map(|(op, result)| {
                 let why = (op.show)(result).err()?;
                 Some(format!("{}: {why}", shorten(&op.text)))
@@ -341,8 +368,7 @@ impl<S: StateMachine> Oracle<S> {
 
     fn diagnose(&self, fault: Fault, who: &str, restored: Option<usize>, place: usize) -> Failure {
         // A machine that isn't deterministic may have diverged earlier than this instance shows.
-        let replayed = (0..REPLAYS).filter_map(|_| self.replay().err());
-        if let Some(failure) = replayed.min_by_key(|failure| failure.op) {
+        if let Some(failure) = self.first_divergence() {
             return failure;
         }
         let Some(restored) = restored else {
@@ -351,6 +377,11 @@ impl<S: StateMachine> Oracle<S> {
         let op = self.steps.borrow()[restored].context.op;
         let whom = format!("On {who}, restored from the snapshot of op {op}");
         self.classified(place, fault, FailureKind::Snapshot, &whom)
+    }
+
+    fn first_divergence(&self) -> Option<Failure> {
+        let replayed = (0..REPLAYS).filter_map(|_| self.replay().err());
+        replayed.min_by_key(|failure| failure.op)
     }
 
     fn classified(&self, place: usize, fault: Fault, differs: FailureKind, whom: &str) -> Failure {
