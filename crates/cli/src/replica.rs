@@ -3,7 +3,9 @@
 mod app;
 pub(crate) mod key;
 mod log;
+mod reload;
 mod resp;
+mod signals;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -164,6 +166,10 @@ pub(crate) fn run(arguments: Replica) -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
+    if let Err(error) = signals::start() {
+        words.last(&format!("handling signals: {error}"));
+        return ExitCode::FAILURE;
+    }
     let prepared = resp::Front::new(&arguments)
         .and_then(|front| Checked::new(&arguments).map(|checked| (front, checked)));
     let (front, checked) = match prepared {
@@ -326,10 +332,7 @@ fn builder<S: StateMachine>(
     if let Some(timeout) = checked.watchdog {
         builder = builder.watchdog(timeout);
     }
-    if let Some(reload) = words.reload() {
-        builder = builder.on_reload(move || reload());
-    }
-    builder
+    builder.on_reload(reload::on_sighup(words))
 }
 
 fn timeout_factor(factor: u8) -> anyhow::Result<u32> {
