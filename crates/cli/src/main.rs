@@ -2,6 +2,7 @@
 
 #![forbid(unsafe_code)]
 
+mod admin_request;
 mod arguments;
 mod backup;
 mod bench;
@@ -23,9 +24,11 @@ mod member;
 mod output;
 mod progress;
 mod replica;
+mod settings;
 mod signals;
 mod status;
 mod transfer_primary;
+mod users;
 mod wait_normal;
 mod watch;
 
@@ -55,6 +58,8 @@ enum Command {
     WaitNormal(wait_normal::WaitNormal),
     Lock(lock::Lock),
     Watch(watch::Watch),
+    Config(settings::Settings),
+    Users(users::Users),
     Member(member::Member),
     TransferPrimary(transfer_primary::TransferPrimary),
     Backup(backup::Backup),
@@ -89,6 +94,8 @@ fn main() -> ExitCode {
         Command::WaitNormal(arguments) => wait_normal::run(arguments),
         Command::Lock(arguments) => lock::run(&arguments),
         Command::Watch(arguments) => watch::run(&arguments),
+        Command::Config(arguments) => settings::run(&arguments),
+        Command::Users(arguments) => users::run(&arguments),
         Command::Member(arguments) => member::run(&arguments),
         Command::TransferPrimary(arguments) => transfer_primary::run(&arguments),
         Command::Backup(arguments) => backup::back_up(&arguments),

@@ -1,6 +1,7 @@
 //! `electrode replica`: runs one replica of a group.
 
 mod app;
+mod flags;
 pub(crate) mod key;
 mod log;
 mod reload;
@@ -22,6 +23,8 @@ use tracing_subscriber::filter::LevelFilter;
 
 use crate::arguments::{USAGE, config_path};
 use app::App;
+use flags::Quota;
+use reload::Reloads;
 
 /// Run one replica of a group.
 #[derive(FromArgs, Debug)]
@@ -56,12 +59,13 @@ pub(crate) struct Replica {
     #[argh(option, default = "App::Kv")]
     app: App,
 
-    /// limit of the store's keys and values, in MiB; the same on all replicas (default: unlimited)
+    /// limit of the store's keys and values, in MiB; the same on all replicas of a new group. A later
+    /// change applies to the whole group (default: unlimited)
     #[argh(option)]
     quota_mib: Option<u32>,
 
     /// which keys the store evicts at the quota, as in Redis: noeviction (default), allkeys-lru, volatile-lru,
-    /// allkeys-random, volatile-random or volatile-ttl; the same at every replica
+    /// allkeys-random, volatile-random or volatile-ttl; it applies as --quota-mib does
     #[argh(option, default = "Policy::NoEviction")]
     maxmemory_policy: Policy,
 
@@ -92,7 +96,7 @@ pub(crate) struct Replica {
     #[argh(option)]
     resp: Option<SocketAddr>,
 
-    /// ACL file with the Redis users of --resp (default: $CREDENTIALS_DIRECTORY/resp-users if it
+    /// ACL file with the Redis users of --resp; reloaded on SIGHUP (default: $CREDENTIALS_DIRECTORY/resp-users if it
     /// exists, otherwise no authentication)
     #[argh(option)]
     resp_users: Option<PathBuf>,
@@ -141,7 +145,7 @@ pub(crate) struct Replica {
     timeout_factor: u8,
 
     /// as primary, serve reads locally while holding a lease (87 ms from the last op); assumes that no
-    /// clock runs an eighth faster than another
+    /// clock runs an eighth faster than another. With --app kv it is a setting of the whole group
     #[argh(switch)]
     read_leases: bool,
 
@@ -154,6 +158,23 @@ pub(crate) struct Replica {
     /// majority crashes; disk: a write is fsynced before it is acknowledged
     #[argh(option, default = "Durability::Memory", from_str_fn(durability))]
     durability: Durability,
+}
+
+impl Replica {
+    fn quota(&self) -> Quota {
+        Quota {
+            mib: self.quota_mib,
+            policy: self.maxmemory_policy,
+        }
+    }
+
+    fn state_dir(&self) -> PathBuf {
+        let given = self
+            .state_dir
+            .clone()
+            .or_else(|| directory("STATE_DIRECTORY"));
+        given.unwrap_or_else(|| format!("electrode-{}.state", self.index).into())
+    }
 }
 
 pub(crate) fn run(arguments: Replica) -> ExitCode {
@@ -181,22 +202,35 @@ pub(crate) fn run(arguments: Replica) -> ExitCode {
             return ExitCode::from(if unknown { 1 } else { USAGE });
         }
     };
-    let store = app::store(arguments.quota_mib, arguments.maxmemory_policy);
-    let own = checked.replicas[usize::from(arguments.index)];
-    let start = |front: resp::Front| front.start(own, arguments.durability, store.clone());
+    let first = front
+        .as_ref()
+        .map_or(arguments.quota(), |front| front.first);
+    let store = app::store(first, arguments.read_leases);
+    let (own, reloads) = (
+        checked.replicas[usize::from(arguments.index)],
+        Reloads::default(),
+    );
+    let start = |front: resp::Front| front.start(own, store.clone(), reloads.clone());
     let server = match front.map(start).transpose() {
         Ok(server) => server,
         Err(error) => {
-            words.last(&format!("--resp {error}"));
+            let flag = if arguments.resp.is_some() {
+                "--resp "
+            } else {
+                ""
+            };
+            words.last(&format!("{flag}{error}"));
             return ExitCode::FAILURE;
         }
     };
-    let ended = match (arguments.app, server) {
-        (App::Null, _) => builder(Null::default(), arguments, checked, &words).run(),
-        (App::Kv, None) => builder(store, arguments, checked, &words).run(),
-        (App::Kv, Some(port)) => {
-            builder(store, arguments, checked, &words).run_with_front(Box::new(port))
-        }
+    let on_sighup = reload::on_sighup(&words, reloads);
+    let ended = match server {
+        None => builder(Null::default(), arguments, (checked, first), &words)
+            .on_reload(on_sighup)
+            .run(),
+        Some(port) => builder(store, arguments, (checked, first), &words)
+            .on_reload(on_sighup)
+            .run_with_front(Box::new(port)),
     };
     match ended {
         Ok(()) => {
@@ -294,16 +328,14 @@ impl Checked {
 fn builder<S: StateMachine>(
     machine: S,
     arguments: Replica,
-    checked: Checked,
+    (checked, first): (Checked, Quota),
     words: &log::Words,
 ) -> Builder<S> {
-    let quota = arguments.quota_mib.map(|mib| mib.to_string());
     let mut builder = electrode::Replica::builder(machine)
         .group(checked.config)
         .index(arguments.index)
         .name(arguments.app.to_string())
-        .setting("quota_mib", quota.unwrap_or("none".into()))
-        .setting("maxmemory_policy", arguments.maxmemory_policy.to_string())
+        .state_dir(arguments.state_dir())
         .accelerate(arguments.accelerate)
         .durability(arguments.durability)
         .read_leases(arguments.read_leases)
@@ -314,8 +346,8 @@ fn builder<S: StateMachine>(
         .kernel_reads(!arguments.no_kernel_reads)
         .timeout_factor(checked.timeout_factor)
         .log(words.log());
-    if let Some(directory) = arguments.state_dir.or_else(|| directory("STATE_DIRECTORY")) {
-        builder = builder.state_dir(directory);
+    for (name, value) in first.terms() {
+        builder = builder.setting(name, value);
     }
     if let Some(name) = arguments.interface {
         builder = builder.interface(name);
@@ -332,7 +364,7 @@ fn builder<S: StateMachine>(
     if let Some(timeout) = checked.watchdog {
         builder = builder.watchdog(timeout);
     }
-    builder.on_reload(reload::on_sighup(words))
+    builder
 }
 
 fn timeout_factor(factor: u8) -> anyhow::Result<u32> {

@@ -1,6 +1,7 @@
 //! The door between bytes and messages: it knows which replica this is, admits packets, and signs
 //! the replica's own.
 
+mod admins;
 mod candidates;
 mod cookies;
 mod in_parts;
@@ -14,7 +15,7 @@ use electrode_parts::Parts;
 use electrode_vr::rules::{Rule, kept};
 use electrode_vr::{
     ClientId, Entry, Epoch, GroupId, Members, Message, Nonce, Prepare, QuotaClass, ReplicaId,
-    Reply, RequestNumber, Start, Time, Token, View,
+    Reply, RequestNumber, Start, StateMachine, Time, Token, View,
 };
 use electrode_wire::admission::Refusal;
 use electrode_wire::part::is_part;
@@ -49,6 +50,7 @@ pub struct Door {
     members: Members,
     /// The keys of clients, if they need some.
     client_keys: Option<Arc<ClientKeys>>,
+    admins: admins::Admins,
     roster: Roster,
     /// The latest authentic message that was refused for its source.
     outsider: Option<(SocketAddr, Envelope)>,
@@ -156,9 +158,11 @@ impl Door {
             Start::Recover(promise) => promise.group,
             Start::New | Start::Bootstrap(_) => GroupId(0),
         };
+        let keys = keys.into();
         let mut door = Door {
             index,
-            keys: keys.into(),
+            keys,
+            admins: admins::Admins::of(keys),
             secret,
             proven: None,
             group,
@@ -199,6 +203,17 @@ impl Door {
         self.client_keys.as_deref()
     }
 
+    /// The group's key as a client's, if it has one.
+    pub(crate) fn admin_key(&self) -> Option<&electrode_wire::ClientKey> {
+        self.admins.own()
+    }
+
+    /// The key with this number: the group's, or a client's.
+    fn key_of(&self, id: u32) -> Option<&Key> {
+        let of_client = || Some(self.client_keys.as_ref()?.client(id)?.0);
+        self.admins.key(id).or_else(of_client)
+    }
+
     /// From now on these are the keys of clients.
     pub fn set_client_keys(&mut self, keys: Option<Arc<ClientKeys>>) {
         self.client_keys = keys;
@@ -206,7 +221,7 @@ impl Door {
 
     /// From now on these are the group's keys.
     pub(crate) fn set_keys(&mut self, keys: Keys) {
-        self.keys = keys;
+        (self.keys, self.admins) = (keys, admins::Admins::of(keys));
         if let Some(parts) = &mut self.parts {
             parts.set_key(keys.own);
         }
@@ -305,18 +320,22 @@ impl Door {
     /// The number of the key that a client's message is signed with, and that fits; 0: none. In a group
     /// whose clients have keys, only status, and an operator's requests, need none.
     fn client_of(&self, bytes: &[u8]) -> Result<u32, Refusal> {
-        let Some(keys) = &self.client_keys else {
+        if self.client_keys.is_none() && self.admins.is_empty() {
             return Ok(0);
-        };
+        }
         let header = peek(bytes).map_err(Refusal::Undecodable)?;
         if header.kind != Kind::Request as u8 {
             return Ok(0);
         }
         let id = header.epoch.get();
-        if id == 0 && (keys.anyone || header.client.get() == ClientId::GROUP.0) {
+        let needs_none = match &self.client_keys {
+            Some(keys) => id == 0 && (keys.anyone || header.client.get() == ClientId::GROUP.0),
+            None => self.admins.key(id).is_none(),
+        };
+        if needs_none {
             return Ok(0);
         }
-        let (key, _) = keys.client(id).ok_or(Refusal::NoClientKey)?;
+        let key = self.key_of(id).ok_or(Refusal::NoClientKey)?;
         if check(key, bytes) != header.check.get() {
             return Err(Refusal::Undecodable(DecodeError::WrongCheck));
         }
@@ -330,13 +349,12 @@ impl Door {
         keys.client(known.key).map(|(_, rights)| rights)
     }
 
-    /// The answer to a request that the client's key doesn't allow; `None`: it does. `within` says
-    /// whether an op uses only keys with this prefix.
+    /// The answer to a request that the client's key doesn't allow; `None`: it does.
     pub(crate) fn forbids(
         &self,
         view: View,
         received: &Received,
-        within: impl Fn(&[u8], &[u8]) -> bool,
+        machine: &impl StateMachine,
     ) -> Option<Received> {
         let (question, op) = match received {
             Received::Register { token, .. } => (Question::registration(*token), None),
@@ -357,13 +375,16 @@ impl Door {
             _ => return None,
         };
         let caller = (question.client, question.token);
-        let rights = self.rights(caller)?;
-        let writes = rights.read_only && !(op.is_some() && question.request.is_read());
-        let prefix = rights.prefix.as_ref();
-        let outside = prefix
-            .zip(op)
-            .is_some_and(|(prefix, op)| !within(op, prefix));
-        if !writes && !outside {
+        let exceeds = |rights: &Rights| {
+            let writes = rights.read_only && !(op.is_some() && question.request.is_read());
+            let prefix = rights.prefix.as_ref().zip(op);
+            writes || prefix.is_some_and(|(prefix, op)| !machine.is_within(op, prefix))
+        };
+        let is_admin = |known: Known| self.admins.admit(known.key);
+        let lacks_group_key = !self.admins.is_empty()
+            && op.is_some_and(|op| machine.is_admin(op))
+            && !self.clients.known(caller).is_some_and(is_admin);
+        if !lacks_group_key && !self.rights(caller).is_some_and(exceeds) {
             return None;
         }
         let mut message = Vec::new();
@@ -468,11 +489,10 @@ impl Door {
             packs,
             op,
         } = reply;
-        let keys = self.client_keys.as_ref().and_then(|keys| {
-            let known = self.clients.known((question.client, question.token))?;
-            keys.client(known.key)
-        });
-        let key = keys.map_or(&Key::UNKEYED, |(key, _)| key);
+        let has_keys = self.client_keys.is_some() || !self.admins.is_empty();
+        let known = has_keys.then(|| self.clients.known((question.client, question.token)));
+        let key = known.flatten().and_then(|known| self.key_of(known.key));
+        let key = key.unwrap_or(&Key::UNKEYED);
         let flags = if packs { FLAG_PACKS } else { 0 };
         encode_reply_of(&self.envelope(flags), key, view, question, (reply, op), out);
     }

@@ -194,6 +194,7 @@ impl<S: StateMachine> Driver<S> {
             _ => Replica::new(config, start, machine, now, entropy),
         };
         let mut driver = Driver {
+            front: front::Exchange::after(core.has_state()),
             core,
             door,
             busy_poll,
@@ -218,7 +219,6 @@ impl<S: StateMachine> Driver<S> {
             copies: copies::Copies::default(),
             answers,
             delegation: delegation::Delegating::default(),
-            front: front::Exchange::default(),
             counts: Counts::default(),
         };
         driver.give_addresses();

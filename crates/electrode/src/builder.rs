@@ -275,7 +275,8 @@ impl<S: StateMachine> Builder<S> {
     /// As [`Builder::run`], with the command's Redis port in the event loop.
     #[doc(hidden)]
     pub fn run_with_front(self, front: Box<dyn Front>) -> Result<(), RunError> {
-        let (options, machine) = self.options()?;
+        let (mut options, machine) = self.options()?;
+        options.may_lease = true;
         let process = Process::new(options, machine);
         let ended = process.and_then(|process| process.with_front(front)?.run());
         Ok(ended.map_err(|error| ReplicaError::explained(error, false))?)

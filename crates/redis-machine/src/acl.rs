@@ -1,4 +1,4 @@
-//! The users of the front, read from a file in the words of Redis's ACL files.
+//! The users of the Redis port, in the words of Redis's ACL files.
 //!
 //! ```text
 //! user default off
@@ -8,16 +8,17 @@
 //! Rules apply from left to right, and the last one that concerns a command decides.
 
 mod rules;
+mod text;
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::Arc;
 
 use electrode_store::command::{Access, Categories, Command, Flags};
 use electrode_store::commands::{matches, pattern_option};
 use sha2::{Digest, Sha256};
 
-pub use rules::category;
+pub use rules::{category, prepared};
+pub(crate) use {rules::hashed, text::digest_of};
 
 /// The user of a connection that hasn't said who it is.
 pub const DEFAULT_USER: &str = "default";
@@ -27,7 +28,7 @@ pub const DEFAULT_USER: &str = "default";
 pub struct Users(BTreeMap<String, Arc<User>>);
 
 /// A user: how to prove the name, and what is allowed.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct User {
     name: String,
     on: bool,
@@ -125,6 +126,39 @@ impl Users {
         let user = self.0.get(name)?;
         let known = user.no_password || user.passwords.contains(&hash);
         (user.on && known).then(|| user.clone())
+    }
+
+    /// The user of this name.
+    #[must_use]
+    pub fn get(&self, name: &[u8]) -> Option<&Arc<User>> {
+        self.0.get(str::from_utf8(name).ok()?)
+    }
+
+    /// The user that ACL SETUSER makes, or its error.
+    pub(crate) fn changed(&self, name: &[u8], rules: &[&[u8]]) -> Result<User, String> {
+        // A user is stored as a line of words.
+        fn word(bytes: &[u8]) -> Option<&str> {
+            let is_gap = |it: char| it.is_whitespace() || it == '\0';
+            str::from_utf8(bytes)
+                .ok()
+                .filter(|it| !it.is_empty() && !it.contains(is_gap))
+        }
+        let text = word(name)
+            .ok_or("ERR Usernames can't contain spaces or null characters, and must be UTF-8")?;
+        let mut user = self
+            .get(name)
+            .map_or_else(|| User::named(text), |it| User::clone(it));
+        for rule in rules {
+            let text = word(rule).ok_or_else(|| match rule.first() {
+                Some(b'(') => rules::NO_SELECTORS.to_owned(),
+                _ => "expected one word of UTF-8".to_owned(),
+            });
+            text.and_then(|rule| user.apply(rule)).map_err(|why| {
+                let rule = rule[..rule.len().min(128)].escape_ascii();
+                format!("ERR Error in ACL SETUSER modifier '{rule}': {why}")
+            })?;
+        }
+        Ok(user)
     }
 
     /// The user that a new connection is, if that takes no password.
@@ -256,13 +290,16 @@ impl User {
         patterns.any(|(pattern, access)| access.covers(needed) && allows(pattern, key))
     }
 
-    fn may_use(&self, channel: &[u8]) -> bool {
+    /// Whether it may publish in this channel, and subscribe to it.
+    #[must_use]
+    pub fn may_use(&self, channel: &[u8]) -> bool {
         self.channels.iter().any(|pattern| allows(pattern, channel))
     }
 
     /// Redis allows only the user's own patterns. A pattern that stays within an allowed prefix is
     /// allowed too: `news:*` allows `news:?`.
-    fn may_subscribe_to(&self, wanted: &[u8]) -> bool {
+    #[must_use]
+    pub fn may_subscribe_to(&self, wanted: &[u8]) -> bool {
         self.channels.iter().any(|pattern| {
             let prefix = pattern.strip_suffix('*');
             let prefix = prefix.filter(|prefix| !prefix.contains(['*', '?', '[', '\\']));
@@ -275,42 +312,6 @@ impl User {
 /// Most users have `*`, which needs no look at the name.
 fn allows(pattern: &str, name: &[u8]) -> bool {
     pattern == "*" || matches(pattern.as_bytes(), name)
-}
-
-/// The user's rules, without passwords.
-impl fmt::Display for User {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "user {} ", self.name)?;
-        f.write_str(if self.on { "on" } else { "off" })?;
-        if self.no_password {
-            f.write_str(" nopass")?;
-        }
-        for (pattern, access) in &self.keys {
-            let flags = match access {
-                Access::Both => "",
-                Access::Read => "%R",
-                Access::Write | Access::Nothing => "%W",
-            };
-            write!(f, " {flags}~{pattern}")?;
-        }
-        for pattern in &self.channels {
-            write!(f, " &{pattern}")?;
-        }
-        for (allowed, commands) in &self.commands {
-            f.write_str(if *allowed { " +" } else { " -" })?;
-            match commands {
-                Commands::All => f.write_str("@all")?,
-                Commands::Category(category) => {
-                    for (name, _) in category.iter_names() {
-                        write!(f, "@{}", name.to_ascii_lowercase())?;
-                    }
-                }
-                Commands::Named(name, None) => f.write_str(name)?,
-                Commands::Named(name, Some(argument)) => write!(f, "{name}|{argument}")?,
-            }
-        }
-        Ok(())
-    }
 }
 
 #[cfg(test)]

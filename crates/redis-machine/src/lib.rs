@@ -6,6 +6,7 @@
 //! | the store, with long ops on other threads | [`Machine`] |
 //! | Lua scripts, which the primary runs | [`scripts`] |
 //! | users and their permissions | [`acl`] |
+//! | settings and users in the replicated state | [`settings`] |
 //! | the commands that the store doesn't execute | [`table`] |
 
 #![forbid(unsafe_code)]
@@ -15,6 +16,7 @@ pub mod clock;
 mod job;
 mod machine;
 pub mod scripts;
+pub mod settings;
 pub mod table;
 
 pub use job::{Job, Workers};

@@ -1,15 +1,16 @@
 //! The store as a replica's state machine. The front shares it, to read it and to take its events.
 //! Scripts and long ops run here, on another thread if they would hold up the replica.
 
-use std::cell::{Ref, RefCell, RefMut};
+use std::cell::{Cell, Ref, RefCell, RefMut};
 use std::rc::Rc;
 
-use electrode_store::batch::{Header, Kind, Marks};
+use electrode_store::batch::{self, Header, Marks};
 use electrode_store::{Kv, level};
-use electrode_vr::{Context, Credit, RestoreError, StateMachine};
+use electrode_vr::{Context, Credit, RestoreError, StateMachine, StoredSettings};
 
 use crate::job::{Job, Workers};
 use crate::scripts::Run;
+use crate::settings::{self, Given};
 
 /// A store with scripts. Clones are handles to the same one.
 #[derive(Clone, Debug)]
@@ -19,6 +20,8 @@ pub struct Machine(Rc<Shared>);
 struct Shared {
     store: RefCell<Kv>,
     workers: Workers,
+    /// This replica's flag, which the group gets if this primary stores the first settings.
+    read_leases: Cell<bool>,
     /// The scripts that the primary runs in the background.
     resolving: Pending<Vec<Vec<u8>>>,
     /// The store after the next op, and that op's result.
@@ -35,9 +38,23 @@ impl Machine {
         Machine(Rc::new(Shared {
             store: RefCell::new(store),
             workers,
+            read_leases: Cell::new(false),
             resolving: RefCell::default(),
             applying: RefCell::default(),
         }))
+    }
+
+    /// The same at a replica that was started with or without read leases.
+    #[must_use]
+    pub fn leasing(self, read_leases: bool) -> Machine {
+        self.0.read_leases.set(read_leases);
+        self
+    }
+
+    /// The values of this replica that apply until the state has settings.
+    #[must_use]
+    pub fn first_settings(&self) -> Given {
+        settings::first(&self.store(), self.0.read_leases.get())
     }
 
     /// The store, at the replica's commit number.
@@ -78,10 +95,8 @@ impl StateMachine for Machine {
     }
 
     fn needs_resolving(&self, op: &[u8]) -> bool {
-        // Effects skip the quota, so those of a client are refused.
-        Header::read(op).is_some_and(|(header, _)| {
-            header.kind == Kind::Effects || header.marks.contains(Marks::AT_PRIMARY)
-        })
+        // A client's effects are refused.
+        batch::marks_of(op).contains(Marks::AT_PRIMARY) || batch::has_effects(op)
     }
 
     fn resolve(&mut self, context: &Context, op: &[u8]) -> Option<Vec<Vec<u8>>> {
@@ -94,7 +109,8 @@ impl StateMachine for Machine {
         let mut job = match known {
             Some((_, job)) => job,
             None => {
-                let run = |long| Run::new(&self.store(), context, header, long, self.workers());
+                let own = (self.workers(), self.0.read_leases.get());
+                let run = |long| Run::new(&self.store(), context, header, long, own);
                 // Most scripts are short. One that isn't has changed nothing but its copy.
                 let is_short = !header.marks.contains(Marks::LONG);
                 if let (Workers::Threads, true) = (self.workers(), is_short)
@@ -139,6 +155,14 @@ impl StateMachine for Machine {
 
     fn credit(&self, op_bytes: usize) -> Credit {
         self.store().credit(op_bytes)
+    }
+
+    fn is_admin(&self, op: &[u8]) -> bool {
+        self.store().is_admin(op)
+    }
+
+    fn stored_settings(&self) -> Option<StoredSettings> {
+        self.store().stored_settings()
     }
 
     fn is_cacheable(&self, op: &[u8]) -> bool {

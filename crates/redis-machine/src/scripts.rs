@@ -1,4 +1,4 @@
-//! Batches that only the primary runs: those with scripts, and transactions that watch an absent key.
+//! Batches that only the primary runs: scripts, admin requests, and transactions that watch an absent key.
 //!
 //! The primary runs them once, on a copy of the store after the log's last op ([`Stage`]). It then
 //! orders their writes together with their answers (docs/internals/protocol.md, rule 37). No backup
@@ -14,7 +14,8 @@ use std::time::{Duration, Instant};
 
 use electrode_store::Kv;
 use electrode_store::answer::Answer;
-use electrode_store::batch::{Header, Kind, MAX_BYTES, Outcome, Results, Unit};
+use electrode_store::batch::{Header, Kind, MAX_BYTES, Marks, Outcome, Results, Unit};
+use electrode_store::level;
 use electrode_store::{OVER_QUOTA, Stage};
 use electrode_vr::Context;
 
@@ -22,7 +23,8 @@ pub use cache::{KEPT_BYTES, TEXTS, digest};
 
 use crate::acl::User;
 use crate::job::Workers;
-use crate::table::{self, AtPrimary, Place};
+use crate::settings::{self, First};
+use crate::table::{self, AtPrimary, Here, Place};
 use electrode_store::commands::integer;
 
 /// How long the scripts of an op may run on a worker, and in the event loop.
@@ -67,6 +69,8 @@ pub(crate) struct Run {
     /// Lua has it while a script runs.
     stage: Option<Box<Stage>>,
     header: Header,
+    /// `Some` if the op is an admin request.
+    admin: Option<First>,
     long: bool,
     /// In the simulator, the number of commands after which it begins no further one.
     simulated: Option<u64>,
@@ -83,11 +87,16 @@ impl Run {
         context: &Context,
         header: Header,
         long: bool,
-        workers: Workers,
+        (workers, read_leases): (Workers, bool),
     ) -> Run {
+        let is_admin = header.marks.contains(Marks::ADMIN) && context.level >= level::SETTINGS;
         Run {
             stage: Some(Box::new(store.stage(context, header.seed, long))),
             header,
+            admin: is_admin.then(|| First {
+                values: settings::first(store, read_leases),
+                op: context.log_op,
+            }),
             long,
             simulated: (workers != Workers::Threads).then_some(1 + (header.seed >> 32) % 8),
             started: Instant::now(),
@@ -105,11 +114,13 @@ impl Run {
         let header = self.header;
         let result = match header.kind {
             Kind::Batch => self.run_units(body)?,
-            Kind::Part => match self.stage().join(header.seed, body) {
-                Ok(op) => self.run_units(&op[Header::BYTES..])?,
-                Err(result) => result,
-            },
-            Kind::Effects | Kind::Index | Kind::Evict | Kind::Uses => {
+            Kind::Part if header.marks.contains(Marks::AT_PRIMARY) => {
+                match self.stage().join(header, body) {
+                    Ok(op) => self.run_units(&op[Header::BYTES..])?,
+                    Err(result) => result,
+                }
+            }
+            Kind::Part | Kind::Effects | Kind::Index | Kind::Evict | Kind::Uses => {
                 Results::refusal("ERR clients can't send this operation")
             }
         };
@@ -209,6 +220,14 @@ impl Run {
                     only_reads,
                 }),
             )) => self.evaluate((by_digest, only_reads), (unit.user, user.cloned()), words)?,
+            Some((_, Place::Here(Here::Acl | Here::Config))) if self.admin.is_some() => {
+                let (stage, first) = self
+                    .stage
+                    .as_mut()
+                    .zip(self.admin.as_ref())
+                    .expect("no script runs");
+                settings::run(stage, first, words)
+            }
             _ => self.stage().call(words).to_vec(),
         };
         self.answers.extend(answer);

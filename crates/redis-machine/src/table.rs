@@ -10,6 +10,7 @@ pub use place::{AtPrimary, Here, Place};
 /// Answered at once, whatever the state of the group.
 const HERE: Flags = Flags::NOSCRIPT.union(Flags::LOADING).union(Flags::STALE);
 const BEFORE_LOGIN: Flags = HERE.union(Flags::NO_AUTH).union(Flags::FAST);
+const LOGS_IN: Flags = BEFORE_LOGIN.union(Flags::READS_SETTINGS);
 const AT_ANY_TIME: Flags = Flags::WHILE_SUBSCRIBED.union(Flags::UNQUEUED);
 const SUBSCRIBES: Flags = Flags::SUBSCRIBES.union(Flags::WHILE_SUBSCRIBED);
 const UNSUBSCRIBES: Flags = Flags::UNSUBSCRIBES.union(Flags::WHILE_SUBSCRIBED);
@@ -67,21 +68,51 @@ const fn scripts(name: &'static str, arity: i32, summary: &'static str) -> Comma
 const COMMANDS: &[(Command, Place)] = &[
     here(
         Here::Acl,
-        server("acl", -2, "6.0.0", "Describes users and their permissions.").with_subcommands(&[
-            server(
-                "cat",
-                -2,
-                "6.0.0",
-                "Lists the categories, or the commands of one.",
-            ),
-            server("list", 2, "6.0.0", "Lists the rules of the users.").with(Flags::ADMIN),
-            server("users", 2, "6.0.0", "Lists the names of the users.").with(Flags::ADMIN),
-            server("whoami", 2, "6.0.0", "Returns the connection's user."),
-        ]),
+        server("acl", -2, "6.0.0", "Manages the group's users.")
+            .with(Flags::READS_SETTINGS)
+            .with_subcommands(&[
+                server(
+                    "cat",
+                    -2,
+                    "6.0.0",
+                    "Lists the categories, or the commands of one.",
+                ),
+                server(
+                    "deluser",
+                    -3,
+                    "6.0.0",
+                    "Removes users, and closes their connections.",
+                )
+                .with(Flags::ADMIN),
+                server(
+                    "getuser",
+                    3,
+                    "6.0.0",
+                    "Returns a user's rules and password hashes.",
+                )
+                .with(Flags::ADMIN),
+                server("list", 2, "6.0.0", "Lists the rules of the users.").with(Flags::ADMIN),
+                server(
+                    "load",
+                    2,
+                    "6.0.0",
+                    "Replaces all users by those of this replica's file.",
+                )
+                .with(Flags::ADMIN),
+                server(
+                    "setuser",
+                    -3,
+                    "6.0.0",
+                    "Creates a user, or changes its rules.",
+                )
+                .with(Flags::ADMIN),
+                server("users", 2, "6.0.0", "Lists the names of the users.").with(Flags::ADMIN),
+                server("whoami", 2, "6.0.0", "Returns the connection's user."),
+            ]),
     ),
     here(
         Here::Auth,
-        connection("auth", -2, "1.0.0", "Authenticates the connection.").with(BEFORE_LOGIN),
+        connection("auth", -2, "1.0.0", "Authenticates the connection.").with(LOGS_IN),
     ),
     here(
         Here::Client,
@@ -186,8 +217,8 @@ const COMMANDS: &[(Command, Place)] = &[
     ),
     here(
         Here::Config,
-        server("config", -2, "2.0.0", "Returns settings.")
-            .with(Flags::ADMIN)
+        server("config", -2, "2.0.0", "Returns and changes settings.")
+            .with(Flags::ADMIN.union(Flags::READS_SETTINGS))
             .with_subcommands(&[
                 server(
                     "get",
@@ -200,7 +231,7 @@ const COMMANDS: &[(Command, Place)] = &[
                     "set",
                     -4,
                     "2.0.0",
-                    "Sets notify-keyspace-events and the slow log at this replica.",
+                    "Changes the group's settings, or this replica's slow log.",
                 )
                 .with(Flags::ADMIN),
                 server("resetstat", 2, "2.0.0", "Resets this replica's statistics.")
@@ -262,7 +293,7 @@ const COMMANDS: &[(Command, Place)] = &[
             "6.0.0",
             "Selects the protocol version, and may authenticate.",
         )
-        .with(BEFORE_LOGIN),
+        .with(LOGS_IN),
     ),
     here(
         Here::Info,

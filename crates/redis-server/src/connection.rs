@@ -4,8 +4,10 @@
 //! Commands that arrive together become one request. One request of a connection is under way at a
 //! time, so that its commands are executed and answered in their order.
 
+mod acl;
 mod answers;
 mod blocking;
+mod change;
 mod client;
 mod configure;
 mod describe;
@@ -35,6 +37,7 @@ use crate::request::{Call, Outcome, Request};
 use crate::service::Service;
 use answers::Rest;
 use blocking::Blocked;
+use change::Change;
 use client::Replies;
 use electrode_redis_machine::acl::User;
 use electrode_redis_machine::table::{self, Place};
@@ -83,6 +86,8 @@ pub(crate) struct Connection {
     db: u8,
     /// None: the client has to log in.
     user: Option<Arc<User>>,
+    /// When it became that user.
+    logged_in: Time,
     /// The commands since MULTI.
     transaction: Option<Box<Transaction>>,
     watched: Watched,
@@ -120,6 +125,12 @@ enum Purpose {
     Transaction(Vec<Queued>),
     /// This command of the connection runs at its place in the log.
     Barrier(&'static Command, Call),
+    /// It is an admin request for this change.
+    Change(Box<Change>),
+    /// This command of the connection runs when the replica has the present settings.
+    Current(&'static Command, Call),
+    /// The same for the answer to a change, so that the client finds it made.
+    Changed(Vec<u8>),
     /// SYNC's snapshot is taken at its place in the log.
     Snapshot,
 }
@@ -148,6 +159,7 @@ impl Connection {
             protocol: Protocol::Two,
             db: 0,
             user: None,
+            logged_in: Time(0),
             transaction: None,
             watched: Watched::default(),
             request: Request::default(),
@@ -163,7 +175,7 @@ impl Connection {
             output: Vec::new(),
             closes: false,
         };
-        connection.become_user(connection.service.settings.users.initial());
+        connection.become_initial_user();
         connection
     }
 
@@ -306,8 +318,9 @@ impl Connection {
                 return self.replies != Replies::NotThis;
             }
             Route::Queue(place) => {
+                let change = self.change_for(command, words);
                 let transaction = self.transaction.as_mut().expect("it is open");
-                let queued = transaction.queue((command, place), words, &self.service.room);
+                let queued = transaction.queue((command, place), words, change, &self.service.room);
                 self.on_queued(queued);
             }
             Route::Block => {
@@ -336,6 +349,9 @@ impl Connection {
             Purpose::Element => self.on_element(outcome),
             Purpose::Versions => self.on_versions(outcome),
             Purpose::Transaction(queued) => self.on_transaction(&queued, outcome),
+            Purpose::Change(change) => return self.on_change(&change, outcome),
+            Purpose::Current(command, call) => self.run(command, &call.words()),
+            Purpose::Changed(answers) => self.say_answers(&answers),
             Purpose::Snapshot => self.begin_transfer(outcome),
             Purpose::Barrier(command, call) => self.on_barrier(command, &call, outcome),
         }

@@ -6,9 +6,11 @@
 //! Otherwise requests gather and share an op, so many connections cost the group little more than one.
 
 mod eviction;
+mod freshness;
 mod link;
 mod outcomes;
 mod reads;
+mod settings;
 mod slot;
 #[cfg(test)]
 mod tests;
@@ -20,8 +22,8 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 
 use electrode_driver::Local;
+use electrode_store::level;
 use electrode_store::watch::Event;
-use electrode_store::{Policy, level};
 use electrode_vr::{ReplicaId, SplitMix64, Time, View};
 use foldhash::fast::FixedState;
 
@@ -29,8 +31,10 @@ use crate::connection::Step;
 use crate::service::{Service, Settings};
 use electrode_redis_machine::Machine;
 use eviction::Evictor;
+use freshness::Freshness;
 use link::Link;
 use reads::Reads;
+use settings::Own;
 use slot::Slot;
 use writes::{Flight, Lane};
 
@@ -102,9 +106,13 @@ pub struct Front {
     lanes: [VecDeque<u64>; Lane::COUNT],
     /// The ops under way, by their seeds.
     flights: Vec<(u64, Flight)>,
-    /// Requests that wait for this replica to be normal, for the group's level, or for eviction.
+    /// Requests that wait for this replica to be normal, for the group's level or users, or for eviction.
     held: Vec<u64>,
     reads: Reads,
+    own: Own,
+    freshness: Freshness,
+    /// Whether it has no port, and nothing to do until the settings or the replica's state change.
+    is_idle: bool,
     /// The store's events that the clients haven't been told yet.
     events: VecDeque<Event>,
     standing: Standing,
@@ -141,8 +149,10 @@ impl Front {
     pub fn new(settings: Settings, machine: Machine, entropy: [u64; 3]) -> Front {
         // Seeds and the front's name are in the log, so the session's token has a source of its own.
         let mut random = SplitMix64(entropy[0]);
-        let evicts = machine.store().policy() != Policy::NoEviction;
-        Front {
+        let mut front = Front {
+            own: Own::new(&settings),
+            freshness: Freshness::default(),
+            is_idle: false,
             service: Service::new(settings, machine, random.next()),
             slots: HashMap::default(),
             ready: VecDeque::new(),
@@ -155,40 +165,66 @@ impl Front {
             events: VecDeque::new(),
             standing: Standing::default(),
             sweep: (None, 0),
-            evictor: evicts.then(Box::default),
+            evictor: None,
             random,
             buffer: vec![0; READ_BYTES],
-        }
+        };
+        front.follow_policy();
+        front
     }
 
     /// As [`electrode_driver::Front::poll`].
     pub fn poll(&mut self, replica: &mut Local<'_>, sockets: &mut dyn Transport) {
+        if self.is_idle
+            && self.own.is_unchanged(&self.service, replica)
+            && self.standing.view == replica.view
+            && self.standing.leads == replica.leads
+        {
+            return replica.replies.clear();
+        }
         let start = (replica.clock)();
         self.service.now.set(start);
         self.follow(replica);
+        self.follow_settings();
+        self.release_held();
         self.take_readiness(sockets);
         self.take_events(replica, start.plus(BUDGET));
         self.take_replies(replica, sockets);
         self.poll_reads();
+        self.poll_freshness();
         self.take_timers();
         self.work(replica, sockets, start.plus(2 * BUDGET));
         self.sweep();
         self.send_reads();
+        self.send_probe();
+        self.send_report(replica);
         self.send_evictions();
         self.send_writes();
         self.link.transmit(self.now(), replica, sockets);
-        if self.events.is_empty() {
+        if !self.service.settings.has_port {
+            self.is_idle =
+                self.evictor.is_none() && self.flights.is_empty() && self.deadline().is_none();
+        } else if self.events.is_empty() {
             let wanted = self.service.hub.borrow().wanted();
             self.service.machine.store_mut().want(wanted);
         }
     }
 
+    /// A socket is readable, so the next poll has to look at it.
+    pub fn on_readable(&mut self) {
+        self.is_idle = false;
+    }
+
     /// As [`electrode_driver::Front::deadline`].
     #[must_use]
     pub fn deadline(&self) -> Option<Time> {
+        if self.is_idle {
+            return None;
+        }
         let now = self.now();
         if !self.ready.is_empty()
             || !self.events.is_empty()
+            || self.service.loaded.borrow().is_some()
             || !self.service.post.rung.borrow().is_empty()
         {
             return Some(now);
@@ -203,6 +239,8 @@ impl Front {
             self.reads.deadline(now),
             self.service.hub.borrow().deadline(),
             self.sweep.0,
+            self.own.retry_at,
+            self.freshness_deadline(),
             self.evictor.as_ref().and_then(|evictor| evictor.deadline),
             waits.min(),
             (!self.held.is_empty()).then(|| now.plus(10 * MS)),
@@ -213,7 +251,11 @@ impl Front {
     /// As [`electrode_driver::Front::follows_log`].
     #[must_use]
     pub fn follows_log(&self) -> bool {
+        if self.is_idle {
+            return false;
+        }
         self.reads.wait_for_state()
+            || self.freshness.waits_for_state()
             // A front that writes has to see when eviction is behind.
             || (self.evictor.is_some() && !(self.flights.is_empty() && self.held.is_empty()))
             || self.service.hub.borrow().has_local_interest()
@@ -239,7 +281,7 @@ impl Front {
 
     /// When a request that is made now has waited too long.
     fn timeout(&self) -> u64 {
-        u64::try_from(self.service.settings.timeout.as_nanos()).unwrap_or(u64::MAX)
+        self.service.settings.timeout_ns()
     }
 
     fn follow(&mut self, replica: &Local<'_>) {
@@ -265,6 +307,12 @@ impl Front {
             leads: replica.leads,
             level: replica.epoch.level(),
         };
+        let level = replica.view.map(|_| replica.epoch.level());
+        service.level.set(level);
+        (service.may_lag).set(level >= Some(level::SETTINGS) && !replica.leads);
+    }
+
+    fn release_held(&mut self) {
         for id in std::mem::take(&mut self.held) {
             self.enqueue(id);
         }

@@ -28,4 +28,4 @@ mod tests;
 pub use electrode_redis_machine::{Machine, REDIS_VERSION, Workers};
 pub use group::{Front, Readiness, Transport};
 pub use net::server::{Server, StartError};
-pub use service::Settings;
+pub use service::{Files, Settings};

@@ -12,6 +12,7 @@ mod waiters;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use electrode_redis_machine::settings::DEFAULT_EVENTS;
 use electrode_store::Kv;
 use electrode_store::watch::{Event, Wanted, class_of};
 use electrode_vr::Time;
@@ -56,7 +57,7 @@ impl Hub {
             tracking: Tracking::default(),
             peers: Peers::new(front),
             pending: BTreeMap::new(),
-            notify: "AKE".into(),
+            notify: DEFAULT_EVENTS.into(),
             master_names: vec![master_name.into()],
         }
     }

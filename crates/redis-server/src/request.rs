@@ -57,6 +57,10 @@ pub(crate) struct Request {
     pub(crate) notice: Vec<Item>,
     /// Whether it has no commands, and ends when this replica executes its notice.
     pub(crate) is_barrier: bool,
+    /// Whether it has no commands, and ends when this replica has the group's present settings.
+    pub(crate) awaits_settings: bool,
+    /// Whether it is an admin request that starts from the present users.
+    pub(crate) changes_users: bool,
     /// The read index that its reads have got, and this replica has reached.
     pub(crate) index: Option<ReadIndex>,
     /// When it was made.

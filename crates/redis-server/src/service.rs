@@ -19,6 +19,7 @@ use crate::pubsub::{Clients, Hub};
 use crate::room::Room;
 use electrode_redis_machine::Machine;
 use electrode_redis_machine::acl::Users;
+use electrode_redis_machine::settings::{Given, SETTINGS};
 
 pub(crate) use statistics::Statistics;
 
@@ -28,23 +29,46 @@ const INPUT_BYTES: usize = 1 << 30;
 /// Most bytes of the messages that wait for subscribers, with the names that they listen to.
 const MAIL_BYTES: usize = 256 << 20;
 
+/// The files of a replica that concern the group's settings.
+pub trait Files: std::fmt::Debug {
+    /// Reads the users file; `None` if the replica has none.
+    ///
+    /// # Errors
+    /// What is wrong with it, and where.
+    fn read_users(&self) -> Result<Option<Users>, String>;
+    /// Keeps these values for [`Settings::settled`] at the next start. It must not wait for a disk.
+    fn settle(&self, given: &Given);
+}
+
 /// The settings of the front.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// The users.
+    /// The users of this replica's file. They apply until the group's state has users.
     pub users: Users,
+    /// Whether there is a port for clients. Without one the front only reports flags, and evicts.
+    pub has_port: bool,
+    /// The values of the flags, and the digest of the users file if there is one.
+    pub given: Given,
+    /// Those that [`Files::settle`] was last given. What differs from them is a request for a change.
+    pub settled: Option<Given>,
+    /// This replica's files.
+    pub files: Option<Rc<dyn Files>>,
     /// Most connections at a time.
     pub connections: usize,
     /// Whether the group keeps its state on disk.
     pub on_disk: bool,
-    /// The store's quota in bytes; 0: it has none.
-    pub quota: u64,
     /// How long a command waits for the group. It has to outlast a failover.
     pub timeout: Duration,
     /// The name that SENTINEL MASTERS gives the group.
     pub master_name: String,
     /// The TCP port, for INFO.
     pub port: u16,
+}
+
+impl Settings {
+    pub(crate) fn timeout_ns(&self) -> u64 {
+        u64::try_from(self.timeout.as_nanos()).unwrap_or(u64::MAX)
+    }
 }
 
 impl Default for Settings {
@@ -54,7 +78,10 @@ impl Default for Settings {
             // Redis's default, and some for the operator.
             connections: 10_100,
             on_disk: false,
-            quota: 0,
+            has_port: true,
+            given: Given::new(),
+            settled: None,
+            files: None,
             timeout: Duration::from_secs(5),
             master_name: "mymaster".into(),
             port: 6379,
@@ -67,6 +94,14 @@ impl Default for Settings {
 pub(crate) struct Service {
     pub(crate) settings: Settings,
     pub(crate) machine: Machine,
+    /// The users in effect: the group's, or else those of this replica's file.
+    pub(crate) users: RefCell<Users>,
+    /// The users that ACL LOAD has just read, for the front to take.
+    pub(crate) loaded: RefCell<Option<Users>>,
+    /// The group's feature level, if this replica is normal.
+    pub(crate) level: Cell<Option<u32>>,
+    /// Whether this replica may lack a change of the settings that has been acknowledged.
+    pub(crate) may_lag: Cell<bool>,
     pub(crate) hub: RefCell<Hub>,
     pub(crate) post: Rc<Post>,
     /// For input.
@@ -87,8 +122,14 @@ impl Service {
     /// `name` is a random number.
     pub(crate) fn new(settings: Settings, machine: Machine, name: u64) -> Rc<Service> {
         let hub = Hub::new(name, &settings.master_name);
-        machine.store_mut().want(hub.wanted());
+        if settings.has_port {
+            machine.store_mut().want(hub.wanted());
+        }
         Rc::new(Service {
+            users: RefCell::new(settings.users.clone()),
+            loaded: RefCell::default(),
+            level: Cell::default(),
+            may_lag: Cell::default(),
             settings,
             machine,
             hub: RefCell::new(hub),
@@ -133,25 +174,34 @@ impl Service {
     pub(crate) fn configuration(&self) -> Vec<(&'static str, String)> {
         let on_disk = if self.settings.on_disk { "yes" } else { "no" };
         let statistics = self.statistics.borrow();
-        vec![
+        let mut all = vec![
             ("appendfsync", "always".to_owned()),
             ("appendonly", on_disk.to_owned()),
             ("cluster-enabled", "no".to_owned()),
             ("databases", DATABASES.to_string()),
             ("latency-monitor-threshold", "0".to_owned()),
             ("maxclients", self.settings.connections.to_string()),
-            ("maxmemory", self.settings.quota.to_string()),
-            (
-                "maxmemory-policy",
-                self.machine.store().policy().to_string(),
-            ),
-            ("notify-keyspace-events", self.hub.borrow().notify.clone()),
             ("port", self.settings.port.to_string()),
             ("proto-max-bulk-len", MAX_REDIS_VALUE_BYTES.to_string()),
             ("save", String::new()),
             ("slowlog-log-slower-than", statistics.slow_after.to_string()),
             ("slowlog-max-len", statistics.slow_kept.to_string()),
             ("timeout", "0".to_owned()),
-        ]
+        ];
+        all.extend(SETTINGS.iter().map(|it| (it.name, self.setting(it.name))));
+        all.sort();
+        all
+    }
+
+    /// The value of one of the group's settings.
+    pub(crate) fn setting(&self, name: &str) -> String {
+        let stored = self.machine.store().setting(name).map(str::to_owned);
+        let first = || self.machine.first_settings().remove(name);
+        (stored.or_else(first)).unwrap_or_else(|| self.hub.borrow().notify.clone())
+    }
+
+    /// The quota in bytes; 0: there is none.
+    pub(crate) fn quota(&self) -> u64 {
+        self.machine.store().quota().unwrap_or(0)
     }
 }

@@ -348,7 +348,7 @@ impl FastPath {
     }
 
     /// The report for status and metrics.
-    pub(crate) fn report(&self, armed: bool, replies_are_lost: bool) -> Accelerated {
+    pub(crate) fn report(&self, armed: bool, replies_are_lost: bool, leases: bool) -> Accelerated {
         let off = Attachment {
             interface: String::new(),
             mtu: 0,
@@ -374,7 +374,7 @@ impl FastPath {
         };
         report!(Accelerated {
             writes: copies && requests.is_some_and(|requests| requests.writes),
-            reads: requests.is_some_and(|requests| requests.reads),
+            reads: leases && requests.is_some_and(|requests| requests.reads),
             phase: phase.to_owned(),
             xdp: hook(attachment.xdp).to_owned(),
             tc: match &self.no_copies {

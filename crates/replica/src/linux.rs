@@ -40,7 +40,6 @@ pub(crate) use outgoing::Outgoing;
 pub(crate) struct Linux {
     /// The state machine's name.
     pub(crate) app: String,
-    pub(crate) read_leases: bool,
     pub(crate) started: Time,
     /// Locked as long as this lives.
     pub(crate) _state: StateDir,

@@ -6,7 +6,7 @@ use std::any::Any;
 use std::fmt::Debug;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
-use electrode_vr::{Context, Credit, Digest, Pieces, RestoreError, StateMachine};
+use electrode_vr::{Context, Credit, Digest, Pieces, RestoreError, StateMachine, StoredSettings};
 
 /// A state machine of any type.
 pub(crate) struct AnyMachine<'m>(Box<dyn DynMachine + 'm>);
@@ -36,6 +36,8 @@ trait DynMachine {
     fn dyn_is_urgent(&self, op: &[u8]) -> bool;
     fn dyn_credit(&self, op_bytes: usize) -> Credit;
     fn dyn_is_cacheable(&self, op: &[u8]) -> bool;
+    fn dyn_is_admin(&self, op: &[u8]) -> bool;
+    fn dyn_stored_settings(&self) -> Option<StoredSettings>;
     fn dyn_snapshot(&self) -> Box<dyn DynPieces>;
     fn dyn_empty_snapshot(&self) -> Box<dyn DynPieces>;
     fn dyn_migrate_snapshot(&self, bytes: &[u8]) -> Result<Box<dyn DynPieces>, RestoreError>;
@@ -109,6 +111,14 @@ impl<S: StateMachine> DynMachine for S {
 
     fn dyn_is_cacheable(&self, op: &[u8]) -> bool {
         self.is_cacheable(op)
+    }
+
+    fn dyn_is_admin(&self, op: &[u8]) -> bool {
+        self.is_admin(op)
+    }
+
+    fn dyn_stored_settings(&self) -> Option<StoredSettings> {
+        self.stored_settings()
     }
 
     fn dyn_snapshot(&self) -> Box<dyn DynPieces> {
@@ -195,6 +205,14 @@ impl StateMachine for AnyMachine<'_> {
 
     fn credit(&self, op_bytes: usize) -> Credit {
         self.0.dyn_credit(op_bytes)
+    }
+
+    fn is_admin(&self, op: &[u8]) -> bool {
+        self.0.dyn_is_admin(op)
+    }
+
+    fn stored_settings(&self) -> Option<StoredSettings> {
+        self.0.dyn_stored_settings()
     }
 
     fn is_cacheable(&self, op: &[u8]) -> bool {

@@ -48,6 +48,8 @@ pub struct Options {
     pub state_dir: PathBuf,
     /// Answer reads from the primary's own state while its lease holds.
     pub read_leases: bool,
+    /// Whether the state machine may switch that on later, so that the kernel has to be prepared for it.
+    pub may_lease: bool,
     /// Which state survives the process.
     pub durability: Durability,
     /// Start a new group now, rather than finding out whether all replicas are new.
@@ -95,6 +97,7 @@ impl Options {
             interface: None,
             state_dir,
             read_leases: false,
+            may_lease: false,
             durability: Durability::Memory,
             bootstrap: false,
             metrics: None,

@@ -161,7 +161,6 @@ impl<'m> Process<'m> {
         let linux = Linux {
             yielding: Default::default(),
             app,
-            read_leases: options.read_leases,
             started: now,
             _state: state,
             keeper,

@@ -62,6 +62,9 @@ bitflags::bitflags! {
         const AT_PRIMARY = 1 << 1;
         /// It may take long, so it runs in the background and with larger limits.
         const LONG = 1 << 2;
+        /// It may change settings and users, so its sender needs the group's key. Only the primary
+        /// runs it, from level 3 on.
+        const ADMIN = 1 << 3;
     }
 }
 
@@ -114,6 +117,17 @@ impl Header {
 #[must_use]
 pub fn marks_of(op: &[u8]) -> Marks {
     Header::read(op).map_or(Marks::empty(), |(header, _)| header.marks)
+}
+
+/// Whether an op is effects, or may be the first part of some. Only the primary makes those: they skip
+/// the quota, and reach the settings.
+#[must_use]
+pub fn has_effects(op: &[u8]) -> bool {
+    Header::read(op).is_some_and(|(header, body)| match header.kind {
+        Kind::Effects => true,
+        Kind::Part => matches!(read_part(body), Some((0, _, bytes)) if bytes.first().is_none_or(|kind| *kind == Kind::Effects as u8)),
+        _ => false,
+    })
 }
 
 /// The ops that carry this one: itself if it fits a log entry. They have to be executed in order.
@@ -301,22 +315,28 @@ pub struct ReadIndex {
     pub wall: u64,
     /// Its elapsed clock.
     pub elapsed: u64,
+    /// The digest of the group's users, if its state has some.
+    pub users: Option<u64>,
 }
 
 impl ReadIndex {
     pub(crate) fn encode(self) -> Vec<u8> {
         let numbers = (self.changes, self.wall, self.elapsed);
-        put(&numbers, vec![INDEX_RESULT])
+        let bytes = put(&numbers, vec![INDEX_RESULT]);
+        self.users
+            .iter()
+            .fold(bytes, |bytes, users| put(users, bytes))
     }
 
     /// Decodes the result of [`Kind::Index`].
     #[must_use]
     pub fn decode(result: &[u8]) -> Option<ReadIndex> {
-        let ((changes, wall, elapsed), _) = take(result.strip_prefix(&[INDEX_RESULT])?)?;
+        let ((changes, wall, elapsed), rest) = take(result.strip_prefix(&[INDEX_RESULT])?)?;
         Some(ReadIndex {
             changes,
             wall,
             elapsed,
+            users: take(rest).map(|(users, _)| users),
         })
     }
 }

@@ -133,6 +133,8 @@ bitflags! {
         const WHILE_SUBSCRIBED = 1 << 26;
         /// It runs at once after MULTI.
         const UNQUEUED = 1 << 27;
+        /// Its reply depends on the group's settings or users.
+        const READS_SETTINGS = 1 << 28;
     }
 
     /// Categories for access rules, in the words of Redis's ACL CAT.

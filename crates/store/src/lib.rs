@@ -6,6 +6,7 @@
 //! | keys and values in memory | `data` |
 //! | the commands, a file for each family | [`commands`]; a row of their table is a [`command`] |
 //! | ops, snapshots, the quota | `exec`; the Redis server's ops are in [`batch`] |
+//! | the settings in the state | [`settings`] |
 //! | RDB files and DUMP payloads | [`rdb`] |
 
 #![forbid(unsafe_code)]
@@ -17,6 +18,7 @@ mod data;
 mod exec;
 pub mod null;
 pub mod rdb;
+pub mod settings;
 pub mod watch;
 
 pub use electrode_store_api::{

@@ -44,6 +44,6 @@ pub use replica::delegation::{Delegation, OpClock, Ordering};
 pub use replica::saved::{SavedState, Tail};
 pub use replica::sent_away::SENT_AWAY;
 pub use replica::stored::{Source, Stored, StoredCheckpoint, StoredError};
-pub use state_machine::{Context, Credit, RestoreError, StateMachine};
+pub use state_machine::{Context, Credit, RestoreError, StateMachine, StoredSettings};
 pub use status::{Divergence, Refused, Role, Snapshot, Status};
 pub use terms::{Past, Terms};

@@ -39,6 +39,7 @@ mod requests;
 mod resolving;
 pub mod saved;
 pub mod sent_away;
+mod settings;
 mod start;
 mod state_source;
 mod state_transfer;

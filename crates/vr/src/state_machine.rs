@@ -122,6 +122,17 @@ pub trait StateMachine {
         let _ = op;
         false
     }
+    /// Whether only holders of the group's key may send this op. Its bytes alone decide that.
+    #[doc(hidden)]
+    fn is_admin(&self, op: &[u8]) -> bool {
+        let _ = op;
+        false
+    }
+    /// The settings that are part of the state, once there are some (protocol.md, rule 40).
+    #[doc(hidden)]
+    fn stored_settings(&self) -> Option<StoredSettings> {
+        None
+    }
     /// The whole state, as it is now. Later ops don't change the snapshot. The replica does nothing
     /// else meanwhile, so the time that this takes must not grow with a large state. It is called
     /// at each checkpoint, when a peer needs one, for status requests, and about once a second to
@@ -145,6 +156,17 @@ pub trait StateMachine {
     /// # Errors
     /// The snapshot doesn't belong to this kind of state machine.
     fn restore(&mut self, snapshot: Self::Snapshot) -> Result<(), RestoreError>;
+}
+
+/// What the core has to know of the settings in a state machine's state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StoredSettings {
+    /// The op that first stored them. Earlier ops were executed under the replicas' own settings.
+    pub since: OpNumber,
+    /// The names of those, which replicas no longer compare.
+    pub replaces: &'static [&'static str],
+    /// It replaces [`Config::lease_reads`](crate::Config::lease_reads).
+    pub read_leases: bool,
 }
 
 /// A state machine's promise to accept its next ops, if they start with certain bytes.

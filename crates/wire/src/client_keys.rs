@@ -60,6 +60,16 @@ impl ClientKey {
         }
     }
 
+    /// The group's own key, with which replicas and operators sign requests; `None` if it has none. No
+    /// client has its name, and two such keys have different ones.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of_group(key: Key) -> Option<ClientKey> {
+        let fingerprint = SipHasher24::new_with_key(&key.0).hash(b"the group as a client");
+        let name = format!("group {fingerprint:016x}");
+        (key != Key::UNKEYED).then_some(ClientKey { name, key })
+    }
+
     fn of(name: &str, key: &str) -> Result<ClientKey, KeyError> {
         Ok(ClientKey {
             name: name.to_owned(),
@@ -68,7 +78,9 @@ impl ClientKey {
     }
 
     /// The number by which a request names the key; never 0.
-    fn id(&self) -> u32 {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn id(&self) -> u32 {
         let mut hasher = SipHasher24::new();
         hasher.write(self.name.as_bytes());
         (hasher.finish() as u32).max(1)

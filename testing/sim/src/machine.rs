@@ -18,7 +18,9 @@ use std::rc::Rc;
 
 use electrode_store::Kv;
 use electrode_vr::pieces::Joined;
-use electrode_vr::{Context, Credit, OpNumber, RestoreError, StateMachine, UnixTime};
+use electrode_vr::{
+    Context, Credit, OpNumber, RestoreError, StateMachine, StoredSettings, UnixTime,
+};
 
 use crate::guest::{Guest, Instance};
 use crate::service::Store;
@@ -287,6 +289,10 @@ impl StateMachine for Ledger {
     fn is_cacheable(&self, op: &[u8]) -> bool {
         let op = op.get(OP_FRONT..);
         op.is_some_and(|op| self.store.look(|store| store.is_cacheable(op)))
+    }
+
+    fn stored_settings(&self) -> Option<StoredSettings> {
+        self.store.look(|store| store.stored_settings())
     }
 
     fn level(&self) -> u32 {

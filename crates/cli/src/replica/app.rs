@@ -5,7 +5,8 @@ use std::str::FromStr;
 
 use electrode_redis_server::{Machine, Workers};
 use electrode_store::Kv;
-use electrode_store::Policy;
+
+use super::flags::Quota;
 
 /// A state machine, by its name on the command line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,10 +18,9 @@ pub(super) enum App {
 }
 
 /// The empty store. It runs scripts also without `--resp`, since any replica may become the primary.
-pub(super) fn store(quota_mib: Option<u32>, policy: Policy) -> Machine {
-    let quota = quota_mib.map(|mib| u64::from(mib) << 20);
-    let store = quota.map_or_else(Kv::default, Kv::with_quota);
-    Machine::new(store.evicting(policy), Workers::Threads)
+pub(super) fn store(quota: Quota, read_leases: bool) -> Machine {
+    let store = quota.bytes().map_or_else(Kv::default, Kv::with_quota);
+    Machine::new(store.evicting(quota.policy), Workers::Threads).leasing(read_leases)
 }
 
 /// The table of state machines, by name.

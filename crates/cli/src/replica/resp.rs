@@ -3,29 +3,53 @@
 use std::net::SocketAddr;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::path::PathBuf;
+use std::rc::Rc;
 
 use anyhow::{Context, bail};
 use electrode::{Durability, without_signals};
-use electrode_config::text::{self, Comments};
 use electrode_redis_machine::acl::Users;
+use electrode_redis_machine::settings::{self, Given, SETTINGS, USERS_FILE};
 use electrode_redis_server::net::tls::Tls;
-use electrode_redis_server::{Machine, Server, Settings};
+use electrode_redis_server::{Files, Machine, Server, Settings};
 use electrode_replica::key_files::read_client_keys;
 use electrode_replica::{Local, PolledFront};
 use electrode_vr::Time;
 
 use super::Replica;
 use super::app::App;
+use super::flags::{Flags, Quota, Writer};
 use super::key::{client_keys, is_none};
+use super::reload::Reloads;
+use crate::users::read_users;
 
-/// The front as the command line describes it.
+/// The store's front as the command line describes it. Without `--resp` it has no port, and only reports
+/// the flags and evicts.
 pub(super) struct Front {
-    address: SocketAddr,
-    users: Users,
+    address: Option<SocketAddr>,
+    users_file: Option<PathBuf>,
     tls: Option<Tls>,
-    quota: u64,
-    timeout_factor: u32,
-    master_name: String,
+    settings: Settings,
+    state_dir: PathBuf,
+    /// The quota that applies until the state has settings.
+    pub(super) first: Quota,
+}
+
+/// The users file, and the record of the flags.
+#[derive(Debug)]
+struct OwnFiles {
+    users: Option<PathBuf>,
+    flags: Writer,
+}
+
+impl Files for OwnFiles {
+    fn read_users(&self) -> Result<Option<Users>, String> {
+        let users = self.users.as_deref().map(read_users).transpose();
+        users.map_err(|error| format!("{error:#}"))
+    }
+
+    fn settle(&self, given: &Given) {
+        self.flags.write(given);
+    }
 }
 
 /// A backup's front is a client of the primary like others: it needs a key that may do everything.
@@ -64,81 +88,91 @@ fn tls(arguments: &Replica) -> anyhow::Result<Option<Tls>> {
 }
 
 impl Front {
-    /// `None` if it isn't asked for.
+    /// `None` if the replica doesn't run the store.
     pub(super) fn new(arguments: &Replica) -> anyhow::Result<Option<Front>> {
-        let Some(address) = arguments.resp else {
-            for (option, given) in [
-                ("--resp-users", arguments.resp_users.is_some()),
-                ("--resp-master-name", arguments.resp_master_name.is_some()),
-                ("--resp-tls", arguments.resp_tls.is_some()),
-                ("--resp-tls-clients", arguments.resp_tls_clients.is_some()),
-            ] {
-                if given {
-                    bail!("{option} is given, but no --resp");
-                }
+        for (option, given) in [
+            ("--resp-users", arguments.resp_users.is_some()),
+            ("--resp-master-name", arguments.resp_master_name.is_some()),
+            ("--resp-tls", arguments.resp_tls.is_some()),
+            ("--resp-tls-clients", arguments.resp_tls_clients.is_some()),
+        ] {
+            if given && arguments.resp.is_none() {
+                bail!("{option} is given, but no --resp");
             }
-            return Ok(None);
-        };
-        if arguments.app != App::Kv {
-            bail!("--resp needs --app kv");
         }
-        let users = match arguments
-            .resp_users
-            .clone()
-            .or_else(|| credential("resp-users"))
-        {
-            None => Users::default(),
-            Some(file) => {
-                let name = file.display();
-                let text = text::read(&file, Comments::Separate);
-                let text = text.with_context(|| format!("the users file {name}"))?;
-                if text.trim().eq_ignore_ascii_case("none") {
-                    Users::default()
-                } else {
-                    Users::parse(&text).with_context(|| format!("the users file {name}"))?
-                }
-            }
-        };
-        check_key(arguments)?;
-        let quota = arguments.quota_mib.map_or(0, |mib| u64::from(mib) << 20);
-        Ok(Some(Front {
-            address,
-            users,
-            tls: tls(arguments)?,
-            quota,
-            timeout_factor: arguments.timeout_factor.into(),
+        match (arguments.app, arguments.resp) {
+            (App::Kv, _) => {}
+            (_, Some(_)) => bail!("--resp needs --app kv"),
+            (_, None) => return Ok(None),
+        }
+        let (quota, state_dir) = (arguments.quota(), arguments.state_dir());
+        let recorded = Flags::read(&state_dir)?;
+        let first = recorded.as_ref().map_or(quota, |flags| flags.first);
+        let defaults = Settings::default();
+        let settings = Settings {
+            given: settings::given(quota.bytes(), quota.policy, arguments.read_leases),
+            settled: recorded.map(|flags| flags.last),
+            on_disk: arguments.durability == Durability::Disk,
+            timeout: defaults.timeout * arguments.timeout_factor.into(),
             master_name: (arguments.resp_master_name.clone())
-                .unwrap_or(Settings::default().master_name),
-        }))
+                .unwrap_or(defaults.master_name.clone()),
+            ..defaults
+        };
+        let mut front = Front {
+            address: arguments.resp,
+            users_file: None,
+            tls: None,
+            settings,
+            state_dir,
+            first,
+        };
+        if front.address.is_some() {
+            front.users_file = (arguments.resp_users.clone()).or_else(|| credential("resp-users"));
+            if let Some(users) = front.users_file.as_deref().map(read_users).transpose()? {
+                (front.settings.given).insert(USERS_FILE.into(), users.digest().to_string());
+                front.settings.users = users;
+            }
+            check_key(arguments)?;
+            front.tls = tls(arguments)?;
+        }
+        Ok(Some(front))
     }
 
     /// Listens, for the replica with this address and this store.
     pub(super) fn start(
-        self,
+        mut self,
         replica: SocketAddr,
-        durability: Durability,
         machine: Machine,
+        reloads: Reloads,
     ) -> anyhow::Result<Port> {
-        let defaults = Settings::default();
-        let settings = Settings {
-            users: self.users,
-            on_disk: durability == Durability::Disk,
-            quota: self.quota,
-            timeout: defaults.timeout * self.timeout_factor,
-            master_name: self.master_name,
-            ..defaults
-        };
+        let (given, settled) = (&self.settings.given, self.settings.settled.as_ref());
+        for setting in SETTINGS {
+            if let (Some(flag), Some(settled)) = (setting.flag, settled)
+                && given.get(setting.name) != settled.get(setting.name)
+            {
+                tracing::info!(
+                    "{flag} has changed since the last start. The log is executed as it was written; the group gets the \
+                     new value afterwards, once every replica runs 0.3.0 or later"
+                );
+            }
+        }
+        self.settings.files = Some(Rc::new(OwnFiles {
+            users: self.users_file,
+            flags: Writer::start(self.state_dir, self.first)?,
+        }));
         let encrypted = self.tls.is_some();
         let server = without_signals(|| {
-            Server::start([self.address, replica], settings, self.tls, machine)
+            Server::start(self.address, replica, self.settings, self.tls, machine)
         })??;
-        tracing::info!(encrypted, "serving Redis clients at {}", server.address());
-        Ok(Port(server))
+        if let Some(address) = server.address() {
+            tracing::info!(encrypted, "serving Redis clients at {address}");
+        }
+        Ok(Port(server, reloads))
     }
 }
 
 /// The server as the replica's event loop takes it.
-pub(super) struct Port(Server);
+pub(super) struct Port(Server, Reloads);
 
 impl AsFd for Port {
     fn as_fd(&self) -> BorrowedFd<'_> {
@@ -148,11 +182,17 @@ impl AsFd for Port {
 
 impl PolledFront for Port {
     fn poll(&mut self, replica: Local<'_>) {
+        if self.1.take() {
+            self.0.reload();
+        }
         self.0.poll(replica);
     }
 
     fn deadline(&self) -> Option<Time> {
-        self.0.deadline()
+        self.1
+            .is_due()
+            .then_some(Time(0))
+            .or_else(|| self.0.deadline())
     }
 
     fn follows_log(&self) -> bool {

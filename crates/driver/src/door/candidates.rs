@@ -31,6 +31,7 @@ impl Door {
         let key = match self.client_keys().and_then(|keys| keys.client(key_id)) {
             Some((key, rights)) if *rights == Rights::default() => *key,
             Some(_) => return,
+            None if self.admins.key(key_id).is_some() => return,
             None => Key::UNKEYED,
         };
         let (words, _) = key.0.as_chunks();

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use electrode_vr::{ClientId, Epoch, QuotaClass, Reply, StateMachine, Status, Time, Token, View};
-use electrode_wire::{ClientKeys, Envelope, Question};
+use electrode_wire::{ClientKey, ClientKeys, Envelope, Question};
 
 use super::{Driver, Ready};
 use crate::clients::Known;
@@ -36,10 +36,14 @@ pub struct Local<'a> {
     pub addresses: &'a [SocketAddr],
     /// The keys of clients, if they need some.
     pub client_keys: Option<&'a ClientKeys>,
+    /// The group's key as a client's, if it has one. Replicas of 0.3.0 and later accept it.
+    pub admin_key: Option<&'a ClientKey>,
     /// The view, if this replica is normal.
     pub view: Option<View>,
     /// Whether it is the primary of that view.
     pub leads: bool,
+    /// Whether it started with a state of its own: its log, or what it saved at a stop.
+    pub kept_state: bool,
     /// This replica's replies since the last poll.
     pub replies: &'a mut Vec<(Question, View, Reply)>,
     /// Requests to this replica.
@@ -54,6 +58,17 @@ pub(super) struct Exchange {
     pub(super) follows_log: bool,
     /// Whether there is a front.
     pub(super) exists: bool,
+    kept_state: bool,
+}
+
+impl Exchange {
+    /// At the start of a replica that has kept its state, or hasn't.
+    pub(super) fn after(kept_state: bool) -> Exchange {
+        Exchange {
+            kept_state,
+            ..Exchange::default()
+        }
+    }
 }
 
 impl<S: StateMachine> Driver<S> {
@@ -72,8 +87,10 @@ impl<S: StateMachine> Driver<S> {
                 epoch: self.core.epoch(),
                 addresses: self.door.addresses(),
                 client_keys: self.door.client_keys(),
+                admin_key: self.door.admin_key(),
                 view: (status == Status::Normal).then_some(view),
                 leads: self.core.is_in_office(),
+                kept_state: self.front.kept_state,
                 replies: &mut self.front.replies,
                 requests: &mut self.front.requests,
             });

@@ -82,8 +82,7 @@ impl<S: StateMachine> Driver<S> {
                 Ok(Received::Part) => {}
                 Ok(received) => {
                     let machine = self.core.machine();
-                    let within = |op: &[u8], prefix: &[u8]| machine.is_within(op, prefix);
-                    match self.door.forbids(self.core.promised(), &received, within) {
+                    match self.door.forbids(self.core.promised(), &received, machine) {
                         Some(Received::Forbidden { source, message }) => {
                             system.answer(&mut self.door, source, message);
                         }

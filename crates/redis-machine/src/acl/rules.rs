@@ -14,10 +14,7 @@ const ABSENT: &str = "asking bgrewriteaof bgsave cluster debug failover fcall fc
 
 /// The subcommands of Redis 7.2, besides `help`, that the table of commands doesn't declare.
 const UNDECLARED: &[(&str, &str)] = &[
-    (
-        "acl",
-        "deluser dryrun genpass getuser load log save setuser",
-    ),
+    ("acl", "dryrun genpass log save"),
     (
         "client",
         "caching getredir kill pause tracking trackinginfo unblock unpause",
@@ -32,6 +29,42 @@ const UNDECLARED: &[(&str, &str)] = &[
     ("xinfo", "consumers groups stream"),
 ];
 
+pub(super) const NO_SELECTORS: &str = "selectors aren't supported; make a user for each";
+
+fn add<T: PartialEq>(known: &mut Vec<T>, new: T) {
+    if !known.contains(&new) {
+        known.push(new);
+    }
+}
+
+/// The rules of ACL SETUSER as they are sent to the group. No password leaves the process that got it,
+/// not even one that lacks its `>`.
+///
+/// # Errors
+/// The name or a rule is wrong.
+pub fn prepared(name: &[u8], rules: &[&[u8]]) -> Result<Vec<Vec<u8>>, String> {
+    let rules: Vec<_> = rules.iter().map(|rule| hashed(rule)).collect();
+    // Only the group knows which passwords the user has.
+    let checked = rules.iter().filter(|rule| !rule.starts_with(b"!"));
+    let checked: Vec<&[u8]> = checked.map(Vec::as_slice).collect();
+    super::Users::default().changed(name, &checked)?;
+    Ok(rules)
+}
+
+/// The same rule, with a password replaced by its hash.
+pub(crate) fn hashed(rule: &[u8]) -> Vec<u8> {
+    let (sign, password) = match rule {
+        [b'>', password @ ..] => ('#', password),
+        [b'<', password @ ..] => ('!', password),
+        _ => return rule.to_vec(),
+    };
+    format!(
+        "{sign}{}",
+        super::text::hex(&Sha256::digest(password).into())
+    )
+    .into_bytes()
+}
+
 impl User {
     /// Applies a rule, or says what is wrong with it. An error never quotes a password.
     pub(super) fn apply(&mut self, rule: &str) -> Result<(), String> {
@@ -42,9 +75,9 @@ impl User {
             "resetpass" => (self.no_password, self.passwords) = (false, Vec::new()),
             "allkeys" => self.allow_keys("*", Access::Both),
             "resetkeys" => self.keys.clear(),
-            "allcommands" => self.commands.push((true, Commands::All)),
-            "nocommands" => self.commands.push((false, Commands::All)),
-            "allchannels" => self.channels.push("*".to_owned()),
+            "allcommands" => self.rule(true, Commands::All),
+            "nocommands" => self.rule(false, Commands::All),
+            "allchannels" => add(&mut self.channels, "*".to_owned()),
             "resetchannels" => self.channels.clear(),
             "reset" => *self = User::named(&self.name),
             "sanitize-payload" | "skip-sanitize-payload" | "clearselectors" => {}
@@ -58,15 +91,13 @@ impl User {
         let (first, value) = rule.split_at_checked(1).ok_or_else(unknown)?;
         match first {
             ">" | "#" => {
-                self.passwords.push(password(first == "#", value)?);
+                add(&mut self.passwords, password(first == "#", value)?);
                 self.no_password = false;
             }
             "<" | "!" => {
                 let removed = password(first == "!", value)?;
                 if !self.passwords.contains(&removed) {
-                    return Err(format!(
-                        "`{first}` removes a password that the user doesn't have"
-                    ));
+                    return Err("it removes a password that the user doesn't have".to_owned());
                 }
                 self.passwords.retain(|password| *password != removed);
             }
@@ -80,17 +111,23 @@ impl User {
                 let (read, write) = (flags.contains('r'), flags.contains('w'));
                 self.allow_keys(pattern, Access::of(read, write));
             }
-            "&" => self.channels.push(value.to_owned()),
+            "&" => add(&mut self.channels, value.to_owned()),
             "+" | "-" => {
                 let allowed = first == "+";
                 let commands = commands(&value.to_ascii_lowercase(), allowed);
                 let commands = commands.map_err(|why| format!("`{rule}`: {why}"))?;
-                self.commands.push((allowed, commands));
+                self.rule(allowed, commands);
             }
-            "(" => return Err("selectors aren't supported; make a user for each".to_owned()),
+            "(" => return Err(NO_SELECTORS.to_owned()),
             _ => return Err(unknown()),
         }
         Ok(())
+    }
+
+    /// Adds a rule for commands, in place of those that it overrides entirely.
+    fn rule(&mut self, allowed: bool, commands: Commands) {
+        (self.commands).retain(|(_, known)| commands != Commands::All && *known != commands);
+        self.commands.push((allowed, commands));
     }
 
     /// Permissions for the same pattern add up.

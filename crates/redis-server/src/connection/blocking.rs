@@ -39,6 +39,10 @@ pub(super) fn may_wait(command: &Command, words: &[&[u8]]) -> bool {
 }
 
 impl Blocked {
+    pub(super) fn words(&self) -> Vec<&[u8]> {
+        self.call.words()
+    }
+
     /// Those that move an element have its new list behind the old one.
     fn moves(command: &Command) -> bool {
         command.keys.last == 2

@@ -23,6 +23,19 @@ impl Connection {
         if handler_of(command) == Here::Sync {
             return self.sync();
         }
+        match self.change_for(command, &words) {
+            Some(Ok(change)) => return self.begin_change(change),
+            Some(Err(error)) => return self.say(&Answer::Error(&error)),
+            None => {}
+        }
+        let only_greets = handler_of(command) == Here::Hello && words.len() <= 2;
+        if command.flags.contains(Flags::READS_SETTINGS)
+            && self.service.may_lag.get()
+            && !only_greets
+        {
+            self.request.awaits_settings = true;
+            return self.ask(Purpose::Current(command, call));
+        }
         if command.group != Group::PubSub {
             return self.run(command, &words);
         }
@@ -173,13 +186,13 @@ impl Connection {
         (self.replies, self.no_touch) = (Replies::default(), false);
         self.speak(Protocol::Two);
         self.client.details.borrow_mut().name = String::new();
-        self.become_user(self.service.settings.users.initial());
+        self.become_initial_user();
         self.say(&Answer::Status("RESET"));
     }
 }
 
 /// The handler of a command that the connection executes.
-fn handler_of(command: &Command) -> Here {
+pub(super) fn handler_of(command: &Command) -> Here {
     match table::locate(command.name.as_bytes()) {
         Some((_, Place::Here(handler))) => handler,
         _ => unreachable!("the group executes {}", command.name),

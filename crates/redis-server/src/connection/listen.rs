@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use electrode_redis_machine::acl::User;
 use electrode_store::answer::{Answer, Answers};
 use electrode_store::command::{Command, Flags};
 use electrode_store::commands::{find, matches};
@@ -31,6 +32,12 @@ pub(super) struct Subscriptions {
 impl Subscriptions {
     pub(super) fn len(&self) -> usize {
         self.channels.len() + self.patterns.len() + self.shards.len()
+    }
+
+    pub(super) fn are_allowed(&self, user: &User) -> bool {
+        let mut channels = self.channels.keys().chain(self.shards.keys());
+        channels.all(|it| user.may_use(it))
+            && self.patterns.keys().all(|it| user.may_subscribe_to(it))
     }
 
     fn named(&mut self, kind: Kind) -> &mut BTreeMap<Vec<u8>, Lease> {

@@ -1,14 +1,13 @@
-//! Who the client is, and what it may do: HELLO, AUTH and ACL.
+//! Who the client is, and what it may do: HELLO and AUTH.
 
 use std::sync::Arc;
 
 use electrode_store::answer::Answer;
-use electrode_store::command::{Categories, Command, Flags};
+use electrode_store::command::{Command, Flags};
 
 use super::Connection;
 use crate::protocol::encode::Protocol;
-use electrode_redis_machine::acl::{DEFAULT_USER, User, category};
-use electrode_redis_machine::table;
+use electrode_redis_machine::acl::{DEFAULT_USER, User};
 
 const WRONG_PASSWORD: &str = "WRONGPASS invalid username-password pair or user is disabled.";
 
@@ -34,7 +33,13 @@ impl Connection {
         // A stranger's commands are short.
         let room = user.as_ref().map(|_| self.service.room.clone());
         self.parser.set_room(room);
-        self.user = user;
+        (self.user, self.logged_in) = (user, self.service.now.get());
+    }
+
+    /// Becomes the user that needs no password, if there is one.
+    pub(super) fn become_initial_user(&mut self) {
+        let user = self.service.users.borrow().initial();
+        self.become_user(user);
     }
 
     pub(super) fn speak(&mut self, protocol: Protocol) {
@@ -44,7 +49,7 @@ impl Connection {
 
     pub(super) fn auth(&mut self, words: &[&[u8]]) {
         let (name, password) = match *words {
-            [_, password] if self.service.settings.users.default_has_password() => {
+            [_, password] if self.service.users.borrow().default_has_password() => {
                 (DEFAULT_USER.as_bytes(), password)
             }
             [_, _] => {
@@ -56,7 +61,8 @@ impl Connection {
             [_, name, password] => (name, password),
             _ => return self.say(&Answer::Error("ERR syntax error")),
         };
-        match self.service.settings.users.authenticate(name, password) {
+        let user = self.service.users.borrow().authenticate(name, password);
+        match user {
             Some(user) => {
                 self.become_user(Some(user));
                 self.say(&Answer::Status("OK"));
@@ -79,7 +85,7 @@ impl Connection {
         while let Some(option) = rest.first() {
             rest = match *rest {
                 [_, name, password, ref rest @ ..] if option.eq_ignore_ascii_case(b"auth") => {
-                    user = self.service.settings.users.authenticate(name, password);
+                    user = self.service.users.borrow().authenticate(name, password);
                     if user.is_none() {
                         return self.say(&Answer::Error(WRONG_PASSWORD));
                     }
@@ -130,33 +136,6 @@ impl Connection {
             text("modules"),
             Answer::Array(0),
         ]);
-    }
-
-    pub(super) fn acl(&mut self, sub: &str, words: &[&[u8]]) {
-        let service = self.service.clone();
-        match sub {
-            "whoami" => {
-                let name = self.client.details.borrow_mut().user.clone();
-                self.say(&Answer::Bulk(name.as_bytes()));
-            }
-            "users" => self.say_texts(service.settings.users.iter().map(User::name)),
-            "list" => self.say_texts(service.settings.users.iter().map(User::to_string)),
-            _ => match words.get(2) {
-                None => {
-                    let names = Categories::all().iter_names();
-                    self.say_texts(names.map(|(name, _)| name.to_ascii_lowercase()));
-                }
-                Some(name) => match std::str::from_utf8(name).ok().and_then(category) {
-                    Some(category) => {
-                        let members = table::all()
-                            .filter(|command| command.categories().contains(category))
-                            .map(|command| command.name);
-                        self.say_texts(members);
-                    }
-                    None => self.say(&Answer::Error("ERR Unknown category")),
-                },
-            },
-        }
     }
 
     /// Answers an array of strings.

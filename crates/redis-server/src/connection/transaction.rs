@@ -8,11 +8,14 @@ use electrode_store::answer::{Answer, Answers};
 use electrode_store::batch::Marks;
 use electrode_store::command::Command;
 
+use super::acl::allows;
+use super::change::Change;
 use super::listen::publishes_in;
 use super::{BATCH_BYTES, Connection, MAX_BYTES, Purpose};
 use crate::pubsub::Kind;
 use crate::request::{Call, Outcome, Request};
 use crate::room::{Lease, Room};
+use electrode_redis_machine::acl::User;
 use electrode_redis_machine::table::{Here, Place};
 
 /// Most bytes of watched keys.
@@ -43,6 +46,10 @@ pub(super) enum Queued {
     Select(Call),
     /// The connection executes it, when the group has executed the others.
     Here(&'static Command, Call),
+    /// It changes settings or users, perhaps with a part for the group.
+    Change(Change, bool),
+    /// It fails with this error.
+    Refused(String),
 }
 
 /// The watched keys, by database, and their versions.
@@ -69,11 +76,27 @@ impl Transaction {
         };
     }
 
+    /// Whether a user may run all of its commands.
+    pub(super) fn is_allowed(&self, user: &User) -> bool {
+        let (mut list, mut words) = (self.request.commands.list(), Vec::new());
+        while list.next_into(&mut words) {
+            if !allows(user, &words) {
+                return false;
+            }
+        }
+        self.queued.iter().all(|queued| match queued {
+            Queued::Here(_, call) => allows(user, &call.words()),
+            Queued::Change(_, is_sent) => *is_sent,
+            _ => true,
+        })
+    }
+
     /// Adds a command. Returns the number of commands, or the error.
     pub(super) fn queue(
         &mut self,
         (command, place): (&'static Command, Place),
         words: &[&[u8]],
+        change: Option<Result<Change, String>>,
         room: &Arc<Room>,
     ) -> Result<usize, String> {
         if self.failed {
@@ -87,6 +110,14 @@ impl Transaction {
         }
         if !take_room(&mut self.bytes, bytes, room, &mut self.request.lease) {
             return Err("TRYAGAIN too many long commands at a time: it was not queued".into());
+        }
+        if let Some(change) = change {
+            self.queued
+                .push(change.map_or_else(Queued::Refused, |change| {
+                    let is_sent = change.add_to(&mut self.request);
+                    Queued::Change(change, is_sent)
+                }));
+            return Ok(self.queued.len());
         }
         self.queued.push(match place {
             Place::Here(Here::Select) => {
@@ -196,6 +227,11 @@ impl Connection {
                     self.select(call.words()[1]);
                 }
                 Queued::Here(command, call) => self.run(command, &call.words()),
+                Queued::Change(change, is_sent) => {
+                    let answer = is_sent.then(|| next().next()).flatten();
+                    self.finish_change(change, answer);
+                }
+                Queued::Refused(error) => self.say(&Answer::Error(error)),
             }
         }
     }

@@ -80,7 +80,7 @@ impl Front {
         if self.standing.has_batches() && self.standing.view.is_some() {
             self.report_uses(&mut evictor);
             let excess = self.service.machine.store().evictable_excess();
-            evictor.is_behind = excess > Some(self.service.settings.quota / BEHIND);
+            evictor.is_behind = excess > Some(self.service.quota() / BEHIND);
             if excess.is_some() && self.standing.leads {
                 self.evict(&mut evictor);
             }

@@ -9,6 +9,7 @@ use electrode_client::session::Settings;
 use electrode_client::{RequestError, Session};
 use electrode_driver::Local;
 use electrode_parts::Parts;
+use electrode_store::level;
 use electrode_vr::{MAX_REPLICAS, Members, ReplicaId, Reply, Time, View};
 use electrode_wire::pack::unpack;
 use electrode_wire::{
@@ -34,9 +35,12 @@ pub(super) struct Link {
     refused: Vec<Ended>,
 }
 
-/// The front takes a key that may do everything.
+/// The front takes a key that may do everything: the group's own, once every replica accepts that.
 fn key<'a>(replica: &Local<'a>) -> Option<&'a ClientKey> {
-    replica.client_keys?.unrestricted()
+    let admin = replica
+        .admin_key
+        .filter(|_| replica.epoch.level() >= level::SETTINGS);
+    admin.or_else(|| replica.client_keys?.unrestricted())
 }
 
 impl Link {

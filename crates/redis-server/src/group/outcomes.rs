@@ -26,6 +26,7 @@ impl Front {
         let now = self.now();
         for (token, result) in self.link.receive(now, replica, sockets, &mut self.buffer) {
             if !self.on_index(token, &result)
+                && !self.on_probe(token, &result)
                 && let Some(flight) = self.take_flight(token)
             {
                 self.on_reply(token, flight, result);
@@ -53,6 +54,7 @@ impl Front {
         let result = match result {
             Ok(result) => result,
             Err(error) => {
+                self.on_report(seed, None);
                 // Only the last part executes anything.
                 let unknown = error.outcome_unknown() && flight.parts.is_empty();
                 return self.fail(&flight, unknown, &error.to_string());
@@ -62,6 +64,9 @@ impl Front {
             self.link
                 .submit(self.now(), seed, part, (flight.deadline, false));
             return self.flights.push((seed, flight));
+        }
+        if self.on_report(seed, Some(&result)) {
+            return;
         }
         flight.is_answered = true;
         match flight.result.take() {

@@ -72,15 +72,19 @@ impl Front {
         if self.reads.waiting.is_empty() || self.reads.asked.len() >= UNDER_WAY {
             return;
         }
+        let seed = self.ask_for_index(self.timeout());
+        let ids = std::mem::take(&mut self.reads.waiting);
+        self.reads.asked.push((seed, ids));
+    }
+
+    /// Asks the primary for a read index, for so many nanoseconds. Returns the request's token.
+    pub(super) fn ask_for_index(&mut self, timeout: u64) -> u64 {
         let mut marks = Marks::empty();
         marks.set(Marks::URGENT, !self.standing.leads);
         let (kind, seed, now) = (Kind::Index, self.random.next(), self.now());
         let op = Header { kind, marks, seed }.encode().to_vec();
-        self.link
-            .submit(now, seed, op, (now.plus(self.timeout()), true));
-        self.reads
-            .asked
-            .push((seed, std::mem::take(&mut self.reads.waiting)));
+        self.link.submit(now, seed, op, (now.plus(timeout), true));
+        seed
     }
 
     /// Takes the answer to a request. False: it is not for a read index.

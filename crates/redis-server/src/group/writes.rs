@@ -107,6 +107,9 @@ impl Front {
         };
         slot.is_asking = true;
         let request = &mut slot.connection.request;
+        if request.awaits_settings {
+            return self.await_settings(id);
+        }
         if standing.level < request.deterministic_from {
             // The log then has the primary's reply, and no other replica computes one.
             request.marks |= Marks::AT_PRIMARY;
@@ -117,8 +120,15 @@ impl Front {
         // A replica that isn't normal may not know the group's level yet.
         let waits =
             !is_normal && (request.is_barrier || (request.atomic && !standing.has_batches()));
-        if waits || (needs_level && !standing.has_batches()) {
+        let is_admin = request.marks.contains(Marks::ADMIN);
+        if waits
+            || (needs_level && !standing.has_batches())
+            || (is_admin && standing.level < level::SETTINGS)
+        {
             let problem = match is_normal {
+                true if is_admin => {
+                    "the command needs every replica to run 0.3.0 or later: finish the upgrade"
+                }
                 true => "the command needs every replica to run 0.2.0 or later: finish the upgrade",
                 false => "this replica isn't ready: ask another",
             };
@@ -137,7 +147,18 @@ impl Front {
             marks if marks.contains(Marks::AT_PRIMARY) => Lane::AtPrimary,
             _ => Lane::Plain,
         };
-        self.lanes[lane as usize].push_back(id);
+        // If the reports don't come, the primary says what to do.
+        let waited =
+            request.since.plus(self.service.settings.timeout_ns() / 2) <= self.service.now.get();
+        let lacks_reports = request.changes_users && !waited && !self.are_users_reported();
+        match (self.may_forward() && !lacks_reports, is_late) {
+            (true, _) => self.lanes[lane as usize].push_back(id),
+            (false, false) => self.held.push(id),
+            (false, true) => self.end(
+                id,
+                Outcome::unsent("this replica can't confirm its users with the group: ask another"),
+            ),
+        }
     }
 
     fn is_late(&self, id: u64) -> bool {
@@ -183,7 +204,8 @@ impl Front {
             let Some(slot) = self.slots.get(&id) else {
                 continue;
             };
-            let is_gone = slot.connection.is_waiting() && !slot.is_there();
+            let is_gone =
+                slot.connection.is_killed() || (slot.connection.is_waiting() && !slot.is_there());
             if !is_gone && self.waits_for_eviction(id) {
                 self.held.push(id);
                 continue;
@@ -285,6 +307,9 @@ impl Front {
         };
         request.unit(&notice).write(&mut op.bytes);
         op.header.marks |= request.marks;
+        if request.marks.contains(Marks::ADMIN) {
+            op.header.marks |= Marks::URGENT;
+        }
         if !notice.is_empty() || (request.marks.contains(Marks::LONG) && !self.standing.leads) {
             op.header.marks |= Marks::URGENT;
         }
@@ -346,7 +371,7 @@ impl Front {
 
     /// Sends an op whose result no client waits for.
     pub(super) fn send_own(&mut self, seed: u64, op: Vec<u8>) {
-        self.launch(seed, (Lane::Plain, false), Vec::new(), vec![op], 0);
+        self.launch(seed, (Lane::Plain, false), Vec::new(), batch::parts(op), 0);
     }
 
     fn launch(
@@ -407,7 +432,7 @@ impl Front {
     /// An idle primary orders an empty op when a key has expired, so that its event is prompt.
     pub(super) fn sweep(&mut self) {
         let (now, changes) = (self.now(), self.service.machine.store().changes());
-        if !self.standing.leads || !self.standing.has_batches() {
+        if !self.standing.leads || !self.standing.has_batches() || !self.service.settings.has_port {
             self.sweep = (None, u64::MAX);
         } else if changes != self.sweep.1 {
             // The last op was just now, so the store's time is the present.

@@ -33,29 +33,36 @@ pub struct StartError {
 /// A front with its sockets.
 #[derive(Debug)]
 pub struct Server {
-    address: SocketAddr,
+    address: Option<SocketAddr>,
     front: Front,
     sockets: Sockets,
 }
 
 impl Server {
-    /// Listens at an address. `replica` is this replica's own, for its family. With a certificate, all
+    /// Listens at an address, if there is one. `replica` is this replica's own, for its family. With a certificate, all
     /// connections are encrypted.
     ///
     /// # Errors
     /// The address can't be had.
     pub fn start(
-        [address, replica]: [SocketAddr; 2],
+        address: Option<SocketAddr>,
+        replica: SocketAddr,
         mut settings: Settings,
         tls: Option<Tls>,
         machine: Machine,
     ) -> Result<Server, StartError> {
-        let failed = |error| StartError { address, error };
-        let listener = TcpListener::bind(address).map_err(failed)?;
-        rustix::net::listen(&listener, BACKLOG).map_err(|errno| failed(errno.into()))?;
-        let address = listener.local_addr().map_err(failed)?;
-        settings.port = address.port();
-        allow_files(&mut settings.connections);
+        let failed = |error| StartError {
+            address: address.unwrap_or(replica),
+            error,
+        };
+        let listener = address.map(listen).transpose().map_err(failed)?;
+        let address = listener.as_ref().map(TcpListener::local_addr);
+        let address = address.transpose().map_err(failed)?;
+        settings.has_port = address.is_some();
+        if let Some(address) = address {
+            settings.port = address.port();
+            allow_files(&mut settings.connections);
+        }
         let entropy = [0_u8, 1, 2].map(|number| RandomState::new().hash_one(number));
         Ok(Server {
             address,
@@ -66,13 +73,19 @@ impl Server {
 
     /// The address, with the port that the kernel chose if 0 was asked for.
     #[must_use]
-    pub fn address(&self) -> SocketAddr {
+    pub fn address(&self) -> Option<SocketAddr> {
         self.address
     }
 
     /// Its descriptor is readable.
     pub fn on_readable(&mut self) {
         self.sockets.wait();
+        self.front.on_readable();
+    }
+
+    /// As [`Front::reload`].
+    pub fn reload(&mut self) {
+        self.front.reload();
     }
 }
 
@@ -94,6 +107,13 @@ impl electrode_driver::Front for Server {
     fn follows_log(&self) -> bool {
         self.front.follows_log()
     }
+}
+
+fn listen(address: SocketAddr) -> io::Result<TcpListener> {
+    let listener = TcpListener::bind(address)?;
+    rustix::net::listen(&listener, BACKLOG)?;
+    listener.set_nonblocking(true)?;
+    Ok(listener)
 }
 
 /// Each connection takes a file descriptor, and many systems allow 1024 unless a process asks for

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use super::Clients;
-use crate::clients::Message;
+use crate::clients::{Message, Order};
 
 /// Most bytes of the table of cached keys. Beyond it keys are invalidated early.
 const TABLE_BYTES: usize = 128 << 20;
@@ -91,6 +91,16 @@ impl Tracking {
         self.trackers
             .values()
             .for_each(|tracker| tracker.send(None, clients));
+    }
+
+    /// Closes the clients that cache keys, and those that get their invalidations.
+    pub(crate) fn close_all(&self, clients: &Clients) {
+        let ids = self
+            .trackers
+            .iter()
+            .flat_map(|(id, tracker)| [id, &tracker.target]);
+        ids.filter_map(|id| clients.get(id))
+            .for_each(|client| client.tell(Order::Close));
     }
 
     /// The number of keys in the table.

@@ -99,8 +99,8 @@ impl Service {
             "used_memory_human": human(used),
             "used_memory_dataset": used,
             "number_of_cached_scripts": self.machine.store().internal_len(scripts::TEXTS),
-            "maxmemory": self.settings.quota,
-            "maxmemory_human": human(self.settings.quota),
+            "maxmemory": self.quota(),
+            "maxmemory_human": human(self.quota()),
             "maxmemory_policy": self.machine.store().policy(),
         };
         let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();

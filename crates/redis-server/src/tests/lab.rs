@@ -60,7 +60,7 @@ impl Lab {
         let machine = Machine::new(store, workers);
         let mut epoch = Epoch::first(["a", "b", "c"]);
         epoch.levels = vec![(OpNumber(0), level)];
-        Lab {
+        let mut lab = Lab {
             front: Front::new(settings, machine.clone(), [1, 2, 3]),
             machine,
             sockets: Sockets::default(),
@@ -73,7 +73,11 @@ impl Lab {
             now: 1,
             is_broken: false,
             replies: Vec::new(),
-        }
+        };
+        // The front reports its flags.
+        lab.settle();
+        lab.ops = 0;
+        lab
     }
 
     pub(crate) fn connect(&self) -> Stream {
@@ -109,8 +113,10 @@ impl Lab {
                 epoch: &self.epoch,
                 addresses: &[],
                 client_keys: None,
+                admin_key: None,
                 view: Some(View(0)),
                 leads: true,
+                kept_state: true,
                 replies: &mut self.replies,
                 requests: &mut requests,
             };

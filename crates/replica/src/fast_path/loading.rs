@@ -53,7 +53,9 @@ impl Plan {
                 writes: options.requests.writes
                     && options.durability == Durability::Memory
                     && !options.busy_poll,
-                reads: options.requests.reads && options.read_leases && !options.busy_poll,
+                reads: options.requests.reads
+                    && (options.read_leases || options.may_lease)
+                    && !options.busy_poll,
             },
             answer: options.durability == Durability::Memory,
             starved: options.timing.starved,

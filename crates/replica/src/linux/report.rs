@@ -116,7 +116,7 @@ impl Linux {
                 None => "memory",
             }
             .to_owned(),
-            read_leases: self.read_leases,
+            read_leases: driver.core().leases_reads(),
             durable: core.durable.map(|op| op.0),
             disk_hangs: core.disk_hangs,
             refused_by_disk: core.refused_by_disk,
@@ -136,9 +136,11 @@ impl Linux {
             state_repairs: core.repairs,
             outvoted_files,
             outvoted_error,
-            accelerated: self
-                .fast_path
-                .report(driver.armed().is_some(), driver.replies_are_lost()),
+            accelerated: self.fast_path.report(
+                driver.armed().is_some(),
+                driver.replies_are_lost(),
+                driver.core().leases_reads()
+            ),
             peers: peers.collect(),
             counters,
             driver: report!(DriverReport {

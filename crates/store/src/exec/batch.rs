@@ -45,7 +45,7 @@ impl Kv {
                 self.space.select(INTERNAL);
                 runner.answer(&mut self.space, words)
             };
-            joined = match parts::take(header.seed, whole, &mut call) {
+            joined = match parts::take((header.seed, false), whole, &mut call) {
                 Ok(op) => op,
                 Err(result) => return result,
             };
@@ -140,6 +140,7 @@ impl Kv {
             runner.begin(true);
             let _ = runner.run(&mut Access::Write(&mut self.space), &words, quota);
         }
+        self.follow_settings();
         result.to_vec()
     }
 
@@ -152,6 +153,7 @@ impl Kv {
             changes: self.space.changes(),
             wall: clocks.wall.saturating_add(since),
             elapsed: elapsed.max(clocks.elapsed.unwrap_or(0)),
+            users: self.settings.and_then(|settings| settings.users),
         }
     }
 

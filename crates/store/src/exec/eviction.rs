@@ -85,7 +85,7 @@ impl FromStr for Policy {
     }
 }
 
-/// How large the store may grow. It is the same at all replicas, and no part of the state.
+/// How large the store may grow. It is the same at all replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Quota {
     pub(crate) bytes: u64,
@@ -129,7 +129,8 @@ impl Kv {
     /// has to send [`Kv::eviction_op`] while it is the primary.
     #[must_use]
     pub fn evicting(mut self, policy: Policy) -> Kv {
-        self.quota = self.quota.map(|quota| Quota { policy, ..quota });
+        self.first_quota = self.first_quota.map(|quota| Quota { policy, ..quota });
+        self.follow_settings();
         self
     }
 

@@ -1,6 +1,6 @@
 //! The state machine of the key-value store.
 
-use electrode_vr::{ClientId, Context, Credit, RestoreError, StateMachine};
+use electrode_vr::{ClientId, Context, Credit, RestoreError, StateMachine, StoredSettings};
 
 use super::cost;
 use super::eviction::{Policy, Quota, Uses};
@@ -18,6 +18,7 @@ use crate::kv::{
 };
 use crate::level;
 use crate::pipeline::put;
+use crate::settings::Settings;
 use crate::watch::{Event, Wanted, Watched};
 
 /// The key-value store.
@@ -32,6 +33,9 @@ pub struct Kv {
     pub(crate) space: Keyspace,
     /// `None`: the store may always grow.
     pub(crate) quota: Option<Quota>,
+    /// The quota that it was made with, which applies until the state has settings.
+    pub(crate) first_quota: Option<Quota>,
+    pub(crate) settings: Option<Settings>,
     pub(crate) uses: Uses,
     watched: Watched,
     pub(crate) created: Created,
@@ -56,7 +60,7 @@ impl StateMachine for Kv {
         }
         self.begin_op(context);
         let result = match Header::read(op) {
-            Some((header, body)) if context.level >= level::BATCHES => {
+            Some((header, body)) if context.level >= level::BATCHES && !self.is_admin(op) => {
                 self.apply_batch(context, header, body)
             }
             _ => self.apply_op(context, op),
@@ -85,6 +89,14 @@ impl StateMachine for Kv {
             mask: 0xffff,
             pattern: u16::from_le_bytes([SINGLE, PUT]).into(),
         }
+    }
+
+    fn is_admin(&self, op: &[u8]) -> bool {
+        batch::marks_of(op).contains(Marks::ADMIN)
+    }
+
+    fn stored_settings(&self) -> Option<StoredSettings> {
+        self.settings.map(|settings| settings.for_core)
     }
 
     fn is_cacheable(&self, op: &[u8]) -> bool {
@@ -172,7 +184,8 @@ impl StateMachine for Kv {
         if snapshot.is_cut_off() {
             return Err(RestoreError("the last entry is cut off".into()));
         }
-        snapshot.quota = self.quota;
+        (snapshot.first_quota, snapshot.settings) = (self.first_quota, None);
+        snapshot.follow_settings();
         snapshot.uses = std::mem::take(&mut self.uses);
         snapshot.watched = std::mem::take(&mut self.watched);
         snapshot.created = Created::since(snapshot.space.changes());
@@ -187,12 +200,14 @@ impl StateMachine for Kv {
 
 impl Kv {
     /// An empty store that refuses to grow when its keys and values have so many bytes. Reads and
-    /// deletions always work. All replicas need the same quota, since they have to decide alike.
+    /// deletions always work. All replicas need the same quota, until the state has
+    /// [settings](crate::settings).
     #[must_use]
     pub fn with_quota(bytes: u64) -> Kv {
         let mut kv = Kv::default();
         let policy = Policy::NoEviction;
-        kv.quota = Some(Quota { bytes, policy });
+        kv.first_quota = Some(Quota { bytes, policy });
+        kv.follow_settings();
         kv
     }
 
@@ -228,6 +243,7 @@ impl Kv {
         std::mem::swap(&mut self.space, &mut fork.space);
         self.history.adopt(std::mem::take(&mut fork.history));
         self.created.append(&fork.created);
+        self.follow_settings();
         self.watched.wanted = fork.watched.wanted;
         self.watched.events.append(&mut fork.watched.events);
     }

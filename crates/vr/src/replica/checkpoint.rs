@@ -140,6 +140,7 @@ impl<S: StateMachine> Replica<S> {
         let limits = &self.config.limits;
         self.commit.0.is_multiple_of(limits.checkpoint_ops)
             || self.unsaved_bytes >= limits.checkpoint_bytes
+            || self.checkpointed < self.settings_since()
     }
 
     /// Takes a checkpoint at the commit number for the disk, and trims the log.

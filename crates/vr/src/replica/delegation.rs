@@ -58,7 +58,7 @@ impl<S: StateMachine> Replica<S> {
         let orders = !self.on_disk() || !kept(Rule::KernelOrdersNothingOnDisk);
         let clock = self.op_clock().filter(|_| orders);
         Some(Delegation {
-            lease_until: match self.config.lease_reads {
+            lease_until: match self.leases_reads() {
                 true => self.primary.lease_until,
                 false => Time(0),
             },

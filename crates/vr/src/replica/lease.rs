@@ -38,7 +38,7 @@ impl<S: StateMachine> Replica<S> {
         if !self.machine.is_read(&op) {
             return self.reply(asker, Reply::NotRead);
         }
-        if self.config.lease_reads && self.lease_holds() {
+        if self.lease_holds() && self.leases_reads() {
             if self.machine.is_urgent(&op) {
                 self.announce_commit();
             }

@@ -75,7 +75,7 @@ impl<S: StateMachine> Replica<S> {
     /// first epoch, and the state that the group begins with only at the first start.
     pub(super) fn terms(&self) -> Terms {
         let terms = self.config.terms.clone().unwrap_or_default();
-        let terms = terms.with_level(self.machine.level());
+        let terms = self.without_stored(terms).with_level(self.machine.level());
         match self.epoch.number {
             0 if self.status == Status::Starting => self.first_start.with_beginning(terms),
             0 => terms,

@@ -161,7 +161,8 @@ impl<S: StateMachine> Replica<S> {
         }
         self.peers[from.index()].joined = true;
         self.on_complaint(from);
-        let Some(digest_after) = self.log.digest_at(after) else {
+        let may_replay = after > OpNumber(0) || self.settings_since() == OpNumber(0);
+        let Some(digest_after) = self.log.digest_at(after).filter(|_| may_replay) else {
             self.release_pinned();
             return self.send_checkpoint(from, view, nonce, None);
         };
@@ -251,8 +252,8 @@ impl<S: StateMachine> Replica<S> {
         &mut self,
         wanted: Option<(OpNumber, u64)>,
     ) -> Option<(Checkpoint<S::Snapshot>, u64)> {
-        let is_kept =
-            |checkpoint: &Checkpoint<S::Snapshot>| wanted.is_none_or(|(op, _)| checkpoint.op >= op);
+        let least = wanted.map_or(self.settings_since(), |(op, _)| op);
+        let is_kept = |checkpoint: &Checkpoint<S::Snapshot>| checkpoint.op >= least;
         if !self.checkpoint.iter().chain(&self.pinned).any(is_kept) {
             self.keep_checkpoint();
         }
@@ -262,8 +263,7 @@ impl<S: StateMachine> Replica<S> {
         {
             return Some((checkpoint.clone(), offset));
         }
-        let later =
-            |checkpoint: &&Checkpoint<S::Snapshot>| wanted.is_none_or(|(op, _)| checkpoint.op > op);
+        let later = |checkpoint: &&Checkpoint<S::Snapshot>| checkpoint.op >= least;
         let checkpoint = kept().filter(later).min_by_key(|checkpoint| checkpoint.op);
         checkpoint.map(|checkpoint| (checkpoint.clone(), 0))
     }

@@ -20,7 +20,7 @@ use electrode_redis_server::{Front, Machine, Settings, Workers};
 use electrode_sim::{Failure, Port, Programs, Random, Service, Store, run_service};
 use electrode_store::Kv;
 use electrode_store::batch::{Header, Kind};
-use electrode_vr::{Context, RestoreError, StateMachine, Time, View};
+use electrode_vr::{Context, RestoreError, StateMachine, StoredSettings, Time, View};
 
 use clients::Client;
 use history::{History, Places};
@@ -242,6 +242,10 @@ impl StateMachine for Watched {
 
     fn advance(&mut self, context: &Context) {
         self.machine.advance(context);
+    }
+
+    fn stored_settings(&self) -> Option<StoredSettings> {
+        self.machine.stored_settings()
     }
 
     fn snapshot(&self) -> Kv {

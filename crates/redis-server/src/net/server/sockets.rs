@@ -39,7 +39,7 @@ enum Listener {
 pub(super) struct Sockets {
     epoll: OwnedFd,
     events: Events,
-    listener: Listener,
+    listener: Option<Listener>,
     /// With the session, if the connection is encrypted.
     streams: HashMap<u64, (TcpStream, Option<Session>), FixedState>,
     last_id: u64,
@@ -58,11 +58,10 @@ impl std::fmt::Debug for Events {
 
 impl Sockets {
     pub(super) fn new(
-        listener: TcpListener,
+        listener: Option<TcpListener>,
         tls: Option<Tls>,
         replica: SocketAddr,
     ) -> io::Result<Sockets> {
-        listener.set_nonblocking(true)?;
         let any: IpAddr = match replica {
             SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
             SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
@@ -73,9 +72,12 @@ impl Sockets {
         // Without the privilege it is the system's limit.
         let _ = sockopt::set_socket_recv_buffer_size_force(&datagrams, QUEUE_BYTES)
             .or_else(|_| sockopt::set_socket_recv_buffer_size(&datagrams, QUEUE_BYTES));
-        let listener = match tls {
-            None => Listener::Plain(listener),
-            Some(tls) => Listener::Encrypted(Handshakes::start(listener, tls)?),
+        let listener = match (listener, tls) {
+            (None, _) => None,
+            (Some(listener), None) => Some(Listener::Plain(listener)),
+            (Some(listener), Some(tls)) => {
+                Some(Listener::Encrypted(Handshakes::start(listener, tls)?))
+            }
         };
         let epoll = epoll::create(CreateFlags::CLOEXEC)?;
         epoll::add(
@@ -84,12 +86,14 @@ impl Sockets {
             EventData::new_u64(DATAGRAMS),
             EventFlags::IN,
         )?;
-        epoll::add(
-            &epoll,
-            listener.as_fd(),
-            EventData::new_u64(LISTENER),
-            EventFlags::IN,
-        )?;
+        if let Some(listener) = &listener {
+            epoll::add(
+                &epoll,
+                listener,
+                EventData::new_u64(LISTENER),
+                EventFlags::IN,
+            )?;
+        }
         Ok(Sockets {
             epoll,
             events: Events(Vec::with_capacity(EVENTS)),
@@ -131,8 +135,11 @@ impl Sockets {
     fn accept(&mut self) {
         for _ in 0..ACCEPTED {
             let accepted = match &self.listener {
-                Listener::Plain(listener) => listener.accept().map(|(stream, _)| (stream, None)),
-                Listener::Encrypted(handshakes) => {
+                None => return,
+                Some(Listener::Plain(listener)) => {
+                    listener.accept().map(|(stream, _)| (stream, None))
+                }
+                Some(Listener::Encrypted(handshakes)) => {
                     handshakes.next().map(|(stream, tls)| (stream, Some(tls)))
                 }
             };
@@ -190,7 +197,7 @@ impl Transport for Sockets {
     }
 
     fn holds(&mut self, id: u64) -> bool {
-        matches!(self.listener, Listener::Encrypted(_))
+        matches!(self.listener, Some(Listener::Encrypted(_)))
             && self.stream(id).is_ok_and(|(stream, tls)| {
                 tls.is_some_and(|tls| tls.send(stream).is_ok() && tls.holds())
             })

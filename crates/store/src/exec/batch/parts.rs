@@ -2,15 +2,15 @@
 //! a checkpoint has it. The last part makes the whole op take effect.
 
 use crate::answer::{Answer, Answers};
-use crate::batch::{Header, Kind, Results, read_part};
+use crate::batch::{Header, Kind, Marks, Results, read_part};
 
 /// How long parts are kept whose last one doesn't come, in milliseconds.
 const TIMEOUT_MS: &[u8] = b"120000";
 
-/// Takes a part of the op with this seed. `call` runs a command in the internal database. Returns the
+/// Takes a part of the op with this seed, which may be an admin request only if `is_admin`. `call` runs a command in the internal database. Returns the
 /// whole op, or else the part's own result.
 pub(super) fn take(
-    seed: u64,
+    (seed, is_admin): (u64, bool),
     body: &[u8],
     call: &mut dyn FnMut(&[&[u8]]) -> Vec<u8>,
 ) -> Result<Vec<u8>, Vec<u8>> {
@@ -30,6 +30,8 @@ pub(super) fn take(
         }
     }
     op.extend_from_slice(bytes);
-    let is_whole = Header::read(&op).is_some_and(|(header, _)| header.kind != Kind::Part);
+    let is_whole = Header::read(&op).is_some_and(|(header, _)| {
+        header.kind != Kind::Part && (is_admin || !header.marks.contains(Marks::ADMIN))
+    });
     is_whole.then_some(op).ok_or_else(incomplete)
 }

@@ -17,6 +17,7 @@ use crate::data::created::{Created, hash_of};
 use crate::data::keyspace::{INTERNAL, Keyspace};
 use crate::exec::eviction::Quota;
 use crate::level;
+use crate::settings::{self, Settings};
 use crate::watch::Wanted;
 
 /// Most bytes of the writes of one op. The rest of an op is for its result.
@@ -168,15 +169,37 @@ impl Stage {
         self.select(db);
         // Whether a script was compiled before must not change its random numbers.
         self.runner.seed = seed;
+        if words.get(1) == Some(&settings::KEY)
+            && let Some(settings) = Settings::of(&self.space)
+        {
+            self.quota = settings.quota;
+        }
         &self.runner.answers
+    }
+
+    /// How many steps its commands have taken.
+    #[must_use]
+    pub fn steps(&self) -> usize {
+        self.runner.steps
+    }
+
+    /// The store as it is after its commands, which the effects have to reproduce.
+    #[must_use]
+    pub fn snapshot(&self) -> Kv {
+        let mut kv = Kv::default();
+        kv.space = self.space.clone();
+        kv
     }
 
     /// Takes the last part of an op. Returns the whole op, or else the result to answer.
     ///
     /// # Errors
     /// A part is missing.
-    pub fn join(&mut self, seed: u64, body: &[u8]) -> Result<Vec<u8>, Vec<u8>> {
-        parts::take(seed, body, &mut |words| self.call_internal(words).to_vec())
+    pub fn join(&mut self, header: Header, body: &[u8]) -> Result<Vec<u8>, Vec<u8>> {
+        let is_admin = header.marks.contains(Marks::ADMIN);
+        parts::take((header.seed, is_admin), body, &mut |words| {
+            self.call_internal(words).to_vec()
+        })
     }
 
     /// Whether a command has exceeded the stage's limits.

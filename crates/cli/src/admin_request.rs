@@ -1,0 +1,128 @@
+//! Sends a change of the store's settings or users to the primary, for `electrode config` and `users`.
+
+use std::hash::{BuildHasher as _, RandomState};
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result};
+use electrode::blocking::Client;
+use electrode::{ClientKey, Config, RequestError};
+use electrode_store::answer::{Answer, Answers};
+use electrode_store::batch::{self, Commands, Header, Kind, Marks, Outcome, Results, Unit};
+
+use crate::arguments::{USAGE, client_key, config_path};
+use crate::replica::key::group_keys;
+
+/// The pause before a request is repeated that came too early.
+const RETRY: Duration = Duration::from_millis(100);
+
+const TOO_OLD: &str =
+    "the group doesn't run the store, or not all of its replicas run 0.3.0 or later";
+
+/// The options that name a group.
+pub(crate) struct Group<'a> {
+    pub(crate) config: &'a Option<PathBuf>,
+    pub(crate) group_key_file: &'a Option<PathBuf>,
+    pub(crate) key_file: &'a Option<PathBuf>,
+    pub(crate) timeout: Duration,
+}
+
+/// Why a request wasn't executed, or may not have been.
+#[derive(Debug, thiserror::Error)]
+enum Failure {
+    #[error("{0}")]
+    Refused(String),
+    #[error("this needs the group's key: give it with --group-key-file")]
+    NoKey,
+    #[error("{0}. Is the group running, with 0.3.0 or later and these keys?")]
+    Unanswered(RequestError),
+}
+
+impl Group<'_> {
+    fn connect(&self) -> Result<Client> {
+        let config = Config::load(config_path(self.config.clone()))?;
+        let credentials = std::env::var_os("CREDENTIALS_DIRECTORY").map(PathBuf::from);
+        let keys = group_keys(self.group_key_file.as_deref(), credentials.as_deref())?;
+        let key = match ClientKey::of_group(keys.own) {
+            None => client_key(self.key_file.clone())?,
+            key => key,
+        };
+        let client = match key {
+            Some(key) => Client::connect_with_key(&config, key)?,
+            None => Client::connect(&config)?,
+        };
+        Ok(client.with_deadline(self.timeout))
+    }
+
+    /// Runs a command at the primary. Returns the strings and numbers of its reply.
+    pub(crate) fn run(&self, words: &[&[u8]]) -> Result<Vec<String>> {
+        let (client, until) = (self.connect()?, Instant::now() + self.timeout);
+        loop {
+            match request(&client, words) {
+                // A group that has just started takes a moment for its level, and for the replicas' reports.
+                Err(Failure::Refused(why))
+                    if (why == TOO_OLD || why.starts_with("TRYAGAIN"))
+                        && Instant::now() < until =>
+                {
+                    std::thread::sleep(RETRY);
+                }
+                done => return Ok(done?),
+            }
+        }
+    }
+}
+
+fn request(client: &Client, words: &[&[u8]]) -> Result<Vec<String>, Failure> {
+    let (kind, seed) = (Kind::Batch, RandomState::new().hash_one(0));
+    let marks = Marks::AT_PRIMARY | Marks::ADMIN | Marks::URGENT;
+    let (mut op, mut commands) = (
+        Header { kind, marks, seed }.encode().to_vec(),
+        Commands::default(),
+    );
+    commands.push(words);
+    Unit {
+        commands: commands.list(),
+        ..Unit::default()
+    }
+    .write(&mut op);
+    let mut result = Vec::new();
+    for part in batch::parts(op) {
+        result = client.request(part).map_err(|error| match error {
+            RequestError::Forbidden => Failure::NoKey,
+            error => Failure::Unanswered(error),
+        })?;
+    }
+    let refused = |why: &str| Failure::Refused(why.strip_prefix("ERR ").unwrap_or(why).to_owned());
+    match Results::decode(&result).and_then(|mut outcomes| outcomes.next()) {
+        Some(Outcome::Executed { answers, .. }) => {
+            let strings = Answers::new(answers).filter_map(|item| match item {
+                Answer::Error("ERR unknown command") => Some(Err(refused(TOO_OLD))),
+                Answer::Error(why) => Some(Err(refused(why))),
+                Answer::Bulk(text) => Some(Ok(String::from_utf8_lossy(text).into_owned())),
+                Answer::Integer(number) => Some(Ok(number.to_string())),
+                _ => None,
+            });
+            strings.collect()
+        }
+        Some(Outcome::Refused(why)) => Err(refused(why)),
+        _ if result == batch::LOCAL_RESULT => Err(refused(
+            "the reply is longer than 1 MiB: ask the Redis port",
+        )),
+        _ => Err(refused(TOO_OLD)),
+    }
+}
+
+/// Prints a command's output or its error, and returns its exit code.
+pub(crate) fn finish(command: &str, done: Result<String>) -> ExitCode {
+    let printed = done.and_then(|text| crate::output::print(text.as_bytes()).context("printing"));
+    let Err(error) = printed else {
+        return ExitCode::SUCCESS;
+    };
+    eprintln!("electrode {command}: {error:#}");
+    ExitCode::from(match error.downcast_ref() {
+        Some(Failure::Refused(_)) => 1,
+        Some(Failure::Unanswered(_)) => 3,
+        Some(Failure::NoKey) | None => USAGE,
+    })
+}

@@ -1,0 +1,181 @@
+//! The file `flags` in the state directory: the flags with which the replica has run.
+//!
+//! A flag that differs from its `last` line is a request to change the group's setting. The `first`
+//! lines have the quota under which the log is executed up to the op that stores the settings.
+//!
+//! ```text
+//! first quota_mib 64
+//! first maxmemory_policy noeviction
+//! last maxmemory 134217728
+//! ```
+
+use std::fmt::Write as _;
+use std::io::{self, ErrorKind, Write as _};
+use std::path::{Path, PathBuf};
+use std::sync::mpsc::{self, Receiver, Sender};
+use std::time::Duration;
+use std::{fs, thread};
+
+use anyhow::{Context as _, Result};
+use electrode::without_signals;
+use electrode_redis_machine::settings::Given;
+use electrode_store::Policy;
+use electrode_store::settings::COMPARED;
+
+const FILE: &str = "flags";
+
+/// How long a replica that ends waits for the file.
+const LAST_WRITE: Duration = Duration::from_secs(2);
+
+/// `--quota-mib` and `--maxmemory-policy`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Quota {
+    pub(super) mib: Option<u32>,
+    pub(super) policy: Policy,
+}
+
+impl Quota {
+    pub(super) fn bytes(self) -> Option<u64> {
+        self.mib.map(|mib| u64::from(mib) << 20)
+    }
+
+    /// The names and the values that replicas compare.
+    pub(super) fn terms(self) -> [(&'static str, String); 2] {
+        let mib = self.mib.map_or("none".into(), |mib| mib.to_string());
+        [(COMPARED[0], mib), (COMPARED[1], self.policy.to_string())]
+    }
+}
+
+/// The content of the file.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Flags {
+    pub(super) first: Quota,
+    pub(super) last: Given,
+}
+
+impl Flags {
+    /// `None`: no replica of 0.3.0 or later has run in a group with this directory.
+    pub(super) fn read(state_dir: &Path) -> Result<Option<Flags>> {
+        let path = state_dir.join(FILE);
+        let text = match fs::read(&path) {
+            Err(error)
+                if [ErrorKind::NotFound, ErrorKind::NotADirectory].contains(&error.kind()) =>
+            {
+                return Ok(None);
+            }
+            read => read.with_context(|| format!("reading {}", path.display()))?,
+        };
+        let flags = str::from_utf8(&text).ok().and_then(Flags::parse);
+        flags.map(Some).with_context(|| {
+            format!(
+                "{} is damaged: remove it, and start once with the flags of the last start",
+                path.display()
+            )
+        })
+    }
+
+    fn parse(text: &str) -> Option<Flags> {
+        let (mut first, mut last) = (Given::new(), Given::new());
+        for line in text.lines() {
+            match line.split(' ').collect::<Vec<_>>()[..] {
+                ["first", name, value] => first.insert(name.into(), value.into()),
+                ["last", name, value] => last.insert(name.into(), value.into()),
+                _ => return None,
+            };
+        }
+        let mib = Some(first.get(COMPARED[0])?).filter(|mib| *mib != "none");
+        let first = Quota {
+            mib: mib.map(|mib| mib.parse()).transpose().ok()?,
+            policy: first.get(COMPARED[1])?.parse().ok()?,
+        };
+        Some(Flags { first, last })
+    }
+
+    fn text(&self) -> String {
+        let mut text = String::new();
+        for (name, value) in self.first.terms() {
+            let _ = writeln!(text, "first {name} {value}");
+        }
+        for (name, value) in &self.last {
+            let _ = writeln!(text, "last {name} {value}");
+        }
+        text
+    }
+
+    fn write(&self, state_dir: &Path) -> io::Result<()> {
+        let temporary = state_dir.join(format!("{FILE}.tmp"));
+        let mut file = fs::File::create(&temporary)?;
+        file.write_all(self.text().as_bytes())?;
+        file.sync_all()?;
+        fs::rename(temporary, state_dir.join(FILE))?;
+        fs::File::open(state_dir)?.sync_all()
+    }
+}
+
+/// Writes the file on a thread of its own, since a disk may hang.
+#[derive(Debug)]
+pub(super) struct Writer {
+    queue: Option<Sender<Given>>,
+    /// It is closed when the thread has ended.
+    ended: Receiver<()>,
+}
+
+impl Writer {
+    pub(super) fn start(state_dir: PathBuf, first: Quota) -> Result<Writer> {
+        let ((queue, queued), (alive, ended)) = (mpsc::channel(), mpsc::channel());
+        let work = move || {
+            let _alive = alive;
+            for last in queued {
+                if let Err(error) = (Flags { first, last }).write(&state_dir) {
+                    let path = state_dir.join(FILE);
+                    tracing::warn!(
+                        "writing {}: {error}; keep the flags at the next start, and change settings with `electrode config set`",
+                        path.display()
+                    );
+                }
+            }
+        };
+        without_signals(|| thread::Builder::new().name(FILE.into()).spawn(work))??;
+        Ok(Writer {
+            queue: Some(queue),
+            ended,
+        })
+    }
+
+    pub(super) fn write(&self, last: &Given) {
+        self.queue
+            .iter()
+            .for_each(|queue| drop(queue.send(last.clone())));
+    }
+}
+
+impl Drop for Writer {
+    fn drop(&mut self) {
+        self.queue = None;
+        let _ = self.ended.recv_timeout(LAST_WRITE);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_file_is_read_back_and_a_damaged_one_is_named() {
+        let directory = tempfile::tempdir().unwrap();
+        assert_eq!(Flags::read(directory.path()).unwrap(), None);
+        for mib in [None, Some(64)] {
+            let first = Quota {
+                mib,
+                policy: Policy::VolatileTtl,
+            };
+            let last = Given::from([("maxmemory".into(), "7".into())]);
+            let flags = Flags { first, last };
+            flags.write(directory.path()).unwrap();
+            assert_eq!(Flags::read(directory.path()).unwrap(), Some(flags));
+        }
+        fs::write(directory.path().join(FILE), "first quota_mib").unwrap();
+        let error = Flags::read(directory.path()).unwrap_err().to_string();
+        assert!(error.contains("flags is damaged: remove it"), "{error}");
+    }
+}

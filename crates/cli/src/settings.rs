@@ -1,0 +1,99 @@
+//! `electrode config`: shows and changes the store's settings (docs/operating/settings.md).
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, anyhow, bail};
+use argh::FromArgs;
+use electrode_redis_machine::settings::{self, SETTINGS, Setting};
+
+use crate::admin_request::{Group, finish};
+use crate::arguments::Time;
+
+/// Show the store's settings, or change them for the whole group.
+#[derive(FromArgs, Debug)]
+#[argh(
+    subcommand,
+    name = "config",
+    example = "{command_name} get\n{command_name} get maxmemory\n{command_name} set maxmemory 4gb maxmemory-policy allkeys-lru",
+    note = "The settings are maxmemory, maxmemory-policy, notify-keyspace-events and read-leases. Several change \
+            together or not at all.",
+    error_code(1, "the group refused the request, and nothing has changed"),
+    error_code(2, "the command line, a file or the key is wrong"),
+    error_code(3, "the group doesn't answer; a change may have been made")
+)]
+pub(crate) struct Settings {
+    /// the configuration file (default: $ELECTRODE_CONFIG, then ./config.txt)
+    #[argh(option)]
+    config: Option<PathBuf>,
+
+    /// the file with the group's secret key (default: $CREDENTIALS_DIRECTORY/group-key if it exists,
+    /// otherwise none)
+    #[argh(option)]
+    group_key_file: Option<PathBuf>,
+
+    /// the file with a client's key, for a group that has client keys and no group key (default:
+    /// $ELECTRODE_CLIENT_KEY_FILE)
+    #[argh(option)]
+    key_file: Option<PathBuf>,
+
+    /// how long to wait for the group, in seconds or as 200ms (default: 10)
+    #[argh(option, default = "Time(Duration::from_secs(10))")]
+    timeout: Time,
+
+    /// the action and its arguments; see the examples
+    #[argh(positional)]
+    words: Vec<String>,
+}
+
+pub(crate) fn run(arguments: &Settings) -> ExitCode {
+    let group = Group {
+        config: &arguments.config,
+        group_key_file: &arguments.group_key_file,
+        key_file: &arguments.key_file,
+        timeout: arguments.timeout.0,
+    };
+    finish("config", act(&group, &arguments.words))
+}
+
+fn act(group: &Group<'_>, words: &[String]) -> Result<String> {
+    match words.split_first() {
+        Some((action, names)) if action == "get" => {
+            let names: Vec<_> = names
+                .iter()
+                .map(|name| find(name).map(|it| it.name))
+                .collect::<Result<_>>()?;
+            let all = group.run(&[b"config", b"get"])?;
+            let pairs = all.as_chunks().0.iter();
+            let wanted = pairs.filter(|[name, _]| names.is_empty() || names.contains(&&**name));
+            Ok(wanted
+                .map(|[name, value]| format!("{name} {value}\n"))
+                .collect())
+        }
+        Some((action, pairs))
+            if action == "set" && !pairs.is_empty() && pairs.len().is_multiple_of(2) =>
+        {
+            let mut request: Vec<&[u8]> = vec![b"config", b"set"];
+            for [name, value] in pairs.as_chunks().0 {
+                let setting = find(name)?;
+                setting
+                    .value(value.as_bytes())
+                    .map_err(|_| anyhow!("{name} {value:?}: expected {}", setting.expected))?;
+                request.extend([name.as_bytes(), value.as_bytes()]);
+            }
+            group.run(&request).map(|_| String::new())
+        }
+        _ => bail!("expected get [NAME...], or set NAME VALUE [NAME VALUE...]"),
+    }
+}
+
+fn find(name: &str) -> Result<&'static Setting> {
+    settings::find(name.as_bytes()).with_context(|| {
+        let names: Vec<_> = SETTINGS.iter().map(|setting| setting.name).collect();
+        format!(
+            "there is no setting {name:?}; expected one of {}",
+            names.join(", ")
+        )
+    })
+}

@@ -1,0 +1,105 @@
+//! `electrode users`: shows and changes the users of the Redis port (docs/operating/settings.md).
+
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, anyhow, bail};
+use argh::FromArgs;
+use electrode_config::text::{self, Comments};
+use electrode_redis_machine::acl::{self, prepared};
+
+use crate::admin_request::{Group, finish};
+use crate::arguments::Time;
+
+/// Show the users of the Redis port, or change them for the whole group.
+#[derive(FromArgs, Debug)]
+#[argh(
+    subcommand,
+    name = "users",
+    example = "{command_name} list\n{command_name} set web 'on >PASSWORD ~web:* +@all -@dangerous'\n\
+               {command_name} delete web\n{command_name} load users.acl",
+    note = "It needs the group's key, and no Redis password. `set` takes the rules of ACL SETUSER, and `load` \
+            replaces all users by those of an ACL file. Other users of this machine can see a password on a \
+            command line: give its SHA-256 after #, or use a file.",
+    error_code(1, "the group refused the request, and nothing has changed"),
+    error_code(2, "the command line, a file or the key is wrong"),
+    error_code(3, "the group doesn't answer; a change may have been made")
+)]
+pub(crate) struct Users {
+    /// the configuration file (default: $ELECTRODE_CONFIG, then ./config.txt)
+    #[argh(option)]
+    config: Option<PathBuf>,
+
+    /// the file with the group's secret key (default: $CREDENTIALS_DIRECTORY/group-key if it exists,
+    /// otherwise none)
+    #[argh(option)]
+    group_key_file: Option<PathBuf>,
+
+    /// the file with a client's key, for a group that has client keys and no group key (default:
+    /// $ELECTRODE_CLIENT_KEY_FILE)
+    #[argh(option)]
+    key_file: Option<PathBuf>,
+
+    /// how long to wait for the group, in seconds or as 200ms (default: 10)
+    #[argh(option, default = "Time(Duration::from_secs(10))")]
+    timeout: Time,
+
+    /// the action and its arguments; see the examples
+    #[argh(positional)]
+    words: Vec<String>,
+}
+
+pub(crate) fn run(arguments: &Users) -> ExitCode {
+    let group = Group {
+        config: &arguments.config,
+        group_key_file: &arguments.group_key_file,
+        key_file: &arguments.key_file,
+        timeout: arguments.timeout.0,
+    };
+    finish("users", act(&group, &arguments.words))
+}
+
+fn act(group: &Group<'_>, words: &[String]) -> Result<String> {
+    let words: Vec<&str> = words.iter().map(String::as_str).collect();
+    match words[..] {
+        ["list"] => {
+            let lines = group.run(&[b"acl", b"list"])?;
+            return Ok(lines.into_iter().map(|line| line + "\n").collect());
+        }
+        ["set", name, ref rules @ ..] => {
+            let rules = rules.iter().flat_map(|rules| rules.split_whitespace());
+            let rules: Vec<&[u8]> = rules.map(str::as_bytes).collect();
+            let rules = prepared(name.as_bytes(), &rules);
+            let rules = rules.map_err(|why| anyhow!("{}", why.trim_start_matches("ERR ")))?;
+            let start: [&[u8]; 3] = [b"acl", b"setuser", name.as_bytes()];
+            group.run(
+                &start
+                    .into_iter()
+                    .chain(rules.iter().map(Vec::as_slice))
+                    .collect::<Vec<_>>(),
+            )?;
+        }
+        ["delete", name] => {
+            if group.run(&[b"acl", b"deluser", name.as_bytes()])? == ["0"] {
+                bail!("there is no user {name:?}; `electrode users list` shows them");
+            }
+        }
+        ["load", file] => {
+            let users = read_users(Path::new(file))?;
+            group.run(&[b"acl", b"load", users.text().as_bytes()])?;
+        }
+        _ => bail!("expected list, set NAME RULES, delete NAME or load FILE"),
+    }
+    Ok(String::new())
+}
+
+/// The users of an ACL file. One that says `none` lets everyone do everything.
+pub(crate) fn read_users(file: &Path) -> Result<acl::Users> {
+    let place = || format!("the users file {}", file.display());
+    let text = text::read(file, Comments::Separate).with_context(place)?;
+    match text.trim().eq_ignore_ascii_case("none") {
+        true => Ok(acl::Users::default()),
+        false => acl::Users::parse(&text).with_context(place),
+    }
+}

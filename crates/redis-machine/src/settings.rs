@@ -1,0 +1,187 @@
+//! The settings that are part of the replicated state (docs/internals/redis-port.md, "Settings").
+//!
+//! An admin request is a batch of CONFIG and ACL commands. The primary runs it on its working copy, like
+//! a script, so the log has only the resulting writes to the internal database.
+
+mod report;
+mod request;
+mod users;
+
+use std::collections::BTreeMap;
+
+use electrode_store::settings::{POLICY, QUOTA, READ_LEASES};
+use electrode_store::{Kv, Policy};
+
+pub use report::{Report, Reports};
+pub(crate) use request::{First, run};
+pub use users::stored_users;
+
+/// The letters that select keyspace events.
+pub const EVENTS: &str = "notify-keyspace-events";
+
+/// The password of the user `default`. It is no setting of its own, but Redis's CONFIG SET takes it.
+pub const PASSWORD: &str = "requirepass";
+
+/// The name of a users file's digest among [`Given`] values.
+pub const USERS_FILE: &str = "users";
+
+/// The events of a group that has never set them.
+pub const DEFAULT_EVENTS: &str = "AKE";
+
+/// A replicated setting.
+#[derive(Debug)]
+pub struct Setting {
+    /// Its name in CONFIG.
+    pub name: &'static str,
+    /// The flag that gives its first value.
+    pub flag: Option<&'static str>,
+    /// Gives a value the form in which it is stored and shown.
+    parse: fn(&str) -> Option<String>,
+    /// The values that it takes.
+    pub expected: &'static str,
+}
+
+/// All of them.
+pub const SETTINGS: &[Setting] = &[
+    Setting {
+        name: QUOTA,
+        flag: Some("--quota-mib"),
+        parse: |text| Some(bytes(text)?.to_string()),
+        expected: "a number of bytes, such as 1048576, 512mb or 4gb, or 0 for no limit",
+    },
+    Setting {
+        name: POLICY,
+        flag: Some("--maxmemory-policy"),
+        parse: |text| Some(text.parse::<Policy>().ok()?.to_string()),
+        expected: "noeviction, allkeys-lru, allkeys-random, volatile-lru, volatile-random or volatile-ttl",
+    },
+    Setting {
+        name: EVENTS,
+        flag: None,
+        parse: letters,
+        expected: "letters of Ag$lshzxeKEtmdn",
+    },
+    Setting {
+        name: READ_LEASES,
+        flag: Some("--read-leases"),
+        parse: |text| Some(text.to_ascii_lowercase()).filter(|it| it == "yes" || it == "no"),
+        expected: "yes or no",
+    },
+];
+
+/// Finds a setting by its name, in any case.
+#[must_use]
+pub fn find(name: &[u8]) -> Option<&'static Setting> {
+    let named = |setting: &&Setting| setting.name.as_bytes().eq_ignore_ascii_case(name);
+    SETTINGS.iter().find(named)
+}
+
+/// The error of CONFIG SET, in Redis's words.
+#[must_use]
+pub fn refusal(name: &[u8], why: &str) -> String {
+    let name = name[..name.len().min(128)].escape_ascii();
+    format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {why}")
+}
+
+impl Setting {
+    /// A value as it is stored and shown.
+    ///
+    /// # Errors
+    /// The error for CONFIG SET.
+    pub fn value(&self, text: &[u8]) -> Result<String, String> {
+        let value = str::from_utf8(text).ok().and_then(self.parse);
+        value.ok_or_else(|| refusal(self.name.as_bytes(), &format!("expected {}", self.expected)))
+    }
+}
+
+/// The value of [`PASSWORD`] as it is sent to the group: a rule with the password's hash.
+#[must_use]
+pub fn password_rule(password: &[u8]) -> Vec<u8> {
+    let rule = match password {
+        [] => b"nopass".to_vec(),
+        _ => [b">", password].concat(),
+    };
+    crate::acl::hashed(&rule)
+}
+
+/// The values that a replica's flags and users file give, by the settings' names.
+pub type Given = BTreeMap<String, String>;
+
+/// The values of the flags.
+#[must_use]
+pub fn given(quota: Option<u64>, policy: Policy, read_leases: bool) -> Given {
+    // A stored 0 means that there is no quota.
+    let quota = quota.map_or(0, |bytes| bytes.max(1));
+    let read_leases = if read_leases { "yes" } else { "no" };
+    Given::from([
+        (QUOTA.into(), quota.to_string()),
+        (POLICY.into(), policy.to_string()),
+        (READ_LEASES.into(), read_leases.into()),
+    ])
+}
+
+/// The values that apply until the state has settings.
+pub(crate) fn first(store: &Kv, read_leases: bool) -> Given {
+    given(store.quota(), store.policy(), read_leases)
+}
+
+/// A size with one of Redis's units.
+fn bytes(text: &str) -> Option<u64> {
+    let digits = text.bytes().take_while(u8::is_ascii_digit).count();
+    let unit = match &*text[digits..].to_ascii_lowercase() {
+        "" | "b" => 1,
+        "k" => 1000,
+        "kb" => 1 << 10,
+        "m" => 1_000_000,
+        "mb" => 1 << 20,
+        "g" => 1_000_000_000,
+        "gb" => 1 << 30,
+        _ => return None,
+    };
+    text[..digits].parse::<u64>().ok()?.checked_mul(unit)
+}
+
+/// The value of `notify-keyspace-events` as Redis writes it; `None` if a letter means nothing.
+fn letters(value: &str) -> Option<String> {
+    // The classes that `A` stands for, and the other letters, in the order in which Redis lists them.
+    const CLASSES: &str = "g$lshzxetd";
+    const OTHERS: &str = "KEmn";
+    let value = value.replace('A', CLASSES);
+    let given = |letters: &str| {
+        let given = letters.chars().filter(|it| value.contains(*it));
+        given.collect::<String>()
+    };
+    let is_known = |letter| CLASSES.contains(letter) || OTHERS.contains(letter);
+    (value.chars().all(is_known)).then(|| given(CLASSES).replace(CLASSES, "A") + &given(OTHERS))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sizes_have_the_units_of_redis() {
+        for (text, size) in [
+            ("0", 0),
+            ("7B", 7),
+            ("2k", 2000),
+            ("2Kb", 2048),
+            ("4gb", 4 << 30),
+        ] {
+            assert_eq!(bytes(text), Some(size), "{text}");
+        }
+        for text in [
+            "",
+            "mb",
+            "-1",
+            "+1",
+            "1.5gb",
+            "1 mb",
+            "1tb",
+            "99999999999gb",
+            "1é",
+        ] {
+            assert_eq!(bytes(text), None, "{text}");
+        }
+    }
+}

@@ -1,0 +1,164 @@
+//! What a replica reports of its flags and its users file.
+//!
+//! A flag that has changed since the replica's last start is a request to change the setting. The state
+//! keeps the last value that a flag gave, so a change that reaches the replicas one by one applies once.
+//!
+//! Replicas may have different users files. So the users become state when all have reported the same.
+
+use electrode_store::batch::Commands;
+use electrode_store::settings::{KEY, USERS};
+use electrode_vr::MAX_REPLICAS;
+
+use super::request::{Reply, State, array, last_given};
+use super::{USERS_FILE, find, users};
+use crate::acl::Users;
+
+/// The field with the indexes of the voters, separated by spaces.
+const VOTERS: &str = "voters";
+
+/// The users file of a replica without a Redis port. No file has this text.
+const NO_PORT: &str = "-";
+
+/// The field with a replica's users file.
+fn file_of(replica: impl std::fmt::Display) -> String {
+    format!("file {replica}")
+}
+
+/// A replica's report.
+#[derive(Debug)]
+pub struct Report<'a> {
+    /// Its index.
+    pub replica: u8,
+    /// The indexes of the voters.
+    pub voters: Vec<u8>,
+    /// The users of its Redis port, if it has one.
+    pub users: Option<&'a Users>,
+    /// The given values that have changed.
+    pub changed: Vec<(&'a str, &'a str)>,
+}
+
+/// What the voters have reported of their users files.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Reports {
+    /// A report is missing, or no replica has a Redis port.
+    Missing,
+    /// Those with a Redis port have this file.
+    Agree(String),
+    /// They have different ones.
+    Differ,
+}
+
+impl Reports {
+    /// Reads them from the fields of the settings.
+    pub fn read(mut field: impl FnMut(&str) -> Option<String>) -> Reports {
+        let voters = field(VOTERS).unwrap_or_default();
+        let files = voters.split(' ').map(|voter| field(&file_of(voter)));
+        let Some(mut files) = files.collect::<Option<Vec<String>>>() else {
+            return Reports::Missing;
+        };
+        files.retain(|file| file != NO_PORT);
+        files.dedup();
+        match files.pop() {
+            None => Reports::Missing,
+            Some(file) if files.is_empty() => Reports::Agree(file),
+            Some(_) => Reports::Differ,
+        }
+    }
+}
+
+impl Report<'_> {
+    fn file(&self) -> String {
+        self.users.map_or(NO_PORT.into(), Users::text)
+    }
+
+    fn voters(&self) -> String {
+        let voters: Vec<_> = self.voters.iter().map(u8::to_string).collect();
+        voters.join(" ")
+    }
+
+    /// Whether a state with settings lacks something of it.
+    #[must_use]
+    pub fn is_news_to(&self, store: &electrode_store::Kv) -> bool {
+        let has_port = |voter: &u8| {
+            store
+                .setting(&file_of(voter))
+                .is_some_and(|it| it != NO_PORT)
+        };
+        let is_wanted = self.users.is_some() || self.voters.iter().any(has_port);
+        let is_known = || {
+            store.setting(&file_of(self.replica)) == Some(&self.file())
+                && store.setting(VOTERS) == Some(&self.voters())
+        };
+        !self.changed.is_empty() || (store.setting(USERS).is_none() && is_wanted && !is_known())
+    }
+
+    /// The command that carries it. Its answer lists the names of the settings that it has changed.
+    #[must_use]
+    pub fn command(&self) -> Commands {
+        let start = [self.replica.to_string(), self.voters(), self.file()];
+        let changed = self
+            .changed
+            .iter()
+            .flat_map(|(name, value)| [*name, *value]);
+        let words = ["config", "report"]
+            .into_iter()
+            .chain(start.iter().map(String::as_str));
+        let words: Vec<&[u8]> = words.chain(changed).map(str::as_bytes).collect();
+        let mut commands = Commands::default();
+        commands.push(&words);
+        commands
+    }
+}
+
+/// The state has users, so it needs no reports any more.
+pub(super) fn forget_all(state: &mut State<'_>) {
+    for replica in 0..MAX_REPLICAS {
+        state.strings(&[b"hdel", KEY, file_of(replica).as_bytes()]);
+    }
+}
+
+/// Takes the words of [`Report::command`].
+pub(super) fn take(state: &mut State<'_>, words: &[&[u8]]) -> Reply {
+    let malformed = || "ERR the report is malformed".to_owned();
+    let words: Option<Vec<&str>> = words.iter().map(|it| str::from_utf8(it).ok()).collect();
+    let Some([replica, voters, file, changed @ ..]) = words.as_deref() else {
+        return Err(malformed());
+    };
+    let replica = replica.parse().ok().filter(|it: &usize| *it < MAX_REPLICAS);
+    let replica = replica.ok_or_else(malformed)?;
+    let own = (*file != NO_PORT).then(|| Users::parse(file));
+    let own = own.transpose().map_err(|_| malformed())?;
+    let mut applied = Vec::new();
+    for [name, value] in changed.as_chunks().0 {
+        if state.get(&last_given(name)).as_deref() == Some(value) {
+            continue;
+        }
+        if let Some(setting) = find(name.as_bytes()) {
+            let value = setting.value(value.as_bytes())?;
+            state.set(setting.name, &value);
+            state.set(&last_given(setting.name), &value);
+        } else if let (USERS_FILE, Some(own), true) = (*name, &own, has_common_users(state)) {
+            users::replace(state, own);
+        } else {
+            continue;
+        }
+        applied.push((*name).to_owned());
+    }
+    if state.get(USERS).is_none() {
+        state.set(VOTERS, voters);
+        state.set(&file_of(replica), file);
+        // Without any file the state gets no users, so a replica that comes with one never has an open port.
+        if let Reports::Agree(file) = Reports::read(|name| state.get(name))
+            && file != Users::default().text()
+            && let Ok(agreed) = Users::parse(&file)
+        {
+            users::replace(state, &agreed);
+        }
+    }
+    array(&applied)
+}
+
+/// Whether all replicas have the same users, so that a changed file concerns all of them.
+fn has_common_users(state: &mut State<'_>) -> bool {
+    state.get(USERS).is_some() || matches!(Reports::read(|it| state.get(it)), Reports::Agree(_))
+}

@@ -1,0 +1,124 @@
+//! Runs a command of an admin request at the primary. A command that is refused has changed nothing.
+
+use electrode_store::Stage;
+use electrode_store::answer::{Answer, Answers};
+use electrode_store::settings::{KEY, SINCE};
+use electrode_vr::OpNumber;
+
+use super::{DEFAULT_EVENTS, Given, PASSWORD, SETTINGS, find, refusal, report, users};
+
+/// The answer's items, or an error.
+pub(super) type Reply = Result<Vec<u8>, String>;
+
+/// What the first admin request stores: the primary's values, and the op from which they are state.
+#[derive(Debug)]
+pub(crate) struct First {
+    pub(crate) values: Given,
+    pub(crate) op: OpNumber,
+}
+
+/// The settings on the working copy.
+pub(super) struct State<'a>(pub(super) &'a mut Stage);
+
+/// The field with the last value that a flag or a file gave a setting.
+pub(super) fn last_given(name: &str) -> String {
+    format!("given {name}")
+}
+
+impl State<'_> {
+    /// Runs a command in the internal database, and returns the strings in its answer.
+    pub(super) fn strings(&mut self, words: &[&[u8]]) -> Vec<String> {
+        let items = Answers::new(self.0.call_internal(words));
+        let strings = items.filter_map(|item| match item {
+            Answer::Bulk(bytes) => Some(String::from_utf8_lossy(bytes).into_owned()),
+            _ => None,
+        });
+        strings.collect()
+    }
+
+    pub(super) fn get(&mut self, name: &str) -> Option<String> {
+        self.strings(&[b"hget", KEY, name.as_bytes()]).pop()
+    }
+
+    pub(super) fn set(&mut self, name: &str, value: &str) {
+        self.strings(&[b"hset", KEY, name.as_bytes(), value.as_bytes()]);
+    }
+}
+
+pub(super) fn ok() -> Reply {
+    Ok(Answer::Status("OK").append_to(Vec::new()))
+}
+
+/// An array of strings.
+pub(super) fn array(strings: &[String]) -> Reply {
+    let count = u32::try_from(strings.len()).expect("an op has fewer words");
+    let items = strings.iter().map(|it| Answer::Bulk(it.as_bytes()));
+    Ok(
+        items.fold(Answer::Array(count).append_to(Vec::new()), |bytes, item| {
+            item.append_to(bytes)
+        }),
+    )
+}
+
+/// Runs CONFIG or ACL, and returns the items of the answer.
+pub(crate) fn run(stage: &mut Stage, first: &First, words: &[&[u8]]) -> Vec<u8> {
+    let mut state = State(stage);
+    if state.get(SINCE).is_none() {
+        for (name, value) in &first.values {
+            state.set(name, value);
+            state.set(&last_given(name), value);
+        }
+        state.set(SINCE, &first.op.0.to_string());
+    }
+    let reply = match words {
+        [b"config", b"get"] => get(&mut state),
+        [b"config", b"set", pairs @ ..] => set(&mut state, pairs),
+        [b"config", b"report", words @ ..] => report::take(&mut state, words),
+        [b"acl", b"list"] => users::list(&mut state),
+        [b"acl", b"setuser", name, rules @ ..] => users::set(&mut state, name, rules),
+        [b"acl", b"deluser", names @ ..] => users::delete(&mut state, names),
+        [b"acl", b"load", text] => users::load(&mut state, text),
+        _ => Err("ERR the primary's release doesn't know this admin request".into()),
+    };
+    reply.unwrap_or_else(|error| Answer::Error(&error).append_to(Vec::new()))
+}
+
+/// Each name, followed by its value.
+fn get(state: &mut State<'_>) -> Reply {
+    let pairs = SETTINGS.iter().flat_map(|setting| {
+        let value = state.get(setting.name).unwrap_or(DEFAULT_EVENTS.into());
+        [setting.name.to_owned(), value]
+    });
+    array(&pairs.collect::<Vec<_>>())
+}
+
+fn set(state: &mut State<'_>, words: &[&[u8]]) -> Reply {
+    let (pairs @ [_, ..], []) = words.as_chunks() else {
+        return Err("ERR wrong number of arguments for 'config|set' command".into());
+    };
+    let (mut values, mut password) = (Vec::new(), None);
+    for [name, value] in pairs {
+        match find(name) {
+            Some(setting) => values.push((setting.name, setting.value(value)?)),
+            None if *name == PASSWORD.as_bytes() => password = Some(*value),
+            None => {
+                let names: Vec<_> = SETTINGS.iter().map(|setting| setting.name).collect();
+                return Err(refusal(
+                    name,
+                    &format!("the group's settings are {}", names.join(", ")),
+                ));
+            }
+        }
+    }
+    if let Some(rule) = password {
+        users::set(
+            state,
+            crate::acl::DEFAULT_USER.as_bytes(),
+            &[b"resetpass", rule],
+        )?;
+    }
+    values
+        .iter()
+        .for_each(|(name, value)| state.set(name, value));
+    ok()
+}

@@ -1,0 +1,114 @@
+//! ACL, and what a change of the users does to a connection.
+
+use std::sync::Arc;
+
+use electrode_redis_machine::acl::{User, category};
+use electrode_redis_machine::table;
+use electrode_store::answer::Answer;
+use electrode_store::command::Categories;
+use electrode_vr::Time;
+
+use super::{Connection, Purpose};
+use crate::clients::Order;
+
+impl Connection {
+    /// The subcommands that change nothing.
+    pub(super) fn acl(&mut self, sub: &str, words: &[&[u8]]) {
+        let service = self.service.clone();
+        let users = service.users.borrow();
+        match sub {
+            "whoami" => {
+                let name = self.client.details.borrow_mut().user.clone();
+                self.say(&Answer::Bulk(name.as_bytes()));
+            }
+            "users" => self.say_texts(users.iter().map(User::name)),
+            "list" => self.say_texts(users.iter().map(User::to_string)),
+            "getuser" => match users.get(words[2]) {
+                Some(user) => self.describe_user(user),
+                None => self.say(&Answer::Null),
+            },
+            _ => self.categories(words.get(2).copied()),
+        }
+    }
+
+    fn categories(&mut self, name: Option<&[u8]>) {
+        let Some(name) = name else {
+            let names = Categories::all().iter_names();
+            return self.say_texts(names.map(|(name, _)| name.to_ascii_lowercase()));
+        };
+        let Some(category) = str::from_utf8(name).ok().and_then(category) else {
+            return self.say(&Answer::Error("ERR Unknown category"));
+        };
+        let members = table::all().filter(|command| command.categories().contains(category));
+        self.say_texts(members.map(|command| command.name));
+    }
+
+    fn describe_user(&mut self, user: &User) {
+        self.say_all([Answer::Map(6), Answer::Bulk(b"flags")]);
+        self.say_texts(user.flags());
+        self.say(&Answer::Bulk(b"passwords"));
+        self.say_texts(user.password_hashes());
+        let mut commands: Vec<String> = user.command_rules().collect();
+        if !commands
+            .first()
+            .is_some_and(|first| first.ends_with("@all"))
+        {
+            commands.insert(0, "-@all".into());
+        }
+        let (keys, channels) = (user.key_rules().collect(), user.channel_rules().collect());
+        for (name, rules) in [
+            ("commands", commands),
+            ("keys", keys),
+            ("channels", channels),
+        ] {
+            self.say_all([name, &rules.join(" ")].map(|text| Answer::Bulk(text.as_bytes())));
+        }
+        self.say_all([Answer::Bulk(b"selectors"), Answer::Array(0)]);
+    }
+
+    /// The users have changed. As in Redis, a new password or `off` ends no connection. But this replica
+    /// knows only up to `confirmed` that its users were the group's, and a later login may have been wrong.
+    pub(crate) fn on_users(&mut self, confirmed: Option<Time>) {
+        let Some(old) = self.user.clone() else {
+            return;
+        };
+        let new = self
+            .service
+            .users
+            .borrow()
+            .get(old.name().as_bytes())
+            .cloned();
+        let is_verified = confirmed >= Some(self.logged_in);
+        match new {
+            Some(new) if new == old => {}
+            Some(new) if is_verified && self.may_go_on_as(&new) => self.change_rules(new),
+            // It may have removed its own user, and gets the reply.
+            _ if matches!(self.purpose, Some(Purpose::Change(_) | Purpose::Changed(_))) => {
+                (self.user, self.closes) = (None, true);
+            }
+            _ => self.client.tell(Order::Close),
+        }
+    }
+
+    /// Whether these rules allow what the connection is in the middle of.
+    fn may_go_on_as(&self, user: &User) -> bool {
+        let is_monitor = self.service.monitors.borrow().contains_key(&self.client.id);
+        (!is_monitor || allows(user, &[b"monitor"]))
+            && self.subscriptions.are_allowed(user)
+            && (self.blocked.as_ref()).is_none_or(|blocked| allows(user, &blocked.words()))
+    }
+
+    fn change_rules(&mut self, user: Arc<User>) {
+        if let Some(transaction) = &mut self.transaction
+            && !transaction.is_allowed(&user)
+        {
+            transaction.fail();
+        }
+        self.user = Some(user);
+    }
+}
+
+/// Whether a user may run a command.
+pub(super) fn allows(user: &User, words: &[&[u8]]) -> bool {
+    table::find(words[0]).is_some_and(|command| user.permit(command, words).is_ok())
+}

@@ -1,0 +1,211 @@
+//! The commands that change settings or users: CONFIG SET, and ACL SETUSER, DELUSER and LOAD. They are
+//! checked here, and then sent to the primary as an admin request.
+
+use electrode_redis_machine::acl::{self, Users};
+use electrode_redis_machine::settings::{self, EVENTS, PASSWORD, refusal};
+use electrode_redis_machine::table::Here;
+use electrode_store::answer::{Answer, Answers};
+use electrode_store::batch::Marks;
+use electrode_store::command::{Command, Flags};
+use electrode_store::level;
+
+use super::here::{handler_of, subcommand};
+use super::{Connection, Purpose};
+use crate::protocol::parser::number;
+use crate::request::{Outcome, Request};
+
+/// Most lines of the slow log.
+const SLOW_LINES: usize = 1 << 14;
+
+/// What a command changes. It is made entirely or not at all.
+#[derive(Debug, Default)]
+pub(super) struct Change {
+    /// The command for the group; empty if there is nothing for it.
+    words: Vec<Vec<u8>>,
+    has_users: bool,
+    /// What follows at this replica.
+    own: Vec<Own>,
+}
+
+/// A change of this replica alone.
+#[derive(Debug)]
+enum Own {
+    SlowAfter(i64),
+    SlowKept(usize),
+    /// Only below level 3.
+    Events(String),
+    /// Its users file has been read again.
+    Loaded(Users),
+}
+
+impl Change {
+    /// Adds the group's part to a request. False: there is none.
+    pub(super) fn add_to(&self, request: &mut Request) -> bool {
+        if self.words.is_empty() {
+            return false;
+        }
+        let words: Vec<&[u8]> = self.words.iter().map(Vec::as_slice).collect();
+        request.commands.push(&words);
+        request.marks |= Marks::AT_PRIMARY | Marks::ADMIN;
+        request.writes = true;
+        request.changes_users |= self.has_users;
+        true
+    }
+
+    fn of_users(subcommand: &str, arguments: impl IntoIterator<Item = Vec<u8>>) -> Change {
+        let start = [b"acl".to_vec(), subcommand.into()];
+        Change {
+            words: start.into_iter().chain(arguments).collect(),
+            has_users: true,
+            own: Vec::new(),
+        }
+    }
+}
+
+impl Connection {
+    /// The change that a command asks for, or its error. `None`: it is no such command.
+    pub(super) fn change_for(
+        &self,
+        command: &Command,
+        words: &[&[u8]],
+    ) -> Option<Result<Change, String>> {
+        if !command.flags.contains(Flags::READS_SETTINGS) {
+            return None;
+        }
+        let sub = subcommand(command, words).ok().flatten()?;
+        let arguments = &words[2..];
+        Some(match (handler_of(command), sub.name) {
+            (Here::Config, "set") => self.change_of_settings(arguments),
+            (Here::Acl, "setuser") => acl::prepared(arguments[0], &arguments[1..]).map(|rules| {
+                Change::of_users("setuser", [arguments[0].to_vec()].into_iter().chain(rules))
+            }),
+            (Here::Acl, "deluser") => Ok(Change::of_users(
+                "deluser",
+                arguments.iter().map(|it| it.to_vec()),
+            )),
+            (Here::Acl, "load") => self.change_to_file(),
+            _ => return None,
+        })
+    }
+
+    /// Whether the group is being upgraded, and each replica still has settings of its own.
+    fn is_upgrading(&self) -> bool {
+        let levels = level::STREAMS..level::SETTINGS;
+        self.service
+            .level
+            .get()
+            .is_some_and(|level| levels.contains(&level))
+    }
+
+    fn change_of_settings(&self, words: &[&[u8]]) -> Result<Change, String> {
+        let (pairs, []) = words.as_chunks() else {
+            return Err("ERR wrong number of arguments for 'config|set' command".into());
+        };
+        let (mut change, mut of_group) = (Change::default(), Vec::new());
+        for [name, value] in pairs {
+            if let Some(setting) = settings::find(name) {
+                let value = setting.value(value)?;
+                match self.is_upgrading() {
+                    true if setting.name == EVENTS => change.own.push(Own::Events(value)),
+                    true if value == self.service.setting(setting.name) => {}
+                    _ => of_group.extend([setting.name.into(), value.into()]),
+                }
+            } else if name.eq_ignore_ascii_case(PASSWORD.as_bytes()) {
+                of_group.extend([PASSWORD.into(), settings::password_rule(value)]);
+                change.has_users = true;
+            } else {
+                change.own.extend(self.own_setting(name, value)?);
+            }
+        }
+        if !of_group.is_empty() {
+            change.words = [b"config".to_vec(), b"set".to_vec()]
+                .into_iter()
+                .chain(of_group)
+                .collect();
+        }
+        Ok(change)
+    }
+
+    /// `None`: it can't be changed, and has this value.
+    fn own_setting(&self, name: &[u8], value: &[u8]) -> Result<Option<Own>, String> {
+        let is = |known: &str| name.eq_ignore_ascii_case(known.as_bytes());
+        let (own, why) = if is("slowlog-log-slower-than") {
+            (number(value).map(Own::SlowAfter), "expected microseconds")
+        } else if is("slowlog-max-len") {
+            let lines = number(value).and_then(|it| usize::try_from(it).ok());
+            let lines = lines.filter(|it| *it <= SLOW_LINES);
+            (lines.map(Own::SlowKept), "expected 0 to 16384")
+        } else {
+            match self.service.configuration().iter().find(|it| is(it.0)) {
+                Some((_, known)) if known.as_bytes() == value => return Ok(None),
+                Some(_) => (None, "it can't be changed while the replica runs"),
+                None => (None, "there is no such setting; CONFIG GET * lists them"),
+            }
+        };
+        own.map(Some).ok_or_else(|| refusal(name, why))
+    }
+
+    fn change_to_file(&self) -> Result<Change, String> {
+        let read = self
+            .service
+            .settings
+            .files
+            .as_ref()
+            .map(|it| it.read_users());
+        let users = read
+            .transpose()
+            .map_err(|why| format!("ERR {why}; no user was changed"))?;
+        let users = users.flatten().ok_or(
+            "ERR This Redis instance is not configured to use an ACL file: start it with --resp-users, or use ACL SETUSER",
+        )?;
+        let words = [b"acl".to_vec(), b"load".to_vec(), users.text().into()];
+        Ok(Change {
+            words: if self.is_upgrading() {
+                Vec::new()
+            } else {
+                words.into()
+            },
+            has_users: false,
+            own: vec![Own::Loaded(users)],
+        })
+    }
+
+    /// Begins a change outside a transaction.
+    pub(super) fn begin_change(&mut self, change: Change) {
+        if change.add_to(&mut self.request) {
+            return self.ask(Purpose::Change(Box::new(change)));
+        }
+        self.finish_change(&change, None);
+    }
+
+    pub(super) fn on_change(&mut self, change: &Change, outcome: Outcome<'_>) {
+        self.request.clear();
+        let Outcome::Executed { answers, .. } = outcome else {
+            return self.say(&Answer::Error(&outcome.error(true)));
+        };
+        self.change_own(change, Answers::new(answers).next());
+        self.request.awaits_settings = true;
+        self.ask(Purpose::Changed(answers.to_vec()));
+    }
+
+    /// Ends a change, with the group's answer if it had a part in it.
+    pub(super) fn finish_change(&mut self, change: &Change, answer: Option<Answer<'_>>) {
+        self.change_own(change, answer);
+        self.say(&answer.unwrap_or(Answer::Status("OK")));
+    }
+
+    fn change_own(&self, change: &Change, answer: Option<Answer<'_>>) {
+        if matches!(answer, Some(Answer::Error(_))) {
+            return;
+        }
+        let service = &self.service;
+        for own in &change.own {
+            match own {
+                Own::SlowAfter(time) => service.statistics.borrow_mut().slow_after = *time,
+                Own::SlowKept(lines) => service.statistics.borrow_mut().slow_kept = *lines,
+                Own::Events(letters) => service.hub.borrow_mut().notify.clone_from(letters),
+                Own::Loaded(users) => *service.loaded.borrow_mut() = Some(users.clone()),
+            }
+        }
+    }
+}

@@ -1,0 +1,255 @@
+//! The front's part in the group's settings: it follows those in the state, and reports this replica's
+//! flags and users file (`electrode_redis_machine::settings::Report`).
+
+use electrode_driver::Local;
+use electrode_redis_machine::acl::Users;
+use electrode_redis_machine::settings::{
+    self, DEFAULT_EVENTS, EVENTS, Given, Report, Reports, USERS_FILE,
+};
+use electrode_store::answer::{Answer, Answers};
+use electrode_store::batch::{Header, Kind, Marks, Outcome, Results, Unit};
+use electrode_store::settings::USERS;
+use electrode_store::{Policy, level};
+use electrode_vr::rules::{Rule, kept};
+use electrode_vr::{Standing, Time};
+
+use super::{Front, MS};
+use crate::service::{Service, Settings};
+
+/// The pause before a report is sent again, in nanoseconds.
+const RETRY: u64 = 200 * MS;
+
+/// What this replica was given, and what the group knows of it.
+#[derive(Debug)]
+pub(super) struct Own {
+    users: Users,
+    given: Given,
+    /// The given values that are no longer requests.
+    settled: Given,
+    /// Whether the replica's files have those.
+    is_recorded: bool,
+    /// The version of the settings that the front follows, and the digest of the users in effect.
+    version: Option<u64>,
+    pub(super) digest: u64,
+    /// The epoch and the version in which the state needed no report.
+    reported: Option<(u32, Option<u64>)>,
+    /// The seed of the report under way, and the given values at that time.
+    sent: Option<(u64, Given)>,
+    pub(super) retry_at: Option<Time>,
+    /// Whether the log has been told which given values aren't the group's.
+    has_compared: bool,
+}
+
+impl Own {
+    pub(super) fn new(settings: &Settings) -> Own {
+        Own {
+            users: settings.users.clone(),
+            given: settings.given.clone(),
+            settled: settings.settled.as_ref().unwrap_or(&settings.given).clone(),
+            is_recorded: false,
+            version: None,
+            digest: settings.users.digest(),
+            reported: None,
+            sent: None,
+            retry_at: None,
+            has_compared: false,
+        }
+    }
+
+    /// Whether the epoch and the settings are those for which there was nothing to report.
+    pub(super) fn is_unchanged(&self, service: &Service, replica: &Local<'_>) -> bool {
+        self.reported
+            == Some((
+                replica.epoch.number,
+                service.machine.store().settings_version(),
+            ))
+    }
+
+    fn changed(&self) -> Vec<(&str, &str)> {
+        let changed =
+            (self.given.iter()).filter(|(name, value)| self.settled.get(*name) != Some(value));
+        changed.map(|(name, value)| (&**name, &**value)).collect()
+    }
+}
+
+impl Front {
+    /// Reads the users file again. If it has changed, that is a request to give the group its users.
+    pub fn reload(&mut self) {
+        let files = self.service.settings.files.as_ref();
+        match files.map_or(Ok(None), |files| files.read_users()) {
+            Ok(users) => *self.service.loaded.borrow_mut() = users,
+            Err(why) => tracing::error!("{why}; no user was changed"),
+        }
+        self.is_idle = false;
+    }
+
+    /// Takes the settings and the users from the state, if they have changed.
+    pub(super) fn follow_settings(&mut self) {
+        let loaded = self.service.loaded.take();
+        let store = self.service.machine.store();
+        if store.settings_version() == self.own.version && loaded.is_none() {
+            return;
+        }
+        self.own.version = store.settings_version();
+        if let Some(users) = loaded {
+            (self.own.given).insert(USERS_FILE.into(), users.digest().to_string());
+            (self.own.users, self.own.reported, self.own.has_compared) = (users, None, false);
+        }
+        if let Some(letters) = store.setting(EVENTS) {
+            letters.clone_into(&mut self.service.hub.borrow_mut().notify);
+        }
+        let stored = store.setting(USERS).and_then(|digest| digest.parse().ok());
+        let digest = stored.unwrap_or_else(|| self.own.users.digest());
+        if digest != self.own.digest && self.service.settings.has_port {
+            let users = settings::stored_users(&store).unwrap_or_else(|| self.own.users.clone());
+            (*self.service.users.borrow_mut(), self.own.digest) = (users, digest);
+            let confirmed = self.users_confirmed();
+            (self.slots.values_mut()).for_each(|slot| slot.connection.on_users(confirmed));
+            // The order of the table differs from run to run.
+            self.service.post.rung.borrow_mut().sort_unstable();
+        }
+        drop(store);
+        self.follow_policy();
+    }
+
+    pub(super) fn follow_policy(&mut self) {
+        let evicts = self.service.machine.store().policy() != Policy::NoEviction;
+        self.evictor = evicts.then(|| self.evictor.take().unwrap_or_default());
+    }
+
+    /// Whether the primary will know from which users a change starts.
+    pub(super) fn are_users_reported(&self) -> bool {
+        let store = self.service.machine.store();
+        store.setting(USERS).is_some()
+            || Reports::read(|name| store.setting(name).map(str::to_owned)) != Reports::Missing
+    }
+
+    /// Sends a report if the state lacks something of it.
+    pub(super) fn send_report(&mut self, replica: &Local<'_>) {
+        let now = self.now();
+        self.own.retry_at.take_if(|at| *at <= now);
+        if self.own.is_unchanged(&self.service, replica) || self.standing.view.is_none() {
+            return;
+        }
+        if !std::mem::replace(&mut self.own.is_recorded, true) {
+            if !replica.kept_state && kept(Rule::LostReplicaProposesNothing) {
+                // Its flags and files may be as old as anything.
+                self.own.settled.extend(self.service.settings.given.clone());
+            }
+            if self.service.settings.settled.as_ref() != Some(&self.own.settled) {
+                self.record();
+            }
+        }
+        if self.own.sent.is_some() || self.own.retry_at.is_some() {
+            return;
+        }
+        let voters = replica
+            .epoch
+            .members
+            .iter()
+            .filter(|it| it.standing == Standing::Voter);
+        let report = Report {
+            replica: self.standing.index.0,
+            voters: voters.map(|member| member.replica.0).collect(),
+            users: self.service.settings.has_port.then_some(&self.own.users),
+            changed: self.own.changed(),
+        };
+        let store = self.service.machine.store();
+        let is_first = store.settings_version().is_none();
+        if self.standing.level < level::SETTINGS
+            || !(report.is_news_to(&store) || is_first && self.standing.leads)
+        {
+            // Whichever replica leads has to store the first settings.
+            let is_done = self.standing.level < level::SETTINGS || !is_first;
+            self.own.reported = is_done.then_some((replica.epoch.number, store.settings_version()));
+            drop(store);
+            return self.compare_with_group();
+        }
+        let mut commands = report.command();
+        let events = self.service.hub.borrow().notify.clone();
+        if store.setting(EVENTS).is_none() && events != DEFAULT_EVENTS {
+            // CONFIG SET came during the upgrade.
+            commands.push(&[b"config", b"set", EVENTS.as_bytes(), events.as_bytes()]);
+        }
+        drop(store);
+        let marks = Marks::AT_PRIMARY | Marks::ADMIN | Marks::URGENT;
+        let (kind, seed) = (Kind::Batch, self.random.next());
+        let mut op = Header { kind, marks, seed }.encode().to_vec();
+        let (atomic, commands) = (true, commands.list());
+        Unit {
+            atomic,
+            commands,
+            ..Unit::default()
+        }
+        .write(&mut op);
+        self.own.sent = Some((seed, self.own.given.clone()));
+        self.send_own(seed, op);
+    }
+
+    /// Takes the result of an op, or that it has none. False: it is not the report.
+    pub(super) fn on_report(&mut self, seed: u64, result: Option<&[u8]>) -> bool {
+        let Some((_, given)) = self.own.sent.take_if(|sent| sent.0 == seed) else {
+            return false;
+        };
+        // This replica's state may not have the report yet.
+        self.own.retry_at = Some(self.now().plus(RETRY));
+        let outcome = result
+            .and_then(Results::decode)
+            .and_then(|mut it| it.next());
+        let Some(Outcome::Executed { answers, .. }) = outcome else {
+            return true;
+        };
+        for item in Answers::new(answers).next_command().into_iter().flatten() {
+            match item {
+                Answer::Bulk(name) => tracing::info!(
+                    "{} has changed here, and the group has taken the new value",
+                    source_of(&String::from_utf8_lossy(name))
+                ),
+                Answer::Error(error) => {
+                    tracing::error!("the group refused this replica's settings: {error}");
+                    self.own.retry_at = Some(self.now().plus(100 * RETRY));
+                    return true;
+                }
+                _ => {}
+            }
+        }
+        let before = self.own.settled.clone();
+        self.own.settled.extend(given);
+        if self.own.settled != before {
+            self.record();
+        }
+        true
+    }
+
+    fn record(&self) {
+        let files = self.service.settings.files.iter();
+        files.for_each(|files| files.settle(&self.own.settled));
+    }
+
+    /// Logs the given values that have no effect.
+    fn compare_with_group(&mut self) {
+        let store = self.service.machine.store();
+        if store.settings_version().is_none() || std::mem::replace(&mut self.own.has_compared, true)
+        {
+            return;
+        }
+        for (name, given) in &self.own.given {
+            match store.setting(name).filter(|stored| stored != given) {
+                Some(_) if name == USERS_FILE => tracing::warn!(
+                    "the group's users differ from the users file, and apply; ACL LOAD or `electrode users load` replaces them"
+                ),
+                Some(stored) => tracing::warn!(
+                    "the group's {name} is {stored}, and applies; {} gives {given}. `electrode config set` changes it",
+                    source_of(name)
+                ),
+                None => {}
+            }
+        }
+    }
+}
+
+/// The flag or the file that gives a setting its value.
+fn source_of(name: &str) -> &'static str {
+    let flag = settings::find(name.as_bytes()).and_then(|setting| setting.flag);
+    flag.unwrap_or("the users file")
+}

@@ -1,0 +1,104 @@
+//! The settings that are part of the state: the fields of a hash in the internal database, as text. So
+//! checkpoints and backups have them. The primary writes them as the effects of an admin request.
+
+use std::str::FromStr;
+
+use electrode_vr::{OpNumber, StoredSettings};
+
+use crate::data::keyspace::{INTERNAL, Keyspace};
+use crate::data::value::Value;
+use crate::exec::eviction::Quota;
+use crate::{Kv, Policy};
+
+/// The hash.
+pub const KEY: &[u8] = b"settings";
+
+/// The quota in bytes; 0: there is none.
+pub const QUOTA: &str = "maxmemory";
+/// The eviction policy.
+pub const POLICY: &str = "maxmemory-policy";
+/// Whether the primary answers reads under a lease: `yes` or `no`.
+pub const READ_LEASES: &str = "read-leases";
+/// The op that first stored the settings.
+pub const SINCE: &str = "since";
+/// The digest of the users, if the state has some.
+pub const USERS: &str = "users";
+
+/// The names by which replicas compare the quota and the policy until they are stored.
+pub const COMPARED: [&str; 2] = ["quota_mib", "maxmemory_policy"];
+
+/// The fields that the store itself needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Settings {
+    version: u64,
+    pub(crate) quota: Option<Quota>,
+    pub(crate) users: Option<u64>,
+    pub(crate) for_core: StoredSettings,
+}
+
+fn field<'a>(space: &'a Keyspace, key: &[u8], name: &str) -> Option<&'a str> {
+    match &space.database(INTERNAL).stored(key)?.value {
+        Value::Hash(hash) => str::from_utf8(hash.value(name.as_bytes())?).ok(),
+        _ => None,
+    }
+}
+
+fn parsed<T: FromStr>(space: &Keyspace, name: &str) -> Option<T> {
+    field(space, KEY, name)?.parse().ok()
+}
+
+impl Settings {
+    pub(crate) fn of(space: &Keyspace) -> Option<Settings> {
+        let policy: Policy = parsed(space, POLICY)?;
+        let bytes = parsed(space, QUOTA)?;
+        Some(Settings {
+            version: space.database(INTERNAL).stored(KEY)?.version,
+            quota: (bytes > 0).then_some(Quota { bytes, policy }),
+            users: parsed(space, USERS),
+            for_core: StoredSettings {
+                since: OpNumber(parsed(space, SINCE)?),
+                replaces: &COMPARED,
+                read_leases: field(space, KEY, READ_LEASES) == Some("yes"),
+            },
+        })
+    }
+}
+
+impl Kv {
+    /// Takes the settings from the state. Without any, the quota is the one that the store was made with.
+    pub(crate) fn follow_settings(&mut self) {
+        let entry = self.space.database(INTERNAL).stored(KEY);
+        if entry.map(|entry| entry.version) != self.settings_version() {
+            self.settings = Settings::of(&self.space);
+        }
+        self.quota = self.settings.map_or(self.first_quota, |it| it.quota);
+    }
+
+    /// A number that changes with the settings and the users; `None` if the state has no settings.
+    #[must_use]
+    pub fn settings_version(&self) -> Option<u64> {
+        self.settings.map(|settings| settings.version)
+    }
+
+    /// A field of the settings.
+    #[must_use]
+    pub fn setting(&self, name: &str) -> Option<&str> {
+        field(&self.space, KEY, name)
+    }
+
+    /// The quota in bytes.
+    #[must_use]
+    pub fn quota(&self) -> Option<u64> {
+        self.quota.map(|quota| quota.bytes)
+    }
+
+    /// The values of a hash in the internal database.
+    pub fn internal_values(&self, key: &[u8]) -> impl Iterator<Item = &[u8]> {
+        let entry = self.space.database(INTERNAL).stored(key);
+        let hash = entry.and_then(|entry| match &entry.value {
+            Value::Hash(hash) => Some(hash.fields().iter()),
+            _ => None,
+        });
+        hash.into_iter().flatten().map(|(_, value)| value)
+    }
+}

@@ -1,0 +1,32 @@
+//! Settings that are part of the state (protocol.md, rule 40). The ops before them were executed under
+//! settings that replicas compared. From then on a replica may start with others, so it must not execute
+//! those ops.
+
+use super::Replica;
+use crate::ids::OpNumber;
+use crate::rules::{Rule, kept};
+use crate::state_machine::StateMachine;
+use crate::terms::Terms;
+
+impl<S: StateMachine> Replica<S> {
+    /// Whether this replica, as a primary, answers reads under its lease.
+    #[must_use]
+    pub fn leases_reads(&self) -> bool {
+        let stored = self.machine.stored_settings();
+        stored.map_or(self.config.lease_reads, |stored| stored.read_leases)
+    }
+
+    /// The first op from which the log alone decides; 0 if there are no stored settings.
+    pub(super) fn settings_since(&self) -> OpNumber {
+        let stored = self.machine.stored_settings();
+        let stored = stored.filter(|_| kept(Rule::CheckpointAtSettings));
+        stored.map_or(OpNumber(0), |stored| stored.since)
+    }
+
+    /// Leaves out those that the state has.
+    pub(super) fn without_stored(&self, terms: Terms) -> Terms {
+        let names = self.machine.stored_settings().map(|it| it.replaces);
+        let names = names.unwrap_or_default().iter();
+        names.fold(terms, |terms, name| terms.without(name))
+    }
+}
