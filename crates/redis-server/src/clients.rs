@@ -93,6 +93,8 @@ pub(crate) enum Message {
     Monitored(Rc<str>),
     /// A cached key has changed; `None`: any may have.
     Invalidated(Option<Rc<[u8]>>),
+    /// The same, but the client with this number, which should have been told, is gone.
+    RedirectBroken(u64),
 }
 
 #[derive(Debug, Default)]
@@ -109,6 +111,7 @@ impl Message {
                     channel.len() + text.len()
                 }
                 Message::Monitored(line) => line.len(),
+                Message::RedirectBroken(_) => 0,
                 Message::Invalidated(key) => key.as_ref().map_or(0, |key| key.len()),
             }
     }

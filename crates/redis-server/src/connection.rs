@@ -40,7 +40,7 @@ use blocking::Blocked;
 use change::Change;
 use client::Replies;
 use electrode_redis_machine::acl::User;
-use electrode_redis_machine::table::{self, Place};
+use electrode_redis_machine::table::{self, Here, Place};
 use listen::Subscriptions;
 use sync::Transfer;
 use tracking::Caching;
@@ -145,7 +145,7 @@ enum Route {
     /// The connection executes it.
     Here,
     /// It waits for EXEC.
-    Queue(Place),
+    Queue,
 }
 
 impl Connection {
@@ -276,14 +276,14 @@ impl Connection {
             Err(error) => Err(format!("ERR {error}")),
         };
         let gathered = self.request.commands.list();
-        let joins = matches!(route, Ok((_, Route::Batch))) && !self.parser.holds_room();
+        let joins = matches!(route, Ok((_, _, Route::Batch))) && !self.parser.holds_room();
         if !gathered.is_empty() && (!joins || gathered.bytes() >= BATCH_BYTES) {
             // Answers keep the order of the commands.
             self.held = Some(found);
             return false;
         }
         self.replies.begin_command();
-        let (command, route) = match route {
+        let (command, place, route) = match route {
             Ok(route) => route,
             Err(error) => {
                 self.closes = found.is_err();
@@ -304,28 +304,34 @@ impl Connection {
         if !self.service.monitors.borrow().is_empty() {
             self.show(command, words);
         }
-        if !matches!(route, Route::Here) {
-            self.track(command, words);
+        let cached = self.cached_by(command, words);
+        let is_client = place == Place::Here(Here::Client);
+        match route {
+            Route::Queue => self.caching.is_unsure |= is_client,
+            // As in Redis, CLIENT CACHING counts for the next command or transaction.
+            _ if is_client || self.transaction.is_some() || place == Place::Here(Here::Multi) => {}
+            _ => self.caching.end_command(),
         }
         match route {
             Route::Batch => {
                 self.request.push(command, words);
+                self.request.cached.extend(cached);
                 if let Some(lease) = self.parser.take_lease() {
                     lease.join(&mut self.request.lease);
                     return false;
                 }
-                self.caching.end_command();
                 return self.replies != Replies::NotThis;
             }
-            Route::Queue(place) => {
+            Route::Queue => {
                 let change = self.change_for(command, words);
                 let transaction = self.transaction.as_mut().expect("it is open");
                 let queued = transaction.queue((command, place), words, change, &self.service.room);
+                transaction.cache(cached);
                 self.on_queued(queued);
             }
             Route::Block => {
                 let call = Call::new(words);
-                self.block(command, call);
+                self.block(command, call, cached);
             }
             Route::Here => {
                 let call = Call::new(words);
@@ -344,6 +350,11 @@ impl Connection {
             self.note_time();
         }
         let errors = self.service.statistics.borrow().errors;
+        let cached = match purpose {
+            // More of its commands may follow.
+            Purpose::Answers => Vec::new(),
+            _ => std::mem::take(&mut self.request.cached),
+        };
         match purpose {
             Purpose::Answers => return self.on_answers(outcome, errors),
             Purpose::Element => self.on_element(outcome),
@@ -358,10 +369,16 @@ impl Connection {
         if let Outcome::Executed { answers, .. } = outcome {
             self.note_failures(errors, answers);
         }
+        if !cached.is_empty() {
+            self.track_after(&cached);
+        }
         self.request.clear();
     }
 
     fn ask(&mut self, purpose: Purpose) {
+        if !self.request.cached.is_empty() {
+            self.track_before();
+        }
         let request = &mut self.request;
         (request.db, request.since) = (self.db, self.service.now.get());
         request.needs_level |= self.db != 0;
@@ -384,7 +401,7 @@ impl Connection {
     }
 
     /// Decides what happens with a command, or why it isn't executed.
-    fn route(&self, words: &[&[u8]]) -> Result<(&'static Command, Route), String> {
+    fn route(&self, words: &[&[u8]]) -> Result<(&'static Command, Place, Route), String> {
         let Some((command, place)) = table::locate(words[0]) else {
             return Err(unknown(words));
         };
@@ -401,19 +418,21 @@ impl Connection {
         self.permit_listening(command)?;
         let route = match place {
             _ if self.transaction.is_some() && !command.flags.contains(Flags::UNQUEUED) => {
-                Route::Queue(place)
+                Route::Queue
             }
             Place::Here(_) => Route::Here,
             _ if blocking::may_wait(command, words) => Route::Block,
             Place::Store | Place::Primary(_) => Route::Batch,
         };
-        Ok((command, route))
+        Ok((command, place, route))
     }
 
     /// Answers an error instead of executing a command. A transaction can't be executed then.
     fn refuse(&mut self, error: &str) {
         if let Some(transaction) = &mut self.transaction {
             transaction.fail();
+        } else {
+            self.caching.end_command();
         }
         self.say(&Answer::Error(error));
     }

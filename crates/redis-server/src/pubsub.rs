@@ -109,6 +109,12 @@ impl Hub {
             Event::Notice { bytes, is_empty } => {
                 return self.on_notice(Notice::decode(&bytes)?, is_empty, now);
             }
+            Event::Read { notice, keys } => {
+                let own = Notice::decode(&notice).filter(|it| it.front == self.peers.own)?;
+                if let [Item::Track { client }] = own.items[..] {
+                    (keys.iter()).for_each(|key| self.tracking.track(client, key, &self.clients));
+                }
+            }
             Event::Missed => self.on_gap(),
             Event::Result { .. } => {}
         }
@@ -175,7 +181,7 @@ impl Hub {
                 }
                 Item::Complete => self.channels.forget_front(front),
                 Item::Hello => self.announce_all(),
-                Item::Barrier { .. } | Item::Alive => {}
+                Item::Barrier { .. } | Item::Track { .. } | Item::Alive => {}
             }
         }
         barrier

@@ -26,6 +26,16 @@ impl Call {
     }
 }
 
+/// A reply that its client may cache.
+#[derive(Clone, Debug)]
+pub(crate) struct Cached {
+    /// The keys that the command names.
+    pub(crate) keys: Vec<Vec<u8>>,
+    pub(crate) is_script: bool,
+    /// Whether it reads keys that nothing reports.
+    pub(crate) has_other_keys: bool,
+}
+
 /// Commands of one connection for the group to execute, in order.
 #[derive(Debug, Default)]
 pub(crate) struct Request {
@@ -53,6 +63,7 @@ pub(crate) struct Request {
     pub(crate) marks: Marks,
     /// The user's rules, for scripts.
     pub(crate) user: Vec<u8>,
+    pub(crate) cached: Vec<Cached>,
     /// What all replicas are told with it.
     pub(crate) notice: Vec<Item>,
     /// Whether it has no commands, and ends when this replica executes its notice.

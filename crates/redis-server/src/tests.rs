@@ -9,3 +9,4 @@ mod replies;
 mod scripts;
 #[cfg(feature = "lua")]
 mod scripts_against_redis;
+mod tracking_against_valkey;

@@ -5,6 +5,7 @@
 //! op:       kind (1) | marks (1) | seed (8) | body
 //! batch:    units, each: atomic (1) | database (1) | user | notice | watched keys | commands
 //! effects:  result | for each write: its seed (8) | database (1) | words
+//!           a read whose keys a client caches has the database 255, and as words a notice and the keys
 //! part:     index (4) | whether it is the last (1) | bytes of a longer op
 //! index:    nothing
 //! evict:    bytes that may stay (8) | for each key three words: database (1), key, version (8)
@@ -210,6 +211,9 @@ impl<'a> Unit<'a> {
         })
     }
 }
+
+/// In place of a database, it marks a read among the effects.
+pub(crate) const TRACKED_READ: u8 = u8::MAX;
 
 /// How many databases clients have.
 pub const DATABASES: u8 = 16;

@@ -41,6 +41,13 @@ pub enum Event {
         /// Whether the unit's blocking command found no element.
         is_empty: bool,
     },
+    /// A script has read these keys, and its unit had a notice.
+    Read {
+        /// The notice.
+        notice: Vec<u8>,
+        /// The keys.
+        keys: Vec<Vec<u8>>,
+    },
     /// The result of an op that was too long for a reply.
     Result {
         /// The op's seed.
@@ -174,6 +181,17 @@ impl Events {
             self.wanted = Wanted::ALL;
             let bytes = bytes.to_vec();
             self.list.push(Event::Notice { bytes, is_empty });
+        }
+    }
+
+    /// A script has read keys.
+    pub(crate) fn read(&mut self, notice: &[u8], keys: &[&[u8]]) {
+        if self.wanted.keys {
+            let (notice, keys) = (
+                notice.to_vec(),
+                keys.iter().map(|key| key.to_vec()).collect(),
+            );
+            self.list.push(Event::Read { notice, keys });
         }
     }
 

@@ -29,6 +29,7 @@ const SCALED: &[&str] = &[
     // With the gate's clang, these also compare with the same programs in C.
     "dataplane/kernel::",
     "redis-server/lib::tests::acl_against_redis::random_rules",
+    "redis-server/lib::tests::tracking_against_valkey::whatever",
     "sim/sim::redis::",
     "sim/sim::seeds::a_thousand",
     "sim/sim::seeds::groups_",

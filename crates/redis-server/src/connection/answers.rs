@@ -51,6 +51,10 @@ impl Connection {
         if self.is_gathering() && !self.is_killed() {
             self.ask(Purpose::Answers);
         } else {
+            if !self.request.cached.is_empty() {
+                let cached = std::mem::take(&mut self.request.cached);
+                self.track_after(&cached);
+            }
             self.request.clear();
         }
     }

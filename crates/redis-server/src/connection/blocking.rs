@@ -11,7 +11,7 @@ use electrode_vr::Time;
 use super::{Connection, Purpose, Step};
 use crate::clients::Order;
 use crate::pubsub::{Item, Needs, Who};
-use crate::request::{Call, Outcome};
+use crate::request::{Cached, Call, Outcome};
 
 const MS: u64 = 1_000_000;
 
@@ -23,6 +23,7 @@ const POLL: u64 = 100 * MS;
 pub(super) struct Blocked {
     command: &'static Command,
     call: Call,
+    cached: Option<Cached>,
     /// The keys that may end its wait.
     keys: Vec<Vec<u8>>,
     needs: Needs,
@@ -64,7 +65,7 @@ impl Blocked {
 
 impl Connection {
     /// Begins a command that may wait.
-    pub(super) fn block(&mut self, command: &'static Command, call: Call) {
+    pub(super) fn block(&mut self, command: &'static Command, call: Call, cached: Option<Cached>) {
         let words = call.words();
         let mut keys: Vec<_> = command
             .keys(&words)
@@ -86,6 +87,7 @@ impl Connection {
         self.blocked = Some(Box::new(Blocked {
             command,
             call,
+            cached,
             keys,
             needs,
             end,
@@ -102,6 +104,7 @@ impl Connection {
         };
         self.client.order.take();
         self.request.push(blocked.command, &blocked.call.words());
+        self.request.cached.extend(blocked.cached.clone());
         // The log gives the client its place.
         self.request.is_logged = true;
         self.request.notice.push(Item::Take {

@@ -215,6 +215,11 @@ impl Connection {
             Message::Invalidated(_) if self.subscriptions.len() > 0 => &[b"message", INVALIDATE],
             // RESP2 couldn't tell it from an answer.
             Message::Invalidated(_) => return,
+            Message::RedirectBroken(_) if self.protocol == Protocol::Three => {
+                &[b"tracking-redir-broken"]
+            }
+            // As in Redis: the client has seen its other connection end.
+            Message::RedirectBroken(_) => return,
         };
         let count = u32::try_from(start.len() + 1).expect("they are few");
         self.protocol.push(count, &mut self.output);
@@ -224,6 +229,7 @@ impl Connection {
                 self.tell([Answer::Bulk(text)])
             }
             Message::Invalidated(Some(key)) => self.tell([Answer::Array(1), Answer::Bulk(key)]),
+            Message::RedirectBroken(id) => self.tell([Answer::Integer(id.cast_signed())]),
             _ => self.tell([Answer::Null]),
         }
     }

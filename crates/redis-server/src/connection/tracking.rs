@@ -2,10 +2,12 @@
 
 use electrode_store::answer::Answer;
 use electrode_store::command::{Command, Flags, Group};
+use electrode_store::commands::pattern_option;
 
 use super::Connection;
 use crate::protocol::parser::number;
-use crate::pubsub::{Kind, Tracker};
+use crate::pubsub::{Item, Kind, Tracker};
+use crate::request::Cached;
 
 /// Most bytes of a client's prefixes.
 const PREFIX_BYTES: usize = 16 << 10;
@@ -32,29 +34,70 @@ pub(super) struct Caching {
     mode: Option<Mode>,
     /// Whether CLIENT CACHING came before this command.
     is_flipped: bool,
+    /// Whether the open transaction has a CLIENT command.
+    pub(super) is_unsure: bool,
+    /// Whether the keys of the request under way were registered.
+    was_tracking: bool,
 }
 
 impl Caching {
     pub(super) fn end_command(&mut self) {
-        self.is_flipped = false;
+        (self.is_flipped, self.is_unsure) = (false, false);
     }
 }
 
 impl Connection {
-    /// Registers the keys of a read before it is executed. So a change after it is never missed, and
-    /// the invalidation waits behind the answer.
-    pub(super) fn track(&self, command: &Command, words: &[&[u8]]) {
-        let caches = match self.caching.mode {
-            None | Some(Mode::Broadcast) => return,
-            Some(Mode::All) => true,
-            Some(Mode::OptIn) => self.caching.is_flipped,
-            Some(Mode::OptOut) => !self.caching.is_flipped,
-        };
-        if caches && (command.flags.contains(Flags::READONLY) || command.group == Group::Scripting)
-        {
-            let hub = &mut *self.service.hub.borrow_mut();
-            for key in command.keys(words) {
-                hub.tracking.track(self.client.id, key, &hub.clients);
+    /// Whether the client may cache the reply to its present command.
+    fn caches(&self) -> bool {
+        // CLIENT TRACKING and CLIENT CACHING take effect only after a transaction's other commands.
+        self.caching.is_unsure
+            || match self.caching.mode {
+                None | Some(Mode::Broadcast) => false,
+                Some(Mode::All) => true,
+                Some(Mode::OptIn) => self.caching.is_flipped,
+                Some(Mode::OptOut) => !self.caching.is_flipped,
+            }
+    }
+
+    /// What the client may cache of a command.
+    pub(super) fn cached_by(&self, command: &Command, words: &[&[u8]]) -> Option<Cached> {
+        let is_script = command.group == Group::Scripting;
+        let is_read = is_script || command.flags.contains(Flags::READONLY);
+        (self.caches() && is_read).then(|| Cached {
+            keys: command
+                .keys(words)
+                .into_iter()
+                .map(<[u8]>::to_vec)
+                .collect(),
+            is_script,
+            has_other_keys: pattern_option(command, words).is_some(),
+        })
+    }
+
+    /// Registers the keys of the request before it is executed, so that no change after it is missed.
+    pub(super) fn track_before(&mut self) {
+        let (hub, client) = (&mut *self.service.hub.borrow_mut(), self.client.id);
+        self.caching.was_tracking =
+            matches!(self.caching.mode, Some(mode) if mode != Mode::Broadcast);
+        for key in self.request.cached.iter().flat_map(|cached| &cached.keys) {
+            hub.tracking.track(client, key, &hub.clients);
+        }
+        if self.request.cached.iter().any(|cached| cached.is_script) {
+            // Only the primary knows which keys a script reads.
+            self.request.notice = vec![Item::Track { client }];
+        }
+    }
+
+    /// Registers them again when it has ended, since a change before it may have used that up. A reply
+    /// whose keys weren't watched is invalidated at once.
+    pub(super) fn track_after(&mut self, cached: &[Cached]) {
+        let (hub, client) = (&mut *self.service.hub.borrow_mut(), self.client.id);
+        for cached in cached {
+            for key in &cached.keys {
+                match self.caching.was_tracking && !cached.has_other_keys {
+                    true => hub.tracking.track(client, key, &hub.clients),
+                    false => hub.tracking.refuse(client, key, &hub.clients),
+                }
             }
         }
     }
@@ -86,6 +129,7 @@ impl Connection {
             .get(&id)
             .cloned();
         let mut tracker = Tracker {
+            client: id,
             target: id,
             ..known.unwrap_or_default()
         };

@@ -13,7 +13,7 @@ use super::change::Change;
 use super::listen::publishes_in;
 use super::{BATCH_BYTES, Connection, MAX_BYTES, Purpose};
 use crate::pubsub::Kind;
-use crate::request::{Call, Outcome, Request};
+use crate::request::{Cached, Call, Outcome, Request};
 use crate::room::{Lease, Room};
 use electrode_redis_machine::acl::User;
 use electrode_redis_machine::table::{Here, Place};
@@ -74,6 +74,11 @@ impl Transaction {
             failed: true,
             ..Transaction::default()
         };
+    }
+
+    /// The client may cache the reply to the last command.
+    pub(super) fn cache(&mut self, cached: Option<Cached>) {
+        self.request.cached.extend(cached.filter(|_| !self.failed));
     }
 
     /// Whether a user may run all of its commands.
@@ -234,6 +239,7 @@ impl Connection {
                 Queued::Refused(error) => self.say(&Answer::Error(error)),
             }
         }
+        self.caching.end_command();
     }
 
     pub(super) fn watch(&mut self, words: &[&[u8]]) {

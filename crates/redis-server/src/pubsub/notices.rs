@@ -60,6 +60,8 @@ pub(crate) enum Item {
     Cancel { client: u64 },
     /// The client's request ends at this place of the log.
     Barrier { client: u64, ticket: u64 },
+    /// The client caches the keys that the unit's scripts read.
+    Track { client: u64 },
 }
 
 impl Notice {

@@ -15,7 +15,8 @@ const LINE_BYTES: usize = 64;
 /// A client that caches keys.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Tracker {
-    /// The client that gets its invalidations.
+    /// The client itself, and the one that gets its invalidations.
+    pub(crate) client: u64,
     pub(crate) target: u64,
     /// In broadcast mode, the prefixes of its keys. Otherwise it hears of the keys that it has read.
     pub(crate) prefixes: Vec<Vec<u8>>,
@@ -52,8 +53,16 @@ impl Tracking {
         }
     }
 
-    /// A client is about to read a key.
+    /// Tells a client that it can't cache what it has read of a key.
+    pub(crate) fn refuse(&self, client: u64, key: &[u8], clients: &Clients) {
+        (self.trackers.get(&client)).inspect(|tracker| tracker.send(Some(key), clients));
+    }
+
+    /// A client is about to read a key, or has read it.
     pub(crate) fn track(&mut self, client: u64, key: &[u8], clients: &Clients) {
+        if !self.trackers.contains_key(&client) {
+            return;
+        }
         while self.bytes > TABLE_BYTES
             && let Some(first) = self.keys.keys().next().cloned()
         {
@@ -113,6 +122,8 @@ impl Tracker {
     fn send(&self, key: Option<&[u8]>, clients: &Clients) {
         if let Some(client) = clients.get(&self.target) {
             client.send(Message::Invalidated(key.map(Rc::from)));
+        } else if let Some(client) = clients.get(&self.client) {
+            client.send(Message::RedirectBroken(self.target));
         }
     }
 }

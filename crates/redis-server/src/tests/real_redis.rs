@@ -1,25 +1,43 @@
 //! Debian's Redis, for tests that compare with it.
 
+use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command as Process, Stdio};
 use std::time::{Duration, Instant};
 
-use electrode_testkit::require_tool;
+use electrode_testkit::{is_installed, require_tool};
 use redis::Connection;
 
 pub(crate) struct Redis {
     process: Child,
     pub(crate) connection: Connection,
-    _directory: tempfile::TempDir,
+    directory: tempfile::TempDir,
 }
 
 impl Redis {
     /// The server also has the name `redis-check-rdb`, in a package that starts no service.
     pub(crate) fn start() -> Option<Redis> {
-        require_tool("redis-check-rdb").then_some(())?;
+        Redis::start_as("redis-check-rdb")
+    }
+
+    /// Valkey, if it is installed. Debian 12 has only Redis.
+    pub(crate) fn start_valkey() -> Option<Redis> {
+        match is_installed("valkey-server") {
+            true => Redis::start_as("valkey-server"),
+            false => Redis::start(),
+        }
+    }
+
+    /// Another connection.
+    pub(crate) fn connect(&self) -> UnixStream {
+        UnixStream::connect(self.directory.path().join("socket")).unwrap()
+    }
+
+    fn start_as(program: &str) -> Option<Redis> {
+        require_tool(program).then_some(())?;
         let directory = tempfile::tempdir().unwrap();
         let socket = directory.path().join("socket");
-        let mut command = Process::new("redis-check-rdb");
+        let mut command = Process::new(program);
         command.arg0("redis-server").current_dir(&directory);
         command.args(["--port", "0", "--save", "", "--unixsocket"]);
         let mut process = command.arg(&socket).stdout(Stdio::null()).spawn().unwrap();
@@ -30,7 +48,7 @@ impl Redis {
                 return Some(Redis {
                     process,
                     connection,
-                    _directory: directory,
+                    directory,
                 });
             }
             std::thread::sleep(Duration::from_millis(10));

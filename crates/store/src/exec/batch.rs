@@ -13,7 +13,8 @@ use crate::Kv;
 use crate::answer::{Answer, Answers};
 use crate::batch::commands::{take_bytes, take_words};
 use crate::batch::{
-    Header, Kind, LOCAL_RESULT, MAX_REPLY_BYTES, Marks, Outcome, ReadIndex, Results, Unit,
+    Header, Kind, LOCAL_RESULT, MAX_REPLY_BYTES, Marks, Outcome, ReadIndex, Results, TRACKED_READ,
+    Unit,
 };
 use crate::commands::{Access, is_due};
 use crate::data::keyspace::{INTERNAL, Keyspace};
@@ -130,7 +131,14 @@ impl Kv {
         let (mut runner, mut words) = (Runner::new(0, context.level, true), Vec::new());
         while let Some(([seed @ .., db], rest)) = body.split_first_chunk::<9>() {
             body = rest;
-            if take_words(&mut body, &mut words).is_none() || *db > INTERNAL {
+            if take_words(&mut body, &mut words).is_none() {
+                break;
+            }
+            if *db == TRACKED_READ && context.level >= level::SETTINGS {
+                self.space.events.read(words[0], &words[1..]);
+                continue;
+            }
+            if *db > INTERNAL {
                 break;
             }
             if kept(Rule::EffectsKeepSeeds) {

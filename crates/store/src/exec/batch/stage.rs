@@ -9,7 +9,7 @@ use super::{is_unchanged, parts, watched};
 use crate::Kv;
 use crate::answer::Answer;
 use crate::batch::commands::{put_bytes, put_words};
-use crate::batch::{self, Header, Kind, MAX_BYTES, Marks, Unit};
+use crate::batch::{self, Header, Kind, MAX_BYTES, Marks, TRACKED_READ, Unit};
 use crate::command::{Command, Flags, Group};
 use crate::commands::call::MAX_STEPS;
 use crate::commands::{Access, find};
@@ -37,6 +37,8 @@ pub struct Stage {
     level: u32,
     long: bool,
     exceeded: bool,
+    /// The unit's notice, if the keys that it reads are to be reported with it.
+    notice: Vec<u8>,
     effects: Vec<u8>,
     write_steps: usize,
 }
@@ -64,6 +66,7 @@ impl Kv {
             level: context.level,
             long,
             exceeded: false,
+            notice: Vec::new(),
             effects: Vec::new(),
             write_steps: 0,
         }
@@ -102,6 +105,9 @@ impl Stage {
     /// Begins a unit. False: it is a transaction that the quota refuses.
     pub fn begin_unit(&mut self, unit: &Unit<'_>) -> bool {
         self.space.select(unit.db);
+        if self.level >= level::SETTINGS {
+            unit.notice.clone_into(&mut self.notice);
+        }
         self.in_transaction = unit.atomic;
         self.is_exempt = false;
         !(unit.atomic && self.is_full() && runner::may_grow(unit))
@@ -148,6 +154,9 @@ impl Stage {
             put_words(words, &mut self.effects);
             self.write_steps += self.runner.steps - steps;
         }
+        if !self.notice.is_empty() && db != INTERNAL {
+            self.report_read(words);
+        }
         if quota.is_some() && db != INTERNAL && kept(Rule::QuotaSparesEffects) {
             let flags = find(words[0]).map_or(Flags::empty(), |command| command.flags);
             self.is_exempt =
@@ -159,6 +168,18 @@ impl Stage {
             self.runner.answers = Answer::Error(Stage::TOO_LARGE).append_to(Vec::new());
         }
         &self.runner.answers
+    }
+
+    /// Records the keys of a read, at its place among the writes.
+    fn report_read(&mut self, words: &[&[u8]]) {
+        let read = find(words[0]).filter(|it| it.flags.contains(Flags::READONLY));
+        let mut record = read.map_or(Vec::new(), |command| command.keys(words));
+        if !record.is_empty() {
+            record.insert(0, &self.notice);
+            self.effects
+                .extend([0; 8].into_iter().chain([TRACKED_READ]));
+            put_words(&record, &mut self.effects);
+        }
     }
 
     /// Runs a command in the internal database, which clients can't select.
