@@ -61,6 +61,7 @@ edges! {
         "electrode-store-api", "electrode-client", "electrode-parts", "electrode-vr", "electrode-wire"
     ] never LOADERS;
     "electrode-local" may ["bpf-asm", "electrode-replica"] never &["smol", "tokio"];
+    "electrode-test-commands" may ["electrode-vr"] never EFFECTS;
     "electrode-testkit" may [] never EFFECTS;
     "electrode-lab" may [
         "bpf-asm", "electrode-client", "electrode-local", "electrode-parts", "electrode-replica", "electrode-testkit",

@@ -307,9 +307,7 @@ impl Front {
             leads: replica.leads,
             level: replica.epoch.level(),
         };
-        let level = replica.view.map(|_| replica.epoch.level());
-        service.level.set(level);
-        (service.may_lag).set(level >= Some(level::SETTINGS) && !replica.leads);
+        self.follow_role();
     }
 
     fn release_held(&mut self) {

@@ -268,8 +268,6 @@ rules! {
     QuotaSparesEffects,
     /// A script's effects are executed with the random seeds that it saw.
     EffectsKeepSeeds,
-    /// A replica without a state executes no op from before the settings were stored.
-    CheckpointAtSettings,
     /// A replica that has lost its state proposes none of its settings.
     LostReplicaProposesNothing,
     /// A server forwards nothing while its users may be outdated.

@@ -178,7 +178,7 @@ impl Client {
             think_until: 0,
             // The fate of requests whose session expires isn't known. If they may also be of no effect,
             // nobody finds their order.
-            later: (plan.upgrade && !plan.sessions_expire())
+            later: (plan.upgrade && plan.service.is_none() && !plan.sessions_expire())
                 .then(|| Random::new(plan.seed ^ 0x1a7e ^ index as u64)),
             later_done: (0, 0),
             choices,

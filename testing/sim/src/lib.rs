@@ -44,5 +44,5 @@ pub use plan::{Acceleration, Engine, Plan};
 pub use random::Random;
 pub use run::{Failure, Report, Traced, caught, run, run_traced};
 #[doc(hidden)]
-pub use service::{Port, Service, Store, run_service};
+pub use service::{Port, Service, Started, Store, run_service};
 pub use workload::Workload;

@@ -7,7 +7,7 @@ use electrode_vr::{Epoch, Limits, Timing};
 
 use crate::frame::{Host, Layout};
 use crate::guest::Guest;
-use crate::machine::ELAPSED;
+use crate::machine::{ELAPSED, LATER};
 use crate::random::Random;
 use crate::service::Service;
 
@@ -169,6 +169,8 @@ pub struct Plan {
     pub(crate) coalescing: bool,
     /// The group is upgraded to a release that knows one more operation, and clients use it.
     pub(crate) upgrade: bool,
+    /// The level of that release.
+    pub(crate) later_level: u32,
     /// All clients but the first use locks, keys that expire, a sequence and watches.
     pub(crate) coordination: bool,
     /// The state machine isn't deterministic: now and then one replica's state gets a flaw.
@@ -235,6 +237,7 @@ impl Plan {
             engine: Engine::Interpreter,
             guest: None,
             service: None,
+            later_level: LATER,
             replicas,
             programs: if plain {
                 vec![Programs::default(); replicas]

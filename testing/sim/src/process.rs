@@ -29,7 +29,7 @@ use crate::frame::{Host, Layout};
 use crate::machine::Ledger;
 use crate::plan::Plan;
 use crate::random::Random;
-use crate::service::Port;
+use crate::service::{Port, Started};
 use crate::trace::Trace;
 
 pub(crate) use journal::Journal;
@@ -228,10 +228,14 @@ impl Process {
         };
         card.reach(door.addresses());
         let carrier = door.others().first().copied();
-        let started = plan
-            .service
-            .clone()
-            .map(|service| service.start(index, entropy.0));
+        let started = plan.service.clone().map(|service| {
+            service.start(Started {
+                replica: index,
+                entropy: entropy.0,
+                has_state: stored.is_some() || saved.is_some(),
+                read_leases: plan.lease_reads,
+            })
+        });
         let (store, port) = started.unzip();
         let setup = Setup {
             config,

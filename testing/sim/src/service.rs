@@ -11,7 +11,6 @@ use electrode_driver::Front;
 use electrode_store::Kv;
 use electrode_vr::StateMachine;
 
-use crate::machine::{ELAPSED, LATER};
 use crate::nic::Programs;
 use crate::plan::{Acceleration, Plan};
 use crate::run::{Failure, Report, run, run_traced};
@@ -19,10 +18,23 @@ use crate::run::{Failure, Report, run, run_traced};
 /// The store of one process.
 pub type Store = Rc<RefCell<dyn StateMachine<Snapshot = Kv>>>;
 
+/// A replica's process that starts.
+#[derive(Clone, Copy, Debug)]
+pub struct Started {
+    /// The replica's index.
+    pub replica: usize,
+    /// A random number.
+    pub entropy: u64,
+    /// Whether it has a log or a saved state.
+    pub has_state: bool,
+    /// Whether the seed's clocks allow read leases.
+    pub read_leases: bool,
+}
+
 /// The fronts of all replicas, and their clients.
 pub trait Service: Debug {
-    /// The store and the front for a process of this replica that starts.
-    fn start(self: Rc<Self>, replica: usize, entropy: u64) -> (Store, Box<dyn Port>);
+    /// The store and the front for a process that starts.
+    fn start(self: Rc<Self>, started: Started) -> (Store, Box<dyn Port>);
     /// Lets the clients act at this simulated nanosecond. Once they are told to finish, returns whether
     /// they have.
     fn tick(&self, now: u64, finishes: bool) -> bool;
@@ -45,24 +57,25 @@ pub trait Port: Front {
     fn take_sent(&mut self) -> Vec<(SocketAddr, Vec<u8>)>;
 }
 
-/// Runs a service through the faults of a seed. Unless it is `upgraded`, the group stays at the level of
-/// the release before. With `trace` the run's timeline is printed.
+/// Runs a service through the faults of a seed. The replicas start with a release of the first level,
+/// and are upgraded one by one if the second is higher. With `trace` the run's timeline is printed.
 ///
 /// # Errors
 /// A rule was broken, or the service's verdict is bad.
 pub fn run_service(
     seed: u64,
-    (upgraded, trace): (bool, bool),
+    (levels, trace): ([u32; 2], bool),
     service: Rc<dyn Service>,
     programs: &Rc<Programs>,
 ) -> Result<Report, Failure> {
     let mut plan = Plan::of(seed, 0, Acceleration::Seeded);
     // These have workloads and checkers of their own, made for the ledger's clients.
-    (plan.upgrade, plan.coordination, plan.divergence) = (false, false, false);
+    (plan.coordination, plan.divergence) = (false, false);
     if plan.only_loss {
         (plan.only_loss, plan.loss) = (false, 100);
     }
-    plan.level = if upgraded { ELAPSED } else { LATER };
+    [plan.level, plan.later_level] = levels;
+    plan.upgrade = plan.level < plan.later_level;
     plan.limits.session_requests = 64;
     plan.limits.sessions += plan.replicas;
     plan.service = Some(service);

@@ -33,6 +33,8 @@ const SCALED: &[&str] = &[
     "sim/sim::redis::",
     "sim/sim::seeds::a_thousand",
     "sim/sim::seeds::groups_",
+    "store/memory::",
+    "store/store::twin::",
 ];
 
 /// These run the benchmarks, which no user's program depends on.

@@ -653,6 +653,11 @@ fn no_call_causes_a_panic_and_every_one_has_an_answer() {
                 for word in names.chain(others).take(1 + count) {
                     call += &format!("${}\r\n{word}\r\n", word.len());
                 }
+                if sub.is_some_and(|sub| sub.name.ends_with("user")) {
+                    // It would wait for the other replicas' reports, or lock the test out.
+                    at += 1;
+                    continue;
+                }
                 let answer = lab.say(&connection, call.as_bytes());
                 let waits = command.flags.contains(Flags::BLOCKING) || command.name == "sync";
                 assert!(waits || !answer.is_empty(), "{call:?}");

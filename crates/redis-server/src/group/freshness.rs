@@ -6,8 +6,9 @@
 
 use electrode_client::RequestError;
 use electrode_store::batch::ReadIndex;
-use electrode_vr::Time;
+use electrode_store::level;
 use electrode_vr::rules::{Rule, kept};
+use electrode_vr::{Time, View};
 
 use super::Front;
 use crate::request::Outcome;
@@ -31,8 +32,8 @@ pub(super) struct Freshness {
     /// The last one at which the users in effect were the group's, and the last one that found others.
     confirmed: Option<Time>,
     refuted: Option<Time>,
-    /// Since when this replica has been normal.
-    normal_since: Option<Time>,
+    /// The view in which this replica is normal, and since when.
+    normal_since: Option<(View, Time)>,
     /// Whether a write has relied on that since the last probe.
     is_relied_on: bool,
     /// The connections that wait for the present settings, and since when.
@@ -56,6 +57,18 @@ impl Front {
         self.timeout() / 20 * twentieths
     }
 
+    /// Notes the replica's view and role.
+    pub(super) fn follow_role(&mut self) {
+        let (now, view) = (self.now(), self.standing.view);
+        let known = self.freshness.normal_since.filter(|it| Some(it.0) == view);
+        self.freshness.normal_since = known.or(view.map(|view| (view, now)));
+        // A new primary may not have executed the last changes yet.
+        let is_current = self.standing.leads && self.follows_users();
+        let level = view.map(|_| self.standing.level);
+        self.service.level.set(level);
+        (self.service.may_lag).set(level >= Some(level::SETTINGS) && !is_current);
+    }
+
     /// Whether the users in effect can't be outdated: this is the primary, or they aren't replicated.
     fn has_own_users(&self) -> bool {
         self.service.level.get().is_some() && !self.service.may_lag.get()
@@ -72,7 +85,7 @@ impl Front {
     /// Whether the users were confirmed since this replica became normal. It then gets their changes.
     fn follows_users(&self) -> bool {
         let freshness = &self.freshness;
-        let is_later = |since| freshness.confirmed >= Some(since);
+        let is_later = |(_, since)| freshness.confirmed >= Some(since);
         freshness.normal_since.is_some_and(is_later) && !freshness.has_old_users()
     }
 
@@ -82,9 +95,12 @@ impl Front {
             return true;
         }
         self.freshness.is_relied_on = true;
+        self.has_recent_users()
+    }
+
+    fn has_recent_users(&self) -> bool {
         let is_recent = |at: Time| self.now() < at.plus(self.span(VALID));
-        self.follows_users()
-            || !self.freshness.has_old_users() && self.freshness.confirmed.is_some_and(is_recent)
+        !self.freshness.has_old_users() && self.freshness.confirmed.is_some_and(is_recent)
     }
 
     /// Ends a connection's request when this replica has the settings as of now, or can't get them.
@@ -103,9 +119,9 @@ impl Front {
         }
         let is_awaited =
             (freshness.waiting.last()).is_some_and(|(_, since)| freshness.sent < Some(*since));
-        let has_clients =
-            freshness.is_relied_on || self.service.may_lag.get() && !self.slots.is_empty();
-        let is_first = has_clients && !self.follows_users();
+        let is_new =
+            self.service.may_lag.get() && self.service.settings.has_port && !self.follows_users();
+        let is_first = is_new || freshness.is_relied_on && !self.has_recent_users();
         let pause = match () {
             () if is_awaited => 0,
             () if is_first => self.span(WAIT),
@@ -151,8 +167,6 @@ impl Front {
 
     pub(super) fn poll_freshness(&mut self) {
         let (now, changes) = (self.now(), self.service.machine.store().changes());
-        let since = self.freshness.normal_since.unwrap_or(now);
-        self.freshness.normal_since = self.standing.view.map(|_| since);
         if self.has_own_users() {
             self.freshness.confirmed = Some(now);
         }

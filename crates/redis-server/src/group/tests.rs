@@ -320,7 +320,7 @@ fn a_monitor_sees_commands_but_no_passwords() {
     lab.say(&stream, &command(&["set", "a\"\n", "é"]));
     lab.say(
         &stream,
-        b"auth secret\r\nhello 2 auth default secret\r\nconfig set requirepass secret\r\n",
+        b"auth secret\r\nhello 2 auth default secret\r\nconfig set masterauth secret\r\n",
     );
     lab.say(&stream, &command(&["set", "long", &"x".repeat(100_000)]));
     let seen = lab.say(&monitor, b"");

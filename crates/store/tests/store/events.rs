@@ -8,9 +8,9 @@ use electrode_store::commands::find;
 use electrode_store::watch::{Event, Wanted, class_of};
 use electrode_vr::SplitMix64;
 
-use crate::random_commands::{Random, SHAPES};
 use crate::real_redis::Redis;
 use crate::support::{Reply, Store, now};
+use electrode_test_commands::{Random, SHAPES};
 
 /// The store's changes since the last call as Redis publishes them, each with its class.
 fn published(kv: &mut Kv) -> impl Iterator<Item = (u8, String)> + use<> {

@@ -12,9 +12,9 @@ use electrode_store::commands::{COMMANDS, find};
 use electrode_store::pipeline::{Asker, Pipeline, PipelineResult};
 use electrode_vr::SplitMix64;
 
-use crate::random_commands::{HUGE, PAYLOAD_OF, Random, SHAPES};
 use crate::real_redis::Redis;
 use crate::support::{Reply, Store, now, reply};
+use electrode_test_commands::{HUGE, PAYLOAD_OF, Random, SHAPES};
 
 /// Whether a call with a mistake is known to be answered differently.
 fn mistake_differs(words: &[String]) -> bool {
@@ -295,13 +295,11 @@ fn sequence(redis: &mut Redis, seed: u64) -> Result<(), (String, String)> {
 
 #[test]
 fn every_command_has_a_shape() {
-    // The first three need a server in front. Redis's encodings aren't the store's. The others would
-    // leave little to compare.
-    const WITHOUT: [&str; 7] = [
-        "publish", "spublish", "watch", "object", "memory", "flushall", "flushdb",
-    ];
-    let names = SHAPES.lines().filter_map(|shape| shape.split(' ').next());
-    let names: Vec<&str> = names.flat_map(|it| it.split('|')).chain(WITHOUT).collect();
+    let shapes = SHAPES
+        .lines()
+        .chain(electrode_test_commands::OWN_SHAPES.lines());
+    let names = shapes.filter_map(|shape| shape.split(' ').next());
+    let names: Vec<&str> = names.flat_map(|it| it.split('|')).collect();
     let missing = COMMANDS
         .iter()
         .map(|it| it.name)

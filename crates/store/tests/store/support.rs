@@ -6,7 +6,7 @@ use electrode_store::pipeline::{Asker, Pipeline, PipelineResult};
 use electrode_vr::{ClientId, Context, OpNumber, StateMachine, UnixTime};
 
 /// The level of operations at which all commands are known.
-const LEVEL: u32 = 2;
+const LEVEL: u32 = electrode_store::level::LATEST;
 
 /// A store and the number and time of its next op.
 #[derive(Clone, Debug, Default)]

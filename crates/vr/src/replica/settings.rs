@@ -4,7 +4,6 @@
 
 use super::Replica;
 use crate::ids::OpNumber;
-use crate::rules::{Rule, kept};
 use crate::state_machine::StateMachine;
 use crate::terms::Terms;
 
@@ -19,7 +18,6 @@ impl<S: StateMachine> Replica<S> {
     /// The first op from which the log alone decides; 0 if there are no stored settings.
     pub(super) fn settings_since(&self) -> OpNumber {
         let stored = self.machine.stored_settings();
-        let stored = stored.filter(|_| kept(Rule::CheckpointAtSettings));
         stored.map_or(OpNumber(0), |stored| stored.since)
     }
 

@@ -2,7 +2,6 @@
 //! (docs/internals/protocol.md, rule 29).
 
 use super::World;
-use crate::machine::LATER;
 use crate::plan::MS;
 
 impl World {
@@ -12,17 +11,18 @@ impl World {
         if !self.plan.upgrade {
             return;
         }
+        let (earlier, later) = (self.plan.level, self.plan.later_level);
         let epoch = self.machines[node].epoch.as_ref();
-        let uses_later = epoch.is_some_and(|epoch| epoch.level() == LATER);
+        let uses_later = epoch.is_some_and(|epoch| epoch.level() == later);
         let machine = &mut self.machines[node];
         if uses_later && !self.calm {
             machine.level = if self.later_faults.chance(150) {
-                0
+                earlier
             } else {
-                LATER
+                later
             };
         } else if self.calm || self.later_faults.chance(600) {
-            machine.level = LATER;
+            machine.level = later;
         }
     }
 
@@ -37,11 +37,12 @@ impl World {
     /// Whether a replica ended since it is of the earlier release, and its group uses the later
     /// operation. Then it starts again with the later one.
     pub(super) fn was_outdated(&mut self, node: usize, why: &str) -> bool {
-        let outdated = self.machines[node].level < LATER && why.contains("operations of level");
+        let outdated = self.machines[node].level < self.plan.later_level
+            && why.contains("operations of level");
         if outdated {
             let after = MS + self.later_faults.below(20 * MS);
             self.crash(node, Some(after));
-            self.machines[node].level = LATER;
+            self.machines[node].level = self.plan.later_level;
         }
         outdated
     }

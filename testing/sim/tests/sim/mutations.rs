@@ -50,22 +50,28 @@ const OF_REDIS: [Rule; 11] = [
     Rule::SubscriberToldOfGap,
 ];
 
-/// Runs a seed, with the Redis port or with the ledger.
-fn run_seed(seed: u64, redis: bool, programs: &Rc<Programs>) -> Option<Failure> {
-    match redis {
-        true => crate::redis::run(seed, programs).err(),
-        false => run(&Plan::of(seed, 500, Acceleration::Seeded), programs).err(),
+/// The same for the seeds whose settings and users change.
+const OF_SETTINGS: [Rule; 2] = [Rule::LostReplicaProposesNothing, Rule::UsersConfirmedFirst];
+
+/// Runs a seed with the workload that can notice this rule; without one, with the ledger.
+fn run_seed(seed: u64, rule: Option<Rule>, programs: &Rc<Programs>) -> Option<Failure> {
+    match rule {
+        Some(rule) if OF_REDIS.contains(&rule) => crate::redis::run(seed, programs).err(),
+        Some(rule) if OF_SETTINGS.contains(&rule) => {
+            crate::redis::operated::run(seed, programs).err()
+        }
+        _ => run(&Plan::of(seed, 500, Acceleration::Seeded), programs).err(),
     }
 }
 
 /// Whether this seed alone notices what is taken out.
-fn fails(seed: u64, redis: bool) -> Option<Failure> {
+fn fails(seed: u64, rule: Option<Rule>) -> Option<Failure> {
     let programs = Rc::new(Programs::new().expect("a mutated program still loads"));
-    run_seed(seed, redis, &programs)
+    run_seed(seed, rule, &programs)
 }
 
 /// Runs seeds on every CPU until one fails: the failure, and how many seeds it took.
-fn search(seeds: u64, redis: bool) -> (Option<Failure>, u64) {
+fn search(seeds: u64, rule: Option<Rule>) -> (Option<Failure>, u64) {
     let next = AtomicU64::new(first());
     let found: Mutex<Option<Failure>> = Mutex::new(None);
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
@@ -79,7 +85,7 @@ fn search(seeds: u64, redis: bool) -> (Option<Failure>, u64) {
                     {
                         return;
                     }
-                    if let Some(failure) = run_seed(seed, redis, &programs) {
+                    if let Some(failure) = run_seed(seed, rule, &programs) {
                         let mut found = found.lock().expect("no panic with it");
                         if found.as_ref().is_none_or(|other| failure.seed < other.seed) {
                             *found = Some(failure);
@@ -118,11 +124,11 @@ fn every_rule_that_is_taken_out_is_noticed() {
             continue;
         }
         take_out(Some(mutation));
-        let (begun, redis) = (Instant::now(), OF_REDIS.contains(&mutation));
+        let (begun, rule) = (Instant::now(), Some(mutation));
         let seed = known.get(&name).filter(|_| asked("FROM").is_none());
-        let (found, took) = match seed.and_then(|seed| Some((fails(*seed, redis)?, seed + 1))) {
+        let (found, took) = match seed.and_then(|seed| Some((fails(*seed, rule)?, seed + 1))) {
             Some((failure, took)) => (Some(failure), took),
-            None => search(asked("SEEDS").unwrap_or(SEEDS), redis),
+            None => search(asked("SEEDS").unwrap_or(SEEDS), rule),
         };
         let seconds = begun.elapsed().as_secs_f64();
         match found {
@@ -147,7 +153,7 @@ fn every_rule_that_is_taken_out_is_noticed() {
     }
     assert!(missed.is_empty(), "not noticed: {missed:?}");
     let begun = Instant::now();
-    let (found, _) = search(UNMUTATED, false);
+    let (found, _) = search(UNMUTATED, None);
     let seconds = begun.elapsed().as_secs_f64();
     assert!(found.is_none(), "without a mutation all holds: {found:?}");
     println!("without a mutation {UNMUTATED} seeds hold ({seconds:.1} s)");

@@ -7,19 +7,21 @@
 mod clients;
 mod history;
 mod model;
+pub(crate) mod operated;
 mod replies;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::net::SocketAddr;
 use std::rc::Rc;
 
 use electrode_driver::Local;
 use electrode_redis_server::net::memory::Sockets;
 use electrode_redis_server::{Front, Machine, Settings, Workers};
-use electrode_sim::{Failure, Port, Programs, Random, Service, Store, run_service};
-use electrode_store::Kv;
+use electrode_sim::{Failure, Port, Programs, Random, Service, Started, Store, run_service};
 use electrode_store::batch::{Header, Kind};
+use electrode_store::{Kv, level};
 use electrode_vr::{Context, RestoreError, StateMachine, StoredSettings, Time, View};
 
 use clients::Client;
@@ -53,13 +55,27 @@ struct Shared {
     disturbed: Cell<u64>,
     /// When a replica's clock last jumped ahead. For that replica more time has passed.
     jumped: Cell<u64>,
+    /// The digest of each op's result, and the quota after it.
+    results: RefCell<BTreeMap<u64, (u64, Option<u64>)>>,
+}
+
+/// The levels of the releases that a seed starts and ends with.
+fn levels(seed: u64) -> [u32; 2] {
+    let (earlier, latest) = (level::BATCHES, level::LATEST);
+    let choices = [
+        [earlier; 2],
+        [earlier, latest],
+        [earlier, latest],
+        [latest; 2],
+        [latest; 2],
+        [latest; 2],
+        [latest; 2],
+    ];
+    Random::new(seed ^ 0x1e7e1).pick(&choices)
 }
 
 /// Runs a seed, and returns how many commands of each kind were answered.
-pub(crate) fn run(
-    seed: u64,
-    programs: &Rc<Programs>,
-) -> Result<BTreeMap<&'static str, u64>, Failure> {
+pub(crate) fn run(seed: u64, programs: &Rc<Programs>) -> Result<Counts, Failure> {
     let mut random = Random::new(seed ^ 0x4ed15);
     let upgraded = !random.chance(80);
     let redis = Rc::new(Redis {
@@ -71,28 +87,37 @@ pub(crate) fn run(
         history: RefCell::default(),
     });
     let trace = std::env::var_os("TRACE").is_some();
-    run_service(seed, (upgraded, trace), redis.clone(), programs)?;
+    let levels = if upgraded {
+        levels(seed)
+    } else {
+        [level::STREAMS; 2]
+    };
+    run_service(seed, (levels, trace), redis.clone(), programs)?;
     Ok(redis.history.take().counts())
 }
 
-impl Service for Redis {
-    fn start(self: Rc<Self>, replica: usize, entropy: u64) -> (Store, Box<dyn Port>) {
-        let shared = Rc::clone(&self.shared);
-        let machine = Machine::new(Kv::with_quota(model::QUOTA), Workers::Simulated(3));
+impl Shared {
+    /// The store and the front of a process, with this quota until the state has one.
+    fn start(
+        self: &Rc<Shared>,
+        started: Started,
+        quota: u64,
+        settings: Settings,
+    ) -> (Store, Box<dyn Port>) {
+        let machine = Machine::new(Kv::with_quota(quota), Workers::Simulated(3));
+        let machine = machine.leasing(started.read_leases);
         let settings = Settings {
             timeout: std::time::Duration::from_millis(700),
-            ..Settings::default()
+            ..settings
         };
-        let mut random = Random::new(entropy);
+        let mut random = Random::new(started.entropy);
         let front = Front::new(settings, machine.clone(), [(); 3].map(|()| random.next()));
-        let (sockets, has_level) = (Sockets::default(), Rc::default());
-        shared
-            .fronts
-            .borrow_mut()
-            .insert(replica, (sockets.clone(), Rc::clone(&has_level)));
+        let (sockets, has_level, shared) = (Sockets::default(), Rc::default(), Rc::clone(self));
+        (self.fronts.borrow_mut())
+            .insert(started.replica, (sockets.clone(), Rc::clone(&has_level)));
         let store = Rc::new(RefCell::new(Watched {
             machine,
-            shared: Rc::clone(&shared),
+            shared: Rc::clone(self),
         }));
         (
             store,
@@ -104,6 +129,13 @@ impl Service for Redis {
                 shared,
             }),
         )
+    }
+}
+
+impl Service for Redis {
+    fn start(self: Rc<Self>, started: Started) -> (Store, Box<dyn Port>) {
+        self.shared
+            .start(started, model::QUOTA, Settings::default())
     }
 
     fn tick(&self, now: u64, finishes: bool) -> bool {
@@ -205,7 +237,23 @@ impl StateMachine for Watched {
                     .or_insert(place);
             }
         }
-        self.machine.apply(context, op)
+        let result = self.machine.apply(context, op);
+        let own = (
+            BuildHasherDefault::<DefaultHasher>::default().hash_one(&result),
+            self.machine.store().quota(),
+        );
+        let known = *self
+            .shared
+            .results
+            .borrow_mut()
+            .entry(context.log_op.0)
+            .or_insert(own);
+        assert_eq!(
+            known, own,
+            "op {} has another result or quota here",
+            context.log_op
+        );
+        result
     }
 
     fn needs_resolving(&self, op: &[u8]) -> bool {
@@ -257,17 +305,31 @@ impl StateMachine for Watched {
     }
 }
 
-/// `SIM_SEEDS` asks for another number of seeds, and `FROM` for another first one.
 #[cfg(not(electrode_mutations))]
 #[test]
 fn the_clients_of_all_replicas_see_one_sequential_store() {
+    run_seeds(60, run, &history::KINDS);
+}
+
+#[cfg(not(electrode_mutations))]
+#[test]
+fn no_command_and_no_change_of_settings_or_users_loses_a_write() {
+    run_seeds(40, operated::run, &operated::KINDS);
+}
+
+/// How many commands of each kind were answered.
+type Counts = BTreeMap<&'static str, u64>;
+
+/// `SIM_SEEDS` asks for another number of seeds, and `FROM` for another first one.
+#[cfg(not(electrode_mutations))]
+fn run_seeds(seeds: u64, run: fn(u64, &Rc<Programs>) -> Result<Counts, Failure>, kinds: &[&str]) {
     let asked = |name| {
         std::env::var(name)
             .ok()
             .and_then(|text| text.parse::<u64>().ok())
     };
     let first = asked("FROM").unwrap_or(0);
-    let seeds = asked("SIM_SEEDS").unwrap_or_else(|| electrode_testkit::cases(60));
+    let seeds = asked("SIM_SEEDS").unwrap_or_else(|| electrode_testkit::cases(seeds));
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     let outcomes: Vec<_> = std::thread::scope(|scope| {
         let work = |thread: usize| {
@@ -294,5 +356,5 @@ fn the_clients_of_all_replicas_see_one_sequential_store() {
         outcomes.iter().all(Result::is_ok),
         "to run one alone: FROM=SEED SIM_SEEDS=1 TRACE=1"
     );
-    assert!(seeds < 10 || history::KINDS.iter().all(|kind| counts.contains_key(kind)));
+    assert!(seeds < 10 || kinds.iter().all(|kind| counts.contains_key(kind)));
 }

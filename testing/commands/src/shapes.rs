@@ -7,7 +7,7 @@ use electrode_vr::SplitMix64;
 /// types, q for a stream, y for a sorted set whose scores are 0, k for any), member, value, number, float, decimal (d), ID (i), end of IDs (j), score limit (c), member limit (x), time (w),
 /// pattern (g), duration (r), key of a HyperLogLog (u) or of places (p), random element (e), coordinate
 /// (o), distance (a), or the key that a payload comes from (b).
-pub(crate) const SHAPES: &str = "
+pub const SHAPES: &str = "
 set $s $v nx|xx? get? keepttl|exat:$w|pxat:$w?
 get $s
 getset $s $v
@@ -190,16 +190,52 @@ restore $k 0|$r $b replace? idletime:$n? freq:$n?
 restore $k $w $b absttl replace?
 ";
 
+/// Shapes to which Redis answers differently, or that would leave little to compare. They also have a
+/// cursor (C), a short duration (R), and a count that may be large (N).
+pub const OWN_SHAPES: &str = "
+publish|spublish c $v
+watch $k+
+object encoding|idletime|refcount|freq|help $k
+memory usage $k
+flushall|flushdb
+scan $C match:$g? count:$N?
+sscan $t $C match:*1*? count:$N?
+hscan $h $C match:*1*? count:$N? novalues?
+zscan $z $C match:*1*? count:$N?
+pexpire $k $R
+set $s $v px $R
+spop $t $N?
+srandmember $t $N
+hrandfield $h $N withvalues?
+zrandmember $z $N withscores?
+lpop|rpop $l $N
+zpopmin|zpopmax $z $N
+zrange $z $x $x bylex rev? limit:$n:$N?
+zrangestore $z $z $x $x bylex
+zlexcount|zremrangebylex $z $x $x
+sort $t by nosort limit:$n:$N? store:$l?
+xadd $q maxlen:~:$N? * $m:$v+
+xread count:$N? streams $q $q 0 0
+xreadgroup group g1|g2 c1|c2 count:$N? noack? streams $q >|0
+xautoclaim $q g1|g2 c1|c2 0|5 0 count:$N? justid?
+xpending $q g1|g2 idle 3 - + $N
+xinfo consumers $q g1|g2
+xinfo stream $q full count:$N?
+";
+
 /// A word that starts so stands for Redis's DUMP of the key that follows.
-pub(crate) const PAYLOAD_OF: &str = "payload of ";
+pub const PAYLOAD_OF: &str = "payload of ";
 
 /// A number that no integer holds.
-pub(crate) const HUGE: &str = "99999999999999999999";
+pub const HUGE: &str = "99999999999999999999";
 
-pub(crate) struct Random(pub(crate) SplitMix64);
+/// Makes calls from shapes.
+#[derive(Debug)]
+pub struct Random(pub SplitMix64);
 
 impl Random {
-    pub(crate) fn below(&mut self, below: usize) -> usize {
+    /// A number below another.
+    pub fn below(&mut self, below: usize) -> usize {
         ((self.0.next() >> 33) as usize) % below
     }
 
@@ -207,7 +243,7 @@ impl Random {
         of[self.below(of.len())]
     }
 
-    fn word(&mut self, class: u8) -> String {
+    pub(crate) fn word(&mut self, class: u8) -> String {
         let number = [
             "0", "1", "2", "-1", "-2", "3", "7", "12", "100", "-100", "x", "",
         ];
@@ -285,7 +321,17 @@ impl Random {
         }
     }
 
-    pub(crate) fn command(&mut self, shapes: &[&str]) -> Vec<String> {
+    /// A call of one of these shapes.
+    pub fn command(&mut self, shapes: &[&str]) -> Vec<String> {
+        self.command_with(shapes, &mut Random::word)
+    }
+
+    /// The same with other words for the classes.
+    pub(crate) fn command_with(
+        &mut self,
+        shapes: &[&str],
+        of_class: &mut dyn FnMut(&mut Random, u8) -> String,
+    ) -> Vec<String> {
         let mut words = Vec::new();
         for part in self.one(shapes).split(' ') {
             let (part, times) = match part.split_at(part.len() - 1) {
@@ -301,7 +347,7 @@ impl Random {
                 for word in part.split(':') {
                     let word = self.one(&word.split('|').collect::<Vec<_>>());
                     words.push(match word.as_bytes() {
-                        [b'$', class] => self.word(*class),
+                        [b'$', class] => of_class(self, *class),
                         _ => word.to_owned(),
                     });
                 }
@@ -311,7 +357,7 @@ impl Random {
     }
 
     /// Makes a mistake in a call's arguments.
-    pub(crate) fn spoil(&mut self, words: &mut Vec<String>) {
+    pub fn spoil(&mut self, words: &mut Vec<String>) {
         let at = 1 + self.below(words.len());
         let wrong = self.one(&["x", "", "0", "-1", "1.5", HUGE]);
         match self.below(4) {

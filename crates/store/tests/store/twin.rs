@@ -1,0 +1,381 @@
+//! The log alone decides: what an op does and returns depends on nothing but the ops before it.
+//!
+//! Three stores get the same random ops. One runs on. One is saved, and restored under another quota,
+//! before many ops. One runs each op on a working copy, as the primary runs scripts, and then executes
+//! the effects. After every op their replies, step counts and digests are equal.
+//!
+//! `TWIN_SEED` runs one seed, and `TWIN_SECONDS` runs seeds from that one on for so long.
+
+use std::time::{Duration, Instant};
+
+use electrode_store::answer::{Answer, Answers};
+use electrode_store::batch::{
+    self, Commands, Header, Kind, LOCAL_RESULT, Marks, Outcome, Results, Unit,
+};
+use electrode_store::command::Flags;
+use electrode_store::commands::find;
+use electrode_store::pipeline::{Asker, Pipeline};
+use electrode_store::watch::{Event, Wanted};
+use electrode_store::{Kv, Stage, level, settings};
+use electrode_test_commands::{PAYLOAD_OF, Random, Workload};
+use electrode_vr::{
+    ClientId, Context, OpNumber, Pieces as _, SplitMix64, StateMachine as _, UnixTime,
+};
+
+type Call = Vec<Vec<u8>>;
+type Verdict<T = ()> = Result<T, String>;
+
+struct Twins {
+    random: Random,
+    context: Context,
+    live: Kv,
+    restored: Kv,
+    staged: Kv,
+}
+
+fn list(calls: &[Call]) -> Commands {
+    let mut commands = Commands::default();
+    for call in calls {
+        commands.push(&call.iter().map(Vec::as_slice).collect::<Vec<_>>());
+    }
+    commands
+}
+
+fn shown(call: &Call) -> String {
+    let words = call
+        .iter()
+        .take(9)
+        .map(|word| word[..word.len().min(24)].escape_ascii().to_string());
+    words.collect::<Vec<_>>().join(" ")
+}
+
+fn require(holds: bool, what: impl FnOnce() -> String) -> Verdict {
+    holds.then_some(()).ok_or_else(what)
+}
+
+/// Names the first call whose answers differ.
+fn same_answers(calls: &[Call], [one, other]: [&[u8]; 2], between: &str) -> Verdict {
+    require(one == other, || {
+        let (mut one, mut other) = (Answers::new(one), Answers::new(other));
+        let call = calls
+            .iter()
+            .find(|_| one.next_command() != other.next_command());
+        format!(
+            "{}: the replies differ between {between}",
+            call.map_or(String::new(), shown)
+        )
+    })
+}
+
+fn bytes(kv: &Kv) -> Vec<u8> {
+    kv.piece(0, usize::MAX >> 1)
+}
+
+/// Executes an op, in parts if it needs them, and returns its whole result.
+fn apply(kv: &mut Kv, context: &Context, ops: &[Vec<u8>], wanted: Wanted) -> Vec<u8> {
+    kv.want(Wanted {
+        notices: true,
+        ..wanted
+    });
+    let result = ops.iter().fold(Vec::new(), |_, op| kv.apply(context, op));
+    let local = kv.take_events().into_iter().find_map(|event| match event {
+        Event::Result { bytes, .. } => Some(bytes),
+        _ => None,
+    });
+    local.filter(|_| result == LOCAL_RESULT).unwrap_or(result)
+}
+
+fn executed(result: &[u8]) -> Option<(usize, &[u8])> {
+    match Results::decode(result)?.next()? {
+        Outcome::Executed { commands, answers } => Some((commands as usize, answers)),
+        _ => None,
+    }
+}
+
+/// Runs calls on a working copy, within small limits if it can. Returns the copy, the answers, and the
+/// steps after each call.
+fn stage(
+    kv: &Kv,
+    context: &Context,
+    seed: u64,
+    unit: &Unit<'_>,
+    calls: &[Call],
+) -> (Stage, Vec<u8>, Vec<usize>) {
+    let attempt = |long| {
+        let (mut stage, mut answers, mut steps) =
+            (kv.stage(context, seed, long), Vec::new(), Vec::new());
+        assert!(stage.begin_unit(unit), "the quota has let it pass");
+        for call in calls {
+            stage.begin_command(false);
+            answers.extend(stage.call(&call.iter().map(Vec::as_slice).collect::<Vec<_>>()));
+            steps.push(stage.steps());
+        }
+        (stage, answers, steps)
+    };
+    Some(attempt(false))
+        .filter(|run| !run.0.is_exceeded())
+        .unwrap_or_else(|| attempt(true))
+}
+
+impl Twins {
+    /// Gives all three the same op. Returns its result.
+    fn apply_to_all(&mut self, ops: &[Vec<u8>]) -> Verdict<Vec<u8>> {
+        let result = apply(&mut self.live, &self.context, ops, Wanted::default());
+        for kv in [&mut self.restored, &mut self.staged] {
+            let other = apply(kv, &self.context, ops, Wanted::ALL);
+            require(other == result, || {
+                format!("results of an op of kind {} differ", ops[0][0])
+            })?;
+        }
+        Ok(result)
+    }
+
+    fn restore(&mut self) {
+        let (mut snapshot, saved) = (Kv::default(), bytes(&self.restored));
+        for piece in saved.chunks(1 + saved.len() / 3) {
+            snapshot.add(piece).unwrap();
+        }
+        self.restored = match self.live.settings_version() {
+            Some(_) => Kv::with_quota(self.random.below(5000) as u64),
+            None => Kv::default(),
+        };
+        self.restored.restore(snapshot).unwrap();
+    }
+
+    /// Stores another quota and policy, as an admin request does.
+    fn configure(&mut self) -> Verdict {
+        let used = self.live.used_bytes();
+        let quota = [0, 0, used / 2, used, used + 100, 2 * used][self.random.below(6)].to_string();
+        let policy = ["noeviction", "allkeys-lru", "volatile-ttl"][self.random.below(3)];
+        let mut stage = self.live.stage(&self.context, 0, false);
+        for (name, value) in [
+            (settings::QUOTA, &*quota),
+            (settings::POLICY, policy),
+            (settings::SINCE, "1"),
+        ] {
+            stage.call_internal(&[b"hset", settings::KEY, name.as_bytes(), value.as_bytes()]);
+        }
+        let ops = stage.into_ops(self.header(Marks::empty()), b"");
+        self.apply_to_all(&ops).map(drop)
+    }
+
+    fn header(&mut self, marks: Marks) -> Header {
+        Header {
+            kind: Kind::Batch,
+            marks,
+            seed: self.random.0.next(),
+        }
+    }
+
+    /// The bytes of a word. A key's payload comes from the store.
+    fn word(&self, word: String) -> Vec<u8> {
+        let Some(key) = word.strip_prefix(PAYLOAD_OF) else {
+            return word.into_bytes();
+        };
+        let mut stage = self.live.stage(&self.context, 0, true);
+        match Answers::new(stage.call(&[b"dump", key.as_bytes()])).next() {
+            Some(Answer::Bulk(payload)) => payload.to_vec(),
+            _ => Vec::new(),
+        }
+    }
+
+    /// Executes calls as a native client's pipeline.
+    fn run_pipeline(&mut self, calls: &[Call]) -> Verdict {
+        let mut pipeline = Pipeline::new(Asker {
+            time: 0,
+            seed: self.random.0.next(),
+        });
+        let _ = calls.iter().all(|call| pipeline.push(call));
+        let result = self.apply_to_all(&[pipeline.encode()]);
+        result
+            .map(drop)
+            .map_err(|why| format!("{}: {why}", shown(&calls[0])))
+    }
+
+    /// Executes the first calls as a batch. Returns how many have been answered.
+    fn run_batch(&mut self, calls: &[Call], atomic: bool, marks: Marks) -> Verdict<usize> {
+        let (header, commands, context) = (self.header(marks), list(calls), self.context);
+        let unit = Unit {
+            atomic,
+            commands: commands.list(),
+            ..Unit::default()
+        };
+        let mut op = header.encode().to_vec();
+        unit.write(&mut op);
+        let (ops, before) = (batch::parts(op), self.restored.clone());
+        let result = apply(&mut self.live, &context, &ops, Wanted::default());
+        let twin = apply(&mut self.restored, &context, &ops, Wanted::ALL);
+        let [answers, of_twin] = [&result, &twin].map(|it| executed(it).unwrap_or_default().1);
+        same_answers(calls, [answers, of_twin], "a store and its restored twin")?;
+        require(result == twin, || {
+            format!("{}: the outcomes differ after a restore", shown(&calls[0]))
+        })?;
+        let Some((count, _)) = executed(&result).filter(|_| ops.len() == 1) else {
+            require(
+                apply(&mut self.staged, &context, &ops, Wanted::ALL) == result,
+                || "the outcomes differ".into(),
+            )?;
+            return match Results::decode(&result).and_then(|mut it| it.next()) {
+                Some(Outcome::Long) => self.run_batch(calls, atomic, Marks::LONG),
+                Some(Outcome::Executed { commands, .. }) => Ok(commands as usize),
+                _ => Ok(if atomic { calls.len() } else { 1 }),
+            };
+        };
+        let calls = &calls[..count];
+        let (copy, of_copy, steps) = stage(&self.staged, &context, header.seed, &unit, calls);
+        let (_, _, of_twin) = stage(&before, &context, header.seed, &unit, calls);
+        let differs = calls
+            .iter()
+            .zip(steps.iter().zip(&of_twin))
+            .find(|(_, steps)| steps.0 != steps.1);
+        differs.map_or(Ok(()), |(call, steps)| {
+            Err(format!("{}: the steps differ: {steps:?}", shown(call)))
+        })?;
+        // Below level 3 these differ by design; the effects still have to make what the copy was.
+        let is_fixed = context.level >= level::SETTINGS;
+        // Only a command outside a transaction or a script says where its wait begins.
+        let waits = calls.iter().flatten().any(|word| word == b"block");
+        if is_fixed && !waits {
+            same_answers(calls, [answers, &of_copy], "an op and a working copy")?;
+        }
+        let (expected, effects) = (copy.snapshot(), copy.into_ops(header, b""));
+        apply(&mut self.staged, &context, &effects, Wanted::default());
+        // Parts pass through the store, and count as changes.
+        let is_same = effects.len() > 1 || self.staged.digest() == expected.digest();
+        let last = || calls.iter().map(shown).collect::<Vec<_>>().join("; ");
+        require(is_same, || {
+            format!("{}: the effects differ from the working copy", last())
+        })?;
+        if effects.len() > 1 || !is_fixed {
+            self.staged = self.live.clone();
+        }
+        self.read_locally(&unit, calls, header.seed, answers)?;
+        Ok(count)
+    }
+
+    /// One replica answers reads as the log would.
+    fn read_locally(&self, unit: &Unit<'_>, calls: &[Call], seed: u64, answers: &[u8]) -> Verdict {
+        let reads =
+            |call: &Call| find(&call[0]).is_some_and(|it| it.flags.contains(Flags::READONLY));
+        if self.context.level < level::LATEST || !calls.iter().all(reads) {
+            return Ok(());
+        }
+        let (commands, mut buffer) = (list(calls), Vec::new());
+        let unit = Unit {
+            commands: commands.list(),
+            ..*unit
+        };
+        let index = self.live.read_index(self.context.elapsed);
+        match self.live.read_unit(&unit, (index, seed, true), &mut buffer) {
+            Outcome::Executed { answers: local, .. } => {
+                same_answers(calls, [answers, local], "an op and a local read")
+            }
+            // Keys that have expired wait for the next ops.
+            outcome => require(outcome == Outcome::Overdue, || {
+                format!("a local read ends with {outcome:?}")
+            }),
+        }
+    }
+
+    fn compare(&self, whole: bool) -> Verdict {
+        for (kv, name) in [(&self.restored, "restored"), (&self.staged, "staged")] {
+            require(kv.digest() == self.live.digest(), || {
+                format!("the digest of the {name} store differs")
+            })?;
+            require(!whole || bytes(kv) == bytes(&self.live), || {
+                format!("the snapshot of the {name} store differs")
+            })?;
+        }
+        Ok(())
+    }
+
+    fn step(&mut self, workload: &mut Workload) -> Verdict {
+        self.context.op.0 += 1;
+        self.context.time.0 += [0, 1, 9][self.random.below(3)];
+        self.context.elapsed = self.context.time.0;
+        // Saving a large store takes long.
+        if self.random.below(2 + self.live.length() as usize / 40_000) == 0 {
+            self.compare(true)?;
+            self.restore();
+        }
+        if self.context.level >= level::SETTINGS && self.random.below(40) == 0 {
+            self.configure()?;
+        }
+        if let Some(op) = self.live.eviction_op(self.random.0.next()) {
+            self.apply_to_all(&[op])?;
+        }
+        let calls = (0..[1, 1, 3, 12][self.random.below(4)]).flat_map(|_| workload.calls());
+        let calls: Vec<Call> = calls
+            .map(|call| call.into_iter().map(|it| self.word(it)).collect())
+            .collect();
+        match self.random.below(10) {
+            0 => self.run_pipeline(&calls)?,
+            way => {
+                let mut rest = &calls[..];
+                while !rest.is_empty() {
+                    let count = self.run_batch(rest, way < 3, Marks::empty())?;
+                    self.compare(false)
+                        .map_err(|why| format!("{}: {why}", shown(&rest[0])))?;
+                    rest = &rest[count..];
+                }
+            }
+        }
+        self.compare(false)
+    }
+}
+
+/// Runs a seed at a level.
+fn run(seed: u64, level: u32) -> Verdict {
+    let (most_bytes, steps) = match seed % 100 {
+        99 if seed % 1000 == 999 => (17 << 20, 25),
+        7 | 32 | 57 | 82 => (3 << 20, 25),
+        rest if rest % 5 == 3 => (64 << 10, 60),
+        _ => (9 << 10, 150),
+    };
+    let mut workload = Workload::new(seed, most_bytes);
+    let mut twins = Twins {
+        random: Random(SplitMix64(!seed)),
+        context: Context::new(OpNumber(0), ClientId(1), UnixTime(1_800_000_000_000))
+            .at_level(level),
+        live: Kv::default(),
+        restored: Kv::default(),
+        staged: Kv::default(),
+    };
+    let done = (0..steps).try_for_each(|_| twins.step(&mut workload));
+    done.and_then(|()| twins.compare(true))
+        .map_err(|why| format!("TWIN_SEED={seed}, op {}: {why}", twins.context.op))
+}
+
+fn asked(name: &str) -> Option<u64> {
+    std::env::var(name).ok().map(|value| value.parse().unwrap())
+}
+
+#[test]
+fn a_store_its_restored_twin_and_its_staged_twin_agree() {
+    let (first, begun) = (asked("TWIN_SEED"), Instant::now());
+    let goes_on = |count: u64| match asked("TWIN_SECONDS") {
+        Some(seconds) => begun.elapsed() < Duration::from_secs(seconds),
+        None => count < first.map_or(electrode_testkit::cases(400), |_| 1),
+    };
+    let seeds = (0..)
+        .take_while(|count| goes_on(*count))
+        .map(|count| first.unwrap_or(0) + count);
+    let verdicts = seeds.map(|seed| run(seed, level::LATEST).inspect_err(|why| println!("{why}")));
+    let verdicts: Vec<_> = verdicts.collect();
+    println!("{} seeds", verdicts.len());
+    assert!(verdicts.iter().all(Result::is_ok));
+}
+
+/// That level is fixed, with its faults. The server keeps them out of the log.
+#[test]
+fn at_level_2_they_differ_only_in_sscan_and_zscan() {
+    let faults =
+        (0..electrode_testkit::cases(200)).filter_map(|seed| run(seed, level::BATCHES).err());
+    // A native pipeline is named by its first command.
+    let faults: Vec<String> = faults.filter(|why| !why.contains("of kind 4")).collect();
+    let is_scan = |why: &String| why.contains(": sscan ") || why.contains(": zscan ");
+    assert!(faults.iter().all(is_scan), "{faults:#?}");
+    let found =
+        |name| (0..2000).any(|seed| run(seed, level::BATCHES).is_err_and(|why| why.contains(name)));
+    assert!(!electrode_testkit::is_full() || found(": sscan "));
+}

@@ -1,0 +1,8 @@
+//! Random calls of every Redis command of the store. [`Random`] makes small ones, which a real Redis
+//! answers alike. A [`Workload`] adds the rest, and takes values across every threshold of form and room.
+
+mod shapes;
+mod workload;
+
+pub use shapes::{HUGE, OWN_SHAPES, PAYLOAD_OF, Random, SHAPES};
+pub use workload::Workload;
