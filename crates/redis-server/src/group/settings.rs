@@ -156,8 +156,11 @@ impl Front {
         };
         let store = self.service.machine.store();
         let is_first = store.settings_version().is_none();
+        // CONFIG SET came during the upgrade.
+        let events = self.service.hub.borrow().notify.clone();
+        let has_events = store.setting(EVENTS).is_none() && events != DEFAULT_EVENTS;
         if self.standing.level < level::SETTINGS
-            || !(report.is_news_to(&store) || is_first && self.standing.leads)
+            || !(report.is_news_to(&store) || has_events || is_first && self.standing.leads)
         {
             // Whichever replica leads has to store the first settings.
             let is_done = self.standing.level < level::SETTINGS || !is_first;
@@ -166,9 +169,7 @@ impl Front {
             return self.compare_with_group();
         }
         let mut commands = report.command();
-        let events = self.service.hub.borrow().notify.clone();
-        if store.setting(EVENTS).is_none() && events != DEFAULT_EVENTS {
-            // CONFIG SET came during the upgrade.
+        if has_events {
             commands.push(&[b"config", b"set", EVENTS.as_bytes(), events.as_bytes()]);
         }
         drop(store);

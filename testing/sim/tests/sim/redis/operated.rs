@@ -446,14 +446,12 @@ impl Service for Operated {
         let Some(first) = history.audits.values().next() else {
             return Ok(());
         };
-        if let Some((replica, _)) = history
-            .audits
-            .iter()
-            .find(|(_, audit)| audit[..3] != first[..3])
-        {
-            return Err(format!(
-                "replica {replica} has another list, other settings or other users"
-            ));
+        for (replica, audit) in &history.audits {
+            if let Some((own, other)) = audit[..3].iter().zip(first).find(|(a, b)| a != b) {
+                return Err(format!(
+                    "replica {replica} has {own:?}, and another {other:?}"
+                ));
+            }
         }
         let (Reply::Array(list), Reply::Array(users)) = (&first[0], &first[2]) else {
             return Err(format!("the audit got {first:?}"));
