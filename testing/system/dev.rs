@@ -257,6 +257,34 @@ fn one_connection_of_redis_cli_is_served_while_each_replica_is_killed_in_turn() 
 }
 
 #[test]
+fn redis_cli_is_served_through_a_new_quota_a_new_password_and_failovers() {
+    if !require_tool("redis-cli") {
+        return;
+    }
+    let mut dev = Dev::start(&[]);
+    let address = dev.line("Redis").remove(1);
+    let cli = |password: &str, words: &str| {
+        let line = format!("redis-cli --no-auth-warning -u redis://default:{password}@{address}");
+        shell(&format!("{line} {words} 2>&1")).unwrap_or_default()
+    };
+    assert_eq!(cli("any", "set key value"), "OK\n");
+    assert_eq!(cli("any", "config set maxmemory 1"), "OK\n");
+    assert!(cli("any", "set other value").starts_with("OOM"));
+    assert_eq!(cli("any", "config set maxmemory 64mb"), "OK\n");
+    assert_eq!(cli("any", "config set requirepass secret"), "OK\n");
+    for replica in 0..3 {
+        signal(dev.pids()[replica], Signal::SIGKILL);
+        dev.expect("is back", replica + 1);
+        assert!(cli("any", "get key").contains("NOAUTH"));
+        assert_eq!(cli("secret", "get key"), "value\n");
+        assert_eq!(
+            cli("secret", "config get maxmemory"),
+            "maxmemory\n67108864\n"
+        );
+    }
+}
+
+#[test]
 fn the_data_survives_a_kill_of_all_replicas() {
     let mut dev = Dev::start(&[]);
     let () = dev.redis().set("key", "value").unwrap();

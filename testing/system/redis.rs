@@ -13,6 +13,7 @@ mod page;
 mod programs;
 mod register;
 mod scripts;
+mod settings;
 mod tls;
 mod watch;
 

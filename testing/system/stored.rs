@@ -136,3 +136,78 @@ fn a_directory_of_any_format_is_backed_up_offline_and_stays_as_it_is() {
         assert_eq!(client(&new, &["scan", "kept/"]), KEPT, "{commit}");
     }
 }
+
+/// Gives each replica a Redis port and these arguments.
+fn with_ports(mut group: TestGroup, arguments: &[&str]) -> TestGroup {
+    for index in 0..group.size() {
+        let port = format!("--resp={}:16379", group.addresses[index].ip());
+        let all = arguments.iter().map(|it| (*it).to_owned()).chain([port]);
+        group.launch_mut(index).arguments.extend(all);
+    }
+    group
+}
+
+#[track_caller]
+fn expect_replies(group: &TestGroup, index: usize, commands: &str, expected: &str) {
+    let address = SocketAddr::new(group.addresses[index].ip(), 16379);
+    let mut redis = group.poll("the Redis port", || TcpStream::connect(address).ok());
+    redis.set_read_timeout(Some(patience())).unwrap();
+    let commands = format!("{commands};QUIT;").replace(';', "\r\n");
+    redis.write_all(commands.as_bytes()).unwrap();
+    let mut replies = String::new();
+    redis.read_to_string(&mut replies).unwrap();
+    assert_eq!(replies.replace("\r\n", " "), format!("{expected} +OK "));
+}
+
+#[test]
+fn a_log_of_91c963f5_gives_the_state_that_it_gave_whatever_the_quota_becomes() {
+    let mut group = with_ports(group(3), &["--quota-mib=1"]);
+    copy_state_dirs("91c963f5", &group);
+    let expect_same = |group: &TestGroup, index: usize| {
+        let commands = "DBSIZE;GET count;SCARD set;EXISTS refused0 refused1 refused2;\
+                        EVAL \"return redis.call('XPENDING', 'q10', 'g')[1]\" 0";
+        expect_replies(group, index, commands, ":13 $2 40 :25 :0 :1");
+    };
+    group.start_all().unwrap();
+    expect_same(&group, 0);
+    let set = group.run(&["config", "--timeout", "120", "set", "maxmemory", "64mb"]);
+    assert!(set.status.success(), "{set:?}");
+    group.wait_equal();
+    // With this quota, the old log would give more keys.
+    let lost = group.backups()[0];
+    group.kill(lost);
+    std::fs::remove_dir_all(group.state_dir(lost)).unwrap();
+    let arguments = &mut group.launch_mut(lost).arguments;
+    arguments.retain(|argument| !argument.starts_with("--quota-mib"));
+    group.spawn(lost);
+    group.wait_equal();
+    expect_same(&group, lost);
+    (0..3).for_each(|index| group.kill(index));
+    for index in 0..3 {
+        let arguments = &mut group.launch_mut(index).arguments;
+        arguments.retain(|argument| !argument.starts_with("--quota-mib"));
+    }
+    group.start_all().unwrap();
+    group.wait_equal();
+    (0..3).for_each(|index| expect_same(&group, index));
+}
+
+#[test]
+fn the_state_saved_at_a_stop_and_a_backup_of_91c963f5_open_whole() {
+    let in_memory = TestGroup::on_loopback(3, false, &launch(timeout_factor()));
+    copy_state_dirs("91c963f5/stopped", &in_memory);
+    let restored = group(1);
+    let (backup, state_dir) = (fixture("91c963f5/backup"), restored.state_dir(0));
+    let (backup, state_dir) = (backup.to_str().unwrap(), state_dir.to_str().unwrap());
+    let output = restored.run(&["restore", backup, "--state-dir", state_dir]);
+    assert!(output.status.success(), "{output:?}");
+    for group in [in_memory, restored] {
+        let mut group = with_ports(group, &[]);
+        group.start_all().unwrap();
+        let commands = "GET timed;PERSIST timed;EVALSHA 59b6ab2fbe0ee4b25733de0f62e6cda4899ef8e9 0;\
+                        SELECT 3;HGETALL hash";
+        let expected = "$1 v :1 :7 +OK *4 $1 b $1 1 $1 a $1 2";
+        expect_replies(&group, 0, commands, expected);
+        group.wait_equal();
+    }
+}

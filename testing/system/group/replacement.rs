@@ -76,16 +76,12 @@ fn n4_a_replica_with_other_settings_than_the_groups_ends_with_words() {
     let backup = group.backups()[0];
     group.kill(backup);
     // The state directory names a level that `null` lacks, so that replica ends before it asks others.
-    for (settings, words) in [
-        (
-            &["--app", "kv", "--quota-mib", "9"][..],
-            "quota_mib is 9 here and none there",
-        ),
-        (&["--app", "null"], "the group's app if this is another one"),
-    ] {
-        assert_eq!(group.spawn_with_settings(backup, settings), Some(2));
-        assert_eq!(group.logged(backup, words), 1, "{}", group.describe());
-    }
+    assert_eq!(
+        group.spawn_with_settings(backup, &["--app", "null"]),
+        Some(2)
+    );
+    let words = "the group's app if this is another one";
+    assert_eq!(group.logged(backup, words), 1, "{}", group.describe());
     group.spawn(backup);
     group.wait_equal();
 }
