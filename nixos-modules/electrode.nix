@@ -201,7 +201,7 @@ in
     readLeases = lib.mkOption {
       type = lib.types.bool;
       default = false;
-      description = "Whether the primary serves reads locally while it holds a lease; assumes that no clock runs an eighth faster than another.";
+      description = "Whether the primary serves reads locally while it holds a lease; assumes that no clock runs an eighth faster than another. A changed value applies to the whole group.";
     };
 
     kernelWrites = lib.mkOption {
@@ -270,7 +270,7 @@ in
       type = lib.types.nullOr lib.types.ints.positive;
       default = null;
       example = 4096;
-      description = "The limit of the store's keys and values, in MiB; the same on all replicas. null: unlimited.";
+      description = "The limit of the store's keys and values, in MiB. A changed value applies to the whole group. null: unlimited.";
     };
 
     maxmemoryPolicy = lib.mkOption {
@@ -286,7 +286,7 @@ in
       );
       default = null;
       example = "allkeys-lru";
-      description = "Which keys the store evicts at `quotaMiB`, as Redis's `maxmemory-policy`; the same on all replicas. Eviction needs `redis`. null: none, so writes are refused.";
+      description = "Which keys the store evicts at `quotaMiB`, as Redis's `maxmemory-policy`. A changed value applies to the whole group. Eviction needs `redis`. null: none, so writes are refused.";
     };
 
     clientKeysFile = lib.mkOption {
@@ -298,7 +298,7 @@ in
     redisUsersFile = lib.mkOption {
       type = lib.types.nullOr lib.types.path;
       default = null;
-      description = "The users of `redis`, as a Redis ACL file; null: no authentication. It is passed as the systemd credential `resp-users`. Give a string that names a file outside the Nix store.";
+      description = "The users of `redis`, as a Redis ACL file. A changed file replaces the group's users at the next start. null: the group keeps its users; a new one has no authentication. It is passed as the systemd credential `resp-users`. Give a string that names a file outside the Nix store.";
     };
 
     redisTlsFile = lib.mkOption {
