@@ -5,7 +5,7 @@
 
   # The release that `vm-upgrade` starts from. No other output fetches it.
   inputs.previous = {
-    url = "github:electrode-rs/electrode/706c809ec74eb2a276b73cdfc6603940bc4e716b";
+    url = "github:electrode-rs/electrode/91c963f559023734cae7ec1511e4e0a22c16a6d4";
     flake = false;
   };
 

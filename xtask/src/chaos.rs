@@ -11,9 +11,9 @@ use crate::cargo::{CargoFailed, cargo, target};
 use crate::reproduce::export;
 
 /// The last release, which `upgrade` starts from.
-pub(crate) const PREVIOUS: &str = "706c809";
+pub(crate) const PREVIOUS: &str = "91c963f5";
 
-/// The release before it, which the benchmark `clients` compares with.
+/// The first release, which the benchmark `clients` compares with.
 const FIRST: &str = "8659da8";
 
 /// Builds the replicas' binary and the chaos runner, and starts the runner with these arguments.

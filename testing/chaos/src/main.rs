@@ -33,7 +33,7 @@ struct Options {
     #[argh(option)]
     binary: Option<PathBuf>,
     /// the binary of an earlier release: each group starts on it, runs both, and is upgraded at its end. `cargo xtask upgrade` builds it from
-    /// --baseline COMMIT (default 706c809; the release before that is 8659da8)
+    /// --baseline COMMIT (default 91c963f5; earlier releases are 706c809 and 8659da8)
     #[argh(option)]
     other: Option<PathBuf>,
     /// where history and logs go when something is violated (default chaos-SEED)
