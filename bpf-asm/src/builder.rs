@@ -45,8 +45,9 @@
 //!
 //! **A Rust assignment in the closure of a branch or a loop happens once, while the program is
 //! built.** Use a [`Var`] and its [`set`](Var::set), [`Function::choose_with`] or
-//! [`Function::fold_up_to`]. The builder refuses most such assignments, but it can't see one of a
-//! plain Rust number in a closure that also writes code.
+//! [`Function::fold_up_to`]. The builder refuses most such assignments, and
+//! [warns](Function::on_warning) where it can't be sure. It can't see one of a plain Rust number in
+//! a closure that also writes code.
 //!
 //! Keep in mind that the kernel's verifier follows every path. In a loop over the packet it learns
 //! an exact offset in each iteration. If code after the loop still uses the values that the loop
@@ -57,6 +58,7 @@ mod arithmetic;
 mod atomic;
 mod body;
 mod calls;
+mod captures;
 mod checks;
 mod compile;
 mod condition;
@@ -93,6 +95,7 @@ mod slices;
 mod sockets;
 mod subprogram;
 mod value;
+mod warnings;
 mod written;
 
 pub use calls::{BPF_ADJ_ROOM_MAC, BPF_ADJ_ROOM_NET, BPF_F_RECOMPUTE_CSUM};
@@ -142,3 +145,4 @@ pub use slices::Bytes;
 pub use sockets::Socket;
 pub use subprogram::{Argument, Arguments, Context, Memory, Subprogram};
 pub use value::{IntoVal, Val, Var};
+pub use warnings::OnWarning;

@@ -34,6 +34,22 @@ impl From<&'static Location<'static>> for Line {
     }
 }
 
+/// Code that the builder accepted, but that may be a mistake.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Warning {
+    /// Its place.
+    pub line: Line,
+    /// The possible mistake, and the remedy.
+    pub message: String,
+}
+
+impl std::fmt::Display for Warning {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}:{}: {}", self.line.file, self.line.line, self.message)
+    }
+}
+
 macro_rules! map_types {
     ($($map_type:ident $number:literal $name:literal $major:literal.$minor:literal;)*) => {
         /// A map type, numbered as in the kernel's `enum bpf_map_type`. New kernels add types.
@@ -352,6 +368,8 @@ pub struct Program {
     pub checked_alone: BTreeMap<String, Vec<Parameter>>,
     /// Every map that it uses.
     pub maps: Vec<MapDef>,
+    /// The builder's warnings.
+    pub warnings: Vec<Warning>,
 }
 
 impl Program {
@@ -365,6 +383,7 @@ impl Program {
             subprograms: Vec::new(),
             checked_alone: BTreeMap::new(),
             maps: Vec::new(),
+            warnings: Vec::new(),
         }
     }
 

@@ -20,3 +20,4 @@ mod packets;
 mod refused;
 mod timers;
 mod types;
+mod warnings;

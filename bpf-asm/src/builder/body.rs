@@ -10,6 +10,7 @@ use super::error::{BuildError, BuildErrorKind};
 use super::ir::{At, Block, BlockId, Node, Op, Operand, Origin, Reg, RegInfo, Terminator};
 use super::scalar::Scalar;
 use super::scopes::{Closure, Runs, Scopes};
+use super::warnings::OnWarning;
 use crate::program::{Function, KernelFact, MapDef, Parameter, ProgramKind};
 use crate::target::Target as TargetFeatures;
 
@@ -116,6 +117,8 @@ pub(super) struct Session {
     /// Every name in the program, with the thing that has it and the line that declared it.
     pub(super) names: HashMap<String, (Named, At)>,
     pub(super) error: Option<BuildError>,
+    pub(super) warnings: Vec<BuildError>,
+    pub(super) on_warning: OnWarning,
 }
 
 /// The things that have a name in a program.
@@ -337,7 +340,7 @@ impl Body {
 
     /// Writes `f`, which calls `closure`. The checks in it prove nothing for the code after it.
     pub(super) fn in_closure(&self, closure: Closure, f: impl FnOnce()) {
-        let entered = self.scopes.borrow_mut().enter(closure);
+        let entered = self.enter(closure);
         let (proven, open, enclosing) = {
             let state = &mut *self.state.borrow_mut();
             let open = state.open.len();
@@ -345,7 +348,7 @@ impl Body {
             (state.proven.len(), open, enclosing)
         };
         f();
-        self.scopes.borrow_mut().leave(&entered);
+        self.leave(&entered);
         self.all_ended(open);
         let state = &mut *self.state.borrow_mut();
         state.proven.truncate(proven);

@@ -222,7 +222,7 @@ macro_rules! variables {
             #[doc = concat!("[`Val::", stringify!($name), "`] of its current value.")]
             #[track_caller]
             pub fn $name(self, other: impl IntoVal<'f, T>) -> Cond<'f> {
-                self.get().$name(other)
+                self.get_against(&other).$name(other)
             }
         )*}
     )*};

@@ -17,6 +17,7 @@ use super::memory::Ptr;
 use super::scalar::{Int, Scalar, Unsigned};
 use super::scopes::{Closure, Runs};
 use super::value::{IntoVal, Val, Var};
+use super::warnings;
 use crate::hook::Hook;
 use crate::program::{Program, ProgramKind};
 use crate::target::{LowerErrorKind, Target};
@@ -169,6 +170,7 @@ fn build<K: Kind>(
     drop(body);
     let session = std::mem::take(&mut *session.borrow_mut());
     let program = Program {
+        warnings: warnings::report(&session)?,
         attach: (!attach.is_empty()).then(|| attach.to_owned()),
         checked_alone: session.checked_alone,
         ..Program::new(kind, main)

@@ -183,7 +183,7 @@ impl<'f, S> Remote<'f, S> {
             let whole = Field::<Pointer<T>, Pointer<T>>::whole();
             Remote::at(self.body, from.load(whole).used(), self.access)
         };
-        self.body.expect_use(target.mark);
+        self.body.expect_use(target.mark, self.mark, false);
         target
     }
 

@@ -5,7 +5,6 @@ use std::ops::{
     Add, AddAssign, BitAnd, BitAndAssign, BitOr, BitOrAssign, BitXor, BitXorAssign, Div, DivAssign,
     Mul, MulAssign, Neg, Not, Rem, RemAssign, Shl, ShlAssign, Shr, ShrAssign, Sub, SubAssign,
 };
-use std::panic::Location;
 
 use super::arithmetic::{alu, covering_bits, sign_extended, zero_extended};
 use super::body::Body;
@@ -46,6 +45,12 @@ pub trait IntoVal<'f, T>: Sealed {
     /// Its operand in the function being written.
     #[doc(hidden)]
     fn operand(self, body: &'f Body) -> Operand;
+
+    /// The register and the version of a variable's handle.
+    #[doc(hidden)]
+    fn variable(&self) -> Option<(u32, usize)> {
+        None
+    }
 }
 
 impl<T> Sealed for Val<'_, T> {}
@@ -73,6 +78,10 @@ impl<'f, T: Scalar> IntoVal<'f, T> for Var<'f, T> {
     fn operand(self, body: &'f Body) -> Operand {
         self.get().operand(body)
     }
+
+    fn variable(&self) -> Option<(u32, usize)> {
+        Some((self.reg, self.version))
+    }
 }
 
 /// A variable: a register that can be assigned again, by [`set`](Var::set) or `+=` and its kin. Its
@@ -98,7 +107,6 @@ pub struct Var<'f, T> {
     body: &'f Body,
     reg: Reg,
     mark: Mark,
-    declared: At,
     /// Tells this handle from the copies that were made before its last compound assignment.
     version: usize,
     of: PhantomData<fn() -> T>,
@@ -121,7 +129,6 @@ impl<'f, T: Scalar> Var<'f, T> {
             body,
             reg,
             mark: body.mark(),
-            declared: Location::caller(),
             version: 0,
             of: PhantomData,
         }
@@ -131,11 +138,17 @@ impl<'f, T: Scalar> Var<'f, T> {
     #[track_caller]
     pub fn get(self) -> Val<'f, T> {
         self.body.used(self.mark);
-        self.body
-            .check_version(self.reg, self.version, self.declared);
+        self.body.check_version(self.reg, self.version);
         let dst = self.body.fresh(false, mask::<T>());
         self.body.copy(dst, Operand::Reg(self.reg));
         Val::new(self.body, Operand::Reg(dst))
+    }
+
+    /// Its value, for a difference or a comparison with `other`.
+    #[track_caller]
+    pub(super) fn get_against(self, other: &impl IntoVal<'f, T>) -> Val<'f, T> {
+        self.body.check_distinct(self.variable(), other.variable());
+        self.get()
     }
 
     /// Assigns a value.
@@ -220,15 +233,40 @@ impl<'f, T: Scalar> Val<'f, T> {
     #[track_caller]
     fn binary(self, op: AluOp, other: impl IntoVal<'f, T>) -> Val<'f, T> {
         let b = other.operand(self.body);
-        // The machine would shift all bits out of a narrow value: `byte << 8` lacks a `widen`.
-        if let (AluOp::Lsh, Operand::Const(by)) = (op, b)
-            && by >= u64::from(T::BITS)
-        {
-            self.body.fail(BuildErrorKind::Shift { by, bits: T::BITS });
-        }
-        let result = Val::normal(self.body, alu(self.body, width::<T>(), op, self.used(), b));
-        self.body.expect_use(result.mark);
+        let a = self.used();
+        let result = match b {
+            Operand::Const(by) if by >= u64::from(T::BITS) => self.shifted_out(op, a, by),
+            _ => None,
+        };
+        let result = match result {
+            Some(result) => result,
+            None => alu(self.body, width::<T>(), op, a, b),
+        };
+        let result = Val::normal(self.body, result);
+        let steps = matches!((op, a), (AluOp::Add | AluOp::Sub, Operand::Const(_)));
+        self.body.expect_use(result.mark, self.mark, steps);
         result
+    }
+
+    /// The result of a shift by the whole width, which a prefix of length 0 needs, and which the
+    /// machine would take modulo the width. `None` where the ordinary operation applies.
+    #[track_caller]
+    fn shifted_out(self, op: AluOp, a: Operand, by: u64) -> Option<Operand> {
+        let (body, bits) = (self.body, T::BITS);
+        let is_whole = by == u64::from(bits);
+        match op {
+            AluOp::Lsh => {
+                // A mask may lose all its bits. `byte << 8` lacks a `widen`.
+                let is_mask = matches!(a, Operand::Const(_)) || body.max(a) == 0;
+                if !(is_mask && (is_whole || by < 32)) {
+                    body.fail(BuildErrorKind::Shift { by, bits });
+                }
+                Some(Operand::Const(0))
+            }
+            AluOp::Rsh if is_whole => Some(Operand::Const(0)),
+            AluOp::Arsh if is_whole => Some(alu(body, width::<T>(), op, a, Operand::Const(by - 1))),
+            _ => None,
+        }
     }
 
     /// A constant in the same function.
@@ -293,7 +331,9 @@ macro_rules! variables {
             type Output = Val<'f, T>;
             #[track_caller]
             fn $method(self, other: R) -> Val<'f, T> {
-                self.get() $op other
+                let is_difference = matches!(stringify!($op), "-" | "^");
+                let value = if is_difference { self.get_against(&other) } else { self.get() };
+                value $op other
             }
         }
         impl<'f, T: $bound, R: IntoVal<'f, T>> $assign<R> for Var<'f, T> {

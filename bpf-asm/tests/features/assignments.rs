@@ -2,7 +2,7 @@
 //! that mean an assignment at run time work.
 
 use bpf_asm::builder::{
-    Array, BuildErrorKind, Function, Pointer, Val, Var, XDP_DROP, XDP_PASS, Xdp, xdp,
+    Array, BuildErrorKind, Function, OnWarning, Pointer, Val, Var, XDP_DROP, XDP_PASS, Xdp, xdp,
 };
 use bpf_asm::harness::Harness;
 
@@ -175,6 +175,8 @@ fn a_handle_is_refused_after_its_branch_or_loop() {
 fn a_copy_of_a_variable_is_not_taken_for_its_old_value() {
     let kinds = [
         refused(|f| {
+            // A shared variable looks the same, so by default this is a warning.
+            f.on_warning(OnWarning::Refuse);
             let mut var = f.var(1);
             let old = var;
             var += 1;
@@ -185,6 +187,12 @@ fn a_copy_of_a_variable_is_not_taken_for_its_old_value() {
             let old = var;
             f.if_(f.cpu().eq(0), || var <<= 1);
             f.ret(var - old);
+        }),
+        refused(|f| {
+            let mut var = f.var(1u32);
+            let old = var;
+            var += f.cpu();
+            f.ret(old.ne(var).to_val());
         }),
     ];
     for kind in kinds {

@@ -35,11 +35,8 @@ pub(super) fn check(body: &Body, blocks: &[Block], begun: &[BlockId], order: &[B
         flow.check_valid(body, begun, &ends);
     }
     let mut scopes = body.scopes.take();
-    scopes.escapes.sort_by_key(|escape| escape.made);
-    flow.check_escapes(body, &scopes.escapes);
-    if let Some((kind, at)) = scopes.trace {
-        body.fail_at(kind, at);
-    }
+    flow.check_escapes(body, &scopes.take_escapes(blocks));
+    scopes.report(body);
 }
 
 /// The predecessors of each block.
@@ -205,8 +202,7 @@ impl Flow<'_> {
                         continue;
                     }
                     if block == self.entry {
-                        let from = escape.from.into();
-                        return body.fail_at(BuildErrorKind::Escaped { from }, escape.at);
+                        return body.fail_at(escape.kind.clone(), escape.at);
                     }
                     next.extend(&self.predecessors[block]);
                 }

@@ -38,7 +38,8 @@ pub(super) fn if_found<'f, V>(body: &'f Body, map: Arg, key: Arg, found: impl Fn
     let (there, join) = (body.block(), body.block());
     branch_if_null(body, value, join, there);
     body.begin(there);
-    body.scoped(|| found(Ptr::new(body, Base::Reg(value), 0)));
+    let closure = Closure::with_pointer(&found);
+    body.in_closure(closure, || found(Ptr::new(body, Base::Reg(value), 0)));
     body.jump(join);
     body.begin(join);
 }

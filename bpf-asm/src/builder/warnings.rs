@@ -1,0 +1,86 @@
+//! Reports of code that may be a mistake, but may also be meant.
+
+use std::collections::BTreeSet;
+use std::io::Write;
+use std::sync::{Mutex, PoisonError};
+
+use super::body::{Body, Session};
+use super::error::{BuildError, BuildErrorKind};
+use super::function::Function;
+use super::hooks::Kind;
+use super::ir::At;
+use crate::program::{Line, Warning};
+
+/// What happens to the warnings of a program: see [`Function::on_warning`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum OnWarning {
+    /// They are kept, and printed to standard error: each once in a process.
+    #[default]
+    Print,
+    /// They are only kept, in [`Program::warnings`](crate::program::Program::warnings).
+    Keep,
+    /// The first one is a [`BuildError`].
+    Refuse,
+}
+
+impl<K: Kind> Function<'_, K> {
+    /// Chooses what happens to the warnings of the whole program. The builder warns where code looks
+    /// like a mistaken Rust assignment, but a correct program could look the same.
+    ///
+    /// ```
+    /// use bpf_asm::builder::{OnWarning, xdp};
+    ///
+    /// let build = |choice| {
+    ///     xdp("old_value", |f| {
+    ///         f.on_warning(choice);
+    ///         let mut count = f.var(1);
+    ///         let old = count; // the same variable; `count.get()` would keep the value
+    ///         count += 1;
+    ///         f.ret(old);
+    ///     })
+    /// };
+    /// assert_eq!(build(OnWarning::Keep)?.warnings.len(), 1);
+    /// assert!(build(OnWarning::Refuse).is_err());
+    /// # Ok::<(), bpf_asm::builder::BuildError>(())
+    /// ```
+    pub fn on_warning(self, choice: OnWarning) {
+        self.body.session.borrow_mut().on_warning = choice;
+    }
+}
+
+impl Body {
+    /// Records a warning, unless that place has one.
+    pub(super) fn warn_at(&self, kind: BuildErrorKind, at: At) {
+        let warnings = &mut self.session.borrow_mut().warnings;
+        let line = Line::from(at);
+        if warnings.iter().all(|known| known.line != line) {
+            warnings.push(BuildError { kind, line });
+        }
+    }
+}
+
+/// Handles the warnings of a finished program as its author chose.
+pub(super) fn report(session: &Session) -> Result<Vec<Warning>, BuildError> {
+    /// At most one entry for each pair of places in the source.
+    static PRINTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    if let (OnWarning::Refuse, Some(first)) = (session.on_warning, session.warnings.first()) {
+        return Err(first.clone());
+    }
+    let warnings = session.warnings.iter().map(|warning| Warning {
+        line: warning.line,
+        message: warning.kind.to_string(),
+    });
+    let warnings: Vec<Warning> = warnings.collect();
+    if session.on_warning == OnWarning::Print {
+        let mut printed = PRINTED.lock().unwrap_or_else(PoisonError::into_inner);
+        for warning in &warnings {
+            if printed.insert(warning.to_string()) {
+                let hint = "if the code is right, `f.on_warning(OnWarning::Keep)` silences this";
+                // A closed standard error is no reason to fail the build.
+                let _ = writeln!(std::io::stderr(), "warning: {warning} ({hint})");
+            }
+        }
+    }
+    Ok(warnings)
+}
