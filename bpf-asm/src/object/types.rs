@@ -80,7 +80,7 @@ fn map_type(btf: &mut Btf, map: &MapDef) -> (TypeId, u32) {
         .into_iter()
         .zip(types.into_iter().flatten())
     {
-        let ty = shape(btf, ty);
+        let ty = shape(btf, flattened(ty));
         member(name, btf.pointer(ty));
     }
     let sizes = [("key_size", map.key_size), ("value_size", map.value_size)];
@@ -105,6 +105,14 @@ fn map_type(btf: &mut Btf, map: &MapDef) -> (TypeId, u32) {
         });
     }
     (btf.structure("", bytes, &members), bytes)
+}
+
+/// An array of arrays as one array. aya takes the size of a key or a value from the innermost length.
+fn flattened(mut shape: Shape) -> Shape {
+    while let Shape::Array(Shape::Array(element, inner), outer) = shape {
+        shape = Shape::Array(element, inner.saturating_mul(outer));
+    }
+    shape
 }
 
 /// The type of a key, a value, a variable or a field.
