@@ -94,6 +94,7 @@ mod shaped;
 mod slices;
 mod sockets;
 mod subprogram;
+mod tracked;
 mod value;
 mod warnings;
 mod written;

@@ -8,6 +8,8 @@
 
 mod case;
 mod errors;
+mod indexes;
+mod limits;
 mod native;
 mod numbers;
 mod operations;

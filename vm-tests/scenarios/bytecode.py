@@ -33,6 +33,18 @@ with subtest("random programs of the builder load, and mean the same on every en
     said = run("BUILDER_SECONDS=3 bpf-asm-tests", ["builder_random::random_programs_load_and_agree_with_rust"])
     machine.log(said)
 
+with subtest("computed indexes load, and reach their elements"):
+    tests = ["builder_random::indexes::computed_indexes_load_and_reach_their_elements"]
+    machine.log(run("BUILDER_SECONDS=10 bpf-asm-tests", tests))
+
+with subtest("programs at the verifier's limits load, or the builder refuses them"):
+    tests = [
+        "builder_random::limits::a_computed_verdict_is_in_the_range_of_its_hook",
+        "builder_random::limits::a_tail_call_is_refused_exactly_below_frames_of_256_bytes",
+        "builder_random::limits::the_stack_of_a_replaced_instruction_counts",
+    ]
+    run("bpf-asm-tests", tests)
+
 with subtest("the errors of maps are negative"):
     run("bpf-asm-tests", ["builder_random::errors::an_error_of_a_map_is_negative_in_all_64_bits"])
 

@@ -3,6 +3,7 @@
 use super::body::Body;
 use super::error::BuildErrorKind;
 use super::ir::{Op, Operand, Origin};
+use super::tracked::Tracked;
 use crate::insn::{AluOp, Width};
 
 /// `a op b` in a new register, computed by the builder if both are constants.
@@ -26,12 +27,13 @@ pub(super) fn alu(body: &Body, width: Width, op: AluOp, a: Operand, b: Operand) 
     };
     let (mut op, mut b) = (op, b);
     if let Operand::Const(constant) = b {
-        if let Some(known) = known(op, a, constant, body.max(a), all) {
+        if let Some(known) = known(body, op, a, constant, all) {
             return known;
         }
         (op, b) = cheaper(body, op, constant, all);
     }
     let dst = body.fresh(false, bound(op, body.max(a), b, body.max(b), all));
+    body.set_tracked(dst, Tracked::of_result(body, op, a, b, all));
     if op == AluOp::And && body.is_fixed(a) {
         body.state
             .borrow_mut()
@@ -49,7 +51,8 @@ pub(super) fn alu(body: &Body, width: Width, op: AluOp, a: Operand, b: Operand) 
 }
 
 /// The result of `a op constant` where that needs no instruction: `a` itself, or a constant.
-fn known(op: AluOp, a: Operand, constant: u64, max: u64, all: u64) -> Option<Operand> {
+fn known(body: &Body, op: AluOp, a: Operand, constant: u64, all: u64) -> Option<Operand> {
+    let max = body.max(a);
     match (op, constant) {
         (
             AluOp::Add
@@ -66,7 +69,8 @@ fn known(op: AluOp, a: Operand, constant: u64, max: u64, all: u64) -> Option<Ope
         {
             Some(a)
         }
-        (AluOp::And, _) if max <= all && constant & covering(max) == covering(max) => Some(a),
+        // A mask that changes nothing may still be what shows the bound to the verifier.
+        (AluOp::And, _) if body.tracked(a).bits & !(constant & all) == 0 => Some(a),
         (AluOp::And | AluOp::Mul, 0) | (AluOp::Mod | AluOp::SMod, 1) => Some(Operand::Const(0)),
         _ => None,
     }
@@ -116,7 +120,7 @@ fn bound(op: AluOp, max_a: u64, b: Operand, max_b: u64, all: u64) -> u64 {
 }
 
 /// All ones up to the highest bit of `max`.
-const fn covering(max: u64) -> u64 {
+pub(super) const fn covering(max: u64) -> u64 {
     if max == 0 {
         0
     } else {
@@ -205,6 +209,8 @@ pub(super) fn zero_extended(body: &Body, operand: Operand) -> Operand {
         return Operand::Const(value & u64::from(u32::MAX));
     }
     let dst = body.fresh(false, u64::from(u32::MAX));
+    let bits = body.tracked(operand).bits & u64::from(u32::MAX);
+    body.set_tracked(dst, Tracked::of_bits(bits));
     body.emit(Op::Alu {
         width: Width::W32,
         op: AluOp::Mov,

@@ -10,6 +10,7 @@ use super::error::{BuildError, BuildErrorKind};
 use super::ir::{At, Block, BlockId, Node, Op, Operand, Origin, Reg, RegInfo, Terminator};
 use super::scalar::Scalar;
 use super::scopes::{Closure, Runs, Scopes};
+use super::tracked::Tracked;
 use super::warnings::OnWarning;
 use crate::program::{Function, KernelFact, MapDef, Parameter, ProgramKind};
 use crate::target::Target as TargetFeatures;
@@ -32,6 +33,9 @@ pub(super) struct Costs {
     pub(super) frames: u32,
     /// Whether the packet may have moved after the call.
     pub(super) moves_packet: bool,
+    /// If it or a callee makes a tail call: the most bytes of frames between its caller and the
+    /// function that does.
+    pub(super) above_tail_call: Option<u32>,
 }
 
 /// The type that `return_value` requires in a function.
@@ -250,6 +254,7 @@ impl Body {
             pointer,
             variable: false,
             max,
+            tracked: Tracked::UNKNOWN,
         });
         Reg::try_from(regs.len() - 1).unwrap_or(Reg::MAX)
     }
@@ -291,6 +296,7 @@ impl Body {
             end: None,
             depth: state.depth,
             cold: state.cold > 0,
+            follows_bounds_check: false,
         });
         state.blocks.len() - 1
     }
@@ -379,6 +385,7 @@ impl Body {
                     end: None,
                     depth: state.depth,
                     cold: true,
+                    follows_bounds_check: false,
                 });
                 let block = state.blocks.len() - 1;
                 state.order.push(block);

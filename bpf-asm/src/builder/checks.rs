@@ -22,6 +22,16 @@ pub(super) fn check(body: &Body, branch: impl FnOnce(usize, usize), or_else: imp
     body.begin(passed);
 }
 
+/// Runs `or_else` if a number is above `max`; it has to end the program or leave the loop.
+#[track_caller]
+pub(super) fn check_at_most(body: &Body, number: Operand, max: u64, or_else: impl FnOnce()) {
+    check(
+        body,
+        |passed, failed| body.branch_if_above(number, max, failed, passed),
+        or_else,
+    );
+}
+
 /// Runs `or_else` if the pointer is null; it has to end the program or leave the loop.
 #[track_caller]
 pub(super) fn non_null(body: &Body, pointer: u32, or_else: impl FnOnce()) {

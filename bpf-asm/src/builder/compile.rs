@@ -15,12 +15,14 @@ mod ranges;
 mod records;
 mod spill;
 mod steps;
+mod tail_calls;
 #[cfg(test)]
 mod tests;
 
 use super::body::{Body, Costs};
 use super::error::{BuildError, BuildErrorKind};
 use super::names::is_name;
+use crate::insn::{Insn, Reg};
 use crate::program::Function;
 
 /// The stack of a call chain, in bytes.
@@ -63,7 +65,7 @@ pub(super) fn compile(body: &Body, name: &str) -> Result<(Function, Costs), Buil
     body.moves_packet
         .set(flow::moves_packet(body, &blocks, &order));
     let buffers: Vec<_> = body.state.borrow().buffers.clone();
-    let lowered = lower::lower(body, &blocks, order);
+    let lowered = lower::lower(body, &blocks, order.clone());
     let Some(mut allocated) = allocate::allocate(lowered, buffers.len()) else {
         return Err(BuildError {
             kind: BuildErrorKind::OutOfRegisters,
@@ -76,12 +78,14 @@ pub(super) fn compile(body: &Body, name: &str) -> Result<(Function, Costs), Buil
         .map(|buffer| buffer.0)
         .chain(std::iter::repeat_n(8, allocated.spills));
     let (offsets, bytes) = emit::frame(sizes);
+    let function = emit::emit(body, name, &allocated.blocks, &allocated.order, &offsets);
+    // In a frame that is too large anyway, the offsets are cut off.
+    let bytes = match bytes {
+        ..=STACK_BYTES => bytes.max(lowered_frame(body, &function)),
+        _ => bytes,
+    };
     let budget = if body.may_goto.get() { BUDGET_BYTES } else { 0 };
-    let own = bytes
-        .saturating_add(budget)
-        .max(1)
-        .checked_next_multiple_of(FRAME_UNIT)
-        .unwrap_or(u32::MAX);
+    let own = rounded(bytes.saturating_add(budget));
     let chain = own.saturating_add(body.callee_stack.get());
     let largest = buffers
         .iter()
@@ -90,15 +94,38 @@ pub(super) fn compile(body: &Body, name: &str) -> Result<(Function, Costs), Buil
     if chain > STACK_BYTES {
         body.fail_at(BuildErrorKind::StackOverflow { bytes: chain }, largest);
     }
-    checked(body)?;
-    let function = emit::emit(body, name, &allocated.blocks, &allocated.order, &offsets);
+    // The kernel adds the budget after it has checked this.
+    let above_tail_call = tail_calls::check(body, &blocks, &order, rounded(bytes));
     checked(body)?;
     let costs = Costs {
         stack: chain,
         frames: body.callee_frames.get() + 1,
         moves_packet: body.moves_packet.get(),
+        above_tail_call,
     };
     Ok((function, costs))
+}
+
+/// A frame as the kernel counts it in a call chain.
+fn rounded(bytes: u32) -> u32 {
+    let rounded = bytes.max(1).checked_next_multiple_of(FRAME_UNIT);
+    rounded.unwrap_or(u32::MAX)
+}
+
+/// The deepest store into the frame once the target's missing instructions are replaced: a
+/// replacement may save a register below the rest. Errors are reported for the whole program.
+fn lowered_frame(body: &Body, function: &Function) -> u32 {
+    let lowered = body.session.borrow().target.lower_function(function);
+    let insns = lowered.iter().flat_map(|function| &function.insns);
+    let depths = insns.filter_map(|insn| match insn {
+        Insn::Store {
+            base: Reg::R10,
+            offset,
+            ..
+        } => u32::try_from(-i32::from(*offset)).ok(),
+        _ => None,
+    });
+    depths.max().unwrap_or(0)
 }
 
 /// Counts the stack of a subprogram that `body` calls.

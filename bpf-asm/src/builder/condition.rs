@@ -7,6 +7,7 @@ use super::body::Body;
 use super::ir::{BlockId, Node, Operand, Origin, Terminator};
 use super::scalar::{Be, Int, Le, Ordered, Scalar, Signed};
 use super::scopes::Mark;
+use super::tracked::Tracked;
 use super::value::{IntoVal, Val, Var};
 use crate::insn::{EndianKind, JumpOp, Width};
 
@@ -52,6 +53,7 @@ impl<'f> Cond<'f> {
     #[track_caller]
     pub fn to_val<T: Int + From<bool>>(self) -> Val<'f, T> {
         let result = self.body.fresh_variable(false, 1);
+        self.body.set_tracked(result, Tracked::of_bits(1));
         self.body.copy(result, Operand::Const(1));
         let (zero, join) = (self.body.block(), self.body.block());
         self.branch(join, zero);

@@ -169,7 +169,7 @@ pub enum BuildErrorKind {
     },
     /// A ring buffer record is neither submitted nor discarded on some path.
     #[error(
-        "this record can still be open when the program ends: submit or discard it on every path"
+        "this record can still be open when the program ends or makes a tail call: submit or discard it on every path"
     )]
     RecordLeftOpen,
     /// A ring buffer record is submitted or discarded on a path where it isn't open.
@@ -318,5 +318,14 @@ pub enum BuildErrorKind {
     TooLarge {
         /// Its size.
         bytes: u64,
+    },
+    /// A subprogram makes a tail call below large frames.
+    #[error(
+        "this call leads to a tail call below {bytes} bytes of stack frames, and the kernel allows fewer than 256: make \
+         the tail call in the main function, or keep the callers' buffers in a per-CPU array"
+    )]
+    TailCallStack {
+        /// Bytes of the callers' frames, each rounded up to a multiple of 32.
+        bytes: u32,
     },
 }

@@ -235,7 +235,20 @@ impl<'f, K: Kind> Function<'f, K> {
             "a lock is held here: end the program behind the closure that holds it",
         );
         self.check_answer(action);
+        let action = self.provably_allowed(action);
         self.body.end(Terminator::Return(action));
+    }
+
+    /// Shows to the verifier that a return value is in the hook's range, if the builder knows that.
+    #[track_caller]
+    fn provably_allowed(self, action: Operand) -> Operand {
+        let kind = self.body.session.borrow().kind;
+        match kind.map(|kind| kind.hook().returns) {
+            Some((0, most)) if self.body.max(action) <= most.cast_unsigned() => {
+                self.body.provably_at_most(action, most.cast_unsigned())
+            }
+            _ => action,
+        }
     }
 
     /// Refuses a constant return value that the verifier refuses at this hook.

@@ -8,6 +8,7 @@
 
 use std::panic::Location;
 
+use super::tracked::Tracked;
 use crate::insn::{AluOp, AtomicOp, EndianKind, JumpOp, Size, Width};
 
 /// A virtual register.
@@ -157,6 +158,8 @@ pub(super) struct Block {
     pub(super) depth: u32,
     /// Whether it belongs to the code for a failed check, which is laid out after everything else.
     pub(super) cold: bool,
+    /// Whether the only way to it is a comparison from which the verifier has to learn a bound.
+    pub(super) follows_bounds_check: bool,
 }
 
 /// The facts about a virtual register.
@@ -168,6 +171,8 @@ pub(super) struct RegInfo {
     pub(super) variable: bool,
     /// The greatest value that it can hold.
     pub(super) max: u64,
+    /// What the verifier knows of that.
+    pub(super) tracked: Tracked,
 }
 
 /// The operation that computed a register, where a later operation can use that.

@@ -6,7 +6,7 @@ use std::ops::Deref;
 
 use super::arithmetic::alu;
 use super::body::Body;
-use super::checks::check;
+use super::checks::check_at_most;
 use super::error::BuildErrorKind;
 use super::ir::{Arg, Base, Op, Operand};
 use super::scalar::{Cell, Field, Int, Scalar};
@@ -220,7 +220,8 @@ impl<'f, T, const N: usize> Ptr<'f, [T; N]> {
         let body = self.body;
         let index = Val::new(body, index.operand(body));
         if body.max(index.used()) < N as u64 {
-            return self.displaced(index);
+            let index = body.provably_at_most(index.used(), N as u64 - 1);
+            return self.moved(self.distance(index));
         }
         // The check compares the distance that is added to the pointer later, not the index. The
         // index lives longer, so it may be spilled, and verifiers before Linux 6.8 lose a bound
@@ -230,17 +231,11 @@ impl<'f, T, const N: usize> Ptr<'f, [T; N]> {
             // The distance could wrap around to a value that is in range.
             None => index.used(),
         };
-        let checked = Val::<u64>::new(body, distance);
         let scaled = distance != index.used();
         let unit = if scaled { size_of::<T>() as u64 } else { 1 };
         // The bound is the last element's distance. The verifier doesn't know that distances are
         // multiples of the size, so it would consider any smaller distance possible.
-        let within = checked.le((N as u64 - 1) * unit);
-        check(
-            body,
-            |passed, failed| within.branch(passed, failed),
-            or_else,
-        );
+        check_at_most(body, distance, (N as u64 - 1) * unit, or_else);
         if scaled {
             self.moved(distance)
         } else {

@@ -4,6 +4,7 @@ use std::panic::Location;
 
 use super::body::Body;
 use super::ir::{Arg, Base, Callee, Op, Operand, Reg};
+use super::tracked::Tracked;
 use crate::insn::Size;
 use crate::program::KernelFact;
 
@@ -25,6 +26,7 @@ impl Body {
             (1 << (8 * u32::from(size.bytes()))) - 1
         };
         let dst = self.fresh(false, max);
+        self.set_tracked(dst, Tracked::of_bits(max));
         self.emit(Op::Load {
             size,
             dst,

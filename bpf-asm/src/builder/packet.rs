@@ -3,7 +3,7 @@
 use std::marker::PhantomData;
 
 use super::body::Body;
-use super::checks::check;
+use super::checks::{check, check_at_most};
 use super::error::BuildErrorKind;
 use super::function::Function;
 use super::hooks::{Packets, Tc, Xdp};
@@ -93,7 +93,8 @@ impl<'f> Packet<'f> {
         self.view_with(offset, max, 0, or_else)
     }
 
-    /// An `S` at `offset + plus`, where `offset` is computed and at most `max`.
+    /// An `S` at `offset + plus`, where `offset` is computed and at most `max`. The kernel tracks
+    /// only the first 65,535 bytes of a packet, so `or_else` also runs if the `S` ends after them.
     #[track_caller]
     pub fn view_with<S>(
         &self,
@@ -107,14 +108,15 @@ impl<'f> Packet<'f> {
         if max >= OFFSETS {
             body.fail(BuildErrorKind::PacketOffset { max });
         }
-        if body.max(offset) > max {
-            let within = Val::<u64>::new(body, offset).le(max);
-            check(
-                body,
-                |passed, failed| within.branch(passed, failed),
-                &or_else,
-            );
-        }
+        // The verifier proves nothing for a view that may end beyond the offsets that it tracks.
+        let end = plus.saturating_add(size_of::<S>() as u64);
+        let room = (OFFSETS - 1).saturating_sub(end);
+        let offset = if body.max(offset) > max.min(room) {
+            check_at_most(body, offset, max.min(room), &or_else);
+            offset
+        } else {
+            body.provably_at_most(offset, room)
+        };
         let start = body.fresh(true, u64::MAX);
         body.emit(Op::Alu {
             width: Width::W64,

@@ -1,7 +1,7 @@
 //! Parts of memory whose length or offset is computed at run time.
 
 use super::body::Body;
-use super::checks::check;
+use super::checks::check_at_most;
 use super::error::BuildErrorKind;
 use super::ir::{Arg, Operand};
 use super::memory::Ptr;
@@ -117,11 +117,6 @@ impl<'f> View<'_, 'f, Bytes> {
 
 #[track_caller]
 fn at_most(value: Val<'_, u64>, max: u64, or_else: impl FnOnce()) -> Val<'_, u64> {
-    let within = value.le(max);
-    check(
-        value.body,
-        |passed, failed| within.branch(passed, failed),
-        or_else,
-    );
+    check_at_most(value.body, value.used(), max, or_else);
     value
 }

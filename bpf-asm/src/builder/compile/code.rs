@@ -130,6 +130,9 @@ pub(super) struct CodeBlock {
     pub(super) end: (End, At),
     /// The weight of an instruction in this block, for spill costs.
     pub(super) weight: f64,
+    /// Whether its branch gives its first operand a bound that later code needs. Nothing else leads
+    /// to the branch's `then`.
+    pub(super) checks_bounds: bool,
 }
 
 impl Code {

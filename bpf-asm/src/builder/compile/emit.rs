@@ -195,7 +195,7 @@ impl Emitter<'_> {
     fn machine_base(&self, base: MachineBase, offset: i16) -> (Reg, i16) {
         match base {
             MachineBase::Reg(reg) => (register(reg), offset),
-            // The builder has already refused frames over 512 bytes.
+            // The builder refuses frames over 512 bytes.
             MachineBase::Slot(slot) => (
                 Reg::R10,
                 i16::try_from(self.frame[slot] + i32::from(offset)).unwrap_or(i16::MIN),

@@ -87,7 +87,10 @@ pub(super) fn lower(body: &Body, blocks: &[Block], order: Vec<BlockId>) -> Lower
         let depth = i32::try_from(block.depth.min(6)).unwrap_or(6);
         let weight = 10f64.powi(depth) * if block.cold { 0.01 } else { 1.0 };
         let code = std::mem::take(&mut lowering.code);
+        let checks_bounds =
+            matches!(end, End::Branch { then, .. } if blocks[then].follows_bounds_check);
         lowered.push(CodeBlock {
+            checks_bounds,
             code,
             end: (end, lowering.at),
             weight,

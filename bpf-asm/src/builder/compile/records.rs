@@ -3,6 +3,7 @@
 use super::super::body::Body;
 use super::super::error::BuildErrorKind;
 use super::super::ir::{Block, BlockId, Op, Terminator};
+use super::tail_calls::may_jump;
 
 /// The states that a record may have at some point, as bits.
 type States = u8;
@@ -36,6 +37,10 @@ pub(super) fn check(body: &Body, blocks: &[Block], order: &[BlockId]) {
                     Op::OpenRecord(_) if before & OPEN != 0 => {
                         body.fail_at(BuildErrorKind::RecordLeftOpen, reserved_at);
                     }
+                    // A tail call that succeeds ends the program.
+                    Op::Call { .. } if before & OPEN != 0 && may_jump(body, op) => {
+                        body.fail_at(BuildErrorKind::RecordLeftOpen, reserved_at);
+                    }
                     Op::CloseRecord(_) if before & !OPEN != 0 => {
                         body.fail_at(BuildErrorKind::RecordClosedTwice, at)
                     }
@@ -60,6 +65,7 @@ fn through(
         let after = match op {
             Op::OpenRecord(number) if *number == record => OPEN,
             Op::CloseRecord(number) if *number == record => CLOSED,
+            Op::Call { .. } => states,
             _ => continue,
         };
         visit(at, states);

@@ -5,7 +5,9 @@
 //! reload. A value that was just loaded or stored is read from its register while it is still
 //! there.
 
-use super::super::ir::At;
+use std::collections::HashMap;
+
+use super::super::ir::{At, BlockId};
 use super::code::{Code, CodeBlock, End, MachineBase, R, Src, VIRTUAL};
 use super::graph::{COLOURS, Machine};
 use super::input::Input;
@@ -30,6 +32,7 @@ pub(super) fn rewrite(
         held: Vec::new(),
         out: Vec::new(),
         crowded: Vec::new(),
+        bounded: HashMap::new(),
     };
     let mut blocks = Vec::with_capacity(input.order.len());
     let mut start = 1;
@@ -37,6 +40,11 @@ pub(super) fn rewrite(
         let block = &input.blocks[number];
         blocks.push(rewriter.block(block, start));
         start += block.code.len() as u32 + 2;
+    }
+    for (number, (code, _)) in input.order.iter().zip(&mut blocks) {
+        if let Some(store) = rewriter.bounded.remove(number) {
+            code.insert(0, store);
+        }
     }
     if rewriter.crowded.is_empty() {
         Ok(blocks)
@@ -66,6 +74,9 @@ struct Rewriter<'a> {
     held: Vec<Held>,
     out: Vec<(Code, At)>,
     crowded: Vec<Interval>,
+    /// The stores of spilled values that a bounds check has passed, by the block after the check.
+    /// Verifiers before Linux 6.8 learn the bound for the compared register, but not for its slot.
+    bounded: HashMap<BlockId, (Code, At)>,
 }
 
 impl Rewriter<'_> {
@@ -83,6 +94,13 @@ impl Rewriter<'_> {
             taken: 0,
         };
         end.map(|reg| self.fetch(reg, false, &mut here));
+        if block.checks_bounds
+            && let End::Branch { a: checked, .. } = block.end.0
+            && let End::Branch { a: reg, then, .. } = end
+            && let Home::Slot(slot) = self.home(checked)
+        {
+            self.bounded.insert(then, (self.stored(slot, reg), at));
+        }
         (std::mem::take(&mut self.out), end)
     }
 
@@ -235,13 +253,16 @@ impl Rewriter<'_> {
     }
 
     fn store(&mut self, slot: usize, src: R, at: At) {
-        let code = Code::Store {
+        self.out.push((self.stored(slot, src), at));
+    }
+
+    fn stored(&self, slot: usize, src: R) -> Code {
+        Code::Store {
             size: Size::DW,
             base: MachineBase::Slot(self.buffers + slot),
             offset: 0,
             src: Src::Reg(src),
-        };
-        self.out.push((code, at));
+        }
     }
 }
 
