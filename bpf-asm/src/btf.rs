@@ -168,6 +168,13 @@ impl Btf {
         self.add(name, Kind::Func, linkage as usize, prototype.0, &[])
     }
 
+    /// A function that the kernel defines.
+    pub(crate) fn external_function(&mut self, name: &str, prototype: TypeId) -> TypeId {
+        const BTF_FUNC_EXTERN: usize = 2;
+        let name = self.string(name);
+        self.add(name, Kind::Func, BTF_FUNC_EXTERN, prototype.0, &[])
+    }
+
     /// The `.BTF` section.
     pub fn to_bytes(&self) -> Vec<u8> {
         let strings = self.strings.bytes();

@@ -91,6 +91,7 @@ mod rules;
 mod scalar;
 mod scopes;
 mod shaped;
+mod sleepable;
 mod slices;
 mod sockets;
 mod subprogram;
@@ -103,8 +104,9 @@ pub use calls::{BPF_ADJ_ROOM_MAC, BPF_ADJ_ROOM_NET, BPF_F_RECOMPUTE_CSUM};
 pub use condition::Cond;
 pub use content::InMemory;
 pub use context::{
-    FlowKeys, NF_ACCEPT, NF_DROP, SK_DROP, SK_PASS, TC_ACT_OK, TC_ACT_REDIRECT, TC_ACT_SHOT,
-    TC_ACT_STOLEN, TC_ACT_UNSPEC, XDP_ABORTED, XDP_DROP, XDP_PASS, XDP_REDIRECT, XDP_TX,
+    FlowKeys, NETKIT_DROP, NETKIT_NEXT, NETKIT_PASS, NETKIT_REDIRECT, NF_ACCEPT, NF_DROP, SK_DROP,
+    SK_PASS, TC_ACT_OK, TC_ACT_REDIRECT, TC_ACT_SHOT, TC_ACT_STOLEN, TC_ACT_UNSPEC, XDP_ABORTED,
+    XDP_DROP, XDP_PASS, XDP_REDIRECT, XDP_TX,
 };
 pub use copy::CopySource;
 #[allow(deprecated)]
@@ -120,9 +122,9 @@ pub use function::{
 pub use helpers::{HelperArgument, HelperArguments};
 pub use hooks::{
     CgroupDevice, CgroupSkb, CgroupSock, CgroupSockAddr, CgroupSockopt, CgroupSysctl, Fentry,
-    Fexit, FlowDissector, Iter, Kind, Kprobe, Kretprobe, Lsm, Netfilter, Packets, PerfEvent,
-    RawTracepoint, SkLookup, SkMsg, SkReuseport, SkSkb, SockOps, SocketFilter, Tc, TpBtf,
-    Tracepoint, Uprobe, Uretprobe, Xdp,
+    Fexit, FlowDissector, Iter, Kind, Kprobe, Kretprobe, Kretsyscall, Ksyscall, Lsm, Netfilter,
+    Packets, PerfEvent, RawTracepoint, SkLookup, SkMsg, SkReuseport, SkSkb, SleepableUprobe,
+    SleepableUretprobe, SockOps, SocketFilter, Tc, TpBtf, Tracepoint, Uprobe, Uretprobe, Xdp,
 };
 pub use kernel::KernelField;
 pub use kfunc::{KernelObject, Kfunc};

@@ -35,6 +35,7 @@ pub fn listing(function: &Function) -> impl fmt::Display + '_ {
                 Some(Target::Map(name)) => write!(f, " ; map {name}")?,
                 Some(Target::Subprogram(name)) => write!(f, " ; {name}")?,
                 Some(Target::Kernel(fact)) => write!(f, " ; {fact}")?,
+                Some(Target::Kfunc(call)) => write!(f, " ; {}", call.name)?,
                 None => {}
             }
             writeln!(f)?;

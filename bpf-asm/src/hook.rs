@@ -12,6 +12,10 @@ use crate::helper::{HELPERS, Helper};
 #[cfg(target_arch = "x86_64")]
 pub(crate) mod registers {
     pub(crate) const ARGUMENTS: &[i32] = &[112, 104, 96, 88, 72, 64];
+    /// A system call has its fourth argument in r10.
+    pub(crate) const SYSCALL_ARGUMENTS: &[i32] = &[112, 104, 96, 56, 72, 64];
+    /// The start of the names of the kernel functions that system calls enter.
+    pub(crate) const SYSCALL_PREFIX: &str = "__x64_sys_";
     pub(crate) const RESULT: i32 = 80;
     pub(crate) const INSTRUCTION: i32 = 128;
     pub(crate) const STACK: i32 = 152;
@@ -24,6 +28,9 @@ pub(crate) mod registers {
 #[cfg(target_arch = "aarch64")]
 pub(crate) mod registers {
     pub(crate) const ARGUMENTS: &[i32] = &[0, 8, 16, 24, 32, 40, 48, 56];
+    pub(crate) const SYSCALL_ARGUMENTS: &[i32] = &[0, 8, 16, 24, 32, 40];
+    /// The start of the names of the kernel functions that system calls enter.
+    pub(crate) const SYSCALL_PREFIX: &str = "__arm64_sys_";
     pub(crate) const RESULT: i32 = 0;
     pub(crate) const INSTRUCTION: i32 = 256;
     pub(crate) const STACK: i32 = 248;
@@ -209,6 +216,12 @@ impl ProgramKind {
     pub const fn hook(self) -> &'static Hook {
         &HOOKS[self as usize]
     }
+
+    /// Whether its programs may sleep, for example until a page of a process is resident.
+    #[must_use]
+    pub const fn is_sleepable(self) -> bool {
+        matches!(self, Self::SleepableUprobe | Self::SleepableUretprobe)
+    }
 }
 
 hooks! {
@@ -306,6 +319,10 @@ hooks! {
     FlowDissector "flow_dissector" FlowDissector, Some("__sk_buff"), 192, ByCaller, ANY, 4 . 20;
     /// A packet at a hook of netfilter: 0 drops. aya 0.14 doesn't know the section; libbpf does.
     Netfilter "netfilter" Netfilter, Some("bpf_nf_ctx"), 16, ByCaller, (0, 1), 6 . 4;
+    /// The entry of a function in a program or library. The program may wait for a page.
+    SleepableUprobe "uprobe.s" Kprobe, Some("pt_regs"), 168, UserFunction, ANY, 6 . 0;
+    /// The return of a function in a program or library. The program may wait for a page.
+    SleepableUretprobe "uretprobe.s" Kprobe, Some("pt_regs"), 168, UserFunction, ANY, 6 . 0;
 }
 
 #[cfg(test)]

@@ -89,6 +89,7 @@ pub mod object;
 pub mod program;
 pub mod target;
 pub mod text;
+pub mod usdt;
 pub mod verifier;
 
 /// Compiles and runs the example of the README with the other doc tests.

@@ -16,13 +16,15 @@ mod collect;
 mod elf;
 mod globals;
 mod kernel;
+mod kfuncs;
 mod link;
 mod paths;
 mod sources;
 mod types;
 
+use crate::btf::Reader;
 use crate::insn::IllegalInsn;
-use crate::program::Program;
+use crate::program::{Line, Program};
 pub use link::{Linked, link};
 pub(crate) use sources::Sources;
 
@@ -148,6 +150,26 @@ pub enum ObjectError {
     /// An error of the ELF writer.
     #[error("the ELF writer: {0}")]
     Write(String),
+    /// A kernel function that the kernel's BTF lacks.
+    #[error("{}:{}: this kernel has no function `{name}`: check the name, or do without it on this kernel", line.file, line.line)]
+    UnknownKfunc {
+        /// Its name.
+        name: String,
+        /// The line of the call.
+        line: Line,
+    },
+    /// A kernel function that is called with another number of arguments than it takes.
+    #[error("{}:{}: `{name}` takes {takes} arguments in this kernel, not {given}: declare its `Kfunc` with these", line.file, line.line)]
+    KfuncArguments {
+        /// Its name.
+        name: String,
+        /// The line of the call.
+        line: Line,
+        /// The number of its parameters.
+        takes: usize,
+        /// The number of arguments in the call.
+        given: usize,
+    },
 }
 
 impl Object {
@@ -196,6 +218,21 @@ impl Object {
             return Err(ObjectError::UnknownPin(map.to_owned()));
         }
         pinned.for_each(|def| def.pinned = true);
+        Ok(self)
+    }
+
+    /// Finds the [kernel functions](crate::builder::Kfunc) that the programs added so far call by
+    /// name. `kernel` is the content of `/sys/kernel/btf/vmlinux`. aya 0.14 needs this, and the file
+    /// is then for that kernel alone. Without it, libbpf finds them when it loads the file.
+    ///
+    /// # Errors
+    /// The kernel lacks a function, or it takes another number of arguments.
+    pub fn resolve_kfuncs(mut self, kernel: &Reader<'_>) -> Result<Object, ObjectError> {
+        for program in &mut self.programs {
+            for function in std::iter::once(&mut program.main).chain(&mut program.subprograms) {
+                kfuncs::resolve(function, kernel)?;
+            }
+        }
         Ok(self)
     }
 

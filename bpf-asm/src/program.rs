@@ -2,6 +2,7 @@
 //! writer.
 
 mod kernel;
+mod kfunc;
 mod shape;
 
 use std::borrow::Cow;
@@ -11,6 +12,7 @@ use std::panic::Location;
 pub use crate::hook::ProgramKind;
 use crate::insn::Insn;
 pub use kernel::{FieldAccess, FieldFact, KernelFact, KernelVariant};
+pub use kfunc::{KfuncCall, KfuncType};
 pub use shape::{Member, Shape};
 
 /// The place in the program's Rust source where an instruction was written.
@@ -312,6 +314,9 @@ pub enum Target {
     /// A subprogram of the same program, by name. The instruction is a local call (`R_BPF_64_32`),
     /// or a 64-bit immediate load of the function's address (`R_BPF_64_64`).
     Subprogram(String),
+    /// A kernel function, by name. The instruction is a kfunc call, whose number is filled in by
+    /// libbpf or by [`Object::resolve_kfuncs`](crate::object::Object::resolve_kfuncs).
+    Kfunc(KfuncCall),
 }
 
 /// One relocation.

@@ -1,7 +1,7 @@
 //! Tests the examples for XDP on the harness with prepared packets, and in the kernel, where the
 //! results have to be the same. The other examples are attached to their hooks.
 
-mod attached;
+pub(crate) mod attached;
 pub(crate) mod frames;
 mod harness;
 mod helpers;

@@ -2,10 +2,15 @@
 //! running kernel accepts them if it has the hook.
 
 mod fields;
+mod kfuncs;
 pub(crate) mod load;
 mod maps;
+mod netkit;
 mod programs;
 mod refused;
+mod sleepable;
+mod syscalls;
+mod usdt;
 
 use std::collections::BTreeSet;
 use std::process::Command;

@@ -121,6 +121,12 @@ impl<'d> Reader<'d> {
         u32::try_from(at + 1).ok()
     }
 
+    /// How many parameters the function of this number has.
+    pub(crate) fn parameter_count(&self, function: u32) -> Option<usize> {
+        let prototype = self.record(self.record(function).ok()?.size).ok()?;
+        (prototype.kind == kind::FUNC_PROTO).then_some(prototype.count)
+    }
+
     /// The variables of a section in order, with name and type.
     #[must_use]
     pub fn variables_of(&self, section: &str) -> Vec<(&'d str, u32)> {

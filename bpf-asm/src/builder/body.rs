@@ -12,7 +12,7 @@ use super::scalar::Scalar;
 use super::scopes::{Closure, Runs, Scopes};
 use super::tracked::Tracked;
 use super::warnings::OnWarning;
-use crate::program::{Function, KernelFact, MapDef, Parameter, ProgramKind};
+use crate::program::{Function, KernelFact, KfuncCall, MapDef, Parameter, ProgramKind};
 use crate::target::Target as TargetFeatures;
 
 /// A loop or a match that is being written.
@@ -114,6 +114,8 @@ pub(super) struct Session {
     pub(super) subprograms: Vec<Function>,
     /// The facts about the kernel's types that the program asks for.
     pub(super) facts: Vec<KernelFact>,
+    /// The calls of kernel functions by name.
+    pub(super) kfuncs: Vec<KfuncCall>,
     /// The subprograms that the verifier checks alone, with their parameters.
     pub(super) checked_alone: BTreeMap<String, Vec<Parameter>>,
     /// The costs of calling each subprogram.

@@ -4,6 +4,7 @@
 mod cgroups;
 mod sockets;
 mod tracing;
+mod usdt;
 
 pub use sockets::FlowKeys;
 
@@ -36,6 +37,14 @@ pub const TC_ACT_STOLEN: u32 = 4;
 pub const TC_ACT_REDIRECT: u32 = 7;
 /// `TC_ACT_UNSPEC`: the next program decides.
 pub const TC_ACT_UNSPEC: u32 = u32::MAX;
+/// `NETKIT_NEXT`: the next program of the netkit device decides, or the device's policy.
+pub const NETKIT_NEXT: u32 = TC_ACT_UNSPEC;
+/// `NETKIT_PASS`: passes the packet to the other device of the pair.
+pub const NETKIT_PASS: u32 = TC_ACT_OK;
+/// `NETKIT_DROP`: drops the packet.
+pub const NETKIT_DROP: u32 = TC_ACT_SHOT;
+/// `NETKIT_REDIRECT`: the action that [`Function::redirect`] returns.
+pub const NETKIT_REDIRECT: u32 = TC_ACT_REDIRECT;
 /// `SK_DROP`: drops the packet or message.
 pub const SK_DROP: u32 = 0;
 /// `SK_PASS`: passes it to the socket.

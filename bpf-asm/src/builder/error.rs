@@ -328,4 +328,15 @@ pub enum BuildErrorKind {
         /// Bytes of the callers' frames, each rounded up to a multiple of 32.
         bytes: u32,
     },
+    /// An argument of a USDT probe is in a place that the builder can't read.
+    #[error(
+        "this argument of the probe `{probe}` is `{operand}`: use one that is a constant, or an integer in a register \
+         or at an address in registers"
+    )]
+    UsdtArgument {
+        /// The probe's provider and name.
+        probe: String,
+        /// The argument, as the file describes it.
+        operand: String,
+    },
 }

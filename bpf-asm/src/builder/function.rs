@@ -171,7 +171,7 @@ fn build<K: Kind>(
     let session = std::mem::take(&mut *session.borrow_mut());
     let program = Program {
         warnings: warnings::report(&session)?,
-        attach: (!attach.is_empty()).then(|| attach.to_owned()),
+        attach: (!attach.is_empty()).then(|| [K::ATTACH_PREFIX, attach].concat()),
         checked_alone: session.checked_alone,
         ..Program::new(kind, main)
             .with_subprograms(session.subprograms)

@@ -4,7 +4,7 @@
 use super::body::Body;
 use super::error::BuildErrorKind;
 use super::scalar::Sealed;
-use crate::hook::Attach;
+use crate::hook::{Attach, registers};
 use crate::insn::Size;
 use crate::program::ProgramKind;
 
@@ -19,6 +19,10 @@ pub trait Kind: Copy + Sealed + 'static {
     fn attach(self) -> &'static str {
         ""
     }
+
+    /// What the section's name has before [`Kind::attach`], unless that is empty.
+    #[doc(hidden)]
+    const ATTACH_PREFIX: &'static str = "";
 }
 
 /// A kind of program that gets a packet.
@@ -82,7 +86,7 @@ plain! {
     Netfilter;
 }
 
-/// TC programs: the context is `struct __sk_buff`.
+/// TC programs, also for TCX and netkit devices: the context is `struct __sk_buff`.
 #[derive(Clone, Copy, Debug)]
 pub struct Tc;
 
@@ -126,6 +130,26 @@ attached! {
     Uprobe;
     /// The return of a function in a file.
     Uretprobe;
+    /// A [`Uprobe`] that may sleep. [`user`](super::Function::user) then also reads pages that aren't
+    /// resident. Its maps are hash tables, arrays, maps of those, storages and ring buffers.
+    ///
+    /// ```
+    /// use bpf_asm::builder::{RingBuf, SleepableUprobe, program};
+    ///
+    /// const PATHS: RingBuf = RingBuf::new("paths", 4096);
+    ///
+    /// let program = program(SleepableUprobe("/usr/lib/libc.so.6:open"), "opens", |f| {
+    ///     let path = f.stack::<[u8; 128]>();
+    ///     let len = f.user::<u8>(f.argument(0)).copy_text(path);
+    ///     PATHS.output(f, path.prefix(len.cast::<u64>(), || f.ret(0)), 0);
+    ///     f.ret(0);
+    /// })?;
+    /// assert_eq!(program.section(), "uprobe.s//usr/lib/libc.so.6:open");
+    /// # Ok::<(), bpf_asm::builder::BuildError>(())
+    /// ```
+    SleepableUprobe;
+    /// A [`Uretprobe`] that may sleep, as a [`SleepableUprobe`] does.
+    SleepableUretprobe;
     /// A tracepoint, `Tracepoint("syscalls/sys_enter_openat")`: the context is the record of
     /// `/sys/kernel/tracing/events/syscalls/sys_enter_openat/format`.
     Tracepoint;
@@ -143,6 +167,46 @@ attached! {
     Lsm;
     /// An iterator over kernel objects, `Iter("task")`.
     Iter;
+}
+
+macro_rules! syscalls {
+    ($($(#[$doc:meta])* $name:ident $kind:ident;)*) => {$(
+        $(#[$doc])*
+        #[derive(Clone, Copy, Debug)]
+        pub struct $name(pub &'static str);
+
+        impl Sealed for $name {}
+        impl Kind for $name {
+            const ATTACH_PREFIX: &'static str = registers::SYSCALL_PREFIX;
+
+            fn kind(self) -> ProgramKind {
+                ProgramKind::$kind
+            }
+
+            fn attach(self) -> &'static str {
+                self.0
+            }
+        }
+    )*};
+}
+
+syscalls! {
+    /// The entry of a system call, `Ksyscall("close")`. It is a kprobe on the kernel's function for
+    /// the call, on the processor on which the program is built: `kprobe/__x64_sys_close`.
+    ///
+    /// ```
+    /// use bpf_asm::builder::{Ksyscall, program};
+    /// use bpf_asm::harness::Harness;
+    /// use bpf_asm::interpreter::EventInput;
+    ///
+    /// let program = program(Ksyscall("close"), "closes", |f| f.ret(f.argument(0).cast::<u32>()))?;
+    /// let harness = Harness::new([program])?;
+    /// assert_eq!(harness.run("closes", EventInput::syscall(&[7]))?.verdict, 7);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    Ksyscall Kprobe;
+    /// The return of a system call.
+    Kretsyscall Kretprobe;
 }
 
 macro_rules! several {

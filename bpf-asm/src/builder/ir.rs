@@ -55,6 +55,8 @@ pub(super) enum Callee {
     Subprogram(usize),
     /// A kernel function, by its number in the kernel's BTF.
     Kernel(u32),
+    /// A kernel function that is called by name, by its number in the session.
+    Named(usize),
 }
 
 #[derive(Clone, Debug)]

@@ -4,21 +4,24 @@ use std::marker::PhantomData;
 
 use super::body::Body;
 use super::checks::non_null;
+use super::error::BuildErrorKind;
 use super::function::Function;
 use super::hooks::Kind;
 use super::ir::{Arg, Callee, Op, Operand, Reg};
+use super::names::is_identifier;
 use super::remote::Remote;
 use super::scalar::{Scalar, Sealed};
 use super::subprogram::{Argument, Arguments};
 use super::value::Val;
-use crate::program::Parameter;
+use crate::program::{KfuncCall, KfuncType, Parameter};
 
-/// A kernel function (kfunc) with arguments `A`. It is known by its number in the kernel's BTF, so
-/// a program that calls it runs only on the kernel whose BTF was read.
+/// A kernel function (kfunc) with arguments `A`. libbpf finds it by its name when it loads the
+/// program. For aya, [`Object::resolve_kfuncs`](crate::object::Object::resolve_kfuncs) does that.
 ///
 /// ```no_run
 /// use bpf_asm::btf::Reader;
 /// use bpf_asm::builder::{Kfunc, KernelObject, TpBtf, program};
+/// use bpf_asm::object::Object;
 ///
 /// bpf_asm::kernel! {
 ///     struct Task: task_struct {
@@ -26,23 +29,29 @@ use crate::program::Parameter;
 ///     }
 /// }
 ///
-/// let types = std::fs::read("/sys/kernel/btf/vmlinux")?;
-/// let types = Reader::new(&types)?;
-/// let [find, release] = ["bpf_task_from_pid", "bpf_task_release"].map(|name| types.function(name));
-/// let find = Kfunc::<(i32,)>::new(find.ok_or("no bpf_task_from_pid")?);
-/// let release = Kfunc::<(KernelObject<Task>,)>::new(release.ok_or("no bpf_task_release")?);
+/// const FIND: Kfunc<(i32,)> = Kfunc::named("bpf_task_from_pid");
+/// const RELEASE: Kfunc<(KernelObject<Task>,)> = Kfunc::named("bpf_task_release");
 ///
 /// let program = program(TpBtf("sched_process_exit"), "first", |f| {
-///     let first = f.call_kernel_for::<_, Task>(find, (f.value(1),), || f.ret(0));
+///     let first = f.call_kernel_for::<_, Task>(FIND, (f.value(1),), || f.ret(0));
 ///     f.printk("process %u", &[first.load(Task::tgid).widen()]);
-///     f.call_kernel::<_, u32>(release, (first,));
+///     f.call_kernel_void(RELEASE, (first,));
 ///     f.ret(0);
 /// })?;
+/// let kernel = std::fs::read("/sys/kernel/btf/vmlinux")?;
+/// let object = Object::new("GPL").program(program);
+/// let ebpf = aya::Ebpf::load(&object.resolve_kfuncs(&Reader::new(&kernel)?)?.to_elf()?)?;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 pub struct Kfunc<A> {
-    id: u32,
+    id: Id,
     of: PhantomData<fn(A)>,
+}
+
+#[derive(Clone, Copy)]
+enum Id {
+    Number(u32),
+    Name(&'static str),
 }
 
 impl<A> Clone for Kfunc<A> {
@@ -54,11 +63,21 @@ impl<A> Clone for Kfunc<A> {
 impl<A> Copy for Kfunc<A> {}
 
 impl<A: Arguments> Kfunc<A> {
-    /// The function of this number: see [`Reader::function`](crate::btf::Reader::function).
+    /// The function of this name.
+    #[must_use]
+    pub const fn named(name: &'static str) -> Kfunc<A> {
+        Kfunc {
+            id: Id::Name(name),
+            of: PhantomData,
+        }
+    }
+
+    /// The function of this number: see [`Reader::function`](crate::btf::Reader::function). A program
+    /// that calls it runs only on the kernel whose BTF was read.
     #[must_use]
     pub const fn new(id: u32) -> Kfunc<A> {
         Kfunc {
-            id,
+            id: Id::Number(id),
             of: PhantomData,
         }
     }
@@ -92,8 +111,14 @@ impl<'f, K: Kind> Function<'f, K> {
         function: Kfunc<A>,
         arguments: A::In<'f>,
     ) -> Val<'f, R> {
-        let result = self.kernel_call(function, arguments);
+        let result = self.kernel_call(function, arguments, Some(KfuncType::Integer));
         Val::normal(self.body, Operand::Reg(result))
+    }
+
+    /// Calls a kernel function that returns nothing.
+    #[track_caller]
+    pub fn call_kernel_void<A: Arguments>(self, function: Kfunc<A>, arguments: A::In<'f>) {
+        self.kernel_call(function, arguments, None);
     }
 
     /// Calls a kernel function that returns a pointer to an `S`. `none` runs if it returns null, and
@@ -105,25 +130,56 @@ impl<'f, K: Kind> Function<'f, K> {
         arguments: A::In<'f>,
         none: impl FnOnce(),
     ) -> Remote<'f, S> {
-        let object = self.kernel_call(function, arguments);
+        let object = self.kernel_call(function, arguments, Some(KfuncType::Struct));
         self.body.state.borrow_mut().regs[object as usize].pointer = true;
         non_null(self.body, object, none);
         Remote::known(self.body, object)
     }
 
     #[track_caller]
-    fn kernel_call<A: Arguments>(self, function: Kfunc<A>, arguments: A::In<'f>) -> Reg {
+    fn kernel_call<A: Arguments>(
+        self,
+        function: Kfunc<A>,
+        arguments: A::In<'f>,
+        result: Option<KfuncType>,
+    ) -> Reg {
         let body = self.body;
         body.check_unlocked(
             "no function can be called while a lock is held: call it before or behind",
         );
         let args = A::passed(arguments, body);
         let dst = body.fresh(false, u64::MAX);
+        let callee = match function.id {
+            Id::Number(id) => Callee::Kernel(id),
+            Id::Name(name) => Callee::Named(declare::<A>(body, name, result)),
+        };
         body.emit(Op::Call {
-            callee: Callee::Kernel(function.id),
+            callee,
             args,
             dst: Some(dst),
         });
         dst
     }
+}
+
+/// Adds a call by name to the session. Returns its number there.
+#[track_caller]
+fn declare<A: Arguments>(body: &Body, name: &str, result: Option<KfuncType>) -> usize {
+    if !is_identifier(name) {
+        body.fail(BuildErrorKind::Misuse(
+            "this is no name of a kernel function: use letters, digits and underscores",
+        ));
+    }
+    let kind = |parameter| match parameter {
+        Some(Parameter::Number) => KfuncType::Integer,
+        Some(Parameter::Memory(_)) => KfuncType::Memory,
+        Some(Parameter::Context) | None => KfuncType::Struct,
+    };
+    let calls = &mut body.session.borrow_mut().kfuncs;
+    calls.push(KfuncCall {
+        name: name.to_owned(),
+        parameters: A::parameters().into_iter().map(kind).collect(),
+        result,
+    });
+    calls.len() - 1
 }

@@ -5,6 +5,7 @@ use std::panic::Location;
 use super::body::{Body, Named};
 use super::error::BuildErrorKind;
 use super::rules::broken_rule;
+use super::sleepable;
 use crate::helper;
 use crate::program::{Contents, Global, MapDef, MapType, RODATA, Shape};
 
@@ -31,6 +32,13 @@ impl Body {
         let name = helper.name;
         if !helper.is_for(kind) {
             self.fail(BuildErrorKind::HelperOfAnotherHook { number, name });
+        } else if sleepable::sleeps(number) {
+            // Every kernel with a sleepable hook has these. A probe by another hook misses them.
+            if !kind.is_sleepable() {
+                self.fail(BuildErrorKind::Misuse(
+                    "this helper may sleep: use the hook `SleepableUprobe` or `SleepableUretprobe`, or read by `user`",
+                ));
+            }
         } else if self.session.borrow().target.has_helper(kind, number) == Some(false) {
             let since = helper.since;
             self.fail(BuildErrorKind::NoHelper {
@@ -175,7 +183,7 @@ pub(super) fn is_name(name: &str) -> bool {
 }
 
 /// Whether it is a valid symbol.
-fn is_identifier(name: &str) -> bool {
+pub(super) fn is_identifier(name: &str) -> bool {
     !name.is_empty()
         && name
             .bytes()

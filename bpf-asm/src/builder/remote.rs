@@ -64,7 +64,7 @@ enum Access {
     Known,
     /// By `bpf_probe_read_kernel`.
     Kernel,
-    /// By `bpf_probe_read_user`.
+    /// By `bpf_probe_read_user`, or by `bpf_copy_from_user` in a sleepable program.
     User,
 }
 
@@ -95,7 +95,8 @@ impl<'f, K: Kind> Function<'f, K> {
         Remote::at(self.body, address.operand(self.body), Access::Kernel)
     }
 
-    /// An `S` in the memory of the current process.
+    /// An `S` in the memory of the current process. Only a
+    /// [`SleepableUprobe`](super::SleepableUprobe) can read a page that isn't resident.
     #[track_caller]
     pub fn user<S>(self, address: impl IntoVal<'f, u64>) -> Remote<'f, S> {
         Remote::at(self.body, address.operand(self.body), Access::User)
@@ -263,6 +264,11 @@ impl<'f, S> Remote<'f, S> {
             Access::Known | Access::Kernel => helper::PROBE_READ_KERNEL_STR,
         };
         let into = into.argument(self.body);
+        if self.access == Access::User && self.body.is_sleepable() {
+            let from = self.whole_address();
+            let copied = self.body.copy_text_sleeping(into, N as u64, from);
+            return Val::new(self.body, Operand::Reg(copied));
+        }
         let len = Arg::Value(Operand::Const(N as u64));
         let arguments = vec![into, len, Arg::Value(self.whole_address())];
         Val::new(self.body, Operand::Reg(self.body.helper(number, arguments)))
@@ -299,6 +305,7 @@ impl<'f, S> Remote<'f, S> {
     #[track_caller]
     pub(super) fn fetch(self, into: Arg, bytes: Operand) -> Val<'f, i64> {
         let number = match self.access {
+            Access::User if self.body.is_sleepable() => helper::COPY_FROM_USER,
             Access::User => helper::PROBE_READ_USER,
             Access::Known | Access::Kernel => helper::PROBE_READ_KERNEL,
         };

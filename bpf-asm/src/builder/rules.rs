@@ -1,6 +1,7 @@
 //! The kernel's rules for map definitions. They are checked here so that the error names the line
 //! that declares the use.
 
+use super::sleepable;
 use crate::hook::ProgramType;
 use crate::program::{
     BPF_F_MMAPABLE as MMAPABLE, BPF_F_NO_PREALLOC as NO_PREALLOC, Contents, MapDef, MapType,
@@ -26,6 +27,11 @@ pub(super) fn broken_rule(map: &MapDef, kind: Option<ProgramKind>) -> Option<&'s
     let is_counted = !map.is_storage() && map.map_type != T::PerfEventArray;
     if is_counted && map.max_entries == 0 {
         return Some("it has room for no entries: say how many");
+    }
+    if kind.is_some_and(ProgramKind::is_sleepable) && !sleepable::may_use(map.map_type) {
+        return Some(
+            "sleepable programs use only hash tables, arrays, maps of those, storages and ring buffers",
+        );
     }
     let looks_on = kind.is_some_and(|kind| {
         use ProgramType as P;

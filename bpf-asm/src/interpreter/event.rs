@@ -44,6 +44,8 @@ pub struct EventInput {
     pub group: u32,
     /// The name of the thread.
     pub name: String,
+    /// The number that the loader passed when it attached the program.
+    pub cookie: u64,
     /// Memory of the kernel or the process, by its address.
     memory: BTreeMap<u64, Vec<u8>>,
 }
@@ -75,6 +77,16 @@ impl EventInput {
     pub fn call(arguments: &[u64]) -> EventInput {
         let places = registers::ARGUMENTS.iter().copied();
         EventInput::registers(places.zip(arguments.iter().copied()))
+    }
+
+    /// A system call with up to six arguments, for [`Ksyscall`](crate::builder::Ksyscall).
+    #[must_use]
+    pub fn syscall(arguments: &[u64]) -> EventInput {
+        /// An address in the kernel for the registers of the process.
+        const SAVED: u64 = 0xffff_c900_0000_3f58;
+        let places = registers::SYSCALL_ARGUMENTS.iter().copied();
+        let saved = EventInput::registers(places.zip(arguments.iter().copied()));
+        EventInput::call(&[SAVED]).with_memory(SAVED, saved.context)
     }
 
     /// The return from a function with this result, for probes.

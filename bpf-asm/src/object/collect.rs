@@ -288,6 +288,12 @@ fn check_instructions(program: &Program, function: &Function) -> Result<(), Obje
                 },
                 Some(Target::Kernel(_)),
             ) => {}
+            (Insn::CallKfunc { .. }, Some(Target::Kfunc(call))) => {
+                check_name(&call.name)?;
+                if call.parameters.len() > MAX_ARGUMENTS {
+                    return Err(ObjectError::Arguments(call.name.clone()));
+                }
+            }
             (
                 Insn::LoadImm64 {
                     value: Imm64::Map | Imm64::Function { .. },

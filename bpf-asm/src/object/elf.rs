@@ -13,6 +13,7 @@ use object::{
 use super::ObjectError;
 use super::collect::{Parts, Role, Section};
 use super::kernel::{self, Facts};
+use super::kfuncs;
 use super::sources::Sources;
 use super::types;
 use crate::btf::{Btf, BtfExt, FactInfo, FunctionInfo, LineInfo};
@@ -81,6 +82,14 @@ pub(super) fn write(
         }
     }
     add_maps(&mut elf, &mut btf, parts, &mut symbols);
+    for name in kfuncs::declare(&mut btf, parts) {
+        if symbols
+            .insert(name, add_undefined(&mut elf, name))
+            .is_some()
+        {
+            return Err(ObjectError::DuplicateSymbol(name.to_owned()));
+        }
+    }
     let text = text.map(|id| elf.section_symbol(id));
     for (section, function, offset) in relocated {
         relocate(&mut elf, section, function, offset, (&symbols, text))?;
@@ -196,6 +205,8 @@ fn as_relocated(
                 src,
             }
         }
+        // As clang writes the call of an external function.
+        (_, Some(Target::Kfunc(_))) => Insn::CallLocal { offset: -1 },
         (insn, _) => insn,
     }
 }
@@ -279,6 +290,7 @@ fn relocate(
             Target::Kernel(_) => continue,
             Target::Map(name) => (name, elf::R_BPF_64_64),
             Target::Subprogram(name) => (name, elf::R_BPF_64_32),
+            Target::Kfunc(call) => (&call.name, elf::R_BPF_64_32),
         };
         let missing = || ObjectError::Relocation {
             function: function.name.clone(),
@@ -351,6 +363,20 @@ fn add_symbol(
         scope,
         weak: false,
         section: SymbolSection::Section(section),
+        flags: SymbolFlags::None,
+    })
+}
+
+/// A symbol that the loader has to find.
+fn add_undefined(elf: &mut Elf<'_>, name: &str) -> SymbolId {
+    elf.add_symbol(Symbol {
+        name: name.as_bytes().to_vec(),
+        value: 0,
+        size: 0,
+        kind: SymbolKind::Unknown,
+        scope: SymbolScope::Dynamic,
+        weak: false,
+        section: SymbolSection::Undefined,
         flags: SymbolFlags::None,
     })
 }

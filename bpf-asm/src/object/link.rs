@@ -99,7 +99,7 @@ impl Linked {
             let at = first + relocation.at;
             match &relocation.target {
                 Target::Map(name) => self.maps.push((at, name.clone())),
-                Target::Kernel(_) => {}
+                Target::Kernel(_) | Target::Kfunc(_) => {}
                 Target::Subprogram(name) => {
                     let callee = program.subprograms.iter().find(|f| f.name == *name);
                     let callee = callee.ok_or_else(|| ObjectError::UnknownSubprogram {

@@ -30,7 +30,7 @@ use crate::programs::{
 };
 
 /// The program as aya loads it; None without root, or if the kernel was built without its hook.
-pub(super) fn loaded(program: Program) -> Option<Ebpf> {
+pub(crate) fn loaded(program: Program) -> Option<Ebpf> {
     all_loaded([program])
 }
 
@@ -357,7 +357,7 @@ fn mallocs_counts_the_bytes_of_a_call_stack() {
 }
 
 /// Runs `test` in a network of its own, which has only a loopback device.
-pub(super) fn in_own_network(test: impl FnOnce() + Send) {
+pub(crate) fn in_own_network(test: impl FnOnce() + Send) {
     std::thread::scope(|scope| {
         let own = scope.spawn(|| {
             nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNET).unwrap();

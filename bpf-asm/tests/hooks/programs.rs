@@ -3,9 +3,10 @@
 use bpf_asm::builder::{
     Array, Be, BuildError, CgroupDevice, CgroupSkb, CgroupSock, CgroupSockAddr, CgroupSockopt,
     CgroupSysctl, Fentry, Fexit, Field, FlowDissector, Function, Hash, Iter, Kind, Kprobe,
-    Kretprobe, Lsm, NF_ACCEPT, Netfilter, PerfEvent, RawTracepoint, SK_PASS, SkLookup, SkMsg,
-    SkReuseport, SkSkb, SockOps, SocketFilter, TC_ACT_OK, Tc, TpBtf, Tracepoint, Uprobe, Uretprobe,
-    Val, XDP_PASS, Xdp, program, xdp_frags,
+    Kretprobe, Kretsyscall, Ksyscall, Lsm, NF_ACCEPT, Netfilter, PerfEvent, RawTracepoint, SK_PASS,
+    SkLookup, SkMsg, SkReuseport, SkSkb, SleepableUprobe, SleepableUretprobe, SockOps,
+    SocketFilter, TC_ACT_OK, Tc, TpBtf, Tracepoint, Uprobe, Uretprobe, Val, XDP_PASS, Xdp, program,
+    xdp_frags,
 };
 use bpf_asm::program::Program;
 use bpf_asm::{field, layout};
@@ -90,6 +91,18 @@ fn probes() -> Vec<Result<Program, BuildError>> {
             keep(f, first, 0);
         }),
         program(Uretprobe("/bin/sh:main"), "uretprobe", |f| {
+            keep(f, f.returned(), 0)
+        }),
+        program(SleepableUprobe("/bin/sh:main"), "sleepable", |f| {
+            let name = f.stack::<[u8; 64]>();
+            f.user::<u8>(f.argument(0)).copy_text(name);
+            keep(f, f.user::<u64>(f.argument(1)).load(Field::whole()), 0);
+        }),
+        program(SleepableUretprobe("/bin/sh:main"), "sleepable_ret", |f| {
+            keep(f, f.user::<u64>(f.returned()).load(Field::whole()), 0)
+        }),
+        program(Ksyscall("close"), "ksyscall", |f| keep(f, f.argument(5), 0)),
+        program(Kretsyscall("close"), "kretsyscall", |f| {
             keep(f, f.returned(), 0)
         }),
         program(Tracepoint("syscalls/sys_enter_openat"), "tracepoint", |f| {

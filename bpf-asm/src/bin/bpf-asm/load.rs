@@ -14,7 +14,7 @@ use aya::programs::{
 use aya::{Btf, EbpfLoader};
 use bpf_asm::hook::Hook;
 
-use crate::{Failure, read, refusal};
+use crate::{Failure, objects, read, refusal};
 
 /// How often a program of a perf event runs on each CPU, in hertz.
 const SAMPLES_PER_SECOND: u64 = 99;
@@ -54,6 +54,11 @@ pub(crate) fn run(arguments: &Load) -> Result<Vec<u8>, Failure> {
     let bytes = read(path)?;
     let told = |error: String| Failure::Error(format!("{path}: {error}"));
     let programs = refusal::programs(&bytes).map_err(told)?;
+    if let Some(name) = objects::undefined(&bytes).map_err(told)? {
+        return Err(told(format!(
+            "aya can't find `{name}` in the kernel: write the object after `Object::resolve_kfuncs`, or load it by bpftool"
+        )));
+    }
     // aya has no type for task storage, but it can create the map.
     let loaded = EbpfLoader::new().allow_unsupported_maps().load(&bytes);
     let mut ebpf = loaded.map_err(|error| told(chain(&error)))?;

@@ -19,6 +19,14 @@ pub(crate) fn function(name: String, insns: Vec<Insn>) -> Function {
     }
 }
 
+/// The first symbol that an object leaves to the loader, such as a kernel function.
+pub(crate) fn undefined(bytes: &[u8]) -> Result<Option<String>, String> {
+    let file = parse(bytes)?;
+    let undefined = file.symbols().filter(|symbol| symbol.is_undefined());
+    let mut names = undefined.filter_map(|symbol| symbol.name().ok());
+    Ok(names.find(|name| !name.is_empty()).map(str::to_owned))
+}
+
 /// The maps of an object, then every function with its name.
 pub(crate) fn text(bytes: &[u8]) -> Result<String, String> {
     let file = parse(bytes)?;

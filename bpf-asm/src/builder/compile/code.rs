@@ -29,6 +29,7 @@ pub(super) enum Callee {
     Helper(u32),
     Subprogram(usize),
     Kernel(u32),
+    Named(usize),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

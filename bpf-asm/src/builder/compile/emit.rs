@@ -315,7 +315,7 @@ impl Emitter<'_> {
                 btf_fd_index: 0,
             },
             Code::Call {
-                callee: Callee::Subprogram(_),
+                callee: Callee::Subprogram(_) | Callee::Named(_),
                 ..
             } => self.relocated(code),
         };
@@ -354,6 +354,16 @@ impl Emitter<'_> {
                 callee: Callee::Subprogram(number),
                 ..
             } => (subprogram(number), Insn::CallLocal { offset: -1 }),
+            Code::Call {
+                callee: Callee::Named(number),
+                ..
+            } => {
+                let insn = Insn::CallKfunc {
+                    btf_id: 0,
+                    btf_fd_index: 0,
+                };
+                (Target::Kfunc(session.kfuncs[number].clone()), insn)
+            }
             _ => unreachable!("`code` passes only what has a relocation"),
         };
         let at = self.insns.len();

@@ -404,6 +404,7 @@ impl Lowering {
             IrCallee::Helper(number) => Callee::Helper(number),
             IrCallee::Subprogram(number) => Callee::Subprogram(number),
             IrCallee::Kernel(id) => Callee::Kernel(id),
+            IrCallee::Named(number) => Callee::Named(number),
         };
         self.push(Code::Call {
             callee,

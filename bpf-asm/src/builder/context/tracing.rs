@@ -4,8 +4,8 @@
 use super::super::error::BuildErrorKind;
 use super::super::function::Function;
 use super::super::hooks::{
-    Fentry, Fexit, Iter, Kind, Kprobe, Kretprobe, Lsm, PerfEvent, RawTracepoint, TpBtf, Tracepoint,
-    Uprobe, Uretprobe,
+    Fentry, Fexit, Iter, Kind, Kprobe, Kretprobe, Kretsyscall, Ksyscall, Lsm, PerfEvent,
+    RawTracepoint, SleepableUprobe, SleepableUretprobe, TpBtf, Tracepoint, Uprobe, Uretprobe,
 };
 use super::super::ir::{Base, Reg};
 use super::super::memory::size;
@@ -49,7 +49,7 @@ macro_rules! registers {
         }
     )*};
 }
-registers! { Kprobe Kretprobe Uprobe Uretprobe PerfEvent }
+registers! { Kprobe Kretprobe Uprobe Uretprobe SleepableUprobe SleepableUretprobe PerfEvent }
 
 macro_rules! entries {
     ($($kind:ident)*) => {$(
@@ -64,7 +64,20 @@ macro_rules! entries {
         }
     )*};
 }
-entries! { Kprobe Uprobe }
+entries! { Kprobe Uprobe SleepableUprobe }
+
+impl<'f> Function<'f, Ksyscall> {
+    /// One of the six arguments of the system call, counted from 0. If its type is narrower than 64
+    /// bits, the upper bits are undefined: `cast` it.
+    #[track_caller]
+    pub fn argument(self, number: usize) -> Val<'f, u64> {
+        let offset = place(self, number, registers::SYSCALL_ARGUMENTS);
+        // The kernel's function gets a pointer to the registers of the process.
+        let saved = self.context_field::<u64>(registers::ARGUMENTS[0]);
+        let address = saved + u64::from(offset.cast_unsigned());
+        self.kernel::<u64>(address).load(Field::whole())
+    }
+}
 
 macro_rules! results {
     ($($kind:ident)*) => {$(
@@ -77,7 +90,7 @@ macro_rules! results {
         }
     )*};
 }
-results! { Kretprobe Uretprobe }
+results! { Kretprobe Kretsyscall Uretprobe SleepableUretprobe }
 
 impl<'f> Function<'f, PerfEvent> {
     /// `sample_period`: the number of events since the last sample.

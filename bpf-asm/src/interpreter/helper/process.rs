@@ -28,6 +28,11 @@ impl Cpu {
         u64::from(event.group) << 32 | u64::from(event.user)
     }
 
+    /// `bpf_get_attach_cookie`.
+    pub(super) fn attach_cookie(&self) -> u64 {
+        self.event().cookie
+    }
+
     /// `bpf_get_current_comm`.
     pub(super) fn current_name(&mut self, state: &mut State, helper: Helper) -> Returned {
         let to = self.pointer_argument(helper, 1)?;

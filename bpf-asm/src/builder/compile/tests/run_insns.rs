@@ -87,7 +87,7 @@ pub(super) fn run(function: &Function, arguments: &[u64], buffers: u32) -> u64 {
         .iter()
         .filter_map(|relocation| match &relocation.target {
             Target::Map(name) => Some((relocation.at, map_address(name[1..].parse().ok()?))),
-            Target::Subprogram(_) | Target::Kernel(_) => None,
+            Target::Subprogram(_) | Target::Kernel(_) | Target::Kfunc(_) => None,
         })
         .collect();
     let mut slot = 0_usize;
