@@ -45,8 +45,9 @@
 //!
 //! **A Rust assignment in the closure of a branch or a loop happens once, while the program is
 //! built.** Use a [`Var`] and its [`set`](Var::set), [`Function::choose_with`] or
-//! [`Function::fold_up_to`]. The builder refuses most such assignments, but it can't see one of a
-//! plain Rust number in a closure that also writes code.
+//! [`Function::fold_up_to`]. The builder refuses most such assignments, and
+//! [warns](Function::on_warning) where it can't be sure. It can't see one of a plain Rust number in
+//! a closure that also writes code.
 //!
 //! Keep in mind that the kernel's verifier follows every path. In a loop over the packet it learns
 //! an exact offset in each iteration. If code after the loop still uses the values that the loop
@@ -57,6 +58,7 @@ mod arithmetic;
 mod atomic;
 mod body;
 mod calls;
+mod captures;
 mod checks;
 mod compile;
 mod condition;
@@ -89,18 +91,22 @@ mod rules;
 mod scalar;
 mod scopes;
 mod shaped;
+mod sleepable;
 mod slices;
 mod sockets;
 mod subprogram;
+mod tracked;
 mod value;
+mod warnings;
 mod written;
 
 pub use calls::{BPF_ADJ_ROOM_MAC, BPF_ADJ_ROOM_NET, BPF_F_RECOMPUTE_CSUM};
 pub use condition::Cond;
 pub use content::InMemory;
 pub use context::{
-    FlowKeys, NF_ACCEPT, NF_DROP, SK_DROP, SK_PASS, TC_ACT_OK, TC_ACT_REDIRECT, TC_ACT_SHOT,
-    TC_ACT_STOLEN, TC_ACT_UNSPEC, XDP_ABORTED, XDP_DROP, XDP_PASS, XDP_REDIRECT, XDP_TX,
+    FlowKeys, NETKIT_DROP, NETKIT_NEXT, NETKIT_PASS, NETKIT_REDIRECT, NF_ACCEPT, NF_DROP, SK_DROP,
+    SK_PASS, TC_ACT_OK, TC_ACT_REDIRECT, TC_ACT_SHOT, TC_ACT_STOLEN, TC_ACT_UNSPEC, XDP_ABORTED,
+    XDP_DROP, XDP_PASS, XDP_REDIRECT, XDP_TX,
 };
 pub use copy::CopySource;
 #[allow(deprecated)]
@@ -116,9 +122,9 @@ pub use function::{
 pub use helpers::{HelperArgument, HelperArguments};
 pub use hooks::{
     CgroupDevice, CgroupSkb, CgroupSock, CgroupSockAddr, CgroupSockopt, CgroupSysctl, Fentry,
-    Fexit, FlowDissector, Iter, Kind, Kprobe, Kretprobe, Lsm, Netfilter, Packets, PerfEvent,
-    RawTracepoint, SkLookup, SkMsg, SkReuseport, SkSkb, SockOps, SocketFilter, Tc, TpBtf,
-    Tracepoint, Uprobe, Uretprobe, Xdp,
+    Fexit, FlowDissector, Iter, Kind, Kprobe, Kretprobe, Kretsyscall, Ksyscall, Lsm, Netfilter,
+    Packets, PerfEvent, RawTracepoint, SkLookup, SkMsg, SkReuseport, SkSkb, SleepableUprobe,
+    SleepableUretprobe, SockOps, SocketFilter, Tc, TpBtf, Tracepoint, Uprobe, Uretprobe, Xdp,
 };
 pub use kernel::KernelField;
 pub use kfunc::{KernelObject, Kfunc};
@@ -142,3 +148,4 @@ pub use slices::Bytes;
 pub use sockets::Socket;
 pub use subprogram::{Argument, Arguments, Context, Memory, Subprogram};
 pub use value::{IntoVal, Val, Var};
+pub use warnings::OnWarning;

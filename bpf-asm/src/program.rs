@@ -2,6 +2,7 @@
 //! writer.
 
 mod kernel;
+mod kfunc;
 mod shape;
 
 use std::borrow::Cow;
@@ -11,6 +12,7 @@ use std::panic::Location;
 pub use crate::hook::ProgramKind;
 use crate::insn::Insn;
 pub use kernel::{FieldAccess, FieldFact, KernelFact, KernelVariant};
+pub use kfunc::{KfuncCall, KfuncType};
 pub use shape::{Member, Shape};
 
 /// The place in the program's Rust source where an instruction was written.
@@ -31,6 +33,22 @@ impl From<&'static Location<'static>> for Line {
             line: at.line(),
             column: at.column(),
         }
+    }
+}
+
+/// Code that the builder accepted, but that may be a mistake.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Warning {
+    /// Its place.
+    pub line: Line,
+    /// The possible mistake, and the remedy.
+    pub message: String,
+}
+
+impl std::fmt::Display for Warning {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}:{}: {}", self.line.file, self.line.line, self.message)
     }
 }
 
@@ -296,6 +314,9 @@ pub enum Target {
     /// A subprogram of the same program, by name. The instruction is a local call (`R_BPF_64_32`),
     /// or a 64-bit immediate load of the function's address (`R_BPF_64_64`).
     Subprogram(String),
+    /// A kernel function, by name. The instruction is a kfunc call, whose number is filled in by
+    /// libbpf or by [`Object::resolve_kfuncs`](crate::object::Object::resolve_kfuncs).
+    Kfunc(KfuncCall),
 }
 
 /// One relocation.
@@ -352,6 +373,8 @@ pub struct Program {
     pub checked_alone: BTreeMap<String, Vec<Parameter>>,
     /// Every map that it uses.
     pub maps: Vec<MapDef>,
+    /// The builder's warnings.
+    pub warnings: Vec<Warning>,
 }
 
 impl Program {
@@ -365,6 +388,7 @@ impl Program {
             subprograms: Vec::new(),
             checked_alone: BTreeMap::new(),
             maps: Vec::new(),
+            warnings: Vec::new(),
         }
     }
 

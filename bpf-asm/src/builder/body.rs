@@ -10,7 +10,9 @@ use super::error::{BuildError, BuildErrorKind};
 use super::ir::{At, Block, BlockId, Node, Op, Operand, Origin, Reg, RegInfo, Terminator};
 use super::scalar::Scalar;
 use super::scopes::{Closure, Runs, Scopes};
-use crate::program::{Function, KernelFact, MapDef, Parameter, ProgramKind};
+use super::tracked::Tracked;
+use super::warnings::OnWarning;
+use crate::program::{Function, KernelFact, KfuncCall, MapDef, Parameter, ProgramKind};
 use crate::target::Target as TargetFeatures;
 
 /// A loop or a match that is being written.
@@ -31,6 +33,9 @@ pub(super) struct Costs {
     pub(super) frames: u32,
     /// Whether the packet may have moved after the call.
     pub(super) moves_packet: bool,
+    /// If it or a callee makes a tail call: the most bytes of frames between its caller and the
+    /// function that does.
+    pub(super) above_tail_call: Option<u32>,
 }
 
 /// The type that `return_value` requires in a function.
@@ -109,6 +114,8 @@ pub(super) struct Session {
     pub(super) subprograms: Vec<Function>,
     /// The facts about the kernel's types that the program asks for.
     pub(super) facts: Vec<KernelFact>,
+    /// The calls of kernel functions by name.
+    pub(super) kfuncs: Vec<KfuncCall>,
     /// The subprograms that the verifier checks alone, with their parameters.
     pub(super) checked_alone: BTreeMap<String, Vec<Parameter>>,
     /// The costs of calling each subprogram.
@@ -116,6 +123,8 @@ pub(super) struct Session {
     /// Every name in the program, with the thing that has it and the line that declared it.
     pub(super) names: HashMap<String, (Named, At)>,
     pub(super) error: Option<BuildError>,
+    pub(super) warnings: Vec<BuildError>,
+    pub(super) on_warning: OnWarning,
 }
 
 /// The things that have a name in a program.
@@ -247,6 +256,7 @@ impl Body {
             pointer,
             variable: false,
             max,
+            tracked: Tracked::UNKNOWN,
         });
         Reg::try_from(regs.len() - 1).unwrap_or(Reg::MAX)
     }
@@ -288,6 +298,7 @@ impl Body {
             end: None,
             depth: state.depth,
             cold: state.cold > 0,
+            follows_bounds_check: false,
         });
         state.blocks.len() - 1
     }
@@ -337,7 +348,7 @@ impl Body {
 
     /// Writes `f`, which calls `closure`. The checks in it prove nothing for the code after it.
     pub(super) fn in_closure(&self, closure: Closure, f: impl FnOnce()) {
-        let entered = self.scopes.borrow_mut().enter(closure);
+        let entered = self.enter(closure);
         let (proven, open, enclosing) = {
             let state = &mut *self.state.borrow_mut();
             let open = state.open.len();
@@ -345,7 +356,7 @@ impl Body {
             (state.proven.len(), open, enclosing)
         };
         f();
-        self.scopes.borrow_mut().leave(&entered);
+        self.leave(&entered);
         self.all_ended(open);
         let state = &mut *self.state.borrow_mut();
         state.proven.truncate(proven);
@@ -376,6 +387,7 @@ impl Body {
                     end: None,
                     depth: state.depth,
                     cold: true,
+                    follows_bounds_check: false,
                 });
                 let block = state.blocks.len() - 1;
                 state.order.push(block);

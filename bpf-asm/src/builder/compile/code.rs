@@ -29,6 +29,7 @@ pub(super) enum Callee {
     Helper(u32),
     Subprogram(usize),
     Kernel(u32),
+    Named(usize),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -130,6 +131,9 @@ pub(super) struct CodeBlock {
     pub(super) end: (End, At),
     /// The weight of an instruction in this block, for spill costs.
     pub(super) weight: f64,
+    /// Whether its branch gives its first operand a bound that later code needs. Nothing else leads
+    /// to the branch's `then`.
+    pub(super) checks_bounds: bool,
 }
 
 impl Code {

@@ -195,7 +195,7 @@ impl Emitter<'_> {
     fn machine_base(&self, base: MachineBase, offset: i16) -> (Reg, i16) {
         match base {
             MachineBase::Reg(reg) => (register(reg), offset),
-            // The builder has already refused frames over 512 bytes.
+            // The builder refuses frames over 512 bytes.
             MachineBase::Slot(slot) => (
                 Reg::R10,
                 i16::try_from(self.frame[slot] + i32::from(offset)).unwrap_or(i16::MIN),
@@ -315,7 +315,7 @@ impl Emitter<'_> {
                 btf_fd_index: 0,
             },
             Code::Call {
-                callee: Callee::Subprogram(_),
+                callee: Callee::Subprogram(_) | Callee::Named(_),
                 ..
             } => self.relocated(code),
         };
@@ -354,6 +354,16 @@ impl Emitter<'_> {
                 callee: Callee::Subprogram(number),
                 ..
             } => (subprogram(number), Insn::CallLocal { offset: -1 }),
+            Code::Call {
+                callee: Callee::Named(number),
+                ..
+            } => {
+                let insn = Insn::CallKfunc {
+                    btf_id: 0,
+                    btf_fd_index: 0,
+                };
+                (Target::Kfunc(session.kfuncs[number].clone()), insn)
+            }
             _ => unreachable!("`code` passes only what has a relocation"),
         };
         let at = self.insns.len();
