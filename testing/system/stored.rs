@@ -182,8 +182,20 @@ fn a_log_of_91c963f5_gives_the_state_that_it_gave_whatever_the_quota_becomes() {
     group.spawn(lost);
     group.wait_equal();
     expect_same(&group, lost);
+    // The log is short against the state, but nothing may depend on it any more.
+    let has_checkpoint = |index| {
+        let files = std::fs::read_dir(group.state_dir(index).join("log")).unwrap();
+        let mut names = files
+            .flatten()
+            .map(|file| file.file_name().into_string().unwrap());
+        names.any(|name| name.starts_with("checkpoint-") && !name.contains('.'))
+    };
+    group.poll("the checkpoints", || {
+        (0..3).all(has_checkpoint).then_some(())
+    });
     (0..3).for_each(|index| group.kill(index));
     for index in 0..3 {
+        std::fs::remove_file(group.state_dir(index).join("flags")).unwrap();
         let arguments = &mut group.launch_mut(index).arguments;
         arguments.retain(|argument| !argument.starts_with("--quota-mib"));
     }

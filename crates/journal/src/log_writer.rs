@@ -96,7 +96,9 @@ impl<F: Files, C: Checkpointer<F>> LogWriter<F, C> {
             {
                 return Ok(Written::Skipped);
             }
-            Write::Checkpoint(checkpoint) | Write::Installed(checkpoint) => {
+            Write::Checkpoint(checkpoint)
+            | Write::Installed(checkpoint)
+            | Write::Required(checkpoint) => {
                 self.log.rotate()?;
                 self.queued = Some(checkpoint.clone());
                 self.installed |= matches!(write, Write::Installed(_));

@@ -28,6 +28,9 @@ pub const USERS_FILE: &str = "users";
 /// The events of a group that has never set them.
 pub const DEFAULT_EVENTS: &str = "AKE";
 
+/// Among a replica's recorded values: it has seen settings in the state, so the upgrade is complete.
+pub const STORED: &str = "stored";
+
 /// A replicated setting.
 #[derive(Debug)]
 pub struct Setting {

@@ -200,10 +200,11 @@ impl Front {
         self.send_report(replica);
         self.send_evictions();
         self.send_writes();
-        self.link.transmit(self.now(), replica, sockets);
-        if !self.service.settings.has_port {
-            self.is_idle =
-                self.evictor.is_none() && self.flights.is_empty() && self.deadline().is_none();
+        let has_port = self.service.settings.has_port;
+        let is_done = !has_port && self.evictor.is_none() && self.flights.is_empty();
+        self.link.transmit((self.now(), is_done), replica, sockets);
+        if !has_port {
+            self.is_idle = is_done && self.deadline().is_none();
         } else if self.events.is_empty() {
             let wanted = self.service.hub.borrow().wanted();
             self.service.machine.store_mut().want(wanted);

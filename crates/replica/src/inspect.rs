@@ -90,6 +90,12 @@ pub fn has_member_list(state_dir: &Path) -> bool {
     promise.is_ok_and(|promise| promise.is_some_and(|it| it.epoch.is_some()))
 }
 
+/// How many promises the directory's replica has made, in any release; `None` if that can't be read.
+#[must_use]
+pub fn promises(state_dir: &Path) -> Option<u64> {
+    Some(read_promise(Directory::new(state_dir)).ok()??.number)
+}
+
 fn state(state_dir: &Path, promise: Option<&Promised>) -> Result<Held, String> {
     let damaged = |error: DiskError| format!("its state can't be read completely: {error}");
     let held = |origin, about, state| {

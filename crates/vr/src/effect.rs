@@ -207,6 +207,10 @@ pub enum Write {
     /// begins where this one ends, so this one has to be durable first.
     #[serde(skip)]
     Installed(StoredCheckpoint),
+    /// As [`Write::Checkpoint`], but written however short the log before it is: a later start may be
+    /// unable to execute that log (protocol.md, rule 40).
+    #[serde(skip)]
+    Required(StoredCheckpoint),
 }
 
 /// Something for the driver to do. Effects take place in the order in which they were given.

@@ -404,7 +404,10 @@ impl Checks {
     /// Before something is written to the log on disk.
     pub(crate) fn written(&mut self, node: usize, write: &Write) {
         self.lives[node].repairs.written(write);
-        if let Write::Checkpoint(checkpoint) | Write::Installed(checkpoint) = write {
+        if let Write::Checkpoint(checkpoint)
+        | Write::Installed(checkpoint)
+        | Write::Required(checkpoint) = write
+        {
             let verdict = self.checkpoints.written(checkpoint, node);
             self.require(checkpoints::RULE, verdict);
         }

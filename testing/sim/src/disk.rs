@@ -93,7 +93,7 @@ impl Book {
                 digest,
                 ..
             } => (*view, after, entries.len(), digest),
-            Write::Checkpoint(_) | Write::Installed(_) => return,
+            Write::Checkpoint(_) | Write::Installed(_) | Write::Required(_) => return,
         };
         self.since.push(LogPosition {
             view,

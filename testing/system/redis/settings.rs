@@ -119,6 +119,28 @@ fn a_changed_quota_flag_applies_to_later_writes_and_never_to_the_log() {
 }
 
 #[test]
+fn an_earlier_release_that_ran_with_another_quota_is_noticed() {
+    let mut group = Group::start_with(&[DISK, "--quota-mib=8"]);
+    let written = fill(&mut connect(&group, 0), "key", 200);
+    let backup = group.backups()[0];
+    group.kill(backup);
+    // As after a start during the upgrade, and a rollback.
+    let flags = group.state_dir(backup).join("flags");
+    fs::write(
+        &flags,
+        "first quota_mib 1\nfirst maxmemory_policy noeviction\npromises 0\n",
+    )
+    .unwrap();
+    group.spawn(backup);
+    assert_eq!(group.wait_exit(backup), Some(2));
+    group.wait_logged(backup, "last ran here with --quota-mib 1");
+    fs::remove_file(&flags).unwrap();
+    group.spawn(backup);
+    group.wait_equal();
+    assert_eq!(connect(&group, backup).exists(&written), Ok(200));
+}
+
+#[test]
 fn changes_survive_a_failover_a_restart_and_a_backup() {
     const FIRST: &str = "the-first-password";
     const SECOND: &str = "the-second-password";
@@ -215,6 +237,21 @@ fn a_users_file_reaches_the_group_by_sighup_and_by_acl_load_but_not_from_a_repla
     fs::write(&path, line("three")).unwrap();
     change(&group, &mut admin, "ACL LOAD");
     expect_password(&group, "web", "three", "two");
+
+    // The other replicas haven't read that file yet. When they do, it is no news.
+    let (_, other) = file(directory.path(), "other", &line("four"));
+    assert_eq!(command(&group, &["users", "load", &other]).0, 0);
+    let restarted = group
+        .backups()
+        .into_iter()
+        .find(|it| *it != backup)
+        .unwrap();
+    group.kill(restarted);
+    group.spawn(restarted);
+    group.wait_logged(restarted, "the group's users differ from the users file");
+    expect_password(&group, "web", "four", "three");
+    let mut admin = login(&group, backup, "web", "four").unwrap();
+    change(&group, &mut admin, "ACL LOAD");
 
     // A machine from an old image, with an empty disk.
     group.kill(backup);

@@ -28,10 +28,14 @@ fn watch(group: &Group, words: &str) -> Command {
 fn a_watch_prints_every_change_also_when_the_primary_dies() {
     let mut group = Group::start();
     assert_eq!(client(&group, "put b 1").0, Some(0));
-    let all = run(watch(&group, "--after 0 --limit 1 --json"));
-    let first = "{\"change\":\"set\",\"key\":\"b\",\"number\":1,\"value\":\"1\"}\n";
-    assert_eq!(all, (Some(0), first.to_owned()));
-    let mut watching = watch(&group, "--after 1 --limit 4 a");
+    let (code, line) = run(watch(&group, "--after 0 --limit 1 --json"));
+    let first = serde_json::from_str::<serde_json::Value>(&line).unwrap()["number"]
+        .as_u64()
+        .unwrap();
+    let expected =
+        format!("{{\"change\":\"set\",\"key\":\"b\",\"number\":{first},\"value\":\"1\"}}\n");
+    assert_eq!((code, line), (Some(0), expected));
+    let mut watching = watch(&group, &format!("--after {first} --limit 4 a"));
     let watching = watching.stdout(Stdio::piped()).spawn().unwrap();
     assert_eq!(client(&group, "put a1 x").0, Some(0));
     group.kill_primary();
@@ -40,8 +44,20 @@ fn a_watch_prints_every_change_also_when_the_primary_dies() {
     }
     let output = watching.wait_with_output().unwrap();
     assert!(output.status.success());
-    let lines = "2\tset\ta1\tx\n4\tset\ta1\txy\n5\tdeleted\ta1\n6\tset\ta2\t5\n";
-    assert_eq!(String::from_utf8_lossy(&output.stdout), lines);
+    let printed = String::from_utf8(output.stdout).unwrap();
+    let lines = printed.lines().map(|line| line.split_once('\t').unwrap());
+    let (numbers, changes): (Vec<u64>, Vec<_>) = lines
+        .map(|(number, change)| (number.parse::<u64>().unwrap(), change))
+        .unzip();
+    assert_eq!(
+        changes,
+        ["set\ta1\tx", "set\ta1\txy", "deleted\ta1", "set\ta2\t5"]
+    );
+    // Other keys and the settings take numbers too.
+    assert!(
+        first < numbers[0] && numbers.is_sorted_by(|a, b| a < b),
+        "{printed}"
+    );
     assert_eq!(client(&group, "take a2").1, "6\n");
     assert_eq!(client(&group, "take a2 10").1, "7 16\n");
     // No store has had so many changes.

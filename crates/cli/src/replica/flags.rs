@@ -1,12 +1,14 @@
 //! The file `flags` in the state directory: the flags with which the replica has run.
 //!
 //! A flag that differs from its `last` line is a request to change the group's setting. The `first`
-//! lines have the quota under which the log is executed up to the op that stores the settings.
+//! lines have the quota under which the log is executed up to the op that stores the settings. Until then
+//! an earlier release may run here with other flags; the number of promises shows that.
 //!
 //! ```text
 //! first quota_mib 64
 //! first maxmemory_policy noeviction
 //! last maxmemory 134217728
+//! promises 3
 //! ```
 
 use std::fmt::Write as _;
@@ -16,9 +18,10 @@ use std::sync::mpsc::{self, Receiver, Sender};
 use std::time::Duration;
 use std::{fs, thread};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, bail};
 use electrode::without_signals;
-use electrode_redis_machine::settings::Given;
+use electrode_redis_machine::settings::{Given, STORED};
+use electrode_replica::inspect::promises;
 use electrode_store::Policy;
 use electrode_store::settings::COMPARED;
 
@@ -51,6 +54,8 @@ impl Quota {
 pub(super) struct Flags {
     pub(super) first: Quota,
     pub(super) last: Given,
+    /// How many promises the replica had made when the file was written.
+    promises: Option<u64>,
 }
 
 impl Flags {
@@ -74,21 +79,42 @@ impl Flags {
         })
     }
 
+    /// Refuses a changed quota if it is unknown under which one the log was written.
+    pub(super) fn check(&self, quota: Quota, state_dir: &Path) -> Result<()> {
+        let is_known = self.last.contains_key(STORED)
+            || promises(state_dir).is_none_or(|made| Some(made) == self.promises);
+        if quota != self.first && !is_known {
+            let [(_, mib), (_, policy)] = self.first.terms();
+            bail!(
+                "this release last ran here with --quota-mib {mib} and --maxmemory-policy {policy}, before the \
+                 upgrade was complete. Start with those values until it is. If an earlier release has run \
+                 here with the new values since, remove {} instead",
+                state_dir.join(FILE).display()
+            );
+        }
+        Ok(())
+    }
+
     fn parse(text: &str) -> Option<Flags> {
-        let (mut first, mut last) = (Given::new(), Given::new());
+        let (mut first, mut last, mut promises) = (Given::new(), Given::new(), None);
         for line in text.lines() {
             match line.split(' ').collect::<Vec<_>>()[..] {
-                ["first", name, value] => first.insert(name.into(), value.into()),
-                ["last", name, value] => last.insert(name.into(), value.into()),
+                ["first", name, value] => drop(first.insert(name.into(), value.into())),
+                ["last", name, value] => drop(last.insert(name.into(), value.into())),
+                ["promises", count] => promises = Some(count.parse().ok()?),
                 _ => return None,
-            };
+            }
         }
         let mib = Some(first.get(COMPARED[0])?).filter(|mib| *mib != "none");
         let first = Quota {
             mib: mib.map(|mib| mib.parse()).transpose().ok()?,
             policy: first.get(COMPARED[1])?.parse().ok()?,
         };
-        Some(Flags { first, last })
+        Some(Flags {
+            first,
+            last,
+            promises,
+        })
     }
 
     fn text(&self) -> String {
@@ -98,6 +124,9 @@ impl Flags {
         }
         for (name, value) in &self.last {
             let _ = writeln!(text, "last {name} {value}");
+        }
+        if let Some(count) = self.promises {
+            let _ = writeln!(text, "promises {count}");
         }
         text
     }
@@ -125,15 +154,26 @@ impl Writer {
         let ((queue, queued), (alive, ended)) = (mpsc::channel(), mpsc::channel());
         let work = move || {
             let _alive = alive;
-            for last in queued {
-                if let Err(error) = (Flags { first, last }).write(&state_dir) {
+            let write = |last: &Given| {
+                let (last, promises) = (last.clone(), promises(&state_dir));
+                if let Err(error) = (Flags {
+                    first,
+                    last,
+                    promises,
+                })
+                .write(&state_dir)
+                {
                     let path = state_dir.join(FILE);
                     tracing::warn!(
                         "writing {}: {error}; keep the flags at the next start, and change settings with `electrode config set`",
                         path.display()
                     );
                 }
-            }
+            };
+            let last = queued.into_iter().inspect(write).last();
+            // A replica that stops may make another promise.
+            last.filter(|last| !last.contains_key(STORED))
+                .inspect(write);
         };
         without_signals(|| thread::Builder::new().name(FILE.into()).spawn(work))??;
         Ok(Writer {
@@ -170,7 +210,11 @@ mod tests {
                 policy: Policy::VolatileTtl,
             };
             let last = Given::from([("maxmemory".into(), "7".into())]);
-            let flags = Flags { first, last };
+            let flags = Flags {
+                first,
+                last,
+                promises: mib.map(u64::from),
+            };
             flags.write(directory.path()).unwrap();
             assert_eq!(Flags::read(directory.path()).unwrap(), Some(flags));
         }

@@ -107,6 +107,7 @@ impl Front {
         }
         let (quota, state_dir) = (arguments.quota(), arguments.state_dir());
         let recorded = Flags::read(&state_dir)?;
+        (recorded.iter()).try_for_each(|flags| flags.check(quota, &state_dir))?;
         let first = recorded.as_ref().map_or(quota, |flags| flags.first);
         let defaults = Settings::default();
         let settings = Settings {

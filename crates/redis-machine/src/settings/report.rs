@@ -138,7 +138,9 @@ pub(super) fn take(state: &mut State<'_>, words: &[&[u8]]) -> Reply {
             state.set(setting.name, &value);
             state.set(&last_given(setting.name), &value);
         } else if let (USERS_FILE, Some(own), true) = (*name, &own, has_common_users(state)) {
-            users::replace(state, own);
+            if !users::take_changed(state, own) {
+                continue;
+            }
         } else {
             continue;
         }

@@ -3,7 +3,7 @@
 
 use electrode_store::Kv;
 use electrode_store::answer::Answer;
-use electrode_store::settings::USERS;
+use electrode_store::settings::{KEY, USERS};
 
 use super::USERS_FILE;
 use super::report::Reports;
@@ -12,6 +12,9 @@ use crate::acl::{DEFAULT_USER, User, Users, digest_of};
 
 /// The hash, in the internal database.
 const LINES: &[u8] = b"users";
+
+/// The field with the digest of the users that a command has loaded since a replica last gave its file.
+const LOADED: &str = "loaded users";
 
 /// The group's users; `None` if its state has none.
 #[must_use]
@@ -42,8 +45,29 @@ fn base(state: &mut State<'_>) -> Result<Option<Users>, String> {
     }
 }
 
-/// Replaces all users by those of a file.
+/// Replaces all users by those of a replica's file.
 pub(super) fn replace(state: &mut State<'_>, users: &Users) {
+    install(state, users);
+    note_given(state, &users.digest().to_string());
+}
+
+/// Takes a replica's changed file, unless a command has loaded the same already. Returns whether it did.
+pub(super) fn take_changed(state: &mut State<'_>, users: &Users) -> bool {
+    let digest = users.digest().to_string();
+    let is_new = state.get(LOADED).as_ref() != Some(&digest);
+    if is_new {
+        install(state, users);
+    }
+    note_given(state, &digest);
+    is_new
+}
+
+fn note_given(state: &mut State<'_>, digest: &str) {
+    state.set(&last_given(USERS_FILE), digest);
+    state.strings(&[b"hdel", KEY, LOADED.as_bytes()]);
+}
+
+fn install(state: &mut State<'_>, users: &Users) {
     state.strings(&[b"del", LINES]);
     for user in users.iter() {
         state.strings(&[
@@ -53,9 +77,7 @@ pub(super) fn replace(state: &mut State<'_>, users: &Users) {
             user.line().as_bytes(),
         ]);
     }
-    let digest = users.digest().to_string();
-    state.set(USERS, &digest);
-    state.set(&last_given(USERS_FILE), &digest);
+    state.set(USERS, &users.digest().to_string());
     super::report::forget_all(state);
 }
 
@@ -115,6 +137,8 @@ pub(super) fn delete(state: &mut State<'_>, names: &[&[u8]]) -> Reply {
 
 /// ACL LOAD, with the file's text.
 pub(super) fn load(state: &mut State<'_>, text: &[u8]) -> Reply {
-    replace(state, &parse(text)?);
+    let users = parse(text)?;
+    install(state, &users);
+    state.set(LOADED, &users.digest().to_string());
     ok()
 }

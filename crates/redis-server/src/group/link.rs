@@ -5,7 +5,7 @@ use std::io;
 use std::net::SocketAddr;
 
 use electrode_client::datagrams::is_too_long;
-use electrode_client::session::Settings;
+use electrode_client::session::{Settings, Transmit};
 use electrode_client::{RequestError, Session};
 use electrode_driver::Local;
 use electrode_parts::Parts;
@@ -149,16 +149,16 @@ impl Link {
         ended
     }
 
-    /// Sends the requests that are due.
+    /// Sends the requests that are due. With `closes`, it then gives its session back.
     pub(super) fn transmit(
         &mut self,
-        now: Time,
+        (now, closes): (Time, bool),
         replica: &mut Local<'_>,
         sockets: &mut dyn Transport,
     ) {
         let (parts, datagram) = (&mut self.parts, &mut self.datagram);
         let mut undelivered = Vec::new();
-        self.session.transmit(now, |transmit| {
+        let mut send = |transmit: Transmit<'_>| {
             if transmit.to.0 == replica.envelope.sender {
                 return replica
                     .requests
@@ -176,7 +176,11 @@ impl Link {
                 Err(_) => undelivered.push(transmit.to),
                 Ok(()) => {}
             }
-        });
+        };
+        self.session.transmit(now, &mut send);
+        if closes && let Some(close) = self.session.close() {
+            send(close);
+        }
         undelivered
             .into_iter()
             .for_each(|to| self.session.on_send_failed(to));

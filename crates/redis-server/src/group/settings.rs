@@ -4,14 +4,14 @@
 use electrode_driver::Local;
 use electrode_redis_machine::acl::Users;
 use electrode_redis_machine::settings::{
-    self, DEFAULT_EVENTS, EVENTS, Given, Report, Reports, USERS_FILE,
+    self, DEFAULT_EVENTS, EVENTS, Given, Report, Reports, STORED, USERS_FILE,
 };
 use electrode_store::answer::{Answer, Answers};
 use electrode_store::batch::{Header, Kind, Marks, Outcome, Results, Unit};
 use electrode_store::settings::USERS;
 use electrode_store::{Policy, level};
 use electrode_vr::rules::{Rule, kept};
-use electrode_vr::{Standing, Time};
+use electrode_vr::{Standing, Time, View};
 
 use super::{Front, MS};
 use crate::service::{Service, Settings};
@@ -26,8 +26,8 @@ pub(super) struct Own {
     given: Given,
     /// The given values that are no longer requests.
     settled: Given,
-    /// Whether the replica's files have those.
-    is_recorded: bool,
+    /// The last view in which those were compared with the replica's files.
+    recorded_in: Option<View>,
     /// The version of the settings that the front follows, and the digest of the users in effect.
     version: Option<u64>,
     pub(super) digest: u64,
@@ -46,7 +46,7 @@ impl Own {
             users: settings.users.clone(),
             given: settings.given.clone(),
             settled: settings.settled.as_ref().unwrap_or(&settings.given).clone(),
-            is_recorded: false,
+            recorded_in: None,
             version: None,
             digest: settings.users.digest(),
             reported: None,
@@ -128,19 +128,14 @@ impl Front {
     pub(super) fn send_report(&mut self, replica: &Local<'_>) {
         let now = self.now();
         self.own.retry_at.take_if(|at| *at <= now);
-        if self.own.is_unchanged(&self.service, replica) || self.standing.view.is_none() {
+        let Some(view) = self.standing.view else {
             return;
+        };
+        let is_unchanged = self.own.is_unchanged(&self.service, replica);
+        if !is_unchanged || self.own.recorded_in != Some(view) {
+            self.record_in(view, replica.kept_state);
         }
-        if !std::mem::replace(&mut self.own.is_recorded, true) {
-            if !replica.kept_state && kept(Rule::LostReplicaProposesNothing) {
-                // Its flags and files may be as old as anything.
-                self.own.settled.extend(self.service.settings.given.clone());
-            }
-            if self.service.settings.settled.as_ref() != Some(&self.own.settled) {
-                self.record();
-            }
-        }
-        if self.own.sent.is_some() || self.own.retry_at.is_some() {
+        if is_unchanged || self.own.sent.is_some() || self.own.retry_at.is_some() {
             return;
         }
         let voters = replica
@@ -220,6 +215,28 @@ impl Front {
             self.record();
         }
         true
+    }
+
+    /// Until the state has settings, the record is written in every view: it also tells that no other
+    /// release has run since.
+    fn record_in(&mut self, view: View, kept_state: bool) {
+        let (own, settings) = (&mut self.own, &self.service.settings);
+        let before = own.recorded_in.replace(view);
+        if before.is_none() && !kept_state && kept(Rule::LostReplicaProposesNothing) {
+            // Its flags and files may be as old as anything.
+            own.settled.extend(settings.given.clone());
+        }
+        let is_due = if own.settled.contains_key(STORED) {
+            before.is_none() && settings.settled.as_ref() != Some(&own.settled)
+        } else if own.version.is_some() {
+            own.settled.insert(STORED.into(), "yes".into());
+            true
+        } else {
+            before != Some(view)
+        };
+        if is_due {
+            self.record();
+        }
     }
 
     fn record(&self) {

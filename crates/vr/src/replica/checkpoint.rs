@@ -145,12 +145,16 @@ impl<S: StateMachine> Replica<S> {
 
     /// Takes a checkpoint at the commit number for the disk, and trims the log.
     pub(super) fn take_checkpoint(&mut self) {
+        let write = match self.checkpointed < self.settings_since() {
+            true => Write::Required,
+            false => Write::Checkpoint,
+        };
         self.keep_checkpoint();
         (self.checkpointed, self.unsaved_bytes) = (self.commit, 0);
         // A checkpoint doesn't show that its op ended an epoch. A replica that started from it would
         // continue that epoch.
         if self.successor.is_none() {
-            self.write_checkpoint(Write::Checkpoint);
+            self.write_checkpoint(write);
         }
         self.trim_log();
         self.release_pinned();

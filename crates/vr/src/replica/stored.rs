@@ -182,7 +182,9 @@ impl Stored {
                 self.last_normal = view;
                 self.append(entries, digest)
             }
-            Write::Checkpoint(checkpoint) | Write::Installed(checkpoint) => {
+            Write::Checkpoint(checkpoint)
+            | Write::Installed(checkpoint)
+            | Write::Required(checkpoint) => {
                 let op = checkpoint.op;
                 if self.checkpoint().is_none_or(|known| known <= op) {
                     self.checkpoint = Some(checkpoint);

@@ -237,7 +237,7 @@ impl Journal {
 
     fn take(&mut self, write: &Write, book: &mut Book) -> Result<(), DiskError> {
         let written = self.writer.write(write).inspect_err(|_| {
-            if let Write::Checkpoint(_) | Write::Installed(_) = write {
+            if let Write::Checkpoint(_) | Write::Installed(_) | Write::Required(_) = write {
                 // With the new file comes a mark, which may be torn.
                 book.unmarked();
             }
@@ -256,7 +256,7 @@ impl Journal {
                 self.fetched.take() <= Some(self.writer.checkpointer().durable),
                 "a log is entered before the checkpoint that it follows is durable"
             ),
-            Write::Append { .. } | Write::Checkpoint(_) => {}
+            Write::Append { .. } | Write::Checkpoint(_) | Write::Required(_) => {}
         }
         Ok(())
     }

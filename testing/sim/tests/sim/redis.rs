@@ -57,6 +57,8 @@ struct Shared {
     jumped: Cell<u64>,
     /// The digest of each op's result, and the quota after it.
     results: RefCell<BTreeMap<u64, (u64, Option<u64>)>>,
+    /// Whether the state has settings. Until then each replica has its own keyspace events.
+    has_settings: Cell<bool>,
 }
 
 /// The levels of the releases that a seed starts and ends with.
@@ -238,6 +240,9 @@ impl StateMachine for Watched {
             }
         }
         let result = self.machine.apply(context, op);
+        if self.machine.stored_settings().is_some() {
+            self.shared.has_settings.set(true);
+        }
         let own = (
             BuildHasherDefault::<DefaultHasher>::default().hash_one(&result),
             self.machine.store().quota(),

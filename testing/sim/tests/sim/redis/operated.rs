@@ -117,6 +117,8 @@ struct Operated {
     read_leases: Cell<bool>,
     /// When the clients were told to finish.
     finished_at: Cell<Option<u64>>,
+    /// Whether the upgrade was complete by then.
+    audits_events: Cell<bool>,
     clients: RefCell<Vec<Client>>,
     history: RefCell<History>,
 }
@@ -138,6 +140,7 @@ pub(crate) fn run(seed: u64, programs: &Rc<Programs>) -> Result<Counts, Failure>
         replicas: RefCell::default(),
         read_leases: Cell::default(),
         finished_at: Cell::default(),
+        audits_events: Cell::default(),
         clients: RefCell::new(clients.into()),
         history: RefCell::default(),
     });
@@ -316,10 +319,17 @@ impl Operated {
                 (Asked::Push(number), format!("rpush lock:list {number}"))
             }
             Role::Operator => self.change(random, now),
-            Role::Auditor(_) => (
-                Asked::Audit,
-                "lrange lock:list 0 -1;config get max* notify* read*;acl users;info stats".into(),
-            ),
+            Role::Auditor(_) => {
+                let events = if self.audits_events.get() {
+                    " notify*"
+                } else {
+                    ""
+                };
+                let line = format!(
+                    "lrange lock:list 0 -1;config get max* read*{events};acl users;info stats"
+                );
+                (Asked::Audit, line)
+            }
         };
         client.send(asked, &lines.split(';').map(words).collect::<Vec<_>>());
     }
@@ -401,6 +411,9 @@ impl Service for Operated {
             return false;
         }
         // Requests that had no reply in time, and the replicas' reports, may still arrive.
+        if self.finished_at.get().is_none() {
+            self.audits_events.set(self.shared.has_settings.get());
+        }
         let since = self.finished_at.get().unwrap_or(now);
         self.finished_at.set(Some(since));
         let replicas: Vec<usize> = self.shared.fronts.borrow().keys().copied().collect();
