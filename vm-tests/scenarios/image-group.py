@@ -60,7 +60,7 @@ with subtest("the page's user data is valid"):
 
 with subtest("the group starts from user data and credentials"):
     files = {
-        "config.txt": replica0.succeed("grep -o 'replica .*:7700' user-data-0"),
+        "config.txt": replica0.succeed("grep -o 'replica .*:51510' user-data-0"),
         "group-key": replica0.succeed("grep -oE '\\b[0-9a-f]{32}\\b' user-data-0"),
         "id_ed25519.pub": replica0.succeed("cat ~/.ssh/id_ed25519.pub"),
     }
