@@ -65,7 +65,7 @@ pub(crate) fn run(arguments: &New) -> Result<Vec<u8>, Failure> {
 
 /// Writes the files of a project. Returns what there is to report about its dependency.
 fn fill(folder: &Path, name: &str) -> std::io::Result<String> {
-    let dependency = Dependency::of_this_command();
+    let dependency = Dependency::of_this_command()?;
     std::fs::create_dir(folder.join("src"))?;
     for (path, text) in FILES {
         let text = text.replace("{{name}}", name);

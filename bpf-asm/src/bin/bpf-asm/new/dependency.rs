@@ -14,14 +14,14 @@ pub(super) enum Dependency {
     /// The published version.
     Registry,
     /// A repository that other machines can reach.
-    Git { url: String, rev: Option<String> },
+    Git { url: String, rev: String },
     /// A copy of this directory in the project.
     Copy(PathBuf),
 }
 
 impl Dependency {
     /// The library that this command was built from.
-    pub(super) fn of_this_command() -> Dependency {
+    pub(super) fn of_this_command() -> io::Result<Dependency> {
         // `cargo install` lists the sources of its commands beside their directory.
         let command = std::env::current_exe().ok();
         let root = command.as_deref().and_then(|path| path.ancestors().nth(2));
@@ -30,7 +30,7 @@ impl Dependency {
         Dependency::of(&installed.unwrap_or_default(), source)
     }
 
-    fn of(installed: &str, source: &Path) -> Dependency {
+    fn of(installed: &str, source: &Path) -> io::Result<Dependency> {
         let start = format!("\"bpf-asm {VERSION} (");
         let mut lines = installed.lines();
         let origin = lines.find_map(|line| Some(line.strip_prefix(&start)?.split_once(")\"")?.0));
@@ -41,22 +41,22 @@ impl Dependency {
             && is_shareable(url)
         {
             let url = url.split_once('?').map_or(url, |(url, _branch)| url);
-            return Dependency::Git {
+            return Ok(Dependency::Git {
                 url: url.to_owned(),
-                rev: Some(rev.to_owned()),
-            };
+                rev: rev.to_owned(),
+            });
         }
         let is_registry = origin.starts_with("registry+") || origin.starts_with("sparse+");
         // Cargo adds that file to published packages.
         if is_registry || source.join("Cargo.toml.orig").exists() {
-            Dependency::Registry
+            Ok(Dependency::Registry)
         } else if source.join("src/lib.rs").exists() {
-            Dependency::Copy(source.to_owned())
+            Ok(Dependency::Copy(source.to_owned()))
         } else {
-            Dependency::Git {
-                url: env!("CARGO_PKG_REPOSITORY").to_owned(),
-                rev: None,
-            }
+            Err(io::Error::other(format!(
+                "the library's source is no longer in {}: install this command again from a clone",
+                source.display()
+            )))
         }
     }
 
@@ -64,13 +64,7 @@ impl Dependency {
     pub(super) fn in_manifest(&self) -> String {
         match self {
             Dependency::Registry => format!("{VERSION:?}"),
-            Dependency::Git { url, rev: None } => {
-                format!("{{ git = {url:?}, version = {VERSION:?} }}")
-            }
-            Dependency::Git {
-                url,
-                rev: Some(rev),
-            } => format!("{{ git = {url:?}, rev = {rev:?} }}"),
+            Dependency::Git { url, rev } => format!("{{ git = {url:?}, rev = {rev:?} }}"),
             Dependency::Copy(_) => format!("{{ path = {VENDORED:?} }}"),
         }
     }
