@@ -194,7 +194,6 @@ fn control(version: &str, architecture: &str, glibc: (u32, u32)) -> String {
          Recommends: iproute2\n\
          Section: net\n\
          Priority: optional\n\
-         Homepage: https://github.com/electrode-rs/electrode\n\
          Description: state-machine replication whose hot path runs in the kernel\n \
          A group of 2f+1 replicas executes the same operations in the same order and\n \
          survives f of them failing. eBPF programs store, acknowledge and count.\n",

@@ -16,7 +16,6 @@ const LIBRARY: &str = "electrode";
 const FIELDS: &[&str] = &[
     "description",
     "license",
-    "repository",
     "readme",
     "keywords",
     "categories",
@@ -117,7 +116,7 @@ mod tests {
     /// A described package that depends on another one.
     fn package(name: &str, on: &str) -> Value {
         json!({
-            "name": name, "description": "Words", "license": "MIT", "repository": "https://a.example",
+            "name": name, "description": "Words", "license": "MIT",
             "readme": "README.md", "keywords": ["a"], "categories": ["b"], "rust_version": "1.95",
             "publish": null, "dependencies": [{ "name": on, "kind": null }],
         })

@@ -55,8 +55,7 @@
 //!
 //! The replica uses the kernel's fast path where it can: see [`Builder::accelerate`]. It logs
 //! through the `tracing` crate, and prints nothing itself. The rules for state machines, and their
-//! costs, are in
-//! [docs/embedding.md](https://github.com/electrode-rs/electrode/blob/main/docs/embedding.md).
+//! costs, are in the repository's `docs/embedding.md`.
 
 #![forbid(unsafe_code)]
 

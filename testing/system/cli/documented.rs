@@ -5,12 +5,6 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The pages that crates.io shows link to the repository by its address.
-const REPOSITORY: [&str; 2] = [
-    "https://github.com/electrode-rs/electrode/blob/main/",
-    "https://github.com/electrode-rs/electrode/tree/main/",
-];
-
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
@@ -56,11 +50,13 @@ fn anchors(page: &str) -> BTreeSet<String> {
 /// Whether this link on this page leads to a file and heading. Other sites aren't checked.
 fn leads_somewhere(page: &Path, link: &str) -> bool {
     let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
-    let target = match REPOSITORY.iter().find_map(|it| file.strip_prefix(it)) {
-        Some(file) => root().join(file),
-        None if file.contains("://") => return true,
-        None if file.is_empty() => page.to_owned(),
-        None => page.parent().unwrap().join(file),
+    if file.contains("://") {
+        return true;
+    }
+    let target = if file.is_empty() {
+        page.to_owned()
+    } else {
+        page.parent().unwrap().join(file)
     };
     if anchor.is_empty() {
         return target.exists();

@@ -19,7 +19,7 @@ use crate::counters::Counters;
 /// saw it use. A tail call continues in that interpreter, on that stack. Kernels from 6.10 on count
 /// only the first program's use, so that a deeper one writes beyond the stack; earlier kernels give
 /// every program with tail calls all 512 bytes. Our programs never run uncompiled, since
-/// [`Dataplane`](https://docs.rs/electrode-dataplane) refuses them. This constant is for the case
+/// `Dataplane` refuses them. This constant is for the case
 /// that the setting changes between that check and the next.
 pub(super) const CLAIMED_WORDS: usize = 48;
 
