@@ -14,7 +14,7 @@ use electrode_store::{Kv, Policy};
 
 pub use report::{Report, Reports};
 pub(crate) use request::{First, run};
-pub use users::stored_users;
+pub use users::{Removals, stored_users};
 
 /// The letters that select keyspace events.
 pub const EVENTS: &str = "notify-keyspace-events";

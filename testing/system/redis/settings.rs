@@ -200,15 +200,28 @@ fn a_removed_users_connections_close_at_every_replica() {
     let group = Group::start();
     let mut admin = connect(&group, 0);
     change(&group, &mut admin, "ACL SETUSER web on >secret ~* +@all");
-    let connections = [0, 1, 2].map(|index| login(&group, index, "web", "secret").unwrap());
-    assert_eq!(send(&mut admin, "ACL DELUSER web"), Ok(Value::Int(1)));
-    for mut connection in connections {
+    let log_in = |password| [0, 1, 2].map(|index| login(&group, index, "web", password).unwrap());
+    let expect_closed = |mut connection: Connection| {
         connection
             .set_read_timeout(Some(electrode_lab::patience()))
             .unwrap();
         let end = connection.recv_response().unwrap_err();
         assert!(end.is_connection_dropped(), "{end}");
+    };
+    // No replica sees a state without the name.
+    let connections = log_in("secret");
+    for line in [
+        "MULTI",
+        "ACL DELUSER web",
+        "ACL SETUSER web on >new ~* +@all",
+        "EXEC",
+    ] {
+        send(&mut admin, line).unwrap();
     }
+    connections.into_iter().for_each(expect_closed);
+    let connections = log_in("new");
+    assert_eq!(send(&mut admin, "ACL DELUSER web"), Ok(Value::Int(1)));
+    connections.into_iter().for_each(expect_closed);
     assert_eq!(send(&mut admin, "ACL GETUSER web"), Ok(Value::Nil));
 }
 
@@ -239,8 +252,10 @@ fn a_users_file_reaches_the_group_by_sighup_and_by_acl_load_but_not_from_a_repla
     expect_password(&group, "web", "three", "two");
 
     // The other replicas haven't read that file yet. When they do, it is no news.
-    let (_, other) = file(directory.path(), "other", &line("four"));
-    assert_eq!(command(&group, &["users", "load", &other]).0, 0);
+    for password in ["three", "four"] {
+        let (_, other) = file(directory.path(), "other", &line(password));
+        assert_eq!(command(&group, &["users", "load", &other]).0, 0);
+    }
     let restarted = group
         .backups()
         .into_iter()

@@ -13,14 +13,56 @@ use crate::acl::{DEFAULT_USER, User, Users, digest_of};
 /// The hash, in the internal database.
 const LINES: &[u8] = b"users";
 
-/// The field with the digest of the users that a command has loaded since a replica last gave its file.
+/// The field with the digests of the users that commands have loaded since a replica last gave its file,
+/// the latest first, and how many it keeps.
 const LOADED: &str = "loaded users";
+const LOADS: usize = 64;
+
+/// The field that counts removed users.
+const REMOVALS: &str = "removals";
+
+/// The hash with the number and the name of the latest removals, and how many it keeps.
+const REMOVED: &[u8] = b"removed users";
+const KEPT_REMOVALS: u64 = 1024;
 
 /// The group's users; `None` if its state has none.
 #[must_use]
 pub fn stored_users(store: &Kv) -> Option<Users> {
     store.setting(USERS)?;
     Some(Users::of_lines(store.internal_values(LINES)))
+}
+
+/// The users that were removed after some earlier removal. A name may have a new user by now.
+#[derive(Debug)]
+pub struct Removals {
+    /// How many there ever were.
+    pub count: u64,
+    /// `None`: there are more than the state keeps.
+    names: Option<Vec<String>>,
+}
+
+impl Removals {
+    /// Those after the first `known`.
+    #[must_use]
+    pub fn after(store: &Kv, known: u64) -> Removals {
+        let count: u64 = store
+            .setting(REMOVALS)
+            .and_then(|it| it.parse().ok())
+            .unwrap_or(0);
+        let later = store.internal_values(REMOVED).filter_map(|value| {
+            let (number, name) = str::from_utf8(value).ok()?.split_once(' ')?;
+            (number.parse::<u64>().ok()? > known).then(|| name.to_owned())
+        });
+        let names = (count.saturating_sub(known) <= KEPT_REMOVALS).then(|| later.collect());
+        Removals { count, names }
+    }
+
+    /// Whether this user may be among them.
+    #[must_use]
+    pub fn may_have(&self, name: &str) -> bool {
+        let names = self.names.as_ref();
+        name != DEFAULT_USER && names.is_none_or(|names| names.iter().any(|it| it == name))
+    }
 }
 
 fn parse(text: &[u8]) -> Result<Users, String> {
@@ -54,7 +96,8 @@ pub(super) fn replace(state: &mut State<'_>, users: &Users) {
 /// Takes a replica's changed file, unless a command has loaded the same already. Returns whether it did.
 pub(super) fn take_changed(state: &mut State<'_>, users: &Users) -> bool {
     let digest = users.digest().to_string();
-    let is_new = state.get(LOADED).as_ref() != Some(&digest);
+    let loaded = state.get(LOADED).unwrap_or_default();
+    let is_new = loaded.split(' ').all(|known| known != digest);
     if is_new {
         install(state, users);
     }
@@ -67,7 +110,25 @@ fn note_given(state: &mut State<'_>, digest: &str) {
     state.strings(&[b"hdel", KEY, LOADED.as_bytes()]);
 }
 
+fn note_removed(state: &mut State<'_>, name: &[u8]) {
+    let number = 1 + state
+        .get(REMOVALS)
+        .and_then(|it| it.parse().ok())
+        .unwrap_or(0_u64);
+    state.set(REMOVALS, &number.to_string());
+    let (slot, value) = (
+        (number % KEPT_REMOVALS).to_string(),
+        [format!("{number} ").as_bytes(), name].concat(),
+    );
+    state.strings(&[b"hset", REMOVED, slot.as_bytes(), &value]);
+}
+
 fn install(state: &mut State<'_>, users: &Users) {
+    for name in state.strings(&[b"hkeys", LINES]) {
+        if users.get(name.as_bytes()).is_none() {
+            note_removed(state, name.as_bytes());
+        }
+    }
     state.strings(&[b"del", LINES]);
     for user in users.iter() {
         state.strings(&[
@@ -92,6 +153,9 @@ fn put(state: &mut State<'_>, name: &[u8], new: Option<&str>) -> bool {
         Some(new) => state.strings(&[b"hset", LINES, name, new.as_bytes()]),
         None => state.strings(&[b"hdel", LINES, name]),
     };
+    if old.is_some() && new.is_none() {
+        note_removed(state, name);
+    }
     let digest: u64 = state.get(USERS).and_then(|it| it.parse().ok()).unwrap_or(0);
     let digest = digest.wrapping_sub(old.as_deref().map_or(0, digest_of));
     state.set(
@@ -139,6 +203,12 @@ pub(super) fn delete(state: &mut State<'_>, names: &[&[u8]]) -> Reply {
 pub(super) fn load(state: &mut State<'_>, text: &[u8]) -> Reply {
     let users = parse(text)?;
     install(state, &users);
-    state.set(LOADED, &users.digest().to_string());
+    let loaded = format!(
+        "{} {}",
+        users.digest(),
+        state.get(LOADED).unwrap_or_default()
+    );
+    let latest: Vec<&str> = loaded.split_whitespace().take(LOADS).collect();
+    state.set(LOADED, &latest.join(" "));
     ok()
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use electrode_redis_machine::acl::{User, category};
+use electrode_redis_machine::settings::Removals;
 use electrode_redis_machine::table;
 use electrode_store::answer::Answer;
 use electrode_store::command::Categories;
@@ -68,7 +69,7 @@ impl Connection {
 
     /// The users have changed. As in Redis, a new password or `off` ends no connection. But this replica
     /// knows only up to `confirmed` that its users were the group's, and a later login may have been wrong.
-    pub(crate) fn on_users(&mut self, confirmed: Option<Time>) {
+    pub(crate) fn on_users(&mut self, confirmed: Option<Time>, removals: &Removals) {
         let Some(old) = self.user.clone() else {
             return;
         };
@@ -77,6 +78,7 @@ impl Connection {
             .users
             .borrow()
             .get(old.name().as_bytes())
+            .filter(|_| !removals.may_have(old.name()))
             .cloned();
         let is_verified = confirmed >= Some(self.logged_in);
         match new {

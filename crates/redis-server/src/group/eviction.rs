@@ -2,7 +2,7 @@
 //! while eviction is behind.
 
 use electrode_store::Kv;
-use electrode_store::batch::DATABASES;
+use electrode_store::batch::{DATABASES, Marks};
 use electrode_store::command::Flags;
 use electrode_vr::Time;
 
@@ -128,7 +128,10 @@ impl Front {
     pub(super) fn waits_for_eviction(&self, id: u64) -> bool {
         self.evictor.as_ref().is_some_and(|it| it.is_behind) && {
             let request = &self.slots[&id].connection.request;
-            request.writes && self.now() < request.since.plus(self.timeout() / LONGEST_DELAY)
+            // A change of the settings may be what ends the eviction.
+            request.writes
+                && !request.marks.contains(Marks::ADMIN)
+                && self.now() < request.since.plus(self.timeout() / LONGEST_DELAY)
         }
     }
 }

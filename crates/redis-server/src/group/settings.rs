@@ -4,7 +4,7 @@
 use electrode_driver::Local;
 use electrode_redis_machine::acl::Users;
 use electrode_redis_machine::settings::{
-    self, DEFAULT_EVENTS, EVENTS, Given, Report, Reports, STORED, USERS_FILE,
+    self, DEFAULT_EVENTS, EVENTS, Given, Removals, Report, Reports, STORED, USERS_FILE,
 };
 use electrode_store::answer::{Answer, Answers};
 use electrode_store::batch::{Header, Kind, Marks, Outcome, Results, Unit};
@@ -31,6 +31,8 @@ pub(super) struct Own {
     /// The version of the settings that the front follows, and the digest of the users in effect.
     version: Option<u64>,
     pub(super) digest: u64,
+    /// How many removals of users the connections have seen.
+    removals: u64,
     /// The epoch and the version in which the state needed no report.
     reported: Option<(u32, Option<u64>)>,
     /// The seed of the report under way, and the given values at that time.
@@ -49,6 +51,7 @@ impl Own {
             recorded_in: None,
             version: None,
             digest: settings.users.digest(),
+            removals: 0,
             reported: None,
             sent: None,
             retry_at: None,
@@ -100,11 +103,15 @@ impl Front {
         }
         let stored = store.setting(USERS).and_then(|digest| digest.parse().ok());
         let digest = stored.unwrap_or_else(|| self.own.users.digest());
-        if digest != self.own.digest && self.service.settings.has_port {
+        let removals = Removals::after(&store, self.own.removals);
+        let has_removals =
+            std::mem::replace(&mut self.own.removals, removals.count) != removals.count;
+        if (digest != self.own.digest || has_removals) && self.service.settings.has_port {
             let users = settings::stored_users(&store).unwrap_or_else(|| self.own.users.clone());
             (*self.service.users.borrow_mut(), self.own.digest) = (users, digest);
             let confirmed = self.users_confirmed();
-            (self.slots.values_mut()).for_each(|slot| slot.connection.on_users(confirmed));
+            (self.slots.values_mut())
+                .for_each(|slot| slot.connection.on_users(confirmed, &removals));
             // The order of the table differs from run to run.
             self.service.post.rung.borrow_mut().sort_unstable();
         }

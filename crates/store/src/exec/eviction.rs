@@ -160,19 +160,28 @@ impl Kv {
     }
 
     /// Executes [`Kind::Evict`](crate::batch::Kind::Evict). A key that was written since it was chosen
-    /// stays, and so do those that are no longer in the way.
+    /// stays, and so do those that are no longer in the way. The settings may have changed since, too.
     pub(crate) fn apply_evictions(&mut self, body: &[u8]) {
         let Some((target, mut body)) = body.split_first_chunk() else {
             return;
         };
+        let (mut target, mut takes_all) = (u64::from_le_bytes(*target), true);
+        if self.settings.is_some() {
+            let Some(quota) = self.quota.filter(|it| it.policy != Policy::NoEviction) else {
+                return;
+            };
+            target = target.max(quota.bytes.saturating_sub(quota.margin()));
+            takes_all = quota.policy.takes_all_keys();
+        }
         let mut words = Vec::new();
-        while self.used_bytes() > u64::from_le_bytes(*target)
+        while self.used_bytes() > target
             && take_words(&mut body, &mut words).is_some()
             && let [&[db @ ..INTERNAL], key, version] = words[..]
             && let Ok(version) = version.try_into().map(u64::from_le_bytes)
         {
             self.space.select(db);
-            if !is_lock(db, key) && self.space.evict(key, version) {
+            let is_spared = !takes_all && self.space.entry(key).is_some_and(|it| it.expires == 0);
+            if !is_lock(db, key) && !is_spared && self.space.evict(key, version) {
                 self.uses.evicted += 1;
             }
         }

@@ -174,3 +174,38 @@ fn the_records_of_reads_do_not_outgrow_the_store() {
     pair.apply(&Kv::uses_op(0, &(0..1000).collect::<Vec<_>>()));
     assert!((100..140).contains(&pair.primary.uses.len()));
 }
+
+#[test]
+fn an_op_evicts_only_what_the_settings_allow_when_it_is_executed() {
+    for (quota, policy, evicts) in [
+        ("100000", "allkeys-random", true),
+        ("0", "allkeys-random", false),
+        ("200000", "allkeys-random", false),
+        ("100000", "noeviction", false),
+        ("100000", "volatile-random", false),
+    ] {
+        let mut pair = Pair::new(Policy::AllKeysRandom);
+        for number in 0..1200 {
+            assert!(pair.run(0, &format!("set {number} {}", "v".repeat(66))));
+        }
+        let op = pair.primary.eviction_op(1).unwrap();
+        let line = format!("hset settings since 1 maxmemory {quota} maxmemory-policy {policy}");
+        let words: Vec<_> = line.split(' ').map(str::as_bytes).collect();
+        let context = Context::new(OpNumber(pair.ops + 1), ClientId(1), UnixTime(1)).at_level(2);
+        let mut stage = pair.primary.stage(&context, 0, false);
+        stage.call_internal(&words);
+        let (kind, marks) = (Kind::Batch, Marks::empty());
+        for effects in stage.into_ops(
+            Header {
+                kind,
+                marks,
+                seed: 0,
+            },
+            b"",
+        ) {
+            pair.apply(&effects);
+        }
+        pair.apply(&op);
+        assert_eq!(pair.count(0, "", 0..1200) < 1200, evicts, "{line}");
+    }
+}

@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use electrode_vr::SplitMix64;
 
-use super::{LOCKS, Policy, is_lock};
+use super::{LOCKS, Policy, Quota, is_lock};
 use crate::Kv;
 use crate::batch::commands::put_words;
 use crate::batch::{Header, Kind, Marks};
@@ -28,12 +28,18 @@ const OP_BYTES: usize = 9000;
 const MARGIN: u64 = 256;
 const MARGIN_BYTES: u64 = 64 << 10;
 
+impl Quota {
+    pub(super) fn margin(self) -> u64 {
+        (self.bytes / MARGIN).clamp(1, MARGIN_BYTES)
+    }
+}
+
 impl Kv {
     /// The op that evicts the next keys. `None`: there is no need, or no key was found this time.
     #[must_use]
     pub fn eviction_op(&self, seed: u64) -> Option<Vec<u8>> {
         let (quota, excess) = (self.quota?, self.evictable_excess()?);
-        let margin = (quota.bytes / MARGIN).clamp(1, MARGIN_BYTES);
+        let margin = quota.margin();
         let mut missing = excess + margin;
         let average = (self.used_bytes() / self.len() as u64).max(1);
         let victims = usize::try_from(missing.div_ceil(average)).unwrap_or(usize::MAX);
