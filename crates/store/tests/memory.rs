@@ -50,9 +50,10 @@ fn take(bytes: usize) -> bool {
 unsafe impl GlobalAlloc for Counting {
     // SAFETY: the caller's promises are those that the system's allocator needs.
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        take(layout.size())
-            .then(|| unsafe { System.alloc(layout) })
-            .unwrap_or_default()
+        match take(layout.size()) {
+            true => unsafe { System.alloc(layout) },
+            false => std::ptr::null_mut(),
+        }
     }
 
     // SAFETY: as above.
@@ -64,9 +65,10 @@ unsafe impl GlobalAlloc for Counting {
     // SAFETY: as above.
     unsafe fn realloc(&self, pointer: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         USED.fetch_sub(layout.size(), Relaxed);
-        take(size)
-            .then(|| unsafe { System.realloc(pointer, layout, size) })
-            .unwrap_or_default()
+        match take(size) {
+            true => unsafe { System.realloc(pointer, layout, size) },
+            false => std::ptr::null_mut(),
+        }
     }
 }
 

@@ -84,13 +84,14 @@ impl Real {
     }
 
     fn line(&mut self) -> String {
-        let bytes = (&self.0)
-            .bytes()
-            .map(Result::unwrap)
-            .take_while(|byte| *byte != b'\n');
-        String::from_utf8(bytes.collect())
-            .unwrap()
-            .replace('\r', " ")
+        let (mut line, mut byte) = (Vec::new(), [0]);
+        loop {
+            self.0.read_exact(&mut byte).unwrap();
+            if byte == *b"\n" {
+                return String::from_utf8(line).unwrap().replace('\r', " ");
+            }
+            line.extend(byte);
+        }
     }
 
     /// Reads an item, and returns its type. An invalidation may come in the middle of an array.
