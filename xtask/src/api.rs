@@ -99,6 +99,8 @@ fn item(kind: &str, page: &str) -> Vec<String> {
         };
         match id {
             "fields" => facts.extend(all("field\">§</a><code>", "</code>")),
+            // An alias's page doesn't say whether its enum may grow. The enum's own page does.
+            "variants" if kind == "type" => {}
             "variants" => {
                 let variants: Vec<_> = section.split(h3).skip(1).map(variant).collect();
                 match declaration.contains("#[non_exhaustive]") {
