@@ -40,8 +40,10 @@ const WITHOUT: &str = "-needs:debug -needs:repl -needs:save -needs:config-maxmem
 /// It leaves its connection in a state that the tests after it don't expect.
 const SKIPPED: &str = "Script return recursive object";
 
-/// Settings choose a size or an encoding, and there are no functions to forget.
+/// Settings choose a size or an encoding, and there are no functions to forget. A test that has failed
+/// may have left a quota.
 const SETTINGS: &str = r#"
+start_server {} { r config set maxmemory 0 }
 rename r without_settings
 proc r {args} {
     if {[string tolower [lrange $args 0 1]] in {"config set" "function flush"}} {
