@@ -22,8 +22,15 @@ const WORDS: &[&str] = &[
     concat!("unimplem", "ented!("),
 ];
 
-/// The folders that may contain `unsafe`: they map memory, or run bytecode from it.
-const UNSAFE: &[&str] = &["bpf-asm/", "crates/dataplane/", "testing/sim/"];
+/// The folders that may contain `unsafe`: they map memory, run bytecode from it, count allocations,
+/// or make a tap device.
+const UNSAFE: &[&str] = &[
+    "bpf-asm/",
+    "crates/dataplane/",
+    "crates/store/tests/memory.rs",
+    "testing/bench/src/network/tap.rs",
+    "testing/sim/",
+];
 
 /// Runs all checks and prints every finding. Any finding is an error.
 pub(crate) fn check() -> Result<()> {

@@ -12,6 +12,7 @@ use electrode_load::Load;
 
 use crate::grpc::{Channel, with_length};
 use crate::measured::{DEADLINE, until_started};
+use crate::network::Link;
 use crate::peers::Peers;
 
 const CLIENT_PORT: u16 = 2379;
@@ -30,7 +31,7 @@ impl Etcd {
     /// Starts a group of three. `None` if etcd isn't installed.
     pub(crate) fn start() -> Result<Option<Etcd>> {
         let url = |host: &Host, port: u16| format!("http://{}:{port}", host.ipv4());
-        let members = Peers::start("etcd", CLIENT_PORT, &|index, hosts, data| {
+        let members = Peers::start("etcd", (Link::Lan, CLIENT_PORT), &|index, hosts, data| {
             let member = |host: &Host| format!("{}={}", host.name(), url(host, PEER_PORT));
             let cluster: Vec<String> = hosts.iter().map(member).collect();
             let host = &hosts[index];

@@ -1,8 +1,6 @@
 //! Benchmarks: real groups in different settings, measured alternately in one run, as a table. They
 //! assert nothing about time. Run by `cargo xtask bench NAME`.
 
-#![forbid(unsafe_code)]
-
 mod ballast;
 mod clients;
 mod disk;
@@ -11,6 +9,7 @@ mod failover;
 mod grpc;
 mod loss;
 mod measured;
+mod network;
 mod overload;
 mod paper;
 mod peers;
@@ -57,6 +56,7 @@ const FIGURES: &[(&str, Measure)] = &[
     ("sizes", sizes::measure),
     ("state", state::measure),
     ("store", store::measure),
+    ("zones", store::zones::measure),
 ];
 
 /// measure real groups in network namespaces. clients: one process with many requests in flight, beside the previous release;
@@ -68,13 +68,14 @@ const FIGURES: &[(&str, Measure)] = &[
 /// sizes: values of 64 bytes to 4 KiB, plain and accelerated, 32 clients and one;
 /// state: much state against 1 MiB, and how soon a replica that lost everything is back; store: Redis's protocol,
 /// beside Valkey or Redis with two replicas and beside etcd; growth: its CPU per command with more connections and keys;
-/// memory: its resident bytes per item, beside Valkey or Redis
+/// memory: its resident bytes per item, beside Valkey or Redis; zones: values of 64 bytes to 1 MB over links with delay and loss,
+/// beside Valkey or Redis
 #[derive(FromArgs, Debug)]
 pub(crate) struct Options {
     /// which figure
     #[argh(positional)]
     name: String,
-    /// how long each setting is measured, each time (default: 2 after each kill of failover and for clients and sizes, 60 for overload, 1 for paper and requests,
+    /// how long each setting is measured, each time (default: 2 after each kill of failover and for clients, sizes and zones, 60 for overload, 1 for paper and requests,
     /// otherwise 5)
     #[argh(option)]
     seconds: Option<u64>,
@@ -88,7 +89,7 @@ pub(crate) struct Options {
     /// state: mebibytes of values (default 1024)
     #[argh(option, default = "1024")]
     state_mib: u32,
-    /// store, paper: measure only this row, counted from 1; may be repeated
+    /// store, paper, zones: measure only this row, counted from 1; may be repeated
     #[argh(option)]
     row: Vec<usize>,
     /// paper: a file with a line `replica ADDRESS COMMAND` for each host and a line `client COMMAND`, where COMMAND

@@ -5,11 +5,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use electrode_client::{Client, Options};
-use electrode_lab::{Disk, Group, Lab, Launch, Watch, are_ready};
+use electrode_lab::{Disk, Group, Launch, Watch, are_ready};
 use electrode_load::{Load, Replies, median};
 use electrode_replica::StatusReport;
 use electrode_store::KvOp;
 
+use crate::network::{Link, Network};
 use crate::table::Cell;
 
 /// Replicas of a group.
@@ -37,29 +38,40 @@ pub(crate) struct Measured {
     pub(crate) group: Group,
     /// Each replica's own file system, if it has one.
     pub(crate) disks: Vec<Disk>,
-    _lab: Lab,
+    pub(crate) network: Network,
 }
 
 impl Measured {
     /// Starts a group. Returns when all replicas are normal, and armed if they have programs.
     pub(crate) fn start(launch: &Launch) -> Result<Measured> {
-        Measured::with_disks(launch, 0)
+        Measured::on(Link::Lan, launch)
+    }
+
+    /// The same over other links.
+    pub(crate) fn on(link: Link, launch: &Launch) -> Result<Measured> {
+        Measured::with_disks(link, launch, 0)
     }
 
     /// The same in disk mode, with a file system of its own for each replica.
     pub(crate) fn on_own_disks(launch: Launch) -> Result<Measured> {
-        Measured::with_disks(&launch.with(&["--durability", "disk"]), REPLICAS)
+        Measured::with_disks(Link::Lan, &launch.with(&["--durability", "disk"]), REPLICAS)
     }
 
-    fn with_disks(launch: &Launch, disks: usize) -> Result<Measured> {
-        let lab = Lab::new("bench").context("making network namespaces")?;
-        let group = Group::in_lab(&lab, REPLICAS, launch)?;
+    fn with_disks(link: Link, launch: &Launch, disks: usize) -> Result<Measured> {
+        let network = Network::new(link)?;
+        let group = Group::new(
+            network.lab.scratch(),
+            &network.servers,
+            &network.client,
+            false,
+            launch,
+        )?;
         let disks = (0..disks).map(|index| Disk::new(&group.state_dir(index), DISK_BYTES));
         let mut measured = Measured {
             disks: disks.collect::<Result<_, _>>()?,
-            watch: Watch::start(lab.host("observer")?, group.addresses.clone())?,
+            watch: Watch::start(network.observer.clone(), group.addresses.clone())?,
             group,
-            _lab: lab,
+            network,
         };
         measured.group.start_all()?;
         measured.wait()?;

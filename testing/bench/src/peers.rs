@@ -4,10 +4,10 @@ use std::net::SocketAddr;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result};
-use electrode_lab::{Child, Host, Lab};
+use electrode_lab::{Child, Host};
 use tempfile::TempDir;
 
-use crate::measured::REPLICAS;
+use crate::network::{Link, Network};
 
 /// The file system for their data.
 const MEMORY: &str = "/dev/shm";
@@ -19,7 +19,7 @@ pub(crate) struct Peers {
     pub(crate) addresses: Vec<SocketAddr>,
     pub(crate) client: Host,
     _data: TempDir,
-    _lab: Lab,
+    _network: Network,
 }
 
 impl Peers {
@@ -27,14 +27,14 @@ impl Peers {
     /// hosts, and a directory in memory.
     pub(crate) fn start(
         program: &str,
-        port: u16,
+        (link, port): (Link, u16),
         command: &dyn Fn(usize, &[Host], &TempDir) -> Command,
     ) -> Result<Option<Peers>> {
         if Command::new(program).arg("--version").output().is_err() {
             return Ok(None);
         }
-        let lab = Lab::new("peers").context("making network namespaces")?;
-        let hosts = lab.replica_hosts(REPLICAS)?;
+        let network = Network::new(link)?;
+        let hosts = network.servers.clone();
         let data = TempDir::new_in(MEMORY).with_context(|| format!("a directory in {MEMORY}"))?;
         let processes = hosts.iter().enumerate().map(|(index, host)| {
             let mut command = command(index, &hosts, &data);
@@ -45,9 +45,9 @@ impl Peers {
         Ok(Some(Peers {
             _processes: processes.collect::<Result<_, _>>()?,
             addresses: hosts.iter().map(|host| (host.ip(), port).into()).collect(),
-            client: lab.host("client")?,
+            client: network.client_of(0),
             _data: data,
-            _lab: lab,
+            _network: network,
         }))
     }
 }

@@ -6,6 +6,7 @@
 mod connections;
 pub(crate) mod memory;
 mod servers;
+pub(crate) mod zones;
 
 use anyhow::{Result, bail};
 use electrode_load::median;

@@ -180,3 +180,19 @@ fn the_evaluation_of_the_paper_runs_on_the_hosts_of_a_file_and_is_drawn() {
     assert_eq!(read("paper.csv").lines().count(), 1 + 2 * 4);
     assert!(read("paper.svg").contains("retwis, 3 replicas, batching on"));
 }
+
+#[test]
+fn the_figure_of_zones_delays_both_sides() {
+    if !root_or_skip("the figure `zones`") || !require_tool("redis-check-rdb") {
+        return;
+    }
+    let rows = rows("zones", &["--row", "9"]);
+    assert_eq!(column(&rows, "link"), ["20 ms"]);
+    // 50 connections can't have more than one write each per round trip.
+    for side in ["Electrode", "peer"] {
+        assert!(
+            (1.0..=2600.0).contains(&rows[0][side].as_f64().unwrap()),
+            "{rows:?}"
+        );
+    }
+}

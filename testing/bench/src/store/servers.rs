@@ -18,6 +18,7 @@ use tempfile::TempDir;
 use super::connections::{Connections, Steps};
 use crate::Options;
 use crate::measured::{Measured, until_started};
+use crate::network::Link;
 use crate::peers::Peers;
 use crate::state::resident_kib;
 
@@ -52,6 +53,7 @@ pub(super) enum Work {
     SetAndWait,
     Get,
     Eval,
+    EvalAndWait,
     /// No work but the connection's: no server can answer anything faster.
     Ping,
 }
@@ -61,30 +63,30 @@ impl Work {
         match self {
             Work::Set | Work::SetAndWait => "SET",
             Work::Get => "GET",
-            Work::Eval => "EVAL",
+            Work::Eval | Work::EvalAndWait => "EVAL",
             Work::Ping => "PING",
         }
     }
 
     /// Pipelines with keys at random.
-    fn steps(self, pipeline: usize, keys: usize) -> Steps {
-        let (value, mut random) = ("v".repeat(VALUE_BYTES), SplitMix64(1));
+    fn steps(self, pipeline: usize, (keys, bytes): (usize, usize)) -> Steps {
+        let (value, mut random) = ("v".repeat(bytes), SplitMix64(1));
         let mut next = || match (self, key(random.next() as usize % keys)) {
             (Work::Set | Work::SetAndWait, key) => command(&["SET", &key, &value]),
             (Work::Get, key) => command(&["GET", &key]),
-            (Work::Eval, _) => {
+            (Work::Eval | Work::EvalAndWait, _) => {
                 command(&["EVAL", "return redis.call('incr', KEYS[1])", "1", "counter"])
             }
             (Work::Ping, _) => command(&["PING"]),
         };
         let answer = match self {
             Work::Set | Work::SetAndWait => "+OK\r\n".to_owned(),
-            Work::Get => format!("${VALUE_BYTES}\r\n{value}\r\n"),
-            Work::Eval => format!(":{}\r\n", "?".repeat(COUNTER.len())),
+            Work::Get => format!("${bytes}\r\n{value}\r\n"),
+            Work::Eval | Work::EvalAndWait => format!(":{}\r\n", "?".repeat(COUNTER.len())),
             Work::Ping => "+PONG\r\n".to_owned(),
         };
         let (wait, waited) = match self {
-            Work::SetAndWait => (command(&["WAIT", "1", "0"]), ":#\r\n"),
+            Work::SetAndWait | Work::EvalAndWait => (command(&["WAIT", "1", "0"]), ":#\r\n"),
             _ => (String::new(), ""),
         };
         let step = |_| (0..pipeline).map(|_| next()).collect::<String>() + &wait;
@@ -148,6 +150,10 @@ impl Servers {
     }
 
     pub(super) fn ours(options: &Options, setup: Setup) -> Result<Servers> {
+        Servers::ours_on(Link::Lan, options, setup)
+    }
+
+    pub(super) fn ours_on(link: Link, options: &Options, setup: Setup) -> Result<Servers> {
         let (programs, flags): (_, &[&str]) = match setup {
             Setup::OursPlain => ("none", &[]),
             Setup::OursWithLeases => ("all", &["--read-leases"]),
@@ -156,7 +162,7 @@ impl Servers {
         };
         // Each replica has a namespace of its own.
         let resp = ["--resp", &format!("0.0.0.0:{PORT}")];
-        let measured = Measured::start(&options.launch(programs)?.with(&resp).with(flags))?;
+        let measured = Measured::on(link, &options.launch(programs)?.with(&resp).with(flags))?;
         let hosts = measured.group.hosts.iter();
         // A veth device drops what exceeds its 256 packets. Thousands of connections then retry at the
         // same moments, and some would give up.
@@ -164,25 +170,30 @@ impl Servers {
             host.in_namespace(|| std::fs::write("/proc/sys/net/ipv4/tcp_retries2", "200"))??;
         }
         let mut addresses: Vec<SocketAddr> = hosts.map(|host| (host.ip(), PORT).into()).collect();
-        addresses.rotate_left(measured.wait()?);
+        let primary = measured.wait()?;
+        addresses.rotate_left(primary);
         Ok(Servers {
             setup,
             pids: (0..addresses.len())
                 .map(|index| measured.pid(index))
                 .collect::<Result<_>>()?,
             addresses,
-            client: measured.group.client.clone(),
+            client: measured.network.client_of(primary),
             _processes: Box::new(measured),
         })
     }
 
     pub(super) fn peer(setup: Setup) -> Result<Option<Servers>> {
+        Servers::peer_on(Link::Lan, setup)
+    }
+
+    pub(super) fn peer_on(link: Link, setup: Setup) -> Result<Option<Servers>> {
         let Some((program, _)) = peer() else {
             return Ok(None);
         };
         // On the file system of our state directories.
         let disk = TempDir::new()?;
-        let peers = Peers::start(program, PORT, &|index, hosts, memory| {
+        let peers = Peers::start(program, (link, PORT), &|index, hosts, memory| {
             let (directory, log) = match setup {
                 Setup::PeerOnDisk => (&disk, "--appendonly yes --appendfsync always"),
                 _ => (memory, ""),
@@ -291,7 +302,7 @@ impl Servers {
         work: Work,
         (count, pipeline): (usize, usize),
         spread: bool,
-        keys: usize,
+        values: (usize, usize),
     ) -> Result<Connections> {
         let (_, most) = getrlimit(Resource::RLIMIT_NOFILE)?;
         setrlimit(Resource::RLIMIT_NOFILE, most, most)?;
@@ -310,7 +321,7 @@ impl Servers {
         };
         Connections::new(
             self.client.in_namespace(connect)??,
-            work.steps(pipeline, keys),
+            work.steps(pipeline, values),
         )
     }
 
@@ -322,8 +333,19 @@ impl Servers {
         spread: bool,
         keys: usize,
     ) -> Result<Load> {
+        self.load_with(work, size, spread, (keys, VALUE_BYTES))
+    }
+
+    /// The same with so many keys, and values of so many bytes.
+    pub(super) fn load_with(
+        &self,
+        work: Work,
+        size: (usize, usize),
+        spread: bool,
+        values: (usize, usize),
+    ) -> Result<Load> {
         let mut load = Load::default();
-        load.add(Box::new(self.connect(work, size, spread, keys)?))?;
+        load.add(Box::new(self.connect(work, size, spread, values)?))?;
         Ok(load)
     }
 
@@ -339,7 +361,7 @@ impl Servers {
         self.write(["CLIENT KILL TYPE normal".to_owned()].into_iter(), 1)?;
         let (mut load, connections) = (
             Load::default(),
-            self.connect(work, (connections, 1), false, keys)?,
+            self.connect(work, (connections, 1), false, (keys, VALUE_BYTES))?,
         );
         let answered = Arc::clone(&connections.answered);
         load.add(Box::new(connections))?;
