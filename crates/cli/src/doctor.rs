@@ -3,6 +3,7 @@
 //! It asks the kernel itself, by loading small programs and then the real ones, instead of relying
 //! on version numbers. It makes no lasting changes.
 
+mod cloud;
 mod finding;
 mod interface;
 mod machine;

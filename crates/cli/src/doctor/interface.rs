@@ -5,6 +5,7 @@ use std::process::Command;
 
 use electrode_dataplane::probe::{self, Attachable, Foreign, Interface};
 
+use super::cloud;
 use super::finding::Finding;
 
 /// The largest IP packet that the fast path handles: 1472 bytes of message after the IPv4 and UDP
@@ -44,6 +45,7 @@ pub(super) fn examine(name: &str) -> Vec<Finding> {
     }
     findings.push(mtu(name, &interface));
     findings.push(xdp(name, &interface));
+    findings.extend(cloud::driver(name).and_then(|driver| cloud::note(&driver)));
     if interface.kind.as_deref() == Some("veth") {
         let detail = "one end of a pair; what XDP_TX sends is lost unless the other end has GRO, or an XDP program";
         findings.push(Finding::note("veth", detail).remedy(VETH_REMEDY));
@@ -105,6 +107,10 @@ fn xdp(name: &str, interface: &Interface) -> Finding {
 fn why_not_native(name: &str, interface: &Interface) -> Option<String> {
     if is_vlan(interface) {
         return Some("VLAN devices have none".into());
+    }
+    if let Some(remedy) = cloud::driver(name).and_then(|it| cloud::remedy(&it, name, interface.mtu))
+    {
+        return Some(remedy);
     }
     (interface.mtu > NATIVE_MTU && name != "lo").then(|| {
         format!(
