@@ -225,7 +225,7 @@ fn get(route: &str) -> Option<String> {
 fn add_keys(path: &str, value: &Value, keys: &mut BTreeSet<String>) {
     match value {
         // These have a key only for what has happened.
-        _ if [".counters", ".dropped", ".parts"]
+        _ if [".counters", ".dropped", ".parts", ".streams"]
             .iter()
             .any(|end| path.ends_with(end)) => {}
         Value::Array(items) => {
@@ -260,7 +260,7 @@ fn metrics(text: &str) -> (BTreeSet<String>, String) {
         // These have a sample only for what has happened.
         match name {
             "electrode_dropped_total" => labels.insert("reason"),
-            "electrode_parts_total" => labels.insert("what"),
+            "electrode_parts_total" | "electrode_streams_total" => labels.insert("what"),
             _ => false,
         };
         lines.insert(format!("{name} {kind}"));

@@ -22,5 +22,6 @@ mod pod;
 mod replacement;
 mod restored_numbers;
 mod sizes;
+mod streams;
 mod transfer;
 mod whole_requests;

@@ -39,6 +39,7 @@ edges! {
     "electrode-vr" may [] never EFFECTS;
     "electrode-wire" may ["electrode-vr"] never EFFECTS;
     "electrode-parts" may ["electrode-vr", "electrode-wire"] never EFFECTS;
+    "electrode-transport" may ["electrode-vr", "electrode-wire"] never EFFECTS;
     "electrode-config" may ["electrode-vr"] never EFFECTS;
     "electrode-store-api" may [] never EFFECTS;
     "electrode-store" may ["electrode-store-api", "electrode-vr"] never EFFECTS;
@@ -49,7 +50,8 @@ edges! {
     "electrode-dataplane" may ["bpf-asm", "electrode-fastpath", "electrode-vr"] never &["smol", "tokio"];
     "electrode-replica" may [
         "electrode-client", "electrode-config", "electrode-dataplane", "electrode-driver", "electrode-fastpath",
-        "electrode-journal", "electrode-parts", "electrode-status", "electrode-vr", "electrode-wire"
+        "electrode-journal", "electrode-parts", "electrode-status", "electrode-transport", "electrode-vr",
+        "electrode-wire"
     ] never LOADERS;
     "electrode-status" may ["electrode-client", "electrode-vr", "electrode-wire"] never LOADERS;
     "electrode-client" may ["electrode-parts", "electrode-vr", "electrode-wire"] never LOADERS;

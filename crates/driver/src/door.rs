@@ -3,6 +3,7 @@
 
 mod admins;
 mod candidates;
+mod claims;
 mod cookies;
 mod in_parts;
 mod members;

@@ -72,6 +72,11 @@ pub trait Network<S: StateMachine>: Fallible {
     /// A message goes to these replicas; it leaves with [`Network::flush`] at the latest. A message
     /// that is longer than a packet leaves in parts: [`Door::goes_whole`].
     fn send(&mut self, door: &mut Door, flags: u8, message: &Message, to: &[ReplicaId]);
+    /// Sends a Prepare to all other replicas behind long ones that are on their way on streams. False:
+    /// there are none, and nothing was sent.
+    fn send_behind(&mut self, _door: &mut Door, _message: &Message) -> bool {
+        false
+    }
     /// A reply goes to a client; it leaves with [`Network::flush`] at the latest.
     fn reply(&mut self, door: &mut Door, to: SocketAddr, reply: ReplyTo<'_>);
     /// Sends everything that is waiting, in order, and the parts that the door has

@@ -156,6 +156,11 @@ impl Parts {
         self.sent[REPLICAS] = Sent::new(TO_REPLICAS);
     }
 
+    /// This host's interface carries datagrams of at most so many bytes.
+    pub fn set_interface(&mut self, bytes: usize) {
+        self.paths.interface = Some(bytes);
+    }
+
     /// Whether no path is known to be narrow. Messages up to [`SMALL`] can then leave as they are.
     #[must_use]
     pub fn all_full(&self) -> bool {

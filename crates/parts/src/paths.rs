@@ -54,6 +54,8 @@ pub(crate) type Identity = (u8, u64, u64, u64, u64, u64, u64);
 /// The narrow paths, and the long packets that were sent lately.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Paths {
+    /// The longest datagram that this host's interface carries, if that is known.
+    pub(crate) interface: Option<usize>,
     narrow: HashMap<IpAddr, Narrow>,
     order: VecDeque<IpAddr>,
     singles: VecDeque<(IpAddr, Identity, u32)>,
@@ -76,7 +78,10 @@ impl Paths {
     /// The longest datagram for `to` now.
     pub(crate) fn limit(&self, now: Time, to: SocketAddr) -> usize {
         let narrow = self.narrow.get(&to.ip()).filter(|it| now < it.until);
-        narrow.map_or(full(to), |it| it.limit)
+        let widest = self
+            .interface
+            .map_or(full(to), |it| it.clamp(SMALL, full(to)));
+        narrow.map_or(widest, |it| it.limit)
     }
 
     /// Takes the path to be narrow, since long packets don't seem to arrive.
@@ -205,6 +210,21 @@ mod tests {
         assert!(paths.refused(NOW, address(1), SMALL));
         assert_eq!(paths.limit(NOW, address(1)), SMALLEST);
         assert!(!paths.refused(NOW, address(1), SMALLEST));
+    }
+
+    #[test]
+    fn a_known_interface_limits_packets_and_makes_no_path_narrow() {
+        for (interface, limit) in [(1432, 1432), (8973, FULL_IPV4), (548, SMALL)] {
+            let interface = Some(interface);
+            let paths = Paths {
+                interface,
+                ..Paths::default()
+            };
+            assert_eq!(
+                (paths.limit(NOW, address(1)), paths.all_full()),
+                (limit, true)
+            );
+        }
     }
 
     #[test]

@@ -1,8 +1,9 @@
-//! Linux, as the driver sees it: the boot clock, one UDP socket, the state directory, the log's
-//! thread, the attached programs.
+//! Linux, as the driver sees it: the boot clock, one UDP socket, the streams, the state directory,
+//! the log's thread, the attached programs.
 
 mod outgoing;
 mod report;
+mod streaming;
 mod yielding;
 
 use std::net::SocketAddr;
@@ -20,6 +21,7 @@ use electrode_vr::{
     StateMachine, StoredCheckpoint, Time, UnixTime, View, Write,
 };
 use electrode_wire::admission::{Refusal, Refusals};
+use electrode_wire::claim::is_claim;
 use nix::sys::socket::SockaddrStorage;
 
 use crate::calls::counted;
@@ -35,6 +37,7 @@ use crate::saved::{self, About};
 use crate::state::{Keeper, Promised, StateDir};
 use crate::supervisor::Supervisor;
 pub(crate) use outgoing::Outgoing;
+pub(crate) use streaming::Streaming;
 
 /// The parts of its machine that a replica uses.
 pub(crate) struct Linux {
@@ -51,6 +54,7 @@ pub(crate) struct Linux {
     pub(crate) outvoted: OutvotedFiles,
     pub(crate) fast_path: FastPath,
     pub(crate) outgoing: Outgoing,
+    pub(crate) streaming: Streaming,
     pub(crate) supervisor: Supervisor,
     /// Counts the lines that standard error didn't take.
     pub(crate) log: Option<Log>,
@@ -69,6 +73,7 @@ impl Linux {
     pub(crate) fn sources(&self) -> Vec<(BorrowedFd<'_>, Source)> {
         let mut sources = vec![
             (self.outgoing.socket.as_fd(), Source::Socket),
+            (self.streaming.tcp.as_fd(), Source::Streams),
             (self.keeper.as_fd(), Source::Promise),
         ];
         sources.extend(self.journal.as_ref().map(|it| (it.as_fd(), Source::Disk)));
@@ -125,14 +130,19 @@ impl Clock for Linux {
 
 impl<S: StateMachine> Network<S> for Linux {
     fn receive(&mut self) -> Result<usize, RunError> {
-        self.outgoing
-            .socket
-            .receive()
-            .map_err(RunError::system("receiving"))
+        let datagrams = self.outgoing.socket.receive();
+        Ok(self.join_batch(datagrams.map_err(RunError::system("receiving"))?))
     }
 
     fn received(&mut self, door: &mut Door, index: usize) -> Result<Received, Refusal> {
-        let (bytes, source) = self.outgoing.socket.message(index);
+        let (bytes, source) = self.message(index);
+        if is_claim(bytes) {
+            return self.take_claim(door, index);
+        }
+        if bytes.is_empty() && self.is_of_stream(index) {
+            // Its stream has been closed.
+            return Ok(Received::Part);
+        }
         let received = door.open(bytes, source);
         if let Ok(Received::Message { .. }) = received {
             self.fast_path.hear();
@@ -141,7 +151,10 @@ impl<S: StateMachine> Network<S> for Linux {
     }
 
     fn refused(&mut self, index: usize, refusal: Refusal) {
-        let (_, source) = self.outgoing.socket.message(index);
+        let (_, source) = self.message(index);
+        if let Refusal::Undecodable(_) = refusal {
+            self.distrust(index);
+        }
         if self.refusals.count(refusal, source) && refusal.is_alarming() {
             let (name, why) = (refusal.name(), refusal.describe(source));
             tracing::warn!("refused a datagram ({name}; later ones are only counted): {why}");
@@ -149,13 +162,18 @@ impl<S: StateMachine> Network<S> for Linux {
     }
 
     fn send(&mut self, door: &mut Door, flags: u8, message: &Message, to: &[ReplicaId]) {
-        self.outgoing
-            .compose(|out| door.encode_message(flags, message, out));
-        for to in to {
-            let address = door.addresses()[to.index()];
-            self.outgoing
-                .send_to(door, address, SockaddrStorage::from(address));
+        self.send_by_paths(door, (flags, message), to, self.outgoing.packet);
+    }
+
+    fn send_behind(&mut self, door: &mut Door, message: &Message) -> bool {
+        let streams = &self.streaming.streams;
+        let follows = !streams.is_unused() && streams.is_leading(clock::now());
+        if follows {
+            // It doesn't count as long, or later ones would follow it too, without end.
+            let others = door.others().to_vec();
+            self.send_by_paths(door, (0, message), &others, usize::MAX);
         }
+        follows
     }
 
     fn reply(&mut self, door: &mut Door, to: SocketAddr, reply: ReplyTo<'_>) {
@@ -164,7 +182,9 @@ impl<S: StateMachine> Network<S> for Linux {
     }
 
     fn flush(&mut self, door: &mut Door) -> usize {
-        self.outgoing.flush(door)
+        let left = self.outgoing.flush(door);
+        self.flush_streams();
+        left
     }
 
     fn answer_status(&mut self, driver: &Driver<S>, nonce: Nonce) -> Result<Vec<u8>, Refusal> {

@@ -17,12 +17,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use electrode_driver::{Door, Driver, NOWHERE, Rest, Setup};
+use electrode_parts::full_packet;
 use electrode_status::metrics;
+use electrode_transport::Streams;
 use electrode_vr::{
     Config, Durability, Epoch, Limits, MAX_REPLICAS, Members, StateMachine, Status, Terms, Time,
 };
 use electrode_wire::admission::Refusals;
-use electrode_wire::{ClientKeys, HEADER_BYTES};
+use electrode_wire::{ClientKeys, HEADER_BYTES, Key};
 use nix::sys::signal::Signal;
 use nix::sys::signalfd::SignalFd;
 use smol::channel::Receiver;
@@ -35,7 +37,7 @@ use crate::fast_path::FastPath;
 use crate::front::Front;
 use crate::journal;
 use crate::key_files;
-use crate::linux::{Linux, Outgoing};
+use crate::linux::{Linux, Outgoing, Streaming};
 use crate::machine::AnyMachine;
 use crate::options::{Options, Reload};
 use crate::outvoted::OutvotedFiles;
@@ -46,6 +48,7 @@ use crate::socket::Socket;
 use crate::state::{Keeper, StateDir};
 use crate::stop::{Stop, Told};
 use crate::supervisor::{Supervisor, signals};
+use crate::tcp::Tcp;
 use coming::Coming;
 use leaving::{Leaving, Verdict};
 use moving::Moving;
@@ -138,6 +141,10 @@ impl<'m> Process<'m> {
         let background = Background::new().map_err(RunError::system("creating an eventfd"))?;
         let questions = serve_metrics(options.metrics, &background)?;
         let fast_path = FastPath::plan(&options, members)?;
+        // After the HTTP port, which may have the same number.
+        let tcp = Tcp::listen(address).map_err(RunError::system("creating an epoll instance"))?;
+        let challenges = clock::secret().map_err(RunError::system("reading /dev/urandom"))?;
+        let short_packet = Some(fast_path.payload).filter(|it| *it < full_packet(address));
 
         let how = opening::describe(start);
         tracing::info!("replica {index} of {replicas} at {address}, app {app}, {how}");
@@ -153,11 +160,12 @@ impl<'m> Process<'m> {
             door,
             busy_poll: options.busy_poll,
         };
-        let driver =
+        let mut driver =
             Driver::new(setup, now, entropy.next()).map_err(|source| RunError::Restore {
                 path: journal::directory(&options.state_dir),
                 source,
             })?;
+        short_packet.inspect(|bytes| driver.set_interface(*bytes));
         let linux = Linux {
             yielding: Default::default(),
             app,
@@ -169,6 +177,7 @@ impl<'m> Process<'m> {
             outvoted: OutvotedFiles::open(&options.state_dir),
             fast_path,
             outgoing: Outgoing::new(socket, address),
+            streaming: Streaming::new(Streams::new(Key(challenges.0)), tcp),
             supervisor: Supervisor::from_environment(now, options.durability, options.watchdog),
             log: options.log,
             entropy,
@@ -392,6 +401,7 @@ impl<'m> Process<'m> {
                     until,
                     supervisor,
                     self.linux.fast_path.deadline(),
+                    self.linux.streaming.streams.deadline(),
                     leaving,
                     self.coming.deadline(),
                     self.front.as_ref().and_then(|front| front.deadline()),
@@ -420,8 +430,10 @@ impl<'m> Process<'m> {
         if ready.has(Source::Promise) {
             self.linux.keeper.silence();
         }
+        let has_messages =
+            (self.linux).poll_streams(self.driver.door(), ready.has(Source::Streams));
         let for_driver = electrode_driver::Ready {
-            socket: ready.has(Source::Socket),
+            socket: ready.has(Source::Socket) || has_messages,
             disk: ready.has(Source::Disk) || ready.has(Source::Promise),
         };
         self.driver.turn(&mut self.linux, for_driver)?;

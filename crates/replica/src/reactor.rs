@@ -36,6 +36,8 @@ pub(crate) enum Source {
     Loaded = 256,
     /// The front's connections.
     Front = 512,
+    /// The streams between replicas.
+    Streams = 1024,
 }
 
 /// The sources that are readable.

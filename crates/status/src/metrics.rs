@@ -382,6 +382,9 @@ impl Page {
         let help = "Fragmentation events of messages that are longer than a packet.";
         self.metric("parts_total", "counter", help);
         self.samples("parts_total", &[], "what", &driver.parts);
+        let help = "Events on the TCP streams between replicas.";
+        self.metric("streams_total", "counter", help);
+        self.samples("streams_total", &[], "what", &driver.streams);
     }
 
     fn metric(&mut self, name: &str, kind: &str, help: &str) {

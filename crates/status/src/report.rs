@@ -193,6 +193,12 @@ pub struct PeerReport {
     pub heard_ms: Option<u64>,
     /// The highest op that it acknowledged in this view.
     pub acked: u64,
+    /// Whether long messages go to it on a TCP stream. The first such message opens one.
+    #[serde(default)]
+    pub stream_open: bool,
+    /// Why there is no stream, although one was needed.
+    #[serde(default)]
+    pub stream_error: Option<String>,
 }
 
 /// The driver's counters since the start.
@@ -229,6 +235,9 @@ pub struct DriverReport {
     /// Fragmentation counters that aren't 0.
     #[serde(default)]
     pub parts: BTreeMap<String, u64>,
+    /// The streams' counters that aren't 0.
+    #[serde(default)]
+    pub streams: BTreeMap<String, u64>,
 }
 
 impl StatusReport {

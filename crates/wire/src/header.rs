@@ -124,7 +124,7 @@ macro_rules! kinds {
         #[repr(u8)]
         #[allow(
             missing_docs,
-            reason = "each is the message of that name in electrode_vr::Message, or a client's; parts are in [`crate::part`], slices in [`crate::slice`]"
+            reason = "each is the message of that name in electrode_vr::Message, or a client's; parts are in [`crate::part`], slices in [`crate::slice`], claims in [`crate::claim`]"
         )]
         pub enum Kind {
             $($name = $number,)*
@@ -168,4 +168,5 @@ kinds! {
     Slice = 28,
     NewEpoch = 29,
     StateDigests = 30,
+    StreamClaim = 31,
 }

@@ -7,6 +7,7 @@
 
 pub mod admission;
 pub mod check;
+pub mod claim;
 pub mod client_keys;
 pub mod codec;
 pub mod header;

@@ -32,7 +32,7 @@ use crate::header::{CLIENT, FLAG_AGAIN, FLAG_CLIENT, HEADER_BYTES, Header, Kind,
 pub const MAX_RANGES: usize = 64;
 
 /// The offset of the kind in the header.
-const KIND: usize = core::mem::offset_of!(Header, kind);
+pub(crate) const KIND: usize = core::mem::offset_of!(Header, kind);
 
 /// A part of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -138,7 +138,7 @@ pub fn encode_missing(missing: &Missing, key: &Key, out: &mut Vec<u8>) {
     finish(header, pairs.as_bytes(), key, out);
 }
 
-fn front(envelope: &Envelope, kind: Kind, id: u64) -> Header {
+pub(crate) fn front(envelope: &Envelope, kind: Kind, id: u64) -> Header {
     let mut header = Header::new_zeroed();
     header.magic = MAGIC.into();
     header.version = VERSION;
@@ -151,7 +151,7 @@ fn front(envelope: &Envelope, kind: Kind, id: u64) -> Header {
     header
 }
 
-fn finish(mut header: Header, body: &[u8], key: &Key, out: &mut Vec<u8>) {
+pub(crate) fn finish(mut header: Header, body: &[u8], key: &Key, out: &mut Vec<u8>) {
     header.length = u32::try_from(body.len()).expect("parts are short").into();
     out.clear();
     out.extend_from_slice(header.as_bytes());

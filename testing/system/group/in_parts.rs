@@ -14,7 +14,7 @@ use super::harness::Group;
 const FIVE_PERCENT: u32 = 51;
 const TEN_PERCENT: u32 = 102;
 
-fn put(client: &Client, key: &str, length: usize) {
+pub(super) fn put(client: &Client, key: &str, length: usize) {
     let value: Vec<u8> = (0..length).map(|at| (at * 31 + at / 256) as u8).collect();
     let key = key.as_bytes();
     let stored = smol::block_on(client.request(KvOp::Put { key, value: &value }.encode())).unwrap();
@@ -54,7 +54,7 @@ fn fragments(host: &Host) -> u64 {
 }
 
 /// Four clients write `count` values of `length` bytes each. Returns when all are acknowledged.
-fn write(group: &Group, length: usize, count: usize) {
+pub(super) fn write(group: &Group, length: usize, count: usize) {
     let value = &vec![7; length];
     thread::scope(|scope| {
         for key in [b"a", b"b", b"c", b"d"] {
@@ -97,7 +97,7 @@ fn p1_no_ip_fragment_ever_leaves_whatever_is_put_and_however_many_parts_are_lost
             assert_eq!(fragments(host), 0, "{}", group.describe());
         }
         let parts = &group.expect_status(group.primary()).driver.parts;
-        assert!(parts["cut"] >= 6 && parts["joined"] >= 3, "{parts:?}");
+        assert!(parts["cut"] >= 3 && parts["joined"] >= 3, "{parts:?}");
     }
 }
 
@@ -176,4 +176,33 @@ fn interfaces_that_carry_less_than_usual_are_respected() {
             assert_eq!(fragments(host), 0, "{}", group.describe());
         }
     }
+}
+
+#[test]
+fn a_long_value_keeps_full_batches_on_the_fast_path_at_a_small_mtu() {
+    let Some(mut group) = Group::steady(None) else {
+        return;
+    };
+    for index in 0..3 {
+        group.terminate(index);
+        set_mtu(&group.hosts[index], 1460);
+        group.spawn(index);
+        group.wait_ready();
+    }
+    let client = group.connect();
+    put(&client, "long", 4096);
+    let broadcasts = || group.expect_status(group.primary()).driver.broadcasts;
+    group.wait_equal();
+    assert_eq!(
+        group
+            .expect_status(group.primary())
+            .driver
+            .parts
+            .get("narrow"),
+        None
+    );
+    let before = broadcasts();
+    // Each Prepare is longer than the packets of a narrow path.
+    (0..20).for_each(|_| put(&client, "full", 1250));
+    assert!(broadcasts() >= before + 30, "{}", group.describe());
 }

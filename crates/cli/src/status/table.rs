@@ -130,6 +130,18 @@ fn accelerated(accelerated: &Accelerated) -> String {
     text
 }
 
+/// Whether a primary without read leases has made only slow commits, with no disk to blame.
+fn has_long_round_trip(report: &StatusReport) -> bool {
+    let (quick, slow) = report
+        .commit_times
+        .split_at(report.commit_times.len().min(4));
+    report.role == "primary"
+        && report.durable.is_none()
+        && !report.read_leases
+        && quick.iter().all(|count| *count == 0)
+        && slow.iter().sum::<u64>() >= 100
+}
+
 fn details(index: usize, report: &StatusReport, text: &mut String) {
     if usize::from(report.index) != index {
         let _ = writeln!(
@@ -146,6 +158,25 @@ fn details(index: usize, report: &StatusReport, text: &mut String) {
     }
     if let Some(why) = &report.outvoted_error {
         let _ = writeln!(text, "  {index}: can't save its outvoted state: {why}");
+    }
+    for peer in report
+        .peers
+        .iter()
+        .filter(|it| it.heard_ms.is_some_and(|ms| ms < 1000))
+    {
+        if let Some(why) = &peer.stream_error {
+            let _ = writeln!(
+                text,
+                "  {index}: long messages to replica {} are slow: no TCP stream ({why}). Allow TCP to {}, or upgrade it",
+                peer.index, peer.address
+            );
+        }
+    }
+    if has_long_round_trip(report) {
+        let _ = writeln!(
+            text,
+            "  {index}: no commit took less than 0.5 ms, and reads wait for the same round trip; see read leases in docs/concepts.md"
+        );
     }
     for (program, counters) in &report.counters {
         let counters: Vec<String> = counters
@@ -193,6 +224,20 @@ fn details(index: usize, report: &StatusReport, text: &mut String) {
 mod tests {
     use super::super::reported;
     use super::*;
+
+    #[test]
+    fn a_long_round_trip_is_named_unless_reads_have_leases() {
+        for (quick, read_leases, is_named) in
+            [(0, false, true), (1, false, false), (0, true, false)]
+        {
+            let mut report = StatusReport::default();
+            (report.role, report.read_leases) = ("primary".into(), read_leases);
+            report.commit_times = vec![0, 0, 0, quick, 40, 60];
+            let mut text = String::new();
+            details(0, &report, &mut text);
+            assert_eq!(text.contains("read leases"), is_named, "{text}");
+        }
+    }
 
     #[test]
     fn columns_line_up_and_the_verdict_comes_last() {

@@ -36,6 +36,11 @@ impl Door {
         ];
     }
 
+    /// This replica's interface carries datagrams of at most so many bytes.
+    pub(crate) fn set_interface(&mut self, bytes: usize) {
+        self.parts().set_interface(bytes);
+    }
+
     /// Sets the present time.
     pub(crate) fn set_now(&mut self, now: Time) {
         self.now = now;

@@ -107,6 +107,11 @@ impl<S: StateMachine> Driver<S> {
         }
     }
 
+    /// This replica's interface carries datagrams of at most so many bytes.
+    pub fn set_interface(&mut self, bytes: usize) {
+        self.door.set_interface(bytes);
+    }
+
     /// From now on these are the keys of clients; `None`: clients have none.
     pub fn set_client_keys(&mut self, keys: Option<Arc<ClientKeys>>) {
         self.door.set_client_keys(keys);
@@ -149,6 +154,12 @@ impl<S: StateMachine> Driver<S> {
         let mut carrier = None;
         if self.armed == Some(Armed::Primary) && commit.is_some() && system.host().is_some() {
             if let Some(packets) = self.door.copied_packets(bytes, said) {
+                if matches!(message, Message::Prepare(_))
+                    && system.send_behind(&mut self.door, message)
+                {
+                    self.counts.broadcasts_plain += 1;
+                    return;
+                }
                 carrier = self.carrier(system, packets);
             }
             if carrier.is_some() {

@@ -1,9 +1,11 @@
 //! Outgoing messages: they leave as they are if they fit a packet, and in parts otherwise.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use electrode_driver::{Door, ReplyTo};
 use electrode_parts::full_packet;
+use electrode_transport::Frame;
 use electrode_vr::Reply;
 use electrode_wire::{FLAG_BROADCAST, MAX_RESULT, Question};
 use nix::sys::socket::SockaddrStorage;
@@ -17,9 +19,9 @@ const FLAGS: usize = 7;
 pub(crate) struct Outgoing {
     pub(crate) socket: Socket,
     /// The longest datagram that fits a packet.
-    packet: usize,
+    pub(super) packet: usize,
     /// The message that was composed last, if it is too long; otherwise the socket has it.
-    long: Vec<u8>,
+    long: Frame,
     is_long: bool,
     /// The last request whose result was too long. Its retransmissions aren't logged again.
     oversized: Option<Question>,
@@ -30,7 +32,7 @@ impl Outgoing {
         Outgoing {
             socket,
             packet: full_packet(own),
-            long: Vec::new(),
+            long: Frame::default(),
             is_long: false,
             oversized: None,
         }
@@ -41,7 +43,15 @@ impl Outgoing {
         self.socket.compose(write);
         self.is_long = self.socket.composed().len() > self.packet;
         if self.is_long {
-            self.socket.retract(&mut self.long);
+            self.socket.retract(reuse(&mut self.long));
+        }
+    }
+
+    /// The message that was composed last, for a stream.
+    pub(crate) fn share(&mut self) -> Frame {
+        match self.is_long {
+            true => Arc::clone(&self.long),
+            false => Arc::new(self.socket.composed().to_vec()),
         }
     }
 
@@ -82,8 +92,7 @@ impl Outgoing {
                 return;
             }
             // This path is narrow, but the message's other receivers may have wider ones.
-            self.long.clear();
-            self.long.extend_from_slice(socket.composed());
+            socket.composed().clone_into(reuse(&mut self.long));
             self.is_long = true;
             parts.iter().for_each(|(to, part)| put(socket, *to, part));
             return;
@@ -133,6 +142,14 @@ impl Outgoing {
             }
         }
     }
+}
+
+/// The frame's buffer, or a new one if a stream still needs it.
+fn reuse(frame: &mut Frame) -> &mut Vec<u8> {
+    if Arc::strong_count(frame) > 1 {
+        *frame = Frame::default();
+    }
+    Arc::make_mut(frame)
 }
 
 fn put(socket: &mut Socket, to: SocketAddr, datagram: &[u8]) {

@@ -82,12 +82,16 @@ impl Linux {
         let others = epoch.members.iter().filter(|member| member.replica != own);
         let peers = others.map(|member| {
             let (heard, acked) = core.peers[member.replica.index()];
+            let address = door.addresses()[member.replica.index()];
+            let stream = self.streaming.streams.state(address);
             report!(PeerReport {
                 index: member.replica.0,
-                address: door.addresses()[member.replica.index()].to_string(),
+                address: address.to_string(),
                 standing: standing(member).to_owned(),
                 heard_ms: (heard.0 > 0).then(|| now.0.saturating_sub(heard.0) / MS),
                 acked: acked.0,
+                stream_open: stream == Some(Ok(())),
+                stream_error: stream.and_then(Result::err).map(str::to_owned),
             })
         });
         let commit_times = self.commit_times.report();
@@ -208,6 +212,9 @@ impl Linux {
             turns: counts.turns,
             dropped,
             parts: BTreeMap::new(),
+            streams: (self.streaming.streams.counts().named())
+                .map(|(name, count)| (name.to_owned(), count))
+                .collect(),
         })
     }
 }

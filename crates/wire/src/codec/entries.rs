@@ -17,6 +17,8 @@ const ALIGNMENT: usize = 8;
 /// # Panics
 /// An op is longer than a `u32` can say; limits keep ops far below.
 pub(super) fn put_entries(entries: &[Entry], out: &mut Vec<u8>) {
+    let of_entry = |entry: &Entry| size_of::<EntryHeader>() + entry.op.len().next_multiple_of(8);
+    out.reserve(entries.iter().map(of_entry).sum());
     for entry in entries {
         let length = u32::try_from(entry.op.len()).expect("ops are bounded by Limits::op_bytes");
         let header = EntryHeader {

@@ -15,6 +15,7 @@ use electrode_vr::{
     ClientId, Digest, Entry, Epoch, GroupId, LifeSign, Member, Message, Nonce, OpNumber, Past,
     Prepare, ReplicaId, Reply, RequestNumber, Standing, Terms, Token, UnixTime, View,
 };
+use electrode_wire::claim::{decode_claim, encode_claim};
 use electrode_wire::header::VERSION;
 use electrode_wire::part::{Missing, Part, PartPacket, decode_part, encode_missing, encode_part};
 use electrode_wire::slice::{cut, decode_slice};
@@ -95,9 +96,9 @@ fn hex(bytes: &[u8]) -> String {
     })
 }
 
-/// A part between replicas, one for a client, a question for missing parts, and the last slice of a
-/// Prepare.
-fn parts() -> [(&'static str, Vec<u8>); 4] {
+/// A part between replicas, one for a client, a question for missing parts, the last slice of a
+/// Prepare, and a claim.
+fn parts() -> [(&'static str, Vec<u8>); 5] {
     let envelope = |sender, flags| Envelope {
         group: GroupId(0xabcd_ef01_2345_6789),
         epoch: 0,
@@ -127,11 +128,19 @@ fn parts() -> [(&'static str, Vec<u8>); 4] {
     }
     let read = decode_part(&question, &KEY);
     assert_eq!(read, Ok(PartPacket::Missing(missing)));
+    let mut claim = Vec::new();
+    encode_claim(&envelope(2, 0), id, &KEY, &mut claim);
+    assert_eq!(decode_claim(&claim, &KEY), Ok((envelope(2, 0), id)));
+    assert_eq!(
+        decode_claim(&claim, &Key::UNKEYED),
+        Err(DecodeError::WrongCheck)
+    );
     [
         ("part", first),
         ("part-for-client", second),
         ("parts-missing", question),
         ("slice", last_slice()),
+        ("stream-claim", claim),
     ]
 }
 

@@ -191,7 +191,10 @@ fn every_message_is_in_the_documentation() {
     );
     let text = std::fs::read_to_string(path).unwrap();
     let documented = |name: &str| text.contains(&format!("\n| {name} |"));
-    for name in NAMES.iter().chain(&["Part", "PartsMissing", "Challenge"]) {
+    for name in NAMES
+        .iter()
+        .chain(&["Part", "PartsMissing", "Challenge", "StreamClaim"])
+    {
         assert!(documented(name), "{name}");
     }
 }

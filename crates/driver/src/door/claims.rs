@@ -1,0 +1,26 @@
+//! The datagrams by which replicas claim their TCP connections (`electrode_wire::claim`).
+
+use std::net::SocketAddr;
+
+use electrode_wire::admission::{Refusal, admit_part};
+use electrode_wire::claim::{decode_claim, encode_claim};
+
+use super::Door;
+
+impl Door {
+    /// Encodes a claim, in place of what is in `out`.
+    pub fn encode_claim(&self, challenge: u64, out: &mut Vec<u8>) {
+        encode_claim(&self.envelope(0), challenge, &self.keys.own, out);
+    }
+
+    /// Admits a claim, and returns its challenge.
+    ///
+    /// # Errors
+    /// It isn't of the group's replica at `source`.
+    pub fn open_claim(&self, bytes: &[u8], source: SocketAddr) -> Result<u64, Refusal> {
+        let claim = self.keys.open(|key| decode_claim(bytes, key));
+        let (envelope, challenge) = claim.map_err(Refusal::Undecodable)?;
+        admit_part(&envelope, source, self.index, self.group, self.addresses())?;
+        Ok(challenge)
+    }
+}

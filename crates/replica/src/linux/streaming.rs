@@ -1,0 +1,182 @@
+//! The streams' part in sending and receiving: their messages join the batch of datagrams.
+
+use std::net::SocketAddr;
+
+use electrode_driver::{Door, Received};
+use electrode_transport::{Cargo, Route, Streams};
+use electrode_vr::{Message, ReplicaId};
+use electrode_wire::admission::Refusal;
+use electrode_wire::{FLAG_BROADCAST, Kind, peek};
+use nix::sys::socket::SockaddrStorage;
+
+use super::Linux;
+use crate::clock;
+use crate::tcp::Tcp;
+
+pub(crate) struct Streaming {
+    pub(crate) streams: Streams,
+    pub(crate) tcp: Tcp,
+    /// Messages of the last poll that no batch has had yet.
+    arrived: usize,
+    /// The last batch's messages in order; empty if all came in datagrams.
+    order: Vec<Origin>,
+}
+
+/// A message's index among those of its kind.
+#[derive(Clone, Copy, Debug)]
+enum Origin {
+    Datagram(usize),
+    Stream(usize),
+}
+
+impl Streaming {
+    pub(crate) fn new(streams: Streams, tcp: Tcp) -> Streaming {
+        Streaming {
+            streams,
+            tcp,
+            arrived: 0,
+            order: Vec::new(),
+        }
+    }
+
+    fn origin(&self, index: usize) -> Origin {
+        self.order
+            .get(index)
+            .copied()
+            .unwrap_or(Origin::Datagram(index))
+    }
+}
+
+/// Prepares come in the order of their ops, and Commits after them. Otherwise a backup would ask for ops
+/// that are in the same batch.
+fn rank(message: &[u8]) -> u64 {
+    match peek(message).map(|header| (Kind::try_from(header.kind), header.op.get())) {
+        Ok((Ok(Kind::Prepare | Kind::Slice), op)) => op,
+        Ok((Ok(Kind::Commit), _)) => u64::MAX,
+        _ => 0,
+    }
+}
+
+impl Linux {
+    /// Reads and writes the streams. Returns whether messages have arrived.
+    pub(crate) fn poll_streams(&mut self, door: &Door, is_readable: bool) -> bool {
+        let Streaming {
+            streams,
+            tcp,
+            arrived,
+            ..
+        } = &mut self.streaming;
+        *arrived = 0;
+        if !is_readable && streams.deadline().is_none() {
+            return false;
+        }
+        let (mut events, socket) = (Vec::new(), &mut self.outgoing.socket);
+        if is_readable {
+            tcp.events(&mut events);
+        }
+        *arrived = streams.poll(
+            clock::now(),
+            (&events, door.addresses()),
+            tcp,
+            |to, challenge| {
+                socket.compose(|out| door.encode_claim(challenge, out));
+                socket.send_to(SockaddrStorage::from(to));
+                socket.flush();
+            },
+        );
+        *arrived > 0
+    }
+
+    /// Adds the streams' messages to a batch of so many from datagrams. Returns how many it has.
+    pub(super) fn join_batch(&mut self, datagrams: usize) -> usize {
+        let arrived = std::mem::take(&mut self.streaming.arrived);
+        self.streaming.order.clear();
+        if arrived > 0 {
+            let from_streams = (0..arrived).map(Origin::Stream);
+            let mut order: Vec<_> = (0..datagrams)
+                .map(Origin::Datagram)
+                .chain(from_streams)
+                .collect();
+            order.sort_by_key(|origin| rank(self.message_of(*origin).0));
+            self.streaming.order = order;
+        }
+        datagrams + arrived
+    }
+
+    /// A message of the last batch, and its source.
+    pub(super) fn message(&self, index: usize) -> (&[u8], Option<SocketAddr>) {
+        self.message_of(self.streaming.origin(index))
+    }
+
+    pub(super) fn is_of_stream(&self, index: usize) -> bool {
+        matches!(self.streaming.origin(index), Origin::Stream(_))
+    }
+
+    fn message_of(&self, origin: Origin) -> (&[u8], Option<SocketAddr>) {
+        match origin {
+            Origin::Datagram(index) => self.outgoing.socket.message(index),
+            Origin::Stream(index) => {
+                let (bytes, source) = self.streaming.streams.message(index);
+                (bytes, Some(source))
+            }
+        }
+    }
+
+    /// Takes a message of the last batch that claims a connection.
+    pub(super) fn take_claim(&mut self, door: &Door, index: usize) -> Result<Received, Refusal> {
+        let (bytes, source) = self.message(index);
+        let source = source.ok_or(Refusal::NoSource)?;
+        let challenge = door.open_claim(bytes, source)?;
+        let Streaming { streams, tcp, .. } = &mut self.streaming;
+        streams.on_claim(source, challenge, tcp);
+        Ok(Received::Part)
+    }
+
+    /// A message of the last batch is damaged. If it came on a stream, its length may be wrong too.
+    pub(super) fn distrust(&mut self, index: usize) {
+        if let Origin::Stream(index) = self.streaming.origin(index) {
+            let Streaming { streams, tcp, .. } = &mut self.streaming;
+            streams.drop_incoming(streams.message(index).1, tcp);
+        }
+    }
+
+    /// Sends a message to replicas, each by its path. It counts as long with more than `packet` bytes.
+    pub(super) fn send_by_paths(
+        &mut self,
+        door: &mut Door,
+        (flags, message): (u8, &Message),
+        to: &[ReplicaId],
+        packet: usize,
+    ) {
+        let streams = &mut self.streaming.streams;
+        let cargo = (flags & FLAG_BROADCAST == 0).then(|| Cargo::of(message, packet));
+        let cargo = cargo.flatten().map(|cargo| (cargo, clock::now()));
+        let mut is_composed = false;
+        for to in to {
+            let address = door.addresses()[to.index()];
+            let route = cargo.map_or(Route::Datagrams, |(cargo, now)| {
+                streams.route(now, address, cargo)
+            });
+            if route != Route::Skip && !std::mem::replace(&mut is_composed, true) {
+                self.outgoing
+                    .compose(|out| door.encode_message(flags, message, out));
+            }
+            match (route, cargo) {
+                (Route::Skip, _) => {}
+                (Route::Stream, Some((cargo, now))) => {
+                    streams.push(now, address, cargo, self.outgoing.share())
+                }
+                _ => self
+                    .outgoing
+                    .send_to(door, address, SockaddrStorage::from(address)),
+            }
+        }
+    }
+
+    pub(super) fn flush_streams(&mut self) {
+        let Streaming { streams, tcp, .. } = &mut self.streaming;
+        if !streams.is_unused() {
+            streams.flush(clock::now(), tcp);
+        }
+    }
+}

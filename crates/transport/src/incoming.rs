@@ -1,0 +1,90 @@
+//! A stream from another replica: it is cut into messages, and its bytes are acknowledged.
+
+use std::io;
+use std::ops::Range;
+
+use electrode_vr::Time;
+use electrode_wire::header::MAGIC;
+use electrode_wire::{HEADER_BYTES, Header, MAX_MESSAGE};
+use zerocopy::FromBytes;
+
+use crate::MS;
+use crate::cargo::KINDS;
+use crate::sockets::{self, Id, Sockets};
+
+/// The shortest time between two acknowledgements, in nanoseconds.
+const ACK_PAUSE: u64 = MS;
+
+/// Most bytes of one read. More would no longer be in the processor's cache when they are decoded.
+const READ_BYTES: usize = 512 << 10;
+
+#[derive(Debug)]
+pub(crate) struct Incoming {
+    pub(crate) id: Id,
+    /// Pages that no message reaches are never touched.
+    buffer: Box<[u8]>,
+    /// The bytes of the message that isn't whole yet.
+    rest: Range<usize>,
+    received: u64,
+    acknowledged: u64,
+    next_ack: Time,
+}
+
+impl Incoming {
+    pub(crate) fn new(id: Id) -> Incoming {
+        Incoming {
+            id,
+            buffer: vec![0; MAX_MESSAGE + READ_BYTES].into(),
+            rest: 0..0,
+            received: 0,
+            acknowledged: 0,
+            next_ack: Time(0),
+        }
+    }
+
+    /// Reads once, and gives `take` the place of each message that is whole now. Earlier places are void.
+    pub(crate) fn read(
+        &mut self,
+        sockets: &mut dyn Sockets,
+        mut take: impl FnMut(Range<usize>),
+    ) -> io::Result<()> {
+        if self.rest.is_empty() || self.rest.end > MAX_MESSAGE {
+            self.buffer.copy_within(self.rest.clone(), 0);
+            self.rest = 0..self.rest.len();
+        }
+        let free = &mut self.buffer[self.rest.end..][..READ_BYTES];
+        let count = sockets::read(sockets, self.id, free)?;
+        self.rest.end += count;
+        self.received += count as u64;
+        while let Ok((header, _)) = Header::ref_from_prefix(&self.buffer[self.rest.clone()]) {
+            let length = HEADER_BYTES.saturating_add(header.length.get() as usize);
+            if header.magic.get() != MAGIC || !KINDS.contains(&header.kind) || length > MAX_MESSAGE
+            {
+                return Err(io::ErrorKind::InvalidData.into());
+            }
+            if length > self.rest.len() {
+                break;
+            }
+            take(self.rest.start..self.rest.start + length);
+            self.rest.start += length;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn bytes(&self, place: Range<usize>) -> &[u8] {
+        &self.buffer[place]
+    }
+
+    pub(crate) fn deadline(&self) -> Option<Time> {
+        (self.acknowledged < self.received).then_some(self.next_ack)
+    }
+
+    /// Sends an acknowledgement if one is due.
+    pub(crate) fn acknowledge(&mut self, now: Time, sockets: &mut dyn Sockets) -> io::Result<()> {
+        if self.deadline().is_none_or(|at| now < at) {
+            return Ok(());
+        }
+        (self.acknowledged, self.next_ack) = (self.received, now.plus(ACK_PAUSE));
+        sockets::write_words(sockets, self.id, &[self.received])
+    }
+}

@@ -1,0 +1,213 @@
+//! A connection to another replica: its handshake, and then the messages that are on their way.
+
+use std::collections::VecDeque;
+use std::io::{self, IoSlice};
+use std::sync::Arc;
+
+use electrode_vr::Time;
+
+use crate::cargo::{Cargo, Name};
+use crate::sockets::{self, Id, Sockets};
+use crate::{GREETING, HANDSHAKE, MS};
+
+/// An encoded message. The streams to all backups share it.
+pub type Frame = Arc<Vec<u8>>;
+
+/// Most bytes that a stream's receiver may lack. Beyond it the stream is closed, and the receiver
+/// catches up by state transfer.
+pub const BACKLOG_BYTES: u64 = 32 << 20;
+
+/// Without an acknowledgement for so long, and for the time of the connect, a stream is stalled. It is
+/// well below the election timeout.
+const STALLED: u64 = 50 * MS;
+
+/// A stream that has been stalled for so long is closed.
+const DEAD: u64 = 1000 * MS;
+
+/// The pause before a claim is sent again.
+const CLAIM_AGAIN: u64 = 50 * MS;
+
+/// Messages in one write, and the latest Prepares among which a retransmission is looked for.
+const AT_ONCE: usize = 64;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    Connecting,
+    Greeted,
+    /// It has this challenge, and sends its claim again at that time.
+    Claiming(u64, Time),
+    Open,
+}
+
+#[derive(Debug)]
+pub(crate) struct Outgoing {
+    pub(crate) id: Id,
+    phase: Phase,
+    /// When it began to connect; once open, since when it has waited for an acknowledgement.
+    since: Time,
+    /// How long it may wait for one before it is stalled.
+    patience: u64,
+    /// The bytes of an incomplete word from the receiver.
+    word: Vec<u8>,
+    /// What isn't written yet, and how much of the first message is.
+    queue: VecDeque<Frame>,
+    offset: usize,
+    pub(crate) is_full: bool,
+    /// Positions in the stream: its end, what has arrived, and the end of the last long Prepare.
+    end: u64,
+    arrived: u64,
+    long_end: u64,
+    /// The Prepares that haven't arrived, each with its end.
+    prepares: VecDeque<(Name, u64)>,
+}
+
+fn invalid() -> io::Error {
+    io::Error::other("the program at that TCP port is no replica")
+}
+
+impl Outgoing {
+    pub(crate) fn new(id: Id, now: Time) -> Outgoing {
+        Outgoing {
+            id,
+            phase: Phase::Connecting,
+            since: now,
+            patience: STALLED,
+            word: Vec::new(),
+            queue: VecDeque::new(),
+            offset: 0,
+            is_full: false,
+            end: 0,
+            arrived: 0,
+            long_end: 0,
+            prepares: VecDeque::new(),
+        }
+    }
+
+    pub(crate) fn is_open(&self) -> bool {
+        self.phase == Phase::Open
+    }
+
+    /// Whether any byte has been acknowledged.
+    pub(crate) fn has_worked(&self) -> bool {
+        self.arrived > 0
+    }
+
+    pub(crate) fn is_stalled(&self, now: Time) -> bool {
+        self.arrived < self.end && now >= self.since.plus(self.patience)
+    }
+
+    /// Whether a long Prepare is on its way, and getting there.
+    pub(crate) fn leads(&self, now: Time) -> bool {
+        self.arrived < self.long_end && !self.is_stalled(now)
+    }
+
+    /// Whether this Prepare is on its way.
+    pub(crate) fn carries(&self, name: Name) -> bool {
+        let mut latest = self.prepares.iter().rev().take(AT_ONCE);
+        latest.any(|(known, _)| *known == name)
+    }
+
+    pub(crate) fn push(&mut self, now: Time, cargo: Cargo, frame: Frame) {
+        if self.arrived == self.end {
+            self.since = now;
+        }
+        self.end += frame.len() as u64;
+        if let Some(name) = cargo.prepare {
+            self.prepares.push_back((name, self.end));
+            if cargo.is_long {
+                self.long_end = self.end;
+            }
+        }
+        self.queue.push_back(frame);
+    }
+
+    /// Writes as much as the socket takes.
+    pub(crate) fn write(&mut self, sockets: &mut dyn Sockets) -> io::Result<()> {
+        if self.end - self.arrived > BACKLOG_BYTES {
+            return Err(io::Error::other("the replica doesn't keep up"));
+        }
+        while !self.is_full && !self.queue.is_empty() {
+            let frames = self.queue.iter().take(AT_ONCE);
+            let mut slices: Vec<IoSlice<'_>> = frames.map(|frame| IoSlice::new(frame)).collect();
+            slices[0].advance(self.offset);
+            let offered: usize = slices.iter().map(|slice| slice.len()).sum();
+            let written = sockets.write(self.id, &slices)?;
+            self.is_full = written < offered;
+            self.offset += written;
+            while let Some(frame) = self.queue.pop_front_if(|frame| frame.len() <= self.offset) {
+                self.offset -= frame.len();
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads the receiver's words.
+    pub(crate) fn read(&mut self, now: Time, sockets: &mut dyn Sockets) -> io::Result<()> {
+        let mut buffer = [0; 1024];
+        let count = sockets::read(sockets, self.id, &mut buffer)?;
+        for byte in &buffer[..count] {
+            self.word.push(*byte);
+            if let Ok(word) = self.word[..].try_into() {
+                self.word.clear();
+                self.take(now, u64::from_le_bytes(word))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn take(&mut self, now: Time, word: u64) -> io::Result<()> {
+        match self.phase {
+            Phase::Connecting if word == GREETING => self.phase = Phase::Greeted,
+            Phase::Greeted => {
+                // That took two round trips.
+                self.patience += now.0.saturating_sub(self.since.0).min(4 * STALLED);
+                self.phase = Phase::Claiming(word, now);
+            }
+            Phase::Claiming(..) if word == 0 => self.phase = Phase::Open,
+            Phase::Open if self.arrived < word && word <= self.end => {
+                (self.arrived, self.since) = (word, now);
+                while self
+                    .prepares
+                    .pop_front_if(|(_, end)| *end <= word)
+                    .is_some()
+                {}
+            }
+            _ => return Err(invalid()),
+        }
+        Ok(())
+    }
+
+    /// When it has waited for too long.
+    fn expiry(&self) -> Option<Time> {
+        match self.phase {
+            Phase::Open if self.arrived == self.end => None,
+            Phase::Open => Some(self.since.plus(self.patience + DEAD)),
+            _ => Some(self.since.plus(HANDSHAKE)),
+        }
+    }
+
+    pub(crate) fn deadline(&self) -> Option<Time> {
+        match self.phase {
+            Phase::Claiming(_, again_at) => Some(again_at),
+            _ => self.expiry(),
+        }
+    }
+
+    /// Returns the challenge if a claim is due.
+    pub(crate) fn on_time(&mut self, now: Time) -> io::Result<Option<u64>> {
+        if self.expiry().is_some_and(|at| at <= now) {
+            return Err(io::Error::other(match self.phase {
+                Phase::Open => "nothing arrives any more",
+                Phase::Claiming(..) => "the replica doesn't accept this one's datagrams",
+                _ => "no answer",
+            }));
+        }
+        Ok(match &mut self.phase {
+            Phase::Claiming(challenge, again_at) if *again_at <= now => {
+                *again_at = now.plus(CLAIM_AGAIN);
+                Some(*challenge)
+            }
+            _ => None,
+        })
+    }
+}

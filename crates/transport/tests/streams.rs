@@ -1,0 +1,409 @@
+//! Two replicas' streams on a network in memory.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, VecDeque};
+use std::io::{self, IoSlice};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use electrode_transport::{
+    BACKLOG_BYTES, Cargo, Event, Frame, Id, PENDING, Route, Sockets, Streams,
+};
+use electrode_vr::{
+    ClientId, Entry, GroupId, LifeSign, Message, OpNumber, Prepare, RequestNumber, SplitMix64,
+    Time, UnixTime, View,
+};
+use electrode_wire::{Envelope, Key, encode_message, peek};
+
+const MS: u64 = 1_000_000;
+const PACKET: usize = 1472;
+const LONG: usize = 20_000;
+
+const fn address(host: u8) -> SocketAddr {
+    SocketAddr::new(IpAddr::V4(Ipv4Addr::new(10, 0, 0, host)), 7000)
+}
+
+const MEMBERS: [SocketAddr; 2] = [address(0), address(1)];
+
+/// One end of a connection. The other end's number differs in the lowest bit.
+#[derive(Default)]
+struct End {
+    host: usize,
+    /// Bytes for this end, and how many of them have reached it.
+    bytes: VecDeque<u8>,
+    reached: usize,
+    is_full: bool,
+}
+
+#[derive(Default)]
+struct Net {
+    ends: BTreeMap<Id, End>,
+    made: Id,
+    callers: VecDeque<(Id, IpAddr)>,
+    is_blocked: bool,
+}
+
+/// Only host 0 connects, and only host 1 accepts.
+#[derive(Clone, Default)]
+struct Wires(Rc<RefCell<Net>>);
+
+impl Wires {
+    fn call(&self, from: IpAddr, host: usize) -> Id {
+        let net = &mut *self.0.borrow_mut();
+        net.made += 2;
+        for (id, host) in [(net.made, host), (net.made + 1, 1)] {
+            net.ends.insert(
+                id,
+                End {
+                    host,
+                    ..End::default()
+                },
+            );
+        }
+        net.callers.push_back((net.made + 1, from));
+        net.made
+    }
+
+    fn events(&self, host: usize) -> Vec<Event> {
+        let net = &mut *self.0.borrow_mut();
+        let mut events =
+            Vec::from_iter((host == 1 && !net.callers.is_empty()).then_some(Event::Called));
+        for (id, end) in net.ends.iter().filter(|(_, end)| end.host == host) {
+            events.extend(end.is_full.then_some(Event::Writable(*id)));
+            let is_readable = end.reached > 0 || !net.ends.contains_key(&(id ^ 1));
+            events.extend(is_readable.then_some(Event::Readable(*id)));
+        }
+        events
+    }
+}
+
+impl Sockets for Wires {
+    fn connect(&mut self, _: SocketAddr) -> io::Result<Id> {
+        let is_blocked = self.0.borrow().is_blocked;
+        match is_blocked {
+            true => Err(io::ErrorKind::ConnectionRefused.into()),
+            false => Ok(self.call(MEMBERS[0].ip(), 0)),
+        }
+    }
+
+    fn accept(&mut self) -> Option<(Id, IpAddr)> {
+        self.0.borrow_mut().callers.pop_front()
+    }
+
+    fn read(&mut self, id: Id, buffer: &mut [u8]) -> io::Result<usize> {
+        let ends = &mut self.0.borrow_mut().ends;
+        ends.get(&(id ^ 1)).ok_or(io::ErrorKind::ConnectionReset)?;
+        let end = ends.get_mut(&id).ok_or(io::ErrorKind::ConnectionReset)?;
+        let most = end.reached.min(buffer.len());
+        let count = io::Read::read(&mut end.bytes, &mut buffer[..most])?;
+        end.reached -= count;
+        Some(count)
+            .filter(|it| *it > 0)
+            .ok_or(io::ErrorKind::WouldBlock.into())
+    }
+
+    fn write(&mut self, id: Id, slices: &[IoSlice<'_>]) -> io::Result<usize> {
+        let ends = &mut self.0.borrow_mut().ends;
+        let other = ends.get_mut(&(id ^ 1)).ok_or(io::ErrorKind::BrokenPipe)?;
+        let (before, mut is_full) = (other.bytes.len(), false);
+        for slice in slices {
+            let count = slice.len().min(700_000 - other.bytes.len());
+            other.bytes.extend(&slice[..count]);
+            is_full |= count < slice.len();
+        }
+        let written = other.bytes.len() - before;
+        ends.get_mut(&id).ok_or(io::ErrorKind::BrokenPipe)?.is_full = is_full;
+        Ok(written)
+    }
+
+    fn close(&mut self, id: Id) {
+        self.0.borrow_mut().ends.remove(&id);
+    }
+}
+
+struct Pair {
+    wires: Wires,
+    sender: Streams,
+    receiver: Streams,
+    now: Time,
+    loses_claims: bool,
+    /// What was given to the stream and hasn't arrived, and the ops that have.
+    pushed: VecDeque<Frame>,
+    arrived: Vec<u64>,
+}
+
+fn prepare(op: u64, bytes: usize) -> Message {
+    let entry = Entry {
+        client: ClientId(1),
+        request: RequestNumber(op),
+        time: UnixTime(1),
+        op: vec![op as u8; bytes].into(),
+    };
+    Message::Prepare(Prepare {
+        view: View(0),
+        sign: LifeSign(0),
+        first: OpNumber(op),
+        commit: OpNumber(0),
+        entries: vec![entry],
+    })
+}
+
+impl Pair {
+    fn new() -> Pair {
+        Pair {
+            wires: Wires::default(),
+            sender: Streams::new(Key([1; 16])),
+            receiver: Streams::new(Key([2; 16])),
+            now: Time(1 << 40),
+            loses_claims: false,
+            pushed: VecDeque::new(),
+            arrived: Vec::new(),
+        }
+    }
+
+    fn open() -> Pair {
+        let mut pair = Pair::new();
+        assert_eq!(pair.send(1, LONG), Route::Datagrams);
+        pair.run(5, usize::MAX);
+        assert_eq!(pair.sender.state(MEMBERS[1]), Some(Ok(())));
+        pair
+    }
+
+    fn send(&mut self, op: u64, bytes: usize) -> Route {
+        let message = prepare(op, bytes);
+        let cargo = Cargo::of(&message, PACKET).unwrap();
+        let route = self.sender.route(self.now, MEMBERS[1], cargo);
+        if route == Route::Stream {
+            let envelope = Envelope {
+                group: GroupId(1),
+                epoch: 0,
+                sender: 0,
+                flags: 0,
+            };
+            let mut frame = Vec::new();
+            encode_message(&envelope, &Key::UNKEYED, &message, &mut frame);
+            let frame = Arc::new(frame);
+            self.pushed.push_back(Arc::clone(&frame));
+            self.sender.push(self.now, MEMBERS[1], cargo, frame);
+        }
+        self.sender.flush(self.now, &mut self.wires);
+        route
+    }
+
+    /// Lets so many milliseconds pass. In each, so many bytes reach each end.
+    fn run(&mut self, ms: u64, bytes: usize) {
+        for _ in 0..ms {
+            self.now = self.now.plus(MS);
+            for end in self.wires.0.borrow_mut().ends.values_mut() {
+                end.reached = end.reached.saturating_add(bytes).min(end.bytes.len());
+            }
+            let (events, mut claims) = ([0, 1].map(|host| self.wires.events(host)), Vec::new());
+            let mut wires = self.wires.clone();
+            self.sender
+                .poll(self.now, (&events[0], &MEMBERS), &mut wires, |_, it| {
+                    claims.push(it)
+                });
+            let count = self.receiver.poll(
+                self.now,
+                (&events[1], &MEMBERS),
+                &mut wires,
+                |_, _| panic!(),
+            );
+            for index in 0..count {
+                let (bytes, source) = self.receiver.message(index);
+                // Messages may be lost with their stream, but none is changed, repeated or overtaken.
+                let place = self
+                    .pushed
+                    .iter()
+                    .position(|frame| **frame == bytes)
+                    .unwrap();
+                self.pushed.drain(..=place);
+                assert_eq!(source, MEMBERS[0]);
+                self.arrived.push(peek(bytes).unwrap().op.get());
+            }
+            for challenge in claims.into_iter().filter(|_| !self.loses_claims) {
+                self.receiver.on_claim(MEMBERS[0], challenge, &mut wires);
+            }
+            let deadlines = [self.sender.deadline(), self.receiver.deadline()];
+            assert!(
+                deadlines
+                    .iter()
+                    .flatten()
+                    .all(|at| *at > self.now || *at == Time(0))
+            );
+        }
+    }
+
+    fn ends_at_receiver(&self) -> usize {
+        self.wires
+            .0
+            .borrow()
+            .ends
+            .values()
+            .filter(|end| end.host == 1)
+            .count()
+    }
+}
+
+#[test]
+fn short_prepares_follow_a_long_one_only_until_it_has_arrived() {
+    let mut pair = Pair::open();
+    let routes = [(2, 10), (3, LONG), (4, 10)].map(|(op, bytes)| pair.send(op, bytes));
+    assert_eq!(routes, [Route::Datagrams, Route::Stream, Route::Stream]);
+    pair.run(3, usize::MAX);
+    assert_eq!(
+        (pair.send(5, 10), &pair.arrived[..]),
+        (Route::Datagrams, &[3, 4][..])
+    );
+    assert_eq!(
+        (pair.sender.deadline(), pair.receiver.deadline()),
+        (None, None)
+    );
+}
+
+#[test]
+fn a_retransmission_is_left_out_on_its_way_bypasses_a_stall_and_is_sent_after_its_arrival() {
+    let mut pair = Pair::open();
+    assert_eq!(pair.send(2, LONG), Route::Stream);
+    pair.run(100, 10);
+    assert_eq!(pair.send(2, LONG), Route::Skip);
+    pair.run(100, 0);
+    let routes = [(2, LONG), (3, LONG), (4, 10)].map(|(op, bytes)| pair.send(op, bytes));
+    assert_eq!(routes, [Route::Datagrams, Route::Stream, Route::Datagrams]);
+    pair.run(5, usize::MAX);
+    assert_eq!(
+        (pair.send(2, LONG), &pair.arrived[..]),
+        (Route::Stream, &[2, 3][..])
+    );
+}
+
+#[test]
+fn a_receiver_that_never_reads_costs_bounded_time_and_memory() {
+    let mut pair = Pair::open();
+    pair.send(2, LONG);
+    pair.run(1100, 0);
+    assert_eq!(
+        pair.sender.state(MEMBERS[1]),
+        Some(Err("nothing arrives any more"))
+    );
+
+    let mut pair = Pair::open();
+    let taken = (2..100)
+        .take_while(|op| pair.send(*op, 1 << 20) == Route::Stream)
+        .count();
+    assert_eq!(taken as u64, BACKLOG_BYTES >> 20);
+    assert!(
+        pair.pushed
+            .iter()
+            .all(|frame| Arc::strong_count(frame) == 1)
+    );
+}
+
+#[test]
+fn a_blocked_port_is_tried_ever_more_rarely_until_it_opens() {
+    let mut pair = Pair::new();
+    pair.wires.0.borrow_mut().is_blocked = true;
+    for op in 1..300 {
+        assert_eq!(pair.send(op, LONG), Route::Datagrams);
+        pair.run(100, usize::MAX);
+    }
+    assert!((5..12).contains(&pair.sender.counts().failed));
+    pair.wires.0.borrow_mut().is_blocked = false;
+    pair.run(10_000, usize::MAX);
+    pair.send(300, LONG);
+    pair.run(5, usize::MAX);
+    assert_eq!(pair.send(301, LONG), Route::Stream);
+}
+
+#[test]
+fn only_a_claim_with_the_challenge_and_from_the_connections_host_makes_a_stream() {
+    let mut pair = Pair::new();
+    pair.loses_claims = true;
+    pair.send(1, LONG);
+    pair.run(1, 0);
+    let greeting: Vec<u8> = pair.wires.0.borrow().ends[&2]
+        .bytes
+        .iter()
+        .copied()
+        .collect();
+    let challenge = u64::from_le_bytes(greeting[8..].try_into().unwrap());
+    pair.receiver
+        .on_claim(MEMBERS[0], challenge + 1, &mut pair.wires);
+    pair.receiver
+        .on_claim(MEMBERS[1], challenge, &mut pair.wires);
+    pair.run(200, usize::MAX);
+    assert_eq!(pair.send(2, LONG), Route::Datagrams);
+    pair.loses_claims = false;
+    pair.run(60, usize::MAX);
+    assert_eq!(pair.send(3, LONG), Route::Stream);
+}
+
+#[test]
+fn a_flood_of_connections_is_bounded_and_spares_the_stream() {
+    let mut pair = Pair::open();
+    for number in 0..1000 {
+        let id = pair.wires.call(address(number as u8 % 3).ip(), 2);
+        if number % 2 == 0 {
+            pair.wires.write(id, &[IoSlice::new(b"garbage")]).unwrap();
+        }
+        pair.run(1, usize::MAX);
+        assert!(pair.ends_at_receiver() <= 1 + PENDING);
+    }
+    pair.send(2, LONG);
+    pair.run(2000, usize::MAX);
+    assert_eq!((pair.ends_at_receiver(), &pair.arrived[..]), (1, &[2][..]));
+    assert_eq!(pair.receiver.counts().refused, 1000);
+}
+
+#[test]
+fn a_wrong_header_or_acknowledgement_closes_the_stream() {
+    // The magic, the kind, and the length.
+    for at in [0, 5, 75] {
+        let mut pair = Pair::open();
+        pair.send(2, LONG);
+        pair.wires.0.borrow_mut().ends.get_mut(&3).unwrap().bytes[at] ^= 0x40;
+        pair.run(3, usize::MAX);
+        assert_eq!(
+            (
+                pair.receiver.counts().refused,
+                pair.sender.counts().failed,
+                pair.arrived.len()
+            ),
+            (1, 1, 0)
+        );
+    }
+    let mut pair = Pair::open();
+    pair.wires.write(3, &[IoSlice::new(&[7; 8])]).unwrap();
+    pair.run(1, usize::MAX);
+    assert_eq!(pair.sender.counts().failed, 1);
+}
+
+#[test]
+fn messages_of_all_lengths_arrive_whole_and_in_order_through_stalls_and_resets() {
+    for seed in 0..30 {
+        let (mut pair, mut random) = (Pair::new(), SplitMix64(seed));
+        let mut pick = |choices: &[usize]| choices[random.next() as usize % choices.len()];
+        for op in 1..100 {
+            pair.send(
+                op,
+                pick(&[0, 1360, 1369, 5000, LONG, LONG, 524_000, 1 << 20]),
+            );
+            pair.run(
+                pick(&[0, 1, 1, 3, 70]) as u64,
+                pick(&[0, 1, 79, 81, 30_000, usize::MAX]),
+            );
+            pair.loses_claims = pick(&[0, 0, 1]) == 1;
+            if pick(&Vec::from_iter(0..40)) == 0 {
+                pair.wires.0.borrow_mut().ends.pop_last();
+            }
+        }
+        pair.loses_claims = false;
+        pair.run(10_000, usize::MAX);
+        pair.send(100, LONG);
+        pair.run(5, usize::MAX);
+        pair.send(101, LONG);
+        pair.run(5, usize::MAX);
+        assert_eq!(pair.arrived.last(), Some(&101), "seed {seed}");
+    }
+}
