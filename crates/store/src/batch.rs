@@ -23,6 +23,9 @@ use commands::{put_bytes, take_bytes};
 /// The longest op, in bytes. One that doesn't fit a log entry is sent in [`parts`].
 pub const MAX_BYTES: usize = 256 << 20;
 
+/// Most bytes of an op that goes whole. A value of a million bytes fits.
+const WHOLE_BYTES: usize = 1020 << 10;
+
 /// Most bytes of an op in one part.
 const PART_BYTES: usize = 960 << 10;
 
@@ -137,7 +140,7 @@ pub fn has_effects(op: &[u8]) -> bool {
 /// It is no op of this module.
 #[must_use]
 pub fn parts(op: Vec<u8>) -> Vec<Vec<u8>> {
-    if op.len() <= PART_BYTES {
+    if op.len() <= WHOLE_BYTES {
         return vec![op];
     }
     let (whole, _) = Header::read(&op).expect("it has a header");

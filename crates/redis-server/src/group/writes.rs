@@ -18,6 +18,12 @@ use crate::request::{Outcome, Request};
 /// slices.
 const GATHERED_BYTES: usize = 10_000;
 
+/// The same at the primary for requests with long values: such an op travels on a stream.
+const BULK_BYTES: usize = 256 << 10;
+
+/// A request has long values if its commands have so many bytes on average.
+const LONG_COMMAND: usize = 512;
+
 /// How much longer a long op may take than others, in nanoseconds.
 const LONG_TIMEOUT: u64 = 30_000 * MS;
 
@@ -44,7 +50,7 @@ impl Lane {
             Lane::Plain => 8,
             // The primary resolves one op for each round trip.
             Lane::AtPrimary => 2,
-            Lane::Alone if has_batches => 2,
+            Lane::Alone if has_batches => 4,
             Lane::Alone => 32,
         }
     }
@@ -195,7 +201,9 @@ impl Front {
         let flights = self.flights.iter().map(|(_, flight)| flight);
         flights
             .filter(|flight| flight.lane == lane && !flight.is_answered)
-            .count()
+            // The store holds the parts of an op until its last one, so it counts twice.
+            .map(|flight| 1 + usize::from(lane == Lane::Alone && !flight.parts.is_empty()))
+            .sum()
     }
 
     /// The next request of a lane that is still wanted.
@@ -256,9 +264,14 @@ impl Front {
                 op.header.marks |= Marks::URGENT;
             }
         }
+        let mut most = GATHERED_BYTES;
         while let Some(id) = self.next_of(lane) {
-            let bytes = self.slots[&id].connection.request.commands.list().bytes();
-            if !op.units.is_empty() && op.bytes.len() + bytes > GATHERED_BYTES {
+            let commands = self.slots[&id].connection.request.commands.list();
+            let bytes = commands.bytes();
+            if lane == Lane::Plain && self.standing.leads && bytes > LONG_COMMAND * commands.len() {
+                most = BULK_BYTES;
+            }
+            if !op.units.is_empty() && op.bytes.len() + bytes > most {
                 self.lanes[lane as usize].push_front(id);
                 break;
             }
@@ -268,7 +281,7 @@ impl Front {
                 Lane::AtPrimary => {}
                 Lane::Alone => break,
             }
-            if op.bytes.len() > GATHERED_BYTES {
+            if op.bytes.len() > most {
                 break;
             }
         }
