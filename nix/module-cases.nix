@@ -84,6 +84,7 @@ let
         let
           opened = evaluated.networking.firewall.allowedUDPPorts;
         in
+        assert !builtins.isList opened || opened == evaluated.networking.firewall.allowedTCPPorts;
         if builtins.isList opened then opened else [ ];
     };
 

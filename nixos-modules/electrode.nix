@@ -148,7 +148,7 @@ in
             port = lib.mkOption {
               type = lib.types.port;
               default = 7700;
-              description = "The replica's UDP port, for the other replicas and for clients.";
+              description = "The replica's port: UDP for the other replicas and for clients, and TCP for long messages between replicas.";
             };
           };
         }
@@ -316,7 +316,7 @@ in
     openFirewall = lib.mkOption {
       type = lib.types.bool;
       default = false;
-      description = "Whether to open the replica's UDP port.";
+      description = "Whether to open the replica's port, for UDP and TCP.";
     };
 
     extraArguments = lib.mkOption {
@@ -386,6 +386,9 @@ in
     environment.systemPackages = [ cfg.package ];
 
     networking.firewall.allowedUDPPorts = lib.mkIf (cfg.openFirewall && cfg.index < count) [
+      (builtins.elemAt cfg.replicas cfg.index).port
+    ];
+    networking.firewall.allowedTCPPorts = lib.mkIf (cfg.openFirewall && cfg.index < count) [
       (builtins.elemAt cfg.replicas cfg.index).port
     ];
 

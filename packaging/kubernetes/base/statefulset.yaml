@@ -24,6 +24,14 @@ spec:
               labelSelector:
                 matchLabels:
                   app.kubernetes.io/name: electrode
+      # A cluster with fewer than three zones still gets all pods.
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels:
+              app.kubernetes.io/name: electrode
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
@@ -65,6 +73,8 @@ spec:
             - name: replication
               containerPort: 51510
               protocol: UDP
+            - name: streams
+              containerPort: 51510
             - name: redis
               containerPort: 6379
             - name: http
