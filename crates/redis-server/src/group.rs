@@ -120,6 +120,8 @@ pub struct Front {
     sweep: (Option<Time>, u64),
     /// `None`: the store evicts nothing.
     evictor: Option<Box<Evictor>>,
+    /// The present limit of an op with long values.
+    bulk_bytes: usize,
     random: SplitMix64,
     buffer: Vec<u8>,
 }
@@ -166,6 +168,7 @@ impl Front {
             standing: Standing::default(),
             sweep: (None, 0),
             evictor: None,
+            bulk_bytes: writes::GATHERED_BYTES,
             random,
             buffer: vec![0; READ_BYTES],
         };

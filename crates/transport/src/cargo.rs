@@ -17,7 +17,10 @@ pub(crate) type Name = (View, OpNumber, OpNumber);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cargo {
     pub(crate) prepare: Option<Name>,
+    /// Whether it is a chunk of the log, in a state transfer.
+    pub(crate) is_log: bool,
     pub(crate) is_long: bool,
+    pub(crate) bytes: usize,
 }
 
 impl Cargo {
@@ -34,7 +37,12 @@ impl Cargo {
             Message::CheckpointChunk(it) => (None, it.bytes.len()),
             _ => return None,
         };
-        let is_long = HEADER_BYTES + body > packet;
-        Some(Cargo { prepare, is_long })
+        let bytes = HEADER_BYTES + body;
+        Some(Cargo {
+            prepare,
+            is_log: matches!(message, Message::NewState(_)),
+            is_long: bytes > packet,
+            bytes,
+        })
     }
 }

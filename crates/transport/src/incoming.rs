@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use electrode_vr::Time;
 use electrode_wire::header::MAGIC;
-use electrode_wire::{HEADER_BYTES, Header, MAX_MESSAGE};
+use electrode_wire::{HEADER_BYTES, Header, Kind, MAX_MESSAGE};
 use zerocopy::FromBytes;
 
 use crate::MS;
@@ -64,6 +64,10 @@ impl Incoming {
             }
             if length > self.rest.len() {
                 break;
+            }
+            if header.kind == Kind::NewState as u8 {
+                // The request for the next chunk must not overtake this acknowledgement.
+                self.next_ack = Time(0);
             }
             take(self.rest.start..self.rest.start + length);
             self.rest.start += length;

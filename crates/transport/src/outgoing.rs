@@ -21,8 +21,9 @@ pub const BACKLOG_BYTES: u64 = 32 << 20;
 /// well below the election timeout.
 const STALLED: u64 = 50 * MS;
 
-/// A stream that has been stalled for so long is closed.
-const DEAD: u64 = 1000 * MS;
+/// A stream that has been stalled for so long is closed. TCP has then retransmitted twice, and a primary
+/// still has time to commit by datagrams before it would resign.
+const DEAD: u64 = 700 * MS;
 
 /// The pause before a claim is sent again.
 const CLAIM_AGAIN: u64 = 50 * MS;
@@ -53,10 +54,12 @@ pub(crate) struct Outgoing {
     queue: VecDeque<Frame>,
     offset: usize,
     pub(crate) is_full: bool,
-    /// Positions in the stream: its end, what has arrived, and the end of the last long Prepare.
+    /// Positions in the stream: its end, what has arrived, and the ends of the last long Prepare and of
+    /// the last chunk of the log.
     end: u64,
     arrived: u64,
     long_end: u64,
+    log_end: u64,
     /// The Prepares that haven't arrived, each with its end.
     prepares: VecDeque<(Name, u64)>,
 }
@@ -79,6 +82,7 @@ impl Outgoing {
             end: 0,
             arrived: 0,
             long_end: 0,
+            log_end: 0,
             prepares: VecDeque::new(),
         }
     }
@@ -107,11 +111,19 @@ impl Outgoing {
         latest.any(|(known, _)| *known == name)
     }
 
+    /// Whether a chunk of the log is on its way.
+    pub(crate) fn carries_log(&self) -> bool {
+        self.arrived < self.log_end
+    }
+
     pub(crate) fn push(&mut self, now: Time, cargo: Cargo, frame: Frame) {
         if self.arrived == self.end {
             self.since = now;
         }
         self.end += frame.len() as u64;
+        if cargo.is_log {
+            self.log_end = self.end;
+        }
         if let Some(name) = cargo.prepare {
             self.prepares.push_back((name, self.end));
             if cargo.is_long {

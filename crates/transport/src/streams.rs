@@ -17,6 +17,10 @@ use crate::{GREETING, HANDSHAKE, MS};
 /// Most connections that wait for their claim. Another one replaces the oldest.
 pub const PENDING: usize = 16;
 
+/// Most bytes of a Prepare that bypasses a stalled stream. The link may be congested, and longer ones
+/// would starve the stream.
+const BYPASS_BYTES: usize = 16 << 10;
+
 /// The pause after a failed connection. It doubles with each further failure, up to the second.
 const PAUSE: [u64; 2] = [100 * MS, 10_000 * MS];
 
@@ -27,7 +31,7 @@ pub enum Route {
     Stream,
     /// Send it in datagrams.
     Datagrams,
-    /// Don't send it: the same Prepare is on its way.
+    /// Don't send it: the same Prepare is on its way, or an earlier chunk of the log.
     Skip,
 }
 
@@ -163,11 +167,10 @@ impl Streams {
         };
         let is_repeated = cargo.prepare.is_some_and(|name| stream.carries(name));
         let is_long_state = cargo.prepare.is_none() && cargo.is_long;
-        if stream.is_stalled(now) && (is_repeated || is_long_state) {
-            // New Prepares still queue up, so that a backup that stood still finds no gap.
+        if stream.is_stalled(now) && (is_repeated && cargo.bytes <= BYPASS_BYTES || is_long_state) {
             self.counts.bypassed += 1;
             Route::Datagrams
-        } else if is_repeated {
+        } else if is_repeated || cargo.is_log && cargo.is_long && stream.carries_log() {
             self.counts.skipped += 1;
             Route::Skip
         } else if cargo.is_long || (cargo.prepare.is_some() && self.is_leading(now)) {

@@ -10,15 +10,16 @@ use std::sync::Arc;
 use electrode_transport::{
     BACKLOG_BYTES, Cargo, Event, Frame, Id, PENDING, Route, Sockets, Streams,
 };
+use electrode_vr::message::{LogEnd, NewState};
 use electrode_vr::{
-    ClientId, Entry, GroupId, LifeSign, Message, OpNumber, Prepare, RequestNumber, SplitMix64,
-    Time, UnixTime, View,
+    ClientId, Digest, Entry, GroupId, LifeSign, Message, Nonce, OpNumber, Prepare, RequestNumber,
+    SplitMix64, Time, UnixTime, View,
 };
 use electrode_wire::{Envelope, Key, encode_message, peek};
 
 const MS: u64 = 1_000_000;
 const PACKET: usize = 1472;
-const LONG: usize = 20_000;
+const LONG: usize = 12_000;
 
 const fn address(host: u8) -> SocketAddr {
     SocketAddr::new(IpAddr::V4(Ipv4Addr::new(10, 0, 0, host)), 7000)
@@ -171,8 +172,11 @@ impl Pair {
     }
 
     fn send(&mut self, op: u64, bytes: usize) -> Route {
-        let message = prepare(op, bytes);
-        let cargo = Cargo::of(&message, PACKET).unwrap();
+        self.send_message(&prepare(op, bytes))
+    }
+
+    fn send_message(&mut self, message: &Message) -> Route {
+        let cargo = Cargo::of(message, PACKET).unwrap();
         let route = self.sender.route(self.now, MEMBERS[1], cargo);
         if route == Route::Stream {
             let envelope = Envelope {
@@ -182,7 +186,7 @@ impl Pair {
                 flags: 0,
             };
             let mut frame = Vec::new();
-            encode_message(&envelope, &Key::UNKEYED, &message, &mut frame);
+            encode_message(&envelope, &Key::UNKEYED, message, &mut frame);
             let frame = Arc::new(frame);
             self.pushed.push_back(Arc::clone(&frame));
             self.sender.push(self.now, MEMBERS[1], cargo, frame);
@@ -271,18 +275,55 @@ fn a_retransmission_is_left_out_on_its_way_bypasses_a_stall_and_is_sent_after_it
     pair.run(100, 0);
     let routes = [(2, LONG), (3, LONG), (4, 10)].map(|(op, bytes)| pair.send(op, bytes));
     assert_eq!(routes, [Route::Datagrams, Route::Stream, Route::Datagrams]);
+    assert_eq!(
+        [(); 2].map(|()| pair.send(5, 10 * LONG)),
+        [Route::Stream, Route::Skip]
+    );
     pair.run(5, usize::MAX);
     assert_eq!(
         (pair.send(2, LONG), &pair.arrived[..]),
-        (Route::Stream, &[2, 3][..])
+        (Route::Stream, &[2, 3, 5][..])
     );
+}
+
+#[test]
+fn a_stream_carries_one_chunk_of_the_log_at_a_time() {
+    let Message::Prepare(Prepare {
+        view,
+        entries,
+        commit,
+        ..
+    }) = prepare(1, LONG)
+    else {
+        unreachable!();
+    };
+    let [after, log] = [0, 1].map(|op| LogEnd {
+        op: OpNumber(op),
+        digest: Digest(op),
+    });
+    let chunk = Message::NewState(NewState {
+        view,
+        nonce: Nonce(1),
+        after,
+        entries,
+        log,
+        commit,
+    });
+    let mut pair = Pair::open();
+    for _ in 0..2 {
+        assert_eq!(
+            [(); 2].map(|()| pair.send_message(&chunk)),
+            [Route::Stream, Route::Skip]
+        );
+        pair.run(2, usize::MAX);
+    }
 }
 
 #[test]
 fn a_receiver_that_never_reads_costs_bounded_time_and_memory() {
     let mut pair = Pair::open();
     pair.send(2, LONG);
-    pair.run(1100, 0);
+    pair.run(800, 0);
     assert_eq!(
         pair.sender.state(MEMBERS[1]),
         Some(Err("nothing arrives any more"))

@@ -16,10 +16,14 @@ use crate::request::{Outcome, Request};
 
 /// Requests are put together up to this size, in bytes: the kernel programs still take such an op, in
 /// slices.
-const GATHERED_BYTES: usize = 10_000;
+pub(super) const GATHERED_BYTES: usize = 10_000;
 
 /// The same at the primary for requests with long values: such an op travels on a stream.
 const BULK_BYTES: usize = 256 << 10;
+
+/// Such ops get shorter while one has been under way for so long, in nanoseconds. On a slow link a full
+/// window would take so long that the primary resigns.
+const BULK_DELAY: u64 = 80 * MS;
 
 /// A request has long values if its commands have so many bytes on average.
 const LONG_COMMAND: usize = 512;
@@ -269,7 +273,7 @@ impl Front {
             let commands = self.slots[&id].connection.request.commands.list();
             let bytes = commands.bytes();
             if lane == Lane::Plain && self.standing.leads && bytes > LONG_COMMAND * commands.len() {
-                most = BULK_BYTES;
+                most = self.bulk_bytes;
             }
             if !op.units.is_empty() && op.bytes.len() + bytes > most {
                 self.lanes[lane as usize].push_front(id);
@@ -285,6 +289,9 @@ impl Front {
                 break;
             }
         }
+        if lane == Lane::Plain && op.bytes.len() > GATHERED_BYTES / 2 {
+            self.adapt_bulk();
+        }
         if op.header.marks.contains(Marks::AT_PRIMARY) && self.standing.level < level::SETTINGS {
             // A primary of 0.2.0 gives a short run less room for replies than its effects have.
             op.header.marks |= Marks::LONG;
@@ -292,6 +299,20 @@ impl Front {
         if !op.units.is_empty() {
             self.send_op(lane, op);
         }
+    }
+
+    fn adapt_bulk(&mut self) {
+        let due = self.now().plus(self.timeout().saturating_sub(BULK_DELAY));
+        let mut flights = self.flights.iter().map(|(_, flight)| flight);
+        let is_slow =
+            flights.any(|it| it.lane == Lane::Plain && !it.is_answered && it.deadline < due);
+        let bytes = self.bulk_bytes;
+        self.bulk_bytes = if is_slow {
+            bytes / 2
+        } else {
+            bytes + bytes / 8
+        }
+        .clamp(GATHERED_BYTES, BULK_BYTES);
     }
 
     fn notice(&self, items: Vec<Item>) -> Vec<u8> {
