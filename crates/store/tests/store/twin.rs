@@ -17,7 +17,7 @@ use electrode_store::commands::find;
 use electrode_store::pipeline::{Asker, Pipeline};
 use electrode_store::watch::{Event, Wanted};
 use electrode_store::{Kv, Stage, level, settings};
-use electrode_test_commands::{PAYLOAD_OF, Random, Workload};
+use electrode_test_commands::{PAYLOAD_OF, Random, SHAPES, Workload};
 use electrode_vr::{
     ClientId, Context, OpNumber, Pieces as _, SplitMix64, StateMachine as _, UnixTime,
 };
@@ -118,6 +118,17 @@ fn stage(
 }
 
 impl Twins {
+    fn new(seed: u64, level: u32) -> Twins {
+        Twins {
+            random: Random(SplitMix64(!seed)),
+            context: Context::new(OpNumber(0), ClientId(1), UnixTime(1_800_000_000_000))
+                .at_level(level),
+            live: Kv::default(),
+            restored: Kv::default(),
+            staged: Kv::default(),
+        }
+    }
+
     /// Gives all three the same op. Returns its result.
     fn apply_to_all(&mut self, ops: &[Vec<u8>]) -> Verdict<Vec<u8>> {
         let result = apply(&mut self.live, &self.context, ops, Wanted::default());
@@ -333,14 +344,7 @@ fn run(seed: u64, level: u32) -> Verdict {
         _ => (9 << 10, 150),
     };
     let mut workload = Workload::new(seed, most_bytes);
-    let mut twins = Twins {
-        random: Random(SplitMix64(!seed)),
-        context: Context::new(OpNumber(0), ClientId(1), UnixTime(1_800_000_000_000))
-            .at_level(level),
-        live: Kv::default(),
-        restored: Kv::default(),
-        staged: Kv::default(),
-    };
+    let mut twins = Twins::new(seed, level);
     let done = (0..steps).try_for_each(|_| twins.step(&mut workload));
     done.and_then(|()| twins.compare(true))
         .map_err(|why| format!("TWIN_SEED={seed}, op {}: {why}", twins.context.op))
@@ -364,6 +368,53 @@ fn a_store_its_restored_twin_and_its_staged_twin_agree() {
     let verdicts: Vec<_> = verdicts.collect();
     println!("{} seeds", verdicts.len());
     assert!(verdicts.iter().all(Result::is_ok));
+}
+
+/// A random run rarely meets a command with a value that exceeds the room of a short run.
+#[test]
+fn they_agree_on_every_command_for_values_of_megabytes() {
+    let makers = [
+        ("$h", "hset KEY VALUE 1"),
+        ("$l", "rpush KEY VALUE"),
+        ("$t", "sadd KEY VALUE"),
+        ("$z", "zadd KEY 1 VALUE"),
+        ("$q", "xadd KEY * f VALUE"),
+    ];
+    let mut faults = Vec::new();
+    for ((class, maker), level) in makers
+        .into_iter()
+        .flat_map(|it| [(it, level::BATCHES), (it, level::LATEST)])
+    {
+        let mut full = Twins::new(0, level);
+        for key in (0..3).map(|number| format!("{}{number}", &class[1..])) {
+            let values = (0..12).map(|number| format!("{number}{}", "v".repeat(100_000)));
+            let adds = values.map(|value| maker.replace("KEY", &key).replace("VALUE", &value));
+            let groups = ["g1", "g2"].map(|group| format!("xgroup create {key} {group} 0"));
+            for line in adds.chain(groups) {
+                let call = line.split(' ').map(Vec::from).collect();
+                full.run_batch(&[call], false, Marks::empty()).unwrap();
+            }
+        }
+        let mut workload = Workload::new(0, 9 << 10);
+        let shapes = SHAPES.lines().filter(|shape| shape.contains(class));
+        for shape in shapes.flat_map(|shape| [shape; 3]) {
+            let mut twins = Twins {
+                context: full.context,
+                live: full.live.clone(),
+                restored: full.restored.clone(),
+                staged: full.staged.clone(),
+                ..Twins::new(0, level)
+            };
+            let call = workload
+                .call_of(shape)
+                .into_iter()
+                .map(|it| twins.word(it))
+                .collect();
+            let done = twins.run_batch(&[call], false, Marks::empty());
+            faults.extend(done.and_then(|_| twins.compare(false)).err());
+        }
+    }
+    assert!(faults.is_empty(), "{faults:#?}");
 }
 
 /// That level is fixed, with its faults. The server keeps them out of the log.
