@@ -134,7 +134,10 @@ impl Link {
             let key = key(replica).map_or(&Key::UNKEYED, ClientKey::key);
             unpack(&whole, |message| {
                 if let Ok(reply) = decode_reply_by(key, message) {
-                    take(session, from, &reply);
+                    // A session stays with the first group that answers, and that has to be this one.
+                    if reply.envelope.group == envelope.group {
+                        take(session, from, &reply);
+                    }
                 } else if let Ok((_, question, cookie)) = decode_challenge(message) {
                     session.on_challenge(from, question, cookie);
                 }
