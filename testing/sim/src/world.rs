@@ -751,7 +751,7 @@ impl World {
         if let Rest::Until(Some(until)) = rest {
             let at = self.machines[node].clock.when(until.0);
             let late = self.random.below(self.machines[node].slowness.max(50 * US));
-            self.schedule_wake(node, at.max(self.now + 1) + late);
+            self.schedule_wake(node, at.max(self.now + 1).saturating_add(late));
         }
         self.run_programs(node);
     }
