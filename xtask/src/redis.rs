@@ -43,7 +43,6 @@ const SKIPPED: &str = "Script return recursive object";
 /// Settings choose a size or an encoding, and there are no functions to forget. A test that has failed
 /// may have left a quota.
 const SETTINGS: &str = r#"
-start_server {} { r config set maxmemory 0 }
 rename r without_settings
 proc r {args} {
     if {[string tolower [lrange $args 0 1]] in {"config set" "function flush"}} {
@@ -53,6 +52,7 @@ proc r {args} {
     without_settings {*}$args
 }
 proc memory_usage {key} { return 1 }
+start_server {} { r config set maxmemory 0 }
 "#;
 
 /// run the tests of Redis against a group on loopback (it needs git and tclsh)
