@@ -8,13 +8,17 @@ use core::fmt;
 use core::hash::Hasher;
 
 use siphasher::sip::SipHasher24;
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::codec::DecodeError;
-use crate::header::Kind;
+use crate::header::{FLAG_BULK, Header, Kind};
 use electrode_vr::{GroupId, RequestNumber, Token};
 
 /// The place of the check in the header. Only these bytes aren't hashed.
 pub(crate) const CHECK: core::ops::Range<usize> = 8..16;
+
+/// [`FLAG_BULK`] counts in a message of more bytes than this. The kernel programs check none so long.
+const BULK_BYTES: usize = 2048;
 
 /// The key of the check: the group's secret, or [`Key::UNKEYED`].
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -179,9 +183,14 @@ impl fmt::Debug for Key {
 /// The check of a message (header and body): SipHash-2-4 over its bytes `[0..8)` and `[16..end)`,
 /// as one stream.
 ///
-/// If the message is shorter than a header, only the bytes that exist are hashed.
+/// If the message is shorter than a header, only the bytes that exist are hashed. A long message
+/// with [`FLAG_BULK`] and without a key gets XXH3, which is faster but no MAC.
 #[must_use]
 pub fn check(key: &Key, message: &[u8]) -> u64 {
+    const FLAGS: usize = core::mem::offset_of!(Header, flags);
+    if message.len() > BULK_BYTES && message[FLAGS] & FLAG_BULK != 0 && *key == Key::UNKEYED {
+        return xxh3_64(&message[..CHECK.start]) ^ xxh3_64(&message[CHECK.end..]);
+    }
     let mut hasher = SipHasher24::new_with_key(&key.0);
     match message.first_chunk() {
         Some(front) => hasher.write_u64(u64::from_ne_bytes(*front)),
@@ -233,6 +242,23 @@ mod tests {
                 "byte {at}"
             );
         }
+    }
+
+    #[test]
+    fn a_long_message_on_a_stream_is_covered_whole_and_keeps_its_mac() {
+        let message = vec![FLAG_BULK; BULK_BYTES + 1];
+        let before = check(&Key::UNKEYED, &message);
+        for at in 0..message.len() {
+            let mut changed = message.clone();
+            changed[at] ^= 1;
+            assert_eq!(
+                check(&Key::UNKEYED, &changed) == before,
+                CHECK.contains(&at)
+            );
+        }
+        let siphash = |key: Key| SipHasher24::new_with_key(&key.0).hash(&message[CHECK.len()..]);
+        assert_ne!(before, siphash(Key::UNKEYED));
+        assert_eq!(check(&Key([1; 16]), &message), siphash(Key([1; 16])));
     }
 
     #[test]

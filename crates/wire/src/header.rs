@@ -54,6 +54,9 @@ pub const FLAG_KERNEL: u8 = 16;
 /// `flags` of a client's request: a reply with a result is to name the op's number too.
 pub const FLAG_NUMBER: u8 = 32;
 
+/// `flags` of a message on a stream: if it is long and unkeyed, its check is XXH3 ([`crate::check()`]).
+pub const FLAG_BULK: u8 = 64;
+
 /// The header of every message.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,

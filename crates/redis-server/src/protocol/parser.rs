@@ -305,7 +305,11 @@ impl Parser {
     }
 
     fn argument(&mut self, bytes: usize, missing: usize) -> Option<Step> {
-        if self.input.len() - self.at < bytes + 2 {
+        let here = self.input.len() - self.at;
+        if here < bytes + 2 {
+            // Doubling would copy a long argument once more.
+            let missing = bytes + 2 - here;
+            self.input.reserve(missing.min(16 * here));
             return None;
         }
         self.arguments.push(self.at..self.at + bytes);

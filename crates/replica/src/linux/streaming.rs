@@ -6,6 +6,7 @@ use electrode_driver::{Door, Received};
 use electrode_transport::{Cargo, Route, Streams};
 use electrode_vr::{Message, ReplicaId};
 use electrode_wire::admission::Refusal;
+use electrode_wire::header::FLAG_BULK;
 use electrode_wire::{FLAG_BROADCAST, Kind, peek};
 use nix::sys::socket::SockaddrStorage;
 
@@ -151,13 +152,14 @@ impl Linux {
         let streams = &mut self.streaming.streams;
         let cargo = (flags & FLAG_BROADCAST == 0).then(|| Cargo::of(message, packet));
         let cargo = cargo.flatten().map(|cargo| (cargo, clock::now()));
-        let mut is_composed = false;
+        let mut composed = None;
         for to in to {
             let address = door.addresses()[to.index()];
             let route = cargo.map_or(Route::Datagrams, |(cargo, now)| {
                 streams.route(now, address, cargo)
             });
-            if route != Route::Skip && !std::mem::replace(&mut is_composed, true) {
+            let flags = flags | if route == Route::Stream { FLAG_BULK } else { 0 };
+            if route != Route::Skip && composed.replace(flags) != Some(flags) {
                 self.outgoing
                     .compose(|out| door.encode_message(flags, message, out));
             }

@@ -133,6 +133,7 @@ pub(crate) fn take_bytes<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
 }
 
 pub(crate) fn put_words(words: &[&[u8]], out: &mut Vec<u8>) {
+    out.reserve(words.iter().map(|word| 2 + word.len()).sum::<usize>() + 8);
     put_length(words.len(), out);
     for word in words {
         put_bytes(word, out);
