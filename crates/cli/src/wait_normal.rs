@@ -105,7 +105,7 @@ fn wait(arguments: &WaitNormal) -> anyhow::Result<Option<String>> {
 /// Why this answer isn't that of a normal replica; none if it is.
 fn why_not(answer: &Answer) -> Option<String> {
     match &answer.report {
-        Ok(report) if report.status == "normal" => None,
+        Ok(report) if report.status == "normal" && !report.catching_up => None,
         Ok(report) => {
             let reason = report.reason.as_ref();
             let reason = reason
@@ -136,6 +136,10 @@ mod tests {
             why_not(&status("recovering", Some("1 of 2"))).unwrap(),
             "is recovering (1 of 2)"
         );
+        let behind = answer(Ok(reported(|report| {
+            (report.status, report.catching_up) = ("normal".into(), true);
+        })));
+        assert!(why_not(&behind).is_some());
         let silent = answer(Err("no answer in 300 ms".into()));
         assert_eq!(why_not(&silent).unwrap(), "at a:1: no answer in 300 ms");
     }

@@ -6,6 +6,7 @@ use std::rc::Rc;
 
 use electrode_store::batch::{self, Header, Marks};
 use electrode_store::{Kv, level};
+use electrode_vr::state_machine::Step;
 use electrode_vr::{Context, Credit, RestoreError, StateMachine, StoredSettings};
 
 use crate::job::{Job, Workers};
@@ -128,6 +129,30 @@ impl StateMachine for Machine {
         }
         self.0.resolving.replace(Some((key, job)));
         None
+    }
+
+    fn resolve_after(
+        &mut self,
+        earlier: &[Step<'_>],
+        context: &Context,
+        op: &[u8],
+    ) -> Option<Vec<Vec<u8>>> {
+        let (header, body) = Header::read(op).filter(|_| context.level >= level::SETTINGS)?;
+        let is_long = |op: &[u8]| batch::marks_of(op).contains(Marks::LONG);
+        let waits = |step: &Step<'_>| matches!(step, Step::Apply(_, op) if is_long(op));
+        if header.marks.intersects(Marks::LONG | Marks::ADMIN) || earlier.iter().any(waits) {
+            return None;
+        }
+        let mut ahead = self.store().clone();
+        for step in earlier {
+            match step {
+                Step::Apply(context, op) => drop(ahead.apply(context, op)),
+                Step::Advance(context) => ahead.advance(context),
+            }
+        }
+        let own = (self.workers(), self.0.read_leases.get());
+        let run = Run::new(&ahead, context, header, false, own);
+        run.ahead_of(&self.store()).resolve(body)
     }
 
     fn is_ready(&mut self, context: &Context, op: &[u8]) -> bool {

@@ -105,6 +105,12 @@ impl Run {
         }
     }
 
+    /// The same for a store that is a clone of `committed`, and has executed later ops.
+    pub(crate) fn ahead_of(mut self, committed: &Kv) -> Run {
+        self.stage().follow(committed);
+        self
+    }
+
     fn stage(&mut self) -> &mut Stage {
         self.stage.as_mut().expect("no script runs")
     }

@@ -197,6 +197,9 @@ impl Front {
         self.poll_freshness();
         self.take_timers();
         self.work(replica, sockets, start.plus(2 * BUDGET));
+        if self.index_by_lease(replica) {
+            self.work(replica, sockets, start.plus(2 * BUDGET));
+        }
         self.sweep();
         self.send_reads();
         self.send_probe();

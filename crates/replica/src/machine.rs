@@ -6,6 +6,7 @@ use std::any::Any;
 use std::fmt::Debug;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
+use electrode_vr::state_machine::Step;
 use electrode_vr::{Context, Credit, Digest, Pieces, RestoreError, StateMachine, StoredSettings};
 
 /// A state machine of any type.
@@ -32,6 +33,12 @@ trait DynMachine {
     fn dyn_session_close_level(&self) -> Option<u32>;
     fn dyn_needs_resolving(&self, op: &[u8]) -> bool;
     fn dyn_resolve(&mut self, context: &Context, op: &[u8]) -> Option<Vec<Vec<u8>>>;
+    fn dyn_resolve_after(
+        &mut self,
+        earlier: &[Step<'_>],
+        context: &Context,
+        op: &[u8],
+    ) -> Option<Vec<Vec<u8>>>;
     fn dyn_is_ready(&mut self, context: &Context, op: &[u8]) -> bool;
     fn dyn_is_urgent(&self, op: &[u8]) -> bool;
     fn dyn_credit(&self, op_bytes: usize) -> Credit;
@@ -95,6 +102,15 @@ impl<S: StateMachine> DynMachine for S {
 
     fn dyn_resolve(&mut self, context: &Context, op: &[u8]) -> Option<Vec<Vec<u8>>> {
         self.resolve(context, op)
+    }
+
+    fn dyn_resolve_after(
+        &mut self,
+        earlier: &[Step<'_>],
+        context: &Context,
+        op: &[u8],
+    ) -> Option<Vec<Vec<u8>>> {
+        self.resolve_after(earlier, context, op)
     }
 
     fn dyn_is_ready(&mut self, context: &Context, op: &[u8]) -> bool {
@@ -193,6 +209,15 @@ impl StateMachine for AnyMachine<'_> {
 
     fn resolve(&mut self, context: &Context, op: &[u8]) -> Option<Vec<Vec<u8>>> {
         self.0.dyn_resolve(context, op)
+    }
+
+    fn resolve_after(
+        &mut self,
+        earlier: &[Step<'_>],
+        context: &Context,
+        op: &[u8],
+    ) -> Option<Vec<Vec<u8>>> {
+        self.0.dyn_resolve_after(earlier, context, op)
     }
 
     fn is_ready(&mut self, context: &Context, op: &[u8]) -> bool {

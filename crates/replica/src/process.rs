@@ -480,7 +480,8 @@ impl<'m> Process<'m> {
             if self.linux.fast_path.may_fail() {
                 self.coming.postpone(now, supervisor);
             } else {
-                self.coming.tell(now, status, silent, supervisor);
+                let waits = silent || self.driver.core().is_catching_up();
+                self.coming.tell(now, status, waits, supervisor);
             }
         }
         self.look_at_addresses(now);

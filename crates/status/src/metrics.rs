@@ -90,7 +90,7 @@ impl Site {
             (Some(b"GET"), Some(b"/readyz" | b"/health")) => {
                 let report = self.report().await;
                 let code = match report.status.as_str() {
-                    "normal" => "200 OK",
+                    "normal" if !report.catching_up => "200 OK",
                     _ => "503 Service Unavailable",
                 };
                 let reason = report.reason.map(|reason| format!(": {reason}"));

@@ -30,8 +30,11 @@ pub struct StatusReport {
     /// `starting`, `normal`, `view-change`, `recovering` or `removed`; or `no-quorum`: it has its
     /// state, but no contact with a quorum.
     pub status: String,
-    /// Why the status isn't normal.
+    /// Why the status isn't normal, how far a state transfer has come, or why writes are slowed.
     pub reason: Option<String>,
+    /// Whether it is normal, but may still lack committed ops. It isn't ready then.
+    #[serde(default)]
+    pub catching_up: bool,
     /// `primary` or `backup`: its role in the view.
     pub role: String,
     /// The epoch. It rises when the members or the level change.

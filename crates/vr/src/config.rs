@@ -164,7 +164,7 @@ pub struct Limits {
     pub reply_bytes: usize,
     /// Bytes of log or checkpoint in one state-transfer message.
     pub chunk_bytes: usize,
-    /// How many chunks of a checkpoint are asked for before the next one has come: they are on
+    /// How many chunks of a checkpoint at most are asked for before the next one has come: they are on
     /// their way while it is read.
     pub chunks_ahead: usize,
     /// Bytes of the largest checkpoint that is fetched from the primary. A larger one comes from a
@@ -270,7 +270,7 @@ impl Default for Limits {
             session_requests: 64,
             reply_bytes: 64 << 20,
             chunk_bytes: 256 << 10,
-            chunks_ahead: 1,
+            chunks_ahead: 16,
             from_primary: 4 << 20,
             undurable_ops: 4096,
         }

@@ -61,9 +61,9 @@ impl Pieces for Vec<u8> {
     }
 
     fn piece(&self, offset: u64, count: usize) -> Vec<u8> {
-        let mut piece = Piece::new(offset, count);
-        piece.put(self);
-        piece.into_bytes()
+        let rest = usize::try_from(offset).ok().and_then(|at| self.get(at..));
+        let rest = rest.unwrap_or_default();
+        rest[..rest.len().min(count)].to_vec()
     }
 
     fn add(&mut self, piece: &[u8]) -> Result<(), RestoreError> {
@@ -75,6 +75,9 @@ impl Pieces for Vec<u8> {
         digest_of(self)
     }
 }
+
+/// Most bytes that are reserved for a chunk before they come.
+const RESERVED: usize = 256 << 10;
 
 /// Cuts one chunk out of a longer sequence of bytes, which it receives incrementally. For
 /// implementations of [`Pieces::piece`].
@@ -93,7 +96,7 @@ impl Piece {
         Piece {
             skip,
             count,
-            bytes: Vec::new(),
+            bytes: Vec::with_capacity(count.min(RESERVED)),
         }
     }
 
@@ -219,6 +222,9 @@ impl<A: Pieces, B: Pieces> Pieces for Joined<A, B> {
         }
         if piece.len() < count {
             let at = next(&piece) - second;
+            if piece.is_empty() {
+                return self.second.piece(at, count);
+            }
             piece.extend(self.second.piece(at, count - piece.len()));
         }
         piece

@@ -7,6 +7,7 @@
 //! would look like gaps.
 
 mod addresses;
+mod ahead;
 mod bad_path;
 mod by_client;
 mod checkpoint;
@@ -29,7 +30,9 @@ mod normal;
 mod op_time;
 mod output;
 mod outvoted;
+mod pacing;
 mod pre_vote;
+mod progress;
 mod reader;
 mod recovery;
 mod registrations;
@@ -79,6 +82,7 @@ use meeting::Meeting;
 use op_time::OpTime;
 use output::Output;
 use outvoted::OutvotedFile;
+use progress::Progress;
 use reader::Reader;
 use recovery::Recovering;
 use registrations::Registrations;
@@ -199,6 +203,9 @@ pub struct Replica<S: StateMachine> {
     fetched: Option<Partial<S::Snapshot>>,
     /// Why fetching state makes no progress.
     obstacle: Option<Obstacle>,
+    progress: Option<Progress>,
+    /// Its log is from a disk or a transfer, and no commit number has shown yet that it is current.
+    rejoins: bool,
     comparison: Comparison,
     outvoted_file: OutvotedFile,
     repairs: Repairs<S::Snapshot>,
@@ -276,6 +283,8 @@ impl<S: StateMachine> Replica<S> {
             transfer: None,
             fetched: None,
             obstacle: None,
+            progress: None,
+            rejoins: false,
             comparison: Comparison::default(),
             outvoted_file: OutvotedFile::default(),
             repairs: Repairs::new(),
@@ -715,16 +724,15 @@ impl<S: StateMachine> Replica<S> {
 
     /// Why this replica isn't normal or makes no progress, for people.
     fn reason(&self) -> Option<alloc::string::String> {
-        let mut reason = self.status_reason();
-        if self.disk.hangs {
-            let text = self.disk_reason();
-            reason = Some(reason.map_or(text.clone(), |it| alloc::format!("{it}; {text}")));
-        }
-        let Some(obstacle) = &self.obstacle else {
-            return reason;
-        };
-        let text = &obstacle.text;
-        Some(reason.map_or(text.clone(), |reason| alloc::format!("{reason}; {text}")))
+        let reasons = [
+            self.status_reason(),
+            self.progress_text(),
+            self.pacing_reason(),
+            self.disk.hangs.then(|| self.disk_reason()),
+            self.obstacle.as_ref().map(|it| it.text.clone()),
+        ];
+        let reasons = reasons.into_iter().flatten();
+        reasons.reduce(|all, next| alloc::format!("{all}; {next}"))
     }
 
     fn status_reason(&self) -> Option<alloc::string::String> {

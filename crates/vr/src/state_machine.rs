@@ -92,6 +92,18 @@ pub trait StateMachine {
         let _ = context;
         Some(alloc::vec![op.into()])
     }
+    /// The same on a copy of the state that has taken the `earlier` steps, which aren't committed yet.
+    /// `None`: `resolve` is called when they are.
+    #[doc(hidden)]
+    fn resolve_after(
+        &mut self,
+        earlier: &[Step<'_>],
+        context: &Context,
+        op: &[u8],
+    ) -> Option<Vec<Vec<u8>>> {
+        let _ = (earlier, context, op);
+        None
+    }
     /// Whether `apply` would return quickly for this committed op. If not, the state machine may
     /// prepare it in the background, and is asked again soon (rule 38). The state must not change.
     /// `apply` may come nevertheless, or never.
@@ -156,6 +168,16 @@ pub trait StateMachine {
     /// # Errors
     /// The snapshot doesn't belong to this kind of state machine.
     fn restore(&mut self, snapshot: Self::Snapshot) -> Result<(), RestoreError>;
+}
+
+/// A call that a state machine gets when an entry of the log is committed.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug)]
+pub enum Step<'a> {
+    /// [`StateMachine::apply`].
+    Apply(Context, &'a [u8]),
+    /// [`StateMachine::advance`].
+    Advance(Context),
 }
 
 /// What the core has to know of the settings in a state machine's state.

@@ -18,6 +18,7 @@ use std::rc::Rc;
 
 use electrode_store::Kv;
 use electrode_vr::pieces::Joined;
+use electrode_vr::state_machine::Step;
 use electrode_vr::{
     Context, Credit, OpNumber, RestoreError, StateMachine, StoredSettings, UnixTime,
 };
@@ -268,6 +269,20 @@ impl StateMachine for Ledger {
 
     fn resolve(&mut self, context: &Context, op: &[u8]) -> Option<Vec<Vec<u8>>> {
         self.store.change(|store| store.resolve(context, op))
+    }
+
+    fn resolve_after(
+        &mut self,
+        earlier: &[Step<'_>],
+        context: &Context,
+        op: &[u8],
+    ) -> Option<Vec<Vec<u8>>> {
+        let is_own = |step: &Step<'_>| matches!(step, Step::Apply(_, op) if !self.is_of_front(op));
+        if earlier.iter().any(is_own) {
+            return None;
+        }
+        self.store
+            .change(|store| store.resolve_after(earlier, context, op))
     }
 
     fn is_ready(&mut self, context: &Context, op: &[u8]) -> bool {

@@ -24,10 +24,15 @@ pub trait Front {
     fn follows_log(&self) -> bool;
 }
 
+/// Takes a time and an op, and may return its result.
+type LeasedRead<'a> = &'a dyn Fn(Time, &[u8]) -> Option<Vec<u8>>;
+
 /// The replica as its front sees it.
 pub struct Local<'a> {
     /// Reads the clock.
     pub clock: &'a mut dyn FnMut() -> Time,
+    /// Answers a read that had arrived by this time, if this replica leads under a lease.
+    pub read_leased: LeasedRead<'a>,
     /// This replica and its group.
     pub envelope: Envelope,
     /// The members, and the level of operations.
@@ -83,6 +88,12 @@ impl<S: StateMachine> Driver<S> {
             let (status, view) = self.core.status_and_view();
             front.poll(Local {
                 clock: &mut || system.now(),
+                // Behind a closed gate the core is ahead of its disk.
+                read_leased: &|now, op| {
+                    self.core
+                        .read_leased(now, op)
+                        .filter(|_| self.gate.is_none())
+                },
                 envelope: self.door.envelope(0),
                 epoch: self.core.epoch(),
                 addresses: self.door.addresses(),

@@ -16,11 +16,12 @@ const POLL: Duration = Duration::from_millis(20);
 /// Lines of each replica's log in an error.
 pub(super) const LOG_LINES: usize = 12;
 
-/// Whether a replica is normal, and has armed its programs if it has any.
+/// Whether a replica is normal, has caught up, and has armed its programs if it has any.
 #[must_use]
 pub fn is_ready(report: &StatusReport) -> bool {
     let accelerated = &report.accelerated;
     report.status == "normal"
+        && !report.catching_up
         && accelerated.phase != "loading"
         && (accelerated.armed || accelerated.mode() == "off")
 }

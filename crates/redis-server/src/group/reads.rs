@@ -6,6 +6,7 @@
 use std::collections::VecDeque;
 
 use electrode_client::RequestError;
+use electrode_driver::Local;
 use electrode_store::batch::{self, Header, Kind, Marks, ReadIndex};
 use electrode_vr::Time;
 use electrode_vr::rules::{Rule, kept};
@@ -67,6 +68,25 @@ impl Reads {
 }
 
 impl Front {
+    /// Gives the waiting reads their index at once, if this replica leads under a lease.
+    pub(super) fn index_by_lease(&mut self, replica: &mut Local<'_>) -> bool {
+        if self.reads.waiting.is_empty() || !self.standing.leads {
+            return false;
+        }
+        let (kind, marks, seed) = (Kind::Index, Marks::empty(), 0);
+        let op = Header { kind, marks, seed }.encode();
+        let result = (replica.read_leased)((replica.clock)(), &op);
+        let Some(index) = result.as_deref().and_then(ReadIndex::decode) else {
+            return false;
+        };
+        let ids = std::mem::take(&mut self.reads.waiting);
+        self.reads
+            .indexed
+            .push_back((index, self.now().plus(LAG), ids));
+        self.poll_reads();
+        true
+    }
+
     /// Asks for the index of the reads that have come since the last one was asked for.
     pub(super) fn send_reads(&mut self) {
         if self.reads.waiting.is_empty() || self.reads.asked.len() >= UNDER_WAY {

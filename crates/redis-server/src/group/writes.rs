@@ -52,8 +52,8 @@ impl Lane {
     fn window(self, has_batches: bool) -> usize {
         match self {
             Lane::Plain => 8,
-            // The primary resolves one op for each round trip.
-            Lane::AtPrimary => 2,
+            // The primary applies those before it again for each one.
+            Lane::AtPrimary => 4,
             Lane::Alone if has_batches => 4,
             Lane::Alone => 32,
         }
@@ -274,6 +274,10 @@ impl Front {
             let bytes = commands.bytes();
             if lane == Lane::Plain && self.standing.leads && bytes > LONG_COMMAND * commands.len() {
                 most = self.bulk_bytes;
+                if op.units.is_empty() {
+                    let queued = self.lanes[lane as usize].len();
+                    op.bytes.reserve(most.min((1 + queued) * (bytes + 16)));
+                }
             }
             if !op.units.is_empty() && op.bytes.len() + bytes > most {
                 self.lanes[lane as usize].push_front(id);

@@ -103,6 +103,7 @@ impl Lab {
         loop {
             let (now, mut requests) = (Time(self.now * MS), Vec::new());
             let mut replica = Local {
+                read_leased: &|_, _| None,
                 clock: &mut || now,
                 envelope: Envelope {
                     group: GroupId(1),

@@ -105,7 +105,8 @@ impl Linux {
             app: self.app.clone(),
             keys: key_names(door.keys()),
             status: status.to_owned(),
-            reason: self.waits_for_disk(driver).or(core.reason),
+            reason: self.reason(driver, core.reason),
+            catching_up: driver.core().is_catching_up(),
             role: role.to_owned(),
             epoch: epoch.number,
             standing: epoch.member(own).map_or("former", standing).to_owned(),
@@ -157,6 +158,15 @@ impl Linux {
             }),
             notices: self.refusals.notices(),
         })
+    }
+
+    fn reason<S: StateMachine>(
+        &self,
+        driver: &Driver<S>,
+        of_core: Option<String>,
+    ) -> Option<String> {
+        let behind = || driver.core().is_catching_up().then(|| "catching up".into());
+        self.waits_for_disk(driver).or(of_core).or_else(behind)
     }
 
     /// The reason for this replica's silence, if it is the disk.

@@ -35,20 +35,20 @@ impl Coming {
         self.next
     }
 
-    /// Tells the service manager that the replica is ready, or to wait longer. `silent`: the gate
-    /// is closed, so no message has left yet since the core's status changed.
+    /// Tells the service manager that the replica is ready, or to wait longer. `waits`: it hasn't
+    /// caught up, or no message has left yet since the core's status changed.
     pub(super) fn tell(
         &mut self,
         now: Time,
         status: Status,
-        silent: bool,
+        waits: bool,
         supervisor: &mut Supervisor,
     ) {
         if self.next.is_none() {
             return;
         }
         let first = status == Status::Starting && now >= self.began.plus(FIRST);
-        if (status == Status::Normal && !silent) || first {
+        if (status == Status::Normal && !waits) || first {
             if first {
                 tracing::info!(
                     "no existing group found after 5 s; reporting ready so that the other replicas can start"

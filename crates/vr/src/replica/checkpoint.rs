@@ -200,7 +200,10 @@ impl<S: StateMachine> Replica<S> {
             let end = behind.map_or(needed, |(_, op)| op.min(needed));
             let repair = self.repairs.needs_log_after();
             let end = repair.map_or(end, |op| op.min(end));
-            while self.log.base() < end && !fits(&self.log, kept) {
+            let is_wanted = |replica: &Self| {
+                replica.resumes_after() == Some(replica.log.base()) && fits(&replica.log, pinned)
+            };
+            while self.log.base() < end && !fits(&self.log, kept) && !is_wanted(self) {
                 self.log.trim(self.log.base().next());
             }
             match behind {

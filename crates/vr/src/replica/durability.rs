@@ -199,7 +199,7 @@ impl<S: StateMachine> Replica<S> {
 
     /// Takes part again, with the state from the disk.
     pub(super) fn resume(&mut self) {
-        self.disk.resuming = false;
+        (self.disk.resuming, self.rejoins) = (false, true);
         self.recovery = Recovering::new(self.members);
         let view = self.promised;
         if core::mem::take(&mut self.disk.stopped) {
@@ -254,6 +254,7 @@ impl<S: StateMachine> Replica<S> {
             }
             self.log.append(entry);
         }
+        self.charge_pace(after);
         if !self.on_disk() || self.log.op() == after {
             return;
         }

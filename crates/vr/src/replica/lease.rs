@@ -11,6 +11,7 @@
 //! its view began with. Clocks need not agree, only run about equally fast.
 
 use alloc::sync::Arc;
+use alloc::vec::Vec;
 
 use super::Replica;
 use super::requests::Asker;
@@ -42,7 +43,7 @@ impl<S: StateMachine> Replica<S> {
             if self.machine.is_urgent(&op) {
                 self.announce_commit();
             }
-            let result = self.machine.read_at(self.elapsed_now(), &op);
+            let result = self.machine.read_at(self.elapsed_at(self.now), &op);
             let reply = result.map_or(Reply::NotRead, |bytes| Reply::Done(bytes.into()));
             return self.reply(asker, reply);
         }
@@ -57,10 +58,24 @@ impl<S: StateMachine> Replica<S> {
         });
     }
 
+    /// Answers a read that had arrived by `now`, if this replica leads and its lease holds then. It is
+    /// for a client in this process, and for a read that no backup waits for.
+    #[must_use]
+    pub fn read_leased(&self, now: Time, op: &[u8]) -> Option<Vec<u8>> {
+        let now = now.max(self.now);
+        let leads = self.is_in_office() && !self.primary.turns_away();
+        let may = leads && self.leases_reads() && self.lease_holds_at(now);
+        may.then(|| self.machine.read_at(self.elapsed_at(now), op))?
+    }
+
     fn lease_holds(&self) -> bool {
+        self.lease_holds_at(self.now)
+    }
+
+    fn lease_holds_at(&self, now: Time) -> bool {
         // Ops that earlier views may have decided have to be executed here first.
         self.commit >= self.primary.inherited
-            && (self.support() == 0 || self.now < self.primary.lease_until)
+            && (self.support() == 0 || now < self.primary.lease_until)
     }
 
     /// Ends the lease. No later one relies on acknowledgements of ops that are in the log already.

@@ -44,7 +44,8 @@ impl<S: StateMachine> Replica<S> {
         // The clients that it would call have no part in what the group decides.
         self.sent_away = SentAway::default();
         self.pinned = None;
-        self.obstacle = None;
+        (self.obstacle, self.progress, self.rejoins) = (None, None, false);
+        self.primary.pace = None;
         self.comparison = Default::default();
         self.primary.heartbeat_at = soon;
         self.primary.start_view_at = soon;
@@ -66,6 +67,7 @@ impl<S: StateMachine> Replica<S> {
         (change.doubt, self.jitter) = (Doubt::unanswered(), Jitter::default());
         if let Some(transfer) = &mut self.transfer {
             (transfer.again_at, transfer.attempts) = (soon, 0);
+            transfer.steady = (0, 0);
         }
         self.recovery.again_at = soon;
         (self.recovery.rounds, self.recovery.warned) = (self.recovery.rounds.min(1), false);

@@ -94,8 +94,10 @@ impl<S: StateMachine> Replica<S> {
         if self.primary.resolving.is_some() {
             return self.resolve_next();
         }
+        let waits = self.waits_for_pace();
         let mut batch = match self.next_clock_entry() {
             Some(entry) => alloc::vec![entry],
+            None if waits => self.reads_past_pace()?,
             None if self.primary.has_queued() => {
                 self.primary.next_batch(&self.config.limits, &self.machine)
             }
@@ -295,6 +297,9 @@ impl<S: StateMachine> Replica<S> {
         if op <= self.log.op() {
             let acked = &mut self.peers[from.index()].acked;
             *acked = op.max(*acked);
+            if self.primary.pace.is_some() {
+                self.pace_log(from, op, false);
+            }
         }
     }
 
@@ -462,6 +467,7 @@ impl<S: StateMachine> Replica<S> {
         if !kept(Rule::OnlyCommittedExecuted) {
             self.learned_commit = self.log.op();
         }
+        self.rejoins &= commit > self.log.op();
         if commit.0 < OpNumber::LIMIT {
             self.learned_commit = self.learned_commit.max(commit);
             self.execute_what_is_ready();

@@ -125,9 +125,9 @@ impl<S: StateMachine> Replica<S> {
         last.map_or(self.clock.time(), |last| last.time)
     }
 
-    /// The elapsed clock now, for a read that doesn't go through the log.
-    pub(super) fn elapsed_now(&self) -> u64 {
-        self.op_time.elapsed(self.now).0
+    /// The elapsed clock at this time, for a read that doesn't go through the log.
+    pub(super) fn elapsed_at(&self, now: Time) -> u64 {
+        self.op_time.elapsed(now).0
     }
 
     /// The time of ops that are ordered now. The anchor stays while the elapsed clock runs, or each

@@ -194,6 +194,7 @@ impl<S: StateMachine> Replica<S> {
     /// (section 4.3, step 3).
     pub(super) fn recovered(&mut self, view: View) {
         self.promise(view);
+        self.rejoins = true;
         self.recovery = Recovering::new(self.members);
         self.follow(view);
     }

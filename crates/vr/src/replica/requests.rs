@@ -14,6 +14,7 @@ use super::by_client::ByClient;
 use super::leaving::Resigned;
 use super::log::{Log, entry_bytes, wire_bytes};
 use super::op_time::Ordered;
+use super::pacing::Pace;
 use super::resolving::needs_resolving;
 use crate::config::Limits;
 use crate::ids::{ClientId, LifeSign, OpNumber, RequestNumber, Time, Token, UnixTime};
@@ -94,6 +95,10 @@ pub(super) struct Primary {
     pub(super) start_view_at: Time,
     /// The time of the first queued request, while the state machine resolves it.
     pub(super) resolving: Option<UnixTime>,
+    /// That request can't be resolved before the log is committed.
+    pub(super) awaits_commits: bool,
+    /// The peer that writes wait for.
+    pub(super) pace: Option<Pace>,
     /// The last executed op that was no read, and the last commit number that was sent.
     pub(super) changed: OpNumber,
     pub(super) announced: OpNumber,
@@ -191,6 +196,23 @@ impl Primary {
         self.queue_bytes -= wire_bytes(&entry);
         self.queued_registrations -= usize::from(entry.is_registration());
         Some(entry)
+    }
+
+    /// Takes the queued reads that fit into one Prepare. They belong to no session, so they may overtake.
+    pub(super) fn next_reads(&mut self, limits: &Limits) -> Vec<Entry> {
+        let (mut reads, mut bytes) = (Vec::new(), 0);
+        self.queue.retain(|entry| {
+            let fits =
+                reads.len() < limits.batch_ops && bytes + wire_bytes(entry) <= limits.batch_bytes;
+            let is_taken = fits && entry.is_read() && !entry.is_clock();
+            if is_taken {
+                bytes += wire_bytes(entry);
+                reads.push(entry.clone());
+            }
+            !is_taken
+        });
+        self.queue_bytes -= bytes;
+        reads
     }
 
     /// Takes from the queue what fits into one Prepare, up to a request that has to be resolved.
@@ -327,6 +349,7 @@ impl<S: StateMachine> Replica<S> {
         let held = core::mem::take(&mut self.primary.held);
         (self.primary.queue_bytes, self.primary.held_bytes) = (0, 0);
         (self.primary.queued_registrations, self.primary.resolving) = (0, None);
+        self.primary.awaits_commits = false;
         let logged = self.log.after(self.commit);
         let waiting = logged.iter().filter(|it| !it.is_clock()).chain(&queue);
         let waiting = waiting.map(|entry| (entry.client, entry.request));

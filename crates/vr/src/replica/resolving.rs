@@ -15,7 +15,7 @@ use crate::status::Status;
 const POLL: u64 = 1_000_000;
 
 /// Whether the state machine gets this entry as a session's op.
-fn is_request(entry: &Entry) -> bool {
+pub(super) fn is_request(entry: &Entry) -> bool {
     ![ClientId::NOBODY, ClientId::GROUP, ClientId::MIGRATED].contains(&entry.client)
         && !entry.is_read()
 }
@@ -30,23 +30,29 @@ impl<S: StateMachine> Replica<S> {
     /// the state after the log's last op, and nothing is ordered in between. So the entries follow that
     /// op in every log that has them, and a request whose entries are lost is resolved again.
     pub(super) fn resolve_next(&mut self) -> Option<Vec<Entry>> {
-        if self.commit < self.log.op() && kept(Rule::ResolvedAtTail) {
+        let is_ahead = self.commit < self.log.op() && kept(Rule::ResolvedAtTail);
+        if is_ahead && self.primary.awaits_commits {
             return None;
         }
         let time = match self.primary.resolving {
             Some(time) => time,
             None => self.time_of_next(),
         };
-        self.primary.resolving = Some(time);
         let op = self.log.op().next();
         let entry = Entry {
             time,
             ..self.primary.first_queued()?.clone()
         };
-        let context = { self.clock }.execute(op, &entry);
-        let context = context.at_level(self.level_of(op));
-        let mut ops = self.machine.resolve(&context, &entry.op)?;
-        self.primary.resolving = None;
+        let mut ops = if is_ahead {
+            self.primary.awaits_commits = true;
+            self.resolve_ahead(&entry)?
+        } else {
+            self.primary.resolving = Some(time);
+            let context = { self.clock }.execute(op, &entry);
+            let context = context.at_level(self.level_of(op));
+            self.machine.resolve(&context, &entry.op)?
+        };
+        (self.primary.resolving, self.primary.awaits_commits) = (None, false);
         self.primary.dequeue();
         let time = match kept(Rule::ResolvedAtItsTime) {
             true => time,

@@ -15,7 +15,7 @@ use crate::state_machine::StateMachine;
 use crate::status::Status;
 
 /// For how many retries state is kept for a peer that was fetching it and makes no progress.
-const PATIENCE: u64 = 16;
+pub(super) const PATIENCE: u64 = 16;
 
 /// A peer's question for state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -107,12 +107,25 @@ impl<S: StateMachine> Replica<S> {
     /// The peer that needs the log from the lowest op on, and that op.
     pub(super) fn furthest_behind(&self) -> Option<(ReplicaId, OpNumber)> {
         let needed = self.fetches().map(|(peer, question)| (peer, question.op()));
-        needed.min_by_key(|(_, op)| *op)
+        needed.chain(self.paced_peer()).min_by_key(|(_, op)| *op)
+    }
+
+    /// In disk mode a backup that is away comes back with the ops that it has acknowledged. Returns the
+    /// lowest such op that the log still follows.
+    pub(super) fn resumes_after(&self) -> Option<OpNumber> {
+        let acked = self.others().map(|other| self.peers[other.index()].acked);
+        let followed = acked.filter(|op| *op > OpNumber(0) && *op >= self.log.base());
+        followed
+            .min()
+            .filter(|_| self.on_disk() && self.is_in_office())
     }
 
     /// Nothing is kept for this peer any more.
     pub(super) fn give_up_on(&mut self, peer: ReplicaId) {
         self.peers[peer.index()].shown = None;
+        if self.paced_peer().is_some_and(|(paced, _)| paced == peer) {
+            self.primary.pace = None;
+        }
     }
 
     fn is_being_fetched(&self, checkpoint: OpNumber) -> bool {
@@ -169,6 +182,7 @@ impl<S: StateMachine> Replica<S> {
         let Some(bytes) = self.chunk_bytes(from, nonce, Question::Log(after)) else {
             return self.ignore_duplicate();
         };
+        self.pace_log(from, after, true);
         let answer = NewState {
             view,
             nonce,
@@ -225,6 +239,7 @@ impl<S: StateMachine> Replica<S> {
         let Some(bytes) = self.chunk_bytes(to, nonce, question) else {
             return self.ignore_duplicate();
         };
+        self.pace_checkpoint(to, checkpoint.op, (offset, checkpoint.length()));
         let piece = if kept(Rule::PieceOfTheAskedOp) {
             checkpoint.content.piece(offset, bytes)
         } else {

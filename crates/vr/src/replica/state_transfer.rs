@@ -35,6 +35,9 @@ const MAX_ATTEMPTS: u32 = 4;
 /// After so many questions in vain to a backup, the primary is asked again.
 const BACKUP_ATTEMPTS: u32 = 3;
 
+/// So many chunks are asked for ahead at first.
+const FIRST_AHEAD: usize = 2;
+
 /// How often the wait doubles at most before a useless fetch is repeated.
 const MAX_DOUBLINGS: u32 = 6;
 
@@ -114,6 +117,8 @@ pub(super) struct Transfer<P: Pieces> {
     target: Option<LogEnd>,
     commit: OpNumber,
     pub(super) attempts: u32,
+    /// The length of the latest chunks, and how many in a row had it without a timeout.
+    pub(super) steady: (u64, usize),
     pub(super) again_at: Time,
 }
 
@@ -218,6 +223,7 @@ impl<S: StateMachine> Replica<S> {
             target,
             commit: OpNumber(0),
             attempts: 0,
+            steady: (0, 0),
             again_at: self.now.plus(self.jittered(retry)),
         };
         let commit = self.commit;
@@ -281,7 +287,13 @@ impl<S: StateMachine> Replica<S> {
         };
         let (here, total) = (partial.here(), partial.total);
         transfer.asked = transfer.asked.split_off(&here);
-        let ahead = length.map_or(0, |_| self.config.limits.chunks_ahead);
+        // The window grows by one for each chunk that comes in time.
+        transfer.steady = match (length, transfer.steady) {
+            (Some(length), (known, count)) if length == known => (length, count.saturating_add(1)),
+            _ => (length.unwrap_or_default(), 0),
+        };
+        let window = transfer.steady.1.max(FIRST_AHEAD);
+        let ahead = length.map_or(0, |_| window.min(self.config.limits.chunks_ahead));
         for number in 0..=ahead {
             let offset = here + number as u64 * length.unwrap_or_default();
             let room = number == 0 || transfer.asked.len() <= ahead;
@@ -335,6 +347,13 @@ impl<S: StateMachine> Replica<S> {
     pub(super) fn transfer_progresses(&self) -> bool {
         let transfer = self.transfer.as_ref();
         transfer.is_some_and(|transfer| transfer.attempts < MAX_ATTEMPTS)
+    }
+
+    /// The source of the checkpoint that is being fetched, its bytes that are here, and all of them.
+    pub(super) fn fetched_bytes(&self) -> Option<(ReplicaId, u64, u64)> {
+        let transfer = self.transfer.as_ref()?;
+        let partial = transfer.partial.as_ref()?;
+        Some((transfer.from, partial.here(), partial.total))
     }
 
     /// Whether the view is known to have ops that this backup lacks.
@@ -566,6 +585,8 @@ impl<S: StateMachine> Replica<S> {
         if !self.answers_transfer(from, view, nonce) || useless || bytes.is_empty() {
             return self.ignore_checkpoint_chunk();
         }
+        // Only the primary can slow the writers.
+        let needs_primary = self.fetches_again(op);
         let Some(transfer) = &mut self.transfer else {
             return;
         };
@@ -576,8 +597,13 @@ impl<S: StateMachine> Replica<S> {
         }
         let primary = self.members.primary(view);
         let knows_end = transfer.purpose == Purpose::CatchUp || transfer.target.is_some();
+        if needs_primary && transfer.from_backup && from != primary {
+            (transfer.from, transfer.attempts) = (primary, 0);
+            return self.ask_state();
+        }
         if from == primary
             && !transfer.from_backup
+            && !needs_primary
             && knows_end
             && total > self.config.limits.from_primary
             && let Some(backup) = self.members.voters().find(|other| *other != primary)
@@ -633,6 +659,15 @@ impl<S: StateMachine> Replica<S> {
         if let Err(error) = transfer.read(offset, bytes) {
             return self.restart_transfer(&unfit(&error));
         }
+        self.note_chunk(op);
+        self.after_chunk(length);
+    }
+
+    /// Asks for the next chunks, or goes on with the whole checkpoint.
+    fn after_chunk(&mut self, length: u64) {
+        let Some(transfer) = &mut self.transfer else {
+            return;
+        };
         let Some(whole) = transfer.partial.take_if(|partial| partial.is_whole()) else {
             self.postpone_giving_up();
             return self.ask_checkpoint(Some(length));
@@ -657,6 +692,7 @@ impl<S: StateMachine> Replica<S> {
         } else {
             Ok(())
         };
+        self.rejoins = true;
         self.write_installed();
         self.arm();
         let op = self.log.op();

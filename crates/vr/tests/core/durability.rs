@@ -458,3 +458,21 @@ fn a_jump_to_a_checkpoint_is_on_disk_before_it_is_acknowledged() {
     assert_eq!(kinds, [true, true, true], "{effects:?}");
     assert_eq!(backup.shows().durable, Some(OpNumber(6)));
 }
+
+#[test]
+fn a_primary_keeps_the_log_for_a_backup_that_is_away_up_to_a_bound() {
+    let mut config = on_disk(3, 0);
+    config.limits.checkpoint_ops = 4;
+    let bound = config.limits.pinned_ops();
+    let mut primary = Bench::normal(config);
+    for op in 1..=2 * bound {
+        primary.request_nth(op, "a");
+        primary.flush();
+        persisted(&mut primary, 0, op);
+        primary.hear(1, prepare_ok(0, op, op));
+        primary.hear(2, prepare_ok(0, 1, 1));
+        let is_kept = primary.replica.log_digest_at(OpNumber(1)).is_some();
+        assert_eq!(is_kept, op < bound + 4, "at op {op}");
+    }
+    assert!(primary.shows().log_entries <= 8);
+}

@@ -1,5 +1,6 @@
 //! One event at a time: a test gives one input, and compares the whole list of effects.
 
+mod ahead;
 mod bad_path;
 mod divergence;
 mod doubt;
@@ -16,6 +17,7 @@ mod life;
 mod meeting;
 mod normal;
 mod op_time;
+mod pacing;
 mod recovery;
 mod requests;
 mod saved;

@@ -403,21 +403,29 @@ fn a_checkpoint_that_is_being_fetched_stays_while_later_ones_are_taken() {
 
 #[test]
 fn who_fetches_too_slowly_begins_anew_and_the_log_keeps_its_bound() {
-    let mut primary = primary_with(100);
+    // The source is a backup, since a primary would slow the writes.
+    let (mut primary, mut source) = (Bench::normal(small(0)), Bench::normal(small(1)));
+    let mut write = |source: &mut Bench, ops| {
+        for effect in commit_more(&mut primary, ops) {
+            if let Effect::Broadcast(prepare) = effect {
+                source.hear(0, prepare);
+            }
+        }
+    };
+    write(&mut source, 100);
     let mut backup = Bench::normal(small(2));
     let mut effects = backup.hear(0, commit(0, 100));
     let bound = small(0).limits.executed_ops();
     let mut most = 0;
     for _ in 0..20 {
         let question = sent(&effects);
-        commit_more(&mut primary, 50);
-        most = most.max(primary.shows().log_entries as u64);
-        effects = backup.hear(0, sent(&primary.hear(2, question)));
+        write(&mut source, 50);
+        most = most.max(source.shows().log_entries as u64);
+        effects = backup.hear(0, sent(&source.hear(2, question)));
     }
     assert!(most > bound / 2 && most <= bound, "{most} of {bound}");
-    assert!(primary.shows().log_entries as u64 <= bound);
-    carry(&mut backup, &mut primary, effects);
-    assert_eq!(backup.shows().log_digest, primary.shows().log_digest);
+    carry(&mut backup, &mut source, effects);
+    assert_eq!(backup.shows().log_digest, source.shows().log_digest);
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use electrode_vr::message::{
     Commit, DoViewChange, GetState, LogEnd, NewState, PrepareOk, StartView, StartViewChange,
 };
+use electrode_vr::state_machine::Step;
 use electrode_vr::{
     ClientId, Config, Context, Digest, Effect, Entry, Epoch, FastPathCommand, FastPathEvent,
     GroupId, Input, LifeSign, Limits, Message, Nonce, Note, OpNumber, Prepare, Promise, QuotaClass,
@@ -19,6 +20,9 @@ pub(crate) const SESSIONS: u64 = 20;
 
 /// An op that came with level 1.
 pub(crate) const LATER: &[u8] = b"later";
+
+/// An op that the primary replaces by the number of ops before it.
+pub(crate) const COUNT: &str = "count the ops";
 
 /// A release of this level uses the elapsed clock from its first op on.
 pub(crate) const TIMED: u32 = 7;
@@ -42,6 +46,23 @@ impl StateMachine for Tape {
         let mut reply = vec![u8::try_from(self.ops.len()).unwrap_or(u8::MAX)];
         reply.extend(op);
         reply
+    }
+
+    fn needs_resolving(&self, op: &[u8]) -> bool {
+        op == COUNT.as_bytes()
+    }
+
+    fn resolve(&mut self, context: &Context, op: &[u8]) -> Option<Vec<Vec<u8>>> {
+        self.resolve_after(&[], context, op)
+    }
+
+    fn resolve_after(
+        &mut self,
+        earlier: &[Step<'_>],
+        _: &Context,
+        _: &[u8],
+    ) -> Option<Vec<Vec<u8>>> {
+        Some(vec![(self.ops.len() + earlier.len()).to_string().into()])
     }
 
     fn is_read(&self, op: &[u8]) -> bool {

@@ -22,6 +22,7 @@ use electrode_redis_server::{Front, Machine, Settings, Workers};
 use electrode_sim::{Failure, Port, Programs, Random, Service, Started, Store, run_service};
 use electrode_store::batch::{Header, Kind};
 use electrode_store::{Kv, level};
+use electrode_vr::state_machine::Step;
 use electrode_vr::{Context, RestoreError, StateMachine, StoredSettings, Time, View};
 
 use clients::Client;
@@ -267,6 +268,15 @@ impl StateMachine for Watched {
 
     fn resolve(&mut self, context: &Context, op: &[u8]) -> Option<Vec<Vec<u8>>> {
         self.machine.resolve(context, op)
+    }
+
+    fn resolve_after(
+        &mut self,
+        earlier: &[Step<'_>],
+        context: &Context,
+        op: &[u8],
+    ) -> Option<Vec<Vec<u8>>> {
+        self.machine.resolve_after(earlier, context, op)
     }
 
     fn is_ready(&mut self, context: &Context, op: &[u8]) -> bool {

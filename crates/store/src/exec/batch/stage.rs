@@ -27,7 +27,8 @@ const MAX_EFFECT_BYTES: usize = MAX_BYTES / 2;
 #[derive(Debug)]
 pub struct Stage {
     space: Keyspace,
-    created: Created,
+    /// The store's creations, and those of the store that it is a clone of.
+    created: [Created; 2],
     quota: Option<Quota>,
     /// Whether the quota no longer refuses commands.
     is_exempt: bool,
@@ -58,7 +59,7 @@ impl Kv {
         runner.is_staged = true;
         Stage {
             space,
-            created: self.created.share(),
+            created: [self.created.share(), Created::default()],
             quota: self.quota,
             is_exempt: false,
             in_transaction: false,
@@ -83,6 +84,11 @@ impl Stage {
     /// The error for what exceeds the limits of a long stage.
     pub const TOO_LARGE: &str = runner::TOO_LARGE;
 
+    /// Its store is a clone of `original`, which knows the keys that were created before.
+    pub fn follow(&mut self, original: &Kv) {
+        self.created[1] = original.created.share();
+    }
+
     /// Whether the unit's watched keys have their versions, and the absent ones weren't there in
     /// between.
     #[must_use]
@@ -90,7 +96,7 @@ impl Stage {
         let was_created = |(db, key, version): (u8, &[u8], i64)| {
             let (key, after) = (hash_of(db, key), version.unsigned_abs().saturating_sub(1));
             let by_this_op = || self.space.events.created.contains(&key);
-            version < 0 && (self.created.may_have(key, after) || by_this_op())
+            version < 0 && (self.created.iter().any(|it| it.may_have(key, after)) || by_this_op())
         };
         let ignores = !kept(Rule::WatchSeesCreation);
         is_unchanged(&self.space, unit) && (ignores || !watched(unit).any(was_created))
