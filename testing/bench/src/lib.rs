@@ -50,9 +50,11 @@ const FIGURES: &[(&str, Measure)] = &[
     ("growth", store::measure_growth),
     ("loss", loss::measure),
     ("memory", store::memory::measure),
+    ("mixed", store::mixed::measure),
     ("overload", overload::measure),
     ("paper", paper::measure),
     ("requests", requests::measure),
+    ("resync", store::resync::measure),
     ("sizes", sizes::measure),
     ("state", state::measure),
     ("store", store::measure),
@@ -69,7 +71,7 @@ const FIGURES: &[(&str, Measure)] = &[
 /// state: much state against 1 MiB, and how soon a replica that lost everything is back; store: Redis's protocol,
 /// beside Valkey or Redis with two replicas and beside etcd; growth: its CPU per command with more connections and keys;
 /// memory: its resident bytes per item, beside Valkey or Redis; zones: values of 64 bytes to 1 MB over links with delay and loss,
-/// beside Valkey or Redis
+/// beside Valkey or Redis; mixed: small writes beside large ones; resync: a replica that lost everything catches up
 #[derive(FromArgs, Debug)]
 pub(crate) struct Options {
     /// which figure

@@ -5,6 +5,8 @@
 
 mod connections;
 pub(crate) mod memory;
+pub(crate) mod mixed;
+pub(crate) mod resync;
 mod servers;
 pub(crate) mod zones;
 

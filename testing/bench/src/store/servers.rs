@@ -101,7 +101,7 @@ fn key(number: usize) -> String {
     format!("key:{number:012}")
 }
 
-fn command(words: &[&str]) -> String {
+pub(super) fn command(words: &[&str]) -> String {
     let words = words
         .iter()
         .map(|word| format!("${}\r\n{word}\r\n", word.len()));
@@ -136,7 +136,7 @@ pub(super) struct Servers {
     client: Host,
     /// The processes of our replicas.
     pids: Vec<u32>,
-    _processes: Box<dyn Any>,
+    processes: Box<dyn Any>,
 }
 
 impl Servers {
@@ -179,7 +179,7 @@ impl Servers {
                 .collect::<Result<_>>()?,
             addresses,
             client: measured.network.client_of(primary),
-            _processes: Box::new(measured),
+            processes: Box::new(measured),
         })
     }
 
@@ -218,7 +218,7 @@ impl Servers {
             addresses: peers.addresses.clone(),
             client: peers.client.clone(),
             pids: Vec::new(),
-            _processes: Box::new((peers, disk)),
+            processes: Box::new((peers, disk)),
         }))
     }
 
@@ -282,6 +282,50 @@ impl Servers {
         }
         stream.get_mut().write_all(b"WAIT 2 0\r\n")?;
         Ok(stream.read_line(&mut String::new()).map(drop)?)
+    }
+
+    /// A connection that sends one command at each call, and waits for its replies.
+    pub(super) fn writer(
+        &self,
+        work: Work,
+        values: (usize, usize),
+    ) -> Result<impl FnMut() -> Result<()>> {
+        let (mut stream, steps) = (self.open(self.addresses[0])?, work.steps(1, values));
+        stream.get_ref().set_nodelay(true)?;
+        let mut sent = 0;
+        Ok(move || {
+            sent += 1;
+            let command = &steps.commands[sent % steps.commands.len()];
+            stream.get_mut().write_all(command.as_bytes())?;
+            let mut came = vec![0; steps.answers.len()];
+            stream.read_exact(&mut came)?;
+            ensure!(
+                came.starts_with(b"+OK"),
+                "the reply is {}",
+                came.escape_ascii()
+            );
+            Ok(())
+        })
+    }
+
+    /// Makes a replica lose its data, and waits until it has caught up.
+    pub(super) fn resync(&mut self) -> Result<()> {
+        if let Some(measured) = self.processes.downcast_mut::<Measured>() {
+            let lost = (measured.wait()? + 2) % self.addresses.len();
+            measured.group.kill(lost)?;
+            return measured.revive(lost);
+        }
+        let (mut stream, primary) = (self.open(self.addresses[2])?, self.addresses[0].ip());
+        // The write gives it a history of its own, which rules out a partial sync.
+        let commands = format!(
+            "REPLICAOF NO ONE\r\nFLUSHALL ASYNC\r\nSET a b\r\nREPLICAOF {primary} {PORT}\r\n"
+        );
+        stream.get_mut().write_all(commands.as_bytes())?;
+        for reply in stream.lines().take(4) {
+            let reply = reply?;
+            ensure!(reply == "+OK", "the reply is {reply}");
+        }
+        self.write(["SET a c".to_owned()].into_iter(), 1)
     }
 
     /// The resident memory of each server, the primary first.

@@ -16,6 +16,13 @@ const DATA_BYTES: usize = 32 << 20;
 
 const KIB: usize = 1 << 10;
 
+/// The link between three zones of a region.
+pub(super) const NEAR: Link = Link::Zones(Zones {
+    round_trip: Duration::from_millis(1),
+    mtu: 1500,
+    loss: 0,
+});
+
 /// Connections, commands that each sends at once, and bytes of a value.
 type Shape = (usize, usize, usize);
 
@@ -31,9 +38,7 @@ fn rows() -> Vec<Row> {
             loss,
         })
     };
-    let (near, set) = (zones(1, 1500, 0), |shape, link| {
-        (Setup::Ours, Work::Set, shape, link)
-    });
+    let (near, set) = (NEAR, |shape, link| (Setup::Ours, Work::Set, shape, link));
     vec![
         set((1, 1, 64), Link::Lan),
         set((50, 1, 64), Link::Lan),

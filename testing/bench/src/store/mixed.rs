@@ -1,0 +1,65 @@
+//! The latency of small writes beside a writer of large values.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result};
+use electrode_load::median;
+
+use super::servers::{self, KEYS, Servers, Setup, Work};
+use super::zones::NEAR;
+use crate::Options;
+use crate::measured::run_for;
+use crate::table::{Cell, Table};
+
+/// The large values' keys and bytes.
+const LARGE: (usize, usize) = (32, 1_000_000);
+
+/// The median and the p99 of one small writer, and the rate that the large one reached.
+fn beside(servers: &Servers, work: Work, rate: f64, length: Duration) -> Result<[f64; 3]> {
+    let mut write = servers.writer(work, LARGE)?;
+    let small = servers.load(work, (1, 1), false, KEYS)?;
+    let (begun, mut count) = (Instant::now(), 0.0);
+    while begun.elapsed() < length {
+        write()?;
+        count += 1.0;
+        std::thread::sleep(Duration::from_secs_f64(count / rate).saturating_sub(begun.elapsed()));
+    }
+    let (reached, replies) = (count / begun.elapsed().as_secs_f64(), small.end()?);
+    let [half, most] = [500, 990].map(|it| replies.latency(it).as_secs_f64() * 1000.0);
+    Ok([half, most, reached])
+}
+
+/// Both sides in turn. Both large writers aim at half of our peak rate.
+pub(crate) fn measure(options: &Options) -> Result<Table> {
+    let (rounds, seconds) = (options.rounds(3), options.seconds(2));
+    let version = format!("The peer is {}.", servers::peer_version());
+    let ours = Servers::ours_on(NEAR, options, Setup::Ours)?.filled(KEYS)?;
+    let peer = Servers::peer_on(NEAR, Setup::Peer)?.context(version.clone())?;
+    let peer = peer.filled(KEYS)?;
+    let rate = run_for(ours.load_with(Work::Set, (8, 1), false, LARGE)?, seconds)?.rate() / 2.0;
+    let mut samples = [const { Vec::new() }; 2];
+    for _ in 0..rounds {
+        samples[0].push(beside(&ours, Work::Set, rate, seconds)?);
+        samples[1].push(beside(&peer, Work::SetAndWait, rate, seconds)?);
+    }
+    let rows = ["Electrode", "peer"]
+        .into_iter()
+        .zip(samples)
+        .map(|(name, samples)| {
+            let figure = |at: usize| {
+                Cell::Number(
+                    median(samples.iter().map(|it| it[at]).collect::<Vec<_>>()),
+                    1,
+                )
+            };
+            vec![Cell::text(name), figure(0), figure(1), figure(2)]
+        });
+    Ok(Table {
+        setting: format!(
+            "over 1 ms, one connection sets 64 bytes while another aims at {rate:.0} values of 1 MB a second; medians of {rounds} rounds"
+        ),
+        columns: vec!["side", "p50, ms", "p99, ms", "large SET/s"],
+        rows: rows.collect(),
+        notes: vec![version],
+    })
+}
