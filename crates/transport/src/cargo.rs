@@ -17,8 +17,8 @@ pub(crate) type Name = (View, OpNumber, OpNumber);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cargo {
     pub(crate) prepare: Option<Name>,
-    /// Whether it is a chunk of the log, in a state transfer.
-    pub(crate) is_log: bool,
+    /// For a chunk of the log in a state transfer: the op before it, and its last op.
+    pub(crate) log: Option<(OpNumber, OpNumber)>,
     pub(crate) is_long: bool,
     pub(crate) bytes: usize,
 }
@@ -37,10 +37,17 @@ impl Cargo {
             Message::CheckpointChunk(it) => (None, it.bytes.len()),
             _ => return None,
         };
+        let log = match message {
+            Message::NewState(it) => Some((
+                it.after.op,
+                OpNumber(it.after.op.0.saturating_add(it.entries.len() as u64)),
+            )),
+            _ => None,
+        };
         let bytes = HEADER_BYTES + body;
         Some(Cargo {
             prepare,
-            is_log: matches!(message, Message::NewState(_)),
+            log,
             is_long: bytes > packet,
             bytes,
         })

@@ -66,7 +66,7 @@ impl Incoming {
                 break;
             }
             if header.kind == Kind::NewState as u8 {
-                // The request for the next chunk must not overtake this acknowledgement.
+                // The request for the next chunk must not be far ahead of this acknowledgement.
                 self.next_ack = Time(0);
             }
             take(self.rest.start..self.rest.start + length);

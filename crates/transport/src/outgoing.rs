@@ -4,7 +4,8 @@ use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 use std::sync::Arc;
 
-use electrode_vr::Time;
+use electrode_vr::rules::{Rule, kept};
+use electrode_vr::{OpNumber, Time};
 
 use crate::cargo::{Cargo, Name};
 use crate::sockets::{self, Id, Sockets};
@@ -47,7 +48,7 @@ pub(crate) struct Outgoing {
     /// When it began to connect; once open, since when it has waited for an acknowledgement.
     since: Time,
     /// How long it may wait for one before it is stalled.
-    patience: u64,
+    stall_timeout: u64,
     /// The bytes of an incomplete word from the receiver.
     word: Vec<u8>,
     /// What isn't written yet, and how much of the first message is.
@@ -55,11 +56,13 @@ pub(crate) struct Outgoing {
     offset: usize,
     pub(crate) is_full: bool,
     /// Positions in the stream: its end, what has arrived, and the ends of the last long Prepare and of
-    /// the last chunk of the log.
+    /// the last two chunks of the log.
     end: u64,
     arrived: u64,
     long_end: u64,
-    log_end: u64,
+    log_ends: [u64; 2],
+    /// The last op of the last chunk.
+    log_op: OpNumber,
     /// The Prepares that haven't arrived, each with its end.
     prepares: VecDeque<(Name, u64)>,
 }
@@ -74,7 +77,7 @@ impl Outgoing {
             id,
             phase: Phase::Connecting,
             since: now,
-            patience: STALLED,
+            stall_timeout: STALLED,
             word: Vec::new(),
             queue: VecDeque::new(),
             offset: 0,
@@ -82,7 +85,8 @@ impl Outgoing {
             end: 0,
             arrived: 0,
             long_end: 0,
-            log_end: 0,
+            log_ends: [0; 2],
+            log_op: OpNumber(0),
             prepares: VecDeque::new(),
         }
     }
@@ -97,23 +101,26 @@ impl Outgoing {
     }
 
     pub(crate) fn is_stalled(&self, now: Time) -> bool {
-        self.arrived < self.end && now >= self.since.plus(self.patience)
+        self.arrived < self.end && now >= self.since.plus(self.stall_timeout)
     }
 
     /// Whether a long Prepare is on its way, and getting there.
     pub(crate) fn leads(&self, now: Time) -> bool {
-        self.arrived < self.long_end && !self.is_stalled(now)
+        self.arrived < self.long_end && !self.is_stalled(now) && kept(Rule::ShortPreparesFollow)
     }
 
     /// Whether this Prepare is on its way.
     pub(crate) fn carries(&self, name: Name) -> bool {
         let mut latest = self.prepares.iter().rev().take(AT_ONCE);
-        latest.any(|(known, _)| *known == name)
+        latest.any(|(known, _)| *known == name) && kept(Rule::StreamedOnce)
     }
 
-    /// Whether a chunk of the log is on its way.
-    pub(crate) fn carries_log(&self) -> bool {
-        self.arrived < self.log_end
+    /// Whether an earlier chunk of the log holds up the one that begins `after` this op. Its direct
+    /// predecessor doesn't, since the request for a chunk may overtake the stream's acknowledgement.
+    pub(crate) fn carries_log(&self, after: OpNumber) -> bool {
+        let is_next = after == self.log_op && kept(Rule::NextLogChunkSent);
+        let end = self.log_ends[usize::from(!is_next)];
+        self.arrived < end && kept(Rule::OneLogChunkInFlight)
     }
 
     pub(crate) fn push(&mut self, now: Time, cargo: Cargo, frame: Frame) {
@@ -121,8 +128,8 @@ impl Outgoing {
             self.since = now;
         }
         self.end += frame.len() as u64;
-        if cargo.is_log {
-            self.log_end = self.end;
+        if let Some((_, last)) = cargo.log {
+            (self.log_ends, self.log_op) = ([self.log_ends[1], self.end], last);
         }
         if let Some(name) = cargo.prepare {
             self.prepares.push_back((name, self.end));
@@ -172,7 +179,7 @@ impl Outgoing {
             Phase::Connecting if word == GREETING => self.phase = Phase::Greeted,
             Phase::Greeted => {
                 // That took two round trips.
-                self.patience += now.0.saturating_sub(self.since.0).min(4 * STALLED);
+                self.stall_timeout += now.0.saturating_sub(self.since.0).min(4 * STALLED);
                 self.phase = Phase::Claiming(word, now);
             }
             Phase::Claiming(..) if word == 0 => self.phase = Phase::Open,
@@ -180,7 +187,7 @@ impl Outgoing {
                 (self.arrived, self.since) = (word, now);
                 while self
                     .prepares
-                    .pop_front_if(|(_, end)| *end <= word)
+                    .pop_front_if(|(_, end)| *end <= word && kept(Rule::SkippedOnlyInFlight))
                     .is_some()
                 {}
             }
@@ -193,8 +200,10 @@ impl Outgoing {
     fn expiry(&self) -> Option<Time> {
         match self.phase {
             Phase::Open if self.arrived == self.end => None,
-            Phase::Open => Some(self.since.plus(self.patience + DEAD)),
-            _ => Some(self.since.plus(HANDSHAKE)),
+            Phase::Open => {
+                kept(Rule::DeadStreamClosed).then(|| self.since.plus(self.stall_timeout + DEAD))
+            }
+            _ => kept(Rule::HandshakeTimesOut).then(|| self.since.plus(HANDSHAKE)),
         }
     }
 

@@ -6,6 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::ops::Range;
 
 use electrode_vr::Time;
+use electrode_vr::rules::{Rule, kept};
 use electrode_wire::{Key, check};
 
 use crate::cargo::Cargo;
@@ -81,7 +82,8 @@ struct Peer {
 
 impl Peer {
     fn open(&self) -> Option<&Outgoing> {
-        self.connection.as_ref().filter(|it| it.is_open())
+        let connection = self.connection.as_ref();
+        connection.filter(|it| it.is_open() || !kept(Rule::DatagramsWithoutStream))
     }
 
     fn fail(
@@ -167,10 +169,14 @@ impl Streams {
         };
         let is_repeated = cargo.prepare.is_some_and(|name| stream.carries(name));
         let is_long_state = cargo.prepare.is_none() && cargo.is_long;
-        if stream.is_stalled(now) && (is_repeated && cargo.bytes <= BYPASS_BYTES || is_long_state) {
+        let is_held_up = cargo
+            .log
+            .is_some_and(|(after, _)| stream.carries_log(after));
+        let is_stalled = stream.is_stalled(now) && kept(Rule::StalledStreamBypassed);
+        if is_stalled && (is_repeated && cargo.bytes <= BYPASS_BYTES || is_long_state) {
             self.counts.bypassed += 1;
             Route::Datagrams
-        } else if is_repeated || cargo.is_log && cargo.is_long && stream.carries_log() {
+        } else if is_repeated || is_long_state && is_held_up {
             self.counts.skipped += 1;
             Route::Skip
         } else if cargo.is_long || (cargo.prepare.is_some() && self.is_leading(now)) {

@@ -286,37 +286,52 @@ fn a_retransmission_is_left_out_on_its_way_bypasses_a_stall_and_is_sent_after_it
     );
 }
 
-#[test]
-fn a_stream_carries_one_chunk_of_the_log_at_a_time() {
+/// A long chunk of the log, with this op alone.
+fn chunk(op: u64) -> Message {
     let Message::Prepare(Prepare {
         view,
         entries,
         commit,
         ..
-    }) = prepare(1, LONG)
+    }) = prepare(op, LONG)
     else {
         unreachable!();
     };
-    let [after, log] = [0, 1].map(|op| LogEnd {
+    let [after, log] = [op - 1, op].map(|op| LogEnd {
         op: OpNumber(op),
         digest: Digest(op),
     });
-    let chunk = Message::NewState(NewState {
+    Message::NewState(NewState {
         view,
         nonce: Nonce(1),
         after,
         entries,
         log,
         commit,
-    });
+    })
+}
+
+#[test]
+fn a_stream_carries_one_chunk_of_the_log_at_a_time() {
     let mut pair = Pair::open();
     for _ in 0..2 {
         assert_eq!(
-            [(); 2].map(|()| pair.send_message(&chunk)),
-            [Route::Stream, Route::Skip]
+            [1, 1, 3].map(|op| pair.send_message(&chunk(op))),
+            [Route::Stream, Route::Skip, Route::Skip]
         );
         pair.run(2, usize::MAX);
     }
+}
+
+#[test]
+fn the_request_for_the_next_chunk_may_overtake_one_acknowledgement() {
+    let mut pair = Pair::open();
+    assert_eq!(
+        [1, 2, 2, 3].map(|op| pair.send_message(&chunk(op))),
+        [Route::Stream, Route::Stream, Route::Skip, Route::Skip]
+    );
+    pair.run(2, usize::MAX);
+    assert_eq!(pair.send_message(&chunk(3)), Route::Stream);
 }
 
 #[test]

@@ -310,6 +310,24 @@ rules! {
     KernelReadsBeforeOrdering,
     /// `lookup` answers only with results of the present state.
     CacheOfOneState,
+    /// Without an open stream, messages take datagrams.
+    DatagramsWithoutStream,
+    /// A stream that has been stalled for long is closed.
+    DeadStreamClosed,
+    /// A connection whose handshake takes too long is closed.
+    HandshakeTimesOut,
+    /// A retransmission is skipped only while the same Prepare is on its way.
+    SkippedOnlyInFlight,
+    /// A Prepare that is on its way on a stream isn't retransmitted.
+    StreamedOnce,
+    /// A chunk of the log is skipped while an earlier one is on its way.
+    OneLogChunkInFlight,
+    /// A chunk of the log doesn't wait for the acknowledgement of its direct predecessor.
+    NextLogChunkSent,
+    /// State and short retransmissions bypass a stalled stream.
+    StalledStreamBypassed,
+    /// Short Prepares follow a long one on its stream.
+    ShortPreparesFollow,
 }
 
 #[cfg(electrode_mutations)]

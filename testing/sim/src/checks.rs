@@ -26,6 +26,7 @@ mod resends;
 mod said_again;
 mod slots;
 mod states;
+mod streams;
 pub(crate) mod tail;
 mod ticks;
 mod unproven;
@@ -101,6 +102,8 @@ pub(crate) struct Life {
     slots: slots::Opened,
     resends: resends::Resends,
     said_again: said_again::SaidAgain,
+    /// Its connections to other machines.
+    connections: BTreeMap<usize, streams::Connection>,
     offices: alive::Offices,
     sent_away: called_back::SentAway,
     /// The view in which it resigned, until it takes up its office again.
@@ -148,6 +151,7 @@ pub(crate) struct Checks {
     once: once::Once,
     pub(crate) delegated: delegation::Delegated,
     checkpoints: checkpoints::Checkpoints,
+    pub(crate) streamed: streams::Streamed,
     /// Commits by primaries that [`Checks::look_at_all`] hasn't seen yet.
     news: Vec<(usize, View, OpNumber)>,
     /// How many steps were checked.

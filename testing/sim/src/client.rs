@@ -166,7 +166,8 @@ impl Client {
                 u8::try_from(index).expect("few clients"),
                 plan.keys,
                 plan.large,
-            ),
+            )
+            .often_large(plan.streams),
             open: BTreeMap::new(),
             history: Vec::new(),
             keys: Vec::new(),

@@ -30,6 +30,7 @@ mod run;
 #[cfg(test)]
 mod scenarios;
 mod service;
+mod tcp;
 mod trace;
 mod workload;
 mod world;
@@ -45,4 +46,5 @@ pub use random::Random;
 pub use run::{Failure, Report, Traced, caught, run, run_traced};
 #[doc(hidden)]
 pub use service::{Port, Service, Started, Store, run_service};
+pub use tcp::TcpFaults;
 pub use workload::Workload;

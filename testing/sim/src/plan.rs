@@ -107,6 +107,8 @@ pub struct Plan {
     pub(crate) flood: u64,
     /// Now and then a value has this many bytes, beyond what one packet holds.
     pub(crate) large: usize,
+    /// Long messages between replicas take TCP streams, and large values are frequent.
+    pub(crate) streams: bool,
 
     /// Nothing happens but that packets are lost.
     pub(crate) only_loss: bool,
@@ -304,6 +306,7 @@ impl Plan {
             disk_faults: more.chance(500),
             flood: 0,
             large: if random.chance(300) { 3000 } else { 0 },
+            streams: false,
             only_loss,
             loss: if only_loss { 300 } else { [0, 20, 100][harsh] },
             duplication: random.below(80),
@@ -407,6 +410,7 @@ impl Plan {
             // So there are none where many packets are lost.
             plan.contradictions = if only_loss { 0 } else { parts.pick(&[0, 20]) };
         }
+        plan.streams = plan.large > 0 && Random::new(seed ^ 0x57e4).chance(500);
         // From a sequence of its own: how many ops may wait for a disk.
         plan.limits.undurable_ops = Random::new(seed ^ 0xd15f).pick(&[16, 64, 4096]);
         // From a sequence of its own. There is no replacement after an explicit bootstrap, since an
@@ -510,6 +514,7 @@ impl Plan {
             promise_death: 0,
             notice_loss: 0,
             socket_loss: 0,
+            streams: false,
             part_fault: None,
             contradictions: 0,
             bypass: false,

@@ -7,6 +7,7 @@
 mod journal;
 mod keeper;
 mod simulated;
+mod streaming;
 
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -30,11 +31,13 @@ use crate::machine::Ledger;
 use crate::plan::Plan;
 use crate::random::Random;
 use crate::service::{Port, Started};
+use crate::tcp::Tcp;
 use crate::trace::Trace;
 
 pub(crate) use journal::Journal;
 pub(crate) use keeper::Keeper;
 use simulated::{Outbox, Simulated};
+use streaming::Streaming;
 
 /// Why a process ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -66,6 +69,7 @@ pub(crate) struct Surroundings<'a> {
     pub(crate) wall: UnixTime,
     pub(crate) random: &'a mut Random,
     pub(crate) disk: &'a mut Disk,
+    pub(crate) tcp: &'a mut Tcp,
     pub(crate) checks: &'a mut Checks,
     pub(crate) trace: &'a mut Trace,
     /// Frames that left the card.
@@ -101,6 +105,7 @@ pub(crate) struct Equipment {
     /// The batch that was received last.
     received: Vec<(Vec<u8>, SocketAddr)>,
     outbox: Outbox,
+    streaming: Option<Streaming>,
     /// An address that receives nothing, how many bytes came in its name, and how many left for it.
     victim: (SocketAddr, usize, usize),
     packets: u16,
@@ -269,6 +274,7 @@ impl Process {
                 received: Vec::new(),
                 victim: (plan.layout.address(Host::Client(plan.clients + 1)), 0, 0),
                 outbox: Outbox::default(),
+                streaming: Streaming::of(plan, entropy),
                 packets: 0,
                 limits: plan.limits.clone(),
                 ring_bytes: plan.ring_bytes,
@@ -322,9 +328,14 @@ impl Process {
     pub(crate) fn rest(&mut self, around: &mut Surroundings<'_>) -> Rest {
         let now = around.now;
         let front = self.port.as_ref().and_then(|port| port.deadline());
+        let streams = self
+            .equipment
+            .streaming
+            .as_ref()
+            .and_then(Streaming::deadline);
         let (driver, mut system) = self.on(around);
         match driver.rest(&mut system, now) {
-            Rest::Until(until) => Rest::Until(until.into_iter().chain(front).min()),
+            Rest::Until(until) => Rest::Until(until.into_iter().chain(front).chain(streams).min()),
             other => other,
         }
     }
@@ -339,7 +350,8 @@ impl Process {
     pub(crate) fn turn(&mut self, around: &mut Surroundings<'_>, ready: Ready) -> Result<(), End> {
         let equipment = &mut self.equipment;
         let mut system = Simulated { around, equipment };
-        self.driver.turn(&mut system, ready)?;
+        let socket = system.poll_streams(self.driver.door()) || ready.socket;
+        self.driver.turn(&mut system, Ready { socket, ..ready })?;
         match &mut self.port {
             Some(port) => self.driver.serve(&mut system, &mut **port),
             None => Ok(()),

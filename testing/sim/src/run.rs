@@ -25,6 +25,7 @@ use crate::linearizability::{self, NotLinearizable};
 use crate::machine::OpKey;
 use crate::nic::Programs;
 use crate::plan::{MS, Plan};
+use crate::tcp::TcpFaults;
 use crate::trace::{Kind, diagram};
 use crate::world::World;
 
@@ -109,6 +110,12 @@ pub struct Report {
     pub clogs: u64,
     /// Replies that reached clients in coalesced datagrams.
     pub coalesced: u64,
+    /// Messages that arrived on streams.
+    pub streamed: u64,
+    /// Retransmissions that were skipped, since a stream carried the message.
+    pub skipped: u64,
+    /// Faults of TCP connections.
+    pub tcp: TcpFaults,
     /// Primaries that were asked to hand over.
     pub hand_overs: u64,
     /// How often the members changed.
@@ -733,6 +740,9 @@ fn report(world: &World) -> Report {
         repaired_promises: world.counts.repaired_promises,
         clogs: world.counts.clogs,
         coalesced: world.counts.coalesced,
+        streamed: world.checks.streamed.delivered,
+        skipped: world.checks.streamed.skipped,
+        tcp: world.tcp.faults,
         hand_overs: world.counts.hand_overs,
         changes: world
             .process(0)

@@ -16,6 +16,8 @@ pub struct Workload {
     client: u8,
     first_key: usize,
     large: usize,
+    /// Per mille of values that are large.
+    large_share: u64,
     /// The value of each key that it saw last.
     seen: Vec<Option<Vec<u8>>>,
 }
@@ -29,8 +31,17 @@ impl Workload {
             client,
             first_key: 0,
             large,
+            large_share: 30,
             seen: vec![None; keys],
         }
+    }
+
+    /// The same with many large values, if `is_wanted`.
+    pub(crate) fn often_large(mut self, is_wanted: bool) -> Workload {
+        if is_wanted {
+            self.large_share = 200;
+        }
+        self
     }
 
     /// Goes on with as many other keys, which no client has written yet. Requests that are still
@@ -95,7 +106,7 @@ impl Workload {
                 .expect("16 bits")
                 .to_le_bytes(),
         );
-        if self.large > 0 && random.chance(30) {
+        if self.large > 0 && random.chance(self.large_share) {
             value.resize(self.large, 0xaa);
         } else if random.chance(200) {
             value.resize(3 + random.index(200), 0x55);

@@ -14,6 +14,7 @@ mod network;
 mod questions;
 mod recorded;
 mod releases;
+mod segments;
 mod service;
 mod stops;
 
@@ -40,6 +41,7 @@ use crate::operator::Operator;
 use crate::plan::{MS, Plan, US};
 use crate::process::{End, OnDisk, Process, Surroundings};
 use crate::random::Random;
+use crate::tcp::Tcp;
 use crate::trace::{Kind, Trace};
 use clock::Clock;
 
@@ -120,6 +122,10 @@ enum Happening {
     },
     /// A packet that a clog held: its arrival.
     Held(Box<Happening>),
+    /// The first segment in one direction of a TCP connection is due.
+    Segment {
+        pipe: electrode_transport::Id,
+    },
     Wake {
         node: usize,
         number: u64,
@@ -178,6 +184,7 @@ pub(crate) struct World {
     clogged: Vec<Vec<u64>>,
     /// How many packets wait for the end of a clog, on a link or in front of a machine.
     held: usize,
+    pub(crate) tcp: Tcp,
     /// The random sequence of faults that were added later than others, so that the older faults
     /// stay where they are.
     later_faults: Random,
@@ -308,6 +315,7 @@ impl World {
             cut: vec![vec![false; n]; n],
             clogged: vec![vec![0; n]; n],
             held: 0,
+            tcp: Tcp::new(&plan),
             later_faults: Random::new(plan.seed ^ 0xc109),
             calm: false,
             formed: false,
@@ -369,6 +377,7 @@ impl World {
     /// Lets everything happen up to `until`, or to the first violation.
     pub(crate) fn run_until(&mut self, until: u64) {
         while self.violation().is_none() {
+            self.schedule_segments();
             let Some(entry) = self.happenings.first_entry() else {
                 break;
             };
@@ -453,6 +462,7 @@ impl World {
                     self.start(node);
                 }
             }
+            Happening::Segment { pipe } => self.deliver_segment(pipe),
             Happening::Flood => self.flood(),
             Happening::Operator => self.operate(),
             Happening::Keys => self.change_keys(),
@@ -519,6 +529,7 @@ impl World {
         machine.programs_scheduled = false;
         machine.disk_scheduled = false;
         machine.promise_scheduled = false;
+        self.tcp.listen(node);
         self.checks.started(node);
         self.fault(Some(node), || format!("starts: {start:?}"));
         self.schedule_wake(node, self.now);
@@ -540,6 +551,7 @@ impl World {
     pub(crate) fn crash(&mut self, node: usize, restart_after: Option<u64>) {
         self.fault(Some(node), || "crashes".to_owned());
         self.counts.crashes += 1;
+        self.tcp.crash(self.now, node);
         let machine = &mut self.machines[node];
         let process = machine.process.take();
         if let Some(process) = &process {
@@ -700,6 +712,7 @@ impl World {
                 wall,
                 random: &mut self.random,
                 disk: &mut self.machines[node].disk,
+                tcp: &mut self.tcp,
                 checks: &mut self.checks,
                 trace: &mut self.trace,
                 sent,
@@ -743,7 +756,8 @@ impl World {
         // A notice that came while it was awake is still there when it asks the system, if the ring
         // isn't empty.
         let noticed = process.equipment.card.take_woken() && process.equipment.card.ring_used() > 0;
-        if process.ready() != Ready::default() || noticed || rest == Rest::Restless {
+        let is_ready = process.ready() != Ready::default() || !self.tcp.events(node).is_empty();
+        if is_ready || noticed || rest == Rest::Restless {
             self.machines[node].asleep = true;
             return self.schedule_wake(node, self.now + latency);
         }
@@ -789,6 +803,7 @@ impl World {
             wall,
             random: &mut self.random,
             disk: &mut machine.disk,
+            tcp: &mut self.tcp,
             checks: &mut self.checks,
             trace: &mut self.trace,
             sent: &mut Vec::new(),

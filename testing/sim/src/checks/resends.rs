@@ -1,6 +1,7 @@
 //! An undecided Prepare leaves the primary again within the resend time-out, for every backup that
 //! hasn't acknowledged it. Every packet that leaves the machine counts, those that the egress
-//! program copies like those of user space.
+//! program copies like those of user space. So does a Prepare that is given to a stream, or skipped
+//! since its stream carries it.
 
 use std::collections::BTreeMap;
 

@@ -36,8 +36,8 @@ const CLAIM_LOOKS: usize = 64;
 /// Datagrams that leave at the next flush, the oldest first.
 #[derive(Default)]
 pub(super) struct Outbox {
-    composed: Vec<u8>,
-    waiting: VecDeque<(SocketAddr, Vec<u8>)>,
+    pub(super) composed: Vec<u8>,
+    pub(super) waiting: VecDeque<(SocketAddr, Vec<u8>)>,
 }
 
 /// A process's part of its machine, and its surroundings.
@@ -100,7 +100,7 @@ impl Simulated<'_, '_> {
     }
 
     /// Puts the composed datagram into the outbox.
-    fn post(&mut self, door: &mut Door, to: SocketAddr) {
+    pub(super) fn post(&mut self, door: &mut Door, to: SocketAddr) {
         let Outbox { composed, waiting } = &mut self.equipment.outbox;
         let part = |to, bytes: &[u8]| waiting.push_back((to, bytes.to_vec()));
         if !door.goes_whole(to, composed, part) {
@@ -157,19 +157,30 @@ impl Network<Ledger> for Simulated<'_, '_> {
                 received.push((message.to_vec(), source))
             });
         }
-        Ok(received.len())
+        Ok(self.join_batch())
     }
 
     fn received(&mut self, door: &mut Door, index: usize) -> Result<Received, Refusal> {
-        let (bytes, source) = &self.equipment.received[index];
-        door.open(bytes, Some(*source))
+        self.admit(door, index)
+    }
+
+    fn refused(&mut self, index: usize, refusal: Refusal) {
+        if let Refusal::Undecodable(_) = refusal {
+            self.distrust(index);
+        }
     }
 
     fn send(&mut self, door: &mut Door, flags: u8, message: &Message, to: &[ReplicaId]) {
-        door.encode_message(flags, message, &mut self.equipment.outbox.composed);
-        for to in to {
-            self.post(door, door.addresses()[to.index()]);
+        self.send_by_paths(door, (flags, message), to, self.payload());
+    }
+
+    fn send_behind(&mut self, door: &mut Door, message: &Message) -> bool {
+        let follows = self.is_stream_leading();
+        if follows {
+            let others = door.others().to_vec();
+            self.send_by_paths(door, (0, message), &others, usize::MAX);
         }
+        follows
     }
 
     fn reply(&mut self, door: &mut Door, to: SocketAddr, reply: ReplyTo<'_>) {
@@ -204,6 +215,7 @@ impl Network<Ledger> for Simulated<'_, '_> {
                 }
             }
         }
+        self.flush_streams();
         count
     }
 

@@ -281,7 +281,7 @@ impl World {
     /// their way, and programs that are suspended, still come.
     pub(crate) fn heal(&mut self) {
         self.fault(None, || "the faults end".to_owned());
-        self.calm = true;
+        (self.calm, self.tcp.calm) = (true, true);
         self.join_network();
         self.let_acks_go();
         self.clogged.iter_mut().for_each(|row| row.fill(0));
@@ -310,7 +310,7 @@ impl World {
 
     /// Sets whether there are no faults from now on.
     pub(crate) fn set_calm(&mut self, calm: bool) {
-        self.calm = calm;
+        (self.calm, self.tcp.calm) = (calm, calm);
         let steady = (calm || self.plan.only_loss).then_some(self.now);
         for node in 0..self.plan.replicas {
             self.checks.set_steady(node, steady);

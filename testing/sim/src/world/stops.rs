@@ -75,6 +75,7 @@ impl World {
             wall,
             random: &mut self.random,
             disk: &mut self.machines[node].disk,
+            tcp: &mut self.tcp,
             checks: &mut self.checks,
             trace: &mut self.trace,
             sent: &mut Vec::new(),
