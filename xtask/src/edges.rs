@@ -71,7 +71,7 @@ edges! {
     ] never &["tokio"];
     "electrode-sim" may [
         "bpf-asm", "electrode-store", "electrode-driver", "electrode-fastpath", "electrode-journal", "electrode-parts",
-        "electrode-vr", "electrode-wire"
+        "electrode-transport", "electrode-vr", "electrode-wire"
     ] never NEVER_IN_SIM;
     "electrode-chaos" may [
         "electrode-client", "electrode-lab", "electrode-load", "electrode-replica", "electrode-sim", "electrode-vr",

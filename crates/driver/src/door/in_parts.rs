@@ -57,7 +57,11 @@ impl Door {
         if message.len() <= electrode_parts::SMALL && self.parts.is_none() {
             return true;
         }
-        if message.len() > full_packet(to) && is_copied(message) {
+        if is_copied(message) {
+            // `copied_packets` has judged all paths. Fragments would reach this replica alone.
+            if message.len() <= full_packet(to) {
+                return true;
+            }
             let mut send = send;
             let key = self.keys.own;
             slice::cut(message, &key, &mut self.packet, |packet| send(to, packet));
