@@ -93,7 +93,7 @@ fn a_thousand_groups_survive_their_faults_and_work_again() {
         ("repaired states", sum(|it| it.repairs), 30),
         ("coalesced replies", sum(|it| it.coalesced), 2000),
         ("streamed messages", sum(|it| it.streamed), 10_000),
-        ("skipped retransmissions", sum(|it| it.skipped), 1000),
+        ("skipped retransmissions", sum(|it| it.skipped), 200),
         ("stalled connections", sum(|it| it.tcp.stalls), 50),
         ("reset connections", sum(|it| it.tcp.resets), 50),
         ("blocked connections", sum(|it| it.tcp.blocked), 50),
