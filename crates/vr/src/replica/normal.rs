@@ -467,7 +467,8 @@ impl<S: StateMachine> Replica<S> {
         if !kept(Rule::OnlyCommittedExecuted) {
             self.learned_commit = self.log.op();
         }
-        self.rejoins &= commit > self.log.op();
+        // This number may be old: messages wait while a checkpoint is fetched.
+        self.rejoins &= commit.max(self.learned_commit) > self.log.op();
         if commit.0 < OpNumber::LIMIT {
             self.learned_commit = self.learned_commit.max(commit);
             self.execute_what_is_ready();

@@ -177,3 +177,15 @@ fn rule_41_a_second_checkpoint_comes_from_the_primary() {
         "{reason}"
     );
 }
+
+#[test]
+fn an_old_commit_number_does_not_show_that_a_backup_has_caught_up() {
+    let mut loaded = Loaded::new(1500);
+    while loaded.behind.shows().commit == OpNumber(0) {
+        loaded.transfer();
+        loaded.write(5);
+    }
+    loaded.tell(commit(0, 1));
+    assert!(loaded.behind.shows().op < loaded.primary.shows().commit);
+    assert!(loaded.behind.replica.is_catching_up());
+}
