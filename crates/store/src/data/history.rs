@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 
 use electrode_vr::rules::{Rule, kept};
 
-use super::value::Value;
+use super::value::{Bytes, Value};
 use crate::answer::write_varint;
 use crate::kv::{Changed, KvResult, MAX_ANSWER_BYTES, MAX_RESULT_BYTES, NewValue};
 
@@ -25,6 +25,12 @@ const FRONT: usize = 17;
 
 /// Bytes of a block, unless it has a single longer change.
 const BLOCK: usize = 8 << 10;
+
+/// A value of at least so many bytes is shared with the store, and not copied.
+const SHARED: usize = 512;
+
+/// Most bytes of a block's shared values, unless it has a single longer one.
+const SHARED_BLOCK: usize = 128 << 10;
 
 /// What the present op has changed, if anybody remembers it. It is no part of the state: any two are
 /// equal, and a clone of the store remembers nothing.
@@ -46,19 +52,19 @@ impl PartialEq for Recent {
 impl Recent {
     /// A key has another value.
     pub(crate) fn changed(&mut self, db: u8, version: u64, key: &[u8], value: &Value) {
-        let new = match value {
+        let (new, bytes) = match value {
             Value::String(bytes) if FRONT + key.len() + bytes.len() <= MAX_ANSWER_BYTES => {
-                NewValue::String(bytes)
+                (NewValue::String(bytes), Some(bytes))
             }
-            _ => NewValue::Other,
+            _ => (NewValue::Other, None),
         };
-        self.add(db, Changed { version, key, new });
+        self.add(db, Changed { version, key, new }, bytes);
     }
 
     /// A key is gone.
     pub(crate) fn removed(&mut self, db: u8, version: u64, key: &[u8]) {
         let new = NewValue::Nothing;
-        self.add(db, Changed { version, key, new });
+        self.add(db, Changed { version, key, new }, None);
     }
 
     /// All keys are gone, or the numbers have jumped: earlier changes don't lead to this one.
@@ -75,20 +81,20 @@ impl Recent {
             let earlier = history
                 .changes_from(0)
                 .take_while(|it| it.version <= version);
-            earlier.for_each(|change| kept.push(change));
+            earlier.for_each(|change| kept.push(change, None));
             *history = kept;
         }
     }
 
     /// Only database 0 has a history.
-    fn add(&mut self, db: u8, change: Changed<'_>) {
+    fn add(&mut self, db: u8, change: Changed<'_>, value: Option<&Bytes>) {
         if let (Some(history), 0) = (&mut self.0, db) {
-            history.push(change);
+            history.push(change, value);
         }
     }
 }
 
-/// The last changes, with copies of their keys and values.
+/// The last changes, with their keys and values.
 #[derive(Debug, Default)]
 pub(crate) struct History {
     /// Every change with a higher number is here.
@@ -105,10 +111,13 @@ struct Block {
     last: u64,
     count: usize,
     records: Vec<u8>,
+    /// The long values, in order, which the records lack, and their bytes.
+    shared: Vec<Bytes>,
+    shared_bytes: usize,
 }
 
 /// An iterator over the changes of a block.
-struct Records<'a>(&'a [u8]);
+struct Records<'a>(&'a [u8], &'a [Bytes]);
 
 impl Records<'_> {
     fn number(&mut self) -> Option<u64> {
@@ -135,6 +144,7 @@ impl<'a> Iterator for Records<'a> {
         let new = match kind {
             0 => NewValue::Nothing,
             1 => NewValue::Other,
+            _ if kind - 2 >= SHARED as u64 => NewValue::String(self.1.split_off_first()?),
             _ => NewValue::String(take(kind - 2)?),
         };
         Some(Changed { version, key, new })
@@ -184,14 +194,11 @@ impl History {
             // Subscribers that are behind read the keys again.
             *self = std::mem::take(recent);
         } else if recent.count > 0 {
-            for Block {
-                last,
-                count,
-                records,
-            } in &recent.blocks
-            {
-                self.append(*last, *count, records.len(), |all| {
-                    all.extend_from_slice(records)
+            for block in &mut recent.blocks {
+                let bytes = (block.records.len(), std::mem::take(&mut block.shared_bytes));
+                self.append(block.last, block.count, bytes, |all| {
+                    all.records.extend_from_slice(&block.records);
+                    all.shared.append(&mut block.shared);
                 });
             }
             // The next op uses the first block again.
@@ -206,49 +213,71 @@ impl History {
         self.add(&mut Recent(Some(later)));
     }
 
+    /// `stored` is the change's value, if the store has it.
     #[inline]
-    fn push(&mut self, change: Changed<'_>) {
+    fn push(&mut self, change: Changed<'_>, stored: Option<&Bytes>) {
         let (kind, value) = match change.new {
             NewValue::Nothing => (0, &[][..]),
             NewValue::Other => (1, &[][..]),
             NewValue::String(value) => (2 + value.len() as u64, value),
         };
-        self.append(change.version, 1, FRONT + bytes_of(&change), |records| {
+        let shared = if value.len() >= SHARED {
+            value.len()
+        } else {
+            0
+        };
+        let bytes = (FRONT + bytes_of(&change) - shared, shared);
+        self.append(change.version, 1, bytes, |block| {
+            let records = &mut block.records;
             write_varint(change.version, records);
             write_varint(change.key.len() as u64, records);
             write_varint(kind, records);
             records.extend_from_slice(change.key);
-            records.extend_from_slice(value);
+            match shared {
+                0 => records.extend_from_slice(value),
+                _ => (block.shared).push(stored.map_or_else(|| value.into(), Bytes::clone)),
+            }
         });
     }
 
-    /// Adds so many changes up to this one, which `write` writes in so many bytes at most.
+    /// Adds so many changes up to this one, which `write` writes in so many bytes at most, and
+    /// with so many shared ones.
     #[inline]
-    fn append(&mut self, last: u64, count: usize, bytes: usize, write: impl FnOnce(&mut Vec<u8>)) {
-        let has_room = |it: &Block| it.records.capacity() - it.records.len() >= bytes;
+    fn append(
+        &mut self,
+        last: u64,
+        count: usize,
+        (bytes, shared): (usize, usize),
+        write: impl FnOnce(&mut Block),
+    ) {
+        let has_room = |it: &Block| {
+            it.records.capacity() - it.records.len() >= bytes
+                && it.shared_bytes + shared <= SHARED_BLOCK
+        };
         if !self.blocks.back().is_some_and(has_room) {
-            self.add_block(bytes);
+            self.add_block(bytes, shared);
         }
         let block = self.blocks.back_mut().expect("one was added");
         let before = block.records.len();
-        write(&mut block.records);
+        write(block);
+        block.shared_bytes += shared;
         (block.last, block.count) = (last, block.count + count);
         self.count += count;
-        self.bytes += block.records.len() - before;
+        self.bytes += block.records.len() - before + shared;
     }
 
     /// Adds a block with room for so many bytes, and forgets the oldest ones.
-    fn add_block(&mut self, bytes: usize) {
+    fn add_block(&mut self, bytes: usize, shared: usize) {
         self.blocks.pop_back_if(|block| block.count == 0);
         if let Some(full) = self.blocks.back_mut() {
             full.records.shrink_to_fit();
         }
         let room = BLOCK.max(bytes);
         while let Some(oldest) = self.blocks.front()
-            && (self.count - oldest.count >= CHANGES || self.bytes + room > BYTES)
+            && (self.count - oldest.count >= CHANGES || self.bytes + room + shared > BYTES)
         {
             self.count -= oldest.count;
-            self.bytes -= oldest.records.len();
+            self.bytes -= oldest.records.len() + oldest.shared_bytes;
             self.since = oldest.last;
             self.blocks.pop_front();
         }
@@ -257,12 +286,14 @@ impl History {
             last,
             count,
             records,
+            shared: Vec::new(),
+            shared_bytes: 0,
         });
     }
 
     /// The changes from a block on.
     fn changes_from(&self, block: usize) -> impl Iterator<Item = Changed<'_>> {
-        (self.blocks.range(block..)).flat_map(|block| Records(&block.records))
+        (self.blocks.range(block..)).flat_map(|block| Records(&block.records, &block.shared))
     }
 
     /// The changes after one, of keys with a prefix, as many as fit into an answer. `present` is the
