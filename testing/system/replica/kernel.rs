@@ -156,17 +156,21 @@ fn a_backup_that_was_away_is_helped_by_its_kernel_again() {
 fn what_is_longer_than_eight_packets_goes_around_the_kernel_and_the_rest_through_it() {
     with_group(3, false, |group| {
         let mut client = Client::new(group, 1);
-        for round in 0..20 {
-            let op = vec![round; if round % 2 == 0 { 12_000 } else { 40 }];
+        let mut ops = 0;
+        let mut call = |op: Vec<u8>| {
             assert_eq!(client.call(&op), op);
+            ops += 1;
+            group.expect_status(0).driver
+        };
+        for round in 0..10 {
+            let before = call(vec![round; 40]);
+            let long = call(vec![round; 12_000]);
+            assert!(long.broadcasts_plain > before.broadcasts_plain, "{long:?}");
+            // Short ones follow it on the stream until both backups have acknowledged its bytes.
+            let returns = (0..1000).any(|_| call(vec![round; 40]).broadcasts > long.broadcasts);
+            assert!(returns, "{:?}", group.expect_status(0).driver);
         }
-        group.wait_equal(20);
-        let primary = group.expect_status(0);
-        assert!(
-            primary.driver.broadcasts_plain >= 10 && primary.driver.broadcasts >= 10,
-            "{:?}",
-            primary.driver
-        );
+        group.wait_equal(ops);
         assert!(stored(group) > 0);
     });
 }
