@@ -27,7 +27,7 @@ const FRONT: usize = 17;
 const BLOCK: usize = 8 << 10;
 
 /// A value of at least so many bytes is shared with the store, and not copied.
-const SHARED: usize = 512;
+const SHARED: usize = 2048;
 
 /// Most bytes of a block's shared values, unless it has a single longer one.
 const SHARED_BLOCK: usize = 128 << 10;
