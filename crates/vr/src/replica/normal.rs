@@ -83,10 +83,20 @@ impl<S: StateMachine> Replica<S> {
             if !self.members.is_alone() {
                 // A Prepare puts off the heartbeat only the first time. One that is sent again may
                 // be long, and come in parts of which some are missing.
-                self.primary.heartbeat_at = self.now.plus(self.config.timing.heartbeat);
+                if !self.is_behind_data(&entries) {
+                    self.primary.heartbeat_at = self.now.plus(self.config.timing.heartbeat);
+                }
                 self.send_prepare(first, entries);
             }
         }
+    }
+
+    /// Whether this Prepare is long, and an earlier one is overdue. It may then wait in a stream.
+    fn is_behind_data(&self, entries: &[Entry]) -> bool {
+        const LONG_BYTES: usize = 16 << 10;
+        let oldest = self.primary.flights.front();
+        oldest.is_some_and(|it| it.begun.plus(self.config.timing.heartbeat) <= self.now)
+            && entries.iter().map(|entry| entry.op.len()).sum::<usize>() > LONG_BYTES
     }
 
     /// The entries to order next, with their time.

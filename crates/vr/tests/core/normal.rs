@@ -136,6 +136,22 @@ fn a_prepare_that_is_sent_again_and_again_is_no_reason_to_leave_heartbeats_out()
 }
 
 #[test]
+fn long_prepares_that_queue_up_are_no_reason_to_leave_heartbeats_out() {
+    for (bytes, expected) in [(100, 0), (20_000, 3)] {
+        let (mut bench, mut heartbeats) = (Bench::normal(config(3, 0)), 0);
+        for nth in 1..=6 {
+            bench.request_nth(nth, &"a".repeat(bytes));
+            bench.flush();
+            for _ in 0..4 {
+                let effects = bench.tick_after(5);
+                heartbeats += usize::from(effects.contains(&broadcast(commit(0, 0))));
+            }
+        }
+        assert!(heartbeats.min(3) == expected, "{bytes}: {heartbeats}");
+    }
+}
+
+#[test]
 fn a_primary_that_hears_no_quorum_falls_silent_until_it_does() {
     let mut bench = Bench::normal(config(3, 0));
     bench.request(1, 1, "a");
