@@ -29,6 +29,16 @@ const FILES: &[(&str, &str, u32)] = &[
         "packaging/debian/config.txt",
         0o644,
     ),
+    (
+        "etc/ufw/applications.d/electrode",
+        "packaging/debian/ufw",
+        0o644,
+    ),
+    (
+        "usr/lib/firewalld/services/electrode.xml",
+        "packaging/debian/firewalld.xml",
+        0o644,
+    ),
     ("usr/share/doc/electrode/README.md", "README.md", 0o644),
     (
         "usr/share/doc/electrode/operating/install.md",
@@ -75,7 +85,11 @@ pub(crate) const BUILD: &[&str] = &[
 pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// Files that the administrator edits. An upgrade keeps them.
-const CONFIGURATION: &[&str] = &["/etc/default/electrode", "/etc/electrode/config.txt"];
+const CONFIGURATION: &[&str] = &[
+    "/etc/default/electrode",
+    "/etc/electrode/config.txt",
+    "/etc/ufw/applications.d/electrode",
+];
 
 /// The scripts that dpkg runs before and after its steps, from `packaging/debian`.
 const SCRIPTS: &[&str] = &["postinst", "prerm", "postrm"];
