@@ -11,6 +11,7 @@ mod change;
 mod client;
 mod configure;
 mod describe;
+mod gathering;
 mod here;
 mod listen;
 mod login;
@@ -41,6 +42,7 @@ use change::Change;
 use client::Replies;
 use electrode_redis_machine::acl::User;
 use electrode_redis_machine::table::{self, Here, Place};
+pub(crate) use gathering::LONG_COMMAND;
 use listen::Subscriptions;
 use sync::Transfer;
 use tracking::Caching;
@@ -205,8 +207,14 @@ impl Connection {
         self.client.order.get() == Some(Order::Close)
     }
 
-    /// Goes on as far as possible.
+    #[cfg(test)]
     pub(crate) fn advance(&mut self) -> Step {
+        self.advance_before(false)
+    }
+
+    /// Goes on as far as possible. If there is `more_input`, it may ask for that although it has commands.
+    /// The caller then has to call again at once.
+    pub(crate) fn advance_before(&mut self, more_input: bool) -> Step {
         if self.is_killed() {
             return Step::Close;
         }
@@ -232,7 +240,9 @@ impl Connection {
                 break;
             }
             let found = self.held.take().unwrap_or_else(|| self.parser.advance());
-            if found == Ok(Found::Nothing) && !self.is_gathering() {
+            if found == Ok(Found::Nothing)
+                && (!self.is_gathering() || (more_input && self.gathers_long_values()))
+            {
                 return Step::Receive;
             }
             if found == Ok(Found::Nothing) || !self.take_input(found) {
@@ -249,7 +259,7 @@ impl Connection {
         }
     }
 
-    fn is_gathering(&self) -> bool {
+    pub(crate) fn is_gathering(&self) -> bool {
         !self.request.commands.list().is_empty()
     }
 
@@ -275,12 +285,14 @@ impl Connection {
             Ok(_) => Err(self.too_long()),
             Err(error) => Err(format!("ERR {error}")),
         };
-        let gathered = self.request.commands.list();
-        let joins = matches!(route, Ok((_, _, Route::Batch))) && !self.parser.holds_room();
-        if !gathered.is_empty() && (!joins || gathered.bytes() >= BATCH_BYTES) {
-            // Answers keep the order of the commands.
-            self.held = Some(found);
-            return false;
+        let joins = matches!(route, Ok((_, _, Route::Batch)));
+        if self.is_gathering() && !(joins && self.is_request_short()) {
+            let Some(lease) = joins.then(|| self.room_for(words)).flatten() else {
+                // Answers keep the order of the commands.
+                self.held = Some(found);
+                return false;
+            };
+            lease.join(&mut self.request.lease);
         }
         self.replies.begin_command();
         let (command, place, route) = match route {
@@ -318,7 +330,7 @@ impl Connection {
                 self.request.cached.extend(cached);
                 if let Some(lease) = self.parser.take_lease() {
                     lease.join(&mut self.request.lease);
-                    return false;
+                    return self.replies != Replies::NotThis && self.gathers_long_values();
                 }
                 return self.replies != Replies::NotThis;
             }

@@ -10,6 +10,9 @@ use crate::connection::{Connection, FULL, Step};
 use crate::room::Lease;
 use crate::service::Service;
 
+/// Most reads for one request of commands with long values.
+const READS: usize = 8;
+
 /// How long a client may neither read nor write while answers wait for it, in nanoseconds.
 const STALL: u64 = 60_000 * MS;
 
@@ -115,18 +118,28 @@ impl Slot {
         if self.connection.output.len() >= FULL && !self.write(service, sockets)? {
             return self.stall(service, sockets, buffer);
         }
-        let mut step = self.connection.advance();
-        if step == Step::Receive && self.feed(service, sockets, buffer)? {
-            step = self.connection.advance();
+        let mut step = self.connection.advance_before(self.has_input());
+        if step == Step::Receive
+            && !self.connection.is_gathering()
+            && self.feed(service, sockets, buffer)?
+        {
+            step = self.connection.advance_before(self.has_input());
+        }
+        for reads in 1.. {
+            if step != Step::Receive || !self.connection.is_gathering() {
+                break;
+            }
+            // The commands that have arrived are executed even if the connection is broken.
+            let is_fed = self.feed(service, sockets, buffer).unwrap_or(false);
+            step = (self.connection).advance_before(is_fed && self.has_input() && reads < READS);
         }
         // The answers to MULTI and the queued commands leave together with that to EXEC.
         let waits = step == Step::Ask
             && self.connection.request.atomic
             && self.connection.output.len() < FULL;
         let is_sent = waits || self.write(service, sockets)?;
-        let has_input = !self.backlog.is_empty() || !self.socket.is_drained;
         match step {
-            Step::Receive if has_input => Ok(Step::Flush),
+            Step::Receive if self.has_input() => Ok(Step::Flush),
             Step::Close | Step::Receive if step == Step::Close || self.socket.at_end => {
                 match is_sent && !sockets.holds(self.id) {
                     true => Ok(Step::Close),
@@ -145,6 +158,10 @@ impl Slot {
             }
             step => Ok(step),
         }
+    }
+
+    fn has_input(&self) -> bool {
+        !self.backlog.is_empty() || !self.socket.is_drained
     }
 
     /// Waits for the socket, and gives up at this time.

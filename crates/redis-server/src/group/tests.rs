@@ -33,6 +33,32 @@ fn requests_of_many_connections_share_an_op_and_reads_an_index() {
 }
 
 #[test]
+fn a_pipeline_of_long_values_takes_few_ops_and_keeps_its_order() {
+    for length in [400, 600, 16_000, 32_768, 40_000, 200_000, 458_000, 460_000] {
+        let mut lab = Lab::new("");
+        let stream = lab.connect();
+        let (count, value) = (2_000_000 / length, "v".repeat(length));
+        let (mut input, mut expected) = (Vec::new(), String::new());
+        for number in 1..=count {
+            input.extend(command(&["set", "k", &value]));
+            input.extend(command(&["incr", "n"]));
+            expected += &format!("+OK :{number} ");
+            if number == count / 2 {
+                input.extend(command(&["client", "getname"]));
+                expected += "$-1 ";
+            }
+        }
+        let before = lab.ops;
+        assert_eq!(lab.say(&stream, &input), expected, "{length}");
+        let ops = lab.ops - before;
+        assert!(
+            !(16_000..=200_000).contains(&length) || ops <= 8,
+            "{ops} ops for {length}"
+        );
+    }
+}
+
+#[test]
 fn a_pipeline_may_be_written_before_anything_is_read() {
     let mut lab = Lab::new("");
     let stream = lab.sockets.connect(1000);

@@ -11,6 +11,7 @@ use electrode_vr::Time;
 use electrode_vr::rules::{Rule, kept};
 
 use super::{Front, MS};
+use crate::connection::LONG_COMMAND;
 use crate::pubsub::{Item, Notice};
 use crate::request::{Outcome, Request};
 
@@ -24,9 +25,6 @@ const BULK_BYTES: usize = 256 << 10;
 /// Such ops get shorter while one has been under way for so long, in nanoseconds. On a slow link a full
 /// window would take so long that the primary resigns.
 const BULK_DELAY: u64 = 80 * MS;
-
-/// A request has long values if its commands have so many bytes on average.
-const LONG_COMMAND: usize = 512;
 
 /// How much longer a long op may take than others, in nanoseconds.
 const LONG_TIMEOUT: u64 = 30_000 * MS;

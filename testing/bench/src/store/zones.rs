@@ -58,6 +58,8 @@ fn rows() -> Vec<Row> {
         (Setup::Ours, Work::Eval, (20, 1, 64), near),
         (Setup::Ours, Work::Get, (1, 1, 64), near),
         (Setup::OursWithLeases, Work::Get, (1, 1, 64), near),
+        set((1, 64, 16 * KIB), near),
+        set((1, 64, 16 * KIB), zones(20, 1500, 0)),
     ]
 }
 

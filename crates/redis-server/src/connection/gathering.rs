@@ -1,0 +1,37 @@
+//! How many commands of a pipeline make one request. A connection has one request under way, so that is
+//! all that it carries in a round trip.
+
+use super::{BATCH_BYTES, Connection};
+use crate::room::Lease;
+
+/// Commands with long values go together up to this size, in bytes. The request still fits one op.
+const LONG_BATCH_BYTES: usize = 448 << 10;
+
+/// Commands have long values if they have more bytes than this on average.
+pub(crate) const LONG_COMMAND: usize = 512;
+
+impl Connection {
+    /// Whether more input could make the request longer.
+    pub(super) fn gathers_long_values(&self) -> bool {
+        let gathered = self.request.commands.list();
+        (LONG_COMMAND * gathered.len() + 1..LONG_BATCH_BYTES).contains(&gathered.bytes())
+    }
+
+    /// Whether the command that was just parsed joins the request without further room.
+    pub(super) fn is_request_short(&self) -> bool {
+        self.request.commands.list().bytes() < BATCH_BYTES && !self.parser.holds_room()
+    }
+
+    /// The room for it otherwise, of that which all connections share. `None`: it begins the next request.
+    pub(super) fn room_for(&self, words: &[&[u8]]) -> Option<Lease> {
+        let gathered = self.request.commands.list().bytes();
+        let bytes: usize = words.iter().map(|word| word.len() + 4).sum();
+        if !self.gathers_long_values() || gathered + bytes > LONG_BATCH_BYTES {
+            return None;
+        }
+        // A long command has its room already.
+        self.service
+            .room
+            .take(if self.parser.holds_room() { 0 } else { bytes })
+    }
+}
