@@ -148,7 +148,7 @@ in
             port = lib.mkOption {
               type = lib.types.port;
               default = 7700;
-              description = "The replica's port: UDP for the other replicas and for clients, and TCP for long messages between replicas.";
+              description = "The replica's port: UDP for the other replicas and for clients, and TCP for their long messages.";
             };
           };
         }

@@ -39,7 +39,7 @@ edges! {
     "electrode-vr" may [] never EFFECTS;
     "electrode-wire" may ["electrode-vr"] never EFFECTS;
     "electrode-parts" may ["electrode-vr", "electrode-wire"] never EFFECTS;
-    "electrode-transport" may ["electrode-vr", "electrode-wire"] never EFFECTS;
+    "electrode-transport" may ["electrode-parts", "electrode-vr", "electrode-wire"] never EFFECTS;
     "electrode-config" may ["electrode-vr"] never EFFECTS;
     "electrode-store-api" may [] never EFFECTS;
     "electrode-store" may ["electrode-store-api", "electrode-vr"] never EFFECTS;
@@ -54,13 +54,13 @@ edges! {
         "electrode-wire"
     ] never LOADERS;
     "electrode-status" may ["electrode-client", "electrode-vr", "electrode-wire"] never LOADERS;
-    "electrode-client" may ["electrode-parts", "electrode-vr", "electrode-wire"] never LOADERS;
+    "electrode-client" may ["electrode-parts", "electrode-transport", "electrode-vr", "electrode-wire"] never LOADERS;
     "electrode-redis-server" may [
         "electrode-store", "electrode-client", "electrode-config", "electrode-driver", "electrode-parts",
-        "electrode-redis-machine", "electrode-vr", "electrode-wire"
+        "electrode-redis-machine", "electrode-transport", "electrode-vr", "electrode-wire"
     ] never LOADERS;
     "electrode-load" may [
-        "electrode-store-api", "electrode-client", "electrode-parts", "electrode-vr", "electrode-wire"
+        "electrode-store-api", "electrode-client", "electrode-parts", "electrode-transport", "electrode-vr", "electrode-wire"
     ] never LOADERS;
     "electrode-local" may ["bpf-asm", "electrode-replica"] never &["smol", "tokio"];
     "electrode-test-commands" may ["electrode-vr"] never EFFECTS;

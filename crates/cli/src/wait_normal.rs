@@ -17,7 +17,7 @@ const ANSWER: Duration = Duration::from_millis(300);
 /// The longest time to wait, in seconds.
 const MOST: u64 = 86_400;
 
-/// Wait until replicas have the status normal.
+/// Wait until replicas have the status normal, and have caught up.
 #[derive(FromArgs, Debug)]
 #[argh(
     subcommand,

@@ -1,4 +1,4 @@
-//! The session over UDP, on smol. There is one connected socket for each replica, so that the
+//! The session on smol. There is one connected UDP socket for each replica, so that the
 //! kernel checks the source of replies, and reports if no process listens there.
 
 use std::collections::HashMap;
@@ -6,24 +6,27 @@ use std::future::Future;
 use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::os::fd::{AsFd, OwnedFd};
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
-use electrode_parts::Parts;
+use electrode_transport::Endpoint;
 use electrode_vr::{Epoch, MAX_REPLICAS, OpNumber, ReplicaId, Time};
-use electrode_wire::pack::{is_train, join, unpack};
+use electrode_wire::pack::{is_train, join};
 use electrode_wire::{ClientKey, Key, MAX_DATAGRAM, decode_challenge, decode_reply_by, peek};
 use futures_channel::oneshot;
 use smol::channel::{Receiver, Sender};
 use smol::future::FutureExt;
 
 use crate::RequestError;
-use crate::datagrams::{is_too_long, never_fragment, parts_of_client};
+use crate::datagrams::{never_fragment, parts_of_client};
 use crate::load::Load;
 use crate::routes::{Resolver, Routes};
 use crate::session::{Session, Settings, Wanted};
+use crate::tcp::Tcp;
 use crate::train::send_train;
+use crate::unbatched::Unbatched;
 
 /// How long all replicas may be silent before their names are resolved again, in nanoseconds.
 const RESOLVE_AFTER: u64 = 1_000_000_000;
@@ -106,7 +109,7 @@ impl Drop for Closer {
     }
 }
 
-/// The task that keeps the time, and those that receive, by replica.
+/// The task that keeps the time, those that receive, by replica, and the one for the streams.
 #[derive(Debug, Default)]
 struct Tasks(Mutex<Vec<Option<smol::Task<()>>>>);
 
@@ -137,8 +140,8 @@ struct State {
     routes: Routes,
     /// Before this time no names are resolved.
     resolve_at: Time,
-    /// Messages that are longer than a packet.
-    parts: Parts,
+    endpoint: Endpoint,
+    tcp: Tcp,
     waiting: HashMap<u64, oneshot::Sender<Outcome>>,
     next_token: u64,
     load: Load,
@@ -179,6 +182,8 @@ impl Client {
         if (1..count).contains(&first.members.len()) {
             session.set_members(&first);
         }
+        let address = options.replicas[0];
+        let (tcp, events) = streams().map_err(|error| ConnectError::Socket { address, error })?;
         let (sooner, told) = smol::channel::bounded(1);
         let tasks = Arc::new(Tasks::default());
         let shared = Arc::new(Shared {
@@ -190,7 +195,8 @@ impl Client {
                 peers: vec![None; MAX_REPLICAS],
                 routes: Routes::new(&options.replicas),
                 resolve_at: Time(0),
-                parts: parts_of_client(),
+                endpoint: Endpoint::new(parts_of_client()),
+                tcp,
                 waiting: HashMap::new(),
                 next_token: 0,
                 load: Load::default(),
@@ -204,6 +210,8 @@ impl Client {
         let time = smol::spawn(keep_time(shared.clone(), told));
         tasks.lock().resize_with(1 + MAX_REPLICAS, || None);
         tasks.lock()[0] = Some(time);
+        let streams = smol::spawn(follow_streams(shared.clone(), events));
+        tasks.lock().push(Some(streams));
         for (replica, peer) in (0..).map(ReplicaId).zip(peers) {
             shared.reach(&mut shared.state(), replica, peer);
         }
@@ -307,9 +315,9 @@ impl Client {
 }
 
 impl State {
-    /// The time when the session or the parts need attention.
+    /// The time when the session or the endpoint needs attention.
     fn deadline(&self) -> Option<Time> {
-        let deadlines = [self.session.deadline(), self.parts.deadline()];
+        let deadlines = [self.session.deadline(), self.endpoint.deadline()];
         deadlines.into_iter().flatten().min()
     }
 }
@@ -345,6 +353,49 @@ async fn receive(shared: Arc<Shared>, from: ReplicaId, Peer { address, socket }:
             }
         }
     }
+}
+
+/// The TCP sockets, and a descriptor that is readable while they have events.
+fn streams() -> io::Result<(Tcp, smol::Async<OwnedFd>)> {
+    let tcp = Tcp::new()?;
+    let events = smol::Async::new(tcp.as_fd().try_clone_to_owned()?)?;
+    Ok((tcp, events))
+}
+
+async fn follow_streams(shared: Arc<Shared>, events: smol::Async<OwnedFd>) {
+    while events.readable().await.is_ok() {
+        shared.on_events();
+    }
+}
+
+/// Gives a replica's message to the session, and its result to the caller.
+fn take(
+    (session, waiting): (&mut Session, &mut HashMap<u64, oneshot::Sender<Outcome>>),
+    key: Option<&ClientKey>,
+    (now, from): (Time, ReplicaId),
+    message: &[u8],
+) {
+    match decode_reply_by(key.map_or(&Key::UNKEYED, ClientKey::key), message) {
+        Ok(reply) => {
+            if let Some(done) = session.on_reply(now, from, &reply)
+                && let Some(answer) = waiting.remove(&done.token)
+            {
+                // The caller may have dropped its future.
+                let _ = answer.send(Ok((done.result.to_vec(), done.number)));
+            }
+        }
+        Err(error) => match decode_challenge(message) {
+            Ok((_, question, cookie)) => session.on_challenge(from, question, cookie),
+            Err(_) => tracing::debug!(replica = from.0, %error, "not a reply"),
+        },
+    }
+}
+
+fn peer_at(peers: &[Option<Peer>], address: SocketAddr) -> Option<(ReplicaId, &Peer)> {
+    let mut peers = (0..).map(ReplicaId).zip(peers);
+    peers.find_map(|(replica, peer)| {
+        Some((replica, peer.as_ref().filter(|it| it.address == address)?))
+    })
 }
 
 /// Calls the session when it is due.
@@ -407,6 +458,11 @@ impl Shared {
         let receiving = peer
             .clone()
             .map(|peer| receive(self.clone(), replica, peer));
+        if let Some(peer) = &peer
+            && let Ok(own) = peer.socket.get_ref().local_addr()
+        {
+            state.tcp.connect_from(peer.address.ip(), own);
+        }
         state.peers[replica.index()] = peer;
         if let Some(tasks) = self.tasks.upgrade() {
             // The task that was there may be this very one, which ends when it next waits.
@@ -471,33 +527,38 @@ impl Shared {
         let State {
             session,
             key,
-            parts,
+            endpoint,
             waiting,
             load,
             ..
         } = &mut *state;
         load.note(now, waiting.len());
-        let whole = parts.receive(now, address, bytes);
-        let key = key.as_ref().map_or(&Key::UNKEYED, ClientKey::key);
-        let take = |message: &[u8]| {
-            match decode_reply_by(key, message) {
-                Ok(reply) => {
-                    if let Some(done) = session.on_reply(now, from, &reply)
-                        && let Some(answer) = waiting.remove(&done.token)
-                    {
-                        // The caller may have dropped its future.
-                        let _ = answer.send(Ok((done.result.to_vec(), done.number)));
-                    }
-                }
-                Err(error) => match decode_challenge(message) {
-                    Ok((_, question, cookie)) => session.on_challenge(from, question, cookie),
-                    Err(_) => tracing::debug!(replica = from.0, %error, "not a reply"),
-                },
+        endpoint.on_datagram(now, address, bytes, |message| {
+            take((session, waiting), key.as_ref(), (now, from), message);
+        });
+        self.follow_members(&mut state);
+        self.flush(&mut state, now);
+    }
+
+    fn on_events(self: &Arc<Shared>) {
+        let now = self.now();
+        let mut state = self.state();
+        let State {
+            session,
+            key,
+            peers,
+            routes,
+            endpoint,
+            tcp,
+            waiting,
+            ..
+        } = &mut *state;
+        endpoint.on_events(now, &tcp.events(), tcp, |address, message| {
+            if let Some((from, _)) = peer_at(peers, address) {
+                routes.answered(from);
+                take((session, waiting), key.as_ref(), (now, from), message);
             }
-        };
-        if let Some(whole) = whole {
-            unpack(&whole, take);
-        }
+        });
         self.follow_members(&mut state);
         self.flush(&mut state, now);
     }
@@ -520,38 +581,30 @@ impl Shared {
             key,
             peers,
             routes,
-            parts,
+            endpoint,
+            tcp,
             waiting,
             datagram,
             pack,
             ..
         } = state;
-        let mut undelivered = Vec::new();
-        let full = parts.all_full();
-        let mut send = |to: ReplicaId, datagram: &[u8]| {
-            let Some(Peer { address, socket }) = &peers[to.index()] else {
+        let full = endpoint.all_full();
+        let mut wire = Unbatched::new(|to, datagram, refusals| {
+            let Some((_, peer)) = peer_at(peers, to) else {
                 return;
             };
-            routes.sent(to, now);
-            let train = is_train(datagram);
-            if !train && !parts.fits(now, *address, datagram) {
-                return parts.send(now, *address, datagram);
-            }
-            let mut outcome = |datagram: &[u8], sent: io::Result<()>| match sent {
-                Err(error) if is_too_long(&error) => {
-                    unpack(datagram, |message| {
-                        parts.too_long(now, *address, message);
-                    });
-                }
-                Err(error) => undelivered.push((to, error.kind())),
-                Ok(()) => {}
-            };
-            if train {
-                send_train(socket, None, datagram, |pack, sent| {
-                    outcome(pack, sent.map_err(io::Error::from))
+            if is_train(datagram) {
+                send_train(&peer.socket, None, datagram, |pack, sent| {
+                    refusals.note(to, pack, sent.map_err(io::Error::from));
                 });
             } else {
-                outcome(datagram, socket.get_ref().send(datagram).map(drop));
+                refusals.note(to, datagram, peer.socket.get_ref().send(datagram));
+            }
+        });
+        let mut send = |to: ReplicaId, datagram: &[u8]| {
+            if let Some(peer) = &peers[to.index()] {
+                routes.sent(to, now);
+                endpoint.send(now, peer.address, datagram, &mut wire);
             }
         };
         // The replica for which the pack waits.
@@ -574,11 +627,14 @@ impl Shared {
         if let Some(to) = waits {
             send(to, pack);
         }
-        send_parts(peers, parts, now, &mut undelivered);
-        for (replica, kind) in undelivered {
+        endpoint.flush_all(now, &mut wire, tcp);
+        for (address, error) in wire.1.failed {
+            let Some((replica, _)) = peer_at(peers, address) else {
+                continue;
+            };
             session.on_send_failed(replica);
             // The kernel reports the fate of an earlier datagram at the next call.
-            if kind == io::ErrorKind::ConnectionRefused {
+            if error.kind() == io::ErrorKind::ConnectionRefused {
                 session.on_refused(replica);
             }
         }
@@ -602,37 +658,6 @@ impl Shared {
     fn state(&self) -> MutexGuard<'_, State> {
         // A session is consistent between calls, so a panic elsewhere does no harm.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-fn send_parts(
-    peers: &[Option<Peer>],
-    parts: &mut Parts,
-    now: Time,
-    undelivered: &mut Vec<(ReplicaId, io::ErrorKind)>,
-) {
-    // Up to two refusals are expected: the first shows that the interface carries less than usual,
-    // the second that it carries hardly anything.
-    for _ in 0..3 {
-        let mut too_long: Vec<(SocketAddr, Vec<u8>)> = Vec::new();
-        parts.poll(now, |to, part| {
-            let peers = (0..).map(ReplicaId).zip(peers.iter().map(Option::as_ref));
-            let mut peers = peers.filter_map(|(replica, peer)| Some((replica, peer?)));
-            let Some((replica, peer)) = peers.find(|(_, peer)| peer.address == to) else {
-                return;
-            };
-            match peer.socket.get_ref().send(part) {
-                Err(error) if is_too_long(&error) => too_long.push((to, part.to_vec())),
-                Err(error) => undelivered.push((replica, error.kind())),
-                Ok(_) => {}
-            }
-        });
-        if too_long.is_empty() {
-            return;
-        }
-        for (to, part) in too_long {
-            parts.too_long(now, to, &part);
-        }
     }
 }
 

@@ -1,8 +1,8 @@
 //! A blocking socket for tools that ask replicas a question and wait for the answer. Messages that
-//! are longer than a packet are sent and received in parts.
+//! are longer than a packet are sent and received in parts, or on streams.
 
-use std::collections::HashMap;
 use std::collections::hash_map::RandomState;
+use std::collections::{HashMap, VecDeque};
 use std::hash::BuildHasher;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
@@ -10,26 +10,35 @@ use std::os::fd::AsFd;
 use std::time::{Duration, Instant};
 
 use electrode_parts::Parts;
+use electrode_transport::Endpoint;
 use electrode_vr::{MAX_REPLICAS, Time};
 use electrode_wire::{CLIENT, Cookie, Key, Question, decode_challenge, peek, put_cookie};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 use rustix::net::sockopt::{
     Ipv4PathMtuDiscovery, Ipv6PathMtuDiscovery, set_ip_mtu_discover, set_ipv6_mtu_discover,
     set_socket_recv_buffer_size, set_socket_recv_buffer_size_force,
 };
+use rustix::net::{RecvFlags, recvfrom};
+
+use crate::tcp::Tcp;
+use crate::unbatched::Unbatched;
 
 /// Bytes of the receive buffer: the largest UDP datagram fits.
 const BUFFER_BYTES: usize = 1 << 16;
 /// Bytes that may wait in the kernel.
 const QUEUE_BYTES: usize = 4 << 20;
-/// The shortest time-out of a socket; 0 would mean none.
+/// The shortest wait.
 const LEAST: Duration = Duration::from_micros(50);
 
 /// A socket, and the messages that it sends or receives in parts.
 #[derive(Debug)]
 pub struct Datagrams {
     socket: UdpSocket,
-    parts: Parts,
+    tcp: Tcp,
+    endpoint: Endpoint,
+    /// Messages that the caller hasn't had yet.
+    arrived: VecDeque<(Vec<u8>, SocketAddr)>,
     /// The last cookie from each replica, and the last question to it, which is sent again when a
     /// new cookie arrives.
     asked: HashMap<SocketAddr, (Cookie, Vec<u8>)>,
@@ -81,7 +90,9 @@ impl Datagrams {
             .or_else(|_| set_socket_recv_buffer_size(&socket, QUEUE_BYTES));
         Ok(Datagrams {
             socket,
-            parts: parts_of_client(),
+            tcp: Tcp::new()?,
+            endpoint: Endpoint::new(parts_of_client()),
+            arrived: VecDeque::new(),
             asked: HashMap::new(),
             began: Instant::now(),
             buffer: vec![0; BUFFER_BYTES],
@@ -107,41 +118,25 @@ impl Datagrams {
     }
 
     fn send_as_it_is(&mut self, message: &[u8], to: SocketAddr) -> io::Result<()> {
-        let now = self.now();
-        if !self.parts.fits(now, to, message) {
-            self.parts.send(now, to, message);
-            return self.send_parts();
-        }
-        match self.socket.send_to(message, to) {
-            Err(error) if is_too_long(&error) => {
-                self.parts.too_long(now, to, message);
-                self.send_parts()
-            }
-            sent => sent.map(|_| ()),
-        }
+        self.flush(Some((to, message)))
     }
 
-    fn send_parts(&mut self) -> io::Result<()> {
+    /// Sends this message, and all that is due.
+    fn flush(&mut self, message: Option<(SocketAddr, &[u8])>) -> io::Result<()> {
         let now = self.now();
-        let mut result = Ok(());
-        // Up to two refusals are expected: the first shows that the interface carries less than
-        // usual, the second that it carries hardly anything.
-        for _ in 0..3 {
-            let mut too_long: Vec<(SocketAddr, Vec<u8>)> = Vec::new();
-            self.parts
-                .poll(now, |to, part| match self.socket.send_to(part, to) {
-                    Err(error) if is_too_long(&error) => too_long.push((to, part.to_vec())),
-                    Err(error) => result = Err(error),
-                    Ok(_) => {}
-                });
-            if too_long.is_empty() {
-                break;
-            }
-            for (to, part) in too_long {
-                self.parts.too_long(now, to, &part);
-            }
+        let mut wire = Unbatched::new(|to, datagram, refusals| {
+            refusals.note(to, datagram, self.socket.send_to(datagram, to));
+        });
+        if let Some((to, message)) = message {
+            self.endpoint.send(now, to, message, &mut wire);
         }
-        result
+        self.endpoint.flush_all(now, &mut wire, &mut self.tcp);
+        wire.1.failed.pop().map_or(Ok(()), |(_, error)| Err(error))
+    }
+
+    /// Whether this replica's long answers come on a stream.
+    pub(crate) fn has_stream_from(&self, replica: SocketAddr) -> bool {
+        self.endpoint.has_stream_from(replica)
     }
 
     /// The next message and its source; None if there is none until then.
@@ -154,27 +149,48 @@ impl Datagrams {
             if left.is_zero() {
                 return Ok(None);
             }
-            // If a part can't be sent now, its receiver asks for it again.
-            let _ = self.send_parts();
-            let now = self.now();
-            let due = self.parts.deadline().map(|due| due.0.saturating_sub(now.0));
-            let wait = due.map_or(left, |due| left.min(Duration::from_nanos(due)));
-            self.socket.set_read_timeout(Some(wait.max(LEAST)))?;
-            // An error is a time-out, or the fate of an earlier datagram.
-            let Ok((length, source)) = self.socket.recv_from(&mut self.buffer) else {
+            let Some((message, source)) = self.arrived.pop_front() else {
+                // If a part can't be sent now, its receiver asks for it again.
+                let _ = self.flush(None);
+                let (now, due) = (self.now(), self.endpoint.deadline());
+                let due = due.map(|due| Duration::from_nanos(due.0.saturating_sub(now.0)));
+                self.wait(due.map_or(left, |due| left.min(due)))?;
                 continue;
             };
-            let now = self.now();
-            let datagram = self.buffer.get(..length).unwrap_or_default();
-            let Some(message) = self.parts.receive(now, source, datagram) else {
-                continue;
-            };
-            let message = message.into_owned();
             match decode_challenge(&message) {
                 Ok((_, question, cookie)) => self.on_challenge(source, question, cookie),
                 Err(_) => return Ok(Some((message, source))),
             }
         }
+    }
+
+    /// Waits at most so long for a datagram or a stream, and takes what has come.
+    fn wait(&mut self, most: Duration) -> io::Result<()> {
+        let timeout = Timespec::try_from(most.max(LEAST)).map_err(io::Error::other)?;
+        let mut ready = [self.socket.as_fd(), self.tcp.as_fd()]
+            .map(|fd| PollFd::from_borrowed_fd(fd, PollFlags::IN));
+        match poll(&mut ready, Some(&timeout)) {
+            Ok(_) | Err(Errno::INTR) => {}
+            Err(errno) => return Err(errno.into()),
+        }
+        let [has_datagram, has_events] = ready.map(|fd| !fd.revents().is_empty());
+        let (now, arrived) = (self.now(), &mut self.arrived);
+        // An error is the fate of an earlier datagram.
+        if has_datagram
+            && let Ok((length, _, Some(source))) =
+                recvfrom(&self.socket, &mut self.buffer[..], RecvFlags::DONTWAIT)
+            && let Ok(source) = SocketAddr::try_from(source)
+        {
+            let take = |message: &[u8]| arrived.push_back((message.to_vec(), source));
+            self.endpoint
+                .on_datagram(now, source, &self.buffer[..length], take);
+        }
+        if has_events {
+            let take = |source, message: &[u8]| arrived.push_back((message.to_vec(), source));
+            self.endpoint
+                .on_events(now, &self.tcp.events(), &mut self.tcp, take);
+        }
+        Ok(())
     }
 
     /// Stores the new cookie, and sends the question again that the replica didn't read.

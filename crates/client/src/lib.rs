@@ -14,7 +14,11 @@ pub mod membership;
 mod routes;
 pub mod session;
 pub mod state_reader;
+#[doc(hidden)]
+pub mod tcp;
 pub mod train;
+#[doc(hidden)]
+pub mod unbatched;
 
 pub use client::{Client, ConnectError, Options};
 pub use electrode_wire::ClientKey;

@@ -22,8 +22,8 @@ use crate::membership::MembershipError;
 /// Bytes of a piece; a replica may give fewer.
 const PIECE: u32 = 256 << 10;
 
-/// How many pieces are on their way at once.
-const AHEAD: usize = 2;
+/// How many pieces are on their way at once: in datagrams, and on a stream.
+const AHEAD: [usize; 2] = [2, 32];
 
 /// How long a piece may take before it is asked for again. Two of them take less on a link of ten
 /// megabits.
@@ -173,7 +173,8 @@ impl StateReader {
 
     /// Asks for the next pieces; for the first one alone until it is known how long they are.
     fn ask_ahead(&mut self) -> Result<(), MembershipError> {
-        let ahead = if self.piece == 0 { 1 } else { AHEAD };
+        let most = AHEAD[usize::from(self.socket.has_stream_from(self.replica))];
+        let ahead = if self.piece == 0 { 1 } else { most };
         for number in 0..ahead as u64 {
             let offset = self.next + number * self.piece;
             let waits = |at: &Instant| at.elapsed() < AGAIN;

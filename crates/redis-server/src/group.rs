@@ -75,6 +75,10 @@ pub trait Transport {
     fn send_to(&mut self, to: SocketAddr, datagram: &[u8]) -> io::Result<()>;
     /// Receives the next datagram, and returns its length and its source.
     fn receive_from(&mut self, buffer: &mut [u8]) -> Option<(usize, SocketAddr)>;
+    /// The sockets for streams to the other replicas, if it has any, and whether they have events.
+    fn tcp(&mut self) -> Option<(&mut electrode_client::tcp::Tcp, &mut bool)> {
+        None
+    }
 }
 
 /// What has happened to a connection. It is reported once.

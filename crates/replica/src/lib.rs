@@ -32,7 +32,6 @@ mod socket;
 mod state;
 mod stop;
 mod supervisor;
-mod tcp;
 
 pub use electrode_dataplane::{Programs, Requests};
 pub use electrode_driver::{Front as PolledFront, Local, Stopped};

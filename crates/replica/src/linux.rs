@@ -178,7 +178,9 @@ impl<S: StateMachine> Network<S> for Linux {
 
     fn reply(&mut self, door: &mut Door, to: SocketAddr, reply: ReplyTo<'_>) {
         self.outgoing.compose_reply(door, reply);
-        self.outgoing.send_to(door, to, SockaddrStorage::from(to));
+        if !self.streams_reply(to) {
+            self.outgoing.send_to(door, to, SockaddrStorage::from(to));
+        }
     }
 
     fn flush(&mut self, door: &mut Door) -> usize {

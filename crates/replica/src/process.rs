@@ -16,6 +16,7 @@ use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use electrode_client::tcp::Tcp;
 use electrode_driver::{Door, Driver, NOWHERE, Rest, Setup};
 use electrode_parts::full_packet;
 use electrode_status::metrics;
@@ -48,7 +49,6 @@ use crate::socket::Socket;
 use crate::state::{Keeper, StateDir};
 use crate::stop::{Stop, Told};
 use crate::supervisor::{Supervisor, signals};
-use crate::tcp::Tcp;
 use coming::Coming;
 use leaving::{Leaving, Verdict};
 use moving::Moving;

@@ -382,7 +382,7 @@ impl Page {
         let help = "Fragmentation events of messages that are longer than a packet.";
         self.metric("parts_total", "counter", help);
         self.samples("parts_total", &[], "what", &driver.parts);
-        let help = "Events on the TCP streams between replicas.";
+        let help = "Events on the TCP streams of replicas and clients.";
         self.metric("streams_total", "counter", help);
         self.samples("streams_total", &[], "what", &driver.streams);
     }

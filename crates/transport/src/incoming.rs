@@ -1,4 +1,4 @@
-//! A stream from another replica: it is cut into messages, and its bytes are acknowledged.
+//! A stream that brings messages: it is cut into messages, and its bytes are acknowledged.
 
 use std::io;
 use std::ops::Range;
@@ -9,7 +9,6 @@ use electrode_wire::{HEADER_BYTES, Header, Kind, MAX_MESSAGE};
 use zerocopy::FromBytes;
 
 use crate::MS;
-use crate::cargo::KINDS;
 use crate::sockets::{self, Id, Sockets};
 
 /// The shortest time between two acknowledgements, in nanoseconds.
@@ -21,6 +20,8 @@ const READ_BYTES: usize = 512 << 10;
 #[derive(Debug)]
 pub(crate) struct Incoming {
     pub(crate) id: Id,
+    /// The kinds of messages that it may bring.
+    kinds: &'static [u8],
     /// Pages that no message reaches are never touched.
     buffer: Box<[u8]>,
     /// The bytes of the message that isn't whole yet.
@@ -31,9 +32,10 @@ pub(crate) struct Incoming {
 }
 
 impl Incoming {
-    pub(crate) fn new(id: Id) -> Incoming {
+    pub(crate) fn new(id: Id, kinds: &'static [u8]) -> Incoming {
         Incoming {
             id,
+            kinds,
             buffer: vec![0; MAX_MESSAGE + READ_BYTES].into(),
             rest: 0..0,
             received: 0,
@@ -58,7 +60,9 @@ impl Incoming {
         self.received += count as u64;
         while let Ok((header, _)) = Header::ref_from_prefix(&self.buffer[self.rest.clone()]) {
             let length = HEADER_BYTES.saturating_add(header.length.get() as usize);
-            if header.magic.get() != MAGIC || !KINDS.contains(&header.kind) || length > MAX_MESSAGE
+            if header.magic.get() != MAGIC
+                || !self.kinds.contains(&header.kind)
+                || length > MAX_MESSAGE
             {
                 return Err(io::ErrorKind::InvalidData.into());
             }
@@ -73,6 +77,10 @@ impl Incoming {
             self.rest.start += length;
         }
         Ok(())
+    }
+
+    pub(crate) fn received(&self) -> u64 {
+        self.received
     }
 
     pub(crate) fn bytes(&self, place: Range<usize>) -> &[u8] {

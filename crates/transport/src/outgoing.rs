@@ -1,4 +1,4 @@
-//! A connection to another replica: its handshake, and then the messages that are on their way.
+//! A connection that takes messages away: its handshake, and then the messages that are on their way.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -29,7 +29,7 @@ const DEAD: u64 = 700 * MS;
 /// The pause before a claim is sent again.
 const CLAIM_AGAIN: u64 = 50 * MS;
 
-/// Messages in one write, and the latest Prepares among which a retransmission is looked for.
+/// Messages in one write, and the latest messages among which a retransmission is looked for.
 const AT_ONCE: usize = 64;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,8 +63,8 @@ pub(crate) struct Outgoing {
     log_ends: [u64; 2],
     /// The last op of the last chunk.
     log_op: OpNumber,
-    /// The Prepares that haven't arrived, each with its end.
-    prepares: VecDeque<(Name, u64)>,
+    /// The messages that haven't arrived, each with its end.
+    named: VecDeque<(Name, u64)>,
 }
 
 fn invalid() -> io::Error {
@@ -87,8 +87,36 @@ impl Outgoing {
             long_end: 0,
             log_ends: [0; 2],
             log_op: OpNumber(0),
-            prepares: VecDeque::new(),
+            named: VecDeque::new(),
         }
+    }
+
+    /// A connection that the receiver has made and claimed. That took so many nanoseconds.
+    pub(crate) fn claimed(id: Id, now: Time, handshake: u64) -> Outgoing {
+        Outgoing {
+            phase: Phase::Open,
+            stall_timeout: STALLED + (2 * handshake).min(4 * STALLED),
+            ..Outgoing::new(id, now)
+        }
+    }
+
+    /// The positions up to which the stream has arrived, and has been given messages.
+    pub(crate) fn positions(&self) -> (u64, u64) {
+        (self.arrived, self.end)
+    }
+
+    /// The bytes that the receiver lacks.
+    pub(crate) fn backlog(&self) -> u64 {
+        self.end - self.arrived
+    }
+
+    /// When something last arrived, or was given to an idle stream.
+    pub(crate) fn last_progress(&self) -> Time {
+        self.since
+    }
+
+    pub(crate) fn stall_timeout(&self) -> u64 {
+        self.stall_timeout
     }
 
     pub(crate) fn is_open(&self) -> bool {
@@ -109,9 +137,9 @@ impl Outgoing {
         self.arrived < self.long_end && !self.is_stalled(now) && kept(Rule::ShortPreparesFollow)
     }
 
-    /// Whether this Prepare is on its way.
+    /// Whether this message is on its way.
     pub(crate) fn carries(&self, name: Name) -> bool {
-        let mut latest = self.prepares.iter().rev().take(AT_ONCE);
+        let mut latest = self.named.iter().rev().take(AT_ONCE);
         latest.any(|(known, _)| *known == name) && kept(Rule::StreamedOnce)
     }
 
@@ -131,8 +159,8 @@ impl Outgoing {
         if let Some((_, last)) = cargo.log {
             (self.log_ends, self.log_op) = ([self.log_ends[1], self.end], last);
         }
-        if let Some(name) = cargo.prepare {
-            self.prepares.push_back((name, self.end));
+        if let Some(name) = cargo.name {
+            self.named.push_back((name, self.end));
             if cargo.is_long {
                 self.long_end = self.end;
             }
@@ -142,9 +170,6 @@ impl Outgoing {
 
     /// Writes as much as the socket takes.
     pub(crate) fn write(&mut self, sockets: &mut dyn Sockets) -> io::Result<()> {
-        if self.end - self.arrived > BACKLOG_BYTES {
-            return Err(io::Error::other("the replica doesn't keep up"));
-        }
         while !self.is_full && !self.queue.is_empty() {
             let frames = self.queue.iter().take(AT_ONCE);
             let mut slices: Vec<IoSlice<'_>> = frames.map(|frame| IoSlice::new(frame)).collect();
@@ -163,7 +188,21 @@ impl Outgoing {
     /// Reads the receiver's words.
     pub(crate) fn read(&mut self, now: Time, sockets: &mut dyn Sockets) -> io::Result<()> {
         let mut buffer = [0; 1024];
-        let count = sockets::read(sockets, self.id, &mut buffer)?;
+        self.read_into(now, sockets, &mut buffer)
+    }
+
+    /// Reads no further than the handshake's next word, since messages follow the last.
+    pub(crate) fn read_word(&mut self, now: Time, sockets: &mut dyn Sockets) -> io::Result<()> {
+        self.read_into(now, sockets, &mut [0; 8][self.word.len()..])
+    }
+
+    fn read_into(
+        &mut self,
+        now: Time,
+        sockets: &mut dyn Sockets,
+        buffer: &mut [u8],
+    ) -> io::Result<()> {
+        let count = sockets::read(sockets, self.id, buffer)?;
         for byte in &buffer[..count] {
             self.word.push(*byte);
             if let Ok(word) = self.word[..].try_into() {
@@ -186,7 +225,7 @@ impl Outgoing {
             Phase::Open if self.arrived < word && word <= self.end => {
                 (self.arrived, self.since) = (word, now);
                 while self
-                    .prepares
+                    .named
                     .pop_front_if(|(_, end)| *end <= word && kept(Rule::SkippedOnlyInFlight))
                     .is_some()
                 {}

@@ -7,23 +7,20 @@ use std::ops::Range;
 
 use electrode_vr::Time;
 use electrode_vr::rules::{Rule, kept};
+use electrode_wire::claim::ClientClaim;
 use electrode_wire::{Key, check};
 
-use crate::cargo::Cargo;
+use crate::backoff::Backoff;
+use crate::cargo::{BYPASS_BYTES, Cargo, KINDS};
+use crate::clients::Clients;
 use crate::incoming::Incoming;
-use crate::outgoing::{Frame, Outgoing};
+use crate::outgoing::{BACKLOG_BYTES, Frame, Outgoing};
 use crate::sockets::{Event, Id, Sockets, write_words};
-use crate::{GREETING, HANDSHAKE, MS};
+use crate::{GREETING, HANDSHAKE};
 
-/// Most connections that wait for their claim. Another one replaces the oldest.
+/// Most connections that wait for their claim, of the members' hosts and of all others. Another one
+/// replaces the oldest of its sort.
 pub const PENDING: usize = 16;
-
-/// Most bytes of a Prepare that bypasses a stalled stream. The link may be congested, and longer ones
-/// would starve the stream.
-const BYPASS_BYTES: usize = 16 << 10;
-
-/// The pause after a failed connection. It doubles with each further failure, up to the second.
-const PAUSE: [u64; 2] = [100 * MS, 10_000 * MS];
 
 /// The path of a message to one replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,6 +48,10 @@ pub struct Counts {
     pub failed: u64,
     /// Connections from others that were closed: without a claim, or with invalid bytes.
     pub refused: u64,
+    /// Requests that came on a client's stream.
+    pub requests: u64,
+    /// Replies that were given to one.
+    pub replies: u64,
 }
 
 impl Counts {
@@ -63,6 +64,8 @@ impl Counts {
             ("bypassed", self.bypassed),
             ("failed", self.failed),
             ("refused", self.refused),
+            ("requests", self.requests),
+            ("replies", self.replies),
         ];
         all.into_iter().filter(|(_, count)| *count > 0)
     }
@@ -74,8 +77,7 @@ struct Peer {
     connection: Option<Outgoing>,
     /// Whether there has been one since the last attempt to connect.
     is_wanted: bool,
-    pause: u64,
-    retry_at: Time,
+    backoff: Backoff,
     /// Why the last connection ended.
     problem: Option<String>,
 }
@@ -93,25 +95,22 @@ impl Peer {
         sockets: &mut dyn Sockets,
         counts: &mut Counts,
     ) {
-        if let Some(connection) = self.connection.take() {
-            sockets.close(connection.id);
-            if connection.has_worked() {
-                self.pause = 0;
-            }
-        }
-        self.pause = (2 * self.pause).clamp(PAUSE[0], PAUSE[1]);
-        (self.retry_at, self.problem) = (now.plus(self.pause), Some(error.to_string()));
+        let connection = self.connection.take().inspect(|it| sockets.close(it.id));
+        self.backoff
+            .fail(now, connection.is_some_and(|it| it.has_worked()));
+        self.problem = Some(error.to_string());
         counts.failed += 1;
     }
 }
 
-/// A connection that has come in, and whose replica isn't known yet. None of its bytes is read.
+/// A connection that has come in, and whose owner isn't known yet. None of its bytes is read.
 #[derive(Clone, Copy, Debug)]
 struct Pending {
     id: Id,
     host: IpAddr,
+    is_of_member: bool,
     challenge: u64,
-    until: Time,
+    since: Time,
 }
 
 /// One replica's streams, by the other replicas' addresses.
@@ -127,6 +126,7 @@ pub struct Streams {
     incoming: BTreeMap<SocketAddr, Incoming>,
     /// The messages of the last [`Streams::poll`].
     arrived: Vec<(SocketAddr, Range<usize>)>,
+    clients: Clients,
     counts: Counts,
 }
 
@@ -142,6 +142,7 @@ impl Streams {
             pending: VecDeque::new(),
             incoming: BTreeMap::new(),
             arrived: Vec::new(),
+            clients: Clients::default(),
             counts: Counts::default(),
         }
     }
@@ -149,7 +150,7 @@ impl Streams {
     /// Whether there has been no long message to send. Then [`Streams::flush`] has nothing to do.
     #[must_use]
     pub fn is_unused(&self) -> bool {
-        self.peers.is_empty()
+        self.peers.is_empty() && self.clients.is_empty()
     }
 
     /// Whether a long Prepare is on its way. Short ones then follow it, since they would overtake it.
@@ -167,8 +168,8 @@ impl Streams {
             }
             return Route::Datagrams;
         };
-        let is_repeated = cargo.prepare.is_some_and(|name| stream.carries(name));
-        let is_long_state = cargo.prepare.is_none() && cargo.is_long;
+        let is_repeated = cargo.name.is_some_and(|name| stream.carries(name));
+        let is_long_state = cargo.name.is_none() && cargo.is_long;
         let is_held_up = cargo
             .log
             .is_some_and(|(after, _)| stream.carries_log(after));
@@ -179,7 +180,7 @@ impl Streams {
         } else if is_repeated || is_long_state && is_held_up {
             self.counts.skipped += 1;
             Route::Skip
-        } else if cargo.is_long || (cargo.prepare.is_some() && self.is_leading(now)) {
+        } else if cargo.is_long || (cargo.name.is_some() && self.is_leading(now)) {
             Route::Stream
         } else {
             Route::Datagrams
@@ -198,11 +199,19 @@ impl Streams {
         }
     }
 
+    /// Takes a long reply if the client at `to` has a stream for it. Otherwise it goes in datagrams.
+    pub fn takes_reply(&mut self, now: Time, to: SocketAddr, reply: &Frame) -> bool {
+        self.clients.takes_reply(now, to, reply, &mut self.counts)
+    }
+
     /// Writes what is waiting, and begins the connections that are wanted.
     pub fn flush(&mut self, now: Time, sockets: &mut dyn Sockets) {
         for (address, peer) in &mut self.peers {
-            let is_due = std::mem::take(&mut peer.is_wanted) && peer.retry_at <= now;
+            let is_due = std::mem::take(&mut peer.is_wanted) && peer.backoff.is_over(now);
             let done = match &mut peer.connection {
+                Some(stream) if stream.backlog() > BACKLOG_BYTES => {
+                    Err(io::Error::other("the replica doesn't keep up"))
+                }
                 Some(stream) => stream.write(sockets),
                 None if is_due => (sockets.connect(*address))
                     .map(|id| peer.connection = Some(Outgoing::new(id, now))),
@@ -212,6 +221,7 @@ impl Streams {
                 peer.fail(now, &error, sockets, &mut self.counts);
             }
         }
+        self.clients.flush(sockets);
     }
 
     /// Takes the system's events, and does what is due. `claim` has to send a claim with that challenge
@@ -228,8 +238,12 @@ impl Streams {
         events
             .iter()
             .for_each(|event| self.take(now, *event, sockets));
+        self.clients.poll(now, events, sockets, &mut self.counts);
         self.accept(now, members, sockets);
-        while let Some(late) = self.pending.pop_front_if(|it| it.until <= now) {
+        while let Some(late) = self
+            .pending
+            .pop_front_if(|it| it.since.plus(HANDSHAKE) <= now)
+        {
             self.refuse(late.id, sockets);
         }
         self.incoming.retain(|source, stream| {
@@ -253,7 +267,7 @@ impl Streams {
         self.arrived
             .retain(|(source, _)| self.incoming.contains_key(source));
         self.counts.received += self.arrived.len() as u64;
-        self.arrived.len()
+        self.arrived.len() + self.clients.arrived()
     }
 
     fn take(&mut self, now: Time, event: Event, sockets: &mut dyn Sockets) {
@@ -273,7 +287,7 @@ impl Streams {
             return;
         }
         if let Some(place) = self.pending.iter().position(|it| it.id == id) {
-            // A replica sends nothing before its claim is accepted.
+            // Nobody sends anything before the claim is accepted.
             self.pending.remove(place);
             self.refuse(id, sockets);
         } else if let Some((&source, stream)) = self.incoming.iter_mut().find(|(_, it)| it.id == id)
@@ -295,23 +309,24 @@ impl Streams {
             };
             self.made += 1;
             let challenge = check(&self.secret, &self.made.to_le_bytes());
-            if members.iter().all(|member| member.ip() != host)
-                || write_words(sockets, id, &[GREETING, challenge]).is_err()
-            {
+            if write_words(sockets, id, &[GREETING, challenge]).is_err() {
                 self.refuse(id, sockets);
                 continue;
             }
-            if self.pending.len() == PENDING
-                && let Some(oldest) = self.pending.pop_front()
+            let is_of_member = members.iter().any(|member| member.ip() == host);
+            let is_alike = |it: &Pending| it.is_of_member == is_of_member;
+            if self.pending.iter().filter(|it| is_alike(it)).count() == PENDING
+                && let Some(place) = self.pending.iter().position(is_alike)
+                && let Some(oldest) = self.pending.remove(place)
             {
                 self.refuse(oldest.id, sockets);
             }
-            let until = now.plus(HANDSHAKE);
             self.pending.push_back(Pending {
                 id,
                 host,
+                is_of_member,
                 challenge,
-                until,
+                since: now,
             });
         }
     }
@@ -324,20 +339,49 @@ impl Streams {
     /// Takes a claim that was admitted as a datagram of the replica at `source`. The connection with
     /// that challenge becomes its stream.
     pub fn on_claim(&mut self, source: SocketAddr, challenge: u64, sockets: &mut dyn Sockets) {
-        let is_meant = |it: &Pending| (it.host, it.challenge) == (source.ip(), challenge);
-        let place = self.pending.iter().position(is_meant);
-        let Some(Pending { id, .. }) = place.and_then(|place| self.pending.remove(place)) else {
+        let Some(Pending { id, .. }) = self.take_pending(source, challenge) else {
             return;
         };
         if write_words(sockets, id, &[0]).is_err() {
             return self.refuse(id, sockets);
         }
         self.drop_incoming(source, sockets);
-        self.incoming.insert(source, Incoming::new(id));
+        self.incoming.insert(source, Incoming::new(id, &KINDS));
     }
 
-    /// Closes a replica's stream. Its messages of the last poll become empty.
+    /// The same for the claim of a client, whose cookie has been checked.
+    pub fn on_client_claim(
+        &mut self,
+        now: Time,
+        (source, claim): (SocketAddr, ClientClaim),
+        sockets: &mut dyn Sockets,
+    ) {
+        let Some(Pending { id, since, .. }) = self.take_pending(source, claim.challenge) else {
+            return;
+        };
+        if !self
+            .clients
+            .make_room(source, claim.is_for_replies, sockets)
+            || write_words(sockets, id, &[0]).is_err()
+        {
+            self.refuse(id, sockets);
+        } else if claim.is_for_replies {
+            let stream = Outgoing::claimed(id, now, now.0.saturating_sub(since.0));
+            self.clients.add_for_replies(source, stream);
+        } else {
+            self.clients.add_for_requests(now, source, id);
+        }
+    }
+
+    fn take_pending(&mut self, source: SocketAddr, challenge: u64) -> Option<Pending> {
+        let is_meant = |it: &Pending| (it.host, it.challenge) == (source.ip(), challenge);
+        let place = self.pending.iter().position(is_meant)?;
+        self.pending.remove(place)
+    }
+
+    /// Closes the stream from this source. Its messages of the last poll become empty.
     pub fn drop_incoming(&mut self, source: SocketAddr, sockets: &mut dyn Sockets) {
+        self.clients.drop_requests(source, sockets);
         if let Some(stream) = self.incoming.remove(&source) {
             sockets.close(stream.id);
             let of_it = self.arrived.iter_mut().filter(|it| it.0 == source);
@@ -348,7 +392,9 @@ impl Streams {
     /// A message of the last poll, and its source. It has to be admitted like a datagram.
     #[must_use]
     pub fn message(&self, index: usize) -> (&[u8], SocketAddr) {
-        let (source, place) = &self.arrived[index];
+        let Some((source, place)) = self.arrived.get(index) else {
+            return self.clients.message(index - self.arrived.len());
+        };
         let stream = self.incoming.get(source);
         (stream.map_or(&[], |it| it.bytes(place.clone())), *source)
     }
@@ -359,9 +405,13 @@ impl Streams {
         let outgoing =
             (self.peers.values()).filter_map(|peer| peer.connection.as_ref()?.deadline());
         let incoming = self.incoming.values().filter_map(Incoming::deadline);
-        let pending = self.pending.front().map(|it| it.until);
+        let pending = self.pending.front().map(|it| it.since.plus(HANDSHAKE));
         let called = self.is_called.then_some(Time(0));
-        outgoing.chain(incoming).chain(pending).chain(called).min()
+        let others = [pending, called, self.clients.deadline()];
+        outgoing
+            .chain(incoming)
+            .chain(others.into_iter().flatten())
+            .min()
     }
 
     /// Whether the stream to a replica is open, or why not. `None`: none was needed yet, or the first

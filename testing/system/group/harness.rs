@@ -163,7 +163,7 @@ impl Group {
         copy(&state_dir.with_extension("copy"), &state_dir);
     }
 
-    fn key_file(&self, index: usize) -> PathBuf {
+    pub(crate) fn key_file(&self, index: usize) -> PathBuf {
         self.state_dir(index).with_extension("key")
     }
 

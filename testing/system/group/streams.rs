@@ -1,11 +1,11 @@
-//! Long messages between replicas travel on TCP streams, and in datagrams where there are none.
+//! Long messages travel on TCP streams, and in datagrams where there are none.
 
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 
 use electrode_lab::patience;
 
-use super::harness::Group;
+use super::harness::{Group, connect};
 use super::in_parts::{put, write};
 
 fn count(group: &Group, index: usize, what: &str) -> u64 {
@@ -50,6 +50,53 @@ fn long_values_take_the_streams_through_a_failover_and_short_ones_stay_in_the_ke
             group.wait_equal();
         }
     }
+}
+
+#[test]
+fn a_clients_long_requests_and_replies_take_streams_through_a_failover() {
+    for ipv6 in [false, true] {
+        let Some(mut group) = Group::start(&["all"; 3], ipv6) else {
+            return;
+        };
+        let host = group.client.clone();
+        let client = connect(&host, &group.addresses, patience());
+        for _ in 0..2 {
+            // The thread that sends makes the connections, so it has to be on the client's host.
+            let use_streams = || {
+                group.poll("the client's streams", || {
+                    for length in [1400, 20_000, 1_000_000, 64] {
+                        put(&client, "any", length);
+                    }
+                    let counts =
+                        ["requests", "replies"].map(|it| count(&group, group.primary(), it));
+                    counts.iter().all(|it| *it >= 6).then_some(())
+                });
+            };
+            host.in_namespace(use_streams).unwrap();
+            let killed = group.kill_primary();
+            put(&client, "any", 1_000_000);
+            group.spawn(killed);
+            group.wait_equal();
+        }
+    }
+}
+
+#[test]
+fn a_backup_file_comes_on_a_stream() {
+    let Some(group) = Group::steady(Some("00112233445566778899aabbccddeeff")) else {
+        return;
+    };
+    let client = group.connect();
+    (0..40).for_each(|key| put(&client, &key.to_string(), 1_000_000));
+    let streamed = || (0..3).map(|it| count(&group, it, "replies")).sum::<u64>();
+    drop(client);
+    let before = streamed();
+    let file = group.lab.scratch().join("backup");
+    let key = group.key_file(0);
+    let [to, key] = [&file, &key].map(|it| it.to_str().unwrap());
+    let output = group.run(&["backup", "--output", to, "--group-key-file", key]);
+    assert!(output.status.success(), "{output:?}");
+    assert!(file.metadata().unwrap().len() > 40_000_000 && streamed() > before);
 }
 
 #[test]

@@ -158,6 +158,38 @@ fn program(
 type Program = fn(Addresses, &mut Writer<'_>, &AtomicBool);
 
 #[test]
+fn a_backup_forwards_pipelines_of_long_values_on_a_stream_through_a_failover() {
+    Group::on_hosts(|mut group| {
+        let backup = group.backups()[1];
+        let client = redis::Client::open(group.addresses.url(backup)).unwrap();
+        let mut connection = client.get_connection().unwrap();
+        let mut length = 0;
+        for _ in 0..2 {
+            group.poll("requests on a stream", || {
+                let mut pipeline = redis::pipe();
+                let mut lengths = Vec::new();
+                for bytes in [16_000, 100_000, 600, 900_000, 16_000, 16_000] {
+                    pipeline.rpush("list", vec![7_u8; bytes]);
+                    length += 1;
+                    lengths.push(length);
+                }
+                assert_eq!(pipeline.query(&mut connection), Ok(lengths));
+                let primary = group.primary();
+                let streams = group.expect_status(primary).driver.streams;
+                (primary == backup || streams.contains_key("requests")).then_some(())
+            });
+            let primary = group.primary();
+            if primary != backup {
+                group.kill(primary);
+                group.wait_normal(2);
+                group.spawn(primary);
+                group.wait_equal();
+            }
+        }
+    });
+}
+
+#[test]
 fn no_acknowledged_write_is_lost_when_the_primary_is_killed() {
     Group::on_hosts(write_through_a_failover);
 }

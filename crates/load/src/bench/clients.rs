@@ -1,20 +1,21 @@
 //! The clients. Each sends a request and waits for its answer before it sends another.
 
-use std::borrow::Cow;
 use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasher, RandomState};
 use std::net::SocketAddr;
 use std::ops::Range;
+use std::os::fd::{AsFd, BorrowedFd};
 use std::time::{Duration, Instant};
 
 use electrode_client::datagrams::parts_of_client;
 use electrode_client::session::Done;
+use electrode_client::tcp::Tcp;
 use electrode_client::{ClientKey, RequestError};
-use electrode_parts::{Parts, SMALL};
+use electrode_parts::SMALL;
+use electrode_transport::Endpoint;
 use electrode_vr::{ReplicaId, Time};
 use electrode_wire::pack::unpack;
-use electrode_wire::part::is_part;
-use electrode_wire::{HEADER_BYTES, Key, decode_challenge, decode_reply_by};
+use electrode_wire::{HEADER_BYTES, Key, Kind, decode_challenge, decode_reply_by, peek};
 
 use super::client::{Asker, Client};
 use super::load::Plan;
@@ -28,7 +29,8 @@ pub(super) struct Clients {
     started: Instant,
     sender: Sender,
     /// Messages longer than a packet.
-    parts: Parts,
+    endpoint: Endpoint,
+    tcp: Tcp,
     message: Vec<u8>,
     clients: Vec<Client>,
     /// The clients by the names in their questions.
@@ -58,7 +60,9 @@ impl Drop for Clients {
 }
 
 impl Clients {
-    pub(super) fn new(plan: Plan, sender: Sender) -> Clients {
+    pub(super) fn new(plan: Plan, sender: Sender, tcp: Tcp) -> Clients {
+        let mut endpoint = Endpoint::new(parts_of_client());
+        plan.replicas.iter().for_each(|it| endpoint.add(*it));
         let random = RandomState::new();
         let clients = (0..plan.clients).map(|index| Client::new(&plan, random.hash_one(index)));
         Clients {
@@ -70,7 +74,8 @@ impl Clients {
             plan,
             started: Instant::now(),
             sender,
-            parts: parts_of_client(),
+            endpoint,
+            tcp,
             message: Vec::new(),
             recorder: Recorder::new(),
             open: 0,
@@ -142,7 +147,7 @@ impl Clients {
     fn transmit(&mut self, index: usize, now: Time) {
         let Clients {
             sender,
-            parts,
+            endpoint,
             message,
             plan,
             clients,
@@ -155,7 +160,7 @@ impl Clients {
             let asker = Asker::of(&transmit.question);
             client.names.note(asker, index, by_asker);
             let encode = |datagram: &mut Vec<u8>| transmit.encode(plan.key.as_ref(), datagram);
-            if HEADER_BYTES + transmit.op.len() <= SMALL && parts.all_full() {
+            if HEADER_BYTES + transmit.op.len() <= SMALL && endpoint.all_full() {
                 sender.push(to, encode);
                 if transmit.packs {
                     sender.pack();
@@ -163,44 +168,20 @@ impl Clients {
                 return;
             }
             encode(message);
-            if parts.fits(now, plan.replicas[to], message) {
-                return sender.push(to, |datagram| datagram.clone_from(message));
-            }
-            parts.send(now, plan.replicas[to], message);
+            endpoint.send(now, plan.replicas[to], message, sender);
         });
     }
 
     /// Sends everything that is due. Returns the time until something else is due.
     pub(super) fn flush(&mut self) -> Option<Duration> {
         let now = self.now();
-        let Clients {
-            sender,
-            parts,
-            plan,
-            ..
-        } = self;
-        // A second attempt is needed if the interface carries less than usual, and a third if it
-        // carries very little.
-        for _ in 0..3 {
-            parts.poll(now, |to, part| {
-                if let Some(to) = plan.replicas.iter().position(|of| *of == to) {
-                    sender.push(to, |datagram| {
-                        datagram.clear();
-                        datagram.extend_from_slice(part);
-                    });
-                }
-            });
-            sender.flush();
-            let too_long = sender.take_too_long();
-            if too_long.is_empty() {
-                break;
-            }
-            for (to, datagram) in too_long {
-                parts.too_long(now, plan.replicas[to], &datagram);
-            }
-        }
+        self.endpoint
+            .flush_all(now, &mut self.sender, &mut self.tcp);
         let request = self.schedule.next().filter(|_| !self.idle.is_empty());
-        let due = [parts.deadline(), request].into_iter().flatten().min()?;
+        let due = [self.endpoint.deadline(), request]
+            .into_iter()
+            .flatten()
+            .min()?;
         Some(Duration::from_nanos(due.0.saturating_sub(now.0)))
     }
 
@@ -208,12 +189,29 @@ impl Clients {
         let Some(from) = from.filter(|from| self.plan.replicas.contains(from)) else {
             return;
         };
-        if !is_part(bytes) {
+        if peek(bytes).is_ok_and(|it| it.kind == Kind::Reply as u8) && !self.endpoint.is_connected()
+        {
+            // Most replies are short, and needn't be copied.
             return unpack(bytes, |message| self.on_message(now, from, message));
         }
-        let message = self.parts.receive(now, from, bytes).map(Cow::into_owned);
-        if let Some(message) = message {
-            unpack(&message, |message| self.on_message(now, from, message));
+        let mut messages = Vec::new();
+        (self.endpoint).on_datagram(now, from, bytes, |message| messages.push(message.to_vec()));
+        for message in messages {
+            self.on_message(now, from, &message);
+        }
+    }
+
+    /// A descriptor that is readable when [`Clients::on_streams`] is due, if there are streams.
+    pub(super) fn streams(&self) -> Option<BorrowedFd<'_>> {
+        self.endpoint.is_connected().then(|| self.tcp.as_fd())
+    }
+
+    pub(super) fn on_streams(&mut self, now: Time) {
+        let mut messages = Vec::new();
+        let take = |from, message: &[u8]| messages.push((from, message.to_vec()));
+        (self.endpoint).on_events(now, &self.tcp.events(), &mut self.tcp, take);
+        for (from, message) in messages {
+            self.on_message(now, from, &message);
         }
     }
 

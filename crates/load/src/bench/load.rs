@@ -6,6 +6,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use electrode_client::tcp::Tcp;
 use electrode_client::{ClientKey, RequestError};
 
 use super::clients::Clients;
@@ -74,7 +75,7 @@ pub fn run(plan: Plan, progress: &mut dyn FnMut(Progress<'_>)) -> Result<Recorde
     if timing.rate.is_some() {
         receiver.wait_exactly()?;
     }
-    let mut clients = Clients::new(plan, sender);
+    let mut clients = Clients::new(plan, sender, Tcp::new()?);
     if let Some(keys) = preload {
         // Each shared key is written once, as fast as the clients can.
         let timing = Timing {
@@ -106,8 +107,11 @@ fn follow(
     let mut next_tick = now.plus(nanos(TICK));
     while clients.are_busy(now) {
         let due = clients.flush();
-        let count = receiver.receive(due)?;
+        let count = receiver.receive(due, clients.streams())?;
         now = clients.now();
+        if clients.streams().is_some() {
+            clients.on_streams(now);
+        }
         for index in 0..count {
             let (from, bytes) = receiver.datagram(index);
             clients.on_datagram(now, from, bytes);

@@ -3,12 +3,13 @@
 
 use std::io::{self, IoSlice, IoSliceMut};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4, SocketAddrV6, UdpSocket};
-use std::os::fd::{AsFd, AsRawFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::sync::Arc;
 use std::time::Duration;
 
 use electrode_client::datagrams::never_fragment;
 use electrode_client::train::send_train;
+use electrode_transport::{TooLong, Wire};
 use electrode_wire::pack::{is_train, join};
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, ppoll};
@@ -50,8 +51,8 @@ pub(super) struct Sender {
     /// primary works on one batch while the next is made.
     messages: usize,
     /// Datagrams that the system has refused as too long for the interface, since the last call of
-    /// `take_too_long`.
-    too_long: Vec<(usize, Vec<u8>)>,
+    /// [`Wire::flush`].
+    too_long: TooLong,
 }
 
 /// Opens a socket for these replicas. `slot` is the length of the longest reply.
@@ -101,14 +102,22 @@ impl Receiver {
     /// Waits for a datagram, for [`PATIENCE`] or `due` at most, and takes all others that are
     /// there, up to one batch. Returns their number. If nothing is due, it waits in the receiving
     /// call itself, which saves another call and its wake-up for each answer. That call's time-out
-    /// may be late by some milliseconds, since it counts the kernel's ticks.
-    pub(super) fn receive(&mut self, due: Option<Duration>) -> io::Result<usize> {
+    /// may be late by some milliseconds, since it counts the kernel's ticks. The wait also ends when `streams`
+    /// is readable.
+    pub(super) fn receive(
+        &mut self,
+        due: Option<Duration>,
+        streams: Option<BorrowedFd<'_>>,
+    ) -> io::Result<usize> {
         let patience = due.map_or(PATIENCE, |due| due.min(PATIENCE));
-        if self.exact || patience < PATIENCE {
-            let mut sockets = [PollFd::new(self.socket.as_fd(), PollFlags::POLLIN)];
-            match ppoll(&mut sockets, Some(patience.into()), None) {
-                Ok(0) | Err(Errno::EINTR) => return Ok(0),
-                Ok(_) => {}
+        if self.exact || patience < PATIENCE || streams.is_some() {
+            let socket = self.socket.as_fd();
+            let mut sockets =
+                [socket, streams.unwrap_or(socket)].map(|fd| PollFd::new(fd, PollFlags::POLLIN));
+            let count = 1 + usize::from(streams.is_some());
+            match ppoll(&mut sockets[..count], Some(patience.into()), None) {
+                Ok(_) if sockets[0].any() == Some(true) => {}
+                Ok(_) | Err(Errno::EINTR) => return Ok(0),
                 Err(error) => return Err(error.into()),
             }
         }
@@ -169,11 +178,6 @@ impl Sender {
         }
     }
 
-    /// The datagrams that the system has refused as too long, each with the index of its replica.
-    pub(super) fn take_too_long(&mut self) -> Vec<(usize, Vec<u8>)> {
-        std::mem::take(&mut self.too_long)
-    }
-
     /// Sends the batch. Datagrams that the system refuses are lost, as they might be on any
     /// network. The sessions send them again.
     pub(super) fn flush(&mut self) {
@@ -184,7 +188,7 @@ impl Sender {
             let (datagram, to) = (&self.datagrams[first], self.to[first]);
             let mut note = |datagram: &[u8], sent| {
                 if sent == Err(Errno::EMSGSIZE) {
-                    let to = self.replicas.iter().position(|of| Some(*of) == to);
+                    let to = to.as_ref().and_then(address);
                     self.too_long.extend(to.map(|to| (to, datagram.to_vec())));
                 }
             };
@@ -214,6 +218,20 @@ impl Sender {
             };
         }
         (self.waiting, self.messages) = (0, 0);
+    }
+}
+
+impl Wire for Sender {
+    fn put(&mut self, to: SocketAddr, datagram: &[u8]) {
+        let to = SockaddrStorage::from(to);
+        if let Some(replica) = self.replicas.iter().position(|it| *it == to) {
+            self.push(replica, |out| datagram.clone_into(out));
+        }
+    }
+
+    fn flush(&mut self) -> TooLong {
+        Sender::flush(self);
+        std::mem::take(&mut self.too_long)
     }
 }
 
@@ -254,7 +272,7 @@ mod tests {
             }
             let mut seen = 0;
             while seen < count {
-                let received = receiver.receive(None).unwrap();
+                let received = receiver.receive(None, None).unwrap();
                 assert!(received > 0, "{seen} of {count} have come");
                 for index in 0..received {
                     assert_eq!(
@@ -264,7 +282,7 @@ mod tests {
                     seen += 1;
                 }
             }
-            assert_eq!(receiver.receive(None).unwrap(), 0);
+            assert_eq!(receiver.receive(None, None).unwrap(), 0);
         }
     }
 }

@@ -1,17 +1,16 @@
-//! The front's session with the group. It asks its own replica by a function call, and the others by
-//! datagrams, as any client does. So a primary of an earlier release understands it too.
+//! The front's session with the group. It asks its own replica by a function call, and the others
+//! as any client does. So a primary of an earlier release understands it too.
 
-use std::io;
 use std::net::SocketAddr;
 
-use electrode_client::datagrams::is_too_long;
 use electrode_client::session::{Settings, Transmit};
+use electrode_client::unbatched::Unbatched;
 use electrode_client::{RequestError, Session};
 use electrode_driver::Local;
 use electrode_parts::Parts;
 use electrode_store::level;
+use electrode_transport::Endpoint;
 use electrode_vr::{MAX_REPLICAS, Members, ReplicaId, Reply, Time, View};
-use electrode_wire::pack::unpack;
 use electrode_wire::{
     CLIENT, ClientKey, Key, ReplyRef, ReplyView, decode_challenge, decode_reply_by,
 };
@@ -29,7 +28,7 @@ pub(super) struct Link {
     session: Session,
     /// The epoch whose members the session has.
     epoch: Option<(u32, Members)>,
-    parts: Parts,
+    endpoint: Endpoint,
     datagram: Vec<u8>,
     /// Requests that the session didn't take.
     refused: Vec<Ended>,
@@ -48,7 +47,7 @@ impl Link {
         Link {
             session: Session::new(Settings::new(MAX_REPLICAS), for_session),
             epoch: None,
-            parts: Parts::new(CLIENT, Key::UNKEYED, [for_parts, !for_parts]),
+            endpoint: Endpoint::new(Parts::new(CLIENT, Key::UNKEYED, [for_parts, !for_parts])),
             datagram: Vec::new(),
             refused: Vec::new(),
         }
@@ -118,30 +117,36 @@ impl Link {
             };
             take(session, ReplicaId(envelope.sender), &reply);
         }
+        let key = key(replica).map_or(&Key::UNKEYED, ClientKey::key);
+        let mut on_message = |from, message: &[u8]| {
+            if let Ok(reply) = decode_reply_by(key, message) {
+                // A session stays with the first group that answers, and that has to be this one.
+                if reply.envelope.group == envelope.group {
+                    take(session, from, &reply);
+                }
+            } else if let Ok((_, question, cookie)) = decode_challenge(message) {
+                session.on_challenge(from, question, cookie);
+            }
+        };
         for _ in 0..DATAGRAMS {
             let Some((length, source)) = sockets.receive_from(buffer) else {
                 break;
             };
-            let Some(from) = index_of(replica.addresses, source) else {
-                continue;
-            };
-            let Some(whole) =
-                self.parts
-                    .receive(now, replica.addresses[from.index()], &buffer[..length])
-            else {
-                continue;
-            };
-            let key = key(replica).map_or(&Key::UNKEYED, ClientKey::key);
-            unpack(&whole, |message| {
-                if let Ok(reply) = decode_reply_by(key, message) {
-                    // A session stays with the first group that answers, and that has to be this one.
-                    if reply.envelope.group == envelope.group {
-                        take(session, from, &reply);
+            if let Some(from) = index_of(replica.addresses, source) {
+                let (source, datagram) = (replica.addresses[from.index()], &buffer[..length]);
+                (self.endpoint)
+                    .on_datagram(now, source, datagram, |message| on_message(from, message));
+            }
+        }
+        if let Some((tcp, has_events)) = sockets.tcp()
+            && std::mem::take(has_events)
+        {
+            self.endpoint
+                .on_events(now, &tcp.events(), tcp, |source, message| {
+                    if let Some(from) = index_of(replica.addresses, source) {
+                        on_message(from, message);
                     }
-                } else if let Ok((_, question, cookie)) = decode_challenge(message) {
-                    session.on_challenge(from, question, cookie);
-                }
-            });
+                });
         }
         if session.deadline().is_some_and(|deadline| deadline <= now) {
             session.on_time(now);
@@ -159,8 +164,11 @@ impl Link {
         replica: &mut Local<'_>,
         sockets: &mut dyn Transport,
     ) {
-        let (parts, datagram) = (&mut self.parts, &mut self.datagram);
+        let (endpoint, datagram) = (&mut self.endpoint, &mut self.datagram);
         let mut undelivered = Vec::new();
+        let mut wire = Unbatched::new(|to, datagram, refusals| {
+            refusals.note(to, datagram, sockets.send_to(to, datagram));
+        });
         let mut send = |transmit: Transmit<'_>| {
             if transmit.to.0 == replica.envelope.sender {
                 return replica
@@ -171,46 +179,29 @@ impl Link {
                 return undelivered.push(transmit.to);
             };
             transmit.encode(key(replica), datagram);
-            if !parts.fits(now, to, datagram) {
-                return parts.send(now, to, datagram);
-            }
-            match sockets.send_to(to, datagram) {
-                Err(error) if is_too_long(&error) => drop(parts.too_long(now, to, datagram)),
-                Err(_) => undelivered.push(transmit.to),
-                Ok(()) => {}
-            }
+            endpoint.send(now, to, datagram, &mut wire);
         };
         self.session.transmit(now, &mut send);
         if closes && let Some(close) = self.session.close() {
             send(close);
         }
+        endpoint.flush(now, &mut wire);
+        let failed = wire.1.failed.into_iter();
+        undelivered.extend(failed.filter_map(|(to, _)| index_of(replica.addresses, to)));
         undelivered
             .into_iter()
             .for_each(|to| self.session.on_send_failed(to));
-        if self.parts.deadline().is_some() {
-            self.send_parts(now, sockets);
-        }
-    }
-
-    /// A part that can't be sent is asked for again.
-    fn send_parts(&mut self, now: Time, sockets: &mut dyn Transport) {
-        let mut too_long = Vec::new();
-        self.parts.poll(now, |to, part| {
-            if sockets
-                .send_to(to, part)
-                .is_err_and(|error: io::Error| is_too_long(&error))
-            {
-                too_long.push((to, part.to_vec()));
+        if let Some((tcp, _)) = sockets.tcp() {
+            for (to, claim) in endpoint.flush_streams(now, tcp) {
+                // It is repeated if it gets lost.
+                let _ = sockets.send_to(to, &claim);
             }
-        });
-        for (to, part) in too_long {
-            self.parts.too_long(now, to, &part);
         }
     }
 
     pub(super) fn deadline(&self) -> Option<Time> {
         let refused = (!self.refused.is_empty()).then_some(Time(0));
-        [refused, self.session.deadline(), self.parts.deadline()]
+        [refused, self.session.deadline(), self.endpoint.deadline()]
             .into_iter()
             .flatten()
             .min()

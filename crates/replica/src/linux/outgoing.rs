@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use electrode_driver::{Door, ReplyTo};
 use electrode_parts::full_packet;
-use electrode_transport::Frame;
+use electrode_transport::{Frame, TooLong, Wire, send_all};
 use electrode_vr::Reply;
 use electrode_wire::{FLAG_BROADCAST, MAX_RESULT, Question};
 use nix::sys::socket::SockaddrStorage;
@@ -45,6 +45,11 @@ impl Outgoing {
         if self.is_long {
             self.socket.retract(reuse(&mut self.long));
         }
+    }
+
+    /// The message that was composed last, if it is too long for a packet.
+    pub(super) fn long(&self) -> Option<&Frame> {
+        self.is_long.then_some(&self.long)
     }
 
     /// The message that was composed last, for a stream.
@@ -106,40 +111,49 @@ impl Outgoing {
     /// Sends everything that is waiting, and the parts that the door has. Returns how many
     /// datagrams left.
     pub(crate) fn flush(&mut self, door: &mut Door) -> usize {
-        let socket = &mut self.socket;
-        door.give_parts(|to, part| put(socket, to, part));
-        let mut left = self.socket.flush();
-        // The first refusal shows that an interface carries less than usual, the second that it
-        // carries hardly anything.
-        for _ in 0..2 {
-            let too_long = self.socket.take_too_long();
-            if too_long.is_empty() {
-                break;
+        let (socket, left) = (&mut self.socket, 0);
+        let mut batch = Batch { socket, left };
+        let refused = send_all(&mut batch, |batch, refused| {
+            for (to, datagram) in refused {
+                shorten(batch.socket, door, to, &datagram);
             }
-            for (to, datagram) in too_long {
-                self.shorten(door, to, &datagram);
-            }
-            left += self.socket.flush();
-        }
-        self.socket.counts.send_failed += self.socket.take_too_long().len() as u64;
-        left
+            door.give_parts(|to, part| batch.put(to, part));
+        });
+        batch.socket.counts.send_failed += refused as u64;
+        batch.left
+    }
+}
+
+/// The socket, and how many datagrams have left it.
+struct Batch<'a> {
+    socket: &'a mut Socket,
+    left: usize,
+}
+
+impl Wire for Batch<'_> {
+    fn put(&mut self, to: SocketAddr, datagram: &[u8]) {
+        put(self.socket, to, datagram);
     }
 
-    /// The system refused a datagram as too long.
-    fn shorten(&mut self, door: &mut Door, to: SocketAddr, datagram: &[u8]) {
-        let own = door.index().index();
-        let copied = datagram
-            .get(FLAGS)
-            .is_some_and(|flags| flags & FLAG_BROADCAST != 0);
-        let others = door.addresses().iter().enumerate();
-        let others = others.filter(|(index, other)| copied && *index != own && **other != to);
-        let to = std::iter::once(to).chain(others.map(|(_, other)| *other));
-        // No backup got a copy: the datagram was refused before the kernel's program saw it.
-        for to in to.collect::<Vec<_>>() {
-            let socket = &mut self.socket;
-            if !door.too_long(to, datagram, |to, part| put(socket, to, part)) {
-                self.socket.counts.send_failed += 1;
-            }
+    fn flush(&mut self) -> TooLong {
+        self.left += self.socket.flush();
+        self.socket.take_too_long()
+    }
+}
+
+/// The system refused a datagram as too long.
+fn shorten(socket: &mut Socket, door: &mut Door, to: SocketAddr, datagram: &[u8]) {
+    let own = door.index().index();
+    let copied = datagram
+        .get(FLAGS)
+        .is_some_and(|flags| flags & FLAG_BROADCAST != 0);
+    let others = door.addresses().iter().enumerate();
+    let others = others.filter(|(index, other)| copied && *index != own && **other != to);
+    let to = std::iter::once(to).chain(others.map(|(_, other)| *other));
+    // No backup got a copy: the datagram was refused before the kernel's program saw it.
+    for to in to.collect::<Vec<_>>() {
+        if !door.too_long(to, datagram, |to, part| put(socket, to, part)) {
+            socket.counts.send_failed += 1;
         }
     }
 }

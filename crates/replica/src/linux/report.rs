@@ -218,7 +218,7 @@ impl Linux {
             requests: counts.requests,
             replies: counts.replies,
             challenges: counts.challenges,
-            syscalls: calls::total(),
+            syscalls: calls::total() + self.streaming.tcp.calls(),
             turns: counts.turns,
             dropped,
             parts: BTreeMap::new(),

@@ -2,17 +2,18 @@
 
 use std::net::SocketAddr;
 
+use electrode_client::tcp::Tcp;
 use electrode_driver::{Door, Received};
-use electrode_transport::{Cargo, Route, Streams};
+use electrode_transport::{Cargo, Route, Streams, rank};
 use electrode_vr::{Message, ReplicaId};
+use electrode_wire::FLAG_BROADCAST;
 use electrode_wire::admission::Refusal;
+use electrode_wire::claim::ClientClaim;
 use electrode_wire::header::FLAG_BULK;
-use electrode_wire::{FLAG_BROADCAST, Kind, peek};
 use nix::sys::socket::SockaddrStorage;
 
 use super::Linux;
 use crate::clock;
-use crate::tcp::Tcp;
 
 pub(crate) struct Streaming {
     pub(crate) streams: Streams,
@@ -48,16 +49,6 @@ impl Streaming {
     }
 }
 
-/// Prepares come in the order of their ops, and Commits after them. Otherwise a backup would ask for ops
-/// that are in the same batch.
-fn rank(message: &[u8]) -> u64 {
-    match peek(message).map(|header| (Kind::try_from(header.kind), header.op.get())) {
-        Ok((Ok(Kind::Prepare | Kind::Slice), op)) => op,
-        Ok((Ok(Kind::Commit), _)) => u64::MAX,
-        _ => 0,
-    }
-}
-
 impl Linux {
     /// Reads and writes the streams. Returns whether messages have arrived.
     pub(crate) fn poll_streams(&mut self, door: &Door, is_readable: bool) -> bool {
@@ -71,10 +62,12 @@ impl Linux {
         if !is_readable && streams.deadline().is_none() {
             return false;
         }
-        let (mut events, socket) = (Vec::new(), &mut self.outgoing.socket);
-        if is_readable {
-            tcp.events(&mut events);
-        }
+        let socket = &mut self.outgoing.socket;
+        let events = if is_readable {
+            tcp.events()
+        } else {
+            Vec::new()
+        };
         *arrived = streams.poll(
             clock::now(),
             (&events, door.addresses()),
@@ -124,9 +117,20 @@ impl Linux {
     }
 
     /// Takes a message of the last batch that claims a connection.
-    pub(super) fn take_claim(&mut self, door: &Door, index: usize) -> Result<Received, Refusal> {
+    pub(super) fn take_claim(
+        &mut self,
+        door: &mut Door,
+        index: usize,
+    ) -> Result<Received, Refusal> {
         let (bytes, source) = self.message(index);
         let source = source.ok_or(Refusal::NoSource)?;
+        if let Some(claim) = ClientClaim::decode(bytes) {
+            if door.admits_claim(&claim, source) {
+                let Streaming { streams, tcp, .. } = &mut self.streaming;
+                streams.on_client_claim(clock::now(), (source, claim), tcp);
+            }
+            return Ok(Received::Part);
+        }
         let challenge = door.open_claim(bytes, source)?;
         let Streaming { streams, tcp, .. } = &mut self.streaming;
         streams.on_claim(source, challenge, tcp);
@@ -173,6 +177,12 @@ impl Linux {
                     .send_to(door, address, SockaddrStorage::from(address)),
             }
         }
+    }
+
+    /// Whether a client's stream takes the reply that was composed last.
+    pub(super) fn streams_reply(&mut self, to: SocketAddr) -> bool {
+        let (streams, reply) = (&mut self.streaming.streams, self.outgoing.long());
+        reply.is_some_and(|reply| streams.takes_reply(clock::now(), to, reply))
     }
 
     pub(super) fn flush_streams(&mut self) {

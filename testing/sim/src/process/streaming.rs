@@ -5,11 +5,11 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use electrode_driver::{Door, Received};
-use electrode_transport::{Cargo, Id, Route, Sockets, Streams};
+use electrode_transport::{Cargo, Id, Route, Sockets, Streams, rank};
 use electrode_vr::{Message, Nonce, ReplicaId, Time};
 use electrode_wire::admission::Refusal;
 use electrode_wire::claim::is_claim;
-use electrode_wire::{FLAG_BROADCAST, Key, Kind, peek};
+use electrode_wire::{FLAG_BROADCAST, Key};
 
 use super::simulated::Simulated;
 use super::{Equipment, Surroundings};
@@ -60,15 +60,6 @@ impl Streaming {
             Origin::Datagram(index) => (&datagrams[index].0, datagrams[index].1),
             Origin::Stream(index) => self.streams.message(index),
         }
-    }
-}
-
-/// Prepares come in the order of their ops, and Commits after them.
-fn rank(message: &[u8]) -> u64 {
-    match peek(message).map(|header| (Kind::try_from(header.kind), header.op.get())) {
-        Ok((Ok(Kind::Prepare | Kind::Slice), op)) => op,
-        Ok((Ok(Kind::Commit), _)) => u64::MAX,
-        _ => 0,
     }
 }
 

@@ -6,6 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, U
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
 use electrode_client::datagrams::never_fragment;
+use electrode_client::tcp::Tcp;
 use foldhash::fast::FixedState;
 use rustix::event::epoll::{self, CreateFlags, Event, EventData, EventFlags};
 use rustix::net::sockopt;
@@ -27,6 +28,7 @@ const QUEUE_BYTES: usize = 4 << 20;
 /// The epoll's names for what is no connection.
 const LISTENER: u64 = 0;
 const DATAGRAMS: u64 = u64::MAX;
+const TO_REPLICAS: u64 = u64::MAX / 2;
 
 /// Where connections come from.
 #[derive(Debug)]
@@ -46,6 +48,8 @@ pub(super) struct Sockets {
     ready: VecDeque<(u64, Readiness)>,
     datagrams: UdpSocket,
     has_datagrams: bool,
+    /// Streams to the other replicas, and whether they have events.
+    to_replicas: (Tcp, bool),
 }
 
 struct Events(Vec<Event>);
@@ -86,6 +90,13 @@ impl Sockets {
             EventData::new_u64(DATAGRAMS),
             EventFlags::IN,
         )?;
+        let tcp = Tcp::new()?;
+        epoll::add(
+            &epoll,
+            &tcp,
+            EventData::new_u64(TO_REPLICAS),
+            EventFlags::IN,
+        )?;
         if let Some(listener) = &listener {
             epoll::add(
                 &epoll,
@@ -103,6 +114,7 @@ impl Sockets {
             ready: VecDeque::new(),
             datagrams,
             has_datagrams: false,
+            to_replicas: (tcp, false),
         })
     }
 
@@ -117,6 +129,7 @@ impl Sockets {
             match data.u64() {
                 LISTENER => self.accept(),
                 DATAGRAMS => self.has_datagrams = true,
+                TO_REPLICAS => self.to_replicas.1 = true,
                 id => {
                     let changed = Readiness::Changed {
                         readable: flags.contains(EventFlags::IN),
@@ -220,6 +233,10 @@ impl Transport for Sockets {
             .flatten();
         self.has_datagrams = received.is_some();
         received
+    }
+
+    fn tcp(&mut self) -> Option<(&mut Tcp, &mut bool)> {
+        Some((&mut self.to_replicas.0, &mut self.to_replicas.1))
     }
 }
 

@@ -1,5 +1,6 @@
-//! The TCP sockets of the streams between replicas, behind an epoll of their own.
+//! The TCP sockets of the streams, behind an epoll of their own.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice, Read as _};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
@@ -12,13 +13,17 @@ use rustix::io::Errno;
 use rustix::net::{self, AddressFamily, SendAncillaryBuffer, SendFlags, SocketFlags, SocketType};
 use rustix::time::Timespec;
 
-use crate::calls::counted;
-
 const LISTENER: Id = 0;
 
-pub(crate) struct Tcp {
+/// A replica's or a client's. Its descriptor is readable while there are events.
+#[derive(Debug)]
+pub struct Tcp {
     epoll: OwnedFd,
-    own: SocketAddr,
+    /// A replica's own address, which its connections come from.
+    own: Option<SocketAddr>,
+    /// A client's, by destination. Without one the route chooses.
+    sources: BTreeMap<IpAddr, SocketAddr>,
+    calls: Cell<u64>,
     listener: Option<TcpListener>,
     /// Each connection, and whether it waits for room.
     connections: BTreeMap<Id, (TcpStream, bool)>,
@@ -26,14 +31,33 @@ pub(crate) struct Tcp {
 }
 
 impl Tcp {
-    /// Listens at the replica's address. If that is impossible, others send to it in datagrams.
-    pub(crate) fn listen(own: SocketAddr) -> io::Result<Tcp> {
-        let epoll = epoll::create(CreateFlags::CLOEXEC)?;
+    /// A client's.
+    ///
+    /// # Errors
+    /// The kernel gives no epoll.
+    pub fn new() -> io::Result<Tcp> {
+        Ok(Tcp {
+            epoll: epoll::create(CreateFlags::CLOEXEC)?,
+            own: None,
+            sources: BTreeMap::new(),
+            calls: Cell::new(0),
+            listener: None,
+            connections: BTreeMap::new(),
+            last: LISTENER,
+        })
+    }
+
+    /// Listens at a replica's address. If that is impossible, others send to it in datagrams.
+    ///
+    /// # Errors
+    /// As [`Tcp::new`].
+    pub fn listen(own: SocketAddr) -> io::Result<Tcp> {
+        let mut tcp = Tcp::new()?;
         let listener = TcpListener::bind(own).and_then(|listener| {
             listener.set_nonblocking(true)?;
             // Edge-triggered, since a connection stays in the queue while descriptors are short.
             let flags = EventFlags::IN | EventFlags::ET;
-            epoll::add(&epoll, &listener, EventData::new_u64(LISTENER), flags)?;
+            epoll::add(&tcp.epoll, &listener, EventData::new_u64(LISTENER), flags)?;
             Ok(listener)
         });
         let listener = listener.inspect_err(|error| {
@@ -42,21 +66,31 @@ impl Tcp {
                  port and restart"
             );
         });
-        Ok(Tcp {
-            epoll,
-            own,
-            listener: listener.ok(),
-            connections: BTreeMap::new(),
-            last: LISTENER,
-        })
+        (tcp.own, tcp.listener) = (Some(own), listener.ok());
+        Ok(tcp)
     }
 
-    /// Appends the present events.
-    pub(crate) fn events(&self, events: &mut Vec<Event>) {
+    /// Later connections to that host come from this address's host.
+    pub fn connect_from(&mut self, to: IpAddr, own: SocketAddr) {
+        self.sources.insert(to, own);
+    }
+
+    /// The number of system calls so far.
+    #[must_use]
+    pub fn calls(&self) -> u64 {
+        self.calls.get()
+    }
+
+    /// The present events.
+    #[must_use]
+    pub fn events(&self) -> Vec<Event> {
+        let mut events = Vec::new();
         let mut ready = Vec::with_capacity(self.connections.len() + 1);
         let spare = rustix::buffer::spare_capacity(&mut ready);
         // The epoll stays readable after a failure.
-        let _ = counted(|| epoll::wait(&self.epoll, spare, Some(&Timespec::default())));
+        let _ = counted(&self.calls, || {
+            epoll::wait(&self.epoll, spare, Some(&Timespec::default()))
+        });
         for event in ready {
             let (id, flags) = (event.data.u64(), event.flags);
             if id == LISTENER {
@@ -70,6 +104,7 @@ impl Tcp {
             );
             events.extend((flags != EventFlags::OUT).then_some(Event::Readable(id)));
         }
+        events
     }
 
     fn add(&mut self, stream: TcpStream) -> io::Result<Id> {
@@ -87,6 +122,11 @@ impl Tcp {
     }
 }
 
+fn counted<T>(calls: &Cell<u64>, call: impl FnOnce() -> T) -> T {
+    calls.set(calls.get() + 1);
+    call()
+}
+
 impl Sockets for Tcp {
     fn connect(&mut self, to: SocketAddr) -> io::Result<Id> {
         let family = match to {
@@ -95,11 +135,12 @@ impl Sockets for Tcp {
         };
         let flags = SocketFlags::NONBLOCK | SocketFlags::CLOEXEC;
         let socket = net::socket_with(family, SocketType::STREAM, flags, None)?;
-        // The other replica accepts connections only from the members' hosts.
-        let mut source = self.own;
-        source.set_port(0);
-        net::bind(&socket, &source)?;
-        match counted(|| net::connect(&socket, &to)) {
+        // A claim counts only if it comes from the connection's host.
+        if let Some(mut source) = self.own.or_else(|| self.sources.get(&to.ip()).copied()) {
+            source.set_port(0);
+            net::bind(&socket, &source)?;
+        }
+        match counted(&self.calls, || net::connect(&socket, &to)) {
             Ok(()) | Err(Errno::INPROGRESS) => self.add(socket.into()),
             Err(errno) => Err(errno.into()),
         }
@@ -107,29 +148,32 @@ impl Sockets for Tcp {
 
     fn accept(&mut self) -> Option<(Id, IpAddr)> {
         let listener = self.listener.as_ref()?;
-        let (stream, source) = counted(|| listener.accept()).ok()?;
+        let (stream, source) = counted(&self.calls, || listener.accept()).ok()?;
         stream.set_nonblocking(true).ok()?;
         Some((self.add(stream).ok()?, source.ip()))
     }
 
     fn read(&mut self, id: Id, buffer: &mut [u8]) -> io::Result<usize> {
         let (stream, _) = self.connections.get_mut(&id).ok_or(Errno::BADF)?;
-        counted(|| stream.read(buffer))
+        counted(&self.calls, || stream.read(buffer))
     }
 
     fn write(&mut self, id: Id, slices: &[IoSlice<'_>]) -> io::Result<usize> {
         let (stream, waits) = self.connections.get_mut(&id).ok_or(Errno::BADF)?;
         let mut control = SendAncillaryBuffer::default();
-        let written =
-            match counted(|| net::sendmsg(&*stream, slices, &mut control, SendFlags::NOSIGNAL)) {
-                Err(Errno::AGAIN) => 0,
-                written => written?,
-            };
+        let written = match counted(&self.calls, || {
+            net::sendmsg(&*stream, slices, &mut control, SendFlags::NOSIGNAL)
+        }) {
+            Err(Errno::AGAIN) => 0,
+            written => written?,
+        };
         let is_full = written < slices.iter().map(|slice| slice.len()).sum();
         if std::mem::replace(waits, is_full) != is_full {
             let mut flags = EventFlags::IN;
             flags.set(EventFlags::OUT, is_full);
-            counted(|| epoll::modify(&self.epoll, &*stream, EventData::new_u64(id), flags))?;
+            counted(&self.calls, || {
+                epoll::modify(&self.epoll, &*stream, EventData::new_u64(id), flags)
+            })?;
         }
         Ok(written)
     }

@@ -1,15 +1,10 @@
 //! Two replicas' streams on a network in memory.
 
-use std::cell::RefCell;
-use std::collections::{BTreeMap, VecDeque};
-use std::io::{self, IoSlice};
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::rc::Rc;
+use std::collections::VecDeque;
+use std::io::IoSlice;
 use std::sync::Arc;
 
-use electrode_transport::{
-    BACKLOG_BYTES, Cargo, Event, Frame, Id, PENDING, Route, Sockets, Streams,
-};
+use electrode_transport::{BACKLOG_BYTES, Cargo, Frame, PENDING, Route, Sockets, Streams};
 use electrode_vr::message::{LogEnd, NewState};
 use electrode_vr::{
     ClientId, Digest, Entry, GroupId, LifeSign, Message, Nonce, OpNumber, Prepare, RequestNumber,
@@ -17,111 +12,10 @@ use electrode_vr::{
 };
 use electrode_wire::{Envelope, Key, encode_message, peek};
 
-const MS: u64 = 1_000_000;
+use crate::net::{MEMBERS, MS, Wires, address};
+
 const PACKET: usize = 1472;
 const LONG: usize = 12_000;
-
-const fn address(host: u8) -> SocketAddr {
-    SocketAddr::new(IpAddr::V4(Ipv4Addr::new(10, 0, 0, host)), 7000)
-}
-
-const MEMBERS: [SocketAddr; 2] = [address(0), address(1)];
-
-/// One end of a connection. The other end's number differs in the lowest bit.
-#[derive(Default)]
-struct End {
-    host: usize,
-    /// Bytes for this end, and how many of them have reached it.
-    bytes: VecDeque<u8>,
-    reached: usize,
-    is_full: bool,
-}
-
-#[derive(Default)]
-struct Net {
-    ends: BTreeMap<Id, End>,
-    made: Id,
-    callers: VecDeque<(Id, IpAddr)>,
-    is_blocked: bool,
-}
-
-/// Only host 0 connects, and only host 1 accepts.
-#[derive(Clone, Default)]
-struct Wires(Rc<RefCell<Net>>);
-
-impl Wires {
-    fn call(&self, from: IpAddr, host: usize) -> Id {
-        let net = &mut *self.0.borrow_mut();
-        net.made += 2;
-        for (id, host) in [(net.made, host), (net.made + 1, 1)] {
-            net.ends.insert(
-                id,
-                End {
-                    host,
-                    ..End::default()
-                },
-            );
-        }
-        net.callers.push_back((net.made + 1, from));
-        net.made
-    }
-
-    fn events(&self, host: usize) -> Vec<Event> {
-        let net = &mut *self.0.borrow_mut();
-        let mut events =
-            Vec::from_iter((host == 1 && !net.callers.is_empty()).then_some(Event::Called));
-        for (id, end) in net.ends.iter().filter(|(_, end)| end.host == host) {
-            events.extend(end.is_full.then_some(Event::Writable(*id)));
-            let is_readable = end.reached > 0 || !net.ends.contains_key(&(id ^ 1));
-            events.extend(is_readable.then_some(Event::Readable(*id)));
-        }
-        events
-    }
-}
-
-impl Sockets for Wires {
-    fn connect(&mut self, _: SocketAddr) -> io::Result<Id> {
-        let is_blocked = self.0.borrow().is_blocked;
-        match is_blocked {
-            true => Err(io::ErrorKind::ConnectionRefused.into()),
-            false => Ok(self.call(MEMBERS[0].ip(), 0)),
-        }
-    }
-
-    fn accept(&mut self) -> Option<(Id, IpAddr)> {
-        self.0.borrow_mut().callers.pop_front()
-    }
-
-    fn read(&mut self, id: Id, buffer: &mut [u8]) -> io::Result<usize> {
-        let ends = &mut self.0.borrow_mut().ends;
-        ends.get(&(id ^ 1)).ok_or(io::ErrorKind::ConnectionReset)?;
-        let end = ends.get_mut(&id).ok_or(io::ErrorKind::ConnectionReset)?;
-        let most = end.reached.min(buffer.len());
-        let count = io::Read::read(&mut end.bytes, &mut buffer[..most])?;
-        end.reached -= count;
-        Some(count)
-            .filter(|it| *it > 0)
-            .ok_or(io::ErrorKind::WouldBlock.into())
-    }
-
-    fn write(&mut self, id: Id, slices: &[IoSlice<'_>]) -> io::Result<usize> {
-        let ends = &mut self.0.borrow_mut().ends;
-        let other = ends.get_mut(&(id ^ 1)).ok_or(io::ErrorKind::BrokenPipe)?;
-        let (before, mut is_full) = (other.bytes.len(), false);
-        for slice in slices {
-            let count = slice.len().min(700_000 - other.bytes.len());
-            other.bytes.extend(&slice[..count]);
-            is_full |= count < slice.len();
-        }
-        let written = other.bytes.len() - before;
-        ends.get_mut(&id).ok_or(io::ErrorKind::BrokenPipe)?.is_full = is_full;
-        Ok(written)
-    }
-
-    fn close(&mut self, id: Id) {
-        self.0.borrow_mut().ends.remove(&id);
-    }
-}
 
 struct Pair {
     wires: Wires,
@@ -199,9 +93,7 @@ impl Pair {
     fn run(&mut self, ms: u64, bytes: usize) {
         for _ in 0..ms {
             self.now = self.now.plus(MS);
-            for end in self.wires.0.borrow_mut().ends.values_mut() {
-                end.reached = end.reached.saturating_add(bytes).min(end.bytes.len());
-            }
+            self.wires.carry(bytes);
             let (events, mut claims) = ([0, 1].map(|host| self.wires.events(host)), Vec::new());
             let mut wires = self.wires.clone();
             self.sender
@@ -237,16 +129,6 @@ impl Pair {
                     .all(|at| *at > self.now || *at == Time(0))
             );
         }
-    }
-
-    fn ends_at_receiver(&self) -> usize {
-        self.wires
-            .0
-            .borrow()
-            .ends
-            .values()
-            .filter(|end| end.host == 1)
-            .count()
     }
 }
 
@@ -404,11 +286,11 @@ fn a_flood_of_connections_is_bounded_and_spares_the_stream() {
             pair.wires.write(id, &[IoSlice::new(b"garbage")]).unwrap();
         }
         pair.run(1, usize::MAX);
-        assert!(pair.ends_at_receiver() <= 1 + PENDING);
+        assert!(pair.wires.ends_at(1) <= 1 + 2 * PENDING);
     }
     pair.send(2, LONG);
     pair.run(2000, usize::MAX);
-    assert_eq!((pair.ends_at_receiver(), &pair.arrived[..]), (1, &[2][..]));
+    assert_eq!((pair.wires.ends_at(1), &pair.arrived[..]), (1, &[2][..]));
     assert_eq!(pair.receiver.counts().refused, 1000);
 }
 

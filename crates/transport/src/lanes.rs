@@ -1,0 +1,278 @@
+//! A client's two streams with one replica: one for requests, one for replies. The client opens both,
+//! since a replica may be unable to reach it.
+
+use std::collections::VecDeque;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use electrode_vr::Time;
+use electrode_wire::claim::ClientClaim;
+use electrode_wire::{Cookie, Kind};
+
+use crate::backoff::Backoff;
+use crate::cargo::{BYPASS_BYTES, Cargo, Name};
+use crate::incoming::Incoming;
+use crate::outgoing::Outgoing;
+use crate::sockets::{Event, Id, Sockets};
+use crate::streams::Route;
+
+/// A stream is opened after so many bytes of long messages in its direction. A command that asks once
+/// needs none.
+const WANTED_BYTES: usize = 64 << 10;
+
+/// Most bytes of requests that a replica may lack: two full windows of a session.
+const BACKLOG_BYTES: u64 = 128 << 20;
+
+/// Most requests that are remembered until their answer.
+const UNANSWERED: usize = 1024;
+
+#[derive(Debug)]
+enum Connection {
+    /// One for replies is like this during its handshake.
+    Outgoing(Outgoing),
+    Incoming(Incoming),
+}
+
+impl Connection {
+    fn id(&self) -> Id {
+        match self {
+            Connection::Outgoing(stream) => stream.id,
+            Connection::Incoming(stream) => stream.id,
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+struct Lane {
+    connection: Option<Connection>,
+    /// The bytes of long messages in datagrams since the last connection ended.
+    wanted: usize,
+    backoff: Backoff,
+}
+
+impl Lane {
+    fn fail(&mut self, now: Time, sockets: &mut dyn Sockets) {
+        let connection = self.connection.take().inspect(|it| sockets.close(it.id()));
+        let has_worked = connection.is_some_and(|connection| match connection {
+            Connection::Outgoing(stream) => stream.has_worked(),
+            Connection::Incoming(stream) => stream.received() > 0,
+        });
+        self.backoff.fail(now, has_worked);
+        self.wanted = 0;
+    }
+
+    /// Does what is due. Returns the challenge if that is a claim.
+    fn advance(
+        &mut self,
+        now: Time,
+        to: SocketAddr,
+        sockets: &mut dyn Sockets,
+    ) -> io::Result<Option<u64>> {
+        match &mut self.connection {
+            Some(Connection::Outgoing(stream)) => {
+                stream.write(sockets)?;
+                return stream.on_time(now);
+            }
+            Some(Connection::Incoming(stream)) => stream.acknowledge(now, sockets)?,
+            None if self.wanted >= WANTED_BYTES && self.backoff.is_over(now) => {
+                let stream = Outgoing::new(sockets.connect(to)?, now);
+                self.connection = Some(Connection::Outgoing(stream));
+            }
+            None => {}
+        }
+        Ok(None)
+    }
+
+    fn deadline(&self) -> Option<Time> {
+        match self.connection.as_ref()? {
+            Connection::Outgoing(stream) => stream.deadline(),
+            Connection::Incoming(stream) => stream.deadline(),
+        }
+    }
+}
+
+/// A request that was given to the stream.
+#[derive(Clone, Copy, Debug)]
+struct Unanswered {
+    name: Name,
+    end: u64,
+    arrived: Option<Time>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Lanes {
+    pub(crate) replica: SocketAddr,
+    pub(crate) cookie: Cookie,
+    requests: Lane,
+    replies: Lane,
+    /// In the stream's order. An answer removes its request, and those that it has overtaken.
+    unanswered: VecDeque<Unanswered>,
+    last_answer: Time,
+}
+
+impl Lanes {
+    pub(crate) fn new(replica: SocketAddr) -> Lanes {
+        Lanes {
+            replica,
+            cookie: Cookie(0),
+            requests: Lane::default(),
+            replies: Lane::default(),
+            unanswered: VecDeque::new(),
+            last_answer: Time(0),
+        }
+    }
+
+    pub(crate) fn is_connected(&self) -> bool {
+        self.requests.connection.is_some() || self.replies.connection.is_some()
+    }
+
+    pub(crate) fn brings_replies(&self) -> bool {
+        matches!(self.replies.connection, Some(Connection::Incoming(_)))
+    }
+
+    /// The path of a retransmission, to any replica, of a request that this stream was given. It is
+    /// left out while the request, or the queue before it, is getting on. `None`: no such request.
+    pub(crate) fn route_again(
+        &self,
+        now: Time,
+        to: SocketAddr,
+        name: Name,
+        bytes: usize,
+    ) -> Option<Route> {
+        let Some(Connection::Outgoing(stream)) = &self.requests.connection else {
+            return None;
+        };
+        let request = self.unanswered.iter().find(|it| it.name == name)?;
+        let waits = match request.arrived {
+            None => !stream.is_stalled(now) || (to == self.replica && bytes > BYPASS_BYTES),
+            Some(at) => now < at.max(self.last_answer).plus(stream.stall_timeout()),
+        };
+        Some(if waits { Route::Skip } else { Route::Datagrams })
+    }
+
+    /// Takes a long request if the stream is open and has room.
+    pub(crate) fn takes(&mut self, now: Time, name: Name, request: &[u8]) -> bool {
+        let stream = match &mut self.requests.connection {
+            Some(Connection::Outgoing(stream)) if stream.is_open() => stream,
+            _ => {
+                self.requests.wanted = self.requests.wanted.saturating_add(request.len());
+                return false;
+            }
+        };
+        if stream.backlog() > BACKLOG_BYTES {
+            return false;
+        }
+        let cargo = Cargo::of_client(name, request.len());
+        stream.push(now, cargo, Arc::new(request.to_vec()));
+        if self.unanswered.len() == UNANSWERED {
+            self.unanswered.pop_front();
+        }
+        let (end, arrived) = (stream.positions().1, None);
+        self.unanswered.push_back(Unanswered { name, end, arrived });
+        true
+    }
+
+    /// A long reply has come in datagrams.
+    pub(crate) fn on_long_reply(&mut self, bytes: usize) {
+        self.replies.wanted = self.replies.wanted.saturating_add(bytes);
+    }
+
+    /// The replica has answered this request, on any path and in any way.
+    pub(crate) fn on_answer(&mut self, now: Time, name: Name) {
+        if let Some(place) = self.unanswered.iter().position(|it| it.name == name) {
+            self.unanswered.drain(..=place);
+            self.last_answer = now;
+        }
+    }
+
+    /// Takes an event if it is of these streams. `take` gets the replies that are whole now.
+    pub(crate) fn on_event(
+        &mut self,
+        now: Time,
+        event: Event,
+        sockets: &mut dyn Sockets,
+        take: &mut dyn FnMut(&[u8]),
+    ) {
+        if let Some(Connection::Outgoing(stream)) = &mut self.requests.connection {
+            if event == Event::Writable(stream.id) {
+                stream.is_full = false;
+            } else if event == Event::Readable(stream.id) {
+                let done = stream.read(now, sockets);
+                let arrived = stream.positions().0;
+                for request in self
+                    .unanswered
+                    .iter_mut()
+                    .take_while(|it| it.end <= arrived)
+                {
+                    request.arrived.get_or_insert(now);
+                }
+                if done.is_err() {
+                    self.requests.fail(now, sockets);
+                    self.unanswered.clear();
+                }
+            }
+        }
+        let connection = self.replies.connection.as_ref();
+        if connection.is_some_and(|it| event == Event::Readable(it.id()))
+            && self.read_replies(now, sockets, take).is_err()
+        {
+            self.replies.fail(now, sockets);
+        }
+    }
+
+    fn read_replies(
+        &mut self,
+        now: Time,
+        sockets: &mut dyn Sockets,
+        take: &mut dyn FnMut(&[u8]),
+    ) -> io::Result<()> {
+        match &mut self.replies.connection {
+            Some(Connection::Outgoing(handshake)) => {
+                handshake.read_word(now, sockets)?;
+                if handshake.is_open() {
+                    let stream = Incoming::new(handshake.id, &[Kind::Reply as u8]);
+                    self.replies.connection = Some(Connection::Incoming(stream));
+                }
+            }
+            Some(Connection::Incoming(stream)) => {
+                let mut places = Vec::new();
+                let done = stream.read(sockets, |place| places.push(place));
+                places
+                    .into_iter()
+                    .for_each(|place| take(stream.bytes(place)));
+                done?;
+            }
+            None => {}
+        }
+        Ok(())
+    }
+
+    /// Writes, connects and acknowledges. `claim` has to send a datagram to the replica.
+    pub(crate) fn flush(
+        &mut self,
+        now: Time,
+        sockets: &mut dyn Sockets,
+        mut claim: impl FnMut(ClientClaim),
+    ) {
+        for (lane, is_for_replies) in [(&mut self.requests, false), (&mut self.replies, true)] {
+            match lane.advance(now, self.replica, sockets) {
+                Ok(None) => {}
+                Ok(Some(challenge)) => claim(ClientClaim {
+                    challenge,
+                    cookie: self.cookie,
+                    is_for_replies,
+                }),
+                Err(_) => lane.fail(now, sockets),
+            }
+        }
+        if self.requests.connection.is_none() {
+            self.unanswered.clear();
+        }
+    }
+
+    pub(crate) fn deadline(&self) -> Option<Time> {
+        let deadlines = [self.requests.deadline(), self.replies.deadline()];
+        deadlines.into_iter().flatten().min()
+    }
+}
