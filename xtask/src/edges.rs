@@ -74,7 +74,7 @@ edges! {
         "electrode-transport", "electrode-vr", "electrode-wire"
     ] never NEVER_IN_SIM;
     "electrode-chaos" may [
-        "electrode-client", "electrode-lab", "electrode-load", "electrode-replica", "electrode-sim", "electrode-vr",
+        "electrode-client", "electrode-lab", "electrode-load", "electrode-replica", "electrode-sim", "electrode-store-api", "electrode-vr",
         "electrode-wire"
     ] never LOADERS;
     "electrode-bench" may [

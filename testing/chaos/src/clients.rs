@@ -12,6 +12,8 @@ use electrode_lab::Host;
 use electrode_load::Load;
 use electrode_sim::{Action, Call, Outcome, Random, Step, Workload};
 
+use crate::large;
+
 /// Sessions, spread over the clients' hosts.
 const SESSIONS: usize = 4;
 
@@ -66,6 +68,7 @@ pub(crate) struct Clients {
     load: Load,
     /// Per task, the number of its requests, which makes every written value unique.
     made: Vec<Arc<AtomicU64>>,
+    large: Vec<(Host, Arc<Mutex<large::Writer>>)>,
 }
 
 impl Clients {
@@ -103,7 +106,20 @@ impl Clients {
             random: Random::new(seed),
             load: Load::default(),
             made: (0..tasks).map(|_| Arc::default()).collect(),
+            large: Vec::new(),
         })
+    }
+
+    /// Adds a writer of large values on each of these hosts.
+    pub(crate) fn add_large(&mut self, hosts: &[Host], replicas: &[SocketAddr]) -> Result<()> {
+        for (number, host) in hosts.iter().enumerate() {
+            let client =
+                host.in_namespace(|| Client::connect(Options::new(replicas.to_vec())))??;
+            let writer = large::Writer::new(client, number, self.random.fork());
+            self.large
+                .push((host.clone(), Arc::new(Mutex::new(writer))));
+        }
+        Ok(())
     }
 
     /// Starts the requests, on keys from this one on.
@@ -124,6 +140,16 @@ impl Clients {
             one.workload.move_to(first_key);
             self.load.add(Box::new(move || {
                 smol::block_on(one.request());
+                Ok(())
+            }))?;
+        }
+        for (host, writer) in self.large.clone() {
+            let shared = Arc::clone(&self.shared);
+            self.load.add(Box::new(move || {
+                // The thread that sends makes the TCP connections.
+                if let Err(violation) = host.in_namespace(|| lock(&writer).step())? {
+                    shared.violated(violation);
+                }
                 Ok(())
             }))?;
         }

@@ -14,6 +14,7 @@ mod clients;
 mod deck;
 mod flood;
 mod history;
+mod large;
 mod network;
 mod plan;
 mod replicas;

@@ -26,6 +26,9 @@ struct Options {
     /// requests per second of all clients together, at most (default 200)
     #[argh(option, default = "200")]
     rate: u32,
+    /// add two clients that write and read values of 500 bytes to 1 MB
+    #[argh(switch)]
+    large_values: bool,
     /// seconds until a group has to be well again after the last fault (default 60)
     #[argh(option, default = "60")]
     healing: u64,
@@ -105,6 +108,7 @@ fn plan(options: &Options) -> Result<Plan> {
     plan.length = length;
     plan.replicas = options.replicas;
     plan.rate = options.rate;
+    plan.large_values = options.large_values;
     plan.healing = Duration::from_secs(options.healing);
     plan.trace = options.trace;
     plan.other.clone_from(&options.other);
@@ -138,11 +142,16 @@ fn work(plan: &Plan, json: bool) -> Result<bool> {
         let kept = report.kept.as_deref().unwrap_or("nowhere");
         eprintln!("history, timeline and logs: {kept}");
         eprintln!(
-            "once more: cargo xtask chaos --seed {} --minutes {:.2} --replicas {} --rate {}",
+            "once more: cargo xtask chaos --seed {} --minutes {:.2} --replicas {} --rate {}{}",
             plan.seed,
             plan.length.as_secs_f64() / 60.0,
             plan.replicas,
-            plan.rate
+            plan.rate,
+            if plan.large_values {
+                " --large-values"
+            } else {
+                ""
+            }
         );
     }
     Ok(report.held)

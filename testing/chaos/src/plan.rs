@@ -30,6 +30,8 @@ pub struct Plan {
     pub replicas: usize,
     /// Requests per second of all clients together, at most.
     pub rate: u32,
+    /// Whether two more clients write and read values of up to 1 MB.
+    pub large_values: bool,
     /// The longest time for the group to be well again after the last fault.
     pub healing: Duration,
     /// The `electrode` binary.
@@ -51,6 +53,7 @@ impl Plan {
             length: Duration::from_secs(90),
             replicas: 3,
             rate: 200,
+            large_values: false,
             healing: Duration::from_secs(60),
             binary,
             other: None,

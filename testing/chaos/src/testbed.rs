@@ -66,7 +66,11 @@ impl<'a> Testbed<'a> {
         let network = Network::new(all, PORT, segment.seed)?;
         let group = Replicas::new(&lab, &replicas, &observer, plan, segment.kind)?;
         let watch = Watch::start(observer, group.addresses.clone())?;
-        let clients = Clients::connect(&clients, &group.addresses, plan.rate, segment.seed)?;
+        let (hosts, addresses) = (clients, &group.addresses);
+        let mut clients = Clients::connect(&hosts, addresses, plan.rate, segment.seed)?;
+        if plan.large_values {
+            clients.add_large(&hosts, addresses)?;
+        }
         Ok(Testbed {
             plan,
             segment,
