@@ -10,6 +10,8 @@ use crate::RequestError;
 pub(super) struct Evidence {
     /// Per replica, the datagrams that left and weren't reported as undeliverable.
     outstanding: Vec<u64>,
+    /// Whether a reply has come. The counts can't show that: each fragment may be reported.
+    has_arrived: bool,
     /// The group of the last reply, if it is another than ours.
     foreign: Option<GroupId>,
 }
@@ -18,6 +20,7 @@ impl Evidence {
     pub(super) fn new() -> Evidence {
         Evidence {
             outstanding: vec![0; MAX_REPLICAS],
+            has_arrived: false,
             foreign: None,
         }
     }
@@ -35,7 +38,7 @@ impl Evidence {
     }
 
     pub(super) fn heard(&mut self, foreign: Option<GroupId>) {
-        self.foreign = foreign;
+        (self.has_arrived, self.foreign) = (true, foreign);
     }
 
     /// The error of a request that waited for its session until its deadline.
@@ -48,12 +51,30 @@ impl Evidence {
 
     /// The error of a request that was in flight until its deadline.
     pub(super) fn judge(&self, expected: GroupId, waited_ms: u64) -> RequestError {
-        if self.outstanding.iter().all(|outstanding| *outstanding == 0) {
+        if !self.has_arrived && self.outstanding.iter().all(|outstanding| *outstanding == 0) {
             RequestError::Unavailable { waited_ms }
         } else if let Some(found) = self.foreign {
             RequestError::WrongGroup { expected, found }
         } else {
             RequestError::DeadlineUnknown { waited_ms }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn refused_fragments_never_undo_a_reply() {
+        for is_answered in [false, true] {
+            let mut evidence = Evidence::new();
+            evidence.sent(ReplicaId(0));
+            if is_answered {
+                evidence.heard(None);
+            }
+            (0..700).for_each(|_| evidence.undelivered(ReplicaId(0)));
+            assert_eq!(evidence.judge(GroupId(1), 5).outcome_unknown(), is_answered);
         }
     }
 }
