@@ -38,6 +38,8 @@ use settings::Own;
 use slot::Slot;
 use writes::{Flight, Lane};
 
+pub(crate) use writes::GATHERED_BYTES;
+
 const MS: u64 = 1_000_000;
 
 /// How long a poll may work for clients before the protocol gets its turn, in nanoseconds.
@@ -124,8 +126,6 @@ pub struct Front {
     sweep: (Option<Time>, u64),
     /// `None`: the store evicts nothing.
     evictor: Option<Box<Evictor>>,
-    /// The present limit of an op with long values.
-    bulk_bytes: usize,
     random: SplitMix64,
     buffer: Vec<u8>,
 }
@@ -172,7 +172,6 @@ impl Front {
             standing: Standing::default(),
             sweep: (None, 0),
             evictor: None,
-            bulk_bytes: writes::GATHERED_BYTES,
             random,
             buffer: vec![0; READ_BYTES],
         };

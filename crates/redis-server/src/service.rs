@@ -106,6 +106,8 @@ pub(crate) struct Service {
     pub(crate) post: Rc<Post>,
     /// For input.
     pub(crate) room: Arc<Room>,
+    /// The size of ops with long values that the link carries in time, in bytes.
+    pub(crate) bulk_bytes: Cell<usize>,
     pub(crate) statistics: RefCell<Statistics>,
     /// The clients that have sent MONITOR.
     pub(crate) monitors: RefCell<Clients>,
@@ -139,6 +141,7 @@ impl Service {
             }),
             room: Room::new(INPUT_BYTES),
             statistics: RefCell::default(),
+            bulk_bytes: Cell::new(crate::group::GATHERED_BYTES),
             monitors: RefCell::default(),
             now: Cell::default(),
             replicas: Cell::new(1),

@@ -4,17 +4,20 @@
 use super::{BATCH_BYTES, Connection};
 use crate::room::Lease;
 
-/// Commands with long values go together up to this size, in bytes. The request still fits one op.
-const LONG_BATCH_BYTES: usize = 448 << 10;
-
 /// Commands have long values if they have more bytes than this on average.
 pub(crate) const LONG_COMMAND: usize = 512;
 
 impl Connection {
+    /// Commands with long values go together up to this size, in bytes: 448 KiB, which still fits one op,
+    /// or less on a slow link.
+    fn long_batch_bytes(&self) -> usize {
+        BATCH_BYTES.max(self.service.bulk_bytes.get() / 4 * 7)
+    }
+
     /// Whether more input could make the request longer.
     pub(super) fn gathers_long_values(&self) -> bool {
         let gathered = self.request.commands.list();
-        (LONG_COMMAND * gathered.len() + 1..LONG_BATCH_BYTES).contains(&gathered.bytes())
+        (LONG_COMMAND * gathered.len() + 1..self.long_batch_bytes()).contains(&gathered.bytes())
     }
 
     /// Whether the command that was just parsed joins the request without further room.
@@ -26,7 +29,7 @@ impl Connection {
     pub(super) fn room_for(&self, words: &[&[u8]]) -> Option<Lease> {
         let gathered = self.request.commands.list().bytes();
         let bytes: usize = words.iter().map(|word| word.len() + 4).sum();
-        if !self.gathers_long_values() || gathered + bytes > LONG_BATCH_BYTES {
+        if !self.gathers_long_values() || gathered + bytes > self.long_batch_bytes() {
             return None;
         }
         // A long command has its room already.

@@ -37,6 +37,10 @@ fn a_pipeline_of_long_values_takes_few_ops_and_keeps_its_order() {
     for length in [400, 600, 16_000, 32_768, 40_000, 200_000, 458_000, 460_000] {
         let mut lab = Lab::new("");
         let stream = lab.connect();
+        // Ops grow while the link keeps up.
+        for _ in 0..40 {
+            lab.say(&stream, &command(&["set", "k", &"v".repeat(9000)]));
+        }
         let (count, value) = (2_000_000 / length, "v".repeat(length));
         let (mut input, mut expected) = (Vec::new(), String::new());
         for number in 1..=count {

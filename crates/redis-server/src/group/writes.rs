@@ -17,7 +17,7 @@ use crate::request::{Outcome, Request};
 
 /// Requests are put together up to this size, in bytes: the kernel programs still take such an op, in
 /// slices.
-pub(super) const GATHERED_BYTES: usize = 10_000;
+pub(crate) const GATHERED_BYTES: usize = 10_000;
 
 /// The same at the primary for requests with long values: such an op travels on a stream.
 const BULK_BYTES: usize = 256 << 10;
@@ -271,7 +271,7 @@ impl Front {
             let commands = self.slots[&id].connection.request.commands.list();
             let bytes = commands.bytes();
             if lane == Lane::Plain && self.standing.leads && bytes > LONG_COMMAND * commands.len() {
-                most = self.bulk_bytes;
+                most = self.service.bulk_bytes.get();
                 if op.units.is_empty() {
                     let queued = self.lanes[lane as usize].len();
                     op.bytes.reserve(most.min((1 + queued) * (bytes + 16)));
@@ -308,13 +308,13 @@ impl Front {
         let mut flights = self.flights.iter().map(|(_, flight)| flight);
         let is_slow =
             flights.any(|it| it.lane == Lane::Plain && !it.is_answered && it.deadline < due);
-        let bytes = self.bulk_bytes;
-        self.bulk_bytes = if is_slow {
+        let bytes = self.service.bulk_bytes.get();
+        let bytes = if is_slow {
             bytes / 2
         } else {
             bytes + bytes / 8
-        }
-        .clamp(GATHERED_BYTES, BULK_BYTES);
+        };
+        (self.service.bulk_bytes).set(bytes.clamp(GATHERED_BYTES, BULK_BYTES));
     }
 
     fn notice(&self, items: Vec<Item>) -> Vec<u8> {
