@@ -144,8 +144,10 @@ impl<S: StateMachine> Network<S> for Linux {
             return Ok(Received::Part);
         }
         let received = door.open(bytes, source);
-        if let Ok(Received::Message { .. }) = received {
-            self.fast_path.hear();
+        match received {
+            Ok(Received::Message { .. }) => self.fast_path.hear(),
+            Ok(Received::Unproven { source, .. }) => self.on_unproven(index, source),
+            _ => {}
         }
         received
     }

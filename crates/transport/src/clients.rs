@@ -77,7 +77,7 @@ impl Clients {
         }
     }
 
-    fn drop_replies(&mut self, to: SocketAddr, sockets: &mut dyn Sockets) {
+    pub(crate) fn drop_replies(&mut self, to: SocketAddr, sockets: &mut dyn Sockets) {
         if let Some(stream) = self.replies.remove(&to) {
             sockets.close(stream.id);
         }
@@ -106,11 +106,12 @@ impl Clients {
         } else if backlog + bytes > CLIENT_BACKLOG_BYTES {
             false
         } else {
-            stream.push(
-                now,
-                Cargo::of_client(name, reply.len()),
-                Frame::clone(reply),
-            );
+            // The limits count lengths, and the buffer may have held a far longer reply.
+            let frame = match reply.capacity() > 2 * reply.len() {
+                true => Frame::new(reply.to_vec()),
+                false => Frame::clone(reply),
+            };
+            stream.push(now, Cargo::of_client(name, reply.len()), frame);
             counts.replies += 1;
             true
         }

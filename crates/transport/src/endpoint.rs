@@ -5,12 +5,11 @@ use std::net::SocketAddr;
 use electrode_parts::{Parts, full_packet};
 use electrode_vr::{MAX_REPLICAS, Time};
 use electrode_wire::pack::{is_train, unpack};
-use electrode_wire::{Kind, decode_challenge, peek};
+use electrode_wire::{FLAG_PACKS, Kind, decode_challenge, peek};
 
 use crate::cargo::question;
 use crate::lanes::Lanes;
 use crate::sockets::{Event, Sockets};
-use crate::streams::Route;
 use crate::wire::{Wire, send_all};
 
 /// What one client sends to replicas and receives from them. The messages are encoded.
@@ -70,15 +69,17 @@ impl Endpoint {
     }
 
     /// A retransmission never takes a stream: in fragments it costs one packet from the second time on.
+    /// Only a first transmission, which goes to one replica, has [`FLAG_PACKS`].
     fn streams_take(&mut self, now: Time, to: SocketAddr, request: &[u8]) -> bool {
-        let Ok(name) = peek(request).map(question) else {
+        let Ok(header) = peek(request) else {
             return false;
         };
-        let again = |it: &Lanes| it.route_again(now, to, name, request.len());
-        match self.replicas.iter().find_map(again) {
-            Some(route) => route == Route::Skip,
-            None => lanes_of(&mut self.replicas, to).is_some_and(|it| it.takes(now, name, request)),
+        let name = question(header);
+        if header.flags & FLAG_PACKS != 0 {
+            return lanes_of(&mut self.replicas, to).is_some_and(|it| it.takes(now, name, request));
         }
+        let mut all = self.replicas.iter();
+        all.any(|it| it.holds_back(now, to, name, request.len()))
     }
 
     /// Writes, connects and acknowledges. Returns the claims that have to be sent, in datagrams. A caller

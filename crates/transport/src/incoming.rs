@@ -3,6 +3,7 @@
 use std::io;
 use std::ops::Range;
 
+use electrode_parts::SMALL;
 use electrode_vr::Time;
 use electrode_wire::header::MAGIC;
 use electrode_wire::{HEADER_BYTES, Header, Kind, MAX_MESSAGE};
@@ -60,7 +61,9 @@ impl Incoming {
         self.received += count as u64;
         while let Ok((header, _)) = Header::ref_from_prefix(&self.buffer[self.rest.clone()]) {
             let length = HEADER_BYTES.saturating_add(header.length.get() as usize);
+            // Short requests take datagrams. Here they would make a turn far longer than those can.
             if header.magic.get() != MAGIC
+                || (header.kind == Kind::Request as u8 && length <= SMALL)
                 || !self.kinds.contains(&header.kind)
                 || length > MAX_MESSAGE
             {

@@ -15,7 +15,6 @@ use crate::cargo::{BYPASS_BYTES, Cargo, Name};
 use crate::incoming::Incoming;
 use crate::outgoing::Outgoing;
 use crate::sockets::{Event, Id, Sockets};
-use crate::streams::Route;
 
 /// A stream is opened after so many bytes of long messages in its direction. A command that asks once
 /// needs none.
@@ -131,24 +130,17 @@ impl Lanes {
         matches!(self.replies.connection, Some(Connection::Incoming(_)))
     }
 
-    /// The path of a retransmission, to any replica, of a request that this stream was given. It is
-    /// left out while the request, or the queue before it, is getting on. `None`: no such request.
-    pub(crate) fn route_again(
-        &self,
-        now: Time,
-        to: SocketAddr,
-        name: Name,
-        bytes: usize,
-    ) -> Option<Route> {
+    /// Whether a retransmission, to any replica, is left out: this stream was given the request, and it
+    /// or the queue before it is getting on.
+    pub(crate) fn holds_back(&self, now: Time, to: SocketAddr, name: Name, bytes: usize) -> bool {
         let Some(Connection::Outgoing(stream)) = &self.requests.connection else {
-            return None;
+            return false;
         };
-        let request = self.unanswered.iter().find(|it| it.name == name)?;
-        let waits = match request.arrived {
+        let request = self.unanswered.iter().rfind(|it| it.name == name);
+        request.is_some_and(|request| match request.arrived {
             None => !stream.is_stalled(now) || (to == self.replica && bytes > BYPASS_BYTES),
             Some(at) => now < at.max(self.last_answer).plus(stream.stall_timeout()),
-        };
-        Some(if waits { Route::Skip } else { Route::Datagrams })
+        })
     }
 
     /// Takes a long request if the stream is open and has room.

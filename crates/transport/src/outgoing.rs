@@ -55,9 +55,10 @@ pub(crate) struct Outgoing {
     queue: VecDeque<Frame>,
     offset: usize,
     pub(crate) is_full: bool,
-    /// Positions in the stream: its end, what has arrived, and the ends of the last long Prepare and of
+    /// Positions in the stream: its end, what is written, what has arrived, and the ends of the last long Prepare and of
     /// the last two chunks of the log.
     end: u64,
+    written: u64,
     arrived: u64,
     long_end: u64,
     log_ends: [u64; 2],
@@ -83,6 +84,7 @@ impl Outgoing {
             offset: 0,
             is_full: false,
             end: 0,
+            written: 0,
             arrived: 0,
             long_end: 0,
             log_ends: [0; 2],
@@ -178,6 +180,7 @@ impl Outgoing {
             let written = sockets.write(self.id, &slices)?;
             self.is_full = written < offered;
             self.offset += written;
+            self.written += written as u64;
             while let Some(frame) = self.queue.pop_front_if(|frame| frame.len() <= self.offset) {
                 self.offset -= frame.len();
             }
@@ -222,7 +225,7 @@ impl Outgoing {
                 self.phase = Phase::Claiming(word, now);
             }
             Phase::Claiming(..) if word == 0 => self.phase = Phase::Open,
-            Phase::Open if self.arrived < word && word <= self.end => {
+            Phase::Open if self.arrived < word && word <= self.written => {
                 (self.arrived, self.since) = (word, now);
                 while self
                     .named

@@ -373,6 +373,12 @@ impl Streams {
         }
     }
 
+    /// A client without a cookie has asked from this address. A stream for its replies belongs to an
+    /// earlier owner of the port.
+    pub fn on_new_client(&mut self, source: SocketAddr, sockets: &mut dyn Sockets) {
+        self.clients.drop_replies(source, sockets);
+    }
+
     fn take_pending(&mut self, source: SocketAddr, challenge: u64) -> Option<Pending> {
         let is_meant = |it: &Pending| (it.host, it.challenge) == (source.ip(), challenge);
         let place = self.pending.iter().position(is_meant)?;

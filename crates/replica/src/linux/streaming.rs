@@ -6,10 +6,10 @@ use electrode_client::tcp::Tcp;
 use electrode_driver::{Door, Received};
 use electrode_transport::{Cargo, Route, Streams, rank};
 use electrode_vr::{Message, ReplicaId};
-use electrode_wire::FLAG_BROADCAST;
 use electrode_wire::admission::Refusal;
 use electrode_wire::claim::ClientClaim;
 use electrode_wire::header::FLAG_BULK;
+use electrode_wire::{FLAG_BROADCAST, peek};
 use nix::sys::socket::SockaddrStorage;
 
 use super::Linux;
@@ -135,6 +135,15 @@ impl Linux {
         let Streaming { streams, tcp, .. } = &mut self.streaming;
         streams.on_claim(source, challenge, tcp);
         Ok(Received::Part)
+    }
+
+    /// A question of the last batch has no valid cookie.
+    pub(super) fn on_unproven(&mut self, index: usize, source: SocketAddr) {
+        // One that has only expired is no sign of a new client.
+        if peek(self.message(index).0).is_ok_and(|header| header.commit.get() == 0) {
+            let Streaming { streams, tcp, .. } = &mut self.streaming;
+            streams.on_new_client(source, tcp);
+        }
     }
 
     /// A message of the last batch is damaged. If it came on a stream, its length may be wrong too.

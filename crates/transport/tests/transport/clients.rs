@@ -11,7 +11,8 @@ use electrode_transport::{
 use electrode_vr::{ClientId, GroupId, Reply, RequestNumber, SplitMix64, Time, Token, View};
 use electrode_wire::claim::ClientClaim;
 use electrode_wire::{
-    CLIENT, Cookie, Envelope, Key, Question, encode_challenge, encode_reply, encode_request, peek,
+    CLIENT, Cookie, Envelope, FLAG_PACKS, Key, Question, encode_challenge, encode_reply,
+    encode_request, peek,
 };
 
 use crate::net::{MEMBERS, MS, Wires, address};
@@ -52,8 +53,25 @@ fn question(number: u64) -> Question {
 }
 
 fn request(number: u64, bytes: usize) -> Vec<u8> {
+    request_with(FLAG_PACKS, number, bytes)
+}
+
+fn retry(number: u64, bytes: usize) -> Vec<u8> {
+    request_with(0, number, bytes)
+}
+
+fn request_with(flags: u8, number: u64, bytes: usize) -> Vec<u8> {
     let (op, mut out) = (vec![number as u8; bytes], Vec::new());
-    encode_request(&envelope(CLIENT), question(number), COOKIE, &op, &mut out);
+    encode_request(
+        &Envelope {
+            flags,
+            ..envelope(CLIENT)
+        },
+        question(number),
+        COOKIE,
+        &op,
+        &mut out,
+    );
     out
 }
 
@@ -203,7 +221,8 @@ fn a_request_is_not_repeated_while_it_or_the_queue_before_it_gets_on() {
     let mut world = World::new(1, false);
     let requests = [1, 2, 3].map(|number| request(number, 300_000));
     let send_all = |world: &mut World, from: usize| {
-        for request in &requests[from..] {
+        for number in from as u64 + 1..=3 {
+            let request = &retry(number, 300_000);
             world.send(0, REPLICA, request);
             world.send(0, BACKUP, request);
         }
@@ -233,8 +252,8 @@ fn a_request_is_not_repeated_while_it_or_the_queue_before_it_gets_on() {
 #[test]
 fn a_stalled_stream_keeps_no_request_from_the_other_replicas() {
     let mut world = World::new(1, false);
-    let long = request(1, 100_000);
-    world.send(0, REPLICA, &long);
+    let long = retry(1, 100_000);
+    world.send(0, REPLICA, &request(1, 100_000));
     world.run(60, 0);
     world.send(0, REPLICA, &long);
     world.run(5, 0);
@@ -242,6 +261,38 @@ fn a_stalled_stream_keeps_no_request_from_the_other_replicas() {
     world.send(0, BACKUP, &long);
     world.run(5, 0);
     assert!(world.clients[0].datagram_bytes > 100_000);
+}
+
+#[test]
+fn the_retry_of_a_refused_request_reaches_the_other_replicas() {
+    let mut world = World::new(1, false);
+    world.send(0, REPLICA, &request(1, 100_000));
+    world.run(3, ALL);
+    world.answer(0, &reply(1, 0));
+    world.send(0, REPLICA, &retry(1, 100_000));
+    world.send(0, BACKUP, &retry(1, 100_000));
+    world.run(5, ALL);
+    assert!(world.clients[0].datagram_bytes > 200_000);
+}
+
+#[test]
+fn a_client_cannot_acknowledge_replies_that_are_still_queued() {
+    let mut world = World::new(1, false);
+    world.clients[0].reads = false;
+    let long = Arc::new(reply(1, 1 << 20));
+    assert!(world.stream_reply(0, &long));
+    // The second connection is that for replies.
+    let word = (long.len() as u64).to_le_bytes();
+    world.wires.write(4, &[IoSlice::new(&word)]).unwrap();
+    world.run(2, ALL);
+    assert!(!world.stream_reply(0, &Arc::new(reply(2, 2000))));
+}
+
+#[test]
+fn a_new_owner_of_a_port_does_not_inherit_its_stream() {
+    let mut world = World::new(1, false);
+    (world.replica).on_new_client(world.clients[0].source, &mut world.wires);
+    assert!(!world.stream_reply(0, &Arc::new(reply(1, 2000))));
 }
 
 #[test]
@@ -277,15 +328,17 @@ fn further_clients_get_streams_when_idle_ones_are_closed() {
 }
 
 #[test]
-fn a_clients_stream_brings_nothing_but_requests() {
-    let mut world = World::new(1, false);
-    // The first connection is that for requests.
-    (world.wires.write(2, &[IoSlice::new(&reply(1, 2000))])).unwrap();
-    world.run(2, ALL);
-    assert_eq!(
-        (world.requests.len(), world.replica.counts().refused),
-        (0, 1)
-    );
+fn a_clients_stream_brings_nothing_but_long_requests() {
+    for message in [reply(1, 2000), request(1, 100)] {
+        let mut world = World::new(1, false);
+        // The first connection is that for requests.
+        world.wires.write(2, &[IoSlice::new(&message)]).unwrap();
+        world.run(2, ALL);
+        assert_eq!(
+            (world.requests.len(), world.replica.counts().refused),
+            (0, 1)
+        );
+    }
 }
 
 #[test]
