@@ -35,6 +35,10 @@ pub(crate) struct Export {
     #[argh(option)]
     output: PathBuf,
 
+    /// write the format of Valkey 9, which doesn't load Redis's hash fields with a TTL
+    #[argh(switch)]
+    valkey: bool,
+
     /// the configuration file (default: $ELECTRODE_CONFIG, then ./config.txt)
     #[argh(option)]
     config: Option<PathBuf>,
@@ -62,7 +66,7 @@ pub(crate) fn run(arguments: &Export) -> ExitCode {
     let reader = SnapshotReader::begin(&addresses, key, arguments.timeout.0);
     match reader
         .map_err(Into::into)
-        .and_then(|it| write(it, &arguments.output))
+        .and_then(|it| write(it, &arguments.output, arguments.valkey))
     {
         Ok((keys, op)) => {
             let path = arguments.output.display();
@@ -74,7 +78,11 @@ pub(crate) fn run(arguments: &Export) -> ExitCode {
 }
 
 /// The file gets its name only when it is whole. Returns the number of keys, and the last op.
-fn write(mut reader: SnapshotReader, path: &Path) -> anyhow::Result<(u64, OpNumber)> {
+fn write(
+    mut reader: SnapshotReader,
+    path: &Path,
+    for_valkey: bool,
+) -> anyhow::Result<(u64, OpNumber)> {
     let app = reader.app();
     ensure!(
         app == "kv",
@@ -87,7 +95,11 @@ fn write(mut reader: SnapshotReader, path: &Path) -> anyhow::Result<(u64, OpNumb
     let directory = path.parent().filter(|it| !it.as_os_str().is_empty());
     let directory = directory.unwrap_or(Path::new("."));
     let mut file = NamedTempFile::with_prefix_in(".export-", directory).with_context(writing)?;
-    let mut export = rdb::Export::begin(&mut file).with_context(writing)?;
+    let export = match for_valkey {
+        true => rdb::Export::begin_for_valkey(&mut file),
+        false => rdb::Export::begin(&mut file),
+    };
+    let mut export = export.with_context(writing)?;
     let bar = progress::bar("exporting", reader.bytes());
     while let Some(chunk) = reader.next_chunk()? {
         export.add(&chunk).with_context(writing)?;

@@ -13,7 +13,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use anyhow::{Context as _, anyhow, ensure};
 use argh::FromArgs;
 use electrode::RequestError;
-use electrode_store::rdb::{self, Problem, Restore, Summary};
+use electrode_store::rdb::{self, Restore, Summary};
 use indicatif::HumanCount;
 
 use crate::arguments::{Time, USAGE};
@@ -137,6 +137,12 @@ fn import(arguments: &Import) -> Result<Summary, Failure> {
         drops_field_ttls: arguments.drop_field_ttls,
     };
     let summary = read(import, &file, "checking", |_| Ok(())).with_context(|| name.clone())?;
+    if summary.is_aof_base {
+        eprintln!(
+            "electrode import: warning: {name} is the base of an AOF, and lacks the writes in its incremental \
+             files; to get those too, load the AOF into Redis and import from there"
+        );
+    }
     let Some((mut writer, occupied)) = writer.zip(occupied) else {
         return Ok(summary);
     };
@@ -177,12 +183,7 @@ fn read(
         }
     });
     written?;
-    read.map_err(|error| match error.problem {
-        Problem::FieldTtl => {
-            anyhow!("{error}; --drop-field-ttls imports such fields without their TTL")
-        }
-        _ => error.into(),
-    })
+    Ok(read?)
 }
 
 fn report(summary: &Summary, action: &str) {

@@ -58,6 +58,8 @@ pub(crate) struct Request {
     pub(crate) publishes: bool,
     /// Whether a store of level 1 can't execute it.
     pub(crate) needs_level: bool,
+    /// Whether one of them came with level 3.
+    pub(crate) needs_level_3: bool,
     /// The highest [`Command::deterministic_from`] among them.
     pub(crate) deterministic_from: u32,
     pub(crate) marks: Marks,
@@ -88,6 +90,7 @@ impl Request {
         self.writes |= is_script || command.flags.contains(Flags::WRITE);
         self.publishes |= command.group == Group::PubSub;
         self.needs_level |= is_script || command.level >= electrode_store::level::BATCHES;
+        self.needs_level_3 |= command.level_for(words) >= electrode_store::level::SETTINGS;
         self.deterministic_from = self.deterministic_from.max(command.deterministic_from);
         if is_script {
             self.marks |= Marks::AT_PRIMARY;

@@ -31,6 +31,8 @@ pub struct Command {
     /// The level of operations from which on the store knows it
     /// ([`StateMachine::level`](electrode_vr::StateMachine::level)).
     pub level: u32,
+    /// Finds the level that the options of a call need.
+    level_by: Option<FindLevel>,
     /// Below this level replicas may give different replies, so only one of them may execute it.
     pub deterministic_from: u32,
     /// The keyspace event of its changes.
@@ -78,6 +80,9 @@ pub struct Keys {
 
 /// Finds the keys among the words of a call.
 pub type FindKeys = for<'a> fn(&[&'a [u8]]) -> Vec<&'a [u8]>;
+
+/// Finds the level that a call needs, from its words.
+pub type FindLevel = fn(&[&[u8]]) -> u32;
 
 bitflags! {
     /// What a command does. The flags in [`Flags::OF_REDIS`] have the names of Redis's COMMAND.
@@ -215,6 +220,7 @@ impl Command {
             },
             subcommands: &[],
             level: 0,
+            level_by: None,
             deterministic_from: 0,
             event: name,
             more: Categories::empty(),
@@ -228,6 +234,19 @@ impl Command {
     pub const fn since_level(mut self, level: u32) -> Command {
         self.level = level;
         self
+    }
+
+    /// The same for a command with options that came at later levels.
+    #[must_use]
+    pub const fn level_by(mut self, by: FindLevel) -> Command {
+        self.level_by = Some(by);
+        self
+    }
+
+    /// The level that a call needs.
+    #[must_use]
+    pub fn level_for(&self, words: &[&[u8]]) -> u32 {
+        self.level.max(self.level_by.map_or(0, |by| by(words)))
     }
 
     /// The same for a read on whose reply replicas agree only from this level on.

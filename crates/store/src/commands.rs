@@ -9,9 +9,11 @@ mod bitfield;
 mod bits;
 pub(crate) mod call;
 mod chosen;
+mod conditional;
 mod describe;
 mod dump;
 mod expiry;
+mod field_expiry;
 mod geo;
 mod glob;
 mod hashes;
@@ -108,8 +110,10 @@ const FAMILIES: &[&[Entry]] = &[
     describe::COMMANDS,
     expiry::COMMANDS,
     strings::COMMANDS,
+    conditional::COMMANDS,
     bits::COMMANDS,
     hashes::COMMANDS,
+    field_expiry::COMMANDS,
     lists::COMMANDS,
     list_moves::COMMANDS,
     sets::COMMANDS,
@@ -279,7 +283,7 @@ fn run_all<'a>(
     quota: Option<Quota>,
 ) -> Vec<u8> {
     let result = |outcome: Outcome<'_>| put(&outcome, vec![PIPELINE_RESULT]);
-    let changed = |(key, version): &(&[u8], u64)| space.look().version(key) != *version;
+    let changed = |(key, version): &(&[u8], u64)| !space.look().is_unchanged(key, *version);
     if pipeline.watched.iter().any(changed) {
         return result(Outcome::Aborted);
     }

@@ -4,5 +4,6 @@ pub(crate) mod clocks;
 pub(crate) mod created;
 pub(crate) mod history;
 pub(crate) mod keyspace;
+pub(crate) mod schedule;
 pub(crate) mod tree;
 pub(crate) mod value;

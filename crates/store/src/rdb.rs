@@ -1,7 +1,8 @@
 //! Redis's RDB format: files, and the payloads of DUMP and RESTORE.
 //!
-//! All encodings of Redis up to 8.0 and of Valkey 9 are read. What is written has version 10, which
-//! Redis 7.0 loads. Values are read and written element by element.
+//! The encodings of Redis up to 8.8 and of Valkey 9 are read, for the store's types. What is written has
+//! version 10, which Redis 7.0 loads. A hash with deadlines needs Redis 7.4 or Valkey 9, whose encodings
+//! differ. Values are read and written element by element.
 
 mod builder;
 mod export;
@@ -17,7 +18,7 @@ use std::io;
 
 use crc::{CRC_64_REDIS, Crc, Table};
 
-pub(crate) use builder::Builder;
+pub(crate) use builder::{Builder, Item};
 pub use export::Export;
 pub use import::{Import, Restore, Summary};
 
@@ -28,6 +29,12 @@ const VERSION: u16 = 10;
 
 /// The first version whose streams say whether a consumer ever got entries.
 const VERSION_WITH_ACTIVE_TIME: u16 = 11;
+
+/// The first version of Redis whose hashes have deadlines.
+const VERSION_WITH_FIELD_TTLS: u16 = 12;
+
+/// The first version whose streams have idempotent producers: that of Redis 8.6.
+const VERSION_WITH_PRODUCERS: u16 = 13;
 
 /// Valkey 9's version. From there on it gives the types above 21 other meanings than Redis.
 const VALKEY_VERSION: u16 = 80;
@@ -58,6 +65,8 @@ mod kind {
     pub(crate) const VALKEY_HASH_WITH_TTLS: u8 = 22;
     pub(crate) const HASH_WITH_TTLS: u8 = 24;
     pub(crate) const HASH_LISTPACK_WITH_TTLS: u8 = 25;
+    pub(crate) const STREAM_4: u8 = 26;
+    pub(crate) const STREAM_5: u8 = 27;
 }
 
 /// The byte in front of a file's other records.
@@ -122,7 +131,7 @@ pub enum Problem {
     /// A value or a record has a type that isn't known.
     #[error("type {0} is unknown: the file is damaged, or uses a feature of a later Redis")]
     UnknownType(u8),
-    /// A hash has a field with its own TTL.
+    /// A hash has a field with its own TTL, and the group is below [`SETTINGS`](crate::level::SETTINGS).
     #[error("a hash field has a TTL, and only keys can expire here")]
     FieldTtl,
     /// A database doesn't exist here.

@@ -7,6 +7,7 @@
 use crate::command::Flags;
 use crate::commands::find;
 use crate::data::created::hash_of;
+use crate::data::keyspace::FIELDS_EXPIRED;
 
 /// Something that an op did, or that went by unseen.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -136,9 +137,14 @@ impl Events {
         (self.event, self.always) = (event, always);
     }
 
+    /// What [`Events::begin_event`] was last given.
+    pub(crate) fn present(&self) -> (&'static str, bool) {
+        (self.event, self.always)
+    }
+
     /// A key has changed. Without an event it is that of the command.
     pub(crate) fn changed(&mut self, db: u8, event: Option<&'static str>, key: &[u8]) {
-        if self.wanted.keys && (!self.muted || event == Some("expired")) {
+        if self.wanted.keys && (!self.muted || matches!(event, Some("expired" | FIELDS_EXPIRED))) {
             self.list.push(Event::Changed {
                 db,
                 event: event.unwrap_or(self.event),
@@ -216,6 +222,7 @@ impl Events {
 pub fn class_of(event: &str) -> u8 {
     match event {
         "rename_from" | "rename_to" | "move_from" | "move_to" | "copy_to" => b'g',
+        FIELDS_EXPIRED => b'h',
         "sortstore" => b'l',
         "zincr" | "georadiusstore" => b'z',
         _ if event.starts_with("xgroup-") => b't',

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use electrode_store::batch::{Commands, Header, Kind, Marks, Unit};
 use electrode_store::watch::{Event, Wanted};
 use electrode_store::{Kv, level};
-use electrode_test_commands::{OWN_SHAPES, Random, SHAPES, Workload};
+use electrode_test_commands::{Random, Workload, all_shapes};
 use electrode_vr::{ClientId, Context, OpNumber, SplitMix64, StateMachine as _, UnixTime};
 
 /// What a command may take besides its reply and what it stores.
@@ -162,7 +162,7 @@ fn check(kv: &Kv, words: &[String]) {
 fn no_command_takes_much_more_memory_than_it_returns_and_stores() {
     let (mut kv, mut random) = (store(), Random(SplitMix64(1)));
     let mut workload = Workload::new(0, 0);
-    for shape in SHAPES.trim().lines().chain(OWN_SHAPES.trim().lines()) {
+    for shape in all_shapes() {
         for _ in 0..electrode_testkit::cases(30) {
             let mut call = workload.call_of(shape);
             let places: Vec<_> = (1..call.len())

@@ -190,6 +190,31 @@ restore $k 0|$r $b replace? idletime:$n? freq:$n?
 restore $k $w $b absttl replace?
 ";
 
+/// Shapes of commands and options that Redis 7.0 lacks, to which Valkey 9 answers alike.
+pub const VALKEY_9_SHAPES: &str = "
+hexpire|hpexpire $h $r nx|xx? fields:1:$m|fields:3:$m:$m:$m
+hexpireat|hpexpireat $h $w nx|xx|gt|lt? fields:1:$m|fields:3:$m:$m:$m
+hpexpireat $h 9999999999998|9999999999999 nx|xx|gt|lt? nx|xx|gt|lt? fields 2|2|2|1|0|x $m $m
+httl|hpttl|hexpiretime|hpexpiretime $h fields:1:$m|fields:4:$m:$m:$m:$m
+hpersist $h fields:1:$m|fields:3:$m:$m:$m
+hgetdel $h fields:1:$m|fields:2:$m:$m
+hgetex $h persist|ex:$r|px:$r|exat:$w|pxat:$w? fields:1:$m|fields:3:$m:$m:$m
+hsetex $h nx|xx? fnx|fxx? keepttl|ex:$r|px:$r|exat:$w|pxat:$w? fields:1:$m:$v|fields:2:$m:$v:$m:$v
+hsetex $h pxat:9999999999999|ex:100000000 fields 3 $m $v $m $v $m $v
+set $s a|b|$v ifeq:a|ifeq:$v? get? keepttl|pxat:9999999999999?
+set $s a nx|xx? ifeq a|b
+delifeq $s a|$v
+";
+
+/// The same for Redis 8. The digest is that of `a`.
+pub const REDIS_8_SHAPES: &str = "
+set $s a|b|$v ifeq:a|ifne:a|ifeq:$v|ifne:$v? get? keepttl|pxat:9999999999999?
+set $s a|b ifdeq|ifdne e6c632b61e964e1f|E6C632B61E964E1F|0000000000000000
+delex $k ifeq:a|ifne:a|ifeq:$v|ifne:$v|ifeq|x:a?
+delex $s ifdeq|ifdne e6c632b61e964e1f|0000000000000000|x
+digest $s
+";
+
 /// Shapes to which Redis answers differently, or that would leave little to compare. They also have a
 /// cursor (C), a short duration (R), and a count that may be large (N).
 pub const OWN_SHAPES: &str = "
@@ -204,6 +229,10 @@ hscan $h $C match:*1*? count:$N? novalues?
 zscan $z $C match:*1*? count:$N?
 pexpire $k $R
 set $s $v px $R
+hpexpire $h $R nx|xx|gt|lt? fields 3 $m $m $m
+hsetex $h px $R fields 2 $m $v $m $v
+hgetex $h px $R fields 2 $m $m
+restore $h 0 $b append|merge
 spop $t $N?
 srandmember $t $N
 hrandfield $h $N withvalues?
@@ -222,6 +251,12 @@ xpending $q g1|g2 idle 3 - + $N
 xinfo consumers $q g1|g2
 xinfo stream $q full count:$N?
 ";
+
+/// Every shape.
+pub fn all_shapes() -> impl Iterator<Item = &'static str> {
+    let lists = [SHAPES, VALKEY_9_SHAPES, REDIS_8_SHAPES, OWN_SHAPES];
+    lists.into_iter().flat_map(|list| list.trim().lines())
+}
 
 /// A word that starts so stands for Redis's DUMP of the key that follows.
 pub const PAYLOAD_OF: &str = "payload of ";

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use electrode_vr::SplitMix64;
 
-use crate::{OWN_SHAPES, Random, SHAPES};
+use crate::{Random, all_shapes};
 
 /// Numbers of elements: a node of a tree, the packed forms, Redis's encodings, a stream's node, a page
 /// of SCAN, two levels of nodes, and the steps of an op.
@@ -67,9 +67,8 @@ impl Workload {
         let at = random.below(KINDS.len() + 2);
         let kinds = KINDS.get(at..=at).unwrap_or(KINDS);
         let class = format!("${}", char::from(kinds[0]));
-        let all = SHAPES.trim().lines().chain(OWN_SHAPES.trim().lines());
-        let shapes =
-            all.filter(|shape| kinds.len() > 1 || shape.contains(&class) || shape.contains("$k"));
+        let shapes = all_shapes()
+            .filter(|shape| kinds.len() > 1 || shape.contains(&class) || shape.contains("$k"));
         Workload {
             random,
             shapes: shapes.collect(),
@@ -163,6 +162,18 @@ impl Workload {
                 [group].into_iter().chain(entries).collect()
             }
         };
+        if kind == b'h' && random.below(2) == 0 {
+            // Often more fields expire at once than an op removes.
+            let fields = count - random.below(2).min(count - 1);
+            let ms = (1 + random.below(60)).to_string();
+            let front = line(&["hpexpire", &key, &ms, "fields", &fields.to_string()]);
+            calls.push(
+                front
+                    .into_iter()
+                    .chain((0..fields).map(|at| element(at, length)))
+                    .collect(),
+            );
+        }
         if random.below(3) > 0 {
             calls.insert(0, line(&["del", &key]));
         }

@@ -130,13 +130,13 @@ impl Front {
         // A replica that isn't normal may not know the group's level yet.
         let waits =
             !is_normal && (request.is_barrier || (request.atomic && !standing.has_batches()));
-        let is_admin = request.marks.contains(Marks::ADMIN);
+        let needs_level_3 = request.needs_level_3 || request.marks.contains(Marks::ADMIN);
         if waits
             || (needs_level && !standing.has_batches())
-            || (is_admin && standing.level < level::SETTINGS)
+            || (needs_level_3 && standing.level < level::SETTINGS)
         {
             let problem = match is_normal {
-                true if is_admin => {
+                true if needs_level_3 => {
                     "the command needs every replica to run 0.3.0 or later: finish the upgrade"
                 }
                 true => "the command needs every replica to run 0.2.0 or later: finish the upgrade",

@@ -102,6 +102,7 @@ fn encoding(value: &Value, is_small: bool) -> &'static str {
         Value::String(bytes) if bytes.len() <= SHORT_STRING => "embstr",
         Value::String(_) => "raw",
         Value::Stream(_) => "stream",
+        _ if is_small && value.deadlines().is_some() => "listpackex",
         _ if is_small => "listpack",
         Value::List(_) => "quicklist",
         Value::Hash(_) | Value::Set(_) => "hashtable",

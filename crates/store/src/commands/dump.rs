@@ -1,11 +1,14 @@
 //! DUMP and RESTORE: a value as bytes that Redis reads and writes too.
 
+use super::hashes::unexpired;
 use super::{Call, Done, Failure, family};
 use crate::answer::Answer;
+use crate::data::clocks::Clocks;
 use crate::data::keyspace::Keyspace;
 use crate::data::value::Value;
+use crate::level;
 use crate::rdb::payload::{Payload, encode};
-use crate::rdb::{Builder, Problem};
+use crate::rdb::{Builder, Item, Problem};
 
 family! { Generic:
     "dump" 2 Read(dump) [] (1 1 1) "2.6.0" "Returns a value in Redis's serialization format."
@@ -17,13 +20,22 @@ family! { Generic:
 /// The steps for adding an element.
 const ADD: usize = 2;
 
+/// A clone of a value, without fields that have expired.
+fn visible(value: &Value, call: &mut Call<'_>, now: Clocks) -> Done<Value> {
+    Ok(match value {
+        Value::Hash(hash) => Value::Hash(unexpired(hash, call, now)?.into_owned()),
+        other => other.clone(),
+    })
+}
+
 fn dump(space: &Keyspace, call: &mut Call<'_>) -> Done {
     let Some(entry) = space.entry(call.words[1]) else {
         return call.answer(Answer::Null);
     };
     call.spend(entry.value.len())?;
     call.spend_bytes(usize::try_from(entry.value.bytes()).unwrap_or(usize::MAX))?;
-    call.bulk(&encode(&entry.value))
+    let value = visible(&entry.value, call, space.clocks())?;
+    call.bulk(&encode(&value, space.clocks()))
 }
 
 #[derive(Default)]
@@ -33,6 +45,8 @@ struct Options {
     /// APPEND isn't Redis's. It adds the payload's elements to the key's, so that an import can send
     /// a collection of any size in short commands.
     appends: bool,
+    /// MERGE does the same, and creates a missing key.
+    creates: bool,
 }
 
 impl Options {
@@ -44,6 +58,9 @@ impl Options {
             match call.words[at].to_ascii_lowercase().as_slice() {
                 b"replace" if !options.appends => options.replaces = true,
                 b"append" if !options.replaces => options.appends = true,
+                b"merge" if !options.replaces && call.level() >= level::SETTINGS => {
+                    (options.appends, options.creates) = (true, true);
+                }
                 b"absttl" => options.is_absolute = true,
                 b"idletime" if has_value && !has_frequency => {
                     (at, has_idle_time) = (at + 1, true);
@@ -67,37 +84,49 @@ impl Options {
     }
 }
 
-/// The payload's value, after the elements of `known`.
-fn decode(call: &mut Call<'_>, known: Option<Value>) -> Done<Value> {
+/// The payload's value, after the elements of `known`. `None`: all of its fields have expired.
+fn decode(call: &mut Call<'_>, known: Option<Value>, now: Clocks) -> Done<Option<Value>> {
     const BAD: Failure = Failure::error("ERR Bad data format");
     let bytes = call.words[3];
     call.spend_bytes(bytes.len())?;
-    let payload = Payload::verify(bytes).ok_or(Failure::error(
+    let payload = Payload::verify(bytes, call.level()).ok_or(Failure::error(
         "ERR DUMP payload version or checksum are wrong",
     ))?;
-    let mut builder = Builder { value: known };
+    let (mut builder, mut has_skipped) = (Builder { value: known }, false);
     let read = payload.read(&mut |item| {
         let spent = call
             .spend(ADD)
             .and_then(|()| call.spend_bytes(item.bytes()));
         spent.map_err(|_| Problem::Stopped)?;
-        builder.add(item)
+        match item {
+            Item::Field(_, _, Some(_)) if call.level() < level::SETTINGS => {
+                // An element that is too long has its own error.
+                Builder::default().add(item).and(Err(Problem::FieldTtl))
+            }
+            Item::Field(_, _, Some(time)) if time < now.wall => {
+                has_skipped = true;
+                Ok(())
+            }
+            _ => builder.add(item),
+        }
     });
     match read {
-        Ok(()) => builder.value.ok_or(BAD),
+        Ok(()) if builder.value.is_some() || has_skipped => Ok(builder.value),
         Err(Problem::Stopped) => Err(Failure::TooCostly),
         Err(problem @ (Problem::FieldTtl | Problem::TooLong(_))) => Err(Failure::Error(
             format!("ERR Bad data format: {problem}").into(),
         )),
-        Err(_) => Err(BAD),
+        _ => Err(BAD),
     }
 }
 
 fn restore(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     let (key, options) = (call.words[1], Options::read(call)?);
     let known = match space.entry(key) {
-        Some(entry) if options.appends => Some(entry.value.clone()),
-        None if options.appends => return Err(Failure::error("ERR no such key")),
+        Some(entry) if options.appends => Some(visible(&entry.value, call, space.clocks())?),
+        None if options.appends && !options.creates => {
+            return Err(Failure::error("ERR no such key"));
+        }
         Some(_) if !options.replaces => {
             return Err(Failure::error("BUSYKEY Target key name already exists."));
         }
@@ -105,8 +134,12 @@ fn restore(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     };
     let ttl = u64::try_from(call.number(2)?);
     let ttl = ttl.map_err(|_| Failure::error("ERR Invalid TTL value, must be >= 0"))?;
-    let value = decode(call, known)?;
+    let value = decode(call, known, space.clocks())?;
     call.ok()?;
+    let Some(value) = value else {
+        space.remove(key);
+        return Ok(());
+    };
     match (ttl, options.is_absolute) {
         (0, _) => space.put(key, value, 0),
         (_, false) => space.put(key, value, space.clocks().after(ttl)),

@@ -1,5 +1,7 @@
 //! When keys expire. The time is that of the op, so it is the same at every replica.
 
+use std::ops::Range;
+
 use super::call::shown;
 use super::{Call, Done, Failure, family};
 use crate::data::clocks::Clocks;
@@ -48,7 +50,7 @@ impl Span {
     }
 
     /// The time in milliseconds since 1970; `None` if it is out of range.
-    fn time(self, number: i64, now: u64) -> Option<i64> {
+    pub(super) fn time(self, number: i64, now: u64) -> Option<i64> {
         let now = i64::try_from(now).ok()?;
         match self {
             Span::Seconds => number.checked_mul(1000)?.checked_add(now),
@@ -59,7 +61,7 @@ impl Span {
     }
 
     /// The deadline for such a time, which a duration puts after now.
-    fn deadline(self, time: u64, now: Clocks) -> u64 {
+    pub(super) fn deadline(self, time: u64, now: Clocks) -> u64 {
         match self {
             Span::Seconds | Span::Milliseconds => now.after(time.saturating_sub(now.wall)),
             Span::AtSecond | Span::AtMillisecond => time,
@@ -67,7 +69,7 @@ impl Span {
     }
 }
 
-fn invalid(call: &Call<'_>) -> Failure {
+pub(super) fn invalid(call: &Call<'_>) -> Failure {
     let name = String::from_utf8_lossy(call.words[0]).to_lowercase();
     Failure::Error(format!("ERR invalid expire time in '{name}' command").into())
 }
@@ -83,7 +85,7 @@ pub(super) fn time(call: &Call<'_>, span: Span, at: usize, now: Clocks) -> Done<
 
 /// Conditions for a new expiry.
 #[derive(Default)]
-struct Conditions {
+pub(super) struct Conditions {
     only_new: bool,
     only_known: bool,
     only_later: bool,
@@ -91,9 +93,10 @@ struct Conditions {
 }
 
 impl Conditions {
-    fn read(call: &Call<'_>) -> Done<Conditions> {
+    /// Reads the words at these places.
+    pub(super) fn read(call: &Call<'_>, places: Range<usize>) -> Done<Conditions> {
         let mut conditions = Conditions::default();
-        for at in 3..call.words.len() {
+        for at in places {
             let condition = match call.words[at].to_ascii_lowercase().as_slice() {
                 b"nx" => &mut conditions.only_new,
                 b"xx" => &mut conditions.only_known,
@@ -133,7 +136,7 @@ impl Conditions {
     }
 
     /// A key that doesn't expire expires later than any other.
-    fn hold(&self, known: u64, new: u64) -> bool {
+    pub(super) fn hold(&self, known: u64, new: u64) -> bool {
         let later = known != 0 && new > known;
         let sooner = known == 0 || new < known;
         !(self.only_new && known != 0
@@ -158,7 +161,7 @@ pub(super) fn expire_at(
 }
 
 fn set(space: &mut Keyspace, call: &mut Call<'_>, span: Span) -> Done {
-    let conditions = Conditions::read(call)?;
+    let conditions = Conditions::read(call, 3..call.words.len())?;
     let time = span.time(call.number(2)?, space.now());
     let time = time.ok_or_else(|| invalid(call))?;
     let key = call.words[1];
@@ -200,15 +203,17 @@ fn persist(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     call.flag(expires)
 }
 
+/// Milliseconds in units of so many, to the nearest one.
+pub(super) fn rounded(ms: u64, unit: u64) -> i64 {
+    i64::try_from(ms.saturating_add(unit / 2) / unit).unwrap_or(i64::MAX)
+}
+
 /// Answers what `ms` makes of the key's deadline, in units of so many milliseconds.
 fn report(space: &Keyspace, call: &mut Call<'_>, unit: u64, ms: impl Fn(u64) -> u64) -> Done {
     match space.entry(call.words[1]).map(|entry| entry.expires) {
         None => call.integer(-2),
         Some(0) => call.integer(-1),
-        Some(expires) => {
-            let rounded = ms(expires).saturating_add(unit / 2) / unit;
-            call.integer(i64::try_from(rounded).unwrap_or(i64::MAX))
-        }
+        Some(expires) => call.integer(rounded(ms(expires), unit)),
     }
 }
 

@@ -1,9 +1,12 @@
 //! Hashes: fields with values.
 
+use std::borrow::Cow;
+
 use super::numbers::{digits, integer};
 use super::strings::{add_decimal, add_doubles, increment};
 use super::{Call, Done, Failure, family};
 use crate::answer::Answer;
+use crate::data::clocks::Clocks;
 use crate::data::keyspace::Keyspace;
 use crate::data::value::Hash;
 
@@ -32,9 +35,26 @@ family! { Hash:
     "hvals" 2 Read(hvals) [] (1 1 1) "2.0.0" "Returns the values of all fields.";
 }
 
+/// The steps for removing a field that has expired.
+const REMOVE: usize = 4;
+
+/// A hash without the fields that have expired.
+pub(super) fn unexpired<'a>(
+    hash: &'a Hash,
+    call: &mut Call<'_>,
+    now: Clocks,
+) -> Done<Cow<'a, Hash>> {
+    let (mut hash, count) = (Cow::Borrowed(hash), hash.count_expired(now));
+    if count > 0 {
+        call.spend(count * REMOVE)?;
+        hash.to_mut().remove_expired(now, count);
+    }
+    Ok(hash)
+}
+
 fn value<'a>(space: &'a Keyspace, call: &Call<'_>) -> Done<Option<&'a [u8]>> {
     let hash = space.read::<Hash>(call.words[1])?;
-    Ok(hash.and_then(|hash| hash.value(call.words[2])))
+    Ok(hash.and_then(|hash| hash.value_at(call.words[2], space.clocks())))
 }
 
 fn hget(space: &Keyspace, call: &mut Call<'_>) -> Done {
@@ -53,14 +73,16 @@ fn hstrlen(space: &Keyspace, call: &mut Call<'_>) -> Done {
 
 fn hlen(space: &Keyspace, call: &mut Call<'_>) -> Done {
     let hash = space.read::<Hash>(call.words[1])?;
-    call.count(hash.map_or(0, Hash::len))
+    call.count(hash.map_or(0, |hash| hash.len() - hash.count_expired(space.clocks())))
 }
 
 fn hmget(space: &Keyspace, call: &mut Call<'_>) -> Done {
     let hash = space.read::<Hash>(call.words[1])?;
     let fields = &call.words[2..];
     call.items(Answer::Array, fields.len())?;
-    let mut values = fields.iter().map(|field| hash?.value(field));
+    let mut values = fields
+        .iter()
+        .map(|field| hash?.value_at(field, space.clocks()));
     values.try_for_each(|value| call.bulk_or_null(value))
 }
 
@@ -74,6 +96,7 @@ fn all(
     let Some(hash) = space.read::<Hash>(call.words[1])? else {
         return call.answer(container(0));
     };
+    let hash = unexpired(hash, call, space.clocks())?;
     call.items(container, hash.len())?;
     hash.fields()
         .iter()
@@ -101,6 +124,10 @@ fn hvals(space: &Keyspace, call: &mut Call<'_>) -> Done {
 
 fn hrandfield(space: &Keyspace, call: &mut Call<'_>) -> Done {
     let hash = space.read::<Hash>(call.words[1])?;
+    let hash = hash
+        .map(|hash| unexpired(hash, call, space.clocks()))
+        .transpose()?;
+    let hash = hash.as_deref();
     call.random_parts(hash.map_or(0, Hash::len), "withvalues", |at| {
         let field = hash.and_then(|hash| hash.fields().get(at));
         let (field, value) = field.expect("it is below len");
@@ -115,11 +142,13 @@ fn set_all(space: &mut Keyspace, call: &Call<'_>) -> Done<usize> {
         let command = super::find(call.words[0]).expect("it is being executed");
         return Err(Failure::Error(command.arity_error().into()));
     }
+    space.sweep_named(call.words[1], pairs.iter().step_by(2));
     space.change(call.words[1], |hash: &mut Hash| {
-        let pairs = pairs.chunks_exact(2);
-        pairs
-            .filter(|pair| hash.set_at_level(call.level(), pair[0], pair[1]))
-            .count()
+        let is_new = |pair: &&[&[u8]]| {
+            hash.set_deadline(pair[0], 0);
+            hash.set_at_level(call.level(), pair[0], pair[1])
+        };
+        pairs.chunks_exact(2).filter(is_new).count()
     })
 }
 
@@ -135,6 +164,7 @@ fn hmset(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
 
 fn hsetnx(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     let (field, value) = (call.words[2], call.words[3]);
+    space.sweep_named(call.words[1], [&field]);
     let is_new = space.change(call.words[1], |hash: &mut Hash| {
         hash.value(field).is_none() && hash.set_at_level(call.level(), field, value)
     })?;
@@ -143,6 +173,7 @@ fn hsetnx(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
 
 fn hdel(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     let fields = &call.words[2..];
+    space.sweep_named(call.words[1], fields);
     let removed = space.change(call.words[1], |hash: &mut Hash| {
         fields.iter().filter(|field| hash.remove(field)).count()
     })?;
@@ -157,6 +188,7 @@ fn hincrby(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     };
     let sum = number.checked_add(by);
     let sum = sum.ok_or(Failure::error("ERR increment or decrement would overflow"))?;
+    space.sweep_named(call.words[1], &call.words[2..3]);
     space.change(call.words[1], |hash: &mut Hash| {
         hash.set_at_level(call.level(), call.words[2], &digits(sum))
     })?;
@@ -175,6 +207,7 @@ fn hincrbyfloat(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
                 .ok_or(error)
         })?;
     call.bulk(sum.as_bytes())?;
+    space.sweep_named(call.words[1], &call.words[2..3]);
     space.change(call.words[1], |hash: &mut Hash| {
         hash.set_at_level(call.level(), call.words[2], sum.as_bytes())
     })?;

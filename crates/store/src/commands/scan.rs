@@ -203,9 +203,10 @@ fn hscan(space: &Keyspace, call: &mut Call<'_>) -> Done {
         return begin(call, 0, 0);
     };
     let with_values = !options.no_values;
-    let (cursor, fields) = options.page_of(call, hash.fields(), |(field, value)| {
+    let (cursor, mut fields) = options.page_of(call, hash.fields(), |(field, value)| {
         (field, if with_values { value.len() } else { 0 })
     })?;
+    fields.retain(|(field, _)| !space.clocks().has_passed(hash.deadline(field)));
     begin(call, cursor, fields.len() * (1 + usize::from(with_values)))?;
     fields.iter().try_for_each(|(field, value)| {
         call.bulk(field)?;

@@ -112,7 +112,7 @@ impl<'a> Pattern<'a> {
         };
         match (space.entry(&key).map(|entry| &entry.value), field) {
             (Some(Value::String(bytes)), None) => Some(bytes),
-            (Some(Value::Hash(hash)), Some(field)) => hash.value(field),
+            (Some(Value::Hash(hash)), Some(field)) => hash.value_at(field, space.clocks()),
             _ => None,
         }
     }

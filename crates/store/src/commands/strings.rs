@@ -1,5 +1,6 @@
 //! Strings.
 
+use super::conditional::{Comparison, level_of_set};
 use super::expiry::{Span, expire_at, time};
 use super::numbers::{Decimal, digits, float, integer, span_of_string};
 use super::{Call, Done, Failure, family};
@@ -36,7 +37,7 @@ family! { String:
     "psetex" 4 Write(psetex) [DENYOOM NO_USE] (1 1 1) "2.6.0" "Sets a string that expires after some milliseconds."
         .needs(Write).event("set");
     "set" -3 Write(set) [DENYOOM NO_USE] (1 1 1) "1.0.0" "Sets a string, perhaps under a condition or for some time."
-        .needs_by(|words| crate::command::Access::of(has_option(words, 3, "get"), true));
+        .needs_by(|words| crate::command::Access::of(has_option(words, 3, "get"), true)).level_by(level_of_set);
     "setex" 4 Write(setex) [DENYOOM NO_USE] (1 1 1) "2.0.0" "Sets a string that expires after some seconds."
         .needs(Write).event("set");
     "setnx" 3 Write(setnx) [DENYOOM FAST] (1 1 1) "1.0.0" "Sets a string if the key doesn't exist."
@@ -85,16 +86,17 @@ fn getrange(space: &Keyspace, call: &mut Call<'_>) -> Done {
 
 /// The options of SET.
 #[derive(Default)]
-struct Options {
+struct Options<'a> {
     /// Set only if the key exists, or only if it doesn't.
     if_exists: Option<bool>,
+    comparison: Option<Comparison<'a>>,
     answers_old: bool,
     keeps_expiry: bool,
     expires: Option<u64>,
 }
 
-impl Options {
-    fn read(call: &Call<'_>, now: Clocks) -> Done<Options> {
+impl<'a> Options<'a> {
+    fn read(call: &Call<'a>, now: Clocks) -> Done<Options<'a>> {
         let mut options = Options::default();
         let mut at = 3;
         while at < call.words.len() {
@@ -112,12 +114,21 @@ impl Options {
             {
                 at += 1;
                 options.expires = Some(time(call, span, at, now)?);
+            } else if call.level() >= level::SETTINGS
+                && options.comparison.is_none()
+                && let Some(comparison) = Comparison::read(&call.words[at..])
+            {
+                at += 1;
+                options.comparison = Some(comparison);
             } else {
                 return Err(Failure::SYNTAX);
             }
             at += 1;
         }
-        Ok(options)
+        match options.comparison.is_some() && options.if_exists.is_some() {
+            true => Err(Failure::SYNTAX),
+            false => Ok(options),
+        }
     }
 }
 
@@ -130,10 +141,11 @@ fn set(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     }
     let needs_old = options.if_exists.is_some() || options.keeps_expiry;
     let known = needs_old.then(|| space.entry(key)).flatten();
-    if options
-        .if_exists
-        .is_some_and(|exists| exists != known.is_some())
-    {
+    let holds = match options.comparison {
+        Some(comparison) => comparison.holds(call, space.read(key)?)?,
+        None => (options.if_exists).is_none_or(|exists| exists == known.is_some()),
+    };
+    if !holds {
         return match options.answers_old {
             true => Ok(()),
             false => call.answer(Answer::Null),

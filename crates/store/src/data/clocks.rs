@@ -25,6 +25,11 @@ pub(crate) fn clock_of(deadline: u64) -> usize {
     usize::from(deadline >= ELAPSED)
 }
 
+/// The deadline for any millisecond since 1970.
+pub(crate) fn on_wall_clock(time: u64) -> u64 {
+    time.clamp(1, ELAPSED - 1)
+}
+
 impl Clocks {
     /// The clocks at an op.
     pub(crate) fn at_op(self, context: &Context) -> Clocks {

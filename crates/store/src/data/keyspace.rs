@@ -2,6 +2,7 @@
 //! in the history.
 
 mod database;
+mod fields;
 mod names;
 
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -18,6 +19,7 @@ use crate::watch::Events;
 
 use database::forget;
 pub(crate) use database::{Database, Entry};
+pub(crate) use fields::FIELDS_EXPIRED;
 use names::Names;
 
 /// The database in which the store's front keeps its own keys. Clients' databases have the numbers
@@ -97,8 +99,20 @@ impl PartialEq for Selected {
     }
 }
 
+/// The events of an entry that has expired by this time; none if it hasn't.
+#[inline]
+fn events_of_expiry(entry: &Entry, time: Clocks) -> &'static [&'static str] {
+    if !entry.has_expired(time) {
+        &[]
+    } else if time.has_passed(entry.expires) {
+        &["expired"]
+    } else {
+        &[FIELDS_EXPIRED, "del"]
+    }
+}
+
 impl Keyspace {
-    /// An op begins in database 0: time goes on, and some of the keys that have expired are removed.
+    /// An op begins in database 0: time goes on, and some keys and fields that have expired are removed.
     pub(crate) fn begin(&mut self, context: &Context) {
         self.clocks = self.clocks.at_op(context);
         if self.changes < context.floor {
@@ -114,6 +128,7 @@ impl Keyspace {
             let place = self.current().place(key).expect("a deadline has its key");
             self.remove_at(&place, "expired");
         }
+        self.sweep_fields();
         self.select(0);
     }
 
@@ -167,28 +182,28 @@ impl Keyspace {
         self.clocks
     }
 
-    /// The first deadline of each database on each clock, with its key.
-    fn deadlines(&self) -> impl Iterator<Item = (u8, u64, &[u8])> {
-        self.databases().flat_map(|(db, database)| {
-            let next = database.next_due();
-            next.map(move |due| (db, due.expires, &*due.key))
+    /// The first deadline of each database on each clock, of its keys and of their fields.
+    fn deadlines(&self) -> impl Iterator<Item = u64> {
+        self.databases().flat_map(|(_, database)| {
+            let first = database.due().first().chain(database.hashes_due().first());
+            first.map(|due| due.expires)
         })
     }
 
     /// A key of any database that has expired by this time, and hasn't been removed.
     fn first_due(&self, time: Clocks) -> Option<(u8, &[u8])> {
-        let due = self.deadlines().find(|due| time.has_passed(due.1));
-        due.map(|(db, _, key)| (db, key))
+        (self.databases())
+            .find_map(|(db, database)| Some((db, &**database.due().first_passed(time)?)))
     }
 
-    /// Whether a key of any database has a deadline.
+    /// Whether a key or a field of any database has a deadline.
     pub(crate) fn has_deadlines(&self) -> bool {
         self.deadlines().next().is_some()
     }
 
-    /// The milliseconds from a time until the first key of any database has expired; 0 if one has.
+    /// The milliseconds from a time until the first key or field of any database has expired; 0 if one has.
     pub(crate) fn next_deadline_in(&self, time: Clocks) -> Option<u64> {
-        let left = |(_, deadline, _)| match time.has_passed(deadline) {
+        let left = |deadline| match time.has_passed(deadline) {
             true => 0,
             false => time.left(deadline) + 1,
         };
@@ -242,13 +257,18 @@ impl Keyspace {
         self.entry(key).map_or(0, |entry| entry.version)
     }
 
-    /// Whether a key exists as of the last op, but not at a later time.
-    pub(crate) fn expires_before(&self, key: &[u8], time: Clocks) -> bool {
-        let entry = self.entry(key);
-        entry.is_some_and(|entry| time.has_passed(entry.expires))
+    /// Whether a key has this version still. A field that has expired is a change, also before its removal.
+    pub(crate) fn is_unchanged(&self, key: &[u8], version: u64) -> bool {
+        self.version(key) == version && !self.has_expired_fields(key)
     }
 
-    /// Whether a key of any database expires before a time.
+    /// Whether a key exists as of the last op, but it or one of its fields has expired by a later time.
+    pub(crate) fn expires_before(&self, key: &[u8], time: Clocks) -> bool {
+        let entry = self.entry(key);
+        entry.is_some_and(|entry| time.has_passed(entry.expires) || entry.has_field_due(time))
+    }
+
+    /// Whether a key or a field of any database expires before a time.
     pub(crate) fn any_expires_before(&self, time: Clocks) -> bool {
         self.next_deadline_in(time) == Some(0)
     }
@@ -256,7 +276,7 @@ impl Keyspace {
     /// The keys from one on, in the order of their bytes.
     pub(crate) fn range(&self, start: &[u8], inclusive: bool) -> impl Iterator<Item = &Entry> {
         let entries = self.current().range(start, inclusive);
-        entries.filter(|entry| !self.clocks.has_passed(entry.expires))
+        entries.filter(|entry| !entry.has_expired(self.clocks))
     }
 
     /// Number of keys with this prefix, counted as [`Keyspace::len`] does.
@@ -293,7 +313,7 @@ impl Keyspace {
     ) -> Result<R, Failure> {
         let place = self.current().place(key);
         let entry = place.ok().and_then(|place| self.entries().item(&place));
-        let entry = entry.filter(|entry| !self.clocks.has_passed(entry.expires));
+        let entry = entry.filter(|entry| !entry.has_expired(self.clocks));
         let (new, result) = match entry.map(|entry| &entry.value) {
             None => make(None)?,
             Some(Value::String(old)) => make(Some(old))?,
@@ -317,10 +337,11 @@ impl Keyspace {
         let replaced = match place {
             Ok(place) => database.update(&place, |entry| {
                 self.recent.changed(db, version, &entry.key, &value);
+                let ended = events_of_expiry(entry, self.clocks);
                 forget(std::mem::replace(&mut entry.value, value));
-                let old = std::mem::replace(&mut entry.expires, expires);
+                entry.expires = expires;
                 entry.stamp(version);
-                Some(old)
+                Some(ended)
             }),
             Err(place) => {
                 let entry = Entry::new(key.into(), value, expires, version);
@@ -329,11 +350,10 @@ impl Keyspace {
                 None
             }
         };
-        let has_expired = replaced.is_some_and(|old| self.clocks.has_passed(old));
-        if has_expired {
-            self.notify(Some("expired"), key);
+        for event in replaced.unwrap_or_default() {
+            self.notify(Some(event), key);
         }
-        if has_expired || replaced.is_none() {
+        if replaced.is_none_or(|ended| !ended.is_empty()) {
             self.events.created(db, key);
             self.notify(Some("new"), key);
         }
@@ -363,8 +383,8 @@ impl Keyspace {
             return Ok(self.create(key, change));
         };
         let entry = self.entries().item(&place).expect("it was found");
-        if self.clocks.has_passed(entry.expires) {
-            self.remove_at(&place, "expired");
+        if entry.has_expired(self.clocks) {
+            self.remove_expired(&place);
             return Ok(self.create(key, change));
         }
         if T::of(&entry.value).is_none() {
@@ -439,7 +459,7 @@ impl Keyspace {
             return false;
         };
         let entry = self.entries().item(&place).expect("it was found");
-        let exists = !self.clocks.has_passed(entry.expires);
+        let exists = !entry.has_expired(self.clocks);
         if exists {
             self.remove_at(&place, "del");
         }
@@ -452,10 +472,12 @@ impl Keyspace {
             return false;
         };
         let entry = self.entries().item(&place).expect("it was found");
-        let exists = !self.clocks.has_passed(entry.expires);
+        let exists = !entry.has_expired(self.clocks);
         let is_same = entry.version == version;
-        if is_same {
-            self.remove_at(&place, if exists { "evicted" } else { "expired" });
+        if is_same && exists {
+            self.remove_at(&place, "evicted");
+        } else if is_same {
+            self.remove_expired(&place);
         }
         is_same && exists
     }
@@ -464,6 +486,17 @@ impl Keyspace {
     pub(crate) fn remove_emptied(&mut self, key: &[u8]) {
         self.notify(None, key);
         self.remove(key);
+    }
+
+    /// Removes an entry that has expired.
+    fn remove_expired(&mut self, place: &TreePath) {
+        let entry = self.entries().item(place).expect("it was found");
+        let (key, events) = (entry.key.clone(), events_of_expiry(entry, self.clocks));
+        let (last, first) = events.split_last().expect("it has expired");
+        first
+            .iter()
+            .for_each(|event| self.notify(Some(event), &key));
+        self.remove_at(place, last);
     }
 
     /// Removes an entry, also if it has expired.

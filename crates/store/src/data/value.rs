@@ -3,6 +3,7 @@
 //!
 //! Each has a digest of its content that follows every change in time that doesn't grow with it.
 
+mod deadlines;
 mod hash;
 mod list;
 mod packed;
@@ -20,6 +21,7 @@ use super::tree::Item;
 
 use packed::Cells;
 
+pub(crate) use deadlines::{Deadline, Deadlines};
 pub(crate) use hash::Hash;
 pub(crate) use list::{End, List};
 pub(crate) use packed::{Packed, Row, Rows};
@@ -121,11 +123,17 @@ impl Value {
         match self {
             Value::String(bytes) => bytes.len() as u64,
             Value::List(list) => list.elements().bytes(),
-            Value::Hash(hash) => hash.fields().bytes(),
+            Value::Hash(hash) => hash.bytes(),
             Value::Set(set) => set.members().bytes(),
             Value::Sorted(sorted) => sorted.bytes(),
             Value::Stream(stream) => stream.parts().bytes(),
         }
+    }
+
+    /// The deadlines of its fields, if it is a hash that has some.
+    #[inline]
+    pub(crate) fn deadlines(&self) -> Option<&Deadlines> {
+        Hash::of(self)?.deadlines()
     }
 
     /// The digest of its content.

@@ -107,7 +107,7 @@ impl Kv {
         }
         let mut quota = self.quota;
         if kept(Rule::QuotaBeforeTransaction) {
-            if self.is_full() && runner::may_grow(unit) {
+            if self.is_full() && runner::may_grow(unit, runner.level) {
                 return Outcome::Refused(OVER_QUOTA);
             }
             quota = None;
@@ -207,7 +207,7 @@ impl Kv {
         Some((value.type_name(), value.len()))
     }
 
-    /// How many milliseconds after the last op a key will have expired.
+    /// How many milliseconds after the last op a key or a field will have expired.
     #[must_use]
     pub fn next_expiry(&self) -> Option<u64> {
         self.space.next_deadline_in(self.space.clocks())
@@ -230,7 +230,7 @@ fn watched<'a>(unit: &Unit<'a>) -> impl Iterator<Item = (u8, &'a [u8], i64)> {
 fn is_unchanged(space: &Keyspace, unit: &Unit<'_>) -> bool {
     watched(unit).all(|(db, key, version)| {
         space.select(db);
-        space.version(key) == version.max(0).cast_unsigned()
+        space.is_unchanged(key, version.max(0).cast_unsigned())
     })
 }
 

@@ -10,8 +10,10 @@
 //! element: of a list or a set its bytes; of a hash the length of the field (4), the field and the
 //!          value; of a sorted set the score (8) and the member; of a stream a part's key, as a
 //!          field, and the part
+//! deadline: 0xffffffff (4) | expiry (8) | field
 //! ```
 //!
+//! A hash whose fields have deadlines has a type of its own. They follow its fields, and count as elements.
 //! A store that no op has reached has no bytes.
 
 use electrode_vr::pieces::{Piece, Pieces, RECORD_FRONT, Records};
@@ -22,8 +24,8 @@ use crate::data::clocks::Clocks;
 use crate::data::keyspace::{Entry, INTERNAL};
 use crate::data::tree::Item;
 use crate::data::value::{
-    End, Hash, LENGTH, List, Part as StreamPart, Rank, Row, Rows, Score, Set, Sorted, Stream,
-    Value, hash_of,
+    Deadline, End, Hash, LENGTH, List, Part as StreamPart, Rank, Row, Rows, Score, Set, Sorted,
+    Stream, Value, hash_of,
 };
 use crate::kv::{MAX_REDIS_KEY_BYTES, MAX_REDIS_VALUE_BYTES};
 
@@ -33,12 +35,20 @@ const KEY_FRONT: usize = RECORD_FRONT + 1 + 8 + 8 + LENGTH;
 /// The bits of a key's first byte that are its type. The others are its database.
 const TYPE_BITS: u8 = 3;
 
+/// The type of a hash with deadlines.
+const HASH_WITH_DEADLINES: u8 = 6;
+
+/// The start of a deadline's record. No field is as long as this.
+const DEADLINE: [u8; LENGTH] = [u8::MAX; LENGTH];
+
 /// The part of a snapshot that hasn't become an entry yet.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Arriving {
     records: Records,
     /// A database, and a key for it of which so many elements are missing.
     growing: Option<(u8, Entry, u64)>,
+    /// Whether that key is a hash with deadlines.
+    pub(crate) has_deadlines: bool,
 }
 
 /// How many bytes an entry has in a snapshot.
@@ -52,7 +62,9 @@ pub(crate) fn entry_bytes(entry: &Entry) -> u64 {
 
 impl Pieces for Kv {
     fn length(&self) -> u64 {
-        let Arriving { records, growing } = &self.arriving;
+        let Arriving {
+            records, growing, ..
+        } = &self.arriving;
         let growing = growing.as_ref().map_or(0, |(_, entry, _)| entry.bytes());
         let databases = self.space.databases();
         let entries: u64 = databases.map(|(_, it)| it.entries().bytes()).sum();
@@ -147,14 +159,26 @@ impl Kv {
         }
         let (db, entry, missing) = match self.arriving.growing.take() {
             Some((db, mut entry, missing)) => {
-                grow(&mut entry.value, record)?;
+                match (record.strip_prefix(&DEADLINE), &mut entry.value) {
+                    (Some(record), Value::Hash(hash)) if self.arriving.has_deadlines => {
+                        add_deadline(hash, record)?
+                    }
+                    (_, value) => grow(value, record)?,
+                }
                 (db, entry, missing - 1)
             }
-            None => read_entry(record)?,
+            None => {
+                let entry = read_entry(record)?;
+                self.arriving.has_deadlines = record[0] % (1 << TYPE_BITS) == HASH_WITH_DEADLINES;
+                entry
+            }
         };
         if missing > 0 {
             self.arriving.growing = Some((db, entry, missing));
             return Ok(());
+        }
+        if std::mem::take(&mut self.arriving.has_deadlines) && entry.value.deadlines().is_none() {
+            return Err("the deadlines of a hash are missing");
         }
         // The digest follows from all elements.
         let entry = Entry::new(entry.key, entry.value, entry.expires, entry.version);
@@ -182,7 +206,7 @@ fn begin(db: u8, entry: &Entry, skip: u64, count: usize) -> Piece {
     match skip.checked_sub(front) {
         Some(skip) if !matches!(entry.value, Value::String(_)) => match &entry.value {
             Value::List(list) => begin_in(list.elements(), skip, count),
-            Value::Hash(hash) => begin_in(hash.fields(), skip, count),
+            Value::Hash(hash) => begin_in_hash(hash, skip, count),
             Value::Set(set) => begin_in(set.members(), skip, count),
             Value::Sorted(sorted) => begin_in(sorted.members(), skip, count),
             Value::Stream(stream) => {
@@ -208,11 +232,38 @@ fn begin_in<'a, T: Row<View<'a>: Part>>(elements: Rows<'a, T>, skip: u64, count:
     piece
 }
 
+fn begin_in_hash(hash: &Hash, skip: u64, count: usize) -> Piece {
+    let Some((deadlines, skip)) = hash
+        .deadlines()
+        .zip(skip.checked_sub(hash.fields().bytes()))
+    else {
+        let mut piece = begin_in(hash.fields(), skip, count);
+        put_deadlines(hash, &mut piece);
+        return piece;
+    };
+    let (deadlines, skip) = deadlines.by_field().range_from_byte(skip);
+    let mut piece = Piece::new(skip, count);
+    put_elements(deadlines, &mut piece);
+    piece
+}
+
+fn put_deadlines(hash: &Hash, piece: &mut Piece) {
+    if let Some(deadlines) = hash.deadlines() {
+        put_elements(deadlines.by_field().iter(), piece);
+    }
+}
+
 fn put_entry(db: u8, entry: &Entry, piece: &mut Piece) {
     let (kind, count) = match &entry.value {
         Value::String(_) => (0, None),
         Value::List(list) => (1, Some(list.len())),
-        Value::Hash(hash) => (2, Some(hash.len())),
+        Value::Hash(hash) => match hash.deadlines() {
+            None => (2, Some(hash.len())),
+            Some(deadlines) => (
+                HASH_WITH_DEADLINES,
+                Some(hash.len() + deadlines.by_field().len()),
+            ),
+        },
         Value::Set(set) => (3, Some(set.len())),
         Value::Sorted(sorted) => (4, Some(sorted.len())),
         Value::Stream(stream) => (5, Some(stream.parts().len())),
@@ -233,7 +284,10 @@ fn put_entry(db: u8, entry: &Entry, piece: &mut Piece) {
     match &entry.value {
         Value::String(_) => {}
         Value::List(list) => put_elements(list.elements().iter(), piece),
-        Value::Hash(hash) => put_elements(hash.fields().iter(), piece),
+        Value::Hash(hash) => {
+            put_elements(hash.fields().iter(), piece);
+            put_deadlines(hash, piece);
+        }
         Value::Set(set) => put_elements(set.members().iter(), piece),
         Value::Sorted(sorted) => put_elements(sorted.members().iter(), piece),
         Value::Stream(stream) => put_elements(stream.parts().iter(), piece),
@@ -268,6 +322,15 @@ impl Part for (&[u8], &[u8]) {
 impl Part for Rank<'_> {
     fn put(&self, piece: &mut Piece) {
         put_record(piece, &[&self.score.number().to_le_bytes(), self.member]);
+    }
+}
+
+impl Part for &Deadline {
+    fn put(&self, piece: &mut Piece) {
+        put_record(
+            piece,
+            &[&DEADLINE, &self.expires.to_le_bytes(), &self.field],
+        );
     }
 }
 
@@ -306,7 +369,7 @@ fn read_entry(record: &[u8]) -> Result<(u8, Entry, u64), &'static str> {
     let value = match kind % (1 << TYPE_BITS) {
         0 => Value::String(rest.into()),
         1 => Value::List(List::default()),
-        2 => Value::Hash(Hash::default()),
+        2 | HASH_WITH_DEADLINES => Value::Hash(Hash::default()),
         3 => Value::Set(Set::default()),
         4 => Value::Sorted(Sorted::default()),
         5 => Value::Stream(Stream::default()),
@@ -320,6 +383,16 @@ fn read_entry(record: &[u8]) -> Result<(u8, Entry, u64), &'static str> {
         },
     };
     Ok((db, Entry::new(key.into(), value, expires, version), count))
+}
+
+/// Adds a field's deadline from the rest of its record.
+fn add_deadline(hash: &mut Hash, record: &[u8]) -> Result<(), &'static str> {
+    let (expires, field) = number(record).ok_or("a deadline is cut off")?;
+    if expires == 0 || hash.value(field).is_none() || hash.deadline(field) != 0 {
+        return Err("a deadline doesn't fit its hash");
+    }
+    hash.set_deadline(field, expires);
+    Ok(())
 }
 
 /// Adds an element from its record.

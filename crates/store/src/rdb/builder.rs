@@ -1,6 +1,7 @@
 //! Puts a value together from the items that the format has.
 
 use super::{Problem, Read};
+use crate::data::clocks::on_wall_clock;
 use crate::data::value::{
     Consumer, End, Group, Hash, Head, Id, Kind, List, Pending, Score, Set, Sorted, Stream, Value,
 };
@@ -74,8 +75,12 @@ impl Builder {
                 true
             }
             Item::Member(member) => self.of::<Set>()?.add(member),
-            Item::Field(_, _, Some(_)) => return Err(Problem::FieldTtl),
-            Item::Field(name, value, None) => self.of::<Hash>()?.set(name, value),
+            Item::Field(name, value, expires) => {
+                let hash = self.of::<Hash>()?;
+                let is_new = hash.set(name, value);
+                hash.set_deadline(name, expires.map_or(0, on_wall_clock));
+                is_new
+            }
             Item::Scored(member, score) => self.of::<Sorted>()?.set(member, score).is_none(),
             Item::Entry(id, fields) => {
                 let stream = self.of::<Stream>()?;

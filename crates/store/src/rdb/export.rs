@@ -7,7 +7,7 @@ use crc::{Digest, Table};
 use electrode_vr::Pieces as _;
 
 use super::write::Output;
-use super::{CRC, VERSION, opcode};
+use super::{CRC, VALKEY_VERSION, VERSION, opcode};
 use crate::Kv;
 use crate::data::clocks::Clocks;
 use crate::data::keyspace::{Entry, INTERNAL, Keyspace};
@@ -41,15 +41,15 @@ struct File<'a> {
 }
 
 impl<'a> File<'a> {
-    fn begin(out: &'a mut dyn Write) -> io::Result<File<'a>> {
+    fn begin(out: &'a mut dyn Write, version: u16) -> io::Result<File<'a>> {
         let digest = CRC.digest();
         let mut out = BufWriter::with_capacity(64 << 10, Checked { out, digest });
-        write!(out, "REDIS{VERSION:04}")?;
+        match version {
+            VALKEY_VERSION => write!(out, "VALKEY{version:03}")?,
+            _ => write!(out, "REDIS{version:04}")?,
+        }
         Ok(File {
-            output: Output {
-                out,
-                version: VERSION,
-            },
+            output: Output { out, version },
             database: None,
             keys: 0,
             is_open: false,
@@ -77,7 +77,7 @@ impl<'a> File<'a> {
         self.keys += 1;
         output.kind(&entry.value)?;
         output.string(&entry.key)?;
-        output.value(&entry.value, missing)
+        output.value(&entry.value, missing, now)
     }
 
     fn entries(&mut self, space: &Keyspace) -> io::Result<()> {
@@ -99,20 +99,20 @@ impl<'a> File<'a> {
 }
 
 impl Kv {
-    /// Writes all databases as an RDB file that Redis 7.0 loads. This takes time that grows with the
-    /// store: use a clone, on a thread of its own.
+    /// Writes all databases as an RDB file that Redis 7.0 loads, or 7.4 if fields of hashes expire. This
+    /// takes time that grows with the store: use a clone, on a thread of its own.
     ///
     /// # Errors
     /// Those of `out`.
     pub fn write_rdb(&self, out: &mut dyn Write) -> io::Result<()> {
-        let mut file = File::begin(out)?;
+        let mut file = File::begin(out, VERSION)?;
         file.entries(&self.space)?;
         file.finish().map(drop)
     }
 }
 
-/// Turns a snapshot of the store into an RDB file while its bytes arrive. Only a string or a stream
-/// is ever in memory whole.
+/// Turns a snapshot of the store into an RDB file while its bytes arrive. Only a string, a stream
+/// or a hash with deadlines is ever in memory whole.
 pub struct Export<'a> {
     file: File<'a>,
     arrived: Kv,
@@ -135,7 +135,16 @@ impl<'a> Export<'a> {
     /// # Errors
     /// Those of `out`.
     pub fn begin(out: &'a mut dyn Write) -> io::Result<Export<'a>> {
-        let (file, arrived) = (File::begin(out)?, Kv::default());
+        let (file, arrived) = (File::begin(out, VERSION)?, Kv::default());
+        Ok(Export { file, arrived })
+    }
+
+    /// Starts a file for Valkey 9, which doesn't load Redis's hashes with deadlines.
+    ///
+    /// # Errors
+    /// Those of `out`.
+    pub fn begin_for_valkey(out: &'a mut dyn Write) -> io::Result<Export<'a>> {
+        let (file, arrived) = (File::begin(out, VALKEY_VERSION)?, Kv::default());
         Ok(Export { file, arrived })
     }
 
@@ -150,6 +159,9 @@ impl<'a> Export<'a> {
             .space
             .set_clocks(space.changes(), space.clocks());
         self.file.entries(&space)?;
+        if self.arrived.arriving.has_deadlines {
+            return Ok(());
+        }
         let Some((database, entry, missing)) = self.arrived.growing() else {
             return Ok(());
         };

@@ -7,7 +7,8 @@ use super::builder::{Builder, Item};
 use super::input::Input;
 use super::payload::encode_as;
 use super::read::read_value;
-use super::{Error, Problem, Read, VERSION_WITH_ACTIVE_TIME, opcode};
+use super::{Error, Problem, Read, VALKEY_VERSION, VERSION_WITH_ACTIVE_TIME, opcode};
+use crate::data::clocks::Clocks;
 use crate::data::keyspace::INTERNAL;
 use crate::data::value::Value;
 use crate::kv::{MAX_REDIS_KEY_BYTES, MAX_REDIS_VALUE_BYTES};
@@ -28,7 +29,7 @@ pub struct Import {
     pub now: u64,
     /// The only database that is imported.
     pub database: Option<u64>,
-    /// Hash fields lose their TTLs, instead of being refused.
+    /// Hash fields lose their TTLs.
     pub drops_field_ttls: bool,
 }
 
@@ -43,6 +44,8 @@ pub struct Summary {
     pub field_ttls: u64,
     /// Function libraries, which were skipped.
     pub functions: u64,
+    /// Whether it is the base of an append-only file, whose later writes are in other files.
+    pub is_aof_base: bool,
 }
 
 /// A key, or some elements of it.
@@ -53,7 +56,8 @@ pub struct Restore<'a> {
     /// The key.
     pub key: &'a [u8],
     value: Value,
-    is_first: bool,
+    /// The option of RESTORE.
+    how: &'static str,
     /// Only the last command of a key has its deadline, so that it can't expire in between.
     expires: u64,
 }
@@ -69,15 +73,18 @@ impl Restore<'_> {
                 vec!["SET".into(), key, bytes.to_vec(), "PXAT".into(), expires]
             }
             (value, _) => {
-                let payload = encode_as(value, VERSION_WITH_ACTIVE_TIME);
-                let how = if self.is_first { "REPLACE" } else { "APPEND" };
+                // Valkey's encoding takes any deadline. Those of a file are all on the wall clock.
+                let version = value
+                    .deadlines()
+                    .map_or(VERSION_WITH_ACTIVE_TIME, |_| VALKEY_VERSION);
+                let payload = encode_as(value, version, Clocks::default());
                 vec![
                     "RESTORE".into(),
                     key,
                     expires,
                     payload,
                     "ABSTTL".into(),
-                    how.into(),
+                    self.how.into(),
                 ]
             }
         }
@@ -144,7 +151,10 @@ impl Reader<'_> {
                 opcode::EXPIRE_SECONDS => {
                     expires = Some(i64::from(i32::from_le_bytes(input.array()?)) * 1000);
                 }
-                opcode::AUX => drop((input.string()?, input.string()?)),
+                opcode::AUX => {
+                    let (name, value) = (input.string()?, input.string()?);
+                    self.summary.is_aof_base |= name == b"aof-base" && value == b"1";
+                }
                 opcode::FREQUENCY => _ = input.byte()?,
                 opcode::IDLE => _ = input.number()?,
                 opcode::RESIZE_DB => _ = (input.number()?, input.number()?),
@@ -204,15 +214,23 @@ impl Reader<'_> {
         }
         let known_database = u8::try_from(database).ok().filter(|it| *it < INTERNAL);
         let database = known_database.ok_or(Problem::Database(database))?;
-        let mut is_first = true;
-        let mut send = |value, expires| {
-            let is_first = std::mem::take(&mut is_first);
-            summary.keys[usize::from(database)] += u64::from(is_first);
+        let mut next = "REPLACE";
+        let mut send = |value: Value, expires| {
+            let how = next;
+            summary.keys[usize::from(database)] += u64::from(how == "REPLACE");
+            // While all fields so far expire, the key may be gone when the next ones arrive.
+            let all_expire =
+                (value.deadlines()).is_some_and(|it| it.by_field().len() == value.len());
+            next = if all_expire && how != "APPEND" {
+                "MERGE"
+            } else {
+                "APPEND"
+            };
             let flow = sink(Restore {
                 database,
                 key,
                 value,
-                is_first,
+                how,
                 expires,
             });
             flow.continue_value().ok_or(Problem::Stopped)
@@ -223,8 +241,8 @@ impl Reader<'_> {
                 if has_expired(*expires) {
                     return Ok(());
                 }
-                summary.field_ttls += 1;
-                expires.take_if(|_| import.drops_field_ttls);
+                let dropped = expires.take_if(|_| import.drops_field_ttls);
+                summary.field_ttls += u64::from(dropped.is_some());
             }
             if item.bytes() > MAX_ELEMENT_BYTES && !matches!(item, Item::String(_)) {
                 return Err(Problem::TooLong(MAX_ELEMENT_BYTES));

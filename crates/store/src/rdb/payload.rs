@@ -4,22 +4,29 @@
 use super::input::Input;
 use super::read::{Sink, read_value};
 use super::write::Output;
-use super::{CRC, Problem, Read, VALKEY_VERSION, VERSION};
+use super::{CRC, Problem, Read, VALKEY_VERSION, VERSION, VERSION_WITH_FIELD_TTLS};
+use crate::data::clocks::Clocks;
 use crate::data::value::Value;
+use crate::level;
 
-/// Redis 8.0's version.
-const LATEST_VERSION: u16 = 12;
+/// Redis 8.8's version. Below [`level::SETTINGS`] the latest is [`VERSION_WITH_FIELD_TTLS`].
+const LATEST_VERSION: u16 = 14;
 
-pub(crate) fn encode(value: &Value) -> Vec<u8> {
-    encode_as(value, VERSION)
+pub(crate) fn encode(value: &Value, now: Clocks) -> Vec<u8> {
+    match value.deadlines() {
+        None => encode_as(value, VERSION, now),
+        Some(_) => encode_as(value, VERSION_WITH_FIELD_TTLS, now),
+    }
 }
 
-pub(super) fn encode_as(value: &Value, version: u16) -> Vec<u8> {
+pub(super) fn encode_as(value: &Value, version: u16, now: Clocks) -> Vec<u8> {
     let mut output = Output {
         out: Vec::new(),
         version,
     };
-    let written = output.kind(value).and_then(|()| output.value(value, 0));
+    let written = output
+        .kind(value)
+        .and_then(|()| output.value(value, 0, now));
     written.expect("a vector takes everything");
     let mut bytes = output.out;
     bytes.extend(version.to_le_bytes());
@@ -34,11 +41,15 @@ pub(crate) struct Payload<'a> {
 }
 
 impl<'a> Payload<'a> {
-    pub(crate) fn verify(bytes: &'a [u8]) -> Option<Payload<'a>> {
+    pub(crate) fn verify(bytes: &'a [u8], level: u32) -> Option<Payload<'a>> {
         let (checked, checksum) = bytes.split_last_chunk()?;
         let (body, version) = checked.split_last_chunk()?;
         let version = u16::from_le_bytes(*version);
-        let is_known = version <= LATEST_VERSION || version == VALKEY_VERSION;
+        let latest = match level {
+            level::SETTINGS.. => LATEST_VERSION,
+            _ => VERSION_WITH_FIELD_TTLS,
+        };
+        let is_known = version <= latest || version == VALKEY_VERSION;
         (is_known && CRC.checksum(checked) == u64::from_le_bytes(*checksum))
             .then_some(Payload { body, version })
     }

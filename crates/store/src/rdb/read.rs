@@ -4,7 +4,7 @@ use super::builder::Item;
 use super::input::Input;
 use super::packed::{Packed, Packing};
 use super::read_stream::read_stream;
-use super::{Problem, Read, VALKEY_VERSION, kind};
+use super::{Problem, Read, VALKEY_VERSION, VERSION_WITH_PRODUCERS, kind};
 use crate::data::value::Score;
 
 /// Takes the items of a value.
@@ -49,6 +49,9 @@ pub(super) fn read_value(input: &mut Input<'_>, kind: u8, version: u16, sink: Si
             _ => Err(Problem::Damaged("invalid node of a list")),
         }),
         kind::STREAM_1 | kind::STREAM_2 | kind::STREAM_3 => read_stream(input, kind, sink),
+        kind::STREAM_4 | kind::STREAM_5 if version >= VERSION_WITH_PRODUCERS && !is_valkey => {
+            read_stream(input, kind, sink)
+        }
         kind::MODULE | kind::OLD_MODULE => Err(Problem::Module(module_name(input.number()?))),
         _ => Err(Problem::UnknownType(kind)),
     }

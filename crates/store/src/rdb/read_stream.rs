@@ -65,7 +65,24 @@ pub(super) fn read_stream(input: &mut Input<'_>, kind: u8, sink: Sink<'_>) -> Re
         (head.deleted, head.added) = (id(input)?, input.number()?);
     }
     sink(Item::Head(head))?;
-    (0..input.number()?).try_for_each(|_| read_group(input, kind, sink))
+    (0..input.number()?).try_for_each(|_| read_group(input, kind, sink))?;
+    match kind >= kind::STREAM_4 {
+        true => skip_producers(input),
+        false => Ok(()),
+    }
+}
+
+/// Skips what XADD's option IDMP remembers. The store doesn't have that option.
+fn skip_producers(input: &mut Input<'_>) -> Read {
+    let _limits = (input.number()?, input.number()?);
+    for _ in 0..input.number()? {
+        input.string()?;
+        for _ in 0..input.number()? {
+            let _entry = (input.string()?, id(input)?);
+        }
+    }
+    let _counters = (input.number()?, input.number()?);
+    Ok(())
 }
 
 /// Returns the number of its live entries.
@@ -151,6 +168,20 @@ fn read_group(input: &mut Input<'_>, kind: u8, sink: Sink<'_>) -> Read {
             };
             add(consumer, Some((id, &pending)))?;
         }
+    }
+    // Entries that XNACK has released go to the consumer without a name, as XPENDING shows them in Redis.
+    let released = (kind >= kind::STREAM_5)
+        .then(|| input.number())
+        .transpose()?;
+    for _ in 0..released.unwrap_or(0) {
+        let id = raw_id(input.array()?);
+        let (time, count) = deliveries.remove(&id).ok_or(UNOWNED)?;
+        let pending = Pending {
+            consumer: Vec::new(),
+            time,
+            count,
+        };
+        add(Some((b"", Consumer::default())), Some((id, &pending)))?;
     }
     deliveries.is_empty().then_some(()).ok_or(UNOWNED)
 }

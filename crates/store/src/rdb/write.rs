@@ -4,13 +4,17 @@ use std::io::{Result, Write};
 use std::ops::Range;
 
 use super::packed::Listpack;
-use super::{ENTRY_HAS_SAME_FIELDS, VERSION_WITH_ACTIVE_TIME, kind};
+use super::{ENTRY_HAS_SAME_FIELDS, VALKEY_VERSION, VERSION_WITH_ACTIVE_TIME, kind};
 use crate::answer::{Answer, Answers};
-use crate::data::value::{Id, Part, Stream, Value};
+use crate::data::clocks::Clocks;
+use crate::data::value::{Hash, Id, Part, Stream, Value};
 
 /// A node of a stream ends at so many entries or bytes: Redis's defaults.
 const NODE_ENTRIES: usize = 100;
 const NODE_BYTES: usize = 4096;
+
+/// The latest deadline of a field that Redis loads, in the year 10889.
+const LATEST_IN_REDIS: u64 = (1 << 48) - 1;
 
 pub(super) struct Output<W> {
     pub(super) out: W,
@@ -45,7 +49,9 @@ impl<W: Write> Output<W> {
         self.bytes(&[match value {
             Value::String(_) => kind::STRING,
             Value::List(_) => kind::LIST,
-            Value::Hash(_) => kind::HASH,
+            Value::Hash(hash) if hash.deadlines().is_none() => kind::HASH,
+            Value::Hash(_) if self.version >= VALKEY_VERSION => kind::VALKEY_HASH_WITH_TTLS,
+            Value::Hash(_) => kind::HASH_WITH_TTLS,
             Value::Set(_) => kind::SET,
             Value::Sorted(_) => kind::ZSET,
             Value::Stream(_) if self.version < VERSION_WITH_ACTIVE_TIME => kind::STREAM_2,
@@ -53,9 +59,14 @@ impl<W: Write> Output<W> {
         }])
     }
 
-    /// Writes a value, of which [`Output::elements`] writes so many more elements afterwards. A string
-    /// or a stream is written whole.
-    pub(super) fn value(&mut self, value: &Value, more: u64) -> Result<()> {
+    /// Writes a value, of which [`Output::elements`] writes so many more elements afterwards. A string,
+    /// a stream or a hash with deadlines is written whole.
+    pub(super) fn value(&mut self, value: &Value, more: u64, now: Clocks) -> Result<()> {
+        if let Value::Hash(hash) = value
+            && hash.deadlines().is_some()
+        {
+            return self.hash_with_deadlines(hash, now);
+        }
         if !matches!(value, Value::String(_) | Value::Stream(_)) {
             self.number(value.len() as u64 + more)?;
         }
@@ -77,6 +88,29 @@ impl<W: Write> Output<W> {
             }),
             Value::Stream(stream) => self.stream(stream),
         }
+    }
+
+    fn hash_with_deadlines(&mut self, hash: &Hash, now: Clocks) -> Result<()> {
+        let time_of = |name| Some(now.wall_of(hash.deadline(name))).filter(|time| *time != 0);
+        if self.version >= VALKEY_VERSION {
+            self.count(hash.len())?;
+            return hash.fields().iter().try_for_each(|(name, value)| {
+                let time = time_of(name).map_or(-1, |it| i64::try_from(it).unwrap_or(i64::MAX));
+                self.string(name)?;
+                self.string(value)?;
+                self.bytes(&time.to_le_bytes())
+            });
+        }
+        let time_of = |name| time_of(name).map(|time| time.min(LATEST_IN_REDIS));
+        let times = hash.fields().iter().filter_map(|(name, _)| time_of(name));
+        let earliest = times.min().unwrap_or(0);
+        self.bytes(&earliest.to_le_bytes())?;
+        self.count(hash.len())?;
+        hash.fields().iter().try_for_each(|(name, value)| {
+            self.number(time_of(name).map_or(0, |time| time - earliest + 1))?;
+            self.string(name)?;
+            self.string(value)
+        })
     }
 
     fn id(&mut self, id: Id) -> Result<()> {

@@ -6,7 +6,7 @@ use crate::support::{Store, line};
 /// Runs commands, and compares their answers. `@` and a number sets the time instead, in
 /// milliseconds.
 #[track_caller]
-fn expect(store: &mut Store, lines: &[(&str, &str)]) {
+pub(crate) fn expect(store: &mut Store, lines: &[(&str, &str)]) {
     for (command, expected) in lines {
         if let Some(time) = command.strip_prefix('@') {
             store.time = time.parse().unwrap();

@@ -13,7 +13,7 @@ use crate::support::{Reply, Store, now};
 use electrode_test_commands::{Random, SHAPES};
 
 /// The store's changes since the last call as Redis publishes them, each with its class.
-fn published(kv: &mut Kv) -> impl Iterator<Item = (u8, String)> + use<> {
+pub(crate) fn published(kv: &mut Kv) -> impl Iterator<Item = (u8, String)> + use<> {
     kv.take_events().into_iter().filter_map(|event| {
         let Event::Changed { db, event, key } = event else {
             return None;
@@ -24,7 +24,7 @@ fn published(kv: &mut Kv) -> impl Iterator<Item = (u8, String)> + use<> {
 }
 
 /// The messages that have reached a subscribed connection.
-fn received(redis: &mut Redis) -> Vec<String> {
+pub(crate) fn received(redis: &mut Redis) -> Vec<String> {
     let (mut reply, mut lines) = (redis.run(&["ping"]), Vec::new());
     while let Reply::Array(parts) = &reply
         && let [_, _, Reply::Bulk(channel), Reply::Bulk(key)] = &parts[..]

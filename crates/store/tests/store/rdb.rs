@@ -5,6 +5,7 @@ use std::ops::ControlFlow;
 use electrode_store::rdb::{Error, Export, Import, Problem, Summary};
 use electrode_vr::{Pieces, SplitMix64};
 
+use crate::commands::expect;
 use crate::real_redis::Redis;
 use crate::support::{Reply, Store, now};
 
@@ -303,7 +304,10 @@ fn what_the_store_lacks_is_refused_by_name() {
     assert!(refusal(&file_of("REDIS0009", 99, b"")).contains("type 99"));
     assert!(refusal(b"REDIS0009\xfe\x10\0\x01k\x01v").contains("database 16"));
     assert!(refusal(b"set key value\n").contains("not an RDB file"));
+}
 
+#[test]
+fn deadlines_of_fields_are_read_in_each_encoding() {
     // The field a expires at millisecond 100, and b never.
     let time = 100_u64.to_le_bytes();
     let valkey = [b"\x02\x01a\x011", &time[..], b"\x01b\x012", &[255; 8]].concat();
@@ -318,7 +322,16 @@ fn what_the_store_lacks_is_refused_by_name() {
         file_of("REDIS0012", 24, &plain),
         file_of("REDIS0012", 25, &packed),
     ] {
-        assert!(refusal(&file).contains("a hash field has a TTL"));
+        let mut store = Store::default();
+        let read = Import::default().read(&mut &file[..], &mut |restore| {
+            store.run(&restore.words());
+            ControlFlow::Continue(())
+        });
+        read.unwrap();
+        assert_eq!(
+            store.reply(&["hpexpiretime", "k", "fields", "2", "a", "b"]),
+            Reply::Array([100, -1].map(Reply::Integer).into())
+        );
         let fields = |import| imported(import, &file).0.reply(&["hlen", "k"]);
         assert_eq!(
             fields(Import {
@@ -334,6 +347,60 @@ fn what_the_store_lacks_is_refused_by_name() {
                 database: None
             }),
             Reply::Integer(2)
+        );
+    }
+}
+
+#[test]
+fn streams_of_redis_8_are_read_without_their_producers() {
+    let id = [1_u64.to_be_bytes(); 2].concat();
+    let node = b"\x1d\x1d\0\0\0\n\0\x01\x01\0\x01\x01\x01\x81a\x02\0\x01\x02\x01\0\x01\0\x01\x81b\x02\x04\x01\xff";
+    let entries = [b"\x01\x10", &id[..], node, &[1, 1, 1, 1, 1, 0, 0, 1]].concat();
+    // The entry is pending in the group g, which has no consumers, and it was released.
+    let group = [
+        b"\x01\x01g\x01\x01\x01\x01",
+        &id[..],
+        &[0; 8],
+        &[1, 0, 1],
+        &id,
+    ]
+    .concat();
+    let producers = b"\x40\x64\x40\x64\x01\x01p\x01\x01i\x01\x01\x01\0";
+    for (kind, version, groups, claimed) in [
+        (26, 13, &[0][..], None),
+        (27, 14, &group, Some("[0-0 [1-1] []]")),
+    ] {
+        let value = [&entries, groups, producers].concat();
+        let (from_file, _) = imported(
+            Import::default(),
+            &file_of(&format!("REDIS00{version}"), kind, &value),
+        );
+        let mut restored = Store {
+            time: now(),
+            ..Store::default()
+        };
+        restored.run(&[
+            &b"restore"[..],
+            b"k",
+            b"0",
+            &payload(&[&[kind], &value[..]].concat(), version),
+        ]);
+        for mut store in [from_file, restored] {
+            expect(&mut store, &[("xrange k - +", "[[1-1 [a b]]]")]);
+            if let Some(claimed) = claimed {
+                expect(&mut store, &[("xautoclaim k g c 1000 0 justid", claimed)]);
+            }
+        }
+    }
+}
+
+#[test]
+fn the_base_of_an_aof_is_recognised() {
+    for flag in [0, 1] {
+        let file = [&b"REDIS0010\xfa\x08aof-base\xc0"[..], &[flag, 255], &[0; 8]].concat();
+        assert_eq!(
+            check(Import::default(), &file).unwrap().is_aof_base,
+            flag == 1
         );
     }
 }

@@ -19,10 +19,14 @@ impl Redis {
     /// `None` if it isn't installed.
     pub(crate) fn start() -> Option<Redis> {
         electrode_testkit::require_tool("redis-check-rdb").then_some(())?;
+        // The server has this name too. So Debian's redis-tools is enough, and starts no service.
+        Some(Redis::start_program("redis-check-rdb"))
+    }
+
+    pub(crate) fn start_program(program: &str) -> Redis {
         let directory = tempfile::tempdir().unwrap();
         let socket = directory.path().join("socket");
-        // The server has this name too. So Debian's redis-tools is enough, and starts no service.
-        let mut command = Command::new("redis-check-rdb");
+        let mut command = Command::new(program);
         command.arg0("redis-server");
         command
             .args([
@@ -56,11 +60,11 @@ impl Redis {
                 Err(_) => std::thread::sleep(Duration::from_millis(10)),
             }
         };
-        Some(Redis {
+        Redis {
             process,
             stream: BufReader::new(stream),
             directory,
-        })
+        }
     }
 
     pub(crate) fn run<W: AsRef<[u8]>>(&mut self, words: &[W]) -> Reply {

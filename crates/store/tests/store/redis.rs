@@ -295,9 +295,7 @@ fn sequence(redis: &mut Redis, seed: u64) -> Result<(), (String, String)> {
 
 #[test]
 fn every_command_has_a_shape() {
-    let shapes = SHAPES
-        .lines()
-        .chain(electrode_test_commands::OWN_SHAPES.lines());
+    let shapes = electrode_test_commands::all_shapes();
     let names = shapes.filter_map(|shape| shape.split(' ').next());
     let names: Vec<&str> = names.flat_map(|it| it.split('|')).collect();
     let missing = COMMANDS

@@ -17,7 +17,7 @@ use electrode_store::commands::find;
 use electrode_store::pipeline::{Asker, Pipeline};
 use electrode_store::watch::{Event, Wanted};
 use electrode_store::{Kv, Stage, level, settings};
-use electrode_test_commands::{PAYLOAD_OF, Random, SHAPES, Workload};
+use electrode_test_commands::{PAYLOAD_OF, Random, SHAPES, VALKEY_9_SHAPES, Workload};
 use electrode_vr::{
     ClientId, Context, OpNumber, Pieces as _, SplitMix64, StateMachine as _, UnixTime,
 };
@@ -396,7 +396,8 @@ fn they_agree_on_every_command_for_values_of_megabytes() {
             }
         }
         let mut workload = Workload::new(0, 9 << 10);
-        let shapes = SHAPES.lines().filter(|shape| shape.contains(class));
+        let shapes = SHAPES.lines().chain(VALKEY_9_SHAPES.lines());
+        let shapes = shapes.filter(|shape| shape.contains(class));
         for shape in shapes.flat_map(|shape| [shape; 3]) {
             let mut twins = Twins {
                 context: full.context,

@@ -9,6 +9,7 @@ use siphasher::sip::SipHasher13;
 
 use super::names::Names;
 use crate::data::clocks::{Clocks, clock_of};
+use crate::data::schedule::Schedule;
 use crate::data::tree::{Item, Range, Tree, TreePath};
 use crate::data::value::{Probe, ShortBytes, Value};
 
@@ -24,8 +25,10 @@ pub(crate) struct Database {
     entries: Tree<Entry>,
     /// By their hashes.
     names: Names,
-    /// Those that expire, by the time when they do: a tree for each clock.
-    due: [Tree<Due>; 2],
+    /// Those that expire, by the time when they do.
+    due: Schedule,
+    /// The hashes whose fields expire, by their first deadline on each clock.
+    hashes_due: Schedule,
     /// The sum of the entries' digests.
     digest: u64,
 }
@@ -34,6 +37,7 @@ pub(crate) struct Database {
 impl PartialEq for Database {
     fn eq(&self, other: &Database) -> bool {
         (self.digest, &self.entries, &self.due) == (other.digest, &other.entries, &other.due)
+            && self.hashes_due == other.hashes_due
     }
 }
 
@@ -75,6 +79,31 @@ impl Entry {
         entry
     }
 
+    /// Whether it has expired by this time, or all of its fields have.
+    #[inline]
+    pub(crate) fn has_expired(&self, time: Clocks) -> bool {
+        time.has_passed(self.expires)
+            || (self.value.deadlines())
+                .is_some_and(|it| it.schedule().count_passed(time) == self.value.len())
+    }
+
+    /// Whether one of its fields has expired by this time.
+    pub(super) fn has_field_due(&self, time: Clocks) -> bool {
+        (self.value.deadlines()).is_some_and(|it| it.schedule().first_passed(time).is_some())
+    }
+
+    /// The first deadline of its fields on each clock, or 0.
+    #[inline]
+    fn first_of_fields(&self) -> [u64; 2] {
+        let mut first = [0; 2];
+        if let Some(deadlines) = self.value.deadlines() {
+            for due in deadlines.schedule().first() {
+                first[clock_of(due.expires)] = due.expires;
+            }
+        }
+        first
+    }
+
     /// Completes a change. Hashes the key last, so that no two entries are hashed as the same bytes.
     pub(super) fn stamp(&mut self, version: u64) {
         self.version = version;
@@ -85,26 +114,6 @@ impl Entry {
         }
         hasher.write(&self.key);
         self.digest = hasher.finish();
-    }
-}
-
-/// A key that expires.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Due {
-    pub(super) expires: u64,
-    pub(super) key: ShortBytes,
-}
-
-impl Item for Due {
-    type Key = Due;
-
-    fn key(&self) -> &Due {
-        self
-    }
-
-    /// The snapshot has it with the key.
-    fn bytes(&self) -> u64 {
-        0
     }
 }
 
@@ -123,16 +132,12 @@ impl Database {
 
     /// Number of keys with a deadline.
     pub(crate) fn expiring(&self) -> usize {
-        self.due.iter().map(Tree::len).sum()
+        self.due.len()
     }
 
     /// The key at a position among those with a deadline.
     pub(crate) fn expiring_key(&self, position: usize) -> Option<&[u8]> {
-        let due = match position.checked_sub(self.due[0].len()) {
-            None => self.due[0].get(position),
-            Some(position) => self.due[1].get(position),
-        };
-        due.map(|due| &*due.key)
+        self.due.get(position).map(|due| &*due.name)
     }
 
     /// The positions of the entries whose keys have this prefix.
@@ -144,9 +149,14 @@ impl Database {
         below(prefix)..after_prefix(prefix).map_or(self.entries.len(), |end| below(&end))
     }
 
-    /// The key that expires first on each clock.
-    pub(super) fn next_due(&self) -> impl Iterator<Item = &Due> {
-        self.due.iter().filter_map(|due| due.get(0))
+    /// The keys that expire.
+    pub(super) fn due(&self) -> &Schedule {
+        &self.due
+    }
+
+    /// The hashes whose fields expire.
+    pub(super) fn hashes_due(&self) -> &Schedule {
+        &self.hashes_due
     }
 
     pub(super) fn place(&self, key: &[u8]) -> Result<TreePath, TreePath> {
@@ -157,7 +167,7 @@ impl Database {
     /// A key that exists at this time.
     pub(crate) fn entry(&self, key: &[u8], time: Clocks) -> Option<&Entry> {
         let entry = self.stored(key)?;
-        (!time.has_passed(entry.expires)).then_some(entry)
+        (!entry.has_expired(time)).then_some(entry)
     }
 
     /// A key, also if it has expired.
@@ -181,7 +191,8 @@ impl Database {
     /// Adds an entry at the place where its key is missing.
     pub(super) fn insert(&mut self, place: &TreePath, entry: Entry) {
         self.digest = self.digest.wrapping_add(entry.digest);
-        self.schedule(&entry.key, 0, entry.expires);
+        self.due.change(&entry.key, 0, entry.expires);
+        self.schedule_fields(&entry.key, [0; 2], entry.first_of_fields());
         self.names.add(&entry.key);
         self.entries.insert(place, entry);
     }
@@ -194,16 +205,18 @@ impl Database {
     ) -> R {
         let mut moved = None;
         let result = self.entries.update(place, |entry| {
-            let (digest, expires) = (entry.digest, entry.expires);
+            let (digest, old) = (entry.digest, (entry.expires, entry.first_of_fields()));
             let result = change(entry);
             self.digest = self.digest.wrapping_sub(digest).wrapping_add(entry.digest);
-            if entry.expires != expires {
-                moved = Some((entry.key.clone(), expires, entry.expires));
+            let new = (entry.expires, entry.first_of_fields());
+            if new != old {
+                moved = Some((entry.key.clone(), old, new));
             }
             result
         });
         if let Some((key, old, new)) = moved {
-            self.schedule(&key, old, new);
+            self.due.change(&key, old.0, new.0);
+            self.schedule_fields(&key, old.1, new.1);
         }
         result
     }
@@ -211,32 +224,28 @@ impl Database {
     pub(super) fn remove(&mut self, place: &TreePath) -> Entry {
         let entry = self.entries.remove(place);
         self.names.remove(&entry.key);
-        self.schedule(&entry.key, entry.expires, 0);
+        self.due.change(&entry.key, entry.expires, 0);
+        self.schedule_fields(&entry.key, entry.first_of_fields(), [0; 2]);
         self.digest = self.digest.wrapping_sub(entry.digest);
         entry
     }
 
-    /// A key expires at another time, or never (0).
-    fn schedule(&mut self, key: &ShortBytes, old: u64, new: u64) {
-        let order = |expires| move |due: &Due| (due.expires, &due.key).cmp(&(expires, key));
-        if old != 0 {
-            let tree = &mut self.due[clock_of(old)];
-            let place = tree.find(order(old));
-            tree.remove(&place.expect("it was to expire"));
-        }
-        if new != 0 {
-            let tree = &mut self.due[clock_of(new)];
-            let place = tree.find(order(new));
-            let (expires, key) = (new, key.clone());
-            let due = Due { expires, key };
-            tree.insert(&place.expect_err("a key expires once"), due);
+    /// Schedules a hash by other first deadlines of its fields.
+    fn schedule_fields(&mut self, key: &ShortBytes, old: [u64; 2], new: [u64; 2]) {
+        for (old, new) in old.into_iter().zip(new).filter(|(old, new)| old != new) {
+            self.hashes_due.change(key, old, new);
         }
     }
 
     /// Frees this clone. A large database is freed by another thread, unless most of it is shared.
     pub(super) fn discard(self) {
         if self.entries.bytes() > LARGE_DATABASE {
-            let own = (self.entries.into_own(), self.names, self.due);
+            let own = (
+                self.entries.into_own(),
+                self.names,
+                self.due,
+                self.hashes_due,
+            );
             if own.0.is_some() {
                 free(own);
             }

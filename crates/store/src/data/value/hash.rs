@@ -1,18 +1,37 @@
 //! A map from fields to values, both byte strings.
 
 use super::packed::{Cells, Form, Packed, Row, Rows};
-use super::{Bytes, LENGTH, Name, by_name, hash_of, hash_pair};
+use super::{Bytes, Deadlines, LENGTH, Name, by_name, hash_of, hash_pair};
+use crate::data::clocks::Clocks;
 use crate::data::tree::{Item, Tree};
 use crate::level;
 
-/// A hash. Its digest is a sum with a term for each field.
+/// A hash. Its digest is a sum with a term for each field, and one for each deadline.
 ///
 /// A packed hash keeps its fields in the order of their insertion, as a small one does in Redis. A
 /// tree sorts them by their hashes. So that a replica that was restored from a snapshot has the same
 /// order as the others, a hash is packed whenever it fits. Below [`level::BATCHES`] a packed hash is
 /// sorted like a tree, which is all that release 706c809 has.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Hash(Form<Tree<Field>>);
+///
+/// A hash with deadlines is never packed. It keeps fields that have expired until they are removed;
+/// only methods that take a time leave them out.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Hash(Form<Trees>);
+
+#[derive(Clone, Debug)]
+struct Trees {
+    fields: Tree<Field>,
+    /// Never empty.
+    deadlines: Option<Box<Deadlines>>,
+}
+
+impl PartialEq for Hash {
+    fn eq(&self, other: &Hash) -> bool {
+        self.digest() == other.digest()
+            && self.fields().iter().eq(other.fields().iter())
+            && self.deadlines() == other.deadlines()
+    }
+}
 
 #[derive(Clone, Debug)]
 pub(crate) struct Field {
@@ -59,7 +78,22 @@ fn find_packed<'a>(packed: &'a Packed, field: &[u8]) -> Option<(usize, &'a [u8])
 
 impl Hash {
     pub(crate) fn fields(&self) -> Rows<'_, Field> {
-        self.0.rows()
+        match &self.0 {
+            Form::Packed(packed) => Rows::Packed(packed),
+            Form::Trees(trees) => Rows::Tree(&trees.0.fields),
+        }
+    }
+
+    fn trees(&mut self) -> &mut Trees {
+        self.0.trees(|packed| Trees {
+            fields: packed.to_tree(),
+            deadlines: None,
+        })
+    }
+
+    /// The bytes of its fields and their deadlines in a snapshot.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.fields().bytes() + self.deadlines().map_or(0, |it| it.by_field().bytes())
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -74,13 +108,13 @@ impl Hash {
         match &self.0 {
             Form::Packed(packed) => find_packed(packed, field).map(|(_, value)| value),
             Form::Trees(tree) => {
-                let found = tree.0.lookup(by_name(hash_of(field), field));
+                let found = tree.0.fields.lookup(by_name(hash_of(field), field));
                 found.map(|field| &*field.value)
             }
         }
     }
 
-    /// Sets a field; whether it is new.
+    /// Sets a field, which keeps its deadline; whether it is new.
     pub(crate) fn set(&mut self, field: &[u8], value: &[u8]) -> bool {
         self.set_at_level(level::BATCHES, field, value)
     }
@@ -98,6 +132,7 @@ impl Hash {
     /// Packs a tree that fits.
     fn pack(&mut self) {
         if let Form::Trees(trees) = &self.0
+            && trees.0.deadlines.is_none()
             && Packed::has_room_for(self.fields())
         {
             let fields = self.fields().iter();
@@ -126,7 +161,7 @@ impl Hash {
                 return old;
             }
         }
-        let (tree, value) = (self.0.tree(), value.into());
+        let (tree, value) = (&mut self.trees().fields, value.into());
         match tree.find(by_name(hash, field)) {
             Ok(place) => {
                 let old = tree.update(&place, |field| std::mem::replace(&mut field.value, value));
@@ -152,14 +187,71 @@ impl Hash {
             packed.remove(at..at + 2);
             old
         } else {
-            let tree = self.0.tree();
+            let tree = &mut self.trees().fields;
             let Ok(place) = tree.find(by_name(hash, field)) else {
                 return false;
             };
             hash_pair(hash, &tree.remove(&place).value)
         };
         self.0.replace_term(old, 0);
+        self.set_deadline(field, 0);
         self.pack();
         true
+    }
+
+    #[inline]
+    pub(crate) fn deadlines(&self) -> Option<&Deadlines> {
+        match &self.0 {
+            Form::Packed(_) => None,
+            Form::Trees(trees) => trees.0.deadlines.as_deref(),
+        }
+    }
+
+    /// A field's deadline; 0 if it has none.
+    #[inline]
+    pub(crate) fn deadline(&self, field: &[u8]) -> u64 {
+        self.deadlines().map_or(0, |deadlines| deadlines.of(field))
+    }
+
+    /// Sets the deadline of a field that exists, or removes it (0).
+    #[inline]
+    pub(crate) fn set_deadline(&mut self, field: &[u8], expires: u64) {
+        if expires != 0 || self.deadlines().is_some() {
+            self.replace_deadline(field, expires);
+        }
+    }
+
+    fn replace_deadline(&mut self, field: &[u8], expires: u64) {
+        let deadlines = &mut self.trees().deadlines;
+        let old = deadlines.get_or_insert_default().replace(field, expires);
+        deadlines.take_if(|deadlines| deadlines.by_field().is_empty());
+        let term = |expires| match expires {
+            0 => 0,
+            _ => hash_pair(expires, field),
+        };
+        self.0.replace_term(term(old), term(expires));
+        self.pack();
+    }
+
+    /// The value of a field that hasn't expired by this time.
+    #[inline]
+    pub(crate) fn value_at(&self, field: &[u8], time: Clocks) -> Option<&[u8]> {
+        let value = self.value(field)?;
+        (!time.has_passed(self.deadline(field))).then_some(value)
+    }
+
+    /// How many of its fields have expired by this time.
+    #[inline]
+    pub(crate) fn count_expired(&self, time: Clocks) -> usize {
+        (self.deadlines()).map_or(0, |deadlines| deadlines.schedule().count_passed(time))
+    }
+
+    /// Removes at most so many fields that have expired by this time, and returns their number.
+    pub(crate) fn remove_expired(&mut self, time: Clocks, most: usize) -> usize {
+        let remove_next = |_: &usize| {
+            let next = (self.deadlines()).and_then(|it| it.schedule().first_passed(time).cloned());
+            next.is_some_and(|field| self.remove(&field))
+        };
+        (0..most).take_while(remove_next).count()
     }
 }

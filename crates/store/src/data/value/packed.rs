@@ -84,11 +84,7 @@ impl<T: Row> Form<Tree<T>> {
     where
         T::Key: Ord,
     {
-        self.trees(|packed| {
-            let mut rows: Vec<T> = Rows::<T>::Packed(packed).iter().map(T::own).collect();
-            rows.sort_by(|one, other| one.key().cmp(other.key()));
-            rows.into_iter().collect()
-        })
+        self.trees(Packed::to_tree)
     }
 }
 
@@ -173,6 +169,13 @@ impl Packed {
     pub(super) fn has_room_for<T: Row>(rows: Rows<'_, T>) -> bool {
         let most_bytes = MOST_BYTES - HEADER + rows.len() * T::UNPACKED;
         rows.len() * T::CELLS <= MOST_CELLS && rows.bytes() <= most_bytes as u64
+    }
+
+    /// Its rows, sorted.
+    pub(super) fn to_tree<T: Row<Key: Ord>>(&self) -> Tree<T> {
+        let mut rows: Vec<T> = Rows::<T>::Packed(self).iter().map(T::own).collect();
+        rows.sort_by(|one, other| one.key().cmp(other.key()));
+        rows.into_iter().collect()
     }
 
     /// Removes the cells at these positions.

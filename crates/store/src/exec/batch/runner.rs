@@ -240,11 +240,12 @@ fn watch(space: &Keyspace, call: &mut Call<'_>) -> Done {
     })
 }
 
-/// Whether a command of the unit may make the store larger.
-pub(super) fn may_grow(unit: &Unit<'_>) -> bool {
+/// Whether a command of the unit may make the store larger at this level.
+pub(super) fn may_grow(unit: &Unit<'_>, level: u32) -> bool {
     let (mut list, mut words) = (unit.commands, Vec::new());
     while list.next_into(&mut words) {
-        if find(words[0]).is_some_and(|command| command.flags.contains(Flags::DENYOOM)) {
+        let known = find(words[0]).filter(|command| command.level <= level);
+        if known.is_some_and(|command| command.flags.contains(Flags::DENYOOM)) {
             return true;
         }
     }

@@ -116,7 +116,7 @@ impl Stage {
         }
         self.in_transaction = unit.atomic;
         self.is_exempt = false;
-        !(unit.atomic && self.is_full() && runner::may_grow(unit))
+        !(unit.atomic && self.is_full() && runner::may_grow(unit, self.level))
     }
 
     /// Begins a command or script of the unit. As in Redis, the quota applies until its first write,

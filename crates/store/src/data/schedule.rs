@@ -1,0 +1,89 @@
+//! Names in the order of their deadlines: the keys of a database, or the fields of a hash.
+
+use std::cmp::Ordering;
+
+use super::clocks::{Clocks, clock_of};
+use super::tree::{Item, Tree};
+use super::value::ShortBytes;
+
+/// A tree for each clock. Clones share them.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Schedule([Tree<Due>; 2]);
+
+/// A name and its deadline.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Due {
+    pub(crate) expires: u64,
+    pub(crate) name: ShortBytes,
+}
+
+impl Item for Due {
+    type Key = Due;
+
+    fn key(&self) -> &Due {
+        self
+    }
+
+    /// A snapshot doesn't have the schedule.
+    fn bytes(&self) -> u64 {
+        0
+    }
+}
+
+impl Schedule {
+    pub(crate) fn len(&self) -> usize {
+        self.0.iter().map(Tree::len).sum()
+    }
+
+    /// The name at a position. Those on the wall clock come first.
+    pub(crate) fn get(&self, position: usize) -> Option<&Due> {
+        match position.checked_sub(self.0[0].len()) {
+            None => self.0[0].get(position),
+            Some(position) => self.0[1].get(position),
+        }
+    }
+
+    /// The name that expires first on each clock.
+    #[inline]
+    pub(crate) fn first(&self) -> impl Iterator<Item = &Due> {
+        let used = self.0.iter().filter(|tree| !tree.is_empty());
+        used.filter_map(|tree| tree.get(0))
+    }
+
+    /// A name that has expired by this time.
+    #[inline]
+    pub(crate) fn first_passed(&self, time: Clocks) -> Option<&ShortBytes> {
+        let due = self.first().find(|due| time.has_passed(due.expires));
+        due.map(|due| &due.name)
+    }
+
+    /// How many names have expired by this time.
+    pub(crate) fn count_passed(&self, time: Clocks) -> usize {
+        let count = |tree: &Tree<Due>| {
+            let (Ok(place) | Err(place)) = tree.find(|due| match time.has_passed(due.expires) {
+                true => Ordering::Less,
+                false => Ordering::Greater,
+            });
+            tree.position(&place)
+        };
+        self.0.iter().map(count).sum()
+    }
+
+    /// Changes a name's deadline; 0 is none.
+    #[inline]
+    pub(crate) fn change(&mut self, name: &ShortBytes, old: u64, new: u64) {
+        let order = |expires| move |due: &Due| (due.expires, &due.name).cmp(&(expires, name));
+        if old != 0 {
+            let tree = &mut self.0[clock_of(old)];
+            let place = tree.find(order(old));
+            tree.remove(&place.expect("it was to expire"));
+        }
+        if new != 0 {
+            let tree = &mut self.0[clock_of(new)];
+            let place = tree.find(order(new));
+            let (expires, name) = (new, name.clone());
+            let due = Due { expires, name };
+            tree.insert(&place.expect_err("a name expires once"), due);
+        }
+    }
+}
