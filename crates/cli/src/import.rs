@@ -153,7 +153,9 @@ fn import(arguments: &Import) -> Result<Summary, Failure> {
         let remedy = "--replace imports anyway, and overwrites keys of the same name";
         return Err(anyhow!("database {database} of the group is not empty; {remedy}").into());
     }
-    let written = read(import, &file, "importing", |restore| writer.add(&restore));
+    let written = writer.load(&summary.libraries, arguments.replace);
+    let written =
+        written.and_then(|()| read(import, &file, "importing", |restore| writer.add(&restore)));
     let written = written.and_then(|summary| writer.finish().map(|()| summary));
     written.map_err(|error| Failure(4, error))
 }
@@ -194,7 +196,7 @@ fn report(summary: &Summary, action: &str) {
     for (count, what) in [
         (summary.expired, "expired keys skipped"),
         (summary.field_ttls, "TTLs of hash fields dropped"),
-        (summary.functions, "function libraries skipped"),
+        (summary.functions, "function libraries"),
     ] {
         if count > 0 {
             println!("{what}: {}", HumanCount(count));

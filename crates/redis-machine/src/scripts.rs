@@ -5,6 +5,7 @@
 //! runs Lua, and a script that is stopped has changed nothing but the copy.
 
 mod cache;
+mod functions;
 mod header;
 #[cfg(feature = "lua")]
 mod lua;
@@ -20,6 +21,8 @@ use electrode_store::{OVER_QUOTA, Stage};
 use electrode_vr::Context;
 
 pub use cache::{KEPT_BYTES, TEXTS, digest};
+
+use functions::Function;
 
 use crate::acl::User;
 use crate::job::Workers;
@@ -41,12 +44,18 @@ const ENOUGH_BYTES: usize = 256 << 10;
 /// The error of a script that ran for too long.
 pub const TOO_LONG: &str = "BUSY the script ran for more than 2 s: it changed nothing";
 
+/// The error of a command that the group's level doesn't have yet.
+const TOO_EARLY: &str =
+    "ERR the command needs every replica to run 0.3.0 or later: finish the upgrade";
+
 /// A script with its arguments.
 #[derive(Debug)]
 #[cfg_attr(not(feature = "lua"), expect(dead_code, reason = "only Lua reads it"))]
 struct Script<'a> {
-    /// The digest of its text.
+    /// The digest of its text, or of its library's.
     name: &'a [u8],
+    /// The function, if FCALL runs it.
+    function: Option<&'a Function>,
     keys: &'a [&'a [u8]],
     arguments: &'a [&'a [u8]],
     /// Whether it may change nothing.
@@ -54,7 +63,14 @@ struct Script<'a> {
     /// Its user, as rules and parsed; `None` may do everything.
     rules: &'a [u8],
     user: Option<Arc<User>>,
-    /// Whether it has the limits of a worker.
+    limits: Limits,
+}
+
+/// The limits of Lua code.
+#[derive(Clone, Copy, Debug)]
+#[cfg_attr(not(feature = "lua"), expect(dead_code, reason = "only Lua reads it"))]
+struct Limits {
+    /// Whether they are those of a worker.
     long: bool,
     deadline: Instant,
 }
@@ -71,6 +87,8 @@ pub(crate) struct Run {
     header: Header,
     /// `Some` if the op is an admin request.
     admin: Option<First>,
+    /// The feature level of the op.
+    level: u32,
     long: bool,
     /// In the simulator, the number of commands after which it begins no further one.
     simulated: Option<u64>,
@@ -97,6 +115,7 @@ impl Run {
                 values: settings::first(store, read_leases),
                 op: context.log_op,
             }),
+            level: context.level,
             long,
             simulated: (workers != Workers::Threads).then_some(1 + (header.seed >> 32) % 8),
             started: Instant::now(),
@@ -206,6 +225,13 @@ impl Run {
             }
     }
 
+    fn limits(&self) -> Limits {
+        Limits {
+            long: self.long,
+            deadline: self.deadline(),
+        }
+    }
+
     /// Runs a command, and appends its answer.
     fn run_command(
         &mut self,
@@ -217,6 +243,14 @@ impl Run {
         let answer = match table::locate(words[0]) {
             Some((command, Place::Primary(_))) if !command.accepts(words.len()) => {
                 error(&command.arity_error())
+            }
+            Some((command, Place::Primary(_))) if command.level > self.level => error(TOO_EARLY),
+            Some((_, Place::Primary(AtPrimary::Function))) => {
+                let limits = self.limits();
+                functions::command(self.stage(), words, limits)?
+            }
+            Some((_, Place::Primary(AtPrimary::Call { only_reads }))) => {
+                self.call(only_reads, (unit.user, user.cloned()), words)?
             }
             Some((_, Place::Primary(AtPrimary::Script))) => cache::command(self.stage(), words),
             Some((
@@ -269,16 +303,54 @@ impl Run {
                 return Ok(error(&text));
             }
         }
-        let script = Script {
+        self.play(Script {
             name: &name,
+            function: None,
             keys,
             arguments,
             only_reads,
             rules,
             user,
-            long: self.long,
-            deadline: self.deadline(),
+            limits: self.limits(),
+        })
+    }
+
+    /// FCALL or `FCALL_RO`.
+    fn call(
+        &mut self,
+        only_reads: bool,
+        (rules, user): (&[u8], Option<Arc<User>>),
+        words: &[&[u8]],
+    ) -> Result<Vec<u8>, Stopped> {
+        let Some(function) = Function::find(self.stage(), words[1]) else {
+            return Ok(error("ERR Function not found"));
         };
+        let (keys, arguments) = match split_keys(words) {
+            Ok(split) => split,
+            Err(_) if integer(words[2]).is_none() => {
+                return Ok(error("ERR Bad number of keys provided"));
+            }
+            Err(text) => return Ok(error(text)),
+        };
+        if only_reads && !function.has_flag("no-writes") {
+            return Ok(error(
+                "ERR Can not execute a script with write flag using *_ro command.",
+            ));
+        }
+        self.stage().begin_command(function.has_flag("allow-oom"));
+        self.play(Script {
+            name: function.digest.as_bytes(),
+            function: Some(&function),
+            keys,
+            arguments,
+            only_reads: function.has_flag("no-writes"),
+            rules,
+            user,
+            limits: self.limits(),
+        })
+    }
+
+    fn play(&mut self, script: Script<'_>) -> Result<Vec<u8>, Stopped> {
         let db = self.stage().db();
         let (stage, answer) = lua::play(script, self.stage.take().expect("no script runs"));
         self.stage.insert(stage).select(db);
@@ -304,11 +376,16 @@ pub fn check(text: &[u8]) -> Result<(), String> {
 /// A build without Lua knows the commands, and refuses them.
 #[cfg(not(feature = "lua"))]
 mod lua {
-    use super::{Script, Stage, Stopped, error};
+    use super::functions::{Declared, Refusal};
+    use super::{Limits, Script, Stage, Stopped, error};
 
     const NO_LUA: &str = "ERR the primary was built without Lua";
 
     pub(super) fn check(_: &[u8]) -> Result<(), String> {
+        Err(NO_LUA.into())
+    }
+
+    pub(super) fn declared(_: &[u8], _: Limits) -> Result<Vec<Declared>, Refusal> {
         Err(NO_LUA.into())
     }
 

@@ -3,7 +3,7 @@
 mod place;
 
 use electrode_store::command::{Access, Categories, Command, Flags, Group, counted_keys};
-use electrode_store::commands;
+use electrode_store::{commands, level};
 
 pub use place::{AtPrimary, Here, Place};
 
@@ -62,6 +62,12 @@ const fn script(name: &'static str, since: &'static str, summary: &'static str) 
 
 const fn scripts(name: &'static str, arity: i32, summary: &'static str) -> Command {
     Command::new(name, arity, Group::Scripting, "2.6.0", summary).with(HERE)
+}
+
+const fn functions(name: &'static str, arity: i32, summary: &'static str) -> Command {
+    Command::new(name, arity, Group::Scripting, "7.0.0", summary)
+        .with(Flags::NOSCRIPT)
+        .since_level(level::SETTINGS)
 }
 
 /// The commands, by name.
@@ -284,6 +290,33 @@ const COMMANDS: &[(Command, Place)] = &[
             "Executes the commands since MULTI in one step.",
         )
         .with(Flags::UNQUEUED),
+    ),
+    primary(
+        AtPrimary::Call { only_reads: false },
+        script("fcall", "7.0.0", "Calls a function.").since_level(level::SETTINGS),
+    ),
+    primary(
+        AtPrimary::Call { only_reads: true },
+        script("fcall_ro", "7.0.0", "Calls a read-only function.")
+            .since_level(level::SETTINGS)
+            .needs(Access::Read),
+    ),
+    primary(
+        AtPrimary::Function,
+        functions("function", -2, "Manages the libraries of functions.").with_subcommands(&[
+            functions("delete", 3, "Removes a library.").with(Flags::WRITE),
+            functions("dump", 2, "Returns all libraries as a payload."),
+            functions("flush", -2, "Removes all libraries.").with(Flags::WRITE),
+            functions(
+                "kill",
+                2,
+                "Returns NOTBUSY: a function ends by its time limit.",
+            ),
+            functions("list", -2, "Lists the libraries and their functions."),
+            functions("load", -3, "Adds or replaces a library.").with(Flags::WRITE),
+            functions("restore", -3, "Loads the libraries of a payload.").with(Flags::WRITE),
+            functions("stats", 2, "Counts the libraries and functions."),
+        ]),
     ),
     here(
         Here::Hello,

@@ -2,6 +2,8 @@
 
 mod acl_against_redis;
 mod determinism;
+#[cfg(feature = "lua")]
+mod functions;
 pub(crate) mod lab;
 mod real_redis;
 mod replies;

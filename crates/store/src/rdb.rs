@@ -8,6 +8,7 @@ mod builder;
 mod export;
 mod import;
 mod input;
+pub mod libraries;
 mod packed;
 pub(crate) mod payload;
 mod read;

@@ -78,6 +78,9 @@ fn the_data_of_a_running_redis_is_imported_and_exported_unchanged() {
     ] {
         call::<()>(&mut redis, command);
     }
+    let library = "#!lua name=mine\nredis.register_function('seven', function() return 7 end)";
+    let mut load = redis::cmd("function");
+    load.arg("load").arg(library).exec(&mut redis).unwrap();
     let digest: String = call(&mut redis, "debug digest");
 
     call::<()>(&mut redis, "save");
@@ -133,8 +136,10 @@ fn the_data_of_a_running_redis_is_imported_and_exported_unchanged() {
         std::fs::metadata(file).unwrap().permissions().mode() & 0o777,
         0o600
     );
+    call::<()>(&mut redis, "function flush");
     call::<()>(&mut redis, "debug reload nosave");
     assert_eq!(call::<String>(&mut redis, "debug digest"), digest);
+    assert_eq!(call::<u8>(&mut redis, "fcall seven 0"), 7);
 
     // Each replica's snapshot has the last acknowledged write.
     let ours = redis::Client::open(group.addresses.url(0)).unwrap();

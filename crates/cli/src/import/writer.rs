@@ -9,7 +9,7 @@ use anyhow::{Context as _, anyhow, bail};
 use electrode::Client;
 use electrode_store::answer::{Answer, Answers};
 use electrode_store::batch::{self, Commands, Header, Kind, Marks, Outcome, Results, Unit};
-use electrode_store::rdb::Restore;
+use electrode_store::rdb::{Restore, libraries};
 
 /// A batch is sent when it has so many bytes or commands.
 const BATCH_BYTES: usize = 256 << 10;
@@ -33,7 +33,7 @@ impl Writer {
         let send = move || {
             batches
                 .into_iter()
-                .try_for_each(|it| execute(&own, it).map(drop))
+                .try_for_each(|it| execute(&own, it, Marks::empty()).map(drop))
         };
         Writer {
             client,
@@ -49,11 +49,23 @@ impl Writer {
         for database in 0..batch::DATABASES {
             let mut commands = Commands::default();
             commands.push(&[b"DBSIZE"]);
-            if execute(&self.client, (database, commands))? > 0 {
+            if execute(&self.client, (database, commands), Marks::empty())? > 0 {
                 occupied.push(database);
             }
         }
         Ok(occupied)
+    }
+
+    /// Loads libraries of functions, all or none.
+    pub(super) fn load(&self, codes: &[Vec<u8>], replaces: bool) -> anyhow::Result<()> {
+        if codes.is_empty() {
+            return Ok(());
+        }
+        let payload = libraries::encode(codes.iter().map(Vec::as_slice));
+        let policy: &[u8] = if replaces { b"REPLACE" } else { b"APPEND" };
+        let mut commands = Commands::default();
+        commands.push(&[b"FUNCTION", b"RESTORE", &payload, policy]);
+        execute(&self.client, (0, commands), Marks::AT_PRIMARY).map(drop)
     }
 
     pub(super) fn add(&mut self, restore: &Restore<'_>) -> anyhow::Result<()> {
@@ -91,8 +103,8 @@ fn join(sender: Option<JoinHandle<anyhow::Result<()>>>) -> anyhow::Result<()> {
 }
 
 /// Executes all commands, or fails with the first error. Returns the last number that was answered.
-fn execute(client: &Client, (db, mut commands): Batch) -> anyhow::Result<i64> {
-    let (mut marks, mut number) = (Marks::empty(), 0);
+fn execute(client: &Client, (db, mut commands): Batch, usual: Marks) -> anyhow::Result<i64> {
+    let (mut marks, mut number) = (usual, 0);
     while !commands.list().is_empty() {
         let (kind, seed) = (Kind::Batch, RandomState::new().hash_one(0));
         let mut op = Header { kind, marks, seed }.encode().to_vec();
@@ -120,9 +132,9 @@ fn execute(client: &Client, (db, mut commands): Batch) -> anyhow::Result<i64> {
                     }
                 }
                 commands.skip(count as usize);
-                marks = Marks::empty();
+                marks = usual;
             }
-            Some(Outcome::Long) if marks.is_empty() => marks = Marks::LONG,
+            Some(Outcome::Long) if marks == usual => marks |= Marks::LONG,
             Some(Outcome::Refused(error)) => bail!("the group refused a request: {error}"),
             _ => bail!("the group is not a store, or not all of its replicas run 0.2.0 or later"),
         }
@@ -135,6 +147,9 @@ fn refusal(database: u8, mut commands: Commands, at: usize, error: &str) -> anyh
     commands.skip(at);
     let mut words = Vec::new();
     commands.list().next_into(&mut words);
+    if words.first() == Some(&&b"FUNCTION"[..]) {
+        return anyhow!("the group refused the function libraries: {error}");
+    }
     let key = words.get(1).copied().unwrap_or_default();
     let key = key[..key.len().min(200)].escape_ascii();
     anyhow!("the group refused key \"{key}\" of database {database}: {error}")

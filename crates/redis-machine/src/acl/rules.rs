@@ -7,7 +7,7 @@ use super::{Commands, User};
 use crate::table;
 
 /// The commands of Redis 7.2 that don't exist here. ACL files forbid many of them.
-const ABSENT: &str = "asking bgrewriteaof bgsave cluster debug failover fcall fcall_ro function \
+const ABSENT: &str = "asking bgrewriteaof bgsave cluster debug failover \
     lastsave lolwut migrate module pfdebug pfselftest psync readonly \
     readwrite replicaof restore-asking save shutdown slaveof slowlog \
     waitaof";
@@ -21,6 +21,7 @@ const UNDECLARED: &[(&str, &str)] = &[
     ),
     ("command", "getkeysandflags"),
     ("config", "resetstat rewrite"),
+    ("function", "help"),
     ("latency", "doctor graph histogram"),
     ("memory", "doctor malloc-stats purge stats usage"),
     ("object", "encoding freq idletime refcount"),

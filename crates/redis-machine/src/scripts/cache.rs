@@ -13,7 +13,7 @@ const KEPT: i64 = 10_000;
 pub const KEPT_BYTES: i64 = 64 << 20;
 
 /// The longest script, in bytes. Compiling it can't be interrupted.
-const SCRIPT_BYTES: usize = 4 << 20;
+pub(super) const SCRIPT_BYTES: usize = 4 << 20;
 
 /// A hash of the texts by their digests, and the sum of their lengths.
 pub const TEXTS: &[u8] = b"scripts";
@@ -33,14 +33,14 @@ pub fn digest(text: &[u8]) -> String {
         .collect()
 }
 
-fn integer(stage: &mut Stage, words: &[&[u8]]) -> i64 {
+pub(super) fn integer(stage: &mut Stage, words: &[&[u8]]) -> i64 {
     match Answers::new(stage.call_internal(words)).next() {
         Some(Answer::Integer(number)) => number,
         _ => 0,
     }
 }
 
-fn bulk(stage: &mut Stage, words: &[&[u8]]) -> Option<Vec<u8>> {
+pub(super) fn bulk(stage: &mut Stage, words: &[&[u8]]) -> Option<Vec<u8>> {
     match Answers::new(stage.call_internal(words)).next() {
         Some(Answer::Bulk(bytes)) => Some(bytes.to_vec()),
         _ => None,

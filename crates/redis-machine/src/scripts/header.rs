@@ -1,7 +1,8 @@
-//! The first line of a script, which may say what it needs: `#!lua flags=no-writes`.
+//! The first line of a script, which may say what it needs: `#!lua flags=no-writes`. That of a
+//! library has its name.
 
 /// Flags of Redis. All but the first two have no meaning here.
-const FLAGS: [&str; 5] = [
+pub(super) const FLAGS: [&str; 5] = [
     "no-writes",
     "allow-oom",
     "allow-stale",
@@ -53,6 +54,59 @@ pub(super) fn read(text: &[u8]) -> Result<Header, String> {
         }
     }
     Ok(header)
+}
+
+/// Most bytes of the name of a library or a function.
+const NAME_BYTES: usize = 1024;
+
+/// Checks the name of a library or a function. The error has no code.
+pub(super) fn name(kind: &str, name: &[u8]) -> Result<String, String> {
+    if name.is_empty()
+        || !name
+            .iter()
+            .all(|it| it.is_ascii_alphanumeric() || *it == b'_')
+    {
+        return Err(format!(
+            "{kind} names can only contain letters, numbers, or underscores(_) and must be at least one character long"
+        ));
+    }
+    match name.len() {
+        ..=NAME_BYTES => Ok(String::from_utf8_lossy(name).into_owned()),
+        _ => Err(format!("{kind} names have at most {NAME_BYTES} bytes")),
+    }
+}
+
+/// Reads the first line of a library: `#!lua name=mine`. Returns the name, and where the line ends.
+///
+/// # Errors
+/// The error to answer.
+pub(super) fn of_library(code: &[u8]) -> Result<(String, usize), String> {
+    let line = code
+        .strip_prefix(b"#!")
+        .ok_or("ERR Missing library metadata")?;
+    let length = line.iter().position(|byte| *byte == b'\n');
+    let length = length.ok_or("ERR Invalid library metadata")?;
+    let line = String::from_utf8_lossy(&line[..length]);
+    let (mut words, mut given) = (line.split_ascii_whitespace(), None);
+    let engine = words.next().unwrap_or_default();
+    for word in words {
+        let named = word
+            .split_once('=')
+            .filter(|it| it.0.eq_ignore_ascii_case("name"));
+        let (_, value) =
+            named.ok_or_else(|| format!("ERR Invalid metadata value given: {word:.128}"))?;
+        if given.replace(value.trim_matches(['"', '\''])).is_some() {
+            return Err(
+                "ERR Invalid metadata value, name argument was given multiple times".into(),
+            );
+        }
+    }
+    let given = given.ok_or("ERR Library name was not given")?;
+    if !engine.eq_ignore_ascii_case("lua") {
+        return Err(format!("ERR Engine '{engine:.128}' not found"));
+    }
+    let name = name("Library", given.as_bytes()).map_err(|text| format!("ERR {text}"))?;
+    Ok((name, "#!".len() + length))
 }
 
 #[cfg(test)]

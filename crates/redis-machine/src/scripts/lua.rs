@@ -9,6 +9,7 @@ mod cmsgpack;
 mod commands;
 mod limits;
 mod pattern;
+mod register;
 mod strings;
 mod structs;
 mod values;
@@ -23,8 +24,9 @@ use mlua::{
 };
 
 use super::cache::{self, digest};
+use super::functions::{Declared, Refusal};
 use super::header::{self, Header};
-use super::{Script, Stopped, TOO_LONG, error};
+use super::{Limits, Script, Stopped, TOO_LONG, error};
 use crate::REDIS_VERSION;
 use commands::{RUNNING, Running, with_running};
 use limits::{Deadline, INSTRUCTIONS, MEMORY, SHORT_MEMORY};
@@ -45,16 +47,20 @@ const PRELUDE: &[u8] = include_bytes!("lua/prelude.lua");
 #[error("{0}")]
 struct Reply(String);
 
-/// A Lua with one compiled script.
+/// A Lua with one compiled script or library.
 struct Interpreter {
     lua: Lua,
     globals: Table,
     /// Runs the script, and returns success and the result or the error.
     run: Function,
-    script: Function,
-    header: Header,
+    code: Code,
     /// The number of its last run.
     used: u64,
+}
+
+enum Code {
+    Script(Function, Header),
+    Library(register::Registered),
 }
 
 /// A thread's interpreters, by the digest of the script and the rules of the user.
@@ -68,12 +74,12 @@ thread_local! {
     static INTERPRETERS_HERE: RefCell<Interpreters> = RefCell::default();
 }
 
-/// Runs a script of the cache. Returns the stage and the items of the answer.
+/// Runs a script of the cache, or a function. Returns the stage and the items of the answer.
 pub(super) fn play(
     script: Script<'_>,
     stage: Box<Stage>,
 ) -> (Box<Stage>, Result<Vec<u8>, Stopped>) {
-    Deadline::start(script.deadline, script.long);
+    Deadline::start(script.limits.deadline, script.limits.long);
     RUNNING.set(Some(Running {
         stage,
         user: script.user.clone(),
@@ -83,17 +89,25 @@ pub(super) fn play(
     let played = INTERPRETERS_HERE.with_borrow_mut(|interpreters| interpreters.run(&script));
     let stage = RUNNING.take().expect("it was set").stage;
     // A script that fails by itself keeps the writes before that, as in Redis.
-    let answer = match played {
+    let answer = match limit_reached(played.as_ref().err()) {
         _ if stage.is_exceeded() => Err(Stopped(Stage::TOO_LARGE.into())),
-        _ if Deadline::has_expired() => Err(Stopped(TOO_LONG.into())),
-        Err(failure) if lacks_memory(&failure) => Err(Stopped(format!(
-            "ERR {NO_MEMORY}: the script needs more than {} MiB, and changed nothing",
-            MEMORY >> 20
-        ))),
-        Err(failure) => Ok(error(&text_of(&failure))),
-        Ok(answer) => Ok(answer),
+        Some(stopped) => Err(stopped),
+        None => Ok(played.unwrap_or_else(|failure| error(&text_of(&failure)))),
     };
     (stage, answer)
+}
+
+/// The limit of time or memory that has ended some code, perhaps with this failure.
+fn limit_reached(failure: Option<&mlua::Error>) -> Option<Stopped> {
+    if Deadline::has_expired() {
+        return Some(Stopped(TOO_LONG.into()));
+    }
+    failure.is_some_and(lacks_memory).then(|| {
+        let mib = MEMORY >> 20;
+        Stopped(format!(
+            "ERR {NO_MEMORY}: the script needs more than {mib} MiB, and changed nothing"
+        ))
+    })
 }
 
 impl Interpreters {
@@ -101,10 +115,7 @@ impl Interpreters {
         let key = [script.name, script.rules].concat();
         let mut interpreter = match self.kept.remove(&key) {
             Some(known) => known,
-            None => {
-                let text = with_running(|running| cache::text(&mut running.stage, script.name));
-                Interpreter::new(&text.unwrap_or_default())?
-            }
+            None => Interpreter::new(script)?,
         };
         let answer = interpreter.run(script);
         self.runs += 1;
@@ -120,45 +131,101 @@ impl Interpreters {
     }
 }
 
+/// A Lua with the libraries and limits, and a function that runs code in it.
+fn sandbox(limits: Limits) -> mlua::Result<(Lua, Function)> {
+    let libraries = StdLib::STRING | StdLib::TABLE | StdLib::MATH;
+    let lua = Lua::new_with(libraries, LuaOptions::default())?;
+    lua.set_memory_limit(memory(limits))?;
+    let triggers = HookTriggers::new().every_nth_instruction(INSTRUCTIONS);
+    lua.set_hook(triggers, |_, _| {
+        Deadline.check().map(|()| VmState::Continue)
+    })?;
+    lua.globals().set("redis", library(&lua)?)?;
+    let run = protect(&lua, Deadline)?;
+    Ok((lua, run))
+}
+
+fn memory(limits: Limits) -> usize {
+    if limits.long { MEMORY } else { SHORT_MEMORY }
+}
+
 impl Interpreter {
-    fn new(source: &[u8]) -> mlua::Result<Interpreter> {
-        let header = header::read(source).map_err(|text| reply(&text))?;
-        let libraries = StdLib::STRING | StdLib::TABLE | StdLib::MATH;
-        let lua = Lua::new_with(libraries, LuaOptions::default())?;
-        lua.set_memory_limit(MEMORY)?;
-        let triggers = HookTriggers::new().every_nth_instruction(INSTRUCTIONS);
-        lua.set_hook(triggers, |_, _| {
-            Deadline.check().map(|()| VmState::Continue)
-        })?;
-        let globals = lua.globals();
-        globals.set("redis", library(&lua)?)?;
+    fn new(script: &Script<'_>) -> mlua::Result<Interpreter> {
+        let source = with_running(|running| match script.function {
+            Some(function) => function.code(&mut running.stage),
+            None => cache::text(&mut running.stage, script.name),
+        });
+        let (source, (lua, run)) = (source.unwrap_or_default(), sandbox(script.limits)?);
+        let code = if script.function.is_some() {
+            Code::Library(register::load(&lua, &run, &source)?)
+        } else {
+            let header = header::read(&source).map_err(|text| reply(&text))?;
+            lua.set_memory_limit(MEMORY)?;
+            Code::Script(text(&lua, &source[header.end..]).into_function()?, header)
+        };
         Ok(Interpreter {
-            run: protect(&lua, Deadline)?,
-            script: text(&lua, &source[header.end..]).into_function()?,
+            globals: lua.globals(),
             lua,
-            globals,
-            header,
+            run,
+            code,
             used: 0,
         })
     }
 
     fn run(&self, script: &Script<'_>) -> mlua::Result<Vec<u8>> {
         let lua = &self.lua;
-        lua.set_memory_limit(if script.long { MEMORY } else { SHORT_MEMORY })?;
-        with_running(|running| {
-            running.only_reads |= self.header.only_reads;
-            running.stage.begin_command(self.header.allows_oom);
-        });
-        for (name, words) in [("KEYS", script.keys), ("ARGV", script.arguments)] {
+        lua.set_memory_limit(memory(script.limits))?;
+        let table = |words: &[&[u8]]| -> mlua::Result<Table> {
             let table = lua.create_table_with_capacity(words.len(), 0)?;
             for word in words {
                 table.raw_push(lua.create_string(word)?)?;
             }
-            self.globals.raw_set(name, table)?;
-        }
-        match self.run.call(&self.script)? {
+            Ok(table)
+        };
+        let (keys, arguments) = (table(script.keys)?, table(script.arguments)?);
+        let ended = match &self.code {
+            Code::Script(function, header) => {
+                with_running(|running| {
+                    running.only_reads |= header.only_reads;
+                    running.stage.begin_command(header.allows_oom);
+                });
+                self.globals.raw_set("KEYS", keys)?;
+                self.globals.raw_set("ARGV", arguments)?;
+                self.run.call(function)?
+            }
+            Code::Library(functions) => {
+                // A library may register others each time that it runs.
+                let found = script
+                    .function
+                    .and_then(|it| functions.get(&it.declared.name));
+                let (_, function) = found.ok_or_else(|| reply("ERR Function not found"))?;
+                self.run.call((function, keys, arguments))?
+            }
+        };
+        match ended {
             (true, result) => values::to_answer(&result, with_running(|running| running.protocol)),
             (false, thrown) => Err(failure_of(lua, thrown)?),
+        }
+    }
+}
+
+/// Runs a library's code, and returns what it registers.
+pub(super) fn declared(code: &[u8], limits: Limits) -> Result<Vec<Declared>, Refusal> {
+    Deadline::start(limits.deadline, limits.long);
+    // A payload may have many libraries that are each too short for the hook.
+    let loaded = Deadline.check().and_then(|()| sandbox(limits));
+    let loaded = loaded.and_then(|(lua, run)| register::load(&lua, &run, code));
+    if let Some(stopped) = limit_reached(loaded.as_ref().err()) {
+        return Err(Refusal::Stopped(stopped));
+    }
+    match loaded {
+        Ok(functions) => Ok(functions.into_values().map(|it| it.0).collect()),
+        Err(mlua::Error::SyntaxError { message, .. }) => {
+            let line = message.lines().next().unwrap_or_default();
+            Err(format!("ERR Error compiling function: {line}").into())
+        }
+        Err(failure) => {
+            Err(format!("ERR Error registering functions: {}", text_of(&failure)).into())
         }
     }
 }

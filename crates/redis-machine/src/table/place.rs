@@ -23,6 +23,13 @@ pub enum AtPrimary {
     },
     /// Manages the script cache.
     Script,
+    /// Calls a function.
+    Call {
+        /// Whether it may change nothing.
+        only_reads: bool,
+    },
+    /// Manages the libraries of functions.
+    Function,
 }
 
 /// The connection's handlers.

@@ -16,7 +16,7 @@ const RULES: &str = "on ON off nopass resetpass >one >two <one reset allkeys res
 
 /// Calls whose keys or subcommands need more than a filler.
 const CALLS: &str = "set K v get, bitfield K get u1 0, bitfield K set u1 0 1, bitop and K K, eval s 1 K, \
-    eval_ro s 1 K, evalsha s 1 K, evalsha_ro s 1 K, lmpop 2 K K left, blmpop 0 2 K K left, zmpop 2 K K min, \
+    eval_ro s 1 K, evalsha s 1 K, evalsha_ro s 1 K, fcall s 1 K, fcall_ro s 1 K, lmpop 2 K K left, blmpop 0 2 K K left, zmpop 2 K K min, \
     bzmpop 0 2 K K min, sintercard 2 K K, zintercard 2 K K, zdiff 2 K K, zinter 2 K K, zunion 2 K K, \
     zdiffstore K 2 K K, zinterstore K 2 K K, zunionstore K 2 K K, xread streams K 0, \
     xreadgroup group g c streams K >, xreadgroup group streams c streams K K > >, xinfo stream K, \

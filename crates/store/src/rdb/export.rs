@@ -7,7 +7,7 @@ use crc::{Digest, Table};
 use electrode_vr::Pieces as _;
 
 use super::write::Output;
-use super::{CRC, VALKEY_VERSION, VERSION, opcode};
+use super::{CRC, VALKEY_VERSION, VERSION, libraries, opcode};
 use crate::Kv;
 use crate::data::clocks::Clocks;
 use crate::data::keyspace::{Entry, INTERNAL, Keyspace};
@@ -59,7 +59,12 @@ impl<'a> File<'a> {
     /// Writes a key, or continues the last one. So many of its elements come later.
     fn entry(&mut self, database: u8, entry: &Entry, missing: u64, now: Clocks) -> io::Result<()> {
         if database == INTERNAL {
-            return Ok(());
+            return match &entry.value {
+                Value::Hash(hash) if *entry.key == *libraries::KEY => {
+                    (hash.fields().iter()).try_for_each(|(_, code)| self.output.library(code))
+                }
+                _ => Ok(()),
+            };
         }
         let output = &mut self.output;
         if std::mem::replace(&mut self.is_open, missing > 0) {

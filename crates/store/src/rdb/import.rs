@@ -42,8 +42,10 @@ pub struct Summary {
     pub expired: u64,
     /// Hash fields that lost their TTLs.
     pub field_ttls: u64,
-    /// Function libraries, which were skipped.
+    /// The number of function libraries.
     pub functions: u64,
+    /// Their code. No [`Restore`] has it.
+    pub libraries: Vec<Vec<u8>>,
     /// Whether it is the base of an append-only file, whose later writes are in other files.
     pub is_aof_base: bool,
 }
@@ -161,7 +163,7 @@ impl Reader<'_> {
                 opcode::SLOT_INFO => _ = (input.number()?, input.number()?, input.number()?),
                 opcode::MODULE_AUX => skip_module_settings(input)?,
                 opcode::FUNCTION => {
-                    input.string()?;
+                    self.summary.libraries.push(input.string()?);
                     self.summary.functions += 1;
                 }
                 kind @ 0..128 => {

@@ -28,7 +28,11 @@ pub(super) fn encode_as(value: &Value, version: u16, now: Clocks) -> Vec<u8> {
         .kind(value)
         .and_then(|()| output.value(value, 0, now));
     written.expect("a vector takes everything");
-    let mut bytes = output.out;
+    seal(output.out, version)
+}
+
+/// Appends the version and the checksum.
+pub(super) fn seal(mut bytes: Vec<u8>, version: u16) -> Vec<u8> {
     bytes.extend(version.to_le_bytes());
     bytes.extend(CRC.checksum(&bytes).to_le_bytes());
     bytes
@@ -36,7 +40,7 @@ pub(super) fn encode_as(value: &Value, version: u16, now: Clocks) -> Vec<u8> {
 
 /// A payload whose version is known and whose checksum is right.
 pub(crate) struct Payload<'a> {
-    body: &'a [u8],
+    pub(super) body: &'a [u8],
     version: u16,
 }
 

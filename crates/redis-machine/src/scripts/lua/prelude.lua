@@ -51,5 +51,5 @@ setmetatable(_G, {
     __metatable = false,
 })
 
-local function first(script) return (script()) end
-return function(script) return native_pcall(first, script) end
+local function first(script, ...) return (script(...)) end
+return function(...) return native_pcall(first, ...) end

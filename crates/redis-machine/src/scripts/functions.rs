@@ -1,0 +1,395 @@
+//! The group's libraries of functions, and FUNCTION. Like the script cache they are keys of the store's
+//! internal database.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use electrode_store::Stage;
+use electrode_store::answer::{Answer, Answers};
+use electrode_store::commands::matches;
+use electrode_store::rdb::libraries::{self, KEY as CODES};
+
+use super::cache::{SCRIPT_BYTES, bulk, digest, integer};
+use super::{Limits, Stopped, error, header, lua};
+
+/// A hash with a record of each function, by its name in lower case.
+const FUNCTIONS: &[u8] = b"functions";
+
+/// Most functions, and most bytes of all libraries.
+pub(super) const MOST_FUNCTIONS: usize = 10_000;
+const MOST_BYTES: usize = 32 << 20;
+
+/// What a library declares about a function.
+#[derive(Clone, Debug)]
+pub(super) struct Declared {
+    pub(super) name: String,
+    pub(super) flags: Vec<String>,
+    pub(super) description: Option<String>,
+}
+
+/// A function of the group.
+#[derive(Clone, Debug)]
+pub(super) struct Function {
+    library: String,
+    /// The digest of the library's code.
+    pub(super) digest: String,
+    pub(super) declared: Declared,
+}
+
+impl Function {
+    /// Finds a function by its name, in any case.
+    pub(super) fn find(stage: &mut Stage, name: &[u8]) -> Option<Function> {
+        Function::decode(&bulk(
+            stage,
+            &[b"hget", FUNCTIONS, &name.to_ascii_lowercase()],
+        )?)
+    }
+
+    pub(super) fn has_flag(&self, flag: &str) -> bool {
+        self.declared.flags.iter().any(|known| known == flag)
+    }
+
+    /// The code of its library.
+    #[cfg(feature = "lua")]
+    pub(super) fn code(&self, stage: &mut Stage) -> Option<Vec<u8>> {
+        bulk(stage, &[b"hget", CODES, self.library.as_bytes()])
+    }
+
+    fn key(&self) -> String {
+        self.declared.name.to_ascii_lowercase()
+    }
+
+    /// Its parts with spaces between them. Only the description, which is last, may have some.
+    fn encode(&self) -> String {
+        let flags = self.declared.flags.join(",");
+        let mut parts = vec![&*self.library, &self.digest, &self.declared.name, &flags];
+        parts.extend(self.declared.description.as_deref());
+        parts.join(" ")
+    }
+
+    fn decode(record: &[u8]) -> Option<Function> {
+        let mut parts = str::from_utf8(record)
+            .ok()?
+            .splitn(5, ' ')
+            .map(str::to_owned);
+        Some(Function {
+            library: parts.next()?,
+            digest: parts.next()?,
+            declared: Declared {
+                name: parts.next()?,
+                flags: parts
+                    .next()?
+                    .split_terminator(',')
+                    .map(str::to_owned)
+                    .collect(),
+                description: parts.next(),
+            },
+        })
+    }
+}
+
+/// Why FUNCTION changed nothing.
+#[derive(Debug)]
+pub(super) enum Refusal {
+    Error(String),
+    #[cfg_attr(
+        not(feature = "lua"),
+        expect(dead_code, reason = "only Lua has limits")
+    )]
+    Stopped(Stopped),
+}
+
+impl<T: Into<String>> From<T> for Refusal {
+    fn from(text: T) -> Refusal {
+        Refusal::Error(text.into())
+    }
+}
+
+/// What happens to the libraries that exist when others are loaded.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Existing {
+    Stay,
+    /// Those of the same name are replaced.
+    Yield,
+    Go,
+}
+
+/// The strings in the answer to a command.
+fn strings(stage: &mut Stage, words: &[&[u8]]) -> Vec<Vec<u8>> {
+    let string = |item| match item {
+        Answer::Bulk(bytes) => Some(bytes.to_vec()),
+        _ => None,
+    };
+    Answers::new(stage.call_internal(words))
+        .filter_map(string)
+        .collect()
+}
+
+fn all_functions(stage: &mut Stage) -> Vec<Function> {
+    let records = strings(stage, &[b"hvals", FUNCTIONS]);
+    records
+        .iter()
+        .filter_map(|it| Function::decode(it))
+        .collect()
+}
+
+/// Removes a library with its functions, which are among these. False if it doesn't exist.
+fn remove(stage: &mut Stage, library: &[u8], functions: &[Function]) -> bool {
+    for function in functions
+        .iter()
+        .filter(|it| it.library.as_bytes() == library)
+    {
+        stage.call_internal(&[b"hdel", FUNCTIONS, function.key().as_bytes()]);
+    }
+    integer(stage, &[b"hdel", CODES, library]) == 1
+}
+
+/// Runs a library's code. Returns its name and its functions.
+fn examine(code: &[u8], limits: Limits) -> Result<(String, Vec<Function>), Refusal> {
+    if code.len() > SCRIPT_BYTES {
+        return Err(format!("ERR the library is longer than {SCRIPT_BYTES} bytes").into());
+    }
+    let (library, digest) = (header::of_library(code)?.0, digest(code));
+    let function = |declared| Function {
+        library: library.clone(),
+        digest: digest.clone(),
+        declared,
+    };
+    let functions: Vec<_> = lua::declared(code, limits)?
+        .into_iter()
+        .map(function)
+        .collect();
+    match functions.is_empty() {
+        true => Err("ERR No functions registered".into()),
+        false => Ok((library, functions)),
+    }
+}
+
+/// Loads all of these libraries, or none. Returns their names.
+fn load(
+    stage: &mut Stage,
+    codes: &[&[u8]],
+    existing: Existing,
+    limits: Limits,
+) -> Result<Vec<String>, Refusal> {
+    let old = all_functions(stage);
+    let mut staying: BTreeSet<&str> = old.iter().map(|it| &*it.library).collect();
+    if existing == Existing::Go {
+        staying.clear();
+    }
+    let mut new = BTreeMap::new();
+    for code in codes {
+        let (name, functions) = examine(code, limits)?;
+        if staying.remove(&*name) && existing == Existing::Stay || new.contains_key(&name) {
+            return Err(format!("ERR Library '{name}' already exists").into());
+        }
+        new.insert(name, (code, functions));
+    }
+    let kept = old.iter().filter(|it| staying.contains(&*it.library));
+    let mut names = BTreeSet::new();
+    for function in kept.chain(new.values().flat_map(|it| &it.1)) {
+        if !names.insert(function.key()) {
+            return Err(format!("ERR Function {} already exists", function.declared.name).into());
+        }
+    }
+    let length = |name: &&str| integer(stage, &[b"hstrlen", CODES, name.as_bytes()]);
+    let kept_bytes = usize::try_from(staying.iter().map(length).sum::<i64>()).unwrap_or(0);
+    if names.len() > MOST_FUNCTIONS
+        || kept_bytes + codes.iter().map(|it| it.len()).sum::<usize>() > MOST_BYTES
+    {
+        let mib = MOST_BYTES >> 20;
+        return Err(format!(
+            "ERR the libraries would exceed {MOST_FUNCTIONS} functions or {mib} MiB"
+        )
+        .into());
+    }
+    if existing == Existing::Go {
+        stage.call_internal(&[b"del", CODES, FUNCTIONS]);
+    }
+    // A function may move from one library to another.
+    for name in new.keys().filter(|_| existing == Existing::Yield) {
+        remove(stage, name.as_bytes(), &old);
+    }
+    for (name, (code, functions)) in &new {
+        stage.call_internal(&[b"hset", CODES, name.as_bytes(), code]);
+        for function in functions {
+            let (key, record) = (function.key(), function.encode());
+            stage.call_internal(&[b"hset", FUNCTIONS, key.as_bytes(), record.as_bytes()]);
+        }
+    }
+    Ok(new.into_keys().collect())
+}
+
+fn encoded(items: &[Answer<'_>]) -> Vec<u8> {
+    items
+        .iter()
+        .fold(Vec::new(), |bytes, item| item.append_to(bytes))
+}
+
+fn count(length: usize) -> u32 {
+    u32::try_from(length).expect("there are few functions")
+}
+
+/// Answers FUNCTION LIST, sorted by names.
+fn list(stage: &mut Stage, mut options: &[&[u8]]) -> Result<Vec<u8>, Refusal> {
+    use Answer::{Array, Bulk, Map, Null, Set, Status};
+    let (mut with_code, mut pattern) = (false, None);
+    while let Some(option) = options.split_off_first() {
+        match &option.to_ascii_lowercase()[..] {
+            b"withcode" if !with_code => with_code = true,
+            b"libraryname" if pattern.is_none() => {
+                let given = options
+                    .split_off_first()
+                    .ok_or("ERR library name argument was not given")?;
+                pattern = Some(given.to_ascii_lowercase());
+            }
+            _ => return Err(format!("ERR Unknown argument {}", shown(option)).into()),
+        }
+    }
+    let mut functions = all_functions(stage);
+    let is_wanted = |name: &str| {
+        (pattern.as_ref()).is_none_or(|it| matches(it, name.to_ascii_lowercase().as_bytes()))
+    };
+    functions.retain(|it| is_wanted(&it.library));
+    functions.sort_by_cached_key(|it| (it.library.clone(), it.key()));
+    let libraries = functions.chunk_by(|one, other| one.library == other.library);
+    let mut bytes = encoded(&[Array(count(libraries.clone().count()))]);
+    for functions in libraries {
+        let name = functions[0].library.as_bytes();
+        let mut items = vec![
+            Map(3 + u32::from(with_code)),
+            Bulk(b"library_name"),
+            Bulk(name),
+        ];
+        items.extend([
+            Bulk(b"engine"),
+            Bulk(b"LUA"),
+            Bulk(b"functions"),
+            Array(count(functions.len())),
+        ]);
+        for Function { declared, .. } in functions {
+            let description = declared
+                .description
+                .as_ref()
+                .map_or(Null, |it| Bulk(it.as_bytes()));
+            items.extend([Map(3), Bulk(b"name"), Bulk(declared.name.as_bytes())]);
+            items.extend([
+                Bulk(b"description"),
+                description,
+                Bulk(b"flags"),
+                Set(count(declared.flags.len())),
+            ]);
+            items.extend(declared.flags.iter().map(|flag| Status(flag)));
+        }
+        bytes.extend(encoded(&items));
+        if with_code {
+            let code = bulk(stage, &[b"hget", CODES, name]).unwrap_or_default();
+            bytes.extend(encoded(&[Bulk(b"library_code"), Bulk(&code)]));
+        }
+    }
+    Ok(bytes)
+}
+
+/// Answers FUNCTION STATS. It runs between scripts, so none is running.
+fn stats(stage: &mut Stage) -> Vec<u8> {
+    use Answer::{Bulk, Integer, Map, Null};
+    let [libraries, functions] =
+        [CODES, FUNCTIONS].map(|key| Integer(integer(stage, &[b"hlen", key])));
+    let front = [
+        Map(2),
+        Bulk(b"running_script"),
+        Null,
+        Bulk(b"engines"),
+        Map(1),
+        Bulk(b"LUA"),
+    ];
+    let counts = [
+        Map(2),
+        Bulk(b"libraries_count"),
+        libraries,
+        Bulk(b"functions_count"),
+        functions,
+    ];
+    [encoded(&front), encoded(&counts)].concat()
+}
+
+fn restore(
+    stage: &mut Stage,
+    payload: &[u8],
+    policy: Option<&[u8]>,
+    limits: Limits,
+) -> Result<(), Refusal> {
+    let existing =
+        match policy.map(<[u8]>::to_ascii_lowercase).as_deref() {
+            None | Some(b"append") => Existing::Stay,
+            Some(b"replace") => Existing::Yield,
+            Some(b"flush") => Existing::Go,
+            Some(_) => return Err(
+                "ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE."
+                    .into(),
+            ),
+        };
+    let codes =
+        libraries::decode(payload).ok_or("ERR DUMP payload version or checksum are wrong")?;
+    let codes: Vec<&[u8]> = codes.iter().map(Vec::as_slice).collect();
+    load(stage, &codes, existing, limits).map(drop)
+}
+
+/// The start of a word, for an error.
+fn shown(word: &[u8]) -> String {
+    word[..word.len().min(128)].escape_ascii().to_string()
+}
+
+fn answer(stage: &mut Stage, words: &[&[u8]], limits: Limits) -> Result<Vec<u8>, Refusal> {
+    let is = |word: &[u8], option: &str| word.eq_ignore_ascii_case(option.as_bytes());
+    match (&words[1].to_ascii_lowercase()[..], &words[2..]) {
+        (b"load", [options @ .., code]) => {
+            if let Some(unknown) = options.iter().find(|it| !is(it, "replace")) {
+                return Err(format!("ERR Unknown option given: {}", shown(unknown)).into());
+            }
+            let existing = if options.is_empty() {
+                Existing::Stay
+            } else {
+                Existing::Yield
+            };
+            let names = load(stage, &[code], existing, limits)?;
+            return Ok(encoded(&[Answer::Bulk(names[0].as_bytes())]));
+        }
+        (b"list", options) => return list(stage, options),
+        (b"stats", []) => return Ok(stats(stage)),
+        (b"dump", []) => {
+            let codes = strings(stage, &[b"hvals", CODES]);
+            let payload = libraries::encode(codes.iter().map(Vec::as_slice));
+            return Ok(encoded(&[Answer::Bulk(&payload)]));
+        }
+        (b"restore", [payload, policy @ ..]) if policy.len() <= 1 => {
+            restore(stage, payload, policy.first().copied(), limits)?;
+        }
+        (b"delete", [name]) => {
+            let functions = all_functions(stage);
+            remove(stage, name, &functions)
+                .then_some(())
+                .ok_or("ERR Library not found")?;
+        }
+        (b"flush", modes)
+            if modes.len() <= 1 && modes.iter().all(|it| is(it, "sync") || is(it, "async")) =>
+        {
+            stage.call_internal(&[b"del", CODES, FUNCTIONS]);
+        }
+        (b"flush", _) => return Err("ERR FUNCTION FLUSH only supports SYNC|ASYNC option".into()),
+        (b"kill", []) => return Err("NOTBUSY No scripts in execution right now.".into()),
+        _ => return Err("ERR syntax error".into()),
+    }
+    Ok(encoded(&[Answer::Status("OK")]))
+}
+
+/// Answers FUNCTION.
+pub(super) fn command(
+    stage: &mut Stage,
+    words: &[&[u8]],
+    limits: Limits,
+) -> Result<Vec<u8>, Stopped> {
+    answer(stage, words, limits).or_else(|refusal| match refusal {
+        Refusal::Error(text) => Ok(error(&text)),
+        Refusal::Stopped(stopped) => Err(stopped),
+    })
+}
