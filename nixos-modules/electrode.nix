@@ -278,8 +278,10 @@ in
         lib.types.enum [
           "noeviction"
           "allkeys-lru"
+          "allkeys-lfu"
           "allkeys-random"
           "volatile-lru"
+          "volatile-lfu"
           "volatile-random"
           "volatile-ttl"
         ]

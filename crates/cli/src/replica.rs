@@ -65,7 +65,8 @@ pub(crate) struct Replica {
     quota_mib: Option<u32>,
 
     /// which keys the store evicts at the quota, as in Redis: noeviction (default), allkeys-lru, volatile-lru,
-    /// allkeys-random, volatile-random or volatile-ttl; it applies as --quota-mib does
+    /// allkeys-lfu, volatile-lfu, allkeys-random, volatile-random or volatile-ttl; it applies as
+    /// --quota-mib does
     #[argh(option, default = "Policy::NoEviction")]
     maxmemory_policy: Policy,
 

@@ -56,7 +56,7 @@ pub const SETTINGS: &[Setting] = &[
         name: POLICY,
         flag: Some("--maxmemory-policy"),
         parse: |text| Some(text.parse::<Policy>().ok()?.to_string()),
-        expected: "noeviction, allkeys-lru, allkeys-random, volatile-lru, volatile-random or volatile-ttl",
+        expected: "noeviction, allkeys-lru, allkeys-lfu, allkeys-random, volatile-lru, volatile-lfu, volatile-random or volatile-ttl",
     },
     Setting {
         name: EVENTS,

@@ -84,7 +84,7 @@ fn a_policy_without_a_quota_or_a_port_is_refused() {
     let launch = crate::launch(crate::timeout_factor());
     let group = electrode_lab::TestGroup::on_loopback(3, false, &launch);
     for (flags, words) in [
-        ("allkeys-lfu", "expected one of noeviction, allkeys-lru"),
+        ("allkeys-mru", "expected one of noeviction, allkeys-lru"),
         ("allkeys-lru", "needs --quota-mib"),
         ("volatile-ttl --quota-mib 1", "needs --resp"),
     ] {

@@ -50,7 +50,8 @@ impl Front {
             return;
         };
         let mut store = self.service.machine.store_mut();
-        if !store.policy().is_lru() {
+        let is_lfu = store.policy().is_lfu();
+        if !store.policy().is_lru() && !is_lfu {
             return;
         }
         let request = &slot.connection.request;
@@ -60,11 +61,16 @@ impl Front {
                 let selected = number(selected).and_then(|it| u8::try_from(it).ok());
                 db = selected.filter(|it| *it < DATABASES).unwrap_or(db);
             } else if let Some(command) = table::find(words[0])
-                && !command.flags.contains(Flags::NO_USE)
+                && let may_create = is_lfu
+                && command.flags.contains(Flags::DENYOOM)
+                && (may_create || !command.flags.contains(Flags::NO_USE))
                 && (!slot.connection.no_touch || command.flags.contains(Flags::ALWAYS_USES))
             {
                 let keys = command.keys(&words).into_iter().take(REPORTED_AT_ONCE);
-                let uses = keys.filter_map(|key| store.note_use(db, key));
+                let uses = keys.filter_map(|key| match may_create {
+                    true => store.note_write(db, key),
+                    false => store.note_use(db, key),
+                });
                 evictor.uses.extend(uses);
             }
         }

@@ -112,6 +112,8 @@ pub(crate) struct Call<'a> {
     pub(crate) read_at: u64,
     /// The same on the elapsed clock.
     pub(crate) read_at_elapsed: u64,
+    /// For OBJECT FREQ, the counter of its key. Only a read outside the log has one.
+    pub(crate) frequency: Option<u8>,
     /// The level of operations that the group uses.
     level: u32,
     /// Steps that are left to the pipeline.
@@ -135,6 +137,7 @@ impl<'a> Call<'a> {
             atomic,
             read_at: 0,
             read_at_elapsed: 0,
+            frequency: None,
             level,
             steps: 0,
             max_steps: 0,

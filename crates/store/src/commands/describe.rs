@@ -7,6 +7,7 @@ use crate::data::keyspace::Keyspace;
 use crate::data::tree::Item;
 use crate::data::value::Value;
 use crate::level;
+use crate::settings::Settings;
 
 family! {
 Generic:
@@ -45,7 +46,10 @@ fn object(space: &Keyspace, call: &mut Call<'_>) -> Done {
         (
             "freq",
             3..=3,
-            "FREQ <key>: an error, since accesses aren't counted.",
+            match call.level() {
+                level::SETTINGS.. => "FREQ <key>: the counter of accesses, under an LFU policy.",
+                _ => "FREQ <key>: an error, since accesses aren't counted.",
+            },
         ),
         (
             "idletime",
@@ -67,11 +71,20 @@ fn object(space: &Keyspace, call: &mut Call<'_>) -> Done {
         }
         "idletime" => call.integer(0),
         "refcount" => call.integer(1),
+        _ if let Some(counter) = call.frequency => call.integer(counter.into()),
+        _ if call.level() >= level::SETTINGS && has_lfu_policy(space) => Err(Failure::error(
+            "ERR each replica counts accesses itself: send OBJECT FREQ outside scripts, and without writes",
+        )),
         _ => Err(Failure::error(
             "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please note that when \
              switching between policies at runtime LRU and LFU data will take some time to adjust.",
         )),
     }
+}
+
+fn has_lfu_policy(space: &Keyspace) -> bool {
+    let quota = Settings::of(space).and_then(|settings| settings.quota);
+    quota.is_some_and(|quota| quota.policy.is_lfu())
 }
 
 /// The encoding that Redis would choose if it loaded the value.

@@ -3,6 +3,7 @@
 //! The primary chooses the keys to evict, and orders an op that names them. Only that op and
 //! [`Quota::is_reached`] affect the state. The choice may use knowledge that replicas don't share.
 
+mod frequencies;
 #[cfg(test)]
 mod tests;
 mod uses;
@@ -15,6 +16,7 @@ use crate::Kv;
 use crate::batch::commands::take_words;
 use crate::data::keyspace::{INTERNAL, Keyspace};
 
+pub(crate) use frequencies::Frequencies;
 pub(crate) use uses::Uses;
 
 /// The keys of database 0 with this prefix are Electrode's locks, which are never evicted.
@@ -43,26 +45,41 @@ pub enum Policy {
     VolatileRandom,
     /// Those that expire first.
     VolatileTtl,
+    /// The least frequently used.
+    AllKeysLfu,
+    /// The least frequently used.
+    VolatileLfu,
 }
 
-const NAMES: [(Policy, &str); 6] = [
+const NAMES: [(Policy, &str); 8] = [
     (Policy::NoEviction, "noeviction"),
     (Policy::AllKeysLru, "allkeys-lru"),
     (Policy::AllKeysRandom, "allkeys-random"),
     (Policy::VolatileLru, "volatile-lru"),
     (Policy::VolatileRandom, "volatile-random"),
     (Policy::VolatileTtl, "volatile-ttl"),
+    (Policy::AllKeysLfu, "allkeys-lfu"),
+    (Policy::VolatileLfu, "volatile-lfu"),
 ];
 
 impl Policy {
-    /// Whether it needs to know which keys are read.
+    /// Whether it needs to know when keys are read.
     #[must_use]
     pub fn is_lru(self) -> bool {
         matches!(self, Policy::AllKeysLru | Policy::VolatileLru)
     }
 
+    /// Whether it needs to know how often keys are read and written.
+    #[must_use]
+    pub fn is_lfu(self) -> bool {
+        matches!(self, Policy::AllKeysLfu | Policy::VolatileLfu)
+    }
+
     fn takes_all_keys(self) -> bool {
-        matches!(self, Policy::AllKeysLru | Policy::AllKeysRandom)
+        matches!(
+            self,
+            Policy::AllKeysLru | Policy::AllKeysLfu | Policy::AllKeysRandom
+        )
     }
 }
 
@@ -183,6 +200,7 @@ impl Kv {
             let is_spared = !takes_all && self.space.entry(key).is_some_and(|it| it.expires == 0);
             if !is_lock(db, key) && !is_spared && self.space.evict(key, version) {
                 self.uses.evicted += 1;
+                self.uses.frequencies.forget(db, key);
             }
         }
     }

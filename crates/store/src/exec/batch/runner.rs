@@ -7,7 +7,7 @@ use crate::commands::call::{Call, Done, Failure, MAX_STEPS, Sizing};
 use crate::commands::numbers::integer;
 use crate::commands::{Access, SMALL_ANSWER, find, run};
 use crate::data::keyspace::Keyspace;
-use crate::exec::eviction::Quota;
+use crate::exec::eviction::{Frequencies, Quota};
 use crate::kv::MAX_ANSWER_BYTES;
 use crate::level;
 
@@ -40,6 +40,8 @@ pub(super) struct Runner {
     pub(super) is_staged: bool,
     /// Whether it reads for this replica alone.
     pub(super) is_local: bool,
+    /// That replica's counters, under an LFU policy.
+    pub(super) frequencies: Option<Frequencies>,
     atomic: bool,
     /// The time of a read.
     pub(super) index: ReadIndex,
@@ -58,6 +60,7 @@ impl Runner {
             long,
             is_staged: false,
             is_local: false,
+            frequencies: None,
             atomic: false,
             index: ReadIndex::default(),
             answers: Vec::new(),
@@ -170,6 +173,12 @@ impl Runner {
         };
         call.begin_after(answers, words, sizing);
         (call.read_at, call.read_at_elapsed) = (self.index.wall, self.index.elapsed);
+        if let (Some(frequencies), [name, _, key]) = (&self.frequencies, words)
+            && name.eq_ignore_ascii_case(b"object")
+        {
+            let space = space.look();
+            call.frequency = Some(frequencies.of(space, space.selected(), key));
+        }
         let done = match words[0] {
             b"select" => select(space.look(), &mut call),
             b"watch" => watch(space.look(), &mut call),

@@ -102,6 +102,54 @@ fn lru_keeps_what_another_replica_reads_and_what_is_new() {
     }
 }
 
+/// What OBJECT FREQ returns for a key of database 0, as a local read.
+fn frequency(kv: &Kv, key: &str) -> i64 {
+    let (mut commands, mut buffer) = (Commands::default(), Vec::new());
+    commands.push(&[b"OBJECT", b"FREQ", key.as_bytes()]);
+    let unit = Unit {
+        commands: commands.list(),
+        ..Unit::default()
+    };
+    match kv.read_unit(&unit, (kv.read_index(0), 0, false), &mut buffer) {
+        Outcome::Executed { answers, .. }
+            if let Some(Answer::Integer(counter)) = Answers::new(answers).next() =>
+        {
+            counter
+        }
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn lfu_keeps_what_another_replica_has_read_often_while_new_keys_pass() {
+    for policy in [Policy::AllKeysLfu, Policy::VolatileLfu] {
+        let (mut pair, mut reports) = (Pair::new(policy), 0);
+        (0..100).for_each(|number| assert!(pair.set(0, &format!("hot{number}"), " ex 9999")));
+        for number in 0..10_000 {
+            let used = pair
+                .backup
+                .note_use(0, format!("hot{}", number % 100).as_bytes());
+            reports += used.map_or(0, |it| pair.apply(&Kv::uses_op(0, &[it])).len());
+        }
+        assert!(reports < 1500, "{reports} reports");
+        for number in 0..3000 {
+            let key = format!("k{number}");
+            let created = pair.backup.note_write(0, key.as_bytes());
+            pair.apply(&Kv::uses_op(0, created.as_slice()));
+            assert!(pair.set(0, &key, " ex 9999"));
+        }
+        assert_eq!(pair.count(0, "hot", 0..100), 100, "{policy}");
+        assert_eq!(pair.count(0, "k", 0..1000), 0, "{policy}");
+        let hot = frequency(&pair.primary, "hot0");
+        assert!((7..20).contains(&hot) && hot == frequency(&pair.backup, "hot0"));
+        assert_eq!(frequency(&pair.primary, "k2999"), 5);
+        assert!(!pair.run(0, "object freq hot0"), "the log doesn't know it");
+        let later = Context::new(OpNumber(pair.ops), ClientId(1), UnixTime(180_001));
+        pair.primary.advance(&later.at_level(2));
+        assert_eq!(frequency(&pair.primary, "hot0"), hot - 3);
+    }
+}
+
 #[test]
 fn locks_stay_and_a_store_with_nothing_to_evict_refuses_writes() {
     for (policy, name) in NAMES.into_iter().skip(1) {

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use super::Frequencies;
 use crate::Kv;
 use crate::batch::{Header, Kind, Marks};
 use crate::data::keyspace::Entry;
@@ -21,6 +22,7 @@ const COMPARED: usize = 8;
 pub(crate) struct Uses {
     /// By the keys' hashes. A hash table would stall the replica when it grows.
     reads: BTreeMap<u64, u64>,
+    pub(crate) frequencies: Frequencies,
     pub(super) evicted: u64,
 }
 
@@ -43,23 +45,23 @@ impl Uses {
         (entry.version, false).max(read.map_or((0, false), |time| (*time, true)))
     }
 
-    /// Records a read in a store with so many keys. The records of removed keys age, and make room.
-    fn record(&mut self, hash: u64, now: u64, keys: usize) {
-        self.reads.insert(hash, now);
-        // Two for one, so that the records follow a store that has shrunk.
-        for _ in 0..2 {
-            if self.reads.len() <= keys + keys / 4 + COMPARED {
-                break;
-            }
-            let next = self.reads.range(hash..).chain(&self.reads).take(COMPARED);
-            let oldest = next.min_by_key(|(_, time)| **time).map(|(hash, _)| *hash);
-            self.reads.remove(&oldest.expect("there are some"));
-        }
-    }
-
     #[cfg(test)]
     pub(super) fn len(&self) -> usize {
         self.reads.len()
+    }
+}
+
+/// Records a key's rank in a store with so many keys. The records of removed keys fall behind, and make room.
+pub(super) fn record(ranks: &mut BTreeMap<u64, u64>, hash: u64, rank: u64, keys: usize) {
+    ranks.insert(hash, rank);
+    // Two for one, so that the records follow a store that has shrunk.
+    for _ in 0..2 {
+        if ranks.len() <= keys + keys / 4 + COMPARED {
+            break;
+        }
+        let next = ranks.range(hash..).chain(&*ranks).take(COMPARED);
+        let lowest = next.min_by_key(|(_, rank)| **rank).map(|(hash, _)| *hash);
+        ranks.remove(&lowest.expect("there are some"));
     }
 }
 
@@ -67,13 +69,16 @@ impl Kv {
     /// A client of this replica uses a key. Returns what [`Kv::uses_op`] has to tell the others.
     pub fn note_use(&mut self, db: u8, key: &[u8]) -> Option<u64> {
         let entry = self.space.database(db).entry(key, self.space.clocks())?;
+        if self.policy().is_lfu() {
+            return self.count_use(db, key);
+        }
         let (now, keys) = (self.changes(), self.len());
         let is_fresh = |time| now.saturating_sub(time) <= (keys / FRESH) as u64;
         if is_fresh(entry.version) || is_fresh(self.uses.last(db, entry).0) {
             return None;
         }
         let hash = hash_pair(db.into(), key);
-        self.uses.record(hash, now, keys);
+        record(&mut self.uses.reads, hash, now, keys);
         Some(hash)
     }
 
@@ -91,7 +96,11 @@ impl Kv {
         if self.policy().is_lru() {
             let (now, keys) = (self.changes(), self.len());
             for hash in body.as_chunks().0 {
-                self.uses.record(u64::from_le_bytes(*hash), now, keys);
+                record(&mut self.uses.reads, u64::from_le_bytes(*hash), now, keys);
+            }
+        } else if self.policy().is_lfu() {
+            for report in body.as_chunks().0 {
+                self.raise_counter(u64::from_le_bytes(*report));
             }
         }
     }

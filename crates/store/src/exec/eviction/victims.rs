@@ -49,9 +49,14 @@ impl Kv {
         let sample = self.sample(quota.policy, count, &mut random);
 
         // The lowest rank goes first. Reads only raise a rank, so they are looked up late.
-        let rank = |(at, (_, entry)): (usize, &(u8, &Entry))| {
+        let rank = |(at, (db, entry)): (usize, &(u8, &Entry))| {
             let rank = match quota.policy {
                 Policy::AllKeysLru | Policy::VolatileLru => entry.version,
+                Policy::AllKeysLfu | Policy::VolatileLfu => {
+                    // Of keys with the same counter, the one that was written first goes first.
+                    let counter = self.uses.frequencies.of(&self.space, *db, &entry.key);
+                    u64::from(counter) << 56 | entry.version.min(u64::MAX >> 8)
+                }
                 Policy::VolatileTtl => self.space.clocks().left(entry.expires),
                 _ => random.next(),
             };

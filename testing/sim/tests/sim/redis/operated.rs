@@ -347,6 +347,7 @@ impl Operated {
                 random.pick(&[
                     "noeviction",
                     "allkeys-lru",
+                    "allkeys-lfu",
                     "allkeys-random",
                     "volatile-ttl",
                 ]),
