@@ -80,6 +80,22 @@ fn a_cache_keeps_its_hot_keys_and_its_locks_across_a_failover() {
 }
 
 #[test]
+fn every_replica_learns_how_often_a_key_is_used() {
+    let group = Group::start_with(&["--quota-mib=1", "--maxmemory-policy=allkeys-lfu"]);
+    let [mut one, mut other] = [0, 1].map(|index| connect(&group, index));
+    let () = one.mset(&[("hot", 1), ("cold", 1)]).unwrap();
+    let frequency = |connection: &mut Connection, key| {
+        let counter = redis::cmd("OBJECT").arg("FREQ").arg(key).query(connection);
+        counter.unwrap_or(0_u8)
+    };
+    group.poll("the counter", || {
+        let _: Vec<u8> = one.mget(&["hot"; 100]).unwrap();
+        (frequency(&mut other, "hot") > 7).then_some(())
+    });
+    assert!((1..=5).contains(&frequency(&mut other, "cold")));
+}
+
+#[test]
 fn a_policy_without_a_quota_or_a_port_is_refused() {
     let launch = crate::launch(crate::timeout_factor());
     let group = electrode_lab::TestGroup::on_loopback(3, false, &launch);

@@ -61,8 +61,7 @@ impl Front {
                 let selected = number(selected).and_then(|it| u8::try_from(it).ok());
                 db = selected.filter(|it| *it < DATABASES).unwrap_or(db);
             } else if let Some(command) = table::find(words[0])
-                && let may_create = is_lfu
-                && command.flags.contains(Flags::DENYOOM)
+                && let may_create = (is_lfu && command.flags.contains(Flags::DENYOOM))
                 && (may_create || !command.flags.contains(Flags::NO_USE))
                 && (!slot.connection.no_touch || command.flags.contains(Flags::ALWAYS_USES))
             {
