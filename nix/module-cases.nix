@@ -126,6 +126,11 @@ in
         clientKeysFile = "/run/keys/client-keys";
         redisUsersFile = "/run/keys/redis-users";
         redisTlsFile = "/run/keys/redis-tls";
+        redisRoles = true;
+        redisAnnounce = "redis-0.example.com";
+        redisSentinel = "127.0.0.1:26379";
+        redisSentinelAnnounce = "redis-0.example.com:26380";
+        redisSentinelPasswordFile = "/run/keys/redis-sentinel";
         quotaMiB = 4096;
         openFirewall = true;
         timeoutFactor = 10;
@@ -220,6 +225,10 @@ in
       clientKeysFile = /run/keys/client-keys;
       redisUsersFile = ./stand-in.nix;
       redisTlsFile = ./stand-in.nix;
+    };
+    sentinelWithoutItsPort = {
+      redisRoles = true;
+      redisSentinelPasswordFile = "/run/keys/redis-sentinel";
     };
     secretsInStore = {
       groupKeyFile = inStore;

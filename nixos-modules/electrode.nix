@@ -66,6 +66,10 @@ let
       name = "resp-tls";
       option = "redisTlsFile";
     }
+    {
+      name = "resp-sentinel-password";
+      option = "redisSentinelPasswordFile";
+    }
   ];
   # The flags that this module passes, each with the option that sets it.
   flag =
@@ -82,6 +86,9 @@ let
     ++ flag "--interface" "interface" cfg.interface
     ++ flag "--http" "metrics" cfg.metrics
     ++ flag "--resp" "redis" cfg.redis
+    ++ flag "--resp-announce" "redisAnnounce" cfg.redisAnnounce
+    ++ flag "--resp-sentinel" "redisSentinel" cfg.redisSentinel
+    ++ flag "--resp-sentinel-announce" "redisSentinelAnnounce" cfg.redisSentinelAnnounce
     ++ flag "--quota-mib" "quotaMiB" cfg.quotaMiB
     ++ flag "--maxmemory-policy" "maxmemoryPolicy" cfg.maxmemoryPolicy;
   # The values that extraArguments has for a flag, as `--flag value` or `--flag=value`.
@@ -115,6 +122,10 @@ let
   needsStore = option: {
     assertion = cfg.${option} == null || cfg.application == "kv";
     message = "services.electrode.${option}: needs application = \"kv\"; set that, or remove the option.";
+  };
+  needs = other: option: {
+    assertion = cfg.${option} == null || cfg.${option} == false || cfg.${other} != null;
+    message = "services.electrode.${option}: needs ${other}; set that, or remove the option.";
   };
   reachable = replica: {
     assertion =
@@ -266,6 +277,39 @@ in
       description = "The address on which Redis clients are served; null: none.";
     };
 
+    redisRoles = lib.mkOption {
+      type = lib.types.bool;
+      default = false;
+      description = "Whether the primary is the only master for Redis clients, and the backups are its replicas, which still take writes. Otherwise every replica reports itself as a master.";
+    };
+
+    redisAnnounce = lib.mkOption {
+      type = lib.types.nullOr lib.types.str;
+      default = null;
+      example = "redis-0.example.com:6379";
+      description = "The host, or host and port, by which clients reach `redis`; null: its address, or for 0.0.0.0 this replica's in `replicas`.";
+    };
+
+    redisSentinel = lib.mkOption {
+      type = lib.types.nullOr lib.types.str;
+      default = null;
+      example = "0.0.0.0:26379";
+      description = "The address on which Redis Sentinel clients are served; null: only at `redis`.";
+    };
+
+    redisSentinelAnnounce = lib.mkOption {
+      type = lib.types.nullOr lib.types.str;
+      default = null;
+      example = "redis-0.example.com:26379";
+      description = "The host, or host and port, by which clients reach `redisSentinel`; null: its port, at the host of `redisAnnounce`.";
+    };
+
+    redisSentinelPasswordFile = lib.mkOption {
+      type = lib.types.nullOr lib.types.path;
+      default = null;
+      description = "The password of `redisSentinel`; null: it needs none. It is passed as the systemd credential `resp-sentinel-password`. Give a string that names a file outside the Nix store.";
+    };
+
     quotaMiB = lib.mkOption {
       type = lib.types.nullOr lib.types.ints.positive;
       default = null;
@@ -356,6 +400,12 @@ in
       }
       (listens "metrics" "9700")
       (listens "redis" "6379")
+      (listens "redisSentinel" "26379")
+      (needs "redis" "redisRoles")
+      (needs "redis" "redisAnnounce")
+      (needs "redis" "redisSentinel")
+      (needs "redisSentinel" "redisSentinelAnnounce")
+      (needs "redisSentinel" "redisSentinelPasswordFile")
       (needsStore "redis")
       (needsStore "quotaMiB")
       {
@@ -374,6 +424,7 @@ in
       "--client-keys"
       "--resp-users"
       "--resp-tls"
+      "--resp-sentinel-password-file"
     ];
 
     warnings = lib.optional (
@@ -410,6 +461,7 @@ in
             (toString each.value)
           ]) flags
           ++ lib.optional cfg.readLeases "--read-leases"
+          ++ lib.optional cfg.redisRoles "--resp-roles"
           ++ lib.optional (!cfg.kernelWrites) "--no-kernel-writes"
           ++ lib.optional (!cfg.kernelReads) "--no-kernel-reads"
           ++ cfg.extraArguments

@@ -6,6 +6,7 @@ pub(crate) mod key;
 mod log;
 mod reload;
 mod resp;
+mod sentinel;
 mod signals;
 
 use std::net::SocketAddr;
@@ -16,6 +17,8 @@ use std::time::Duration;
 use anyhow::bail;
 use argh::FromArgs;
 use electrode::{Accelerate, Builder, Config, Durability, ResolveError, RunError, StateMachine};
+use electrode_redis_machine::settings::ports::Announced;
+use electrode_redis_server::StartError;
 use electrode_store::Null;
 use electrode_store::Policy;
 use electrode_wire::Key;
@@ -103,6 +106,29 @@ pub(crate) struct Replica {
     /// the name under which Sentinel clients find the group (default: mymaster)
     #[argh(option)]
     resp_master_name: Option<String>,
+
+    /// report the primary as the only master to Redis clients, and the backups as its replicas, which still take
+    /// writes (default: every replica reports itself as a master)
+    #[argh(switch)]
+    resp_roles: bool,
+
+    /// HOST or HOST:PORT by which clients reach --resp, behind NAT or for a certificate's name (default: the address of
+    /// --resp; for 0.0.0.0 this replica's address in the group)
+    #[argh(option)]
+    resp_announce: Option<Announced>,
+
+    /// address on which to serve Redis Sentinel clients, for example 0.0.0.0:26379; it uses --resp-tls too
+    #[argh(option)]
+    resp_sentinel: Option<SocketAddr>,
+
+    /// HOST or HOST:PORT by which clients reach --resp-sentinel (default: its port, at the host of --resp-announce)
+    #[argh(option)]
+    resp_sentinel_announce: Option<Announced>,
+
+    /// file with the password of --resp-sentinel (default: $CREDENTIALS_DIRECTORY/resp-sentinel-password if it
+    /// exists, otherwise no authentication)
+    #[argh(option)]
+    resp_sentinel_password_file: Option<PathBuf>,
 
     /// PEM file with the certificate chain and private key; enables TLS on --resp (default:
     /// $CREDENTIALS_DIRECTORY/resp-tls if it exists, otherwise no TLS)
@@ -214,10 +240,10 @@ pub(crate) fn run(arguments: Replica) -> ExitCode {
     let server = match front.map(start).transpose() {
         Ok(server) => server,
         Err(error) => {
-            let flag = if arguments.resp.is_some() {
-                "--resp "
-            } else {
-                ""
+            let flag = match error.downcast_ref::<StartError>() {
+                Some(error) if error.is_sentinel => "--resp-sentinel ",
+                _ if arguments.resp.is_some() => "--resp ",
+                _ => "",
             };
             words.last(&format!("{flag}{error}"));
             return ExitCode::FAILURE;
@@ -309,6 +335,9 @@ impl Checked {
         let credentials = std::env::var_os("CREDENTIALS_DIRECTORY").map(PathBuf::from);
         let credentials = credentials.as_deref();
         let keys = key::group_keys(arguments.group_key_file.as_deref(), credentials)?;
+        // The library decides whether the replica can start without some name.
+        let replicas = config.resolve_known()?.0;
+        sentinel::check_family(arguments, replicas[usize::from(index)])?;
         Ok(Checked {
             // A credential that says `none` has no key to read.
             key_file: key::key_file(arguments.group_key_file.clone(), credentials)
@@ -317,8 +346,7 @@ impl Checked {
             http: arguments.http,
             watchdog: watchdog(arguments.watchdog_seconds)?,
             timeout_factor: timeout_factor(arguments.timeout_factor)?,
-            // The library decides whether the replica can start without some name.
-            replicas: config.resolve_known()?.0,
+            replicas,
             config,
         })
     }

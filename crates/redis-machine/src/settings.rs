@@ -3,6 +3,7 @@
 //! An admin request is a batch of CONFIG and ACL commands. The primary runs it on its working copy, like
 //! a script, so the log has only the resulting writes to the internal database.
 
+pub mod ports;
 mod report;
 mod request;
 mod users;

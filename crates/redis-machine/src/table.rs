@@ -403,7 +403,7 @@ const COMMANDS: &[(Command, Place)] = &[
             "role",
             1,
             "2.8.12",
-            "Returns that this replica takes writes, as all do.",
+            "Returns whether this replica is the master.",
         )
         .in_categories(Categories::ADMIN.union(Categories::DANGEROUS))
         .with(Flags::FAST),
@@ -431,35 +431,47 @@ const COMMANDS: &[(Command, Place)] = &[
             "sentinel",
             -2,
             "2.8.4",
-            "Directs Redis Sentinel clients to this replica.",
+            "Directs Redis Sentinel clients to the master.",
         )
         .with(Flags::NO_AUTH)
         .with_subcommands(&[
             server(
+                "ckquorum",
+                3,
+                "2.8.4",
+                "Returns whether this replica has a quorum.",
+            ),
+            server(
                 "get-master-addr-by-name",
                 3,
                 "2.8.4",
-                "Returns this replica's address.",
+                "Returns the master's address.",
             ),
-            server("master", 3, "2.8.4", "Describes this replica."),
-            server("masters", 2, "2.8.4", "Describes this replica."),
+            server("master", 3, "2.8.4", "Describes the master."),
+            server("masters", 2, "2.8.4", "Describes the master, in a list."),
+            server(
+                "myid",
+                2,
+                "6.2.0",
+                "Returns this replica's ID as a Sentinel.",
+            ),
             server(
                 "replicas",
                 3,
                 "5.0.0",
-                "Returns an empty list: no replica is only for reads.",
+                "Describes the backups that report the role of a replica.",
             ),
             server(
                 "sentinels",
                 3,
                 "2.8.4",
-                "Returns an empty list: name all replicas to the client.",
+                "Describes the other replicas as Sentinels.",
             ),
             server(
                 "slaves",
                 3,
                 "2.8.0",
-                "Returns an empty list, as `sentinel replicas`.",
+                "Does the same as `sentinel replicas`.",
             ),
         ]),
     ),

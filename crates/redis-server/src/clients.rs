@@ -34,6 +34,8 @@ pub(crate) struct Client {
     pub(crate) peer: SocketAddr,
     /// This replica's address, by which the client reached it.
     pub(crate) local: SocketAddr,
+    /// Whether that is the Sentinel port.
+    pub(crate) is_sentinel: bool,
     since: Time,
     pub(crate) details: RefCell<Details>,
     /// What it has been told to do.
@@ -121,6 +123,7 @@ impl Client {
     pub(crate) fn new(
         id: u64,
         [peer, local]: [SocketAddr; 2],
+        is_sentinel: bool,
         now: Time,
         post: &Rc<Post>,
     ) -> Client {
@@ -128,6 +131,7 @@ impl Client {
             id,
             peer,
             local,
+            is_sentinel,
             since: now,
             details: RefCell::new(Details {
                 active: now,
@@ -178,6 +182,14 @@ impl Client {
             mail.messages.shrink_to(16);
         }
         Some(message)
+    }
+
+    /// The mode of its port, for INFO and HELLO.
+    pub(crate) fn mode(&self) -> &'static str {
+        match self.is_sentinel {
+            true => "sentinel",
+            false => "standalone",
+        }
     }
 
     /// Whether it has subscriptions.

@@ -190,9 +190,9 @@ impl Connection {
         self.parser.holds_room()
     }
 
-    /// Whether the client has logged in, or needn't.
+    /// Whether the client has logged in at the port for commands, or needn't.
     pub(crate) fn is_known(&self) -> bool {
-        self.user.is_some()
+        self.user.is_some() && !self.client.is_sentinel
     }
 
     /// Whether it has room for more answers.
@@ -301,7 +301,7 @@ impl Connection {
             }
         };
         self.note(command);
-        if !self.service.monitors.borrow().is_empty() {
+        if !self.service.monitors.borrow().is_empty() && !self.client.is_sentinel {
             self.show(command, words);
         }
         let cached = self.cached_by(command, words);
@@ -346,6 +346,9 @@ impl Connection {
         let Some(purpose) = self.purpose.take() else {
             return;
         };
+        // The client gets the error, and then looks for another replica.
+        self.closes |=
+            matches!(outcome, Outcome::Failed { .. }) && self.service.is_out_of_service();
         if matches!(purpose, Purpose::Answers | Purpose::Transaction(_)) {
             self.note_time();
         }
@@ -392,6 +395,9 @@ impl Connection {
         if self.user.is_none() {
             return "NOAUTH Authentication required.".to_owned();
         }
+        if self.client.is_sentinel {
+            return "ERR the command is too long for the Sentinel port".to_owned();
+        }
         match self.parser.is_crowded() {
             true => "TRYAGAIN too many long commands at a time: it was not executed".to_owned(),
             false => format!(
@@ -405,6 +411,9 @@ impl Connection {
         let Some((command, place)) = table::locate(words[0]) else {
             return Err(unknown(words));
         };
+        if self.client.is_sentinel && !sentinel::is_offered(command, place, words) {
+            return Err(unknown(words));
+        }
         if !command.accepts(words.len()) {
             return Err(command.arity_error());
         }

@@ -9,6 +9,7 @@ mod eviction;
 mod freshness;
 mod link;
 mod outcomes;
+mod presence;
 mod reads;
 mod settings;
 mod slot;
@@ -33,6 +34,7 @@ use electrode_redis_machine::Machine;
 use eviction::Evictor;
 use freshness::Freshness;
 use link::Link;
+use presence::Presence;
 use reads::Reads;
 use settings::Own;
 use slot::Slot;
@@ -82,6 +84,8 @@ pub trait Transport {
 pub enum Readiness {
     /// It has begun, with the client's address and this replica's. It may have input already.
     Opened([SocketAddr; 2]),
+    /// The same at the Sentinel port.
+    OpenedSentinel([SocketAddr; 2]),
     /// The socket has changed.
     Changed {
         /// More input has come.
@@ -111,6 +115,7 @@ pub struct Front {
     reads: Reads,
     own: Own,
     freshness: Freshness,
+    presence: Presence,
     /// Whether it has no port, and nothing to do until the settings or the replica's state change.
     is_idle: bool,
     /// The store's events that the clients haven't been told yet.
@@ -154,6 +159,7 @@ impl Front {
         let mut front = Front {
             own: Own::new(&settings),
             freshness: Freshness::default(),
+            presence: Presence::new(entropy[1].rotate_left(32) ^ entropy[2]),
             is_idle: false,
             service: Service::new(settings, machine, random.next()),
             slots: HashMap::default(),
@@ -187,11 +193,12 @@ impl Front {
         }
         let start = (replica.clock)();
         self.service.now.set(start);
-        self.follow(replica);
+        self.follow(replica, sockets);
         self.follow_settings();
         self.release_held();
         self.take_readiness(sockets);
         self.take_events(replica, start.plus(BUDGET));
+        self.publish_lost_peer();
         self.take_replies(replica, sockets);
         self.poll_reads();
         self.poll_freshness();
@@ -204,6 +211,7 @@ impl Front {
         self.send_reads();
         self.send_probe();
         self.send_report(replica);
+        self.send_announcement(replica);
         self.send_evictions();
         self.send_writes();
         let has_port = self.service.settings.has_port;
@@ -248,6 +256,7 @@ impl Front {
             self.sweep.0,
             self.own.retry_at,
             self.freshness_deadline(),
+            self.presence_deadline(),
             self.evictor.as_ref().and_then(|evictor| evictor.deadline),
             waits.min(),
             (!self.held.is_empty()).then(|| now.plus(10 * MS)),
@@ -291,7 +300,7 @@ impl Front {
         self.service.settings.timeout_ns()
     }
 
-    fn follow(&mut self, replica: &Local<'_>) {
+    fn follow(&mut self, replica: &Local<'_>, sockets: &mut dyn Transport) {
         let service = &self.service;
         service
             .started
@@ -300,13 +309,8 @@ impl Front {
             service.replicas.set(voters);
         }
         let last_view = self.standing.last_view;
-        if replica
-            .view
-            .zip(last_view)
-            .is_some_and(|(new, old)| self.link.has_other_primary(new, old))
-        {
-            service.hub.borrow().announce_master();
-        }
+        let has_new_primary = (replica.view.zip(last_view))
+            .is_some_and(|(new, old)| self.link.has_other_primary(new, old));
         self.standing = Standing {
             index: ReplicaId(replica.envelope.sender),
             view: replica.view,
@@ -315,6 +319,7 @@ impl Front {
             level: replica.epoch.level(),
         };
         self.follow_role();
+        self.follow_topology(replica, sockets, has_new_primary);
     }
 
     fn release_held(&mut self) {
@@ -326,16 +331,8 @@ impl Front {
     fn take_readiness(&mut self, sockets: &mut dyn Transport) {
         while let Some((id, readiness)) = sockets.next_ready() {
             match readiness {
-                Readiness::Opened(addresses) => match self.service.connect(id, addresses) {
-                    Some(connection) => {
-                        drop(self.slots.insert(id, Box::new(Slot::new(id, connection))))
-                    }
-                    None => {
-                        // If the socket doesn't take these few bytes at once, the client hears nothing.
-                        let _ = sockets.write(id, b"-ERR max number of clients reached\r\n");
-                        sockets.close(id);
-                    }
-                },
+                Readiness::Opened(addresses) => self.open(id, addresses, false, sockets),
+                Readiness::OpenedSentinel(addresses) => self.open(id, addresses, true, sockets),
                 Readiness::Changed {
                     readable,
                     writable,
@@ -347,6 +344,23 @@ impl Front {
                 }
             }
             self.wake(id);
+        }
+    }
+
+    fn open(
+        &mut self,
+        id: u64,
+        addresses: [SocketAddr; 2],
+        is_sentinel: bool,
+        sockets: &mut dyn Transport,
+    ) {
+        match self.service.connect(id, addresses, is_sentinel) {
+            Some(connection) => drop(self.slots.insert(id, Box::new(Slot::new(id, connection)))),
+            None => {
+                // If the socket doesn't take these few bytes at once, the client hears nothing.
+                let _ = sockets.write(id, b"-ERR max number of clients reached\r\n");
+                sockets.close(id);
+            }
         }
     }
 

@@ -25,9 +25,6 @@ pub(crate) use notices::{Item, Notice, Peers, Who};
 pub(crate) use tracking::{Tracker, Tracking};
 pub(crate) use waiters::{Needs, Waiters};
 
-/// The channel on which clients of Redis Sentinel hear of a failover.
-const SWITCH_MASTER: &[u8] = b"+switch-master";
-
 /// This replica's clients, by their numbers.
 pub(crate) type Clients = BTreeMap<u64, Rc<Client>>;
 
@@ -36,6 +33,10 @@ pub(crate) type Clients = BTreeMap<u64, Rc<Client>>;
 pub(crate) struct Hub {
     pub(crate) clients: Clients,
     pub(crate) channels: Channels,
+    /// The subscriptions at the Sentinel port. They get no message of the group.
+    pub(crate) sentinel_channels: Channels,
+    /// Whether another replica with subscribers has just fallen silent.
+    pub(crate) has_lost_peer: bool,
     pub(crate) waiters: Waiters,
     pub(crate) tracking: Tracking,
     pub(crate) peers: Peers,
@@ -53,12 +54,22 @@ impl Hub {
         Hub {
             clients: Clients::new(),
             channels: Channels::default(),
+            sentinel_channels: Channels::default(),
+            has_lost_peer: false,
             waiters: Waiters::default(),
             tracking: Tracking::default(),
             peers: Peers::new(front),
             pending: BTreeMap::new(),
             notify: DEFAULT_EVENTS.into(),
             master_names: vec![master_name.into()],
+        }
+    }
+
+    /// The subscriptions of this client's port.
+    pub(crate) fn channels_of(&mut self, client: &Client) -> &mut Channels {
+        match client.is_sentinel {
+            true => &mut self.sentinel_channels,
+            false => &mut self.channels,
         }
     }
 
@@ -223,9 +234,7 @@ impl Hub {
     pub(crate) fn settle(&mut self, store: &Kv, now: Time) {
         self.waiters.wake(store, &self.clients, now);
         for front in self.peers.tick(now, self.channels.has_local()) {
-            if self.channels.has_front(front) {
-                self.announce_master();
-            }
+            self.has_lost_peer |= self.channels.has_front(front);
             self.channels.forget_front(front);
         }
     }
@@ -235,15 +244,5 @@ impl Hub {
         let has_channels = self.channels.has_local() || self.channels.has_remote();
         let tick = has_channels.then(|| self.peers.next_tick());
         tick.into_iter().chain(self.waiters.deadline()).min()
-    }
-
-    /// Another replica may have failed. Clients of Sentinel are told to come here.
-    pub(crate) fn announce_master(&self) {
-        for name in &self.master_names {
-            self.channels.say_to_each(SWITCH_MASTER, |client| {
-                let (ip, port) = (client.local.ip().to_canonical(), client.local.port());
-                [name, format!(" {ip} {port} {ip} {port}").as_bytes()].concat()
-            });
-        }
     }
 }

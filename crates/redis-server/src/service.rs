@@ -1,9 +1,11 @@
 //! What all connections of a replica share: users, settings, the hub and counters.
 
 mod info;
+mod roles;
 mod statistics;
+mod topology;
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, Ref, RefCell};
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::{Arc, Weak};
@@ -19,9 +21,11 @@ use crate::pubsub::{Clients, Hub};
 use crate::room::Room;
 use electrode_redis_machine::Machine;
 use electrode_redis_machine::acl::Users;
+use electrode_redis_machine::settings::ports::Ports;
 use electrode_redis_machine::settings::{Given, SETTINGS};
 
 pub(crate) use statistics::Statistics;
+pub(crate) use topology::{Node, Role, Topology};
 
 /// Most bytes of all connections' long commands, transactions and unread input together.
 const INPUT_BYTES: usize = 1 << 30;
@@ -63,6 +67,12 @@ pub struct Settings {
     pub master_name: String,
     /// The TCP port, for INFO.
     pub port: u16,
+    /// What this replica announces to the others.
+    pub ports: Option<Ports>,
+    /// Whether all clients reach it by the announced host. Otherwise it listens on all its addresses.
+    pub has_one_host: bool,
+    /// The users of the Sentinel port: `default`, with or without a password.
+    pub sentinel_users: Users,
 }
 
 impl Settings {
@@ -85,6 +95,9 @@ impl Default for Settings {
             timeout: Duration::from_secs(5),
             master_name: "mymaster".into(),
             port: 6379,
+            ports: None,
+            has_one_host: false,
+            sentinel_users: Users::default(),
         }
     }
 }
@@ -96,6 +109,8 @@ pub(crate) struct Service {
     pub(crate) machine: Machine,
     /// The users in effect: the group's, or else those of this replica's file.
     pub(crate) users: RefCell<Users>,
+    sentinel_users: RefCell<Users>,
+    pub(crate) topology: RefCell<Topology>,
     /// The users that ACL LOAD has just read, for the front to take.
     pub(crate) loaded: RefCell<Option<Users>>,
     /// The group's feature level, if this replica is normal.
@@ -127,6 +142,8 @@ impl Service {
         }
         Rc::new(Service {
             users: RefCell::new(settings.users.clone()),
+            sentinel_users: RefCell::new(settings.sentinel_users.clone()),
+            topology: RefCell::default(),
             loaded: RefCell::default(),
             level: Cell::default(),
             may_lag: Cell::default(),
@@ -153,6 +170,7 @@ impl Service {
         self: &Rc<Service>,
         id: u64,
         addresses: [SocketAddr; 2],
+        is_sentinel: bool,
     ) -> Option<Connection> {
         let mut statistics = self.statistics.borrow_mut();
         statistics.connections += 1;
@@ -160,9 +178,23 @@ impl Service {
             statistics.refused += 1;
             return None;
         }
-        let client = Rc::new(Client::new(id, addresses, self.now.get(), &self.post));
+        let client = Rc::new(Client::new(
+            id,
+            addresses,
+            is_sentinel,
+            self.now.get(),
+            &self.post,
+        ));
         self.hub.borrow_mut().clients.insert(id, Rc::clone(&client));
         Some(Connection::new(Rc::clone(self), client))
+    }
+
+    /// The users of this client's port.
+    pub(crate) fn users_of(&self, client: &Client) -> Ref<'_, Users> {
+        match client.is_sentinel {
+            true => self.sentinel_users.borrow(),
+            false => self.users.borrow(),
+        }
     }
 
     /// How many backups have an op before it is answered.

@@ -5,6 +5,7 @@ mod determinism;
 pub(crate) mod lab;
 mod real_redis;
 mod replies;
+mod roles;
 #[cfg(feature = "lua")]
 mod scripts;
 #[cfg(feature = "lua")]

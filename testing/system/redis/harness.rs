@@ -27,6 +27,11 @@ impl Addresses {
         format!("redis://{}", self.0[index])
     }
 
+    /// The same hosts with another port.
+    pub(crate) fn with_port(self, port: u16) -> Addresses {
+        Addresses(self.0.map(|address| SocketAddr::new(address.ip(), port)))
+    }
+
     /// All of them, as programs get them for arguments.
     pub(crate) fn urls(self) -> [String; 3] {
         [0, 1, 2].map(|index| self.url(index))
@@ -46,6 +51,7 @@ impl Addresses {
 
 /// The ports of each replica, on its own address.
 const RESP_PORT: u16 = 16379;
+pub(crate) const SENTINEL_PORT: u16 = 26379;
 const HTTP_PORT: u16 = 19100;
 
 /// A group. Dropping it kills the replicas.
@@ -78,6 +84,20 @@ impl Group {
     pub(crate) fn start_with(arguments: &[&str]) -> Group {
         let launch = launch(timeout_factor()).with(arguments);
         Group::serve(TestGroup::on_loopback(3, false, &launch))
+    }
+
+    /// The same with one master, and a Sentinel port at each replica.
+    pub(crate) fn with_roles(arguments: &[&str]) -> Group {
+        let launch = launch(timeout_factor()).with(arguments);
+        let mut replicas = TestGroup::on_loopback(3, false, &launch);
+        for index in 0..3 {
+            let sentinel = format!(
+                "--resp-sentinel={}:{SENTINEL_PORT}",
+                replicas.hosts[index].ip()
+            );
+            (replicas.launch_mut(index).arguments).extend(["--resp-roles".into(), sentinel]);
+        }
+        Group::serve(replicas)
     }
 
     /// Runs a test against an accelerated group, with a namespace for each replica and one for the

@@ -10,7 +10,7 @@ use electrode::{Durability, without_signals};
 use electrode_redis_machine::acl::Users;
 use electrode_redis_machine::settings::{self, Given, SETTINGS, USERS_FILE};
 use electrode_redis_server::net::tls::Tls;
-use electrode_redis_server::{Files, Machine, Server, Settings};
+use electrode_redis_server::{Addresses, Files, Machine, Server, Settings};
 use electrode_replica::key_files::read_client_keys;
 use electrode_replica::{Local, PolledFront};
 use electrode_vr::Time;
@@ -20,12 +20,13 @@ use super::app::App;
 use super::flags::{Flags, Quota, Writer};
 use super::key::{client_keys, is_none};
 use super::reload::Reloads;
+use super::sentinel;
 use crate::users::read_users;
 
 /// The store's front as the command line describes it. Without `--resp` it has no port, and only reports
 /// the flags and evicts.
 pub(super) struct Front {
-    address: Option<SocketAddr>,
+    addresses: Option<Addresses>,
     users_file: Option<PathBuf>,
     tls: Option<Tls>,
     settings: Settings,
@@ -68,7 +69,7 @@ fn check_key(arguments: &Replica) -> anyhow::Result<()> {
 }
 
 /// A file that systemd passes to the service.
-fn credential(name: &str) -> Option<PathBuf> {
+pub(super) fn credential(name: &str) -> Option<PathBuf> {
     let directory = PathBuf::from(std::env::var_os("CREDENTIALS_DIRECTORY")?);
     Some(directory.join(name)).filter(|file| file.exists())
 }
@@ -93,6 +94,9 @@ impl Front {
         for (option, given) in [
             ("--resp-users", arguments.resp_users.is_some()),
             ("--resp-master-name", arguments.resp_master_name.is_some()),
+            ("--resp-roles", arguments.resp_roles),
+            ("--resp-announce", arguments.resp_announce.is_some()),
+            ("--resp-sentinel", arguments.resp_sentinel.is_some()),
             ("--resp-tls", arguments.resp_tls.is_some()),
             ("--resp-tls-clients", arguments.resp_tls_clients.is_some()),
         ] {
@@ -100,6 +104,7 @@ impl Front {
                 bail!("{option} is given, but no --resp");
             }
         }
+        let addresses = sentinel::addresses(arguments)?;
         match (arguments.app, arguments.resp) {
             (App::Kv, _) => {}
             (_, Some(_)) => bail!("--resp needs --app kv"),
@@ -117,17 +122,18 @@ impl Front {
             timeout: defaults.timeout * arguments.timeout_factor.into(),
             master_name: (arguments.resp_master_name.clone())
                 .unwrap_or(defaults.master_name.clone()),
+            sentinel_users: sentinel::users(arguments)?,
             ..defaults
         };
         let mut front = Front {
-            address: arguments.resp,
+            addresses,
             users_file: None,
             tls: None,
             settings,
             state_dir,
             first,
         };
-        if front.address.is_some() {
+        if front.addresses.is_some() {
             front.users_file = (arguments.resp_users.clone()).or_else(|| credential("resp-users"));
             if let Some(users) = front.users_file.as_deref().map(read_users).transpose()? {
                 (front.settings.given).insert(USERS_FILE.into(), users.digest().to_string());
@@ -163,10 +169,13 @@ impl Front {
         }));
         let encrypted = self.tls.is_some();
         let server = without_signals(|| {
-            Server::start(self.address, replica, self.settings, self.tls, machine)
+            Server::start(self.addresses, replica, self.settings, self.tls, machine)
         })??;
-        if let Some(address) = server.address() {
-            tracing::info!(encrypted, "serving Redis clients at {address}");
+        if let Some(addresses) = server.addresses() {
+            tracing::info!(encrypted, "serving Redis clients at {}", addresses.data);
+            if let Some(address) = addresses.sentinel {
+                tracing::info!(encrypted, "serving Sentinel clients at {address}");
+            }
         }
         Ok(Port(server, reloads))
     }

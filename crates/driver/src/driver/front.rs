@@ -28,6 +28,7 @@ pub trait Front {
 type LeasedRead<'a> = &'a dyn Fn(Time, &[u8]) -> Option<Vec<u8>>;
 
 /// The replica as its front sees it.
+#[allow(clippy::struct_excessive_bools, reason = "they are independent")]
 pub struct Local<'a> {
     /// Reads the clock.
     pub clock: &'a mut dyn FnMut() -> Time,
@@ -47,6 +48,12 @@ pub struct Local<'a> {
     pub view: Option<View>,
     /// Whether it is the primary of that view.
     pub leads: bool,
+    /// Whether it is normal, and in contact with a quorum.
+    pub has_quorum: bool,
+    /// Whether it is a normal backup that may lack many committed ops.
+    pub is_catching_up: bool,
+    /// At the primary, the voters that don't respond, as a bit for each index.
+    pub unresponsive: u16,
     /// Whether it started with a state of its own: its log, or what it saved at a stop.
     pub kept_state: bool,
     /// This replica's replies since the last poll.
@@ -101,6 +108,9 @@ impl<S: StateMachine> Driver<S> {
                 admin_key: self.door.admin_key(),
                 view: (status == Status::Normal).then_some(view),
                 leads: self.core.is_in_office(),
+                has_quorum: status == Status::Normal && !self.core.has_no_quorum(),
+                is_catching_up: self.core.is_catching_up(),
+                unresponsive: self.core.unresponsive_voters(),
                 kept_state: self.front.kept_state,
                 replies: &mut self.front.replies,
                 requests: &mut self.front.requests,

@@ -5,7 +5,7 @@ use electrode_store::answer::{Answer, Answers};
 use electrode_store::settings::{KEY, SINCE};
 use electrode_vr::OpNumber;
 
-use super::{DEFAULT_EVENTS, Given, PASSWORD, SETTINGS, find, refusal, report, users};
+use super::{DEFAULT_EVENTS, Given, PASSWORD, SETTINGS, find, ports, refusal, report, users};
 
 /// The answer's items, or an error.
 pub(super) type Reply = Result<Vec<u8>, String>;
@@ -74,6 +74,8 @@ pub(crate) fn run(stage: &mut Stage, first: &First, words: &[&[u8]]) -> Vec<u8> 
         [b"config", b"get"] => get(&mut state),
         [b"config", b"set", pairs @ ..] => set(&mut state, pairs),
         [b"config", b"report", words @ ..] => report::take(&mut state, words),
+        [b"config", b"ports", replica, text] => ports::take(&mut state, replica, text),
+        [b"config", b"down", voters] => ports::take_down(&mut state, voters),
         [b"acl", b"list"] => users::list(&mut state),
         [b"acl", b"setuser", name, rules @ ..] => users::set(&mut state, name, rules),
         [b"acl", b"deluser", names @ ..] => users::delete(&mut state, names),

@@ -70,7 +70,7 @@ impl Connection {
     /// The users have changed. As in Redis, a new password or `off` ends no connection. But this replica
     /// knows only up to `confirmed` that its users were the group's, and a later login may have been wrong.
     pub(crate) fn on_users(&mut self, confirmed: Option<Time>, removals: &Removals) {
-        let Some(old) = self.user.clone() else {
+        let Some(old) = self.user.clone().filter(|_| !self.client.is_sentinel) else {
             return;
         };
         let new = self

@@ -20,6 +20,9 @@ impl Connection {
     /// that all replicas know the same subscribers.
     pub(super) fn begin_here(&mut self, command: &'static Command, call: Call) {
         let words = call.words();
+        if self.client.is_sentinel {
+            return self.run(command, &words);
+        }
         if handler_of(command) == Here::Sync {
             return self.sync();
         }
@@ -101,7 +104,7 @@ impl Connection {
             Here::Exec => self.exec(),
             Here::Hello => self.hello(words),
             Here::Info => {
-                let text = self.service.info(&words[1..]);
+                let text = self.service.info(&self.client, &words[1..]);
                 self.say(&Answer::Verbatim(&text));
             }
             // The latency monitor is off, as by default in Redis.
@@ -120,13 +123,7 @@ impl Connection {
             }
             Here::ReplConf => self.replconf(&words[1..]),
             Here::Reset => self.reset(),
-            // The last number would be the place in Redis's replication stream.
-            Here::Role => self.say_all([
-                Answer::Array(3),
-                Answer::Bulk(b"master"),
-                Answer::Integer(0),
-                Answer::Array(0),
-            ]),
+            Here::Role => self.role(),
             Here::Select => self.select(words[1]),
             Here::SlowLog => self.slowlog(sub.unwrap_or_default(), words),
             Here::Sentinel => self.sentinel(sub.unwrap_or_default(), words),

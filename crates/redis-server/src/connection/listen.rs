@@ -16,6 +16,9 @@ use crate::room::Lease;
 /// What a name costs besides its bytes.
 const NAME_BYTES: usize = 256;
 
+/// Most subscriptions of a client of the Sentinel port, which may be open to anyone.
+const SENTINEL_NAMES: usize = 16;
+
 /// The channel in which a client of RESP2 gets the invalidations of others.
 const INVALIDATE: &[u8] = b"__redis__:invalidate";
 
@@ -99,6 +102,14 @@ impl Connection {
     pub(super) fn subscribe(&mut self, kind: Kind, names: &[&[u8]]) {
         for name in names {
             if !self.subscriptions.named(kind).contains_key(*name) {
+                if self.client.is_sentinel
+                    && (self.subscriptions.len() >= SENTINEL_NAMES || name.len() > NAME_BYTES)
+                {
+                    self.say(&Answer::Error(&format!(
+                        "ERR the Sentinel port takes {SENTINEL_NAMES} subscriptions of {NAME_BYTES} bytes each"
+                    )));
+                    continue;
+                }
                 let Some(lease) = self.service.post.room.take(name.len() + NAME_BYTES) else {
                     let (client, name) = (self.client.id, name.to_vec());
                     let leave = Item::Leave { client, kind, name };
@@ -141,7 +152,7 @@ impl Connection {
         self.service
             .hub
             .borrow_mut()
-            .channels
+            .channels_of(&self.client)
             .add(kind, name, &self.client);
         let (client, name) = (self.client.id, name.to_vec());
         self.announce(Item::Listen { client, kind, name });
@@ -152,7 +163,7 @@ impl Connection {
         self.service
             .hub
             .borrow_mut()
-            .channels
+            .channels_of(&self.client)
             .remove(kind, name, client);
         let name = name.to_vec();
         self.announce(Item::Leave { client, kind, name });
@@ -167,7 +178,7 @@ impl Connection {
         } = &self.subscriptions;
         self.client.details.borrow_mut().subscriptions =
             [channels, patterns, shards].map(BTreeMap::len);
-        if !are_announced {
+        if !are_announced && !self.client.is_sentinel {
             self.service.hub.borrow_mut().peers.outbox.push(item);
         }
     }

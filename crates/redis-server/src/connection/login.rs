@@ -7,6 +7,7 @@ use electrode_store::command::{Command, Flags};
 
 use super::Connection;
 use crate::protocol::encode::Protocol;
+use crate::service::Role;
 use electrode_redis_machine::acl::{DEFAULT_USER, User};
 
 const WRONG_PASSWORD: &str = "WRONGPASS invalid username-password pair or user is disabled.";
@@ -18,7 +19,8 @@ const HELLO_VERSION: &str = "7.4.0";
 impl Connection {
     /// Whether the user may run the command with these words; if not, the error.
     pub(super) fn permit(&self, command: &Command, words: &[&[u8]]) -> Result<(), String> {
-        if command.flags.contains(Flags::NO_AUTH) {
+        let is_guarded = self.client.is_sentinel && command.name == "sentinel";
+        if command.flags.contains(Flags::NO_AUTH) && !is_guarded {
             return Ok(());
         }
         let Some(user) = &self.user else {
@@ -31,14 +33,15 @@ impl Connection {
         let name = user.as_ref().map_or(DEFAULT_USER, |user| user.name());
         name.clone_into(&mut self.client.details.borrow_mut().user);
         // A stranger's commands are short.
-        let room = user.as_ref().map(|_| self.service.room.clone());
+        let is_trusted = user.is_some() && !self.client.is_sentinel;
+        let room = is_trusted.then(|| self.service.room.clone());
         self.parser.set_room(room);
         (self.user, self.logged_in) = (user, self.service.now.get());
     }
 
     /// Becomes the user that needs no password, if there is one.
     pub(super) fn become_initial_user(&mut self) {
-        let user = self.service.users.borrow().initial();
+        let user = self.service.users_of(&self.client).initial();
         self.become_user(user);
     }
 
@@ -49,7 +52,7 @@ impl Connection {
 
     pub(super) fn auth(&mut self, words: &[&[u8]]) {
         let (name, password) = match *words {
-            [_, password] if self.service.users.borrow().default_has_password() => {
+            [_, password] if self.service.users_of(&self.client).default_has_password() => {
                 (DEFAULT_USER.as_bytes(), password)
             }
             [_, _] => {
@@ -61,7 +64,10 @@ impl Connection {
             [_, name, password] => (name, password),
             _ => return self.say(&Answer::Error("ERR syntax error")),
         };
-        let user = self.service.users.borrow().authenticate(name, password);
+        let user = self
+            .service
+            .users_of(&self.client)
+            .authenticate(name, password);
         match user {
             Some(user) => {
                 self.become_user(Some(user));
@@ -85,7 +91,10 @@ impl Connection {
         while let Some(option) = rest.first() {
             rest = match *rest {
                 [_, name, password, ref rest @ ..] if option.eq_ignore_ascii_case(b"auth") => {
-                    user = self.service.users.borrow().authenticate(name, password);
+                    user = self
+                        .service
+                        .users_of(&self.client)
+                        .authenticate(name, password);
                     if user.is_none() {
                         return self.say(&Answer::Error(WRONG_PASSWORD));
                     }
@@ -119,8 +128,13 @@ impl Connection {
 
     fn greet(&mut self) {
         let text = |text: &'static str| Answer::Bulk(text.as_bytes());
+        let role = match self.service.topology.borrow().role(&self.service.settings) {
+            _ if self.client.is_sentinel => None,
+            Role::Master => Some("master"),
+            Role::Replica(..) | Role::Detached => Some("replica"),
+        };
         self.say_all([
-            Answer::Map(7),
+            Answer::Map(6 + u32::from(role.is_some())),
             text("server"),
             text("redis"),
             text("version"),
@@ -130,12 +144,10 @@ impl Connection {
             text("id"),
             Answer::Integer(self.client.id.cast_signed()),
             text("mode"),
-            text("standalone"),
-            text("role"),
-            text("master"),
-            text("modules"),
-            Answer::Array(0),
+            text(self.client.mode()),
         ]);
+        self.say_all(role.into_iter().flat_map(|role| [text("role"), text(role)]));
+        self.say_all([text("modules"), Answer::Array(0)]);
     }
 
     /// Answers an array of strings.

@@ -24,7 +24,7 @@ const WAIT: u64 = 1;
 pub(super) struct Freshness {
     /// The last one, and the token of the one under way.
     sent: Option<Time>,
-    token: Option<u64>,
+    pub(super) token: Option<u64>,
     /// One whose index the store hasn't reached yet.
     answered: Option<(Time, ReadIndex)>,
     /// The last one whose index it has reached.
@@ -53,7 +53,7 @@ impl Freshness {
 }
 
 impl Front {
-    fn span(&self, twentieths: u64) -> u64 {
+    pub(super) fn span(&self, twentieths: u64) -> u64 {
         self.timeout() / 20 * twentieths
     }
 

@@ -25,12 +25,7 @@ impl Front {
     pub(super) fn take_replies(&mut self, replica: &mut Local<'_>, sockets: &mut dyn Transport) {
         let now = self.now();
         for (token, result) in self.link.receive(now, replica, sockets, &mut self.buffer) {
-            if !self.on_index(token, &result)
-                && !self.on_probe(token, &result)
-                && let Some(flight) = self.take_flight(token)
-            {
-                self.on_reply(token, flight, result);
-            }
+            self.on_ended(token, result);
         }
         let is_late = |(_, flight): &mut (u64, Flight)| {
             flight.waits_until().is_some_and(|until| until <= now)
@@ -38,6 +33,15 @@ impl Front {
         let late: Vec<_> = self.flights.extract_if(.., is_late).collect();
         for (_, flight) in late {
             self.fail(&flight, true, NO_RESULT);
+        }
+    }
+
+    pub(super) fn on_ended(&mut self, token: u64, result: Result<Vec<u8>, RequestError>) {
+        if !self.on_index(token, &result)
+            && !self.on_probe(token, &result)
+            && let Some(flight) = self.take_flight(token)
+        {
+            self.on_reply(token, flight, result);
         }
     }
 

@@ -51,6 +51,11 @@ impl Reads {
         }
     }
 
+    /// The tokens of the read indexes under way.
+    pub(super) fn tokens(&self) -> impl Iterator<Item = u64> {
+        self.asked.iter().map(|asked| asked.0)
+    }
+
     pub(super) fn wait_for_state(&self) -> bool {
         !self.indexed.is_empty()
     }

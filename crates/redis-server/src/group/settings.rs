@@ -7,7 +7,7 @@ use electrode_redis_machine::settings::{
     self, DEFAULT_EVENTS, EVENTS, Given, Removals, Report, Reports, STORED, USERS_FILE,
 };
 use electrode_store::answer::{Answer, Answers};
-use electrode_store::batch::{Header, Kind, Marks, Outcome, Results, Unit};
+use electrode_store::batch::{Commands, Header, Kind, Marks, Outcome, Results, Unit};
 use electrode_store::settings::USERS;
 use electrode_store::{Policy, level};
 use electrode_vr::rules::{Rule, kept};
@@ -175,6 +175,11 @@ impl Front {
             commands.push(&[b"config", b"set", EVENTS.as_bytes(), events.as_bytes()]);
         }
         drop(store);
+        self.own.sent = Some((self.send_admin(&commands), self.own.given.clone()));
+    }
+
+    /// Sends an admin request of this replica. Returns its seed.
+    pub(super) fn send_admin(&mut self, commands: &Commands) -> u64 {
         let marks = Marks::AT_PRIMARY | Marks::ADMIN | Marks::URGENT;
         let (kind, seed) = (Kind::Batch, self.random.next());
         let mut op = Header { kind, marks, seed }.encode().to_vec();
@@ -185,8 +190,8 @@ impl Front {
             ..Unit::default()
         }
         .write(&mut op);
-        self.own.sent = Some((seed, self.own.given.clone()));
         self.send_own(seed, op);
+        seed
     }
 
     /// Takes the result of an op, or that it has none. False: it is not the report.

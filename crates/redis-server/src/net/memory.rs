@@ -42,6 +42,16 @@ impl Sockets {
     /// Opens a connection that holds so many bytes which the client hasn't read.
     #[must_use]
     pub fn connect(&self, capacity: usize) -> Stream {
+        self.open(capacity, 6379, Readiness::Opened)
+    }
+
+    /// Opens a connection to the Sentinel port.
+    #[must_use]
+    pub fn connect_to_sentinel(&self) -> Stream {
+        self.open(usize::MAX, 26379, Readiness::OpenedSentinel)
+    }
+
+    fn open(&self, capacity: usize, port: u16, opened: fn([SocketAddr; 2]) -> Readiness) -> Stream {
         let shared = &mut *self.0.borrow_mut();
         shared.last_id += 1;
         let (id, address) = (shared.last_id, |port| {
@@ -58,7 +68,7 @@ impl Sockets {
         );
         shared
             .ready
-            .push_back((id, Readiness::Opened([address(5000), address(6379)])));
+            .push_back((id, opened([address(5000), address(port)])));
         Stream {
             sockets: self.clone(),
             id,

@@ -1,6 +1,7 @@
 //! The front on Linux: TCP connections and one UDP socket behind an epoll, which the replica's own
 //! epoll watches.
 
+mod addresses;
 mod handshakes;
 mod sockets;
 
@@ -19,6 +20,8 @@ use crate::service::Settings;
 use electrode_redis_machine::Machine;
 use sockets::Sockets;
 
+pub use addresses::Addresses;
+
 /// Most connections that wait to be accepted. The kernel may allow fewer.
 const BACKLOG: i32 = 4096;
 
@@ -27,54 +30,62 @@ const BACKLOG: i32 = 4096;
 #[error("{address}: {error}")]
 pub struct StartError {
     address: SocketAddr,
+    /// Whether it is the address of the Sentinel port.
+    pub is_sentinel: bool,
     error: io::Error,
 }
 
 /// A front with its sockets.
 #[derive(Debug)]
 pub struct Server {
-    address: Option<SocketAddr>,
+    addresses: Option<Addresses>,
     front: Front,
     sockets: Sockets,
 }
 
 impl Server {
-    /// Listens at an address, if there is one. `replica` is this replica's own, for its family. With a certificate, all
+    /// Listens at the addresses, if there are some. `replica` is this replica's own, for its family. With a certificate, all
     /// connections are encrypted.
     ///
     /// # Errors
     /// The address can't be had.
     pub fn start(
-        address: Option<SocketAddr>,
+        addresses: Option<Addresses>,
         replica: SocketAddr,
         mut settings: Settings,
         tls: Option<Tls>,
         machine: Machine,
     ) -> Result<Server, StartError> {
         let failed = |error| StartError {
-            address: address.unwrap_or(replica),
+            address: addresses.as_ref().map_or(replica, |it| it.data),
+            is_sentinel: false,
             error,
         };
-        let listener = address.map(listen).transpose().map_err(failed)?;
-        let address = listener.as_ref().map(TcpListener::local_addr);
-        let address = address.transpose().map_err(failed)?;
-        settings.has_port = address.is_some();
-        if let Some(address) = address {
-            settings.port = address.port();
-            allow_files(&mut settings.connections);
+        let (mut listeners, mut bound) = ([None, None], addresses.clone());
+        settings.has_port = bound.is_some();
+        if let Some(bound) = &mut bound {
+            listeners[0] = Some(listen(&mut bound.data, false)?);
+            listeners[1] = (bound.sentinel.as_mut().map(|it| listen(it, true))).transpose()?;
+            settings.port = bound.data.port();
+            settings.ports = Some(bound.ports(replica.ip()));
+            settings.has_one_host = bound.has_one_host();
+            allow_files(
+                &mut settings.connections,
+                listeners.iter().flatten().count(),
+            );
         }
         let entropy = [0_u8, 1, 2].map(|number| RandomState::new().hash_one(number));
         Ok(Server {
-            address,
-            sockets: Sockets::new(listener, tls, replica).map_err(failed)?,
+            addresses: bound,
+            sockets: Sockets::new(listeners, tls, replica).map_err(failed)?,
             front: Front::new(settings, machine, entropy),
         })
     }
 
-    /// The address, with the port that the kernel chose if 0 was asked for.
+    /// The addresses, with the ports that the kernel chose where 0 was asked for.
     #[must_use]
-    pub fn address(&self) -> Option<SocketAddr> {
-        self.address
+    pub fn addresses(&self) -> Option<&Addresses> {
+        self.addresses.as_ref()
     }
 
     /// Its descriptor is readable.
@@ -109,20 +120,30 @@ impl electrode_driver::Front for Server {
     }
 }
 
-fn listen(address: SocketAddr) -> io::Result<TcpListener> {
-    let listener = TcpListener::bind(address)?;
-    rustix::net::listen(&listener, BACKLOG)?;
-    listener.set_nonblocking(true)?;
+/// Port 0 in the address is replaced by the one that the kernel chose.
+fn listen(address: &mut SocketAddr, is_sentinel: bool) -> Result<TcpListener, StartError> {
+    let bind = || {
+        let listener = TcpListener::bind(*address)?;
+        rustix::net::listen(&listener, BACKLOG)?;
+        listener.set_nonblocking(true)?;
+        Ok((listener.local_addr()?, listener))
+    };
+    let (bound, listener) = bind().map_err(|error| StartError {
+        address: *address,
+        is_sentinel,
+        error,
+    })?;
+    *address = bound;
     Ok(listener)
 }
 
 /// Each connection takes a file descriptor, and many systems allow 1024 unless a process asks for
 /// more. Clients must never take those that the replica needs, so they may get fewer.
-fn allow_files(connections: &mut usize) {
-    /// For the replica, for handshakes, and for connections that are about to be refused.
-    const OTHERS: u64 = 128 + handshakes::AT_ONCE as u64 * 2 + sockets::ACCEPTED as u64;
+fn allow_files(connections: &mut usize, listeners: usize) {
+    // For the replica, for handshakes, and for connections that are about to be refused.
+    let others = (128 + listeners * (handshakes::AT_ONCE * 2 + sockets::ACCEPTED)) as u64;
     let limit = getrlimit(Resource::Nofile);
-    let wanted = *connections as u64 + OTHERS;
+    let wanted = *connections as u64 + others;
     let allowed = limit.maximum.map_or(wanted, |maximum| maximum.min(wanted));
     if limit.current.is_some_and(|current| current < allowed) {
         let raised = Rlimit {
@@ -137,7 +158,7 @@ fn allow_files(connections: &mut usize) {
         .current
         .filter(|files| *files < wanted)
     {
-        *connections = usize::try_from(files.saturating_sub(OTHERS))
+        *connections = usize::try_from(files.saturating_sub(others))
             .unwrap_or(0)
             .max(16);
         tracing::warn!(

@@ -171,16 +171,25 @@ impl Channels {
         }
     }
 
-    /// Passes each subscriber of this very channel a text of its own.
-    pub(super) fn say_to_each(&self, channel: &[u8], text: impl Fn(&Client) -> Vec<u8>) {
-        let clients = self.local[Kind::Channel as usize].get(channel);
-        for client in clients.into_iter().flat_map(BTreeMap::values) {
-            client.send(Message::Published {
-                pattern: None,
-                channel: channel.into(),
-                text: text(client).into(),
-            });
-        }
+    /// Passes each subscriber a text of its own, or none. Those of patterns count only `by_patterns`.
+    pub(crate) fn say_to_each(
+        &self,
+        channel: &[u8],
+        by_patterns: bool,
+        text: impl Fn(&Client) -> Option<Vec<u8>>,
+    ) {
+        self.each_listener(channel, |client, pattern| {
+            if (by_patterns || pattern.is_none())
+                && let Some(text) = text(client)
+            {
+                let (channel, text) = (channel.into(), text.into());
+                client.send(Message::Published {
+                    pattern,
+                    channel,
+                    text,
+                });
+            }
+        });
     }
 
     fn each_listener(&self, channel: &[u8], mut call: impl FnMut(&Client, Option<Rc<[u8]>>)) {

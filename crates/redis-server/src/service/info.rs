@@ -6,53 +6,61 @@ use electrode_redis_machine::REDIS_VERSION;
 use electrode_redis_machine::clock::wall_time;
 
 use super::Service;
+use crate::clients::Client;
 use crate::pubsub::Kind;
 use electrode_redis_machine::scripts;
 
-type Fields = Vec<(String, String)>;
+pub(super) type Fields = Vec<(String, String)>;
 
 macro_rules! fields {
     ($($name:literal: $value:expr,)*) => {
         vec![$(($name.to_owned(), $value.to_string()),)*]
     };
 }
+pub(super) use fields;
 
 /// A section's name, whether INFO has it without arguments, and its fields.
-type Section = (&'static str, bool, fn(&Service) -> Fields);
+type Section = (&'static str, bool, fn(&Service, &Client) -> Fields);
 
-const SECTIONS: [Section; 11] = [
+const SECTIONS: &[Section] = &[
     ("Server", true, Service::server),
-    ("Clients", true, Service::clients),
-    ("Memory", true, Service::memory),
-    ("Persistence", true, Service::persistence),
-    ("Stats", true, Service::stats),
-    (
-        "Replication",
-        true,
-        |_| fields! { "role": "master", "connected_slaves": 0, },
-    ),
-    ("CPU", true, |_| cpu()),
-    ("Commandstats", false, Service::commands),
-    ("Errorstats", true, Service::errors),
-    ("Cluster", true, |_| fields! { "cluster_enabled": 0, }),
-    ("Keyspace", true, Service::keyspace),
+    ("Clients", true, |it, _| it.clients()),
+    ("Memory", true, |it, _| it.memory()),
+    ("Persistence", true, |it, _| it.persistence()),
+    ("Stats", true, |it, _| it.stats()),
+    ("Replication", true, |it, _| it.replication()),
+    ("CPU", true, |_, _| cpu()),
+    ("Commandstats", false, |it, _| it.commands()),
+    ("Errorstats", true, |it, _| it.errors()),
+    ("Cluster", true, |_, _| fields! { "cluster_enabled": 0, }),
+    ("Keyspace", true, |it, _| it.keyspace()),
+];
+
+/// The Sentinel port may be open to anyone, so it reports nothing about the data or its clients.
+const SENTINEL_SECTIONS: &[Section] = &[
+    ("Server", true, Service::server),
+    ("Sentinel", true, Service::sentinel),
 ];
 
 impl Service {
     /// These sections, or the usual ones.
-    pub(crate) fn info(&self, asked: &[&[u8]]) -> String {
+    pub(crate) fn info(&self, client: &Client, asked: &[&[u8]]) -> String {
+        let sections = match client.is_sentinel {
+            true => SENTINEL_SECTIONS,
+            false => SECTIONS,
+        };
         let is_asked = |name: &str| {
             asked
                 .iter()
                 .any(|it| it.eq_ignore_ascii_case(name.as_bytes()))
         };
         let mut text = String::new();
-        for (name, is_usual, fields) in SECTIONS {
+        for &(name, is_usual, fields) in sections {
             let by_default = is_usual && (asked.is_empty() || is_asked("default"));
             if by_default || [name, "all", "everything"].into_iter().any(is_asked) {
                 let start = if text.is_empty() { "" } else { "\r\n" };
                 write!(text, "{start}# {name}\r\n").expect("a string takes everything");
-                for (field, value) in fields(self) {
+                for (field, value) in fields(self, client) {
                     write!(text, "{field}:{value}\r\n").expect("a string takes everything");
                 }
             }
@@ -60,18 +68,18 @@ impl Service {
         text
     }
 
-    fn server(&self) -> Fields {
+    fn server(&self, client: &Client) -> Fields {
         let now = self.now.get();
         let up = (now.0 - self.started.get().unwrap_or(now).0) / 1_000_000_000;
         fields! {
             "redis_version": REDIS_VERSION,
             "electrode_version": env!("CARGO_PKG_VERSION"),
-            "redis_mode": "standalone",
+            "redis_mode": client.mode(),
             "os": std::env::consts::OS,
             "arch_bits": usize::BITS,
             "process_id": std::process::id(),
             "run_id": format!("{:040x}", self.hub.borrow().peers.own),
-            "tcp_port": self.settings.port,
+            "tcp_port": if client.is_sentinel { client.local.port() } else { self.settings.port },
             "server_time_usec": wall_time().as_micros(),
             "uptime_in_seconds": up,
             "uptime_in_days": up / 86_400,

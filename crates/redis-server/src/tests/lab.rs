@@ -33,6 +33,10 @@ pub(crate) struct Lab {
     pub(crate) long_entries: u64,
     /// Whether requests are lost.
     pub(crate) is_broken: bool,
+    /// What the replica reports to the front. It is replica 0, and executes requests in any view.
+    pub(crate) view: Option<View>,
+    pub(crate) has_quorum: bool,
+    pub(crate) unresponsive: u16,
     replies: Vec<(Question, View, Reply)>,
 }
 
@@ -57,7 +61,11 @@ impl Lab {
             connections: 4,
             ..Settings::default()
         };
-        let machine = Machine::new(store, workers);
+        Lab::of(settings, Machine::new(store, workers), level)
+    }
+
+    /// With these settings.
+    pub(crate) fn of(settings: Settings, machine: Machine, level: u32) -> Lab {
         let mut epoch = Epoch::first(["a", "b", "c"]);
         epoch.levels = vec![(OpNumber(0), level)];
         let mut lab = Lab {
@@ -72,6 +80,9 @@ impl Lab {
             executed: Vec::new(),
             now: 1,
             is_broken: false,
+            view: Some(View(0)),
+            has_quorum: true,
+            unresponsive: 0,
             replies: Vec::new(),
         };
         // The front reports its flags.
@@ -115,8 +126,11 @@ impl Lab {
                 addresses: &[],
                 client_keys: None,
                 admin_key: None,
-                view: Some(View(0)),
-                leads: true,
+                view: self.view,
+                leads: self.view.is_some_and(|view| view.0 % 3 == 0),
+                has_quorum: self.has_quorum,
+                is_catching_up: false,
+                unresponsive: self.unresponsive,
                 kept_state: true,
                 replies: &mut self.replies,
                 requests: &mut requests,
@@ -151,6 +165,11 @@ impl Lab {
             return Reply::Done(self.machine.read_at(self.now, op).unwrap().into());
         }
         self.sent = op.to_vec();
+        Reply::Done(self.execute(op).into())
+    }
+
+    /// Orders and executes an op, as if another replica had sent it.
+    pub(crate) fn execute(&mut self, op: &[u8]) -> Vec<u8> {
         let context = self.context();
         let ops = match self.machine.needs_resolving(op) {
             true => std::iter::repeat_with(|| self.machine.resolve(&context, op))
@@ -172,7 +191,7 @@ impl Lab {
             self.executed = op;
         }
         assert!(result.len() <= 1 << 20);
-        Reply::Done(result.into())
+        result
     }
 }
 

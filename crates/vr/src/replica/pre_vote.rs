@@ -115,6 +115,17 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
+    /// The voters that don't respond to this primary, as a bit for each index. 0 at a backup.
+    #[must_use]
+    pub fn unresponsive_voters(&self) -> u16 {
+        if !self.is_in_office() {
+            return 0;
+        }
+        let timeout = self.patience().saturating_mul(2);
+        let silent = (self.members.voters()).filter(|voter| !self.follows(*voter, timeout));
+        silent.fold(0, |set, voter| set | 1 << voter.0)
+    }
+
     pub(super) fn no_primary_reason(&self) -> String {
         alloc::format!(
             "no heartbeat from the primary, replica {}, and no quorum for a new view; check the network and the other replicas",

@@ -32,7 +32,7 @@ pub(super) struct Handshakes {
 }
 
 impl Handshakes {
-    pub(super) fn start(listener: TcpListener, tls: Tls) -> io::Result<Handshakes> {
+    pub(super) fn start(listener: TcpListener, tls: Arc<Tls>) -> io::Result<Handshakes> {
         let bell = Arc::new(eventfd(
             0,
             EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK | EventfdFlags::SEMAPHORE,
@@ -68,7 +68,7 @@ impl AsFd for Handshakes {
 
 async fn accept(
     listener: Async<TcpListener>,
-    tls: Tls,
+    tls: Arc<Tls>,
     done: Sender<Encrypted>,
     bell: Arc<OwnedFd>,
 ) {

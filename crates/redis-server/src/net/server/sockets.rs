@@ -4,6 +4,7 @@ use std::collections::{HashMap, VecDeque};
 use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::sync::Arc;
 
 use electrode_client::datagrams::never_fragment;
 use foldhash::fast::FixedState;
@@ -26,6 +27,7 @@ const QUEUE_BYTES: usize = 4 << 20;
 
 /// The epoll's names for what is no connection.
 const LISTENER: u64 = 0;
+const SENTINEL: u64 = u64::MAX - 1;
 const DATAGRAMS: u64 = u64::MAX;
 
 /// Where connections come from.
@@ -40,6 +42,7 @@ pub(super) struct Sockets {
     epoll: OwnedFd,
     events: Events,
     listener: Option<Listener>,
+    sentinel: Option<Listener>,
     /// With the session, if the connection is encrypted.
     streams: HashMap<u64, (TcpStream, Option<Session>), FixedState>,
     last_id: u64,
@@ -58,7 +61,7 @@ impl std::fmt::Debug for Events {
 
 impl Sockets {
     pub(super) fn new(
-        listener: Option<TcpListener>,
+        [listener, sentinel]: [Option<TcpListener>; 2],
         tls: Option<Tls>,
         replica: SocketAddr,
     ) -> io::Result<Sockets> {
@@ -72,13 +75,15 @@ impl Sockets {
         // Without the privilege it is the system's limit.
         let _ = sockopt::set_socket_recv_buffer_size_force(&datagrams, QUEUE_BYTES)
             .or_else(|_| sockopt::set_socket_recv_buffer_size(&datagrams, QUEUE_BYTES));
-        let listener = match (listener, tls) {
-            (None, _) => None,
-            (Some(listener), None) => Some(Listener::Plain(listener)),
+        let tls = tls.map(Arc::new);
+        let start = |listener: Option<TcpListener>| match (listener, &tls) {
+            (None, _) => Ok(None),
+            (Some(listener), None) => Ok(Some(Listener::Plain(listener))),
             (Some(listener), Some(tls)) => {
-                Some(Listener::Encrypted(Handshakes::start(listener, tls)?))
+                Handshakes::start(listener, Arc::clone(tls)).map(|it| Some(Listener::Encrypted(it)))
             }
         };
+        let (listener, sentinel) = (start(listener)?, start(sentinel)?);
         let epoll = epoll::create(CreateFlags::CLOEXEC)?;
         epoll::add(
             &epoll,
@@ -86,18 +91,16 @@ impl Sockets {
             EventData::new_u64(DATAGRAMS),
             EventFlags::IN,
         )?;
-        if let Some(listener) = &listener {
-            epoll::add(
-                &epoll,
-                listener,
-                EventData::new_u64(LISTENER),
-                EventFlags::IN,
-            )?;
+        for (listener, name) in [(&listener, LISTENER), (&sentinel, SENTINEL)] {
+            if let Some(listener) = listener {
+                epoll::add(&epoll, listener, EventData::new_u64(name), EventFlags::IN)?;
+            }
         }
         Ok(Sockets {
             epoll,
             events: Events(Vec::with_capacity(EVENTS)),
             listener,
+            sentinel,
             streams: HashMap::default(),
             last_id: 0,
             ready: VecDeque::new(),
@@ -115,7 +118,8 @@ impl Sockets {
         let _ = epoll::wait(&self.epoll, spare, Some(&Timespec::default()));
         for Event { flags, data, .. } in events.iter().copied() {
             match data.u64() {
-                LISTENER => self.accept(),
+                LISTENER => self.accept(false),
+                SENTINEL => self.accept(true),
                 DATAGRAMS => self.has_datagrams = true,
                 id => {
                     let changed = Readiness::Changed {
@@ -132,9 +136,14 @@ impl Sockets {
         self.events.0 = events;
     }
 
-    fn accept(&mut self) {
+    fn accept(&mut self, is_sentinel: bool) {
         for _ in 0..ACCEPTED {
-            let accepted = match &self.listener {
+            let listener = if is_sentinel {
+                &self.sentinel
+            } else {
+                &self.listener
+            };
+            let accepted = match listener {
                 None => return,
                 Some(Listener::Plain(listener)) => {
                     listener.accept().map(|(stream, _)| (stream, None))
@@ -143,7 +152,7 @@ impl Sockets {
                     handshakes.next().map(|(stream, tls)| (stream, Some(tls)))
                 }
             };
-            match accepted.and_then(|(stream, tls)| self.open(stream, tls)) {
+            match accepted.and_then(|(stream, tls)| self.open(stream, tls, is_sentinel)) {
                 Ok(()) => {}
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return,
                 Err(error) => tracing::debug!("a client can't connect: {error}"),
@@ -151,7 +160,12 @@ impl Sockets {
         }
     }
 
-    fn open(&mut self, stream: TcpStream, tls: Option<Session>) -> io::Result<()> {
+    fn open(
+        &mut self,
+        stream: TcpStream,
+        tls: Option<Session>,
+        is_sentinel: bool,
+    ) -> io::Result<()> {
         let addresses = [stream.peer_addr()?, stream.local_addr()?];
         stream.set_nonblocking(true)?;
         stream.set_nodelay(true)?;
@@ -164,7 +178,11 @@ impl Sockets {
         epoll::add(&self.epoll, &stream, EventData::new_u64(id), flags)?;
         self.last_id = id;
         self.streams.insert(id, (stream, tls));
-        self.ready.push_back((id, Readiness::Opened(addresses)));
+        let opened = match is_sentinel {
+            true => Readiness::OpenedSentinel(addresses),
+            false => Readiness::Opened(addresses),
+        };
+        self.ready.push_back((id, opened));
         Ok(())
     }
 

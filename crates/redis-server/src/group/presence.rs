@@ -1,0 +1,179 @@
+//! This replica's place among the others, for clients that look for a master: whether it is in service,
+//! and what it announces (docs/internals/redis-port.md, "Roles").
+
+use electrode_client::RequestError;
+use electrode_driver::Local;
+use electrode_redis_machine::settings::ports::{self, Ports};
+use electrode_store::batch::Commands;
+use electrode_store::level;
+use electrode_vr::{MAX_REPLICAS, Members, ReplicaId, SplitMix64, Time, View};
+
+use super::link::Link;
+use super::{Front, Transport};
+use crate::clients::Order;
+use crate::service::Topology;
+
+/// These times are so many twentieths of a command's timeout, which is 5 s by default: for which a replica
+/// without a quorum stays in service; for which the same voters must be unresponsive before the primary
+/// reports them; and between two attempts to announce something.
+const GRACE: u64 = 4;
+const STEADY: u64 = 2;
+const RETRY: u64 = 2;
+
+/// What the topology is made from: whether the replica is in service, its view and epoch, and the version
+/// of the settings.
+type Sources = (bool, Option<View>, u32, Option<u64>);
+
+#[derive(Debug)]
+pub(super) struct Presence {
+    sources: Option<Sources>,
+    /// Since when the replica is in service without a quorum.
+    lacks_quorum_since: Option<Time>,
+    /// Whether the state has this replica's ports as they are.
+    is_announced: bool,
+    /// At the primary: the unresponsive voters and since when, if the state has others.
+    unreported: Option<(u16, Time)>,
+    /// The seed of the last announcement, and the earliest time of the next.
+    sent: u64,
+    retry_at: Option<Time>,
+    /// For new sessions.
+    secret: SplitMix64,
+}
+
+impl Presence {
+    pub(super) fn new(secret: u64) -> Presence {
+        Presence {
+            sources: None,
+            lacks_quorum_since: None,
+            is_announced: true,
+            unreported: None,
+            sent: 0,
+            retry_at: None,
+            secret: SplitMix64(secret),
+        }
+    }
+}
+
+impl Front {
+    /// Updates the topology. `has_new_primary`: another replica leads since the last poll.
+    pub(super) fn follow_topology(
+        &mut self,
+        replica: &Local<'_>,
+        sockets: &mut dyn Transport,
+        has_new_primary: bool,
+    ) {
+        let (now, was_serving) = (self.now(), !self.service.is_out_of_service());
+        let since = (was_serving && !replica.has_quorum)
+            .then(|| self.presence.lacks_quorum_since.unwrap_or(now));
+        self.presence.lacks_quorum_since = since.filter(|it| now < it.plus(self.span(GRACE)));
+        let serves = replica.has_quorum || self.presence.lacks_quorum_since.is_some();
+        let version = self.service.machine.store().settings_version();
+        let sources = (serves, replica.view, replica.epoch.number, version);
+        if self.presence.sources.replace(sources) != Some(sources) {
+            let topology = self.topology(replica, serves);
+            let before = self.service.topology.replace(topology);
+            self.service.publish_master(&before, has_new_primary);
+            self.service.publish_replicas(&before);
+            let stored = Ports::stored(&self.service.machine.store(), self.standing.index.0);
+            self.presence.is_announced = stored == self.service.settings.ports;
+        }
+        if was_serving && !serves && self.service.settings.has_port {
+            self.close_all(sockets);
+            self.abandon_requests(replica);
+        }
+    }
+
+    /// Another replica may have failed. Where each names itself, its clients are asked to come here.
+    pub(super) fn publish_lost_peer(&self) {
+        let service = &self.service;
+        let has_lost_peer = std::mem::take(&mut service.hub.borrow_mut().has_lost_peer);
+        if has_lost_peer && !service.settings.ports.iter().any(|own| own.has_roles) {
+            service.publish_master(&service.topology.borrow(), true);
+        }
+    }
+
+    fn topology(&self, replica: &Local<'_>, serves: bool) -> Topology {
+        let (store, own) = (self.service.machine.store(), self.standing.index);
+        let members = Members::of(replica.epoch, ReplicaId(MAX_REPLICAS as u8));
+        let others = members.voters().filter(|voter| *voter != own);
+        let announced = others.filter_map(|it| Some((it.0, Ports::stored(&store, it.0)?)));
+        // During a view change it is the last one.
+        let primary = replica.view.map(|view| members.primary(view).0);
+        Topology {
+            group: replica.envelope.group.0,
+            own: own.0,
+            primary: primary
+                .or(self.service.topology.borrow().primary)
+                .filter(|_| serves),
+            others: announced.collect(),
+            down: ports::down(&store) & members.voting(),
+        }
+    }
+
+    fn close_all(&mut self, sockets: &mut dyn Transport) {
+        let clients: Vec<_> = self
+            .service
+            .hub
+            .borrow()
+            .clients
+            .values()
+            .cloned()
+            .collect();
+        tracing::warn!(
+            "this replica has no quorum, so it names no master, and closes {} Redis connections",
+            clients.len()
+        );
+        for client in clients {
+            client.tell(Order::Close);
+            self.step(client.id, sockets);
+        }
+    }
+
+    /// The closed clients go on at another replica. If their last writes were sent again when the network
+    /// returns, they would overwrite later ones.
+    fn abandon_requests(&mut self, replica: &Local<'_>) {
+        self.link = Link::new(self.presence.secret.next(), self.presence.secret.next());
+        self.link.follow(replica);
+        let flights = self.flights.iter().map(|flight| flight.0);
+        let tokens = flights
+            .chain(self.reads.tokens())
+            .chain(self.freshness.token);
+        let waited_ms = self.span(GRACE) / super::MS;
+        for token in tokens.collect::<Vec<_>>() {
+            self.on_ended(token, Err(RequestError::DeadlineUnknown { waited_ms }));
+        }
+    }
+
+    /// Sends this replica's ports, or as the primary the voters that are down, if the state differs.
+    pub(super) fn send_announcement(&mut self, replica: &Local<'_>) {
+        let now = self.now();
+        self.presence.retry_at.take_if(|at| *at <= now);
+        let may_send = replica.has_quorum
+            && self.standing.level >= level::SETTINGS
+            && self.presence.sources.is_some_and(|it| it.3.is_some());
+        let (down, own) = (replica.unresponsive, self.service.settings.ports.as_ref());
+        let is_news = may_send
+            && self.standing.leads
+            && own.is_some()
+            && down != self.service.topology.borrow().down;
+        let known = self.presence.unreported.filter(|it| it.0 == down);
+        self.presence.unreported = is_news.then(|| known.unwrap_or((down, now)));
+        let commands: Commands = match self.presence.unreported {
+            _ if !may_send || self.presence.retry_at.is_some() => return,
+            _ if !self.presence.is_announced => Ports::command(own, self.standing.index.0),
+            Some((_, since)) if since.plus(self.span(STEADY)) <= now => ports::down_command(down),
+            _ => return,
+        };
+        self.presence.retry_at = Some(now.plus(self.span(RETRY)));
+        if !self.flights.iter().any(|it| it.0 == self.presence.sent) {
+            self.presence.sent = self.send_admin(&commands);
+        }
+    }
+
+    pub(super) fn presence_deadline(&self) -> Option<Time> {
+        let presence = &self.presence;
+        let grace = (presence.lacks_quorum_since).map(|since| since.plus(self.span(GRACE)));
+        let steady = (presence.unreported).map(|(_, since)| since.plus(self.span(STEADY)));
+        grace.into_iter().chain(presence.retry_at.or(steady)).min()
+    }
+}

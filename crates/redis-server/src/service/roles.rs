@@ -1,0 +1,59 @@
+//! The sections of INFO about roles.
+
+use super::info::{Fields, fields};
+use super::{Role, Service};
+use crate::clients::Client;
+
+impl Service {
+    /// There is no replication stream, so every offset is 0.
+    pub(super) fn replication(&self) -> Fields {
+        let topology = self.topology.borrow();
+        let (host, port, link) = match topology.role(&self.settings) {
+            Role::Replica(_, master) => (&*master.host, master.port, "up"),
+            Role::Detached => ("?", 0, "down"),
+            Role::Master => {
+                let mut replicas = topology.replicas(&self.settings);
+                replicas.retain(|node| !node.is_down);
+                let mut fields = fields! { "role": "master", "connected_slaves": replicas.len(), };
+                fields.extend(replicas.iter().enumerate().map(|(at, node)| {
+                    let (host, port) = (&node.address.host, node.address.port);
+                    let line = format!("ip={host},port={port},state=online,offset=0,lag=0");
+                    (format!("slave{at}"), line)
+                }));
+                fields.extend(fields! { "master_repl_offset": 0, });
+                return fields;
+            }
+        };
+        fields! {
+            "role": "slave",
+            "master_host": host,
+            "master_port": port,
+            "master_link_status": link,
+            "master_sync_in_progress": 0,
+            "slave_repl_offset": 0,
+            "slave_priority": 100,
+            "slave_read_only": 0,
+            "connected_slaves": 0,
+            "master_repl_offset": 0,
+        }
+    }
+
+    pub(super) fn sentinel(&self, client: &Client) -> Fields {
+        let (topology, settings) = (self.topology.borrow(), &self.settings);
+        let master = topology.master(settings, client);
+        let mut fields = fields! {
+            "sentinel_masters": u8::from(master.is_some()),
+            "sentinel_tilt": 0,
+        };
+        fields.extend(master.map(|address| {
+            let line = format!(
+                "name={},status=ok,address={address},slaves={},sentinels={}",
+                settings.master_name,
+                topology.replicas(settings).len(),
+                topology.sentinels(settings, client).len() + 1,
+            );
+            ("master0".to_owned(), line)
+        }));
+        fields
+    }
+}
