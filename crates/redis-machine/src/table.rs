@@ -382,6 +382,26 @@ const COMMANDS: &[(Command, Place)] = &[
             .with(AT_ANY_TIME),
     ),
     here(
+        Here::ReadOnly,
+        connection(
+            "readonly",
+            1,
+            "3.0.0",
+            "Lets the connection read this replica's state, which may lag.",
+        )
+        .with(Flags::FAST),
+    ),
+    here(
+        Here::ReadWrite,
+        connection(
+            "readwrite",
+            1,
+            "3.0.0",
+            "Makes the connection's reads linearizable again.",
+        )
+        .with(Flags::FAST),
+    ),
+    here(
         Here::ReplConf,
         server(
             "replconf",

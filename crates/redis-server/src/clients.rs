@@ -65,6 +65,8 @@ pub(crate) struct Details {
     pub(crate) queued: Option<usize>,
     pub(crate) is_blocked: bool,
     pub(crate) is_tracking: bool,
+    /// Whether it has sent READONLY.
+    pub(crate) is_read_only: bool,
 }
 
 /// What another connection, or the front, wants of a connection. Later ones take precedence.
@@ -205,6 +207,7 @@ impl Client {
             (details.queued.is_some(), 'x'),
             (details.is_blocked, 'b'),
             (details.is_tracking, 't'),
+            (details.is_read_only, 'r'),
         ];
         let flags: String = flags.iter().filter(|it| it.0).map(|it| it.1).collect();
         format!(

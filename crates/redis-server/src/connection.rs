@@ -14,6 +14,7 @@ mod describe;
 mod here;
 mod listen;
 mod login;
+mod lookups;
 mod monitor;
 mod sentinel;
 mod sync;
@@ -33,7 +34,7 @@ use electrode_vr::Time;
 use crate::clients::{Client, Order};
 use crate::protocol::encode::Protocol;
 use crate::protocol::parser::{Found, Limits, Parser, ProtocolError};
-use crate::request::{Call, Outcome, Request};
+use crate::request::{Call, Outcome, Recency, Request};
 use crate::service::Service;
 use answers::Rest;
 use blocking::Blocked;
@@ -104,6 +105,7 @@ pub(crate) struct Connection {
     replies: Replies,
     /// Whether its reads don't count as uses of their keys.
     pub(crate) no_touch: bool,
+    pub(crate) recency: Recency,
     /// Whether the client has introduced itself as a replica of Redis.
     is_replica: bool,
     /// The snapshot that it is sent, after which it ends.
@@ -170,6 +172,7 @@ impl Connection {
             caching: Caching::default(),
             replies: Replies::default(),
             no_touch: false,
+            recency: Recency::default(),
             is_replica: false,
             transfer: None,
             output: Vec::new(),
@@ -351,6 +354,7 @@ impl Connection {
             matches!(outcome, Outcome::Failed { .. }) && self.service.is_out_of_service();
         if matches!(purpose, Purpose::Answers | Purpose::Transaction(_)) {
             self.note_time();
+            self.count_lookups(outcome);
         }
         let errors = self.service.statistics.borrow().errors;
         let cached = match purpose {

@@ -7,6 +7,7 @@
 
 mod eviction;
 mod freshness;
+mod lagging;
 mod link;
 mod outcomes;
 mod presence;
@@ -33,6 +34,7 @@ use crate::service::{Service, Settings};
 use electrode_redis_machine::Machine;
 use eviction::Evictor;
 use freshness::Freshness;
+use lagging::GroupClock;
 use link::Link;
 use presence::Presence;
 use reads::Reads;
@@ -113,6 +115,7 @@ pub struct Front {
     /// Requests that wait for this replica to be normal, for the group's level or users, or for eviction.
     held: Vec<u64>,
     reads: Reads,
+    clock: GroupClock,
     own: Own,
     freshness: Freshness,
     presence: Presence,
@@ -139,6 +142,7 @@ struct Standing {
     view: Option<View>,
     last_view: Option<View>,
     leads: bool,
+    is_catching_up: bool,
     /// The group's feature level.
     level: u32,
 }
@@ -170,6 +174,7 @@ impl Front {
             flights: Vec::new(),
             held: Vec::new(),
             reads: Reads::default(),
+            clock: GroupClock::default(),
             events: VecDeque::new(),
             standing: Standing::default(),
             sweep: (None, 0),
@@ -316,6 +321,7 @@ impl Front {
             view: replica.view,
             last_view: replica.view.or(last_view),
             leads: replica.leads,
+            is_catching_up: replica.is_catching_up,
             level: replica.epoch.level(),
         };
         self.follow_role();

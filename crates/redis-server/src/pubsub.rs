@@ -25,6 +25,13 @@ pub(crate) use notices::{Item, Notice, Peers, Who};
 pub(crate) use tracking::{Tracker, Tracking};
 pub(crate) use waiters::{Needs, Waiters};
 
+/// The event of a read that doesn't find its key.
+const KEY_MISS: &str = "keymiss";
+
+/// It is dropped if so many items wait to be sent, or if the key has more bytes.
+const UNSENT_MISSES: usize = 16 << 10;
+const MISSED_KEY_BYTES: usize = 1 << 10;
+
 /// This replica's clients, by their numbers.
 pub(crate) type Clients = BTreeMap<u64, Rc<Client>>;
 
@@ -132,12 +139,29 @@ impl Hub {
         None
     }
 
+    /// Whether a client of any replica may get `keymiss` events.
+    pub(crate) fn wants_misses(&self) -> bool {
+        (self.channels.hears_of_keys() || self.channels.has_remote()) && self.notify.contains('m')
+    }
+
+    /// Sends a `keymiss` event through the log, for the subscribers at all replicas.
+    pub(crate) fn report_miss(&mut self, db: u8, key: &[u8]) {
+        if self.peers.outbox.len() < UNSENT_MISSES && key.len() <= MISSED_KEY_BYTES {
+            let key = key.to_vec();
+            self.peers.outbox.push(Item::Miss { db, key });
+        }
+    }
+
     fn notify(&self, db: u8, event: &str, key: &[u8]) {
         if !self.channels.hears_of_keys() {
             return;
         }
         let has = |letter: u8| self.notify.as_bytes().contains(&letter);
-        let class = class_of(event);
+        let class = if event == KEY_MISS {
+            b'm'
+        } else {
+            class_of(event)
+        };
         if class == 0 || !has(class) && (!has(b'A') || b"mn".contains(&class)) {
             return;
         }
@@ -182,6 +206,7 @@ impl Hub {
                     }
                 }
                 Item::Barrier { client, ticket } if is_own => barrier = Some((client, ticket)),
+                Item::Miss { db, key } => self.notify(db, KEY_MISS, &key),
                 _ if is_own => {}
                 Item::Listen { client, kind, name } => {
                     self.channels.add_remote(kind, name, Who { front, client });

@@ -36,6 +36,17 @@ pub(crate) struct Cached {
     pub(crate) has_other_keys: bool,
 }
 
+/// How recent a state a connection's reads need.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Recency {
+    /// Whether it has sent READONLY.
+    pub(crate) allows_lag: bool,
+    /// Whether it has used the log since its last read index. This replica may lack what it saw there.
+    pub(crate) is_ahead: bool,
+    /// The store's number of changes at its last read here.
+    pub(crate) changes: u64,
+}
+
 /// Commands of one connection for the group to execute, in order.
 #[derive(Debug, Default)]
 pub(crate) struct Request {
@@ -52,6 +63,8 @@ pub(crate) struct Request {
     pub(crate) watched: Commands,
     /// Whether it may change something.
     pub(crate) writes: bool,
+    /// Whether one of them only reads.
+    pub(crate) has_reads: bool,
     /// Whether it goes through the log although it doesn't.
     pub(crate) is_logged: bool,
     /// Whether one of them publishes.
@@ -86,6 +99,7 @@ impl Request {
         self.commands.push(words);
         let is_script = command.group == Group::Scripting;
         self.writes |= is_script || command.flags.contains(Flags::WRITE);
+        self.has_reads |= command.flags.contains(Flags::READONLY);
         self.publishes |= command.group == Group::PubSub;
         self.needs_level |= is_script || command.level >= electrode_store::level::BATCHES;
         self.deterministic_from = self.deterministic_from.max(command.deterministic_from);

@@ -3,6 +3,8 @@
 mod acl_against_redis;
 mod determinism;
 pub(crate) mod lab;
+mod lagging;
+mod lookups;
 mod real_redis;
 mod replies;
 mod roles;

@@ -112,6 +112,8 @@ pub(crate) struct Events {
     list: Vec<Event>,
     /// The keys that were created, as hashes.
     pub(crate) created: Vec<u32>,
+    /// How many keys have expired, over all ops.
+    pub(crate) expired: u64,
 }
 
 impl PartialEq for Events {
@@ -138,6 +140,7 @@ impl Events {
 
     /// A key has changed. Without an event it is that of the command.
     pub(crate) fn changed(&mut self, db: u8, event: Option<&'static str>, key: &[u8]) {
+        self.expired += u64::from(event == Some("expired"));
         if self.wanted.keys && (!self.muted || event == Some("expired")) {
             self.list.push(Event::Changed {
                 db,

@@ -128,6 +128,34 @@ fn a_replica_without_a_quorum_closes_its_clients_and_names_no_master() {
 }
 
 #[test]
+fn reads_after_readonly_see_own_writes_and_never_go_backwards() {
+    let group = Group::start();
+    let connect = |index| {
+        redis::Client::open(group.addresses.url(index))
+            .unwrap()
+            .get_connection()
+            .unwrap()
+    };
+    let (mut writer, mut reader) = (connect(group.primary()), connect(group.backups()[0]));
+    redis::cmd("READONLY").exec(&mut reader).unwrap();
+    let mut seen = 0;
+    for round in 0..300 {
+        let is_own = round % 3 == 0;
+        let connection = if is_own { &mut reader } else { &mut writer };
+        let written: u32 = redis::cmd("INCR").arg("n").query(connection).unwrap();
+        let read: u32 = redis::cmd("GET").arg("n").query(&mut reader).unwrap();
+        assert!(
+            read >= if is_own { written } else { seen },
+            "{read} after {seen}, at {written}"
+        );
+        seen = read;
+    }
+    group.poll("the last write", || {
+        (redis::cmd("GET").arg("n").query(&mut reader).ok() == Some(300)).then_some(())
+    });
+}
+
+#[test]
 fn redis_py_finds_master_and_replicas_with_passwords_before_and_after_a_failover() {
     if !debian::has(&[debian::REDIS_PY]) {
         return;

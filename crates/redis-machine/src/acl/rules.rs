@@ -8,8 +8,8 @@ use crate::table;
 
 /// The commands of Redis 7.2 that don't exist here. ACL files forbid many of them.
 const ABSENT: &str = "asking bgrewriteaof bgsave cluster debug failover fcall fcall_ro function \
-    lastsave lolwut migrate module pfdebug pfselftest psync readonly \
-    readwrite replicaof restore-asking save shutdown slaveof slowlog \
+    lastsave lolwut migrate module pfdebug pfselftest psync \
+    replicaof restore-asking save shutdown slaveof slowlog \
     waitaof";
 
 /// The subcommands of Redis 7.2, besides `help`, that the table of commands doesn't declare.

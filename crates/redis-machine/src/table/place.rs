@@ -45,6 +45,8 @@ pub enum Here {
     Ping,
     PubSub,
     Quit,
+    ReadOnly,
+    ReadWrite,
     ReplConf,
     Reset,
     Role,

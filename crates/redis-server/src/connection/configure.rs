@@ -12,6 +12,7 @@ impl Connection {
             "resetstat" => {
                 self.service.statistics.borrow_mut().reset();
                 self.service.machine.store_mut().reset_evicted_keys();
+                self.service.machine.store_mut().reset_expired_keys();
                 self.say(&Answer::Status("OK"));
             }
             _ => {

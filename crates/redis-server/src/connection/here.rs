@@ -121,6 +121,10 @@ impl Connection {
                 self.closes = true;
                 self.say(&Answer::Status("OK"));
             }
+            Here::ReadOnly | Here::ReadWrite => {
+                self.allow_lag(handler_of(command) == Here::ReadOnly);
+                self.say(&Answer::Status("OK"));
+            }
             Here::ReplConf => self.replconf(&words[1..]),
             Here::Reset => self.reset(),
             Here::Role => self.role(),
@@ -173,7 +177,13 @@ impl Connection {
         }
     }
 
+    fn allow_lag(&mut self, allows: bool) {
+        self.recency.allows_lag = allows;
+        self.client.details.borrow_mut().is_read_only = allows;
+    }
+
     fn reset(&mut self) {
+        self.allow_lag(false);
         self.take_transaction();
         self.watched = Watched::default();
         self.stop_tracking();

@@ -34,8 +34,8 @@ pub(super) struct Freshness {
     refuted: Option<Time>,
     /// The view in which this replica is normal, and since when.
     normal_since: Option<(View, Time)>,
-    /// Whether a write has relied on that since the last probe.
-    is_relied_on: bool,
+    /// Whether a request has relied on that since the last probe.
+    pub(super) is_relied_on: bool,
     /// The connections that wait for the present settings, and since when.
     waiting: Vec<(u64, Time)>,
     /// Since when clients cache keys.
@@ -142,14 +142,16 @@ impl Front {
 
     /// Takes the answer to a request. False: it is not for a probe.
     pub(super) fn on_probe(&mut self, token: u64, result: &Result<Vec<u8>, RequestError>) -> bool {
-        let freshness = &mut self.freshness;
+        let (now, freshness) = (self.now(), &mut self.freshness);
         let (Some(_), Some(sent)) = (freshness.token.take_if(|it| *it == token), freshness.sent)
         else {
             return false;
         };
         let index = match result {
             // A primary of a release without read indexes has no users either.
-            Ok(result) => ReadIndex::decode(result).unwrap_or_default(),
+            Ok(result) => ReadIndex::decode(result)
+                .inspect(|index| self.clock.learn(*index, now))
+                .unwrap_or_default(),
             Err(RequestError::NotRead) => ReadIndex::default(),
             Err(_) => return true,
         };

@@ -84,6 +84,7 @@ impl Front {
         let Some(index) = result.as_deref().and_then(ReadIndex::decode) else {
             return false;
         };
+        self.clock.learn(index, self.now());
         let ids = std::mem::take(&mut self.reads.waiting);
         self.reads
             .indexed
@@ -119,10 +120,10 @@ impl Front {
         };
         let (_, ids) = self.reads.asked.remove(at);
         match result.as_deref().map(ReadIndex::decode) {
-            Ok(Some(index)) => self
-                .reads
-                .indexed
-                .push_back((index, self.now().plus(LAG), ids)),
+            Ok(Some(index)) => {
+                self.clock.learn(index, self.now());
+                (self.reads.indexed).push_back((index, self.now().plus(LAG), ids));
+            }
             Ok(None) => ids.into_iter().for_each(|id| self.read_through_log(id)),
             Err(error) => {
                 let problem = match error {
@@ -150,6 +151,7 @@ impl Front {
                 match self.slots.get_mut(&id) {
                     Some(slot) if is_reached(&index) => {
                         (slot.connection.request.index, slot.is_asking) = (Some(index), false);
+                        slot.connection.recency.is_ahead = false;
                         self.wake(id);
                     }
                     _ => self.read_through_log(id),
@@ -177,7 +179,7 @@ impl Front {
     pub(super) fn read_if_indexed(&mut self, id: u64) {
         let Some(slot) = self
             .slots
-            .get(&id)
+            .get_mut(&id)
             .filter(|slot| !slot.is_asking && slot.connection.takes_answers())
         else {
             return;
@@ -188,6 +190,7 @@ impl Front {
         };
         let mut buffer = std::mem::take(&mut self.reads.buffer);
         let store = self.service.machine.store();
+        slot.connection.recency.changes = store.changes();
         let outcome = store.read_unit(
             &request.unit(&[]),
             (index, self.random.next(), false),

@@ -147,20 +147,28 @@ impl Front {
                 false => self.held.push(id),
             };
         }
-        let lane = match request.marks {
-            _ if !standing.has_batches() && request.is_barrier => {
+        let (marks, is_barrier, since) = (request.marks, request.is_barrier, request.since);
+        let (only_reads, changes_users) =
+            (!request.writes && !request.is_logged, request.changes_users);
+        if only_reads && standing.has_batches() && self.read_lagging(id) {
+            return;
+        }
+        let lane = match marks {
+            _ if !standing.has_batches() && is_barrier => {
                 return self.end(id, Outcome::DONE);
             }
             _ if !standing.has_batches() => Lane::Alone,
-            _ if !request.writes && !request.is_logged && is_normal => return self.reads.push(id),
+            _ if only_reads && is_normal => return self.reads.push(id),
             marks if marks.contains(Marks::LONG) || bytes > MAX_PIPELINE_BYTES / 2 => Lane::Alone,
             marks if marks.contains(Marks::AT_PRIMARY) => Lane::AtPrimary,
             _ => Lane::Plain,
         };
+        if let Some(slot) = self.slots.get_mut(&id) {
+            slot.connection.recency.is_ahead = true;
+        }
         // If the reports don't come, the primary says what to do.
-        let waited =
-            request.since.plus(self.service.settings.timeout_ns() / 2) <= self.service.now.get();
-        let lacks_reports = request.changes_users && !waited && !self.are_users_reported();
+        let waited = since.plus(self.service.settings.timeout_ns() / 2) <= self.service.now.get();
+        let lacks_reports = changes_users && !waited && !self.are_users_reported();
         match (self.may_forward() && !lacks_reports, is_late) {
             (true, _) => self.lanes[lane as usize].push_back(id),
             (false, false) => self.held.push(id),

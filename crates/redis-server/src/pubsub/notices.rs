@@ -62,6 +62,8 @@ pub(crate) enum Item {
     Barrier { client: u64, ticket: u64 },
     /// The client caches the keys that the unit's scripts read.
     Track { client: u64 },
+    /// A read didn't find this key. From level 3 on.
+    Miss { db: u8, key: Vec<u8> },
 }
 
 impl Notice {

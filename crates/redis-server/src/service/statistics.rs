@@ -23,6 +23,9 @@ pub(crate) struct Statistics {
     pub(crate) refused: u64,
     pub(crate) bytes_in: u64,
     pub(crate) bytes_out: u64,
+    /// The keys that reads have found, and those that they haven't.
+    pub(crate) hits: u64,
+    pub(crate) misses: u64,
     /// Error replies: all, and by their codes.
     pub(crate) errors: u64,
     pub(crate) error_codes: BTreeMap<String, u64>,
@@ -67,6 +70,8 @@ impl Default for Statistics {
             refused: 0,
             bytes_in: 0,
             bytes_out: 0,
+            hits: 0,
+            misses: 0,
             errors: 0,
             error_codes: BTreeMap::new(),
             commands: HashMap::default(),
@@ -85,6 +90,8 @@ impl Statistics {
             self.refused,
             self.bytes_in,
             self.bytes_out,
+            self.hits,
+            self.misses,
             self.errors,
             self.error_codes,
         ) = Default::default();

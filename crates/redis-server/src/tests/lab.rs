@@ -36,6 +36,7 @@ pub(crate) struct Lab {
     /// What the replica reports to the front. It is replica 0, and executes requests in any view.
     pub(crate) view: Option<View>,
     pub(crate) has_quorum: bool,
+    pub(crate) is_catching_up: bool,
     pub(crate) unresponsive: u16,
     replies: Vec<(Question, View, Reply)>,
 }
@@ -82,6 +83,7 @@ impl Lab {
             is_broken: false,
             view: Some(View(0)),
             has_quorum: true,
+            is_catching_up: false,
             unresponsive: 0,
             replies: Vec::new(),
         };
@@ -129,7 +131,7 @@ impl Lab {
                 view: self.view,
                 leads: self.view.is_some_and(|view| view.0 % 3 == 0),
                 has_quorum: self.has_quorum,
-                is_catching_up: false,
+                is_catching_up: self.is_catching_up,
                 unresponsive: self.unresponsive,
                 kept_state: true,
                 replies: &mut self.replies,

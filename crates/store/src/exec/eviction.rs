@@ -159,6 +159,17 @@ impl Kv {
         self.uses.evicted = 0;
     }
 
+    /// How many keys have expired at this replica since it started, or fetched its state.
+    #[must_use]
+    pub fn expired_keys(&self) -> u64 {
+        self.space.events.expired
+    }
+
+    /// Resets that count.
+    pub fn reset_expired_keys(&mut self) {
+        self.space.events.expired = 0;
+    }
+
     /// Executes [`Kind::Evict`](crate::batch::Kind::Evict). A key that was written since it was chosen
     /// stays, and so do those that are no longer in the way. The settings may have changed since, too.
     pub(crate) fn apply_evictions(&mut self, body: &[u8]) {
