@@ -1,6 +1,7 @@
 //! The commands that the front answers itself. The store has a table of the others.
 
 mod place;
+pub mod syntax;
 
 use electrode_store::command::{Access, Categories, Command, Flags, Group, counted_keys};
 use electrode_store::commands;

@@ -7,6 +7,7 @@ use electrode_store::commands::matches;
 use super::Connection;
 use electrode_redis_machine::acl::category as category_of;
 use electrode_redis_machine::table;
+use electrode_redis_machine::table::syntax::{self, Argument};
 
 impl Connection {
     pub(super) fn command(&mut self, sub: Option<&'static str>, words: &[&[u8]]) {
@@ -106,13 +107,50 @@ impl Connection {
         self.say_all(words.iter().map(|word| Answer::Status(word)));
     }
 
+    /// The field `arguments` of a map, if there are some.
+    fn arguments(&mut self, arguments: &[Argument]) {
+        if arguments.is_empty() {
+            return;
+        }
+        let text = |text: &'static str| Answer::Bulk(text.as_bytes());
+        self.say_all([text("arguments"), Answer::Array(count(arguments.iter()))]);
+        for argument in arguments {
+            let flags = [
+                (argument.is_optional, "optional"),
+                (argument.is_repeated, "multiple"),
+            ];
+            let flags: Vec<_> = flags
+                .iter()
+                .filter(|it| it.0)
+                .map(|it| it.1.to_owned())
+                .collect();
+            let is_word = argument.kind == syntax::WORD;
+            let more = [is_word, !flags.is_empty(), !argument.parts.is_empty()];
+            self.say_all([
+                Answer::Map(2 + count(more.iter().filter(|it| **it))),
+                text("name"),
+                Answer::Bulk(argument.name.to_ascii_lowercase().as_bytes()),
+                text("type"),
+                text(argument.kind),
+            ]);
+            if is_word {
+                self.say_all([text("token"), text(argument.name)]);
+            }
+            if !flags.is_empty() {
+                self.say(&text("flags"));
+                self.words_set(flags);
+            }
+            self.arguments(&argument.parts);
+        }
+    }
+
     /// A command's name and what COMMAND DOCS says about it.
     fn docs(&mut self, command: &Command, name: &str) {
         let text = |text: &'static str| Answer::Bulk(text.as_bytes());
-        let subs = command.subcommands;
+        let (subs, arguments) = (command.subcommands, syntax::of(name));
         self.say_all([
             Answer::Bulk(name.as_bytes()),
-            Answer::Map(if subs.is_empty() { 3 } else { 4 }),
+            Answer::Map(3 + u32::from(!arguments.is_empty()) + u32::from(!subs.is_empty())),
             text("summary"),
             text(command.summary),
             text("since"),
@@ -120,6 +158,7 @@ impl Connection {
             text("group"),
             text(command.group.name()),
         ]);
+        self.arguments(&arguments);
         if !subs.is_empty() {
             self.say_all([text("subcommands"), Answer::Map(count(subs.iter()))]);
             for sub in subs {
