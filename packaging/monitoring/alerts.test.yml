@@ -94,3 +94,83 @@ tests:
             exp_annotations:
               summary: The replicas have different states, so a failover can change what clients read.
               what_to_do: Follow "Divergence" in docs/operating/recovery.md.
+  # r0 is close to each limit. r1 has no quota and no TLS, and r2 is a full cache.
+  - interval: 1m
+    input_series:
+      - series: electrode_store_used_bytes{instance="r0"}
+        values: 90x10
+      - series: electrode_store_used_bytes{instance="r1"}
+        values: 90x10
+      - series: electrode_store_used_bytes{instance="r2"}
+        values: 100x10
+      - series: electrode_store_quota_bytes{instance="r0"}
+        values: 100x10
+      - series: electrode_store_quota_bytes{instance="r1"}
+        values: 0x10
+      - series: electrode_store_quota_bytes{instance="r2"}
+        values: 100x10
+      - series: electrode_store_evicts{instance="r0"}
+        values: 0x10
+      - series: electrode_store_evicts{instance="r1"}
+        values: 0x10
+      - series: electrode_store_evicts{instance="r2"}
+        values: 1x10
+      - series: electrode_filesystem_free_bytes{instance="r0"}
+        values: 5x10
+      - series: electrode_filesystem_free_bytes{instance="r1"}
+        values: 50x10
+      - series: electrode_filesystem_size_bytes{instance="r0"}
+        values: 100x10
+      - series: electrode_filesystem_size_bytes{instance="r1"}
+        values: 100x10
+      - series: electrode_redis_clients{instance="r0"}
+        values: 95x10
+      - series: electrode_redis_clients{instance="r1"}
+        values: 5x10
+      - series: electrode_redis_max_clients{instance="r0"}
+        values: 100x10
+      - series: electrode_redis_max_clients{instance="r1"}
+        values: 100x10
+      - series: electrode_redis_certificate_expiry_seconds{instance="r0"}
+        values: 86400x10
+      - series: electrode_redis_certificate_expiry_seconds{instance="r1"}
+        values: 0x10
+      - series: electrode_redis_certificate_expiry_seconds{instance="r2"}
+        values: 9000000x10
+    alert_rule_test:
+      - eval_time: 9m
+        alertname: ElectrodeQuotaNearlyReached
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              instance: r0
+            exp_annotations:
+              summary: "r0: the store is above 80 % of its quota. At the quota it refuses writes."
+              what_to_do: "Delete keys, or use `electrode config set` to raise maxmemory or choose a maxmemory-policy."
+      - eval_time: 9m
+        alertname: ElectrodeDiskNearlyFull
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              instance: r0
+            exp_annotations:
+              summary: "r0: the filesystem of the state directory has less than 10 % free, or less than twice the state."
+              what_to_do: "Free or add space. Checkpoints and the state saved at a stop are written there."
+      - eval_time: 9m
+        alertname: ElectrodeRedisClientsNearLimit
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              instance: r0
+            exp_annotations:
+              summary: "r0 has over 90 % of the Redis connections that it accepts."
+              what_to_do: "CLIENT LIST shows them. Look for a leak, or reduce the connection pools."
+      - eval_time: 9m
+        alertname: ElectrodeRedisCertificateExpires
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              instance: r0
+            exp_annotations:
+              summary: "r0: the Redis port's certificate expires within 14 days."
+              what_to_do: "Replace the file of --resp-tls; the next connection loads it. A systemd credential needs a restart."

@@ -87,3 +87,41 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} receives many foreign or corrupt messages."
           what_to_do: Find the sender; `electrode status` shows the reasons and the source address.
+
+      - alert: ElectrodeQuotaNearlyReached
+        expr: electrode_store_used_bytes > 0.8 * (electrode_store_quota_bytes > 0) and electrode_store_evicts == 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }}: the store is above 80 % of its quota. At the quota it refuses writes."
+          what_to_do: "Delete keys, or use `electrode config set` to raise maxmemory or choose a maxmemory-policy."
+
+      - alert: ElectrodeDiskNearlyFull
+        expr: |
+          electrode_filesystem_free_bytes < 0.1 * electrode_filesystem_size_bytes
+          or electrode_filesystem_free_bytes < 2 * electrode_state_bytes
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }}: the filesystem of the state directory has less than 10 % free, or less than twice the state."
+          what_to_do: "Free or add space. Checkpoints and the state saved at a stop are written there."
+
+      - alert: ElectrodeRedisClientsNearLimit
+        expr: electrode_redis_clients > 0.9 * electrode_redis_max_clients
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has over 90 % of the Redis connections that it accepts."
+          what_to_do: "CLIENT LIST shows them. Look for a leak, or reduce the connection pools."
+
+      - alert: ElectrodeRedisCertificateExpires
+        expr: (electrode_redis_certificate_expiry_seconds > 0) - time() < 14 * 86400
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }}: the Redis port's certificate expires within 14 days."
+          what_to_do: "Replace the file of --resp-tls; the next connection loads it. A systemd credential needs a restart."

@@ -123,7 +123,7 @@ fn no_nixos_option_is_lost() {
 
 #[test]
 fn no_route_json_key_or_metric_is_lost_and_the_reference_has_all() {
-    // This group has every optional part: a disk, and the kernel's counters.
+    // This group has every optional part: a disk, a Redis port, and the kernel's counters.
     let arguments = [
         "--durability",
         "disk",
@@ -131,6 +131,8 @@ fn no_route_json_key_or_metric_is_lost_and_the_reference_has_all() {
         "20",
         "--http",
         HTTP,
+        "--resp",
+        "127.0.0.1:6379",
     ];
     let launch = Launch::new(binary()).accelerate("all").with(&arguments);
     let Some(mut group) = TestGroup::in_namespaces(3, false, HostOptions::default(), &launch)
@@ -246,7 +248,8 @@ fn add_keys(path: &str, value: &Value, keys: &mut BTreeSet<String>) {
 fn metrics(text: &str) -> (BTreeSet<String>, String) {
     let mut lines = BTreeSet::new();
     let mut page =
-        "# Metrics\n\nGenerated from `/metrics`. Those of the disk exist only in disk mode. \
+        "# Metrics\n\nGenerated from `/metrics`. Those of the disk exist only in disk mode, \
+        `electrode_store_*` with the store, and `electrode_redis_*` with `--resp`. \
         [monitoring.md](../operating/monitoring.md) says what to alert on.\n\n\
         | metric | type | labels | description |\n| --- | --- | --- | --- |\n"
             .to_owned();

@@ -9,6 +9,7 @@ mod import;
 mod jobs;
 mod listeners;
 mod lock;
+mod metrics;
 mod page;
 mod programs;
 mod register;
@@ -53,6 +54,21 @@ fn redis_cli_speaks_to_each_replica_and_sees_the_same() {
     }
     expect(&group, 1, &[("del greeting", "1"), ("wait 1 0", "1")]);
     expect(&group, 2, &[("get greeting", "")]);
+}
+
+#[test]
+fn the_help_of_redis_cli_shows_a_commands_arguments() {
+    if !debian::has(&[debian::REDIS_CLI]) {
+        return;
+    }
+    let group = Group::start();
+    let output = group.addresses.redis_cli(0, &["help", "lmpop"]);
+    let help = String::from_utf8_lossy(&output.stdout);
+    // Its built-in help has `numkeys`.
+    assert!(
+        help.contains("keys key [key ...] LEFT|RIGHT [COUNT count]") && !help.contains("numkeys"),
+        "{help}"
+    );
 }
 
 #[test]

@@ -49,6 +49,7 @@ struct Electrode {
 
 #[derive(FromArgs, Debug)]
 #[argh(subcommand)]
+#[allow(clippy::large_enum_variant, reason = "there is one value")]
 enum Command {
     Dev(dev::Dev),
     Replica(replica::Replica),

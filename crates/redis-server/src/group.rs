@@ -291,7 +291,6 @@ impl Front {
         self.reads.has_jobs()
     }
 
-    #[cfg(test)]
     pub(crate) fn service(&self) -> &Service {
         &self.service
     }

@@ -1,6 +1,7 @@
 //! What all connections of a replica share: users, settings, the hub and counters.
 
 mod info;
+mod metrics;
 mod roles;
 mod statistics;
 mod topology;
@@ -24,6 +25,7 @@ use electrode_redis_machine::acl::Users;
 use electrode_redis_machine::settings::ports::Ports;
 use electrode_redis_machine::settings::{Given, SETTINGS};
 
+pub(crate) use metrics::Metric;
 pub(crate) use statistics::Statistics;
 pub(crate) use topology::{Node, Role, Topology};
 

@@ -36,6 +36,7 @@ mod tcp;
 
 pub use electrode_dataplane::{Programs, Requests};
 pub use electrode_driver::{Front as PolledFront, Local, Stopped};
+pub use electrode_status::metrics::Metric;
 pub use electrode_status::{
     Accelerated, DivergenceReport, DriverReport, PeerReport, StatusReport, query,
 };

@@ -139,7 +139,7 @@ impl<'m> Process<'m> {
         door.configure(&configured);
         door.set_client_keys(client_keys);
         let background = Background::new().map_err(RunError::system("creating an eventfd"))?;
-        let questions = serve_metrics(options.metrics, &background)?;
+        let questions = serve_metrics(options.metrics, options.state_dir.clone(), &background)?;
         let fast_path = FastPath::plan(&options, members)?;
         // After the HTTP port, which may have the same number.
         let tcp = Tcp::listen(address).map_err(RunError::system("creating an epoll instance"))?;
@@ -458,8 +458,9 @@ impl<'m> Process<'m> {
             self.background.poll();
             // A task that gets its answer may ask again, or another one for the first time.
             while let Ok(ask) = self.questions.try_recv() {
+                let more = self.front.iter().flat_map(|front| front.metrics());
                 // The connection may be gone already.
-                let _ = ask.try_send(self.linux.report(&self.driver));
+                let _ = ask.try_send((self.linux.report(&self.driver), more.collect()));
                 self.background.poll();
             }
         }
@@ -555,12 +556,13 @@ fn config(options: &Options, epoch: Arc<Epoch>, fast_path: &FastPath, app: &str)
 /// Serves metrics, if they are wanted. Returns the questions that the loop has to answer.
 fn serve_metrics(
     address: Option<SocketAddr>,
+    state_dir: PathBuf,
     background: &Background,
 ) -> Result<Receiver<metrics::Ask>, RunError> {
     let Some(address) = address else {
         return Ok(smol::channel::bounded(1).1);
     };
-    metrics::start(address, background.executor())
+    metrics::start(address, state_dir, background.executor())
         .map_err(|source| RunError::Metrics { address, source })
 }
 

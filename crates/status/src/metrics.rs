@@ -3,11 +3,14 @@
 //! whether the replica takes part. Bounded in connections, bytes and time; the driver makes the report
 //! when it is asked, so that no counter is shared.
 
+mod machine;
+
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
+use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
@@ -20,6 +23,7 @@ use crate::history::{self, History};
 use crate::query::Answer;
 use crate::report::{DriverReport, StatusReport};
 use crate::{page, query};
+use machine::Machine;
 
 /// Connections served at a time.
 const CONNECTIONS: usize = 16;
@@ -32,25 +36,41 @@ const PATIENCE: Duration = Duration::from_secs(5);
 const ANSWER: Duration = Duration::from_millis(300);
 
 /// A connection that waits for the report.
-pub type Ask = Sender<StatusReport>;
+pub type Ask = Sender<(StatusReport, Vec<Metric>)>;
+
+/// A metric without labels that the report lacks: its name after `electrode_`, its help, and its value. It is
+/// a counter if the name ends with `_total`.
+pub type Metric = (&'static str, &'static str, u64);
 
 /// What the pages are made of.
 #[derive(Clone)]
 pub(crate) struct Site {
     ask: Sender<Ask>,
     history: Rc<RefCell<History>>,
+    machine: Machine,
 }
 
 impl Site {
-    pub(crate) fn new(ask: Sender<Ask>) -> Site {
+    pub(crate) fn new(ask: Sender<Ask>, state_dir: PathBuf) -> Site {
         Site {
             ask,
             history: Rc::default(),
+            machine: Machine::new(state_dir),
         }
     }
 
     /// This replica's report.
     async fn report(&self) -> StatusReport {
+        self.scrape().await.0
+    }
+
+    async fn metrics(&self) -> String {
+        let (report, mut more) = self.scrape().await;
+        more.extend(self.machine.metrics().await);
+        render(&report, &more)
+    }
+
+    async fn scrape(&self) -> (StatusReport, Vec<Metric>) {
         let (send, receive) = bounded(1);
         let _ = self.ask.send(send).await;
         receive.recv().await.unwrap_or_default()
@@ -81,7 +101,7 @@ impl Site {
         const TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
         let mut words = line.split(|byte| *byte == b' ');
         match (words.next(), words.next()) {
-            (Some(b"GET"), Some(b"/metrics")) => ("200 OK", TEXT, render(&self.report().await)),
+            (Some(b"GET"), Some(b"/metrics")) => ("200 OK", TEXT, self.metrics().await),
             // The loop makes the report, so a replica that stands still doesn't answer.
             (Some(b"GET"), Some(b"/healthz")) => {
                 ("200 OK", TEXT, self.report().await.status + "\n")
@@ -125,11 +145,12 @@ impl Site {
 /// The address can't be bound.
 pub fn start(
     address: SocketAddr,
+    state_dir: PathBuf,
     executor: Rc<LocalExecutor<'static>>,
 ) -> io::Result<Receiver<Ask>> {
     let (ask, requests) = bounded(CONNECTIONS);
     let listener = Async::new(TcpListener::bind(address)?)?;
-    let site = Site::new(ask);
+    let site = Site::new(ask, state_dir);
     executor.spawn(site.clone().remember()).detach();
     executor
         .spawn(serve(listener, executor.clone(), site))
@@ -198,7 +219,7 @@ async fn answer(mut connection: Async<std::net::TcpStream>, site: &Site) -> io::
 }
 
 /// The report in Prometheus' text format.
-pub(crate) fn render(report: &StatusReport) -> String {
+pub(crate) fn render(report: &StatusReport, more: &[Metric]) -> String {
     let mut page = Page(String::new());
     page.replica(report);
     page.disk(report);
@@ -213,6 +234,11 @@ pub(crate) fn render(report: &StatusReport) -> String {
     );
     for (program, counters) in &report.counters {
         page.samples("kernel_total", &[("program", program)], "reason", counters);
+    }
+    for &(name, help, value) in more {
+        let is_counter = name.ends_with("_total");
+        page.metric(name, if is_counter { "counter" } else { "gauge" }, help);
+        page.sample(name, &[], value);
     }
     page.0
 }
@@ -439,7 +465,7 @@ mod tests {
         report
             .counters
             .insert("prepare".into(), BTreeMap::from([("acked".into(), 9)]));
-        let page = render(&report);
+        let page = render(&report, &[("things_total", "Things.", 2)]);
         for line in [
             "electrode_view 7",
             "electrode_commit_seconds_bucket{le=\"0.00005\"} 3",
@@ -452,6 +478,8 @@ mod tests {
             "electrode_parts_total{what=\"sent\"} 5",
             "electrode_kernel_total{program=\"prepare\",reason=\"acked\"} 9",
             "# TYPE electrode_syscalls_total counter",
+            "# TYPE electrode_things_total counter",
+            "electrode_things_total 2",
         ] {
             assert!(
                 page.lines().any(|other| other == line),
@@ -468,13 +496,19 @@ mod tests {
             ..StatusReport::default()
         };
         report.driver.dropped.insert("wrong_group".into(), 3);
-        let page = render(&report);
+        let page = render(&report, &smol::block_on(Machine::new(".".into()).metrics()));
         let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../../packaging/monitoring");
         for file in ["alerts.yml", "grafana.json"] {
             let text = std::fs::read_to_string(format!("{folder}/{file}")).unwrap();
             let words = text.split(|letter: char| !letter.is_ascii_lowercase() && letter != '_');
             let names: Vec<&str> = words
                 .filter(|word| word.starts_with("electrode_"))
+                // A system test looks for those of the Redis server, and for those that a slow disk omits.
+                .filter(|word| {
+                    !word.contains("_redis_")
+                        && !word.contains("_store_")
+                        && !word.contains("_filesystem_")
+                })
                 .collect();
             assert!(names.len() > 7, "{file}: {names:?}");
             for name in names {

@@ -344,6 +344,50 @@ fn clients_with_keys_do_what_their_keys_allow_and_others_nothing() {
     assert_eq!(refused.status.code(), Some(2));
 }
 
+#[test]
+fn wrong_flags_for_sentinel_clients_are_refused_with_their_names() {
+    let folder = Folder::new();
+    fs::write(folder.path().join("empty"), "\n").unwrap();
+    let both = "--resp=127.0.0.1:0 --resp-sentinel=127.0.0.1:0 --resp-sentinel-password-file";
+    for (flags, problem) in [
+        ("--resp-roles", "--resp-roles is given, but no --resp"),
+        (
+            "--resp=127.0.0.1:0 --resp-sentinel-announce=a",
+            "but no --resp-sentinel",
+        ),
+        (
+            "--resp=127.0.0.1:0 --resp-announce=a:b",
+            "expected 1 to 65535",
+        ),
+        (
+            "--resp=127.0.0.1:1 --resp-sentinel=127.0.0.1:1",
+            "give it another port",
+        ),
+        (
+            "--resp=127.0.0.1:0 --resp-sentinel=0.0.0.0:0",
+            "or give --resp-announce",
+        ),
+        (
+            &format!("{both}=empty"),
+            "empty: expected one line with a password",
+        ),
+        (
+            &format!("{both}=absent"),
+            "the Sentinel password file absent",
+        ),
+    ] {
+        let mut replica = folder.replica(0);
+        let refused = replica
+            .args(flags.split(' '))
+            .current_dir(folder.path())
+            .output()
+            .unwrap();
+        let said = String::from_utf8_lossy(&refused.stderr);
+        assert!(said.contains(problem), "{flags}: {said}");
+        assert_eq!(refused.status.code(), Some(2), "{flags}: {said}");
+    }
+}
+
 /// `--resp` has threads of its own. None of them may take a signal, which would end the process.
 #[test]
 fn sighup_has_the_level_read_again_and_sigterm_is_obeyed_also_with_resp() {

@@ -1,6 +1,7 @@
 //! Three replicas that speak Redis's protocol, each the shipped binary in its own process.
 
-use std::net::SocketAddr;
+use std::io::Write as _;
+use std::net::{SocketAddr, TcpStream};
 use std::ops::{Deref, DerefMut};
 use std::process::{Command, Output, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -129,6 +130,18 @@ impl Group {
             replicas,
             addresses,
         }
+    }
+
+    /// The value of one of a replica's metrics without labels, by its name after `electrode_`.
+    pub(crate) fn metric(&self, index: usize, name: &str) -> Option<u64> {
+        let mut stream = TcpStream::connect((self.hosts[index].ip(), HTTP_PORT)).ok()?;
+        stream.write_all(b"GET /metrics HTTP/1.1\r\n\r\n").ok()?;
+        let (page, start) = (
+            std::io::read_to_string(stream).ok()?,
+            format!("electrode_{name} "),
+        );
+        page.lines()
+            .find_map(|line| line.strip_prefix(&start)?.parse().ok())
     }
 
     /// The URL of a replica's status page.

@@ -98,6 +98,15 @@ fn connections_are_encrypted_and_a_new_certificate_is_used_at_once() {
     let group = Group::start_with(&["--resp-tls", text(&file)]);
     let ping = |trusted: &Path| cli(&group, trusted, &["dbsize"]).stdout;
     wait_until("the group", || ping(&file).ends_with(b"0\n"));
+    let expiry = group.poll("the expiry", || {
+        group.metric(0, "redis_certificate_expiry_seconds")
+    });
+    let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs();
+    // It is valid for two days.
+    assert!(
+        (now + 86_400..=now + 2 * 86_400).contains(&expiry),
+        "{expiry} at {now}"
+    );
     let python = debian::python(PYTHON)
         .arg(group.addresses.0[0].port().to_string())
         .arg(&file)

@@ -12,7 +12,7 @@ use electrode_redis_machine::settings::{self, Given, SETTINGS, USERS_FILE};
 use electrode_redis_server::net::tls::Tls;
 use electrode_redis_server::{Addresses, Files, Machine, Server, Settings};
 use electrode_replica::key_files::read_client_keys;
-use electrode_replica::{Local, PolledFront};
+use electrode_replica::{Local, Metric, PolledFront};
 use electrode_vr::Time;
 
 use super::Replica;
@@ -213,5 +213,9 @@ impl PolledFront for Port {
 impl electrode_replica::Front for Port {
     fn on_readable(&mut self) {
         self.0.on_readable();
+    }
+
+    fn metrics(&self) -> Vec<Metric> {
+        self.0.metrics()
     }
 }

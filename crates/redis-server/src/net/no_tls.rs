@@ -23,6 +23,10 @@ impl Tls {
         Err(TlsError)
     }
 
+    pub(crate) fn expiry(&self) -> u64 {
+        match self.0 {}
+    }
+
     pub(crate) fn accept(&self) -> io::Result<Session> {
         match self.0 {}
     }

@@ -9,6 +9,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::os::fd::{AsFd, BorrowedFd};
+use std::sync::Arc;
 
 use electrode_driver::Local;
 use electrode_vr::Time;
@@ -16,7 +17,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::group::Front;
 use crate::net::tls::Tls;
-use crate::service::Settings;
+use crate::service::{Metric, Settings};
 use electrode_redis_machine::Machine;
 use sockets::Sockets;
 
@@ -39,6 +40,7 @@ pub struct StartError {
 #[derive(Debug)]
 pub struct Server {
     addresses: Option<Addresses>,
+    tls: Option<Arc<Tls>>,
     front: Front,
     sockets: Sockets,
 }
@@ -75,9 +77,11 @@ impl Server {
             );
         }
         let entropy = [0_u8, 1, 2].map(|number| RandomState::new().hash_one(number));
+        let tls = tls.map(Arc::new);
         Ok(Server {
             addresses: bound,
-            sockets: Sockets::new(listeners, tls, replica).map_err(failed)?,
+            sockets: Sockets::new(listeners, tls.as_ref(), replica).map_err(failed)?,
+            tls,
             front: Front::new(settings, machine, entropy),
         })
     }
@@ -86,6 +90,18 @@ impl Server {
     #[must_use]
     pub fn addresses(&self) -> Option<&Addresses> {
         self.addresses.as_ref()
+    }
+
+    /// The metrics of the store and the ports: a name after `electrode_`, its help, and its value.
+    #[must_use]
+    pub fn metrics(&self) -> Vec<Metric> {
+        let mut metrics = self.front.service().metrics();
+        if self.addresses.is_some() {
+            let help = "When the certificate in use expires, in seconds since 1970; 0 without TLS.";
+            let expiry = self.tls.as_ref().map_or(0, |tls| tls.expiry());
+            metrics.push(("redis_certificate_expiry_seconds", help, expiry));
+        }
+        metrics
     }
 
     /// Its descriptor is readable.

@@ -4,6 +4,7 @@
 use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::SystemTime;
 
@@ -12,6 +13,8 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
 use rustls::{RootCertStore, ServerConfig, ServerConnection};
+
+use super::certificate;
 
 /// Most bytes of a connection that wait to be encrypted or sent.
 const BUFFER: usize = 64 << 10;
@@ -22,6 +25,8 @@ pub struct Tls {
     file: PathBuf,
     clients: Option<PathBuf>,
     loaded: Mutex<Loaded>,
+    /// Outside the mutex, which is held while a file is read.
+    expiry: AtomicU64,
 }
 
 #[derive(Clone, Debug)]
@@ -57,12 +62,18 @@ impl Tls {
     /// [`TlsError`].
     pub fn load(file: PathBuf, clients: Option<PathBuf>) -> Result<Tls, TlsError> {
         let times = times(&file, clients.as_deref());
-        let config = config(&file, clients.as_deref())?;
+        let (config, expiry) = config(&file, clients.as_deref())?;
         Ok(Tls {
             file,
             clients,
             loaded: Mutex::new(Loaded { config, times }),
+            expiry: expiry.into(),
         })
+    }
+
+    /// When the certificate in use expires, in seconds since 1970.
+    pub(crate) fn expiry(&self) -> u64 {
+        self.expiry.load(Ordering::Relaxed)
     }
 
     /// The server's side of a new connection. If a file has changed, it is read again. A mistake
@@ -73,7 +84,8 @@ impl Tls {
         if loaded.times != times {
             loaded.times = times;
             match config(&self.file, self.clients.as_deref()) {
-                Ok(config) => {
+                Ok((config, expiry)) => {
+                    self.expiry.store(expiry, Ordering::Relaxed);
                     loaded.config = config;
                     tracing::info!("reloaded the certificate in {}", self.file.display());
                 }
@@ -92,10 +104,12 @@ fn times(file: &Path, clients: Option<&Path>) -> [Option<SystemTime>; 2] {
     [Some(file), clients].map(|file| file?.metadata().ok()?.modified().ok())
 }
 
-fn config(file: &Path, clients: Option<&Path>) -> Result<Arc<ServerConfig>, TlsError> {
+/// The configuration, and when its certificate expires.
+fn config(file: &Path, clients: Option<&Path>) -> Result<(Arc<ServerConfig>, u64), TlsError> {
     let refused = |error: String| TlsError::Refused(file.to_owned(), error);
     let text = read(file)?;
     let chain = certificates(file, &text)?;
+    let expiry = certificate::expiry(&chain[0]).unwrap_or(0);
     let key = PrivateKeyDer::from_pem_slice(&text).map_err(|error| match error {
         rustls::pki_types::pem::Error::NoItemsFound => TlsError::NoKey(file.to_owned()),
         error => refused(error.to_string()),
@@ -122,7 +136,7 @@ fn config(file: &Path, clients: Option<&Path>) -> Result<Arc<ServerConfig>, TlsE
         }
     };
     match builder.with_single_cert(chain, key) {
-        Ok(config) => Ok(Arc::new(config)),
+        Ok(config) => Ok((Arc::new(config), expiry)),
         Err(rustls::Error::InconsistentKeys(_)) => Err(refused(
             "the private key doesn't match the certificate".to_owned(),
         )),

@@ -62,7 +62,7 @@ impl std::fmt::Debug for Events {
 impl Sockets {
     pub(super) fn new(
         [listener, sentinel]: [Option<TcpListener>; 2],
-        tls: Option<Tls>,
+        tls: Option<&Arc<Tls>>,
         replica: SocketAddr,
     ) -> io::Result<Sockets> {
         let any: IpAddr = match replica {
@@ -75,8 +75,7 @@ impl Sockets {
         // Without the privilege it is the system's limit.
         let _ = sockopt::set_socket_recv_buffer_size_force(&datagrams, QUEUE_BYTES)
             .or_else(|_| sockopt::set_socket_recv_buffer_size(&datagrams, QUEUE_BYTES));
-        let tls = tls.map(Arc::new);
-        let start = |listener: Option<TcpListener>| match (listener, &tls) {
+        let start = |listener: Option<TcpListener>| match (listener, tls) {
             (None, _) => Ok(None),
             (Some(listener), None) => Ok(Some(Listener::Plain(listener))),
             (Some(listener), Some(tls)) => {

@@ -1,0 +1,103 @@
+//! What the store and the Redis port add to `/metrics`.
+
+use electrode_store::Policy;
+
+use super::Service;
+
+/// A name after `electrode_`, its help, and its value. A counter's name ends with `_total`.
+pub(crate) type Metric = (&'static str, &'static str, u64);
+
+impl Service {
+    pub(crate) fn metrics(&self) -> Vec<Metric> {
+        let store = self.machine.store();
+        let evicts = store.policy() != Policy::NoEviction;
+        let mut metrics = vec![
+            (
+                "store_used_bytes",
+                "Size of the keys and values, as the quota counts it.",
+                store.used_bytes(),
+            ),
+            (
+                "store_quota_bytes",
+                "The quota; 0 if there is none.",
+                self.quota(),
+            ),
+            (
+                "store_evicts",
+                "1 if the store evicts keys at its quota, 0 if it refuses writes.",
+                evicts.into(),
+            ),
+            (
+                "store_expired_keys_total",
+                "Keys that have expired.",
+                store.expired_keys(),
+            ),
+            (
+                "store_evicted_keys_total",
+                "Keys that were evicted.",
+                store.evicted_keys(),
+            ),
+        ];
+        if self.settings.has_port {
+            metrics.extend(self.port_metrics());
+        }
+        metrics
+    }
+
+    fn port_metrics(&self) -> [Metric; 10] {
+        let (statistics, hub) = (self.statistics.borrow(), self.hub.borrow());
+        let blocked = hub
+            .clients
+            .values()
+            .filter(|it| it.details.borrow().is_blocked);
+        let commands = statistics.calls().iter().map(|it| it.count).sum();
+        [
+            (
+                "redis_in_service",
+                "1 while the Redis port names a master.",
+                (!self.is_out_of_service()).into(),
+            ),
+            (
+                "redis_clients",
+                "Connections to the Redis and Sentinel ports.",
+                hub.clients.len() as u64,
+            ),
+            (
+                "redis_max_clients",
+                "The limit of those connections.",
+                self.settings.connections as u64,
+            ),
+            (
+                "redis_blocked_clients",
+                "Connections that wait in a blocking command.",
+                blocked.count() as u64,
+            ),
+            (
+                "redis_connections_total",
+                "Connections received.",
+                statistics.connections,
+            ),
+            (
+                "redis_rejected_connections_total",
+                "Connections refused at the limit.",
+                statistics.refused,
+            ),
+            (
+                "redis_commands_total",
+                "Commands received at this replica.",
+                commands,
+            ),
+            ("redis_errors_total", "Error replies.", statistics.errors),
+            (
+                "redis_keyspace_hits_total",
+                "Keys that reads at this replica found.",
+                statistics.hits,
+            ),
+            (
+                "redis_keyspace_misses_total",
+                "Keys that reads at this replica didn't find.",
+                statistics.misses,
+            ),
+        ]
+    }
+}
