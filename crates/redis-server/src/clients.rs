@@ -34,6 +34,8 @@ pub(crate) struct Client {
     pub(crate) peer: SocketAddr,
     /// This replica's address, by which the client reached it.
     pub(crate) local: SocketAddr,
+    /// Whether that is the Sentinel port.
+    pub(crate) is_sentinel: bool,
     since: Time,
     pub(crate) details: RefCell<Details>,
     /// What it has been told to do.
@@ -63,6 +65,8 @@ pub(crate) struct Details {
     pub(crate) queued: Option<usize>,
     pub(crate) is_blocked: bool,
     pub(crate) is_tracking: bool,
+    /// Whether it has sent READONLY.
+    pub(crate) is_read_only: bool,
 }
 
 /// What another connection, or the front, wants of a connection. Later ones take precedence.
@@ -121,6 +125,7 @@ impl Client {
     pub(crate) fn new(
         id: u64,
         [peer, local]: [SocketAddr; 2],
+        is_sentinel: bool,
         now: Time,
         post: &Rc<Post>,
     ) -> Client {
@@ -128,6 +133,7 @@ impl Client {
             id,
             peer,
             local,
+            is_sentinel,
             since: now,
             details: RefCell::new(Details {
                 active: now,
@@ -180,6 +186,14 @@ impl Client {
         Some(message)
     }
 
+    /// The mode of its port, for INFO and HELLO.
+    pub(crate) fn mode(&self) -> &'static str {
+        match self.is_sentinel {
+            true => "sentinel",
+            false => "standalone",
+        }
+    }
+
     /// Whether it has subscriptions.
     pub(crate) fn listens(&self) -> bool {
         self.details.borrow().subscriptions != [0; 3]
@@ -193,6 +207,7 @@ impl Client {
             (details.queued.is_some(), 'x'),
             (details.is_blocked, 'b'),
             (details.is_tracking, 't'),
+            (details.is_read_only, 'r'),
         ];
         let flags: String = flags.iter().filter(|it| it.0).map(|it| it.1).collect();
         format!(

@@ -15,6 +15,7 @@ mod gathering;
 mod here;
 mod listen;
 mod login;
+mod lookups;
 mod monitor;
 mod sentinel;
 mod sync;
@@ -34,7 +35,7 @@ use electrode_vr::Time;
 use crate::clients::{Client, Order};
 use crate::protocol::encode::Protocol;
 use crate::protocol::parser::{Found, Limits, Parser, ProtocolError};
-use crate::request::{Call, Outcome, Request};
+use crate::request::{Call, Outcome, Recency, Request};
 use crate::service::Service;
 use answers::Rest;
 use blocking::Blocked;
@@ -106,6 +107,7 @@ pub(crate) struct Connection {
     replies: Replies,
     /// Whether its reads don't count as uses of their keys.
     pub(crate) no_touch: bool,
+    pub(crate) recency: Recency,
     /// Whether the client has introduced itself as a replica of Redis.
     is_replica: bool,
     /// The snapshot that it is sent, after which it ends.
@@ -172,6 +174,7 @@ impl Connection {
             caching: Caching::default(),
             replies: Replies::default(),
             no_touch: false,
+            recency: Recency::default(),
             is_replica: false,
             transfer: None,
             output: Vec::new(),
@@ -192,9 +195,9 @@ impl Connection {
         self.parser.holds_room()
     }
 
-    /// Whether the client has logged in, or needn't.
+    /// Whether the client has logged in at the port for commands, or needn't.
     pub(crate) fn is_known(&self) -> bool {
-        self.user.is_some()
+        self.user.is_some() && !self.client.is_sentinel
     }
 
     /// Whether it has room for more answers.
@@ -313,7 +316,7 @@ impl Connection {
             }
         };
         self.note(command);
-        if !self.service.monitors.borrow().is_empty() {
+        if !self.service.monitors.borrow().is_empty() && !self.client.is_sentinel {
             self.show(command, words);
         }
         let cached = self.cached_by(command, words);
@@ -358,8 +361,12 @@ impl Connection {
         let Some(purpose) = self.purpose.take() else {
             return;
         };
+        // The client gets the error, and then looks for another replica.
+        self.closes |=
+            matches!(outcome, Outcome::Failed { .. }) && self.service.is_out_of_service();
         if matches!(purpose, Purpose::Answers | Purpose::Transaction(_)) {
             self.note_time();
+            self.count_lookups(outcome);
         }
         let errors = self.service.statistics.borrow().errors;
         let cached = match purpose {
@@ -404,6 +411,9 @@ impl Connection {
         if self.user.is_none() {
             return "NOAUTH Authentication required.".to_owned();
         }
+        if self.client.is_sentinel {
+            return "ERR the command is too long for the Sentinel port".to_owned();
+        }
         match self.parser.is_crowded() {
             true => "TRYAGAIN too many long commands at a time: it was not executed".to_owned(),
             false => format!(
@@ -417,6 +427,9 @@ impl Connection {
         let Some((command, place)) = table::locate(words[0]) else {
             return Err(unknown(words));
         };
+        if self.client.is_sentinel && !sentinel::is_offered(command, place, words) {
+            return Err(unknown(words));
+        }
         if !command.accepts(words.len()) {
             return Err(command.arity_error());
         }

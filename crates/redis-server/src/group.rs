@@ -7,8 +7,10 @@
 
 mod eviction;
 mod freshness;
+mod lagging;
 mod link;
 mod outcomes;
+mod presence;
 mod reads;
 mod settings;
 mod slot;
@@ -32,7 +34,9 @@ use crate::service::{Service, Settings};
 use electrode_redis_machine::Machine;
 use eviction::Evictor;
 use freshness::Freshness;
+use lagging::GroupClock;
 use link::Link;
+use presence::Presence;
 use reads::Reads;
 use settings::Own;
 use slot::Slot;
@@ -88,6 +92,8 @@ pub trait Transport {
 pub enum Readiness {
     /// It has begun, with the client's address and this replica's. It may have input already.
     Opened([SocketAddr; 2]),
+    /// The same at the Sentinel port.
+    OpenedSentinel([SocketAddr; 2]),
     /// The socket has changed.
     Changed {
         /// More input has come.
@@ -115,8 +121,10 @@ pub struct Front {
     /// Requests that wait for this replica to be normal, for the group's level or users, or for eviction.
     held: Vec<u64>,
     reads: Reads,
+    clock: GroupClock,
     own: Own,
     freshness: Freshness,
+    presence: Presence,
     /// Whether it has no port, and nothing to do until the settings or the replica's state change.
     is_idle: bool,
     /// The store's events that the clients haven't been told yet.
@@ -138,6 +146,7 @@ struct Standing {
     view: Option<View>,
     last_view: Option<View>,
     leads: bool,
+    is_catching_up: bool,
     /// The group's feature level.
     level: u32,
 }
@@ -158,6 +167,7 @@ impl Front {
         let mut front = Front {
             own: Own::new(&settings),
             freshness: Freshness::default(),
+            presence: Presence::new(entropy[1].rotate_left(32) ^ entropy[2]),
             is_idle: false,
             service: Service::new(settings, machine, random.next()),
             slots: HashMap::default(),
@@ -168,6 +178,7 @@ impl Front {
             flights: Vec::new(),
             held: Vec::new(),
             reads: Reads::default(),
+            clock: GroupClock::default(),
             events: VecDeque::new(),
             standing: Standing::default(),
             sweep: (None, 0),
@@ -190,11 +201,12 @@ impl Front {
         }
         let start = (replica.clock)();
         self.service.now.set(start);
-        self.follow(replica);
+        self.follow(replica, sockets);
         self.follow_settings();
         self.release_held();
         self.take_readiness(sockets);
         self.take_events(replica, start.plus(BUDGET));
+        self.publish_lost_peer();
         self.take_replies(replica, sockets);
         self.poll_reads();
         self.poll_freshness();
@@ -207,6 +219,7 @@ impl Front {
         self.send_reads();
         self.send_probe();
         self.send_report(replica);
+        self.send_announcement(replica);
         self.send_evictions();
         self.send_writes();
         let has_port = self.service.settings.has_port;
@@ -251,6 +264,7 @@ impl Front {
             self.sweep.0,
             self.own.retry_at,
             self.freshness_deadline(),
+            self.presence_deadline(),
             self.evictor.as_ref().and_then(|evictor| evictor.deadline),
             waits.min(),
             (!self.held.is_empty()).then(|| now.plus(10 * MS)),
@@ -280,7 +294,6 @@ impl Front {
         self.reads.has_jobs()
     }
 
-    #[cfg(test)]
     pub(crate) fn service(&self) -> &Service {
         &self.service
     }
@@ -294,7 +307,7 @@ impl Front {
         self.service.settings.timeout_ns()
     }
 
-    fn follow(&mut self, replica: &Local<'_>) {
+    fn follow(&mut self, replica: &Local<'_>, sockets: &mut dyn Transport) {
         let service = &self.service;
         service
             .started
@@ -303,21 +316,18 @@ impl Front {
             service.replicas.set(voters);
         }
         let last_view = self.standing.last_view;
-        if replica
-            .view
-            .zip(last_view)
-            .is_some_and(|(new, old)| self.link.has_other_primary(new, old))
-        {
-            service.hub.borrow().announce_master();
-        }
+        let has_new_primary = (replica.view.zip(last_view))
+            .is_some_and(|(new, old)| self.link.has_other_primary(new, old));
         self.standing = Standing {
             index: ReplicaId(replica.envelope.sender),
             view: replica.view,
             last_view: replica.view.or(last_view),
             leads: replica.leads,
+            is_catching_up: replica.is_catching_up,
             level: replica.epoch.level(),
         };
         self.follow_role();
+        self.follow_topology(replica, sockets, has_new_primary);
     }
 
     fn release_held(&mut self) {
@@ -329,16 +339,8 @@ impl Front {
     fn take_readiness(&mut self, sockets: &mut dyn Transport) {
         while let Some((id, readiness)) = sockets.next_ready() {
             match readiness {
-                Readiness::Opened(addresses) => match self.service.connect(id, addresses) {
-                    Some(connection) => {
-                        drop(self.slots.insert(id, Box::new(Slot::new(id, connection))))
-                    }
-                    None => {
-                        // If the socket doesn't take these few bytes at once, the client hears nothing.
-                        let _ = sockets.write(id, b"-ERR max number of clients reached\r\n");
-                        sockets.close(id);
-                    }
-                },
+                Readiness::Opened(addresses) => self.open(id, addresses, false, sockets),
+                Readiness::OpenedSentinel(addresses) => self.open(id, addresses, true, sockets),
                 Readiness::Changed {
                     readable,
                     writable,
@@ -350,6 +352,23 @@ impl Front {
                 }
             }
             self.wake(id);
+        }
+    }
+
+    fn open(
+        &mut self,
+        id: u64,
+        addresses: [SocketAddr; 2],
+        is_sentinel: bool,
+        sockets: &mut dyn Transport,
+    ) {
+        match self.service.connect(id, addresses, is_sentinel) {
+            Some(connection) => drop(self.slots.insert(id, Box::new(Slot::new(id, connection)))),
+            None => {
+                // If the socket doesn't take these few bytes at once, the client hears nothing.
+                let _ = sockets.write(id, b"-ERR max number of clients reached\r\n");
+                sockets.close(id);
+            }
         }
     }
 

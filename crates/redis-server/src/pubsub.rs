@@ -25,8 +25,12 @@ pub(crate) use notices::{Item, Notice, Peers, Who};
 pub(crate) use tracking::{Tracker, Tracking};
 pub(crate) use waiters::{Needs, Waiters};
 
-/// The channel on which clients of Redis Sentinel hear of a failover.
-const SWITCH_MASTER: &[u8] = b"+switch-master";
+/// The event of a read that doesn't find its key.
+const KEY_MISS: &str = "keymiss";
+
+/// It is dropped if so many items wait to be sent, or if the key has more bytes.
+const UNSENT_MISSES: usize = 16 << 10;
+const MISSED_KEY_BYTES: usize = 1 << 10;
 
 /// This replica's clients, by their numbers.
 pub(crate) type Clients = BTreeMap<u64, Rc<Client>>;
@@ -36,6 +40,10 @@ pub(crate) type Clients = BTreeMap<u64, Rc<Client>>;
 pub(crate) struct Hub {
     pub(crate) clients: Clients,
     pub(crate) channels: Channels,
+    /// The subscriptions at the Sentinel port. They get no message of the group.
+    pub(crate) sentinel_channels: Channels,
+    /// Whether another replica with subscribers has just fallen silent.
+    pub(crate) has_lost_peer: bool,
     pub(crate) waiters: Waiters,
     pub(crate) tracking: Tracking,
     pub(crate) peers: Peers,
@@ -53,12 +61,22 @@ impl Hub {
         Hub {
             clients: Clients::new(),
             channels: Channels::default(),
+            sentinel_channels: Channels::default(),
+            has_lost_peer: false,
             waiters: Waiters::default(),
             tracking: Tracking::default(),
             peers: Peers::new(front),
             pending: BTreeMap::new(),
             notify: DEFAULT_EVENTS.into(),
             master_names: vec![master_name.into()],
+        }
+    }
+
+    /// The subscriptions of this client's port.
+    pub(crate) fn channels_of(&mut self, client: &Client) -> &mut Channels {
+        match client.is_sentinel {
+            true => &mut self.sentinel_channels,
+            false => &mut self.channels,
         }
     }
 
@@ -121,12 +139,29 @@ impl Hub {
         None
     }
 
+    /// Whether a client of any replica may get `keymiss` events.
+    pub(crate) fn wants_misses(&self) -> bool {
+        (self.channels.hears_of_keys() || self.channels.has_remote()) && self.notify.contains('m')
+    }
+
+    /// Sends a `keymiss` event through the log, for the subscribers at all replicas.
+    pub(crate) fn report_miss(&mut self, db: u8, key: &[u8]) {
+        if self.peers.outbox.len() < UNSENT_MISSES && key.len() <= MISSED_KEY_BYTES {
+            let key = key.to_vec();
+            self.peers.outbox.push(Item::Miss { db, key });
+        }
+    }
+
     fn notify(&self, db: u8, event: &str, key: &[u8]) {
         if !self.channels.hears_of_keys() {
             return;
         }
         let has = |letter: u8| self.notify.as_bytes().contains(&letter);
-        let class = class_of(event);
+        let class = if event == KEY_MISS {
+            b'm'
+        } else {
+            class_of(event)
+        };
         if class == 0 || !has(class) && (!has(b'A') || b"mn".contains(&class)) {
             return;
         }
@@ -171,6 +206,7 @@ impl Hub {
                     }
                 }
                 Item::Barrier { client, ticket } if is_own => barrier = Some((client, ticket)),
+                Item::Miss { db, key } => self.notify(db, KEY_MISS, &key),
                 _ if is_own => {}
                 Item::Listen { client, kind, name } => {
                     self.channels.add_remote(kind, name, Who { front, client });
@@ -223,9 +259,7 @@ impl Hub {
     pub(crate) fn settle(&mut self, store: &Kv, now: Time) {
         self.waiters.wake(store, &self.clients, now);
         for front in self.peers.tick(now, self.channels.has_local()) {
-            if self.channels.has_front(front) {
-                self.announce_master();
-            }
+            self.has_lost_peer |= self.channels.has_front(front);
             self.channels.forget_front(front);
         }
     }
@@ -235,15 +269,5 @@ impl Hub {
         let has_channels = self.channels.has_local() || self.channels.has_remote();
         let tick = has_channels.then(|| self.peers.next_tick());
         tick.into_iter().chain(self.waiters.deadline()).min()
-    }
-
-    /// Another replica may have failed. Clients of Sentinel are told to come here.
-    pub(crate) fn announce_master(&self) {
-        for name in &self.master_names {
-            self.channels.say_to_each(SWITCH_MASTER, |client| {
-                let (ip, port) = (client.local.ip().to_canonical(), client.local.port());
-                [name, format!(" {ip} {port} {ip} {port}").as_bytes()].concat()
-            });
-        }
     }
 }

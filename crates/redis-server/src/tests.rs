@@ -5,8 +5,11 @@ mod determinism;
 #[cfg(feature = "lua")]
 mod functions;
 pub(crate) mod lab;
+mod lagging;
+mod lookups;
 mod real_redis;
 mod replies;
+mod roles;
 #[cfg(feature = "lua")]
 mod scripts;
 #[cfg(feature = "lua")]

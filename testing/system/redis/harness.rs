@@ -1,6 +1,7 @@
 //! Three replicas that speak Redis's protocol, each the shipped binary in its own process.
 
-use std::net::SocketAddr;
+use std::io::Write as _;
+use std::net::{SocketAddr, TcpStream};
 use std::ops::{Deref, DerefMut};
 use std::process::{Command, Output, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -27,6 +28,11 @@ impl Addresses {
         format!("redis://{}", self.0[index])
     }
 
+    /// The same hosts with another port.
+    pub(crate) fn with_port(self, port: u16) -> Addresses {
+        Addresses(self.0.map(|address| SocketAddr::new(address.ip(), port)))
+    }
+
     /// All of them, as programs get them for arguments.
     pub(crate) fn urls(self) -> [String; 3] {
         [0, 1, 2].map(|index| self.url(index))
@@ -46,6 +52,7 @@ impl Addresses {
 
 /// The ports of each replica, on its own address.
 const RESP_PORT: u16 = 16379;
+pub(crate) const SENTINEL_PORT: u16 = 26379;
 const HTTP_PORT: u16 = 19100;
 
 /// A group. Dropping it kills the replicas.
@@ -80,6 +87,20 @@ impl Group {
         Group::serve(TestGroup::on_loopback(3, false, &launch))
     }
 
+    /// The same with one master, and a Sentinel port at each replica.
+    pub(crate) fn with_roles(arguments: &[&str]) -> Group {
+        let launch = launch(timeout_factor()).with(arguments);
+        let mut replicas = TestGroup::on_loopback(3, false, &launch);
+        for index in 0..3 {
+            let sentinel = format!(
+                "--resp-sentinel={}:{SENTINEL_PORT}",
+                replicas.hosts[index].ip()
+            );
+            (replicas.launch_mut(index).arguments).extend(["--resp-roles".into(), sentinel]);
+        }
+        Group::serve(replicas)
+    }
+
     /// Runs a test against an accelerated group, with a namespace for each replica and one for the
     /// clients. Without root the group is on loopback.
     pub(crate) fn on_hosts(test: impl FnOnce(Group) + Send) {
@@ -109,6 +130,18 @@ impl Group {
             replicas,
             addresses,
         }
+    }
+
+    /// The value of one of a replica's metrics without labels, by its name after `electrode_`.
+    pub(crate) fn metric(&self, index: usize, name: &str) -> Option<u64> {
+        let mut stream = TcpStream::connect((self.hosts[index].ip(), HTTP_PORT)).ok()?;
+        stream.write_all(b"GET /metrics HTTP/1.1\r\n\r\n").ok()?;
+        let (page, start) = (
+            std::io::read_to_string(stream).ok()?,
+            format!("electrode_{name} "),
+        );
+        page.lines()
+            .find_map(|line| line.strip_prefix(&start)?.parse().ok())
     }
 
     /// The URL of a replica's status page.

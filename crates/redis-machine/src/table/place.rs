@@ -52,6 +52,8 @@ pub enum Here {
     Ping,
     PubSub,
     Quit,
+    ReadOnly,
+    ReadWrite,
     ReplConf,
     Reset,
     Role,
