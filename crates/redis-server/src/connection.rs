@@ -210,14 +210,9 @@ impl Connection {
         self.client.order.get() == Some(Order::Close)
     }
 
-    #[cfg(test)]
-    pub(crate) fn advance(&mut self) -> Step {
-        self.advance_before(false)
-    }
-
     /// Goes on as far as possible. If there is `more_input`, it may ask for that although it has commands.
     /// The caller then has to call again at once.
-    pub(crate) fn advance_before(&mut self, more_input: bool) -> Step {
+    pub(crate) fn advance(&mut self, more_input: bool) -> Step {
         if self.is_killed() {
             return Step::Close;
         }

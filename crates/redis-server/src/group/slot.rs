@@ -118,12 +118,12 @@ impl Slot {
         if self.connection.output.len() >= FULL && !self.write(service, sockets)? {
             return self.stall(service, sockets, buffer);
         }
-        let mut step = self.connection.advance_before(self.has_input());
+        let mut step = self.connection.advance(self.has_input());
         if step == Step::Receive
             && !self.connection.is_gathering()
             && self.feed(service, sockets, buffer)?
         {
-            step = self.connection.advance_before(self.has_input());
+            step = self.connection.advance(self.has_input());
         }
         for reads in 1.. {
             if step != Step::Receive || !self.connection.is_gathering() {
@@ -131,7 +131,7 @@ impl Slot {
             }
             // The commands that have arrived are executed even if the connection is broken.
             let is_fed = self.feed(service, sockets, buffer).unwrap_or(false);
-            step = (self.connection).advance_before(is_fed && self.has_input() && reads < READS);
+            step = (self.connection).advance(is_fed && self.has_input() && reads < READS);
         }
         // The answers to MULTI and the queued commands leave together with that to EXEC.
         let waits = step == Step::Ask
