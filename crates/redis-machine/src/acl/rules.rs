@@ -159,7 +159,9 @@ fn commands(text: &str, allowed: bool) -> Result<Commands, String> {
     if command.is_none() && !among(ABSENT, name) {
         return Err(format!("Redis 7.2 has no command `{name}`"));
     }
-    if let (Some(command), Some(argument)) = (command, argument) {
+    // Release 0.2.0 lacks these, and so accepts any subcommand of theirs in a users file.
+    let checked = command.filter(|_| !among("fcall fcall_ro function readonly readwrite", name));
+    if let (Some(command), Some(argument)) = (checked, argument) {
         let undeclared = UNDECLARED.iter().find(|(parent, _)| *parent == name);
         let is_known = match undeclared {
             Some((_, names)) if argument == "help" || among(names, argument) => true,

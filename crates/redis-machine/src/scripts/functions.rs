@@ -164,6 +164,11 @@ fn examine(code: &[u8], limits: Limits) -> Result<(String, Vec<Function>), Refus
     }
 }
 
+fn too_many() -> Refusal {
+    let mib = MOST_BYTES >> 20;
+    format!("ERR the libraries would exceed {MOST_FUNCTIONS} functions or {mib} MiB").into()
+}
+
 /// Loads all of these libraries, or none. Returns their names.
 fn load(
     stage: &mut Stage,
@@ -176,9 +181,15 @@ fn load(
     if existing == Existing::Go {
         staying.clear();
     }
-    let mut new = BTreeMap::new();
+    let (mut new, mut count, mut record_bytes) = (BTreeMap::new(), 0, 0);
     for code in codes {
         let (name, functions) = examine(code, limits)?;
+        // A few lines of code may register thousands of functions.
+        count += functions.len();
+        record_bytes += functions.iter().map(|it| it.encode().len()).sum::<usize>();
+        if count > MOST_FUNCTIONS || record_bytes > MOST_BYTES {
+            return Err(too_many());
+        }
         if staying.remove(&*name) && existing == Existing::Stay || new.contains_key(&name) {
             return Err(format!("ERR Library '{name}' already exists").into());
         }
@@ -196,11 +207,7 @@ fn load(
     if names.len() > MOST_FUNCTIONS
         || kept_bytes + codes.iter().map(|it| it.len()).sum::<usize>() > MOST_BYTES
     {
-        let mib = MOST_BYTES >> 20;
-        return Err(format!(
-            "ERR the libraries would exceed {MOST_FUNCTIONS} functions or {mib} MiB"
-        )
-        .into());
+        return Err(too_many());
     }
     if existing == Existing::Go {
         stage.call_internal(&[b"del", CODES, FUNCTIONS]);

@@ -155,7 +155,9 @@ impl Interpreter {
             Some(function) => function.code(&mut running.stage),
             None => cache::text(&mut running.stage, script.name),
         });
-        let (source, (lua, run)) = (source.unwrap_or_default(), sandbox(script.limits)?);
+        // A short run may have no room to read it. Nothing must be kept in its place then.
+        let source = source.ok_or_else(|| reply(Stage::TOO_LARGE))?;
+        let (lua, run) = sandbox(script.limits)?;
         let code = if script.function.is_some() {
             Code::Library(register::load(&lua, &run, &source)?)
         } else {

@@ -62,6 +62,25 @@ fn a_pipeline_of_long_values_takes_few_ops_and_keeps_its_order() {
     }
 }
 
+#[cfg(feature = "lua")]
+#[test]
+fn a_script_that_a_short_run_cannot_read_is_executed_each_time() {
+    let mut lab = Lab::new("");
+    let stream = lab.connect();
+    let script = format!(
+        "--{}\nreturn redis.call('incr', 'n')",
+        "x".repeat(1_200_000)
+    );
+    let loaded = lab.say(&stream, &command(&["script", "load", &script]));
+    let digest = loaded.split(' ').nth(1).unwrap();
+    for count in 1..=3 {
+        assert_eq!(
+            lab.say(&stream, &command(&["evalsha", digest, "0"])),
+            format!(":{count} ")
+        );
+    }
+}
+
 #[test]
 fn a_pipeline_may_be_written_before_anything_is_read() {
     let mut lab = Lab::new("");

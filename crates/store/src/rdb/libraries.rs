@@ -30,15 +30,19 @@ pub fn encode<'a>(codes: impl IntoIterator<Item = &'a [u8]>) -> Vec<u8> {
     seal(output.out, VERSION)
 }
 
-/// The libraries of a payload; `None` if it isn't one.
+/// The libraries of a payload; `None` if it isn't one, or has far more than a store takes.
 #[must_use]
 pub fn decode(payload: &[u8]) -> Option<Vec<Vec<u8>>> {
     let mut body = Payload::verify(payload, level::LATEST)?.body;
     let length = body.len() as u64;
     let (mut input, mut codes) = (Input::of_payload(&mut body), Vec::new());
+    let mut bytes = 0;
     while input.offset < length {
         (input.byte().ok()? == opcode::FUNCTION).then_some(())?;
-        codes.push(input.string().ok()?);
+        let code = input.string().ok()?;
+        bytes += code.len();
+        (codes.len() < 100_000 && bytes <= 128 << 20).then_some(())?;
+        codes.push(code);
     }
     Some(codes)
 }

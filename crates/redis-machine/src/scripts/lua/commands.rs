@@ -59,9 +59,9 @@ pub(super) fn call(lua: &Lua, words: &Variadic<Value>, raises: bool) -> mlua::Re
 /// `redis.acl_check_cmd`.
 pub(super) fn is_permitted(words: &Variadic<Value>) -> mlua::Result<bool> {
     let permitted = with_words(words, |words| {
-        let command =
-            table::find(words[0]).ok_or("ERR Invalid command passed to redis.acl_check_cmd()")?;
-        let user = with_running(|running| running.user.clone());
+        let (user, level) = with_running(|running| (running.user.clone(), running.stage.level()));
+        let command = table::find(words[0]).filter(|it| it.level <= level);
+        let command = command.ok_or("ERR Invalid command passed to redis.acl_check_cmd()")?;
         Ok(user.is_none_or(|user| user.permit(command, words).is_ok()))
     });
     permitted.map_err(|text| reply(&text))
@@ -102,8 +102,8 @@ fn with_words<R>(
 impl Running {
     /// Runs a command, and returns the items of its answer.
     fn call(&mut self, words: &[&[u8]]) -> Result<Vec<u8>, String> {
-        let (command, place) =
-            table::locate(words[0]).ok_or("ERR Unknown Redis command called from script")?;
+        let found = table::locate(words[0]).filter(|(it, _)| it.level <= self.stage.level());
+        let (command, place) = found.ok_or("ERR Unknown Redis command called from script")?;
         if !command.accepts(words.len()) {
             return Err("ERR Wrong number of args calling Redis command from script".into());
         }

@@ -227,7 +227,8 @@ impl Hash {
         deadlines.take_if(|deadlines| deadlines.by_field().is_empty());
         let term = |expires| match expires {
             0 => 0,
-            _ => hash_pair(expires, field),
+            // Rotated, so that no field's term can cancel it.
+            _ => hash_pair(expires, field).rotate_left(32),
         };
         self.0.replace_term(term(old), term(expires));
         self.pack();

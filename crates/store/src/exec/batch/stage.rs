@@ -176,6 +176,12 @@ impl Stage {
         &self.runner.answers
     }
 
+    /// The feature level of its op.
+    #[must_use]
+    pub fn level(&self) -> u32 {
+        self.level
+    }
+
     /// Records the keys of a read, at its place among the writes.
     fn report_read(&mut self, words: &[&[u8]]) {
         let read = find(words[0]).filter(|it| it.flags.contains(Flags::READONLY));
