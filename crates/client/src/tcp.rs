@@ -107,6 +107,13 @@ impl Tcp {
         events
     }
 
+    /// Resets every connection. What they haven't sent is discarded.
+    pub fn close_all(&mut self) {
+        while let Some(id) = self.connections.keys().next().copied() {
+            self.close(id);
+        }
+    }
+
     fn add(&mut self, stream: TcpStream) -> io::Result<Id> {
         self.last += 1;
         stream.set_nodelay(true)?;

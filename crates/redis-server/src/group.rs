@@ -318,6 +318,10 @@ impl Front {
         let last_view = self.standing.last_view;
         let has_new_primary = (replica.view.zip(last_view))
             .is_some_and(|(new, old)| self.link.has_other_primary(new, old));
+        if replica.view.is_some() && replica.view != last_view {
+            // A new primary may count from an earlier time (protocol.md, rule 31).
+            self.clock = lagging::GroupClock::default();
+        }
         self.standing = Standing {
             index: ReplicaId(replica.envelope.sender),
             view: replica.view,

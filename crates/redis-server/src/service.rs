@@ -179,7 +179,7 @@ impl Service {
     ) -> Option<Connection> {
         let mut statistics = self.statistics.borrow_mut();
         statistics.connections += 1;
-        if self.hub.borrow().clients.len() >= self.settings.connections {
+        if !self.has_room_for(is_sentinel) {
             statistics.refused += 1;
             return None;
         }
@@ -192,6 +192,14 @@ impl Service {
         ));
         self.hub.borrow_mut().clients.insert(id, Rc::clone(&client));
         Some(Connection::new(Rc::clone(self), client))
+    }
+
+    /// The Sentinel port gets at most half of the connections, so that it can't lock the others out.
+    fn has_room_for(&self, is_sentinel: bool) -> bool {
+        let (clients, most) = (&self.hub.borrow().clients, self.settings.connections);
+        let half = most.div_ceil(2);
+        let sentinels = || clients.values().filter(|it| it.is_sentinel).count();
+        clients.len() < most && (!is_sentinel || clients.len() < half || sentinels() < half)
     }
 
     /// The users of this client's port.

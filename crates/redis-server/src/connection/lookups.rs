@@ -62,6 +62,13 @@ impl Connection {
                 ([name, key], Some(first)) if name.eq_ignore_ascii_case(b"get") => {
                     count(db, key, !matches!(first, Answer::Null));
                 }
+                ([name, keys @ ..], Some(Answer::Array(_)))
+                    if name.eq_ignore_ascii_case(b"mget") =>
+                {
+                    for (key, value) in keys.iter().zip(answer.into_iter().flatten().skip(1)) {
+                        count(db, key, !matches!(value, Answer::Null));
+                    }
+                }
                 _ => {
                     let read = find(words[0]).filter(|it| it.flags.contains(Flags::READONLY));
                     let keys = read.map(|it| it.keys(&words)).unwrap_or_default();

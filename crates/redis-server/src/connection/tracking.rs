@@ -140,8 +140,9 @@ impl Connection {
                 b"redirect" => {
                     let target =
                         number(words.next().ok_or(SYNTAX)?).and_then(|it| u64::try_from(it).ok());
+                    let clients = &self.service.hub.borrow().clients;
                     let target =
-                        target.filter(|it| self.service.hub.borrow().clients.contains_key(it));
+                        target.filter(|id| clients.get(id).is_some_and(|it| !it.is_sentinel));
                     tracker.target =
                         target.ok_or("ERR The client ID you want redirect to does not exist")?;
                     continue;

@@ -79,7 +79,7 @@ impl Front {
         }
         if was_serving && !serves && self.service.settings.has_port {
             self.close_all(sockets);
-            self.abandon_requests(replica);
+            self.abandon_requests(replica, sockets);
         }
     }
 
@@ -131,7 +131,10 @@ impl Front {
 
     /// The closed clients go on at another replica. If their last writes were sent again when the network
     /// returns, they would overwrite later ones.
-    fn abandon_requests(&mut self, replica: &Local<'_>) {
+    fn abandon_requests(&mut self, replica: &Local<'_>, sockets: &mut dyn Transport) {
+        if let Some((tcp, _)) = sockets.tcp() {
+            tcp.close_all();
+        }
         self.link = Link::new(self.presence.secret.next(), self.presence.secret.next());
         self.link.follow(replica);
         let flights = self.flights.iter().map(|flight| flight.0);
