@@ -159,7 +159,7 @@ in
             port = lib.mkOption {
               type = lib.types.port;
               default = 7700;
-              description = "The replica's port: UDP for the other replicas and for clients, and TCP for long messages between replicas.";
+              description = "The replica's port: UDP for the other replicas and for clients, and TCP for their long messages.";
             };
           };
         }
@@ -322,8 +322,10 @@ in
         lib.types.enum [
           "noeviction"
           "allkeys-lru"
+          "allkeys-lfu"
           "allkeys-random"
           "volatile-lru"
+          "volatile-lfu"
           "volatile-random"
           "volatile-ttl"
         ]

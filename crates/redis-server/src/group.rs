@@ -42,6 +42,8 @@ use settings::Own;
 use slot::Slot;
 use writes::{Flight, Lane};
 
+pub(crate) use writes::GATHERED_BYTES;
+
 const MS: u64 = 1_000_000;
 
 /// How long a poll may work for clients before the protocol gets its turn, in nanoseconds.
@@ -79,6 +81,10 @@ pub trait Transport {
     fn send_to(&mut self, to: SocketAddr, datagram: &[u8]) -> io::Result<()>;
     /// Receives the next datagram, and returns its length and its source.
     fn receive_from(&mut self, buffer: &mut [u8]) -> Option<(usize, SocketAddr)>;
+    /// The sockets for streams to the other replicas, if it has any, and whether they have events.
+    fn tcp(&mut self) -> Option<(&mut electrode_client::tcp::Tcp, &mut bool)> {
+        None
+    }
 }
 
 /// What has happened to a connection. It is reported once.
@@ -128,8 +134,6 @@ pub struct Front {
     sweep: (Option<Time>, u64),
     /// `None`: the store evicts nothing.
     evictor: Option<Box<Evictor>>,
-    /// The present limit of an op with long values.
-    bulk_bytes: usize,
     random: SplitMix64,
     buffer: Vec<u8>,
 }
@@ -179,7 +183,6 @@ impl Front {
             standing: Standing::default(),
             sweep: (None, 0),
             evictor: None,
-            bulk_bytes: writes::GATHERED_BYTES,
             random,
             buffer: vec![0; READ_BYTES],
         };

@@ -144,8 +144,10 @@ impl<S: StateMachine> Network<S> for Linux {
             return Ok(Received::Part);
         }
         let received = door.open(bytes, source);
-        if let Ok(Received::Message { .. }) = received {
-            self.fast_path.hear();
+        match received {
+            Ok(Received::Message { .. }) => self.fast_path.hear(),
+            Ok(Received::Unproven { source, .. }) => self.on_unproven(index, source),
+            _ => {}
         }
         received
     }
@@ -178,7 +180,9 @@ impl<S: StateMachine> Network<S> for Linux {
 
     fn reply(&mut self, door: &mut Door, to: SocketAddr, reply: ReplyTo<'_>) {
         self.outgoing.compose_reply(door, reply);
-        self.outgoing.send_to(door, to, SockaddrStorage::from(to));
+        if !self.streams_reply(to) {
+            self.outgoing.send_to(door, to, SockaddrStorage::from(to));
+        }
     }
 
     fn flush(&mut self, door: &mut Door) -> usize {

@@ -11,12 +11,13 @@ use electrode_vr::Time;
 use electrode_vr::rules::{Rule, kept};
 
 use super::{Front, MS};
+use crate::connection::LONG_COMMAND;
 use crate::pubsub::{Item, Notice};
 use crate::request::{Outcome, Request};
 
 /// Requests are put together up to this size, in bytes: the kernel programs still take such an op, in
 /// slices.
-pub(super) const GATHERED_BYTES: usize = 10_000;
+pub(crate) const GATHERED_BYTES: usize = 10_000;
 
 /// The same at the primary for requests with long values: such an op travels on a stream.
 const BULK_BYTES: usize = 256 << 10;
@@ -24,9 +25,6 @@ const BULK_BYTES: usize = 256 << 10;
 /// Such ops get shorter while one has been under way for so long, in nanoseconds. On a slow link a full
 /// window would take so long that the primary resigns.
 const BULK_DELAY: u64 = 80 * MS;
-
-/// A request has long values if its commands have so many bytes on average.
-const LONG_COMMAND: usize = 512;
 
 /// How much longer a long op may take than others, in nanoseconds.
 const LONG_TIMEOUT: u64 = 30_000 * MS;
@@ -130,13 +128,13 @@ impl Front {
         // A replica that isn't normal may not know the group's level yet.
         let waits =
             !is_normal && (request.is_barrier || (request.atomic && !standing.has_batches()));
-        let is_admin = request.marks.contains(Marks::ADMIN);
+        let needs_level_3 = request.needs_level_3 || request.marks.contains(Marks::ADMIN);
         if waits
             || (needs_level && !standing.has_batches())
-            || (is_admin && standing.level < level::SETTINGS)
+            || (needs_level_3 && standing.level < level::SETTINGS)
         {
             let problem = match is_normal {
-                true if is_admin => {
+                true if needs_level_3 => {
                     "the command needs every replica to run 0.3.0 or later: finish the upgrade"
                 }
                 true => "the command needs every replica to run 0.2.0 or later: finish the upgrade",
@@ -281,7 +279,7 @@ impl Front {
             let commands = self.slots[&id].connection.request.commands.list();
             let bytes = commands.bytes();
             if lane == Lane::Plain && self.standing.leads && bytes > LONG_COMMAND * commands.len() {
-                most = self.bulk_bytes;
+                most = self.service.bulk_bytes.get();
                 if op.units.is_empty() {
                     let queued = self.lanes[lane as usize].len();
                     op.bytes.reserve(most.min((1 + queued) * (bytes + 16)));
@@ -318,13 +316,13 @@ impl Front {
         let mut flights = self.flights.iter().map(|(_, flight)| flight);
         let is_slow =
             flights.any(|it| it.lane == Lane::Plain && !it.is_answered && it.deadline < due);
-        let bytes = self.bulk_bytes;
-        self.bulk_bytes = if is_slow {
+        let bytes = self.service.bulk_bytes.get();
+        let bytes = if is_slow {
             bytes / 2
         } else {
             bytes + bytes / 8
-        }
-        .clamp(GATHERED_BYTES, BULK_BYTES);
+        };
+        (self.service.bulk_bytes).set(bytes.clamp(GATHERED_BYTES, BULK_BYTES));
     }
 
     fn notice(&self, items: Vec<Item>) -> Vec<u8> {

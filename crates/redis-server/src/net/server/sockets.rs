@@ -7,6 +7,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::Arc;
 
 use electrode_client::datagrams::never_fragment;
+use electrode_client::tcp::Tcp;
 use foldhash::fast::FixedState;
 use rustix::event::epoll::{self, CreateFlags, Event, EventData, EventFlags};
 use rustix::net::sockopt;
@@ -29,6 +30,7 @@ const QUEUE_BYTES: usize = 4 << 20;
 const LISTENER: u64 = 0;
 const SENTINEL: u64 = u64::MAX - 1;
 const DATAGRAMS: u64 = u64::MAX;
+const TO_REPLICAS: u64 = u64::MAX / 2;
 
 /// Where connections come from.
 #[derive(Debug)]
@@ -49,6 +51,8 @@ pub(super) struct Sockets {
     ready: VecDeque<(u64, Readiness)>,
     datagrams: UdpSocket,
     has_datagrams: bool,
+    /// Streams to the other replicas, and whether they have events.
+    to_replicas: (Tcp, bool),
 }
 
 struct Events(Vec<Event>);
@@ -90,6 +94,13 @@ impl Sockets {
             EventData::new_u64(DATAGRAMS),
             EventFlags::IN,
         )?;
+        let tcp = Tcp::new()?;
+        epoll::add(
+            &epoll,
+            &tcp,
+            EventData::new_u64(TO_REPLICAS),
+            EventFlags::IN,
+        )?;
         for (listener, name) in [(&listener, LISTENER), (&sentinel, SENTINEL)] {
             if let Some(listener) = listener {
                 epoll::add(&epoll, listener, EventData::new_u64(name), EventFlags::IN)?;
@@ -105,6 +116,7 @@ impl Sockets {
             ready: VecDeque::new(),
             datagrams,
             has_datagrams: false,
+            to_replicas: (tcp, false),
         })
     }
 
@@ -120,6 +132,7 @@ impl Sockets {
                 LISTENER => self.accept(false),
                 SENTINEL => self.accept(true),
                 DATAGRAMS => self.has_datagrams = true,
+                TO_REPLICAS => self.to_replicas.1 = true,
                 id => {
                     let changed = Readiness::Changed {
                         readable: flags.contains(EventFlags::IN),
@@ -237,6 +250,10 @@ impl Transport for Sockets {
             .flatten();
         self.has_datagrams = received.is_some();
         received
+    }
+
+    fn tcp(&mut self) -> Option<(&mut Tcp, &mut bool)> {
+        Some((&mut self.to_replicas.0, &mut self.to_replicas.1))
     }
 }
 
