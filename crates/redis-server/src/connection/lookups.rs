@@ -63,7 +63,7 @@ impl Connection {
                     count(db, key, !matches!(first, Answer::Null));
                 }
                 ([name, keys @ ..], Some(Answer::Array(_)))
-                    if name.eq_ignore_ascii_case(b"mget") =>
+                    if request.index.is_none() && name.eq_ignore_ascii_case(b"mget") =>
                 {
                     for (key, value) in keys.iter().zip(answer.into_iter().flatten().skip(1)) {
                         count(db, key, !matches!(value, Answer::Null));
