@@ -40,7 +40,7 @@ const WITHOUT: &str = "-needs:debug -needs:repl -needs:save -needs:config-maxmem
 /// It leaves its connection in a state that the tests after it don't expect.
 const SKIPPED: &str = "Script return recursive object";
 
-/// Settings choose a size or an encoding, and there are no functions to forget. A test that has failed
+/// Settings choose a size or an encoding, and these tests load no functions. A test that has failed
 /// may have left a quota.
 const SETTINGS: &str = r#"
 rename r without_settings
@@ -129,7 +129,7 @@ fn tests() -> Result<PathBuf> {
         }
     }
     fs::write(folder.join("tests/unit/settings.tcl"), SETTINGS)?;
-    // Scripts are tested as functions, too, which aren't here, and by two names of the library.
+    // Scripts are tested as functions, too, which this run leaves out, and by two names of the library.
     let scripts = folder.join("tests/unit/scripting.tcl");
     let text = fs::read_to_string(&scripts)?;
     let text = text.replace("foreach is_eval {0 1}", "foreach is_eval {1}");

@@ -138,7 +138,9 @@ fn a_prepare_that_is_sent_again_and_again_is_no_reason_to_leave_heartbeats_out()
 #[test]
 fn long_prepares_that_queue_up_are_no_reason_to_leave_heartbeats_out() {
     for (bytes, expected) in [(8000, 0), (20_000, 3)] {
-        let (mut bench, mut heartbeats) = (Bench::normal(config(3, 0)), 0);
+        let mut config = config(3, 0);
+        config.limits.window = 8;
+        let (mut bench, mut heartbeats) = (Bench::normal(config), 0);
         for nth in 1..=6 {
             bench.request_nth(nth, &"a".repeat(bytes));
             bench.flush();
