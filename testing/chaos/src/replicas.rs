@@ -13,6 +13,9 @@ use crate::plan::{Kind, Plan};
 /// Size of each replica's file system; unwritten bytes take no room.
 const DISK_BYTES: u64 = 256 << 20;
 
+/// The same with large values, which take the log to its bound.
+const LARGE_DISK_BYTES: u64 = 768 << 20;
+
 /// How often `chrt` is tried. It fails if a thread ends while it goes through them, as the one does
 /// that writes a promise.
 const CHRT_TRIES: usize = 10;
@@ -76,7 +79,12 @@ impl Replicas {
             launch = launch.with(&["--read-leases"]);
         }
         let group = Group::new(lab.scratch(), hosts, observer, kind.ipv6, &launch)?;
-        let disks = (0..hosts.len()).map(|index| Disk::new(&group.state_dir(index), DISK_BYTES));
+        let bytes = if plan.large_values {
+            LARGE_DISK_BYTES
+        } else {
+            DISK_BYTES
+        };
+        let disks = (0..hosts.len()).map(|index| Disk::new(&group.state_dir(index), bytes));
         let last = Start {
             programs: "all",
             clock_ahead_s: 0,

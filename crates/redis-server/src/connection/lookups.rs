@@ -66,7 +66,8 @@ impl Connection {
                     if request.index.is_none() && name.eq_ignore_ascii_case(b"mget") =>
                 {
                     for (key, value) in keys.iter().zip(answer.into_iter().flatten().skip(1)) {
-                        count(db, key, !matches!(value, Answer::Null));
+                        let is_shown = !matches!(value, Answer::Null);
+                        count(db, key, is_shown || store.describe(db, key).is_some());
                     }
                 }
                 _ => {
