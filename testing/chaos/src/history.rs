@@ -27,6 +27,11 @@ pub fn check(mut history: Vec<Call>) -> Result<(), NotLinearizable> {
         let returned = call.returned.as_ref().map(|(at, _)| *at);
         let before = seen.map(|at| at.saturating_sub(1));
         call.hint = returned.into_iter().chain(before).min().unwrap_or(0);
+        // A call that changed nothing can go wherever it first fits, however late its answer came.
+        let shows_only = |answer| matches!(answer, &Answer::Value(_) | Answer::Mismatch(_));
+        if (call.returned.as_ref()).is_some_and(|(_, it)| it.answers.iter().all(shows_only)) {
+            call.hint = 1;
+        }
     }
     let telling: Vec<Call> = history
         .iter()
