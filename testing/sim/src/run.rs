@@ -339,6 +339,7 @@ fn live(world: &mut World) -> Result<Report, Violation> {
     settle(world, &mut caught_up)?;
     divergence::settle(world)?;
     coordination::demand(world)?;
+    service::settle(world)?;
     judge(world)?;
     caught_up.demand_stores(world)?;
     let report = Report {

@@ -1,5 +1,7 @@
 //! The end of a run with a service.
 
+use electrode_vr::Status;
+
 use super::{ANSWERED_IN, PROGRESS, broken, checked};
 use crate::checks::{Rule, Violation};
 use crate::plan::MS;
@@ -30,4 +32,20 @@ pub(super) fn demand(world: &mut World) -> Result<(), Violation> {
             format!("the fronts' clients don't finish: {}", world.describe()),
         )),
     }
+}
+
+/// Waits for a moment at which no op is under way. Fronts make ops of their own, as when the level rises.
+pub(super) fn settle(world: &mut World) -> Result<(), Violation> {
+    let is_quiet = |world: &World| {
+        let last = world.checks.committed().last();
+        let processes = (0..world.plan.replicas).filter_map(|node| world.process(node));
+        let mut snapshots = processes.map(|it| it.core().snapshot());
+        snapshots.all(|it| it.status == Status::Normal && (it.op, it.commit) == (last, last))
+    };
+    let deadline = world.now + 500 * MS;
+    while world.plan.service.is_some() && !is_quiet(world) && world.now < deadline {
+        world.run_until(world.now + 50 * MS);
+        checked(world)?;
+    }
+    Ok(())
 }
