@@ -97,7 +97,7 @@ pub(crate) fn run(arguments: &Import) -> ExitCode {
                 "{}",
                 match code {
                     4 =>
-                        "Some keys may have been written, the last one in part. Repeat the import with --replace.",
+                        "Some keys may have been written, the last ones in part. Repeat the import with --replace.",
                     _ => "Nothing was changed.",
                 }
             );

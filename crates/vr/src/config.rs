@@ -55,6 +55,8 @@ pub struct Timing {
     pub starved: u64,
     /// A primary sends an unanswered Prepare again after this.
     pub resend: u64,
+    /// It waits for twice the round trip to a quorum if that is longer, but no longer than this.
+    pub longest_resend: u64,
     /// Recovery, state transfer and first-start questions are asked again after this.
     pub retry: u64,
     /// A backup that acknowledged joins no newer view within this time; with 0 it is never bound.
@@ -79,6 +81,7 @@ impl Default for Timing {
             view_change: 150 * MS,
             starved: 1000 * MS,
             resend: 10 * MS,
+            longest_resend: 140 * MS,
             retry: 50 * MS,
             lease: 100 * MS,
             session_idle: 600_000 * MS,
@@ -102,6 +105,7 @@ impl Timing {
             view_change: self.view_change.saturating_mul(factor),
             starved: self.starved.saturating_mul(factor),
             resend: self.resend.saturating_mul(factor),
+            longest_resend: self.longest_resend.saturating_mul(factor),
             retry: self.retry.saturating_mul(factor),
             lease: self.lease,
             session_idle: self.session_idle,

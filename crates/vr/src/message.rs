@@ -60,6 +60,27 @@ pub struct Entry {
 impl Entry {
     pub(crate) const FRAGMENT: RequestNumber = RequestNumber(RequestNumber::READS + 1);
 
+    /// The bit of a write's request number by which the log's digest takes the op's XXH3 (protocol.md,
+    /// rule 13). No session counts that far.
+    const BULK: u64 = 1 << 62;
+
+    fn is_write(&self) -> bool {
+        let is_of_session = self.client != ClientId::NOBODY && self.client < ClientId::MIGRATED;
+        is_of_session && !self.request.is_read()
+    }
+
+    pub(crate) fn is_bulk(&self) -> bool {
+        self.request.0 & Entry::BULK != 0 && self.is_write()
+    }
+
+    /// Sets or clears that bit, if this is a session's write.
+    pub(crate) fn with_bulk(mut self, is_bulk: bool) -> Entry {
+        if self.is_write() {
+            self.request.0 = self.request.0 & !Entry::BULK | if is_bulk { Entry::BULK } else { 0 };
+        }
+        self
+    }
+
     /// Whether it registers a session: the client table executes it, not the state machine.
     #[must_use]
     pub fn is_registration(&self) -> bool {

@@ -40,6 +40,7 @@ mod repair;
 mod replica_set;
 mod requests;
 mod resolving;
+mod round_trip;
 pub mod saved;
 pub mod sent_away;
 mod settings;
@@ -88,6 +89,7 @@ use recovery::Recovering;
 use registrations::Registrations;
 use repair::Repairs;
 use requests::{Asker, Primary};
+use round_trip::RoundTrip;
 use sent_away::SentAway;
 use start::FirstStart;
 use state_source::Shown;
@@ -111,6 +113,7 @@ struct Peer {
     echo: LifeSign,
     /// When this primary gave the first sign that it hasn't echoed.
     unanswered: Option<Time>,
+    round_trip: RoundTrip,
     /// The highest op that it acknowledged in this view.
     acked: OpNumber,
     /// When it last said that it was recovering, unless it said something else since.

@@ -18,28 +18,56 @@ const BATCH_COMMANDS: usize = 1000;
 /// Commands for one database.
 type Batch = (u8, Commands);
 
+/// Batches under way at a time. The group may execute only a part of one, and the rest later. So all
+/// commands of a key take the same lane.
+const LANES: usize = 4;
+
 pub(super) struct Writer {
     client: Client,
+    lanes: [Lane; LANES],
+    /// The lane that takes commands, and the last one's key.
+    current: usize,
+    key: Vec<u8>,
+}
+
+/// A thread that sends one batch after the other, while the next is read.
+struct Lane {
     batch: Batch,
-    /// A thread sends one batch after the other, while the next is read.
     queue: SyncSender<Batch>,
     sender: Option<JoinHandle<anyhow::Result<()>>>,
 }
 
-impl Writer {
-    pub(super) fn new(client: Client) -> Writer {
+impl Lane {
+    fn new(client: Client) -> Lane {
         let (queue, batches) = sync_channel::<Batch>(1);
-        let own = client.clone();
         let send = move || {
             batches
                 .into_iter()
-                .try_for_each(|it| execute(&own, it, Marks::empty()).map(drop))
+                .try_for_each(|it| execute(&client, it, Marks::empty()).map(drop))
         };
-        Writer {
-            client,
+        Lane {
             batch: Batch::default(),
             queue,
             sender: Some(thread::spawn(send)),
+        }
+    }
+
+    fn flush(&mut self) -> anyhow::Result<()> {
+        match self.queue.send(std::mem::take(&mut self.batch)) {
+            Ok(()) => Ok(()),
+            // The thread ends early only with an error.
+            Err(_) => join(self.sender.take()),
+        }
+    }
+}
+
+impl Writer {
+    pub(super) fn new(client: Client) -> Writer {
+        Writer {
+            lanes: std::array::from_fn(|_| Lane::new(client.clone())),
+            client,
+            current: 0,
+            key: Vec::new(),
         }
     }
 
@@ -69,31 +97,32 @@ impl Writer {
     }
 
     pub(super) fn add(&mut self, restore: &Restore<'_>) -> anyhow::Result<()> {
-        let (database, commands) = (self.batch.0, self.batch.1.list());
+        let lane = &mut self.lanes[self.current];
+        let (database, commands) = (lane.batch.0, lane.batch.1.list());
         let is_full = commands.bytes() >= BATCH_BYTES || commands.len() >= BATCH_COMMANDS;
         if is_full || database != restore.database {
-            self.flush()?;
+            lane.flush()?;
+            // A file has the commands of a key in a row.
+            if restore.key != self.key {
+                self.current = (self.current + 1) % LANES;
+            }
         }
-        self.batch.0 = restore.database;
+        restore.key.clone_into(&mut self.key);
+        let batch = &mut self.lanes[self.current].batch;
+        batch.0 = restore.database;
         let words = restore.words();
         let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
-        self.batch.1.push(&words);
+        batch.1.push(&words);
         Ok(())
-    }
-
-    fn flush(&mut self) -> anyhow::Result<()> {
-        match self.queue.send(std::mem::take(&mut self.batch)) {
-            Ok(()) => Ok(()),
-            // The thread ends early only with an error.
-            Err(_) => join(self.sender.take()),
-        }
     }
 
     /// Waits until the group has everything.
     pub(super) fn finish(mut self) -> anyhow::Result<()> {
-        self.flush()?;
-        drop(self.queue);
-        join(self.sender)
+        self.lanes[self.current].flush()?;
+        self.lanes.into_iter().try_for_each(|lane| {
+            drop(lane.queue);
+            join(lane.sender)
+        })
     }
 }
 

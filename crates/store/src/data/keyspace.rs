@@ -18,7 +18,7 @@ use crate::commands::Failure;
 use crate::watch::Events;
 
 use database::forget;
-pub(crate) use database::{Database, Entry};
+pub(crate) use database::{BulkAfter, Database, Entry};
 pub(crate) use fields::FIELDS_EXPIRED;
 use names::Names;
 
@@ -39,6 +39,7 @@ pub(crate) struct Keyspace {
     changes: u64,
     /// The last op's time.
     clocks: Clocks,
+    pub(crate) bulk: BulkAfter,
     /// What the present op has done, for those who watch.
     pub(crate) events: Events,
     /// What it has changed in database 0, for those who ask later.
@@ -119,6 +120,9 @@ impl Keyspace {
             // The group was restored. The old one may have issued the next versions already.
             self.changes = context.floor;
             self.recent.cleared(self.changes);
+        }
+        if context.level >= crate::level::SETTINGS {
+            self.bulk.0.get_or_insert(self.changes);
         }
         for _ in 0..SWEPT_PER_OP {
             let Some((db, key)) = self.first_due(self.clocks) else {
@@ -340,11 +344,11 @@ impl Keyspace {
                 let ended = events_of_expiry(entry, self.clocks);
                 forget(std::mem::replace(&mut entry.value, value));
                 entry.expires = expires;
-                entry.stamp(version);
+                entry.stamp(version, self.bulk);
                 Some(ended)
             }),
             Err(place) => {
-                let entry = Entry::new(key.into(), value, expires, version);
+                let entry = Entry::new(key.into(), value, expires, (version, self.bulk));
                 self.recent.changed(db, version, &entry.key, &entry.value);
                 database.insert(&place, entry);
                 None
@@ -397,7 +401,7 @@ impl Keyspace {
             let result = change(value);
             let has_changed = entry.value.digest() != content;
             if has_changed {
-                entry.stamp(version);
+                entry.stamp(version, self.bulk);
                 self.recent.changed(db, version, &entry.key, &entry.value);
             }
             (result, has_changed, entry.value.len() == 0)
@@ -425,7 +429,7 @@ impl Keyspace {
             .get_mut(self.selected())
             .update(&place, |entry| {
                 T::of_mut(&mut entry.value).map(change);
-                entry.stamp(entry.version);
+                entry.stamp(entry.version, self.bulk);
             });
     }
 
@@ -448,7 +452,7 @@ impl Keyspace {
         let (db, version) = (self.selected(), self.changes);
         self.databases.get_mut(db).update(&place, |entry| {
             entry.expires = expires;
-            entry.stamp(version);
+            entry.stamp(version, self.bulk);
         });
         self.notify(Some(if expires == 0 { "persist" } else { "expire" }), key);
     }

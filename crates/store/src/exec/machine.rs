@@ -123,7 +123,7 @@ impl StateMachine for Kv {
         level::LATEST
     }
 
-    /// No later level has changed how digests are computed.
+    /// A state of that level has the same digest in every later release.
     fn digest_version(&self) -> u32 {
         level::BATCHES
     }

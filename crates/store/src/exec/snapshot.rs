@@ -5,6 +5,7 @@
 //! ```text
 //! record:  length of the rest (4) | the rest
 //! clocks:  number of changes (8) | wall time (8) | elapsed time (8), from level 2 on
+//!          | number of changes when level 3 was reached (8), from then on
 //! key:     8 * database + type (1) | expiry (8) | version (8) | length of the key (4) | key
 //!          | a string's bytes, or the number of elements (8), each of which is a record after it
 //! element: of a list or a set its bytes; of a hash the length of the field (4), the field and the
@@ -21,7 +22,7 @@ use electrode_vr::{Digest, RestoreError};
 
 use crate::Kv;
 use crate::data::clocks::Clocks;
-use crate::data::keyspace::{Entry, INTERNAL};
+use crate::data::keyspace::{BulkAfter, Entry, INTERNAL};
 use crate::data::tree::Item;
 use crate::data::value::{
     Deadline, End, Hash, LENGTH, List, Part as StreamPart, Rank, Row, Rows, Score, Set, Sorted,
@@ -124,7 +125,10 @@ impl Kv {
     /// The first record, without its length.
     fn clocks_record(&self) -> Vec<u8> {
         let (_, changes, Clocks { wall, elapsed }) = self.space.state();
-        let numbers = [changes, wall].into_iter().chain(elapsed);
+        let numbers = [changes, wall]
+            .into_iter()
+            .chain(elapsed)
+            .chain(self.space.bulk.0);
         numbers.flat_map(u64::to_le_bytes).collect()
     }
 
@@ -151,7 +155,9 @@ impl Kv {
             let (changes, rest) = number(record).ok_or("the clocks are cut off")?;
             let (wall, rest) = number(rest).ok_or("the clocks are cut off")?;
             let (elapsed, rest) = number(rest).map_or((None, rest), |(it, rest)| (Some(it), rest));
+            let (bulk, rest) = number(rest).map_or((None, rest), |(it, rest)| (Some(it), rest));
             self.space.set_clocks(changes, Clocks { wall, elapsed });
+            self.space.bulk = BulkAfter(bulk);
             return match rest {
                 [] if !self.is_untouched() => Ok(()),
                 _ => Err("these are no clocks"),
@@ -168,7 +174,7 @@ impl Kv {
                 (db, entry, missing - 1)
             }
             None => {
-                let entry = read_entry(record)?;
+                let entry = read_entry(record, self.space.bulk)?;
                 self.arriving.has_deadlines = record[0] % (1 << TYPE_BITS) == HASH_WITH_DEADLINES;
                 entry
             }
@@ -181,7 +187,11 @@ impl Kv {
             return Err("the deadlines of a hash are missing");
         }
         // The digest follows from all elements.
-        let entry = Entry::new(entry.key, entry.value, entry.expires, entry.version);
+        let stamp = (entry.version, self.space.bulk);
+        let entry = match entry.value {
+            Value::String(_) => entry,
+            value => Entry::new(entry.key, value, entry.expires, stamp),
+        };
         match self.space.add(db, entry) {
             true => Ok(()),
             false => Err("a key comes twice"),
@@ -353,7 +363,7 @@ fn name(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
 }
 
 /// Reads a key's record. Returns its database, and how many elements are to come, too.
-fn read_entry(record: &[u8]) -> Result<(u8, Entry, u64), &'static str> {
+fn read_entry(record: &[u8], bulk: BulkAfter) -> Result<(u8, Entry, u64), &'static str> {
     let cut_off = "a key is cut off";
     let (kind, rest) = record.split_first().ok_or(cut_off)?;
     let (expires, rest) = number(rest).ok_or(cut_off)?;
@@ -382,7 +392,11 @@ fn read_entry(record: &[u8]) -> Result<(u8, Entry, u64), &'static str> {
             _ => return Err("a value has no elements"),
         },
     };
-    Ok((db, Entry::new(key.into(), value, expires, version), count))
+    Ok((
+        db,
+        Entry::new(key.into(), value, expires, (version, bulk)),
+        count,
+    ))
 }
 
 /// Adds a field's deadline from the rest of its record.

@@ -154,3 +154,31 @@ proptest! {
         let _ = bytes.chunks(count).try_for_each(|piece| snapshot.add(piece));
     }
 }
+
+#[test]
+fn long_strings_of_two_levels_keep_their_digests_in_a_snapshot() {
+    use electrode_store::KvOp;
+    use electrode_vr::{ClientId, Context, OpNumber, UnixTime};
+
+    let mut kv = Kv::default();
+    let writes = [
+        (2, "a", 255),
+        (2, "b", 256),
+        (2, "c", 9000),
+        (3, "d", 255),
+        (3, "e", 256),
+        (3, "c", 9000),
+    ];
+    let mut digests = Vec::new();
+    for (op, (level, key, length)) in (1..).zip(writes) {
+        let context = Context::new(OpNumber(op), ClientId(1), UnixTime(1000)).at_level(level);
+        let (key, value) = (key.as_bytes(), &vec![7; length]);
+        let put = KvOp::Put { key, value };
+        kv.apply(&context, &put.encode());
+        let copy = assembled(&bytes(&kv), 100).unwrap();
+        assert_eq!(copy.digest(), kv.digest(), "after op {op}");
+        digests.push(kv.digest().0);
+    }
+    // Checkpoints store them.
+    assert_eq!([digests[2], digests[5]], [0, 0]);
+}

@@ -214,6 +214,30 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
+    /// Drops early what the next checkpoint would drop for its bytes, unless a peer may need it. New
+    /// entries then reuse that memory. If it were freed at once, the system would take it back.
+    pub(super) fn trim_gradually(&mut self) {
+        let limits = &self.config.limits;
+        if self.log.bytes() <= limits.checkpoint_bytes {
+            return;
+        }
+        let most = limits.checkpoint_bytes + self.log.bytes_after(self.commit);
+        let resent = OpNumber(self.commit.0.saturating_sub(limits.batch_ops as u64));
+        let needed = [
+            self.furthest_behind().map(|(_, op)| op),
+            self.repairs.needs_log_after(),
+            self.resumes_after(),
+            Some(resent),
+        ];
+        let end = needed
+            .into_iter()
+            .flatten()
+            .fold(self.checkpointed, Ord::min);
+        while self.log.base() < end && self.log.bytes() > most {
+            self.log.trim(self.log.base().next());
+        }
+    }
+
     /// Replaces state, table and log by a checkpoint of a later op. On an error nothing has
     /// changed.
     pub(super) fn restore_checkpoint(

@@ -107,6 +107,8 @@ impl<S: StateMachine> Replica<S> {
                 .unanswered
                 .map(|first| self.now.0.saturating_sub(first.0));
             peer.echo = sign;
+            let took = self.now.0.saturating_sub(given.0);
+            (peer.round_trip).sample(took, self.config.timing.longest_resend);
             self.primary.excused = false;
             peer.unanswered = peer.unanswered.map(|first| first.max(given));
             peer.unanswered = peer.unanswered.filter(|_| sign < latest);

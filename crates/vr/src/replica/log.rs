@@ -8,6 +8,7 @@ use alloc::vec::Vec;
 use core::hash::Hasher;
 
 use siphasher::sip::SipHasher13;
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::ids::{Digest, OpNumber};
 use crate::message::{Entry, LogEnd};
@@ -34,6 +35,9 @@ pub(super) fn chain(previous: Digest, op: OpNumber, entry: &Entry) -> Digest {
     for number in front {
         hasher.write_u64(number.to_le());
     }
+    if entry.is_bulk() {
+        return Digest(hasher.hash(&xxh3_64(&entry.op).to_le_bytes()));
+    }
     // `hash` goes on from what was written, and is faster than another `write`.
     Digest(hasher.hash(&entry.op))
 }
@@ -53,7 +57,8 @@ pub(super) fn entry_bytes(op: &[u8]) -> usize {
 pub(super) struct Log {
     base: OpNumber,
     base_digest: Digest,
-    slots: VecDeque<(Entry, Digest)>,
+    /// Each entry without its bulk flag, its digest, and that flag.
+    slots: VecDeque<(Entry, Digest, bool)>,
     /// Bytes of all entries.
     bytes: usize,
 }
@@ -117,12 +122,12 @@ impl Log {
         self.slot(op).map(|slot| slot.1)
     }
 
-    /// The entry at `op`.
+    /// The entry at `op`, without its bulk flag.
     pub(super) fn entry(&self, op: OpNumber) -> Option<&Entry> {
         self.slot(op).map(|slot| &slot.0)
     }
 
-    fn slot(&self, op: OpNumber) -> Option<&(Entry, Digest)> {
+    fn slot(&self, op: OpNumber) -> Option<&(Entry, Digest, bool)> {
         let index = op.0.checked_sub(self.base.0)?.checked_sub(1)?;
         self.slots.get(usize::try_from(index).ok()?)
     }
@@ -131,7 +136,9 @@ impl Log {
     pub(super) fn append(&mut self, entry: Entry) {
         let digest = chain(self.digest(), self.op().next(), &entry);
         self.bytes += wire_bytes(&entry);
-        self.slots.push_back((entry, digest));
+        let is_bulk = entry.is_bulk();
+        self.slots
+            .push_back((entry.with_bulk(false), digest, is_bulk));
     }
 
     /// Drops everything past `op`.
@@ -145,7 +152,7 @@ impl Log {
     /// Drops everything up to `op`.
     pub(super) fn trim(&mut self, op: OpNumber) {
         while self.base < op {
-            let Some((entry, digest)) = self.slots.pop_front() else {
+            let Some((entry, digest, _)) = self.slots.pop_front() else {
                 return;
             };
             self.bytes -= wire_bytes(&entry);
@@ -154,7 +161,12 @@ impl Log {
         }
     }
 
-    /// All entries after `after`.
+    /// The entries after `after`, without their bulk flags.
+    pub(super) fn entries_after(&self, after: OpNumber) -> impl Iterator<Item = &Entry> {
+        (after.0 + 1..).map_while(|op| self.entry(OpNumber(op)))
+    }
+
+    /// All entries after `after`, as they are sent and stored.
     pub(super) fn after(&self, after: OpNumber) -> Vec<Entry> {
         self.batch(after, usize::MAX, usize::MAX)
     }
@@ -166,13 +178,13 @@ impl Log {
         let mut entries = Vec::with_capacity(later.min(ops).min(bytes / ENTRY_HEADER));
         let mut left = bytes;
         let mut op = after.next();
-        while let Some(entry) = self.entry(op) {
+        while let Some((entry, _, is_bulk)) = self.slot(op) {
             let size = wire_bytes(entry);
             if !entries.is_empty() && (size > left || entries.len() >= ops) {
                 break;
             }
             left = left.saturating_sub(size);
-            entries.push(entry.clone());
+            entries.push(entry.clone().with_bulk(*is_bulk));
             op = op.next();
         }
         entries

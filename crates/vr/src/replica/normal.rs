@@ -18,6 +18,12 @@ use crate::rules::{Rule, kept};
 use crate::state_machine::StateMachine;
 use crate::status::Status;
 
+/// From this length on XXH3 is much faster than SipHash.
+const BULK_BYTES: usize = 256;
+
+/// A Prepare with more bytes never bypasses its stream.
+const LONG_BYTES: usize = 16 << 10;
+
 impl<S: StateMachine> Replica<S> {
     /// Begins to lead the view that was just entered: all uncommitted ops are sent again, in
     /// windows (rule 10).
@@ -58,7 +64,12 @@ impl<S: StateMachine> Replica<S> {
                 let Some(batch) = self.next_entries() else {
                     return;
                 };
-                self.append(batch);
+                // Releases before 0.3.0 don't know the flag. None takes part once settings are stored.
+                let has_bulk = self.machine.stored_settings().is_some();
+                self.append(batch.into_iter().map(|entry| {
+                    let is_bulk = has_bulk && entry.op.len() >= BULK_BYTES;
+                    entry.with_bulk(is_bulk)
+                }));
             }
             let limits = &self.config.limits;
             let entries =
@@ -76,6 +87,7 @@ impl<S: StateMachine> Replica<S> {
                 begun: self.now,
                 first_sent: self.primary.first_sent(first, self.now),
                 sent: self.now,
+                is_long: entries.iter().map(|it| it.op.len()).sum::<usize>() > LONG_BYTES,
             });
             if self.support() == 0 {
                 self.advance_commit();
@@ -83,7 +95,7 @@ impl<S: StateMachine> Replica<S> {
             if !self.members.is_alone() {
                 // A Prepare puts off the heartbeat only the first time. One that is sent again may
                 // be long, and come in parts of which some are missing.
-                if !self.is_behind_data(&entries) {
+                if !self.is_behind_data() {
                     self.primary.heartbeat_at = self.now.plus(self.config.timing.heartbeat);
                 }
                 self.send_prepare(first, entries);
@@ -91,12 +103,12 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Whether this Prepare is long, and an earlier one is overdue. It may then wait in a stream.
-    fn is_behind_data(&self, entries: &[Entry]) -> bool {
-        const LONG_BYTES: usize = 16 << 10;
-        let oldest = self.primary.flights.front();
-        oldest.is_some_and(|it| it.begun.plus(self.config.timing.heartbeat) <= self.now)
-            && entries.iter().map(|entry| entry.op.len()).sum::<usize>() > LONG_BYTES
+    /// Whether a Prepare is overdue, and one is long. The newest may then wait in a stream.
+    fn is_behind_data(&self) -> bool {
+        let flights = &self.primary.flights;
+        (flights.front()).is_some_and(|it| it.begun.plus(self.config.timing.heartbeat) <= self.now)
+            && flights.iter().any(|it| it.is_long)
+            && kept(Rule::HeartbeatsPassData)
     }
 
     /// The entries to order next, with their time.
@@ -162,11 +174,6 @@ impl<S: StateMachine> Replica<S> {
             let entries = self.log.batch(OpNumber(first.0 - 1), usize::MAX, ops);
             self.send_prepare(first, entries);
         }
-    }
-
-    fn resend_after(&self) -> u64 {
-        let late = !kept(Rule::SentAgainInTime);
-        self.config.timing.resend * if late { 4 } else { 1 }
     }
 
     pub(super) fn primary_deadline(&self) -> Option<Time> {
@@ -431,6 +438,7 @@ impl<S: StateMachine> Replica<S> {
                 self.take_checkpoint();
             }
         }
+        self.trim_gradually();
     }
 
     pub(super) fn on_prepare(&mut self, from: ReplicaId, prepare: Prepare) {

@@ -44,6 +44,8 @@ pub(super) struct Flight {
     pub(super) first_sent: Option<Time>,
     /// When it was sent last.
     pub(super) sent: Time,
+    /// Whether it is so long that only a stream carries it, even a stalled one.
+    pub(super) is_long: bool,
 }
 
 /// State that only a primary has.
@@ -256,7 +258,7 @@ impl Primary {
 
 /// Per session the highest number in the log above the commit number.
 fn pending(log: &Log, commit: OpNumber) -> ByClient<RequestNumber> {
-    let logged = log.after(commit).into_iter();
+    let logged = log.entries_after(commit);
     let logged = logged.filter(|entry| !entry.is_read() && !entry.is_registration());
     let logged = logged.filter(|entry| entry.request != RequestNumber::CLOSE);
     logged.map(|entry| (entry.client, entry.request)).collect()
@@ -264,8 +266,8 @@ fn pending(log: &Log, commit: OpNumber) -> ByClient<RequestNumber> {
 
 /// The registrations in the log above the commit number.
 fn registering(log: &Log, commit: OpNumber) -> BTreeSet<Token> {
-    let logged = log.after(commit).into_iter();
-    let logged = logged.filter(Entry::is_registration);
+    let logged = log.entries_after(commit);
+    let logged = logged.filter(|entry| entry.is_registration());
     logged.map(|entry| Token(entry.request.0)).collect()
 }
 
@@ -350,7 +352,7 @@ impl<S: StateMachine> Replica<S> {
         (self.primary.queue_bytes, self.primary.held_bytes) = (0, 0);
         (self.primary.queued_registrations, self.primary.resolving) = (0, None);
         self.primary.awaits_commits = false;
-        let logged = self.log.after(self.commit);
+        let logged: Vec<Entry> = self.log.entries_after(self.commit).cloned().collect();
         let waiting = logged.iter().filter(|it| !it.is_clock()).chain(&queue);
         let waiting = waiting.map(|entry| (entry.client, entry.request));
         for (client, request) in waiting.chain(held.into_keys()) {

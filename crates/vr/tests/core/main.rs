@@ -14,6 +14,7 @@ mod lease;
 mod leaving;
 mod levels;
 mod life;
+mod long_ops;
 mod meeting;
 mod normal;
 mod op_time;

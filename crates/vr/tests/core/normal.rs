@@ -154,6 +154,28 @@ fn long_prepares_that_queue_up_are_no_reason_to_leave_heartbeats_out() {
 }
 
 #[test]
+fn a_prepare_waits_for_two_round_trips_to_the_nearest_quorum() {
+    // The backups' round trips, and the time until the retransmission, in ms.
+    for (round_trips, expected) in [([20, 22], 40), ([1, 22], 10)] {
+        let mut config = config(3, 0);
+        config.timing.longest_resend = 140_000_000;
+        let mut bench = Bench::normal(config);
+        bench.request_nth(1, "a");
+        bench.flush();
+        let answer = bench.as_answer(prepare_ok(0, 1, 1));
+        bench.tick_after(round_trips[0]);
+        bench.hear_exactly(1, answer.clone());
+        bench.tick_after(round_trips[1] - round_trips[0]);
+        bench.hear_exactly(2, answer);
+        bench.request_nth(2, "b");
+        bench.flush();
+        let is_prepare = |it: &Effect| matches!(it, Effect::Broadcast(Message::Prepare(_)));
+        let waited = (1..100).find(|_| bench.tick_after(1).iter().any(is_prepare));
+        assert_eq!(waited, Some(expected), "{round_trips:?}");
+    }
+}
+
+#[test]
 fn a_primary_that_hears_no_quorum_falls_silent_until_it_does() {
     let mut bench = Bench::normal(config(3, 0));
     bench.request(1, 1, "a");

@@ -27,6 +27,9 @@ pub(crate) const COUNT: &str = "count the ops";
 /// A release of this level uses the elapsed clock from its first op on.
 pub(crate) const TIMED: u32 = 7;
 
+/// A tape of this level has stored settings from the start.
+pub(crate) const WITH_SETTINGS: u32 = 8;
+
 /// Replies with the number of ops so far and the op.
 #[derive(Debug, Default)]
 pub(crate) struct Tape {
@@ -81,6 +84,14 @@ impl StateMachine for Tape {
         (self.level > 0).then_some(1)
     }
 
+    fn stored_settings(&self) -> Option<electrode_vr::StoredSettings> {
+        (self.level == WITH_SETTINGS).then_some(electrode_vr::StoredSettings {
+            since: OpNumber(0),
+            replaces: &[],
+            read_leases: false,
+        })
+    }
+
     fn elapsed_from_level(&self) -> Option<u32> {
         (self.level == TIMED).then_some(0)
     }
@@ -120,6 +131,7 @@ pub(crate) fn config(replicas: usize, index: u8) -> Config {
         epoch: Arc::new(Epoch::first(0..replicas)),
         own: ReplicaId(index),
         timing: Timing {
+            longest_resend: 0,
             heartbeat: 25 * MS,
             view_change: 150 * MS,
             resend: 10 * MS,
@@ -239,6 +251,12 @@ impl Bench {
             *sign = self.sign;
         }
         self.hear_exactly(from, message)
+    }
+
+    /// The message as an answer to the replica's latest, which may arrive later.
+    pub(crate) fn as_answer(&self, mut message: Message) -> Message {
+        *message.sign_mut().unwrap() = self.sign;
+        message
     }
 
     /// A new sign of life of the replica's primary.

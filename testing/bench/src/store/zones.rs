@@ -60,6 +60,7 @@ fn rows() -> Vec<Row> {
         (Setup::OursWithLeases, Work::Get, (1, 1, 64), near),
         set((1, 64, 16 * KIB), near),
         set((1, 64, 16 * KIB), zones(20, 1500, 0)),
+        set((50, 1, 64), zones(20, 1500, 0)),
     ]
 }
 

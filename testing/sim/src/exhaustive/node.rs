@@ -165,6 +165,7 @@ fn config(index: ReplicaId, shape: Shape, epoch: Arc<Epoch>) -> Config {
         epoch,
         own: index,
         timing: Timing {
+            longest_resend: 0,
             heartbeat: RETRY,
             view_change: PATIENCE,
             resend: RETRY,

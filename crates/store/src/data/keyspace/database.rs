@@ -6,6 +6,7 @@ use std::sync::LazyLock;
 use std::sync::mpsc::{Sender, channel};
 
 use siphasher::sip::SipHasher13;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::names::Names;
 use crate::data::clocks::{Clocks, clock_of};
@@ -17,6 +18,14 @@ use crate::data::value::{Probe, ShortBytes, Value};
 /// more bytes: that takes seconds for each gigabyte, and this thread may be a replica's.
 const LARGE_VALUE: usize = 10_000;
 const LARGE_DATABASE: u64 = 1 << 20;
+
+/// From this length on XXH3 is much faster than SipHash.
+const BULK_BYTES: usize = 256;
+
+/// The version after which a long string's digest is XXH3; `None` below feature level 3. Older entries
+/// keep SipHash, so reaching that level hashes nothing again.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct BulkAfter(pub(crate) Option<u64>);
 
 /// The keys of a database, expired ones included. Clones share them.
 #[derive(Clone, Debug, Default)]
@@ -67,7 +76,12 @@ impl Item for Entry {
 }
 
 impl Entry {
-    pub(crate) fn new(key: ShortBytes, value: Value, expires: u64, version: u64) -> Entry {
+    pub(crate) fn new(
+        key: ShortBytes,
+        value: Value,
+        expires: u64,
+        (version, bulk): (u64, BulkAfter),
+    ) -> Entry {
         let mut entry = Entry {
             key,
             value,
@@ -75,7 +89,7 @@ impl Entry {
             version,
             digest: 0,
         };
-        entry.stamp(version);
+        entry.stamp(version, bulk);
         entry
     }
 
@@ -105,11 +119,16 @@ impl Entry {
     }
 
     /// Completes a change. Hashes the key last, so that no two entries are hashed as the same bytes.
-    pub(super) fn stamp(&mut self, version: u64) {
+    pub(super) fn stamp(&mut self, version: u64, bulk: BulkAfter) {
         self.version = version;
+        let is_bulk = bulk.0.is_some_and(|after| version > after);
+        let content = match &self.value {
+            Value::String(bytes) if is_bulk && bytes.len() >= BULK_BYTES => xxh3_64(bytes),
+            value => value.digest(),
+        };
         let mut hasher = SipHasher13::new();
         hasher.write(self.value.type_name().as_bytes());
-        for number in [self.value.digest(), self.expires, version] {
+        for number in [content, self.expires, version] {
             hasher.write_u64(number);
         }
         hasher.write(&self.key);

@@ -1,0 +1,43 @@
+//! The round trips to the backups, and the retransmission timeout that follows from them.
+//!
+//! Every message of a primary has its own heartbeat number, which is a time. So an echo is a valid sample
+//! even if the Prepare was a retransmission.
+
+use super::Replica;
+use crate::MAX_REPLICAS;
+use crate::rules::{Rule, kept};
+use crate::state_machine::StateMachine;
+
+/// A backup's round trip in nanoseconds; 0 before the first sample.
+#[derive(Clone, Copy, Debug, Default, Hash)]
+pub(super) struct RoundTrip(u64);
+
+impl RoundTrip {
+    /// It falls at once and rises slowly, so a stall doesn't delay the next repair.
+    pub(super) fn sample(&mut self, took: u64, most: u64) {
+        let risen = if self.0 == 0 {
+            most
+        } else {
+            self.0 + self.0 / 8 + 1
+        };
+        self.0 = took.min(risen).min(most);
+    }
+}
+
+impl<S: StateMachine> Replica<S> {
+    /// After how many nanoseconds an undecided Prepare is sent again.
+    pub(super) fn resend_after(&self) -> u64 {
+        let mut round_trips = [u64::MAX; MAX_REPLICAS];
+        let voters = self.others().filter(|it| self.members.is_voter(*it));
+        for (place, voter) in round_trips.iter_mut().zip(voters) {
+            let measured = self.peers[voter.index()].round_trip.0;
+            *place = if measured == 0 { u64::MAX } else { measured };
+        }
+        round_trips.sort_unstable();
+        let timing = &self.config.timing;
+        let of_quorum = round_trips[self.support().saturating_sub(1)].checked_mul(2);
+        let by_link = of_quorum.unwrap_or(0).min(timing.longest_resend);
+        let late = !kept(Rule::SentAgainInTime);
+        timing.resend.max(by_link) * if late { 4 } else { 1 }
+    }
+}

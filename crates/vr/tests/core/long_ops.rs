@@ -1,0 +1,72 @@
+//! The log with long ops: their digest (protocol.md, rule 13) and their memory (rule 14).
+
+use electrode_vr::{Effect, Message, Reply, Start};
+
+use crate::support::*;
+
+fn bench(level: u32, index: u8) -> Bench {
+    let mut bench = Bench::at_level(level, config(3, index), Start::Bootstrap(GROUP));
+    bench.replica.begin_with_sessions(SESSIONS);
+    bench.tick();
+    bench
+}
+
+#[test]
+fn rule_13_only_a_group_with_settings_flags_long_writes_and_no_client_sees_that() {
+    for (level, bytes, is_flagged) in [
+        (WITH_SETTINGS, 256, true),
+        (WITH_SETTINGS, 255, false),
+        (0, 5000, false),
+    ] {
+        let (mut primary, mut backup) = (bench(level, 0), bench(level, 1));
+        let op = "a".repeat(bytes);
+        primary.request(1, 1, &op);
+        let prepare = primary.flush().into_iter().find_map(|effect| match effect {
+            Effect::Broadcast(Message::Prepare(prepare)) => Some(prepare),
+            _ => None,
+        });
+        let prepare = prepare.unwrap();
+        let expected = 1 | u64::from(is_flagged) << 62;
+        assert_eq!(prepare.entries[0].request.0, expected);
+        // A retransmission of the request isn't ordered again.
+        primary.request(1, 1, &op);
+        assert_eq!(primary.flush(), []);
+        backup.hear(0, prepare.into());
+        backup.hear(0, commit(0, 1));
+        let reply = Reply::Done([&[1], op.as_bytes()].concat().into());
+        assert!(
+            primary
+                .hear(1, prepare_ok(0, 1, 1))
+                .contains(&answer(1, 1, 0, reply))
+        );
+        let (ours, theirs) = (primary.shows(), backup.shows());
+        assert_eq!(
+            (ours.log_digest, ours.state_digest),
+            (theirs.log_digest, theirs.state_digest)
+        );
+    }
+}
+
+#[test]
+fn rule_14_the_log_stays_near_its_bytes_between_checkpoints() {
+    let mut config = config(3, 0);
+    (config.limits.checkpoint_ops, config.limits.checkpoint_bytes) = (1000, 20_000);
+    config.limits.batch_ops = 1;
+    let mut primary = Bench::normal(config);
+    for nth in 1..=100 {
+        primary.request_nth(nth, &"a".repeat(1000));
+        primary.flush();
+        primary.hear(1, prepare_ok(0, nth, nth));
+        let now = primary.shows();
+        assert!(
+            now.log_bytes <= 21_024,
+            "{} bytes at op {nth}",
+            now.log_bytes
+        );
+        assert!(
+            now.log_entries as u64 >= nth.min(19),
+            "{} entries",
+            now.log_entries
+        );
+    }
+}

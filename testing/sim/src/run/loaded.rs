@@ -1,0 +1,96 @@
+//! Groups under heavy load of large values, with one fault each.
+
+use std::rc::Rc;
+
+use electrode_vr::{Limits, Timing};
+
+use super::{Failure, Report, broken, checked, guarded_by, report};
+use crate::checks::{Rule, Violation};
+use crate::nic::Programs;
+use crate::plan::{Acceleration, MS, Plan};
+use crate::world::World;
+
+const RECOVERS: Rule = Rule {
+    name: "a recovery ends although clients write faster than the state travels",
+    source: "docs/internals/protocol.md, rule 41",
+};
+const STAYS: Rule = Rule {
+    name: "a short stall of the streams causes no view change",
+    source: "docs/internals/protocol.md, rule 17",
+};
+
+/// Nanoseconds in which a replica has to be back.
+const RECOVERED_IN: u64 = 6000 * MS;
+
+fn plan(seed: u64) -> Plan {
+    let mut plan = Plan::for_speed(1_000_000);
+    (plan.seed, plan.streams, plan.changes) = (seed, true, 0);
+    plan.programs = vec![Plan::of(seed, 0, Acceleration::Seeded).programs[0]; 3];
+    (plan.timing, plan.late_attach, plan.upgrade) = (Timing::default(), false, false);
+    plan
+}
+
+fn begin(world: &mut World, load: u64) -> Result<(), Violation> {
+    world.set_calm(true);
+    world.tcp.open_firewalls();
+    world.run_until(load);
+    checked(world)
+}
+
+/// A backup loses a state whose transfer takes longer than clients need to fill the log.
+///
+/// # Errors
+/// It doesn't come back, or another rule was broken.
+pub fn run_recovery_under_load(seed: u64, programs: &Rc<Programs>) -> Result<Report, Failure> {
+    let mut plan = plan(seed);
+    (plan.large, plan.keys, plan.think) = (3000, 40, 4 * MS);
+    plan.limits = Limits {
+        checkpoint_bytes: 4000,
+        batch_ops: 2,
+        chunk_bytes: 128,
+        chunks_ahead: 0,
+        ..plan.limits
+    };
+    guarded_by(&plan, programs, false, &mut None, |world| {
+        begin(world, 500 * MS)?;
+        world.crash(2, Some(MS));
+        let end = world.now + RECOVERED_IN;
+        while !world.is_normal(2) && world.now < end {
+            world.run_until(world.now + 20 * MS);
+            checked(world)?;
+        }
+        match world.is_normal(2) {
+            true => Ok(report(world)),
+            false => Err(broken(RECOVERS, world.describe())),
+        }
+    })
+}
+
+/// No Prepare arrives for longer than the election timeout, while the primary goes on sending new ones.
+///
+/// # Errors
+/// The view changes, or another rule was broken.
+pub fn run_stalled_streams(seed: u64, programs: &Rc<Programs>) -> Result<Report, Failure> {
+    let mut plan = plan(seed);
+    // A transaction has two values.
+    (plan.large, plan.limits.op_bytes) = (17_000, 64 << 10);
+    (plan.clients, plan.pipeline, plan.think) = (8, 8, 60 * MS);
+    plan.limits.window = 64;
+    guarded_by(&plan, programs, false, &mut None, |world| {
+        begin(world, 400 * MS)?;
+        // The stall begins with a long Prepare.
+        let is_long = |world: &World| world.checks.has_long_prepare_in_flight(0, plan.large);
+        while !is_long(world) && world.violation().is_none() {
+            world.run_until(world.now + MS / 100);
+        }
+        world.lose_prepares_of(Some(0));
+        world.run_until(world.now + 300 * MS);
+        world.lose_prepares_of(None);
+        world.run_until(world.now + 200 * MS);
+        checked(world)?;
+        match world.checks.views.len() == 1 && world.works() {
+            true => Ok(report(world)),
+            false => Err(broken(STAYS, world.describe())),
+        }
+    })
+}
