@@ -115,6 +115,14 @@ tests:
         values: 0x10
       - series: electrode_store_evicts{instance="r2"}
         values: 1x10
+      - series: electrode_resident_bytes{instance="r0"}
+        values: 85x10
+      - series: electrode_resident_bytes{instance="r1"}
+        values: 75x10
+      - series: electrode_memory_limit_bytes{instance="r0"}
+        values: 100x10
+      - series: electrode_memory_limit_bytes{instance="r1"}
+        values: 100x10
       - series: electrode_filesystem_free_bytes{instance="r0"}
         values: 5x10
       - series: electrode_filesystem_free_bytes{instance="r1"}
@@ -147,6 +155,15 @@ tests:
             exp_annotations:
               summary: "r0: the store is above 80 % of its quota. At the quota it refuses writes."
               what_to_do: "Delete keys, or use `electrode config set` to raise maxmemory or choose a maxmemory-policy."
+      - eval_time: 9m
+        alertname: ElectrodeMemoryNearlyFull
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              instance: r0
+            exp_annotations:
+              summary: "r0 uses over 80 % of the memory of its machine or container."
+              what_to_do: "Add memory, or lower maxmemory. All replicas hold the same data, so they may run out together."
       - eval_time: 9m
         alertname: ElectrodeDiskNearlyFull
         exp_alerts:

@@ -97,6 +97,15 @@ groups:
           summary: "{{ $labels.instance }}: the store is above 80 % of its quota. At the quota it refuses writes."
           what_to_do: "Delete keys, or use `electrode config set` to raise maxmemory or choose a maxmemory-policy."
 
+      - alert: ElectrodeMemoryNearlyFull
+        expr: electrode_resident_bytes > 0.8 * electrode_memory_limit_bytes
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} uses over 80 % of the memory of its machine or container."
+          what_to_do: "Add memory, or lower maxmemory. All replicas hold the same data, so they may run out together."
+
       - alert: ElectrodeDiskNearlyFull
         expr: |
           electrode_filesystem_free_bytes < 0.1 * electrode_filesystem_size_bytes

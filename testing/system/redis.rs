@@ -3,6 +3,7 @@
 mod cache;
 mod debian;
 mod failover;
+mod failures;
 mod harness;
 mod hostility;
 mod import;
@@ -13,11 +14,13 @@ mod metrics;
 mod page;
 mod programs;
 mod register;
+mod replays;
 mod roles;
 mod scripts;
 mod sentinel;
 mod settings;
 mod tls;
+mod transfers;
 mod watch;
 
 use harness::Group;

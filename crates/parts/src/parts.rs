@@ -148,12 +148,13 @@ impl Parts {
         }
     }
 
-    /// From now on messages between replicas are signed with this key. Those that were sent before are
+    /// From now on messages between replicas are signed with this key. Those sent with another are
     /// forgotten: a message that is said again would be put together from bytes with the old key's
     /// check.
     pub fn set_key(&mut self, key: Key) {
-        self.key = key;
-        self.sent[REPLICAS] = Sent::new(TO_REPLICAS);
+        if std::mem::replace(&mut self.key, key).0 != key.0 {
+            self.sent[REPLICAS] = Sent::new(TO_REPLICAS);
+        }
     }
 
     /// This host's interface carries datagrams of at most so many bytes.

@@ -22,9 +22,8 @@ pub mod table;
 pub use job::{Job, Workers};
 pub use machine::Machine;
 
-/// The version of Redis whose protocol and words the server follows. Client libraries choose their
-/// commands by it.
-pub const REDIS_VERSION: &str = "7.2.0";
+/// The version of Redis whose commands the server has. Client libraries choose their commands by it.
+pub const REDIS_VERSION: &str = "7.4.0";
 
 /// The longest command or transaction, in bytes.
 pub const MAX_COMMAND_BYTES: usize = 128 << 20;

@@ -3,6 +3,7 @@
 
 use std::cell::{Cell, Ref, RefCell, RefMut};
 use std::rc::Rc;
+use std::sync::Arc;
 
 use electrode_store::batch::{self, Header, Marks};
 use electrode_store::{Kv, level};
@@ -10,7 +11,8 @@ use electrode_vr::state_machine::Step;
 use electrode_vr::{Context, Credit, RestoreError, StateMachine, StoredSettings};
 
 use crate::job::{Job, Workers};
-use crate::scripts::Run;
+use crate::scripts::facts::Facts;
+use crate::scripts::{Needs, Run};
 use crate::settings::{self, Given};
 
 /// A store with scripts. Clones are handles to the same one.
@@ -24,9 +26,21 @@ struct Shared {
     /// This replica's flag, which the group gets if this primary stores the first settings.
     read_leases: Cell<bool>,
     /// The scripts that the primary runs in the background.
-    resolving: Pending<Vec<Vec<u8>>>,
+    resolving: Pending<Result<Vec<Vec<u8>>, Needs>>,
+    facts: RefCell<Inquiry>,
     /// The store after the next op, and that op's result.
     applying: Pending<(Kv, Vec<u8>)>,
+}
+
+/// A script's need for [`Facts`].
+#[derive(Debug, Default)]
+enum Inquiry {
+    /// No Redis port answers.
+    #[default]
+    Closed,
+    Idle,
+    Asked,
+    Answered(Arc<Facts>),
 }
 
 /// A job, with the context and the header of its op.
@@ -41,6 +55,7 @@ impl Machine {
             workers,
             read_leases: Cell::new(false),
             resolving: RefCell::default(),
+            facts: RefCell::default(),
             applying: RefCell::default(),
         }))
     }
@@ -74,8 +89,44 @@ impl Machine {
         self.0.workers
     }
 
+    /// Supplies the facts if a script waits for them. After the first call it has to be called in each
+    /// pass of the event loop.
+    pub fn supply(&self, facts: impl FnOnce() -> Facts) {
+        let next = match *self.0.facts.borrow() {
+            Inquiry::Closed => Inquiry::Idle,
+            Inquiry::Asked => Inquiry::Answered(Arc::new(facts())),
+            Inquiry::Idle | Inquiry::Answered(_) => return,
+        };
+        self.0.facts.replace(next);
+    }
+
+    /// The facts for the next run.
+    fn facts(&self) -> Option<Arc<Facts>> {
+        match &*self.0.facts.borrow() {
+            Inquiry::Closed => Some(Arc::default()),
+            Inquiry::Answered(facts) => Some(Arc::clone(facts)),
+            Inquiry::Idle | Inquiry::Asked => None,
+        }
+    }
+
+    fn forget_facts(&self) {
+        let mut facts = self.0.facts.borrow_mut();
+        if !matches!(*facts, Inquiry::Closed) {
+            *facts = Inquiry::Idle;
+        }
+    }
+
+    /// The ops of a run, unless it has to be repeated with facts.
+    fn or_inquire(&self, resolved: Result<Vec<Vec<u8>>, Needs>) -> Option<Vec<Vec<u8>>> {
+        if resolved.is_err() {
+            self.0.facts.replace(Inquiry::Asked);
+        }
+        resolved.ok()
+    }
+
     /// A job that is for another state must not be used.
     fn abandon_jobs(&self) {
+        self.forget_facts();
         self.0.resolving.take();
         self.0.applying.take();
     }
@@ -87,6 +138,7 @@ impl StateMachine for Machine {
     fn apply(&mut self, context: &Context, op: &[u8]) -> Vec<u8> {
         let applying = self.0.applying.take();
         self.0.resolving.take();
+        self.forget_facts();
         let Some((_, job)) = applying.filter(|((known, _), _)| known == context) else {
             return self.store_mut().apply(context, op);
         };
@@ -109,23 +161,27 @@ impl StateMachine for Machine {
         let known = self.0.resolving.take().filter(|(known, _)| *known == key);
         let mut job = match known {
             Some((_, job)) => job,
+            None if matches!(*self.0.facts.borrow(), Inquiry::Asked) => return None,
             None => {
                 let own = (self.workers(), self.0.read_leases.get());
-                let run = |long| Run::new(&self.store(), context, header, long, own);
+                let run = |long| {
+                    Run::new(&self.store(), context, header, long, own).knowing(self.facts())
+                };
                 // Most scripts are short. One that isn't has changed nothing but its copy.
                 let is_short = !header.marks.contains(Marks::LONG);
-                if let (Workers::Threads, true) = (self.workers(), is_short)
-                    && let Some(ops) = run(false).resolve(body)
-                {
-                    return Some(ops);
+                if let (Workers::Threads, true) = (self.workers(), is_short) {
+                    let resolved = run(false).resolve(body);
+                    if resolved != Err(Needs::Worker) {
+                        return self.or_inquire(resolved);
+                    }
                 }
                 let (run, body) = (run(true), body.to_vec());
-                let work = move || run.resolve(&body).expect("a long run ends");
+                let work = move || run.resolve(&body);
                 self.workers().start(header.seed, work)
             }
         };
         if job.poll() {
-            return Some(job.join());
+            return self.or_inquire(job.join());
         }
         self.0.resolving.replace(Some((key, job)));
         None
@@ -152,7 +208,7 @@ impl StateMachine for Machine {
         }
         let own = (self.workers(), self.0.read_leases.get());
         let run = Run::new(&ahead, context, header, false, own);
-        run.ahead_of(&self.store()).resolve(body)
+        run.ahead_of(&self.store()).resolve(body).ok()
     }
 
     fn is_ready(&mut self, context: &Context, op: &[u8]) -> bool {

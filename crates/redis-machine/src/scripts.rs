@@ -5,6 +5,7 @@
 //! runs Lua, and a script that is stopped has changed nothing but the copy.
 
 mod cache;
+pub mod facts;
 mod functions;
 mod header;
 #[cfg(feature = "lua")]
@@ -22,6 +23,7 @@ use electrode_vr::Context;
 
 pub use cache::{KEPT_BYTES, TEXTS, digest};
 
+use facts::Facts;
 use functions::Function;
 
 use crate::acl::User;
@@ -48,6 +50,18 @@ pub const TOO_LONG: &str = "BUSY the script ran for more than 2 s: it changed no
 const TOO_EARLY: &str =
     "ERR the command needs every replica to run 0.3.0 or later: finish the upgrade";
 
+/// Stops a script that needs [`Facts`]. No client sees it.
+const LACKS_FACTS: &str = "ERR the script needs the state of the Redis port";
+
+/// Why a run has resolved nothing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Needs {
+    /// The first command needs a long run.
+    Worker,
+    /// It needs [`Facts`].
+    Facts,
+}
+
 /// A script with its arguments.
 #[derive(Debug)]
 #[cfg_attr(not(feature = "lua"), expect(dead_code, reason = "only Lua reads it"))]
@@ -63,6 +77,7 @@ struct Script<'a> {
     /// Its user, as rules and parsed; `None` may do everything.
     rules: &'a [u8],
     user: Option<Arc<User>>,
+    facts: Option<Arc<Facts>>,
     limits: Limits,
 }
 
@@ -89,6 +104,7 @@ pub(crate) struct Run {
     admin: Option<First>,
     /// The feature level of the op.
     level: u32,
+    facts: Option<Arc<Facts>>,
     long: bool,
     /// In the simulator, the number of commands after which it begins no further one.
     simulated: Option<u64>,
@@ -116,6 +132,7 @@ impl Run {
                 op: context.log_op,
             }),
             level: context.level,
+            facts: None,
             long,
             simulated: (workers != Workers::Threads).then_some(1 + (header.seed >> 32) % 8),
             started: Instant::now(),
@@ -130,12 +147,17 @@ impl Run {
         self
     }
 
+    /// The same with what the Redis port knows.
+    pub(crate) fn knowing(self, facts: Option<Arc<Facts>>) -> Run {
+        Run { facts, ..self }
+    }
+
     fn stage(&mut self) -> &mut Stage {
         self.stage.as_mut().expect("no script runs")
     }
 
-    /// The ops that replace the op with this body. `None`: its first command needs a long run.
-    pub(crate) fn resolve(mut self, body: &[u8]) -> Option<Vec<Vec<u8>>> {
+    /// The ops that replace the op with this body.
+    pub(crate) fn resolve(mut self, body: &[u8]) -> Result<Vec<Vec<u8>>, Needs> {
         let header = self.header;
         let result = match header.kind {
             Kind::Batch => self.run_units(body)?,
@@ -149,10 +171,10 @@ impl Run {
                 Results::refusal("ERR clients can't send this operation")
             }
         };
-        Some(self.stage?.into_ops(header, &result))
+        Ok((self.stage.expect("no script runs")).into_ops(header, &result))
     }
 
-    fn run_units(&mut self, body: &[u8]) -> Option<Vec<u8>> {
+    fn run_units(&mut self, body: &[u8]) -> Result<Vec<u8>, Needs> {
         self.started = Instant::now();
         let mut results = Results::default();
         for unit in Unit::all(body) {
@@ -168,7 +190,10 @@ impl Run {
             let (commands, stopped) = self.run_unit(&unit);
             let answers = &self.answers;
             match &stopped {
-                Some(_) if commands == 0 && !self.long && is_first => return None,
+                Some(Stopped(why)) if commands == 0 && is_first && why == LACKS_FACTS => {
+                    return Err(Needs::Facts);
+                }
+                Some(_) if commands == 0 && !self.long && is_first => return Err(Needs::Worker),
                 // It is first in the next op.
                 Some(_) if commands == 0 && !is_first => {}
                 Some(Stopped(error)) if commands == 0 => results.push(Outcome::Refused(error)),
@@ -179,7 +204,7 @@ impl Run {
                 break;
             }
         }
-        Some(results.encode())
+        Ok(results.encode())
     }
 
     /// Runs the first commands of a unit, or all of an atomic one. Returns their number, and what
@@ -311,6 +336,7 @@ impl Run {
             only_reads,
             rules,
             user,
+            facts: self.facts.clone(),
             limits: self.limits(),
         })
     }
@@ -346,6 +372,7 @@ impl Run {
             only_reads: function.has_flag("no-writes"),
             rules,
             user,
+            facts: self.facts.clone(),
             limits: self.limits(),
         })
     }

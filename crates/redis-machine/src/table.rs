@@ -591,6 +591,19 @@ const COMMANDS: &[(Command, Place)] = &[
         .in_categories(Categories::CONNECTION)
         .not_in(Categories::KEYSPACE),
     ),
+    here(
+        Here::WaitAof,
+        Command::new(
+            "waitaof",
+            4,
+            Group::Generic,
+            "7.2.0",
+            "Returns how many disks have every acknowledged write.",
+        )
+        .with(HERE)
+        .in_categories(Categories::CONNECTION)
+        .not_in(Categories::KEYSPACE),
+    ),
 ];
 
 /// Every command of the front and of the store. The front's come first.

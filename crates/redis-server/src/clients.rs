@@ -63,6 +63,8 @@ pub(crate) struct Details {
     pub(crate) subscriptions: [usize; 3],
     /// The number of commands since MULTI.
     pub(crate) queued: Option<usize>,
+    /// The number of keys that it watches.
+    pub(crate) watched: usize,
     pub(crate) is_blocked: bool,
     pub(crate) is_tracking: bool,
     /// Whether it has sent READONLY.
@@ -199,6 +201,11 @@ impl Client {
         self.details.borrow().subscriptions != [0; 3]
     }
 
+    /// In seconds.
+    pub(crate) fn age(&self, now: Time) -> u64 {
+        now.0.saturating_sub(self.since.0) / SECOND
+    }
+
     /// The connection in the words of CLIENT LIST: those fields that mean something here.
     pub(crate) fn line(&self, now: Time) -> String {
         let details = self.details.borrow();
@@ -211,13 +218,13 @@ impl Client {
         ];
         let flags: String = flags.iter().filter(|it| it.0).map(|it| it.1).collect();
         format!(
-            "id={} addr={} laddr={} name={} age={} idle={} flags={} db={} sub={} psub={} ssub={} multi={} omem={} cmd={} user={} \
+            "id={} addr={} laddr={} name={} age={} idle={} flags={} db={} sub={} psub={} ssub={} multi={} watch={} omem={} cmd={} user={} \
              lib-name={} lib-ver={} resp={}\n",
             self.id,
             self.peer,
             self.local,
             details.name,
-            now.0.saturating_sub(self.since.0) / SECOND,
+            self.age(now),
             now.0.saturating_sub(details.active.0) / SECOND,
             if flags.is_empty() { "N" } else { &flags },
             details.db,
@@ -227,6 +234,7 @@ impl Client {
             details
                 .queued
                 .map_or("-1".into(), |count| count.to_string()),
+            details.watched,
             self.mail.borrow().bytes,
             details.command.unwrap_or("NULL"),
             details.user,

@@ -187,11 +187,17 @@ impl Front {
             buffer: vec![0; READ_BYTES],
         };
         front.follow_policy();
+        front.serve_scripts();
         front
+    }
+
+    pub(crate) fn serve_scripts(&self) {
+        self.service.serve_scripts();
     }
 
     /// As [`electrode_driver::Front::poll`].
     pub fn poll(&mut self, replica: &mut Local<'_>, sockets: &mut dyn Transport) {
+        self.serve_scripts();
         if self.is_idle
             && self.own.is_unchanged(&self.service, replica)
             && self.standing.view == replica.view

@@ -228,6 +228,9 @@ impl Service {
             ("maxclients", self.settings.connections.to_string()),
             ("port", self.settings.port.to_string()),
             ("proto-max-bulk-len", MAX_REDIS_VALUE_BYTES.to_string()),
+            // Backups forward writes. StackExchange.Redis would otherwise refuse to send them one.
+            ("replica-read-only", "no".to_owned()),
+            ("slave-read-only", "no".to_owned()),
             ("save", String::new()),
             ("slowlog-log-slower-than", statistics.slow_after.to_string()),
             ("slowlog-max-len", statistics.slow_kept.to_string()),

@@ -3,6 +3,7 @@
 mod acl_against_redis;
 mod determinism;
 #[cfg(feature = "lua")]
+mod facts;
 mod functions;
 pub(crate) mod lab;
 mod lagging;

@@ -336,6 +336,8 @@ rules! {
     RequestStreamedOnce,
     /// It repeats one that has arrived and gets no answer.
     ArrivedRequestRepeated,
+    /// After READONLY, the first read after a connection's write waits for a read index.
+    LaggingReadSeesOwnWrite,
 }
 
 #[cfg(electrode_mutations)]

@@ -64,7 +64,7 @@ def call(stream, line):
 
 
 def apply_all(directory):
-    """The objects of the base, of the base grown to five, and of that accelerated."""
+    """The objects of the base, of the base grown to five, and of that with each overlay."""
     server = ApiServer(directory)
     server.kubectl("create", "namespace", "electrode")
     server.kubectl("label", "namespace", "electrode", "pod-security.kubernetes.io/enforce=restricted")
@@ -87,7 +87,7 @@ def apply_all(directory):
         config.writelines(f"replica electrode-{index}.{DOMAIN}:51510\n" for index in (3, 4))
     stateful_set = copy / "base/statefulset.yaml"
     stateful_set.write_text(stateful_set.read_text().replace("replicas: 3", "replicas: 5"))
-    variants = base, apply("base", True), apply("accelerated", False)
+    variants = base, apply("base", True), apply("sentinel", True), apply("accelerated", False)
     print(f"ok  Kubernetes {json.loads(server.kubectl('get', '--raw=/version'))['gitVersion']} accepts the manifests")
     server.stop()
     return variants
@@ -95,7 +95,7 @@ def apply_all(directory):
 
 def test(directory, binary):
     node = Node(directory, binary)
-    node.objects, grown, accelerated = apply_all(directory)
+    node.objects, grown, sentinel, accelerated = apply_all(directory)
     load = Load(node)
     load.start()
     node.wait_ready()
@@ -121,6 +121,28 @@ def test(directory, binary):
     node.wait_ready()
     assert node.pods[0].execute("member", "list").count("voter") == 5
     load.check("growth from 3 to 5")
+
+    node.objects = sentinel
+    node.roll()
+
+    def role(host):
+        with socket.create_connection((host, 6379), 5) as connection, connection.makefile("rwb") as stream:
+            call(stream, f"AUTH {PASSWORD}")
+            call(stream, "ROLE")
+            return [stream.readline() for _ in range(2)][1].strip()
+
+    def master_named_by(pod):
+        with socket.create_connection((pod.address, 26379), 5) as connection, connection.makefile("rwb") as stream:
+            if call(stream, "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster") == b"*2\r\n":
+                return [stream.readline() for _ in range(2)][1].strip().decode()
+
+    def name_one_master():
+        masters = [pod for pod in node.pods.values() if role(pod.address) == b"master"]
+        names = [[pod.address, f"electrode-{pod.index}.{DOMAIN}"] for pod in masters]
+        return len(masters) == 1 and all(master_named_by(pod) in names[0] for pod in node.pods.values())
+
+    node.wait("one master", name_one_master)
+    load.check("the Sentinel overlay")
 
     node.objects = accelerated
     node.roll()

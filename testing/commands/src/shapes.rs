@@ -233,6 +233,7 @@ hpexpire $h $R nx|xx|gt|lt? fields 3 $m $m $m
 hsetex $h px $R fields 2 $m $v $m $v
 hgetex $h px $R fields 2 $m $m
 restore $h 0 $b append|merge
+xread streams $q +
 spop $t $N?
 srandmember $t $N
 hrandfield $h $N withvalues?

@@ -11,26 +11,32 @@ use super::debian;
 use super::harness::Group;
 use super::jobs::{Worker, acknowledged_through_a_failover, succeeds, work_through_a_failover};
 
-fn installed() -> PathBuf {
+pub(super) fn installed() -> PathBuf {
     Path::new(env!("CARGO_TARGET_TMPDIR")).join("../tools/programs")
 }
 
 /// Whether the programs are installed. If not, the test is reported as skipped.
-fn are_installed() -> bool {
+pub(super) fn are_installed() -> bool {
     let reason = "`cargo xtask test redis::programs` installs the programs";
     require(installed().join("versions").is_file(), reason)
 }
 
-/// Runs a file of `programs`.
-fn program(file: &str) -> Command {
+/// A file of `programs`.
+pub(super) fn source(file: &str) -> PathBuf {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../testing/system/redis/programs");
+    path.join(file)
+}
+
+/// Runs one.
+pub(super) fn program(file: &str) -> Command {
     let mut command = match file.rsplit_once('.').unwrap().1 {
         "py" => Command::new(installed().join("python/bin/python")),
+        "php" => Command::new("php"),
         "js" => Command::new("node"),
         _ => Command::new("/usr/bin/ruby"),
     };
     command.env("NODE_PATH", installed().join("node_modules"));
-    command.arg(path.join(file)).stdin(Stdio::null());
+    command.arg(source(file)).stdin(Stdio::null());
     command
 }
 

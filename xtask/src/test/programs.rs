@@ -1,4 +1,4 @@
-//! Installs the programs that `testing/system/redis/programs.rs` runs.
+//! Installs the programs of `testing/system/redis/programs`.
 
 use std::fs;
 use std::process::Command;
@@ -8,9 +8,17 @@ use anyhow::{Context, Result, ensure};
 use crate::cargo::{root, target};
 use crate::{python, tools};
 
-/// Commands, with their Debian packages.
+/// Commands or files, with their Debian packages.
 const DEBIAN: &[(&str, &str)] = &[
     ("curl", "curl"),
+    ("go", "golang-go"),
+    (
+        "/usr/share/gocode/src/gopkg.in/redis.v5/redis.go",
+        "golang-gopkg-redis.v5-dev",
+    ),
+    ("haproxy", "haproxy"),
+    ("php", "php-cli"),
+    ("/usr/share/doc/php-redis/copyright", "php-redis"),
     ("node", "nodejs"),
     ("npm", "npm"),
     ("prometheus-redis-exporter", "prometheus-redis-exporter"),
@@ -30,8 +38,12 @@ pub(super) fn install() -> Result<()> {
         fs::read_to_string(&path).with_context(|| path.display().to_string())
     };
     let (requirements, packages) = (read("requirements.txt")?, read("package.json")?);
+    let go = read("clients/writer.go")?;
     let directory = target()?.join("tools/programs");
-    let (stamp, versions) = (directory.join("versions"), requirements.clone() + &packages);
+    let (stamp, versions) = (
+        directory.join("versions"),
+        requirements.clone() + &packages + &go,
+    );
     if fs::read_to_string(&stamp).is_ok_and(|installed| installed == versions) {
         return Ok(());
     }
@@ -41,5 +53,13 @@ pub(super) fn install() -> Result<()> {
     let mut npm = Command::new("npm");
     npm.args(["install", "--ignore-scripts", "--no-audit", "--no-fund"]);
     tools::output_of(npm.current_dir(&directory))?;
+    fs::write(directory.join("writer.go"), go)?;
+    let mut go = Command::new("go");
+    go.args(["build", "-o", "go-writer", "writer.go"]);
+    go.envs([("GO111MODULE", "off"), ("GOPATH", "/usr/share/gocode")]);
+    tools::output_of(
+        go.env("GOCACHE", directory.join("go"))
+            .current_dir(&directory),
+    )?;
     fs::write(&stamp, versions).with_context(|| stamp.display().to_string())
 }

@@ -40,7 +40,10 @@ const SCALED: &[&str] = &[
 /// These run the benchmarks, which no user's program depends on.
 const ALL: &[&str] = &["cli/system::bench::"];
 
-const PROGRAMS: &[&str] = &["cli/system::redis::programs::"];
+const PROGRAMS: &[&str] = &[
+    "cli/system::redis::failures::every_client::",
+    "cli/system::redis::programs::",
+];
 
 const CHILDREN: &[&str] = &[
     "cli/system::replica::replica_in_a_process_of_its_own",
@@ -67,6 +70,7 @@ const GATE: &[&str] = &[
     "cli/system::cli::completions::zsh",
     "cli/system::cli::man::all_pages",
     "cli/system::redis::failover::",
+    "cli/system::redis::failures::",
     "cli/system::redis::jobs::",
     "cli/system::redis::page::",
     "cli/system::redis::scripts::the_lock_of_redis_py",

@@ -9,8 +9,7 @@ use crate::table;
 /// The commands of Redis 7.2 that don't exist here. ACL files forbid many of them.
 const ABSENT: &str = "asking bgrewriteaof bgsave cluster debug failover \
     lastsave lolwut migrate module pfdebug pfselftest psync \
-    replicaof restore-asking save shutdown slaveof slowlog \
-    waitaof";
+    replicaof restore-asking save shutdown slaveof slowlog";
 
 /// The subcommands of Redis 7.2, besides `help`, that the table of commands doesn't declare.
 const UNDECLARED: &[(&str, &str)] = &[

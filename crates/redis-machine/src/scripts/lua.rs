@@ -16,6 +16,8 @@ mod values;
 
 use std::cell::RefCell;
 use std::collections::HashMap;
+use std::sync::LazyLock;
+use std::time::Instant;
 
 use electrode_store::Stage;
 use mlua::chunk::{Chunk, ChunkMode};
@@ -26,7 +28,7 @@ use mlua::{
 use super::cache::{self, digest};
 use super::functions::{Declared, Refusal};
 use super::header::{self, Header};
-use super::{Limits, Script, Stopped, TOO_LONG, error};
+use super::{LACKS_FACTS, Limits, Script, Stopped, TOO_LONG, error};
 use crate::REDIS_VERSION;
 use commands::{RUNNING, Running, with_running};
 use limits::{Deadline, INSTRUCTIONS, MEMORY, SHORT_MEMORY};
@@ -85,11 +87,16 @@ pub(super) fn play(
         user: script.user.clone(),
         only_reads: script.only_reads,
         protocol: Protocol::Two,
+        facts: script.facts.clone(),
+        lacks_facts: false,
     }));
     let played = INTERPRETERS_HERE.with_borrow_mut(|interpreters| interpreters.run(&script));
-    let stage = RUNNING.take().expect("it was set").stage;
+    let Running {
+        stage, lacks_facts, ..
+    } = RUNNING.take().expect("it was set");
     // A script that fails by itself keeps the writes before that, as in Redis.
     let answer = match limit_reached(played.as_ref().err()) {
+        _ if lacks_facts => Err(Stopped(LACKS_FACTS.into())),
         _ if stage.is_exceeded() => Err(Stopped(Stage::TOO_LARGE.into())),
         Some(stopped) => Err(stopped),
         None => Ok(played.unwrap_or_else(|failure| error(&text_of(&failure)))),
@@ -277,7 +284,7 @@ fn library(lua: &Lua) -> mlua::Result<Table> {
     };
     redis.set("setresp", lua.create_function(set_protocol)?)?;
     redis.set("REDIS_VERSION", REDIS_VERSION)?;
-    redis.set("REDIS_VERSION_NUM", 0x07_02_00)?;
+    redis.set("REDIS_VERSION_NUM", 0x07_04_00)?;
     let status = |lua: &Lua, text: LuaString| lua.create_table_from([("ok", text)]);
     redis.set("status_reply", lua.create_function(status)?)?;
     let error = |lua: &Lua, text: LuaString| {
@@ -369,11 +376,19 @@ fn protect(lua: &Lua, deadline: Deadline) -> mlua::Result<Function> {
         b"bit" => bit::library(lua).map(Some),
         b"cjson" => cjson::library(lua).map(Some),
         b"cmsgpack" => cmsgpack::library(lua).map(Some),
+        b"os" => os(lua).map(Some),
         b"struct" => structs::library(lua).map(Some),
         _ => Ok(None),
     };
     let prelude = text(lua, PRELUDE).set_name("=prelude");
     prelude.call((lua.create_function(caught)?, lua.create_function(open)?))
+}
+
+/// The table `os`. Its `clock` counts elapsed seconds, where Redis's counts those of the CPU.
+fn os(lua: &Lua) -> mlua::Result<Table> {
+    static START: LazyLock<Instant> = LazyLock::new(Instant::now);
+    let clock = lua.create_function(|_, ()| Ok(START.elapsed().as_secs_f64()))?;
+    lua.create_table_from([("clock", clock)])
 }
 
 /// The error for a value that a script has thrown.

@@ -66,5 +66,6 @@ pub enum Here {
     Unsubscribe,
     Unwatch,
     Wait,
+    WaitAof,
     Watch,
 }

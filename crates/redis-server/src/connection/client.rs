@@ -117,6 +117,13 @@ impl Connection {
                 (b"addr", _) => found.retain(|client| is(&client.peer)),
                 (b"laddr", _) => found.retain(|client| is(&client.local)),
                 (b"user", _) => found.retain(|client| is(&client.details.borrow().user)),
+                (b"maxage", _) => {
+                    let age =
+                        number(value).ok_or("ERR maxage is not an integer or out of range")?;
+                    let age = u64::try_from(age).ok().filter(|age| *age > 0);
+                    let age = age.ok_or("ERR maxage should be greater than 0")?;
+                    found.retain(|client| client.age(self.service.now.get()) >= age);
+                }
                 (b"skipme", b"yes" | b"no") => skips_own = word == b"yes",
                 _ => return Err("ERR syntax error".into()),
             }

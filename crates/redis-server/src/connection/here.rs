@@ -7,7 +7,6 @@ use electrode_store::command::{Command, Flags, Group};
 use electrode_redis_machine::table::{self, Here, Place};
 
 use super::client::Replies;
-use super::transaction::Watched;
 use super::{Connection, Purpose};
 use crate::protocol::encode::Protocol;
 use crate::protocol::parser::number;
@@ -142,13 +141,32 @@ impl Connection {
             }
             Here::Unsubscribe => self.unsubscribe(Kind::of(command), &words[1..]),
             Here::Unwatch => {
-                self.watched = Watched::default();
+                self.take_watched();
                 self.say(&Answer::Status("OK"));
             }
             // Each write was on so many backups before it was answered.
             Here::Wait => self.say(&Answer::Integer(self.service.backups())),
+            Here::WaitAof => self.wait_for_disks(words),
             Here::Watch => self.watch(words),
             Here::Sync => unreachable!("it is refused in a transaction"),
+        }
+    }
+
+    /// In disk mode each write was on a majority's disks before it was answered. One counts as local.
+    fn wait_for_disks(&mut self, words: &[&[u8]]) {
+        let on_disk = i64::from(self.service.settings.on_disk);
+        match [words[1], words[2], words[3]].map(number) {
+            [Some(1), Some(0..), Some(0..)] if on_disk == 0 => self.say(&Answer::Error(
+                "ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.",
+            )),
+            [Some(0 | 1), Some(0..), Some(0..)] => self.say_all([
+                Answer::Array(2),
+                Answer::Integer(on_disk),
+                Answer::Integer(on_disk * self.service.backups()),
+            ]),
+            _ => self.say(&Answer::Error(
+                "ERR value is not an integer or out of range",
+            )),
         }
     }
 
@@ -185,7 +203,7 @@ impl Connection {
     fn reset(&mut self) {
         self.allow_lag(false);
         self.take_transaction();
-        self.watched = Watched::default();
+        self.take_watched();
         self.stop_tracking();
         self.stop_monitoring();
         (self.db, self.client.details.borrow_mut().db) = (0, 0);

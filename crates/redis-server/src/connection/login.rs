@@ -8,13 +8,10 @@ use electrode_store::command::{Command, Flags};
 use super::Connection;
 use crate::protocol::encode::Protocol;
 use crate::service::Role;
+use electrode_redis_machine::REDIS_VERSION;
 use electrode_redis_machine::acl::{DEFAULT_USER, User};
 
 const WRONG_PASSWORD: &str = "WRONGPASS invalid username-password pair or user is disabled.";
-
-/// The version in HELLO's reply. redis-py refuses client-side caching below 7.4, though it uses
-/// nothing that 7.2 lacks. Libraries choose their commands by INFO, which reports 7.2.
-const HELLO_VERSION: &str = "7.4.0";
 
 impl Connection {
     /// Whether the user may run the command with these words; if not, the error.
@@ -138,7 +135,7 @@ impl Connection {
             text("server"),
             text("redis"),
             text("version"),
-            text(HELLO_VERSION),
+            text(REDIS_VERSION),
             text("proto"),
             Answer::Integer(self.protocol.version().into()),
             text("id"),

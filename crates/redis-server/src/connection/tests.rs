@@ -510,7 +510,7 @@ fn every_command_is_described_in_both_versions() {
         }
         assert!(
             lab.say(&connection, b"info\r\n")
-                .contains("redis_version:7.2.0 ")
+                .contains("redis_version:7.4.0 ")
         );
         assert!(lab.say(&connection, b"time\r\n").starts_with("*2 $10 "));
         assert!(

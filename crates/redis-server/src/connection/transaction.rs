@@ -169,7 +169,12 @@ impl Connection {
         let transaction = self.transaction.take()?;
         self.client.details.borrow_mut().queued = None;
         self.caching.end_command();
-        Some((transaction, mem::take(&mut self.watched)))
+        Some((transaction, self.take_watched()))
+    }
+
+    pub(super) fn take_watched(&mut self) -> Watched {
+        self.client.details.borrow_mut().watched = 0;
+        mem::take(&mut self.watched)
     }
 
     pub(super) fn discard(&mut self) {
@@ -278,6 +283,7 @@ impl Connection {
                 .entry((self.db, key.to_vec()))
                 .or_insert(version);
         }
+        self.client.details.borrow_mut().watched = self.watched.versions.len();
         self.say(&Answer::Status("OK"));
     }
 }

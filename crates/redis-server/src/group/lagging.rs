@@ -3,6 +3,7 @@
 
 use electrode_store::batch::ReadIndex;
 use electrode_vr::Time;
+use electrode_vr::rules::{Rule, kept};
 
 use super::{Front, MS};
 
@@ -39,7 +40,7 @@ impl Front {
         };
         let recency = slot.connection.recency;
         if !recency.allows_lag
-            || recency.is_ahead
+            || (recency.is_ahead && kept(Rule::LaggingReadSeesOwnWrite))
             || self.standing.is_catching_up
             || service.is_out_of_service()
             || service.machine.store().changes() < recency.changes

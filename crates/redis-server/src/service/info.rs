@@ -9,6 +9,7 @@ use super::Service;
 use crate::clients::Client;
 use crate::pubsub::Kind;
 use electrode_redis_machine::scripts;
+use electrode_redis_machine::scripts::facts::{self, Facts, is_asked};
 
 pub(super) type Fields = Vec<(String, String)>;
 
@@ -19,8 +20,8 @@ macro_rules! fields {
 }
 pub(super) use fields;
 
-/// A section's name, whether INFO has it without arguments, and its fields.
-type Section = (&'static str, bool, fn(&Service, &Client) -> Fields);
+/// A section's name, whether INFO has it without arguments, and its fields for a client or a script.
+type Section = (&'static str, bool, fn(&Service, Option<&Client>) -> Fields);
 
 const SECTIONS: &[Section] = &[
     ("Server", true, Service::server),
@@ -39,7 +40,9 @@ const SECTIONS: &[Section] = &[
 /// The Sentinel port may be open to anyone, so it reports nothing about the data or its clients.
 const SENTINEL_SECTIONS: &[Section] = &[
     ("Server", true, Service::server),
-    ("Sentinel", true, Service::sentinel),
+    ("Sentinel", true, |it, client| {
+        client.map_or(Vec::new(), |client| it.sentinel(client))
+    }),
 ];
 
 impl Service {
@@ -49,37 +52,62 @@ impl Service {
             true => SENTINEL_SECTIONS,
             false => SECTIONS,
         };
-        let is_asked = |name: &str| {
-            asked
-                .iter()
-                .any(|it| it.eq_ignore_ascii_case(name.as_bytes()))
-        };
-        let mut text = String::new();
-        for &(name, is_usual, fields) in sections {
-            let by_default = is_usual && (asked.is_empty() || is_asked("default"));
-            if by_default || [name, "all", "everything"].into_iter().any(is_asked) {
-                let start = if text.is_empty() { "" } else { "\r\n" };
-                write!(text, "{start}# {name}\r\n").expect("a string takes everything");
-                for (field, value) in fields(self, client) {
-                    write!(text, "{field}:{value}\r\n").expect("a string takes everything");
-                }
-            }
-        }
-        text
+        let asked =
+            (sections.iter()).filter(|(name, is_usual, _)| is_asked(name, *is_usual, asked));
+        let texts: Vec<_> = asked
+            .map(|it| self.section(it, Some(client)).text)
+            .collect();
+        texts.join("\r\n")
     }
 
-    fn server(&self, client: &Client) -> Fields {
+    fn section(
+        &self,
+        &(name, is_usual, fields): &Section,
+        client: Option<&Client>,
+    ) -> facts::Section {
+        let mut text = format!("# {name}\r\n");
+        for (field, value) in fields(self, client) {
+            write!(text, "{field}:{value}\r\n").expect("a string takes everything");
+        }
+        facts::Section {
+            name,
+            is_usual,
+            text,
+        }
+    }
+
+    /// Answers a script that waits for INFO or PUBSUB.
+    pub(crate) fn serve_scripts(&self) {
+        self.machine.supply(|| {
+            let channels = &self.hub.borrow().channels;
+            let subscribers = |kind| {
+                let names = channels.names(kind).into_iter();
+                names
+                    .map(|name| (name.to_vec(), channels.subscribers(kind, name)))
+                    .collect()
+            };
+            Facts {
+                info: SECTIONS.iter().map(|it| self.section(it, None)).collect(),
+                channels: subscribers(Kind::Channel),
+                shard_channels: subscribers(Kind::Shard),
+                patterns: channels.names(Kind::Pattern).len(),
+            }
+        });
+    }
+
+    fn server(&self, client: Option<&Client>) -> Fields {
+        let at_sentinel = client.filter(|it| it.is_sentinel);
         let now = self.now.get();
         let up = (now.0 - self.started.get().unwrap_or(now).0) / 1_000_000_000;
         fields! {
             "redis_version": REDIS_VERSION,
             "electrode_version": env!("CARGO_PKG_VERSION"),
-            "redis_mode": client.mode(),
+            "redis_mode": client.map_or("standalone", Client::mode),
             "os": std::env::consts::OS,
             "arch_bits": usize::BITS,
             "process_id": std::process::id(),
             "run_id": format!("{:040x}", self.hub.borrow().peers.own),
-            "tcp_port": if client.is_sentinel { client.local.port() } else { self.settings.port },
+            "tcp_port": at_sentinel.map_or(self.settings.port, |it| it.local.port()),
             "server_time_usec": wall_time().as_micros(),
             "uptime_in_seconds": up,
             "uptime_in_days": up / 86_400,

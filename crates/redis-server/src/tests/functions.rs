@@ -158,6 +158,7 @@ fn the_commands_of_level_3_wait_for_it_and_then_name_the_reason() {
         "hsetex h fields 1 a 1",
         "set k v ifne x",
         "delex k",
+        "xread streams s +",
     ] {
         let mut lab = Lab::with("", Kv::default(), level::BATCHES);
         let stream = lab.connect();

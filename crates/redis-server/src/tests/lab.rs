@@ -174,10 +174,12 @@ impl Lab {
     pub(crate) fn execute(&mut self, op: &[u8]) -> Vec<u8> {
         let context = self.context();
         let ops = match self.machine.needs_resolving(op) {
-            true => std::iter::repeat_with(|| self.machine.resolve(&context, op))
-                .flatten()
-                .next()
-                .unwrap(),
+            true => loop {
+                if let Some(ops) = self.machine.resolve(&context, op) {
+                    break ops;
+                }
+                self.front.serve_scripts();
+            },
             false => vec![op.to_vec()],
         };
         let mut result = Vec::new();

@@ -30,6 +30,7 @@ fn values_become_answers_and_answers_values() {
         ("return 3.99", ":3 "),
         ("return {1, 'a', {2}, nil, 5}", "*3 :1 $1 a *1 :2 "),
         ("return true", ":1 "),
+        ("return os.clock() <= os.clock()", ":1 "),
         ("return false", "$-1 "),
         ("return {ok = 'fine'}", "+fine "),
         ("return redis.error_reply('MY error')", "-MY error "),
@@ -82,7 +83,8 @@ fn errors_say_what_happened_and_can_be_caught() {
         ("local nothing return nothing.field", "nil value"),
         ("return redis.call()", "at least one argument"),
         ("return redis.call('watch', 'n')", "not allowed from script"),
-        ("return os.time()", "nonexistent global variable 'os'"),
+        ("return os.time()", "attempt to call field 'time'"),
+        ("return io.read()", "nonexistent global variable 'io'"),
         (
             "return dofile('/etc/passwd')",
             "nonexistent global variable 'dofile'",

@@ -1,6 +1,6 @@
 //! The replica's memory, and the space on the filesystem of its state directory.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,7 +30,9 @@ impl Machine {
     pub(super) async fn metrics(&self) -> Vec<Metric> {
         let resident = resident_bytes()
             .map(|bytes| ("resident_bytes", "Resident memory of the process.", bytes));
-        let mut metrics = Vec::from_iter(resident);
+        let help = "Memory of the machine, or the limit of the process's cgroup if that is less.";
+        let limit = memory_limit(Path::new("/")).map(|bytes| ("memory_limit_bytes", help, bytes));
+        let mut metrics = Vec::from_iter(resident.into_iter().chain(limit));
         if let Some([free, size]) = self.space().await {
             metrics.extend([
                 (
@@ -77,4 +79,50 @@ fn resident_bytes() -> Option<u64> {
     let pages = std::fs::read_to_string("/proc/self/statm").ok()?;
     let pages: u64 = pages.split(' ').nth(1)?.parse().ok()?;
     Some(pages * rustix::param::page_size() as u64)
+}
+
+/// `root` has `proc` and `sys`. The limit of each enclosing cgroup applies, in cgroup version 2 or 1.
+fn memory_limit(root: &Path) -> Option<u64> {
+    let read = |path: &Path| std::fs::read_to_string(root.join(path)).unwrap_or_default();
+    let memory = read(Path::new("proc/meminfo"));
+    let kib = memory
+        .strip_prefix("MemTotal:")?
+        .split_whitespace()
+        .next()?;
+    let mut limit = kib.parse::<u64>().ok()? << 10;
+    for line in read(Path::new("proc/self/cgroup")).lines() {
+        let (mount, file, own) = match line.splitn(3, ':').collect::<Vec<_>>()[..] {
+            [_, "", own] => ("sys/fs/cgroup", "memory.max", own),
+            [_, "memory", own] => ("sys/fs/cgroup/memory", "memory.limit_in_bytes", own),
+            _ => continue,
+        };
+        let groups = Path::new(own.trim_start_matches('/')).ancestors();
+        let texts = groups.map(|group| read(&Path::new(mount).join(group).join(file)));
+        limit = texts
+            .filter_map(|it| it.trim().parse().ok())
+            .fold(limit, u64::min);
+    }
+    Some(limit)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_lowest_limit_of_the_machine_and_the_cgroups_counts() {
+        let root = tempfile::tempdir().unwrap();
+        for (path, text, limit) in [
+            ("proc/meminfo", "MemTotal:   8 kB\nMemFree: 1 kB\n", 8192),
+            ("proc/self/cgroup", "4:memory:/c\n0::/a/b\n", 8192),
+            ("sys/fs/cgroup/a/b/memory.max", "max\n", 8192),
+            ("sys/fs/cgroup/a/memory.max", "5000\n", 5000),
+            ("sys/fs/cgroup/memory/memory.limit_in_bytes", "4000\n", 4000),
+        ] {
+            let path = root.path().join(path);
+            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+            std::fs::write(path, text).unwrap();
+            assert_eq!(memory_limit(root.path()), Some(limit), "{text}");
+        }
+    }
 }

@@ -18,7 +18,8 @@ family! { Stream:
     "xlen" 2 Read(xlen) [FAST] (1 1 1) "5.0.0" "Returns the number of entries."
         .needs(Nothing);
     "xrange" -4 Read(xrange) [] (1 1 1) "5.0.0" "Returns the entries between two IDs.";
-    "xread" -4 Read(xread) [BLOCKING] (0 0 0 stream_keys) "5.0.0" "Returns the entries after an ID of several streams, and may wait for one.";
+    "xread" -4 Read(xread) [BLOCKING] (0 0 0 stream_keys) "5.0.0" "Returns the entries after an ID of several streams, and may wait for one."
+        .level_by(level_of_xread);
     "xrevrange" -4 Read(xrevrange) [] (1 1 1) "5.0.0" "Returns the entries between two IDs, the highest first.";
     "xsetid" -3 Write(xsetid) [DENYOOM FAST ALWAYS_NOTIFIES] (1 1 1) "5.0.0" "Sets the last ID of a stream."
         .needs(Write);
@@ -518,6 +519,14 @@ impl<'a> Reading<'a> {
     }
 }
 
+/// The ID `+` asks for a stream's last entry.
+fn level_of_xread(words: &[&[u8]]) -> u32 {
+    match words[words.len() - stream_keys(words).len()..].contains(&&b"+"[..]) {
+        true => level::SETTINGS,
+        false => level::FIRST,
+    }
+}
+
 /// Of streams with new entries, as many entries as fit. If there is none and the client waits, the
 /// answer has the IDs to go on from, since a `$` means the last one at this time. The server in front
 /// keeps them.
@@ -532,6 +541,11 @@ fn xread(space: &Keyspace, call: &mut Call<'_>) -> Done {
         let last = stream.map_or(Id::MIN, |stream| stream.head().last);
         let after = match *after {
             b"$" => last,
+            b"+" if call.level() >= level::SETTINGS => {
+                let newest =
+                    stream.and_then(|it| Some(it.part(it.entries(Id::MIN, Id::MAX).next_back()?)));
+                newest.and_then(|it| it.id().previous()).unwrap_or(last)
+            }
             b">" => {
                 return Err(Failure::error(
                     "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option.",

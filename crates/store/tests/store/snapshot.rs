@@ -180,5 +180,8 @@ fn long_strings_of_two_levels_keep_their_digests_in_a_snapshot() {
         digests.push(kv.digest().0);
     }
     // Checkpoints store them.
-    assert_eq!([digests[2], digests[5]], [0, 0]);
+    assert_eq!(
+        [digests[2], digests[5]],
+        [4_202_020_504_370_974_999, 12_149_980_809_720_509_730]
+    );
 }

@@ -37,17 +37,26 @@ fn begin(world: &mut World, load: u64) -> Result<(), Violation> {
     checked(world)
 }
 
+fn has_caught_up(world: &World) -> bool {
+    let commit = |node| {
+        world
+            .process(node)
+            .map_or(0, |it| it.core().snapshot().commit.0)
+    };
+    world.is_normal(2) && commit(2) + 4 >= commit(0)
+}
+
 /// A backup loses a state whose transfer takes longer than clients need to fill the log.
 ///
 /// # Errors
 /// It doesn't come back, or another rule was broken.
 pub fn run_recovery_under_load(seed: u64, programs: &Rc<Programs>) -> Result<Report, Failure> {
     let mut plan = plan(seed);
-    (plan.large, plan.keys, plan.think) = (3000, 40, 4 * MS);
+    (plan.large, plan.keys, plan.think) = (3000, 60, 4 * MS);
     plan.limits = Limits {
-        checkpoint_bytes: 4000,
+        checkpoint_ops: 2,
         batch_ops: 2,
-        chunk_bytes: 128,
+        chunk_bytes: 32,
         chunks_ahead: 0,
         ..plan.limits
     };
@@ -55,11 +64,11 @@ pub fn run_recovery_under_load(seed: u64, programs: &Rc<Programs>) -> Result<Rep
         begin(world, 500 * MS)?;
         world.crash(2, Some(MS));
         let end = world.now + RECOVERED_IN;
-        while !world.is_normal(2) && world.now < end {
+        while !has_caught_up(world) && world.now < end {
             world.run_until(world.now + 20 * MS);
             checked(world)?;
         }
-        match world.is_normal(2) {
+        match has_caught_up(world) {
             true => Ok(report(world)),
             false => Err(broken(RECOVERS, world.describe())),
         }

@@ -51,7 +51,11 @@ const OF_REDIS: [Rule; 11] = [
 ];
 
 /// The same for the seeds whose settings and users change.
-const OF_SETTINGS: [Rule; 2] = [Rule::LostReplicaProposesNothing, Rule::UsersConfirmedFirst];
+const OF_SETTINGS: [Rule; 3] = [
+    Rule::LostReplicaProposesNothing,
+    Rule::UsersConfirmedFirst,
+    Rule::LaggingReadSeesOwnWrite,
+];
 
 /// Runs a seed with the workload that can notice this rule; without one, with the ledger.
 fn run_seed(seed: u64, rule: Option<Rule>, programs: &Rc<Programs>) -> Option<Failure> {

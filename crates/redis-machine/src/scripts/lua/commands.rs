@@ -13,6 +13,8 @@ use super::values::Protocol;
 use super::{reply, values};
 use crate::acl::User;
 use crate::clock::time;
+use crate::scripts::LACKS_FACTS;
+use crate::scripts::facts::Facts;
 use crate::table::{self, Here, Place};
 
 /// What the commands of a running script work on.
@@ -23,6 +25,9 @@ pub(super) struct Running {
     pub(super) user: Option<Arc<User>>,
     pub(super) only_reads: bool,
     pub(super) protocol: Protocol,
+    pub(super) facts: Option<Arc<Facts>>,
+    /// Whether it has asked for them in vain.
+    pub(super) lacks_facts: bool,
 }
 
 thread_local! {
@@ -40,7 +45,7 @@ pub(super) fn call(lua: &Lua, words: &Variadic<Value>, raises: bool) -> mlua::Re
     Deadline.check()?;
     let (answer, protocol) = with_running(|running| {
         let answer = with_words(words, |words| running.call(words));
-        if running.stage.is_exceeded() {
+        if running.stage.is_exceeded() || running.lacks_facts {
             Deadline::expire();
         }
         (
@@ -100,6 +105,11 @@ fn with_words<R>(
 }
 
 impl Running {
+    fn facts(&mut self) -> Result<&Facts, String> {
+        self.lacks_facts = self.facts.is_none();
+        self.facts.as_deref().ok_or_else(|| LACKS_FACTS.into())
+    }
+
     /// Runs a command, and returns the items of its answer.
     fn call(&mut self, words: &[&[u8]]) -> Result<Vec<u8>, String> {
         let found = table::locate(words[0]).filter(|(it, _)| it.level <= self.stage.level());
@@ -125,6 +135,14 @@ impl Running {
             (Place::Here(Here::Select), [_, db]) => self.stage.call(&[b"select", db]).to_vec(),
             // The script's writes haven't been replicated yet.
             (Place::Here(Here::Wait), _) => items(&[Answer::Integer(0)]),
+            (Place::Here(Here::WaitAof), _) => {
+                items(&[Answer::Array(2), Answer::Integer(0), Answer::Integer(0)])
+            }
+            (Place::Here(Here::Info), [_, asked @ ..]) => self.facts()?.info(asked),
+            (Place::Here(Here::PubSub), [_, sub, rest @ ..]) => {
+                (self.facts()?.pubsub(sub, rest))
+                    .ok_or("ERR Unknown Redis command called from script")?
+            }
             (Place::Here(Here::Ping), [_]) => items(&[Answer::Status("PONG")]),
             (Place::Here(Here::Ping | Here::Echo), [_, text]) => items(&[Answer::Bulk(text)]),
             (Place::Here(Here::Time), _) => {

@@ -4,12 +4,14 @@
 //! Every replica has to compute the same result for each op. A list that is never evicted has to end with
 //! every acknowledged element. A change applies once, and holds at every replica. A replica that has lost
 //! its state comes back with old files, which change nothing and let no removed user write.
+//! Reads after READONLY never go backwards. Each process announces another port, and all replicas learn it.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use electrode_redis_machine::acl::Users;
+use electrode_redis_machine::settings::ports::{Address, Ports};
 use electrode_redis_machine::settings::{self, Given, USERS_FILE};
 use electrode_redis_server::net::memory::Stream;
 use electrode_redis_server::{Files, Settings};
@@ -21,8 +23,11 @@ use electrode_test_commands::Workload;
 use super::replies::Reply;
 use super::{Counts, MS, Shared, levels};
 
-pub(super) const KINDS: [&str; 7] = [
+pub(super) const KINDS: [&str; 10] = [
     "any",
+    "function",
+    "lagging read",
+    "announcement",
     "script",
     "push",
     "setting",
@@ -40,6 +45,7 @@ const STALE: u64 = 777;
 
 /// It passes its arguments to a command.
 const SCRIPT: &str = "return redis.pcall(unpack(ARGV))";
+const LIBRARY: &str = "#!lua name=a\nredis.register_function('run', function(_, words) return redis.pcall(unpack(words)) end)";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Role {
@@ -50,6 +56,8 @@ enum Role {
     /// The same as the user that is removed.
     Removed,
     Operator,
+    /// Increments and reads a counter after READONLY.
+    Lagging,
     /// Reads the list and the settings at this replica, in the end.
     Auditor(usize),
 }
@@ -63,6 +71,7 @@ enum Asked {
     Setting,
     Removal,
     Login,
+    Counter,
     Audit,
 }
 
@@ -73,6 +82,8 @@ struct Client {
     /// Its connection, and when the process at its other end started.
     connection: Option<(Stream, u64)>,
     is_logged_in: bool,
+    /// The counter's last value on this connection.
+    counter: u64,
     input: Vec<u8>,
     /// The replies so far, and how many it needs.
     waiting: Option<(Asked, Vec<Reply>, usize)>,
@@ -90,6 +101,7 @@ struct History {
     quotas: Vec<u64>,
     removed_at: Option<u64>,
     audits: BTreeMap<usize, Vec<Reply>>,
+    went_backwards: Option<String>,
 }
 
 /// A replica's record of its flags.
@@ -131,6 +143,7 @@ pub(crate) fn run(seed: u64, programs: &Rc<Programs>) -> Result<Counts, Failure>
         Role::Pusher,
         Role::Removed,
         Role::Operator,
+        Role::Lagging,
     ];
     let clients = roles.map(|role| Client::new(role, random.next()));
     let service = Rc::new(Operated {
@@ -158,6 +171,20 @@ fn words(line: &str) -> Vec<String> {
     line.split(' ').map(str::to_owned).collect()
 }
 
+/// The same commands as calls of a function, after one that loads it.
+fn by_function(calls: impl IntoIterator<Item = Vec<String>>) -> Vec<Vec<String>> {
+    let load = [words("function load replace"), vec![LIBRARY.into()]].concat();
+    let calls = calls
+        .into_iter()
+        .map(|call| [words("fcall run 0"), call].concat());
+    [load].into_iter().chain(calls).collect()
+}
+
+/// The port of a process that started at this time.
+fn port_at(started: u64) -> u16 {
+    u16::try_from(1 + started / MS % 60_000).unwrap()
+}
+
 impl Client {
     fn new(role: Role, seed: u64) -> Client {
         let workload = Workload::new(seed, 4 << 10);
@@ -166,6 +193,7 @@ impl Client {
             workload,
             connection: None,
             is_logged_in: false,
+            counter: 0,
             input: Vec::new(),
             waiting: None,
             next_at: 0,
@@ -183,10 +211,13 @@ impl Client {
         };
         let calls = (0..=random.index(3)).flat_map(|_| self.workload.calls());
         let mut calls: Vec<_> = calls.filter(stays).collect();
-        let kind = random.pick(&["any", "any", "script", "transaction"]);
+        let kind = random.pick(&["any", "any", "script", "function", "transaction"]);
         if kind == "script" {
             let script = |call| [vec!["eval".into(), SCRIPT.into(), "0".into()], call].concat();
             calls = calls.into_iter().take(3).map(script).collect();
+        } else if kind == "function" {
+            calls = by_function(calls.into_iter().take(3));
+            calls.extend(random.chance(300).then(|| words("function delete a")));
         } else if kind == "transaction" {
             calls = [vec![words("multi")], calls, vec![words("exec")]].concat();
         }
@@ -235,6 +266,23 @@ impl History {
         *self.counts.entry(kind).or_default() += 1;
     }
 
+    /// Takes the reply to a read or an increment of the counter.
+    fn see_counter(&mut self, client: &mut Client, reply: &Reply) {
+        let value = match reply {
+            Reply::Text(text) => text.parse().unwrap(),
+            Reply::Nil => 0,
+            _ => return,
+        };
+        if value < client.counter {
+            self.went_backwards = Some(format!(
+                "a connection read {value} after {}",
+                client.counter
+            ));
+        }
+        client.counter = value;
+        self.count("lagging read");
+    }
+
     fn take(&mut self, role: Role, asked: Asked, replies: Vec<Reply>, now: u64) {
         let last = replies.last().expect("there was a command");
         if replies.iter().any(|reply| reply.is_error("OOM")) {
@@ -262,9 +310,12 @@ impl History {
                 if matches!(&replies[3], Reply::Text(info) if !info.contains("evicted_keys:0")) {
                     self.count("evicted");
                 }
+                if matches!(&replies[4], Reply::Array(others) if !others.is_empty()) {
+                    self.count("announcement");
+                }
                 self.audits.insert(replica, replies);
             }
-            (Asked::Audit | Asked::Login, _) => {}
+            (Asked::Audit | Asked::Login | Asked::Counter, _) => {}
         }
     }
 }
@@ -297,7 +348,7 @@ impl Operated {
                 fronts[&replica].0.connect(1 << 20),
                 self.replicas.borrow()[&replica].1,
             ));
-            client.is_logged_in = false;
+            (client.is_logged_in, client.counter) = (false, 0);
         }
         if client.role == Role::Removed && !client.is_logged_in {
             return client.send(Asked::Login, &[words("auth old secret")]);
@@ -316,9 +367,21 @@ impl Operated {
                 {
                     history.refused.insert(number);
                 }
-                (Asked::Push(number), format!("rpush lock:list {number}"))
+                let line = format!("rpush lock:list {number}");
+                if client.role == Role::Pusher
+                    && self.shared.has_settings.get()
+                    && random.chance(300)
+                {
+                    return client.send(Asked::Push(number), &by_function([words(&line)]));
+                }
+                (Asked::Push(number), line)
             }
             Role::Operator => self.change(random, now),
+            Role::Lagging => {
+                client.next_at = now + random.pick(&[0, 0, 20 * MS]);
+                let name = random.pick(&["incr", "get", "get"]);
+                (Asked::Counter, format!("readonly;{name} lock:counter"))
+            }
             Role::Auditor(_) => {
                 let events = if self.audits_events.get() {
                     " notify*"
@@ -326,12 +389,36 @@ impl Operated {
                     ""
                 };
                 let line = format!(
-                    "lrange lock:list 0 -1;config get max* read*{events};acl users;info stats"
+                    "lrange lock:list 0 -1;config get max* read*{events};acl users;info stats;sentinel sentinels a"
                 );
                 (Asked::Audit, line)
             }
         };
         client.send(asked, &lines.split(';').map(words).collect::<Vec<_>>());
+    }
+
+    /// Each replica lists the others by the ports of their last processes.
+    fn check_announcements(&self, history: &History) -> Result<(), String> {
+        let replicas = self.replicas.borrow();
+        let is_current = |node: &Reply| {
+            replicas.iter().any(|(index, (_, started))| {
+                let address = [
+                    Reply::of(format!("r{index}")),
+                    Reply::of("port"),
+                    Reply::of(port_at(*started)),
+                ];
+                matches!(node, Reply::Array(fields) if fields[3..6] == address)
+            })
+        };
+        for (replica, audit) in history.audits.iter().filter(|_| self.audits_events.get()) {
+            if matches!(&audit[4], Reply::Array(nodes) if !nodes.iter().all(is_current)) {
+                return Err(format!(
+                    "replica {replica} lists an old port: {:?}",
+                    audit[4]
+                ));
+            }
+        }
+        Ok(())
     }
 
     fn change(&self, random: &mut Random, now: u64) -> (Asked, String) {
@@ -384,6 +471,15 @@ impl Service for Operated {
                 given,
                 settled,
                 files,
+                ports: Some(Ports {
+                    data: Address {
+                        host: format!("r{}", started.replica),
+                        port: port_at(now),
+                    },
+                    sentinel: None,
+                    has_roles: true,
+                    only_at: None,
+                }),
                 ..Settings::default()
             },
         )
@@ -396,6 +492,9 @@ impl Service for Operated {
             if let Some((asked, replies)) = client.receive() {
                 client.is_logged_in |=
                     matches!(asked, Asked::Login) && replies == [Reply::of("OK")];
+                if matches!(asked, Asked::Counter) {
+                    history.see_counter(client, &replies[1]);
+                }
                 history.take(client.role, asked, replies, now);
             }
             let has_work = match client.role {
@@ -432,6 +531,8 @@ impl Service for Operated {
 
     fn verdict(&self) -> Result<(), String> {
         let history = self.history.borrow();
+        history.went_backwards.clone().map_or(Ok(()), Err)?;
+        self.check_announcements(&history)?;
         let mut quotas: Vec<u64> = self
             .shared
             .results
