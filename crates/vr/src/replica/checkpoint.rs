@@ -227,6 +227,7 @@ impl<S: StateMachine> Replica<S> {
             self.furthest_behind().map(|(_, op)| op),
             self.repairs.needs_log_after(),
             self.resumes_after(),
+            self.pinned.as_ref().map(|checkpoint| checkpoint.op),
             Some(resent),
         ];
         let end = needed

@@ -65,7 +65,8 @@ impl<S: StateMachine> Replica<S> {
                     return;
                 };
                 // Releases before 0.3.0 don't know the flag. None takes part once settings are stored.
-                let has_bulk = self.machine.stored_settings().is_some();
+                // But one that is started on such a journal would set it aside as damaged.
+                let has_bulk = self.machine.stored_settings().is_some() && !self.on_disk();
                 self.append(batch.into_iter().map(|entry| {
                     let is_bulk = has_bulk && entry.op.len() >= BULK_BYTES;
                     entry.with_bulk(is_bulk)

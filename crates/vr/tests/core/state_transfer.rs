@@ -706,3 +706,30 @@ fn the_log_that_is_kept_for_who_fetches_has_a_bound_in_bytes() {
     }
     assert!(longest <= most, "{longest} of {most}");
 }
+
+#[test]
+fn the_log_follows_a_pinned_checkpoint_whose_peer_has_just_fallen_silent() {
+    let mut config = small(1);
+    (config.limits.checkpoint_ops, config.limits.checkpoint_bytes) = (1000, 5000);
+    let mut source = Bench::normal(config);
+    let op = "a".repeat(1000);
+    for number in 1..=20 {
+        if number == 8 {
+            let question = GetCheckpoint {
+                sign: LifeSign(0),
+                view: View(0),
+                nonce: Nonce(1),
+                op: source.shows().checkpoint,
+                offset: 0,
+            };
+            assert_eq!(source.hear(2, Message::GetCheckpoint(question)).len(), 1);
+        } else if number == 20 {
+            // No tick comes between the end of the patience and the next commit.
+            source.now = source.now.plus(900 * MS);
+        }
+        let mut entries = entries(&[&op]);
+        entries[0].request.0 = number;
+        source.hear(0, Message::Prepare(prepare(0, number, number - 1, entries)));
+    }
+    assert_eq!(source.shows().commit, OpNumber(19));
+}
