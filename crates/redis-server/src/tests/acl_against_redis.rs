@@ -37,7 +37,7 @@ fn declared() -> Vec<(String, &'static Command)> {
         let subcommands = command.subcommands.iter();
         all.extend(subcommands.map(|it| (format!("{}|{}", command.name, it.name), it)));
     }
-    let is_in_7_0 = |it: &Command| it.since < "7.4";
+    let is_in_7_0 = |it: &Command| it.since < "7.2";
     all.retain(|(_, command)| is_in_7_0(command));
     all.retain(|(name, _)| !NEWER.iter().any(|newer| name.starts_with(newer)));
     all

@@ -85,6 +85,10 @@ pub fn run_stalled_streams(seed: u64, programs: &Rc<Programs>) -> Result<Report,
     (plan.large, plan.limits.op_bytes) = (17_000, 64 << 10);
     (plan.clients, plan.pipeline, plan.think) = (8, 8, 60 * MS);
     plan.limits.window = 64;
+    // The build for mutations has too few quorum slots for that window.
+    plan.programs
+        .iter_mut()
+        .for_each(|it| it.prepare_ok = false);
     guarded_by(&plan, programs, false, &mut None, |world| {
         begin(world, 400 * MS)?;
         // The stall begins with a long Prepare.

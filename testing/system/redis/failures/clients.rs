@@ -178,7 +178,11 @@ fn master(hosts: &mut [String]) -> Option<redis::Client> {
     let (mut sentinel, (sender, receiver)) = (Sentinel::build(urls.collect()).unwrap(), channel());
     let login = RedisConnectionInfo::default().set_password(PASSWORD);
     let node = SentinelNodeConnectionInfo::default().set_redis_connection_info(login);
-    thread::spawn(move || sender.send(sentinel.master_for("mymaster", Some(&node)).ok()));
+    thread::spawn(move || {
+        sender
+            .send(sentinel.master_for("mymaster", Some(&node)).ok())
+            .is_ok()
+    });
     let found = receiver.recv_timeout(TIMEOUT / 2);
     found.inspect_err(|_| hosts.rotate_left(1)).ok()?
 }
