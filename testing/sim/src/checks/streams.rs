@@ -65,9 +65,6 @@ pub(crate) struct Streamed {
     given: HashSet<(usize, usize, u64)>,
     pub(crate) delivered: u64,
     pub(crate) skipped: u64,
-    /// Requests and replies that arrived on clients' streams.
-    pub(crate) requests: u64,
-    pub(crate) replies: u64,
 }
 
 fn hash(bytes: &[u8]) -> u64 {
@@ -200,13 +197,6 @@ impl Checks {
         if let Some((view, _, last)) = name_of(message).filter(|_| route != Route::Datagrams) {
             self.prepare_left(node, view, last, to);
         }
-    }
-
-    /// Whether a process has two streams, and no receiver has acknowledged its last `bytes` bytes.
-    pub(crate) fn has_long_prepare_in_flight(&self, node: usize, bytes: usize) -> bool {
-        let connections = &self.lives[node].connections;
-        let lags = |it: &Connection| it.long_end >= it.acked + bytes as u64;
-        connections.len() == 2 && connections.values().all(lags)
     }
 
     /// The transport has done all that is due.

@@ -185,9 +185,7 @@ impl Network<Ledger> for Simulated<'_, '_> {
 
     fn reply(&mut self, door: &mut Door, to: SocketAddr, reply: ReplyTo<'_>) {
         door.encode_reply(reply, &mut self.equipment.outbox.composed);
-        if !self.streams_reply(to, self.payload()) {
-            self.post(door, to);
-        }
+        self.post(door, to);
     }
 
     fn flush(&mut self, door: &mut Door) -> usize {

@@ -94,8 +94,6 @@ fn a_thousand_groups_survive_their_faults_and_work_again() {
         ("coalesced replies", sum(|it| it.coalesced), 2000),
         ("streamed messages", sum(|it| it.streamed), 10_000),
         ("skipped retransmissions", sum(|it| it.skipped), 200),
-        ("streamed requests", sum(|it| it.client_streamed.0), 150),
-        ("streamed replies", sum(|it| it.client_streamed.1), 0),
         ("stalled connections", sum(|it| it.tcp.stalls), 50),
         ("reset connections", sum(|it| it.tcp.resets), 50),
         ("blocked connections", sum(|it| it.tcp.blocked), 50),
@@ -268,14 +266,5 @@ fn r7_the_same_plan_works_with_and_without_the_fast_path() {
                 .unwrap_or_else(|failure| panic!("{acceleration:?}: {failure}"));
             assert!(all_ended(&report, 200), "{report:?}");
         }
-    }
-}
-
-#[test]
-fn under_load_a_recovery_ends_and_stalled_streams_depose_nobody() {
-    let programs = programs();
-    electrode_sim::run_recovery_under_load(0, &programs).unwrap();
-    for seed in 0..3 {
-        electrode_sim::run_stalled_streams(seed, &programs).unwrap();
     }
 }
