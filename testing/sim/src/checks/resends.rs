@@ -26,6 +26,7 @@ pub(super) fn patience(plan: &Plan) -> u64 {
         true => plan.timing.resend.max(DISK_RESEND),
         false => plan.timing.resend,
     };
+    let resend = resend.max(plan.timing.longest_resend);
     resend + resend * plan.drift / 1_000_000 + SLACK
 }
 
