@@ -112,7 +112,7 @@ mod every_client {
         }
     }
 
-    /// Writes the table of `docs/redis-clients.md`.
+    /// Writes a table to `target/client-gaps.md`.
     #[test]
     fn has_its_gaps_measured_beside_sentinel() {
         if !programs::are_installed() {
