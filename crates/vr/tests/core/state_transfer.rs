@@ -724,7 +724,7 @@ fn the_log_follows_a_pinned_checkpoint_whose_peer_has_just_fallen_silent() {
             };
             assert_eq!(source.hear(2, Message::GetCheckpoint(question)).len(), 1);
         } else if number == 20 {
-            // No tick comes between the end of the patience and the next commit.
+            // No tick comes between the timeout of the fetch and the next commit.
             source.now = source.now.plus(900 * MS);
         }
         let mut entries = entries(&[&op]);

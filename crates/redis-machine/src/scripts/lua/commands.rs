@@ -26,7 +26,7 @@ pub(super) struct Running {
     pub(super) only_reads: bool,
     pub(super) protocol: Protocol,
     pub(super) facts: Option<Arc<Facts>>,
-    /// Whether it has asked for them in vain.
+    /// Whether it has asked for them, and there were none.
     pub(super) lacks_facts: bool,
 }
 
