@@ -8,7 +8,7 @@ use electrode_wire::pack::{is_train, unpack};
 use electrode_wire::{FLAG_PACKS, Kind, decode_challenge, peek};
 
 use crate::cargo::question;
-use crate::lanes::Lanes;
+use crate::lanes::{Lanes, WANTED_BYTES};
 use crate::sockets::{Event, Sockets};
 use crate::wire::{Wire, send_all};
 
@@ -18,14 +18,24 @@ pub struct Endpoint {
     parts: Parts,
     /// Those that it has sent to. It connects to nobody else.
     replicas: Vec<Lanes>,
+    threshold: usize,
 }
 
 impl Endpoint {
     /// `parts` are a client's.
     #[must_use]
     pub fn new(parts: Parts) -> Endpoint {
-        let replicas = Vec::new();
-        Endpoint { parts, replicas }
+        Endpoint::with_threshold(parts, WANTED_BYTES)
+    }
+
+    /// One that opens a stream after so many bytes of long messages in its direction.
+    #[must_use]
+    pub fn with_threshold(parts: Parts, threshold: usize) -> Endpoint {
+        Endpoint {
+            parts,
+            replicas: Vec::new(),
+            threshold,
+        }
     }
 
     /// Whether no path is known to be narrow. Then the caller may put short requests on the wire itself,
@@ -93,7 +103,7 @@ impl Endpoint {
         let mut claims = Vec::new();
         for lanes in &mut self.replicas {
             let to = lanes.replica;
-            lanes.flush(now, sockets, |claim| {
+            lanes.flush((now, self.threshold), sockets, |claim| {
                 let mut datagram = Vec::new();
                 claim.encode(&mut datagram);
                 claims.push((to, datagram));

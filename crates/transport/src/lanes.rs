@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use electrode_vr::Time;
+use electrode_vr::rules::{Rule, kept};
 use electrode_wire::claim::ClientClaim;
 use electrode_wire::{Cookie, Kind};
 
@@ -18,7 +19,7 @@ use crate::sockets::{Event, Id, Sockets};
 
 /// A stream is opened after so many bytes of long messages in its direction. A command that asks once
 /// needs none.
-const WANTED_BYTES: usize = 64 << 10;
+pub(crate) const WANTED_BYTES: usize = 64 << 10;
 
 /// Most bytes of requests that a replica may lack: two full windows of a session.
 const BACKLOG_BYTES: u64 = 128 << 20;
@@ -65,7 +66,7 @@ impl Lane {
     fn advance(
         &mut self,
         now: Time,
-        to: SocketAddr,
+        (to, threshold): (SocketAddr, usize),
         sockets: &mut dyn Sockets,
     ) -> io::Result<Option<u64>> {
         match &mut self.connection {
@@ -74,7 +75,7 @@ impl Lane {
                 return stream.on_time(now);
             }
             Some(Connection::Incoming(stream)) => stream.acknowledge(now, sockets)?,
-            None if self.wanted >= WANTED_BYTES && self.backoff.is_over(now) => {
+            None if self.wanted >= threshold && self.backoff.is_over(now) => {
                 let stream = Outgoing::new(sockets.connect(to)?, now);
                 self.connection = Some(Connection::Outgoing(stream));
             }
@@ -137,8 +138,10 @@ impl Lanes {
             return false;
         };
         let request = self.unanswered.iter().rfind(|it| it.name == name);
+        let request = request.filter(|_| kept(Rule::RequestStreamedOnce));
         request.is_some_and(|request| match request.arrived {
             None => !stream.is_stalled(now) || (to == self.replica && bytes > BYPASS_BYTES),
+            Some(_) if !kept(Rule::ArrivedRequestRepeated) => true,
             Some(at) => now < at.max(self.last_answer).plus(stream.stall_timeout()),
         })
     }
@@ -243,12 +246,12 @@ impl Lanes {
     /// Writes, connects and acknowledges. `claim` has to send a datagram to the replica.
     pub(crate) fn flush(
         &mut self,
-        now: Time,
+        (now, threshold): (Time, usize),
         sockets: &mut dyn Sockets,
         mut claim: impl FnMut(ClientClaim),
     ) {
         for (lane, is_for_replies) in [(&mut self.requests, false), (&mut self.replies, true)] {
-            match lane.advance(now, self.replica, sockets) {
+            match lane.advance(now, (self.replica, threshold), sockets) {
                 Ok(None) => {}
                 Ok(Some(challenge)) => claim(ClientClaim {
                     challenge,

@@ -145,10 +145,11 @@ impl Outgoing {
         latest.any(|(known, _)| *known == name) && kept(Rule::StreamedOnce)
     }
 
-    /// Whether an earlier chunk of the log holds up the one that begins `after` this op. Its direct
-    /// predecessor doesn't, since the request for a chunk may overtake the stream's acknowledgement.
+    /// Whether an earlier chunk of the log holds up the one that begins `after` this op. The last one
+    /// doesn't if it has only earlier ops, since the request for a chunk may overtake the stream's
+    /// acknowledgement. Short chunks may have taken datagrams in between.
     pub(crate) fn carries_log(&self, after: OpNumber) -> bool {
-        let is_next = after == self.log_op && kept(Rule::NextLogChunkSent);
+        let is_next = after >= self.log_op && kept(Rule::NextLogChunkSent);
         let end = self.log_ends[usize::from(!is_next)];
         self.arrived < end && kept(Rule::OneLogChunkInFlight)
     }

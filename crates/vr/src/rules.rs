@@ -322,12 +322,20 @@ rules! {
     StreamedOnce,
     /// A chunk of the log is skipped while an earlier one is on its way.
     OneLogChunkInFlight,
-    /// A chunk of the log doesn't wait for the acknowledgement of its direct predecessor.
+    /// A chunk of the log doesn't wait for the acknowledgement of its predecessor on the stream.
     NextLogChunkSent,
     /// State and short retransmissions bypass a stalled stream.
     StalledStreamBypassed,
     /// Short Prepares follow a long one on its stream.
     ShortPreparesFollow,
+    /// Prepares that may wait in a stream don't replace the heartbeat.
+    HeartbeatsPassData,
+    /// Writes wait for a peer that fetches the primary's checkpoint.
+    WritesWaitForPeer,
+    /// A client doesn't repeat a request that is on its way on a stream.
+    RequestStreamedOnce,
+    /// It repeats one that has arrived and gets no answer.
+    ArrivedRequestRepeated,
     /// After READONLY, the first read after a connection's write waits for a read index.
     LaggingReadSeesOwnWrite,
 }

@@ -36,9 +36,9 @@ use std::sync::Arc;
 
 use electrode_vr::message::{CheckpointChunk, PrepareOk};
 use electrode_vr::{
-    ClientId, Config, Durability, Epoch, FastPathEvent, Input, Limits, Message, Nonce, OpNumber,
-    Promise, Replica, ReplicaId, Reply, RequestNumber, Role, SavedState, Snapshot, Start, Status,
-    StoredCheckpoint, Time, Timing, Token, View, Write,
+    ClientId, Config, Durability, Epoch, Input, Limits, Message, Nonce, OpNumber, Promise, Replica,
+    ReplicaId, Reply, RequestNumber, Role, SavedState, Snapshot, Start, Status, StoredCheckpoint,
+    Time, Timing, Token, View, Write,
 };
 
 use crate::card::Event;
@@ -459,10 +459,6 @@ impl Checks {
         life.stepped_at = process.now();
         if let Input::Message { message, .. } = input {
             life.offices.taking(process, message);
-        }
-        if *input == Input::FastPath(FastPathEvent::Attached) {
-            // The driver has set the keys again, so the messages that were kept for repairs are gone.
-            life.said_again = said_again::SaidAgain::default();
         }
         life.asked = match input {
             Input::Request {

@@ -7,6 +7,7 @@
 //! request begins a new session.
 
 mod offers;
+mod streams;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -14,9 +15,10 @@ use std::sync::Arc;
 
 use electrode_parts::Parts;
 use electrode_store::KvResult;
-use electrode_vr::{ClientId, GroupId, Reply, RequestNumber, Time, Token, View};
+use electrode_vr::{ClientId, GroupId, Reply, RequestNumber, Token, View};
 use electrode_wire::{
-    CLIENT, Cookie, Envelope, Key, Question, decode_challenge, decode_reply, encode_request,
+    CLIENT, Cookie, Envelope, FLAG_PACKS, Key, Question, decode_challenge, decode_reply,
+    encode_request,
 };
 
 use crate::checks::delegation::Told;
@@ -26,8 +28,10 @@ use crate::history::{Action, Call, Step};
 use crate::machine::{BLIND, LATER_OP, OP_FRONT, OpKey, REPLY_FRONT, is_blind, key_of, place_of};
 use crate::plan::{MS, Plan};
 use crate::random::Random;
+use crate::tcp::Tcp;
 use crate::workload::Workload;
 use offers::{HOT, Offers};
+use streams::{Datagrams, Paths};
 
 /// Nanoseconds after which a client gives up its requests, where sessions expire.
 const PATIENCE: u64 = 250 * MS;
@@ -88,8 +92,7 @@ pub(crate) struct Client {
     /// The client id of its reads.
     reader: ClientId,
     replicas: Vec<SocketAddr>,
-    /// Its messages that are longer than a packet, sent and received.
-    parts: Parts,
+    paths: Paths,
     /// The replica that it takes for the primary.
     guess: usize,
     /// The highest view in an answer: older ones come from replicas that were left behind.
@@ -149,7 +152,11 @@ impl Client {
             replicas: (0..plan.replicas)
                 .map(|of| plan.layout.address(Host::Replica(of)))
                 .collect(),
-            parts: Parts::new(CLIENT, Key::UNKEYED, [plan.seed, index as u64]),
+            paths: Paths::of(
+                plan,
+                index,
+                Parts::new(CLIENT, Key::UNKEYED, [plan.seed, index as u64]),
+            ),
             guess: random.index(plan.replicas),
             view: View(0),
             expires: plan.sessions_expire(),
@@ -229,7 +236,7 @@ impl Client {
     }
 
     pub(crate) fn next_at(&self) -> u64 {
-        let parts = self.parts.deadline().map_or(u64::MAX, |at| at.0);
+        let parts = self.paths.deadline().map_or(u64::MAX, |at| at.0);
         let again = self.open.values().map(|open| open.again_at);
         let challenged = self.again.first().map_or(u64::MAX, |_| 0);
         let again = again.chain([parts, challenged]).min().unwrap_or(u64::MAX);
@@ -242,7 +249,7 @@ impl Client {
         }
     }
 
-    /// The datagrams that are to be sent now, with their receivers.
+    /// The requests that are to be sent now in one datagram. [`Client::flush`] sends the others.
     pub(crate) fn due(&mut self, now: u64, known: &Known) -> Vec<(SocketAddr, Vec<u8>)> {
         if self.expires && self.nobody_waits(now) {
             self.begin_session();
@@ -260,12 +267,8 @@ impl Client {
             };
             let mut bytes = Vec::new();
             encode_request(&ENVELOPE, question, self.cookies[to], op, &mut bytes);
-            let to = self.replicas[to];
-            if self.parts.fits(Time(now), to, &bytes) {
-                sent.push((to, bytes));
-            } else {
-                self.parts.send(Time(now), to, &bytes);
-            }
+            self.paths
+                .send(now, (self.replicas[to], bytes), false, &mut sent);
         }
         if self.wants_session() && self.registering.1.max(self.think_until) <= now {
             sent.push(self.register(now));
@@ -298,21 +301,20 @@ impl Client {
                     self.guess
                 };
                 let mut bytes = Vec::new();
-                let envelope = self
+                let mut envelope = self
                     .offers
                     .as_mut()
                     .map_or(ENVELOPE, |it| it.envelope(open.sent));
+                let is_first = open.sent == 0;
+                if is_first && self.paths.has_streams() {
+                    envelope.flags |= FLAG_PACKS;
+                }
                 open.sent += 1;
                 encode_request(&envelope, question, self.cookies[to], &open.op, &mut bytes);
-                let (now, to) = (Time(now), self.replicas[to]);
-                if self.parts.fits(now, to, &bytes) {
-                    sent.push((to, bytes));
-                } else {
-                    self.parts.send(now, to, &bytes);
-                }
+                self.paths
+                    .send(now, (self.replicas[to], bytes), is_first, &mut sent);
             }
         }
-        sent.extend(self.parts_due(now));
         sent
     }
 
@@ -331,12 +333,29 @@ impl Client {
         }
     }
 
-    /// The parts, and the questions for missing parts, that are to be sent now.
-    pub(crate) fn parts_due(&mut self, now: u64) -> Vec<(SocketAddr, Vec<u8>)> {
-        let mut sent = Vec::new();
-        self.parts
-            .poll(Time(now), |to, bytes| sent.push((to, bytes.to_vec())));
-        sent
+    /// Writes to its streams, and adds the fragments and claims that are due. An error is a needless
+    /// retransmission.
+    pub(crate) fn flush(
+        &mut self,
+        now: u64,
+        tcp: &mut Tcp,
+        sent: &mut Datagrams,
+    ) -> Result<(), String> {
+        self.paths.flush(now, tcp, sent)
+    }
+
+    /// Reads its streams. Returns the number of replies, or a violation as [`Client::on_datagram`] does.
+    pub(crate) fn read_streams(
+        &mut self,
+        now: u64,
+        tcp: &mut Tcp,
+        known: &mut Known,
+    ) -> Result<u64, String> {
+        let replies = self.paths.read(now, tcp);
+        replies
+            .iter()
+            .try_for_each(|it| self.on_message(it, now, known))?;
+        Ok(replies.len() as u64)
     }
 
     fn register(&mut self, now: u64) -> (SocketAddr, Vec<u8>) {
@@ -485,10 +504,14 @@ impl Client {
         now: u64,
         known: &mut Known,
     ) -> Result<(), String> {
-        let bytes = self.parts.receive(Time(now), from, datagram);
-        if let Some(Ok((envelope, question, cookie))) =
-            bytes.as_ref().map(|bytes| decode_challenge(bytes))
-        {
+        let messages = self.paths.receive(now, from, datagram);
+        messages
+            .iter()
+            .try_for_each(|it| self.on_message(it, now, known))
+    }
+
+    fn on_message(&mut self, bytes: &[u8], now: u64, known: &mut Known) -> Result<(), String> {
+        if let Ok((envelope, question, cookie)) = decode_challenge(bytes) {
             let from = usize::from(envelope.sender);
             if self.is_open(question) {
                 self.cookies[from] = cookie;
@@ -496,7 +519,7 @@ impl Client {
             }
             return Ok(());
         }
-        let Some(Ok(reply)) = bytes.as_ref().map(|bytes| decode_reply(bytes)) else {
+        let Ok(reply) = decode_reply(bytes) else {
             return Ok(());
         };
         let question = reply.question;

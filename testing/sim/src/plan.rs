@@ -411,8 +411,8 @@ impl Plan {
             plan.contradictions = if only_loss { 0 } else { parts.pick(&[0, 20]) };
         }
         plan.streams = plan.large > 0 && Random::new(seed ^ 0x497d_d466).chance(500);
-        // A fixed timeout lets the check of retransmissions be exact.
-        plan.timing.longest_resend = 0;
+        let adapts = plan.streams && plan.coalescing;
+        plan.timing.longest_resend = if adapts { 2 * plan.timing.resend } else { 0 };
         // From a sequence of its own: how many ops may wait for a disk.
         plan.limits.undurable_ops = Random::new(seed ^ 0xd15f).pick(&[16, 64, 4096]);
         // From a sequence of its own. There is no replacement after an explicit bootstrap, since an

@@ -7,6 +7,7 @@ mod disks;
 mod divergence;
 mod failover;
 mod hand_over;
+mod loaded;
 mod loss;
 mod returning;
 mod service;
@@ -28,6 +29,7 @@ use crate::plan::{MS, Plan};
 use crate::tcp::TcpFaults;
 use crate::trace::{Kind, diagram};
 use crate::world::World;
+pub use loaded::{run_isolated_primary, run_recovery_under_load, run_stalled_streams};
 
 const PROGRESS: Rule = Rule {
     name: "a healed group works again in bounded time, its fast path armed",
@@ -114,6 +116,8 @@ pub struct Report {
     pub streamed: u64,
     /// Retransmissions that were skipped, since a stream carried the message.
     pub skipped: u64,
+    /// Requests and replies that arrived on clients' streams.
+    pub client_streamed: (u64, u64),
     /// Faults of TCP connections.
     pub tcp: TcpFaults,
     /// Primaries that were asked to hand over.
@@ -290,6 +294,16 @@ fn guarded(
     programs: &Rc<Programs>,
     trace: bool,
     kept: &mut Option<World>,
+) -> Result<Report, Failure> {
+    guarded_by(plan, programs, trace, kept, live)
+}
+
+fn guarded_by(
+    plan: &Plan,
+    programs: &Rc<Programs>,
+    trace: bool,
+    kept: &mut Option<World>,
+    live: impl FnOnce(&mut World) -> Result<Report, Violation>,
 ) -> Result<Report, Failure> {
     let world = kept.insert(World::new(plan.clone(), Rc::clone(programs), trace));
     match caught(|| live(world)) {
@@ -743,6 +757,10 @@ fn report(world: &World) -> Report {
         coalesced: world.counts.coalesced,
         streamed: world.checks.streamed.delivered,
         skipped: world.checks.streamed.skipped,
+        client_streamed: (
+            world.checks.streamed.requests,
+            world.checks.streamed.replies,
+        ),
         tcp: world.tcp.faults,
         hand_overs: world.counts.hand_overs,
         changes: world

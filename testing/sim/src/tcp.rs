@@ -1,4 +1,4 @@
-//! TCP between the replicas' machines. A connection has its own delay, a bounded window, and
+//! TCP between the machines: the replicas', and after them the clients'. A connection has its own delay, a bounded window, and
 //! delivers its bytes in segments of any length. It stalls and is reset, and a firewall may block it.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -102,6 +102,10 @@ impl Tcp {
             due: Vec::new(),
             faults: TcpFaults::default(),
         }
+    }
+
+    pub(crate) fn open_firewalls(&mut self) {
+        self.firewalls.fill(Firewall::Accepts);
     }
 
     pub(crate) fn listen(&mut self, node: usize) {

@@ -44,6 +44,7 @@ use crate::random::Random;
 use crate::tcp::Tcp;
 use crate::trace::{Kind, Trace};
 use clock::Clock;
+pub(crate) use in_parts::message_of;
 
 /// The operator's host is so many after the last client's: strangers have the ones before it.
 const OPERATOR: usize = 2;
@@ -58,6 +59,10 @@ const DRIVER: Rule = Rule {
 const SPINS: Rule = Rule {
     name: "a replica with nothing to do sleeps",
     source: "crates/driver/src/driver/rest.rs",
+};
+const STREAMED_ONCE: Rule = Rule {
+    name: "a client doesn't repeat a request that is on its way",
+    source: "docs/internals/transport.md, \"Clients\"",
 };
 const CLIENT: Rule = Rule {
     name: "clients hear what they asked for, in real-time order",
@@ -876,6 +881,13 @@ impl World {
     fn run_client(&mut self, index: usize) {
         self.client_wakes[index] = (u64::MAX, 0);
         let sent = self.clients[index].due(self.now, &self.known);
+        self.flush_client(index, sent);
+    }
+
+    /// Sends these datagrams of a client, and whatever else it has.
+    fn flush_client(&mut self, index: usize, mut sent: Vec<(SocketAddr, Vec<u8>)>) {
+        let verdict = self.clients[index].flush(self.now, &mut self.tcp, &mut sent);
+        self.checks.require(STREAMED_ONCE, verdict);
         self.client_sends(index, sent);
         self.schedule_client(index);
     }
@@ -920,13 +932,15 @@ impl World {
         }
         let client = &mut self.clients[index];
         let heard = client.on_datagram(from, bytes, self.now, &mut self.known);
-        let sent = client.parts_due(self.now);
+        self.after_client_heard(index, heard);
+    }
+
+    fn after_client_heard(&mut self, index: usize, heard: Result<(), String>) {
         self.checks.require(CLIENT, heard);
         if let Some(broken) = self.known.promises.broken.take() {
             self.checks.require(broken.rule, Err(broken.text));
         }
-        self.client_sends(index, sent);
-        self.schedule_client(index);
+        self.flush_client(index, Vec::new());
     }
 
     /// Whether all replicas are normal in one view, with the kernels that they should have.

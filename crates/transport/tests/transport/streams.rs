@@ -198,7 +198,7 @@ fn a_stream_carries_one_chunk_of_the_log_at_a_time() {
     let mut pair = Pair::open();
     for _ in 0..2 {
         assert_eq!(
-            [1, 1, 3].map(|op| pair.send_message(&chunk(op))),
+            [3, 3, 1].map(|op| pair.send_message(&chunk(op))),
             [Route::Stream, Route::Skip, Route::Skip]
         );
         pair.run(2, usize::MAX);
@@ -213,7 +213,11 @@ fn the_request_for_the_next_chunk_may_overtake_one_acknowledgement() {
         [Route::Stream, Route::Stream, Route::Skip, Route::Skip]
     );
     pair.run(2, usize::MAX);
-    assert_eq!(pair.send_message(&chunk(3)), Route::Stream);
+    // Op 4 is short, and takes a datagram.
+    assert_eq!(
+        [3, 5].map(|op| pair.send_message(&chunk(op))),
+        [Route::Stream; 2]
+    );
 }
 
 #[test]

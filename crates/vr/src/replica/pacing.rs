@@ -13,6 +13,7 @@ use super::log::wire_bytes;
 use super::state_source::PATIENCE;
 use crate::ids::{OpNumber, ReplicaId, Time};
 use crate::message::Entry;
+use crate::rules::{Rule, kept};
 use crate::state_machine::StateMachine;
 
 /// After so many retries without progress a peer counts as silent.
@@ -179,7 +180,11 @@ impl<S: StateMachine> Replica<S> {
 
     /// Whether queued requests have to wait for the peer's progress.
     pub(super) fn waits_for_pace(&mut self) -> bool {
-        let Some(mut pace) = self.live_pace().copied() else {
+        let Some(mut pace) = self
+            .live_pace()
+            .copied()
+            .filter(|_| kept(Rule::WritesWaitForPeer))
+        else {
             return false;
         };
         let waits = self.primary.has_queued() && pace.budget + self.allowance(&pace) <= 0;

@@ -65,6 +65,9 @@ pub(crate) struct Streamed {
     given: HashSet<(usize, usize, u64)>,
     pub(crate) delivered: u64,
     pub(crate) skipped: u64,
+    /// Requests and replies that arrived on clients' streams.
+    pub(crate) requests: u64,
+    pub(crate) replies: u64,
 }
 
 fn hash(bytes: &[u8]) -> u64 {
@@ -127,7 +130,7 @@ impl Connection {
         let (name, waited) = (name_of(message), self.waited(now));
         let is_in_flight = match message {
             // The request for a chunk may overtake the acknowledgement of its predecessor.
-            Message::NewState(it) if it.after.op.0 == self.log_op => self.acked < self.log_ends[0],
+            Message::NewState(it) if it.after.op.0 >= self.log_op => self.acked < self.log_ends[0],
             Message::NewState(_) => self.acked < self.log_ends[1],
             _ => name.is_some_and(|name| self.prepares.contains_key(&name)),
         };
@@ -197,6 +200,13 @@ impl Checks {
         if let Some((view, _, last)) = name_of(message).filter(|_| route != Route::Datagrams) {
             self.prepare_left(node, view, last, to);
         }
+    }
+
+    /// Whether a process has two streams, and no receiver has acknowledged its last `bytes` bytes.
+    pub(crate) fn has_long_prepare_in_flight(&self, node: usize, bytes: usize) -> bool {
+        let connections = &self.lives[node].connections;
+        let lags = |it: &Connection| it.long_end >= it.acked + bytes as u64;
+        connections.len() == 2 && connections.values().all(lags)
     }
 
     /// The transport has done all that is due.

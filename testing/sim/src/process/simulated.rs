@@ -185,7 +185,9 @@ impl Network<Ledger> for Simulated<'_, '_> {
 
     fn reply(&mut self, door: &mut Door, to: SocketAddr, reply: ReplyTo<'_>) {
         door.encode_reply(reply, &mut self.equipment.outbox.composed);
-        self.post(door, to);
+        if !self.streams_reply(to, self.payload()) {
+            self.post(door, to);
+        }
     }
 
     fn flush(&mut self, door: &mut Door) -> usize {

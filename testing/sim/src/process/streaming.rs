@@ -8,8 +8,8 @@ use electrode_driver::{Door, Received};
 use electrode_transport::{Cargo, Id, Route, Sockets, Streams, rank};
 use electrode_vr::{Message, Nonce, ReplicaId, Time};
 use electrode_wire::admission::Refusal;
-use electrode_wire::claim::is_claim;
-use electrode_wire::{FLAG_BROADCAST, Key};
+use electrode_wire::claim::{ClientClaim, is_claim};
+use electrode_wire::{FLAG_BROADCAST, Key, peek};
 
 use super::simulated::Simulated;
 use super::{Equipment, Surroundings};
@@ -20,6 +20,7 @@ use crate::trace::{Kind as Line, summary};
 
 pub(super) struct Streaming {
     streams: Streams,
+    replicas: usize,
     /// State counts as long above so many bytes, at the latest. Few chunks here exceed a packet.
     long_state: usize,
     /// Messages of the last poll that no batch has had yet.
@@ -41,6 +42,7 @@ impl Streaming {
         let mut random = Random::new(entropy.0 ^ 0x57e4);
         plan.streams.then(|| Streaming {
             streams: Streams::new(Key(u128::from(random.next()).to_le_bytes())),
+            replicas: plan.replicas,
             long_state: random.pick(&[200, usize::MAX]),
             arrived: 0,
             order: Vec::new(),
@@ -76,6 +78,7 @@ struct Calls<'a, 'w> {
     around: &'a mut Surroundings<'w>,
     node: usize,
     layout: Layout,
+    replicas: usize,
 }
 
 impl Sockets for Calls<'_, '_> {
@@ -88,7 +91,8 @@ impl Sockets for Calls<'_, '_> {
 
     fn accept(&mut self) -> Option<(Id, IpAddr)> {
         let (id, from) = self.around.tcp.accept(self.node)?;
-        Some((id, self.layout.address(Host::Replica(from)).ip()))
+        let host = (from.checked_sub(self.replicas)).map_or(Host::Replica(from), Host::Client);
+        Some((id, self.layout.address(host).ip()))
     }
 
     fn read(&mut self, id: Id, buffer: &mut [u8]) -> io::Result<usize> {
@@ -114,6 +118,7 @@ impl<'w> Simulated<'_, 'w> {
             around: self.around,
             node: self.equipment.index,
             layout: self.equipment.layout,
+            replicas: self.equipment.streaming.as_ref()?.replicas,
         };
         Some((self.equipment.streaming.as_mut()?, calls))
     }
@@ -133,8 +138,12 @@ impl<'w> Simulated<'_, 'w> {
         let arrived = streams.poll(now, (&events, door.addresses()), &mut calls, claim);
         calls.around.checks.streams_polled(node, now);
         for (bytes, source) in (0..arrived).map(|index| streams.message(index)) {
-            let from = node_at(calls.layout, source);
-            calls.around.checks.stream_delivered(from, node, bytes);
+            match calls.layout.host(source) {
+                Some(Host::Replica(from)) => {
+                    calls.around.checks.stream_delivered(from, node, bytes)
+                }
+                _ => calls.around.checks.streamed.requests += 1,
+            }
         }
         streaming.arrived = arrived;
         self.equipment.outbox.waiting.extend(claims);
@@ -169,17 +178,41 @@ impl<'w> Simulated<'_, 'w> {
         };
         let origin = streaming.order[index];
         let (bytes, source) = streaming.message(origin, received);
+        if let Some(claim) = ClientClaim::decode(bytes) {
+            if door.admits_claim(&claim, source) {
+                let (streaming, mut calls) = self.streaming().expect("it has streams");
+                (streaming.streams).on_client_claim(calls.around.now, (source, claim), &mut calls);
+            }
+            return Ok(Received::Part);
+        }
         if is_claim(bytes) {
             let challenge = door.open_claim(bytes, source)?;
             let (streaming, mut calls) = self.streaming().expect("it has streams");
             streaming.streams.on_claim(source, challenge, &mut calls);
             return Ok(Received::Part);
         }
-        match origin {
+        if matches!(origin, Origin::Stream(_)) && bytes.is_empty() {
             // Its stream has been closed.
-            Origin::Stream(_) if bytes.is_empty() => Ok(Received::Part),
-            _ => door.open(bytes, Some(source)),
+            return Ok(Received::Part);
         }
+        let received = door.open(bytes, Some(source));
+        let has_no_cookie = peek(bytes).is_ok_and(|header| header.commit.get() == 0);
+        if matches!(received, Ok(Received::Unproven { .. })) && has_no_cookie {
+            let (streaming, mut calls) = self.streaming().expect("it has streams");
+            streaming.streams.on_new_client(source, &mut calls);
+        }
+        received
+    }
+
+    /// Whether a client's stream takes the composed reply.
+    pub(super) fn streams_reply(&mut self, to: SocketAddr, packet: usize) -> bool {
+        let (reply, now) = (&self.equipment.outbox.composed, self.around.now);
+        let streaming = self
+            .equipment
+            .streaming
+            .as_mut()
+            .filter(|_| reply.len() > packet);
+        streaming.is_some_and(|it| it.streams.takes_reply(now, to, &Arc::new(reply.clone())))
     }
 
     /// A message of the last batch is undecodable. If it came on a stream, that is closed.

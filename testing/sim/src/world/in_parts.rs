@@ -21,7 +21,7 @@ const CONTRADICTED_CHUNKS: u64 = 100;
 const REMEMBERED: usize = 1 << 16;
 
 /// The header of the message in a datagram, also if the datagram is the first part or slice of one.
-pub(super) fn message_of(payload: &[u8]) -> Option<Header> {
+pub(crate) fn message_of(payload: &[u8]) -> Option<Header> {
     if is_slice(payload) {
         let slice = read_slice(payload).ok().filter(|slice| slice.offset == 0)?;
         return Some(Header {

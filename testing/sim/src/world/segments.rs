@@ -14,17 +14,34 @@ impl World {
 
     pub(super) fn deliver_segment(&mut self, pipe: Id) {
         let (from, to) = self.tcp.ends(pipe);
-        let clogged_until = self.clogged[from][to].max(self.machines[to].clogged_until);
-        let is_link_up =
-            !self.cut[from][to] && clogged_until <= self.now && self.prepares_lost != Some(from);
+        let replicas = self.plan.replicas;
+        let is_link_up = (to >= replicas || self.machines[to].clogged_until <= self.now)
+            && (from.max(to) >= replicas
+                || !self.cut[from][to]
+                    && self.clogged[from][to] <= self.now
+                    && self.prepares_lost != Some(from));
         if let Some(fault) = self.tcp.deliver(self.now, pipe, is_link_up) {
-            self.fault(Some(from), || format!("its connection to {to} {fault}"));
+            self.fault(None, || {
+                format!("the connection from {from} to {to} {fault}")
+            });
         }
         for node in [from, to] {
-            if !self.tcp.events(node).is_empty() {
+            if let Some(index) = node.checked_sub(replicas) {
+                self.serve_client(index);
+            } else if !self.tcp.events(node).is_empty() {
                 let latency = self.latency(node);
                 self.schedule_wake(node, self.now + latency);
             }
+        }
+    }
+
+    /// A client takes its sockets' events at once. Its machine follows the replicas'.
+    fn serve_client(&mut self, index: usize) {
+        while !self.tcp.events(self.plan.replicas + index).is_empty() && self.violation().is_none()
+        {
+            let read = self.clients[index].read_streams(self.now, &mut self.tcp, &mut self.known);
+            let heard = read.map(|replies| self.checks.streamed.replies += replies);
+            self.after_client_heard(index, heard);
         }
     }
 }

@@ -64,6 +64,13 @@ fn run_seed(seed: u64, rule: Option<Rule>, programs: &Rc<Programs>) -> Option<Fa
         Some(rule) if OF_SETTINGS.contains(&rule) => {
             crate::redis::operated::run(seed, programs).err()
         }
+        Some(Rule::WritesWaitForPeer) => {
+            electrode_sim::run_recovery_under_load(seed, programs).err()
+        }
+        Some(Rule::HeartbeatsPassData) => electrode_sim::run_stalled_streams(seed, programs).err(),
+        Some(Rule::RequestStreamedOnce | Rule::ArrivedRequestRepeated) => {
+            electrode_sim::run_isolated_primary(seed, programs).err()
+        }
         _ => run(&Plan::of(seed, 500, Acceleration::Seeded), programs).err(),
     }
 }

@@ -94,6 +94,7 @@ fn a_thousand_groups_survive_their_faults_and_work_again() {
         ("coalesced replies", sum(|it| it.coalesced), 2000),
         ("streamed messages", sum(|it| it.streamed), 10_000),
         ("skipped retransmissions", sum(|it| it.skipped), 200),
+        ("streamed requests", sum(|it| it.client_streamed.0), 150),
         ("stalled connections", sum(|it| it.tcp.stalls), 50),
         ("reset connections", sum(|it| it.tcp.resets), 50),
         ("blocked connections", sum(|it| it.tcp.blocked), 50),
@@ -266,5 +267,24 @@ fn r7_the_same_plan_works_with_and_without_the_fast_path() {
                 .unwrap_or_else(|failure| panic!("{acceleration:?}: {failure}"));
             assert!(all_ended(&report, 200), "{report:?}");
         }
+    }
+}
+
+#[test]
+fn under_load_a_recovery_ends_and_stalled_streams_depose_nobody() {
+    let programs = programs();
+    electrode_sim::run_recovery_under_load(0, &programs).unwrap();
+    for seed in 0..3 {
+        electrode_sim::run_stalled_streams(seed, &programs).unwrap();
+    }
+}
+
+#[test]
+fn clients_with_streams_leave_an_isolated_primary() {
+    let programs = programs();
+    for seed in 0..3 {
+        let report = electrode_sim::run_isolated_primary(seed, &programs).unwrap();
+        let (requests, replies) = report.client_streamed;
+        assert!(requests > 20 && replies > 20, "{requests}, {replies}");
     }
 }

@@ -1,0 +1,135 @@
+//! Groups under heavy load of large values, with one fault each.
+
+use std::rc::Rc;
+
+use electrode_fastpath::programs::Programs as FastPath;
+use electrode_vr::{Limits, Timing};
+
+use super::{Failure, Report, broken, checked, guarded_by, report};
+use crate::checks::{Rule, Violation};
+use crate::client::Client;
+use crate::nic::Programs;
+use crate::plan::{MS, Plan};
+use crate::world::World;
+
+const RECOVERS: Rule = Rule {
+    name: "a recovery ends although clients write faster than the state travels",
+    source: "docs/internals/protocol.md, rule 41",
+};
+const STAYS: Rule = Rule {
+    name: "a short stall of the streams causes no view change",
+    source: "docs/internals/protocol.md, rule 17",
+};
+
+const SERVED: Rule = Rule {
+    name: "a client leaves a primary that took its request and can't commit it",
+    source: "docs/internals/transport.md, \"Clients\"",
+};
+
+/// Nanoseconds in which a replica has to be back.
+const RECOVERED_IN: u64 = 6000 * MS;
+
+fn plan(seed: u64) -> Plan {
+    let mut plan = Plan::for_speed(1_000_000);
+    (plan.seed, plan.streams, plan.changes) = (seed, true, 0);
+    // These faults are the streams'. The build for mutations has too few quorum slots for such a load.
+    plan.programs.fill(FastPath::default());
+    (plan.timing, plan.late_attach, plan.upgrade) = (Timing::default(), false, false);
+    plan
+}
+
+fn begin(world: &mut World, load: u64) -> Result<(), Violation> {
+    world.set_calm(true);
+    world.tcp.open_firewalls();
+    world.run_until(load);
+    checked(world)
+}
+
+fn has_caught_up(world: &World) -> bool {
+    let commit = |node| {
+        world
+            .process(node)
+            .map_or(0, |it| it.core().snapshot().commit.0)
+    };
+    world.is_normal(2) && commit(2) + 4 >= commit(0)
+}
+
+/// A backup loses a state whose transfer takes longer than clients need to fill the log.
+///
+/// # Errors
+/// It doesn't come back, or another rule was broken.
+pub fn run_recovery_under_load(seed: u64, programs: &Rc<Programs>) -> Result<Report, Failure> {
+    let mut plan = plan(seed);
+    (plan.large, plan.keys, plan.think) = (3000, 60, 4 * MS);
+    plan.limits = Limits {
+        checkpoint_ops: 2,
+        batch_ops: 2,
+        chunk_bytes: 32,
+        chunks_ahead: 0,
+        ..plan.limits
+    };
+    guarded_by(&plan, programs, false, &mut None, |world| {
+        begin(world, 500 * MS)?;
+        world.crash(2, Some(MS));
+        let end = world.now + RECOVERED_IN;
+        while !has_caught_up(world) && world.now < end {
+            world.run_until(world.now + 20 * MS);
+            checked(world)?;
+        }
+        match has_caught_up(world) {
+            true => Ok(report(world)),
+            false => Err(broken(RECOVERS, world.describe())),
+        }
+    })
+}
+
+/// No Prepare arrives for longer than the election timeout, while the primary goes on sending new ones.
+///
+/// # Errors
+/// The view changes, or another rule was broken.
+pub fn run_stalled_streams(seed: u64, programs: &Rc<Programs>) -> Result<Report, Failure> {
+    let mut plan = plan(seed);
+    // A transaction has two values.
+    (plan.large, plan.limits.op_bytes) = (17_000, 64 << 10);
+    (plan.clients, plan.pipeline, plan.think) = (8, 8, 60 * MS);
+    plan.limits.window = 64;
+    guarded_by(&plan, programs, false, &mut None, |world| {
+        begin(world, 400 * MS)?;
+        // The stall begins with a long Prepare.
+        let is_long = |world: &World| world.checks.has_long_prepare_in_flight(0, plan.large);
+        while !is_long(world) && world.violation().is_none() {
+            world.run_until(world.now + MS / 100);
+        }
+        world.lose_prepares_of(Some(0));
+        world.run_until(world.now + 300 * MS);
+        world.lose_prepares_of(None);
+        world.run_until(world.now + 200 * MS);
+        checked(world)?;
+        match world.checks.views.len() == 1 && world.works() {
+            true => Ok(report(world)),
+            false => Err(broken(STAYS, world.describe())),
+        }
+    })
+}
+
+/// The primary loses its backups for good, while the clients' streams still reach it.
+///
+/// # Errors
+/// A client gets no more answers, or another rule was broken.
+pub fn run_isolated_primary(seed: u64, programs: &Rc<Programs>) -> Result<Report, Failure> {
+    let mut plan = plan(seed);
+    (plan.large, plan.limits.op_bytes) = (9000, 64 << 10);
+    (plan.clients, plan.pipeline, plan.coalescing) = (6, 4, true);
+    guarded_by(&plan, programs, false, &mut None, |world| {
+        begin(world, 300 * MS)?;
+        world.isolate(0);
+        world.run_until(world.now + 1200 * MS);
+        let before: Vec<u64> = world.clients.iter().map(Client::ended).collect();
+        world.run_until(world.now + 200 * MS);
+        checked(world)?;
+        match (world.clients.iter().zip(before)).all(|(it, before)| it.ended() > before) {
+            true => Ok(report(world)),
+            false => Err(broken(SERVED, world.describe())),
+        }
+    })
+}
