@@ -22,7 +22,7 @@ const libraries = {
         sentinelRootNodes: sentinels,
         name: "mymaster",
         nodeClientOptions: { password: "data", socket, pingInterval: 250 },
-        sentinelClientOptions: { password: ca && "watch", socket, pingInterval: 250 },
+        sentinelClientOptions: { password: ca && "watch", socket: { ...socket, socketTimeout: 300 }, pingInterval: 100 },
       })
       .on("error", report)
       .connect();
