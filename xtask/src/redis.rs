@@ -14,6 +14,10 @@ use crate::cargo::{cargo, target};
 const SOURCE: &str = "https://github.com/valkey-io/valkey";
 const VERSION: &str = "7.2.7";
 
+/// The release whose tests count for the commands that the first lacks, and those tests.
+const LATER: &str = "9.1.2";
+const LATER_FILES: [&str; 3] = ["hashexpire", "functions", "type/string"];
+
 /// The tests that may fail, indented, each group under its reason.
 const KNOWN_FAILURES: &str = include_str!("redis/known-failures.txt");
 
@@ -31,21 +35,26 @@ const FAMILIES: &[(&str, &[&str])] = &[
     ("transactions", &["multi"]),
     ("channels", &["pubsub"]),
     ("scripts", &["scripting"]),
+    ("functions", &["functions"]),
+    ("field TTLs", &["hashexpire"]),
     ("protocol", &["protocol", "quit", "other"]),
 ];
 
 /// Tests that need what the store doesn't have, by their own tags.
 const WITHOUT: &str = "-needs:debug -needs:repl -needs:save -needs:config-maxmemory";
 
-/// It leaves its connection in a state that the tests after it don't expect.
-const SKIPPED: &str = "Script return recursive object";
+const SKIPPED: [&str; 2] = [
+    // It leaves its connection in a state that the tests after it don't expect.
+    "Script return recursive object",
+    // It loads 10,000 libraries several times, which takes many minutes.
+    "FUNCTION - test loading function during the flush async",
+];
 
-/// Settings choose a size or an encoding, and these tests load no functions. A test that has failed
-/// may have left a quota.
+/// Settings choose a size or an encoding. A test that has failed may have left a quota.
 const SETTINGS: &str = r#"
 rename r without_settings
 proc r {args} {
-    if {[string tolower [lrange $args 0 1]] in {"config set" "function flush"}} {
+    if {[string tolower [lrange $args 0 1]] eq "config set"} {
         catch {without_settings {*}$args}
         return OK
     }
@@ -74,7 +83,7 @@ pub(crate) fn run(arguments: &Redis) -> Result<()> {
         let names: Vec<_> = FAMILIES.iter().map(|(name, _)| *name).collect();
         bail!("no line {wanted:?}; there are {}", names.join(", "));
     }
-    let tests = tests()?;
+    let tests = [tests(VERSION)?, tests(LATER)?];
     let binary = arguments.binary.clone().map_or_else(build, Ok)?;
     let group = Dev::start(&binary)?;
     let (mut new, mut all_passed, mut all) = (Vec::new(), 0, 0);
@@ -83,7 +92,11 @@ pub(crate) fn run(arguments: &Redis) -> Result<()> {
         if arguments.families.is_empty() || arguments.families.iter().any(|it| it == name) {
             let (mut passed, mut failed) = (0, 0);
             for file in *files {
-                let found = play(&tests, file, group.port)?;
+                let found = play(
+                    &tests[usize::from(LATER_FILES.contains(file))],
+                    file,
+                    group.port,
+                )?;
                 new.extend(unexpected(&found.1, KNOWN_FAILURES).into_iter().cloned());
                 (passed, failed) = (passed + found.0, failed + found.1.len());
             }
@@ -113,10 +126,10 @@ fn build() -> Result<PathBuf> {
 }
 
 /// The folder with the tests. They are fetched once.
-fn tests() -> Result<PathBuf> {
-    let folder = target()?.join("redis").join(VERSION);
+fn tests(version: &str) -> Result<PathBuf> {
+    let folder = target()?.join("redis").join(version);
     if !folder.exists() {
-        let clone = ["clone", "--quiet", "--depth", "1", "--branch", VERSION];
+        let clone = ["clone", "--quiet", "--depth", "1", "--branch", version];
         let options = ["-c", "advice.detachedHead=false"];
         let fetched = Command::new("git")
             .args(options)
@@ -129,11 +142,16 @@ fn tests() -> Result<PathBuf> {
         }
     }
     fs::write(folder.join("tests/unit/settings.tcl"), SETTINGS)?;
-    // Scripts are tested as functions, too, which this run leaves out, and by two names of the library.
-    let scripts = folder.join("tests/unit/scripting.tcl");
-    let text = fs::read_to_string(&scripts)?;
-    let text = text.replace("foreach is_eval {0 1}", "foreach is_eval {1}");
-    fs::write(scripts, text.replace("{server redis}", "{redis}"))?;
+    // The runner looks for a server although it starts none.
+    fs::copy("/bin/false", folder.join("src/valkey-server"))?;
+    // Valkey has a second name for Lua's table `redis`.
+    for (file, old, new) in [
+        ("scripting", "{server redis}", "{redis}"),
+        ("functions", "server.", "redis."),
+    ] {
+        let path = folder.join(format!("tests/unit/{file}.tcl"));
+        fs::write(&path, fs::read_to_string(&path)?.replace(old, new))?;
+    }
     Ok(folder)
 }
 
@@ -146,7 +164,8 @@ fn play(tests: &Path, file: &str, port: u16) -> Result<(usize, Vec<String>)> {
         .args(["--host", "127.0.0.1", "--port", &port.to_string()])
         .args(["--ignore-encoding", "--ignore-digest"])
         .args(["--durable", "--timeout", "600"])
-        .args(["--tags", WITHOUT, "--skiptest", SKIPPED])
+        .args(["--tags", WITHOUT])
+        .args(SKIPPED.iter().flat_map(|test| ["--skiptest", test]))
         .args(["--single", "unit/settings"])
         .args(["--single", &format!("unit/{file}")]);
     let log = target()?

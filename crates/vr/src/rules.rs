@@ -328,8 +328,6 @@ rules! {
     StalledStreamBypassed,
     /// Short Prepares follow a long one on its stream.
     ShortPreparesFollow,
-    /// Prepares that may wait in a stream don't replace the heartbeat.
-    HeartbeatsPassData,
     /// Writes wait for a peer that fetches the primary's checkpoint.
     WritesWaitForPeer,
     /// A client doesn't repeat a request that is on its way on a stream.

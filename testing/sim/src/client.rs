@@ -9,7 +9,7 @@
 mod offers;
 mod streams;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -197,6 +197,10 @@ impl Client {
     /// Whether nothing is in flight.
     pub(crate) fn idle(&self) -> bool {
         self.open.is_empty()
+    }
+
+    pub(crate) fn open_requests(&self) -> BTreeSet<RequestNumber> {
+        self.open.keys().copied().collect()
     }
 
     /// Whether everything was asked and answered.

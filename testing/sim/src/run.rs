@@ -29,7 +29,7 @@ use crate::plan::{MS, Plan};
 use crate::tcp::TcpFaults;
 use crate::trace::{Kind, diagram};
 use crate::world::World;
-pub use loaded::{run_isolated_primary, run_recovery_under_load, run_stalled_streams};
+pub use loaded::{run_recovery_under_load, run_stalled_streams, run_stopped_primary};
 
 const PROGRESS: Rule = Rule {
     name: "a healed group works again in bounded time, its fast path armed",

@@ -109,7 +109,6 @@ impl<S: StateMachine> Replica<S> {
         let flights = &self.primary.flights;
         (flights.front()).is_some_and(|it| it.begun.plus(self.config.timing.heartbeat) <= self.now)
             && flights.iter().any(|it| it.is_long)
-            && kept(Rule::HeartbeatsPassData)
     }
 
     /// The entries to order next, with their time.

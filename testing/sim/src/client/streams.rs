@@ -119,8 +119,13 @@ impl Paths {
             return Paths::Fragments(Box::new(parts));
         }
         let threshold = Random::new(plan.seed ^ 0x57c1).pick(&[1, 8 << 10]);
+        let mut endpoint = Endpoint::with_threshold(parts, threshold);
+        // Registrations bypass the endpoint, but it has to keep the cookies of their challenges.
+        for replica in 0..plan.replicas {
+            endpoint.add(plan.layout.address(Host::Replica(replica)));
+        }
         Paths::Streams(Box::new(Streaming {
-            endpoint: Endpoint::with_threshold(parts, threshold),
+            endpoint,
             seen: Seen {
                 layout: plan.layout,
                 node: plan.replicas + index,

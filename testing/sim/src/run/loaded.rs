@@ -26,7 +26,7 @@ const SERVED: Rule = Rule {
     source: "docs/internals/transport.md, \"Clients\"",
 };
 
-/// Nanoseconds in which a replica has to be back.
+/// Nanoseconds in which a replica has to be back, or a client served.
 const RECOVERED_IN: u64 = 6000 * MS;
 
 fn plan(seed: u64) -> Plan {
@@ -90,14 +90,17 @@ pub fn run_recovery_under_load(seed: u64, programs: &Rc<Programs>) -> Result<Rep
 pub fn run_stalled_streams(seed: u64, programs: &Rc<Programs>) -> Result<Report, Failure> {
     let mut plan = plan(seed);
     // A transaction has two values.
-    (plan.large, plan.limits.op_bytes) = (17_000, 64 << 10);
-    (plan.clients, plan.pipeline, plan.think) = (8, 8, 60 * MS);
-    plan.limits.window = 64;
+    (plan.large, plan.limits.op_bytes) = (9000, 64 << 10);
+    // Each heartbeat interval has a new request, and the window doesn't fill.
+    (plan.clients, plan.pipeline, plan.think) = (8, 16, 40 * MS);
+    plan.limits.window = 256;
     guarded_by(&plan, programs, false, &mut None, |world| {
         begin(world, 400 * MS)?;
-        // The stall begins with a long Prepare.
-        let is_long = |world: &World| world.checks.has_long_prepare_in_flight(0, plan.large);
+        // The stall begins with Prepares that are too long to bypass it.
+        let is_long = |world: &World| world.checks.has_long_prepare_in_flight(0, 17_000);
+        let end = world.now + RECOVERED_IN;
         while !is_long(world) && world.violation().is_none() {
+            assert!(world.now < end, "no long Prepare is sent");
             world.run_until(world.now + MS / 100);
         }
         world.lose_prepares_of(Some(0));
@@ -112,22 +115,35 @@ pub fn run_stalled_streams(seed: u64, programs: &Rc<Programs>) -> Result<Report,
     })
 }
 
-/// The primary loses its backups for good, while the clients' streams still reach it.
+/// The primary acknowledges requests on the clients' streams, commits none, and then stops for good.
 ///
 /// # Errors
 /// A client gets no more answers, or another rule was broken.
-pub fn run_isolated_primary(seed: u64, programs: &Rc<Programs>) -> Result<Report, Failure> {
+pub fn run_stopped_primary(seed: u64, programs: &Rc<Programs>) -> Result<Report, Failure> {
     let mut plan = plan(seed);
     (plan.large, plan.limits.op_bytes) = (9000, 64 << 10);
-    (plan.clients, plan.pipeline, plan.coalescing) = (6, 4, true);
+    (plan.clients, plan.pipeline, plan.coalescing) = (8, 1, true);
     guarded_by(&plan, programs, false, &mut None, |world| {
         begin(world, 300 * MS)?;
+        // The fault follows the arrival of a request on a stream.
+        let (streamed, end) = (world.checks.streamed.requests, world.now + RECOVERED_IN);
+        while world.checks.streamed.requests == streamed && world.now < end {
+            world.run_until(world.now + MS / 100);
+            checked(world)?;
+        }
         world.isolate(0);
-        world.run_until(world.now + 1200 * MS);
-        let before: Vec<u64> = world.clients.iter().map(Client::ended).collect();
-        world.run_until(world.now + 200 * MS);
-        checked(world)?;
-        match (world.clients.iter().zip(before)).all(|(it, before)| it.ended() > before) {
+        world.run_until(world.now + 20 * MS);
+        let end = world.now + RECOVERED_IN;
+        world.pause(0, end + MS);
+        let before: Vec<_> = world.clients.iter().map(Client::open_requests).collect();
+        let are_served = |world: &World| {
+            (world.clients.iter().zip(&before)).all(|(it, old)| it.open_requests().is_disjoint(old))
+        };
+        while !are_served(world) && world.now < end {
+            world.run_until(world.now + 20 * MS);
+            checked(world)?;
+        }
+        match are_served(world) {
             true => Ok(report(world)),
             false => Err(broken(SERVED, world.describe())),
         }

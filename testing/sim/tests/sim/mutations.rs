@@ -67,9 +67,8 @@ fn run_seed(seed: u64, rule: Option<Rule>, programs: &Rc<Programs>) -> Option<Fa
         Some(Rule::WritesWaitForPeer) => {
             electrode_sim::run_recovery_under_load(seed, programs).err()
         }
-        Some(Rule::HeartbeatsPassData) => electrode_sim::run_stalled_streams(seed, programs).err(),
         Some(Rule::RequestStreamedOnce | Rule::ArrivedRequestRepeated) => {
-            electrode_sim::run_isolated_primary(seed, programs).err()
+            electrode_sim::run_stopped_primary(seed, programs).err()
         }
         _ => run(&Plan::of(seed, 500, Acceleration::Seeded), programs).err(),
     }

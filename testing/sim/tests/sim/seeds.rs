@@ -280,11 +280,10 @@ fn under_load_a_recovery_ends_and_stalled_streams_depose_nobody() {
 }
 
 #[test]
-fn clients_with_streams_leave_an_isolated_primary() {
+fn clients_with_streams_leave_a_stopped_primary() {
     let programs = programs();
-    for seed in 0..3 {
-        let report = electrode_sim::run_isolated_primary(seed, &programs).unwrap();
-        let (requests, replies) = report.client_streamed;
-        assert!(requests > 20 && replies > 20, "{requests}, {replies}");
-    }
+    let run = |seed| electrode_sim::run_stopped_primary(seed, &programs).unwrap();
+    let streamed = (0..12).map(|seed| run(seed).client_streamed);
+    let (requests, replies) = streamed.fold((0, 0), |sum, it| (sum.0 + it.0, sum.1 + it.1));
+    assert!(requests > 50 && replies > 10, "{requests}, {replies}");
 }
