@@ -19,7 +19,7 @@ use std::hash::{BuildHasherDefault, Hash, Hasher};
 
 use electrode_vr::random::mixed;
 
-use crate::history::Call;
+use crate::history::{Action, Answer, Call, Step};
 use spec::State;
 
 /// Configurations that one part of a history may take before the search is given up.
@@ -58,9 +58,41 @@ pub enum NotLinearizable {
 /// See [`NotLinearizable`].
 pub fn check(history: &[Call]) -> Result<(), NotLinearizable> {
     for (keys, part) in parts(history) {
-        check_part(&keys, &part)?;
+        // Each unanswered call doubles the search at a dead end. An order without some of them is
+        // an order of the whole history.
+        let shown = with_shown_writes(&part);
+        if shown.len() == part.len() || check_part(&keys, &shown).is_err() {
+            check_part(&keys, &part)?;
+        }
     }
     Ok(())
+}
+
+/// Leaves out the unanswered calls that write nothing that an answer shows.
+fn with_shown_writes<'a>(calls: &[&'a Call]) -> Vec<&'a Call> {
+    let outcomes = calls.iter().filter_map(|call| call.returned.as_ref());
+    let answers = outcomes.flat_map(|(_, outcome)| &outcome.answers);
+    let shown: HashSet<&Vec<u8>> = answers
+        .filter_map(|answer| match answer {
+            Answer::Value(value) | Answer::Mismatch(value) => value.as_ref(),
+            Answer::Stored | Answer::Length(_) => None,
+        })
+        .collect();
+    let is_shown = |step: &Step| match step {
+        Step::Get => false,
+        Step::Put(new) | Step::CompareAndSwap(_, new) | Step::Append(new) => {
+            let has_it = |value: &&Vec<u8>| value.windows(new.len()).any(|part| part == new);
+            new.is_empty() || shown.iter().any(has_it)
+        }
+    };
+    let counts = |call: &&Call| match &call.action {
+        _ if call.returned.is_some() => true,
+        Action::Single(_, step) => is_shown(step),
+        Action::Txn {
+            success, failure, ..
+        } => success.iter().chain(failure).any(|it| is_shown(&it.1)),
+    };
+    calls.iter().copied().filter(counts).collect()
 }
 
 /// The history in parts without common keys.

@@ -75,6 +75,18 @@ fn an_unanswered_write_may_take_place_late_or_never() {
 }
 
 #[test]
+fn many_lost_writes_do_not_hide_an_order() {
+    let mut calls: Vec<Call> = (10..50).map(|it| unanswered(put(0, 0, it))).collect();
+    // The search first tries these two in the wrong order.
+    calls.extend([(1, 1), (2, 2)].map(|(hint, value)| Call {
+        hint,
+        ..put(1, 10, value)
+    }));
+    calls.push(get(11, 12, Some(1)));
+    assert_eq!(check(&calls), Ok(()));
+}
+
+#[test]
 fn only_one_of_two_swaps_from_the_same_value_succeeds() {
     let swap = |new: u8, answer| {
         let action = Action::Single(0, Step::CompareAndSwap(None, vec![new]));
