@@ -90,6 +90,7 @@ let
     ++ flag "--resp-sentinel" "redisSentinel" cfg.redisSentinel
     ++ flag "--resp-sentinel-announce" "redisSentinelAnnounce" cfg.redisSentinelAnnounce
     ++ flag "--quota-mib" "quotaMiB" cfg.quotaMiB
+    ++ flag "--memory-limit-mib" "memoryLimitMiB" cfg.memoryLimitMiB
     ++ flag "--maxmemory-policy" "maxmemoryPolicy" cfg.maxmemoryPolicy;
   # The values that extraArguments has for a flag, as `--flag value` or `--flag=value`.
   extraValues =
@@ -317,6 +318,13 @@ in
       description = "The limit of the store's keys and values, in MiB. A changed value applies to the whole group. null: unlimited.";
     };
 
+    memoryLimitMiB = lib.mkOption {
+      type = lib.types.nullOr (lib.types.ints.between 256 4294967295);
+      default = null;
+      example = 4096;
+      description = "The limit of the replica's memory, in MiB; the process stays below 1.25 times as much. A changed value applies to the whole group. null: unlimited.";
+    };
+
     maxmemoryPolicy = lib.mkOption {
       type = lib.types.nullOr (
         lib.types.enum [
@@ -332,7 +340,7 @@ in
       );
       default = null;
       example = "allkeys-lru";
-      description = "Which keys the store evicts at `quotaMiB`, as Redis's `maxmemory-policy`. A changed value applies to the whole group. Eviction needs `redis`. null: none, so writes are refused.";
+      description = "Which keys the store evicts at `quotaMiB` or `memoryLimitMiB`, as Redis's `maxmemory-policy`. A changed value applies to the whole group. Eviction needs `redis`. null: none, so writes are refused.";
     };
 
     clientKeysFile = lib.mkOption {
@@ -410,12 +418,13 @@ in
       (needs "redisSentinel" "redisSentinelPasswordFile")
       (needsStore "redis")
       (needsStore "quotaMiB")
+      (needsStore "memoryLimitMiB")
       {
         assertion =
           cfg.maxmemoryPolicy == null
           || cfg.maxmemoryPolicy == "noeviction"
-          || (cfg.quotaMiB != null && cfg.redis != null);
-        message = "services.electrode.maxmemoryPolicy: eviction needs quotaMiB and redis; set both, or remove the option.";
+          || ((cfg.quotaMiB != null || cfg.memoryLimitMiB != null) && cfg.redis != null);
+        message = "services.electrode.maxmemoryPolicy: eviction needs redis, and quotaMiB or memoryLimitMiB; set them, or remove the option.";
       }
     ]
     ++ map reachable cfg.replicas

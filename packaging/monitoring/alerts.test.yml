@@ -131,6 +131,10 @@ tests:
         values: 100x10
       - series: electrode_filesystem_size_bytes{instance="r1"}
         values: 100x10
+      - series: electrode_store_disk_full{instance="r0"}
+        values: 1x10
+      - series: electrode_store_disk_full{instance="r1"}
+        values: 0x10
       - series: electrode_redis_clients{instance="r0"}
         values: 95x10
       - series: electrode_redis_clients{instance="r1"}
@@ -153,8 +157,8 @@ tests:
               severity: warning
               instance: r0
             exp_annotations:
-              summary: "r0: the store is above 80 % of its quota. At the quota it refuses writes."
-              what_to_do: "Delete keys, or use `electrode config set` to raise maxmemory or choose a maxmemory-policy."
+              summary: "r0: the store is above 80 % of its quota or memory limit. At either it refuses writes."
+              what_to_do: "Delete keys, or use `electrode config set` to raise maxmemory or memory-limit, or choose a maxmemory-policy."
       - eval_time: 9m
         alertname: ElectrodeMemoryNearlyFull
         exp_alerts:
@@ -173,6 +177,15 @@ tests:
             exp_annotations:
               summary: "r0: the filesystem of the state directory has less than 10 % free, or less than twice the state."
               what_to_do: "Free or add space. Checkpoints and the state saved at a stop are written there."
+      - eval_time: 9m
+        alertname: ElectrodeDisksFull
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              instance: r0
+            exp_annotations:
+              summary: "r0: the store refuses writes, because too many disks are nearly full."
+              what_to_do: "Free or add space, or delete keys. `electrode status` names the replicas."
       - eval_time: 9m
         alertname: ElectrodeRedisClientsNearLimit
         exp_alerts:

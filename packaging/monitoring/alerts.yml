@@ -89,13 +89,17 @@ groups:
           what_to_do: Find the sender; `electrode status` shows the reasons and the source address.
 
       - alert: ElectrodeQuotaNearlyReached
-        expr: electrode_store_used_bytes > 0.8 * (electrode_store_quota_bytes > 0) and electrode_store_evicts == 0
+        expr: |
+          (
+            electrode_store_used_bytes > 0.8 * (electrode_store_quota_bytes > 0)
+            or electrode_store_footprint_bytes > 0.8 * (electrode_store_footprint_limit_bytes > 0)
+          ) and electrode_store_evicts == 0
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: the store is above 80 % of its quota. At the quota it refuses writes."
-          what_to_do: "Delete keys, or use `electrode config set` to raise maxmemory or choose a maxmemory-policy."
+          summary: "{{ $labels.instance }}: the store is above 80 % of its quota or memory limit. At either it refuses writes."
+          what_to_do: "Delete keys, or use `electrode config set` to raise maxmemory or memory-limit, or choose a maxmemory-policy."
 
       - alert: ElectrodeMemoryNearlyFull
         expr: electrode_resident_bytes > 0.8 * electrode_memory_limit_bytes
@@ -116,6 +120,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: the filesystem of the state directory has less than 10 % free, or less than twice the state."
           what_to_do: "Free or add space. Checkpoints and the state saved at a stop are written there."
+
+      - alert: ElectrodeDisksFull
+        expr: electrode_store_disk_full == 1
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }}: the store refuses writes, because too many disks are nearly full."
+          what_to_do: "Free or add space, or delete keys. `electrode status` names the replicas."
 
       - alert: ElectrodeRedisClientsNearLimit
         expr: electrode_redis_clients > 0.9 * electrode_redis_max_clients

@@ -4,6 +4,7 @@ mod cache;
 mod debian;
 mod failover;
 mod failures;
+mod footprint;
 mod harness;
 mod hostility;
 mod import;

@@ -1,7 +1,5 @@
 //! The `electrode` command.
 
-#![forbid(unsafe_code)]
-
 mod admin_request;
 mod arguments;
 mod backup;

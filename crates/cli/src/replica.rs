@@ -1,5 +1,7 @@
 //! `electrode replica`: runs one replica of a group.
 
+#[cfg(feature = "mimalloc")]
+mod allocator;
 mod app;
 mod flags;
 pub(crate) mod key;
@@ -8,6 +10,7 @@ mod reload;
 mod resp;
 mod sentinel;
 mod signals;
+mod spool;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -18,6 +21,7 @@ use anyhow::bail;
 use argh::FromArgs;
 use electrode::{Accelerate, Builder, Config, Durability, ResolveError, RunError, StateMachine};
 use electrode_redis_machine::settings::ports::Announced;
+use electrode_redis_machine::settings::{LEAST_MEMORY_MIB, OtherFlags};
 use electrode_redis_server::StartError;
 use electrode_store::Null;
 use electrode_store::Policy;
@@ -67,7 +71,12 @@ pub(crate) struct Replica {
     #[argh(option)]
     quota_mib: Option<u32>,
 
-    /// which keys the store evicts at the quota, as in Redis: noeviction (default), allkeys-lru, volatile-lru,
+    /// limit of the replica's memory, in MiB, from 256; it applies as --quota-mib does. At the limit the store
+    /// refuses writes or evicts keys (default: unlimited)
+    #[argh(option)]
+    memory_limit_mib: Option<u32>,
+
+    /// which keys the store evicts at the quota or the memory limit, as in Redis: noeviction (default), allkeys-lru, volatile-lru,
     /// allkeys-lfu, volatile-lfu, allkeys-random, volatile-random or volatile-ttl; it applies as
     /// --quota-mib does
     #[argh(option, default = "Policy::NoEviction")]
@@ -195,6 +204,13 @@ impl Replica {
         }
     }
 
+    fn other_flags(&self) -> OtherFlags {
+        OtherFlags {
+            read_leases: self.read_leases,
+            memory_limit: u64::from(self.memory_limit_mib.unwrap_or(0)) << 20,
+        }
+    }
+
     fn state_dir(&self) -> PathBuf {
         let given = self
             .state_dir
@@ -218,6 +234,13 @@ pub(crate) fn run(arguments: Replica) -> ExitCode {
         words.last(&format!("handling signals: {error}"));
         return ExitCode::FAILURE;
     }
+    #[cfg(feature = "mimalloc")]
+    if let Err(error) = allocator::return_freed_memory() {
+        words.last(&format!(
+            "starting the thread that returns freed memory: {error}"
+        ));
+        return ExitCode::FAILURE;
+    }
     let prepared = resp::Front::new(&arguments)
         .and_then(|front| Checked::new(&arguments).map(|checked| (front, checked)));
     let (front, checked) = match prepared {
@@ -232,7 +255,8 @@ pub(crate) fn run(arguments: Replica) -> ExitCode {
     let first = front
         .as_ref()
         .map_or(arguments.quota(), |front| front.first);
-    let store = app::store(first, arguments.read_leases);
+    let store = app::store(first, arguments.other_flags());
+    let store = store.spooling(spool::InStateDir(arguments.state_dir()));
     let (own, reloads) = (
         checked.replicas[usize::from(arguments.index)],
         Reloads::default(),
@@ -319,11 +343,20 @@ impl Checked {
         if arguments.quota_mib.is_some() && arguments.app != App::Kv {
             bail!("--quota-mib needs --app kv");
         }
+        match arguments.memory_limit_mib {
+            Some(_) if arguments.app != App::Kv => bail!("--memory-limit-mib needs --app kv"),
+            Some(mib) if u64::from(mib) < LEAST_MEMORY_MIB => {
+                bail!(
+                    "--memory-limit-mib {mib}: expected {LEAST_MEMORY_MIB} or more; --quota-mib limits the data alone"
+                )
+            }
+            _ => {}
+        }
         match arguments.maxmemory_policy {
             Policy::NoEviction => {}
-            policy if arguments.quota_mib.is_none() => {
+            policy if arguments.quota_mib.or(arguments.memory_limit_mib).is_none() => {
                 bail!(
-                    "--maxmemory-policy {policy} needs --quota-mib, the size at which keys are evicted"
+                    "--maxmemory-policy {policy} needs --quota-mib or --memory-limit-mib, the size at which keys are evicted"
                 )
             }
             policy if arguments.resp.is_none() => {

@@ -148,6 +148,8 @@ pub struct Driver<S: StateMachine> {
     ring_left: bool,
     /// Whether the disk hangs, as the core was told.
     disk_hangs: bool,
+    /// The bounds that the log on disk was last given.
+    log_bounds: electrode_vr::LogBounds,
     /// Whether the core waits for the file of an outvoted state.
     saves_outvoted: bool,
     /// Whether the last sleep was left out because an ack was there already.
@@ -214,6 +216,7 @@ impl<S: StateMachine> Driver<S> {
             next_outsider: Time(0),
             ring_left: false,
             disk_hangs: false,
+            log_bounds: Default::default(),
             saves_outvoted: false,
             skipped_sleep: false,
             copies: copies::Copies::default(),

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use electrode_fastpath::host::{Host, Memory};
 use electrode_vr::{
-    Effect, Epoch, GroupId, Input, Message, Nonce, Note, OpNumber, Prepare, Promise, ReplicaId,
-    Reply, StateMachine, StoredCheckpoint, Time, UnixTime, View, Write,
+    Effect, Epoch, GroupId, Input, LogBounds, Message, Nonce, Note, OpNumber, Prepare, Promise,
+    ReplicaId, Reply, StateMachine, StoredCheckpoint, Time, UnixTime, View, Write,
 };
 use electrode_wire::Question;
 use electrode_wire::admission::Refusal;
@@ -127,6 +127,16 @@ pub trait Storage: Fallible {
     /// Whether the disk of the log was asked for something and hasn't answered for
     /// [`DISK_HANGS`](crate::DISK_HANGS).
     fn disk_hangs(&mut self, _now: Time) -> bool {
+        false
+    }
+    /// The bounds of the log on disk have changed.
+    fn bound_log(&mut self, _bounds: LogBounds) {}
+    /// Whether the log's disk is short of room, which a checkpoint may free.
+    fn wants_checkpoint(&mut self, _now: Time) -> bool {
+        false
+    }
+    /// Whether the log's disk has too little room for more data.
+    fn disk_is_low(&self) -> bool {
         false
     }
 }

@@ -19,7 +19,7 @@ use crate::pieces::{Content, PieceWriter};
 use crate::record::{Kind, decode_at};
 
 /// The name while it is being written.
-pub(crate) const TEMPORARY: &str = "checkpoint.new";
+pub const TEMPORARY: &str = "checkpoint.new";
 
 /// The first record.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -73,6 +73,12 @@ impl<F: Files> CheckpointWriter<F> {
     #[must_use]
     pub fn op(&self) -> OpNumber {
         self.checkpoint.op
+    }
+
+    /// How many bytes of the content are written.
+    #[must_use]
+    pub fn written(&self) -> u64 {
+        self.next
     }
 
     /// Writes the next piece. After the last one, makes the checkpoint durable under its name, and

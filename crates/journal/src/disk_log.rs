@@ -6,7 +6,8 @@
 
 use std::collections::VecDeque;
 
-use electrode_vr::{Digest, GroupId, Limits, OpNumber, ReplicaId, View, Write};
+use electrode_vr::rules::{Rule, kept};
+use electrode_vr::{Digest, GroupId, Limits, LogBounds, OpNumber, ReplicaId, View, Write};
 use serde::{Deserialize, Serialize};
 
 use crate::error::DiskError;
@@ -17,6 +18,13 @@ use crate::record::{Kind, encode};
 
 /// Bytes after which a new file is begun.
 const FILE_BYTES: u64 = 64 << 20;
+
+/// The file is preallocated after so many syncs of fewer bytes than this. Longer ones gain little, and the
+/// zeros double what the disk has to write.
+const SHORT_SYNCS: (u8, u64) = (8, 8 << 10);
+
+/// Bytes that are preallocated at a time.
+const PREALLOCATED: u64 = 512 << 10;
 
 /// The replica that the log belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,6 +72,11 @@ pub struct DiskLog<F> {
     /// Bytes of all files, since the oldest one that this process opened.
     pub(crate) bytes: u64,
     pub(crate) longest: Longest,
+    pub(crate) bounds: LogBounds,
+    /// How many of the last syncs were short.
+    short_syncs: u8,
+    /// The length up to which the present file is preallocated.
+    preallocated: u64,
     /// The mark on disk, if there is one.
     pub(crate) mark: Option<Mark>,
     pub(crate) buffer: Vec<u8>,
@@ -106,6 +119,9 @@ impl<F: Files> DiskLog<F> {
             checkpointed: FileStart::default(),
             bytes: 0,
             longest: Longest::of(&Limits::default()),
+            bounds: LogBounds::default(),
+            short_syncs: 0,
+            preallocated: 0,
             mark: None,
             buffer: Vec::new(),
         }
@@ -135,6 +151,7 @@ impl<F: Files> DiskLog<F> {
             self.next_file()?;
         }
         self.put(Kind::Write, write)?;
+        self.preallocate()?;
         match write {
             Write::Append {
                 after,
@@ -164,6 +181,17 @@ impl<F: Files> DiskLog<F> {
         Ok(())
     }
 
+    fn preallocate(&mut self) -> Result<(), DiskError> {
+        let current = self.current.as_ref().expect("a file was begun");
+        if self.short_syncs < SHORT_SYNCS.0 || current.length < self.preallocated {
+            return Ok(());
+        }
+        let name = log_name(current.number);
+        self.preallocated = current.length + PREALLOCATED;
+        let done = self.files.preallocate(&name, self.preallocated);
+        done.map_err(failed(&self.files, "preallocating", &name))
+    }
+
     /// Whether anything isn't durable yet.
     #[must_use]
     pub fn dirty(&self) -> bool {
@@ -185,6 +213,10 @@ impl<F: Files> DiskLog<F> {
         self.files
             .sync(&name)
             .map_err(failed(&self.files, "syncing", &name))?;
+        self.short_syncs = match current.length - current.synced < SHORT_SYNCS.1 {
+            true => (self.short_syncs + 1).min(2 * SHORT_SYNCS.0),
+            false => self.short_syncs / 2,
+        };
         current.synced = current.length;
         Ok(())
     }
@@ -201,6 +233,15 @@ impl<F: Files> DiskLog<F> {
     }
 
     fn next_file(&mut self) -> Result<(), DiskError> {
+        // Only the last file may end with anything but a record.
+        if std::mem::take(&mut self.preallocated) > 0
+            && kept(Rule::PreallocationCutOff)
+            && let Some(current) = &self.current
+        {
+            let name = log_name(current.number);
+            let done = self.files.truncate(&name, current.length);
+            done.map_err(failed(&self.files, "cutting", &name))?;
+        }
         self.sync()?;
         match &self.current {
             Some(current) => self.begin_file(current.number + 1),
@@ -237,7 +278,7 @@ impl<F: Files> DiskLog<F> {
         self.mark()
     }
 
-    fn put(&mut self, kind: Kind, payload: &impl Serialize) -> Result<(), DiskError> {
+    pub(crate) fn put(&mut self, kind: Kind, payload: &impl Serialize) -> Result<(), DiskError> {
         let current = self.current.as_mut().expect("a file was begun");
         self.buffer.clear();
         encode(

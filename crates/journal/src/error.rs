@@ -124,6 +124,20 @@ pub enum DiskError {
 /// Linux' number for an error of the device; the standard library has no kind for it.
 const EIO: i32 = 5;
 
+impl DiskError {
+    /// Whether the disk has no room left.
+    #[must_use]
+    pub fn is_full(&self) -> bool {
+        let is_full = |kind| {
+            matches!(
+                kind,
+                io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
+            )
+        };
+        matches!(self, DiskError::Io { source, .. } if is_full(source.kind()))
+    }
+}
+
 fn hint(source: &io::Error) -> &'static str {
     if source.raw_os_error() == Some(EIO) {
         return ". Its device failed (see dmesg). What couldn't be written was not acknowledged. If \

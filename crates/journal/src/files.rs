@@ -36,6 +36,14 @@ pub trait Files: Send + Sync + 'static {
     /// # Errors
     /// As the file system says.
     fn append(&mut self, name: &str, bytes: &[u8]) -> io::Result<()>;
+    /// Fills the file with zeros up to this length. Appends overwrite them, until the file is truncated or
+    /// opened anew. A sync is faster if the file's length and blocks stay the same.
+    ///
+    /// # Errors
+    /// As the file system says.
+    fn preallocate(&mut self, _name: &str, _length: u64) -> io::Result<()> {
+        Ok(())
+    }
     /// Overwrites a file from `offset` on, and makes the file if there is none. A crash may tear
     /// the write.
     ///

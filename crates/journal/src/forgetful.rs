@@ -9,6 +9,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::files::Files;
 
+/// The preallocated zeros of a file: more than a record has, and few enough to be quick.
+const ZEROS: usize = 200;
+
 /// One directory: as programs see it, and as it would be after a power cut.
 #[derive(Clone, Debug, Default)]
 pub struct Forgetful(Arc<Mutex<Disk>>);
@@ -29,6 +32,8 @@ pub struct Disk {
     /// Bytes of each file that a failed sync has left in the cache only. Linux marks such pages
     /// clean: programs still read them, but no later sync writes them unless they are written again.
     clean: BTreeMap<String, BTreeSet<usize>>,
+    /// The files that have zeros behind their bytes; false if those are truncated, but that isn't synced.
+    preallocated: BTreeMap<String, bool>,
     /// Names as last synced.
     names: Vec<String>,
     /// Operations that still succeed, all if None. The ones after them fail with `error`.
@@ -76,6 +81,7 @@ impl Disk {
         self.appended.remove(name);
         self.together.remove(name);
         self.clean.remove(name);
+        self.preallocated.remove(name);
     }
 
     /// A sync has failed: the file's unsynced bytes aren't dirty any more.
@@ -143,12 +149,16 @@ impl Disk {
                 }
                 bytes.extend(since);
             }
+            if self.preallocated.contains_key(name) {
+                bytes.resize(bytes.len() + below(ZEROS + 1), 0);
+            }
             after.insert(name.clone(), bytes);
         }
         self.names = after.keys().cloned().collect();
         self.confirmed.retain(|name, _| after.contains_key(name));
         self.together.retain(|name, _| after.contains_key(name));
         self.appended.clear();
+        self.preallocated.clear();
         self.clean.clear();
         self.synced = after.clone();
         self.seen = after;
@@ -173,6 +183,7 @@ impl Forgetful {
     pub fn tamper(&self, name: &str, bytes: Option<Vec<u8>>) {
         let mut disk = self.disk();
         disk.clean.remove(name);
+        disk.preallocated.remove(name);
         match bytes {
             Some(bytes) => {
                 disk.seen.insert(name.to_owned(), bytes.clone());
@@ -208,7 +219,12 @@ impl Files for Forgetful {
     }
 
     fn read(&mut self, name: &str) -> io::Result<Vec<u8>> {
-        self.disk().file(name).cloned()
+        let mut disk = self.disk();
+        let mut bytes = disk.file(name)?.clone();
+        if disk.preallocated.get(name) == Some(&true) {
+            bytes.resize(bytes.len() + ZEROS, 0);
+        }
+        Ok(bytes)
     }
 
     fn read_at(&self, name: &str, offset: u64, length: usize) -> io::Result<Vec<u8>> {
@@ -241,6 +257,13 @@ impl Files for Forgetful {
         Ok(())
     }
 
+    fn preallocate(&mut self, name: &str, _: u64) -> io::Result<()> {
+        let mut disk = self.disk();
+        disk.spend()?;
+        disk.preallocated.insert(name.to_owned(), true);
+        Ok(())
+    }
+
     fn overwrite(&mut self, name: &str, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let mut disk = self.disk();
         disk.spend()?;
@@ -260,6 +283,9 @@ impl Files for Forgetful {
         disk.spend()?;
         let length = usize::try_from(length).map_err(io::Error::other)?;
         disk.file(name)?.truncate(length);
+        if let Some(has_zeros) = disk.preallocated.get_mut(name) {
+            *has_zeros = false;
+        }
         if let Some(confirmed) = disk.confirmed.get_mut(name) {
             confirmed.length = confirmed.length.min(length);
             confirmed.before = confirmed.before.min(length);
@@ -282,6 +308,7 @@ impl Files for Forgetful {
             let old = disk.synced.get(name).and_then(|synced| synced.get(*at));
             bytes[*at] = old.copied().unwrap_or(0);
         }
+        (disk.preallocated).retain(|known, has_zeros| *has_zeros || known != name);
         let appended = disk.appended.remove(name).unwrap_or_default();
         if let [first, .., last] = appended[..] {
             let together = disk.together.entry(name.to_owned()).or_default();

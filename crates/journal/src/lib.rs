@@ -8,6 +8,7 @@
 #![forbid(unsafe_code)]
 
 pub mod author;
+mod backlog;
 mod checkpoint;
 mod disk_log;
 mod error;
@@ -31,7 +32,7 @@ pub mod stopped;
 #[cfg(test)]
 mod tests;
 
-pub use checkpoint::CheckpointWriter;
+pub use checkpoint::{CheckpointWriter, TEMPORARY};
 pub use disk_log::{DiskLog, Identity};
 pub use error::DiskError;
 pub use files::Files;

@@ -3,9 +3,10 @@
 //! schedule in the simulator.
 
 use electrode_vr::rules::{Rule, kept};
-use electrode_vr::{OpNumber, StoredCheckpoint, View, Write};
+use electrode_vr::{LogBounds, OpNumber, StoredCheckpoint, View, Write};
 
-use crate::disk_log::DiskLog;
+use crate::checkpoint::TEMPORARY;
+use crate::disk_log::{DiskLog, failed};
 use crate::error::DiskError;
 use crate::files::Files;
 
@@ -27,6 +28,22 @@ pub trait Checkpointer<F> {
     /// # Errors
     /// It can't be written.
     fn wait(&mut self) -> Result<OpNumber, DiskError>;
+    /// How many bytes of the started checkpoint are written.
+    fn written(&self) -> u64;
+    /// Gives it the time to write some more.
+    ///
+    /// # Errors
+    /// It can't be written.
+    fn advance(&mut self) -> Result<(), DiskError>;
+    /// Whether a checkpoint of so many bytes is to be written now for the room that it frees (`Some(true)`), or
+    /// has no room (`Some(false)`).
+    fn by_room(&self, _length: u64) -> Option<bool> {
+        None
+    }
+    /// Waits until a checkpoint of so many bytes has room. False: that may never be.
+    fn await_room(&mut self, _length: u64) -> bool {
+        false
+    }
 }
 
 /// What became of a write.
@@ -37,7 +54,7 @@ pub enum Written {
     /// It is a checkpoint, and started or queued. The log so far is durable and marked, and
     /// continues in a new file.
     Checkpoint,
-    /// It is a checkpoint that isn't worth its bytes yet.
+    /// It is a checkpoint that isn't worth its bytes yet, or has no room.
     Skipped,
 }
 
@@ -47,8 +64,10 @@ pub enum Written {
 pub struct LogWriter<F, C> {
     log: DiskLog<F>,
     checkpointer: C,
-    /// Whether a checkpoint is being written.
-    checkpointing: bool,
+    /// The checkpoint that is being written.
+    running: Option<StoredCheckpoint>,
+    /// Whether one was given up, so that the next one is due.
+    owed: bool,
     /// The next checkpoint. A newer one replaces it.
     queued: Option<StoredCheckpoint>,
     /// Whether the log that is entered next begins where a checkpoint ends.
@@ -63,7 +82,8 @@ impl<F: Files, C: Checkpointer<F>> LogWriter<F, C> {
         LogWriter {
             log,
             checkpointer,
-            checkpointing: false,
+            running: None,
+            owed: false,
             queued: None,
             installed: false,
             appended: None,
@@ -82,7 +102,22 @@ impl<F: Files, C: Checkpointer<F>> LogWriter<F, C> {
 
     /// Whether a checkpoint is being written.
     pub fn is_checkpointing(&self) -> bool {
-        self.checkpointing
+        self.running.is_some()
+    }
+
+    /// As [`DiskLog::set_bounds`].
+    pub fn set_bounds(&mut self, bounds: LogBounds) {
+        self.log.set_bounds(bounds);
+    }
+
+    fn is_due(&self, length: u64) -> bool {
+        // A second snapshot would take memory, and one that waits frees no room.
+        let is_busy = self.is_checkpointing();
+        match self.checkpointer.by_room(length) {
+            Some(is_due) => is_due && !is_busy,
+            None if is_busy && self.log.bounds.is_long => false,
+            None => self.owed || self.log.checkpoint_is_due(length),
+        }
     }
 
     /// Takes the next write.
@@ -91,25 +126,26 @@ impl<F: Files, C: Checkpointer<F>> LogWriter<F, C> {
     /// As the file system says.
     pub fn write(&mut self, write: &Write) -> Result<Written, DiskError> {
         match write {
-            Write::Checkpoint(checkpoint)
-                if !self.log.checkpoint_is_due(checkpoint.content.length()) =>
-            {
+            Write::Checkpoint(checkpoint) if !self.is_due(checkpoint.content.length()) => {
+                self.log.commit(checkpoint)?;
                 return Ok(Written::Skipped);
             }
             Write::Checkpoint(checkpoint)
             | Write::Installed(checkpoint)
             | Write::Required(checkpoint) => {
+                self.log.commit(checkpoint)?;
                 self.log.rotate()?;
-                self.queued = Some(checkpoint.clone());
+                (self.queued, self.owed) = (Some(checkpoint.clone()), false);
                 self.installed |= matches!(write, Write::Installed(_));
                 self.poll_checkpoint()?;
                 return Ok(Written::Checkpoint);
             }
             Write::Enter { .. } => {
                 // Without the checkpoint that it follows, a start couldn't use this log.
-                if std::mem::take(&mut self.installed) && kept(Rule::CheckpointBeforeEnter) {
+                if self.installed && kept(Rule::CheckpointBeforeEnter) {
                     self.finish_checkpoints()?;
                 }
+                self.installed = false;
             }
             Write::Append {
                 view,
@@ -119,6 +155,14 @@ impl<F: Files, C: Checkpointer<F>> LogWriter<F, C> {
             } => {
                 if self.log.is_full() {
                     self.finish_checkpoints()?;
+                }
+                while let Some(running) = &self.running
+                    && (self.log)
+                        .outruns_checkpoint(self.checkpointer.written(), running.content.length())
+                {
+                    let advanced = self.checkpointer.advance();
+                    advanced.or_else(|error| self.give_up(error))?;
+                    self.poll_checkpoint()?;
                 }
                 self.appended = Some((*view, OpNumber(after.0 + entries.len() as u64)));
             }
@@ -151,25 +195,48 @@ impl<F: Files, C: Checkpointer<F>> LogWriter<F, C> {
     /// # Errors
     /// As the file system says.
     pub fn poll_checkpoint(&mut self) -> Result<(), DiskError> {
-        if !self.checkpointing {
+        if !self.is_checkpointing() {
             return self.start_checkpoint();
         }
-        match self.checkpointer.poll()? {
-            Some(op) => self.checkpointed(op),
-            None => Ok(()),
+        match self.checkpointer.poll() {
+            Ok(Some(op)) => self.checkpointed(op),
+            Ok(None) => Ok(()),
+            Err(error) => self.give_up(error),
         }
     }
 
     fn finish_checkpoints(&mut self) -> Result<(), DiskError> {
-        while self.checkpointing {
-            let op = self.checkpointer.wait()?;
-            self.checkpointed(op)?;
+        while self.is_checkpointing() {
+            match self.checkpointer.wait() {
+                Ok(op) => self.checkpointed(op)?,
+                Err(error) => self.give_up(error)?,
+            }
         }
         Ok(())
     }
 
+    /// A checkpoint has failed. If it only lacked room, its file is removed, and the log still has all that it
+    /// would have had. But a fetched one has to be written: into a new file, when there is room.
+    fn give_up(&mut self, error: DiskError) -> Result<(), DiskError> {
+        let Some(running) = self.running.take().filter(|_| error.is_full()) else {
+            return Err(error);
+        };
+        match self.log.files.remove(TEMPORARY) {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
+            removed => removed.map_err(failed(&self.log.files, "removing", TEMPORARY))?,
+        }
+        self.owed = true;
+        if self.installed {
+            let length = self.queued.get_or_insert(running).content.length();
+            if !self.checkpointer.await_room(length) {
+                return Err(error);
+            }
+        }
+        self.start_checkpoint()
+    }
+
     fn checkpointed(&mut self, op: OpNumber) -> Result<(), DiskError> {
-        self.checkpointing = false;
+        self.running = None;
         self.log.trim(op)?;
         self.start_checkpoint()
     }
@@ -177,8 +244,8 @@ impl<F: Files, C: Checkpointer<F>> LogWriter<F, C> {
     fn start_checkpoint(&mut self) -> Result<(), DiskError> {
         if let Some(checkpoint) = self.queued.take() {
             let files = self.log.files().another();
-            self.checkpointer.start(files, checkpoint)?;
-            self.checkpointing = true;
+            self.checkpointer.start(files, checkpoint.clone())?;
+            self.running = Some(checkpoint);
         }
         Ok(())
     }

@@ -50,7 +50,7 @@ impl Opening {
     ) -> Result<(DiskLog<F>, Opened), DiskError> {
         // Collecting the components drops the trailing slash.
         let directory = files.path("").components().collect();
-        let (log, found) = match DiskLog::open(files, self.identity) {
+        let (log, found) = match DiskLog::open_with(files, self.identity, true) {
             Err(damage @ DiskError::Damaged { .. }) => {
                 if self.alone || !kept(Rule::DamagedLogSetAside) {
                     let damage = Box::new(damage);

@@ -2,14 +2,15 @@
 //!
 //! A replica takes checkpoints often, since in memory they cost nothing. On disk each one costs as
 //! much as the state has bytes. So one is written when the log since the last one has a fair share
-//! of those. A start reads both, and the log has a bound of its own: peers refuse a longer one.
+//! of those: as many, if the log may be long. Otherwise a release before 0.3.0 may start on it. That one
+//! holds the whole log in memory, and peers refuse a log beyond their bound.
 
-use electrode_vr::{Limits, OpNumber};
+use electrode_vr::{Limits, LogBounds, OpNumber};
 
 use crate::disk_log::DiskLog;
 use crate::files::Files;
 
-/// The state may have so many times the bytes of the log that comes between two checkpoints. So
+/// The state may have so many times the bytes of a short log that comes between two checkpoints. So
 /// the disk takes at most so many bytes more for each byte of log.
 const STATE_TO_LOG: u64 = 4;
 
@@ -48,11 +49,28 @@ impl<F: Files> DiskLog<F> {
         self
     }
 
+    /// Takes the bounds that follow from the group's settings.
+    pub fn set_bounds(&mut self, bounds: LogBounds) {
+        self.bounds = bounds;
+    }
+
+    /// Whether the log has to wait for a checkpoint of `length` bytes, of which so many are written. A
+    /// quarter of what may come meanwhile is allowed at once, and the rest as the checkpoint gets on.
+    pub(crate) fn outruns_checkpoint(&self, written: u64, length: u64) -> bool {
+        let usual = (length / 2).max(self.longest.bytes);
+        let most = u128::from(self.bounds.during_checkpoint.unwrap_or(usual).min(usual));
+        let earned = 3 * most * u128::from(written.min(length)) / u128::from(length.max(1));
+        self.bounds.is_long && u128::from(self.since(self.checkpointed).1) > (most + earned) / 4
+    }
+
     /// Whether a checkpoint of so many bytes is to be written: the log since the last one that was
     /// has a fair share of them, or half of what it may have.
     #[must_use]
     pub fn checkpoint_is_due(&self, length: u64) -> bool {
         let (ops, bytes) = self.since(self.checkpointed);
+        if self.bounds.is_long {
+            return bytes >= length;
+        }
         let share = length / STATE_TO_LOG;
         bytes >= share.min(self.longest.bytes / 2) || ops >= self.longest.ops / 2
     }
@@ -63,7 +81,7 @@ impl<F: Files> DiskLog<F> {
     pub fn is_full(&self) -> bool {
         let oldest = self.starts.front().copied().unwrap_or_default();
         let (ops, bytes) = self.since(oldest);
-        ops >= self.longest.ops || bytes >= self.longest.bytes
+        !self.bounds.is_long && (ops >= self.longest.ops || bytes >= self.longest.bytes)
     }
 
     /// Ops and bytes since then. A view may begin with a shorter log than the last one had.

@@ -15,7 +15,7 @@ use crate::files::Files;
 use crate::record::{Kind, decode_at, encode, encode_bytes, padded};
 
 /// Bytes that are written before they are synced. More would make the log's next sync wait longer.
-const SYNCED_AT_ONCE: u64 = 16 << 20;
+const SYNCED_AT_ONCE: u64 = 4 << 20;
 
 /// A file that is being written.
 #[derive(Debug)]

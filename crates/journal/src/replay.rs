@@ -6,9 +6,12 @@
 //! written. (The last synced records have neither witness until a mark is written; damage to them
 //! looks like a torn write.)
 
+use std::sync::Arc;
+
 use electrode_vr::rules::{Rule, kept};
 use electrode_vr::{GroupId, OpNumber, Stored, Write};
 
+use crate::backlog::{Committed, OnDisk, Place, read_write};
 use crate::checkpoint::{TEMPORARY, open_checkpoint};
 use crate::disk_log::{
     Current, DiskLog, Header, Identity, checkpoint_name, failed, log_name, parse_name,
@@ -32,6 +35,16 @@ pub struct Found {
     pub torn_bytes: u64,
 }
 
+/// What the files that were read so far result in.
+#[derive(Default)]
+struct Replayed {
+    stored: Option<Stored>,
+    /// Whether committed entries are left on disk, and whether there are any.
+    leaves_backlog: bool,
+    has_backlog: bool,
+    cuts: Vec<(Place, OpNumber)>,
+}
+
 impl<F: Files> DiskLog<F> {
     /// Opens the log in this directory; `None` if no view was ever entered in it. A log of format 1
     /// is migrated. With [`ReadOnly`](crate::ReadOnly) files nothing on disk changes.
@@ -41,8 +54,17 @@ impl<F: Files> DiskLog<F> {
     /// [`DiskError::OtherVersion`] when any file is of another version, even if others are damaged;
     /// files can't be read; the log is another replica's.
     pub fn open(files: F, identity: Identity) -> Result<(DiskLog<F>, Option<Found>), DiskError> {
+        DiskLog::open_with(files, identity, false)
+    }
+
+    /// The same. With `leaves_backlog` only [`electrode_vr::Replica::restore`] can use what is found.
+    pub(crate) fn open_with(
+        files: F,
+        identity: Identity,
+        leaves_backlog: bool,
+    ) -> Result<(DiskLog<F>, Option<Found>), DiskError> {
         let mut again = files.another();
-        match DiskLog::open_damaged_or_not(files, identity) {
+        match DiskLog::open_damaged_or_not(files, identity, leaves_backlog) {
             Err(damage @ DiskError::Damaged { .. }) => {
                 // A file that looks missing or damaged may only be of another version.
                 refuse_other_versions(&mut again)?;
@@ -56,6 +78,7 @@ impl<F: Files> DiskLog<F> {
     fn open_damaged_or_not(
         mut files: F,
         identity: Identity,
+        leaves_backlog: bool,
     ) -> Result<(DiskLog<F>, Option<Found>), DiskError> {
         migrate(&mut files, identity)?;
         let names = files.list().map_err(failed(&files, "listing", ""))?;
@@ -79,13 +102,16 @@ impl<F: Files> DiskLog<F> {
                 what: "it was durable, but is missing".into(),
             });
         }
-        let mut stored = None;
+        let mut replayed = Replayed {
+            leaves_backlog,
+            ..Replayed::default()
+        };
         let mut torn_bytes = 0;
         for (at, number) in numbers.iter().enumerate() {
             let last = at + 1 == numbers.len();
-            torn_bytes = log.replay(*number, last, &mut stored)?;
+            torn_bytes = log.replay(*number, last, &mut replayed)?;
         }
-        let found = stored.filter(|_| log.now.entered);
+        let found = replayed.stored.filter(|_| log.now.entered);
         let Some(mut stored) = found else {
             return Ok((log.discard(&names)?, None));
         };
@@ -111,7 +137,18 @@ impl<F: Files> DiskLog<F> {
             log.trim(op)?;
         }
         remove_old(&mut log.files, &names, numbers[0])?;
+        if names.iter().any(|name| name == TEMPORARY) {
+            let removed = log.files.remove(TEMPORARY);
+            removed.map_err(failed(&log.files, "removing", TEMPORARY))?;
+        }
         log.checkpointed = log.starts[0];
+        if replayed.has_backlog {
+            stored.set_backlog(Arc::new(OnDisk {
+                files: log.files.another(),
+                numbers: log.starts[0].number..=log.starts[log.starts.len() - 1].number,
+                cuts: replayed.cuts,
+            }));
+        }
         let found = Found {
             group: log.now.group,
             stored,
@@ -125,8 +162,9 @@ impl<F: Files> DiskLog<F> {
         &mut self,
         number: u64,
         last: bool,
-        stored: &mut Option<Stored>,
+        replayed: &mut Replayed,
     ) -> Result<u64, DiskError> {
+        let stored = &mut replayed.stored;
         let name = log_name(number);
         let bytes = self
             .files
@@ -151,16 +189,19 @@ impl<F: Files> DiskLog<F> {
                 }
             } else {
                 let stored = stored.as_mut().expect("the header came first");
-                let write: Write = record
-                    .read(Kind::Write)
+                let (write, committed) = read_write(&record)
                     .ok_or_else(|| damaged(at, "a record of an unknown kind".into()))?;
-                if let Write::Enter { group, .. } = &write {
+                if let Write::Enter { group, after, .. } = &write {
+                    replayed.cuts.push(((number, at as u64), *after));
                     self.now.entered = true;
                     self.now.group = *group;
                 }
                 stored
                     .apply(write)
                     .map_err(|error| damaged(at, error.to_string()))?;
+                if let Some(Committed(op, digest)) = committed.filter(|_| replayed.leaves_backlog) {
+                    replayed.has_backlog |= stored.drop_committed(op, digest);
+                }
                 self.now.last_normal = stored.last_normal();
                 self.now.op = stored.op();
                 self.now.digest = stored.digest();
@@ -181,7 +222,9 @@ impl<F: Files> DiskLog<F> {
             self.rewrite(&name, &bytes[..at], durable.max(synced))?;
             self.settle(&name, number, at as u64, torn)?;
         }
-        Ok(torn)
+        // Preallocated zeros are no write.
+        let is_written = bytes[at..].iter().any(|byte| *byte != 0);
+        Ok(if is_written { torn } else { 0 })
     }
 
     /// A file begins with this header. Returns whether it follows the one before it.

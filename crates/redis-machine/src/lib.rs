@@ -20,7 +20,7 @@ pub mod settings;
 pub mod table;
 
 pub use job::{Job, Workers};
-pub use machine::Machine;
+pub use machine::{Machine, Spools};
 
 /// The version of Redis whose commands the server has. Client libraries choose their commands by it.
 pub const REDIS_VERSION: &str = "7.4.0";

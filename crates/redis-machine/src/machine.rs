@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use electrode_store::batch::{self, Header, Marks};
-use electrode_store::{Kv, level};
+use electrode_store::{Kv, Spool, level};
 use electrode_vr::state_machine::Step;
 use electrode_vr::{Context, Credit, RestoreError, StateMachine, StoredSettings};
 
@@ -14,6 +14,15 @@ use crate::job::{Job, Workers};
 use crate::scripts::facts::Facts;
 use crate::scripts::{Needs, Run};
 use crate::settings::{self, Given};
+
+/// A fetched state goes to a file if the old one takes more than one part in so many of the memory limit.
+const SPOOLS_FROM: u64 = 16;
+
+/// Makes temporary files.
+pub trait Spools: std::fmt::Debug {
+    /// A file with room for so many bytes, if there can be one.
+    fn open(&self, bytes: u64) -> Option<Arc<dyn Spool>>;
+}
 
 /// A store with scripts. Clones are handles to the same one.
 #[derive(Clone, Debug)]
@@ -23,8 +32,9 @@ pub struct Machine(Rc<Shared>);
 struct Shared {
     store: RefCell<Kv>,
     workers: Workers,
-    /// This replica's flag, which the group gets if this primary stores the first settings.
-    read_leases: Cell<bool>,
+    /// This replica's flags, which the group gets if this primary stores the first settings.
+    flags: Cell<settings::OtherFlags>,
+    spools: RefCell<Option<Box<dyn Spools>>>,
     /// The scripts that the primary runs in the background.
     resolving: Pending<Result<Vec<Vec<u8>>, Needs>>,
     facts: RefCell<Inquiry>,
@@ -53,24 +63,32 @@ impl Machine {
         Machine(Rc::new(Shared {
             store: RefCell::new(store),
             workers,
-            read_leases: Cell::new(false),
+            flags: Cell::default(),
+            spools: RefCell::default(),
             resolving: RefCell::default(),
             facts: RefCell::default(),
             applying: RefCell::default(),
         }))
     }
 
-    /// The same at a replica that was started with or without read leases.
+    /// The same at a replica that can keep a fetched state in a file until it is whole.
     #[must_use]
-    pub fn leasing(self, read_leases: bool) -> Machine {
-        self.0.read_leases.set(read_leases);
+    pub fn spooling(self, spools: impl Spools + 'static) -> Machine {
+        self.0.spools.replace(Some(Box::new(spools)));
+        self
+    }
+
+    /// The same at a replica that was started with these flags.
+    #[must_use]
+    pub fn with_flags(self, flags: settings::OtherFlags) -> Machine {
+        self.0.flags.set(flags);
         self
     }
 
     /// The values of this replica that apply until the state has settings.
     #[must_use]
     pub fn first_settings(&self) -> Given {
-        settings::first(&self.store(), self.0.read_leases.get())
+        settings::first(&self.store(), self.0.flags.get())
     }
 
     /// The store, at the replica's commit number.
@@ -163,7 +181,7 @@ impl StateMachine for Machine {
             Some((_, job)) => job,
             None if matches!(*self.0.facts.borrow(), Inquiry::Asked) => return None,
             None => {
-                let own = (self.workers(), self.0.read_leases.get());
+                let own = (self.workers(), self.0.flags.get());
                 let run = |long| {
                     Run::new(&self.store(), context, header, long, own).knowing(self.facts())
                 };
@@ -206,7 +224,7 @@ impl StateMachine for Machine {
                 Step::Advance(context) => ahead.advance(context),
             }
         }
-        let own = (self.workers(), self.0.read_leases.get());
+        let own = (self.workers(), self.0.flags.get());
         let run = Run::new(&ahead, context, header, false, own);
         run.ahead_of(&self.store()).resolve(body).ok()
     }
@@ -293,6 +311,16 @@ impl StateMachine for Machine {
 
     fn snapshot(&self) -> Kv {
         self.store().snapshot()
+    }
+
+    fn empty_snapshot(&self) -> Kv {
+        let (store, spools) = (self.store(), self.0.spools.borrow());
+        let is_large = |most| store.footprint() > most / SPOOLS_FROM;
+        let spools = spools
+            .as_ref()
+            .filter(|_| store.most_footprint().is_some_and(is_large));
+        let file = spools.and_then(|spools| spools.open(store.used_bytes()));
+        file.map_or_else(Kv::default, Kv::spooling)
     }
 
     fn migrate_snapshot(&self, bytes: &[u8]) -> Result<Kv, RestoreError> {

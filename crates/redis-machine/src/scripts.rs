@@ -15,10 +15,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use electrode_store::Kv;
+use electrode_store::Stage;
 use electrode_store::answer::Answer;
 use electrode_store::batch::{Header, Kind, MAX_BYTES, Marks, Outcome, Results, Unit};
 use electrode_store::level;
-use electrode_store::{OVER_QUOTA, Stage};
 use electrode_vr::Context;
 
 pub use cache::{KEPT_BYTES, TEXTS, digest};
@@ -121,14 +121,14 @@ impl Run {
         context: &Context,
         header: Header,
         long: bool,
-        (workers, read_leases): (Workers, bool),
+        (workers, flags): (Workers, settings::OtherFlags),
     ) -> Run {
         let is_admin = header.marks.contains(Marks::ADMIN) && context.level >= level::SETTINGS;
         Run {
             stage: Some(Box::new(store.stage(context, header.seed, long))),
             header,
             admin: is_admin.then(|| First {
-                values: settings::first(store, read_leases),
+                values: settings::first(store, flags),
                 op: context.log_op,
             }),
             level: context.level,
@@ -183,7 +183,7 @@ impl Run {
                 continue;
             }
             if !self.stage().begin_unit(&unit) {
-                results.push(Outcome::Refused(OVER_QUOTA));
+                results.push(Outcome::Refused(self.stage().refusal(true)));
                 continue;
             }
             let is_first = self.executed == 0;

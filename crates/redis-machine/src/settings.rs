@@ -3,6 +3,7 @@
 //! An admin request is a batch of CONFIG and ACL commands. The primary runs it on its working copy, like
 //! a script, so the log has only the resulting writes to the internal database.
 
+pub mod disks;
 pub mod ports;
 mod report;
 mod request;
@@ -10,7 +11,7 @@ mod users;
 
 use std::collections::BTreeMap;
 
-use electrode_store::settings::{POLICY, QUOTA, READ_LEASES};
+use electrode_store::settings::{MEMORY_LIMIT, POLICY, QUOTA, READ_LEASES};
 use electrode_store::{Kv, Policy};
 
 pub use report::{Report, Reports};
@@ -31,6 +32,9 @@ pub const DEFAULT_EVENTS: &str = "AKE";
 
 /// Among a replica's recorded values: it has seen settings in the state, so the upgrade is complete.
 pub const STORED: &str = "stored";
+
+/// The lowest memory limit, in MiB.
+pub const LEAST_MEMORY_MIB: u64 = 256;
 
 /// A replicated setting.
 #[derive(Debug)]
@@ -58,6 +62,15 @@ pub const SETTINGS: &[Setting] = &[
         flag: Some("--maxmemory-policy"),
         parse: |text| Some(text.parse::<Policy>().ok()?.to_string()),
         expected: "noeviction, allkeys-lru, allkeys-lfu, allkeys-random, volatile-lru, volatile-lfu, volatile-random or volatile-ttl",
+    },
+    Setting {
+        name: MEMORY_LIMIT,
+        flag: Some("--memory-limit-mib"),
+        parse: |text| {
+            let bytes = bytes(text).filter(|it| *it == 0 || *it >= LEAST_MEMORY_MIB << 20);
+            Some(bytes?.to_string())
+        },
+        expected: "a size of 256mb or more, such as 4gb, or 0 for no limit",
     },
     Setting {
         name: EVENTS,
@@ -111,22 +124,32 @@ pub fn password_rule(password: &[u8]) -> Vec<u8> {
 /// The values that a replica's flags and users file give, by the settings' names.
 pub type Given = BTreeMap<String, String>;
 
+/// The flags that the store itself doesn't know until the state has settings.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct OtherFlags {
+    /// `--read-leases`.
+    pub read_leases: bool,
+    /// `--memory-limit-mib` in bytes; 0: there is none.
+    pub memory_limit: u64,
+}
+
 /// The values of the flags.
 #[must_use]
-pub fn given(quota: Option<u64>, policy: Policy, read_leases: bool) -> Given {
+pub fn given(quota: Option<u64>, policy: Policy, others: OtherFlags) -> Given {
     // A stored 0 means that there is no quota.
     let quota = quota.map_or(0, |bytes| bytes.max(1));
-    let read_leases = if read_leases { "yes" } else { "no" };
+    let read_leases = if others.read_leases { "yes" } else { "no" };
     Given::from([
         (QUOTA.into(), quota.to_string()),
         (POLICY.into(), policy.to_string()),
+        (MEMORY_LIMIT.into(), others.memory_limit.to_string()),
         (READ_LEASES.into(), read_leases.into()),
     ])
 }
 
 /// The values that apply until the state has settings.
-pub(crate) fn first(store: &Kv, read_leases: bool) -> Given {
-    given(store.quota(), store.policy(), read_leases)
+pub(crate) fn first(store: &Kv, others: OtherFlags) -> Given {
+    given(store.quota(), store.policy(), others)
 }
 
 /// A size with one of Redis's units.

@@ -5,6 +5,7 @@
 //! budget, and makes ops of their requests. A request that finds nothing under way is sent at once.
 //! Otherwise requests gather and share an op, so many connections cost the group little more than one.
 
+mod disks;
 mod eviction;
 mod freshness;
 mod lagging;
@@ -31,6 +32,7 @@ use foldhash::fast::FixedState;
 
 use crate::connection::Step;
 use crate::service::{Service, Settings};
+use disks::DiskReports;
 use electrode_redis_machine::Machine;
 use eviction::Evictor;
 use freshness::Freshness;
@@ -125,6 +127,7 @@ pub struct Front {
     own: Own,
     freshness: Freshness,
     presence: Presence,
+    disks: DiskReports,
     /// Whether it has no port, and nothing to do until the settings or the replica's state change.
     is_idle: bool,
     /// The store's events that the clients haven't been told yet.
@@ -132,6 +135,8 @@ pub struct Front {
     standing: Standing,
     /// When the primary looks for expired keys next, and the store's changes when it last did.
     sweep: (Option<Time>, u64),
+    /// The seed of the last op that only removes expired keys.
+    swept: u64,
     /// `None`: the store evicts nothing.
     evictor: Option<Box<Evictor>>,
     random: SplitMix64,
@@ -168,6 +173,7 @@ impl Front {
             own: Own::new(&settings),
             freshness: Freshness::default(),
             presence: Presence::new(entropy[1].rotate_left(32) ^ entropy[2]),
+            disks: DiskReports::default(),
             is_idle: false,
             service: Service::new(settings, machine, random.next()),
             slots: HashMap::default(),
@@ -182,6 +188,7 @@ impl Front {
             events: VecDeque::new(),
             standing: Standing::default(),
             sweep: (None, 0),
+            swept: 0,
             evictor: None,
             random,
             buffer: vec![0; READ_BYTES],
@@ -200,6 +207,7 @@ impl Front {
         self.serve_scripts();
         if self.is_idle
             && self.own.is_unchanged(&self.service, replica)
+            && self.is_disk_reported(replica)
             && self.standing.view == replica.view
             && self.standing.leads == replica.leads
         {
@@ -226,6 +234,7 @@ impl Front {
         self.send_probe();
         self.send_report(replica);
         self.send_announcement(replica);
+        self.send_disk_report(replica);
         self.send_evictions();
         self.send_writes();
         let has_port = self.service.settings.has_port;
@@ -269,6 +278,7 @@ impl Front {
             self.service.hub.borrow().deadline(),
             self.sweep.0,
             self.own.retry_at,
+            self.disks.retry_at,
             self.freshness_deadline(),
             self.presence_deadline(),
             self.evictor.as_ref().and_then(|evictor| evictor.deadline),

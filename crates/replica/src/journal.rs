@@ -6,6 +6,7 @@
 //! busy, and syncs them once. Then it signals an eventfd that the reactor watches.
 
 mod directory;
+mod room;
 #[cfg(test)]
 mod tests;
 mod writer;
@@ -25,11 +26,12 @@ use electrode_driver::DISK_HANGS;
 pub use electrode_journal::DiskError;
 pub(crate) use electrode_journal::Identity;
 use electrode_journal::{DiskLog, Files, LogWriter, Opened, Opening};
-use electrode_vr::{Limits, OpNumber, Time, View, Write};
+use electrode_vr::{Limits, LogBounds, OpNumber, Time, View, Write};
 use rustix::event::{EventfdFlags, eventfd};
 
 use crate::calls::counted;
 pub(crate) use directory::Directory;
+use room::Room;
 use writer::{CheckpointThread, Writer};
 
 /// The directory in the state directory.
@@ -40,10 +42,13 @@ const IDLE: Duration = Duration::from_millis(250);
 /// How long a replica that leaves waits for its disk: longer than a slow disk takes for all writes
 /// that may wait for it, and shorter than a service manager waits.
 const LEAVING: Duration = Duration::from_secs(10);
+/// How often a disk that is short of room is offered a checkpoint, in nanoseconds.
+const OFFERS: u64 = 200_000_000;
 
 /// A command to the writer thread.
 enum Command {
     Write(Write),
+    Bounds(LogBounds),
     /// Answer when everything before this is durable.
     Barrier(SyncSender<()>),
     /// The thread that writes a checkpoint is about to end.
@@ -83,6 +88,9 @@ pub(crate) struct Journal {
     /// Never receives a message. It is disconnected when the thread ends.
     ended: Receiver<Infallible>,
     leaving: Duration,
+    room: Option<Arc<Room>>,
+    /// When the disk is next offered a checkpoint.
+    offer_at: Time,
 }
 
 /// For how long the writer thread has answered nothing.
@@ -162,20 +170,31 @@ impl Journal {
         opening: Opening,
         limits: &Limits,
     ) -> Result<(Journal, Opened), DiskError> {
-        let (log, opened) = opening.open(create(state_dir)?, |damage| {
+        let files = create(state_dir)?;
+        let thread_failed = || failed("starting a thread for", &directory(state_dir));
+        let room = Room::watch(state_dir, &directory(state_dir)).map_err(thread_failed())?;
+        let (log, opened) = opening.open(files.waiting_for(&room), |damage| {
             let place = set_aside(state_dir)?;
             tracing::error!(
                 "the log on disk is damaged: {damage}. This replica recovers from the others; the damaged log is in {}",
                 place.display()
             );
-            create(state_dir)
+            Ok(create(state_dir)?.waiting_for(&room))
         })?;
-        let journal = Journal::start(log.within(limits), IDLE)
-            .map_err(failed("starting a thread for", &directory(state_dir)))?;
-        Ok((journal, opened))
+        let journal = Journal::start_in(log.within(limits), IDLE, Some(room));
+        Ok((journal.map_err(thread_failed())?, opened))
     }
 
+    #[cfg(test)]
     fn start<F: Files>(log: DiskLog<F>, idle: Duration) -> std::io::Result<Journal> {
+        Journal::start_in(log, idle, None)
+    }
+
+    fn start_in<F: Files>(
+        log: DiskLog<F>,
+        idle: Duration,
+        room: Option<Arc<Room>>,
+    ) -> std::io::Result<Journal> {
         let (commands, receiver) = channel();
         let shared = Arc::new(Shared {
             event: eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?,
@@ -185,7 +204,7 @@ impl Journal {
             answered: AtomicU64::new(0),
         });
         let writer = Writer {
-            log: LogWriter::new(log, CheckpointThread::new(commands.clone())),
+            log: LogWriter::new(log, CheckpointThread::new(commands.clone(), room.clone())),
             shared: shared.clone(),
             idle,
             barrier: None,
@@ -202,6 +221,8 @@ impl Journal {
             waits: Waits::default(),
             ended,
             leaving: LEAVING,
+            room,
+            offer_at: Time(0),
         })
     }
 
@@ -240,6 +261,29 @@ impl Journal {
     pub(crate) fn hangs(&mut self, now: Time) -> bool {
         let answered = self.shared.answered.load(Ordering::Relaxed);
         self.waits.hangs(answered, now)
+    }
+
+    /// Takes the bounds that follow from the group's settings.
+    pub(crate) fn set_bounds(&mut self, bounds: LogBounds) {
+        // If the thread has ended, the next write reports why.
+        let _ = counted(|| self.commands.send(Command::Bounds(bounds)));
+    }
+
+    /// Whether the disk is short of room, and should be offered a checkpoint now.
+    pub(crate) fn wants_checkpoint(&mut self, now: Time) -> bool {
+        // A snapshot that waited for a stalled writer would keep what is overwritten meanwhile.
+        let is_wanted = now >= self.offer_at
+            && self.room().is_some_and(Room::is_tight)
+            && now < self.waits.since.plus(OFFERS);
+        if is_wanted {
+            self.offer_at = now.plus(OFFERS);
+        }
+        is_wanted
+    }
+
+    /// The free space of its disk.
+    pub(crate) fn room(&self) -> Option<&Room> {
+        self.room.as_deref()
     }
 
     fn tell(&mut self, command: Command) -> Result<(), DiskError> {
@@ -281,6 +325,7 @@ impl Drop for Journal {
     /// disk that hangs isn't waited for: it then has what a crash would have left.
     fn drop(&mut self) {
         let _ = self.commands.send(Command::Stop);
+        self.room.as_ref().inspect(|room| room.close());
         if let Err(RecvTimeoutError::Timeout) = self.ended.recv_timeout(self.leaving) {
             tracing::error!(
                 "the log's disk hasn't responded for {} ms: this replica exits with {} writes and fsyncs pending",

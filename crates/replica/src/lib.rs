@@ -49,7 +49,7 @@ pub use process::{Process, type_name};
 pub use role::{OnRole, Role, RoleChange};
 pub use state::StateError;
 pub use stop::Stop;
-pub use supervisor::without_signals;
+pub use supervisor::{feed_watchdog, without_signals};
 
 use electrode_vr::StateMachine;
 

@@ -271,6 +271,21 @@ impl Storage for Linux {
             .as_mut()
             .is_some_and(|journal| journal.hangs(now))
     }
+
+    fn bound_log(&mut self, bounds: electrode_vr::LogBounds) {
+        if let Some(journal) = &mut self.journal {
+            journal.set_bounds(bounds);
+        }
+    }
+
+    fn wants_checkpoint(&mut self, now: Time) -> bool {
+        (self.journal.as_mut()).is_some_and(|journal| journal.wants_checkpoint(now))
+    }
+
+    fn disk_is_low(&self) -> bool {
+        let room = self.journal.as_ref().and_then(Journal::room);
+        room.is_some_and(|room| room.is_low())
+    }
 }
 
 impl Kernel for Linux {

@@ -3,7 +3,7 @@
 //!
 //! The reactor never waits for the manager: the socket doesn't block. Messages that a full socket
 //! doesn't take are kept, the latest of each kind, and sent later. The reactor's own turns feed the
-//! watchdog, and nothing else does.
+//! watchdog, and otherwise only long work that makes progress.
 
 use std::collections::BTreeMap;
 use std::env;
@@ -31,6 +31,11 @@ const LINE: u64 = 1000 * MS;
 /// memory mode the unit alone sets it: a watchdog that kills f+1 starved replicas there ends the
 /// group.
 const ON_DISK: Duration = Duration::from_secs(10);
+
+/// Feeds the service manager's watchdog, if there is one: for long work that keeps the reactor from its turns.
+pub fn feed_watchdog() {
+    Supervisor::from_environment(Time(0), Durability::Memory, None).feed(Time(0));
+}
 
 /// The connection to a service manager, when there is one.
 #[derive(Debug)]

@@ -46,7 +46,7 @@ use crate::answer::Answer;
 use crate::command::{Command, Flags, Group};
 use crate::data::clocks::Clocks;
 use crate::data::keyspace::{INTERNAL, Keyspace};
-use crate::exec::eviction::Quota;
+use crate::exec::quota::Quota;
 use crate::kv::MAX_RESULT_BYTES;
 use crate::level;
 use crate::pipeline::{Outcome, PIPELINE_RESULT, Received, put};
@@ -331,11 +331,11 @@ pub(crate) fn run(space: &mut Access<'_>, call: &mut Call<'_>, quota: Option<Quo
     }
     call.check_words(command)?;
     let is_full =
-        |quota: Quota| space.look().selected() != INTERNAL && quota.is_reached(space.look());
-    if command.flags.contains(Flags::DENYOOM) && quota.is_some_and(is_full) {
-        return Err(Failure::error(
-            "OOM command not allowed when used memory > 'maxmemory'.",
-        ));
+        |quota: &Quota| space.look().selected() != INTERNAL && quota.is_reached(space.look());
+    if command.flags.contains(Flags::DENYOOM)
+        && let Some(quota) = quota.filter(is_full)
+    {
+        return Err(Failure::error(quota.refusal(false)));
     }
     match (run, space) {
         (Run::Read(run), space) => run(space.look(), call),

@@ -2,6 +2,7 @@
 
 pub(crate) mod clocks;
 pub(crate) mod created;
+pub(crate) mod footprint;
 pub(crate) mod history;
 pub(crate) mod keyspace;
 pub(crate) mod schedule;

@@ -5,4 +5,6 @@ pub(crate) mod cost;
 pub(crate) mod eviction;
 pub(crate) mod machine;
 pub(crate) mod migrated;
+pub(crate) mod quota;
 pub(crate) mod snapshot;
+pub(crate) mod spool;

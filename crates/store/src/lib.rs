@@ -24,7 +24,8 @@ pub mod watch;
 pub use electrode_store_api::{
     Compare, KvOp, KvResult, KvTxn, TxnResult, answer, kv, level, pipeline,
 };
-pub use exec::batch::{Mark, OVER_QUOTA, Stage, finds_nothing};
+pub use exec::batch::{Mark, Stage, finds_nothing};
 pub use exec::eviction::Policy;
 pub use exec::machine::Kv;
+pub use exec::spool::Spool;
 pub use null::Null;

@@ -7,7 +7,7 @@ use electrode_vr::{OpNumber, StoredSettings};
 
 use crate::data::keyspace::{INTERNAL, Keyspace};
 use crate::data::value::Value;
-use crate::exec::eviction::Quota;
+use crate::exec::quota::Quota;
 use crate::{Kv, Policy};
 
 /// The hash.
@@ -17,6 +17,10 @@ pub const KEY: &[u8] = b"settings";
 pub const QUOTA: &str = "maxmemory";
 /// The eviction policy.
 pub const POLICY: &str = "maxmemory-policy";
+/// The memory of a replica's process in bytes; 0: there is no limit.
+pub const MEMORY_LIMIT: &str = "memory-limit";
+/// `yes` while too many disks are nearly full.
+pub const DISK_FULL: &str = "disk full";
 /// Whether the primary answers reads under a lease: `yes` or `no`.
 pub const READ_LEASES: &str = "read-leases";
 /// The op that first stored the settings.
@@ -50,15 +54,29 @@ fn parsed<T: FromStr>(space: &Keyspace, name: &str) -> Option<T> {
 impl Settings {
     pub(crate) fn of(space: &Keyspace) -> Option<Settings> {
         let policy: Policy = parsed(space, POLICY)?;
-        let bytes = parsed(space, QUOTA)?;
+        let bytes = Some(parsed(space, QUOTA)?).filter(|bytes| *bytes > 0);
+        let memory_limit = parsed(space, MEMORY_LIMIT).filter(|bytes| *bytes > 0);
+        let is_disk_full = field(space, KEY, DISK_FULL) == Some("yes");
+        let has_limit = bytes.or(memory_limit).is_some();
+        let quota = Quota {
+            bytes: bytes.unwrap_or(u64::MAX),
+            footprint: memory_limit.map_or(u64::MAX, Quota::footprint_within),
+            policy: if has_limit {
+                policy
+            } else {
+                Policy::NoEviction
+            },
+            is_disk_full,
+        };
         Some(Settings {
             version: space.database(INTERNAL).stored(KEY)?.version,
-            quota: (bytes > 0).then_some(Quota { bytes, policy }),
+            quota: (has_limit || is_disk_full).then_some(quota),
             users: parsed(space, USERS),
             for_core: StoredSettings {
                 since: OpNumber(parsed(space, SINCE)?),
                 replaces: &COMPARED,
                 read_leases: field(space, KEY, READ_LEASES) == Some("yes"),
+                memory_limit,
             },
         })
     }
@@ -89,7 +107,7 @@ impl Kv {
     /// The quota in bytes.
     #[must_use]
     pub fn quota(&self) -> Option<u64> {
-        self.quota.map(|quota| quota.bytes)
+        (self.quota.map(|quota| quota.bytes)).filter(|bytes| *bytes != u64::MAX)
     }
 
     /// The values of a hash in the internal database.

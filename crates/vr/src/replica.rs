@@ -40,6 +40,7 @@ mod repair;
 mod replica_set;
 mod requests;
 mod resolving;
+pub(crate) mod retention;
 mod round_trip;
 pub mod saved;
 pub mod sent_away;
@@ -187,6 +188,7 @@ pub struct Replica<S: StateMachine> {
     checkpointed: OpNumber,
     /// Bytes of the entries executed since then.
     unsaved_bytes: usize,
+    aging: retention::Aging,
     /// An earlier checkpoint that a peer is fetching. The log reaches back to it.
     pinned: Option<Checkpoint<S::Snapshot>>,
     /// An operator's tool that reads the state.
@@ -274,6 +276,7 @@ impl<S: StateMachine> Replica<S> {
             checkpoint: None,
             checkpointed: OpNumber(0),
             unsaved_bytes: 0,
+            aging: retention::Aging::default(),
             pinned: None,
             reader: None,
             peers: members.each(Peer::default()),
@@ -601,6 +604,7 @@ impl<S: StateMachine> Replica<S> {
         }
         self.tick_transfer();
         self.release_checkpoints();
+        self.trim_old();
         self.forget_silent_reader();
     }
 

@@ -246,6 +246,10 @@ rules! {
     FailedPromiseRetried,
     /// A start rewrites the end of the log, which a failed sync may have left in the cache only.
     TailRewritten,
+    /// A start doesn't execute the ops on disk that a later view has replaced.
+    BacklogLacksReplacedOps,
+    /// A file of the log loses its preallocated zeros before the next one begins.
+    PreallocationCutOff,
     /// Replies are coalesced only for a client that asked for it.
     CoalescedOnRequest,
     /// The challenges to coalesced requests are coalesced too, so that they amplify nothing.

@@ -189,6 +189,8 @@ pub struct StoredSettings {
     pub replaces: &'static [&'static str],
     /// It replaces [`Config::lease_reads`](crate::Config::lease_reads).
     pub read_leases: bool,
+    /// The memory of a replica's process, in bytes. The log takes a share of it.
+    pub memory_limit: Option<u64>,
 }
 
 /// A state machine's promise to accept its next ops, if they start with certain bytes.

@@ -44,10 +44,13 @@ type Measure = fn(&Options) -> Result<Table>;
 
 /// The figures.
 const FIGURES: &[(&str, Measure)] = &[
+    ("amplification", store::footprint::measure_amplification),
     ("clients", clients::measure),
     ("disk", disk::measure),
+    ("expiry", store::footprint::measure_expiry),
     ("failover", failover::measure),
     ("growth", store::measure_growth),
+    ("limit", store::footprint::measure_limit),
     ("loss", loss::measure),
     ("memory", store::memory::measure),
     ("mixed", store::mixed::measure),
@@ -71,7 +74,8 @@ const FIGURES: &[(&str, Measure)] = &[
 /// state: much state against 1 MiB, and how soon a replica that lost everything is back; store: Redis's protocol,
 /// beside Valkey or Redis with two replicas and beside etcd; growth: its CPU per command with more connections and keys;
 /// memory: its resident bytes per item, beside Valkey or Redis; zones: values of 64 bytes to 1 MB over links with delay and loss,
-/// beside Valkey or Redis; mixed: small writes beside large ones; resync: a replica that lost everything catches up
+/// beside Valkey or Redis; mixed: small writes beside large ones; resync: a replica that lost everything catches up;
+/// limit: peak memory under a limit; expiry: how soon expired keys are gone; amplification: bytes written to disk
 #[derive(FromArgs, Debug)]
 pub(crate) struct Options {
     /// which figure
@@ -88,10 +92,13 @@ pub(crate) struct Options {
     /// failover: mebibytes that each replica has besides, in its second half (default 1024; 0: no second half)
     #[argh(option, default = "1024")]
     ballast_mib: u32,
-    /// state: mebibytes of values (default 1024)
+    /// state, resync, amplification: mebibytes of values; limit: the limit; expiry: 1,024 keys for each (default 1024)
     #[argh(option, default = "1024")]
     state_mib: u32,
-    /// store, paper, zones: measure only this row, counted from 1; may be repeated
+    /// limit: in disk mode
+    #[argh(switch)]
+    on_disk: bool,
+    /// store, paper, zones, memory, limit: measure only this row, counted from 1; may be repeated
     #[argh(option)]
     row: Vec<usize>,
     /// paper: a file with a line `replica ADDRESS COMMAND` for each host and a line `client COMMAND`, where COMMAND

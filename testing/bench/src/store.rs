@@ -4,6 +4,7 @@
 //! has it, as with a group of three.
 
 mod connections;
+pub(crate) mod footprint;
 pub(crate) mod memory;
 pub(crate) mod mixed;
 pub(crate) mod resync;

@@ -111,7 +111,7 @@ impl Group {
         client.in_namespace(|| test(group)).unwrap();
     }
 
-    fn serve(mut replicas: TestGroup) -> Group {
+    pub(crate) fn serve(mut replicas: TestGroup) -> Group {
         let ips = [0, 1, 2].map(|index| replicas.hosts[index].ip());
         for (index, ip) in ips.into_iter().enumerate() {
             let options = [

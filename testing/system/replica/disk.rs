@@ -2,12 +2,10 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use electrode_lab::{ran_in_own_process, root_or_skip, wait_until};
-use electrode_replica::{DiskError, Options, RunError, run};
-use electrode_store::Null;
-use electrode_vr::{Durability, Reply};
+use electrode_replica::{DiskError, Options, RunError};
+use electrode_vr::Durability;
 
 use super::harness::{Client, Group, Mounted, state_after};
 use super::starts::refusal;
@@ -326,53 +324,32 @@ fn a_memory_group_may_become_one_on_disk() {
 }
 
 #[test]
-fn a_full_disk_stops_that_replica_with_a_reason_and_the_others_go_on() {
-    if ran_in_own_process() {
-        return;
-    }
+fn a_replica_with_a_full_disk_waits_with_a_reason_and_the_others_go_on() {
     if !root_or_skip("a small file system") {
         return;
     }
     let mut group = Group::idle(3, false);
     group.durability = Durability::Disk;
-    let small = Mounted::new(&group.state_dir(2), 128 << 10);
-    for index in 0..2 {
+    let _small = Mounted::new(&group.state_dir(2), 4 << 20);
+    for index in 0..3 {
         group.spawn(index);
     }
-    let options = group.options(2);
-    let replica = std::thread::spawn(move || run(options, Null::default()));
     group.wait_normal();
+    let filler = group.state_dir(2).join("filler");
+    fs::write(&filler, vec![0; 4 << 20]).expect_err("the disk is full");
     let mut client = Client::new(&group, 1);
     let op = vec![7; 1000];
-    for _ in 0..400 {
+    for _ in 0..2000 {
         client.call(&op);
     }
-    let error = replica.join().unwrap().expect_err("its disk is full");
-    let text = error.to_string();
-    assert!(
-        text.contains("log/log-") && text.contains("no room left"),
-        "{text}"
-    );
-    assert!(matches!(
-        Client::new(&group, 2).at(2).attempt(b"x"),
-        Err(_) | Ok(Reply::NotPrimary)
-    ));
-    // No op that it acknowledged is lost: with more room it goes on where it was.
-    let log = group.state_dir(2).join("log");
-    let keep = tempfile::tempdir().unwrap();
-    let copied = Command::new("cp")
-        .arg("-a")
-        .arg(log.parent().unwrap().join("."))
-        .arg(keep.path())
-        .status();
-    assert!(copied.unwrap().success());
-    drop(small);
-    let copied = Command::new("cp")
-        .arg("-a")
-        .arg(keep.path().join("."))
-        .arg(group.state_dir(2))
-        .status();
-    assert!(copied.unwrap().success());
-    group.spawn(2);
-    group.wait_equal(400);
+    wait_until("the reason", || {
+        let reason = group.status(2).and_then(|report| report.reason);
+        reason.is_some_and(|it| it.contains("full"))
+    });
+    fs::remove_file(filler).unwrap();
+    wait_until("its disk to catch up", || {
+        let report = group.status(2);
+        report.is_some_and(|it| it.reason.is_none() && it.durable >= Some(2000))
+    });
+    group.wait_equal(2000);
 }

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
+use electrode_redis_machine::settings::OtherFlags;
 use electrode_redis_server::{Machine, Workers};
 use electrode_store::Kv;
 
@@ -18,9 +19,9 @@ pub(super) enum App {
 }
 
 /// The empty store. It runs scripts also without `--resp`, since any replica may become the primary.
-pub(super) fn store(quota: Quota, read_leases: bool) -> Machine {
+pub(super) fn store(quota: Quota, flags: OtherFlags) -> Machine {
     let store = quota.bytes().map_or_else(Kv::default, Kv::with_quota);
-    Machine::new(store.evicting(quota.policy), Workers::Threads).leasing(read_leases)
+    Machine::new(store.evicting(quota.policy), Workers::Threads).with_flags(flags)
 }
 
 /// The table of state machines, by name.

@@ -116,7 +116,7 @@ impl Front {
         let first = recorded.as_ref().map_or(quota, |flags| flags.first);
         let defaults = Settings::default();
         let settings = Settings {
-            given: settings::given(quota.bytes(), quota.policy, arguments.read_leases),
+            given: settings::given(quota.bytes(), quota.policy, arguments.other_flags()),
             settled: recorded.map(|flags| flags.last),
             on_disk: arguments.durability == Durability::Disk,
             timeout: defaults.timeout * arguments.timeout_factor.into(),

@@ -56,6 +56,8 @@ pub struct Local<'a> {
     pub unresponsive: u16,
     /// Whether it started with a state of its own: its log, or what it saved at a stop.
     pub kept_state: bool,
+    /// Whether its disk has too little room for more data.
+    pub disk_is_low: bool,
     /// This replica's replies since the last poll.
     pub replies: &'a mut Vec<(Question, View, Reply)>,
     /// Requests to this replica.
@@ -93,6 +95,7 @@ impl<S: StateMachine> Driver<S> {
         self.front.exists = true;
         for _ in 0..ROUNDS {
             let (status, view) = self.core.status_and_view();
+            let disk_is_low = system.disk_is_low();
             front.poll(Local {
                 clock: &mut || system.now(),
                 // Behind a closed gate the core is ahead of its disk.
@@ -112,6 +115,7 @@ impl<S: StateMachine> Driver<S> {
                 is_catching_up: self.core.is_catching_up(),
                 unresponsive: self.core.unresponsive_voters(),
                 kept_state: self.front.kept_state,
+                disk_is_low,
                 replies: &mut self.front.replies,
                 requests: &mut self.front.requests,
             });

@@ -159,12 +159,23 @@ impl<S: StateMachine> Driver<S> {
         Ok(())
     }
 
-    /// Tells the core when the disk of the log begins or ends to hang.
+    /// Tells the core when the disk of the log begins or ends to hang, and the disk what it needs of the core.
     pub(super) fn look_at_disk<Y: System<S>>(&mut self, system: &mut Y) -> Result<(), Y::Error> {
         let hangs = system.disk_hangs(self.now);
         if hangs != self.disk_hangs && self.gate.is_none() {
             self.disk_hangs = hangs;
             self.step(system, Input::Disk { hangs })?;
+        }
+        let bounds = self.core.log_bounds();
+        if std::mem::replace(&mut self.log_bounds, bounds) != bounds {
+            system.bound_log(bounds);
+        }
+        // Behind a closed gate earlier writes still wait.
+        if self.gate.is_none()
+            && system.wants_checkpoint(self.now)
+            && let Some(checkpoint) = self.core.checkpoint_for_disk()
+        {
+            system.write(electrode_vr::Write::Checkpoint(checkpoint))?;
         }
         Ok(())
     }

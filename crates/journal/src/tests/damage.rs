@@ -121,7 +121,9 @@ impl Sample {
                 assert_eq!(there, self.records[whole - 1].place, "{what}");
                 // A log with only a header counts as none.
                 if let Some(found) = found {
-                    assert_eq!(found.torn_bytes, (bad.len() - first) as u64, "{what}");
+                    let is_zeros = bad[first..].iter().all(|byte| *byte == 0);
+                    let torn = if is_zeros { 0 } else { bad.len() - first };
+                    assert_eq!(found.torn_bytes, torn as u64, "{what}");
                     let left = &files.disk().seen[&self.name];
                     assert_eq!(left, &self.good[..first], "{what}");
                 }

@@ -50,3 +50,18 @@ fn a_checkpoint_waits_until_the_log_has_its_share_of_the_state() {
     let log = open(&files).unwrap().0.within(&limits);
     assert!(log.is_full() && log.checkpoint_is_due(u64::MAX));
 }
+
+#[test]
+fn a_long_log_gets_as_long_as_the_state_and_follows_a_running_checkpoint() {
+    let (mut log, mut author) = (open(&Forgetful::default()).unwrap().0, Author::new());
+    log.set_bounds(electrode_vr::LogBounds {
+        is_long: true,
+        during_checkpoint: Some(8000),
+    });
+    log.write(&author.enter(|_| 0)).unwrap();
+    log.rotate().unwrap();
+    ops_until_due(&mut log, &mut author, 4000, 1000);
+    assert!(log.checkpoint_is_due(4000) && !log.checkpoint_is_due(4200));
+    // It has half of what may come during a checkpoint, of which a quarter is free.
+    assert!(log.outruns_checkpoint(300, 1000) && !log.outruns_checkpoint(400, 1000));
+}

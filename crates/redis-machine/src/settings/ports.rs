@@ -189,19 +189,19 @@ pub fn down_command(voters: u16) -> Commands {
     config(&["down", &voters.to_string()])
 }
 
-fn config(words: &[&str]) -> Commands {
+pub(super) fn config(words: &[&str]) -> Commands {
     let words = ["config"].iter().chain(words).map(|word| word.as_bytes());
     let mut commands = Commands::default();
     commands.push(&words.collect::<Vec<_>>());
     commands
 }
 
-fn parsed<T: FromStr>(word: &[u8]) -> Result<T, String> {
+pub(super) fn parsed<T: FromStr>(word: &[u8]) -> Result<T, String> {
     let value = str::from_utf8(word).ok().and_then(|it| it.parse().ok());
     value.ok_or_else(malformed)
 }
 
-fn malformed() -> String {
+pub(super) fn malformed() -> String {
     "ERR the announcement is malformed".to_owned()
 }
 

@@ -5,7 +5,9 @@ use electrode_store::answer::{Answer, Answers};
 use electrode_store::settings::{KEY, SINCE};
 use electrode_vr::OpNumber;
 
-use super::{DEFAULT_EVENTS, Given, PASSWORD, SETTINGS, find, ports, refusal, report, users};
+use super::{
+    DEFAULT_EVENTS, Given, PASSWORD, SETTINGS, disks, find, ports, refusal, report, users,
+};
 
 /// The answer's items, or an error.
 pub(super) type Reply = Result<Vec<u8>, String>;
@@ -76,6 +78,7 @@ pub(crate) fn run(stage: &mut Stage, first: &First, words: &[&[u8]]) -> Vec<u8> 
         [b"config", b"report", words @ ..] => report::take(&mut state, words),
         [b"config", b"ports", replica, text] => ports::take(&mut state, replica, text),
         [b"config", b"down", voters] => ports::take_down(&mut state, voters),
+        [b"config", b"disks", words @ ..] => disks::take(&mut state, words),
         [b"acl", b"list"] => users::list(&mut state),
         [b"acl", b"setuser", name, rules @ ..] => users::set(&mut state, name, rules),
         [b"acl", b"deluser", names @ ..] => users::delete(&mut state, names),

@@ -20,9 +20,6 @@ const UNREPORTED: usize = 64 * REPORTED_AT_ONCE;
 /// The pause after an eviction that changed nothing, in nanoseconds.
 const RETRY: u64 = 10 * MS;
 
-/// Writes are delayed while the quota is exceeded by one part in so many.
-const BEHIND: u64 = 64;
-
 /// A write is delayed for at most one part in so many of its timeout.
 const LONGEST_DELAY: u64 = 5;
 
@@ -85,7 +82,7 @@ impl Front {
         if self.standing.has_batches() && self.standing.view.is_some() {
             self.report_uses(&mut evictor);
             let excess = self.service.machine.store().evictable_excess();
-            evictor.is_behind = excess > Some(self.service.quota() / BEHIND);
+            evictor.is_behind = self.service.machine.store().is_eviction_behind();
             if excess.is_some() && self.standing.leads {
                 self.evict(&mut evictor);
             }
@@ -93,7 +90,7 @@ impl Front {
         self.evictor = Some(evictor);
     }
 
-    fn is_under_way(&self, seed: u64) -> bool {
+    pub(super) fn is_under_way(&self, seed: u64) -> bool {
         self.flights.iter().any(|flight| flight.0 == seed)
     }
 

@@ -29,8 +29,10 @@ const BULK_DELAY: u64 = 80 * MS;
 /// How much longer a long op may take than others, in nanoseconds.
 const LONG_TIMEOUT: u64 = 30_000 * MS;
 
-/// The shortest time between two ops that only remove expired keys, in nanoseconds.
+/// The shortest time between two ops that only remove expired keys, in nanoseconds; and the same while
+/// the last op has left some.
 const SWEEP: u64 = 10 * MS;
+const SWEEP_BEHIND: u64 = MS;
 
 /// Requests that may share an op.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -473,22 +475,35 @@ impl Front {
         );
     }
 
-    /// An idle primary orders an empty op when a key has expired, so that its event is prompt.
+    /// The primary orders an empty op when a key has expired, so that its event is prompt and its memory free.
     pub(super) fn sweep(&mut self) {
         let (now, changes) = (self.now(), self.service.machine.store().changes());
         if !self.standing.leads || !self.standing.has_batches() || !self.service.settings.has_port {
             self.sweep = (None, u64::MAX);
-        } else if changes != self.sweep.1 {
+            return;
+        }
+        if changes != self.sweep.1 {
             // The last op was just now, so the store's time is the present.
-            let left = self.service.machine.store().next_expiry();
-            self.sweep = (
-                left.map(|ms| now.plus(ms.saturating_mul(MS).max(SWEEP))),
-                changes,
-            );
-        } else if self.sweep.0.take_if(|at| *at <= now).is_some() && self.under_way(Lane::Plain) < 2
-        {
-            let op = self.begin_op();
-            self.send_op(Lane::Plain, op);
+            let at = match self.service.machine.store().next_expiry() {
+                // Other ops don't put it off: each of them removes only a few.
+                Some(0) => self
+                    .sweep
+                    .0
+                    .into_iter()
+                    .chain([now.plus(SWEEP_BEHIND)])
+                    .min(),
+                left => left.map(|ms| now.plus(ms.saturating_mul(MS).max(SWEEP))),
+            };
+            self.sweep = (at, changes);
+        }
+        if self.sweep.0.take_if(|at| *at <= now).is_some() {
+            // The op may remove nothing, or be lost.
+            self.sweep.0 = Some(now.plus(10 * SWEEP));
+            if !self.is_under_way(self.swept) {
+                let op = self.begin_op();
+                self.swept = op.header.seed;
+                self.send_op(Lane::Plain, op);
+            }
         }
     }
 }

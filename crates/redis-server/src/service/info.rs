@@ -134,6 +134,8 @@ impl Service {
             "used_memory": used,
             "used_memory_human": human(used),
             "used_memory_dataset": used,
+            "used_memory_footprint": self.machine.store().footprint(),
+            "maxmemory_footprint": self.machine.store().most_footprint().unwrap_or(0),
             "number_of_cached_scripts": self.machine.store().internal_len(scripts::TEXTS),
             "maxmemory": self.quota(),
             "maxmemory_human": human(self.quota()),

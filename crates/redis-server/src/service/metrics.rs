@@ -23,6 +23,21 @@ impl Service {
                 self.quota(),
             ),
             (
+                "store_footprint_bytes",
+                "Estimated memory of the keys and values, as the memory limit counts it.",
+                store.footprint(),
+            ),
+            (
+                "store_footprint_limit_bytes",
+                "The footprint at which the memory limit is reached; 0 if there is none.",
+                store.most_footprint().unwrap_or(0),
+            ),
+            (
+                "store_disk_full",
+                "1 if the store refuses writes because too many disks are nearly full.",
+                store.is_disk_full().into(),
+            ),
+            (
                 "store_evicts",
                 "1 if the store evicts keys at its quota, 0 if it refuses writes.",
                 evicts.into(),

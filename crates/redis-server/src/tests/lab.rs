@@ -116,6 +116,7 @@ impl Lab {
         loop {
             let (now, mut requests) = (Time(self.now * MS), Vec::new());
             let mut replica = Local {
+                disk_is_low: false,
                 read_leased: &|_, _| None,
                 clock: &mut || now,
                 envelope: Envelope {

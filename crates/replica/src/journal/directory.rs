@@ -1,17 +1,68 @@
 //! The file system that a replica's log is on.
 
 use std::fs::{self, File};
-use std::io::{self, Write as _};
+use std::io::{self, ErrorKind};
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use electrode_journal::Files;
+use rustix::fs::{FallocateFlags, fallocate};
+use rustix::io::Errno;
+
+use super::room::Room;
+
+/// Bytes that are allocated ahead of the log.
+const AHEAD: u64 = 1 << 20;
+
+/// Zeros are written a page at a time. Longer writes get larger folios, of which each sync writes more.
+static ZEROS: [u8; 4096] = [0; 4096];
 
 /// A directory of the real file system. The file that was written last stays open.
 #[derive(Debug)]
 pub(crate) struct Directory {
     path: PathBuf,
-    open: Option<(String, File)>,
+    open: Option<(String, Open)>,
+    /// With this, a write first allocates its blocks, and waits while there are none.
+    room: Option<Arc<Room>>,
+}
+
+#[derive(Debug)]
+struct Open {
+    file: File,
+    /// Where the next append goes, and up to where blocks are allocated.
+    end: u64,
+    allocated: u64,
+}
+
+fn is_full(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        ErrorKind::StorageFull | ErrorKind::QuotaExceeded
+    )
+}
+
+/// Repeats something that writes no data, while it fails for lack of room.
+fn with_room<T>(room: Option<&Room>, mut work: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    loop {
+        match (work(), room) {
+            (Err(error), Some(room)) if is_full(&error) && room.make_or_wait() => {}
+            (result, room) => {
+                room.inspect(|room| room.go_on());
+                return result;
+            }
+        }
+    }
+}
+
+/// Allocates a range of a file without changing its length.
+fn allocate(file: &File, room: &Room, (from, to): (u64, u64)) -> io::Result<()> {
+    match fallocate(file, FallocateFlags::KEEP_SIZE, from, to - from) {
+        Err(Errno::OPNOTSUPP) if room.has(to - from) => Ok(()),
+        Err(Errno::OPNOTSUPP) => Err(ErrorKind::StorageFull.into()),
+        Err(Errno::INTR) => allocate(file, room, (from, to)),
+        result => Ok(result?),
+    }
 }
 
 impl Directory {
@@ -20,16 +71,45 @@ impl Directory {
         Directory {
             path: path.to_owned(),
             open: None,
+            room: None,
         }
     }
 
-    fn file(&mut self, name: &str) -> io::Result<&mut File> {
+    /// The same directory, whose writes wait for room. Other handles to it don't.
+    pub(super) fn waiting_for(self, room: &Arc<Room>) -> Directory {
+        let room = Some(Arc::clone(room));
+        Directory { room, ..self }
+    }
+
+    fn file(&mut self, name: &str) -> io::Result<&mut Open> {
         if self.open.as_ref().is_none_or(|(open, _)| open != name) {
-            let file = File::options().append(true).open(self.path.join(name))?;
-            self.open = Some((name.to_owned(), file));
+            let file = File::options().write(true).open(self.path.join(name))?;
+            let end = file.metadata()?.len();
+            let allocated = end;
+            self.open = Some((
+                name.to_owned(),
+                Open {
+                    file,
+                    end,
+                    allocated,
+                },
+            ));
         }
-        let (_, file) = self.open.as_mut().expect("it was just opened");
-        Ok(file)
+        let (_, open) = self.open.as_mut().expect("it was just opened");
+        Ok(open)
+    }
+
+    /// The file, with blocks for so many more bytes.
+    fn file_with_room(&mut self, name: &str, bytes: u64, waits: bool) -> io::Result<&mut Open> {
+        let room = self.room.clone();
+        let open = self.file(name)?;
+        let end = open.end + bytes;
+        if let Some(room) = room.as_deref().filter(|_| end > open.allocated) {
+            let up_to = |end| allocate(&open.file, room, (open.allocated, end)).map(|()| end);
+            let exactly = |_| with_room(Some(room).filter(|_| waits), || up_to(end));
+            open.allocated = up_to(end + AHEAD).or_else(exactly)?;
+        }
+        Ok(open)
     }
 }
 
@@ -75,26 +155,64 @@ impl Files for Directory {
         // Logs, checkpoints and backups hold users' data.
         let mut options = File::options();
         options.write(true).create(true).truncate(true).mode(0o600);
-        options.open(self.path.join(name)).map(drop)
+        with_room(self.room.as_deref(), || options.open(self.path.join(name))).map(drop)
     }
 
     fn append(&mut self, name: &str, bytes: &[u8]) -> io::Result<()> {
-        self.file(name)?.write_all(bytes)
+        let open = self.file_with_room(name, bytes.len() as u64, true)?;
+        open.file.write_all_at(bytes, open.end)?;
+        open.end += bytes.len() as u64;
+        Ok(())
+    }
+
+    fn preallocate(&mut self, name: &str, length: u64) -> io::Result<()> {
+        let bytes = length.saturating_sub(self.file(name)?.end);
+        let open = match self.file_with_room(name, bytes, false) {
+            Err(error) if is_full(&error) => return Ok(()),
+            open => open?,
+        };
+        let mut at = open.end;
+        while at < length {
+            let zeros = &ZEROS[at as usize % ZEROS.len()..];
+            let zeros = &zeros[..zeros.len().min((length - at) as usize)];
+            open.file.write_all_at(zeros, at)?;
+            at += zeros.len() as u64;
+        }
+        Ok(())
     }
 
     fn overwrite(&mut self, name: &str, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let path = self.path.join(name);
         let mut options = File::options();
         options.write(true).create(true).truncate(false);
-        options.open(path)?.write_all_at(bytes, offset)
+        let (room, end) = (self.room.as_deref(), offset + bytes.len() as u64);
+        let file = with_room(room, || options.open(&path))?;
+        let length = file.metadata()?.len();
+        if let Some(room) = room.filter(|_| length < end) {
+            with_room(Some(room), || allocate(&file, room, (length, end)))?;
+        }
+        file.write_all_at(bytes, offset)?;
+        if let Some((_, open)) = self.open.as_mut().filter(|it| it.0 == name && length < end) {
+            (open.end, open.allocated) = (end, end);
+        }
+        Ok(())
     }
 
     fn truncate(&mut self, name: &str, length: u64) -> io::Result<()> {
-        self.file(name)?.set_len(length)
+        let open = self.file(name)?;
+        (open.end, open.allocated) = (length, length);
+        open.file.set_len(length)
     }
 
     fn sync(&mut self, name: &str) -> io::Result<()> {
-        self.file(name)?.sync_data()
+        match &self.open {
+            Some((open, Open { file, .. })) if open == name => file.sync_data(),
+            // The open file may be preallocated, so its end would be forgotten.
+            _ => File::options()
+                .write(true)
+                .open(self.path.join(name))?
+                .sync_data(),
+        }
     }
 
     fn sync_directory(&mut self) -> io::Result<()> {
@@ -107,6 +225,12 @@ impl Files for Directory {
     }
 
     fn remove(&mut self, name: &str) -> io::Result<()> {
-        fs::remove_file(self.path.join(name))
+        self.open.take_if(|open| open.0 == name);
+        let path = self.path.join(name);
+        let held = self.room.as_ref().zip(File::open(&path).ok());
+        fs::remove_file(path)?;
+        held.into_iter()
+            .for_each(|(room, file)| room.close_later(file));
+        Ok(())
     }
 }

@@ -3,15 +3,15 @@
 //! that a busy log pays nothing for it.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, SyncSender, TryRecvError, sync_channel};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use electrode_journal::{CheckpointWriter, Checkpointer, Files, LogWriter};
+use electrode_journal::{CheckpointWriter, Checkpointer, Files, LogWriter, TEMPORARY};
 use electrode_vr::{OpNumber, StoredCheckpoint};
 
-use super::{Command, DiskError, Shared, failed};
+use super::{Command, DiskError, Room, Shared, failed};
 
 /// How many writes are synced together at most, since their acknowledgements wait for the last of
 /// them.
@@ -19,6 +19,9 @@ pub(super) const GROUP: usize = 1024;
 
 /// Bytes of a checkpoint that are written at a time.
 const PIECE: u32 = 1 << 20;
+
+/// How long the log waits at a time for a checkpoint that it has outrun.
+const PAUSE: Duration = Duration::from_millis(1);
 
 pub(super) struct Writer<F> {
     pub(super) log: LogWriter<F, CheckpointThread>,
@@ -71,12 +74,13 @@ impl<F: Files> Writer<F> {
         let mut next = Some(first);
         let (mut taken, mut answered) = (0, 0);
         while let Some(command) = next {
-            answered += u64::from(!matches!(command, Command::Wake));
+            answered += u64::from(!matches!(command, Command::Wake | Command::Bounds(_)));
             match command {
                 Command::Write(write) => {
                     self.shared.writes.fetch_add(1, Ordering::Relaxed);
                     self.log.write(&write)?;
                 }
+                Command::Bounds(bounds) => self.log.set_bounds(bounds),
                 Command::Wake => {}
                 Command::Barrier(done) => {
                     self.barrier = Some(done);
@@ -119,16 +123,21 @@ pub(super) struct CheckpointThread {
     /// Stops the thread after its present piece.
     cancelled: Arc<AtomicBool>,
     running: Option<(JoinHandle<()>, Outcome)>,
+    /// How many bytes that thread has written.
+    written: Arc<AtomicU64>,
+    room: Option<Arc<Room>>,
 }
 
 type Outcome = Receiver<Result<OpNumber, DiskError>>;
 
 impl CheckpointThread {
-    pub(super) fn new(commands: Sender<Command>) -> CheckpointThread {
+    pub(super) fn new(commands: Sender<Command>, room: Option<Arc<Room>>) -> CheckpointThread {
         CheckpointThread {
             commands,
             cancelled: Arc::default(),
             running: None,
+            written: Arc::default(),
+            room,
         }
     }
 
@@ -155,10 +164,14 @@ impl<F: Files> Checkpointer<F> for CheckpointThread {
     fn start(&mut self, files: F, checkpoint: StoredCheckpoint) -> Result<(), DiskError> {
         let failed = failed("starting a thread for", &files.path(""));
         let (commands, cancelled) = (self.commands.clone(), self.cancelled.clone());
+        self.written = Arc::default();
+        let progress = self.written.clone();
         let (done, outcome) = sync_channel(1);
         let thread = thread::Builder::new().name("checkpoint".into());
         let started = thread.spawn(move || {
-            if let Some(written) = write_checkpoint(files, checkpoint, &cancelled).transpose() {
+            if let Some(written) =
+                write_checkpoint(files, checkpoint, &cancelled, &progress).transpose()
+            {
                 let _ = done.send(written);
                 let _ = commands.send(Command::Wake);
             }
@@ -182,17 +195,48 @@ impl<F: Files> Checkpointer<F> for CheckpointThread {
         self.join();
         written
     }
+
+    fn written(&self) -> u64 {
+        self.written.load(Ordering::Relaxed)
+    }
+
+    fn advance(&mut self) -> Result<(), DiskError> {
+        thread::sleep(PAUSE);
+        Ok(())
+    }
+
+    fn by_room(&self, length: u64) -> Option<bool> {
+        self.room.as_ref()?.verdict(length)
+    }
+
+    fn await_room(&mut self, length: u64) -> bool {
+        let Some(room) = &self.room else {
+            return false;
+        };
+        // It waits at least once, since a quota may refuse what the file system has room for.
+        while room.make_or_wait() {
+            if room.has(length) {
+                room.go_on();
+                return true;
+            }
+        }
+        false
+    }
 }
 
 /// Writes a checkpoint, piece by piece; `None`: it was given up.
 fn write_checkpoint<F: Files>(
-    files: F,
+    mut files: F,
     checkpoint: StoredCheckpoint,
     given_up: &AtomicBool,
+    written: &AtomicU64,
 ) -> Result<Option<OpNumber>, DiskError> {
-    let mut writer = CheckpointWriter::begin(files, checkpoint, PIECE)?;
+    let mut writer = CheckpointWriter::begin(files.another(), checkpoint, PIECE)?;
     while writer.go_on()? {
+        written.store(writer.written(), Ordering::Relaxed);
         if given_up.load(Ordering::Relaxed) {
+            // Otherwise the next start removes it.
+            let _ = files.remove(TEMPORARY);
             return Ok(None);
         }
     }

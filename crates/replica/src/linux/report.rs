@@ -166,7 +166,9 @@ impl Linux {
         of_core: Option<String>,
     ) -> Option<String> {
         let behind = || driver.core().is_catching_up().then(|| "catching up".into());
-        self.waits_for_disk(driver).or(of_core).or_else(behind)
+        let own = self.waits_for_disk(driver).or(of_core).or_else(behind);
+        let room = self.journal.as_ref().and_then(|it| it.room()?.reason());
+        (room.into_iter().chain(own)).reduce(|room, own| format!("{room}; {own}"))
     }
 
     /// The reason for this replica's silence, if it is the disk.

@@ -194,7 +194,7 @@ fn randomkey(space: &Keyspace, call: &mut Call<'_>) -> Done {
     let count = space.len();
     let found = (0..if count == 0 { 0 } else { TRIES }).find_map(|_| {
         let name = space.names().get(call.random(count))?;
-        space.entry(name).map(|entry| &entry.key)
+        space.entry(name.as_ref()).map(|entry| &entry.key)
     });
     call.bulk_or_null(found)
 }

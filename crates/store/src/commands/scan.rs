@@ -142,13 +142,13 @@ impl<'a> Options<'a> {
 
     /// Looks at the next elements, and returns those that match and where to go on. `name_and_rest`
     /// gives an element's name, and how many more bytes it has in the answer.
-    fn page<'t, V: Copy>(
+    fn page<V: Copy, N: AsRef<[u8]> + Copy>(
         &self,
         call: &mut Call<'_>,
         rows: impl Iterator<Item = V>,
-        name_and_rest: impl Fn(V) -> (&'t [u8], usize),
+        name_and_rest: impl Fn(V) -> (N, usize),
     ) -> Done<(u64, Vec<V>)> {
-        let cursor_of = |name| hash_of(name) >> LEFT_OUT;
+        let cursor_of = |name: N| hash_of(name.as_ref()) >> LEFT_OUT;
         let (mut found, mut room, mut last) = (Vec::new(), MAX_RESULT_BYTES / 2, None);
         for (looked, row) in rows.enumerate() {
             let (name, rest) = name_and_rest(row);
@@ -160,6 +160,7 @@ impl<'a> Options<'a> {
                 }
             }
             last = Some(name);
+            let name = name.as_ref();
             call.spend(1)?;
             if let Some(pattern) = self.pattern {
                 call.spend(glob::steps(pattern, name))?;
@@ -192,7 +193,7 @@ fn scan(space: &Keyspace, call: &mut Call<'_>) -> Done {
             kind.as_ref().is_none_or(|kind| own == kind)
         })
     };
-    let names: Vec<_> = names.into_iter().filter(wanted).collect();
+    let names: Vec<_> = names.iter().map(AsRef::as_ref).filter(wanted).collect();
     begin(call, cursor, names.len())?;
     names.iter().try_for_each(|name| call.bulk(name))
 }

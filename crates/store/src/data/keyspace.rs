@@ -2,7 +2,9 @@
 //! in the history.
 
 mod database;
+mod expiry;
 mod fields;
+mod front_coded;
 mod names;
 
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -19,16 +21,13 @@ use crate::watch::Events;
 
 use database::forget;
 pub(crate) use database::{BulkAfter, Database, Entry};
+use expiry::Added;
 pub(crate) use fields::FIELDS_EXPIRED;
 use names::Names;
 
 /// The database in which the store's front keeps its own keys. Clients' databases have the numbers
 /// below it. It causes no events, and doesn't count for the quota.
 pub(crate) const INTERNAL: u8 = 16;
-
-/// Most keys that an op removes because they have expired. The rest is absent for every reader, and
-/// removed by the next ops.
-const SWEPT_PER_OP: usize = 32;
 
 /// All keys. Clones share them. Methods that take a key use the selected database.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -40,6 +39,7 @@ pub(crate) struct Keyspace {
     /// The last op's time.
     clocks: Clocks,
     pub(crate) bulk: BulkAfter,
+    added: Added,
     /// What the present op has done, for those who watch.
     pub(crate) events: Events,
     /// What it has changed in database 0, for those who ask later.
@@ -112,6 +112,19 @@ fn events_of_expiry(entry: &Entry, time: Clocks) -> &'static [&'static str] {
     }
 }
 
+/// The digest of the databases that have keys, from the number and the digest of each.
+pub(crate) fn digest_of_databases(digests: impl Iterator<Item = (u8, u64)>) -> u64 {
+    let terms = digests.map(|(db, digest)| match db {
+        0 => digest,
+        _ => hash_pair(digest, &[db]),
+    });
+    terms.fold(0, u64::wrapping_add)
+}
+
+fn expiring_fields(value: &Value) -> usize {
+    value.deadlines().map_or(0, |it| it.by_field().len())
+}
+
 impl Keyspace {
     /// An op begins in database 0: time goes on, and some keys and fields that have expired are removed.
     pub(crate) fn begin(&mut self, context: &Context) {
@@ -124,16 +137,8 @@ impl Keyspace {
         if context.level >= crate::level::SETTINGS {
             self.bulk.0.get_or_insert(self.changes);
         }
-        for _ in 0..SWEPT_PER_OP {
-            let Some((db, key)) = self.first_due(self.clocks) else {
-                break;
-            };
-            self.select(db);
-            let place = self.current().place(key).expect("a deadline has its key");
-            self.remove_at(&place, "expired");
-        }
-        self.sweep_fields();
-        self.select(0);
+        self.added = Added::default();
+        self.sweep();
     }
 
     /// Selects a database, up to [`INTERNAL`]. A clone starts with the same one, and then has its own
@@ -176,6 +181,12 @@ impl Keyspace {
         public.map(|(_, database)| database.entries().bytes()).sum()
     }
 
+    /// The bytes that count for the memory limit.
+    pub(crate) fn footprint(&self) -> u64 {
+        let public = self.databases().filter(|(db, _)| *db != INTERNAL);
+        public.map(|(_, database)| database.footprint()).sum()
+    }
+
     /// The last op's time, in milliseconds since 1970.
     pub(crate) fn now(&self) -> u64 {
         self.clocks.wall
@@ -192,12 +203,6 @@ impl Keyspace {
             let first = database.due().first().chain(database.hashes_due().first());
             first.map(|due| due.expires)
         })
-    }
-
-    /// A key of any database that has expired by this time, and hasn't been removed.
-    fn first_due(&self, time: Clocks) -> Option<(u8, &[u8])> {
-        (self.databases())
-            .find_map(|(db, database)| Some((db, &**database.due().first_passed(time)?)))
     }
 
     /// Whether a key or a field of any database has a deadline.
@@ -230,12 +235,8 @@ impl Keyspace {
 
     /// What differs if the states do: a digest of all databases, the number of changes, and the time.
     pub(crate) fn state(&self) -> (u64, u64, Clocks) {
-        let digests = self.databases().map(|(db, database)| match db {
-            0 => database.digest(),
-            _ => hash_pair(database.digest(), &[db]),
-        });
-        let digest = digests.fold(0, u64::wrapping_add);
-        (digest, self.changes, self.clocks)
+        let digests = self.databases().map(|(db, it)| (db, it.digest()));
+        (digest_of_databases(digests), self.changes, self.clocks)
     }
 
     /// Number of changes so far, which is the version of the key that changed last.
@@ -337,20 +338,22 @@ impl Keyspace {
     ) {
         self.changes += 1;
         let (db, version) = (self.selected(), self.changes);
+        self.added.keys += usize::from(expires != 0);
+        self.added.fields += expiring_fields(&value);
         let database = self.databases.get_mut(db);
         let replaced = match place {
-            Ok(place) => database.update(&place, |entry| {
+            Ok(place) => database.update(&place, self.bulk, |entry| {
                 self.recent.changed(db, version, &entry.key, &value);
                 let ended = events_of_expiry(entry, self.clocks);
                 forget(std::mem::replace(&mut entry.value, value));
                 entry.expires = expires;
-                entry.stamp(version, self.bulk);
+                entry.version = version;
                 Some(ended)
             }),
             Err(place) => {
-                let entry = Entry::new(key.into(), value, expires, (version, self.bulk));
+                let entry = Entry::new(key.into(), value, expires, version);
                 self.recent.changed(db, version, &entry.key, &entry.value);
-                database.insert(&place, entry);
+                database.insert(&place, self.bulk, entry);
                 None
             }
         };
@@ -368,7 +371,9 @@ impl Keyspace {
     pub(crate) fn add(&mut self, db: u8, entry: Entry) -> bool {
         let database = self.databases.get_mut(db);
         let place = database.place(&entry.key).err();
-        place.map(|place| database.insert(&place, entry)).is_some()
+        place
+            .map(|place| database.insert(&place, self.bulk, entry))
+            .is_some()
     }
 
     /// Sets the number of changes and the time.
@@ -395,17 +400,21 @@ impl Keyspace {
             return Err(Failure::WRONG_TYPE);
         }
         let (db, version) = (self.selected(), self.changes + 1);
-        let (result, has_changed, is_empty) = self.databases.get_mut(db).update(&place, |entry| {
-            let content = entry.value.digest();
-            let value = T::of_mut(&mut entry.value).expect("the type was checked");
-            let result = change(value);
-            let has_changed = entry.value.digest() != content;
-            if has_changed {
-                entry.stamp(version, self.bulk);
-                self.recent.changed(db, version, &entry.key, &entry.value);
-            }
-            (result, has_changed, entry.value.len() == 0)
-        });
+        let (result, has_changed, is_empty) =
+            self.databases
+                .get_mut(db)
+                .update(&place, self.bulk, |entry| {
+                    let (content, fields) = (entry.value.digest(), expiring_fields(&entry.value));
+                    let value = T::of_mut(&mut entry.value).expect("the type was checked");
+                    let result = change(value);
+                    self.added.fields += expiring_fields(&entry.value).saturating_sub(fields);
+                    let has_changed = entry.value.digest() != content;
+                    if has_changed {
+                        entry.version = version;
+                        self.recent.changed(db, version, &entry.key, &entry.value);
+                    }
+                    (result, has_changed, entry.value.len() == 0)
+                });
         if has_changed {
             self.changes = version;
         }
@@ -427,9 +436,8 @@ impl Keyspace {
         self.changes += 1;
         self.databases
             .get_mut(self.selected())
-            .update(&place, |entry| {
+            .update(&place, self.bulk, |entry| {
                 T::of_mut(&mut entry.value).map(change);
-                entry.stamp(entry.version, self.bulk);
             });
     }
 
@@ -449,11 +457,14 @@ impl Keyspace {
             return;
         };
         self.changes += 1;
+        self.added.keys += usize::from(expires != 0);
         let (db, version) = (self.selected(), self.changes);
-        self.databases.get_mut(db).update(&place, |entry| {
-            entry.expires = expires;
-            entry.stamp(version, self.bulk);
-        });
+        self.databases
+            .get_mut(db)
+            .update(&place, self.bulk, |entry| {
+                entry.expires = expires;
+                entry.version = version;
+            });
         self.notify(Some(if expires == 0 { "persist" } else { "expire" }), key);
     }
 
@@ -507,7 +518,7 @@ impl Keyspace {
     fn remove_at(&mut self, place: &TreePath, event: &'static str) {
         self.changes += 1;
         let db = self.selected();
-        let entry = self.databases.get_mut(db).remove(place);
+        let entry = self.databases.get_mut(db).remove(place, self.bulk);
         self.notify(Some(event), &entry.key);
         self.recent.removed(db, self.changes, &entry.key);
         forget(entry.value);

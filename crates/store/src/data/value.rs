@@ -24,7 +24,7 @@ use packed::Cells;
 pub(crate) use deadlines::{Deadline, Deadlines};
 pub(crate) use hash::Hash;
 pub(crate) use list::{End, List};
-pub(crate) use packed::{Packed, Row, Rows};
+pub(crate) use packed::{Row, Rows};
 pub(crate) use set::Set;
 pub(crate) use short::{Probe, ShortBytes};
 pub(crate) use sorted::{Rank, Score, Sorted};

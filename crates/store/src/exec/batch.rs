@@ -23,11 +23,8 @@ use runner::Runner;
 
 pub use stage::{Mark, Stage};
 
-/// The error for a transaction that would grow a full store.
-pub const OVER_QUOTA: &str = "EXECABORT Transaction discarded because of: OOM command not allowed when used memory > 'maxmemory'.";
-
-/// An empty batch removes so many times the usual number of expired keys.
-const SWEEPS: usize = 32;
+/// An empty batch removes so many times the usual number of expired keys: below level 3, and from then on.
+const SWEEPS: [usize; 2] = [32, 128];
 
 impl Kv {
     /// Executes an op of the Redis port.
@@ -78,7 +75,8 @@ impl Kv {
 
     fn apply_units(&mut self, context: &Context, mut runner: Runner, body: &[u8]) -> Vec<u8> {
         if body.is_empty() {
-            (1..SWEEPS).for_each(|_| self.space.begin(context));
+            let sweeps = SWEEPS[usize::from(context.level >= level::SETTINGS)];
+            (1..sweeps).for_each(|_| self.space.sweep());
         }
         let mut results = Results::default();
         for unit in Unit::all(body) {
@@ -107,8 +105,10 @@ impl Kv {
         }
         let mut quota = self.quota;
         if kept(Rule::QuotaBeforeTransaction) {
-            if self.is_full() && runner::may_grow(unit, runner.level) {
-                return Outcome::Refused(OVER_QUOTA);
+            if let Some(quota) = quota.filter(|it| it.is_reached(&self.space))
+                && runner::may_grow(unit, runner.level)
+            {
+                return Outcome::Refused(quota.refusal(true));
             }
             quota = None;
         }

@@ -1,4 +1,4 @@
-//! The quota, and what a cache does when it is reached (docs/internals/redis-port.md).
+//! What a cache does when its quota is reached (docs/internals/redis-port.md).
 //!
 //! The primary chooses the keys to evict, and orders an op that names them. Only that op and
 //! [`Quota::is_reached`] affect the state. The choice may use knowledge that replicas don't share.
@@ -12,6 +12,7 @@ mod victims;
 use std::fmt;
 use std::str::FromStr;
 
+use super::quota::{Quota, frees_by_expiry};
 use crate::Kv;
 use crate::batch::commands::take_words;
 use crate::data::keyspace::{INTERNAL, Keyspace};
@@ -21,9 +22,6 @@ pub(crate) use uses::Uses;
 
 /// The keys of database 0 with this prefix are Electrode's locks, which are never evicted.
 const LOCKS: &[u8] = b"lock:";
-
-/// By how many bytes writes may outrun eviction before they are refused.
-const OVERDRAFT: u64 = 256 << 20;
 
 /// Among so many keys with a deadline, one that is no lock is looked for.
 const VISITED: usize = 64;
@@ -102,22 +100,8 @@ impl FromStr for Policy {
     }
 }
 
-/// How large the store may grow. It is the same at all replicas.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Quota {
-    pub(crate) bytes: u64,
-    pub(crate) policy: Policy,
-}
-
 impl Quota {
-    /// Whether writes that may grow the store are refused.
-    #[inline]
-    pub(crate) fn is_reached(self, space: &Keyspace) -> bool {
-        let excess = space.used_bytes().checked_sub(self.bytes);
-        excess.is_some_and(|excess| excess >= OVERDRAFT || !self.can_evict(space))
-    }
-
-    fn can_evict(self, space: &Keyspace) -> bool {
+    pub(super) fn can_evict(self, space: &Keyspace) -> bool {
         // The elapsed clock starts at level 2, as eviction does.
         if self.policy == Policy::NoEviction || space.clocks().elapsed.is_none() {
             return false;
@@ -157,12 +141,20 @@ impl Kv {
         self.quota.map(|quota| quota.policy).unwrap_or_default()
     }
 
-    /// By how many bytes the quota is exceeded, if it is reached and a key can be evicted.
+    /// By how many bytes the quota or the memory limit is exceeded, if one is reached and a key has to be
+    /// evicted.
     #[must_use]
     pub fn evictable_excess(&self) -> Option<u64> {
         let quota = self.quota?;
-        let excess = self.used_bytes().checked_sub(quota.bytes)?;
-        quota.can_evict(&self.space).then_some(excess)
+        let excess = quota.excess(&self.space)?;
+        (quota.can_evict(&self.space) && !frees_by_expiry(&self.space)).then_some(excess)
+    }
+
+    /// Whether writers should wait for eviction or expiry.
+    #[must_use]
+    pub fn is_eviction_behind(&self) -> bool {
+        let is_behind = |it: Quota| it.is_far_exceeded(&self.space) && it.can_evict(&self.space);
+        self.quota.is_some_and(is_behind)
     }
 
     /// How many keys this replica has evicted since it started.
@@ -194,15 +186,18 @@ impl Kv {
             return;
         };
         let (mut target, mut takes_all) = (u64::from_le_bytes(*target), true);
+        let mut footprint = u64::MAX;
         if self.settings.is_some() {
             let Some(quota) = self.quota.filter(|it| it.policy != Policy::NoEviction) else {
                 return;
             };
             target = target.max(quota.bytes.saturating_sub(quota.margin()));
+            footprint = quota.footprint.saturating_sub(quota.margin());
             takes_all = quota.policy.takes_all_keys();
         }
         let mut words = Vec::new();
-        while self.used_bytes() > target
+        while (self.used_bytes() > target || self.space.footprint() > footprint)
+            && !frees_by_expiry(&self.space)
             && take_words(&mut body, &mut words).is_some()
             && let [&[db @ ..INTERNAL], key, version] = words[..]
             && let Ok(version) = version.try_into().map(u64::from_le_bytes)

@@ -3,7 +3,8 @@
 use electrode_vr::{ClientId, Context, Credit, RestoreError, StateMachine, StoredSettings};
 
 use super::cost;
-use super::eviction::{Policy, Quota, Uses};
+use super::eviction::Uses;
+use super::quota::Quota;
 use super::snapshot::Arriving;
 use crate::batch::{self, Header, Marks};
 use crate::commands;
@@ -65,6 +66,10 @@ impl StateMachine for Kv {
             }
             _ => self.apply_op(context, op),
         };
+        if context.level >= level::SETTINGS {
+            // Only now, so that a script's effects meet the state on which it ran.
+            self.space.sweep_for_added();
+        }
         self.end_op();
         result
     }
@@ -79,11 +84,22 @@ impl StateMachine for Kv {
         const PUT: u8 = 1;
         /// A key takes fewer bytes than this in the store, besides those of its op.
         const OVERHEAD: u64 = 64;
-        let room = |quota: Quota| quota.bytes.saturating_sub(self.used_bytes());
-        let room = self.quota.map_or(u64::MAX, room);
+        /// The same for its footprint, besides twice those of its op.
+        const FOOTPRINT: u64 = 320;
+        let puts = |quota: Quota| {
+            let by_bytes =
+                quota.bytes.saturating_sub(self.used_bytes()) / (op_bytes as u64 + OVERHEAD);
+            let room = quota.footprint.saturating_sub(self.footprint());
+            let by_memory = room / (2 * op_bytes as u64 + FOOTPRINT);
+            if quota.is_disk_full {
+                0
+            } else {
+                by_bytes.min(by_memory)
+            }
+        };
         Credit {
             ops: match op_bytes {
-                ..=MAX_KEY_BYTES => room / (op_bytes as u64 + OVERHEAD),
+                ..=MAX_KEY_BYTES => puts(self.quota.unwrap_or(Quota::of(u64::MAX))),
                 _ => 0,
             },
             mask: 0xffff,
@@ -180,10 +196,11 @@ impl StateMachine for Kv {
         Kv::from_format_1(bytes)
     }
 
-    fn restore(&mut self, mut snapshot: Kv) -> Result<(), RestoreError> {
+    fn restore(&mut self, snapshot: Kv) -> Result<(), RestoreError> {
         if snapshot.is_cut_off() {
             return Err(RestoreError("the last entry is cut off".into()));
         }
+        let mut snapshot = self.make_way_for(snapshot);
         (snapshot.first_quota, snapshot.settings) = (self.first_quota, None);
         snapshot.follow_settings();
         snapshot.uses = std::mem::take(&mut self.uses);
@@ -205,8 +222,7 @@ impl Kv {
     #[must_use]
     pub fn with_quota(bytes: u64) -> Kv {
         let mut kv = Kv::default();
-        let policy = Policy::NoEviction;
-        kv.first_quota = Some(Quota { bytes, policy });
+        kv.first_quota = Some(Quota::of(bytes));
         kv.follow_settings();
         kv
     }
@@ -253,6 +269,7 @@ impl Kv {
         self.space.events.begin(self.watched.wanted);
         History::begin(&mut self.space.recent);
         self.space.begin(context);
+        self.quota.inspect(|quota| quota.make_room(&mut self.space));
     }
 
     /// Reports what the op has changed so far.

@@ -68,8 +68,7 @@ impl Kv {
         if key.len() <= MAX_KEY_BYTES && value.len() <= MAX_VALUE_BYTES {
             self.space.remove(key);
             let value = Value::String(value.into());
-            self.space
-                .add(0, Entry::new(key.into(), value, 0, (1, self.space.bulk)));
+            self.space.add(0, Entry::new(key.into(), value, 0, 1));
         }
     }
 

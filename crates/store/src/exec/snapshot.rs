@@ -20,6 +20,7 @@
 use electrode_vr::pieces::{Piece, Pieces, RECORD_FRONT, Records};
 use electrode_vr::{Digest, RestoreError};
 
+use super::spool::Spooled;
 use crate::Kv;
 use crate::data::clocks::Clocks;
 use crate::data::keyspace::{BulkAfter, Entry, INTERNAL};
@@ -50,6 +51,8 @@ pub(crate) struct Arriving {
     growing: Option<(u8, Entry, u64)>,
     /// Whether that key is a hash with deadlines.
     pub(crate) has_deadlines: bool,
+    /// With this, finished entries are only in a file.
+    pub(super) spooled: Option<Box<Spooled>>,
 }
 
 /// How many bytes an entry has in a snapshot.
@@ -63,6 +66,9 @@ pub(crate) fn entry_bytes(entry: &Entry) -> u64 {
 
 impl Pieces for Kv {
     fn length(&self) -> u64 {
+        if let Some(spooled) = &self.arriving.spooled {
+            return spooled.length;
+        }
         let Arriving {
             records, growing, ..
         } = &self.arriving;
@@ -73,6 +79,9 @@ impl Pieces for Kv {
     }
 
     fn piece(&self, offset: u64, count: usize) -> Vec<u8> {
+        if let Some(spooled) = &self.arriving.spooled {
+            return spooled.piece(offset, count);
+        }
         if self.is_untouched() {
             return Vec::new();
         }
@@ -101,6 +110,9 @@ impl Pieces for Kv {
     }
 
     fn add(&mut self, piece: &[u8]) -> Result<(), RestoreError> {
+        if let Some(spooled) = &mut self.arriving.spooled {
+            spooled.write(piece)?;
+        }
         let mut records = std::mem::take(&mut self.arriving.records);
         let added = records.add(piece, |record| {
             self.take_record(record)
@@ -111,7 +123,8 @@ impl Pieces for Kv {
     }
 
     fn digest(&self) -> Digest {
-        let (entries, ..) = self.space.state();
+        let spooled = self.arriving.spooled.as_ref();
+        let entries = spooled.map_or(self.space.state().0, |it| it.digest());
         let parts = [&entries.to_le_bytes()[..], &self.clocks_record()];
         Digest(hash_of(&parts.concat()))
     }
@@ -174,7 +187,7 @@ impl Kv {
                 (db, entry, missing - 1)
             }
             None => {
-                let entry = read_entry(record, self.space.bulk)?;
+                let entry = read_entry(record)?;
                 self.arriving.has_deadlines = record[0] % (1 << TYPE_BITS) == HASH_WITH_DEADLINES;
                 entry
             }
@@ -186,12 +199,10 @@ impl Kv {
         if std::mem::take(&mut self.arriving.has_deadlines) && entry.value.deadlines().is_none() {
             return Err("the deadlines of a hash are missing");
         }
-        // The digest follows from all elements.
-        let stamp = (entry.version, self.space.bulk);
-        let entry = match entry.value {
-            Value::String(_) => entry,
-            value => Entry::new(entry.key, value, entry.expires, stamp),
-        };
+        if let Some(spooled) = &mut self.arriving.spooled {
+            spooled.count(db, entry.digest(self.space.bulk));
+            return Ok(());
+        }
         match self.space.add(db, entry) {
             true => Ok(()),
             false => Err("a key comes twice"),
@@ -363,7 +374,7 @@ fn name(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
 }
 
 /// Reads a key's record. Returns its database, and how many elements are to come, too.
-fn read_entry(record: &[u8], bulk: BulkAfter) -> Result<(u8, Entry, u64), &'static str> {
+fn read_entry(record: &[u8]) -> Result<(u8, Entry, u64), &'static str> {
     let cut_off = "a key is cut off";
     let (kind, rest) = record.split_first().ok_or(cut_off)?;
     let (expires, rest) = number(rest).ok_or(cut_off)?;
@@ -392,11 +403,7 @@ fn read_entry(record: &[u8], bulk: BulkAfter) -> Result<(u8, Entry, u64), &'stat
             _ => return Err("a value has no elements"),
         },
     };
-    Ok((
-        db,
-        Entry::new(key.into(), value, expires, (version, bulk)),
-        count,
-    ))
+    Ok((db, Entry::new(key.into(), value, expires, version), count))
 }
 
 /// Adds a field's deadline from the rest of its record.

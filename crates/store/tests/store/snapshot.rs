@@ -182,6 +182,6 @@ fn long_strings_of_two_levels_keep_their_digests_in_a_snapshot() {
     // Checkpoints store them.
     assert_eq!(
         [digests[2], digests[5]],
-        [4_202_020_504_370_974_999, 12_149_980_809_720_509_730]
+        [4_202_020_504_370_974_999, 1_244_453_460_493_661_005]
     );
 }

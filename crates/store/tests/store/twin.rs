@@ -158,10 +158,22 @@ impl Twins {
         let used = self.live.used_bytes();
         let quota = [0, 0, used / 2, used, used + 100, 2 * used][self.random.below(6)].to_string();
         let policy = ["noeviction", "allkeys-lru", "volatile-ttl"][self.random.below(3)];
+        // The limit at which the present footprint is reached.
+        let reached = (self.live.footprint() + (16 << 20)) / 4 * 5;
+        let memory = [0, 0, 0, reached - 300, reached + 300][self.random.below(5)].to_string();
         let mut stage = self.live.stage(&self.context, 0, false);
         for (name, value) in [
             (settings::QUOTA, &*quota),
             (settings::POLICY, policy),
+            (settings::MEMORY_LIMIT, &*memory),
+            (
+                settings::DISK_FULL,
+                if self.random.below(10) == 0 {
+                    "yes"
+                } else {
+                    "no"
+                },
+            ),
             (settings::SINCE, "1"),
         ] {
             stage.call_internal(&[b"hset", settings::KEY, name.as_bytes(), value.as_bytes()]);
@@ -292,6 +304,9 @@ impl Twins {
         for (kv, name) in [(&self.restored, "restored"), (&self.staged, "staged")] {
             require(kv.digest() == self.live.digest(), || {
                 format!("the digest of the {name} store differs")
+            })?;
+            require(kv.footprint() == self.live.footprint(), || {
+                format!("the footprint of the {name} store differs")
             })?;
             require(!whole || bytes(kv) == bytes(&self.live), || {
                 format!("the snapshot of the {name} store differs")

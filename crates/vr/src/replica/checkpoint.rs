@@ -163,6 +163,7 @@ impl<S: StateMachine> Replica<S> {
     /// Takes a checkpoint at the commit number, and keeps it as the latest.
     pub(super) fn keep_checkpoint(&mut self) {
         let latest = self.checkpoint_of_now();
+        self.aging.state_bytes = latest.length();
         let before = self.checkpoint.replace(latest);
         self.pin(before);
     }
@@ -186,11 +187,10 @@ impl<S: StateMachine> Replica<S> {
     /// would need too many is given up.
     pub(super) fn trim_log(&mut self) {
         let limits = &self.config.limits;
-        let kept = (limits.kept_ops(), limits.checkpoint_bytes);
-        let pinned = (limits.pinned_ops(), limits.pinned_bytes());
-        // The primary may have to send a Prepare again from there.
+        let (kept, pinned) = self.retained_bytes();
+        let (kept, pinned) = ((limits.kept_ops(), kept), (limits.pinned_ops(), pinned));
         let commit = self.commit;
-        let needed = OpNumber(commit.0.saturating_sub(limits.batch_ops as u64));
+        let needed = self.may_be_resent_after();
         let uncommitted = self.log.bytes_after(commit);
         let fits = |log: &Log, (ops, bytes): (u64, usize)| {
             commit.0 - log.base().0 <= ops && log.bytes() - uncommitted <= bytes
@@ -211,31 +211,6 @@ impl<S: StateMachine> Replica<S> {
                 None if repair.is_some() && !fits(&self.log, pinned) => self.repairs.abandon(),
                 _ => return,
             }
-        }
-    }
-
-    /// Drops early what the next checkpoint would drop for its bytes, unless a peer may need it. New
-    /// entries then reuse that memory. If it were freed at once, the system would take it back.
-    pub(super) fn trim_gradually(&mut self) {
-        let limits = &self.config.limits;
-        if self.log.bytes() <= limits.checkpoint_bytes {
-            return;
-        }
-        let most = limits.checkpoint_bytes + self.log.bytes_after(self.commit);
-        let resent = OpNumber(self.commit.0.saturating_sub(limits.batch_ops as u64));
-        let needed = [
-            self.furthest_behind().map(|(_, op)| op),
-            self.repairs.needs_log_after(),
-            self.resumes_after(),
-            self.pinned.as_ref().map(|checkpoint| checkpoint.op),
-            Some(resent),
-        ];
-        let end = needed
-            .into_iter()
-            .flatten()
-            .fold(self.checkpointed, Ord::min);
-        while self.log.base() < end && self.log.bytes() > most {
-            self.log.trim(self.log.base().next());
         }
     }
 
@@ -262,6 +237,7 @@ impl<S: StateMachine> Replica<S> {
         self.disk.restarted_after(checkpoint.op);
         self.commit = checkpoint.op;
         self.learned_commit = self.learned_commit.max(checkpoint.op);
+        self.aging.state_bytes = checkpoint.length();
         self.checkpoint = Some(checkpoint);
         (self.checkpointed, self.unsaved_bytes) = (self.commit, 0);
         // The log after the pinned checkpoint is gone.

@@ -11,7 +11,7 @@ use super::Replica;
 use super::checkpoint::{Checkpoint, empty_content};
 use super::recovery::Recovering;
 use super::saved::SavedState;
-use super::stored::{Stored, StoredCheckpoint};
+use super::stored::{Backlog, Stored, StoredCheckpoint};
 use crate::config::{Config, Durability, Start};
 use crate::effect::{Promise, Write};
 use crate::epoch::Epoch;
@@ -42,6 +42,10 @@ pub(super) struct Disk {
     pub(super) refused: u64,
     /// Ops that weren't taken for that reason are still missing.
     pub(super) owed: bool,
+    /// Under a memory limit, the bytes of the ops that aren't durable.
+    pub(super) waiting_bytes: usize,
+    /// A start is executing ops from the disk, which needs no checkpoint of them.
+    replays: bool,
 }
 
 impl Disk {
@@ -156,6 +160,7 @@ impl<S: StateMachine> Replica<S> {
             return Ok(());
         }
         let promised = self.promised;
+        let backlog = stored.backlog();
         let (last_normal, log, checkpoint) = stored.into_parts();
         if last_normal > promised {
             return Err(RestoreError(alloc::format!(
@@ -165,6 +170,13 @@ impl<S: StateMachine> Replica<S> {
         }
         if let Some(stored) = checkpoint {
             self.restore_checkpoint(read_back(&stored, &self.machine)?)?;
+        }
+        if let Some(backlog) = backlog.filter(|_| self.commit < log.base()) {
+            self.execute_backlog(&*backlog, log.base())?;
+            if log.digest_at(self.commit) != Some(self.log.digest()) {
+                let what = "the committed ops on disk don't lead from the checkpoint to the log";
+                return Err(RestoreError(what.into()));
+            }
         }
         let (commit, digest) = (self.commit, self.log.digest());
         let joins = log.digest_at(commit) == Some(digest);
@@ -193,6 +205,32 @@ impl<S: StateMachine> Replica<S> {
             entered: joins.then_some(last_normal),
             resuming: true,
             ..Disk::default()
+        };
+        Ok(())
+    }
+
+    /// Executes the committed ops from the checkpoint up to `last`, a few at a time.
+    fn execute_backlog(
+        &mut self,
+        backlog: &dyn Backlog,
+        last: OpNumber,
+    ) -> Result<(), RestoreError> {
+        let checkpointed = self.commit;
+        self.disk.replays = true;
+        backlog.read(checkpointed, last, &mut |entries| {
+            // A snapshot would keep all that the ops overwrite.
+            self.checkpoint = None;
+            entries.into_iter().for_each(|entry| self.log.append(entry));
+            self.learned_commit = self.log.op();
+            self.execute();
+            self.log.trim(self.commit);
+        })?;
+        self.disk.replays = false;
+        self.comparison.forget_samples();
+        (self.checkpointed, self.unsaved_bytes) = match checkpointed < self.settings_since() {
+            // The checkpoint that the settings require is still missing.
+            true => (checkpointed, 0),
+            false => (self.commit, 0),
         };
         Ok(())
     }
@@ -263,6 +301,14 @@ impl<S: StateMachine> Replica<S> {
             "the disk has another log than the memory"
         );
         self.disk.written = self.log.op();
+        if self.undurable_bytes().is_some() {
+            let before = if self.disk.durable < after {
+                self.disk.waiting_bytes
+            } else {
+                0
+            };
+            self.disk.waiting_bytes = before + self.log.bytes_after(after);
+        }
         self.out.write(Write::Append {
             view: self.view,
             after,
@@ -305,7 +351,7 @@ impl<S: StateMachine> Replica<S> {
 
     /// The latest checkpoint goes to disk; one of now, if none is kept.
     pub(super) fn write_checkpoint(&mut self, write: fn(StoredCheckpoint) -> Write) {
-        if !self.on_disk() {
+        if !self.on_disk() || self.disk.replays {
             return;
         }
         if self.checkpoint.is_none() {
@@ -340,6 +386,9 @@ impl<S: StateMachine> Replica<S> {
             "the disk has op {op}, which was never written"
         );
         self.disk.durable = op;
+        if self.disk.waiting_bytes > 0 {
+            self.disk.waiting_bytes = self.log.bytes_after(op);
+        }
         if self.is_primary() {
             self.advance_commit();
         } else {

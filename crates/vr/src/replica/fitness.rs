@@ -43,8 +43,16 @@ impl<S: StateMachine> Replica<S> {
         )
     }
 
-    /// Whether more ops wait for the disk than may. The limit is exceeded by one message at most.
+    /// Whether more ops or bytes wait for the disk than may. A limit is exceeded by one message at most.
     pub(super) fn disk_is_full(&self) -> bool {
+        let waiting = Some(self.disk.waiting_bytes).filter(|it| *it > 0);
+        let has_too_many = |bytes| self.undurable_bytes().is_some_and(|most| bytes > most);
+        self.disk_is_late()
+            || self.disk.durable < self.log.op() && waiting.is_some_and(has_too_many)
+    }
+
+    /// Whether too many ops wait. A few long ones are no sign of a slow disk.
+    fn disk_is_late(&self) -> bool {
         self.on_disk() && self.log.op().0 - self.disk.durable.0 > self.config.limits.undurable_ops
     }
 
@@ -64,7 +72,7 @@ impl<S: StateMachine> Replica<S> {
     fn leaves_for_disk_at(&self) -> Option<Time> {
         // Ops that its disk lacks are decided: f + 1 others have them, and any of those leads
         // better.
-        let late = (self.disk.hangs || self.disk_is_full()) && self.commit > self.disk.durable;
+        let late = (self.disk.hangs || self.disk_is_late()) && self.commit > self.disk.durable;
         if !late || self.primary.stepped_down || !kept(Rule::HungDiskResigns) {
             return None;
         }
@@ -113,7 +121,7 @@ impl<S: StateMachine> Replica<S> {
     /// An op was executed. Unless this replica leads and its disk is late, earlier resignations
     /// don't count any more.
     pub(super) fn progressed(&mut self) {
-        let late = self.status == Status::Normal && (self.disk.hangs || self.disk_is_full());
+        let late = self.status == Status::Normal && (self.disk.hangs || self.disk_is_late());
         if !late {
             self.abdications = 0;
         }

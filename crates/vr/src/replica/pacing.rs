@@ -59,7 +59,7 @@ fn share(whole: i64, part: u64, of: u64) -> i64 {
 
 impl<S: StateMachine> Replica<S> {
     fn log_bound(&self) -> i64 {
-        signed(self.config.limits.pinned_bytes()).min(i64::MAX / 4)
+        signed(self.retained_bytes().1).min(i64::MAX / 4)
     }
 
     /// What the entries after `after`, up to `last`, take of the bound. That limits their number too.

@@ -9,16 +9,38 @@ use core::hash::{Hash, Hasher};
 use super::log::Log;
 use crate::effect::Write;
 use crate::ids::{Digest, OpNumber, View};
+use crate::message::Entry;
 use crate::pieces::Pieces;
 use crate::rules::{Rule, kept};
 use crate::state_machine::RestoreError;
 
 /// The durable state of a replica in disk mode, but for its promise.
-#[derive(Clone, Debug, Hash)]
+#[derive(Clone, Debug)]
 pub struct Stored {
     last_normal: View,
     log: Log,
     checkpoint: Option<StoredCheckpoint>,
+    backlog: Option<Arc<dyn Backlog>>,
+}
+
+impl Hash for Stored {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        (self.last_normal, &self.log, &self.checkpoint).hash(state);
+    }
+}
+
+/// The committed ops between a checkpoint and the log in memory. They stay on disk until a start executes them.
+pub trait Backlog: Debug + Send + Sync {
+    /// Gives the entries after `after` and up to `last` to `take`, in order.
+    ///
+    /// # Errors
+    /// They can't be read.
+    fn read(
+        &self,
+        after: OpNumber,
+        last: OpNumber,
+        take: &mut dyn FnMut(Vec<Entry>),
+    ) -> Result<(), RestoreError>;
 }
 
 /// A checkpoint on its way to the disk, or from there.
@@ -111,6 +133,7 @@ impl Stored {
             last_normal,
             log: Log::starting_after(op, digest),
             checkpoint: None,
+            backlog: None,
         }
     }
 
@@ -142,6 +165,25 @@ impl Stored {
     #[must_use]
     pub fn checkpoint(&self) -> Option<OpNumber> {
         self.checkpoint.as_ref().map(|checkpoint| checkpoint.op)
+    }
+
+    /// The log is committed up to this op, if it has this digest there. Drops those entries, which then have
+    /// to come from a backlog. Returns whether there were any.
+    pub fn drop_committed(&mut self, op: OpNumber, digest: Digest) -> bool {
+        let has_them = op > self.log.base() && self.log.digest_at(op) == Some(digest);
+        if has_them {
+            self.log.trim(op);
+        }
+        has_them
+    }
+
+    /// Says where those entries are.
+    pub fn set_backlog(&mut self, backlog: Arc<dyn Backlog>) {
+        self.backlog = Some(backlog);
+    }
+
+    pub(super) fn backlog(&self) -> Option<Arc<dyn Backlog>> {
+        self.backlog.clone()
     }
 
     /// Takes one write.
@@ -195,11 +237,7 @@ impl Stored {
         }
     }
 
-    fn append(
-        &mut self,
-        entries: Vec<crate::message::Entry>,
-        digest: Digest,
-    ) -> Result<(), StoredError> {
+    fn append(&mut self, entries: Vec<Entry>, digest: Digest) -> Result<(), StoredError> {
         for entry in entries {
             self.log.append(entry);
         }

@@ -86,6 +86,7 @@ impl StateMachine for Tape {
 
     fn stored_settings(&self) -> Option<electrode_vr::StoredSettings> {
         (self.level == WITH_SETTINGS).then_some(electrode_vr::StoredSettings {
+            memory_limit: None,
             since: OpNumber(0),
             replaces: &[],
             read_leases: false,

@@ -10,15 +10,18 @@ use crate::table::{Cell, Table};
 /// Commands in a pipeline.
 const PIPELINE: usize = 100;
 
+/// The time in which a replica drops its old log, and returns that memory.
+const SETTLES: std::time::Duration = std::time::Duration::from_secs(5);
+
 /// A name, a number of items, and the command that adds one.
 type Shape = (&'static str, usize, fn(usize) -> String);
 
+const SHORT_KEY: fn(usize) -> String = |n| format!("SET key:{n:012} {n:016}");
 const SMALL_HASH: fn(usize) -> String = |n| format!("HSET user:{n} name n{n} age 42 city Berlin");
 
-const SHAPES: [Shape; 5] = [
-    ("keys, 16-byte key and value", 1_000_000, |n| {
-        format!("SET key:{n:012} {n:016}")
-    }),
+const SHAPES: [Shape; 7] = [
+    ("keys, 16-byte key and value", 1_000_000, SHORT_KEY),
+    ("keys, 16-byte key and value", 10_000_000, SHORT_KEY),
     ("fields of one hash", 100_000, |n| {
         format!("HSET h field:{n:010} {n:016}")
     }),
@@ -27,12 +30,17 @@ const SHAPES: [Shape; 5] = [
     }),
     ("hashes of 3 fields", 50_000, SMALL_HASH),
     ("hashes of 3 fields", 1_000_000, SMALL_HASH),
+    ("hashes of 3 fields", 10_000_000, SMALL_HASH),
 ];
 
-/// A row for each shape. Each has servers of its own, since freed memory stays resident.
+/// A row for each shape, on servers of its own.
 pub(crate) fn measure(options: &Options) -> Result<Table> {
     let mut rows = Vec::new();
-    for (name, items, command) in SHAPES {
+    let is_wanted = |row: &usize| options.row.is_empty() || options.row.contains(row);
+    for (name, items, command) in (1..=SHAPES.len())
+        .filter(is_wanted)
+        .map(|row| SHAPES[row - 1])
+    {
         let ours = growth(Servers::ours(options, Setup::Ours)?, items, command)?;
         let (primary, backup) = (ours[0], ours[1].max(ours[2]));
         let peer = Servers::peer(Setup::Peer)?.map(|servers| growth(servers, items, command));
@@ -52,7 +60,7 @@ pub(crate) fn measure(options: &Options) -> Result<Table> {
     }
     Ok(Table {
         setting: format!(
-            "{REPLICAS} replicas; growth of resident memory in bytes per item, written in pipelines of {PIPELINE}"
+            "{REPLICAS} replicas; growth of resident memory in bytes per item, {SETTLES:?} after they were written in pipelines of {PIPELINE}"
         ),
         columns: vec![
             "items",
@@ -74,10 +82,12 @@ pub(crate) fn measure(options: &Options) -> Result<Table> {
 /// The bytes per item at each server, the primary first.
 fn growth(servers: Servers, items: usize, command: fn(usize) -> String) -> Result<Vec<f64>> {
     let servers = servers.filled(0)?;
+    std::thread::sleep(SETTLES);
     let before = servers.resident_bytes()?;
     // Every number once, in no order.
     let commands = (0..items).map(|number| command(number * 618_041 % items));
     servers.write(commands, PIPELINE)?;
+    std::thread::sleep(SETTLES);
     let after = servers.resident_bytes()?.into_iter().zip(before);
     let each = |(after, before): (u64, u64)| after.saturating_sub(before) as f64 / items as f64;
     Ok(after.map(each).collect())

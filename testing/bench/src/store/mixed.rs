@@ -1,5 +1,6 @@
 //! The latency of small writes beside a writer of large values.
 
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
@@ -14,16 +15,36 @@ use crate::table::{Cell, Table};
 /// The large values' keys and bytes.
 const LARGE: (usize, usize) = (32, 1_000_000);
 
+/// The large writer's connections. One would wait for each reply, and miss its rate.
+const CONNECTIONS: u32 = 4;
+
 /// The median and the p99 of one small writer, and the rate that the large one reached.
 fn beside(servers: &Servers, work: Work, rate: f64, length: Duration) -> Result<[f64; 3]> {
-    let mut write = servers.writer(work, LARGE)?;
+    let writers = (0..CONNECTIONS).map(|_| servers.writer(work, LARGE));
+    let writers = writers.collect::<Result<Vec<_>>>()?;
     let small = servers.load(work, (1, 1), false, KEYS)?;
-    let (begun, mut count) = (Instant::now(), 0.0);
-    while begun.elapsed() < length {
-        write()?;
-        count += 1.0;
-        std::thread::sleep(Duration::from_secs_f64(count / rate).saturating_sub(begun.elapsed()));
-    }
+    let (begun, started) = (Instant::now(), AtomicU32::new(0));
+    std::thread::scope(|scope| {
+        let started = &started;
+        let threads: Vec<_> = (writers.into_iter())
+            .map(|mut write| {
+                scope.spawn(move || {
+                    while begun.elapsed() < length {
+                        let due = f64::from(started.fetch_add(1, Ordering::Relaxed)) / rate;
+                        std::thread::sleep(
+                            Duration::from_secs_f64(due).saturating_sub(begun.elapsed()),
+                        );
+                        write()?;
+                    }
+                    anyhow::Ok(())
+                })
+            })
+            .collect();
+        threads
+            .into_iter()
+            .try_for_each(|it| it.join().expect("a writer doesn't panic"))
+    })?;
+    let count = f64::from(started.into_inner());
     let (reached, replies) = (count / begun.elapsed().as_secs_f64(), small.end()?);
     let [half, most] = [500, 990].map(|it| replies.latency(it).as_secs_f64() * 1000.0);
     Ok([half, most, reached])
@@ -56,7 +77,7 @@ pub(crate) fn measure(options: &Options) -> Result<Table> {
         });
     Ok(Table {
         setting: format!(
-            "over 1 ms, one connection sets 64 bytes while another aims at {rate:.0} values of 1 MB a second; medians of {rounds} rounds"
+            "over 1 ms, one connection sets 64 bytes while {CONNECTIONS} others aim at {rate:.0} values of 1 MB a second; medians of {rounds} rounds"
         ),
         columns: vec!["side", "p50, ms", "p99, ms", "large SET/s"],
         rows: rows.collect(),

@@ -328,17 +328,37 @@ impl Servers {
         self.write(["SET a c".to_owned()].into_iter(), 1)
     }
 
-    /// The resident memory of each server, the primary first.
-    pub(super) fn resident_bytes(&self) -> Result<Vec<u64>> {
+    /// The first line of a server's reply to an inline command.
+    pub(super) fn ask(&self, server: usize, line: &str) -> Result<String> {
+        let mut stream = self.open(self.addresses[server])?;
+        stream
+            .get_mut()
+            .write_all(format!("{line}\r\n").as_bytes())?;
+        Ok(stream.lines().next().context("the server has closed")??)
+    }
+
+    /// The process of each server, the primary first.
+    pub(super) fn process_ids(&self) -> Result<Vec<u32>> {
         let of = |address: &SocketAddr| {
             let mut stream = self.open(*address)?;
-            // The read makes a backup catch up. Redis's own figure of its memory may be old.
+            // The read makes a backup catch up.
             stream.get_mut().write_all(b"DBSIZE\r\nINFO server\r\n")?;
             let mut lines = stream.lines().map_while(Result::ok);
             let pid = lines.find_map(|line| line.strip_prefix("process_id:")?.parse().ok());
-            Ok(resident_kib(pid.context("INFO has no process_id")?)? << 10)
+            pid.context("INFO has no process_id")
         };
         self.addresses.iter().map(of).collect()
+    }
+
+    /// The resident memory of each server, the primary first. Redis's own figure may be old.
+    pub(super) fn resident_bytes(&self) -> Result<Vec<u64>> {
+        let of = |pid| Ok(resident_kib(pid)? << 10);
+        self.process_ids()?.into_iter().map(of).collect()
+    }
+
+    /// Our group's view changes so far.
+    pub(super) fn view_changes(&self) -> Option<u64> {
+        self.processes.downcast_ref().map(Measured::view_changes)
     }
 
     fn connect(

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use electrode_driver::DISK_HANGS;
 use electrode_journal::forgetful::Forgetful;
 use electrode_journal::{CheckpointWriter, Checkpointer, DiskError, DiskLog, LogWriter, Written};
-use electrode_vr::{OpNumber, StoredCheckpoint, View, Write};
+use electrode_vr::{LogBounds, OpNumber, StoredCheckpoint, View, Write};
 
 use crate::disk::Book;
 use crate::plan::US;
@@ -19,6 +19,9 @@ const MARKS: u64 = 30;
 /// Bytes of a checkpoint that are written at a time: so few that the small states here have several
 /// pieces.
 const PIECE: u32 = 300;
+
+/// After so many writes the log asks for a checkpoint, as on a disk that is short of room.
+const WANTS_CHECKPOINT: u32 = 23;
 
 /// The thread's next step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,6 +73,17 @@ impl Checkpointer<Forgetful> for Pieces {
             }
         }
     }
+
+    fn written(&self) -> u64 {
+        self.writer.as_ref().map_or(u64::MAX, |it| it.written())
+    }
+
+    fn advance(&mut self) -> Result<(), DiskError> {
+        match self.writer {
+            Some(_) => self.go_on(),
+            None => Ok(()),
+        }
+    }
 }
 
 /// The log of a process, and its queue; both go with it.
@@ -91,6 +105,8 @@ pub(crate) struct Journal {
     awaited: bool,
     /// Since when the disk hasn't answered, if a write waits.
     unanswered: Option<u64>,
+    /// The writes since it last asked for a checkpoint.
+    writes: u32,
 }
 
 impl Journal {
@@ -107,7 +123,18 @@ impl Journal {
             failed: None,
             awaited: false,
             unanswered: None,
+            writes: 0,
         }
+    }
+
+    pub(super) fn set_bounds(&mut self, bounds: LogBounds) {
+        self.writer.set_bounds(bounds);
+    }
+
+    pub(super) fn wants_checkpoint(&mut self) -> bool {
+        let wants = self.writes >= WANTS_CHECKPOINT && self.failed.is_none();
+        self.writes %= WANTS_CHECKPOINT;
+        wants
     }
 
     /// When the thread goes on.
@@ -132,6 +159,7 @@ impl Journal {
         }
         self.awaited = matches!(write, Write::Enter { .. });
         self.queue.push_back(write);
+        self.writes += 1;
         self.unanswered.get_or_insert(at);
         if self.due.is_none() {
             self.due = Some(at + self.moment(random));

@@ -311,6 +311,17 @@ impl Storage for Simulated<'_, '_> {
         let journal = self.equipment.journal.as_ref();
         journal.is_some_and(|journal| journal.hangs(self.around.at))
     }
+
+    fn bound_log(&mut self, bounds: electrode_vr::LogBounds) {
+        if let Some(journal) = &mut self.equipment.journal {
+            journal.set_bounds(bounds);
+        }
+    }
+
+    fn wants_checkpoint(&mut self, _now: Time) -> bool {
+        let journal = self.equipment.journal.as_mut();
+        journal.is_some_and(|journal| journal.wants_checkpoint())
+    }
 }
 
 impl Kernel for Simulated<'_, '_> {

@@ -108,7 +108,7 @@ impl Shared {
         settings: Settings,
     ) -> (Store, Box<dyn Port>) {
         let machine = Machine::new(Kv::with_quota(quota), Workers::Simulated(3));
-        let machine = machine.leasing(started.read_leases);
+        let machine = machine.with_flags(flags_of(started));
         let settings = Settings {
             timeout: std::time::Duration::from_millis(700),
             ..settings
@@ -372,4 +372,11 @@ fn run_seeds(seeds: u64, run: fn(u64, &Rc<Programs>) -> Result<Counts, Failure>,
         "to run one alone: FROM=SEED SIM_SEEDS=1 TRACE=1"
     );
     assert!(seeds < 10 || kinds.iter().all(|kind| counts.contains_key(kind)));
+}
+
+fn flags_of(started: Started) -> electrode_redis_machine::settings::OtherFlags {
+    electrode_redis_machine::settings::OtherFlags {
+        read_leases: started.read_leases,
+        memory_limit: 0,
+    }
 }

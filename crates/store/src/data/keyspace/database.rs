@@ -6,10 +6,11 @@ use std::sync::LazyLock;
 use std::sync::mpsc::{Sender, channel};
 
 use siphasher::sip::SipHasher13;
-use xxhash_rust::xxh3::xxh3_64;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::names::Names;
 use crate::data::clocks::{Clocks, clock_of};
+use crate::data::footprint::footprint;
 use crate::data::schedule::Schedule;
 use crate::data::tree::{Item, Range, Tree, TreePath};
 use crate::data::value::{Probe, ShortBytes, Value};
@@ -19,11 +20,8 @@ use crate::data::value::{Probe, ShortBytes, Value};
 const LARGE_VALUE: usize = 10_000;
 const LARGE_DATABASE: u64 = 1 << 20;
 
-/// From this length on XXH3 is much faster than SipHash.
-const BULK_BYTES: usize = 256;
-
-/// The version after which a long string's digest is XXH3; `None` below feature level 3. Older entries
-/// keep SipHash, so reaching that level hashes nothing again.
+/// The version after which an entry's digest is XXH3; `None` below feature level 3. Older entries keep
+/// SipHash, so reaching that level hashes nothing again.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct BulkAfter(pub(crate) Option<u64>);
 
@@ -40,6 +38,8 @@ pub(crate) struct Database {
     hashes_due: Schedule,
     /// The sum of the entries' digests.
     digest: u64,
+    /// The sum of their footprints.
+    footprint: u64,
 }
 
 /// The names are left out: their buckets depend on the order of the changes.
@@ -59,9 +59,9 @@ pub(crate) struct Entry {
     pub(crate) expires: u64,
     /// Another after each change, also if the key was removed in between.
     pub(crate) version: u64,
-    /// The hash of all this, so that removing the entry needn't read the value.
-    digest: u64,
 }
+
+const _: () = assert!(size_of::<Entry>() == 64, "every key has one");
 
 impl Item for Entry {
     type Key = ShortBytes;
@@ -76,21 +76,13 @@ impl Item for Entry {
 }
 
 impl Entry {
-    pub(crate) fn new(
-        key: ShortBytes,
-        value: Value,
-        expires: u64,
-        (version, bulk): (u64, BulkAfter),
-    ) -> Entry {
-        let mut entry = Entry {
+    pub(crate) fn new(key: ShortBytes, value: Value, expires: u64, version: u64) -> Entry {
+        Entry {
             key,
             value,
             expires,
             version,
-            digest: 0,
-        };
-        entry.stamp(version, bulk);
-        entry
+        }
     }
 
     /// Whether it has expired by this time, or all of its fields have.
@@ -118,21 +110,25 @@ impl Entry {
         first
     }
 
-    /// Completes a change. Hashes the key last, so that no two entries are hashed as the same bytes.
-    pub(super) fn stamp(&mut self, version: u64, bulk: BulkAfter) {
-        self.version = version;
-        let is_bulk = bulk.0.is_some_and(|after| version > after);
-        let content = match &self.value {
-            Value::String(bytes) if is_bulk && bytes.len() >= BULK_BYTES => xxh3_64(bytes),
-            value => value.digest(),
-        };
+    /// The hash of all its parts. The key comes last, so that no two entries are hashed as the same bytes.
+    pub(crate) fn digest(&self, bulk: BulkAfter) -> u64 {
+        let kind = self.value.type_name().as_bytes();
+        if bulk.0.is_some_and(|after| self.version > after) {
+            let content = match &self.value {
+                Value::String(bytes) => bytes.checksum(),
+                value => value.digest(),
+            };
+            let numbers = [xxh3_64(kind), content, self.expires, self.version];
+            let seed = xxh3_64(numbers.map(u64::to_le_bytes).as_flattened());
+            return xxh3_64_with_seed(&self.key, seed);
+        }
         let mut hasher = SipHasher13::new();
-        hasher.write(self.value.type_name().as_bytes());
-        for number in [content, self.expires, version] {
+        hasher.write(kind);
+        for number in [self.value.digest(), self.expires, self.version] {
             hasher.write_u64(number);
         }
         hasher.write(&self.key);
-        self.digest = hasher.finish();
+        hasher.finish()
     }
 }
 
@@ -147,6 +143,10 @@ impl Database {
 
     pub(super) fn digest(&self) -> u64 {
         self.digest
+    }
+
+    pub(super) fn footprint(&self) -> u64 {
+        self.footprint
     }
 
     /// Number of keys with a deadline.
@@ -208,25 +208,30 @@ impl Database {
     }
 
     /// Adds an entry at the place where its key is missing.
-    pub(super) fn insert(&mut self, place: &TreePath, entry: Entry) {
-        self.digest = self.digest.wrapping_add(entry.digest);
+    pub(super) fn insert(&mut self, place: &TreePath, bulk: BulkAfter, entry: Entry) {
+        self.digest = self.digest.wrapping_add(entry.digest(bulk));
+        self.footprint += footprint(&entry);
         self.due.change(&entry.key, 0, entry.expires);
         self.schedule_fields(&entry.key, [0; 2], entry.first_of_fields());
         self.names.add(&entry.key);
         self.entries.insert(place, entry);
     }
 
-    /// Changes an entry. If `change` changes anything, it ends with [`Entry::stamp`].
+    /// Changes an entry.
     pub(super) fn update<R>(
         &mut self,
         place: &TreePath,
+        bulk: BulkAfter,
         change: impl FnOnce(&mut Entry) -> R,
     ) -> R {
         let mut moved = None;
         let result = self.entries.update(place, |entry| {
-            let (digest, old) = (entry.digest, (entry.expires, entry.first_of_fields()));
+            let old = (entry.expires, entry.first_of_fields());
+            self.digest = self.digest.wrapping_sub(entry.digest(bulk));
+            self.footprint -= footprint(entry);
             let result = change(entry);
-            self.digest = self.digest.wrapping_sub(digest).wrapping_add(entry.digest);
+            self.digest = self.digest.wrapping_add(entry.digest(bulk));
+            self.footprint += footprint(entry);
             let new = (entry.expires, entry.first_of_fields());
             if new != old {
                 moved = Some((entry.key.clone(), old, new));
@@ -240,12 +245,13 @@ impl Database {
         result
     }
 
-    pub(super) fn remove(&mut self, place: &TreePath) -> Entry {
+    pub(super) fn remove(&mut self, place: &TreePath, bulk: BulkAfter) -> Entry {
         let entry = self.entries.remove(place);
         self.names.remove(&entry.key);
         self.due.change(&entry.key, entry.expires, 0);
         self.schedule_fields(&entry.key, entry.first_of_fields(), [0; 2]);
-        self.digest = self.digest.wrapping_sub(entry.digest);
+        self.digest = self.digest.wrapping_sub(entry.digest(bulk));
+        self.footprint -= footprint(&entry);
         entry
     }
 

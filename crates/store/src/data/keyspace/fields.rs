@@ -6,19 +6,19 @@
 use super::Keyspace;
 use crate::data::value::{Hash, ShortBytes};
 
-/// Most fields that an op removes unasked.
-const SWEPT_PER_OP: usize = 128;
+/// The fields that each op removes at its start.
+pub(super) const SWEPT_FIELDS: usize = 128;
 
 /// Finding and updating a hash takes as long as removing so many fields.
-const PER_HASH: usize = 3;
+pub(super) const PER_HASH: usize = 3;
 
 /// The event of fields that have expired.
 pub(crate) const FIELDS_EXPIRED: &str = "hexpired";
 
 impl Keyspace {
     /// Removes some fields that have expired, in any database.
-    pub(super) fn sweep_fields(&mut self) {
-        let (now, mut left) = (self.clocks, SWEPT_PER_OP);
+    pub(super) fn sweep_fields(&mut self, most: usize) {
+        let (now, mut left) = (self.clocks, most);
         while left > 0
             && let Some((db, key)) = self.first_with_expired_field()
         {

@@ -5,8 +5,9 @@
 
 use std::sync::Arc;
 
+use super::front_coded::{FrontCoded, ShortKey};
 use crate::data::tree::{Item, Tree, TreePath};
-use crate::data::value::{Packed, ShortBytes, hash_of};
+use crate::data::value::{ShortBytes, hash_of};
 
 /// A bucket with more keys is split.
 const MOST: usize = 32;
@@ -15,12 +16,28 @@ const MOST: usize = 32;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Names(Tree<Bucket>);
 
+/// A key of the index.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Key<'a> {
+    Short(ShortKey),
+    Long(&'a [u8]),
+}
+
+impl AsRef<[u8]> for Key<'_> {
+    fn as_ref(&self) -> &[u8] {
+        match self {
+            Key::Short(key) => key.as_ref(),
+            Key::Long(key) => key,
+        }
+    }
+}
+
 /// The keys from a hash up to the next bucket's. It is never empty.
 #[derive(Clone, Debug, Default)]
 struct Bucket {
     low: u64,
     /// Copies of keys that entries store in place.
-    short: Packed,
+    short: FrontCoded,
     /// The others, shared with their entries.
     long: Option<Arc<Vec<ShortBytes>>>,
 }
@@ -44,7 +61,7 @@ impl Bucket {
     }
 
     fn add(&mut self, key: &ShortBytes) {
-        if key.is_shared() || !self.short.splice(0..0, &[key]) {
+        if !self.short.add(key) {
             let long = Arc::make_mut(self.long.get_or_insert_default());
             long.reserve_exact(1);
             long.push(key.clone());
@@ -52,50 +69,48 @@ impl Bucket {
     }
 
     fn remove(&mut self, key: &[u8]) {
-        if let Some(at) = self.short.cells().position(|known| known == key) {
-            return self.short.remove(at..at + 1);
+        if self.short.remove(key) {
+            return;
         }
         let long = self.long.as_mut().expect("every key is in its bucket");
         Arc::make_mut(long).retain(|known| **known != *key);
     }
 
     /// Its keys in order, with their hashes.
-    fn sorted(&self) -> Vec<(u64, &[u8])> {
-        let keys = self
-            .short
-            .cells()
-            .chain(self.long().iter().map(|key| &**key));
-        let mut keys: Vec<_> = keys.map(|key| (hash_of(key), key)).collect();
-        keys.sort_unstable();
+    fn sorted(&self) -> Vec<(u64, Key<'_>)> {
+        let long = self.long().iter().map(|key| Key::Long(key));
+        let keys = self.short.iter().map(Key::Short).chain(long);
+        let mut keys: Vec<_> = keys.map(|key| (hash_of(key.as_ref()), key)).collect();
+        keys.sort_unstable_by(|a, b| (a.0, a.1.as_ref()).cmp(&(b.0, b.1.as_ref())));
         keys
     }
 
     /// Splits off the upper half of its keys, if their hashes differ from the others'.
     fn split(&mut self) -> Option<Bucket> {
-        let sorted = self.sorted();
-        let middle = sorted[sorted.len() / 2].0;
-        let (lower, upper) = sorted.split_at(sorted.partition_point(|key| key.0 < middle));
-        if lower.is_empty() {
+        let short: Vec<_> = self
+            .short
+            .iter()
+            .map(|it| (hash_of(it.as_ref()), it))
+            .collect();
+        let long: Vec<_> = self.long().iter().map(|it| (hash_of(it), it)).collect();
+        let mut hashes: Vec<u64> = short.iter().map(|it| it.0).collect();
+        hashes.extend(long.iter().map(|it| it.0));
+        hashes.sort_unstable();
+        let middle = hashes[hashes.len() / 2];
+        if hashes[0] == middle {
             return None;
         }
-        let half = |low, keys: &[(u64, &[u8])]| {
-            let is_in = |key: &[u8]| keys.iter().any(|it| std::ptr::eq(it.1, key));
-            let short: Vec<_> = self.short.cells().filter(|key| is_in(key)).collect();
-            let long: Vec<_> = self
-                .long()
-                .iter()
-                .filter(|key| is_in(key))
-                .cloned()
-                .collect();
-            let mut bucket = Bucket {
+        let half = |low, is_upper: bool| {
+            let short = short.iter().filter(|it| (it.0 >= middle) == is_upper);
+            let long = long.iter().filter(|it| (it.0 >= middle) == is_upper);
+            let long: Vec<_> = long.map(|it| it.1.clone()).collect();
+            Bucket {
                 low,
-                short: Packed::default(),
+                short: FrontCoded::of(&short.map(|it| it.1).collect::<Vec<_>>()),
                 long: (!long.is_empty()).then(|| Arc::new(long[..].to_vec())),
-            };
-            assert!(bucket.short.splice(0..0, &short), "they were packed before");
-            bucket
+            }
         };
-        let (lower, upper) = (half(self.low, lower), half(middle, upper));
+        let (lower, upper) = (half(self.low, false), half(middle, true));
         *self = lower;
         Some(upper)
     }
@@ -147,14 +162,14 @@ impl Names {
     }
 
     /// The key at a position.
-    pub(crate) fn get(&self, position: usize) -> Option<&[u8]> {
+    pub(crate) fn get(&self, position: usize) -> Option<Key<'_>> {
         let (mut buckets, skip) = self.0.range_from_byte(position as u64);
         let sorted = buckets.next()?.sorted();
         sorted.get(usize::try_from(skip).ok()?).map(|key| key.1)
     }
 
     /// The keys from a hash on.
-    pub(crate) fn starting_at(&self, start: u64) -> impl Iterator<Item = &[u8]> {
+    pub(crate) fn starting_at(&self, start: u64) -> impl Iterator<Item = Key<'_>> {
         let first = self.0.place(self.bucket_for(start).unwrap_or(0));
         let keys = self.0.range(&first).flat_map(Bucket::sorted);
         keys.skip_while(move |key| key.0 < start).map(|key| key.1)
@@ -184,15 +199,20 @@ mod tests {
                     names.remove(&key);
                 }
             }
-            assert!(names.starting_at(0).eq(model.iter().map(|key| &key.1)));
+            let own = |key: Key<'_>| key.as_ref().to_vec();
+            let all = names.starting_at(0).map(own);
+            assert!(all.eq(model.iter().map(|key| key.1.clone())));
             for (at, (hash, key)) in model.iter().enumerate().step_by(7) {
                 assert_eq!(
-                    [names.get(at), names.starting_at(*hash).next()],
-                    [Some(&key[..]); 2]
+                    [names.get(at), names.starting_at(*hash).next()].map(|it| own(it.unwrap())),
+                    [&key[..]; 2]
                 );
-                assert_eq!(names.starting_at(hash + 1).next(), names.get(at + 1));
+                assert_eq!(
+                    names.starting_at(hash + 1).next().map(own),
+                    names.get(at + 1).map(own)
+                );
             }
-            assert_eq!(names.get(model.len()), None);
+            assert!(names.get(model.len()).is_none());
         }
     }
 }

@@ -5,8 +5,14 @@ use std::fmt;
 use std::ops::Deref;
 use std::sync::Arc;
 
+use xxhash_rust::xxh3::xxh3_64;
+
 /// The longest string that is stored in place.
 const MOST: usize = 22;
+
+/// From this length on a string is stored behind its checksum, which has so many bytes.
+const LONG: usize = 256;
+const CHECKSUM: usize = size_of::<u64>();
 
 /// A byte string that is stored in place if it is short, and shared by its clones otherwise.
 ///
@@ -19,6 +25,7 @@ pub(crate) struct ShortBytes(Form);
 enum Form {
     Here { length: u8, bytes: [u8; MOST] },
     Elsewhere(Arc<[u8]>),
+    Long(Arc<[u8]>),
 }
 
 /// Bytes that are prepared to be compared with many short strings, without a call of `memcmp`.
@@ -56,15 +63,27 @@ impl<'a> Probe<'a> {
                 }
                 usize::from(*length).cmp(&self.bytes.len())
             }
-            Form::Elsewhere(bytes) => (**bytes).cmp(self.bytes),
+            Form::Elsewhere(_) | Form::Long(_) => (**known).cmp(self.bytes),
         }
     }
 }
 
 impl ShortBytes {
-    /// Whether its clones share one allocation.
-    pub(crate) fn is_shared(&self) -> bool {
-        matches!(self.0, Form::Elsewhere(_))
+    /// Its XXH3, in time that doesn't grow with it.
+    #[inline]
+    pub(crate) fn checksum(&self) -> u64 {
+        match &self.0 {
+            Form::Long(bytes) => u64::from_le_bytes(*bytes.first_chunk().expect("it is in front")),
+            _ => xxh3_64(self),
+        }
+    }
+
+    fn long(from: &[u8]) -> ShortBytes {
+        let mut all: Arc<[u8]> = std::iter::repeat_n(0, CHECKSUM + from.len()).collect();
+        let new = Arc::get_mut(&mut all).expect("it is new");
+        new[..CHECKSUM].copy_from_slice(&xxh3_64(from).to_le_bytes());
+        new[CHECKSUM..].copy_from_slice(from);
+        ShortBytes(Form::Long(all))
     }
 }
 
@@ -88,6 +107,7 @@ impl Deref for ShortBytes {
         match &self.0 {
             Form::Here { length, bytes } => &bytes[..usize::from(*length)],
             Form::Elsewhere(bytes) => bytes,
+            Form::Long(bytes) => &bytes[CHECKSUM..],
         }
     }
 }
@@ -107,6 +127,7 @@ impl From<&[u8]> for ShortBytes {
                 let length = u8::try_from(from.len()).expect("at most MOST");
                 Form::Here { length, bytes }
             }
+            None if from.len() >= LONG => return ShortBytes::long(from),
             None => Form::Elsewhere(from.into()),
         })
     }
@@ -147,11 +168,13 @@ mod tests {
         assert_eq!(size_of::<ShortBytes>(), 24);
         let ending = |length, (byte, last)| [vec![byte; length], vec![last]].concat();
         let ends = [(0, 0), (0, 1), (7, 0), (7, 7), (7, 255)];
-        let strings = (0..30).flat_map(|length| ends.map(|end| ending(length, end)));
+        let lengths = (0..30).chain(LONG - 2..=LONG);
+        let strings = lengths.flat_map(|length| ends.map(|end| ending(length, end)));
         let strings: Vec<Vec<u8>> = strings.chain([vec![]]).collect();
         for one in &strings {
             let short = ShortBytes::from(&one[..]);
             assert_eq!((&*short, &*short.clone()), (&one[..], &one[..]));
+            assert_eq!(short.checksum(), xxh3_64(one));
             for other in &strings {
                 assert_eq!(short.cmp(&ShortBytes::from(&other[..])), one.cmp(other));
                 assert_eq!(Probe::new(other).order_of(&short), one.cmp(other));

@@ -7,7 +7,8 @@ use crate::commands::call::{Call, Done, Failure, MAX_STEPS, Sizing};
 use crate::commands::numbers::integer;
 use crate::commands::{Access, SMALL_ANSWER, find, run};
 use crate::data::keyspace::Keyspace;
-use crate::exec::eviction::{Frequencies, Quota};
+use crate::exec::eviction::Frequencies;
+use crate::exec::quota::Quota;
 use crate::kv::MAX_ANSWER_BYTES;
 use crate::level;
 

@@ -15,7 +15,7 @@ use crate::commands::call::MAX_STEPS;
 use crate::commands::{Access, find};
 use crate::data::created::{Created, hash_of};
 use crate::data::keyspace::{INTERNAL, Keyspace};
-use crate::exec::eviction::Quota;
+use crate::exec::quota::Quota;
 use crate::level;
 use crate::settings::{self, Settings};
 use crate::watch::Wanted;
@@ -55,6 +55,7 @@ impl Kv {
         let mut space = self.space.clone();
         space.events.begin(Wanted::default());
         space.begin(context);
+        self.quota.inspect(|quota| quota.make_room(&mut space));
         let mut runner = Runner::new(seed, context.level, long);
         runner.is_staged = true;
         Stage {
@@ -100,6 +101,12 @@ impl Stage {
         };
         let ignores = !kept(Rule::WatchSeesCreation);
         is_unchanged(&self.space, unit) && (ignores || !watched(unit).any(was_created))
+    }
+
+    /// The error for a command, or for a whole transaction, that is refused because the store is full.
+    #[must_use]
+    pub fn refusal(&self, is_transaction: bool) -> &'static str {
+        self.quota.unwrap_or(Quota::of(0)).refusal(is_transaction)
     }
 
     /// Whether the quota is reached.
@@ -221,6 +228,9 @@ impl Stage {
     pub fn snapshot(&self) -> Kv {
         let mut kv = Kv::default();
         kv.space = self.space.clone();
+        if self.level >= level::SETTINGS {
+            kv.space.sweep_for_added();
+        }
         kv
     }
 

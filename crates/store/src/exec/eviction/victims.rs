@@ -10,6 +10,7 @@ use super::{LOCKS, Policy, Quota, is_lock};
 use crate::Kv;
 use crate::batch::commands::put_words;
 use crate::batch::{Header, Kind, Marks};
+use crate::data::footprint::footprint;
 use crate::data::keyspace::{Entry, INTERNAL};
 use crate::data::tree::Item;
 
@@ -30,7 +31,7 @@ const MARGIN_BYTES: u64 = 64 << 10;
 
 impl Quota {
     pub(super) fn margin(self) -> u64 {
-        (self.bytes / MARGIN).clamp(1, MARGIN_BYTES)
+        (self.bytes.min(self.footprint) / MARGIN).clamp(1, MARGIN_BYTES)
     }
 }
 
@@ -41,7 +42,11 @@ impl Kv {
         let (quota, excess) = (self.quota?, self.evictable_excess()?);
         let margin = quota.margin();
         let mut missing = excess + margin;
-        let average = (self.used_bytes() / self.len() as u64).max(1);
+        let (used, weight): (u64, fn(&Entry) -> u64) = match self.used_bytes() {
+            used if used.checked_sub(quota.bytes) == Some(excess) => (used, Entry::bytes),
+            _ => (self.space.footprint(), footprint),
+        };
+        let average = (used / self.len() as u64).max(1);
         let victims = usize::try_from(missing.div_ceil(average)).unwrap_or(usize::MAX);
         let count = victims.saturating_mul(SAMPLES_PER_VICTIM);
         let mut random = SplitMix64(seed);
@@ -73,7 +78,7 @@ impl Kv {
             let (db, entry) = sample[at];
             if is_final {
                 put_words(&[&[db], &entry.key, &entry.version.to_le_bytes()], &mut op);
-                (left, missing) = (left - 1, missing.saturating_sub(entry.bytes()));
+                (left, missing) = (left - 1, missing.saturating_sub(weight(entry)));
             } else {
                 ranks.push(Reverse((self.uses.last(db, entry), true, at)));
             }

@@ -460,7 +460,7 @@ impl Service for Operated {
             (Some(_), true) if now > self.rollout_at => LATER,
             (Some(settled), true) => settled["maxmemory"].parse().unwrap(),
         };
-        let mut given = settings::given(Some(quota), Policy::NoEviction, started.read_leases);
+        let mut given = settings::given(Some(quota), Policy::NoEviction, super::flags_of(started));
         given.insert(USERS_FILE.into(), users.digest().to_string());
         let files = Some(record.clone() as Rc<dyn Files>);
         self.shared.start(

@@ -1,0 +1,272 @@
+//! The free space of the log's disk (docs/internals/storage.md, "A full disk").
+//!
+//! A thread watches it, since a file system may take long to answer. It also keeps a reserve file, which the
+//! log gives up when it finds no other room, and closes removed files, which frees their blocks.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::thread;
+use std::time::Duration;
+
+use electrode_journal::TEMPORARY;
+use rustix::fs::{FallocateFlags, fallocate, statvfs};
+
+/// The file in the state directory that holds the reserve.
+const RESERVE: &str = "reserve";
+
+/// The reserve is one part in so many of the file system, up to so many bytes.
+const RESERVED: (u64, u64) = (64, 32 << 20);
+
+/// The margin is so many times the reserve. It takes the writes until the group refuses them, and then
+/// deletions and reads.
+const MARGIN: u64 = 4;
+
+/// The time between two measurements.
+const PERIOD: Duration = Duration::from_millis(100);
+
+/// One measurement, in bytes.
+#[derive(Clone, Copy, Debug)]
+struct Space {
+    /// What is free, or taken by the checkpoint that is being written.
+    free: u64,
+    reserve: u64,
+    has_reserve: bool,
+}
+
+impl Space {
+    fn margin(self) -> u64 {
+        MARGIN * self.reserve
+    }
+
+    /// Whether the next checkpoint and the margin have no room. Once it is so, it takes some more.
+    fn is_low(self, state: u64, was_low: bool) -> bool {
+        let more = if was_low { self.reserve } else { 0 };
+        !self.has_reserve || self.free < state + self.margin() + more
+    }
+
+    /// Whether that comes near, with the log that is written during a checkpoint.
+    fn is_tight(self, state: u64) -> bool {
+        !self.has_reserve || self.free < state + state / 2 + 3 * self.margin()
+    }
+
+    /// As [`electrode_journal::Checkpointer::by_room`], if the log and its checkpoint have `used` bytes.
+    fn verdict(self, state: u64, used: u64, is_low: bool) -> Option<bool> {
+        let worth = if is_low { 0 } else { state / 4 };
+        if self.free < state + self.reserve / 4 {
+            return Some(false);
+        }
+        (self.is_tight(state) && used.saturating_sub(state) >= worth.max(self.reserve))
+            .then_some(true)
+    }
+}
+
+/// What the threads of a log know of its disk.
+#[derive(Debug)]
+pub(crate) struct Room {
+    log: PathBuf,
+    reserve: PathBuf,
+    /// The bytes of the last checkpoint that was offered.
+    state: AtomicU64,
+    free: AtomicU64,
+    is_tight: AtomicBool,
+    is_low: AtomicBool,
+    /// Whether the log waits for room.
+    is_waiting: AtomicBool,
+    is_closed: AtomicBool,
+    /// False if the file system can't allocate ahead.
+    can_reserve: AtomicBool,
+    /// Held while the reserve file is made or removed.
+    reserving: Mutex<()>,
+    removed: Sender<File>,
+}
+
+fn length(path: &Path) -> u64 {
+    fs::metadata(path).map_or(0, |it| it.len())
+}
+
+impl Room {
+    /// Watches the log in this directory of a state directory, until the last handle is dropped.
+    pub(super) fn watch(state_dir: &Path, log: &Path) -> io::Result<Arc<Room>> {
+        let (removed, to_close) = channel();
+        let room = Arc::new(Room {
+            log: log.to_owned(),
+            reserve: state_dir.join(RESERVE),
+            state: AtomicU64::new(0),
+            free: AtomicU64::new(0),
+            is_tight: AtomicBool::new(false),
+            is_low: AtomicBool::new(false),
+            is_waiting: AtomicBool::new(false),
+            is_closed: AtomicBool::new(false),
+            can_reserve: AtomicBool::new(true),
+            reserving: Mutex::default(),
+            removed,
+        });
+        room.state.store(room.used("checkpoint-"), Relaxed);
+        room.follow();
+        let watched = Arc::downgrade(&room);
+        thread::Builder::new().name("disk".into()).spawn(move || {
+            while to_close.recv_timeout(PERIOD).err() != Some(RecvTimeoutError::Disconnected) {
+                watched.upgrade().inspect(|room| room.follow());
+            }
+        })?;
+        Ok(room)
+    }
+
+    fn measure(&self) -> Option<Space> {
+        let space = statvfs(&self.log).ok().filter(|it| it.f_blocks > 0)?;
+        let bytes = |blocks: u64| blocks.saturating_mul(space.f_frsize);
+        Some(Space {
+            free: bytes(space.f_bavail).saturating_add(length(&self.log.join(TEMPORARY))),
+            reserve: (bytes(space.f_blocks) / RESERVED.0).clamp(1, RESERVED.1),
+            has_reserve: length(&self.reserve) > 0 || !self.can_reserve.load(Relaxed),
+        })
+    }
+
+    /// The bytes of the log's files whose names begin so.
+    fn used(&self, prefix: &str) -> u64 {
+        let files = fs::read_dir(&self.log).into_iter().flatten().flatten();
+        let named = files.filter(|it| it.file_name().to_string_lossy().starts_with(prefix));
+        named.map(|it| length(&it.path())).sum()
+    }
+
+    fn follow(&self) {
+        let Some(mut space) = self.measure().filter(|_| !self.is_closed.load(Relaxed)) else {
+            return;
+        };
+        if !space.has_reserve && space.free >= space.reserve + space.margin() {
+            space.has_reserve = self.make_reserve(space.reserve);
+        }
+        let (state, was_low) = (self.state.load(Relaxed), self.is_low());
+        self.free.store(space.free, Relaxed);
+        self.is_tight.store(space.is_tight(state), Relaxed);
+        self.is_low.store(space.is_low(state, was_low), Relaxed);
+        match (was_low, self.reason()) {
+            (false, Some(reason)) if self.is_low() => tracing::warn!("{reason}"),
+            (true, None) => tracing::info!("the log's disk has room again"),
+            _ => {}
+        }
+    }
+
+    fn make_reserve(&self, bytes: u64) -> bool {
+        let _held = self
+            .reserving
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let Ok(file) = File::create(&self.reserve) else {
+            return false;
+        };
+        let made = fallocate(&file, FallocateFlags::empty(), 0, bytes);
+        if made == Err(rustix::io::Errno::OPNOTSUPP) {
+            self.can_reserve.store(false, Relaxed);
+        }
+        if made.is_err() {
+            let _ = fs::remove_file(&self.reserve);
+        }
+        made.is_ok() || !self.can_reserve.load(Relaxed)
+    }
+
+    /// The log has found no room. Frees the reserve, or else waits a moment. False: the replica ends.
+    pub(super) fn make_or_wait(&self) -> bool {
+        let held = self
+            .reserving
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        if fs::remove_file(&self.reserve).is_err() {
+            drop(held);
+            if !self.is_waiting.swap(true, Relaxed) {
+                tracing::error!("{}", self.reason().unwrap_or_default());
+            }
+            thread::sleep(PERIOD / 5);
+        }
+        !self.is_closed.load(Relaxed)
+    }
+
+    /// The log has found room.
+    pub(super) fn go_on(&self) {
+        self.is_waiting.store(false, Relaxed);
+    }
+
+    /// Whether so many bytes are free, with some to spare.
+    pub(super) fn has(&self, bytes: u64) -> bool {
+        self.measure()
+            .is_none_or(|it| it.free >= bytes + it.reserve / 4)
+    }
+
+    /// As [`electrode_journal::Checkpointer::by_room`].
+    pub(super) fn verdict(&self, state: u64) -> Option<bool> {
+        self.state.store(state, Relaxed);
+        self.measure()?.verdict(state, self.used(""), self.is_low())
+    }
+
+    /// Frees a removed file's blocks on the thread: for gigabytes that takes longer than the log may wait.
+    pub(super) fn close_later(&self, file: File) {
+        let _ = self.removed.send(file);
+    }
+
+    /// Ends any waiting.
+    pub(super) fn close(&self) {
+        self.is_closed.store(true, Relaxed);
+    }
+
+    pub(super) fn is_tight(&self) -> bool {
+        self.is_tight.load(Relaxed)
+    }
+
+    /// Whether the disk has too little room for more data.
+    pub(crate) fn is_low(&self) -> bool {
+        self.is_low.load(Relaxed)
+    }
+
+    /// What is wrong, and the remedy.
+    pub(crate) fn reason(&self) -> Option<String> {
+        let place = self.log.display();
+        if self.is_waiting.load(Relaxed) {
+            return Some(format!(
+                "the disk of {place} is full: this replica acknowledges nothing until you free or add space"
+            ));
+        }
+        let [free, state] = [&self.free, &self.state].map(|it| it.load(Relaxed) >> 20);
+        self.is_low().then(|| {
+            format!(
+                "the disk of {place} is nearly full: {free} MiB are free, and the next checkpoint takes {state} MiB. \
+                 Free or add space, or delete data"
+            )
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_checkpoint_frees_the_log_before_the_disk_is_low() {
+        let with = |free| Space {
+            free,
+            reserve: 32,
+            has_reserve: true,
+        };
+        let (state, used) = (1000, 1500);
+        let seen = [2000, 1800, 1100, 1000].map(|free| {
+            let is_low = with(free).is_low(state, false);
+            (is_low, with(free).verdict(state, used, is_low))
+        });
+        let expected = [
+            (false, None),
+            (false, Some(true)),
+            (true, Some(true)),
+            (true, Some(false)),
+        ];
+        assert_eq!(seen, expected);
+        assert_eq!(
+            with(1100).verdict(state, state, true),
+            None,
+            "it would free nothing"
+        );
+        assert!(with(1140).is_low(state, true) && !with(1140).is_low(state, false));
+    }
+}

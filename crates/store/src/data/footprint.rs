@@ -1,0 +1,66 @@
+//! An estimate of the memory that a key takes, for the memory limit.
+//!
+//! It decides which writes are refused, so it depends only on the content: not on a value's form, the
+//! allocator or the build. The numbers are part of feature level 3.
+
+use super::keyspace::Entry;
+use super::value::Value;
+
+/// A key's place in the indexes. A third of it is for the nodes that are copied while a checkpoint is in use.
+const KEY: u64 = 132;
+
+/// The same for a deadline, and for the pointer to a key that isn't stored in place.
+const DEADLINE: u64 = 54;
+const POINTER: u64 = 36;
+
+/// The longest string that is stored in place.
+const IN_PLACE: u64 = 22;
+
+/// A collection with at most so many elements and bytes counts as one allocation.
+const FEW: u64 = 64;
+const FEW_BYTES: u64 = 2048;
+
+/// The memory for so many bytes behind a header, with four size classes for each power of two.
+fn allocation(bytes: u64) -> u64 {
+    const HEADER: u64 = 24;
+    let size = bytes + HEADER;
+    size.next_multiple_of((size.next_power_of_two() / 8).clamp(16, 64 << 10))
+}
+
+fn of_string(bytes: u64) -> u64 {
+    if bytes > IN_PLACE {
+        allocation(bytes)
+    } else {
+        0
+    }
+}
+
+/// The bytes that an entry counts as.
+#[inline]
+pub(crate) fn footprint(entry: &Entry) -> u64 {
+    let key = match of_string(entry.key.len() as u64) {
+        0 => KEY,
+        bytes => KEY + POINTER + bytes,
+    };
+    let deadline = if entry.expires == 0 { 0 } else { DEADLINE };
+    key + deadline + of_value(&entry.value)
+}
+
+fn of_value(value: &Value) -> u64 {
+    /// The root of a tree.
+    const ROOT: u64 = 160;
+    let each = match value {
+        Value::String(bytes) => return of_string(bytes.len() as u64),
+        Value::List(_) => 48,
+        Value::Set(_) => 56,
+        Value::Hash(_) | Value::Stream(_) => 96,
+        Value::Sorted(_) => 120,
+    };
+    let (count, bytes) = (value.len() as u64, value.bytes());
+    let deadlines = value.deadlines().map_or(0, |it| it.by_field().len()) as u64;
+    if count <= FEW && bytes <= FEW_BYTES && deadlines == 0 && !matches!(value, Value::Stream(_)) {
+        return allocation(bytes);
+    }
+    let trees = if deadlines == 0 { ROOT } else { 3 * ROOT };
+    trees + count * each + deadlines * 2 * DEADLINE + bytes + bytes / 4
+}

@@ -1,0 +1,63 @@
+//! Removes the keys that have expired. An op removes a bounded number of them; the rest is absent for
+//! every reader.
+
+use super::Keyspace;
+use super::fields::{PER_HASH, SWEPT_FIELDS};
+
+/// The keys that each op removes at its start.
+const SWEPT_KEYS: usize = 32;
+
+/// An op removes so many expired keys for each deadline that it has added.
+const FOR_EACH_ADDED: usize = 2;
+
+/// It removes no more fields than this, since one COPY can add millions of deadlines.
+const MOST_FIELDS: usize = 1 << 17;
+
+/// The deadlines that the present op has added. It is no part of the state: any two are equal.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Added {
+    pub(super) keys: usize,
+    pub(super) fields: usize,
+}
+
+impl PartialEq for Added {
+    fn eq(&self, _: &Added) -> bool {
+        true
+    }
+}
+
+impl Keyspace {
+    /// Removes some keys and fields that have expired, and selects database 0.
+    pub(crate) fn sweep(&mut self) {
+        self.sweep_keys(SWEPT_KEYS);
+        self.sweep_fields(SWEPT_FIELDS);
+        self.select(0);
+    }
+
+    /// Removes more than the op has added, so that expiry keeps up with any rate of writes.
+    pub(crate) fn sweep_for_added(&mut self) {
+        let Added { keys, fields } = std::mem::take(&mut self.added);
+        self.sweep_keys(FOR_EACH_ADDED * keys);
+        self.sweep_fields((FOR_EACH_ADDED * (1 + PER_HASH) * fields).min(MOST_FIELDS));
+        self.select(0);
+    }
+
+    /// Whether a key or a field has expired, and hasn't been removed.
+    pub(crate) fn has_expired_data(&self) -> bool {
+        self.any_expires_before(self.clocks)
+    }
+
+    fn sweep_keys(&mut self, most: usize) {
+        for _ in 0..most {
+            let due = self.databases().find_map(|(db, database)| {
+                let key = database.due().first_passed(self.clocks)?;
+                Some((db, database.place(key).expect("a deadline has its key")))
+            });
+            let Some((db, place)) = due else {
+                break;
+            };
+            self.select(db);
+            self.remove_at(&place, "expired");
+        }
+    }
+}

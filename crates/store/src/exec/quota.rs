@@ -1,0 +1,140 @@
+//! When the store refuses to grow: at its quota, at its memory limit, and while the group's disks are full.
+
+use super::eviction::Policy;
+use crate::Kv;
+use crate::data::keyspace::Keyspace;
+
+/// The errors of a command, and of a transaction, that would grow a full store.
+const NO_MEMORY: [&str; 2] = [
+    "OOM command not allowed when used memory > 'maxmemory'.",
+    "EXECABORT Transaction discarded because of: OOM command not allowed when used memory > 'maxmemory'.",
+];
+const NO_DISK: [&str; 2] = [
+    "MISCONF the group's disks are nearly full: free or add space, or delete keys; `electrode status` names the replicas",
+    "EXECABORT Transaction discarded because of: MISCONF the group's disks are nearly full: free or add space, or delete keys",
+];
+
+/// By how many bytes writes may outrun eviction and expiry before they are refused.
+const OVERDRAFT: u64 = 256 << 20;
+
+/// The same for the memory limit: one part in so many, and at least so many bytes.
+const FOOTPRINT_OVERDRAFT: (u64, u64) = (32, 16 << 20);
+
+/// Eviction is behind while a limit is exceeded by one part in so many.
+const BEHIND: u64 = 64;
+
+/// The memory of a replica without data. With a fifth of the limit, it is left for the log and for buffers.
+const EMPTY_REPLICA: u64 = 16 << 20;
+
+/// An op that finds the store full sweeps up to so many times more.
+const SWEEPS_FOR_ROOM: usize = 64;
+
+/// How large the store may grow. It is the same at all replicas.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Quota {
+    /// The limits of [`Keyspace::used_bytes`] and [`Keyspace::footprint`]; `u64::MAX` is none.
+    pub(crate) bytes: u64,
+    pub(crate) footprint: u64,
+    pub(crate) policy: Policy,
+    pub(crate) is_disk_full: bool,
+}
+
+/// Whether the next ops will make room without evicting anything. Below level 3 they aren't waited for.
+pub(super) fn frees_by_expiry(space: &Keyspace) -> bool {
+    space.bulk.0.is_some() && space.has_expired_data()
+}
+
+impl Quota {
+    /// A quota of so many bytes of keys and values.
+    pub(crate) fn of(bytes: u64) -> Quota {
+        Quota {
+            bytes,
+            footprint: u64::MAX,
+            policy: Policy::NoEviction,
+            is_disk_full: false,
+        }
+    }
+
+    /// The footprint that a process with this memory limit has room for.
+    pub(crate) fn footprint_within(limit: u64) -> u64 {
+        (limit - limit / 5).saturating_sub(EMPTY_REPLICA)
+    }
+
+    /// By how much each limit is exceeded, if it is reached.
+    #[inline]
+    fn excesses(self, space: &Keyspace) -> [Option<u64>; 2] {
+        let over = |limit: u64, used: fn(&Keyspace) -> u64| match limit {
+            u64::MAX => None,
+            limit => used(space).checked_sub(limit),
+        };
+        [
+            over(self.bytes, Keyspace::used_bytes),
+            over(self.footprint, Keyspace::footprint),
+        ]
+    }
+
+    /// The larger of those.
+    #[inline]
+    pub(super) fn excess(self, space: &Keyspace) -> Option<u64> {
+        let [bytes, footprint] = self.excesses(space);
+        bytes.max(footprint)
+    }
+
+    pub(super) fn is_far_exceeded(self, space: &Keyspace) -> bool {
+        let [bytes, footprint] = self.excesses(space);
+        bytes > Some(self.bytes / BEHIND) || footprint > Some(self.footprint / BEHIND)
+    }
+
+    /// Whether writes that may grow the store are refused.
+    #[inline]
+    pub(crate) fn is_reached(self, space: &Keyspace) -> bool {
+        let [bytes, footprint] = self.excesses(space);
+        if self.is_disk_full || bytes.max(footprint).is_none() {
+            return self.is_disk_full;
+        }
+        let (share, least) = FOOTPRINT_OVERDRAFT;
+        bytes >= Some(OVERDRAFT)
+            || footprint >= Some((self.footprint / share).max(least))
+            || !(self.can_evict(space) || frees_by_expiry(space))
+    }
+
+    /// The error for a command, or for a whole transaction, when it is reached.
+    pub(crate) fn refusal(self, is_transaction: bool) -> &'static str {
+        let errors = if self.is_disk_full {
+            NO_DISK
+        } else {
+            NO_MEMORY
+        };
+        errors[usize::from(is_transaction)]
+    }
+
+    /// Removes expired keys while the store is full.
+    pub(crate) fn make_room(self, space: &mut Keyspace) {
+        for _ in 0..SWEEPS_FOR_ROOM {
+            if self.excess(space).is_none() || !frees_by_expiry(space) {
+                break;
+            }
+            space.sweep();
+        }
+    }
+}
+
+impl Kv {
+    /// An estimate of the memory of the keys and values, which is the same at all replicas.
+    #[must_use]
+    pub fn footprint(&self) -> u64 {
+        self.space.footprint()
+    }
+
+    /// The footprint at which the memory limit is reached.
+    #[must_use]
+    pub fn most_footprint(&self) -> Option<u64> {
+        (self.quota.map(|it| it.footprint)).filter(|it| *it != u64::MAX)
+    }
+
+    /// Whether writes are refused because the group's disks are full.
+    #[must_use]
+    pub fn is_disk_full(&self) -> bool {
+        self.quota.is_some_and(|quota| quota.is_disk_full)
+    }
+}

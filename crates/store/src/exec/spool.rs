@@ -1,0 +1,110 @@
+//! A snapshot that arrives in a file, so that a replica doesn't hold its old state and the new one at once.
+//!
+//! Each entry is parsed and hashed as it arrives, and then dropped. So the snapshot is known to be whole before
+//! the old state goes.
+
+use std::fmt::Debug;
+use std::io;
+use std::sync::Arc;
+
+use electrode_vr::{Pieces as _, RestoreError};
+
+use crate::Kv;
+use crate::data::keyspace::{INTERNAL, digest_of_databases};
+
+/// Bytes that are read at a time.
+const READ: usize = 1 << 20;
+
+/// A temporary file.
+pub trait Spool: Debug + Send + Sync {
+    /// Writes all these bytes.
+    ///
+    /// # Errors
+    /// As the file system says.
+    fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
+    /// Fills the buffer.
+    ///
+    /// # Errors
+    /// As the file system says.
+    fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()>;
+}
+
+/// The bytes that have arrived.
+#[derive(Clone, Debug)]
+pub(crate) struct Spooled {
+    file: Arc<dyn Spool>,
+    pub(super) length: u64,
+    /// The digest of each database that has keys.
+    digests: [Option<u64>; INTERNAL as usize + 1],
+}
+
+impl PartialEq for Spooled {
+    fn eq(&self, other: &Spooled) -> bool {
+        (self.length, self.digests) == (other.length, other.digests)
+    }
+}
+
+impl Spooled {
+    pub(super) fn write(&mut self, piece: &[u8]) -> Result<(), RestoreError> {
+        let written = self.file.write_at(self.length, piece);
+        written
+            .map_err(|error| RestoreError(format!("writing it to the state directory: {error}")))?;
+        self.length += piece.len() as u64;
+        Ok(())
+    }
+
+    /// Counts an entry with this digest.
+    pub(super) fn count(&mut self, db: u8, digest: u64) {
+        let sum = self.digests[usize::from(db)].get_or_insert(0);
+        *sum = sum.wrapping_add(digest);
+    }
+
+    pub(super) fn digest(&self) -> u64 {
+        digest_of_databases(
+            (0..)
+                .zip(self.digests)
+                .filter_map(|(db, digest)| Some((db, digest?))),
+        )
+    }
+
+    /// # Panics
+    /// If the file can't be read. The old state is gone by then, so the replica has to start again.
+    pub(super) fn piece(&self, offset: u64, count: usize) -> Vec<u8> {
+        let left = usize::try_from(self.length.saturating_sub(offset)).unwrap_or(usize::MAX);
+        let mut piece = vec![0; count.min(left)];
+        if let Err(error) = self.file.read_at(offset, &mut piece) {
+            panic!("reading the fetched state from the state directory: {error}");
+        }
+        piece
+    }
+}
+
+impl Kv {
+    /// An empty snapshot whose bytes go into this file.
+    #[must_use]
+    pub fn spooling(file: Arc<dyn Spool>) -> Kv {
+        let mut kv = Kv::default();
+        kv.arriving.spooled = Some(Box::new(Spooled {
+            file,
+            length: 0,
+            digests: Default::default(),
+        }));
+        kv
+    }
+
+    /// The snapshot in memory. If it is in a file, this store's keys are freed first.
+    pub(super) fn make_way_for(&mut self, snapshot: Kv) -> Kv {
+        if snapshot.arriving.spooled.is_none() {
+            return snapshot;
+        }
+        drop(std::mem::take(&mut self.space));
+        let mut loaded = Kv::default();
+        let mut offsets = (0..snapshot.length()).step_by(READ);
+        let added = offsets.try_for_each(|offset| loaded.add(&snapshot.piece(offset, READ)));
+        assert!(
+            added.is_ok() && loaded.digest() == snapshot.digest(),
+            "the fetched state has changed in the state directory: check that disk"
+        );
+        loaded
+    }
+}

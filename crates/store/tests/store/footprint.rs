@@ -1,0 +1,173 @@
+//! Expiry that keeps up, the memory limit, and a snapshot that arrives in a file.
+
+use std::sync::{Arc, Mutex};
+
+use electrode_store::batch::{Commands, Header, Kind, Marks, Unit};
+use electrode_store::{Kv, Spool, level, settings};
+use electrode_vr::{ClientId, Context, OpNumber, Pieces as _, StateMachine as _, UnixTime};
+
+use crate::support::{Reply, Store};
+
+const HEADER: Header = Header {
+    kind: Kind::Batch,
+    marks: Marks::empty(),
+    seed: 0,
+};
+
+fn store_with(fields: &[(&str, &str)]) -> Store {
+    let mut store = Store {
+        time: 1000,
+        ..Store::default()
+    };
+    let context = Context::new(OpNumber(1), ClientId(1), UnixTime(1000)).at_level(level::LATEST);
+    let mut stage = store.kv.stage(&context, 0, false);
+    let usual = [
+        (settings::QUOTA, "0"),
+        (settings::POLICY, "noeviction"),
+        (settings::SINCE, "1"),
+    ];
+    for (name, value) in usual.iter().chain(fields) {
+        stage.call_internal(&[b"hset", settings::KEY, name.as_bytes(), value.as_bytes()]);
+    }
+    store.apply(&stage.into_ops(HEADER, b"")[0]);
+    store
+}
+
+/// Executes the lines as one op. Returns whether none was refused for lack of memory.
+fn batch(store: &mut Store, lines: impl Iterator<Item = String>) -> bool {
+    let (mut commands, mut op) = (Commands::default(), HEADER.encode().to_vec());
+    lines.for_each(|line| commands.push(&line.split(' ').map(str::as_bytes).collect::<Vec<_>>()));
+    let commands = commands.list();
+    Unit {
+        commands,
+        ..Unit::default()
+    }
+    .write(&mut op);
+    !store.apply(&op).windows(4).any(|it| it == b"OOM ")
+}
+
+#[test]
+fn expiry_keeps_up_with_long_batches() {
+    for line in [
+        "set k# v px 5",
+        "hsetex h# px 5 fields 2 a 1 b 2",
+        "hsetex h px 5 fields 1 f# 1",
+    ] {
+        let (mut store, mut sizes) = (store_with(&[]), Vec::new());
+        for round in 0..40 {
+            store.time += 1;
+            batch(
+                &mut store,
+                (0..500).map(|it| line.replace('#', &format!("{round:02}:{it}"))),
+            );
+            sizes.push(store.kv.used_bytes());
+        }
+        assert!(sizes[39] <= sizes[10], "{line}: {sizes:?}");
+    }
+}
+
+#[test]
+fn expired_keys_cause_no_refusal_and_no_eviction() {
+    for policy in ["noeviction", "allkeys-random"] {
+        let mut store = store_with(&[(settings::QUOTA, "1000000"), (settings::POLICY, policy)]);
+        let mut short_lived = (0..).map(|it| format!("set {it} v px 5"));
+        while store.kv.used_bytes() < 990_000 {
+            assert!(batch(&mut store, short_lived.by_ref().take(100)));
+        }
+        store.time += 10;
+        for round in 0..9 {
+            let value = "v".repeat(1000);
+            assert!(batch(
+                &mut store,
+                (0..100).map(|it| format!("set live:{round}:{it} {value}"))
+            ));
+            assert_eq!(store.kv.eviction_op(round), None, "{policy}");
+        }
+    }
+}
+
+#[test]
+fn a_memory_limit_refuses_or_evicts_by_the_footprint() {
+    for (policy, bytes) in [
+        ("noeviction", 100),
+        ("allkeys-lru", 100),
+        ("allkeys-lru", 20_000),
+    ] {
+        // The port refuses a limit as low as this; the store doesn't.
+        let mut store = store_with(&[
+            (settings::MEMORY_LIMIT, "25000000"),
+            (settings::POLICY, policy),
+        ]);
+        let (most, value) = (store.kv.most_footprint().unwrap(), "v".repeat(bytes));
+        let refused = (0..most / bytes as u64 / 20).filter(|round| {
+            let is_taken = batch(
+                &mut store,
+                (0..30).map(|it| format!("set {round}:{it} {value}")),
+            );
+            while let Some(op) = store.kv.eviction_op(store.op) {
+                store.apply(&op);
+            }
+            !is_taken
+        });
+        assert_eq!(refused.count() > 0, policy == "noeviction");
+        assert!(store.kv.footprint().abs_diff(most) < most / 50, "{policy}");
+        assert_eq!(store.kv.quota(), None);
+        store.run(&["flushall"]);
+        assert_eq!(store.kv.footprint(), 0);
+    }
+}
+
+#[test]
+fn full_disks_refuse_growth_and_allow_deletion() {
+    let mut store = store_with(&[(settings::DISK_FULL, "yes")]);
+    assert!(
+        matches!(store.reply(&["set", "a", "1"]), Reply::Error(it) if it.starts_with("MISCONF"))
+    );
+    assert_eq!(store.reply(&["del", "a"]), Reply::Integer(0));
+    assert_eq!(store.kv.credit(10).ops, 0);
+}
+
+#[derive(Debug, Default)]
+struct File(Mutex<Vec<u8>>);
+
+impl Spool for File {
+    fn write_at(&self, offset: u64, bytes: &[u8]) -> std::io::Result<()> {
+        let mut file = self.0.lock().unwrap();
+        file.truncate(offset as usize);
+        file.extend(bytes);
+        Ok(())
+    }
+
+    fn read_at(&self, offset: u64, buffer: &mut [u8]) -> std::io::Result<()> {
+        buffer.copy_from_slice(&self.0.lock().unwrap()[offset as usize..][..buffer.len()]);
+        Ok(())
+    }
+}
+
+#[test]
+fn a_snapshot_in_a_file_is_the_same_and_holds_no_keys() {
+    let mut store = store_with(&[]);
+    let lines = [
+        "set a# 1 px 100",
+        "hsetex h px 100 fields 1 f# 1",
+        "rpush l #",
+        "copy l l# db 3",
+    ];
+    batch(
+        &mut store,
+        (0..600).map(|it| lines[it % 4].replace('#', &it.to_string())),
+    );
+    let bytes = store.kv.piece(0, usize::MAX);
+    let (mut snapshot, mut old) = (Kv::spooling(Arc::new(File::default())), store_with(&[]));
+    old.run(&["set", "old", "1"]);
+    for piece in bytes.chunks(777) {
+        snapshot.add(piece).unwrap();
+        if snapshot.length() == 777 {
+            assert!(old.kv.restore(snapshot.clone()).is_err() && old.kv.len() == 1);
+        }
+    }
+    assert!(snapshot.is_empty() && snapshot.piece(0, usize::MAX) == bytes);
+    assert_eq!(snapshot.digest(), store.kv.digest());
+    old.kv.restore(snapshot).unwrap();
+    assert_eq!(old.kv, store.kv);
+}

@@ -1,0 +1,285 @@
+//! Memory and disk beside the data: under a limit, after FLUSHALL, with expiry, and in disk mode.
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, ensure};
+use electrode_lab::MemoryLimit;
+
+use super::servers::{Servers, Setup, command, peer_version};
+use crate::Options;
+use crate::table::{Cell, Table};
+
+/// The values of a cache, in bytes.
+const VALUES: [usize; 3] = [100, 16 << 10, 1_000_000];
+
+/// Bytes of the values in one pipeline.
+const PIPELINE_BYTES: usize = 256 << 10;
+
+/// How long memory and expired keys get to go.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+/// Ours, and then the peer if it is installed.
+fn both(
+    options: &Options,
+    [ours, peer]: [Setup; 2],
+    measure: impl Fn(Servers) -> Result<Vec<Cell>>,
+) -> Result<Vec<Vec<Cell>>> {
+    let named = |name, servers: Servers| {
+        let figures = measure(servers.filled(0)?)?;
+        anyhow::Ok([Cell::text(name)].into_iter().chain(figures).collect())
+    };
+    let mut rows = vec![named("Electrode", Servers::ours(options, ours)?)?];
+    rows.extend(
+        Servers::peer(peer)?
+            .map(|servers| named("peer", servers))
+            .transpose()?,
+    );
+    Ok(rows)
+}
+
+fn table(setting: String, columns: &[&'static str], rows: Vec<Vec<Cell>>) -> Table {
+    Table {
+        setting,
+        columns: columns.to_vec(),
+        rows,
+        notes: vec![format!("The peer is {}.", peer_version())],
+    }
+}
+
+/// A number in a file of each server's process, after this name.
+fn of_processes(servers: &Servers, file: &str, name: &str) -> Result<Vec<u64>> {
+    let read = |pid| {
+        let text = std::fs::read_to_string(format!("/proc/{pid}/{file}"))?;
+        let line = text.lines().find_map(|line| line.strip_prefix(name));
+        let number = line.and_then(|it| it.split_whitespace().next()?.parse().ok());
+        number.with_context(|| format!("/proc/{pid}/{file} has no {name}"))
+    };
+    servers.process_ids()?.into_iter().map(read).collect()
+}
+
+/// The most of any server, in MiB.
+fn most_mib(servers: &Servers, name: &str) -> Result<u64> {
+    Ok(of_processes(servers, "status", name)?
+        .into_iter()
+        .max()
+        .unwrap_or(0)
+        >> 10)
+}
+
+/// Sets the keys with these numbers, which are spread over the order of the keys.
+fn set(
+    servers: &Servers,
+    numbers: impl Iterator<Item = usize>,
+    bytes: usize,
+    options: &[&str],
+) -> Result<()> {
+    let value = "v".repeat(bytes);
+    let line = |number: usize| {
+        let key = format!("key:{:012}", number * 618_033_988_749 % 1_000_000_000_000);
+        let words = [&["SET", &key, &value], options].concat();
+        // `write` ends each line.
+        command(&words).trim_end().to_owned()
+    };
+    servers.write(numbers.map(line), (PIPELINE_BYTES / bytes).clamp(1, 500))
+}
+
+fn keys(servers: &Servers) -> Result<u64> {
+    Ok(servers.ask(0, "DBSIZE")?.trim_start_matches(':').parse()?)
+}
+
+/// A cache under a limit, while a replica recovers; then FLUSHALL.
+fn cache(mut servers: Servers, mib: u32, bytes: usize) -> Result<Vec<Cell>> {
+    let is_ours = matches!(servers.setup, Setup::Ours | Setup::OursOnDisk);
+    let name = if is_ours { "memory-limit" } else { "maxmemory" };
+    let setting = format!("CONFIG SET {name} {mib}mb maxmemory-policy allkeys-lru");
+    servers.write([setting].into_iter(), 1)?;
+    let confine = |servers: &Servers| {
+        let pids = servers.process_ids()?.into_iter().filter(|_| is_ours);
+        let limits = pids.map(|pid| MemoryLimit::new(pid, (u64::from(mib) << 20) / 4 * 5));
+        anyhow::Ok(limits.collect::<Result<Vec<_>, _>>()?)
+    };
+    let confined = confine(&servers)?;
+    // A key takes about this much more than its value in the peer.
+    let count = ((mib as usize) << 20) / (bytes + 60);
+    set(
+        &servers,
+        (0..count * 3 / 2).chain(count..count * 3 / 2),
+        bytes,
+        &[],
+    )?;
+    let mut peak = most_mib(&servers, "VmHWM:")?;
+    let load = servers.load_with(
+        super::Work::Set,
+        (8, (16_000 / bytes).max(1)),
+        false,
+        (count.min((128 << 20) / bytes), bytes),
+    )?;
+    servers.resync()?;
+    load.end()?;
+    peak = peak.max(most_mib(&servers, "VmHWM:")?);
+    drop(confined);
+    let kept = keys(&servers)?;
+    servers.write(["FLUSHALL".to_owned()].into_iter(), 1)?;
+    let flushed = Instant::now();
+    while most_mib(&servers, "VmRSS:")? > peak / 5 && flushed.elapsed() < PATIENCE {
+        thread::sleep(Duration::from_millis(200));
+    }
+    let (left, after) = (
+        most_mib(&servers, "VmRSS:")?,
+        flushed.elapsed().as_secs_f64(),
+    );
+    let counts = [bytes as u64, kept, peak, left].map(|it| Cell::whole(it as f64));
+    Ok(counts.into_iter().chain([Cell::Number(after, 1)]).collect())
+}
+
+/// The peak of resident memory under a limit.
+pub(crate) fn measure_limit(options: &Options) -> Result<Table> {
+    let (mib, mut rows) = (options.state_mib, Vec::new());
+    ensure!(
+        mib >= 256,
+        "--state-mib {mib}: a memory limit is 256 MiB or more"
+    );
+    let setups = match options.on_disk {
+        true => [Setup::OursOnDisk, Setup::PeerOnDisk],
+        false => [Setup::Ours, Setup::Peer],
+    };
+    for (at, bytes) in VALUES.into_iter().enumerate() {
+        if options.row.is_empty() || options.row.contains(&(at + 1)) {
+            rows.extend(both(options, setups, |servers| cache(servers, mib, bytes))?);
+        }
+    }
+    Ok(table(
+        format!(
+            "a limit of {mib} MiB with allkeys-lru: new keys, overwrites, and a recovery beside writers; our replicas are in \
+             cgroups of 1.25 times the limit; the most of any server"
+        ),
+        &[
+            "side",
+            "value, bytes",
+            "keys kept",
+            "peak MiB",
+            "MiB after FLUSHALL",
+            "after, s",
+        ],
+        rows,
+    ))
+}
+
+/// Keys that expire at once, and then short-lived keys under a small quota.
+fn expiry(servers: &Servers, count: usize) -> Result<Vec<Cell>> {
+    let begun = Instant::now();
+    set(servers, 0..count, 100, &[])?;
+    let due = begun.elapsed() * 2 + Duration::from_secs(1);
+    let (begun, at) = (
+        Instant::now(),
+        (std::time::UNIX_EPOCH.elapsed()? + due)
+            .as_millis()
+            .to_string(),
+    );
+    set(servers, 0..count, 100, &["PXAT", &at])?;
+    thread::sleep(
+        due.checked_sub(begun.elapsed())
+            .context("the deadline has passed too early")?,
+    );
+    let (expired, mut stall) = (Instant::now(), Duration::ZERO);
+    let mut write = servers.writer(super::Work::Set, (1, 16))?;
+    // The counter and the writer's key stay.
+    while keys(servers)? > 2 && expired.elapsed() < 4 * PATIENCE {
+        for _ in 0..10 {
+            let asked = Instant::now();
+            write()?;
+            stall = stall.max(asked.elapsed());
+        }
+    }
+    let gone = expired.elapsed();
+    servers.write(["CONFIG SET maxmemory 32mb".to_owned()].into_iter(), 1)?;
+    let begun = Instant::now();
+    set(servers, 0..count, 100, &["PX", "100"])?;
+    let rate = count as f64 / begun.elapsed().as_secs_f64();
+    Ok(vec![
+        Cell::Number(gone.as_secs_f64(), 1),
+        Cell::whole((stall.as_secs_f64() * 1000.0).round()),
+        Cell::whole(rate.round()),
+        Cell::whole(keys(servers)? as f64),
+    ])
+}
+
+/// How soon expired keys are gone.
+pub(crate) fn measure_expiry(options: &Options) -> Result<Table> {
+    let count = options.state_mib as usize * 1024;
+    Ok(table(
+        format!(
+            "{count} keys of 100 bytes expire at once beside one writer; then as many are set with PX 100 under a quota of 32 MiB, and an error ends the run"
+        ),
+        &[
+            "side",
+            "gone after, s",
+            "longest SET, ms",
+            "SET/s with PX 100",
+            "keys kept then",
+        ],
+        both(options, [Setup::Ours, Setup::Peer], |servers| {
+            expiry(&servers, count)
+        })?,
+    ))
+}
+
+/// Overwrites a state twice.
+fn amplification(mut servers: Servers, mib: u32) -> Result<Vec<Cell>> {
+    const BYTES: usize = 16 << 10;
+    let count = ((mib as usize) << 20) / BYTES;
+    set(&servers, 0..count, BYTES, &[])?;
+    // A child's writes count for its parent when it has ended.
+    let written = |servers: &Servers| {
+        let mut last = 0;
+        loop {
+            let now = of_processes(servers, "io", "write_bytes:")?[0];
+            if now - std::mem::replace(&mut last, now) < 1 << 20 {
+                return anyhow::Ok(now);
+            }
+            thread::sleep(Duration::from_secs(2));
+        }
+    };
+    let (before, views, begun) = (written(&servers)?, servers.view_changes(), Instant::now());
+    set(&servers, (0..count).chain(0..count), BYTES, &[])?;
+    let (took, bytes) = (begun.elapsed(), (2 * count * BYTES) as f64);
+    let ratio = (written(&servers)? - before) as f64 / bytes;
+    let mut cells = vec![
+        Cell::Number(ratio, 2),
+        Cell::whole((bytes / 1e6 / took.as_secs_f64()).round()),
+    ];
+    cells.push(
+        views
+            .zip(servers.view_changes())
+            .map_or(Cell::text(""), |it| Cell::whole((it.1 - it.0) as f64)),
+    );
+    let begun = Instant::now();
+    cells.push(match servers.setup {
+        Setup::OursOnDisk => servers
+            .resync()
+            .map(|()| Cell::Number(begun.elapsed().as_secs_f64(), 1))?,
+        _ => Cell::text(""),
+    });
+    Ok(cells)
+}
+
+/// The bytes that the primary writes to its disk.
+pub(crate) fn measure_amplification(options: &Options) -> Result<Table> {
+    let mib = options.state_mib;
+    Ok(table(
+        format!(
+            "disk mode; {mib} MiB in values of 16 KiB are overwritten twice; the peer has appendfsync always"
+        ),
+        &[
+            "side",
+            "bytes written per byte stored",
+            "MB/s",
+            "view changes",
+            "a backup's restart, s",
+        ],
+        both(options, [Setup::OursOnDisk, Setup::PeerOnDisk], |servers| {
+            amplification(servers, mib)
+        })?,
+    ))
+}

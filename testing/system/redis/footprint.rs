@@ -1,0 +1,155 @@
+//! A memory limit, a long log, and full disks.
+
+use std::fs;
+
+use electrode_lab::{Disk, TestGroup, root_or_skip};
+use redis::{Commands as _, Connection, RedisResult};
+
+use super::harness::Group;
+use crate::{launch, timeout_factor};
+
+const VALUE_BYTES: usize = 100_000;
+
+fn connect(group: &Group, index: usize) -> Connection {
+    let client = redis::Client::open(group.addresses.url(index)).unwrap();
+    client.get_connection().unwrap()
+}
+
+fn value(number: u32) -> Vec<u8> {
+    number.to_le_bytes().repeat(VALUE_BYTES / 4)
+}
+
+/// Kills all replicas and starts them again.
+fn crash(group: &mut Group) {
+    (0..3).for_each(|index| group.kill(index));
+    for index in 0..3 {
+        group.spawn(index);
+    }
+    group.wait_ready();
+}
+
+fn files(group: &Group, index: usize, prefix: &str) -> Vec<u64> {
+    let all = fs::read_dir(group.state_dir(index).join("log"))
+        .unwrap()
+        .flatten();
+    let named = all.filter(|it| it.file_name().to_string_lossy().starts_with(prefix));
+    named
+        .filter_map(|it| Some(it.metadata().ok()?.len()))
+        .collect()
+}
+
+fn memory_mib(group: &Group, index: usize, name: &str) -> u64 {
+    let status = fs::read_to_string(format!("/proc/{}/status", group.pid(index).unwrap())).unwrap();
+    let line = status
+        .lines()
+        .find_map(|line| line.strip_prefix(name))
+        .unwrap();
+    line.trim().trim_end_matches(" kB").parse::<u64>().unwrap() >> 10
+}
+
+#[test]
+fn a_replica_that_was_away_stays_within_the_memory_limit_and_memory_returns() {
+    let mut group = Group::start_with(&[
+        "--durability=disk",
+        "--memory-limit-mib=256",
+        "--maxmemory-policy=allkeys-lru",
+    ]);
+    let (away, mut connection) = (group.backups()[0], connect(&group, group.backups()[1]));
+    for number in 0..3000 {
+        if number == 2000 {
+            group.kill(away);
+        }
+        let () = connection.set(number, value(number)).unwrap();
+    }
+    group.spawn(away);
+    group.wait_equal();
+    for index in 0..3 {
+        let peak = memory_mib(&group, index, "VmHWM:");
+        assert!((150..320).contains(&peak), "replica {index}: {peak} MiB");
+    }
+    crash(&mut group);
+    let mut connection = connect(&group, away);
+    assert!(connection.get::<_, Vec<u8>>(2999).unwrap() == value(2999));
+    redis::cmd("FLUSHALL").exec(&mut connection).unwrap();
+    group.poll("the memory's return", || {
+        (0..3)
+            .all(|index| memory_mib(&group, index, "RssAnon:") < 50)
+            .then_some(())
+    });
+}
+
+#[test]
+fn a_start_executes_a_log_that_is_longer_than_peers_would_take() {
+    const KEYS: u32 = 4200;
+    let mut group = Group::start_with(&["--durability=disk"]);
+    let mut connection = connect(&group, 0);
+    // Each of these has fewer bytes in the log than in the state, so no checkpoint is due.
+    let () = connection.setrange("sparse", 80 << 20, "x").unwrap();
+    for number in 0..KEYS {
+        let () = connection.set(number, value(number)).unwrap();
+    }
+    let log: u64 = files(&group, 0, "log-").iter().sum();
+    assert!(log > 400_000_000, "{log}");
+    crash(&mut group);
+    let mut connection = connect(&group, 1);
+    assert!((0..KEYS).all(|it| connection.get::<_, Vec<u8>>(it).unwrap() == value(it)));
+    group.wait_equal();
+}
+
+#[test]
+fn full_disks_refuse_writes_lose_none_and_take_them_again() {
+    if !root_or_skip("file systems of their own") {
+        return;
+    }
+    let launch = launch(timeout_factor()).with(&["--durability=disk"]);
+    let replicas = TestGroup::on_loopback(3, false, &launch);
+    let disks = [0, 1, 2].map(|index| Disk::new(&replicas.state_dir(index), 64 << 20).unwrap());
+    let mut group = Group::serve(replicas);
+    let set = |connection: &mut Connection, number| -> RedisResult<()> {
+        connection.set(number, value(number))
+    };
+    let until_refused = |connection: &mut Connection, from: u32| {
+        let failed = (from..from + 1000).find_map(|it| Some((it, set(connection, it).err()?)));
+        let (number, error) = failed.expect("no write was refused");
+        assert_eq!(error.code(), Some("MISCONF"), "{error}");
+        number
+    };
+    let mut connection = connect(&group, 1);
+    // Overwrites never fill a disk, though they are more than it takes.
+    (0..1000).for_each(|it| set(&mut connection, it % 20).unwrap());
+
+    // The data outgrows the disks.
+    let end = until_refused(&mut connection, 0);
+    assert!(end > 150, "only {end} values");
+    assert!((0..3).any(|it| {
+        group
+            .expect_status(it)
+            .reason
+            .is_some_and(|it| it.contains("nearly full"))
+    }));
+    crash(&mut group);
+    let mut connection = connect(&group, 1);
+    assert!((0..end).all(|it| connection.get::<_, Vec<u8>>(it).unwrap() == value(it)));
+    let () = connection.del((20..end).collect::<Vec<_>>()).unwrap();
+    let has_room = |index| group.expect_status(index).reason.is_none();
+    group.poll("room", || (0..3).all(has_room).then_some(()));
+    group.poll("a write", || set(&mut connection, 0).ok());
+
+    // Another program fills them.
+    let full = disks.each_ref().map(|disk| disk.fill().unwrap());
+    group.poll("the refusal", || {
+        (group.metric(1, "store_disk_full") == Some(1)).then_some(())
+    });
+    assert_eq!(until_refused(&mut connection, 20), 20);
+    assert!(connection.get::<_, Vec<u8>>(19).unwrap() == value(19));
+    group.poll("no temporary file", || {
+        (0..3)
+            .all(|it| files(&group, it, "checkpoint.new").is_empty())
+            .then_some(())
+    });
+    drop(full);
+    group.poll("a write", || set(&mut connection, 20).ok());
+    group.wait_equal();
+    (0..3).for_each(|index| group.kill(index));
+    drop(disks);
+}
