@@ -23,9 +23,10 @@ const WORDS: &[&str] = &[
 ];
 
 /// The folders that may contain `unsafe`: they map memory, run bytecode from it, count allocations,
-/// or make a tap device.
+/// call the allocator, or make a tap device.
 const UNSAFE: &[&str] = &[
     "bpf-asm/",
+    "crates/cli/src/replica/allocator.rs",
     "crates/dataplane/",
     "crates/store/tests/memory.rs",
     "testing/bench/src/network/tap.rs",

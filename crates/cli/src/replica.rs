@@ -207,6 +207,7 @@ impl Replica {
     fn other_flags(&self) -> OtherFlags {
         OtherFlags {
             read_leases: self.read_leases,
+            policy: self.maxmemory_policy,
             memory_limit: u64::from(self.memory_limit_mib.unwrap_or(0)) << 20,
         }
     }

@@ -35,9 +35,10 @@ pub(crate) fn read_write(record: &Record<'_>) -> Option<(Write, Option<Committed
 impl<F: Files> DiskLog<F> {
     /// Writes a commit record for the op of this checkpoint.
     pub(crate) fn commit(&mut self, checkpoint: &StoredCheckpoint) -> Result<(), DiskError> {
-        if !self.now.entered {
+        if !self.now.entered || checkpoint.op <= self.committed {
             return Ok(());
         }
+        self.committed = checkpoint.op;
         let nothing = Write::Append {
             view: self.now.last_normal,
             after: self.now.op,

@@ -73,6 +73,8 @@ pub struct DiskLog<F> {
     pub(crate) bytes: u64,
     pub(crate) longest: Longest,
     pub(crate) bounds: LogBounds,
+    /// The op of the last commit record that this process wrote.
+    pub(crate) committed: OpNumber,
     /// How many of the last syncs were short.
     short_syncs: u8,
     /// The length up to which the present file is preallocated.
@@ -120,6 +122,7 @@ impl<F: Files> DiskLog<F> {
             bytes: 0,
             longest: Longest::of(&Limits::default()),
             bounds: LogBounds::default(),
+            committed: OpNumber(0),
             short_syncs: 0,
             preallocated: 0,
             mark: None,

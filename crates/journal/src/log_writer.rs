@@ -68,6 +68,8 @@ pub struct LogWriter<F, C> {
     running: Option<StoredCheckpoint>,
     /// Whether one was given up, so that the next one is due.
     owed: bool,
+    /// The op of the last one that was finished.
+    written: OpNumber,
     /// The next checkpoint. A newer one replaces it.
     queued: Option<StoredCheckpoint>,
     /// Whether the log that is entered next begins where a checkpoint ends.
@@ -84,6 +86,7 @@ impl<F: Files, C: Checkpointer<F>> LogWriter<F, C> {
             checkpointer,
             running: None,
             owed: false,
+            written: OpNumber(0),
             queued: None,
             installed: false,
             appended: None,
@@ -110,12 +113,18 @@ impl<F: Files, C: Checkpointer<F>> LogWriter<F, C> {
         self.log.set_bounds(bounds);
     }
 
-    fn is_due(&self, length: u64) -> bool {
+    fn is_due(&self, checkpoint: &StoredCheckpoint) -> bool {
+        let (length, is_long) = (checkpoint.content.length(), self.log.bounds.is_long);
         // A second snapshot would take memory, and one that waits frees no room.
         let is_busy = self.is_checkpointing();
-        match self.checkpointer.by_room(length) {
-            Some(is_due) => is_due && !is_busy,
-            None if is_busy && self.log.bounds.is_long => false,
+        // A short log has to keep its bound, so it waits for room.
+        match self
+            .checkpointer
+            .by_room(length)
+            .filter(|it| *it || is_long)
+        {
+            Some(is_due) => is_due && !is_busy && checkpoint.op > self.written,
+            None if is_busy && is_long => false,
             None => self.owed || self.log.checkpoint_is_due(length),
         }
     }
@@ -126,7 +135,7 @@ impl<F: Files, C: Checkpointer<F>> LogWriter<F, C> {
     /// As the file system says.
     pub fn write(&mut self, write: &Write) -> Result<Written, DiskError> {
         match write {
-            Write::Checkpoint(checkpoint) if !self.is_due(checkpoint.content.length()) => {
+            Write::Checkpoint(checkpoint) if !self.is_due(checkpoint) => {
                 self.log.commit(checkpoint)?;
                 return Ok(Written::Skipped);
             }
@@ -216,7 +225,8 @@ impl<F: Files, C: Checkpointer<F>> LogWriter<F, C> {
     }
 
     /// A checkpoint has failed. If it only lacked room, its file is removed, and the log still has all that it
-    /// would have had. But a fetched one has to be written: into a new file, when there is room.
+    /// would have had. But a fetched one has to be written, and so has any while the log must stay short: into a new
+    /// file, when there is room.
     fn give_up(&mut self, error: DiskError) -> Result<(), DiskError> {
         let Some(running) = self.running.take().filter(|_| error.is_full()) else {
             return Err(error);
@@ -226,7 +236,7 @@ impl<F: Files, C: Checkpointer<F>> LogWriter<F, C> {
             removed => removed.map_err(failed(&self.log.files, "removing", TEMPORARY))?,
         }
         self.owed = true;
-        if self.installed {
+        if self.installed || !self.log.bounds.is_long {
             let length = self.queued.get_or_insert(running).content.length();
             if !self.checkpointer.await_room(length) {
                 return Err(error);
@@ -236,7 +246,8 @@ impl<F: Files, C: Checkpointer<F>> LogWriter<F, C> {
     }
 
     fn checkpointed(&mut self, op: OpNumber) -> Result<(), DiskError> {
-        self.running = None;
+        (self.running, self.written) = (None, op);
+        self.installed &= self.queued.is_some();
         self.log.trim(op)?;
         self.start_checkpoint()
     }

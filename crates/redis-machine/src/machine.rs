@@ -316,10 +316,12 @@ impl StateMachine for Machine {
     fn empty_snapshot(&self) -> Kv {
         let (store, spools) = (self.store(), self.0.spools.borrow());
         let is_large = |most| store.footprint() > most / SPOOLS_FROM;
-        let spools = spools
+        let most = store.most_footprint().filter(|most| is_large(*most));
+        // The state that comes may be as large as the limit allows.
+        let file = spools
             .as_ref()
-            .filter(|_| store.most_footprint().is_some_and(is_large));
-        let file = spools.and_then(|spools| spools.open(store.used_bytes()));
+            .zip(most)
+            .and_then(|(spools, most)| spools.open(most));
         file.map_or_else(Kv::default, Kv::spooling)
     }
 

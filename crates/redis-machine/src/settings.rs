@@ -131,6 +131,8 @@ pub struct OtherFlags {
     pub read_leases: bool,
     /// `--memory-limit-mib` in bytes; 0: there is none.
     pub memory_limit: u64,
+    /// `--maxmemory-policy`. A store without a quota has none.
+    pub policy: Policy,
 }
 
 /// The values of the flags.
@@ -149,7 +151,8 @@ pub fn given(quota: Option<u64>, policy: Policy, others: OtherFlags) -> Given {
 
 /// The values that apply until the state has settings.
 pub(crate) fn first(store: &Kv, others: OtherFlags) -> Given {
-    given(store.quota(), store.policy(), others)
+    let policy = store.quota().map_or(others.policy, |_| store.policy());
+    given(store.quota(), policy, others)
 }
 
 /// A size with one of Redis's units.

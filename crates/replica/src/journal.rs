@@ -30,7 +30,7 @@ use electrode_vr::{Limits, LogBounds, OpNumber, Time, View, Write};
 use rustix::event::{EventfdFlags, eventfd};
 
 use crate::calls::counted;
-pub(crate) use directory::Directory;
+pub(crate) use directory::{Directory, READS};
 use room::Room;
 use writer::{CheckpointThread, Writer};
 
@@ -43,7 +43,7 @@ const IDLE: Duration = Duration::from_millis(250);
 /// that may wait for it, and shorter than a service manager waits.
 const LEAVING: Duration = Duration::from_secs(10);
 /// How often a disk that is short of room is offered a checkpoint, in nanoseconds.
-const OFFERS: u64 = 200_000_000;
+const OFFERS: u64 = 50_000_000;
 
 /// A command to the writer thread.
 enum Command {

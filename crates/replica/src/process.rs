@@ -8,6 +8,7 @@ mod coming;
 mod leaving;
 mod moving;
 mod opening;
+mod reading;
 mod resolving;
 mod saving;
 
@@ -125,6 +126,7 @@ impl<'m> Process<'m> {
             index,
             replicas: kept.replicas,
         };
+        let reading = reading::extend_start().map_err(RunError::system("starting a thread"))?;
         let given = opening::given(&options.state_dir, start, &app)?;
         let (journal, found) =
             opening::open_journal(&options, identity, members, start, given.as_ref())?;
@@ -165,6 +167,7 @@ impl<'m> Process<'m> {
                 path: journal::directory(&options.state_dir),
                 source,
             })?;
+        drop(reading);
         short_packet.inspect(|bytes| driver.set_interface(*bytes));
         let linux = Linux {
             yielding: Default::default(),

@@ -83,8 +83,8 @@ fn a_start_executes_a_log_that_is_longer_than_peers_would_take() {
     const KEYS: u32 = 4200;
     let mut group = Group::start_with(&["--durability=disk"]);
     let mut connection = connect(&group, 0);
-    // Each of these has fewer bytes in the log than in the state, so no checkpoint is due.
-    let () = connection.setrange("sparse", 80 << 20, "x").unwrap();
+    // These have fewer bytes in the log than in the state, so no checkpoint is due.
+    let () = connection.setrange("sparse", 60 << 20, "x").unwrap();
     for number in 0..KEYS {
         let () = connection.set(number, value(number)).unwrap();
     }

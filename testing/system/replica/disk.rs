@@ -138,7 +138,8 @@ struct Record {
 fn records(bytes: &[u8]) -> Vec<Record> {
     let mut records = Vec::new();
     let mut start = 0;
-    while let Some(front) = bytes.get(start..start + 24) {
+    // Preallocated zeros may follow.
+    while let Some(front) = bytes.get(start..start + 24).filter(|it| it[0] != 0) {
         let word = |at: usize| u64::from_le_bytes(front[at..at + 8].try_into().unwrap());
         let number = |at| usize::try_from(word(at)).unwrap();
         let end = start + 32 + number(8).next_multiple_of(8);

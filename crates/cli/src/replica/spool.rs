@@ -32,7 +32,7 @@ impl Spools for InStateDir {
     fn open(&self, bytes: u64) -> Option<Arc<dyn Spool>> {
         let file = self.file(bytes).inspect_err(|error| {
             tracing::warn!(
-                "{} has no room for twice the state ({error}), so this replica fetches it into memory, and may exceed its limit",
+                "{} has no room for twice the data that the memory limit allows ({error}), so this replica fetches it into memory, and may exceed its limit",
                 self.0.display()
             );
         });

@@ -5,6 +5,7 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use electrode_journal::Files;
 use rustix::fs::{FallocateFlags, fallocate};
@@ -17,6 +18,9 @@ const AHEAD: u64 = 1 << 20;
 
 /// Zeros are written a page at a time. Longer writes get larger folios, of which each sync writes more.
 static ZEROS: [u8; 4096] = [0; 4096];
+
+/// The reads of this process so far. While they grow, a start makes progress.
+pub(crate) static READS: AtomicU64 = AtomicU64::new(0);
 
 /// A directory of the real file system. The file that was written last stays open.
 #[derive(Debug)]
@@ -107,7 +111,12 @@ impl Directory {
         if let Some(room) = room.as_deref().filter(|_| end > open.allocated) {
             let up_to = |end| allocate(&open.file, room, (open.allocated, end)).map(|()| end);
             let exactly = |_| with_room(Some(room).filter(|_| waits), || up_to(end));
-            open.allocated = up_to(end + AHEAD).or_else(exactly)?;
+            let ahead = up_to(end + AHEAD);
+            if ahead.is_ok() {
+                // A small disk fills up between two measurements of the thread.
+                room.follow();
+            }
+            open.allocated = ahead.or_else(exactly)?;
         }
         Ok(open)
     }
@@ -131,10 +140,12 @@ impl Files for Directory {
     }
 
     fn read(&mut self, name: &str) -> io::Result<Vec<u8>> {
+        READS.fetch_add(1, Ordering::Relaxed);
         fs::read(self.path.join(name))
     }
 
     fn read_at(&self, name: &str, offset: u64, length: usize) -> io::Result<Vec<u8>> {
+        READS.fetch_add(1, Ordering::Relaxed);
         let file = File::open(self.path.join(name))?;
         let mut bytes = vec![0; length];
         let mut here = 0;
@@ -227,10 +238,9 @@ impl Files for Directory {
     fn remove(&mut self, name: &str) -> io::Result<()> {
         self.open.take_if(|open| open.0 == name);
         let path = self.path.join(name);
-        let held = self.room.as_ref().zip(File::open(&path).ok());
-        fs::remove_file(path)?;
-        held.into_iter()
-            .for_each(|(room, file)| room.close_later(file));
-        Ok(())
+        match &self.room {
+            Some(room) => room.remove(&path),
+            None => fs::remove_file(path),
+        }
     }
 }

@@ -3,11 +3,12 @@
 //! A thread watches it, since a file system may take long to answer. It also keeps a reserve file, which the
 //! log gives up when it finds no other room, and closes removed files, which frees their blocks.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
+use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
@@ -31,8 +32,10 @@ const PERIOD: Duration = Duration::from_millis(100);
 /// One measurement, in bytes.
 #[derive(Clone, Copy, Debug)]
 struct Space {
-    /// What is free, or taken by the checkpoint that is being written.
+    /// What is free, or soon will be: all checkpoints but the latest whole one, and removed files.
     free: u64,
+    /// The bytes of the log and of that checkpoint.
+    used: u64,
     reserve: u64,
     has_reserve: bool,
 }
@@ -48,18 +51,20 @@ impl Space {
         !self.has_reserve || self.free < state + self.margin() + more
     }
 
-    /// Whether that comes near, with the log that is written during a checkpoint.
+    /// Whether that comes near, with the log that is written during a checkpoint; or the log has taken half of
+    /// what was free.
     fn is_tight(self, state: u64) -> bool {
-        !self.has_reserve || self.free < state + state / 2 + 3 * self.margin()
+        let near = state + state / 2 + 3 * self.margin();
+        !self.has_reserve || self.free < near.max(self.used.saturating_sub(state))
     }
 
-    /// As [`electrode_journal::Checkpointer::by_room`], if the log and its checkpoint have `used` bytes.
-    fn verdict(self, state: u64, used: u64, is_low: bool) -> Option<bool> {
+    /// As [`electrode_journal::Checkpointer::by_room`].
+    fn verdict(self, state: u64, is_low: bool) -> Option<bool> {
         let worth = if is_low { 0 } else { state / 4 };
         if self.free < state + self.reserve / 4 {
             return Some(false);
         }
-        (self.is_tight(state) && used.saturating_sub(state) >= worth.max(self.reserve))
+        (self.is_tight(state) && self.used.saturating_sub(state) >= worth.max(self.reserve))
             .then_some(true)
     }
 }
@@ -79,9 +84,11 @@ pub(crate) struct Room {
     is_closed: AtomicBool,
     /// False if the file system can't allocate ahead.
     can_reserve: AtomicBool,
-    /// Held while the reserve file is made or removed.
+    /// Held while the disk is measured, and while a file is removed.
     reserving: Mutex<()>,
-    removed: Sender<File>,
+    /// Removed files that are still open, and their bytes.
+    removed: Sender<(File, u64)>,
+    closing: AtomicU64,
 }
 
 fn length(path: &Path) -> u64 {
@@ -91,7 +98,7 @@ fn length(path: &Path) -> u64 {
 impl Room {
     /// Watches the log in this directory of a state directory, until the last handle is dropped.
     pub(super) fn watch(state_dir: &Path, log: &Path) -> io::Result<Arc<Room>> {
-        let (removed, to_close) = channel();
+        let (removed, to_close) = channel::<(File, u64)>();
         let room = Arc::new(Room {
             log: log.to_owned(),
             reserve: state_dir.join(RESERVE),
@@ -103,14 +110,21 @@ impl Room {
             is_closed: AtomicBool::new(false),
             can_reserve: AtomicBool::new(true),
             reserving: Mutex::default(),
+            closing: AtomicU64::new(0),
             removed,
         });
-        room.state.store(room.used("checkpoint-"), Relaxed);
+        room.state
+            .store(room.lengths().0.pop().unwrap_or(0), Relaxed);
         room.follow();
         let watched = Arc::downgrade(&room);
         thread::Builder::new().name("disk".into()).spawn(move || {
-            while to_close.recv_timeout(PERIOD).err() != Some(RecvTimeoutError::Disconnected) {
-                watched.upgrade().inspect(|room| room.follow());
+            loop {
+                let closed = to_close.recv_timeout(PERIOD).map(|(_file, bytes)| bytes);
+                let Some(room) = watched.upgrade() else {
+                    break;
+                };
+                room.closing.fetch_sub(closed.unwrap_or(0), Relaxed);
+                room.follow();
             }
         })?;
         Ok(room)
@@ -119,21 +133,43 @@ impl Room {
     fn measure(&self) -> Option<Space> {
         let space = statvfs(&self.log).ok().filter(|it| it.f_blocks > 0)?;
         let bytes = |blocks: u64| blocks.saturating_mul(space.f_frsize);
+        let (used, superseded) = self.files();
         Some(Space {
-            free: bytes(space.f_bavail).saturating_add(length(&self.log.join(TEMPORARY))),
+            free: bytes(space.f_bavail).saturating_add(superseded + self.closing.load(Relaxed)),
+            used,
             reserve: (bytes(space.f_blocks) / RESERVED.0).clamp(1, RESERVED.1),
             has_reserve: length(&self.reserve) > 0 || !self.can_reserve.load(Relaxed),
         })
     }
 
-    /// The bytes of the log's files whose names begin so.
-    fn used(&self, prefix: &str) -> u64 {
-        let files = fs::read_dir(&self.log).into_iter().flatten().flatten();
-        let named = files.filter(|it| it.file_name().to_string_lossy().starts_with(prefix));
-        named.map(|it| length(&it.path())).sum()
+    /// The length of each checkpoint, the latest last, and the sum for all other files.
+    fn lengths(&self) -> (Vec<u64>, u64) {
+        let (mut checkpoints, mut others) = (BTreeMap::new(), 0);
+        for file in fs::read_dir(&self.log).into_iter().flatten().flatten() {
+            let (name, length) = (file.file_name(), length(&file.path()));
+            match name.to_string_lossy().starts_with("checkpoint-") {
+                true => drop(checkpoints.insert(name, length)),
+                false if name == TEMPORARY => {}
+                false => others += length,
+            }
+        }
+        (checkpoints.into_values().collect(), others)
     }
 
-    fn follow(&self) {
+    /// The bytes of the log with its checkpoint, and of the other checkpoints.
+    fn files(&self) -> (u64, u64) {
+        let unfinished = length(&self.log.join(TEMPORARY));
+        let (mut checkpoints, log) = self.lengths();
+        let latest = checkpoints.pop().unwrap_or(0);
+        (log + latest, unfinished + checkpoints.iter().sum::<u64>())
+    }
+
+    /// Measures the disk, and logs a change.
+    pub(super) fn follow(&self) {
+        let _held = self
+            .reserving
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         let Some(mut space) = self.measure().filter(|_| !self.is_closed.load(Relaxed)) else {
             return;
         };
@@ -152,10 +188,6 @@ impl Room {
     }
 
     fn make_reserve(&self, bytes: u64) -> bool {
-        let _held = self
-            .reserving
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
         let Ok(file) = File::create(&self.reserve) else {
             return false;
         };
@@ -199,12 +231,20 @@ impl Room {
     /// As [`electrode_journal::Checkpointer::by_room`].
     pub(super) fn verdict(&self, state: u64) -> Option<bool> {
         self.state.store(state, Relaxed);
-        self.measure()?.verdict(state, self.used(""), self.is_low())
+        self.measure()?.verdict(state, self.is_low())
     }
 
-    /// Frees a removed file's blocks on the thread: for gigabytes that takes longer than the log may wait.
-    pub(super) fn close_later(&self, file: File) {
-        let _ = self.removed.send(file);
+    /// Removes a file. Its blocks are freed on the thread: for gigabytes that takes longer than the log may wait.
+    pub(super) fn remove(&self, path: &Path) -> io::Result<()> {
+        let (file, bytes) = (File::open(path)?, length(path));
+        let _held = self
+            .reserving
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        fs::remove_file(path)?;
+        self.closing.fetch_add(bytes, Relaxed);
+        let _ = self.removed.send((file, bytes));
+        Ok(())
     }
 
     /// Ends any waiting.
@@ -247,13 +287,14 @@ mod tests {
     fn a_checkpoint_frees_the_log_before_the_disk_is_low() {
         let with = |free| Space {
             free,
+            used: 1500,
             reserve: 32,
             has_reserve: true,
         };
-        let (state, used) = (1000, 1500);
+        let state = 1000;
         let seen = [2000, 1800, 1100, 1000].map(|free| {
             let is_low = with(free).is_low(state, false);
-            (is_low, with(free).verdict(state, used, is_low))
+            (is_low, with(free).verdict(state, is_low))
         });
         let expected = [
             (false, None),
@@ -263,7 +304,11 @@ mod tests {
         ];
         assert_eq!(seen, expected);
         assert_eq!(
-            with(1100).verdict(state, state, true),
+            Space {
+                used: state,
+                ..with(1100)
+            }
+            .verdict(state, true),
             None,
             "it would free nothing"
         );

@@ -226,6 +226,7 @@ impl<S: StateMachine> Replica<S> {
             self.log.trim(self.commit);
         })?;
         self.disk.replays = false;
+        self.op_time.saw(self.clock.time(), self.now);
         self.comparison.forget_samples();
         (self.checkpointed, self.unsaved_bytes) = match checkpointed < self.settings_since() {
             // The checkpoint that the settings require is still missing.

@@ -237,6 +237,8 @@ impl<S: StateMachine> Replica<S> {
         self.execute();
         // The disk may have a checkpoint of the wrong state.
         if kept(Rule::RepairReachesDisk) {
+            // It has to replace any checkpoint of the wrong state, and those may be at any op.
+            self.keep_checkpoint();
             self.write_checkpoint(Write::Installed);
         }
         let pause = self.config.timing.compare << self.repairs.count.min(MAX_DOUBLINGS);

@@ -377,6 +377,6 @@ fn run_seeds(seeds: u64, run: fn(u64, &Rc<Programs>) -> Result<Counts, Failure>,
 fn flags_of(started: Started) -> electrode_redis_machine::settings::OtherFlags {
     electrode_redis_machine::settings::OtherFlags {
         read_leases: started.read_leases,
-        memory_limit: 0,
+        ..Default::default()
     }
 }
