@@ -153,8 +153,8 @@ impl<F: Files> DiskLog<F> {
         {
             self.next_file()?;
         }
-        self.put(Kind::Write, write)?;
         self.preallocate()?;
+        self.put(Kind::Write, write)?;
         match write {
             Write::Append {
                 after,

@@ -15,6 +15,13 @@ fn connect(group: &Group, index: usize) -> Connection {
     client.get_connection().unwrap()
 }
 
+fn is_full_run() -> bool {
+    electrode_testkit::require(
+        electrode_testkit::is_full(),
+        "it writes gigabytes, so only the gate runs it",
+    )
+}
+
 fn value(number: u32) -> Vec<u8> {
     number.to_le_bytes().repeat(VALUE_BYTES / 4)
 }
@@ -49,6 +56,9 @@ fn memory_mib(group: &Group, index: usize, name: &str) -> u64 {
 
 #[test]
 fn a_replica_that_was_away_stays_within_the_memory_limit_and_memory_returns() {
+    if !is_full_run() {
+        return;
+    }
     let mut group = Group::start_with(&[
         "--durability=disk",
         "--memory-limit-mib=256",
@@ -80,19 +90,21 @@ fn a_replica_that_was_away_stays_within_the_memory_limit_and_memory_returns() {
 
 #[test]
 fn a_start_executes_a_log_that_is_longer_than_peers_would_take() {
-    const KEYS: u32 = 4200;
+    if !is_full_run() {
+        return;
+    }
     let mut group = Group::start_with(&["--durability=disk"]);
     let mut connection = connect(&group, 0);
     // These have fewer bytes in the log than in the state, so no checkpoint is due.
     let () = connection.setrange("sparse", 60 << 20, "x").unwrap();
-    for number in 0..KEYS {
+    for number in 0..4200 {
         let () = connection.set(number, value(number)).unwrap();
     }
     let log: u64 = files(&group, 0, "log-").iter().sum();
     assert!(log > 400_000_000, "{log}");
     crash(&mut group);
     let mut connection = connect(&group, 1);
-    assert!((0..KEYS).all(|it| connection.get::<_, Vec<u8>>(it).unwrap() == value(it)));
+    assert!((0..4200).all(|it| connection.get::<_, Vec<u8>>(it).unwrap() == value(it)));
     group.wait_equal();
 }
 

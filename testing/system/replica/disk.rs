@@ -1,6 +1,7 @@
 //! Groups whose log is on disk.
 
 use std::fs;
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 use electrode_lab::{ran_in_own_process, root_or_skip, wait_until};
@@ -337,20 +338,22 @@ fn a_replica_with_a_full_disk_waits_with_a_reason_and_the_others_go_on() {
     }
     group.wait_normal();
     let filler = group.state_dir(2).join("filler");
-    fs::write(&filler, vec![0; 4 << 20]).expect_err("the disk is full");
+    let mut filling = fs::File::create(&filler).unwrap();
     let mut client = Client::new(&group, 1);
     let op = vec![7; 1000];
-    for _ in 0..2000 {
-        client.call(&op);
-    }
-    wait_until("the reason", || {
+    let mut done = 0;
+    wait_until("the log to wait", || {
+        // It also takes what checkpoints free.
+        filling.write_all(&vec![0; 4 << 20]).unwrap_err();
+        (0..200).for_each(|_| drop(client.call(&op)));
+        done += 200;
         let reason = group.status(2).and_then(|report| report.reason);
-        reason.is_some_and(|it| it.contains("full"))
+        reason.is_some_and(|it| it.contains("is full"))
     });
-    fs::remove_file(filler).unwrap();
+    filling.set_len(0).unwrap();
     wait_until("its disk to catch up", || {
         let report = group.status(2);
-        report.is_some_and(|it| it.reason.is_none() && it.durable >= Some(2000))
+        report.is_some_and(|it| it.reason.is_none() && it.durable >= Some(done))
     });
-    group.wait_equal(2000);
+    group.wait_equal(done);
 }

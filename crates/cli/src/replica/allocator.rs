@@ -1,6 +1,7 @@
 //! Returns freed memory to the system. mimalloc does so only inside its calls, and an idle replica makes few.
 
 use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
@@ -8,19 +9,38 @@ use electrode::without_signals;
 
 const PERIOD: Duration = Duration::from_secs(1);
 
+/// The replica's thread does its part in one of so many periods.
+const PERIODS: u64 = 3;
+
+static IS_DUE: AtomicBool = AtomicBool::new(false);
+
+/// Frees this thread's empty pages. With `purges` all free pages go back to the system at once.
+fn collect(purges: bool) {
+    // SAFETY: any thread may call it at any time; it only touches free memory.
+    #[allow(unsafe_code, reason = "the crate has no safe wrapper")]
+    unsafe {
+        libmimalloc_sys::mi_collect(purges);
+    }
+}
+
 /// Starts the thread that does it. Returning a gigabyte would stall the replica's own.
 pub(super) fn return_freed_memory() -> io::Result<()> {
     let work = || {
         // mimalloc ignores the call in a thread that has never allocated.
         drop(std::hint::black_box(Box::new(0_u8)));
-        loop {
+        for round in 1_u64.. {
             thread::sleep(PERIOD);
-            // SAFETY: any thread may call it at any time; it only touches free memory.
-            #[allow(unsafe_code, reason = "the crate has no safe wrapper")]
-            unsafe {
-                libmimalloc_sys::mi_collect(true);
-            }
+            collect(true);
+            IS_DUE.fetch_or(round.is_multiple_of(PERIODS), Ordering::Relaxed);
         }
     };
     without_signals(|| thread::Builder::new().name("purge".into()).spawn(work))?.map(drop)
+}
+
+/// For the replica's thread: only it can release its pages that another thread has emptied.
+pub(super) fn release_pages() {
+    if IS_DUE.load(Ordering::Relaxed) {
+        IS_DUE.store(false, Ordering::Relaxed);
+        collect(false);
+    }
 }

@@ -196,6 +196,8 @@ impl PolledFront for Port {
             self.0.reload();
         }
         self.0.poll(replica);
+        #[cfg(feature = "mimalloc")]
+        super::allocator::release_pages();
     }
 
     fn deadline(&self) -> Option<Time> {
