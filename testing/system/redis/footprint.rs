@@ -15,13 +15,6 @@ fn connect(group: &Group, index: usize) -> Connection {
     client.get_connection().unwrap()
 }
 
-fn is_full_run() -> bool {
-    electrode_testkit::require(
-        electrode_testkit::is_full(),
-        "it writes gigabytes, so only the gate runs it",
-    )
-}
-
 fn value(number: u32) -> Vec<u8> {
     number.to_le_bytes().repeat(VALUE_BYTES / 4)
 }
@@ -56,9 +49,6 @@ fn memory_mib(group: &Group, index: usize, name: &str) -> u64 {
 
 #[test]
 fn a_replica_that_was_away_stays_within_the_memory_limit_and_memory_returns() {
-    if !is_full_run() {
-        return;
-    }
     let mut group = Group::start_with(&[
         "--durability=disk",
         "--memory-limit-mib=256",
@@ -90,9 +80,6 @@ fn a_replica_that_was_away_stays_within_the_memory_limit_and_memory_returns() {
 
 #[test]
 fn a_start_executes_a_log_that_is_longer_than_peers_would_take() {
-    if !is_full_run() {
-        return;
-    }
     let mut group = Group::start_with(&["--durability=disk"]);
     let mut connection = connect(&group, 0);
     // These have fewer bytes in the log than in the state, so no checkpoint is due.

@@ -59,6 +59,7 @@ const GATE: &[&str] = &[
     // They take long.
     "cli/system::chaos::",
     "cli/system::compat::",
+    "cli/system::redis::footprint::a_",
     "dataplane/kernel::mutation::",
     "redis-server/lib::tests::scripts::a_script_has_limits",
     "sim/lib::exhaustive::",

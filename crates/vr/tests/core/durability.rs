@@ -476,3 +476,27 @@ fn a_primary_keeps_the_log_for_a_backup_that_is_away_up_to_a_bound() {
     }
     assert!(primary.shows().log_entries <= 8);
 }
+
+#[test]
+fn old_entries_are_dropped_unless_a_backup_lacks_them() {
+    let mut config = config(3, 0);
+    config.limits.checkpoint_bytes = 64_000;
+    let mut primary = Bench::normal(config);
+    for op in 1..=200 {
+        primary.request_nth(op, "a");
+        primary.flush();
+        primary.hear(1, prepare_ok(0, op, op));
+    }
+    for (acked, entries) in [(50, 150), (200, 64)] {
+        for _ in 0..300 {
+            primary.hear(1, prepare_ok(0, 200, 200));
+            primary.hear(2, prepare_ok(0, acked, acked));
+            primary.tick_after(10);
+        }
+        let kept = primary.shows().log_entries;
+        assert!(
+            kept <= entries && (acked == 200 || kept == entries),
+            "{kept}"
+        );
+    }
+}

@@ -308,7 +308,11 @@ impl StateMachine for Watched {
     }
 
     fn stored_settings(&self) -> Option<StoredSettings> {
-        self.machine.stored_settings()
+        // The core's share of a real limit would never be reached here.
+        self.machine.stored_settings().map(|it| StoredSettings {
+            memory_limit: it.memory_limit.map(|bytes| bytes >> 13),
+            ..it
+        })
     }
 
     fn snapshot(&self) -> Kv {

@@ -439,6 +439,7 @@ impl Operated {
                     "volatile-ttl",
                 ]),
             ),
+            5 if random.chance(500) => setting("memory-limit", random.pick(&["0", "256mb", "1gb"])),
             5 => setting("notify-keyspace-events", random.pick(&["KEA", "Kl"])),
             6 if self.read_leases.get() => setting("read-leases", random.pick(&["yes", "no"])),
             _ => (Asked::Removal, "acl deluser old".into()),
