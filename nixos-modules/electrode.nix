@@ -322,7 +322,7 @@ in
       type = lib.types.nullOr (lib.types.ints.between 256 4294967295);
       default = null;
       example = 4096;
-      description = "The limit of the replica's memory, in MiB; the process stays below 1.25 times as much. A changed value applies to the whole group. null: unlimited.";
+      description = "The limit of the replica's memory, in MiB; the process can exceed it by up to a third for a moment. A changed value applies to the whole group. null: unlimited.";
     };
 
     maxmemoryPolicy = lib.mkOption {
