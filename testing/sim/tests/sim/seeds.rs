@@ -76,6 +76,17 @@ fn a_thousand_groups_survive_their_faults_and_work_again() {
         stored > 500 * seeds() / 2,
         "kernels stored only {stored} ops"
     );
+    // A disk fails in one of fifty seeds, so a hundred may have none. Of those on disk it is one of fourteen.
+    let on_disk = all_hold(
+        |seed| plan(seed).on_disk(),
+        "--durability disk ",
+        seeds().min(50),
+    );
+    let disk_failures = reports
+        .iter()
+        .chain(&on_disk)
+        .map(|it| it.disk_failures)
+        .sum();
     // What a thousand seeds have to exceed. Fewer seeds have to exceed their share, so a hundred
     // still have every fault.
     let coverage = [
@@ -84,7 +95,7 @@ fn a_thousand_groups_survive_their_faults_and_work_again() {
         ("groups of seven", sum(|it| (it.replicas == 7).into()), 30),
         ("reads", sum(|it| it.reads), 50_000),
         ("power cuts", sum(|it| it.power_cuts), 5),
-        ("disks that failed", sum(|it| it.disk_failures), 5),
+        ("disks that failed", disk_failures, 5),
         ("damaged logs", sum(|it| it.damaged_logs), 5),
         ("sessions that expired", sum(|it| it.expired), 5),
         ("locks granted", sum(|it| it.coordinated.0), 1000),
