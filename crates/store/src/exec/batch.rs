@@ -24,7 +24,7 @@ use runner::Runner;
 pub use stage::{Mark, Stage};
 
 /// An empty batch removes so many times the usual number of expired keys: below level 3, and from then on.
-const SWEEPS: [usize; 2] = [32, 128];
+const SWEEPS: [usize; 2] = [32, 64];
 
 impl Kv {
     /// Executes an op of the Redis port.

@@ -204,7 +204,7 @@ impl<S: StateMachine> Replica<S> {
                 replica.resumes_after() == Some(replica.log.base()) && fits(&replica.log, pinned)
             };
             while self.log.base() < end && !fits(&self.log, kept) && !is_wanted(self) {
-                self.log.trim(self.log.base().next());
+                self.drop_first_entry();
             }
             match behind {
                 Some((peer, _)) if !fits(&self.log, pinned) => self.give_up_on(peer),

@@ -133,7 +133,15 @@ impl<S: StateMachine> Replica<S> {
         ];
         let end = needed.into_iter().flatten().fold(end, Ord::min);
         while self.log.base() < end && self.log.bytes() > most {
-            self.log.trim(self.log.base().next());
+            self.drop_first_entry();
         }
+    }
+
+    /// A checkpoint is of no use to a peer without the log after it, so it goes with its next entry.
+    pub(super) fn drop_first_entry(&mut self) {
+        let base = self.log.base().next();
+        self.log.trim(base);
+        self.checkpoint.take_if(|it| it.op < base);
+        self.pinned.take_if(|it| it.op < base);
     }
 }

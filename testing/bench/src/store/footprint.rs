@@ -16,6 +16,8 @@ const VALUES: [usize; 3] = [100, 16 << 10, 1_000_000];
 /// Bytes of the values in one pipeline.
 const PIPELINE_BYTES: usize = 256 << 10;
 
+const CONNECTIONS: usize = 4;
+
 /// How long memory and expired keys get to go.
 const PATIENCE: Duration = Duration::from_secs(30);
 
@@ -81,7 +83,8 @@ fn set(
         // `write` ends each line.
         command(&words).trim_end().to_owned()
     };
-    servers.write(numbers.map(line), (PIPELINE_BYTES / bytes).clamp(1, 500))
+    let pipeline = (PIPELINE_BYTES / bytes).clamp(1, 500);
+    servers.write_on(CONNECTIONS, numbers.map(line), pipeline)
 }
 
 fn keys(servers: &Servers) -> Result<u64> {

@@ -86,7 +86,7 @@ fn growth(servers: Servers, items: usize, command: fn(usize) -> String) -> Resul
     let before = servers.resident_bytes()?;
     // Every number once, in no order.
     let commands = (0..items).map(|number| command(number * 618_041 % items));
-    servers.write(commands, PIPELINE)?;
+    servers.write_on(4, commands, PIPELINE)?;
     std::thread::sleep(SETTLES);
     let after = servers.resident_bytes()?.into_iter().zip(before);
     let each = |(after, before): (u64, u64)| after.saturating_sub(before) as f64 / items as f64;

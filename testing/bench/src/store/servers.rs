@@ -261,6 +261,7 @@ impl Servers {
 
     fn open(&self, address: SocketAddr) -> Result<BufReader<TcpStream>> {
         let stream = self.client.in_namespace(|| TcpStream::connect(address))??;
+        stream.set_nodelay(true)?;
         Ok(BufReader::new(stream))
     }
 
@@ -270,18 +271,37 @@ impl Servers {
         commands: impl Iterator<Item = String>,
         pipeline: usize,
     ) -> Result<()> {
-        let (mut stream, mut commands) = (self.open(self.addresses[0])?, commands.peekable());
-        while commands.peek().is_some() {
-            let lines: Vec<String> = commands.by_ref().take(pipeline).collect();
-            let bytes = lines.join("\r\n") + "\r\n";
-            stream.get_mut().write_all(bytes.as_bytes())?;
-            for reply in (&mut stream).lines().take(lines.len()) {
-                let reply = reply?;
-                ensure!(reply.starts_with([':', '+']), "the reply is {reply}");
+        self.write_on(1, commands, pipeline)
+    }
+
+    /// The same on so many connections, each of which has one pipeline in flight.
+    pub(super) fn write_on(
+        &self,
+        connections: usize,
+        commands: impl Iterator<Item = String>,
+        pipeline: usize,
+    ) -> Result<()> {
+        let open = |_| anyhow::Ok((self.open(self.addresses[0])?, 0));
+        let mut streams = (0..connections).map(open).collect::<Result<Vec<_>>>()?;
+        let mut commands = commands.peekable();
+        while commands.peek().is_some() || streams.iter().any(|(_, due)| *due > 0) {
+            for (stream, due) in &mut streams {
+                for reply in stream.lines().take(*due) {
+                    let reply = reply?;
+                    ensure!(reply.starts_with([':', '+']), "the reply is {reply}");
+                }
+                let lines: Vec<String> = commands.by_ref().take(pipeline).collect();
+                *due = lines.len();
+                if *due > 0 {
+                    let bytes = lines.join("\r\n") + "\r\n";
+                    stream.get_mut().write_all(bytes.as_bytes())?;
+                }
             }
         }
-        stream.get_mut().write_all(b"WAIT 2 0\r\n")?;
-        Ok(stream.read_line(&mut String::new()).map(drop)?)
+        streams.iter_mut().try_for_each(|(stream, _)| {
+            stream.get_mut().write_all(b"WAIT 2 0\r\n")?;
+            Ok(stream.read_line(&mut String::new()).map(drop)?)
+        })
     }
 
     /// A connection that sends one command at each call, and waits for its replies.
@@ -291,7 +311,6 @@ impl Servers {
         values: (usize, usize),
     ) -> Result<impl FnMut() -> Result<()>> {
         let (mut stream, steps) = (self.open(self.addresses[0])?, work.steps(1, values));
-        stream.get_ref().set_nodelay(true)?;
         let mut sent = 0;
         Ok(move || {
             sent += 1;
