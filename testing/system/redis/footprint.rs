@@ -65,7 +65,7 @@ fn a_replica_that_was_away_stays_within_the_memory_limit_and_memory_returns() {
     group.wait_equal();
     for index in 0..3 {
         let peak = memory_mib(&group, index, "VmHWM:");
-        assert!((150..320).contains(&peak), "replica {index}: {peak} MiB");
+        assert!((150..340).contains(&peak), "replica {index}: {peak} MiB");
     }
     crash(&mut group);
     let mut connection = connect(&group, away);

@@ -84,7 +84,9 @@ impl<S: StateMachine> Replica<S> {
         if !self.compares() || known.is_some_and(|known| known.0 == self.commit) {
             return;
         }
-        let digest = self.machine.snapshot().digest();
+        let snapshot = self.machine.snapshot();
+        self.aging.state_bytes = snapshot.length();
+        let digest = snapshot.digest();
         let samples = &mut self.comparison.samples;
         if samples.len() == SAMPLES {
             samples.remove(0);
