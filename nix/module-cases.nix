@@ -111,6 +111,14 @@ in
 
   units = {
     plain = service (good // { acceleration = "none"; });
+    encrypted = service (
+      good
+      // {
+        groupKeyFile = "/run/keys/electrode";
+        encrypt = true;
+        requireClientKey = true;
+      }
+    );
     accelerated = service (
       good
       // {
@@ -225,6 +233,10 @@ in
       clientKeysFile = /run/keys/client-keys;
       redisUsersFile = ./stand-in.nix;
       redisTlsFile = ./stand-in.nix;
+    };
+    encryptionWithoutKey = {
+      encrypt = true;
+      requireClientKey = true;
     };
     sentinelWithoutItsPort = {
       redisRoles = true;

@@ -16,7 +16,8 @@ let
   ''
   + lib.concatMapStrings (replica: ''
     replica ${host replica.address}:${toString replica.port}
-  '') cfg.replicas;
+  '') cfg.replicas
+  + (if cfg.encrypt then "encrypt\n" else "");
   # The binary itself checks the file, while the system is built.
   configFile =
     pkgs.runCommand "electrode-config.txt"
@@ -367,6 +368,18 @@ in
       description = "The key that replicas authenticate each other with; it is passed as the systemd credential `group-key`, which the replica finds automatically. Give a string that names a file outside the Nix store.";
     };
 
+    encrypt = lib.mkOption {
+      type = lib.types.bool;
+      default = false;
+      description = "Whether replicas and native clients encrypt their messages, and refuse cleartext (docs/operating/security.md). It needs `groupKeyFile`, and implies `requireClientKey`.";
+    };
+
+    requireClientKey = lib.mkOption {
+      type = lib.types.bool;
+      default = false;
+      description = "Whether to refuse native clients that have neither a key of `clientKeysFile` nor the group's. It needs `groupKeyFile`.";
+    };
+
     openFirewall = lib.mkOption {
       type = lib.types.bool;
       default = false;
@@ -411,6 +424,8 @@ in
       (listens "metrics" "9700")
       (listens "redis" "6379")
       (listens "redisSentinel" "26379")
+      (needs "groupKeyFile" "encrypt")
+      (needs "groupKeyFile" "requireClientKey")
       (needs "redis" "redisRoles")
       (needs "redis" "redisAnnounce")
       (needs "redis" "redisSentinel")
@@ -472,6 +487,7 @@ in
             (toString each.value)
           ]) flags
           ++ lib.optional cfg.readLeases "--read-leases"
+          ++ lib.optional cfg.requireClientKey "--require-client-key"
           ++ lib.optional cfg.redisRoles "--resp-roles"
           ++ lib.optional (!cfg.kernelWrites) "--no-kernel-writes"
           ++ lib.optional (!cfg.kernelReads) "--no-kernel-reads"

@@ -7,6 +7,7 @@ mod backup;
 mod bad_links;
 mod clocks;
 mod counter;
+mod encryption;
 mod harness;
 mod in_parts;
 mod interface;

@@ -12,6 +12,7 @@ mod jobs;
 mod listeners;
 mod lock;
 mod metrics;
+mod native_port;
 mod page;
 mod programs;
 mod register;

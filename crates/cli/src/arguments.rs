@@ -85,9 +85,18 @@ pub(crate) fn client_key(given: Option<PathBuf>) -> anyhow::Result<Option<Client
         return Ok(None);
     };
     let name = file.display();
-    let text = text::read(&file, Comments::Separate).with_context(|| format!("the key {name}"))?;
-    let key = ClientKey::parse(&text).with_context(|| format!("the key {name}"))?;
-    Ok(Some(key))
+    let text = text::read(&file, Comments::Separate).map_err(anyhow::Error::from);
+    let key = text.and_then(|text| Ok(ClientKey::parse(&text)?));
+    // An operator may use the group's key.
+    let of_group = || {
+        ClientKey::of_group(
+            electrode_replica::key_files::read_group_keys(&file)
+                .ok()?
+                .own,
+        )
+    };
+    let key = key.or_else(|error| of_group().ok_or(error));
+    Ok(Some(key.with_context(|| format!("the key {name}"))?))
 }
 
 /// A duration on the command line: `5`, `0.5`, `5s`, `200ms`.

@@ -19,7 +19,7 @@ use electrode_load::bench::{
 };
 use indicatif::{ProgressBar, ProgressStyle};
 
-use crate::arguments::{Time, USAGE, client_key, config_path};
+use crate::arguments::{Time, USAGE, config_path};
 
 /// The number of clients in an open loop, if none is given: so many that requests seldom wait.
 const OPEN_LOOP_CLIENTS: usize = 64;
@@ -194,8 +194,13 @@ pub(crate) fn run(arguments: Bench) -> ExitCode {
 
 fn measure(arguments: &Bench) -> Result<BenchReport, BenchError> {
     check::arguments(arguments)?;
-    let replicas = Config::load(config_path(arguments.config.clone()))?.resolve()?;
-    let key = client_key(arguments.client_key_file.clone());
+    let config = Config::load(config_path(arguments.config.clone()))?;
+    let replicas = config.resolve()?;
+    let key = crate::connect::key_for(&config, arguments.client_key_file.as_ref());
+    let key = key.and_then(|key| match config.encrypt {
+        true => Ok(Some(electrode_client::encryption::encrypting(key)?)),
+        false => Ok(key),
+    });
     let key = key.map_err(|error| BenchError::Usage(format!("{error:#}")))?;
     let application = match arguments.op {
         Operation::Echo => Application::Null,

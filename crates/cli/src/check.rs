@@ -43,6 +43,9 @@ pub(crate) fn run(arguments: Check) -> ExitCode {
     for (index, replica) in config.replicas.iter().enumerate() {
         text.push_str(&format!("  {index}  {replica}\n"));
     }
+    if config.encrypt {
+        text.push_str("Messages are encrypted: replicas and clients need keys.\n");
+    }
     // A reader that has closed the pipe is no error.
     let _ = std::io::stdout().write_all(text.as_bytes());
     ExitCode::SUCCESS

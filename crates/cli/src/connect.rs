@@ -2,7 +2,8 @@
 
 use std::path::PathBuf;
 
-use electrode::{Client, Config};
+use anyhow::Context;
+use electrode::{Client, ClientKey, Config};
 
 use crate::arguments::{client_key, config_path};
 
@@ -15,8 +16,24 @@ pub(crate) fn connect(
     key_file: Option<&PathBuf>,
 ) -> anyhow::Result<Client> {
     let config = Config::load(config_path(config.cloned()))?;
-    Ok(match client_key(key_file.cloned())? {
+    Ok(match key_for(&config, key_file)? {
         Some(key) => Client::connect_with_key(&config, key)?,
         None => Client::connect(&config)?,
     })
+}
+
+/// The key that the options name.
+///
+/// # Errors
+/// It is wrong, or there is none and the configuration needs one.
+pub(crate) fn key_for(
+    config: &Config,
+    key_file: Option<&PathBuf>,
+) -> anyhow::Result<Option<ClientKey>> {
+    match client_key(key_file.cloned())? {
+        None if config.encrypt => None.context(
+            "the configuration says `encrypt`: give a client's key or the group's with --client-key-file",
+        ),
+        key => Ok(key),
+    }
 }

@@ -5,11 +5,13 @@
 
 mod cloud;
 mod finding;
+mod group;
 mod interface;
 mod machine;
 mod programs;
 
 use std::io::Write;
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use argh::FromArgs;
@@ -29,6 +31,11 @@ pub(crate) struct Doctor {
     #[argh(option)]
     interface: Option<String>,
 
+    /// configuration of a running group, whose ports are checked too (default: $ELECTRODE_CONFIG, then
+    /// ./config.txt if it exists)
+    #[argh(option)]
+    config: Option<PathBuf>,
+
     /// print one JSON object
     #[argh(switch)]
     json: bool,
@@ -43,6 +50,10 @@ pub(crate) fn run(arguments: Doctor) -> ExitCode {
             Finding::note("interface", "not checked")
                 .remedy("name the interface that leads to the other replicas: electrode doctor --interface eth0"),
         ),
+    }
+    let config = crate::arguments::config_path(arguments.config.clone());
+    if arguments.config.is_some() || config.exists() {
+        findings.push(group::examine(&config));
     }
     let able = findings
         .iter()

@@ -16,6 +16,7 @@ mod escape;
 mod export;
 mod import;
 mod inspect;
+mod keygen;
 mod lock;
 mod man;
 mod member;
@@ -52,6 +53,7 @@ enum Command {
     Dev(dev::Dev),
     Replica(replica::Replica),
     Check(check::Check),
+    Keygen(keygen::Keygen),
     Client(client::Client),
     Bench(bench::Bench),
     Demo(demo::Demo),
@@ -88,6 +90,7 @@ fn main() -> ExitCode {
         Command::Dev(arguments) => dev::run(&arguments),
         Command::Replica(arguments) => replica::run(arguments),
         Command::Check(arguments) => check::run(arguments),
+        Command::Keygen(arguments) => keygen::run(&arguments),
         Command::Client(arguments) => client::run(arguments),
         Command::Bench(arguments) => bench::run(arguments),
         Command::Demo(arguments) => demo::run(arguments),

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use argh::FromArgs;
+use electrode_client::GroupKey;
 use electrode_client::membership::{as_config, changed};
 use electrode_client::{Membership, MembershipError};
 use electrode_config::{Config, ResolveError};
@@ -92,11 +93,15 @@ pub(crate) fn group(
 pub(crate) fn addresses_and_key(
     config: Option<PathBuf>,
     group_key_file: Option<&Path>,
-) -> anyhow::Result<(Vec<SocketAddr>, Key)> {
+) -> anyhow::Result<(Vec<SocketAddr>, GroupKey)> {
     let config = Config::load(config_path(config))?;
     let credentials = std::env::var_os("CREDENTIALS_DIRECTORY").map(PathBuf::from);
     let keys = group_keys(group_key_file, credentials.as_deref())?;
-    Ok((known_addresses(&config)?, keys.own))
+    let (key, encrypts) = (keys.own, config.encrypt);
+    if encrypts && key == Key::UNKEYED {
+        bail!("the configuration says `encrypt`: give the group's key with --group-key-file");
+    }
+    Ok((known_addresses(&config)?, GroupKey { key, encrypts }))
 }
 
 /// The addresses at which to ask a group. A name that doesn't resolve is only a warning, since the
@@ -128,12 +133,14 @@ fn act(arguments: &Member) -> anyhow::Result<String> {
     )?;
     let epoch = group.members(ANSWER)?;
     let until = Instant::now() + arguments.timeout.0;
+    let first_line = if group.encrypts() { "encrypt\n" } else { "" };
+    let config = |epoch: &Epoch| first_line.to_owned() + &as_config(epoch);
     let epoch = match wish {
-        Wish::List if arguments.as_config => return Ok(as_config(&epoch)),
+        Wish::List if arguments.as_config => return Ok(config(&epoch)),
         Wish::List => return Ok(table(&epoch)),
         Wish::Add(address) => {
             let (epoch, index) = group.add_learner(&epoch, address, ANSWER)?;
-            let (table, start) = (table(&epoch), how_to_start(&epoch, index));
+            let (table, start) = (table(&epoch), how_to_start(&config(&epoch), index));
             return Ok(format!(
                 "{table}{start}When it has caught up, give it a vote: electrode member promote {index}\n"
             ));
@@ -149,7 +156,7 @@ fn act(arguments: &Member) -> anyhow::Result<String> {
         Wish::Replace(index, address) => {
             changed(&epoch, None, Some(index))?;
             let (epoch, new) = group.add_learner(&epoch, address, ANSWER)?;
-            eprint!("{}", how_to_start(&epoch, new));
+            eprint!("{}", how_to_start(&config(&epoch), new));
             eprintln!(
                 "Replica {index} is removed when the new one has caught up; this command waits for that and promotes it."
             );
@@ -189,8 +196,7 @@ fn resolve(word: &str) -> anyhow::Result<SocketAddr> {
         .with_context(|| format!("{word}: expected a host and a port"))
 }
 
-fn how_to_start(epoch: &Epoch, index: ReplicaId) -> String {
-    let config = as_config(epoch);
+fn how_to_start(config: &str, index: ReplicaId) -> String {
     format!(
         "\nReplica {index} is a learner now. Start it on its machine, with an empty state directory, --index {index}, the \
          options of the others, and this configuration:\n\n{config}\n"

@@ -101,6 +101,11 @@ pub(crate) struct Replica {
     #[argh(option)]
     client_keys: Option<PathBuf>,
 
+    /// refuse native clients that have neither a key of --client-keys nor the group key; the line `encrypt` in the
+    /// configuration implies it
+    #[argh(switch)]
+    require_client_key: bool,
+
     /// address on which to serve the status page, Prometheus metrics and health checks, for example 127.0.0.1:9100
     #[argh(option)]
     http: Option<SocketAddr>,
@@ -403,6 +408,7 @@ fn builder<S: StateMachine>(
         .durability(arguments.durability)
         .read_leases(arguments.read_leases)
         .bootstrap(arguments.bootstrap)
+        .require_client_key(arguments.require_client_key)
         .busy_poll(arguments.busy_poll)
         .batching(!arguments.no_batching)
         .kernel_writes(!arguments.no_kernel_writes)

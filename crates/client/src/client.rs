@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use electrode_transport::Endpoint;
 use electrode_vr::{Epoch, MAX_REPLICAS, OpNumber, ReplicaId, Time};
 use electrode_wire::pack::{is_train, join};
-use electrode_wire::{ClientKey, Key, MAX_DATAGRAM, decode_challenge, decode_reply_by, peek};
+use electrode_wire::{ClientKey, MAX_DATAGRAM, decode_challenge, open_reply, peek};
 use futures_channel::oneshot;
 use smol::channel::{Receiver, Sender};
 use smol::future::FutureExt;
@@ -186,6 +186,8 @@ impl Client {
         let (tcp, events) = streams().map_err(|error| ConnectError::Socket { address, error })?;
         let (sooner, told) = smol::channel::bounded(1);
         let tasks = Arc::new(Tasks::default());
+        let mut endpoint = Endpoint::new(parts_of_client());
+        endpoint.set_key(options.key.as_ref());
         let shared = Arc::new(Shared {
             started: Instant::now(),
             tasks: Arc::downgrade(&tasks),
@@ -195,7 +197,7 @@ impl Client {
                 peers: vec![None; MAX_REPLICAS],
                 routes: Routes::new(&options.replicas),
                 resolve_at: Time(0),
-                endpoint: Endpoint::new(parts_of_client()),
+                endpoint,
                 tcp,
                 waiting: HashMap::new(),
                 next_token: 0,
@@ -375,7 +377,7 @@ fn take(
     (now, from): (Time, ReplicaId),
     message: &[u8],
 ) {
-    match decode_reply_by(key.map_or(&Key::UNKEYED, ClientKey::key), message) {
+    match open_reply(key, message, &mut Vec::new()) {
         Ok(reply) => {
             if let Some(done) = session.on_reply(now, from, &reply)
                 && let Some(answer) = waiting.remove(&done.token)

@@ -12,7 +12,10 @@ use std::time::{Duration, Instant};
 use electrode_parts::Parts;
 use electrode_transport::Endpoint;
 use electrode_vr::{MAX_REPLICAS, Time};
-use electrode_wire::{CLIENT, Cookie, Key, Question, decode_challenge, peek, put_cookie};
+use electrode_wire::{
+    CLIENT, ClientKey, Cookie, Key, Question, ReplyView, decode_challenge, open_reply, peek,
+    put_cookie,
+};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 use rustix::net::sockopt::{
@@ -44,6 +47,8 @@ pub struct Datagrams {
     asked: HashMap<SocketAddr, (Cookie, Vec<u8>)>,
     began: Instant,
     buffer: Vec<u8>,
+    /// The key of the questions, if they have one.
+    key: Option<ClientKey>,
 }
 
 /// Makes a socket's datagrams leave with "don't fragment" set; `ipv6` is its family. The kernel's
@@ -96,7 +101,27 @@ impl Datagrams {
             asked: HashMap::new(),
             began: Instant::now(),
             buffer: vec![0; BUFFER_BYTES],
+            key: None,
         })
+    }
+
+    /// The same socket, for requests with this key.
+    pub(crate) fn with_key(mut self, key: Option<ClientKey>) -> Datagrams {
+        self.endpoint.set_key(key.as_ref());
+        Datagrams { key, ..self }
+    }
+
+    pub(crate) fn encrypts(&self) -> bool {
+        self.key.as_ref().is_some_and(ClientKey::encrypts)
+    }
+
+    /// Reads a message as the reply to such a request. `buffer` takes its cleartext.
+    pub(crate) fn reply<'a>(
+        &self,
+        message: &'a [u8],
+        buffer: &'a mut Vec<u8>,
+    ) -> Option<ReplyView<'a>> {
+        open_reply(self.key.as_ref(), message, buffer).ok()
     }
 
     /// Sends an encoded question with the replica's last cookie. If the replica answers with a new
@@ -114,11 +139,14 @@ impl Datagrams {
         last.extend_from_slice(message);
         put_cookie(last, *cookie);
         let message = last.clone();
-        self.send_as_it_is(&message, to)
+        self.send_with_key(message, to)
     }
 
-    fn send_as_it_is(&mut self, message: &[u8], to: SocketAddr) -> io::Result<()> {
-        self.flush(Some((to, message)))
+    fn send_with_key(&mut self, mut message: Vec<u8>, to: SocketAddr) -> io::Result<()> {
+        if let Some(key) = &self.key {
+            key.protect(&mut message);
+        }
+        self.flush(Some((to, &message)))
     }
 
     /// Sends this message, and all that is due.
@@ -203,7 +231,7 @@ impl Datagrams {
             put_cookie(last, cookie);
             let message = last.clone();
             // If it can't be sent, the caller asks again after its time-out.
-            let _ = self.send_as_it_is(&message, from);
+            let _ = self.send_with_key(message, from);
         }
     }
 

@@ -8,6 +8,7 @@
 
 mod client;
 pub mod datagrams;
+pub mod encryption;
 mod error;
 mod load;
 pub mod membership;
@@ -22,6 +23,7 @@ pub mod unbatched;
 
 pub use client::{Client, ConnectError, Options};
 pub use electrode_wire::ClientKey;
+pub use encryption::{EncryptionError, GroupKey};
 pub use error::RequestError;
 pub use membership::{Membership, MembershipError};
 pub use routes::Resolver;

@@ -16,10 +16,11 @@ use electrode_vr::{
     ClientId, Epoch, GroupId, GroupReply, MAX_REPLICAS, Member, Members, ReplicaId, RequestNumber,
     Standing, Token, View, Wish,
 };
+use electrode_wire::peek;
 use electrode_wire::{CLIENT, Cookie, Envelope, Key, Question, ReplyRef, encode_request, proof};
-use electrode_wire::{decode_reply, peek};
 
 use crate::datagrams::Datagrams;
+use crate::{EncryptionError, GroupKey};
 
 pub use changes::{as_config, changed};
 
@@ -61,6 +62,9 @@ pub enum MembershipError {
     /// Somebody else changed the members first.
     #[error("the members were changed meanwhile: list them, and try again")]
     Overtaken,
+    /// The requests can't be encrypted.
+    #[error(transparent)]
+    Encryption(#[from] EncryptionError),
     /// The kernel gives no socket.
     #[error("a socket: {0}")]
     Socket(#[from] io::Error),
@@ -82,17 +86,27 @@ impl Membership {
     ///
     /// # Errors
     /// The kernel gives no socket.
-    pub fn new(addresses: &[SocketAddr], key: Key) -> Result<Membership, MembershipError> {
+    pub fn new(
+        addresses: &[SocketAddr],
+        key: impl Into<GroupKey>,
+    ) -> Result<Membership, MembershipError> {
+        let key = key.into();
         let known = addresses.iter().filter(|address| address.port() != 0);
         let addresses: Vec<SocketAddr> = known.copied().collect();
         let first = addresses.first().ok_or(MembershipError::Silent)?;
         Ok(Membership {
-            socket: Datagrams::towards(*first)?,
-            key,
+            socket: Datagrams::towards(*first)?.with_key(key.encrypting()?),
+            key: key.key,
             group: GroupId(0),
             addresses,
             view: View(0),
         })
+    }
+
+    /// Whether its requests are encrypted.
+    #[must_use]
+    pub fn encrypts(&self) -> bool {
+        self.socket.encrypts()
     }
 
     /// The group; 0 before a replica has answered.
@@ -316,7 +330,8 @@ impl Membership {
         until: Instant,
     ) -> Result<Option<(Answer, View)>, MembershipError> {
         while let Some((message, _)) = self.socket.receive(until)? {
-            let Ok(reply) = decode_reply(&message) else {
+            let mut clear = Vec::new();
+            let Some(reply) = self.socket.reply(&message, &mut clear) else {
                 continue;
             };
             // The proof may have been made for a group that wasn't known yet.

@@ -147,15 +147,10 @@ pub struct Transmit<'a> {
 impl Transmit<'_> {
     /// Encodes it in place of what is in `datagram`, signed if there is a key.
     pub fn encode(&self, key: Option<&ClientKey>, datagram: &mut Vec<u8>) {
-        encode_request(
-            &self.envelope,
-            self.question,
-            self.cookie,
-            self.op,
-            datagram,
-        );
-        if let Some(key) = key {
-            key.sign(datagram);
+        let (envelope, question, cookie) = (&self.envelope, self.question, self.cookie);
+        match key {
+            Some(key) => key.encode_request(envelope, question, cookie, self.op, datagram),
+            None => encode_request(envelope, question, cookie, self.op, datagram),
         }
     }
 }

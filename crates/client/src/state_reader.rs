@@ -13,8 +13,8 @@ use std::time::{Duration, Instant};
 use electrode_vr::{
     ClientId, Digest, GroupId, GroupReply, Nonce, OpNumber, RequestNumber, Shown, Token, Wish,
 };
+use electrode_wire::peek;
 use electrode_wire::{CLIENT, Cookie, Envelope, Key, Question, ReplyRef, encode_request, proof};
-use electrode_wire::{decode_reply, peek};
 
 use crate::datagrams::Datagrams;
 use crate::membership::MembershipError;
@@ -65,14 +65,14 @@ impl StateReader {
     pub fn begin(
         replica: SocketAddr,
         group: GroupId,
-        key: Key,
+        key: crate::GroupKey,
         from: Option<OpNumber>,
         patience: Duration,
     ) -> Result<StateReader, MembershipError> {
         let mut reader = StateReader {
-            socket: Datagrams::towards(replica)?,
+            socket: Datagrams::towards(replica)?.with_key(key.encrypting()?),
             replica,
-            key,
+            key: key.key,
             group,
             name: Nonce(RandomState::new().hash_one(0)),
             checkpoint: Shown {
@@ -228,7 +228,8 @@ impl StateReader {
     /// The next answer, and the token of its question.
     fn answer(&mut self, until: Instant) -> Result<Option<(Token, GroupReply)>, MembershipError> {
         while let Some((message, from)) = self.socket.receive(until)? {
-            let Ok(reply) = decode_reply(&message) else {
+            let mut clear = Vec::new();
+            let Some(reply) = self.socket.reply(&message, &mut clear) else {
                 continue;
             };
             let of_group = peek(&message).is_ok_and(|it| it.group.get() == self.group.0);

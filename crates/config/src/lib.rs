@@ -9,7 +9,7 @@
 //! ```
 //! `f` is the number of failures that the group survives. It may be left out, and the group may then
 //! have any size from 1 on. After a change of the members, `replica none` keeps the place of one that
-//! was removed.
+//! was removed. A line `encrypt` has replicas and clients encrypt their messages.
 //!
 //! Parsing uses neither the network nor a resolver; only [`Config::resolve`] does.
 
@@ -40,6 +40,8 @@ pub struct Config {
     pub replicas: Vec<Endpoint>,
     /// Warnings about settings that are allowed but risky, each a line `file:line:column: message`.
     pub warnings: Vec<String>,
+    /// Whether replicas and clients encrypt their messages, and take no cleartext: the line `encrypt`.
+    pub encrypt: bool,
     /// The name of the file, for later errors.
     file: String,
     /// The line of each replica in the file, from 1.
@@ -72,6 +74,9 @@ impl fmt::Display for Config {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.replicas.len() == 2 * self.f + 1 {
             writeln!(f, "f {}", self.f)?;
+        }
+        if self.encrypt {
+            writeln!(f, "encrypt")?;
         }
         self.replicas
             .iter()

@@ -114,6 +114,7 @@ impl ConfigError {
 struct Group {
     f: Option<(usize, Place)>,
     replicas: Vec<(Endpoint, Place)>,
+    encrypt: bool,
 }
 
 impl Group {
@@ -125,7 +126,14 @@ impl Group {
         let what = match keyword.to_ascii_lowercase().as_str() {
             "f" => "a number, the failures to tolerate",
             "replica" => "host:port",
-            _ => return Err(line.unexpected(at, "`f` or `replica`", keyword)),
+            "encrypt" => {
+                self.encrypt = true;
+                let extra = words.next();
+                return extra.map_or(Ok(()), |(at, it)| {
+                    Err(line.unexpected(at, "the end of the line", it))
+                });
+            }
+            _ => return Err(line.unexpected(at, "`f`, `replica` or `encrypt`", keyword)),
         };
         let end = line.text.trim_end().len();
         let Some((value_at, value)) = words.next() else {
@@ -220,6 +228,7 @@ impl Group {
             f,
             replicas,
             warnings,
+            encrypt: self.encrypt,
             file: file.to_owned(),
             lines,
         })

@@ -49,6 +49,14 @@ fn comments_blank_lines_tabs_and_a_last_line_without_newline_are_fine() {
 }
 
 #[test]
+fn the_line_encrypt_is_kept_and_takes_no_value() {
+    assert!(!parse("replica a:1\n").unwrap().encrypt);
+    let config = parse("replica a:1\nencrypt # everything\n").unwrap();
+    assert!(config.encrypt && parse(&config.to_string()).unwrap().encrypt);
+    assert!(refused("encrypt no\nreplica a:1\n").starts_with("config.txt:1:9: expected the end"));
+}
+
+#[test]
 fn a_single_replica_is_allowed_with_a_warning() {
     let config = parse("f 0\nreplica a:1\n").unwrap();
     assert_eq!(
@@ -139,11 +147,11 @@ fn errors_name_the_place_and_what_was_expected() {
         ),
         (
             "f\u{200b} 1\n",
-            "config.txt:1:1: expected `f` or `replica`, found `f\\u{200b}`",
+            "config.txt:1:1: expected `f`, `replica` or `encrypt`, found `f\\u{200b}`",
         ),
         (
             "é 1\n",
-            "config.txt:1:1: expected `f` or `replica`, found `é`",
+            "config.txt:1:1: expected `f`, `replica` or `encrypt`, found `é`",
         ),
         (
             "replica\n",

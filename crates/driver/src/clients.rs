@@ -21,6 +21,8 @@ pub(crate) struct Known {
     pub(crate) address: SocketAddr,
     /// The number of the key that signed it; 0: none.
     pub(crate) key: u32,
+    /// Whether it was encrypted, so that the answer has to be.
+    pub(crate) encrypts: bool,
     /// Whether the answer may come in a pack.
     pub(crate) packs: bool,
     /// Whether the answer is to name the op's number.
@@ -80,6 +82,7 @@ mod tests {
         Known {
             address: SocketAddr::from(([127, 0, 0, 1], port)),
             key: 0,
+            encrypts: false,
             packs: false,
             numbers: false,
         }

@@ -5,26 +5,29 @@ mod admins;
 mod candidates;
 mod claims;
 mod cookies;
+mod encryption;
 mod in_parts;
+mod keyring;
 mod members;
 mod roster;
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use electrode_parts::Parts;
 use electrode_vr::rules::{Rule, kept};
 use electrode_vr::{
-    ClientId, Entry, Epoch, GroupId, Members, Message, Nonce, Prepare, QuotaClass, ReplicaId,
-    Reply, RequestNumber, Start, StateMachine, Time, Token, View,
+    ClientId, Entry, Epoch, GroupId, Members, Message, Nonce, OpNumber, Prepare, QuotaClass,
+    ReplicaId, Reply, RequestNumber, Start, StateMachine, Time, Token, View,
 };
 use electrode_wire::admission::Refusal;
 use electrode_wire::part::is_part;
 use electrode_wire::slice::{Joined, is_slice, read_slice};
 use electrode_wire::{
-    ClientKeys, Cookie, DecodeError, Envelope, FLAG_AGAIN, FLAG_KERNEL, FLAG_NUMBER, FLAG_PACKS,
-    Key, Keys, Kind, Packet, Question, Rights, check, decode, encode_message, encode_reply_of,
-    peek, proof, read_verified,
+    Cipher, ClientKeys, Cookie, DecodeError, Envelope, FLAG_AGAIN, FLAG_KERNEL, FLAG_NUMBER,
+    FLAG_PACKS, Key, Keys, Kind, Packet, Question, Rights, Salts, check, encode_reply_of, peek,
+    proof, read_verified, write_reply,
 };
 
 use crate::clients::{Caller, Clients, Known};
@@ -32,6 +35,8 @@ use crate::{ReplyTo, Stopped};
 pub(crate) use candidates::Candidate;
 pub use cookies::Secret;
 pub(crate) use in_parts::Packets;
+pub use keyring::Encryption;
+use keyring::Keyring;
 use roster::Roster;
 
 /// The address of a replica that doesn't exist. Nothing comes from there.
@@ -42,7 +47,14 @@ pub const NOWHERE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED
 #[derive(Clone, Debug)]
 pub struct Door {
     index: ReplicaId,
-    keys: Keys,
+    keyring: Keyring,
+    /// Whether it has begun to encrypt, and the programs have yet to get those keys.
+    pub(crate) began_to_encrypt: bool,
+    clients_must_encrypt: bool,
+    /// Of the clients' keys that have encrypted, by their numbers.
+    client_ciphers: BTreeMap<u32, Cipher>,
+    /// The last Prepare that left in slices.
+    sliced: (View, OpNumber),
     secret: Secret,
     /// The address and cookie that were last found right, and the slot of that time.
     proven: Option<(SocketAddr, Cookie, u64)>,
@@ -159,11 +171,15 @@ impl Door {
             Start::Recover(promise) => promise.group,
             Start::New | Start::Bootstrap(_) => GroupId(0),
         };
-        let keys = keys.into();
+        let keyring = Keyring::new(keys.into(), Salts::new(secret.0));
         let mut door = Door {
             index,
-            keys,
-            admins: admins::Admins::of(keys),
+            admins: admins::Admins::of(&keyring),
+            keyring,
+            began_to_encrypt: false,
+            clients_must_encrypt: false,
+            client_ciphers: BTreeMap::new(),
+            sliced: Default::default(),
             secret,
             proven: None,
             group,
@@ -196,7 +212,7 @@ impl Door {
     /// The group's keys.
     #[must_use]
     pub fn keys(&self) -> Keys {
-        self.keys
+        self.keyring.keys()
     }
 
     /// The keys of clients, if they need some.
@@ -218,13 +234,18 @@ impl Door {
     /// From now on these are the keys of clients.
     pub fn set_client_keys(&mut self, keys: Option<Arc<ClientKeys>>) {
         self.client_keys = keys;
+        // Requests that wait for their commit keep their ciphers.
+        let mut ciphers = std::mem::take(&mut self.client_ciphers);
+        ciphers.retain(|id, cipher| self.key_of(*id) == Some(&cipher.secret()));
+        self.client_ciphers = ciphers;
     }
 
     /// From now on these are the group's keys.
     pub(crate) fn set_keys(&mut self, keys: Keys) {
-        (self.keys, self.admins) = (keys, admins::Admins::of(keys));
+        self.keyring.set_keys(keys);
+        self.admins = admins::Admins::of(&self.keyring);
         if let Some(parts) = &mut self.parts {
-            parts.set_key(keys.own);
+            parts.set_key(self.keyring.signing().own);
         }
     }
 
@@ -272,19 +293,33 @@ impl Door {
         if is_slice(bytes) {
             return self.open_slice(bytes, source);
         }
-        let client = self.client_of(bytes)?;
-        let decoded = match client {
-            0 => self.keys.open(|key| decode(bytes, key)),
-            _ => read_verified(bytes),
+        let (((envelope, packet), encrypts), client) = match self.open_encrypted_request(bytes)? {
+            Some((decoded, client)) => ((decoded, true), client),
+            None => match self.client_of(bytes)? {
+                0 => (self.keyring.open(bytes)?, 0),
+                client => (
+                    (read_verified(bytes).map_err(Refusal::Undecodable)?, false),
+                    client,
+                ),
+            },
         };
-        let (envelope, packet) = decoded.map_err(Refusal::Undecodable)?;
         self.admit(&envelope, &packet, source)?;
         let packs = envelope.flags & FLAG_PACKS;
+        // A request without a key passes with any of the group's.
+        let is_encrypted = encrypts && client != 0;
         match packet {
-            Packet::Message(message) => Ok(Received::Message {
-                from: ReplicaId(envelope.sender),
-                message,
-            }),
+            Packet::Message(message) => {
+                if encrypts {
+                    self.follow_encrypting_peer();
+                }
+                let from = ReplicaId(envelope.sender);
+                Ok(Received::Message { from, message })
+            }
+            Packet::Request { question, .. }
+                if !is_encrypted && !self.allows_cleartext(question) =>
+            {
+                Err(Refusal::Cleartext)
+            }
             Packet::Request {
                 question, cookie, ..
             } if !self.is_proven(source, cookie) => Ok(self.challenge(question, source, packs)),
@@ -293,12 +328,15 @@ impl Door {
                 cookie,
                 op,
             } => {
-                if envelope.flags & (FLAG_KERNEL | FLAG_AGAIN) != 0 {
+                // The programs neither encrypt nor decrypt.
+                let is_clear = !is_encrypted && self.encryption() == Encryption::Off;
+                if is_clear && envelope.flags & (FLAG_KERNEL | FLAG_AGAIN) != 0 {
                     self.note_candidate(&envelope, question, cookie, source, client);
                 }
                 let source = Known {
                     address: source,
                     key: client,
+                    encrypts: is_encrypted,
                     packs: packs != 0 || !kept(Rule::CoalescedOnRequest),
                     numbers: envelope.flags & FLAG_NUMBER != 0,
                 };
@@ -423,7 +461,8 @@ impl Door {
             return Ok(Received::Register { token, class });
         }
         if client == ClientId::GROUP && !request.is_read() {
-            let mut keys = [Some(self.keys.own), self.keys.other].into_iter().flatten();
+            let Keys { own, other } = self.keys();
+            let mut keys = [Some(own), other].into_iter().flatten();
             if !keys.any(|key| token == proof(&key, self.group, request, &op)) {
                 return Err(Refusal::NoKey);
             }
@@ -458,7 +497,7 @@ impl Door {
         } else {
             record
         };
-        match read_verified(whole) {
+        match self.keyring.read_verified(whole) {
             Ok((_, Packet::Message(Message::Prepare(prepare)))) => Ok(Some(prepare)),
             Ok(_) => Err(bad(&"another kind of message")),
             Err(error) => Err(bad(&error)),
@@ -478,7 +517,7 @@ impl Door {
 
     /// Encodes a message for other replicas, in place of what is in `out`.
     pub fn encode_message(&self, flags: u8, message: &Message, out: &mut Vec<u8>) {
-        encode_message(&self.envelope(flags), &self.keys.own, message, out);
+        self.keyring.encode(&self.envelope(flags), message, out);
     }
 
     /// Encodes a reply to a client, in place of what is in `out`.
@@ -492,10 +531,26 @@ impl Door {
         } = reply;
         let has_keys = self.client_keys.is_some() || !self.admins.is_empty();
         let known = has_keys.then(|| self.clients.known((question.client, question.token)));
-        let key = known.flatten().and_then(|known| self.key_of(known.key));
-        let key = key.unwrap_or(&Key::UNKEYED);
-        let flags = if packs { FLAG_PACKS } else { 0 };
-        encode_reply_of(&self.envelope(flags), key, view, question, (reply, op), out);
+        let (known, envelope) = (known.flatten(), self.envelope(u8::from(packs) * FLAG_PACKS));
+        let encrypting = known.filter(|known| known.encrypts);
+        if let Some(cipher) = encrypting.and_then(|known| self.cipher_of(known.key)) {
+            write_reply(&envelope, view, question, (reply, op), out);
+            return cipher.encrypt(out);
+        }
+        // The client's key may be gone, or somebody else has named its session since.
+        let reply = match encrypting.is_none() && self.allows_cleartext(question) {
+            true => (reply, op),
+            false => (&Reply::Unavailable, None),
+        };
+        let key = known.and_then(|known| self.key_of(known.key));
+        encode_reply_of(
+            &envelope,
+            key.unwrap_or(&Key::UNKEYED),
+            view,
+            question,
+            reply,
+            out,
+        );
     }
 
     /// The envelope with which every message of this replica begins.

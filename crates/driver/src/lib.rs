@@ -34,7 +34,7 @@ mod driver;
 mod stopped;
 mod system;
 
-pub use door::{Door, NOWHERE, Received, Secret};
+pub use door::{Door, Encryption, NOWHERE, Received, Secret};
 pub use driver::{
     Armed, BATCH, Counts, DISK_HANGS, DISK_RESEND, Driver, Front, Gate, HELD, HELD_BYTES, HELD_FOR,
     Local, Ready, Rest, Setup, Taken,

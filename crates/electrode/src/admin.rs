@@ -9,8 +9,8 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use electrode_client::Membership;
 use electrode_client::membership::changed;
+use electrode_client::{GroupKey, Membership};
 use electrode_replica::query;
 use electrode_vr::{Epoch, ReplicaId};
 use electrode_wire::Key;
@@ -33,7 +33,7 @@ pub use members::{Member, Members};
 pub struct Admin {
     /// By index; port 0 where there is no replica.
     addresses: Vec<SocketAddr>,
-    key: Key,
+    key: GroupKey,
     timeout: Duration,
 }
 
@@ -60,7 +60,10 @@ impl Admin {
     pub(crate) fn with_key(config: &Config, key: Key) -> Result<Admin, AdminError> {
         Ok(Admin {
             addresses: known_addresses(config)?,
-            key,
+            key: GroupKey {
+                key,
+                encrypts: config.encrypt,
+            },
             timeout: Duration::from_secs(10),
         })
     }
@@ -168,7 +171,7 @@ impl Admin {
     }
 
     fn follow(&mut self, epoch: &Epoch) -> Result<Members, AdminError> {
-        let members = Members::of(epoch)?;
+        let members = Members::of(epoch, self.key.encrypts)?;
         self.addresses = members.config().resolve()?;
         Ok(members)
     }

@@ -32,6 +32,7 @@ pub struct Builder<S> {
     interface: Option<String>,
     key_file: Option<PathBuf>,
     client_keys: Option<PathBuf>,
+    require_client_key: bool,
     read_leases: bool,
     bootstrap: bool,
     metrics: Option<SocketAddr>,
@@ -67,6 +68,7 @@ impl<S: StateMachine> Builder<S> {
             interface: None,
             key_file: None,
             client_keys: None,
+            require_client_key: false,
             read_leases: false,
             bootstrap: false,
             metrics: None,
@@ -159,6 +161,13 @@ impl<S: StateMachine> Builder<S> {
     /// `prefix=TEXT`. By default clients need no key.
     pub fn client_keys_file(mut self, file: impl Into<PathBuf>) -> Self {
         self.client_keys = Some(file.into());
+        self
+    }
+
+    /// Whether to refuse every client that has neither a key of [`Builder::client_keys_file`] nor the
+    /// group's key. It needs [`Builder::group_key_file`]. The line `encrypt` in the configuration implies it.
+    pub fn require_client_key(mut self, require: bool) -> Self {
+        self.require_client_key = require;
         self
     }
 
@@ -351,6 +360,8 @@ impl<S: StateMachine> Builder<S> {
             keys,
             key_file: self.key_file,
             client_keys: self.client_keys,
+            require_client_key: self.require_client_key,
+            encrypt: config.encrypt,
             app: self.name,
             accelerate: self.accelerate,
             interface: self.interface,
@@ -418,6 +429,7 @@ impl<P: Release> Builder<P> {
             interface: self.interface,
             key_file: self.key_file,
             client_keys: self.client_keys,
+            require_client_key: self.require_client_key,
             read_leases: self.read_leases,
             bootstrap: self.bootstrap,
             metrics: self.metrics,

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use electrode_client::encryption::encrypting;
 use electrode_client::{ClientKey, Options, Resolver};
 use electrode_config::Config;
 
@@ -26,23 +27,30 @@ impl Client {
     /// the system's resolver if the configuration has names instead of addresses.
     ///
     /// # Errors
-    /// A name can't be resolved, or the system provides no sockets.
+    /// A name can't be resolved, the system provides no sockets, or the configuration says `encrypt`.
     pub fn connect(config: &Config) -> Result<Client, ConnectError> {
-        Client::with_options(options(config)?)
+        Client::with_key(config, None)
     }
 
-    /// The same for a group whose clients have keys.
+    /// The same for a group whose clients have keys. If the configuration says `encrypt`, requests and
+    /// replies are encrypted with the key.
     ///
     /// # Errors
-    /// As [`Client::connect`].
+    /// As [`Client::connect`], but `encrypt` only needs the feature `encryption`.
     pub fn connect_with_key(config: &Config, key: ClientKey) -> Result<Client, ConnectError> {
-        Client::with_options(Options {
-            key: Some(key),
-            ..options(config)?
-        })
+        Client::with_key(config, Some(key))
     }
 
-    fn with_options(options: Options) -> Result<Client, ConnectError> {
+    fn with_key(config: &Config, key: Option<ClientKey>) -> Result<Client, ConnectError> {
+        let key = if config.encrypt {
+            Some(encrypting(key)?)
+        } else {
+            key
+        };
+        let options = Options {
+            key,
+            ..options(config)?
+        };
         let deadline = options.deadline;
         let inner = electrode_client::Client::connect(options)?;
         Ok(Client { inner, deadline })

@@ -121,6 +121,9 @@ pub enum ConnectError {
     /// The system provides no socket.
     #[error(transparent)]
     Socket(#[from] SocketError),
+    /// The configuration says `encrypt`, and this client can't.
+    #[error(transparent)]
+    Encryption(#[from] crate::EncryptionError),
 }
 
 /// Why the replicas' status can't be requested.

@@ -75,7 +75,7 @@ pub mod typed;
 pub use admin::{Admin, AdminError, Backup, Inspection, Member, Members, StoredState, inspect};
 pub use builder::Builder;
 pub use client::Client;
-pub use electrode_client::{ClientKey, ConnectError as SocketError, RequestError};
+pub use electrode_client::{ClientKey, ConnectError as SocketError, EncryptionError, RequestError};
 pub use electrode_config::{Config, ConfigError, Endpoint, Place, ResolveError};
 pub use electrode_replica::{
     Accelerate, Accelerated, DivergenceReport, DriverReport, Log, PeerReport, Programs, Role,

@@ -10,7 +10,7 @@ use electrode_wire::header::{FLAG_AGAIN, FLAG_CLIENT};
 use electrode_wire::part::{
     Missing, Part, PartPacket, decode_part, encode_missing, encode_part, flags_of, is_part,
 };
-use electrode_wire::{Envelope, HEADER_BYTES, Header, Key, check};
+use electrode_wire::{ClientKey, Envelope, HEADER_BYTES, Header, Key, check};
 use zerocopy::FromBytes;
 
 use crate::paths::{Paths, SAID, SMALL, SMALLEST, full};
@@ -110,6 +110,8 @@ pub type Bounds = [(&'static str, usize, usize); 5];
 pub struct Parts {
     sender: u8,
     key: Key,
+    /// A client's key, which signs its replies.
+    client_key: Option<ClientKey>,
     /// Key of the message ids. An id is a keyed hash of `made`, so nobody can guess one.
     secret: Key,
     made: u64,
@@ -136,6 +138,7 @@ impl Parts {
         Parts {
             sender,
             key,
+            client_key: None,
             secret: Key(secret),
             made: 0,
             paths: Paths::default(),
@@ -450,6 +453,13 @@ impl Parts {
             .min()
     }
 
+    /// For a client: its requests have this key from now on.
+    pub fn set_client_key(&mut self, key: Option<&ClientKey>) {
+        if self.client_key.as_ref() != key {
+            self.client_key = key.cloned();
+        }
+    }
+
     /// For a client: takes a datagram. Returns the message that it is, or that it completes.
     pub fn receive<'a>(
         &'a mut self,
@@ -469,7 +479,7 @@ impl Parts {
             PartPacket::Part(part) if part.envelope.flags & FLAG_CLIENT == 0 => None,
             PartPacket::Part(part) => {
                 let whole = self.take(now, source, &part).ok()??;
-                if !is_sound(self.bytes(whole)) {
+                if !is_sound(self.bytes(whole), self.client_key.as_ref()) {
                     self.forget(whole);
                     return None;
                 }
@@ -509,9 +519,10 @@ pub struct Whole {
 
 /// Whether a message from or to a client has the right check: one of its parts may have been
 /// forged.
-fn is_sound(message: &[u8]) -> bool {
+fn is_sound(message: &[u8], key: Option<&ClientKey>) -> bool {
     let header = Header::ref_from_prefix(message);
-    header.is_ok_and(|(header, _)| check(&Key::UNKEYED, message) == header.check.get())
+    key.is_some_and(|key| key.has_signed(message))
+        || header.is_ok_and(|(header, _)| check(&Key::UNKEYED, message) == header.check.get())
 }
 
 fn channel(flags: u8) -> usize {

@@ -6,8 +6,9 @@ use std::net::SocketAddr;
 use std::ops::Range;
 
 use electrode_vr::rules::{Rule, kept};
+use electrode_wire::cipher::Trailer;
 use electrode_wire::part::Missing;
-use electrode_wire::{HEADER_BYTES, Header};
+use electrode_wire::{HEADER_BYTES, Header, Kind};
 use zerocopy::FromBytes;
 
 use crate::paths::{Identity, SMALL, identity};
@@ -179,7 +180,8 @@ impl Sent {
         }
         let id = *self.newest.get(&name?)?;
         let before = self.messages.get(&id)?;
-        (before.bytes[HEADER_BYTES..] == bytes[HEADER_BYTES..]).then_some(id)
+        let is_same = before.bytes[HEADER_BYTES..] == bytes[HEADER_BYTES..];
+        (is_same || is_encrypted_again(&before.bytes, bytes)).then_some(id)
     }
 
     /// The ranges that answer a question. Only addresses that the message was sent to get an
@@ -231,6 +233,19 @@ impl Sent {
             much_was_lost: length > LONG && lost > length / 8,
         })
     }
+}
+
+/// Whether two messages of one name are encryptions of the same, which differ by their nonces. Only of these
+/// kinds the name says so. Either reply to a repeated read is a right one.
+fn is_encrypted_again(before: &[u8], now: &[u8]) -> bool {
+    let salt = |message| {
+        let (header, _) = Header::ref_from_prefix(message).ok()?;
+        let kind = Kind::try_from(header.kind);
+        let is_named = matches!(kind, Ok(Kind::Prepare | Kind::Request | Kind::Reply));
+        Some(Trailer::of(message).filter(|_| is_named)?.salt)
+    };
+    // Another salt may be of another key, and the receiver may have only that one.
+    salt(before).is_some_and(|it| salt(now) == Some(it))
 }
 
 fn name(message: &[u8]) -> Option<Name> {

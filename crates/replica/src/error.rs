@@ -52,6 +52,14 @@ pub enum RunError {
         /// What is wrong with it.
         why: String,
     },
+    /// This setting needs a group key.
+    #[error(
+        "{0} needs a group key: `electrode keygen FILE` makes one, for the group key file of every replica"
+    )]
+    NoGroupKey(&'static str),
+    /// This build can't encrypt.
+    #[error(transparent)]
+    Encryption(#[from] electrode_client::EncryptionError),
     /// The promised view can't be read or written.
     #[error(transparent)]
     State(#[from] StateError),
@@ -121,6 +129,8 @@ impl RunError {
                 | RunError::Restore { .. }
                 | RunError::StateOfAnother { .. }
                 | RunError::ClientKeys { .. }
+                | RunError::NoGroupKey(_)
+                | RunError::Encryption(_)
                 | RunError::GroupSize(_)
                 | RunError::NoSuchReplica { .. }
                 | RunError::Stopped(Stopped::Unfit(_) | Stopped::Removed { .. })

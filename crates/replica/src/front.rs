@@ -6,6 +6,10 @@ use std::os::fd::AsFd;
 pub trait Front: electrode_driver::Front + AsFd {
     /// The descriptor is readable. The next poll looks at the sockets.
     fn on_readable(&mut self);
+    /// Whether its clients have to authenticate.
+    fn has_users(&self) -> bool {
+        false
+    }
     /// What it adds to `/metrics`.
     fn metrics(&self) -> Vec<crate::Metric> {
         Vec::new()

@@ -45,7 +45,7 @@ pub use interface::InterfaceError;
 pub use journal::DiskError;
 pub use log::Log;
 pub use options::{Accelerate, AccelerateError, Options, Reload};
-pub use process::{Process, type_name};
+pub use process::{OPEN_PORT, Process, type_name};
 pub use role::{OnRole, Role, RoleChange};
 pub use state::StateError;
 pub use stop::Stop;

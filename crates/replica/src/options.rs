@@ -33,6 +33,10 @@ pub struct Options {
     /// The file with the keys of clients (`electrode_wire::ClientKeys`); `None`: they need none. With
     /// [`Options::handle_signals`], SIGHUP has the replica read it again.
     pub client_keys: Option<PathBuf>,
+    /// Whether to refuse clients without a key, whatever that file says. It needs a group key.
+    pub require_client_key: bool,
+    /// Whether to encrypt, and to refuse cleartext. It needs a group key.
+    pub encrypt: bool,
     /// The state machine's name in status and log; `None`: the name of its type.
     pub app: Option<String>,
     /// Settings of the state machine that have to be the same at every replica, by name. Replicas
@@ -90,6 +94,8 @@ impl Options {
             keys: Key::UNKEYED.into(),
             key_file: None,
             client_keys: None,
+            require_client_key: false,
+            encrypt: false,
             app: None,
             settings: Vec::new(),
             accelerate: Accelerate::Auto,

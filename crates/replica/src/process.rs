@@ -4,6 +4,7 @@
 //! The driver (`electrode-driver`) does the work of a turn, on [`Linux`]. Work that has nothing to
 //! do with requests is done here.
 
+mod access;
 mod coming;
 mod leaving;
 mod moving;
@@ -14,7 +15,7 @@ mod saving;
 
 use std::net::SocketAddr;
 use std::os::fd::AsFd;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use electrode_client::tcp::Tcp;
@@ -26,7 +27,8 @@ use electrode_vr::{
     Config, Durability, Epoch, Limits, MAX_REPLICAS, Members, StateMachine, Status, Terms, Time,
 };
 use electrode_wire::admission::Refusals;
-use electrode_wire::{ClientKeys, HEADER_BYTES, Key};
+use electrode_wire::cipher::TRAILER_BYTES;
+use electrode_wire::{HEADER_BYTES, Key};
 use nix::sys::signal::Signal;
 use nix::sys::signalfd::SignalFd;
 use smol::channel::Receiver;
@@ -50,6 +52,8 @@ use crate::socket::Socket;
 use crate::state::{Keeper, StateDir};
 use crate::stop::{Stop, Told};
 use crate::supervisor::{Supervisor, signals};
+pub use access::OPEN_PORT;
+use access::read_client_keys;
 use coming::Coming;
 use leaving::{Leaving, Verdict};
 use moving::Moving;
@@ -70,6 +74,7 @@ pub struct Process<'m> {
     key_file: Option<PathBuf>,
     /// Where those of clients are.
     client_keys: Option<PathBuf>,
+    require_client_key: bool,
     reload: Option<Reload>,
     roles: RoleWatch,
     coming: Coming,
@@ -98,7 +103,12 @@ impl<'m> Process<'m> {
     fn start(mut options: Options, app: String, machine: AnyMachine<'m>) -> Result<Self, RunError> {
         let index = options.index;
         is_listed(&options)?;
-        let client_keys = read_client_keys(options.client_keys.as_deref());
+        access::check(&options)?;
+        if options.encrypt {
+            options.requests = crate::Requests::NONE;
+        }
+        let client_keys =
+            read_client_keys(options.client_keys.as_deref(), options.require_client_key);
         let client_keys = client_keys.map_err(|why| {
             let path = options.client_keys.clone().unwrap_or_default();
             RunError::ClientKeys { path, why }
@@ -140,6 +150,13 @@ impl<'m> Process<'m> {
         let mut door = Door::new(index, options.keys, secret, &epoch, start);
         door.configure(&configured);
         door.set_client_keys(client_keys);
+        if options.encrypt {
+            assert!(
+                door.require_encryption(),
+                "the key and the build were checked"
+            );
+            door.refuse_cleartext_clients();
+        }
         let background = Background::new().map_err(RunError::system("creating an eventfd"))?;
         let questions = serve_metrics(options.metrics, options.state_dir.clone(), &background)?;
         let fast_path = FastPath::plan(&options, members)?;
@@ -185,6 +202,7 @@ impl<'m> Process<'m> {
             log: options.log,
             entropy,
             refusals: Refusals::default(),
+            bypasses_users: false,
             status: (Time(0), 0),
             record: Vec::new(),
             commit_times: CommitTimes::default(),
@@ -205,6 +223,7 @@ impl<'m> Process<'m> {
             durability: options.durability,
             key_file: options.key_file,
             client_keys: options.client_keys,
+            require_client_key: options.require_client_key,
             reload: options.reload,
             roles: RoleWatch::new(options.on_role),
             coming: Coming::begin(now),
@@ -316,7 +335,7 @@ impl<'m> Process<'m> {
     fn read_keys(&mut self) {
         if let Some(file) = &self.client_keys {
             let shown = file.display();
-            match read_client_keys(Some(file)) {
+            match read_client_keys(Some(file), self.require_client_key) {
                 Ok(keys) => {
                     self.driver.set_client_keys(keys);
                     tracing::info!("{shown}: reloaded the client keys");
@@ -489,6 +508,7 @@ impl<'m> Process<'m> {
             }
         }
         self.look_at_addresses(now);
+        self.look_at_access();
         self.linux.supervisor.feed(now);
         self.linux.fast_path.look(now);
     }
@@ -496,7 +516,11 @@ impl<'m> Process<'m> {
     /// This replica or the others may be at new addresses.
     fn look_at_addresses(&mut self, now: Time) {
         let core = self.driver.core();
-        let (key, works) = (self.driver.door().keys().own, core.is_in_working_group());
+        let (door, works) = (self.driver.door(), core.is_in_working_group());
+        let key = electrode_client::GroupKey {
+            key: door.keys().own,
+            encrypts: door.encryption() != electrode_driver::Encryption::Off,
+        };
         self.moving.look(now, key, core.epoch(), works);
         // In the first epoch replicas compare the addresses that they started with.
         if !works
@@ -507,15 +531,6 @@ impl<'m> Process<'m> {
             self.moving.configure(addresses);
         }
     }
-}
-
-/// The keys of clients in this file, or why there are none.
-fn read_client_keys(file: Option<&Path>) -> Result<Option<Arc<ClientKeys>>, String> {
-    let Some(file) = file else {
-        return Ok(None);
-    };
-    let keys = key_files::read_client_keys(file).map_err(|error| error.to_string())?;
-    Ok(Some(Arc::new(keys)))
 }
 
 /// Whether the configuration lists this replica, and can be a group's.
@@ -539,7 +554,9 @@ fn config(options: &Options, epoch: Arc<Epoch>, fast_path: &FastPath, app: &str)
     let settings = options.settings.iter();
     let terms = settings.fold(terms, |terms, (name, value)| terms.with(name, value));
     // Messages that the kernel copies and stores have to fit a packet of this interface.
-    let packet = fast_path.payload.saturating_sub(HEADER_BYTES);
+    // One with a key may begin to encrypt at any time.
+    let trailer = usize::from(options.keys.own != Key::UNKEYED) * TRAILER_BYTES;
+    let packet = fast_path.payload.saturating_sub(HEADER_BYTES + trailer);
     Config {
         epoch,
         own: options.index,

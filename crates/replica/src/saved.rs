@@ -10,12 +10,12 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use electrode_client::GroupKey;
 use electrode_client::{MembershipError, StateReader};
 pub use electrode_journal::saved::About;
 use electrode_journal::saved::{SavedWriter, WithLog, open_saved, temporary, write_saved};
 use electrode_journal::{DiskError, promised};
 use electrode_vr::{GroupId, OpNumber, SavedState, UnixTime};
-use electrode_wire::Key;
 
 use crate::StatusReport;
 use crate::inspect;
@@ -102,7 +102,7 @@ pub struct Saved {
 /// Nothing was saved.
 pub fn save(
     addresses: &[SocketAddr],
-    key: Key,
+    key: GroupKey,
     replica: Option<usize>,
     out: &Path,
     patience: Duration,
@@ -183,7 +183,7 @@ fn write_to(
 /// Repeats [`begin`] while no replica is ready.
 fn begin_within(
     addresses: &[SocketAddr],
-    key: Key,
+    key: GroupKey,
     replica: Option<usize>,
     timeout: Duration,
 ) -> Result<(StateReader, StatusReport), SavedError> {
@@ -202,7 +202,7 @@ fn begin_within(
 /// Chooses a replica, and has it take a checkpoint.
 fn begin(
     answers: &[Answer],
-    key: Key,
+    key: GroupKey,
     replica: Option<usize>,
 ) -> Result<(StateReader, StatusReport), SavedError> {
     let known = answers.iter().filter_map(|answer| {

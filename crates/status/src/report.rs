@@ -27,6 +27,13 @@ pub struct StatusReport {
     /// The identifiers of the group's keys, the one to sign with first; none without a key.
     #[serde(default)]
     pub keys: Vec<String>,
+    /// `off`; `optional`: it encrypts since another replica does, and takes cleartext too; or `required`.
+    /// Empty before 0.3.0.
+    #[serde(default)]
+    pub encryption: String,
+    /// Whether the Redis port has users, while the native port serves clients without a key.
+    #[serde(default)]
+    pub bypasses_users: bool,
     /// `starting`, `normal`, `view-change`, `recovering` or `removed`; or `no-quorum`: it has its
     /// state, but no contact with a quorum.
     pub status: String,

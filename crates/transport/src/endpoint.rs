@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use electrode_parts::{Parts, full_packet};
 use electrode_vr::{MAX_REPLICAS, Time};
 use electrode_wire::pack::{is_train, unpack};
-use electrode_wire::{FLAG_PACKS, Kind, decode_challenge, peek};
+use electrode_wire::{ClientKey, FLAG_PACKS, Kind, decode_challenge, peek};
 
 use crate::cargo::question;
 use crate::lanes::{Lanes, WANTED_BYTES};
@@ -36,6 +36,11 @@ impl Endpoint {
             replicas: Vec::new(),
             threshold,
         }
+    }
+
+    /// The client's requests have this key from now on, and so do their replies.
+    pub fn set_key(&mut self, key: Option<&ClientKey>) {
+        self.parts.set_client_key(key);
     }
 
     /// Whether no path is known to be narrow. Then the caller may put short requests on the wire itself,

@@ -340,6 +340,12 @@ rules! {
     ArrivedRequestRepeated,
     /// After READONLY, the first read after a connection's write waits for a read index.
     LaggingReadSeesOwnWrite,
+    /// Each start of a replica has salts of its own.
+    SaltsOfThisStart,
+    /// Each encrypted message takes the next nonce.
+    NonceUsedOnce,
+    /// A replica begins to encrypt when a peer does.
+    EncryptingPeerFollowed,
 }
 
 #[cfg(electrode_mutations)]

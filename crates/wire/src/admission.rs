@@ -38,6 +38,8 @@ pub enum Refusal {
     NoKey,
     /// A client without a key, or with one that isn't known, and the group wants keys.
     NoClientKey,
+    /// The message isn't encrypted, and this replica requires that.
+    Cleartext,
     /// A kind that replicas don't receive.
     NotForReplicas,
     /// Two parts of one message contradict each other.
@@ -69,6 +71,7 @@ impl Refusal {
             Refusal::WrongSource { .. } => "wrong_source",
             Refusal::NoKey => "no_key",
             Refusal::NoClientKey => "no_client_key",
+            Refusal::Cleartext => "cleartext",
             Refusal::NotForReplicas => "not_for_replicas",
             Refusal::PartsContradict => "parts_contradict",
             Refusal::TooManyPieces => "parts_too_many",
@@ -113,6 +116,11 @@ impl Refusal {
             }
             Refusal::NoClientKey => {
                 format!("from {source}: a client without a key that this replica knows")
+            }
+            Refusal::Cleartext => {
+                format!(
+                    "from {source}: not encrypted; the sender's configuration needs the line `encrypt`"
+                )
             }
             Refusal::NotForReplicas => {
                 format!("from {source}: a message that only clients receive")

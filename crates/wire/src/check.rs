@@ -18,7 +18,7 @@ use electrode_vr::{GroupId, RequestNumber, Token};
 pub(crate) const CHECK: core::ops::Range<usize> = 8..16;
 
 /// [`FLAG_BULK`] counts in a message of more bytes than this. The kernel programs check none so long.
-const BULK_BYTES: usize = 2048;
+pub(crate) const BULK_BYTES: usize = 2048;
 
 /// The key of the check: the group's secret, or [`Key::UNKEYED`].
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -159,13 +159,13 @@ pub enum KeyError {
     #[error("expected 32 hex digits or 16 bytes, found {0} bytes")]
     Form(usize),
     /// This line of a file, from 1, is no key.
-    #[error("line {0}: expected 32 hex digits or 16 bytes; `openssl rand -hex 16` makes a key")]
+    #[error("line {0}: expected 32 hex digits or 16 bytes; `electrode keygen` makes a key")]
     Line(usize),
     /// More than two.
     #[error("a group has two keys at most: the one to sign with, and the one before or after it")]
     TooMany,
     /// Zeros, which are no secret.
-    #[error("a key of zeros is no secret; `openssl rand -hex 16` makes one")]
+    #[error("a key of zeros is no secret; `electrode keygen` makes one")]
     Zeros,
 }
 

@@ -9,6 +9,10 @@ use siphasher::sip::SipHasher24;
 use zerocopy::FromBytes;
 
 use crate::check::{CHECK, Key, KeyError, check};
+use crate::cipher::{Cipher, is_encrypted};
+use crate::codec::{
+    Cookie, DecodeError, Envelope, Question, ReplyView, decode_reply_by, read_reply, write_request,
+};
 use crate::header::Header;
 
 /// A client's name and its secret.
@@ -16,6 +20,8 @@ use crate::header::Header;
 pub struct ClientKey {
     name: String,
     key: Key,
+    /// With one, requests are encrypted, and replies have to be.
+    cipher: Option<Cipher>,
 }
 
 /// What a client may do.
@@ -67,14 +73,71 @@ impl ClientKey {
     pub fn of_group(key: Key) -> Option<ClientKey> {
         let fingerprint = SipHasher24::new_with_key(&key.0).hash(b"the group as a client");
         let name = format!("group {fingerprint:016x}");
-        (key != Key::UNKEYED).then_some(ClientKey { name, key })
+        (key != Key::UNKEYED).then_some(ClientKey {
+            name,
+            key,
+            cipher: None,
+        })
     }
 
     fn of(name: &str, key: &str) -> Result<ClientKey, KeyError> {
         Ok(ClientKey {
             name: name.to_owned(),
             key: Key::parse(key.as_bytes())?,
+            cipher: None,
         })
+    }
+
+    /// The same key for encrypted requests. The cipher is one of its secret.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_cipher(self, cipher: Cipher) -> ClientKey {
+        let cipher = Some(cipher);
+        ClientKey { cipher, ..self }
+    }
+
+    /// Whether its requests are encrypted.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn encrypts(&self) -> bool {
+        self.cipher.is_some()
+    }
+
+    /// As [`crate::encode_request`], and then [`ClientKey::protect`].
+    #[doc(hidden)]
+    pub fn encode_request(
+        &self,
+        envelope: &Envelope,
+        question: Question,
+        cookie: Cookie,
+        op: &[u8],
+        out: &mut Vec<u8>,
+    ) {
+        write_request(envelope, question, cookie, op, out);
+        self.protect(out);
+    }
+
+    /// Signs an encoded request, and encrypts it if this key does that.
+    #[doc(hidden)]
+    pub fn protect(&self, request: &mut Vec<u8>) {
+        let Some(cipher) = &self.cipher else {
+            return self.sign(request);
+        };
+        if let Ok((header, _)) = Header::mut_from_prefix(request) {
+            header.epoch = self.id().into();
+            cipher.encrypt(request);
+        }
+    }
+
+    /// Whether a reply has the check of this key.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_signed(&self, reply: &[u8]) -> bool {
+        match &self.cipher {
+            Some(cipher) => cipher.has_signed(reply),
+            None => Header::ref_from_prefix(reply)
+                .is_ok_and(|(header, _)| check(&self.key, reply) == header.check.get()),
+        }
     }
 
     /// The number by which a request names the key; never 0.
@@ -100,6 +163,25 @@ impl ClientKey {
     pub fn key(&self) -> &Key {
         &self.key
     }
+}
+
+/// Reads the reply to a request that had this key. `buffer` takes its cleartext.
+///
+/// # Errors
+/// As [`decode_reply_by`]. A key that encrypts takes no cleartext reply.
+pub fn open_reply<'a>(
+    key: Option<&ClientKey>,
+    message: &'a [u8],
+    buffer: &'a mut Vec<u8>,
+) -> Result<ReplyView<'a>, DecodeError> {
+    let Some(cipher) = key.and_then(|key| key.cipher.as_ref()) else {
+        return decode_reply_by(key.map_or(&Key::UNKEYED, ClientKey::key), message);
+    };
+    if !is_encrypted(message) || !cipher.has_signed(message) {
+        return Err(DecodeError::WrongCheck);
+    }
+    cipher.decrypt(message, buffer)?;
+    read_reply(buffer)
 }
 
 impl ClientKeys {

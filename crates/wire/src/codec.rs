@@ -16,14 +16,17 @@ use electrode_vr::{
     ClientId, GroupId, Message, Nonce, OpNumber, Reply, RequestNumber, Token, View,
 };
 
+use crate::cipher::TRAILER_BYTES;
 use crate::header::{Header, Kind};
 
+pub(crate) use decode::read_reply;
 pub use decode::{
     DecodeError, decode, decode_challenge, decode_reply, decode_reply_by, peek, read_verified,
 };
+pub(crate) use encode::write_request;
 pub use encode::{
     encode, encode_challenge, encode_message, encode_reply, encode_reply_of, encode_request,
-    put_cookie,
+    put_cookie, write_message, write_reply,
 };
 
 /// The longest UDP datagram over IPv4, in bytes.
@@ -31,10 +34,10 @@ pub const MAX_DATAGRAM: usize = 65507;
 
 /// The longest message, in bytes: one operation of 1 MiB, and all that is around it. Messages that
 /// are longer than a packet travel in parts ([`crate::part`]).
-pub const MAX_MESSAGE: usize = (1 << 20) + (64 << 10);
+pub const MAX_MESSAGE: usize = (1 << 20) + (64 << 10) + TRAILER_BYTES;
 
 /// The longest result that fits a reply, in bytes. Four bytes hold the reply's kind and the length.
-pub const MAX_RESULT: usize = MAX_MESSAGE - crate::HEADER_BYTES - 4;
+pub const MAX_RESULT: usize = MAX_MESSAGE - TRAILER_BYTES - crate::HEADER_BYTES - 4;
 
 /// The sender of a message, and its group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -57,6 +57,9 @@ pub const FLAG_NUMBER: u8 = 32;
 /// `flags` of a message on a stream: if it is long and unkeyed, its check is XXH3 ([`crate::check()`]).
 pub const FLAG_BULK: u8 = 64;
 
+/// `flags`: the body is encrypted ([`crate::cipher`]).
+pub const FLAG_ENCRYPTED: u8 = 128;
+
 /// The header of every message.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,

@@ -7,6 +7,7 @@
 
 pub mod admission;
 pub mod check;
+pub mod cipher;
 pub mod claim;
 pub mod client_keys;
 pub mod codec;
@@ -16,12 +17,13 @@ pub mod part;
 pub mod slice;
 
 pub use check::{Key, KeyError, Keys, check, proof};
-pub use client_keys::{ClientKey, ClientKeyError, ClientKeys, Rights};
+pub use cipher::{Cipher, Salts};
+pub use client_keys::{ClientKey, ClientKeyError, ClientKeys, Rights, open_reply};
 pub use codec::{
     Cookie, DecodeError, Envelope, MAX_DATAGRAM, MAX_MESSAGE, MAX_RESULT, Packet, Question,
     ReplyRef, ReplyView, decode, decode_challenge, decode_reply, decode_reply_by, encode,
     encode_challenge, encode_message, encode_reply, encode_reply_of, encode_request, peek,
-    put_cookie, read_verified,
+    put_cookie, read_verified, write_message, write_reply,
 };
 pub use header::{
     CLIENT, ENTRY_HEADER_BYTES, EntryHeader, FLAG_AGAIN, FLAG_BROADCAST, FLAG_CLIENT, FLAG_KERNEL,

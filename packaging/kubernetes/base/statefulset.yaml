@@ -52,6 +52,7 @@ spec:
             - disk
             - --state-dir
             - /var/lib/electrode/state
+            - --require-client-key
             - --resp
             - 0.0.0.0:6379
             - --http
@@ -64,11 +65,13 @@ spec:
                   fieldPath: metadata.labels['apps.kubernetes.io/pod-index']
             - name: ACCELERATE
               value: none
-            # Commands under `kubectl exec` use these two as well.
+            # Commands under `kubectl exec` use these three as well.
             - name: ELECTRODE_CONFIG
               value: /etc/electrode/config.txt
             - name: CREDENTIALS_DIRECTORY
               value: /run/credentials/electrode
+            - name: ELECTRODE_CLIENT_KEY_FILE
+              value: /run/credentials/electrode/group-key
           ports:
             - name: replication
               containerPort: 51510

@@ -1,9 +1,10 @@
 //! A group that is measured, in a lab of its own, and its clients.
 
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{fs, thread};
 
 use anyhow::{Context, Result};
+use electrode_client::encryption::random;
 use electrode_client::{Client, Options};
 use electrode_lab::{Disk, Group, Launch, Watch, are_ready};
 use electrode_load::{Load, Replies, median};
@@ -49,23 +50,45 @@ impl Measured {
 
     /// The same over other links.
     pub(crate) fn on(link: Link, launch: &Launch) -> Result<Measured> {
-        Measured::with_disks(link, launch, 0)
+        Measured::with_disks(link, launch, 0, false)
+    }
+
+    /// The same with a group key and encryption.
+    pub(crate) fn encrypted(link: Link, launch: &Launch) -> Result<Measured> {
+        Measured::with_disks(link, launch, 0, true)
     }
 
     /// The same in disk mode, with a file system of its own for each replica.
     pub(crate) fn on_own_disks(launch: Launch) -> Result<Measured> {
-        Measured::with_disks(Link::Lan, &launch.with(&["--durability", "disk"]), REPLICAS)
+        Measured::with_disks(
+            Link::Lan,
+            &launch.with(&["--durability", "disk"]),
+            REPLICAS,
+            false,
+        )
     }
 
-    fn with_disks(link: Link, launch: &Launch, disks: usize) -> Result<Measured> {
+    fn with_disks(link: Link, launch: &Launch, disks: usize, encrypts: bool) -> Result<Measured> {
         let network = Network::new(link)?;
-        let group = Group::new(
+        let mut group = Group::new(
             network.lab.scratch(),
             &network.servers,
             &network.client,
             false,
             launch,
         )?;
+        if encrypts {
+            let key = network.lab.scratch().join("group-key");
+            fs::write(&key, format!("{:032x}", u128::from_le_bytes(random()?)))?;
+            fs::write(
+                group.config(),
+                fs::read_to_string(group.config())? + "encrypt\n",
+            )?;
+            for index in 0..REPLICAS {
+                let flag = ["--group-key-file".to_owned(), key.display().to_string()];
+                group.launch_mut(index).arguments.extend(flag);
+            }
+        }
         let disks = (0..disks).map(|index| Disk::new(&group.state_dir(index), DISK_BYTES));
         let mut measured = Measured {
             disks: disks.collect::<Result<_, _>>()?,

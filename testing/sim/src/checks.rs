@@ -17,6 +17,7 @@ mod in_step;
 mod jumps;
 mod kept;
 mod leases;
+mod nonces;
 mod once;
 mod order;
 mod primaries;
@@ -149,6 +150,7 @@ pub(crate) struct Checks {
     states: states::States,
     primaries: primaries::Primaries,
     once: once::Once,
+    pub(crate) nonces: nonces::Nonces,
     pub(crate) delegated: delegation::Delegated,
     checkpoints: checkpoints::Checkpoints,
     pub(crate) streamed: streams::Streamed,

@@ -53,6 +53,9 @@ struct Options {
     /// what survives a crash: seeded (default), memory or disk
     #[argh(option, default = "Durability::Seeded", from_str_fn(durability))]
     durability: Durability,
+    /// encrypt between replicas, from the start or from a restart on
+    #[argh(switch)]
+    encrypt: bool,
     /// what runs the programs: interpreter (default), whole (the same, without preemption), or rbpf (whole programs too)
     #[argh(option, default = "Engine::Interpreter", from_str_fn(engine))]
     engine: Engine,
@@ -135,6 +138,11 @@ fn durability(text: &str) -> Result<Durability, String> {
 /// The plan of a seed with these options.
 fn plan_of(options: &Options, seed: u64) -> Plan {
     let plan = Plan::of(seed, options.requests, options.accelerate).on(options.engine);
+    let plan = if options.encrypt {
+        plan.encrypted()
+    } else {
+        plan
+    };
     match options.durability {
         Durability::Seeded => plan,
         Durability::Memory => plan.in_memory(),
@@ -285,13 +293,14 @@ fn reproduce(options: &Options, seed: u64) -> String {
         Durability::Memory => " --durability memory",
         Durability::Disk => " --durability disk",
     };
+    let encrypt = if options.encrypt { " --encrypt" } else { "" };
     let engine = match options.engine {
         Engine::Interpreter => "",
         Engine::Whole => " --engine whole",
         Engine::Rbpf => " --engine rbpf",
     };
     format!(
-        "cargo xtask sim --seed {seed} --requests {}{who}{durability}{engine} --trace",
+        "cargo xtask sim --seed {seed} --requests {}{who}{durability}{encrypt}{engine} --trace",
         options.requests
     )
 }

@@ -70,6 +70,8 @@ pub struct Plan {
     pub(crate) other_key: Option<[u8; 16]>,
     /// Nanoseconds: the longest pause between two changes of a replica's keys. 0: there are none.
     pub(crate) new_keys: u64,
+    /// Nanoseconds: replicas that start from then on have the setting `encrypt`. None: never.
+    pub(crate) encrypt_from: Option<u64>,
     pub(crate) ring_bytes: u32,
     pub(crate) timing: Timing,
     pub(crate) limits: Limits,
@@ -257,6 +259,7 @@ impl Plan {
             },
             other_key: None,
             new_keys: 0,
+            encrypt_from: None,
             ring_bytes: random.pick(&[4096, 4096, 8192, 65536]),
             timing: if quick {
                 Timing {
@@ -451,6 +454,20 @@ impl Plan {
             replacement: false,
             ..self
         }
+    }
+
+    /// The same with a key and encryption between replicas: from the start, or for each replica from a
+    /// restart on. Clients send cleartext.
+    #[cfg(feature = "cli")]
+    #[must_use]
+    pub fn encrypted(mut self) -> Plan {
+        let mut random = Random::new(self.seed ^ 0xc1f4);
+        self.key[..8].copy_from_slice(&random.next().to_le_bytes());
+        self.key[15] |= 1;
+        self.encrypt_from = Some(random.pick(&[0, 0, 100 * MS, 500 * MS]));
+        self.new_keys = random.pick(&[0, 0, 5 * MS, 50 * MS]);
+        self.delegation = false;
+        self
     }
 
     /// The same with one client that makes one request after the other, so that the order of ops

@@ -17,8 +17,8 @@ use electrode_driver::{Armed, Door, Driver, Ready, Rest, Secret, Setup};
 use electrode_fastpath::abi::peers;
 use electrode_fastpath::host::{Host as FastPath, Identity};
 use electrode_vr::{
-    Config, Durability, Epoch, GroupId, Limits, Members, Nonce, Promise, Replica, ReplicaId,
-    SavedState, Start, Status, Stored, Terms, Time, UnixTime,
+    Config, Durability, Epoch, GroupId, Limits, Nonce, Promise, Replica, ReplicaId, SavedState,
+    Start, Status, Stored, Terms, Time, UnixTime,
 };
 use electrode_wire::slice::Joined;
 use electrode_wire::{Key, Keys};
@@ -144,19 +144,14 @@ pub(crate) struct Seen<'a> {
 }
 
 /// User space's half of a replica's fast path, on its simulated card.
-fn fast_path(
-    plan: &Plan,
-    members: Members,
-    addresses: &[SocketAddr],
-    answer: bool,
-    card: &Rc<Card>,
-) -> FastPath<CardMemory> {
+fn fast_path(plan: &Plan, door: &Door, answer: bool, card: &Rc<Card>) -> FastPath<CardMemory> {
+    let (members, keys) = (door.members(), door.signing_keys());
     let programs = plan.programs[members.own().index()];
     let identity = Identity {
         members,
-        key: plan.key,
-        other_key: plan.other_key,
-        peers: peers(addresses),
+        key: keys.own.0,
+        other_key: keys.other.map(|key| key.0),
+        peers: peers(door.addresses()),
         store: programs.prepare,
         count: programs.prepare_ok,
         starved: plan.timing.starved,
@@ -203,12 +198,15 @@ impl Process {
             other: plan.other_key.map(Key),
         };
         let mut door = Door::new(id, keys, Secret(secret), &epoch, start);
+        if plan.encrypt_from.is_some() {
+            assert!(door.require_encryption(), "such a plan has a key");
+        }
         let configured = (0..plan.replicas).map(|of| plan.layout.address(Host::Replica(of)));
         door.configure(&configured.collect::<Vec<_>>());
         let mut host = programs.any().then(|| {
             // In disk mode the ring's content isn't on disk.
             let answer = journal.is_none();
-            let mut host = fast_path(plan, door.members(), door.addresses(), answer, &card);
+            let mut host = fast_path(plan, &door, answer, &card);
             host.set_group(door.group().0);
             host
         });

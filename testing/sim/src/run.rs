@@ -132,6 +132,8 @@ pub struct Report {
     pub moves: u64,
     /// Replicas that got other keys.
     pub keys_changed: u64,
+    /// Messages that were encrypted.
+    pub encrypted: u64,
     /// Operations of a later release that were executed, and those that the group didn't know yet.
     pub later: (u64, u64),
     /// Disks that answered nothing for a while.
@@ -770,6 +772,7 @@ fn report(world: &World) -> Report {
         stops: world.counts.stops,
         moves: world.counts.moves,
         keys_changed: world.counts.keys_changed,
+        encrypted: world.checks.nonces.count(),
         later: world.clients.iter().fold((0, 0), |sum, client| {
             let (known, unknown) = client.later_done;
             (sum.0 + known, sum.1 + unknown)

@@ -4,10 +4,11 @@ use std::fs;
 use std::net::SocketAddr;
 use std::ops::{Deref, DerefMut};
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Output};
 use std::time::Duration;
 
-use electrode_client::{Client, Options};
+use electrode_client::encryption::encrypting;
+use electrode_client::{Client, ClientKey, Options};
 use electrode_lab::{Host, HostOptions, Launch, PORT, State, TestGroup, patience};
 use electrode_replica::StatusReport;
 use electrode_store::{KvOp, KvResult};
@@ -46,14 +47,41 @@ impl Group {
     /// Three accelerated replicas with even longer timeouts, for tests that expect no view change.
     /// They have this group key, if there is one.
     pub(crate) fn steady(key: Option<&str>) -> Option<Group> {
-        let mut group = Group::idle(3, false, launch((3 * timeout_factor()).min(100)))?;
+        Some(Group::idle_with_key(key, (3 * timeout_factor()).min(100))?.ready())
+    }
+
+    /// Three accelerated replicas with this group key, a Redis port, and the key of one client that
+    /// encrypts.
+    pub(crate) fn with_keys(key: &str, encrypts: bool) -> Option<Group> {
+        let mut group = Group::idle_with_key(Some(key), timeout_factor())?;
+        let file = group.client_key_file();
+        let file = file.to_str().unwrap();
+        assert!(
+            group
+                .run(&["keygen", "--client", "web", file])
+                .status
+                .success()
+        );
+        for index in 0..3 {
+            let arguments = ["--client-keys", file, "--resp", "127.0.0.1:6379"];
+            group
+                .launch_mut(index)
+                .arguments
+                .extend(arguments.map(String::from));
+        }
+        group.set_encrypt(encrypts);
+        Some(group.ready())
+    }
+
+    fn idle_with_key(key: Option<&str>, factor: u32) -> Option<Group> {
+        let mut group = Group::idle(3, false, launch(factor))?;
         for (index, key) in key.iter().cycle().take(3).enumerate() {
             let file = group.key_file(index);
             fs::write(&file, key).unwrap();
             let arguments = ["--group-key-file".to_owned(), file.display().to_string()];
             group.launch_mut(index).arguments.extend(arguments);
         }
-        Some(group.ready())
+        Some(group)
     }
 
     /// Three accelerated replicas, which get the arguments that `more` makes in a scratch directory.
@@ -127,11 +155,41 @@ impl Group {
     /// Changes the members by `electrode member`, and writes the new list to the configuration file.
     #[track_caller]
     pub(crate) fn change(&self, words: &[&str]) {
-        let output = self.run(&[&["member"], words].concat());
+        let output = self.run_as_operator(&[&["member"], words].concat());
         assert!(output.status.success(), "{output:?}\n{}", self.describe());
-        let output = self.run(&["member", "list", "--as-config"]);
+        let output = self.run_as_operator(&["member", "list", "--as-config"]);
         assert!(output.status.success());
         fs::write(self.config(), output.stdout).unwrap();
+    }
+
+    /// Runs a command with the group's key, if it has one.
+    pub(crate) fn run_as_operator(&self, words: &[&str]) -> Output {
+        let file = self.key_file(0);
+        let key = ["--group-key-file", file.to_str().unwrap()];
+        self.run(
+            &[
+                &words[..1],
+                if file.exists() { &key } else { &[] },
+                &words[1..],
+            ]
+            .concat(),
+        )
+    }
+
+    /// Adds or removes the configuration's line `encrypt`.
+    pub(crate) fn set_encrypt(&self, encrypts: bool) {
+        let rest = fs::read_to_string(self.config())
+            .unwrap()
+            .replace("encrypt\n", "");
+        fs::write(
+            self.config(),
+            rest + if encrypts { "encrypt\n" } else { "" },
+        )
+        .unwrap();
+    }
+
+    pub(crate) fn client_key_file(&self) -> PathBuf {
+        self.lab.scratch().join("web.key")
     }
 
     /// Simulates that a dead replica's machine is replaced: the next one with its index finds an
@@ -176,9 +234,11 @@ impl Group {
         self.reload(index).unwrap();
     }
 
-    /// A client on the clients' host.
+    /// A client on the clients' host. It encrypts if there is a client key.
     pub(crate) fn connect(&self) -> Client {
-        connect(&self.client, &self.addresses, patience())
+        let key = fs::read_to_string(self.client_key_file()).ok();
+        let key = key.map(|key| encrypting(Some(ClientKey::parse(&key).unwrap())).unwrap());
+        connect_with(&self.client, &self.addresses, patience(), key)
     }
 
     /// Commits this many small ops one after the other, and checks that the kernel did the work:
@@ -240,8 +300,18 @@ pub(crate) fn kernel(report: &StatusReport, program: &str, name: &str) -> u64 {
 
 /// A client on `host`.
 pub(crate) fn connect(host: &Host, replicas: &[SocketAddr], deadline: Duration) -> Client {
+    connect_with(host, replicas, deadline, None)
+}
+
+fn connect_with(
+    host: &Host,
+    replicas: &[SocketAddr],
+    deadline: Duration,
+    key: Option<ClientKey>,
+) -> Client {
     let options = Options {
         deadline,
+        key,
         ..Options::new(replicas.to_vec())
     };
     // The executor's thread inherits the namespace of its first user, and other tests need the host's.

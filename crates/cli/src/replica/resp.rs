@@ -217,6 +217,10 @@ impl electrode_replica::Front for Port {
         self.0.on_readable();
     }
 
+    fn has_users(&self) -> bool {
+        self.0.has_users()
+    }
+
     fn metrics(&self) -> Vec<Metric> {
         self.0.metrics()
     }

@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use electrode_replica::OPEN_PORT;
 use electrode_replica::{Accelerated, StatusReport};
 
 use super::Answer;
@@ -214,6 +215,12 @@ fn details(index: usize, report: &StatusReport, text: &mut String) {
             .map(|(name, count)| format!("{name} {count}"))
             .collect();
         let _ = writeln!(text, "  {index}: dropped: {}", dropped.join(", "));
+    }
+    if matches!(&*report.encryption, "optional" | "required") {
+        let _ = writeln!(text, "  {index}: encryption {}", report.encryption);
+    }
+    if report.bypasses_users {
+        let _ = writeln!(text, "  {index}: warning: {OPEN_PORT}");
     }
     for notice in &report.notices {
         let _ = writeln!(text, "  {index}: latest {notice}");

@@ -1,6 +1,8 @@
 //! Clients that sign with the group's own key: the other replicas' Redis servers, and operators.
 
-use electrode_wire::{ClientKey, Key, Keys};
+use electrode_wire::{ClientKey, Key};
+
+use super::Keyring;
 
 /// The group's keys as clients' keys, with their numbers. This replica's own is first.
 #[derive(Clone, Debug)]
@@ -10,9 +12,18 @@ pub(super) struct Admins {
 }
 
 impl Admins {
-    pub(super) fn of(keys: Keys) -> Admins {
+    pub(super) fn of(keyring: &Keyring) -> Admins {
+        let keys = keyring.keys();
         let both = [Some(keys.own), keys.other];
-        let numbered = |key: Option<Key>| ClientKey::of_group(key?).map(|key| (key.id(), key));
+        let numbered = |key: Option<Key>| {
+            let key = ClientKey::of_group(key?)?;
+            Some(
+                match keyring.sending().filter(|it| it.secret() == *key.key()) {
+                    Some(cipher) => (key.id(), key.with_cipher(cipher.clone())),
+                    None => (key.id(), key),
+                },
+            )
+        };
         Admins {
             keys: both.map(numbered),
             is_open: both.contains(&Some(Key::UNKEYED)),

@@ -10,7 +10,7 @@ use super::Door;
 impl Door {
     /// Encodes a claim, in place of what is in `out`.
     pub fn encode_claim(&self, challenge: u64, out: &mut Vec<u8>) {
-        encode_claim(&self.envelope(0), challenge, &self.keys.own, out);
+        encode_claim(&self.envelope(0), challenge, &self.signing_keys().own, out);
     }
 
     /// Whether the claim is of a client that receives at `source`.
@@ -23,8 +23,7 @@ impl Door {
     /// # Errors
     /// It isn't of the group's replica at `source`.
     pub fn open_claim(&self, bytes: &[u8], source: SocketAddr) -> Result<u64, Refusal> {
-        let claim = self.keys.open(|key| decode_claim(bytes, key));
-        let (envelope, challenge) = claim.map_err(Refusal::Undecodable)?;
+        let ((envelope, challenge), _) = self.keyring.verify(|key| decode_claim(bytes, key))?;
         admit_part(&envelope, source, self.index, self.group, self.addresses())?;
         Ok(challenge)
     }

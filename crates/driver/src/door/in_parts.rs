@@ -9,7 +9,7 @@ use electrode_vr::{Nonce, OpNumber, ReplicaId, Time, View};
 use electrode_wire::admission::{Refusal, admit_part};
 use electrode_wire::part::{PartPacket, decode_part};
 use electrode_wire::slice::{self, decode_slice};
-use electrode_wire::{FLAG_BROADCAST, HEADER_BYTES, Packet, peek, read_verified};
+use electrode_wire::{FLAG_BROADCAST, HEADER_BYTES, Packet, peek};
 
 use super::{Door, Received};
 
@@ -32,7 +32,7 @@ impl Door {
         self.now = now;
         self.entropy = [
             entropy.0,
-            electrode_wire::check(&self.keys.own, &entropy.0.to_le_bytes()),
+            electrode_wire::check(&self.keys().own, &entropy.0.to_le_bytes()),
         ];
     }
 
@@ -63,7 +63,7 @@ impl Door {
                 return true;
             }
             let mut send = send;
-            let key = self.keys.own;
+            let key = self.signing_keys().own;
             slice::cut(message, &key, &mut self.packet, |packet| send(to, packet));
             return false;
         }
@@ -92,6 +92,8 @@ impl Door {
         let now = self.now;
         let reached = Arc::clone(&self.reached);
         let (view, first, last) = said;
+        // Each encryption has other bytes, and a backup's kernel would acknowledge a mix of two.
+        let may_slice = self.keyring.sending().is_none() || (view, last) > self.sliced;
         let said = (view.0, first.0, last.0);
         let parts = self.parts();
         if parts.fits_all(now, &reached, 0, bytes, said) {
@@ -99,9 +101,13 @@ impl Door {
         }
         let is_long = reached.iter().all(|to| bytes > full_packet(*to));
         let sliced = is_long
+            && may_slice
             && bytes <= slice::LONGEST
             && first == last
             && parts.in_slices(now, &reached, 0, said);
+        if sliced {
+            self.sliced = self.sliced.max((view, last));
+        }
         sliced.then(|| Packets {
             count: slice::count(bytes),
             bytes: HEADER_BYTES + slice::SLICE_BYTES,
@@ -156,7 +162,7 @@ impl Door {
     }
 
     fn parts(&mut self) -> &mut Parts {
-        let (index, key, entropy) = (self.index.0, self.keys.own, self.entropy);
+        let (index, key, entropy) = (self.index.0, self.signing_keys().own, self.entropy);
         self.parts
             .get_or_insert_with(|| Box::new(Parts::new(index, key, entropy)))
     }
@@ -168,13 +174,14 @@ impl Door {
         bytes: &[u8],
         source: SocketAddr,
     ) -> Result<Received, Refusal> {
-        let slice = self
-            .keys
-            .open(|key| decode_slice(bytes, key))
-            .map_err(Refusal::Undecodable)?;
+        let (slice, encrypts) = self.keyring.verify(|key| decode_slice(bytes, key))?;
         let from = slice.envelope();
         admit_part(&from, source, self.index, self.group, self.addresses())?;
-        match self.passed.take(&slice).map(read_verified).transpose() {
+        if encrypts {
+            self.follow_encrypting_peer();
+        }
+        let whole = self.passed.take(&slice);
+        match whole.map(|it| self.keyring.read_verified(it)).transpose() {
             Ok(Some((_, Packet::Message(message)))) => Ok(Received::Message {
                 from: ReplicaId(from.sender),
                 message,
@@ -191,10 +198,7 @@ impl Door {
         bytes: &[u8],
         source: SocketAddr,
     ) -> Result<Received, Refusal> {
-        let packet = self
-            .keys
-            .open(|key| decode_part(bytes, key))
-            .map_err(Refusal::Undecodable)?;
+        let (packet, _) = self.keyring.verify(|key| decode_part(bytes, key))?;
         let (PartPacket::Part(electrode_wire::part::Part { envelope, .. })
         | PartPacket::Missing(electrode_wire::part::Missing { envelope, .. })) = &packet;
         admit_part(envelope, source, self.index, self.group, self.addresses())?;

@@ -6,8 +6,8 @@ use electrode_fastpath::abi::peers;
 use electrode_vr::message::Commit;
 use electrode_vr::rules::{Rule, kept};
 use electrode_vr::{
-    Effect, Epoch, FastPathCommand, FastPathEvent, Input, Message, OpNumber, Prepare, Promise,
-    Reply, StateMachine, View, Write,
+    Effect, Epoch, FastPathCommand, FastPathEvent, Input, Message, Note, OpNumber, Prepare,
+    Promise, Reply, StateMachine, View, Write,
 };
 use electrode_wire::{
     ClientKeys, ENTRY_HEADER_BYTES, FLAG_BROADCAST, HEADER_BYTES, Keys, Question,
@@ -100,11 +100,21 @@ impl<S: StateMachine> Driver<S> {
     /// from one key to the next.
     pub fn set_keys<Y: System<S>>(&mut self, system: &mut Y, keys: Keys) {
         self.door.set_keys(keys);
+        let keys = self.door.signing_keys();
         if let Some(host) = system.host() {
             // A program must not sign with half of a key. The next turn takes what it has ordered.
             host.recall();
             host.set_keys(keys.own.0, keys.other.map(|key| key.0));
         }
+    }
+
+    /// A peer encrypts, and now this replica does too.
+    pub(super) fn begin_to_encrypt<Y: System<S>>(&mut self, system: &mut Y) {
+        self.delegation.admitted.revoke_all();
+        self.set_keys(system, self.door.keys());
+        let text = "another replica encrypts, so this one does too. It takes cleartext until it starts with \
+                    `encrypt` in its configuration";
+        system.note(Note::Warning(text.to_owned()));
     }
 
     /// This replica's interface carries datagrams of at most so many bytes.
@@ -141,7 +151,10 @@ impl<S: StateMachine> Driver<S> {
 
     fn broadcast<Y: System<S>>(&mut self, system: &mut Y, message: &Message) {
         let (commit, bytes) = match message {
-            Message::Prepare(prepare) => (Some(prepare.commit), bytes_on_the_wire(prepare)),
+            Message::Prepare(prepare) => (
+                Some(prepare.commit),
+                bytes_on_the_wire(prepare) + self.door.overhead(),
+            ),
             Message::Commit(Commit { commit, .. }) => (Some(*commit), HEADER_BYTES),
             _ => (None, 0),
         };

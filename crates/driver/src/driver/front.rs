@@ -153,6 +153,7 @@ impl<S: StateMachine> Driver<S> {
         let known = Known {
             address: NOWHERE,
             key: 0,
+            encrypts: false,
             packs: false,
             numbers: false,
         };

@@ -68,6 +68,9 @@ impl<S: StateMachine> Driver<S> {
         for index in 0..received {
             let received = system.received(&mut self.door, index);
             let candidate = self.door.candidate.take();
+            if mem::take(&mut self.door.began_to_encrypt) {
+                self.begin_to_encrypt(system);
+            }
             match received {
                 Ok(Received::StatusRequest { nonce, source }) => {
                     match system.answer_status(self, nonce) {

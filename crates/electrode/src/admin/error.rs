@@ -20,6 +20,9 @@ pub enum AdminError {
     /// The group's key can't be read.
     #[error(transparent)]
     Key(#[from] KeyError),
+    /// The configuration says `encrypt`, and this program can't.
+    #[error(transparent)]
+    Encryption(#[from] crate::EncryptionError),
     /// The system provides no socket.
     #[error("opening a socket: {0}")]
     Socket(#[source] io::Error),
@@ -64,6 +67,7 @@ impl From<MembershipError> for AdminError {
             MembershipError::NoKey => AdminError::Ignored,
             MembershipError::NotYet(why) => AdminError::Timeout(why),
             MembershipError::Overtaken => AdminError::Conflict,
+            MembershipError::Encryption(error) => AdminError::Encryption(error),
             MembershipError::Socket(error) => AdminError::Socket(error),
             error => AdminError::Refused(error.to_string()),
         }

@@ -31,7 +31,7 @@ pub struct Member {
 }
 
 impl Members {
-    pub(super) fn of(epoch: &Epoch) -> Result<Members, AdminError> {
+    pub(super) fn of(epoch: &Epoch, encrypt: bool) -> Result<Members, AdminError> {
         let current = epoch
             .members
             .iter()
@@ -41,11 +41,13 @@ impl Members {
             address: member.address.clone(),
             votes: member.standing == Standing::Voter,
         });
+        let mut config = Config::parse(&as_config(epoch), "the group's members")?;
+        config.encrypt = encrypt;
         Ok(Members {
             epoch: epoch.number,
             level: epoch.level(),
             replicas: replicas.collect(),
-            config: Config::parse(&as_config(epoch), "the group's members")?,
+            config,
         })
     }
 

@@ -7,15 +7,15 @@ use std::ops::Range;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::time::{Duration, Instant};
 
+use electrode_client::RequestError;
 use electrode_client::datagrams::parts_of_client;
 use electrode_client::session::Done;
 use electrode_client::tcp::Tcp;
-use electrode_client::{ClientKey, RequestError};
 use electrode_parts::SMALL;
 use electrode_transport::Endpoint;
 use electrode_vr::{ReplicaId, Time};
 use electrode_wire::pack::unpack;
-use electrode_wire::{HEADER_BYTES, Key, Kind, decode_challenge, decode_reply_by, peek};
+use electrode_wire::{HEADER_BYTES, Kind, decode_challenge, open_reply, peek};
 
 use super::client::{Asker, Client};
 use super::load::Plan;
@@ -62,6 +62,7 @@ impl Drop for Clients {
 impl Clients {
     pub(super) fn new(plan: Plan, sender: Sender, tcp: Tcp) -> Clients {
         let mut endpoint = Endpoint::new(parts_of_client());
+        endpoint.set_key(plan.key.as_ref());
         plan.replicas.iter().for_each(|it| endpoint.add(*it));
         let random = RandomState::new();
         let clients = (0..plan.clients).map(|index| Client::new(&plan, random.hash_one(index)));
@@ -227,8 +228,8 @@ impl Clients {
             }
             return;
         }
-        let key = self.plan.key.as_ref().map_or(&Key::UNKEYED, ClientKey::key);
-        let Ok(reply) = decode_reply_by(key, bytes) else {
+        let mut clear = Vec::new();
+        let Ok(reply) = open_reply(self.plan.key.as_ref(), bytes, &mut clear) else {
             return;
         };
         let sender = usize::from(reply.envelope.sender);

@@ -11,9 +11,7 @@ use electrode_parts::Parts;
 use electrode_store::level;
 use electrode_transport::Endpoint;
 use electrode_vr::{MAX_REPLICAS, Members, ReplicaId, Reply, Time, View};
-use electrode_wire::{
-    CLIENT, ClientKey, Key, ReplyRef, ReplyView, decode_challenge, decode_reply_by,
-};
+use electrode_wire::{CLIENT, ClientKey, Key, ReplyRef, ReplyView, decode_challenge, open_reply};
 
 use super::Transport;
 
@@ -34,12 +32,17 @@ pub(super) struct Link {
     refused: Vec<Ended>,
 }
 
-/// The front takes a key that may do everything: the group's own, once every replica accepts that.
+/// The front takes a key that may do everything: the group's own, once every replica accepts that, or if no
+/// other will do.
 fn key<'a>(replica: &Local<'a>) -> Option<&'a ClientKey> {
-    let admin = replica
-        .admin_key
-        .filter(|_| replica.epoch.level() >= level::SETTINGS);
-    admin.or_else(|| replica.client_keys?.unrestricted())
+    let admin = replica.admin_key;
+    if replica.epoch.level() >= level::SETTINGS && admin.is_some()
+        || admin.is_some_and(ClientKey::encrypts)
+    {
+        return admin;
+    }
+    let clients = replica.client_keys?;
+    clients.unrestricted().or(admin.filter(|_| !clients.anyone))
 }
 
 impl Link {
@@ -117,9 +120,10 @@ impl Link {
             };
             take(session, ReplicaId(envelope.sender), &reply);
         }
-        let key = key(replica).map_or(&Key::UNKEYED, ClientKey::key);
+        let (key, mut clear) = (key(replica), Vec::new());
+        self.endpoint.set_key(key);
         let mut on_message = |from, message: &[u8]| {
-            if let Ok(reply) = decode_reply_by(key, message) {
+            if let Ok(reply) = open_reply(key, message, &mut clear) {
                 // A session stays with the first group that answers, and that has to be this one.
                 if reply.envelope.group == envelope.group {
                     take(session, from, &reply);

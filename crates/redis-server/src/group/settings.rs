@@ -76,6 +76,12 @@ impl Own {
 }
 
 impl Front {
+    /// Whether a new connection has to authenticate.
+    #[must_use]
+    pub fn has_users(&self) -> bool {
+        self.service.users.borrow().initial().is_none()
+    }
+
     /// Reads the users file again. If it has changed, that is a request to give the group its users.
     pub fn reload(&mut self) {
         let files = self.service.settings.files.as_ref();

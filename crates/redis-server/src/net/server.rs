@@ -110,6 +110,12 @@ impl Server {
         self.front.on_readable();
     }
 
+    /// As [`Front::has_users`].
+    #[must_use]
+    pub fn has_users(&self) -> bool {
+        self.front.has_users()
+    }
+
     /// As [`Front::reload`].
     pub fn reload(&mut self) {
         self.front.reload();

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use electrode_driver::Encryption;
 use electrode_driver::{Counts, Driver};
 use electrode_status::report;
 use electrode_vr::{GroupId, Member, Nonce, Role, Snapshot, Standing, StateMachine, Status, View};
@@ -104,6 +105,13 @@ impl Linux {
             uptime_ms: now.0.saturating_sub(self.started.0) / MS,
             app: self.app.clone(),
             keys: key_names(door.keys()),
+            encryption: match door.encryption() {
+                Encryption::Off => "off",
+                Encryption::Optional => "optional",
+                Encryption::Required => "required",
+            }
+            .to_owned(),
+            bypasses_users: self.bypasses_users,
             status: status.to_owned(),
             reason: self.reason(driver, core.reason),
             catching_up: driver.core().is_catching_up(),

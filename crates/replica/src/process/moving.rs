@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use electrode_client::{Membership, MembershipError};
 use electrode_vr::{Epoch, ReplicaId, Standing, Time};
-use electrode_wire::Key;
 
 use crate::clock::MS;
 
@@ -57,7 +56,13 @@ impl Moving {
     /// Asks the group to list this replica's address, if that is due. `epoch` is the one that the
     /// replica knows. `works`: it has a primary. That isn't enough, since it may be receiving what is
     /// sent to the member that had this address.
-    pub(super) fn look(&mut self, now: Time, key: Key, epoch: &Epoch, works: bool) {
+    pub(super) fn look(
+        &mut self,
+        now: Time,
+        key: electrode_client::GroupKey,
+        epoch: &Epoch,
+        works: bool,
+    ) {
         if let Some(ended) = self.attempt.take_if(|attempt| attempt.is_finished()) {
             self.postpone(now);
             match ended.join() {

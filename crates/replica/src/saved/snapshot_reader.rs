@@ -3,9 +3,9 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use electrode_client::GroupKey;
 use electrode_client::StateReader;
 use electrode_vr::OpNumber;
-use electrode_wire::Key;
 
 use super::{SavedError, begin_within};
 
@@ -30,7 +30,7 @@ impl SnapshotReader {
     /// No quorum answers, or no replica gives its state within the timeout.
     pub fn begin(
         addresses: &[SocketAddr],
-        key: Key,
+        key: GroupKey,
         timeout: Duration,
     ) -> Result<SnapshotReader, SavedError> {
         let (reader, source) = match begin_within(addresses, key, None, timeout) {

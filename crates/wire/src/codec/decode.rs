@@ -170,8 +170,15 @@ pub fn decode_reply_by<'a>(key: &Key, bytes: &'a [u8]) -> Result<ReplyView<'a>, 
     if check(key, bytes) != header.check.get() {
         return Err(DecodeError::WrongCheck);
     }
-    let (header, _, body) = open_verified(bytes)?;
-    reply(header, body)
+    read_reply(bytes)
+}
+
+/// Reads a Reply that is known to be authentic.
+pub(crate) fn read_reply(bytes: &[u8]) -> Result<ReplyView<'_>, DecodeError> {
+    match open_verified(bytes)? {
+        (header, Kind::Reply, body) => reply(header, body),
+        _ => Err(DecodeError::NotAReply),
+    }
 }
 
 /// Reads a Challenge: its sender, the question that it answers, and the cookie to bring.

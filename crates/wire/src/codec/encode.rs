@@ -56,10 +56,22 @@ pub fn encode_request(
     op: &[u8],
     out: &mut Vec<u8>,
 ) {
+    write_request(envelope, question, cookie, op, out);
+    sign(&Key::UNKEYED, out);
+}
+
+/// As [`encode_request`], without the check.
+pub(crate) fn write_request(
+    envelope: &Envelope,
+    question: Question,
+    cookie: Cookie,
+    op: &[u8],
+    out: &mut Vec<u8>,
+) {
     let mut writer = Writer::new(envelope, Kind::Request, out).question(question);
     writer.header.commit = cookie.0.into();
     writer.out.extend_from_slice(op);
-    writer.finish(&Key::UNKEYED);
+    writer.put_header();
 }
 
 /// As [`encode`], for an answer to a client, whose key this is.
@@ -86,6 +98,21 @@ pub fn encode_reply_of(
     key: &Key,
     view: View,
     question: Question,
+    reply: (&Reply, Option<OpNumber>),
+    out: &mut Vec<u8>,
+) {
+    write_reply(envelope, view, question, reply, out);
+    sign(key, out);
+}
+
+/// As [`encode_reply_of`], without the check: for [`Cipher::encrypt`](crate::Cipher::encrypt).
+///
+/// # Panics
+/// As [`encode`].
+pub fn write_reply(
+    envelope: &Envelope,
+    view: View,
+    question: Question,
     (reply, op): (&Reply, Option<OpNumber>),
     out: &mut Vec<u8>,
 ) {
@@ -93,14 +120,14 @@ pub fn encode_reply_of(
     const NUMBER_BYTES: usize = 10;
     let writer = Writer::new(envelope, Kind::Reply, out).view(view);
     let writer = writer.question(question);
-    let writer = match (reply, op) {
+    let mut writer = match (reply, op) {
         (Reply::Committed(op), _) => writer.op(*op),
         (Reply::Done(result), Some(op)) if result.len() + NUMBER_BYTES <= MAX_RESULT => {
             writer.body(&(ReplyRef::Done(result), op))
         }
         _ => writer.body(&ReplyRef::from(reply)),
     };
-    writer.finish_by(key);
+    writer.put_header();
 }
 
 /// As [`encode`], for a question to a client that hasn't shown that it receives.
@@ -124,8 +151,7 @@ pub fn put_cookie(message: &mut [u8], cookie: Cookie) {
     };
     if asks(header.kind) {
         header.commit = cookie.0.into();
-        let check = check(&Key::UNKEYED, message);
-        message[CHECK].copy_from_slice(&check.to_le_bytes());
+        sign(&Key::UNKEYED, message);
     }
 }
 
@@ -134,8 +160,22 @@ pub fn put_cookie(message: &mut [u8], cookie: Cookie) {
 /// # Panics
 /// As [`encode`].
 pub fn encode_message(envelope: &Envelope, key: &Key, message: &Message, out: &mut Vec<u8>) {
+    write_message(envelope, message, out);
+    sign(key, out);
+}
+
+/// As [`encode_message`], without the check: for [`Cipher::encrypt`](crate::Cipher::encrypt).
+///
+/// # Panics
+/// As [`encode`].
+pub fn write_message(envelope: &Envelope, message: &Message, out: &mut Vec<u8>) {
     let writer = Writer::new(envelope, messages::kind_of(message), out);
-    messages::write(message, writer).finish(key);
+    messages::write(message, writer).put_header();
+}
+
+fn sign(key: &Key, message: &mut [u8]) {
+    let check = check(key, message);
+    message[CHECK].copy_from_slice(&check.to_le_bytes());
 }
 
 /// A message that is being written: the header apart, since its length and check are known last.
@@ -211,19 +251,17 @@ impl<'a> Writer<'a> {
         self
     }
 
-    fn finish(self, key: &Key) {
+    fn finish(mut self, key: &Key) {
         let kind = Kind::try_from(self.header.kind).expect("a writer begins with a kind");
-        self.finish_by(&key.for_kind(kind));
+        self.put_header();
+        sign(&key.for_kind(kind), self.out);
     }
 
-    /// As [`Writer::finish`], with this very key.
-    fn finish_by(mut self, key: &Key) {
+    fn put_header(&mut self) {
         let length = self.out.len() - HEADER_BYTES;
         self.header.length = u32::try_from(length)
             .expect("bodies are bounded by limits")
             .into();
         self.out[..HEADER_BYTES].copy_from_slice(self.header.as_bytes());
-        let check = check(key, self.out);
-        self.out[CHECK].copy_from_slice(&check.to_le_bytes());
     }
 }

@@ -23,6 +23,7 @@ use crate::peers::Peers;
 use crate::state::resident_kib;
 
 const PORT: u16 = 6379;
+const TLS_PORT: u16 = 6380;
 
 pub(super) const KEYS: usize = 10_000;
 pub(super) const VALUE_BYTES: usize = 64;
@@ -41,8 +42,11 @@ pub(super) enum Setup {
     OursPlain,
     OursWithLeases,
     OursOnDisk,
+    OursEncrypted,
     Peer,
     PeerOnDisk,
+    /// Replication is encrypted, and clients aren't.
+    PeerWithTls,
 }
 
 /// What clients do.
@@ -128,6 +132,27 @@ pub(super) fn peer_version() -> String {
     peer().map_or(missing.into(), |peer| peer.1.trim().to_owned())
 }
 
+/// Makes a certificate in `directory`. Returns the peer's flags for replication with it.
+fn tls_flags(directory: &TempDir) -> Result<String> {
+    let request = "req -x509 -newkey ed25519 -nodes -subj /CN=peer -keyout key -out certificate";
+    let mut openssl = Command::new("openssl");
+    let made = openssl
+        .args(request.split(' '))
+        .current_dir(directory)
+        .output();
+    let made = made.context("running openssl, which the rows with TLS need")?;
+    ensure!(
+        made.status.success(),
+        "openssl: {}",
+        made.stderr.escape_ascii()
+    );
+    let at = directory.path().display();
+    Ok(format!(
+        "--tls-port {TLS_PORT} --tls-replication yes --tls-key-file '{at}/key' \
+         --tls-cert-file '{at}/certificate' --tls-ca-cert-file '{at}/certificate'"
+    ))
+}
+
 /// Three servers, each on a host of its own. Dropping this kills them.
 pub(super) struct Servers {
     pub(super) setup: Setup,
@@ -143,7 +168,7 @@ impl Servers {
     /// Starts them, with [`KEYS`] keys. `None`: the peer isn't installed.
     pub(super) fn start(options: &Options, setup: Setup) -> Result<Option<Servers>> {
         let servers = match setup {
-            Setup::Peer | Setup::PeerOnDisk => Servers::peer(setup)?,
+            Setup::Peer | Setup::PeerOnDisk | Setup::PeerWithTls => Servers::peer(setup)?,
             _ => Some(Servers::ours(options, setup)?),
         };
         servers.map(|servers| servers.filled(KEYS)).transpose()
@@ -162,7 +187,11 @@ impl Servers {
         };
         // Each replica has a namespace of its own.
         let resp = ["--resp", &format!("0.0.0.0:{PORT}")];
-        let measured = Measured::on(link, &options.launch(programs)?.with(&resp).with(flags))?;
+        let launch = options.launch(programs)?.with(&resp).with(flags);
+        let measured = match setup {
+            Setup::OursEncrypted => Measured::encrypted(link, &launch)?,
+            _ => Measured::on(link, &launch)?,
+        };
         let hosts = measured.group.hosts.iter();
         // A veth device drops what exceeds its 256 packets. Thousands of connections then retry at the
         // same moments, and some would give up.
@@ -193,6 +222,10 @@ impl Servers {
         };
         // On the file system of our state directories.
         let disk = TempDir::new()?;
+        let (tls, primary_port) = match setup {
+            Setup::PeerWithTls => (tls_flags(&disk)?, TLS_PORT),
+            _ => (String::new(), PORT),
+        };
         let peers = Peers::start(program, (link, PORT), &|index, hosts, memory| {
             let (directory, log) = match setup {
                 Setup::PeerOnDisk => (&disk, "--appendonly yes --appendfsync always"),
@@ -201,13 +234,13 @@ impl Servers {
             let directory = directory.path().join(index.to_string());
             let replica = match index {
                 0 => String::new(),
-                _ => format!("--replicaof {} {PORT}", hosts[0].ip()),
+                _ => format!("--replicaof {} {primary_port}", hosts[0].ip()),
             };
             // A program chooses what it does by its name, which only bash can give it.
             let mut command = hosts[index].command("bash");
             command.arg("-c").arg(format!(
                 "mkdir \"$0\" && exec -a redis-server {program} --port {PORT} --bind {} --save '' --protected-mode no \
-                 --repl-diskless-sync-delay 0 --dir \"$0\" {log} {replica}",
+                 --repl-diskless-sync-delay 0 --dir \"$0\" {log} {tls} {replica}",
                 hosts[index].ip(),
             ));
             command.arg(directory);

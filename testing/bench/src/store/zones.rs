@@ -39,6 +39,7 @@ fn rows() -> Vec<Row> {
         })
     };
     let (near, set) = (NEAR, |shape, link| (Setup::Ours, Work::Set, shape, link));
+    let encrypted = |shape, link| (Setup::OursEncrypted, Work::Set, shape, link);
     vec![
         set((1, 1, 64), Link::Lan),
         set((50, 1, 64), Link::Lan),
@@ -61,6 +62,12 @@ fn rows() -> Vec<Row> {
         set((1, 64, 16 * KIB), near),
         set((1, 64, 16 * KIB), zones(20, 1500, 0)),
         set((50, 1, 64), zones(20, 1500, 0)),
+        encrypted((50, 1, 64), Link::Lan),
+        encrypted((50, 1, 64), near),
+        encrypted((50, 16, 64), near),
+        encrypted((50, 1, KIB), near),
+        encrypted((50, 16, KIB), near),
+        encrypted((50, 1, 16 * KIB), near),
     ]
 }
 
@@ -97,16 +104,28 @@ pub(crate) fn measure(options: &Options) -> Result<Table> {
     for (_, row) in (1..).zip(all).filter(|(number, _)| is_wanted(number)) {
         let (setup, work, (connections, pipeline, bytes), link) = row;
         let (peer_link, link_name) = link_of_peer(row);
-        let peer = Servers::peer_on(peer_link, Setup::Peer)?.context(peer_version.clone())?;
+        let encrypts = setup == Setup::OursEncrypted;
+        let peer_setup = if encrypts {
+            Setup::PeerWithTls
+        } else {
+            Setup::Peer
+        };
+        let peer = Servers::peer_on(peer_link, peer_setup)?.context(peer_version.clone())?;
         let peer_work = match work {
             Work::Set => Work::SetAndWait,
             Work::Eval => Work::EvalAndWait,
             work => work,
         };
         let ours = Servers::ours_on(link, options, setup)?;
-        let sides = [(ours.filled(KEYS)?, work), (peer.filled(KEYS)?, peer_work)];
+        let mut sides = vec![(ours.filled(KEYS)?, work), (peer.filled(KEYS)?, peer_work)];
+        if encrypts {
+            sides.push((
+                Servers::ours_on(link, options, Setup::Ours)?.filled(KEYS)?,
+                work,
+            ));
+        }
         let values = (KEYS.min(DATA_BYTES / bytes), bytes);
-        let mut rates = [Vec::new(), Vec::new()];
+        let mut rates = vec![Vec::new(); sides.len()];
         // The first round fills the memory, and isn't counted.
         for round in 0..=rounds {
             for ((servers, work), rates) in sides.iter().zip(&mut rates) {
@@ -115,10 +134,16 @@ pub(crate) fn measure(options: &Options) -> Result<Table> {
                 rates.extend((round > 0).then_some(rate));
             }
         }
-        let [ours, other] = rates.map(median);
+        let rates: Vec<f64> = rates.into_iter().map(median).collect();
+        let (ours, other) = (rates[0], rates[1]);
         let name = match setup {
             Setup::OursPlain => format!("{}, plain", work.name()),
             Setup::OursWithLeases => format!("{} with read leases", work.name()),
+            Setup::OursEncrypted => format!(
+                "{}, encrypted ({:.2} of cleartext)",
+                work.name(),
+                ours / rates[2]
+            ),
             _ => work.name().to_owned(),
         };
         eprintln!(

@@ -30,7 +30,11 @@ pub(super) fn check(process: Seen<'_>) -> Verdict {
     let undurable = now.durable.map_or(0, |durable| now.op.0 - durable.0);
     // Under a memory limit the bytes of a single op may be too many to wait for the disk.
     let has_memory_limit = process.core().log_bounds().during_checkpoint.is_some();
-    let may_wait = if has_memory_limit { 0 } else { limits.undurable_ops };
+    let may_wait = if has_memory_limit {
+        0
+    } else {
+        limits.undurable_ops
+    };
     if !now.armed && beyond <= limits.uncommitted() && undurable <= may_wait {
         return Err(format!(
             "replica {node} is normal in view {} with op {} and commit {}, but its kernel's part isn't armed",

@@ -238,7 +238,11 @@ impl<'w> Simulated<'_, 'w> {
         to: &[ReplicaId],
         packet: usize,
     ) {
-        door.encode_message(flags, message, &mut self.equipment.outbox.composed);
+        let composed = &mut self.equipment.outbox.composed;
+        door.encode_message(flags, message, composed);
+        if door.encryption() != electrode_driver::Encryption::Off {
+            self.around.checks.encrypted(self.equipment.index, composed);
+        }
         for to in to {
             let address = door.addresses()[to.index()];
             let is_broadcast = flags & FLAG_BROADCAST != 0;

@@ -1,7 +1,7 @@
 //! The group goes over from one key to the next, again and again (docs/operating/security.md, "Group
 //! key"): an operator changes the files one after the other, and the replicas read them again.
 
-use electrode_wire::{Key, Keys};
+use electrode_wire::{Cipher, Key, Keys, Salts};
 
 use super::{Happening, World};
 use crate::plan::MS;
@@ -21,10 +21,17 @@ impl World {
         Key(key)
     }
 
-    /// All keys so far, the latest first.
+    /// All keys that have signed so far, the latest first.
     pub(super) fn keys(&self) -> impl Iterator<Item = Key> {
         let latest = self.keys_changed / self.plan.replicas / 3 + 1;
-        (0..=latest).rev().map(|round| self.key_of(round))
+        let keys = (0..=latest).rev().map(|round| self.key_of(round));
+        keys.flat_map(|key| {
+            let cipher = self
+                .plan
+                .encrypt_from
+                .and_then(|_| Cipher::new(key, &Salts::new([0; 16])));
+            cipher.map(|it| it.mac_key()).into_iter().chain([key])
+        })
     }
 
     /// The next replica gets other keys: first all accept the new one, then they sign with it, then

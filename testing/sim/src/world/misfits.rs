@@ -16,11 +16,13 @@ impl World {
     /// The settings that a replica starts with.
     pub(super) fn settings(&self, node: usize) -> Cow<'_, Plan> {
         let misfit = self.misfit == Some(node);
-        if !misfit && self.plan.new_keys == 0 && !self.plan.upgrade {
+        let is_early = self.plan.encrypt_from.is_some_and(|from| self.now < from);
+        if !misfit && !is_early && self.plan.new_keys == 0 && !self.plan.upgrade {
             return Cow::Borrowed(&self.plan);
         }
         let mut plan = self.plan.clone();
         plan.limits.checkpoint_ops += u64::from(misfit);
+        plan.encrypt_from.take_if(|_| is_early);
         plan.level = self.machines[node].level;
         let keys = self.machines[node].keys;
         (plan.key, plan.other_key) = (keys.own.0, keys.other.map(|key| key.0));

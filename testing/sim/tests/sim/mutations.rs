@@ -70,6 +70,11 @@ fn run_seed(seed: u64, rule: Option<Rule>, programs: &Rc<Programs>) -> Option<Fa
         Some(Rule::RequestStreamedOnce | Rule::ArrivedRequestRepeated) => {
             electrode_sim::run_stopped_primary(seed, programs).err()
         }
+        Some(Rule::SaltsOfThisStart | Rule::NonceUsedOnce | Rule::EncryptingPeerFollowed) => run(
+            &Plan::of(seed, 500, Acceleration::Seeded).encrypted(),
+            programs,
+        )
+        .err(),
         _ => run(&Plan::of(seed, 500, Acceleration::Seeded), programs).err(),
     }
 }

@@ -65,6 +65,16 @@ fn seeds() -> u64 {
 }
 
 #[test]
+fn groups_that_encrypt_use_no_nonce_twice_and_open_what_their_kernels_stored() {
+    let plan = |seed| Plan::of(seed, 500, Acceleration::Seeded).encrypted();
+    let reports = all_hold(plan, "--encrypt ", cases(100));
+    assert!(reports.iter().all(|report| all_ended(report, 500)));
+    let encrypting = || reports.iter().filter(|report| report.encrypted > 0);
+    assert!(encrypting().any(|report| report.stored > 0));
+    assert!(encrypting().any(|report| report.keys_changed > 0));
+}
+
+#[test]
 fn a_thousand_groups_survive_their_faults_and_work_again() {
     let plan = |seed| Plan::of(seed, 500, Acceleration::Seeded);
     let reports = all_hold(plan, "", seeds());

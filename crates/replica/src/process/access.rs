@@ -1,0 +1,52 @@
+//! Who may use the replica's own port.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use electrode_client::EncryptionError;
+use electrode_wire::cipher::IS_BUILT;
+use electrode_wire::{ClientKeys, Key};
+
+use super::Process;
+use crate::error::RunError;
+use crate::{Options, key_files};
+
+/// What status and the log say while the native port gets round the Redis port's users.
+pub const OPEN_PORT: &str = "Redis clients need a password, but anyone can read and write all data at the native \
+    port; close it with a group key and --require-client-key";
+
+/// Refuses settings that would protect nothing.
+pub(super) fn check(options: &Options) -> Result<(), RunError> {
+    if options.encrypt && !IS_BUILT {
+        return Err(EncryptionError::NotBuilt.into());
+    }
+    match options.keys.own == Key::UNKEYED {
+        true if options.encrypt => Err(RunError::NoGroupKey("`encrypt` in the configuration")),
+        true if options.require_client_key => Err(RunError::NoGroupKey("requiring a client key")),
+        _ => Ok(()),
+    }
+}
+
+/// The keys of clients in this file, or why there are none. `None`: clients need no key.
+pub(super) fn read_client_keys(
+    file: Option<&Path>,
+    is_required: bool,
+) -> Result<Option<Arc<ClientKeys>>, String> {
+    let read = file.map(key_files::read_client_keys).transpose();
+    let mut keys = read.map_err(|error| error.to_string())?;
+    if is_required {
+        keys.get_or_insert_default().anyone = false;
+    }
+    Ok(keys.map(Arc::new))
+}
+
+impl Process<'_> {
+    /// Users and keys can change while the replica runs.
+    pub(super) fn look_at_access(&mut self) {
+        let is_open = self.driver.door().is_open_to_anyone();
+        let is_bypassed = is_open && self.front.as_ref().is_some_and(|it| it.has_users());
+        if !std::mem::replace(&mut self.linux.bypasses_users, is_bypassed) && is_bypassed {
+            tracing::warn!("{OPEN_PORT}");
+        }
+    }
+}
