@@ -7,8 +7,9 @@ use electrode_vr::ClientId;
 use electrode_vr::rules::{Rule, kept};
 use electrode_wire::admission::Refusal;
 use electrode_wire::cipher::{TRAILER_BYTES, is_encrypted};
-use electrode_wire::{Cipher, DecodeError, Envelope, Keys, Kind, Packet, Question, peek};
+use electrode_wire::{Cipher, DecodeError, Keys, Kind, Question, peek};
 
+use super::keyring::Decoded;
 use super::{Door, Encryption};
 
 impl Door {
@@ -76,7 +77,7 @@ impl Door {
     pub(super) fn open_encrypted_request(
         &mut self,
         bytes: &[u8],
-    ) -> Result<Option<((Envelope, Packet), u32)>, Refusal> {
+    ) -> Result<Option<(Decoded, u32)>, Refusal> {
         let header = peek(bytes).ok().filter(|_| is_encrypted(bytes));
         let Some(header) = header.filter(|it| it.kind == Kind::Request as u8) else {
             return Ok(None);

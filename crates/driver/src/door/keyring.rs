@@ -24,7 +24,7 @@ pub enum Encryption {
     Required,
 }
 
-type Decoded = (Envelope, Packet);
+pub(super) type Decoded = (Envelope, Packet);
 
 #[derive(Clone, Debug)]
 pub(super) struct Keyring {

@@ -7,7 +7,8 @@ use electrode_vr::{
     Start, Token, UnixTime, View,
 };
 use electrode_wire::{
-    CLIENT, ClientKey, ClientKeys, Cookie, Key, Salts, decode_challenge, encode_request, open_reply,
+    CLIENT, ClientKey, ClientKeys, Cookie, Envelope, Key, Salts, decode_challenge, encode_request,
+    open_reply,
 };
 
 use super::*;
