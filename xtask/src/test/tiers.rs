@@ -74,6 +74,7 @@ const GATE: &[&str] = &[
     "cli/system::redis::failures::",
     "cli/system::redis::jobs::",
     "cli/system::redis::page::",
+    "cli/system::redis::roles::redis_py_",
     "cli/system::redis::scripts::the_lock_of_redis_py",
     "cli/system::redis::tls::",
     "xtask/xtask::vm::images::",
