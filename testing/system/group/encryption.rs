@@ -73,7 +73,7 @@ fn write_at_backup(group: &Group) {
     let backups = group.backups();
     let [mut writer, mut reader] = [backups[0], backups[backups.len() - 1]]
         .map(|index| group.hosts[index].in_namespace(connect).unwrap().unwrap());
-    for repeats in [1, 100, 110, 120, 300, 2000, 30_000] {
+    for repeats in [1, 100, 110, 120, 300, 1366, 30_000, 90_000] {
         let (key, value) = (format!("{SECRET}-{repeats}"), SECRET.repeat(repeats));
         let () = writer.set(&key, &value).unwrap();
         assert!(reader.get::<_, String>(&key).unwrap() == value);
@@ -101,6 +101,13 @@ fn capture_everything(encrypts: bool) {
         assert!(done(&group.run(&[&client[..], &["get", SECRET]].concat())).trim() == value);
     }
     capture.check("a native client's requests");
+
+    let behind = group.backups()[0];
+    group.pause(behind);
+    done(&group.run(&[&client[..], &["put", SECRET, &long]].concat()));
+    group.resume(behind);
+    group.wait_equal();
+    capture.check("a backup that was stopped");
 
     let killed = group.kill_primary();
     group.wait_ready();
@@ -189,6 +196,8 @@ fn a_group_switches_it_on_and_rotates_its_key_under_load() {
     assert!(status.contains("cleartext"), "{status}");
     restart(&mut group, 0);
     assert_eq!(modes(&group), ["optional", "required", "required"]);
+    group.expect_kernel_commits(100);
+    assert!(!group.expect_status(0).accelerated.writes);
     load.wait_for(&group, 100);
     load.prove(&group);
     group.wait_equal();

@@ -10,13 +10,13 @@ use super::finding::Finding;
 use crate::member::known_addresses;
 
 const SUBJECT: &str = "native port";
-const PATIENCE: Duration = Duration::from_millis(500);
+const TIMEOUT: Duration = Duration::from_millis(500);
 
 pub(super) fn examine(config: &Path) -> Finding {
     let ask = || {
         anyhow::Ok(ask_group(
             &known_addresses(&Config::load(config)?)?,
-            PATIENCE,
+            TIMEOUT,
         )?)
     };
     let reports: Vec<_> = match ask() {

@@ -93,7 +93,7 @@ impl Door {
         if !cipher.has_signed(bytes) {
             return Err(Refusal::Undecodable(DecodeError::WrongCheck));
         }
-        // Its token shows on the wire, and the reply would be encrypted for whoever repeats it.
+        // Its token shows on the wire, and the reply would be encrypted for any client that repeats it.
         if is_admin_request(Question::from(header)) && self.admins.key(id).is_none() {
             return Err(Refusal::NoKey);
         }

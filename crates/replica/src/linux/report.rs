@@ -97,6 +97,15 @@ impl Linux {
         });
         let commit_times = self.commit_times.report();
         let (outvoted_files, outvoted_error) = self.outvoted.report();
+        let mut accelerated = self.fast_path.report(
+            driver.armed().is_some(),
+            driver.replies_are_lost(),
+            driver.core().leases_reads(),
+        );
+        if door.encryption() != Encryption::Off {
+            // The programs may have been loaded before a peer began to encrypt.
+            (accelerated.writes, accelerated.reads) = (false, false);
+        }
         report!(StatusReport {
             index: own.0,
             address: door.addresses()[own.index()].to_string(),
@@ -149,11 +158,7 @@ impl Linux {
             state_repairs: core.repairs,
             outvoted_files,
             outvoted_error,
-            accelerated: self.fast_path.report(
-                driver.armed().is_some(),
-                driver.replies_are_lost(),
-                driver.core().leases_reads()
-            ),
+            accelerated,
             peers: peers.collect(),
             counters,
             driver: report!(DriverReport {

@@ -33,7 +33,7 @@ pub(super) struct Aging {
     /// At this time the ops up to `old` are old.
     at: Time,
     old: OpNumber,
-    /// The bytes of the last checkpoint.
+    /// The bytes of the state at the last checkpoint or digest.
     pub(super) state_bytes: u64,
 }
 
