@@ -26,6 +26,9 @@ const SHORT_SYNCS: (u8, u64) = (8, 8 << 10);
 /// Bytes that are preallocated at a time.
 const PREALLOCATED: u64 = 512 << 10;
 
+/// The most bytes of the encoding buffer that outlive a record. A view's first record may have a whole log.
+const KEPT_BYTES: usize = 4 << 20;
+
 /// The replica that the log belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
@@ -298,6 +301,9 @@ impl<F: Files> DiskLog<F> {
             .map_err(failed(&self.files, "writing", &name))?;
         current.length += self.buffer.len() as u64;
         self.bytes += self.buffer.len() as u64;
+        if self.buffer.capacity() > KEPT_BYTES {
+            self.buffer = Vec::new();
+        }
         Ok(())
     }
 

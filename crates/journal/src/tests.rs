@@ -278,3 +278,12 @@ fn records_that_a_start_reads_after_a_failed_sync_survive_a_power_cut() {
     files.disk().lose_power(|_| 0);
     assert_eq!(last_op(), author.stored.op(), "from the disk");
 }
+
+#[test]
+fn a_long_record_leaves_no_memory_behind() {
+    let (mut log, _) = open(&Forgetful::default()).unwrap();
+    let enter = Author::new().enter(|limit| if limit > 4 { 8 << 20 } else { 0 });
+    log.write(&enter).unwrap();
+    assert!(log.bytes > 8 << 20);
+    assert_eq!(log.buffer.capacity(), 0);
+}
