@@ -24,6 +24,7 @@
       forAllSystems = f: lib.genAttrs systems (system: f nixpkgs.legacyPackages.${system});
       modules = {
         electrode = import ./nixos-modules/electrode.nix self;
+        archive = import ./nixos-modules/archive.nix self;
         bench-client = import ./nixos-modules/bench-client.nix self;
       };
       images = import ./nix/images.nix { inherit lib nixpkgs self; };

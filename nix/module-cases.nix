@@ -102,6 +102,20 @@ let
       inherit package;
     };
 
+  archive =
+    settings:
+    standIn.evaluate {
+      module = ../nixos-modules/archive.nix;
+      name = "electrode-archive";
+      settings = {
+        enable = true;
+        inherit package;
+      }
+      // settings;
+      kernel = "6.12";
+      inherit package;
+    };
+
   bench = settings: {
     unit = standIn.renderUnit (evaluateBench settings).systemd.services.electrode-bench;
   };
@@ -184,6 +198,13 @@ in
           "replica2"
         ]).settings.replica0;
     image.unit = standIn.renderUnit flake.imageUnit;
+    archive.unit =
+      standIn.renderUnit
+        (archive {
+          groupKeyFile = "/run/keys/electrode";
+          retention = "7days";
+          metrics = "127.0.0.1:9101";
+        }).systemd.services.electrode-archive;
     bench = bench { };
     # Emulated machines run this unit and the accelerated one, so these numbers are patient.
     bench-everything = bench {
@@ -220,6 +241,9 @@ in
         interface = "eth0";
       }
     ) "5.10";
+    archiveKeyInStore.failed = failed (archive {
+      groupKeyFile = ./stand-in.nix;
+    });
     benchPreloadsNoKeys.failed = failed (evaluateBench {
       preload = true;
     });

@@ -204,3 +204,33 @@ tests:
             exp_annotations:
               summary: "r0: the Redis port's certificate expires within 14 days."
               what_to_do: "Replace the file of --resp-tls; the next connection loads it. A systemd credential needs a restart."
+
+  - interval: 1m
+    input_series:
+      - series: electrode_archive_age_seconds{instance="a"}
+        values: 2 2 62+60x8
+      - series: electrode_archive_gaps{instance="a"}
+        values: 0x5 1x4
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: ElectrodeArchiveOld
+      - eval_time: 4m
+        alertname: ElectrodeArchiveGap
+      - eval_time: 9m
+        alertname: ElectrodeArchiveOld
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              instance: a
+            exp_annotations:
+              summary: "a: the archive is down, or its latest moment is over 5 minutes old."
+              what_to_do: "Read its log. A mistake that is made now can't be undone."
+      - eval_time: 9m
+        alertname: ElectrodeArchiveGap
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              instance: a
+            exp_annotations:
+              summary: "a: the archive has a new gap."
+              what_to_do: "It was down, or too slow. `electrode restore --check` says which moments can be restored."

@@ -146,3 +146,21 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: the Redis port's certificate expires within 14 days."
           what_to_do: "Replace the file of --resp-tls; the next connection loads it. A systemd credential needs a restart."
+
+      # These two expect that the job `electrode-archive` scrapes `electrode archive --http ADDRESS`.
+      - alert: ElectrodeArchiveOld
+        expr: electrode_archive_age_seconds > 300 or up{job="electrode-archive"} == 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }}: the archive is down, or its latest moment is over 5 minutes old."
+          what_to_do: "Read its log. A mistake that is made now can't be undone."
+
+      - alert: ElectrodeArchiveGap
+        expr: delta(electrode_archive_gaps[1h]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }}: the archive has a new gap."
+          what_to_do: "It was down, or too slow. `electrode restore --check` says which moments can be restored."

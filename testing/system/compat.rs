@@ -108,7 +108,7 @@ fn no_flag_is_lost_and_the_reference_has_all() {
 #[test]
 fn no_nixos_option_is_lost() {
     let mut options = BTreeSet::new();
-    for module in ["bench-client", "electrode"] {
+    for module in ["archive", "bench-client", "electrode"] {
         let file = repository().join(format!("nixos-modules/{module}.nix"));
         for line in fs::read_to_string(file).unwrap().lines() {
             if let Some((name, value)) = line.trim().split_once(" = lib.mk")

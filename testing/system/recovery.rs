@@ -3,7 +3,7 @@
 mod addresses;
 mod backups;
 mod members;
-mod recipes;
+pub(crate) mod recipes;
 mod signals;
 mod stops;
 

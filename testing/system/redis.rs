@@ -1,9 +1,12 @@
 //! Existing client programs of Redis against a group of real replicas.
 
+mod aof;
+mod archive;
 mod cache;
 mod debian;
 mod failover;
 mod failures;
+mod follow;
 mod footprint;
 mod harness;
 mod hostility;
@@ -15,12 +18,14 @@ mod metrics;
 mod native_port;
 mod page;
 mod programs;
+mod recipes;
 mod register;
 mod replays;
 mod roles;
 mod scripts;
 mod sentinel;
 mod settings;
+mod source;
 mod tls;
 mod transfers;
 mod watch;

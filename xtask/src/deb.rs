@@ -23,6 +23,11 @@ const FILES: &[(&str, &str, u32)] = &[
         "packaging/debian/electrode.service",
         0o644,
     ),
+    (
+        "usr/lib/systemd/system/electrode-archive.service",
+        "packaging/debian/electrode-archive.service",
+        0o644,
+    ),
     ("etc/default/electrode", "packaging/debian/default", 0o644),
     (
         "etc/electrode/config.txt",
@@ -315,8 +320,8 @@ mod tests {
     fn a_replica_stops_with_its_package_and_changes_with_an_upgrade() {
         let machine = tempfile::tempdir().unwrap();
         let machine = machine.path();
-        let stop = "stop electrode.service";
-        let disable = "--no-reload disable electrode.service";
+        let stop = "stop electrode.service electrode-archive.service";
+        let disable = "--no-reload disable electrode.service electrode-archive.service";
         // Where no systemd runs, there is no service to stop, but the script still has to remove
         // the link.
         assert_eq!(asked_of_systemd(machine, "prerm", &["remove"]), [disable]);
@@ -333,7 +338,10 @@ mod tests {
         );
         assert_eq!(
             asked_of_systemd(machine, "postinst", &["configure", "0.1.0"]),
-            ["daemon-reload", "--no-block try-restart electrode.service"]
+            [
+                "daemon-reload",
+                "--no-block try-restart electrode.service electrode-archive.service"
+            ]
         );
     }
 

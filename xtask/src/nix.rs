@@ -66,6 +66,10 @@ pub(crate) fn run() -> Result<()> {
     let mut units_and_configs = rendered;
     let debian = debian_unit(&units_and_configs["accelerated.service"])?;
     units_and_configs.insert("electrode-debian.service".into(), debian);
+    let archive = fs::read_to_string(root().join("packaging/debian/electrode-archive.service"))?;
+    // The manual page isn't installed here.
+    let archive = archive.replace("Documentation=", "#");
+    units_and_configs.insert("archive-debian.service".into(), archive);
     units(&units_and_configs, &binary)?;
     image::check(&binary, &target()?.join("nix/image"))
 }

@@ -1,5 +1,4 @@
-//! `electrode backup` and `electrode restore`: the state of a running group in a file, and a new group
-//! that begins with it (docs/operating/maintenance.md, "Backups").
+//! `electrode backup`: the state of a running group in a file (docs/operating/maintenance.md, "Backups").
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -61,32 +60,6 @@ pub(crate) struct Backup {
     timeout: Time,
 }
 
-/// Restore a backup into the state directory of a new replica.
-#[derive(FromArgs, Debug)]
-#[argh(
-    subcommand,
-    name = "restore",
-    note = "Do this for every replica of the new group, then start them. The group starts when all have the same state.",
-    error_code(
-        1,
-        "the file is not a backup, or is corrupt; the directory is in use, or belongs to a group. Nothing was changed"
-    ),
-    error_code(2, "the command line is wrong")
-)]
-pub(crate) struct Restore {
-    /// the backup
-    #[argh(positional)]
-    file: PathBuf,
-
-    /// the state directory of the replica
-    #[argh(option)]
-    state_dir: Option<PathBuf>,
-
-    /// only check the file
-    #[argh(switch)]
-    check: bool,
-}
-
 pub(crate) fn back_up(arguments: &Backup) -> ExitCode {
     match save(arguments) {
         Ok(saved) => {
@@ -137,38 +110,7 @@ fn save(arguments: &Backup) -> anyhow::Result<Saved> {
     Ok(saved?)
 }
 
-pub(crate) fn restore(arguments: &Restore) -> ExitCode {
-    let result = match (&arguments.state_dir, arguments.check) {
-        (Some(state_dir), false) => saved::restore(&arguments.file, state_dir),
-        (None, true) => saved::check(&arguments.file),
-        _ => {
-            eprintln!("electrode restore: expected either --state-dir DIRECTORY or --check");
-            return ExitCode::from(USAGE);
-        }
-    };
-    match result {
-        Ok(saved) => {
-            println!("{}: {}", arguments.file.display(), describe(&saved));
-            if let Some(state_dir) = &arguments.state_dir {
-                println!(
-                    "The replica of {} starts a new group from it, once all other replicas have it too.",
-                    state_dir.display()
-                );
-                println!(
-                    "Fencing tokens continue above the old group's. Sequences and counters are \
-                     values: raise them past the last number that was used."
-                );
-            }
-            ExitCode::SUCCESS
-        }
-        Err(error) => {
-            eprintln!("electrode restore: {error}");
-            ExitCode::FAILURE
-        }
-    }
-}
-
-fn describe(saved: &Saved) -> String {
+pub(crate) fn describe(saved: &Saved) -> String {
     let since_1970 = UNIX_EPOCH.elapsed().unwrap_or_default();
     let age = since_1970.saturating_sub(Duration::from_millis(saved.about.saved.0));
     let age = match age.as_secs() {

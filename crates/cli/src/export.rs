@@ -77,7 +77,7 @@ pub(crate) fn run(arguments: &Export) -> ExitCode {
     }
 }
 
-/// The file gets its name only when it is whole. Returns the number of keys, and the last op.
+/// Returns the number of keys, and the last op.
 fn write(
     mut reader: SnapshotReader,
     path: &Path,
@@ -89,26 +89,38 @@ fn write(
         "the group runs the application {app:?}, not the store"
     );
     let writing = || format!("writing {}", path.display());
+    let keys = write_whole(path, |file| {
+        let export = match for_valkey {
+            true => rdb::Export::begin_for_valkey(file),
+            false => rdb::Export::begin(file),
+        };
+        let mut export = export.with_context(writing)?;
+        let bar = progress::bar("exporting", reader.bytes());
+        while let Some(chunk) = reader.next_chunk()? {
+            export.add(&chunk).with_context(writing)?;
+            bar.inc(chunk.len() as u64);
+        }
+        export.finish().with_context(writing)
+    })?;
+    Ok((keys, reader.op()))
+}
+
+/// Has `write` fill a file, which gets its name only when it is whole and durable.
+pub(crate) fn write_whole<T>(
+    path: &Path,
+    write: impl FnOnce(&mut NamedTempFile) -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
+    let writing = || format!("writing {}", path.display());
     // Renaming would replace a device such as /dev/stdout.
     let is_special = path.metadata().is_ok_and(|it| !it.is_file());
     ensure!(!is_special, "{} is not a regular file", path.display());
     let directory = path.parent().filter(|it| !it.as_os_str().is_empty());
     let directory = directory.unwrap_or(Path::new("."));
     let mut file = NamedTempFile::with_prefix_in(".export-", directory).with_context(writing)?;
-    let export = match for_valkey {
-        true => rdb::Export::begin_for_valkey(&mut file),
-        false => rdb::Export::begin(&mut file),
-    };
-    let mut export = export.with_context(writing)?;
-    let bar = progress::bar("exporting", reader.bytes());
-    while let Some(chunk) = reader.next_chunk()? {
-        export.add(&chunk).with_context(writing)?;
-        bar.inc(chunk.len() as u64);
-    }
-    let keys = export.finish().with_context(writing)?;
+    let written = write(&mut file)?;
     file.as_file().sync_all().with_context(writing)?;
     file.persist(path).with_context(writing)?;
     let synced = std::fs::File::open(directory).and_then(|it| it.sync_all());
     synced.with_context(writing)?;
-    Ok((keys, reader.op()))
+    Ok(written)
 }

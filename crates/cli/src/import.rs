@@ -1,47 +1,63 @@
 //! `electrode import`: Redis's data into a running group (docs/operating/import-export.md).
 
+mod aof;
+mod commands;
+mod connection;
+mod cut_over;
+mod follow;
+mod link;
+mod position;
 mod server;
+mod spool;
+mod target;
 mod writer;
 
 use std::fs::File;
-use std::io::{BufReader, Seek as _};
+use std::io::{BufReader, Read, Seek as _};
 use std::ops::ControlFlow;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
-use anyhow::{Context as _, anyhow, ensure};
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use argh::FromArgs;
-use electrode::RequestError;
+use electrode::{Client, RequestError};
+use electrode_redis_server::net::tls::TlsClient;
+use electrode_replica::saved::now;
 use electrode_store::rdb::{self, Restore, Summary};
 use indicatif::HumanCount;
 
 use crate::arguments::{Time, USAGE};
 use crate::connect::connect;
 use crate::progress;
+use connection::Connection;
 use server::Server;
-use writer::Writer;
+use writer::{Mode, Writer};
 
-/// Copy the keys of an RDB file or of a running Redis into a running group.
+/// Copy the keys of an RDB file, an AOF or a running Redis into a running group.
 #[derive(FromArgs, Debug)]
 #[argh(
     subcommand,
     name = "import",
-    example = "{command_name} dump.rdb\n{command_name} redis://user:password@10.0.0.5:6379",
-    note = "The whole source is checked before anything is written. A running Redis sends one snapshot, which is kept in \
-            $TMPDIR meanwhile; its password may be in $REDISCLI_AUTH instead of the URL.",
+    example = "{command_name} dump.rdb\n{command_name} --follow redis://user:password@10.0.0.5:6379\n\
+               {command_name} --cut-over redis://user:password@10.0.0.5:6379",
+    note = "The whole file or snapshot is checked before anything is written. A snapshot is kept in $TMPDIR \
+            meanwhile. A server's password may be in $REDISCLI_AUTH instead of the URL.",
     error_code(
         1,
         "the source can't be imported, or a database isn't empty: nothing was changed"
     ),
     error_code(2, "the command line or the configuration is wrong"),
     error_code(3, "the group doesn't answer: nothing was changed"),
-    error_code(4, "the import stopped midway: repeat it with --replace")
+    error_code(
+        4,
+        "the import or the cut-over stopped midway: the message says how to go on"
+    )
 )]
 pub(crate) struct Import {
-    /// an RDB file, or redis://[user:password@]host[:port][/database]
+    /// an RDB file, an AOF or its directory, or redis[s]://[user:password@]host[:port][/database]
     #[argh(positional)]
-    source: String,
+    source: Option<String>,
 
     /// the configuration file (default: $ELECTRODE_CONFIG, then ./config.txt)
     #[argh(option)]
@@ -56,6 +72,38 @@ pub(crate) struct Import {
     #[argh(switch)]
     replace: bool,
 
+    /// add only the keys that the group lacks, and leave its own as they are
+    #[argh(switch)]
+    only_missing: bool,
+
+    /// replicate from the server into an empty group until the cut-over; other clients can only read
+    #[argh(switch)]
+    follow: bool,
+
+    /// pause the followed server's writes, wait for the last one, and let the group take writes
+    #[argh(switch)]
+    cut_over: bool,
+
+    /// let a following group take writes at once, with the data that it has; no source is needed
+    #[argh(switch)]
+    stop_following: bool,
+
+    /// leave out the keys of a type that the store lacks; may be repeated
+    #[argh(option)]
+    skip_type: Vec<String>,
+
+    /// leave out a command of an AOF or a followed server; may be repeated
+    #[argh(option)]
+    skip_command: Vec<String>,
+
+    /// for rediss://: a PEM file with the authorities of the server's certificate (default: the system's)
+    #[argh(option)]
+    cacert: Option<PathBuf>,
+
+    /// for rediss://: a PEM file with this client's certificate and its private key (default: none)
+    #[argh(option)]
+    cert: Option<PathBuf>,
+
     /// import hash fields that have their own TTL as fields that never expire
     #[argh(switch)]
     drop_field_ttls: bool,
@@ -69,115 +117,229 @@ pub(crate) struct Import {
     timeout: Time,
 }
 
-/// Why the import failed, with the exit code.
-struct Failure(u8, anyhow::Error);
+/// Why the import failed.
+enum Failure {
+    Usage(anyhow::Error),
+    /// Nothing was changed.
+    Refused(anyhow::Error),
+    /// Some keys were written.
+    Midway(anyhow::Error),
+    /// The group still follows.
+    Following(anyhow::Error),
+    /// The source's writes may be paused.
+    Paused(anyhow::Error),
+}
 
 impl From<anyhow::Error> for Failure {
     fn from(error: anyhow::Error) -> Failure {
-        Failure(if error.is::<RequestError>() { 3 } else { 1 }, error)
+        Failure::Refused(error)
+    }
+}
+
+/// A server, and how it is reached.
+struct Source {
+    server: Server,
+    tls: Option<TlsClient>,
+    timeout: Duration,
+}
+
+impl Source {
+    fn open(&self) -> Result<Connection> {
+        self.server.open(self.tls.as_ref(), self.timeout)
     }
 }
 
 pub(crate) fn run(arguments: &Import) -> ExitCode {
-    match import(arguments) {
-        Ok(summary) => {
-            report(
-                &summary,
-                if arguments.check {
-                    "can import"
-                } else {
-                    "imported"
-                },
-            );
-            ExitCode::SUCCESS
-        }
-        Err(Failure(code, error)) => {
-            eprintln!("electrode import: {error:#}");
-            eprintln!(
-                "{}",
-                match code {
-                    4 =>
-                        "Some keys may have been written, the last ones in part. Repeat the import with --replace.",
-                    _ => "Nothing was changed.",
-                }
-            );
-            ExitCode::from(code)
-        }
-    }
+    const UNCHANGED: &str = "Nothing was changed.";
+    let (code, error, advice) = match arguments.run() {
+        Ok(()) => return ExitCode::SUCCESS,
+        Err(Failure::Usage(error)) => (USAGE, error, UNCHANGED),
+        Err(Failure::Refused(error)) if error.is::<RequestError>() => (3, error, UNCHANGED),
+        Err(Failure::Refused(error)) => (1, error, UNCHANGED),
+        Err(Failure::Midway(error)) if arguments.only_missing => (
+            4,
+            error,
+            "Some keys may have been added, each of them whole. Repeat the import.",
+        ),
+        Err(Failure::Midway(error)) => (
+            4,
+            error,
+            "Some keys may have been written, the last ones in part. Repeat the import with --replace.",
+        ),
+        Err(Failure::Following(error)) => (
+            4,
+            error,
+            "The group still follows, and takes no other writes. Repeat the command to resume, or give up with --stop-following.",
+        ),
+        Err(Failure::Paused(error)) => (
+            4,
+            error,
+            "The source's writes may still be paused. Repeat the cut-over, or go back with CLIENT UNPAUSE at the source.",
+        ),
+    };
+    eprintln!("electrode import: {error:#}\n{advice}");
+    ExitCode::from(code)
 }
 
-fn import(arguments: &Import) -> Result<Summary, Failure> {
-    let usage = |error| Failure(USAGE, error);
-    let server = Server::parse(&arguments.source).map_err(usage)?;
-    let connect = || {
-        connect(
-            arguments.config.as_ref(),
-            arguments.client_key_file.as_ref(),
-        )
-    };
-    let client = (!arguments.check)
-        .then(connect)
-        .transpose()
-        .map_err(usage)?;
-    let writer = client.map(|it| Writer::new(it.with_deadline(arguments.timeout.0)));
-    // Asked first, so that a group that is down shows before a long download.
-    let occupied = writer
-        .as_ref()
-        .map(Writer::occupied_databases)
-        .transpose()?;
-    let (name, file) = match &server {
-        Some(server) => (server.to_string(), server.download(arguments.timeout.0)),
-        None => (arguments.source.clone(), open(&arguments.source)),
-    };
-    let file = file.with_context(|| name.clone())?;
-    let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
-    let import = rdb::Import {
-        now: u64::try_from(now).unwrap_or(u64::MAX),
-        database: server.and_then(|it| it.database),
-        drops_field_ttls: arguments.drop_field_ttls,
-    };
-    let summary = read(import, &file, "checking", |_| Ok(())).with_context(|| name.clone())?;
-    if summary.is_aof_base {
-        eprintln!(
-            "electrode import: warning: {name} is the base of an AOF, and lacks the writes in its incremental \
-             files; to get those too, load the AOF into Redis and import from there"
+impl Import {
+    fn run(&self) -> Result<(), Failure> {
+        let source = self.validate().map_err(Failure::Usage)?;
+        let connect = || {
+            let client = connect(self.config.as_ref(), self.client_key_file.as_ref());
+            Ok::<_, Failure>(
+                client
+                    .map_err(Failure::Usage)?
+                    .with_deadline(self.timeout.0),
+            )
+        };
+        match source {
+            _ if self.stop_following => Ok(cut_over::stop_following(&connect()?)?),
+            Some(source) if self.cut_over => cut_over::run(&source, &connect()?),
+            Some(source) if self.follow => follow::run(self, &source, connect()?),
+            source => self.copy(source, (!self.check).then(connect).transpose()?),
+        }
+    }
+
+    /// Checks that the options fit together. Returns the source, if it is a server.
+    fn validate(&self) -> Result<Option<Source>> {
+        let replicates = self.follow || self.cut_over;
+        let modes = [
+            self.replace,
+            self.only_missing,
+            self.follow,
+            self.cut_over,
+            self.stop_following,
+        ];
+        ensure!(
+            modes.iter().filter(|it| **it).count() <= 1,
+            "expected at most one of --replace, --only-missing, --follow, --cut-over and --stop-following"
         );
+        ensure!(
+            !((replicates || self.stop_following) && (self.check || self.drop_field_ttls)),
+            "--check and --drop-field-ttls are only for a single import"
+        );
+        let server = match (&self.source, self.stop_following) {
+            (Some(source), _) => Server::parse(source)?,
+            (None, true) => None,
+            (None, false) => bail!("expected a file or a URL"),
+        };
+        ensure!(
+            !replicates || server.as_ref().is_some_and(|it| it.database.is_none()),
+            "--follow and --cut-over take all databases of a server: expected redis[s]://[user:password@]host[:port]"
+        );
+        let has_tls = server.as_ref().is_some_and(|it| it.has_tls);
+        ensure!(
+            has_tls || self.cacert.is_none() && self.cert.is_none(),
+            "--cacert and --cert need a rediss:// URL"
+        );
+        let tls = has_tls.then(|| TlsClient::load(self.cacert.as_deref(), self.cert.as_deref()));
+        let (tls, timeout) = (tls.transpose()?, self.timeout.0);
+        Ok(server.map(|server| Source {
+            server,
+            tls,
+            timeout,
+        }))
     }
-    let Some((mut writer, occupied)) = writer.zip(occupied) else {
-        return Ok(summary);
-    };
-    let conflict = occupied
-        .into_iter()
-        .find(|it| summary.keys[usize::from(*it)] > 0);
-    if let (Some(database), false) = (conflict, arguments.replace) {
-        let remedy = "--replace imports anyway, and overwrites keys of the same name";
-        return Err(anyhow!("database {database} of the group is not empty; {remedy}").into());
+
+    /// How a snapshot is read that commands follow. They may still change keys that have expired by now.
+    fn unexpired(&self) -> rdb::Import<'_> {
+        rdb::Import {
+            skipped_types: &self.skip_type,
+            ..rdb::Import::default()
+        }
     }
-    let written = writer.load(&summary.libraries, arguments.replace);
-    let written =
-        written.and_then(|()| read(import, &file, "importing", |restore| writer.add(&restore)));
-    let written = written.and_then(|summary| writer.finish().map(|()| summary));
-    written.map_err(|error| Failure(4, error))
+
+    /// The source as an RDB file, and what that lacks of it.
+    fn open(&self, source: Option<&Source>, path: &Path) -> Result<(File, aof::Skipped)> {
+        if let Some(source) = source {
+            return Ok((source.open()?.download()?, aof::Skipped::new()));
+        }
+        match aof::files(path)? {
+            Some(files) => aof::to_rdb(&files, self),
+            None => Ok((File::open(path)?, aof::Skipped::new())),
+        }
+    }
+
+    /// Imports the data of one moment; without a client it only checks it.
+    fn copy(&self, source: Option<Source>, client: Option<Client>) -> Result<(), Failure> {
+        let mode = match (self.replace, self.only_missing) {
+            (true, _) => Mode::Replace,
+            (_, true) => Mode::OnlyMissing,
+            _ => Mode::Fresh,
+        };
+        let writer = client.map(|it| Writer::new(it, mode.clone()));
+        // Asked first, so that a group that is down shows before a long download.
+        let occupied = writer
+            .as_ref()
+            .map(Writer::occupied_databases)
+            .transpose()?;
+        let name = match &source {
+            Some(source) => source.server.to_string(),
+            None => self.source.clone().unwrap_or_default(),
+        };
+        let (file, skipped) = (self.open(source.as_ref(), name.as_ref())).context(name.clone())?;
+        let import = rdb::Import {
+            now: now().0,
+            database: source.and_then(|it| it.server.database),
+            drops_field_ttls: self.drop_field_ttls,
+            ..self.unexpired()
+        };
+        let mut summary = read_file(import, &file, "checking", |_| Ok(())).context(name)?;
+        summary.skipped.extend(skipped);
+        let Some((mut writer, occupied)) = writer.zip(occupied) else {
+            report(&summary, "can import");
+            return Ok(());
+        };
+        let conflict = (occupied.into_iter()).find(|it| summary.keys[usize::from(*it)] > 0);
+        if let (Some(database), Mode::Fresh) = (conflict, &mode) {
+            let remedy =
+                "--replace overwrites keys of the same name, and --only-missing keeps them";
+            return Err(anyhow!("database {database} of the group is not empty; {remedy}").into());
+        }
+        let kept = (writer.load(&summary.libraries))
+            .and_then(|()| read_file(import, &file, "importing", |restore| writer.add(&restore)))
+            .and_then(|_| writer.finish())
+            .map_err(Failure::Midway)?;
+        report(
+            &summary,
+            if self.only_missing {
+                "read"
+            } else {
+                "imported"
+            },
+        );
+        if self.only_missing {
+            let added = summary.keys.iter().sum::<u64>() - kept;
+            println!(
+                "added {} keys; {} existed, and were kept",
+                HumanCount(added),
+                HumanCount(kept)
+            );
+        }
+        Ok(())
+    }
 }
 
-fn open(path: &str) -> anyhow::Result<File> {
-    let is_regular = std::fs::metadata(path)?.is_file();
-    ensure!(is_regular, "not a regular file; it has to be read twice");
-    Ok(File::open(path)?)
-}
-
-/// Reads the whole file from its start.
-fn read(
-    import: rdb::Import,
+/// Reads a whole RDB file from its start.
+fn read_file(
+    import: rdb::Import<'_>,
     mut file: &File,
     action: &'static str,
-    mut write: impl FnMut(Restore<'_>) -> anyhow::Result<()>,
-) -> anyhow::Result<Summary> {
+    write: impl FnMut(Restore<'_>) -> Result<()>,
+) -> Result<Summary> {
     file.rewind()?;
     let bar = progress::bar(action, file.metadata()?.len());
     let mut file = BufReader::with_capacity(256 << 10, bar.wrap_read(file));
+    read_rdb(import, &mut file, write)
+}
+
+fn read_rdb(
+    import: rdb::Import<'_>,
+    file: &mut dyn Read,
+    mut write: impl FnMut(Restore<'_>) -> Result<()>,
+) -> Result<Summary> {
     let mut written = Ok(());
-    let read = import.read(&mut file, &mut |restore| {
+    let read = import.read(file, &mut |restore| {
         written = write(restore);
         match written {
             Ok(()) => ControlFlow::Continue(()),
@@ -200,6 +362,23 @@ fn report(summary: &Summary, action: &str) {
     ] {
         if count > 0 {
             println!("{what}: {}", HumanCount(count));
+        }
+    }
+    for (name, count) in &summary.skipped {
+        println!("skipped {name}: {}", HumanCount(*count));
+    }
+    for (is_part, warning) in [
+        (
+            summary.is_aof_base,
+            "this is the base of an AOF, and lacks the writes in its incremental files; to get those too, import the AOF's directory",
+        ),
+        (
+            summary.is_cluster_node,
+            "this is one node of a Redis Cluster, and lacks the keys of the others",
+        ),
+    ] {
+        if is_part {
+            eprintln!("electrode import: warning: {warning}");
         }
     }
 }

@@ -1,6 +1,7 @@
 //! The `electrode` command.
 
 mod admin_request;
+mod archive;
 mod arguments;
 mod backup;
 mod bench;
@@ -23,6 +24,7 @@ mod member;
 mod output;
 mod progress;
 mod replica;
+mod restore;
 mod settings;
 mod signals;
 mod status;
@@ -68,7 +70,8 @@ enum Command {
     Member(member::Member),
     TransferPrimary(transfer_primary::TransferPrimary),
     Backup(backup::Backup),
-    Restore(backup::Restore),
+    Archive(archive::Archive),
+    Restore(restore::Restore),
     Import(import::Import),
     Export(export::Export),
     Inspect(inspect::Inspect),
@@ -105,7 +108,8 @@ fn main() -> ExitCode {
         Command::Member(arguments) => member::run(&arguments),
         Command::TransferPrimary(arguments) => transfer_primary::run(&arguments),
         Command::Backup(arguments) => backup::back_up(&arguments),
-        Command::Restore(arguments) => backup::restore(&arguments),
+        Command::Archive(arguments) => archive::run(&arguments),
+        Command::Restore(arguments) => restore::run(&arguments),
         Command::Import(arguments) => import::run(&arguments),
         Command::Export(arguments) => export::run(&arguments),
         Command::Inspect(arguments) => inspect::run(&arguments),

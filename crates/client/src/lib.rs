@@ -6,6 +6,7 @@
 
 #![forbid(unsafe_code)]
 
+mod admin_socket;
 mod client;
 pub mod datagrams;
 pub mod encryption;
@@ -21,6 +22,7 @@ pub mod train;
 #[doc(hidden)]
 pub mod unbatched;
 
+pub use admin_socket::{AdminReply, AdminSocket};
 pub use client::{Client, ConnectError, Options};
 pub use electrode_wire::ClientKey;
 pub use encryption::{EncryptionError, GroupKey};

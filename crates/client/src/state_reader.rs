@@ -10,13 +10,9 @@ use std::net::SocketAddr;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use electrode_vr::{
-    ClientId, Digest, GroupId, GroupReply, Nonce, OpNumber, RequestNumber, Shown, Token, Wish,
-};
-use electrode_wire::peek;
-use electrode_wire::{CLIENT, Cookie, Envelope, Key, Question, ReplyRef, encode_request, proof};
+use electrode_vr::{Digest, GroupId, GroupReply, Nonce, OpNumber, Shown, Token, Wish};
 
-use crate::datagrams::Datagrams;
+use crate::admin_socket::{AdminReply, AdminSocket};
 use crate::membership::MembershipError;
 
 /// Bytes of a piece; a replica may give fewer.
@@ -38,10 +34,8 @@ const SILENT: Duration = Duration::from_secs(8);
 /// A checkpoint that a replica keeps for this reader.
 #[derive(Debug)]
 pub struct StateReader {
-    socket: Datagrams,
+    socket: AdminSocket,
     replica: SocketAddr,
-    key: Key,
-    group: GroupId,
     name: Nonce,
     checkpoint: Shown,
     /// The length of the log that follows the checkpoint's content.
@@ -70,10 +64,8 @@ impl StateReader {
         patience: Duration,
     ) -> Result<StateReader, MembershipError> {
         let mut reader = StateReader {
-            socket: Datagrams::towards(replica)?.with_key(key.encrypting()?),
+            socket: AdminSocket::towards(replica, group, key)?,
             replica,
-            key: key.key,
-            group,
             name: Nonce(RandomState::new().hash_one(0)),
             checkpoint: Shown {
                 op: OpNumber(0),
@@ -95,7 +87,7 @@ impl StateReader {
         };
         let mut reason = None;
         while Instant::now() < until {
-            let token = reader.ask(&wish)?;
+            let token = reader.ask(&wish);
             let round = until.min(Instant::now() + AGAIN / 4);
             match reader.answer(round)? {
                 Some((answered, reply)) if answered == token => match reply {
@@ -149,7 +141,7 @@ impl StateReader {
             if heard.elapsed() >= SILENT {
                 return Err(MembershipError::Silent);
             }
-            self.ask_ahead()?;
+            self.ask_ahead();
             let Some((token, reply)) = self.answer(Instant::now() + AGAIN / 4)? else {
                 continue;
             };
@@ -172,8 +164,8 @@ impl StateReader {
     }
 
     /// Asks for the next pieces; for the first one alone until it is known how long they are.
-    fn ask_ahead(&mut self) -> Result<(), MembershipError> {
-        let most = AHEAD[usize::from(self.socket.has_stream_from(self.replica))];
+    fn ask_ahead(&mut self) {
+        let most = AHEAD[usize::from(self.socket.socket.has_stream_from(self.replica))];
         let ahead = if self.piece == 0 { 1 } else { most };
         for number in 0..ahead as u64 {
             let offset = self.next + number * self.piece;
@@ -185,10 +177,9 @@ impl StateReader {
             {
                 continue;
             }
-            self.ask(&self.wish_at(offset))?;
+            self.ask(&self.wish_at(offset));
             self.asked.insert(offset, Instant::now());
         }
-        Ok(())
     }
 
     fn wish_at(&self, offset: u64) -> Wish {
@@ -200,48 +191,19 @@ impl StateReader {
     }
 
     fn token_of(&self, offset: u64) -> Token {
-        let op = self.wish_at(offset).encode();
-        proof(&self.key, self.group, REQUEST, &op)
+        self.socket.token_of(&self.wish_at(offset))
     }
 
-    fn ask(&mut self, wish: &Wish) -> Result<Token, MembershipError> {
-        let op = wish.encode();
-        let token = proof(&self.key, self.group, REQUEST, &op);
-        let question = Question {
-            client: ClientId::GROUP,
-            token,
-            request: REQUEST,
-        };
-        let envelope = Envelope {
-            group: self.group,
-            epoch: 0,
-            sender: CLIENT,
-            flags: 0,
-        };
-        let mut message = Vec::new();
-        encode_request(&envelope, question, Cookie(0), &op, &mut message);
-        // A replica that has ended may refuse the datagram. Then no answer comes.
-        let _ = self.socket.send_to(&message, self.replica);
-        Ok(token)
+    fn ask(&mut self, wish: &Wish) -> Token {
+        self.socket.send(wish, self.replica)
     }
 
     /// The next answer, and the token of its question.
     fn answer(&mut self, until: Instant) -> Result<Option<(Token, GroupReply)>, MembershipError> {
-        while let Some((message, from)) = self.socket.receive(until)? {
-            let mut clear = Vec::new();
-            let Some(reply) = self.socket.reply(&message, &mut clear) else {
-                continue;
-            };
-            let of_group = peek(&message).is_ok_and(|it| it.group.get() == self.group.0);
-            if from != self.replica || reply.question.client != ClientId::GROUP || !of_group {
-                continue;
+        while let Some(AdminReply { from, token, reply }) = self.socket.receive(until)? {
+            if from == self.replica {
+                return Ok(Some((token, reply.ok_or(MembershipError::TooOld)?)));
             }
-            let answer = match reply.reply {
-                ReplyRef::Done(bytes) => GroupReply::decode(bytes),
-                _ => None,
-            };
-            let answer = answer.ok_or(MembershipError::TooOld)?;
-            return Ok(Some((reply.question.token, answer)));
         }
         Ok(None)
     }
@@ -250,9 +212,6 @@ impl StateReader {
 impl Drop for StateReader {
     /// Frees the replica for the next reader. If this gets lost, it waits for a timeout.
     fn drop(&mut self) {
-        let _ = self.ask(&self.wish_at(u64::MAX));
+        self.ask(&self.wish_at(u64::MAX));
     }
 }
-
-/// The number of every request of a reader: none of a read.
-const REQUEST: RequestNumber = RequestNumber(1);

@@ -16,9 +16,9 @@ use std::time::{Duration, Instant};
 
 use electrode_store::Kv;
 use electrode_store::Stage;
-use electrode_store::answer::Answer;
+use electrode_store::answer::{Answer, Answers};
 use electrode_store::batch::{Header, Kind, MAX_BYTES, Marks, Outcome, Results, Unit};
-use electrode_store::level;
+use electrode_store::{follow, level};
 use electrode_vr::Context;
 
 pub use cache::{KEPT_BYTES, TEXTS, digest};
@@ -211,12 +211,19 @@ impl Run {
     /// stopped the next one.
     fn run_unit(&mut self, unit: &Unit<'_>) -> (u32, Option<Stopped>) {
         self.answers.clear();
-        let user = User::of_rules(unit.user);
+        let (user, is_import) = (User::of_rules(unit.user), unit.is_import(self.level));
         let (mut list, mut words) = (unit.commands, Vec::new());
         let (mut mark, mut commands) = (self.stage().mark(), 0);
         while list.next_into(&mut words) {
             let length = self.answers.len();
-            if let Err(stopped) = self.run_command(unit, user.as_ref(), &words) {
+            let mut done = self.run_command(unit, user.as_ref(), &words);
+            if is_import && done.is_ok() {
+                if let Some(Answer::Error(error)) = Answers::new(&self.answers).next() {
+                    done = Err(Stopped(follow::refusal(commands, error)));
+                }
+                self.answers.clear();
+            }
+            if let Err(stopped) = done {
                 self.stage().undo(mark);
                 self.answers.truncate(length);
                 return (if unit.atomic { 0 } else { commands }, Some(stopped));
@@ -270,6 +277,11 @@ impl Run {
                 error(&command.arity_error())
             }
             Some((command, Place::Primary(_))) if command.level > self.level => error(TOO_EARLY),
+            Some((command, Place::Primary(AtPrimary::Function)))
+                if self.stage().is_read_only() && functions::is_write(command, words) =>
+            {
+                error(follow::READ_ONLY)
+            }
             Some((_, Place::Primary(AtPrimary::Function))) => {
                 let limits = self.limits();
                 functions::command(self.stage(), words, limits)?

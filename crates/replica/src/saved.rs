@@ -159,8 +159,21 @@ pub fn save_directory(
         saved: now(),
         ..about
     };
+    save_state(&about, &state, out, progress)
+}
+
+/// Writes a state as a backup file.
+///
+/// # Errors
+/// Nothing was saved.
+pub fn save_state(
+    about: &About,
+    state: &SavedState,
+    out: &Path,
+    progress: impl FnMut(u64, u64),
+) -> Result<Saved, SavedError> {
     write_to(out, |folder, name| {
-        write_saved(Directory::new(folder), name, (&about, 0), &state, progress)?;
+        write_saved(Directory::new(folder), name, (about, 0), state, progress)?;
         check(out)
     })
 }
@@ -295,13 +308,21 @@ fn write(
     })
 }
 
+/// Verifies a backup file. Its checkpoint's content stays in the file.
+///
+/// # Errors
+/// As [`check`].
+pub fn open(path: &Path) -> Result<(About, SavedState), SavedError> {
+    let (folder, name) = split(path);
+    Ok(open_saved(&Directory::new(&folder), &name)?)
+}
+
 /// Reads a saved state, all of it.
 ///
 /// # Errors
 /// The file is none, or damaged; the error says where.
 pub fn check(path: &Path) -> Result<Saved, SavedError> {
-    let (folder, name) = split(path);
-    let (about, state) = open_saved(&Directory::new(&folder), &name)?;
+    let (about, state) = open(path)?;
     let log = state.tail.entries.iter().map(|entry| entry.op.len() as u64);
     Ok(Saved {
         about,
@@ -373,12 +394,16 @@ fn split(path: &Path) -> (PathBuf, String) {
     (folder, name.to_string_lossy().into_owned())
 }
 
-fn group_of(digits: Option<&str>) -> GroupId {
+/// The group that a status report names.
+#[must_use]
+pub fn group_of(digits: Option<&str>) -> GroupId {
     let group = digits.and_then(|digits| u64::from_str_radix(digits, 16).ok());
     GroupId(group.unwrap_or(0))
 }
 
-pub(crate) fn now() -> UnixTime {
+/// The wall clock.
+#[must_use]
+pub fn now() -> UnixTime {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     let ms = since.unwrap_or_default().as_millis();
     UnixTime(u64::try_from(ms).unwrap_or(u64::MAX))

@@ -503,9 +503,10 @@ mod tests {
             let words = text.split(|letter: char| !letter.is_ascii_lowercase() && letter != '_');
             let names: Vec<&str> = words
                 .filter(|word| word.starts_with("electrode_"))
-                // A system test looks for those of the Redis server, and for those that a slow disk omits.
+                // A system test looks for those of the Redis server and the archive, and for those that a slow disk omits.
                 .filter(|word| {
                     !word.contains("_redis_")
+                        && !word.contains("_archive_")
                         && !word.contains("_store_")
                         && !word.contains("_filesystem_")
                 })

@@ -168,7 +168,8 @@ pub enum KvResult<'a> {
     TooCostly,
     /// The key has a list, a hash or a set; nothing changed.
     WrongType,
-    /// The store has reached its quota; nothing changed. Deleting makes room.
+    /// The store has reached its quota, and deleting makes room; or it follows another server, and takes no
+    /// writes. Nothing changed.
     Full,
     /// The latest changes of keys.
     Changes {

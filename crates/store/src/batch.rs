@@ -198,6 +198,16 @@ impl<'a> Unit<'a> {
         self.commands.write(op);
     }
 
+    /// Whether it is an importer's ([`crate::follow`]) at this level. Its commands then have no answers.
+    #[must_use]
+    pub fn is_import(&self, level: u32) -> bool {
+        let (mut list, mut words) = (self.commands, Vec::new());
+        self.atomic
+            && level >= crate::level::SETTINGS
+            && list.next_into(&mut words)
+            && words[0] == crate::follow::COMMAND
+    }
+
     /// The units in the body of a batch, up to the first that is malformed.
     pub fn all(mut body: &'a [u8]) -> impl Iterator<Item = Unit<'a>> {
         std::iter::from_fn(move || {

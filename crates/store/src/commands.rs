@@ -330,6 +330,13 @@ pub(crate) fn run(space: &mut Access<'_>, call: &mut Call<'_>, quota: Option<Quo
         return Err(Failure::Error(command.arity_error().into()));
     }
     call.check_words(command)?;
+    if space.look().is_read_only()
+        && command.flags.contains(Flags::WRITE)
+        && command.group != Group::PubSub
+        && space.look().selected() != INTERNAL
+    {
+        return Err(Failure::error(crate::follow::READ_ONLY));
+    }
     let is_full =
         |quota: &Quota| space.look().selected() != INTERNAL && quota.is_reached(space.look());
     if command.flags.contains(Flags::DENYOOM)

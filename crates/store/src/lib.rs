@@ -7,6 +7,7 @@
 //! | the commands, a file for each family | [`commands`]; a row of their table is a [`command`] |
 //! | ops, snapshots, the quota | `exec`; the Redis server's ops are in [`batch`] |
 //! | the settings in the state | [`settings`] |
+//! | following another server | [`follow`] |
 //! | RDB files and DUMP payloads | [`rdb`] |
 
 #![forbid(unsafe_code)]
@@ -16,6 +17,7 @@ pub mod command;
 pub mod commands;
 mod data;
 mod exec;
+pub mod follow;
 pub mod null;
 pub mod rdb;
 pub mod settings;
@@ -26,6 +28,7 @@ pub use electrode_store_api::{
 };
 pub use exec::batch::{Mark, Stage, finds_nothing};
 pub use exec::eviction::Policy;
+pub use exec::listing::{Write, op_before};
 pub use exec::machine::Kv;
 pub use exec::spool::Spool;
 pub use null::Null;

@@ -13,6 +13,7 @@ mod packed;
 pub(crate) mod payload;
 mod read;
 mod read_stream;
+mod skip;
 mod write;
 
 use std::io;
@@ -20,7 +21,7 @@ use std::io;
 use crc::{CRC_64_REDIS, Crc, Table};
 
 pub(crate) use builder::{Builder, Item};
-pub use export::Export;
+pub use export::{Export, Selection};
 pub use import::{Import, Restore, Summary};
 
 static CRC: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
@@ -48,7 +49,6 @@ mod kind {
     pub(crate) const ZSET_WITH_TEXT_SCORES: u8 = 3;
     pub(crate) const HASH: u8 = 4;
     pub(crate) const ZSET: u8 = 5;
-    pub(crate) const OLD_MODULE: u8 = 6;
     pub(crate) const MODULE: u8 = 7;
     pub(crate) const HASH_ZIPMAP: u8 = 9;
     pub(crate) const LIST_ZIPLIST: u8 = 10;
@@ -68,6 +68,7 @@ mod kind {
     pub(crate) const HASH_LISTPACK_WITH_TTLS: u8 = 25;
     pub(crate) const STREAM_4: u8 = 26;
     pub(crate) const STREAM_5: u8 = 27;
+    pub(crate) const ARRAY: u8 = 28;
 }
 
 /// The byte in front of a file's other records.
@@ -122,13 +123,13 @@ pub enum Problem {
     #[error("the file is damaged ({0}); copy or save it again")]
     Damaged(&'static str),
     /// Bytes follow the checksum.
-    #[error("data follows the end of the RDB; if this is an AOF, load it into Redis and SAVE")]
+    #[error("data follows the end of the RDB")]
     Trailing,
-    /// A value has a module's type, of this name.
+    /// A value has a type of this name, which the store lacks: an array, or a module's.
     #[error(
-        "the value has the module type {0}, and modules aren't supported; delete such keys first"
+        "the value has the type {0}, which isn't supported; --skip-type {0} leaves out such keys"
     )]
-    Module(String),
+    Unsupported(String),
     /// A value or a record has a type that isn't known.
     #[error("type {0} is unknown: the file is damaged, or uses a feature of a later Redis")]
     UnknownType(u8),

@@ -90,6 +90,7 @@ impl Kv {
             self.settings = Settings::of(&self.space);
         }
         self.quota = self.settings.map_or(self.first_quota, |it| it.quota);
+        self.note_following();
     }
 
     /// A number that changes with the settings and the users; `None` if the state has no settings.

@@ -101,6 +101,15 @@ pub enum Wish {
         /// The reader's name for it, at random.
         reader: Nonce,
     },
+    /// This replica, whatever its role, keeps its committed log for a reader, and gives a chunk of it.
+    Log {
+        /// The reader's name, at random.
+        reader: Nonce,
+        /// The reader needs no op up to this one again.
+        durable: OpNumber,
+        /// The op after which the chunk starts, if one is wanted.
+        after: Option<OpNumber>,
+    },
 }
 
 impl Wish {
@@ -146,6 +155,8 @@ pub enum GroupReply {
     /// The checkpoint that is kept for the reader, and the length of the encoded
     /// [`Tail`](crate::Tail) that follows its content.
     Everything(Shown, u64),
+    /// The reply to [`Wish::Log`].
+    Log(crate::LogReply),
 }
 
 impl GroupReply {

@@ -41,6 +41,8 @@ pub use random::SplitMix64;
 pub use registration::Registration;
 pub use replica::Replica;
 pub use replica::delegation::{Delegation, OpClock, Ordering};
+pub use replica::log_clock::LogTimes;
+pub use replica::log_readers::{LogChunk, LogReply};
 pub use replica::retention::LogBounds;
 pub use replica::saved::{SavedState, Tail};
 pub use replica::sent_away::SENT_AWAY;

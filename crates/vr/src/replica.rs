@@ -23,7 +23,8 @@ mod lease;
 mod leaving;
 mod life;
 mod log;
-mod log_clock;
+pub(crate) mod log_clock;
+pub(crate) mod log_readers;
 mod meeting;
 mod model;
 mod normal;
@@ -193,6 +194,7 @@ pub struct Replica<S: StateMachine> {
     pinned: Option<Checkpoint<S::Snapshot>>,
     /// An operator's tool that reads the state.
     reader: Option<Reader<S::Snapshot>>,
+    log_readers: log_readers::LogReaders,
     peers: Vec<Peer>,
     primary: Primary,
     /// Clients that were told to ask elsewhere.
@@ -279,6 +281,7 @@ impl<S: StateMachine> Replica<S> {
             aging: retention::Aging::default(),
             pinned: None,
             reader: None,
+            log_readers: Default::default(),
             peers: members.each(Peer::default()),
             primary: Primary::default(),
             sent_away: SentAway::default(),

@@ -7,6 +7,7 @@ mod connections;
 pub(crate) mod footprint;
 pub(crate) mod memory;
 pub(crate) mod mixed;
+pub(crate) mod moving;
 pub(crate) mod resync;
 mod servers;
 pub(crate) mod zones;

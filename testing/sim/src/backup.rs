@@ -102,7 +102,10 @@ impl Backup {
             GroupReply::Checkpoint(shown) => self.shown = Some(*shown),
             GroupReply::Piece(piece) => self.content.extend(piece),
             GroupReply::Refused(_) => self.begin(),
-            GroupReply::NotYet(_) | GroupReply::Members(_) | GroupReply::Everything(..) => {}
+            GroupReply::NotYet(_)
+            | GroupReply::Members(_)
+            | GroupReply::Everything(..)
+            | GroupReply::Log(_) => {}
         }
         let shown = self.shown?;
         if (self.content.len() as u64) < shown.length {

@@ -259,7 +259,10 @@ impl Operator {
                 }
             }
             GroupReply::Refused(_) | GroupReply::NotYet(_) => self.wish = None,
-            GroupReply::Checkpoint(_) | GroupReply::Everything(..) | GroupReply::Piece(_) => {}
+            GroupReply::Checkpoint(_)
+            | GroupReply::Everything(..)
+            | GroupReply::Piece(_)
+            | GroupReply::Log(_) => {}
         }
         None
     }

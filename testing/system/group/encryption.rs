@@ -1,7 +1,7 @@
 //! The line `encrypt` (docs/operating/security.md, "Encryption").
 
 use std::os::fd::{AsRawFd, OwnedFd};
-use std::process::Output;
+use std::process::{Output, Stdio};
 
 use nix::sys::socket::{
     AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, recv, setsockopt, socket, sockopt,
@@ -10,6 +10,7 @@ use redis::Commands;
 
 use super::harness::Group;
 use super::load::{Load, Shape};
+use crate::Running;
 
 const OLD: &str = "0123456789abcdef0123456789abcdef";
 const NEW: &str = "fedcba9876543210fedcba9876543210";
@@ -125,6 +126,26 @@ fn capture_everything(encrypts: bool) {
         assert!(String::from_utf8_lossy(&std::fs::read(file).unwrap()).contains(SECRET));
         capture.check(command);
     }
+
+    let file = group.lab.scratch().join("export");
+    let import = ["import", "--replace", file.to_str().unwrap()];
+    done(&group.run(&[&import, &client[1..]].concat()));
+    capture.check("an import");
+
+    let (archive, keys) = (group.lab.scratch().join("archive"), group.key_file(0));
+    let mut command = group.electrode("archive");
+    command.arg(&archive).arg("--group-key-file").arg(keys);
+    let process = Running::start(command.stderr(Stdio::null()));
+    let list = ["archive", archive.to_str().unwrap(), "--list"];
+    group.poll("the archive", || {
+        done(&group.run(&[&client[..], &["put", SECRET, SECRET]].concat()));
+        let listed = group.run(&list).stdout;
+        String::from_utf8_lossy(&listed)
+            .contains(SECRET)
+            .then_some(())
+    });
+    drop(process);
+    capture.check("an archive");
 
     let new = group.add_machine();
     group.spawn(new);

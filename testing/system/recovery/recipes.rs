@@ -11,13 +11,10 @@ use nix::unistd::Pid;
 
 use super::*;
 
-const PAGE: &str = concat!(
-    env!("CARGO_MANIFEST_DIR"),
-    "/../../docs/operating/recovery.md"
-);
+const PAGES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/operating");
 
 /// The process group of a recipe's shell. Dropping it ends the replicas that the recipe started.
-pub(super) struct Followed(Pid);
+pub(crate) struct Followed(Pid);
 
 impl Drop for Followed {
     fn drop(&mut self) {
@@ -29,7 +26,19 @@ impl Drop for Followed {
 #[track_caller]
 #[must_use]
 pub(super) fn follow(group: &TestGroup, heading: &str, variables: &[(&str, &str)]) -> Followed {
-    let page = std::fs::read_to_string(PAGE).unwrap();
+    follow_on("recovery.md", group, heading, variables)
+}
+
+/// The same on any page for operators.
+#[track_caller]
+#[must_use]
+pub(crate) fn follow_on(
+    page: &str,
+    group: &TestGroup,
+    heading: &str,
+    variables: &[(&str, &str)],
+) -> Followed {
+    let page = std::fs::read_to_string(Path::new(PAGES).join(page)).unwrap();
     let section = page.split(&format!("# {heading}\n")).nth(1).unwrap();
     let block = section.split("```sh\n").nth(1).unwrap();
     let commands = block.split("```").next().unwrap();

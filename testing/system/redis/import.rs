@@ -1,72 +1,17 @@
 //! `electrode import`, `electrode export` and `redis-cli --rdb`, between a group and real Redis.
 
-use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt as _;
-use std::os::unix::process::CommandExt as _;
-use std::path::Path;
-use std::process::{Child, Command, Stdio};
 
 use super::harness::Group;
-
-/// A Redis with the password `secret`. Dropping it kills it.
-struct Redis(Child);
-
-impl Drop for Redis {
-    fn drop(&mut self) {
-        let _ = (self.0.kill(), self.0.wait());
-    }
-}
-
-fn start_redis(address: SocketAddr, directory: &Path) -> Redis {
-    let options = format!(
-        "--bind {} --port {} --requirepass secret --enable-debug-command yes --repl-diskless-sync-delay 0",
-        address.ip(),
-        address.port()
-    );
-    // The server also has this name, in a package that starts no service.
-    let mut command = Command::new("redis-check-rdb");
-    command
-        .arg0("redis-server")
-        .args(options.split(' '))
-        .args(["--save", ""]);
-    Redis(
-        command
-            .current_dir(directory)
-            .stdout(Stdio::null())
-            .spawn()
-            .unwrap(),
-    )
-}
-
-#[track_caller]
-fn call<T: redis::FromRedisValue>(connection: &mut redis::Connection, command: &str) -> T {
-    let (name, arguments) = command.split_once(' ').unwrap_or((command, ""));
-    let arguments: Vec<&str> = arguments.split_whitespace().collect();
-    redis::cmd(name).arg(arguments).query(connection).unwrap()
-}
-
-#[track_caller]
-fn expect(group: &Group, arguments: &[&str], code: i32, words: &str) {
-    let output = group.run(arguments);
-    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-    assert!(
-        output.status.code() == Some(code) && text.contains(words),
-        "{arguments:?}: {text}"
-    );
-    assert!(!text.contains("secret"), "{text}");
-}
+use super::source::{DEBIAN, Source, call, expect};
 
 #[test]
 fn the_data_of_a_running_redis_is_imported_and_exported_unchanged() {
-    if !electrode_testkit::require_tool("redis-check-rdb") {
+    let group = Group::start();
+    let Some(source) = Source::start(&group, DEBIAN, 0, &[]) else {
         return;
-    }
-    let (group, directory) = (Group::start(), tempfile::tempdir().unwrap());
-    let address = SocketAddr::new(group.addresses.0[0].ip(), 16380);
-    let _redis = start_redis(address, directory.path());
-    let url = format!("redis://default:secret@{address}");
-    let client = redis::Client::open(&*url).unwrap();
-    let mut redis = group.poll("Redis", || client.get_connection().ok());
+    };
+    let (url, mut redis, directory) = (source.url(), source.connect(), &source.directory);
     let elements: Vec<String> = (0..5000).map(|number| number.to_string()).collect();
     for command in [
         "debug populate 3000",

@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
+use std::net::{IpAddr, Ipv4Addr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
@@ -11,6 +11,7 @@ use tempfile::TempDir;
 
 use super::debian;
 use super::harness::Group;
+use super::source::{Background, DEBIAN, Source, call, expect};
 
 /// Long values in both directions, a list that a client waits for, and a client that gives up waiting.
 const PYTHON: &str = r#"
@@ -53,13 +54,17 @@ impl Certificates {
 
     /// A certificate with its key below it, signed by another one or by itself.
     fn make(&self, name: &str, authority: Option<&str>) -> PathBuf {
+        self.make_for(Ipv4Addr::LOCALHOST.into(), name, authority)
+    }
+
+    fn make_for(&self, ip: IpAddr, name: &str, authority: Option<&str>) -> PathBuf {
         let (file, key) = (self.path(name), self.path(&format!("{name}.key")));
         let mut openssl = Command::new("openssl");
         openssl
             .args(["req", "-x509", "-nodes", "-newkey", "ec", "-days", "2"])
             .args(["-pkeyopt", "ec_paramgen_curve:P-256"])
             .args(["-subj", &format!("/CN={name}")])
-            .args(["-addext", "subjectAltName=IP:127.0.0.1"])
+            .args(["-addext", &format!("subjectAltName=IP:{ip}")])
             .arg("-out")
             .arg(&file)
             .arg("-keyout")
@@ -201,4 +206,65 @@ fn a_bad_certificate_ends_the_start_with_the_reason() {
             "{errors}"
         );
     }
+}
+
+#[test]
+fn a_server_with_tls_is_followed_and_its_certificate_is_verified() {
+    let Some(certificates) = Certificates::new() else {
+        return;
+    };
+    let (group, authority) = (Group::start(), certificates.make("authority", None));
+    let ip = group.hosts[0].ip();
+    let (server, client) = (
+        certificates.make_for(ip, "server", Some("authority")),
+        certificates.make("client", Some("authority")),
+    );
+    let (authority, server, client) = (text(&authority), text(&server), text(&client));
+    let options = [
+        "--tls-port",
+        "16390",
+        "--tls-cert-file",
+        server,
+        "--tls-key-file",
+        server,
+        "--tls-ca-cert-file",
+        authority,
+    ];
+    let Some(source) = Source::start(&group, DEBIAN, 0, &options) else {
+        return;
+    };
+    let (url, mut redis) = (format!("rediss://:secret@{ip}:16390"), source.connect());
+    call::<()>(&mut redis, "debug populate 1000 key 1000");
+    expect(
+        &group,
+        &["import", "--check", &url, "--cert", client],
+        1,
+        "invalid peer certificate",
+    );
+    let tls = [
+        &url,
+        "--cacert",
+        authority,
+        "--cert",
+        client,
+        "--timeout",
+        "120",
+    ];
+    expect(
+        &group,
+        &[&["import", "--check"], &tls[..]].concat(),
+        0,
+        "can import 1,000 keys",
+    );
+    let mut importer = Background::start(&group, &[&["import", "--follow"], &tls[..]].concat());
+    importer.wait_printed("following", 1);
+    call::<()>(&mut redis, "setrange long 3000000 x");
+    expect(
+        &group,
+        &[&["import", "--cut-over"], &tls[..]].concat(),
+        0,
+        "Switch the clients now",
+    );
+    importer.expect_end(0, "stopped following");
+    source.expect_same_as(&group);
 }

@@ -37,8 +37,13 @@ const SCALED: &[&str] = &[
     "store/store::twin::",
 ];
 
-/// These run the benchmarks, which no user's program depends on.
-const ALL: &[&str] = &["cli/system::bench::"];
+const ALL: &[&str] = &[
+    // These run the benchmarks, which no user's program depends on.
+    "cli/system::bench::",
+    // These need Valkey 9 and Redis 8.8 in PATH.
+    "cli/system::redis::aof::later::",
+    "cli/system::redis::follow::later::",
+];
 
 const PROGRAMS: &[&str] = &[
     "cli/system::redis::failures::every_client::",
@@ -59,6 +64,9 @@ const GATE: &[&str] = &[
     // They take long.
     "cli/system::chaos::",
     "cli/system::compat::",
+    "cli/system::redis::aof::",
+    "cli/system::redis::archive::a_gap",
+    "cli/system::redis::archive::every_moment",
     "cli/system::redis::footprint::a_",
     "dataplane/kernel::mutation::",
     "redis-server/lib::tests::scripts::a_script_has_limits",

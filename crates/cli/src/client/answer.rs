@@ -42,7 +42,7 @@ impl Answer {
             }
             Ok(KvResult::WrongType) => Err("the key holds another type than a string".to_owned()),
             Ok(KvResult::Full) => {
-                Err("the store has reached its quota or memory limit, or its disks are full: delete something first".to_owned())
+                Err("the store has reached its quota or memory limit, or its disks are full: delete something first; or `electrode import --follow` hasn't been cut over".to_owned())
             }
             // The store gives none of these to a question that this command asks.
             Ok(

@@ -1,26 +1,21 @@
-//! Fetches a snapshot from a running Redis, by SYNC, as `redis-cli --rdb` does.
+//! A running Redis or Valkey, as a URL names it.
 
 use std::fmt;
-use std::fs::File;
-use std::io::{self, BufRead, BufReader, Read, Write};
+use std::io;
 use std::net::{TcpStream, ToSocketAddrs as _};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
+use electrode_redis_server::net::tls::TlsClient;
 use percent_encoding::percent_decode_str;
 
-use crate::progress;
+use super::connection::{Connection, shown};
 
-/// The longest line of a reply, in bytes.
-const MAX_LINE: u64 = 4096;
-
-const CLOSED: &str = "the server closed the connection";
-
-/// A Redis, as a URL names it.
 #[derive(PartialEq, Eq)]
 pub(super) struct Server {
     /// `host:port`
     address: String,
+    pub(super) has_tls: bool,
     /// Empty for the default user.
     user: Vec<u8>,
     password: Option<Vec<u8>>,
@@ -31,18 +26,20 @@ pub(super) struct Server {
 /// Without the credentials.
 impl fmt::Display for Server {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "redis://{}", self.address)
+        let scheme = if self.has_tls { "rediss" } else { "redis" };
+        write!(f, "{scheme}://{}", self.address)
     }
 }
 
 impl Server {
     /// `None` if the source is not a URL. An error never quotes it, since it may have a password.
     pub(super) fn parse(source: &str) -> anyhow::Result<Option<Server>> {
-        let rest = match source.split_once("://") {
+        let (has_tls, rest) = match source.split_once("://") {
             None => return Ok(None),
-            Some(("redis" | "valkey", rest)) => rest,
+            Some(("redis" | "valkey", rest)) => (false, rest),
+            Some(("rediss" | "valkeys", rest)) => (true, rest),
             Some(_) => bail!(
-                "only redis:// URLs are supported; for TLS or a Unix socket, save a file with `redis-cli --rdb`"
+                "only redis:// and rediss:// URLs are supported; for a Unix socket, save a file with `redis-cli --rdb`"
             ),
         };
         let (credentials, rest) = rest.rsplit_once('@').unwrap_or(("", rest));
@@ -59,6 +56,7 @@ impl Server {
         let decode = |text| percent_decode_str(text).collect();
         Ok(Some(Server {
             address,
+            has_tls,
             user: decode(user),
             password: (!password.is_empty()).then(|| decode(password)),
             database: database.context(malformed)?,
@@ -76,107 +74,33 @@ impl Server {
         Err(failure)
     }
 
-    /// Its data, in a temporary file without a name.
-    pub(super) fn download(&self, timeout: Duration) -> anyhow::Result<File> {
-        let file = tempfile::tempfile().context("creating a file in $TMPDIR")?;
-        let stream = self.connect(timeout).context("connecting")?;
-        match self.sync(&mut BufReader::with_capacity(256 << 10, stream), &file) {
-            Err(error) if error.downcast_ref().is_some_and(is_timeout) => {
-                bail!("the server sent nothing for {timeout:?}; see --timeout")
+    /// Connects, and logs in. A server with TLS needs `tls`.
+    pub(super) fn open(
+        &self,
+        tls: Option<&TlsClient>,
+        timeout: Duration,
+    ) -> anyhow::Result<Connection> {
+        let socket = self.connect(timeout).context("connecting")?;
+        socket.set_nodelay(true)?;
+        socket.set_write_timeout(Some(timeout))?;
+        let mut connection = match tls {
+            None => Connection::new(socket.try_clone()?, socket, timeout),
+            Some(tls) => {
+                let (host, _) = self.address.rsplit_once(':').expect("it has a port");
+                let stream = tls.connect(host.trim_matches(['[', ']']), socket.try_clone()?);
+                let stream = stream.context("the TLS handshake failed; see --cacert and --cert")?;
+                Connection::new(stream, socket, timeout)
             }
-            synced => synced.map(|()| file),
-        }
-    }
-
-    fn sync(&self, stream: &mut BufReader<TcpStream>, file: &File) -> anyhow::Result<()> {
+        };
         let in_environment = || Some(std::env::var_os("REDISCLI_AUTH")?.into_encoded_bytes());
         if let Some(password) = self.password.clone().or_else(in_environment) {
             let reply = match self.user.is_empty() {
-                true => call(stream, &[b"AUTH", &password])?,
-                false => call(stream, &[b"AUTH", &self.user, &password])?,
+                true => connection.call(&[b"AUTH", &password])?,
+                false => connection.call(&[b"AUTH", &self.user, &password])?,
             };
             ensure!(reply == "+OK", "AUTH failed: {}", shown(&reply));
         }
-        // SYNC also works where these are refused: the first lets Redis skip its disk, and the second
-        // has it send no writes after the snapshot.
-        call(stream, &[b"REPLCONF", b"capa", b"eof"])?;
-        call(stream, &[b"REPLCONF", b"rdb-only", b"1"])?;
-        // Without this, Valkey sends an older format, and gives up at a hash field with a TTL.
-        call(stream, &[b"REPLCONF", b"version", b"9.0.0"])?;
-        let bar = progress::bar("waiting for Redis", 0);
-        bar.tick();
-        let reply = call(stream, &[b"SYNC"])?;
-        bar.set_message("downloading");
-        let mut file = bar.wrap_write(file);
-        if let Some(mark) = reply.strip_prefix("$EOF:") {
-            bar.set_style(progress::without_total());
-            return copy_until(stream, mark.as_bytes(), &mut file);
-        }
-        let Some(length) = reply.strip_prefix('$').and_then(|it| it.parse().ok()) else {
-            bail!(
-                "SYNC failed: {}. Give the password of a user with +sync, or import an RDB file that the server has saved",
-                shown(&reply)
-            );
-        };
-        bar.set_length(length);
-        let copied =
-            io::copy(&mut stream.take(length), &mut file).context("downloading to $TMPDIR")?;
-        ensure!(copied == length, CLOSED);
-        Ok(())
-    }
-}
-
-fn is_timeout(error: &io::Error) -> bool {
-    matches!(
-        error.kind(),
-        io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut
-    )
-}
-
-fn shown(reply: &str) -> String {
-    reply
-        .trim_start_matches('-')
-        .trim_end_matches('.')
-        .replace(char::is_control, "?")
-}
-
-/// Sends a command, and returns the first line of the reply.
-fn call(stream: &mut BufReader<TcpStream>, words: &[&[u8]]) -> anyhow::Result<String> {
-    let mut request = format!("*{}\r\n", words.len()).into_bytes();
-    for word in words {
-        write!(request, "${}\r\n", word.len())?;
-        request.extend([word, &b"\r\n"[..]].concat());
-    }
-    stream.get_mut().write_all(&request)?;
-    // Redis sends empty lines while it prepares the snapshot.
-    loop {
-        let mut line = Vec::new();
-        ensure!(
-            stream.take(MAX_LINE).read_until(b'\n', &mut line)? > 0,
-            CLOSED
-        );
-        if !line.trim_ascii().is_empty() {
-            return Ok(String::from_utf8_lossy(line.trim_ascii()).into_owned());
-        }
-    }
-}
-
-/// Copies a snapshot whose length isn't known. Redis sends the mark after it, and then waits.
-fn copy_until(stream: &mut impl BufRead, mark: &[u8], file: &mut impl Write) -> anyhow::Result<()> {
-    let mut held = Vec::new();
-    loop {
-        let arrived = stream.fill_buf()?;
-        ensure!(!arrived.is_empty(), CLOSED);
-        held.extend_from_slice(arrived);
-        let length = arrived.len();
-        stream.consume(length);
-        let data = held.len().saturating_sub(mark.len());
-        file.write_all(&held[..data])
-            .context("downloading to $TMPDIR")?;
-        held.drain(..data);
-        if held == mark {
-            return Ok(());
-        }
+        Ok(connection)
     }
 }
 
@@ -195,28 +119,13 @@ mod tests {
         assert_eq!(parse("redis://[::1]").address, "[::1]:6379");
         assert!(Server::parse("dump.rdb").unwrap().is_none());
         for wrong in [
-            "rediss://:secret@a",
+            "unix://:secret@a",
             "redis://ann:secret",
             "redis://",
             "redis://a/secret",
         ] {
             let error = Server::parse(wrong).err().unwrap();
             assert!(!format!("{error:#}").contains("secret"), "{wrong}");
-        }
-    }
-
-    #[test]
-    fn the_end_mark_is_found_however_the_bytes_arrive() {
-        for capacity in 1..12 {
-            let copy = |bytes: &[u8]| {
-                let (mut stream, mut file) =
-                    (BufReader::with_capacity(capacity, bytes), Vec::new());
-                copy_until(&mut stream, b"mark", &mut file)
-                    .ok()
-                    .map(|()| file)
-            };
-            assert_eq!(copy(b"data, marmark").unwrap(), b"data, mar");
-            assert_eq!(copy(b"data, mar"), None);
         }
     }
 }

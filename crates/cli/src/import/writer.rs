@@ -1,50 +1,59 @@
-//! Sends the commands of an import to the group, in batches. The client repeats a request across a
-//! failover, and the group executes it once.
+//! Sends the keys of a snapshot to the group, in batches.
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::thread::{self, JoinHandle};
 
-use anyhow::{Context as _, anyhow, bail};
+use anyhow::{Context as _, Result, bail};
 use electrode::Client;
+use electrode_replica::saved::now;
 use electrode_store::answer::{Answer, Answers};
-use electrode_store::batch::{self, Commands, Header, Kind, Marks, Outcome, Results, Unit};
+use electrode_store::batch::{self, Outcome, Unit};
 use electrode_store::rdb::{Restore, libraries};
 
-/// A batch is sent when it has so many bytes or commands.
-const BATCH_BYTES: usize = 256 << 10;
-const BATCH_COMMANDS: usize = 1000;
-
-/// Commands for one database.
-type Batch = (u8, Commands);
+use super::position::Position;
+use super::target::{Batch, Target as _, outcome};
 
 /// Batches under way at a time. The group may execute only a part of one, and the rest later. So all
 /// commands of a key take the same lane.
 const LANES: usize = 4;
 
+/// A large key that was abandoned under its temporary name expires after so many milliseconds.
+const ABANDONED_MS: u64 = 3_600_000;
+
+/// What becomes of the group's keys.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Mode {
+    /// There should be none.
+    Fresh,
+    Replace,
+    OnlyMissing,
+    /// The group follows the source, and has this position.
+    Follow(Position),
+}
+
 pub(super) struct Writer {
     client: Client,
+    mode: Mode,
     lanes: [Lane; LANES],
-    /// The lane that takes commands, and the last one's key.
+    /// The lane that takes commands.
     current: usize,
-    key: Vec<u8>,
+    /// It makes the temporary name of a large key, and rises with each key.
+    spare: u64,
 }
 
 /// A thread that sends one batch after the other, while the next is read.
 struct Lane {
     batch: Batch,
     queue: SyncSender<Batch>,
-    sender: Option<JoinHandle<anyhow::Result<()>>>,
+    /// It returns the number of keys that existed, and were kept.
+    sender: Option<JoinHandle<Result<u64>>>,
 }
 
 impl Lane {
-    fn new(client: Client) -> Lane {
+    fn new(client: Client, mode: Mode) -> Lane {
         let (queue, batches) = sync_channel::<Batch>(1);
-        let send = move || {
-            batches
-                .into_iter()
-                .try_for_each(|it| execute(&client, it, Marks::empty()).map(drop))
-        };
+        let send = move || batches.iter().map(|it| send(&client, &mode, &it)).sum();
         Lane {
             batch: Batch::default(),
             queue,
@@ -52,134 +61,151 @@ impl Lane {
         }
     }
 
-    fn flush(&mut self) -> anyhow::Result<()> {
+    fn flush(&mut self) -> Result<()> {
         match self.queue.send(std::mem::take(&mut self.batch)) {
             Ok(()) => Ok(()),
             // The thread ends early only with an error.
-            Err(_) => join(self.sender.take()),
+            Err(_) => join(self.sender.take()).map(drop),
         }
     }
 }
 
 impl Writer {
-    pub(super) fn new(client: Client) -> Writer {
+    pub(super) fn new(client: Client, mode: Mode) -> Writer {
         Writer {
-            lanes: std::array::from_fn(|_| Lane::new(client.clone())),
+            lanes: std::array::from_fn(|_| Lane::new(client.clone(), mode.clone())),
             client,
+            mode,
             current: 0,
-            key: Vec::new(),
+            spare: RandomState::new().hash_one(0),
         }
     }
 
     /// The databases that have keys.
-    pub(super) fn occupied_databases(&self) -> anyhow::Result<Vec<u8>> {
-        let mut occupied = Vec::new();
-        for database in 0..batch::DATABASES {
-            let mut commands = Commands::default();
-            commands.push(&[b"DBSIZE"]);
-            if execute(&self.client, (database, commands), Marks::empty())? > 0 {
-                occupied.push(database);
+    pub(super) fn occupied_databases(&self) -> Result<Vec<u8>> {
+        let (mut batch, mut occupied) = (Batch::default(), Vec::new());
+        (0..batch::DATABASES).for_each(|database| batch.push(database, &["DBSIZE"]));
+        let mut databases = 0..;
+        execute(&self.client, &batch, |_, answer| {
+            if let Answer::Integer(keys) = answer {
+                occupied.extend(databases.next().filter(|_| keys > 0));
             }
-        }
+            false
+        })?;
         Ok(occupied)
     }
 
-    /// Loads libraries of functions, all or none.
-    pub(super) fn load(&self, codes: &[Vec<u8>], replaces: bool) -> anyhow::Result<()> {
-        if codes.is_empty() {
-            return Ok(());
-        }
-        let payload = libraries::encode(codes.iter().map(Vec::as_slice));
-        let policy: &[u8] = if replaces { b"REPLACE" } else { b"APPEND" };
-        let mut commands = Commands::default();
-        commands.push(&[b"FUNCTION", b"RESTORE", &payload, policy]);
-        execute(&self.client, (0, commands), Marks::AT_PRIMARY).map(drop)
+    /// Loads libraries of functions: all or none, unless only the missing ones are wanted.
+    pub(super) fn load(&self, codes: &[Vec<u8>]) -> Result<()> {
+        let (together, policy) = match self.mode {
+            Mode::OnlyMissing => (1, "APPEND"),
+            Mode::Fresh => (usize::MAX, "APPEND"),
+            Mode::Replace | Mode::Follow(_) => (usize::MAX, "REPLACE"),
+        };
+        codes.chunks(together).try_for_each(|codes| {
+            let payload = libraries::encode(codes.iter().map(Vec::as_slice));
+            let mut batch = Batch::default();
+            batch.push(
+                0,
+                &[b"FUNCTION", &b"RESTORE"[..], &payload, policy.as_bytes()],
+            );
+            send(&self.client, &self.mode, &batch).map(drop)
+        })
     }
 
-    pub(super) fn add(&mut self, restore: &Restore<'_>) -> anyhow::Result<()> {
+    pub(super) fn add(&mut self, restore: &Restore<'_>) -> Result<()> {
         let lane = &mut self.lanes[self.current];
-        let (database, commands) = (lane.batch.0, lane.batch.1.list());
-        let is_full = commands.bytes() >= BATCH_BYTES || commands.len() >= BATCH_COMMANDS;
-        if is_full || database != restore.database {
-            lane.flush()?;
-            // A file has the commands of a key in a row.
-            if restore.key != self.key {
-                self.current = (self.current + 1) % LANES;
+        if self.mode == Mode::OnlyMissing {
+            let spare = format!("electrode-import:{:016x}", self.spare);
+            let commands = restore.if_missing(spare.as_bytes(), now().0 + ABANDONED_MS);
+            (commands.iter()).for_each(|words| lane.batch.push(restore.database, words));
+            if commands.len() > 1 {
+                lane.batch.push(restore.database, &["DEL", &spare]);
             }
+            self.spare = self.spare.wrapping_add(restore.is_last.into());
+        } else {
+            lane.batch.push(restore.database, &restore.words());
         }
-        restore.key.clone_into(&mut self.key);
-        let batch = &mut self.lanes[self.current].batch;
-        batch.0 = restore.database;
-        let words = restore.words();
-        let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
-        batch.1.push(&words);
+        if lane.batch.is_full() {
+            lane.flush()?;
+            self.current = (self.current + usize::from(restore.is_last)) % LANES;
+        }
         Ok(())
     }
 
-    /// Waits until the group has everything.
-    pub(super) fn finish(mut self) -> anyhow::Result<()> {
+    /// Waits until the group has everything. Returns the number of keys that existed, and were kept.
+    pub(super) fn finish(mut self) -> Result<u64> {
         self.lanes[self.current].flush()?;
-        self.lanes.into_iter().try_for_each(|lane| {
+        let kept = self.lanes.into_iter().map(|lane| {
             drop(lane.queue);
             join(lane.sender)
-        })
+        });
+        kept.sum()
     }
 }
 
-fn join(sender: Option<JoinHandle<anyhow::Result<()>>>) -> anyhow::Result<()> {
+fn join(sender: Option<JoinHandle<Result<u64>>>) -> Result<u64> {
     let ended = sender.context("an earlier batch has failed")?.join();
     ended.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
-/// Executes all commands, or fails with the first error. Returns the last number that was answered.
-fn execute(client: &Client, (db, mut commands): Batch, usual: Marks) -> anyhow::Result<i64> {
-    let (mut marks, mut number) = (usual, 0);
-    while !commands.list().is_empty() {
-        let (kind, seed) = (Kind::Batch, RandomState::new().hash_one(0));
-        let mut op = Header { kind, marks, seed }.encode().to_vec();
-        Unit {
-            db,
-            commands: commands.list(),
-            ..Unit::default()
-        }
-        .write(&mut op);
-        let mut result = Vec::new();
-        for part in batch::parts(op) {
-            result = smol::block_on(client.request(part))?;
-        }
-        match Results::decode(&result).and_then(|mut outcomes| outcomes.next()) {
-            Some(Outcome::Executed {
-                commands: count @ 1..,
-                answers,
-            }) => {
-                let answers = Answers::decode(answers, count).context("the reply is malformed")?;
-                for (at, answer) in answers.enumerate() {
-                    match answer {
-                        Answer::Error(error) => return Err(refusal(db, commands, at, error)),
-                        Answer::Integer(answered) => number = answered,
-                        _ => {}
-                    }
-                }
-                commands.skip(count as usize);
-                marks = usual;
-            }
-            Some(Outcome::Long) if marks == usual => marks |= Marks::LONG,
-            Some(Outcome::Refused(error)) => bail!("the group refused a request: {error}"),
-            _ => bail!("the group is not a store, or not all of its replicas run 0.2.0 or later"),
-        }
+/// Returns the number of keys that existed, and were kept.
+fn send(client: &Client, mode: &Mode, batch: &Batch) -> Result<u64> {
+    let mut kept = 0;
+    match mode {
+        Mode::Follow(position) => client.advance(position, position, batch)?,
+        Mode::Fresh | Mode::Replace => execute(client, batch, |_, _| false)?,
+        Mode::OnlyMissing => execute(client, batch, |name, answer| {
+            let exists = match (name, answer) {
+                (b"SET", Answer::Null) | (b"RENAMENX", Answer::Integer(0)) => true,
+                (b"RESTORE", Answer::Error(error)) => error.starts_with("BUSYKEY"),
+                // The key has expired since it was read.
+                (b"RENAMENX", Answer::Error(error)) => return error == "ERR no such key",
+                (b"FUNCTION", Answer::Error(error)) => return error.ends_with("already exists"),
+                _ => false,
+            };
+            kept += u64::from(exists);
+            exists
+        })?,
     }
-    Ok(number)
+    Ok(kept)
 }
 
-/// The error for the command at a position.
-fn refusal(database: u8, mut commands: Commands, at: usize, error: &str) -> anyhow::Error {
-    commands.skip(at);
-    let mut words = Vec::new();
-    commands.list().next_into(&mut words);
-    if words.first() == Some(&&b"FUNCTION"[..]) {
-        return anyhow!("the group refused the function libraries: {error}");
+/// Executes all commands, or fails with the first error that `is_expected` doesn't accept. That function
+/// gets each command's name and answer.
+fn execute(
+    client: &Client,
+    batch: &Batch,
+    mut is_expected: impl FnMut(&[u8], Answer<'_>) -> bool,
+) -> Result<()> {
+    let (mut commands, mut words) = (batch.commands.list(), Vec::new());
+    let (mut db, mut place) = (0, 0);
+    while !commands.is_empty() {
+        let unit = Unit {
+            db,
+            commands,
+            ..Unit::default()
+        };
+        let result = client.execute(&unit, batch.marks)?;
+        let answers = match outcome(&result)? {
+            Outcome::Executed {
+                commands: count @ 1..,
+                answers,
+            } => Answers::decode(answers, count),
+            Outcome::Refused(error) => bail!("the group refused a request: {error}"),
+            _ => None,
+        };
+        // Each of these commands answers with one item.
+        for answer in answers.context("the group's reply is malformed")? {
+            commands.next_into(&mut words);
+            if let [b"select", number] = words[..] {
+                db = str::from_utf8(number)?.parse()?;
+            }
+            if let (false, Answer::Error(error)) = (is_expected(words[0], answer), answer) {
+                return Err(batch.refusal(place, error));
+            }
+            place += 1;
+        }
     }
-    let key = words.get(1).copied().unwrap_or_default();
-    let key = key[..key.len().min(200)].escape_ascii();
-    anyhow!("the group refused key \"{key}\" of database {database}: {error}")
+    Ok(())
 }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use electrode_store::Stage;
 use electrode_store::answer::{Answer, Answers};
+use electrode_store::command::{Command, Flags};
 use electrode_store::commands::matches;
 use electrode_store::rdb::libraries::{self, KEY as CODES};
 
@@ -111,6 +112,12 @@ enum Existing {
     /// Those of the same name are replaced.
     Yield,
     Go,
+}
+
+/// Whether this call of FUNCTION may change the libraries.
+pub(super) fn is_write(function: &Command, words: &[&[u8]]) -> bool {
+    let mut writes = (function.subcommands.iter()).filter(|it| it.flags.contains(Flags::WRITE));
+    writes.any(|it| words[1].eq_ignore_ascii_case(it.name.as_bytes()))
 }
 
 /// The strings in the answer to a command.

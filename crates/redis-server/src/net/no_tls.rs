@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::io;
 use std::net::TcpStream;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// A certificate, which can't be loaded in this build.
 #[derive(Debug)]
@@ -28,6 +28,28 @@ impl Tls {
     }
 
     pub(crate) fn accept(&self) -> io::Result<Session> {
+        match self.0 {}
+    }
+}
+
+/// A client's side of TLS, which can't be made in this build.
+#[derive(Clone, Debug)]
+pub struct TlsClient(Infallible);
+
+impl TlsClient {
+    /// Reads no file.
+    ///
+    /// # Errors
+    /// Always.
+    pub fn load(_: Option<&Path>, _: Option<&Path>) -> Result<TlsClient, TlsError> {
+        Err(TlsError)
+    }
+
+    /// Can't be called.
+    ///
+    /// # Errors
+    /// None.
+    pub fn connect(&self, _: &str, _: TcpStream) -> io::Result<TcpStream> {
         match self.0 {}
     }
 }

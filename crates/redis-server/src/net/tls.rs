@@ -1,6 +1,8 @@
 //! How clients' connections are encrypted: the server's certificate and its key, from a file that is
 //! read again when it changes.
 
+mod client;
+
 use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
@@ -15,6 +17,7 @@ use rustls::server::WebPkiClientVerifier;
 use rustls::{RootCertStore, ServerConfig, ServerConnection};
 
 use super::certificate;
+pub use client::TlsClient;
 
 /// Most bytes of a connection that wait to be encrypted or sent.
 const BUFFER: usize = 64 << 10;
@@ -110,10 +113,7 @@ fn config(file: &Path, clients: Option<&Path>) -> Result<(Arc<ServerConfig>, u64
     let text = read(file)?;
     let chain = certificates(file, &text)?;
     let expiry = certificate::expiry(&chain[0]).unwrap_or(0);
-    let key = PrivateKeyDer::from_pem_slice(&text).map_err(|error| match error {
-        rustls::pki_types::pem::Error::NoItemsFound => TlsError::NoKey(file.to_owned()),
-        error => refused(error.to_string()),
-    })?;
+    let key = private_key(file, &text)?;
     let provider = Arc::new(provider());
     let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
         .with_safe_default_protocol_versions()
@@ -122,12 +122,7 @@ fn config(file: &Path, clients: Option<&Path>) -> Result<(Arc<ServerConfig>, u64
         None => builder.with_no_client_auth(),
         Some(file) => {
             let refused = |error: String| TlsError::Refused(file.to_owned(), error);
-            let mut roots = RootCertStore::empty();
-            for certificate in certificates(file, &read(file)?)? {
-                roots
-                    .add(certificate)
-                    .map_err(|error| refused(error.to_string()))?;
-            }
+            let roots = authorities(file)?;
             let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
             let verifier = verifier
                 .build()
@@ -142,6 +137,22 @@ fn config(file: &Path, clients: Option<&Path>) -> Result<(Arc<ServerConfig>, u64
         )),
         Err(error) => Err(refused(error.to_string())),
     }
+}
+
+fn private_key(file: &Path, text: &[u8]) -> Result<PrivateKeyDer<'static>, TlsError> {
+    PrivateKeyDer::from_pem_slice(text).map_err(|error| match error {
+        rustls::pki_types::pem::Error::NoItemsFound => TlsError::NoKey(file.to_owned()),
+        error => TlsError::Refused(file.to_owned(), error.to_string()),
+    })
+}
+
+fn authorities(file: &Path) -> Result<RootCertStore, TlsError> {
+    let mut roots = RootCertStore::empty();
+    for certificate in certificates(file, &read(file)?)? {
+        let added = roots.add(certificate);
+        added.map_err(|error| TlsError::Refused(file.to_owned(), error.to_string()))?;
+    }
+    Ok(roots)
 }
 
 fn read(file: &Path) -> Result<Vec<u8>, TlsError> {

@@ -103,7 +103,7 @@ fn decode(call: &mut Call<'_>, known: Option<Value>, now: Clocks) -> Done<Option
                 // An element that is too long has its own error.
                 Builder::default().add(item).and(Err(Problem::FieldTtl))
             }
-            Item::Field(_, _, Some(time)) if time < now.wall => {
+            Item::Field(_, _, Some(time)) if time < now.wall && !now.is_importing => {
                 has_skipped = true;
                 Ok(())
             }
@@ -143,7 +143,7 @@ fn restore(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     match (ttl, options.is_absolute) {
         (0, _) => space.put(key, value, 0),
         (_, false) => space.put(key, value, space.clocks().after(ttl)),
-        (_, true) if ttl > space.now() => space.put(key, value, ttl),
+        (_, true) if !space.clocks().has_come(ttl) => space.put(key, value, ttl),
         (_, true) => drop(space.remove(key)),
     }
     Ok(())

@@ -170,7 +170,7 @@ fn set(space: &mut Keyspace, call: &mut Call<'_>, span: Span) -> Done {
     // A time before 1970 is as good as any other that has passed.
     let time = u64::try_from(time).unwrap_or(0).max(1);
     let holds = known.is_some_and(|known| conditions.hold(known, time));
-    if holds && time <= space.now() {
+    if holds && now.has_come(time) {
         space.remove(key);
     } else if holds {
         expire_at(space, call, key, span.deadline(time, now))?;

@@ -58,7 +58,7 @@ impl Change {
         let number = call.number(at)?;
         let time = span.time(number, now.wall).filter(|_| number >= 0);
         let time = time.ok_or_else(|| invalid(call))?.cast_unsigned();
-        Ok(match time > now.wall {
+        Ok(match !now.has_come(time) {
             true => (Change::ExpireAt(span.deadline(time, now)), time),
             false => (Change::ExpireNow, time),
         })

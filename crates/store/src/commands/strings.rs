@@ -259,7 +259,8 @@ fn getex(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
         None if call.words.len() == 3 => 0,
         None => known,
     };
-    if call.level() >= level::BATCHES && span.is_some() && space.clocks().left(expires) == 0 {
+    let has_come = space.clocks().left(expires) == 0 && !space.clocks().is_importing;
+    if call.level() >= level::BATCHES && span.is_some() && has_come {
         space.remove(key);
     } else if expires != known {
         expire_at(space, call, key, expires)?;

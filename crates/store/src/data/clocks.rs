@@ -18,6 +18,8 @@ pub(crate) struct Clocks {
     pub(crate) wall: u64,
     /// `None` until an op has [`level::BATCHES`]. Then it stays: a restored group starts at level 0.
     pub(crate) elapsed: Option<u64>,
+    /// Whether an importer's commands run. No deadline has passed for them, since their source decides that.
+    pub(crate) is_importing: bool,
 }
 
 /// The clock of a deadline, as an index: 0 for the wall clock, 1 for the elapsed clock.
@@ -43,6 +45,7 @@ impl Clocks {
         Clocks {
             wall: self.wall.max(wall),
             elapsed: self.elapsed.map(|known| known.max(elapsed)),
+            ..self
         }
     }
 
@@ -65,7 +68,12 @@ impl Clocks {
 
     /// Whether a key with this deadline has expired.
     pub(crate) fn has_passed(self, deadline: u64) -> bool {
-        deadline != 0 && deadline < self.now_for(deadline)
+        deadline != 0 && deadline < self.now_for(deadline) && !self.is_importing
+    }
+
+    /// Whether a command that gives this wall time as a deadline deletes instead.
+    pub(crate) fn has_come(self, time: u64) -> bool {
+        time <= self.wall && !self.is_importing
     }
 
     /// The milliseconds until a deadline.

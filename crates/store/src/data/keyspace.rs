@@ -40,6 +40,8 @@ pub(crate) struct Keyspace {
     clocks: Clocks,
     pub(crate) bulk: BulkAfter,
     added: Added,
+    /// Whether the internal database has an importer's position.
+    pub(crate) is_following: bool,
     /// What the present op has done, for those who watch.
     pub(crate) events: Events,
     /// What it has changed in database 0, for those who ask later.
@@ -139,6 +141,16 @@ impl Keyspace {
         }
         self.added = Added::default();
         self.sweep();
+    }
+
+    /// Starts or ends the commands of an importer.
+    pub(crate) fn set_importing(&mut self, is_importing: bool) {
+        self.clocks.is_importing = is_importing;
+    }
+
+    /// Whether the present command may not change clients' keys.
+    pub(crate) fn is_read_only(&self) -> bool {
+        self.is_following && !self.clocks.is_importing
     }
 
     /// Selects a database, up to [`INTERNAL`]. A clone starts with the same one, and then has its own

@@ -1,6 +1,6 @@
 //! Executes the ops of the Redis port ([`crate::batch`]), and its reads.
 
-mod parts;
+pub(super) mod parts;
 mod runner;
 mod stage;
 #[cfg(test)]
@@ -91,6 +91,7 @@ impl Kv {
                 let is_empty = finds_nothing(&unit, answers);
                 self.space.events.notice(unit.notice, is_empty);
             }
+            self.space.set_importing(false);
             results.push(outcome);
             if runner.has_done_enough(results.bytes()) {
                 break;
@@ -211,7 +212,8 @@ impl Kv {
     /// How many milliseconds after the last op a key or a field will have expired.
     #[must_use]
     pub fn next_expiry(&self) -> Option<u64> {
-        self.space.next_deadline_in(self.space.clocks())
+        let next = self.space.next_deadline_in(self.space.clocks());
+        next.filter(|_| !self.space.is_following)
     }
 }
 

@@ -103,7 +103,8 @@ impl FromStr for Policy {
 impl Quota {
     pub(super) fn can_evict(self, space: &Keyspace) -> bool {
         // The elapsed clock starts at level 2, as eviction does.
-        if self.policy == Policy::NoEviction || space.clocks().elapsed.is_none() {
+        let is_off = self.policy == Policy::NoEviction || space.is_following;
+        if is_off || space.clocks().elapsed.is_none() {
             return false;
         }
         space.databases().any(|(db, database)| {
@@ -198,6 +199,7 @@ impl Kv {
         let mut words = Vec::new();
         while (self.used_bytes() > target || self.space.footprint() > footprint)
             && !frees_by_expiry(&self.space)
+            && !self.space.is_following
             && take_words(&mut body, &mut words).is_some()
             && let [&[db @ ..INTERNAL], key, version] = words[..]
             && let Ok(version) = version.try_into().map(u64::from_le_bytes)

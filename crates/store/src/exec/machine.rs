@@ -67,6 +67,7 @@ impl StateMachine for Kv {
             _ => self.apply_op(context, op),
         };
         if context.level >= level::SETTINGS {
+            self.space.set_importing(false);
             // Only now, so that a script's effects meet the state on which it ran.
             self.space.sweep_for_added();
         }
@@ -91,7 +92,7 @@ impl StateMachine for Kv {
                 quota.bytes.saturating_sub(self.used_bytes()) / (op_bytes as u64 + OVERHEAD);
             let room = quota.footprint.saturating_sub(self.footprint());
             let by_memory = room / (2 * op_bytes as u64 + FOOTPRINT);
-            if quota.is_disk_full {
+            if quota.is_disk_full || self.space.is_following {
                 0
             } else {
                 by_bytes.min(by_memory)
@@ -366,6 +367,9 @@ impl Kv {
         if let Some(result) = self.look(op, budget) {
             return then(result);
         }
+        if self.space.is_read_only() {
+            return then(KvResult::Full);
+        }
         self.space.events.begin_command(match op {
             KvOp::Append { .. } => "append",
             _ => "set",
@@ -416,6 +420,9 @@ impl Kv {
         } else {
             &txn.failure
         };
+        if self.space.is_read_only() && !branch.iter().all(KvOp::is_read) {
+            return KvResult::Full.encode();
+        }
         let mut bytes = put(&branch.len(), put(&succeeded, vec![TXN_RESULT]));
         let mut budget = MAX_RESULT_BYTES;
         for op in branch {

@@ -137,7 +137,7 @@ impl Kv {
 
     /// The first record, without its length.
     fn clocks_record(&self) -> Vec<u8> {
-        let (_, changes, Clocks { wall, elapsed }) = self.space.state();
+        let (_, changes, Clocks { wall, elapsed, .. }) = self.space.state();
         let numbers = [changes, wall]
             .into_iter()
             .chain(elapsed)
@@ -169,7 +169,12 @@ impl Kv {
             let (wall, rest) = number(rest).ok_or("the clocks are cut off")?;
             let (elapsed, rest) = number(rest).map_or((None, rest), |(it, rest)| (Some(it), rest));
             let (bulk, rest) = number(rest).map_or((None, rest), |(it, rest)| (Some(it), rest));
-            self.space.set_clocks(changes, Clocks { wall, elapsed });
+            let clocks = Clocks {
+                wall,
+                elapsed,
+                is_importing: false,
+            };
+            self.space.set_clocks(changes, clocks);
             self.space.bulk = BulkAfter(bulk);
             return match rest {
                 [] if !self.is_untouched() => Ok(()),

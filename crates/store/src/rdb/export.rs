@@ -9,6 +9,7 @@ use electrode_vr::Pieces as _;
 use super::write::Output;
 use super::{CRC, VALKEY_VERSION, VERSION, libraries, opcode};
 use crate::Kv;
+use crate::commands::matches;
 use crate::data::clocks::Clocks;
 use crate::data::keyspace::{Entry, INTERNAL, Keyspace};
 use crate::data::value::Value;
@@ -85,9 +86,12 @@ impl<'a> File<'a> {
         output.value(&entry.value, missing, now)
     }
 
-    fn entries(&mut self, space: &Keyspace) -> io::Result<()> {
+    fn entries(&mut self, space: &Keyspace, pattern: Option<&[u8]>) -> io::Result<()> {
         for (number, database) in space.databases() {
-            let mut entries = database.entries().iter();
+            let is_wanted = |entry: &&Entry| {
+                pattern.is_none_or(|it| number != INTERNAL && matches(it, &entry.key))
+            };
+            let mut entries = database.entries().iter().filter(is_wanted);
             entries.try_for_each(|entry| self.entry(number, entry, 0, space.clocks()))?;
         }
         Ok(())
@@ -103,6 +107,15 @@ impl<'a> File<'a> {
     }
 }
 
+/// What an RDB file gets.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Selection<'a> {
+    /// Only the keys that match this glob pattern, and no functions.
+    pub pattern: Option<&'a [u8]>,
+    /// Whether it has Valkey 9's format.
+    pub for_valkey: bool,
+}
+
 impl Kv {
     /// Writes all databases as an RDB file that Redis 7.0 loads, or 7.4 if fields of hashes expire. This
     /// takes time that grows with the store: use a clone, on a thread of its own.
@@ -110,9 +123,22 @@ impl Kv {
     /// # Errors
     /// Those of `out`.
     pub fn write_rdb(&self, out: &mut dyn Write) -> io::Result<()> {
-        let mut file = File::begin(out, VERSION)?;
-        file.entries(&self.space)?;
-        file.finish().map(drop)
+        self.write_selection(out, Selection::default()).map(drop)
+    }
+
+    /// The same for some of the keys. Returns their number.
+    ///
+    /// # Errors
+    /// Those of `out`.
+    pub fn write_selection(&self, out: &mut dyn Write, what: Selection<'_>) -> io::Result<u64> {
+        let version = if what.for_valkey {
+            VALKEY_VERSION
+        } else {
+            VERSION
+        };
+        let mut file = File::begin(out, version)?;
+        file.entries(&self.space, what.pattern)?;
+        file.finish()
     }
 }
 
@@ -163,7 +189,7 @@ impl<'a> Export<'a> {
         self.arrived
             .space
             .set_clocks(space.changes(), space.clocks());
-        self.file.entries(&space)?;
+        self.file.entries(&space, None)?;
         if self.arrived.arriving.has_deadlines {
             return Ok(());
         }

@@ -1,5 +1,6 @@
 //! Reads an RDB file as SET and RESTORE commands of a bounded size.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::ops::ControlFlow;
 
@@ -7,7 +8,7 @@ use super::builder::{Builder, Item};
 use super::input::Input;
 use super::payload::encode_as;
 use super::read::read_value;
-use super::{Error, Problem, Read, VALKEY_VERSION, VERSION_WITH_ACTIVE_TIME, opcode};
+use super::{Error, Problem, Read, VALKEY_VERSION, VERSION_WITH_ACTIVE_TIME, opcode, skip};
 use crate::data::clocks::Clocks;
 use crate::data::keyspace::INTERNAL;
 use crate::data::value::Value;
@@ -24,13 +25,17 @@ const MAX_ELEMENT_BYTES: usize = MAX_REDIS_VALUE_BYTES - 1024;
 
 /// How a file is imported.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Import {
+pub struct Import<'a> {
     /// Keys and hash fields that expire before this are skipped; in milliseconds since 1970.
     pub now: u64,
     /// The only database that is imported.
     pub database: Option<u64>,
     /// Hash fields lose their TTLs.
     pub drops_field_ttls: bool,
+    /// The types that the store lacks, and whose keys are left out.
+    pub skipped_types: &'a [String],
+    /// Whether other bytes may follow, as in an AOF. They stay unread.
+    pub is_preamble: bool,
 }
 
 /// What a file has.
@@ -48,6 +53,12 @@ pub struct Summary {
     pub libraries: Vec<Vec<u8>>,
     /// Whether it is the base of an append-only file, whose later writes are in other files.
     pub is_aof_base: bool,
+    /// Whether it is of one node of a Redis Cluster.
+    pub is_cluster_node: bool,
+    /// The database that the replication stream after it has selected.
+    pub stream_database: u64,
+    /// The number of keys of each skipped type.
+    pub skipped: BTreeMap<String, u64>,
 }
 
 /// A key, or some elements of it.
@@ -62,9 +73,34 @@ pub struct Restore<'a> {
     how: &'static str,
     /// Only the last command of a key has its deadline, so that it can't expire in between.
     expires: u64,
+    /// Whether it is the key's last command.
+    pub is_last: bool,
 }
 
 impl Restore<'_> {
+    /// Commands that leave an existing key as it is. A key that takes several grows under the name `spare`,
+    /// which expires at `spare_until` if it is abandoned. Its last command is RENAMENX.
+    #[must_use]
+    pub fn if_missing(&self, spare: &[u8], spare_until: u64) -> Vec<Vec<Vec<u8>>> {
+        let mut words = self.words();
+        if self.is_last && self.how == "REPLACE" {
+            match self.value {
+                Value::String(_) => words.push("NX".into()),
+                _ => drop(words.pop()),
+            }
+            return vec![words];
+        }
+        words[1] = spare.into();
+        if !self.is_last {
+            words[2] = spare_until.to_string().into();
+            return vec![words];
+        }
+        vec![
+            words,
+            vec!["RENAMENX".into(), spare.into(), self.key.into()],
+        ]
+    }
+
     /// The command. The first one of a key replaces it.
     #[must_use]
     pub fn words(&self) -> Vec<Vec<u8>> {
@@ -94,7 +130,7 @@ impl Restore<'_> {
 }
 
 struct Reader<'a> {
-    import: Import,
+    import: Import<'a>,
     input: Input<'a>,
     sink: &'a mut dyn FnMut(Restore<'_>) -> ControlFlow<()>,
     summary: Summary,
@@ -102,7 +138,7 @@ struct Reader<'a> {
     key: Option<Vec<u8>>,
 }
 
-impl Import {
+impl Import<'_> {
     /// Reads a file, which should be buffered, and gives its keys to `sink`. The checksum comes last,
     /// so read the file once without using the commands.
     ///
@@ -156,12 +192,20 @@ impl Reader<'_> {
                 opcode::AUX => {
                     let (name, value) = (input.string()?, input.string()?);
                     self.summary.is_aof_base |= name == b"aof-base" && value == b"1";
+                    self.summary.is_cluster_node |= name == b"slot-info";
+                    if name == b"repl-stream-db" {
+                        let number = str::from_utf8(&value).ok().and_then(|it| it.parse().ok());
+                        self.summary.stream_database = number.unwrap_or(0);
+                    }
                 }
                 opcode::FREQUENCY => _ = input.byte()?,
                 opcode::IDLE => _ = input.number()?,
                 opcode::RESIZE_DB => _ = (input.number()?, input.number()?),
-                opcode::SLOT_INFO => _ = (input.number()?, input.number()?, input.number()?),
-                opcode::MODULE_AUX => skip_module_settings(input)?,
+                opcode::SLOT_INFO => {
+                    let _slot = (input.number()?, input.number()?, input.number()?);
+                    self.summary.is_cluster_node = true;
+                }
+                opcode::MODULE_AUX => input.number().and_then(|_id| skip::module_data(input))?,
                 opcode::FUNCTION => {
                     self.summary.libraries.push(input.string()?);
                     self.summary.functions += 1;
@@ -187,6 +231,9 @@ impl Reader<'_> {
                 ));
             }
         }
+        if self.import.is_preamble {
+            return Ok(());
+        }
         match self.input.byte() {
             Err(Problem::Truncated) => Ok(()),
             Err(other) => Err(other),
@@ -205,6 +252,17 @@ impl Reader<'_> {
         let key = &*known.insert(input.string()?);
         let is_wanted = import.database.is_none_or(|only| only == database);
         let has_expired = |expires: Option<u64>| expires.is_some_and(|it| it <= import.now);
+        if let Some(name) = skip::unsupported(input, kind, version)? {
+            if is_wanted && !has_expired(expires) {
+                if !import.skipped_types.contains(&name) {
+                    return Err(Problem::Unsupported(name));
+                }
+                *summary.skipped.entry(name).or_default() += 1;
+            }
+            skip::value(input, kind)?;
+            *known = None;
+            return Ok(());
+        }
         if !is_wanted || has_expired(expires) {
             summary.expired += u64::from(is_wanted);
             read_value(input, kind, version, &mut |_| Ok(()))?;
@@ -217,7 +275,7 @@ impl Reader<'_> {
         let known_database = u8::try_from(database).ok().filter(|it| *it < INTERNAL);
         let database = known_database.ok_or(Problem::Database(database))?;
         let mut next = "REPLACE";
-        let mut send = |value: Value, expires| {
+        let mut send = |value: Value, expires, is_last| {
             let how = next;
             summary.keys[usize::from(database)] += u64::from(how == "REPLACE");
             // While all fields so far expire, the key may be gone when the next ones arrive.
@@ -234,6 +292,7 @@ impl Reader<'_> {
                 value,
                 how,
                 expires,
+                is_last,
             });
             flow.continue_value().ok_or(Problem::Stopped)
         };
@@ -253,7 +312,7 @@ impl Reader<'_> {
             if bytes + size > CHUNK_BYTES
                 && let Some(value) = builder.split_off()
             {
-                send(value, 0)?;
+                send(value, 0, false)?;
                 bytes = 0;
             }
             bytes += size;
@@ -261,25 +320,9 @@ impl Reader<'_> {
         })?;
         // Redis skips an empty collection too.
         if let Some(value) = builder.value {
-            send(value, expires.unwrap_or(0))?;
+            send(value, expires.unwrap_or(0), true)?;
         }
         *known = None;
         Ok(())
-    }
-}
-
-/// Skips what a module has saved besides keys. Each of its values says what it is.
-fn skip_module_settings(input: &mut Input<'_>) -> Read {
-    // The module's ID.
-    input.number()?;
-    loop {
-        match input.number()? {
-            0 => return Ok(()),
-            1 | 2 => _ = input.number()?,
-            3 => _ = input.array::<4>()?,
-            4 => _ = input.array::<8>()?,
-            5 => drop(input.string()?),
-            _ => return Err(Problem::Damaged("invalid data of a module")),
-        }
     }
 }

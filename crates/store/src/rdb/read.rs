@@ -52,16 +52,8 @@ pub(super) fn read_value(input: &mut Input<'_>, kind: u8, version: u16, sink: Si
         kind::STREAM_4 | kind::STREAM_5 if version >= VERSION_WITH_PRODUCERS && !is_valkey => {
             read_stream(input, kind, sink)
         }
-        kind::MODULE | kind::OLD_MODULE => Err(Problem::Module(module_name(input.number()?))),
         _ => Err(Problem::UnknownType(kind)),
     }
-}
-
-/// The ID of a module's type is nine characters of six bits, and a version.
-fn module_name(id: u64) -> String {
-    const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
-    let digit = |at: u32| char::from(DIGITS[(id >> (58 - 6 * at) & 63) as usize]);
-    (0..9).map(digit).collect()
 }
 
 fn read_sorted(input: &mut Input<'_>, kind: u8, sink: Sink<'_>) -> Read {

@@ -5,6 +5,7 @@ mod clocks;
 mod commands;
 mod events;
 mod field_expiry;
+mod follow;
 mod footprint;
 mod kv;
 mod later_servers;

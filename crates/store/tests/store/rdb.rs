@@ -297,10 +297,30 @@ fn encodings_of_other_versions_are_read() {
 fn what_the_store_lacks_is_refused_by_name() {
     let refusal = |file: &[u8]| check(Import::default(), file).unwrap_err().to_string();
     let module = file_of("REDIS0009", 7, b"\x81\x45\xe2\x52\x38\xdf\x91\x2c\x03");
-    assert!(
-        refusal(&module)
-            .starts_with("offset 21, key \"k\": the value has the module type ReJSON-RL")
+    assert!(refusal(&module).starts_with("offset 21, key \"k\": the value has the type ReJSON-RL"));
+    // Redis 8.8 gave this for an array with an index of the next insertion, a string, and a number.
+    let array = file_of(
+        "REDIS0014",
+        28,
+        b"\x02\x01\x01\x00\x03\x01q\x01\x01\x0c\0\0\0\0\0\0\0",
     );
+    let module = file_of(
+        "REDIS0009",
+        7,
+        b"\x81\x45\xe2\x52\x38\xdf\x91\x2c\x03\x05\x02{}\x02\x07\0",
+    );
+    for (file, name) in [(array, "array"), (module, "ReJSON-RL")] {
+        assert!(refusal(&file).contains(&format!("--skip-type {name}")));
+        let skipped_types = &[name.to_owned()];
+        let summary = check(
+            Import {
+                skipped_types,
+                ..Import::default()
+            },
+            &file,
+        );
+        assert_eq!(summary.unwrap().skipped, [(name.to_owned(), 1)].into());
+    }
     assert!(refusal(&file_of("REDIS0009", 99, b"")).contains("type 99"));
     assert!(refusal(b"REDIS0009\xfe\x10\0\x01k\x01v").contains("database 16"));
     assert!(refusal(b"set key value\n").contains("not an RDB file"));
@@ -344,7 +364,7 @@ fn deadlines_of_fields_are_read_in_each_encoding() {
             fields(Import {
                 now: 99,
                 drops_field_ttls: true,
-                database: None
+                ..Import::default()
             }),
             Reply::Integer(2)
         );

@@ -24,7 +24,7 @@ use serde::{Deserialize, Serialize};
 use super::Replica;
 use super::client_table::{ClientTable, Sessions};
 use super::log::Log;
-use super::log_clock::{LogClock, Settings};
+use super::log_clock::{LogClock, LogTimes, Settings};
 use super::stored::StoredCheckpoint;
 use crate::effect::Write;
 use crate::ids::{Digest, OpNumber, UnixTime};
@@ -201,7 +201,10 @@ impl<S: StateMachine> Replica<S> {
             let repair = self.repairs.needs_log_after();
             let end = repair.map_or(end, |op| op.min(end));
             let is_wanted = |replica: &Self| {
-                replica.resumes_after() == Some(replica.log.base()) && fits(&replica.log, pinned)
+                let base = replica.log.base();
+                let is_archived = replica.archived_to().is_none_or(|op| op > base);
+                (replica.resumes_after() == Some(base) || !is_archived)
+                    && fits(&replica.log, pinned)
             };
             while self.log.base() < end && !fits(&self.log, kept) && !is_wanted(self) {
                 self.drop_first_entry();
@@ -252,21 +255,41 @@ impl<S: StateMachine> Replica<S> {
     ) -> Result<(), RestoreError> {
         let (front, content) = checkpoint.content.both();
         let (sessions, state) = content.both();
-        same_version(front)?;
-        let foreign = |_| RestoreError("not a checkpoint".into());
-        let (front, rest) = postcard::take_from_bytes::<Front>(front).map_err(foreign)?;
+        let (front, clock) = read_front(front)?;
         if (front.op, front.log_digest) != (checkpoint.op, checkpoint.log_digest) {
             return Err(RestoreError("the checkpoint is of another op".into()));
         }
-        let settings = (front.version == VERSION_WITH_CLOCK).then(|| postcard::from_bytes(rest));
-        let settings: Option<Settings> = settings.transpose().map_err(foreign)?;
         let table = ClientTable::try_from(sessions)?;
         self.machine.restore(state.clone())?;
         if kept(Rule::TableInCheckpoint) {
             self.table = table;
         }
-        self.clock = LogClock::new(front.time, settings);
+        self.clock = clock;
         Ok(())
+    }
+}
+
+/// Reads the first part of a checkpoint's content.
+fn read_front(bytes: &[u8]) -> Result<(Front, LogClock), RestoreError> {
+    same_version(bytes)?;
+    let foreign = |_| RestoreError("not a checkpoint".into());
+    let (front, rest) = postcard::take_from_bytes::<Front>(bytes).map_err(foreign)?;
+    let settings = (front.version == VERSION_WITH_CLOCK).then(|| postcard::from_bytes(rest));
+    let settings: Option<Settings> = settings.transpose().map_err(foreign)?;
+    let clock = LogClock::new(front.time, settings);
+    Ok((front, clock))
+}
+
+impl StoredCheckpoint {
+    /// The wall times of its op, and of the entries after it.
+    ///
+    /// # Errors
+    /// Its content can't be read, or is of another version.
+    pub fn times(&self) -> Result<LogTimes, RestoreError> {
+        /// No front is longer.
+        const FRONT_BYTES: usize = 128;
+        let front = self.content.read(size_of::<u64>() as u64, FRONT_BYTES)?;
+        Ok(LogTimes(read_front(&front)?.1))
     }
 }
 

@@ -61,6 +61,14 @@ impl<S: StateMachine> Replica<S> {
                 let reply = self.read_piece(reader, offset, count);
                 return self.reply_group(asker, reply);
             }
+            Some(Wish::Log {
+                reader,
+                durable,
+                after,
+            }) => {
+                let reply = self.read_log(reader, durable, after);
+                return self.reply_group(asker, reply);
+            }
             wish => wish,
         };
         if self.status != Status::Normal {

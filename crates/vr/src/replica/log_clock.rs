@@ -145,3 +145,20 @@ impl LogClock {
         }
     }
 }
+
+/// Gives entries their wall times, without executing them.
+#[derive(Clone, Copy, Debug)]
+pub struct LogTimes(pub(super) LogClock);
+
+impl LogTimes {
+    /// The wall time of the last op.
+    #[must_use]
+    pub fn now(&self) -> UnixTime {
+        self.0.settings.map_or(self.0.time, |it| it.wall)
+    }
+
+    /// Takes the next entry, and returns its wall time.
+    pub fn advance(&mut self, op: OpNumber, entry: &Entry) -> UnixTime {
+        self.0.execute(op, entry).time
+    }
+}

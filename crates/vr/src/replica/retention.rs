@@ -128,6 +128,7 @@ impl<S: StateMachine> Replica<S> {
             self.furthest_behind().map(|(_, op)| op),
             self.repairs.needs_log_after(),
             self.resumes_after(),
+            self.archived_to(),
             self.pinned.as_ref().map(|checkpoint| checkpoint.op),
             Some(self.may_be_resent_after()),
         ];

@@ -10,10 +10,10 @@ use serde::{Deserialize, Serialize};
 use super::Replica;
 use super::log::{Log, chain};
 use super::stored::{Stored, StoredCheckpoint};
-use crate::config::Durability;
+use crate::config::{Config, Durability, Limits, Start, Timing};
 use crate::effect::Write;
 use crate::epoch::Epoch;
-use crate::ids::{Digest, GroupId, OpNumber, ReplicaId, View};
+use crate::ids::{Digest, GroupId, Nonce, OpNumber, ReplicaId, Time, View};
 use crate::message::Entry;
 use crate::rules::{Rule, kept};
 use crate::state_machine::{RestoreError, StateMachine};
@@ -94,6 +94,25 @@ impl SavedState {
     #[must_use]
     pub fn op(&self) -> OpNumber {
         OpNumber(self.checkpoint.op.0 + self.tail.entries.len() as u64)
+    }
+
+    /// Executes it on a new state machine, outside any group, and returns the resulting state.
+    ///
+    /// # Errors
+    /// It isn't a state of this machine, or can't be read.
+    pub fn execute<S: StateMachine>(self, machine: S) -> Result<S::Snapshot, RestoreError> {
+        let config = Config {
+            epoch: Arc::new(Epoch::first([""])),
+            own: ReplicaId(0),
+            timing: Timing::default(),
+            limits: Limits::default(),
+            fast_path: false,
+            lease_reads: false,
+            durability: Durability::Memory,
+            terms: None,
+        };
+        let replica = Replica::begin_with(config, Start::New, self, machine, Time(0), Nonce(0))?;
+        Ok(replica.machine.snapshot())
     }
 
     /// Tells it from other states with the same last op.

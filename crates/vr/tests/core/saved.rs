@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use electrode_vr::{
-    Durability, Effect, GroupReply, Nonce, OpNumber, Replica, Start, Status, StoredCheckpoint,
-    Time, Wish, Write,
+    Durability, Effect, GroupReply, LogReply, Nonce, OpNumber, Replica, Start, Status,
+    StoredCheckpoint, Time, Wish, Write,
 };
 
 use crate::group::Group;
@@ -209,4 +209,50 @@ fn a_state_of_another_kind_is_refused() {
     let (config, now) = (config(3, 0), Time(0));
     let begun = Replica::begin_with(config, Start::New, &saved, Tape::default(), now, Nonce(1));
     assert!(begun.is_err());
+}
+
+/// Replica 1's reply to a reader whose copy ends at this op.
+fn log_after(group: &mut Group, op: OpNumber) -> LogReply {
+    let (reader, durable, after) = (READER, op, Some(op));
+    match group.wish_at(
+        1,
+        Wish::Log {
+            reader,
+            durable,
+            after,
+        },
+    ) {
+        Some(GroupReply::Log(reply)) => reply,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn the_log_is_kept_for_a_reader_within_a_bound_and_for_a_while() {
+    let mut group = Group::with((0..3).map(|index| {
+        let mut small = config(3, index);
+        (small.limits.checkpoint_ops, small.limits.batch_ops) = (4, 1);
+        Bench::unstarted(small, Start::Bootstrap(GROUP))
+    }));
+    group.works();
+    let start = log_after(&mut group, OpNumber(0)).commit;
+    (0..100).for_each(|_| group.works());
+    let reply = log_after(&mut group, start.op);
+    let chunk = reply.chunk.unwrap();
+    assert_eq!(
+        (chunk.after, chunk.end, reply.primary_op),
+        (start, reply.commit, None)
+    );
+    assert_eq!(
+        chunk.entries().unwrap().len() as u64,
+        chunk.end.op.0 - start.op.0
+    );
+    // 64 checkpoint intervals are kept.
+    (0..300).for_each(|_| group.works());
+    let reply = log_after(&mut group, start.op);
+    assert!(reply.chunk.is_none() && (256..=260).contains(&(reply.commit.op.0 - reply.base.0)));
+    group.pass(60_001);
+    (0..8).for_each(|_| group.works());
+    let reply = log_after(&mut group, start.op);
+    assert!(reply.commit.op.0 - reply.base.0 <= 8, "{reply:?}");
 }

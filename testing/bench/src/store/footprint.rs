@@ -1,5 +1,6 @@
 //! Memory and disk beside the data: under a limit, after FLUSHALL, with expiry, and in disk mode.
 
+use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -18,7 +19,7 @@ const PIPELINE_BYTES: usize = 256 << 10;
 
 const CONNECTIONS: usize = 4;
 
-/// How long memory and expired keys get to go.
+/// How long memory and expired keys get to go, and how long clients write beside a recovery.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Ours, and then the peer if it is installed.
@@ -118,8 +119,17 @@ fn cache(mut servers: Servers, mib: u32, bytes: usize) -> Result<Vec<Cell>> {
         false,
         (count.min((128 << 20) / bytes), bytes),
     )?;
+    // The peer's full sync may start over for as long as clients write.
+    let (synced, wait) = mpsc::channel::<()>();
+    let writers = thread::spawn(move || {
+        let _ = wait.recv_timeout(PATIENCE);
+        load.end().map(drop)
+    });
     servers.resync()?;
-    load.end()?;
+    drop(synced);
+    writers
+        .join()
+        .unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
     peak = peak.max(most_mib(&servers, "VmHWM:")?);
     drop(confined);
     let kept = keys(&servers)?;

@@ -21,7 +21,7 @@ const AT_ONCE: usize = 32;
 const WRITERS: ((usize, usize), (usize, usize)) = ((50, 1), (2048, 16 << 10));
 
 /// Stores values that compress little.
-fn fill(servers: &Servers, mib: u32) -> Result<()> {
+pub(super) fn fill(servers: &Servers, mib: u32) -> Result<()> {
     let mut random = SplitMix64(1);
     let digits: String = (0..1 << 16)
         .map(|_| format!("{:016x}", random.next()))
@@ -58,20 +58,31 @@ pub(crate) fn measure(options: &Options) -> Result<Table> {
         options.rounds(3),
         format!("The peer is {}.", servers::peer_version()),
     );
-    let mut ours = Servers::ours_on(NEAR, options, Setup::Ours)?.filled(KEYS)?;
-    let peer = Servers::peer_on(NEAR, Setup::Peer)?.context(version.clone())?;
-    let mut peer = peer.filled(KEYS)?;
-    fill(&ours, options.state_mib)?;
-    fill(&peer, options.state_mib)?;
+    // Six copies of a large state may not fit, so a side starts only if one of its rows is wanted.
+    let is_wanted = |row| options.row.is_empty() || options.row.contains(&row);
+    let ours = (is_wanted(2) || is_wanted(3)).then(|| Servers::ours_on(NEAR, options, Setup::Ours));
+    let peer = is_wanted(1).then(|| Servers::peer_on(NEAR, Setup::Peer)?.context(version.clone()));
+    let mut sides = [None, None];
+    for (side, servers) in sides.iter_mut().zip([peer, ours]) {
+        if let Some(servers) = servers {
+            fill(side.insert(servers?.filled(KEYS)?), options.state_mib)?;
+        }
+    }
     let mut samples = [const { Vec::new() }; 3];
     for _ in 0..rounds {
-        samples[0].push(resync(&mut peer, None)?);
-        samples[1].push(resync(&mut ours, None)?);
-        samples[2].push(resync(&mut ours, Some(Work::Set))?);
-        eprintln!("{:.1?}", samples.each_ref().map(|it| it[it.len() - 1]));
+        for (at, (side, writers)) in [(0, None), (1, None), (1, Some(Work::Set))]
+            .into_iter()
+            .enumerate()
+        {
+            if let Some(servers) = sides[side].as_mut().filter(|_| is_wanted(at + 1)) {
+                samples[at].push(resync(servers, writers)?);
+            }
+        }
+        eprintln!("{:.1?}", samples.each_ref().map(|it| it.last()));
     }
     let names = ["peer", "Electrode", "Electrode beside writers"];
-    let rows = names.into_iter().zip(samples).map(|(name, samples)| {
+    let measured = names.into_iter().zip(samples).filter(|it| !it.1.is_empty());
+    let rows = measured.map(|(name, samples)| {
         let (times, rates): (Vec<_>, Vec<_>) = samples.into_iter().unzip();
         let seconds = Cell::Number(median(times).as_secs_f64(), 1);
         vec![

@@ -16,6 +16,7 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use tempfile::TempDir;
 
 use super::connections::{Connections, Steps};
+use super::moving::Running;
 use crate::Options;
 use crate::measured::{Measured, until_started};
 use crate::network::Link;
@@ -24,6 +25,9 @@ use crate::state::resident_kib;
 
 const PORT: u16 = 6379;
 const TLS_PORT: u16 = 6380;
+
+/// A single peer on the clients' host.
+pub(super) const SOURCE: &str = "127.0.0.1:6390";
 
 pub(super) const KEYS: usize = 10_000;
 pub(super) const VALUE_BYTES: usize = 64;
@@ -253,6 +257,39 @@ impl Servers {
             pids: Vec::new(),
             processes: Box::new((peers, disk)),
         }))
+    }
+
+    /// A subcommand for our group, on the clients' host.
+    pub(super) fn electrode(&self, words: &[&str]) -> Result<Command> {
+        let group = &self
+            .processes
+            .downcast_ref::<Measured>()
+            .context("it is the peer")?
+            .group;
+        let mut command = self.client.command(&group.launch(0).binary);
+        command.args(words).env("ELECTRODE_CONFIG", group.config());
+        Ok(command)
+    }
+
+    /// Starts the peer at [`SOURCE`].
+    pub(super) fn source(&self) -> Result<Servers> {
+        let (program, _) = peer().with_context(peer_version)?;
+        let (address, directory): (SocketAddr, _) = (SOURCE.parse()?, TempDir::new()?);
+        let mut command = self.client.command("bash");
+        command.current_dir(&directory).arg("-c").arg(format!(
+            "exec -a redis-server {program} --port {} --bind {} --save '' --repl-diskless-sync-delay 0 >/dev/null",
+            address.port(),
+            address.ip()
+        ));
+        let source = Servers {
+            setup: Setup::Peer,
+            addresses: vec![address],
+            client: self.client.clone(),
+            pids: Vec::new(),
+            processes: Box::new((Running(command.spawn()?), directory)),
+        };
+        until_started("the source", || source.ask(0, "PING").map(drop))?;
+        Ok(source)
     }
 
     /// Waits until the servers work, and gives them so many keys.

@@ -29,22 +29,27 @@ impl PartialEq for Added {
 impl Keyspace {
     /// Removes some keys and fields that have expired, and selects database 0.
     pub(crate) fn sweep(&mut self) {
-        self.sweep_keys(SWEPT_KEYS);
-        self.sweep_fields(SWEPT_FIELDS);
-        self.select(0);
+        self.sweep_up_to(SWEPT_KEYS, SWEPT_FIELDS);
     }
 
     /// Removes more than the op has added, so that expiry keeps up with any rate of writes.
     pub(crate) fn sweep_for_added(&mut self) {
         let Added { keys, fields } = std::mem::take(&mut self.added);
-        self.sweep_keys(FOR_EACH_ADDED * keys);
-        self.sweep_fields((FOR_EACH_ADDED * (1 + PER_HASH) * fields).min(MOST_FIELDS));
+        let fields = (FOR_EACH_ADDED * (1 + PER_HASH) * fields).min(MOST_FIELDS);
+        self.sweep_up_to(FOR_EACH_ADDED * keys, fields);
+    }
+
+    fn sweep_up_to(&mut self, keys: usize, fields: usize) {
+        if !self.is_following {
+            self.sweep_keys(keys);
+            self.sweep_fields(fields);
+        }
         self.select(0);
     }
 
-    /// Whether a key or a field has expired, and hasn't been removed.
+    /// Whether a key or a field has expired, and a sweep would remove it.
     pub(crate) fn has_expired_data(&self) -> bool {
-        self.any_expires_before(self.clocks)
+        !self.is_following && self.any_expires_before(self.clocks)
     }
 
     fn sweep_keys(&mut self, most: usize) {

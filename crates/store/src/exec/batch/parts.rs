@@ -7,6 +7,11 @@ use crate::batch::{Header, Kind, Marks, Results, read_part};
 /// How long parts are kept whose last one doesn't come, in milliseconds.
 const TIMEOUT_MS: &[u8] = b"120000";
 
+/// The key of a part in the internal database.
+pub(crate) fn key(seed: u64, index: u32) -> Vec<u8> {
+    [&b"part"[..], &seed.to_be_bytes(), &index.to_be_bytes()].concat()
+}
+
 /// Takes a part of the op with this seed, which may be an admin request only if `is_admin`. `call` runs a command in the internal database. Returns the
 /// whole op, or else the part's own result.
 pub(super) fn take(
@@ -17,7 +22,7 @@ pub(super) fn take(
     let incomplete =
         || Results::refusal("TRYAGAIN a part of the command was lost: it was not executed");
     let (index, is_last, bytes) = read_part(body).ok_or_else(incomplete)?;
-    let key = |index: u32| [&b"part"[..], &seed.to_be_bytes(), &index.to_be_bytes()].concat();
+    let key = |index| key(seed, index);
     if !is_last {
         call(&[b"set", &key(index), bytes, b"px", TIMEOUT_MS]);
         return Err(Results::default().encode());

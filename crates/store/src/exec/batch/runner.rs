@@ -1,6 +1,6 @@
 //! Runs the commands of units within the limits of an op.
 
-use crate::answer::Answer;
+use crate::answer::{Answer, Answers};
 use crate::batch::{DATABASES, MAX_BYTES, Outcome, ReadIndex, Unit};
 use crate::command::Flags;
 use crate::commands::call::{Call, Done, Failure, MAX_STEPS, Sizing};
@@ -10,7 +10,7 @@ use crate::data::keyspace::Keyspace;
 use crate::exec::eviction::Frequencies;
 use crate::exec::quota::Quota;
 use crate::kv::MAX_ANSWER_BYTES;
-use crate::level;
+use crate::{follow, level};
 
 /// Most steps of a long command or transaction: some seconds.
 const LONG_STEPS: usize = 64 << 20;
@@ -92,13 +92,20 @@ impl Runner {
         self.begin(unit.atomic);
         space.look().select(unit.db);
         let (mut list, mut words) = (unit.commands, Vec::new());
-        let mut commands = 0;
+        let (mut commands, is_import) = (0, unit.is_import(self.level));
         while list.next_into(&mut words) {
             match self.run(&mut space, &words, quota) {
                 Ok(()) => commands += 1,
                 Err(_) if commands > 0 && !unit.atomic => break,
                 Err(_) if self.long => return Outcome::Refused(TOO_LARGE),
                 Err(_) => return Outcome::Long,
+            }
+            if is_import {
+                if let Some(Answer::Error(error)) = Answers::new(&self.answers).next() {
+                    self.answers = follow::refusal(commands - 1, error).into();
+                    return Outcome::Refused(str::from_utf8(&self.answers).expect("it is text"));
+                }
+                self.answers.clear();
             }
             if !unit.atomic && self.has_done_enough(self.answers.len()) {
                 break;
@@ -183,6 +190,7 @@ impl Runner {
         let done = match words[0] {
             b"select" => select(space.look(), &mut call),
             b"watch" => watch(space.look(), &mut call),
+            follow::COMMAND if self.level >= level::SETTINGS => follow::run(space, &mut call),
             _ => run(space, &mut call, quota),
         };
         (call, done)

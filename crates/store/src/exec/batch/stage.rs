@@ -115,9 +115,16 @@ impl Stage {
         (self.quota).is_some_and(|quota| quota.is_reached(&self.space))
     }
 
+    /// Whether the store follows another server, and the present unit isn't the importer's.
+    #[must_use]
+    pub fn is_read_only(&self) -> bool {
+        self.space.is_read_only()
+    }
+
     /// Begins a unit. False: it is a transaction that the quota refuses.
     pub fn begin_unit(&mut self, unit: &Unit<'_>) -> bool {
         self.space.select(unit.db);
+        self.space.set_importing(false);
         if self.level >= level::SETTINGS {
             unit.notice.clone_into(&mut self.notice);
         }
@@ -228,6 +235,7 @@ impl Stage {
     pub fn snapshot(&self) -> Kv {
         let mut kv = Kv::default();
         kv.space = self.space.clone();
+        kv.space.set_importing(false);
         if self.level >= level::SETTINGS {
             kv.space.sweep_for_added();
         }

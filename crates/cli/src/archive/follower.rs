@@ -1,0 +1,238 @@
+//! The loop of `electrode archive`: it appends the log, and fetches checkpoints on another thread.
+
+use std::hash::{BuildHasher as _, RandomState};
+use std::net::SocketAddr;
+use std::path::Path;
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use electrode_client::GroupKey;
+use electrode_replica::saved::{self, now};
+use electrode_vr::{GroupId, Nonce, OpNumber, UnixTime};
+
+use super::manifest::{Checkpoint, Manifest};
+use super::metrics::Metrics;
+use super::moment::shown;
+use super::replicas::{Fetched, Replicas};
+use super::writer::{Directory, FETCHED, Writer};
+use crate::signals::StopSignal;
+
+/// The pause after the archive has caught up. It lets the ops come in large chunks.
+const IDLE: Duration = Duration::from_millis(50);
+
+/// The log is made durable at this interval, and after so many bytes.
+const SYNC: (Duration, u64) = (Duration::from_secs(1), 16 << 20);
+
+/// A primary may have been replaced for so many milliseconds before it notices.
+const DEPOSED_MS: u64 = 1000;
+
+/// How long replicas may take to reply, or to start a checkpoint. It is also the pause after a checkpoint has failed.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A group, and how long its past is kept.
+pub(super) struct Settings {
+    pub(super) addresses: Vec<SocketAddr>,
+    pub(super) key: GroupKey,
+    pub(super) retention_ms: u64,
+}
+
+struct Follower<'a> {
+    settings: &'a Settings,
+    writer: Writer,
+    replicas: Replicas,
+    checkpoint: Option<JoinHandle<Result<Checkpoint>>>,
+    /// No checkpoint starts before this time.
+    checkpoint_at: Instant,
+}
+
+/// Returns after a signal.
+pub(super) fn run(
+    path: &Path,
+    settings: &Settings,
+    metrics: &Metrics,
+    stop: &StopSignal,
+) -> Result<()> {
+    let (directory, known) = Directory::lock(path)?;
+    known.as_ref().inspect(|it| metrics.update(it));
+    let Some((replicas, manifest)) = connect(settings, known, stop)? else {
+        return Ok(());
+    };
+    let mut follower = Follower {
+        settings,
+        writer: Writer::open(directory, manifest)?,
+        replicas,
+        checkpoint: None,
+        checkpoint_at: Instant::now(),
+    };
+    eprintln!(
+        "archiving group {:016x} after op {}",
+        follower.replicas.group.0, follower.writer.durable
+    );
+    let mut synced = Instant::now();
+    while stop.received().is_none() {
+        let is_behind = follower.fetch()?;
+        if synced.elapsed() >= SYNC.0 || follower.writer.unsynced >= SYNC.1 {
+            follower.writer.sync()?;
+            follower
+                .writer
+                .expire(UnixTime(now().0.saturating_sub(settings.retention_ms)))?;
+            metrics.update(&follower.writer.manifest);
+            synced = Instant::now();
+        }
+        follower.tend_checkpoints()?;
+        if !is_behind {
+            thread::sleep(IDLE);
+        }
+    }
+    follower.writer.sync()
+}
+
+/// Waits for the group. A new archive starts at its commit number. `None`: a signal came first.
+fn connect(
+    settings: &Settings,
+    known: Option<Manifest>,
+    stop: &StopSignal,
+) -> Result<Option<(Replicas, Manifest)>> {
+    let reader = known
+        .as_ref()
+        .map_or_else(|| Nonce(RandomState::new().hash_one(0)), |it| it.reader);
+    let (group, mut has_warned) = (known.as_ref().map(|it| it.group), false);
+    let durable = known.as_ref().map_or(OpNumber(0), |it| it.last().end);
+    let mut found = None;
+    while stop.received().is_none() {
+        let Some(mut replicas) =
+            Replicas::find(&settings.addresses, settings.key, (group, reader))?
+        else {
+            if !std::mem::replace(&mut has_warned, true) {
+                eprintln!("no replica answers with its state; waiting for the group");
+            }
+            found = None;
+            thread::sleep(IDLE);
+            continue;
+        };
+        ensure!(
+            found.get_or_insert_with(Instant::now).elapsed() < TIMEOUT,
+            "the replicas answer, but don't give their log: they need 0.3.0 or later, and the key of --group-key-file"
+        );
+        while replicas.commit().is_none() && !replicas.is_outdated() {
+            replicas.fetch(durable, None)?;
+        }
+        if let Some(commit) = replicas.commit() {
+            let manifest = known.unwrap_or_else(|| Manifest::new(replicas.group, reader, commit));
+            return Ok(Some((replicas, manifest)));
+        }
+    }
+    Ok(None)
+}
+
+impl Follower<'_> {
+    /// Takes the next chunk. Returns whether there is more.
+    fn fetch(&mut self) -> Result<bool> {
+        if self.replicas.is_outdated() {
+            self.find_members()?;
+        }
+        let end = self.writer.end();
+        let mut is_behind = false;
+        match self.replicas.fetch(self.writer.durable, Some(end.op))? {
+            Fetched::Nothing => {}
+            Fetched::Chunk(chunk) => {
+                ensure!(
+                    chunk.after == end,
+                    "the group's log differs from the archive's at op {}; start a new archive in another directory",
+                    end.op
+                );
+                self.writer.append(&chunk)?;
+                is_behind = self
+                    .replicas
+                    .commit()
+                    .is_some_and(|it| it.op > chunk.end.op);
+            }
+            Fetched::Gap(next) => {
+                self.writer.skip_to(next)?;
+                eprintln!(
+                    "warning: the archive has a gap: no replica has ops {} to {} any more. No moment from then \
+                     until the next checkpoint can be restored",
+                    end.op.next(),
+                    next.op
+                );
+            }
+        }
+        let last = self.writer.manifest.last_mut();
+        for (_, time) in self
+            .replicas
+            .marks
+            .extract_if(.., |(op, _)| *op <= last.end)
+        {
+            let time = UnixTime(time.0.saturating_sub(DEPOSED_MS));
+            last.complete_until = last.complete_until.max(time);
+        }
+        Ok(is_behind)
+    }
+
+    /// The configuration's replicas may all have been replaced, or may have come back.
+    fn find_members(&mut self) -> Result<()> {
+        let names = (Some(self.replicas.group), self.writer.manifest.reader);
+        for addresses in [&self.replicas.addresses(), &self.settings.addresses] {
+            if let Some(found) = Replicas::find(addresses, self.settings.key, names)? {
+                self.replicas = found;
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    fn tend_checkpoints(&mut self) -> Result<()> {
+        if let Some(thread) = self.checkpoint.take_if(|it| it.is_finished()) {
+            match thread
+                .join()
+                .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+            {
+                Ok(checkpoint) => {
+                    self.writer.add(checkpoint)?;
+                    eprintln!(
+                        "saved a checkpoint of op {}, at {}",
+                        checkpoint.op,
+                        shown(checkpoint.time)
+                    );
+                }
+                Err(error) => {
+                    eprintln!("warning: no checkpoint was saved: {error:#}");
+                    self.checkpoint_at = Instant::now() + TIMEOUT;
+                }
+            }
+        }
+        if self.checkpoint.is_none()
+            && self.checkpoint_at <= Instant::now()
+            && self
+                .writer
+                .needs_checkpoint(now(), self.settings.retention_ms)
+        {
+            let (addresses, key) = (self.replicas.addresses(), self.settings.key);
+            let (group, path) = (
+                self.replicas.group,
+                self.writer.directory.path.join(FETCHED),
+            );
+            self.checkpoint = Some(thread::spawn(move || {
+                fetch_checkpoint(&addresses, key, group, &path)
+            }));
+        }
+        Ok(())
+    }
+}
+
+fn fetch_checkpoint(
+    addresses: &[SocketAddr],
+    key: GroupKey,
+    group: GroupId,
+    path: &Path,
+) -> Result<Checkpoint> {
+    let bytes = saved::save(addresses, key, None, path, TIMEOUT, |_, _| {})?.bytes;
+    let (about, state) = saved::open(path)?;
+    ensure!(about.group == group, "another group answers");
+    Ok(Checkpoint {
+        op: state.checkpoint.op,
+        time: state.checkpoint.times()?.now(),
+        bytes,
+    })
+}

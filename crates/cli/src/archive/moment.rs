@@ -1,0 +1,141 @@
+//! Times and places in an archive, as the command line has them.
+
+use std::str::FromStr;
+use std::time::{Duration, UNIX_EPOCH};
+
+use electrode_replica::saved::now;
+use electrode_vr::{OpNumber, UnixTime};
+
+/// The last millisecond that RFC 3339 can write.
+const LATEST: u64 = 253_402_300_799_999;
+
+/// A time, in UTC.
+pub(super) fn shown(time: UnixTime) -> String {
+    let time = UNIX_EPOCH + Duration::from_millis(time.0.min(LATEST));
+    humantime::format_rfc3339_millis(time).to_string()
+}
+
+pub(super) fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// A time or an op.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Moment {
+    Time(UnixTime),
+    Op(OpNumber),
+}
+
+impl Moment {
+    /// Whether the op at this time is later.
+    pub(super) fn is_before(self, op: OpNumber, time: UnixTime) -> bool {
+        match self {
+            Moment::Time(own) => own < time,
+            Moment::Op(own) => own < op,
+        }
+    }
+
+    /// Whether that op is earlier.
+    pub(super) fn is_after(self, op: OpNumber, time: UnixTime) -> bool {
+        match self {
+            Moment::Time(own) => own > time,
+            Moment::Op(own) => own > op,
+        }
+    }
+
+    pub(super) fn describe(self) -> String {
+        match self {
+            Moment::Time(time) => shown(time),
+            Moment::Op(op) => format!("op {op}"),
+        }
+    }
+}
+
+fn time_of(text: &str) -> Option<u64> {
+    if let Some(ago) = text.strip_suffix(" ago") {
+        return now()
+            .0
+            .checked_sub(millis(humantime::parse_duration(ago).ok()?));
+    }
+    let (local, offset) = match text.strip_suffix('Z') {
+        Some(local) => (local, "+00:00"),
+        None => text.split_at_checked(text.len().checked_sub(6)?)?,
+    };
+    let (hours, minutes) = offset.get(1..)?.split_once(':')?;
+    let ms = (i64::from(hours.parse::<u8>().ok()?) * 60 + i64::from(minutes.parse::<u8>().ok()?))
+        * 60_000;
+    let local = humantime::parse_rfc3339_weak(local).ok()?;
+    let local = millis(local.duration_since(UNIX_EPOCH).ok()?);
+    match offset.as_bytes()[0] {
+        b'+' => local.checked_add_signed(-ms),
+        b'-' => local.checked_add_signed(ms),
+        _ => None,
+    }
+}
+
+impl FromStr for Moment {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Moment, &'static str> {
+        let op = text.parse().ok().map(|op| Moment::Op(OpNumber(op)));
+        op.or_else(|| Some(Moment::Time(UnixTime(time_of(text)?))))
+            .ok_or(
+                "expected an op's number, a time with its zone such as 2026-05-04T13:20:00Z or \
+             2026-05-04T15:20:00+02:00, or a time such as \"10min ago\"",
+            )
+    }
+}
+
+/// A command in the log: `OP`, or `OP.N` for one that N others precede in its op.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Place {
+    pub(super) op: OpNumber,
+    pub(super) command: u32,
+}
+
+impl FromStr for Place {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Place, &'static str> {
+        let (op, command) = text.split_once('.').unwrap_or((text, "0"));
+        match (op.parse(), command.parse()) {
+            (Ok(op @ 1..), Ok(command)) => Ok(Place {
+                op: OpNumber(op),
+                command,
+            }),
+            _ => Err("expected a place as `electrode archive --list` prints it, such as 4711.0"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_needs_its_zone() {
+        let time = Ok(Moment::Time(UnixTime(1_777_900_800_250)));
+        for text in [
+            "2026-05-04T13:20:00.25Z",
+            "2026-05-04 15:50:00.250+02:30",
+            "2026-05-04T08:20:00.250-05:00",
+        ] {
+            assert_eq!(text.parse(), time, "{text}");
+        }
+        assert_eq!(time.unwrap().describe(), "2026-05-04T13:20:00.250Z");
+        assert_eq!("17".parse(), Ok(Moment::Op(OpNumber(17))));
+        assert!(
+            matches!("1h 5min ago".parse(), Ok(Moment::Time(it)) if it.0 <= now().0 - 3_900_000)
+        );
+        for wrong in [
+            "",
+            "2026-05-04T13:20:00",
+            "2026-05-04",
+            "13:20",
+            "ééééé",
+            "soon ago",
+        ] {
+            assert!(wrong.parse::<Moment>().is_err(), "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,184 @@
+//! Reads the writes of an AOF or of a replication stream. Both are commands in RESP.
+
+use std::collections::BTreeMap;
+use std::io::{self, BufRead, Read as _};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use electrode_redis_machine::MAX_COMMAND_BYTES;
+use electrode_redis_machine::table::{self, Place};
+use electrode_store::batch::DATABASES;
+
+use super::target::Batch;
+
+/// The longest line with a length or an annotation, in bytes.
+const LINE_BYTES: u64 = 256;
+
+/// Sentinels find each other on this channel.
+const SENTINELS: &[u8] = b"__sentinel__:hello";
+
+/// The bytes end within a command or a transaction.
+#[derive(Debug, thiserror::Error)]
+#[error("the last command or transaction is cut off")]
+pub(super) struct CutOff;
+
+/// A reader of commands.
+pub(super) struct Writes<'a, R> {
+    pub(super) input: R,
+    /// The bytes so far, and the selected database.
+    pub(super) offset: u64,
+    pub(super) database: u64,
+    /// The commands that are left out, and how often each was.
+    skips: &'a [String],
+    pub(super) skipped: BTreeMap<String, u64>,
+    /// The number of writes so far.
+    pub(super) count: u64,
+}
+
+impl<'a, R: BufRead> Writes<'a, R> {
+    pub(super) fn new(input: R, offset: u64, database: u64, skips: &'a [String]) -> Writes<'a, R> {
+        Writes {
+            input,
+            offset,
+            database,
+            skips,
+            skipped: BTreeMap::new(),
+            count: 0,
+        }
+    }
+
+    /// Reads the next command, or a whole transaction, and adds its writes to the batch. False: there is
+    /// no more. After an error the batch is of no use.
+    pub(super) fn read_into(&mut self, batch: &mut Batch) -> Result<bool> {
+        let (start, mut in_transaction) = (self.offset, false);
+        let mut read = || loop {
+            let Some(words) = self.command()? else {
+                ensure!(!in_transaction, CutOff);
+                return Ok(false);
+            };
+            let name = String::from_utf8_lossy(&words[0]).to_uppercase();
+            match (&*name, &words[1..]) {
+                ("MULTI", []) => in_transaction = true,
+                ("EXEC", []) => in_transaction = false,
+                ("SELECT", [number]) => self.database = number_of(number)?,
+                ("PING" | "REPLCONF", _) => {}
+                ("PUBLISH", [channel, _]) if channel == SENTINELS => {}
+                _ => self.add(name, &words, batch)?,
+            }
+            if !in_transaction {
+                return Ok(true);
+            }
+        };
+        read().with_context(|| format!("offset {start}"))
+    }
+
+    fn add(&mut self, name: String, words: &[Vec<u8>], batch: &mut Batch) -> Result<()> {
+        if self.skips.iter().any(|it| it.eq_ignore_ascii_case(&name)) {
+            *self.skipped.entry(name).or_default() += 1;
+            return Ok(());
+        }
+        if let None | Some((_, Place::Here(_))) = table::locate(&words[0]) {
+            let name = words[0][..words[0].len().min(64)].to_ascii_uppercase();
+            let name = name.escape_ascii();
+            bail!("the command {name} isn't supported; --skip-command {name} leaves it out");
+        }
+        let database = u8::try_from(self.database)
+            .ok()
+            .filter(|it| *it < DATABASES);
+        let Some(database) = database else {
+            bail!(
+                "database {} doesn't exist here; move its keys to one of 0 to 15",
+                self.database
+            );
+        };
+        batch.push(database, words);
+        self.count += 1;
+        Ok(())
+    }
+
+    /// A line without its end; `None` at the end of the input.
+    fn line(&mut self) -> Result<Option<Vec<u8>>> {
+        let mut line = Vec::new();
+        let length = (&mut self.input)
+            .take(LINE_BYTES)
+            .read_until(b'\n', &mut line)? as u64;
+        self.offset += length;
+        match line.last() {
+            None => Ok(None),
+            Some(b'\n') => Ok(Some(line.trim_ascii_end().to_vec())),
+            Some(_) if length < LINE_BYTES => bail!(CutOff),
+            Some(_) => bail!("expected a command in Redis's protocol"),
+        }
+    }
+
+    fn command(&mut self) -> Result<Option<Vec<Vec<u8>>>> {
+        let count = loop {
+            match self.line()?.as_deref() {
+                None => return Ok(None),
+                // An AOF may have annotations.
+                Some([] | [b'#', ..]) => {}
+                Some([b'*', digits @ ..]) => break number_of(digits)?,
+                Some(_) => bail!("expected a command in Redis's protocol"),
+            }
+        };
+        ensure!(count > 0, "a command is empty");
+        let (mut words, mut room) = (Vec::new(), MAX_COMMAND_BYTES as u64);
+        for _ in 0..count {
+            let line = self.line()?.ok_or(CutOff)?;
+            let length = number_of(line.strip_prefix(b"$").context("expected a length")?)?;
+            room = room.checked_sub(length.max(1)).with_context(|| {
+                format!("a command is longer than {} MiB", MAX_COMMAND_BYTES >> 20)
+            })?;
+            let mut word = vec![0; usize::try_from(length)? + 2];
+            match self.input.read_exact(&mut word) {
+                Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => bail!(CutOff),
+                read => read?,
+            }
+            ensure!(word.ends_with(b"\r\n"), "an argument has a wrong length");
+            self.offset += length + 2;
+            word.truncate(word.len() - 2);
+            words.push(word);
+        }
+        Ok(Some(words))
+    }
+}
+
+fn number_of(digits: &[u8]) -> Result<u64> {
+    let number = str::from_utf8(digits).ok().and_then(|it| it.parse().ok());
+    number.context("expected a number")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TRANSACTION: &str = "#TS:1\r\n*1\r\n$5\r\nMULTI\r\n*2\r\n$6\r\nSELECT\r\n$1\r\n3\r\n\
+        *2\r\n$4\r\nINCR\r\n$1\r\nk\r\n*1\r\n$4\r\nEXEC\r\n";
+
+    #[test]
+    fn a_transaction_is_read_whole_and_any_cut_of_it_is_an_error() {
+        let read = |text: &str| {
+            let (mut writes, mut batch) =
+                (Writes::new(text.as_bytes(), 0, 0, &[]), Batch::default());
+            let has_more = writes.read_into(&mut batch)?;
+            anyhow::Ok((
+                has_more,
+                writes.offset,
+                writes.database,
+                batch.commands.list().len(),
+            ))
+        };
+        assert_eq!(
+            read(TRANSACTION).unwrap(),
+            (true, TRANSACTION.len() as u64, 3, 2)
+        );
+        for length in 8..TRANSACTION.len() {
+            assert!(
+                read(&TRANSACTION[..length]).unwrap_err().is::<CutOff>(),
+                "{length}"
+            );
+        }
+        let error = read("*1\r\n$8\r\njson.set\r\n").unwrap_err();
+        assert!(format!("{error:#}").contains("--skip-command JSON.SET"));
+        assert!(read("*1\r\n$99999999999\r\n").is_err() && read("SET a b\r\n").is_err());
+    }
+}

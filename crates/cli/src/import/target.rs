@@ -1,0 +1,174 @@
+//! Sends commands to the store that takes an import: a group, or one in this process.
+
+use std::hash::{BuildHasher as _, RandomState};
+use std::thread;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, anyhow, bail};
+use electrode::Client;
+use electrode_redis_machine::table::{self, Place};
+use electrode_store::answer::{Answer, Answers};
+use electrode_store::batch::{self, Commands, Header, Kind, Marks, Outcome, Results, Unit};
+use electrode_store::follow;
+
+use super::position::Position;
+
+/// A batch is sent when it has so many bytes or commands.
+const BATCH_BYTES: usize = 256 << 10;
+const BATCH_COMMANDS: usize = 1000;
+
+/// A group that has just started takes a moment for its feature level. It is asked so often, at this interval.
+const FIRST_ATTEMPTS: (u32, Duration) = (30, Duration::from_millis(100));
+
+const TOO_OLD: &str = "the group is not a store, or not all of its replicas run 0.3.0 or later";
+
+/// Commands that are sent together.
+#[derive(Debug, Default)]
+pub(super) struct Batch {
+    pub(super) commands: Commands,
+    /// The database that they have selected.
+    database: u8,
+    pub(super) marks: Marks,
+}
+
+impl Batch {
+    pub(super) fn push(&mut self, database: u8, words: &[impl AsRef<[u8]>]) {
+        if std::mem::replace(&mut self.database, database) != database {
+            (self.commands).push(&[b"select", database.to_string().as_bytes()]);
+        }
+        let words: Vec<&[u8]> = words.iter().map(AsRef::as_ref).collect();
+        if let Some((_, Place::Primary(_))) = table::locate(words[0]) {
+            self.marks |= Marks::AT_PRIMARY;
+        }
+        self.commands.push(&words);
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        let list = self.commands.list();
+        list.bytes() >= BATCH_BYTES || list.len() >= BATCH_COMMANDS
+    }
+
+    /// The error for the command at a place.
+    pub(super) fn refusal(&self, place: usize, error: &str) -> anyhow::Error {
+        let (mut list, mut words, mut database) = (self.commands.list(), Vec::new(), &b"0"[..]);
+        for _ in 0..=place {
+            if list.next_into(&mut words) && words[0] == b"select" {
+                database = words[1];
+            }
+        }
+        let name = words.first().copied().unwrap_or_default();
+        let keys = table::find(name).map_or(Vec::new(), |command| command.keys(&words));
+        let key = keys.first().map_or(String::new(), |key| {
+            let key = key[..key.len().min(200)].escape_ascii();
+            format!(" of key \"{key}\" in database {}", database.escape_ascii())
+        });
+        let name = name.escape_ascii().to_string().to_uppercase();
+        anyhow!("the store refused {name}{key}: {error}")
+    }
+}
+
+/// The store isn't at the expected position, and has executed nothing.
+#[derive(Debug, thiserror::Error)]
+#[error("another import has changed the group's position")]
+pub(super) struct Moved;
+
+/// A store.
+pub(super) trait Target {
+    /// Executes an op that fits a log entry, and returns its result.
+    fn request(&self, op: Vec<u8>) -> Result<Vec<u8>>;
+
+    /// Executes a unit, as a long op if it needs that, and returns the result.
+    fn execute(&self, unit: &Unit<'_>, mut marks: Marks) -> Result<Vec<u8>> {
+        loop {
+            let (kind, seed) = (Kind::Batch, RandomState::new().hash_one(0));
+            let (mut op, mut result) = (Header { kind, marks, seed }.encode().to_vec(), Vec::new());
+            unit.write(&mut op);
+            if op.len() > batch::MAX_BYTES {
+                bail!(
+                    "a transaction is longer than {} MiB",
+                    batch::MAX_BYTES >> 20
+                );
+            }
+            for part in batch::parts(op) {
+                result = self.request(part)?;
+            }
+            if outcome(&result)? != Outcome::Long || marks.contains(Marks::LONG) {
+                return Ok(result);
+            }
+            marks |= Marks::LONG;
+        }
+    }
+
+    /// How far the store has followed.
+    fn position(&self) -> Result<Position> {
+        let mut commands = Commands::default();
+        commands.push(&[follow::COMMAND]);
+        let unit = Unit {
+            commands: commands.list(),
+            ..Unit::default()
+        };
+        for _ in 0..FIRST_ATTEMPTS.0 {
+            let mut op = (Header {
+                kind: Kind::Batch,
+                marks: Marks::empty(),
+                seed: 0,
+            })
+            .encode()
+            .to_vec();
+            unit.write(&mut op);
+            if let Ok(Outcome::Executed { answers, .. }) = outcome(&self.request(op)?)
+                && let Some(Answer::Bulk(text)) = Answers::new(answers).next()
+            {
+                let position = Position::parse(&String::from_utf8_lossy(text));
+                return position.context("the group's position is of a later release");
+            }
+            thread::sleep(FIRST_ATTEMPTS.1);
+        }
+        bail!(TOO_OLD)
+    }
+
+    /// Executes the batch and stores the next position, both or neither.
+    ///
+    /// # Errors
+    /// [`Moved`] among others.
+    fn advance(&self, expected: &Position, next: &Position, batch: &Batch) -> Result<()> {
+        let [expected, next] = [expected, next].map(Position::to_string);
+        let (mut commands, mut list, mut words) =
+            (Commands::default(), batch.commands.list(), Vec::new());
+        commands.push(&[follow::COMMAND, expected.as_bytes(), next.as_bytes()]);
+        while list.next_into(&mut words) {
+            commands.push(&words);
+        }
+        let unit = Unit {
+            atomic: true,
+            commands: commands.list(),
+            ..Unit::default()
+        };
+        let result = self.execute(&unit, batch.marks)?;
+        match outcome(&result)? {
+            Outcome::Executed { .. } => Ok(()),
+            Outcome::Refused(text) => Err(match follow::read_refusal(text) {
+                Some((0, follow::MOVED)) => Moved.into(),
+                Some((0, follow::NOT_EMPTY)) => anyhow!(
+                    "the group has keys or functions, and only an empty one can follow; FLUSHALL and FUNCTION FLUSH empty it"
+                ),
+                Some((place @ 1.., error)) => batch.refusal(place - 1, error),
+                _ => anyhow!("the store refused a request: {text}"),
+            }),
+            _ => bail!(TOO_OLD),
+        }
+    }
+}
+
+/// The outcome of the only unit of an op.
+pub(super) fn outcome(result: &[u8]) -> Result<Outcome<'_>> {
+    let first = Results::decode(result).and_then(|mut outcomes| outcomes.next());
+    first.context("the group is not a store, or not all of its replicas run 0.2.0 or later")
+}
+
+/// The client repeats a request across a failover, and the group executes it once.
+impl Target for Client {
+    fn request(&self, op: Vec<u8>) -> Result<Vec<u8>> {
+        Ok(smol::block_on(Client::request(self, op))?)
+    }
+}

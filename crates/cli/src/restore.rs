@@ -1,0 +1,194 @@
+//! `electrode restore`: the state in a backup file, or at a moment of an archive, for a new group or as a
+//! file (docs/operating/maintenance.md, "Backups"; docs/operating/archive.md).
+
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use anyhow::{Context as _, Result, ensure};
+use argh::FromArgs;
+use electrode_replica::saved::{self, About};
+use electrode_store::Kv;
+use electrode_store::rdb::Selection;
+use electrode_vr::SavedState;
+use indicatif::HumanCount;
+
+use crate::archive::{self, Moment, Place};
+use crate::arguments::USAGE;
+use crate::backup::describe;
+use crate::export::write_whole;
+
+/// Restore a backup, or a moment of an archive: for a new group, or as a file.
+#[derive(FromArgs, Debug)]
+#[argh(
+    subcommand,
+    name = "restore",
+    example = "{command_name} group.backup --state-dir /var/lib/electrode\n\
+               {command_name} /var/lib/electrode-archive --until 2026-05-04T13:20:00Z --rdb before.rdb",
+    note = "For a new group, restore the same state for every replica, then start them. The group starts when all \
+            have it. `electrode import --only-missing` adds an RDB file to a running group.",
+    error_code(
+        1,
+        "the source is no backup or archive, is corrupt, or lacks that moment; the directory is in use, or belongs to a group. Nothing was changed"
+    ),
+    error_code(2, "the command line is wrong")
+)]
+pub(crate) struct Restore {
+    /// a backup file, or the directory of an archive
+    #[argh(positional)]
+    file: PathBuf,
+
+    /// restore into the state directory of a new replica
+    #[argh(option)]
+    state_dir: Option<PathBuf>,
+
+    /// write a backup file instead
+    #[argh(option)]
+    output: Option<PathBuf>,
+
+    /// write an RDB file instead
+    #[argh(option)]
+    rdb: Option<PathBuf>,
+
+    /// only check the source
+    #[argh(switch)]
+    check: bool,
+
+    /// the archive's state after this op, or at a time such as 2026-05-04T13:20:00Z or "10min ago" (default:
+    /// the latest)
+    #[argh(option)]
+    until: Option<Moment>,
+
+    /// the archive's state before the command at this place of `electrode archive --list`
+    #[argh(option)]
+    before: Option<Place>,
+
+    /// with --rdb: only the keys that match this glob pattern
+    #[argh(option, long = "match")]
+    pattern: Option<String>,
+
+    /// with --rdb: write the format of Valkey 9
+    #[argh(switch)]
+    valkey: bool,
+}
+
+pub(crate) fn run(arguments: &Restore) -> ExitCode {
+    let (code, error) = match arguments.validate().map(|()| arguments.run()) {
+        Ok(Ok(())) => return ExitCode::SUCCESS,
+        Ok(Err(error)) => (1, error),
+        Err(error) => (USAGE, error),
+    };
+    // The errors of backup files already end with their causes.
+    match error.is::<saved::SavedError>() {
+        true => eprintln!("electrode restore: {error}"),
+        false => eprintln!("electrode restore: {error:#}"),
+    }
+    ExitCode::from(code)
+}
+
+impl Restore {
+    fn has_moment(&self) -> bool {
+        self.until.is_some() || self.before.is_some()
+    }
+
+    fn validate(&self) -> Result<()> {
+        let outputs = [&self.state_dir, &self.output, &self.rdb]
+            .into_iter()
+            .flatten();
+        ensure!(
+            outputs.count() + usize::from(self.check) == 1,
+            "expected either --state-dir DIRECTORY or --check, or --output FILE or --rdb FILE"
+        );
+        ensure!(
+            self.until.is_none() || self.before.is_none(),
+            "expected either --until or --before"
+        );
+        ensure!(
+            !self.has_moment() || !self.file.is_file(),
+            "--until and --before need the directory of an archive; a backup file has one state"
+        );
+        ensure!(
+            self.rdb.is_some() || self.pattern.is_none() && !self.valkey,
+            "--match and --valkey need --rdb FILE, which `electrode import` then reads"
+        );
+        Ok(())
+    }
+
+    fn state(&self) -> Result<(About, SavedState)> {
+        if !self.file.is_dir() {
+            return Ok(saved::open(&self.file)?);
+        }
+        let archive = archive::Reader::open(&self.file)?;
+        match self.before {
+            Some(place) => archive.state_before(place),
+            None => archive.state_at(self.until),
+        }
+    }
+
+    fn run(&self) -> Result<()> {
+        let (name, is_archive) = (self.file.display(), self.file.is_dir());
+        if let Some(path) = &self.rdb {
+            return self.write_rdb(path);
+        }
+        if let Some(path) = &self.output {
+            let (about, state) = self.state()?;
+            let saved = saved::save_state(&about, &state, path, |_, _| {})?;
+            println!("{}: {}", path.display(), describe(&saved));
+        } else if let Some(state_dir) = &self.state_dir {
+            self.give_to(state_dir)?;
+        } else if !is_archive {
+            println!("{name}: {}", describe(&saved::check(&self.file)?));
+        } else if self.has_moment() {
+            println!("{name}: op {} can be restored", self.state()?.1.op());
+        } else {
+            println!("{name}: {}", archive::Reader::open(&self.file)?.check()?);
+        }
+        Ok(())
+    }
+
+    fn give_to(&self, state_dir: &Path) -> Result<()> {
+        let saved = if self.file.is_dir() {
+            let (about, state) = self.state()?;
+            let directory = tempfile::tempdir().context("creating a directory in $TMPDIR")?;
+            let file = directory.path().join("backup");
+            saved::save_state(&about, &state, &file, |_, _| {})?;
+            saved::restore(&file, state_dir)?
+        } else {
+            saved::restore(&self.file, state_dir)?
+        };
+        println!("{}: {}", self.file.display(), describe(&saved));
+        println!(
+            "The replica of {} starts a new group from it, once all other replicas have it too.",
+            state_dir.display()
+        );
+        println!(
+            "Fencing tokens continue above the old group's. Sequences and counters are \
+             values: raise them past the last number that was used."
+        );
+        Ok(())
+    }
+
+    fn write_rdb(&self, path: &Path) -> Result<()> {
+        let (about, state) = self.state()?;
+        // A backup of a log on disk doesn't name its application.
+        ensure!(
+            matches!(&*about.app, "kv" | ""),
+            "the state is of the application {:?}, not the store",
+            about.app
+        );
+        let (op, store) = (state.op(), state.execute(Kv::default())?);
+        let selection = Selection {
+            pattern: self.pattern.as_ref().map(String::as_bytes),
+            for_valkey: self.valkey,
+        };
+        let keys = write_whole(path, |file| {
+            let written = store.write_selection(file, selection);
+            written.with_context(|| format!("writing {}", path.display()))
+        })?;
+        println!(
+            "{}: {} keys, as of op {op}",
+            path.display(),
+            HumanCount(keys)
+        );
+        Ok(())
+    }
+}

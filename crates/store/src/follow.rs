@@ -1,0 +1,81 @@
+//! A store that follows another server (docs/internals/redis-port.md, "Following a Redis").
+//!
+//! The importer's position is a key of the internal database. While it exists, other clients can't write,
+//! and no key expires or is evicted. The importer sends atomic units that start with
+//! `follow EXPECTED NEXT`. Such a unit is refused whole if the position isn't `EXPECTED`, or if one of its
+//! commands fails. The empty position is that of a store that follows nothing.
+
+use crate::Kv;
+use crate::commands::Access;
+use crate::commands::call::{Call, Done, Failure};
+use crate::data::keyspace::{INTERNAL, Keyspace};
+use crate::data::value::Value;
+use crate::rdb::libraries;
+
+/// The command. Without arguments it returns the position.
+pub const COMMAND: &[u8] = b"follow";
+
+/// The error if the position isn't the expected one.
+pub const MOVED: &str = "ERR the import's position has changed";
+
+/// The error if a store that has data is to start following.
+pub const NOT_EMPTY: &str = "ERR the group has keys or functions";
+
+/// The error for other clients' writes.
+pub const READ_ONLY: &str = "READONLY the group follows another server: finish with `electrode import --cut-over`, or `--stop-following`";
+
+const KEY: &[u8] = b"import";
+
+/// The refusal of a unit whose command at this place has failed.
+#[must_use]
+pub fn refusal(place: u32, error: &str) -> String {
+    format!("{place} {error}")
+}
+
+/// The place and the error in a [`refusal`].
+#[must_use]
+pub fn read_refusal(text: &str) -> Option<(usize, &str)> {
+    let (place, error) = text.split_once(' ')?;
+    Some((place.parse().ok()?, error))
+}
+
+fn position(space: &Keyspace) -> &[u8] {
+    match space.database(INTERNAL).stored(KEY).map(|it| &it.value) {
+        Some(Value::String(position)) => position,
+        _ => b"",
+    }
+}
+
+fn has_data(space: &Keyspace) -> bool {
+    space.databases().any(|(db, _)| db != INTERNAL)
+        || space.database(INTERNAL).stored(libraries::KEY).is_some()
+}
+
+pub(crate) fn run(space: &mut Access<'_>, call: &mut Call<'_>) -> Done {
+    let (space, expected, next) = match (space, call.words) {
+        (space, [_]) => return call.bulk(position(space.look())),
+        (Access::Write(space), [_, expected, next]) => (space, *expected, *next),
+        _ => return Err(Failure::SYNTAX),
+    };
+    if position(space) != expected {
+        return Err(Failure::error(MOVED));
+    }
+    if expected.is_empty() && has_data(space) {
+        return Err(Failure::error(NOT_EMPTY));
+    }
+    call.ok()?;
+    space.within(INTERNAL, |space| match next {
+        [] => drop(space.remove(KEY)),
+        _ => space.put(KEY, Value::String(next.into()), 0),
+    });
+    space.is_following = !next.is_empty();
+    space.set_importing(true);
+    Ok(())
+}
+
+impl Kv {
+    /// Takes from the state whether the store follows another server.
+    pub(crate) fn note_following(&mut self) {
+        self.space.is_following = !position(&self.space).is_empty();
+    }
+}
