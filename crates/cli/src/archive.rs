@@ -18,6 +18,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use argh::FromArgs;
+use electrode_store::level;
+use electrode_vr::SavedState;
 
 use crate::arguments::USAGE;
 use crate::member::addresses_and_key;
@@ -85,6 +87,18 @@ pub(crate) struct Archive {
     /// with --list: only keys that match this glob pattern, and commands without keys
     #[argh(option, long = "match")]
     pattern: Option<String>,
+}
+
+/// Warns before the store executes a log whose results depended on the replicas' flags.
+pub(crate) fn warn_of_quota(state: &SavedState) {
+    let has_settings =
+        |(after, level): &_| *after <= state.checkpoint.op && *level >= level::SETTINGS;
+    if !state.tail.entries.is_empty() && !state.tail.levels.iter().any(has_settings) {
+        eprintln!(
+            "warning: this log is from before the upgrade to 0.3.0, and doesn't record the quota. Writes that the \
+             quota refused take effect here. To avoid that, restore into a group with the old --quota-mib"
+        );
+    }
 }
 
 fn retention(text: &str) -> Result<Duration, String> {

@@ -174,7 +174,7 @@ pub(crate) fn run(arguments: &Import) -> ExitCode {
         Err(Failure::Paused(error)) => (
             4,
             error,
-            "The source's writes may still be paused. Repeat the cut-over, or go back with CLIENT UNPAUSE at the source.",
+            "The source's writes may still be paused. Repeat the cut-over. If that says that the group follows no server, the first one has succeeded: switch the clients.",
         ),
     };
     eprintln!("electrode import: {error:#}\n{advice}");
@@ -250,13 +250,13 @@ impl Import {
     }
 
     /// The source as an RDB file, and what that lacks of it.
-    fn open(&self, source: Option<&Source>, path: &Path) -> Result<(File, aof::Skipped)> {
+    fn open(&self, source: Option<&Source>, path: &Path) -> Result<(File, Summary)> {
         if let Some(source) = source {
-            return Ok((source.open()?.download()?, aof::Skipped::new()));
+            return Ok((source.open()?.download()?, Summary::default()));
         }
         match aof::files(path)? {
             Some(files) => aof::to_rdb(&files, self),
-            None => Ok((File::open(path)?, aof::Skipped::new())),
+            None => Ok((File::open(path)?, Summary::default())),
         }
     }
 
@@ -277,7 +277,7 @@ impl Import {
             Some(source) => source.server.to_string(),
             None => self.source.clone().unwrap_or_default(),
         };
-        let (file, skipped) = (self.open(source.as_ref(), name.as_ref())).context(name.clone())?;
+        let (file, notes) = (self.open(source.as_ref(), name.as_ref())).context(name.clone())?;
         let import = rdb::Import {
             now: now().0,
             database: source.and_then(|it| it.server.database),
@@ -285,7 +285,8 @@ impl Import {
             ..self.unexpired()
         };
         let mut summary = read_file(import, &file, "checking", |_| Ok(())).context(name)?;
-        summary.skipped.extend(skipped);
+        summary.skipped.extend(notes.skipped);
+        summary.is_cluster_node |= notes.is_cluster_node;
         let Some((mut writer, occupied)) = writer.zip(occupied) else {
             report(&summary, "can import");
             return Ok(());

@@ -175,6 +175,7 @@ impl Restore {
             "the state is of the application {:?}, not the store",
             about.app
         );
+        archive::warn_of_quota(&state);
         let (op, store) = (state.op(), state.execute(Kv::default())?);
         let selection = Selection {
             pattern: self.pattern.as_ref().map(String::as_bytes),

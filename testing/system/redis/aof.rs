@@ -77,6 +77,14 @@ fn import_each_form(program: &'static str) {
         1,
         "only a part of an AOF",
     );
+    let upgraded = named(".manifest").with_extension("");
+    fs::copy(&single, &upgraded).unwrap();
+    expect(
+        &group,
+        &["import", "--check", upgraded.to_str().unwrap()],
+        1,
+        "only a part of an AOF",
+    );
     let bytes = fs::read(&tail).unwrap();
     for (end, words) in [
         ("*1\r\n$5\r\nMULTI\r\n", "redis-check-aof"),

@@ -322,6 +322,26 @@ fn a_repair_adds_the_missing_keys_whole_and_keeps_later_writes() {
 }
 
 #[test]
+fn a_key_that_the_quota_cuts_short_is_not_added() {
+    let (group, archive) = (Group::start(), Archive::new());
+    let (mut ours, file) = (connect(&group, 0), archive.beside("list.rdb"));
+    let () = ours.rpush("list", vec![vec![b'x'; 1000]; 300]).unwrap();
+    expect(&group, &["export", "--output", &file], 0, ": 1 keys");
+    call::<()>(&mut ours, "flushall");
+    // The last of the list's three commands is refused.
+    call::<()>(&mut ours, "config set maxmemory 200000");
+    expect(&group, &["import", "--only-missing", &file], 4, "OOM");
+    call::<()>(&mut ours, "config set maxmemory 0");
+    expect(
+        &group,
+        &["import", "--only-missing", &file],
+        0,
+        "added 1 keys",
+    );
+    assert_eq!((ours.llen("list"), ours.ttl("list")), (Ok(300), Ok(-1)));
+}
+
+#[test]
 fn a_gap_is_reported_and_old_files_are_removed() {
     let (group, archive) = (
         Group::start_with(&["--memory-limit-mib=256"]),
@@ -429,6 +449,20 @@ fn an_archive_of_format_1_opens_and_any_damage_is_named() {
         fs::write(&file, good).unwrap();
     }
     let mut manifest = archive.manifest();
+    // The group has died after a gap, before the next checkpoint.
+    let mut last = manifest["segments"][0].clone();
+    (last["after"], last["end"], last["bytes"]) = (99.into(), 99.into(), 0.into());
+    manifest["segments"].as_array_mut().unwrap().push(last);
+    fs::write(path.clone() + "/archive.json", manifest.to_string()).unwrap();
+    expect(&group, &restore, 1, "after a gap no checkpoint yet");
+    expect(
+        &group,
+        &["archive", &path, "--list"],
+        0,
+        "ops 12 to 99 can't be listed",
+    );
+    let mut manifest = archive.manifest();
+    manifest["segments"].as_array_mut().unwrap().pop();
     for (key, value, words) in [
         ("group", 1, "of another archive"),
         ("format", 2, "has format 2"),

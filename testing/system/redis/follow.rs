@@ -31,8 +31,12 @@ impl Workload {
             REDIS => REDIS_8_SHAPES,
             _ => "",
         };
-        let is_usable =
-            |it: &&str| !it.is_empty() && !it.starts_with("flush") && !it.starts_with("swapdb");
+        let is_usable = |it: &&str| {
+            !it.is_empty()
+                && !["flush", "swapdb", "bl", "br", "bz"]
+                    .iter()
+                    .any(|name| it.starts_with(name))
+        };
         Workload {
             random: Random(SplitMix64(48)),
             shapes: SHAPES
@@ -55,7 +59,7 @@ impl Workload {
             format!("rpush list {round}"),
             "ltrim list -500 -1".into(),
             format!("sadd set {round} -{round}"),
-            format!("xadd stream maxlen ~ 300 * n {round}"),
+            format!("xadd stream maxlen ~ 300 limit 1000 * n {round}"),
             format!("set short:{} x px {short}", round % 500),
             // A copy that applies these late must not let the key expire in between.
             format!("set saved:{} {round} px 1", round % 500),
@@ -138,10 +142,6 @@ fn follow_through_faults(program: &'static str) {
         let _stop = StopOnDrop(&stops);
         scope.spawn(|| {
             let mut workload = Workload::of(program);
-            // A failed test may leave the source paused.
-            writer
-                .set_read_timeout(Some(electrode_lab::patience()))
-                .unwrap();
             while !stops.load(Ordering::Relaxed)
                 && workload.round < 50_000
                 && workload.step(&mut writer).is_ok()
@@ -172,6 +172,23 @@ fn follow_through_faults(program: &'static str) {
             Some(0)
         );
 
+        // The backlog no longer reaches back to the group's position.
+        drop(importer);
+        call::<()>(
+            &mut admin,
+            "config set repl-backlog-size 16kb repl-diskless-sync no",
+        );
+        call::<()>(&mut admin, "del key:1");
+        for _ in 0..400 {
+            let () = admin.set("filler", vec![1; 20_000]).unwrap();
+        }
+        importer = Background::start(&group, &follow);
+        importer.wait_printed("all data is copied again", 1);
+        importer.wait_printed("following", 1);
+        call::<()>(&mut admin, "config set repl-backlog-size 200mb");
+        more(2);
+        has_caught_up(&group, 1);
+
         for _ in 0..2 {
             drop(importer);
             more(50);
@@ -186,23 +203,11 @@ fn follow_through_faults(program: &'static str) {
         has_caught_up(&group, (old + 1) % 3);
         group.spawn(old);
         assert!(
-            call::<String>(&mut admin, "info stats").contains("sync_full:1\r"),
+            call::<String>(&mut admin, "info stats").contains("sync_full:2\r"),
             "{}",
             importer.output()
         );
 
-        // The backlog no longer reaches back to the group's position.
-        drop(importer);
-        call::<()>(
-            &mut admin,
-            "config set repl-backlog-size 16kb repl-diskless-sync no",
-        );
-        call::<()>(&mut admin, "del key:1");
-        for _ in 0..400 {
-            let () = admin.set("filler", vec![1; 20_000]).unwrap();
-        }
-        importer = Background::start(&group, &follow);
-        importer.wait_printed("all data is copied again", 1);
         expect(
             &group,
             &["import", "--cut-over", &url, "--timeout", "120"],
@@ -276,6 +281,16 @@ fn what_cannot_be_followed_is_named_and_changes_nothing() {
 
     let mut importer = Background::start(&group, &follow);
     importer.wait_printed("following", 1);
+    let mut sentinel = source.connect();
+    let mut hello = sentinel.as_pubsub();
+    hello.subscribe("__sentinel__:hello").unwrap();
+    expect(
+        &group,
+        &["import", "--cut-over", &url],
+        1,
+        "Sentinels watch it",
+    );
+    drop(hello);
     call::<()>(&mut redis, "pfdebug todense visitors");
     call::<()>(&mut redis, "set later 1");
     importer.expect_end(4, "--skip-command PFDEBUG");
@@ -300,7 +315,7 @@ fn what_cannot_be_followed_is_named_and_changes_nothing() {
         "config set maxmemory 1 maxmemory-policy allkeys-lru",
     );
     let skipping = [&follow[..], &["--skip-command", "pfdebug"]].concat();
-    expect(&group, &skipping, 4, "OOM");
+    assert!(expect(&group, &skipping, 4, "OOM").contains("skipping PFDEBUG"));
     call::<()>(&mut ours, "config set maxmemory 0");
     let mut importer = Background::start(&group, &skipping);
     group.poll("the writes", || {

@@ -75,6 +75,9 @@ impl Source {
         let client = redis::Client::open(self.url()).unwrap();
         wait_for("Redis", || {
             let mut connection = client.get_connection().ok()?;
+            connection
+                .set_read_timeout(Some(electrode_lab::patience()))
+                .unwrap();
             redis::cmd("dbsize")
                 .exec(&mut connection)
                 .ok()
@@ -117,10 +120,14 @@ impl Source {
                         .query::<redis::Value>(&mut redis)
                         .ok()
                 };
-                let (digest, deadline) = (
-                    ask(&["debug", "digest-value"], &[]),
-                    ask(&["pexpiretime"], &[]),
-                );
+                // A HyperLogLog's header has a cached count, which only Redis updates.
+                let digest = match ask(&["getrange"], &["0", "3"]) {
+                    Some(redis::Value::BulkString(start)) if start == b"HYLL" => {
+                        ask(&["getrange"], &["16", "-1"])
+                    }
+                    _ => ask(&["debug", "digest-value"], &[]),
+                };
+                let deadline = ask(&["pexpiretime"], &[]);
                 let pending = ask(&["xpending"], &["workers"]);
                 lines.push(format!(
                     "{database} {} {digest:?} {deadline:?} {pending:?}",

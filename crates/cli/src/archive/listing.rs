@@ -133,6 +133,7 @@ pub(super) fn print(archive: &Archive, filter: &Filter<'_>) -> Result<()> {
             "the group runs the application {:?}, not the store",
             about.app
         );
+        super::warn_of_quota(&state);
         let (store, output, end) = (Kv::default(), &output, state.op());
         state.execute(Printing {
             store,
@@ -142,7 +143,10 @@ pub(super) fn print(archive: &Archive, filter: &Filter<'_>) -> Result<()> {
         if output.borrow().is_err() {
             break;
         }
-        if let Some(next) = next.filter(|next| end < *next) {
+        if let Some(next) = next
+            .or(Some(manifest.last().end))
+            .filter(|next| end < *next)
+        {
             eprintln!(
                 "warning: the archive has a gap: ops {} to {next} can't be listed",
                 end.next()

@@ -186,7 +186,14 @@ impl Manifest {
         spans
     }
 
-    /// The same in words.
+    /// Whether the log has a gap after the last checkpoint.
+    pub(super) fn ends_with_gap(&self) -> bool {
+        self.spans()
+            .last()
+            .is_some_and(|it| it.end < self.last().end)
+    }
+
+    /// What can be restored, in words.
     pub(super) fn describe(&self) -> String {
         let spans = self.spans().into_iter().map(|Span { first, end, until }| {
             format!(
@@ -198,6 +205,9 @@ impl Manifest {
         });
         match spans.collect::<Vec<_>>().join(", and after a gap ") {
             none if none.is_empty() => "the archive has no checkpoint yet".into(),
+            spans if self.ends_with_gap() => {
+                format!("the archive has {spans}, and after a gap no checkpoint yet")
+            }
             spans => format!("the archive has {spans}"),
         }
     }

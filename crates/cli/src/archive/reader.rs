@@ -135,6 +135,11 @@ impl Archive {
     /// The state at a moment, or the latest one.
     pub(crate) fn state_at(&self, moment: Option<Moment>) -> Result<(About, SavedState)> {
         let spans = self.manifest.spans();
+        ensure!(
+            moment.is_some() || !self.manifest.ends_with_gap(),
+            "the latest state can't be restored: {}. Choose a moment with --until",
+            self.manifest.describe()
+        );
         let latest = spans.last().map(|it| Moment::Op(it.end));
         let moment = moment
             .or(latest)

@@ -1,7 +1,6 @@
 //! Turns an append-only file into an RDB file, by executing it on a store in this process.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader, Read as _, Seek as _};
 use std::path::{Path, PathBuf};
@@ -9,7 +8,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, bail, ensure};
 use electrode_redis_machine::{Machine, Workers};
 use electrode_replica::saved::now;
-use electrode_store::rdb::{self, libraries};
+use electrode_store::rdb::{self, Summary, libraries};
 use electrode_store::{Kv, level};
 use electrode_vr::{ClientId, Context, OpNumber, StateMachine as _};
 
@@ -45,7 +44,7 @@ impl Local {
     }
 
     /// Executes a file that has an RDB, commands, or both.
-    fn load(&self, path: &Path, arguments: &Import, skipped: &mut Skipped) -> Result<()> {
+    fn load(&self, path: &Path, arguments: &Import, notes: &mut Summary) -> Result<()> {
         let file = File::open(path)?;
         let bar = progress::bar("reading", file.metadata()?.len());
         let mut file = BufReader::with_capacity(256 << 10, bar.wrap_read(file));
@@ -69,20 +68,23 @@ impl Local {
                 batch.push(0, &[b"FUNCTION", &b"RESTORE"[..], &payload]);
             }
             self.flush(&mut batch)?;
-            skipped.extend(summary.skipped);
+            (notes.skipped, notes.is_cluster_node) = (summary.skipped, summary.is_cluster_node);
         }
         let offset = file.stream_position()?;
         let mut writes = Writes::new(file, offset, 0, &arguments.skip_command);
         let mut has_more = true;
         while has_more {
-            let start = writes.offset;
+            let mut batch = Batch::default();
             while has_more && !batch.is_full() {
                 has_more = writes.read_into(&mut batch).map_err(with_remedy)?;
             }
-            (self.flush(&mut batch)).with_context(|| format!("after offset {start}"))?;
+            batch.send_with(|batch, (end, _)| {
+                (self.advance(&POSITION, &POSITION, batch))
+                    .with_context(|| format!("before offset {end}"))
+            })?;
         }
         for (name, count) in writes.skipped {
-            *skipped.entry(name).or_default() += count;
+            *notes.skipped.entry(name).or_default() += count;
         }
         Ok(())
     }
@@ -96,9 +98,6 @@ fn with_remedy(error: anyhow::Error) -> anyhow::Error {
         false => error,
     }
 }
-
-/// How many keys of each type were left out, and how many of each command.
-pub(super) type Skipped = BTreeMap<String, u64>;
 
 fn is_rdb(start: &[u8]) -> bool {
     start.starts_with(b"REDIS") || start.starts_with(b"VALKEY")
@@ -128,8 +127,10 @@ pub(super) fn files(path: &Path) -> Result<Option<Vec<PathBuf>>> {
         return listed(path).map(Some);
     }
     let name = path.to_string_lossy();
+    // Redis 7 makes an earlier release's AOF the base, under its old name.
+    let is_listed = Path::new(&format!("{name}.manifest")).exists();
     ensure!(
-        !name.ends_with(".incr.aof") && !name.ends_with(".base.aof"),
+        !name.ends_with(".incr.aof") && !name.ends_with(".base.aof") && !is_listed,
         "it is only a part of an AOF; import the directory with its manifest"
     );
     // An RDB that commands follow says so in its first fields.
@@ -183,13 +184,13 @@ fn manifest_line(line: &str) -> Option<(&str, u64, &str)> {
     Some((name.trim_matches('"'), seq, kind)).filter(|_| !name.contains('/'))
 }
 
-/// The data at the end of these files, in a temporary RDB file.
-pub(super) fn to_rdb(files: &[PathBuf], arguments: &Import) -> Result<(File, Skipped)> {
+/// The data at the end of these files, in a temporary RDB file. The summary says what that lacks.
+pub(super) fn to_rdb(files: &[PathBuf], arguments: &Import) -> Result<(File, Summary)> {
     let store = Local(Machine::new(Kv::default(), Workers::Simulated(0)).into());
     store.advance(&Position::Nowhere, &POSITION, &Batch::default())?;
-    let mut skipped = Skipped::new();
+    let mut notes = Summary::default();
     for path in files {
-        let loaded = store.load(path, arguments, &mut skipped);
+        let loaded = store.load(path, arguments, &mut notes);
         match files {
             [_] => loaded?,
             _ => loaded.with_context(|| path.display().to_string())?,
@@ -198,5 +199,5 @@ pub(super) fn to_rdb(files: &[PathBuf], arguments: &Import) -> Result<(File, Ski
     let mut file = tempfile::tempfile().context("creating a file in $TMPDIR")?;
     let written = store.0.borrow().store().write_rdb(&mut file);
     written.context("writing to $TMPDIR")?;
-    Ok((file, skipped))
+    Ok((file, notes))
 }

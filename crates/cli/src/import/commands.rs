@@ -8,13 +8,11 @@ use electrode_redis_machine::MAX_COMMAND_BYTES;
 use electrode_redis_machine::table::{self, Place};
 use electrode_store::batch::DATABASES;
 
+use super::connection::SENTINELS;
 use super::target::Batch;
 
 /// The longest line with a length or an annotation, in bytes.
 const LINE_BYTES: u64 = 256;
-
-/// Sentinels find each other on this channel.
-const SENTINELS: &[u8] = b"__sentinel__:hello";
 
 /// The bytes end within a command or a transaction.
 #[derive(Debug, thiserror::Error)]
@@ -62,9 +60,11 @@ impl<'a, R: BufRead> Writes<'a, R> {
                 ("SELECT", [number]) => self.database = number_of(number)?,
                 ("PING" | "REPLCONF", _) => {}
                 ("PUBLISH", [channel, _]) if channel == SENTINELS => {}
+                ("XADD" | "XTRIM", _) => self.add(name, &without_stream_options(words), batch)?,
                 _ => self.add(name, &words, batch)?,
             }
             if !in_transaction {
+                batch.end((self.offset, self.database));
                 return Ok(true);
             }
         };
@@ -73,6 +73,12 @@ impl<'a, R: BufRead> Writes<'a, R> {
 
     fn add(&mut self, name: String, words: &[Vec<u8>], batch: &mut Batch) -> Result<()> {
         if self.skips.iter().any(|it| it.eq_ignore_ascii_case(&name)) {
+            if !self.skipped.contains_key(&name) {
+                eprintln!(
+                    "electrode import: warning: skipping {name}, first before offset {}",
+                    self.offset
+                );
+            }
             *self.skipped.entry(name).or_default() += 1;
             return Ok(());
         }
@@ -142,6 +148,32 @@ impl<'a, R: BufRead> Writes<'a, R> {
     }
 }
 
+/// XADD or XTRIM without the options that have no effect on a copy, and that the store refuses. The source
+/// makes a trim exact, but keeps its LIMIT.
+fn without_stream_options(mut words: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
+    let (mut at, mut is_exact) = (2, true);
+    while let Some(option) = words.get(at) {
+        let sign = words.get(at + 1).filter(|it| *it == b"=" || *it == b"~");
+        let (length, stays) = match &option.to_ascii_uppercase()[..] {
+            b"NOMKSTREAM" => (1, true),
+            b"MAXLEN" | b"MINID" => {
+                is_exact = sign.is_none_or(|it| it == b"=");
+                (2 + usize::from(sign.is_some()), true)
+            }
+            b"LIMIT" => (2, !is_exact),
+            b"KEEPREF" => (1, false),
+            b"IDMPAUTO" => (2, false),
+            b"IDMP" => (3, false),
+            _ => break,
+        };
+        match stays {
+            true => at += length,
+            false => drop(words.drain(at..words.len().min(at + length))),
+        }
+    }
+    words
+}
+
 fn number_of(digits: &[u8]) -> Result<u64> {
     let number = str::from_utf8(digits).ok().and_then(|it| it.parse().ok());
     number.context("expected a number")
@@ -153,6 +185,16 @@ mod tests {
 
     const TRANSACTION: &str = "#TS:1\r\n*1\r\n$5\r\nMULTI\r\n*2\r\n$6\r\nSELECT\r\n$1\r\n3\r\n\
         *2\r\n$4\r\nINCR\r\n$1\r\nk\r\n*1\r\n$4\r\nEXEC\r\n";
+
+    #[test]
+    fn a_stream_s_options_go_and_its_fields_stay() {
+        let words = |text: &str| text.split(' ').map(Vec::from).collect::<Vec<_>>();
+        let given = words("XADD s KEEPREF IDMP p i MAXLEN = 5 LIMIT 9 1-1 LIMIT KEEPREF");
+        assert_eq!(
+            without_stream_options(given),
+            words("XADD s MAXLEN = 5 1-1 LIMIT KEEPREF")
+        );
+    }
 
     #[test]
     fn a_transaction_is_read_whole_and_any_cut_of_it_is_an_error() {

@@ -16,6 +16,9 @@ const MAX_INFO: u64 = 1 << 20;
 
 pub(super) const CLOSED: &str = "the server closed the connection";
 
+/// Sentinels find each other on this channel.
+pub(super) const SENTINELS: &[u8] = b"__sentinel__:hello";
+
 /// A socket, with or without TLS.
 pub(super) trait Stream: Read + Write + Send {}
 
@@ -101,6 +104,15 @@ impl Connection {
             );
         };
         Ok(io::read_to_string((&mut self.stream).take(length + 2))?)
+    }
+
+    /// Whether Sentinels watch the server. A user who may not ask gets false.
+    pub(super) fn has_sentinels(&mut self) -> Result<bool> {
+        if self.call(&[b"PUBSUB", b"NUMSUB", SENTINELS])? != "*2" {
+            return Ok(false);
+        }
+        let (_length, _channel, count) = (self.line()?, self.line()?, self.line()?);
+        Ok(count != ":0")
     }
 
     /// Replication also works where these are refused.

@@ -61,11 +61,11 @@ fn catch_up(client: &Client, source: &mut Connection, timeout: Duration) -> Resu
             Position::At(at) if at.bytes >= end.bytes => return Ok(position),
             Position::At(at) => format!("the group is {} bytes behind", end.bytes - at.bytes),
             Position::Loading(_) => "the group is still loading the snapshot".into(),
-            Position::Nowhere => "the group follows no server".into(),
+            Position::Nowhere => "the group follows no server, and takes writes".into(),
         };
         ensure!(
             Instant::now() < until,
-            "after {timeout:?} {why}; see that `electrode import --follow` runs, and repeat this"
+            "after {timeout:?} {why}; a cut-over needs a running `electrode import --follow`"
         );
         thread::sleep(POLL);
     }
@@ -103,6 +103,10 @@ fn end(client: &Client, mut position: Position, needs_all: bool) -> Result<Posit
 pub(super) fn run(source: &Source, client: &Client) -> Result<(), Failure> {
     let name = || source.server.to_string();
     let mut connection = source.open().with_context(name)?;
+    if connection.has_sentinels().with_context(name)? {
+        let why = "Sentinels watch it. They would take the pause for a failure, and promote a replica that takes writes. Stop them first";
+        return Err(anyhow::Error::msg(why).context(name()).into());
+    }
     for _ in 0..CLOSE.1 {
         let began = Instant::now();
         catch_up(client, &mut connection, source.timeout).with_context(name)?;

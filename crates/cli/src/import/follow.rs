@@ -190,9 +190,21 @@ impl Follower<'_> {
                     _ => return Err(Stop::Retry(self.of_source(link.failure()))),
                 }
             }
-            (offset.bytes, offset.database) = (writes.offset, writes.database);
             let committed = match wait.is_zero() {
-                true => self.commit(&position, &Position::At(offset.clone()), &batch),
+                true => batch.send_with(|batch, (bytes, database)| {
+                    let next = Offset {
+                        bytes,
+                        database,
+                        ..offset.clone()
+                    };
+                    self.commit(
+                        &Position::At(offset.clone()),
+                        &Position::At(next.clone()),
+                        batch,
+                    )?;
+                    offset = next;
+                    Ok(())
+                }),
                 // The link outlives an outage of the group.
                 false if self.client.position().is_ok_and(|it| it != position) => Err(Moved.into()),
                 false => Ok(()),

@@ -29,7 +29,12 @@ pub(super) struct Batch {
     /// The database that they have selected.
     database: u8,
     pub(super) marks: Marks,
+    /// Where it may be cut: after so many commands.
+    ends: Vec<(usize, End)>,
 }
+
+/// The offset and the selected database of a stream, after a command or a transaction.
+pub(super) type End = (u64, u64);
 
 impl Batch {
     pub(super) fn push(&mut self, database: u8, words: &[impl AsRef<[u8]>]) {
@@ -41,6 +46,35 @@ impl Batch {
             self.marks |= Marks::AT_PRIMARY;
         }
         self.commands.push(&words);
+    }
+
+    /// Notes that a command or a transaction ends here.
+    pub(super) fn end(&mut self, end: End) {
+        self.ends.push((self.commands.list().len(), end));
+    }
+
+    /// Has `send` execute it. If the store refuses it, its commands and transactions are sent one by one:
+    /// together they may exceed a limit.
+    pub(super) fn send_with(&self, mut send: impl FnMut(&Batch, End) -> Result<()>) -> Result<()> {
+        let Some((_, last)) = self.ends.last() else {
+            return Ok(());
+        };
+        match send(self, *last) {
+            Err(error) if error.is::<Refused>() && self.ends.len() > 1 => {}
+            sent => return sent,
+        }
+        let (mut list, mut words, mut database) = (self.commands.list(), Vec::new(), 0);
+        for (count, end) in &self.ends {
+            let mut single = Batch::default();
+            while self.commands.list().len() - list.len() < *count && list.next_into(&mut words) {
+                match words[..] {
+                    [b"select", number] => database = str::from_utf8(number)?.parse()?,
+                    _ => single.push(database, &words),
+                }
+            }
+            send(&single, *end)?;
+        }
+        Ok(())
     }
 
     pub(super) fn is_full(&self) -> bool {
@@ -63,9 +97,14 @@ impl Batch {
             format!(" of key \"{key}\" in database {}", database.escape_ascii())
         });
         let name = name.escape_ascii().to_string().to_uppercase();
-        anyhow!("the store refused {name}{key}: {error}")
+        Refused(format!("{name}{key}: {error}")).into()
     }
 }
+
+/// The store has refused a command, or a whole unit.
+#[derive(Debug, thiserror::Error)]
+#[error("the store refused {0}")]
+struct Refused(String);
 
 /// The store isn't at the expected position, and has executed nothing.
 #[derive(Debug, thiserror::Error)]
@@ -153,7 +192,7 @@ pub(super) trait Target {
                     "the group has keys or functions, and only an empty one can follow; FLUSHALL and FUNCTION FLUSH empty it"
                 ),
                 Some((place @ 1.., error)) => batch.refusal(place - 1, error),
-                _ => anyhow!("the store refused a request: {text}"),
+                _ => Refused(format!("a request: {text}")).into(),
             }),
             _ => bail!(TOO_OLD),
         }
@@ -170,5 +209,28 @@ pub(super) fn outcome(result: &[u8]) -> Result<Outcome<'_>> {
 impl Target for Client {
     fn request(&self, op: Vec<u8>) -> Result<Vec<u8>> {
         Ok(smol::block_on(Client::request(self, op))?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refused_batch_is_sent_by_transactions_in_their_databases() {
+        let (mut batch, mut sent) = (Batch::default(), Vec::new());
+        for (offset, databases) in [(10, &[3][..]), (20, &[]), (30, &[3, 0])] {
+            databases
+                .iter()
+                .for_each(|it| batch.push(*it, &["INCR", "k"]));
+            batch.end((offset, 0));
+        }
+        let send = |batch: &Batch, (offset, _)| {
+            sent.push((offset, batch.commands.list().len(), batch.database));
+            anyhow::ensure!(sent.len() > 1, Refused("too much".into()));
+            Ok(())
+        };
+        batch.send_with(send).unwrap();
+        assert_eq!(sent, [(30, 5, 0), (10, 2, 3), (20, 0, 0), (30, 4, 0)]);
     }
 }

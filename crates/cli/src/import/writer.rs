@@ -118,8 +118,11 @@ impl Writer {
         if self.mode == Mode::OnlyMissing {
             let spare = format!("electrode-import:{:016x}", self.spare);
             let commands = restore.if_missing(spare.as_bytes(), now().0 + ABANDONED_MS);
-            (commands.iter()).for_each(|words| lane.batch.push(restore.database, words));
-            if commands.len() > 1 {
+            lane.batch.push(restore.database, &commands[0]);
+            if let Some(rename) = commands.get(1) {
+                // A lane ends at a batch with an error, so only a whole key is renamed.
+                lane.flush()?;
+                lane.batch.push(restore.database, rename);
                 lane.batch.push(restore.database, &["DEL", &spare]);
             }
             self.spare = self.spare.wrapping_add(restore.is_last.into());
