@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::ids::{
     ClientId, Digest, MAX_REPLICAS, Nonce, OpNumber, ReplicaId, RequestNumber, UnixTime, View,
 };
-use crate::message::Entry;
+use crate::message::{Entry, at_once};
 
 /// No group has more epochs. Their views have to fit in 62 bits.
 const EPOCHS: u32 = 40_000;
@@ -151,7 +151,7 @@ pub enum GroupReply {
     /// The checkpoint that is kept for the reader.
     Checkpoint(Shown),
     /// A piece of its content; empty at the end.
-    Piece(Vec<u8>),
+    Piece(#[serde(with = "at_once")] Vec<u8>),
     /// The checkpoint that is kept for the reader, and the length of the encoded
     /// [`Tail`](crate::Tail) that follows its content.
     Everything(Shown, u64),

@@ -28,16 +28,16 @@ pub use view_change::{
 
 /// Writes and reads bytes at once, not one by one. The encoding is the same.
 pub(crate) mod at_once {
-    use alloc::sync::Arc;
-
     use serde::{Deserialize, Deserializer, Serializer};
 
-    pub(crate) fn serialize<S: Serializer>(bytes: &Arc<[u8]>, to: S) -> Result<S::Ok, S::Error> {
+    pub(crate) fn serialize<S: Serializer>(bytes: &[u8], to: S) -> Result<S::Ok, S::Error> {
         to.serialize_bytes(bytes)
     }
 
-    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Arc<[u8]>, D::Error> {
-        <&[u8]>::deserialize(from).map(Arc::from)
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>, B: From<&'de [u8]>>(
+        from: D,
+    ) -> Result<B, D::Error> {
+        <&[u8]>::deserialize(from).map(B::from)
     }
 }
 

@@ -42,6 +42,8 @@ struct Follower<'a> {
     writer: Writer,
     replicas: Replicas,
     checkpoint: Option<JoinHandle<Result<Checkpoint>>>,
+    /// One that waits until the log has reached it.
+    fetched: Option<Checkpoint>,
     /// No checkpoint starts before this time.
     checkpoint_at: Instant,
 }
@@ -63,6 +65,7 @@ pub(super) fn run(
         writer: Writer::open(directory, manifest)?,
         replicas,
         checkpoint: None,
+        fetched: None,
         checkpoint_at: Instant::now(),
     };
     eprintln!(
@@ -188,21 +191,23 @@ impl Follower<'_> {
                 .join()
                 .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
             {
-                Ok(checkpoint) => {
-                    self.writer.add(checkpoint)?;
-                    eprintln!(
-                        "saved a checkpoint of op {}, at {}",
-                        checkpoint.op,
-                        shown(checkpoint.time)
-                    );
-                }
+                Ok(checkpoint) => self.fetched = Some(checkpoint),
                 Err(error) => {
                     eprintln!("warning: no checkpoint was saved: {error:#}");
                     self.checkpoint_at = Instant::now() + TIMEOUT;
                 }
             }
         }
+        if let Some(checkpoint) = self.fetched.take_if(|it| it.op <= self.writer.end().op) {
+            self.writer.add(checkpoint)?;
+            eprintln!(
+                "saved a checkpoint of op {}, at {}",
+                checkpoint.op,
+                shown(checkpoint.time)
+            );
+        }
         if self.checkpoint.is_none()
+            && self.fetched.is_none()
             && self.checkpoint_at <= Instant::now()
             && self
                 .writer

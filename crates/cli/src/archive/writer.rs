@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use electrode_vr::{LogChunk, LogEnd, OpNumber, UnixTime};
+use nix::fcntl::{PosixFadviseAdvice::POSIX_FADV_DONTNEED, posix_fadvise};
 
 use super::manifest::{self, Checkpoint, Manifest, Segment};
 use super::record;
@@ -131,7 +132,10 @@ impl Writer {
                     self.file.insert(file)
                 }
             };
-            file.write_all(&record)
+            file.write_all(&record)?;
+            // This starts the write to disk, so the next sync waits less.
+            let _ = posix_fadvise(&*file, last.bytes.cast_signed(), 0, POSIX_FADV_DONTNEED);
+            std::io::Result::Ok(())
         };
         write().with_context(|| format!("writing {}", path.display()))?;
         (last.end, last.digest) = (chunk.end.op, chunk.end.digest);

@@ -59,7 +59,7 @@ fn table(setting: String, columns: &[&'static str], rows: Vec<Vec<Cell>>) -> Tab
     }
 }
 
-/// The source's rate, the seconds that the cut-over took in all, and its pause in ms.
+/// The source's rate, the group's, and the cut-over's pause in ms. That is infinite if the group fell behind.
 fn follow(
     ours: &Servers,
     options: &Options,
@@ -69,15 +69,25 @@ fn follow(
     let (source, url) = (ours.source()?, format!("redis://{SOURCE}"));
     let _importer = start_until(ours.electrode(&["import", "--follow", &url])?, "following")?;
     let load = source.load_with(Work::Set, (50, pipeline), false, (WRITTEN, bytes))?;
-    thread::sleep(options.seconds(5));
     let begun = Instant::now();
-    let printed = output_of(ours.electrode(&["import", "--cut-over", &url])?)?;
-    let took = begun.elapsed().as_secs_f64();
+    thread::sleep(options.seconds(5));
+    let cut_over = |timeout| ours.electrode(&["import", "--cut-over", &url, "--timeout", timeout]);
+    let under_load = cut_over("2")?.output()?;
     source.ask(0, "CLIENT UNPAUSE")?;
+    let (rate, wrote) = (load.end()?.rate() * pipeline as f64, begun.elapsed());
+    if !under_load.status.success() {
+        output_of(cut_over("300")?)?;
+        return Ok([
+            rate,
+            rate * wrote.div_duration_f64(begun.elapsed()),
+            f64::INFINITY,
+        ]);
+    }
+    let printed = String::from_utf8(under_load.stdout)?;
     let paused = printed
         .split_once("paused for ")
         .and_then(|it| it.1.split(' ').next()?.parse().ok());
-    Ok([load.end()?.rate(), took, paused.context(printed)?])
+    Ok([rate, rate, paused.context(printed)?])
 }
 
 /// A cut-over while the source's clients write at full speed.
@@ -94,12 +104,18 @@ pub(crate) fn measure_follow(options: &Options) -> Result<Table> {
         let samples = (0..rounds)
             .map(|_| follow(&ours, options, load))
             .collect::<Result<Vec<_>>>()?;
-        let [rate, took, paused] = [0, 1, 2].map(|at| median(samples.iter().map(|it| it[at])));
+        let [rate, applied, paused] = [0, 1, 2].map(|at| median(samples.iter().map(|it| it[at])));
         let counts = [load.0 as f64, load.1 as f64, rate.round()].map(Cell::whole);
         rows.push(
             counts
                 .into_iter()
-                .chain([Cell::Number(took, 2), Cell::whole(paused)])
+                .chain([
+                    Cell::whole(applied.round()),
+                    match paused.is_finite() {
+                        true => Cell::whole(paused),
+                        false => Cell::text("fell behind"),
+                    },
+                ])
                 .collect(),
         );
     }
@@ -111,7 +127,7 @@ pub(crate) fn measure_follow(options: &Options) -> Result<Table> {
         "pipeline",
         "value, bytes",
         "SET/s at the source",
-        "cut-over, s",
+        "applied",
         "pause, ms",
     ];
     Ok(table(setting, &columns, rows))
@@ -133,13 +149,29 @@ pub(crate) fn measure_archive(options: &Options) -> Result<Table> {
             ours.load_with(Work::Set, (50, pipeline), false, (WRITTEN, bytes))?,
         );
         thread::sleep(options.seconds(3));
-        let rate = load.end()?.rate();
+        let rate = load.end()?.rate() * pipeline as f64;
+        let ended = Instant::now();
         if archive.is_some() {
-            // It must have kept up, without a gap.
-            thread::sleep(options.seconds(3).min(std::time::Duration::from_secs(2)));
-            drop(archive);
-            let checked = output_of(ours.electrode(&["restore", "--check", &path])?)?;
-            ensure!(!checked.contains("gap"), checked);
+            let manifest = || std::fs::read(directory.path().join("archive.json"));
+            let op = ours.commit()?;
+            let has_all = || {
+                let manifest: serde_json::Value = serde_json::from_slice(&manifest()?)?;
+                let segments = manifest["segments"].as_array().context("no segments")?;
+                let joins = |a: &&serde_json::Value, b: &&serde_json::Value| a["end"] == b["after"];
+                ensure!(segments.iter().is_sorted_by(joins), "the archive has a gap");
+                Ok(segments.last().and_then(|it| it["end"].as_u64()) >= Some(op))
+            };
+            while !has_all()? {
+                ensure!(
+                    ended.elapsed().as_secs() < 30,
+                    "the archive doesn't catch up"
+                );
+                thread::sleep(std::time::Duration::from_millis(20));
+            }
+            eprintln!(
+                "{rate:.0} SET/s, and the archive had them {:.1?} later",
+                ended.elapsed()
+            );
         }
         Ok(rate)
     };

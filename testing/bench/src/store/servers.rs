@@ -271,6 +271,17 @@ impl Servers {
         Ok(command)
     }
 
+    /// Our group's commit number.
+    pub(super) fn commit(&self) -> Result<u64> {
+        let output = self.electrode(&["status", "--json"])?.output()?;
+        let status: serde_json::Value = serde_json::from_slice(&output.stdout)?;
+        let replicas = status["replicas"].as_array().into_iter().flatten();
+        replicas
+            .filter_map(|it| it["commit"].as_u64())
+            .max()
+            .context("no replica answers")
+    }
+
     /// Starts the peer at [`SOURCE`].
     pub(super) fn source(&self) -> Result<Servers> {
         let (program, _) = peer().with_context(peer_version)?;
