@@ -6,7 +6,8 @@ import shlex
 import textwrap
 
 CONFIG = "--config /run/electrode/config.txt"
-OPTIONS = "--durability disk --timeout-factor 10"
+OPTIONS = "--durability disk --require-client-key --timeout-factor 10"
+GET = "electrode client --client-key-file /run/electrode/credentials/group-key --timeout 60 get greeting"
 start_all()
 page = replica0.succeed("cat /run/packages/images.md")
 
@@ -14,7 +15,8 @@ page = replica0.succeed("cat /run/packages/images.md")
 def commands(with_text: str) -> str:
     """The page's one block of commands with this text, for these machines."""
     (block,) = [block for block in re.findall(r"```sh\n(.*?)```", page, re.DOTALL) if with_text in block]
-    return textwrap.dedent(block).replace("10.0.0.", "192.168.1.").replace("--durability disk", OPTIONS)
+    text = textwrap.dedent(block).replace("10.0.0.", "192.168.1.")
+    return text.replace("--durability disk --require-client-key", OPTIONS)
 
 
 def write(machine: object, path: str, text: str) -> None:
@@ -85,7 +87,7 @@ with subtest("root logs in by SSH key, and the commands there find the group"):
     assert login == "ssh root@192.168.1.1", login
     by_ssh(1, "electrode wait-normal --all --timeout 600 && " + " && ".join(there))
     for number in (2, 3):
-        assert by_ssh(number, "electrode client --timeout 60 get greeting").strip() == "hello"
+        assert by_ssh(number, GET).strip() == "hello"
 
 with subtest("every kernel helps"):
     loaded = wait_loaded(replica0, CONFIG)
@@ -95,5 +97,5 @@ with subtest("after a power cut the machines keep their settings and the data"):
     power_cycle()
     for machine in machines:
         machine.wait_for_unit("electrode.service")
-    said = by_ssh(2, "electrode wait-normal --all --timeout 600 >&2 && electrode client --timeout 60 get greeting")
+    said = by_ssh(2, f"electrode wait-normal --all --timeout 600 >&2 && {GET}")
     assert said.strip() == "hello", said

@@ -196,3 +196,23 @@ fn the_figure_of_zones_delays_both_sides() {
         );
     }
 }
+
+#[test]
+fn the_figures_of_moving_data_have_rates() {
+    if !root_or_skip("the figures `follow`, `archive` and `tools`")
+        || !require_tool("redis-check-rdb")
+    {
+        return;
+    }
+    for (name, column) in [
+        ("follow", "applied"),
+        ("archive", "with an archive"),
+        ("tools", "MB/s"),
+    ] {
+        let rows = rows(name, &["--row", "1", "--state-mib", "16"]);
+        assert!(
+            !rows.is_empty() && rows.iter().all(|it| it[column].as_f64().unwrap() > 0.0),
+            "{rows:?}"
+        );
+    }
+}

@@ -114,15 +114,15 @@ mod tests {
 
     #[test]
     fn a_time_needs_its_zone() {
-        let time = Ok(Moment::Time(UnixTime(1_777_900_800_250)));
+        let time = Moment::Time(UnixTime(1_777_900_800_250));
         for text in [
             "2026-05-04T13:20:00.25Z",
             "2026-05-04 15:50:00.250+02:30",
             "2026-05-04T08:20:00.250-05:00",
         ] {
-            assert_eq!(text.parse(), time, "{text}");
+            assert_eq!(text.parse(), Ok(time), "{text}");
         }
-        assert_eq!(time.unwrap().describe(), "2026-05-04T13:20:00.250Z");
+        assert_eq!(time.describe(), "2026-05-04T13:20:00.250Z");
         assert_eq!("17".parse(), Ok(Moment::Op(OpNumber(17))));
         assert!(
             matches!("1h 5min ago".parse(), Ok(Moment::Time(it)) if it.0 <= now().0 - 3_900_000)

@@ -87,7 +87,7 @@ fn no_other_write_gets_in_also_after_a_state_transfer() {
     assert_eq!(store.run(&["flushall"]), [Answer::Error(READ_ONLY)]);
     let delete = KvOp::Delete { key: b"k" };
     let txn = KvTxn {
-        success: vec![delete.clone()],
+        success: vec![delete],
         ..KvTxn::default()
     };
     for op in [delete.encode(), txn.encode()] {
