@@ -95,11 +95,9 @@ impl Salts {
     fn next(&self) -> Salt {
         let (random, taken) = &*self.0;
         let number = taken.fetch_add(1, Ordering::Relaxed).to_le_bytes();
-        let root = Root::of(random).expect("only a cipher asks, and this build has one");
-        *root
-            .derive(b"salt", &number)
-            .first_chunk()
-            .expect("it has 16 bytes")
+        let bytes = Root::of(random).map(|root| root.derive(b"salt", &number));
+        let bytes = bytes.expect("only a cipher asks, and this build has one");
+        *bytes.first_chunk().expect("it has 16 bytes")
     }
 }
 
