@@ -5,7 +5,7 @@ use std::io::Write as _;
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 
-use electrode_lab::TestGroup;
+use electrode_lab::{HostFaults as _, HostOptions, Link, TestGroup};
 use nix::sys::signal::Signal;
 use redis::{Commands as _, Connection};
 use tempfile::TempDir;
@@ -197,7 +197,11 @@ fn restores_every_moment(arguments: &[&str]) {
         );
     }
     let page = metrics(&group);
-    let alerts = include_str!("../../../packaging/monitoring/alerts.yml");
+    let alerts = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../../packaging/monitoring/alerts.yml"
+    );
+    let alerts = fs::read_to_string(alerts).unwrap();
     let words = alerts.split(|it: char| !it.is_ascii_lowercase() && it != '_');
     let names: Vec<_> = words
         .filter(|it| it.starts_with("electrode_archive_"))
@@ -245,6 +249,59 @@ fn every_moment_is_restored_through_failovers_and_a_crash_in_memory_mode() {
 #[test]
 fn every_moment_is_restored_through_failovers_and_a_crash_in_disk_mode() {
     restores_every_moment(&["--durability=disk"]);
+}
+
+#[test]
+fn every_moment_is_archived_while_a_replica_that_still_answers_is_cut_off() {
+    let launch = launch(timeout_factor());
+    let Some(mut group) = TestGroup::in_namespaces(3, false, HostOptions::default(), &launch)
+    else {
+        return;
+    };
+    group.start_all().unwrap();
+    group.wait_ready();
+    let archive = Archive::new();
+    let _process = archive.start(&group, &[]);
+    archive.wait(&group);
+    let set_cut = |index: usize, cut| {
+        let (host, link) = (
+            &group.hosts[index],
+            Link {
+                cut,
+                ..Link::default()
+            },
+        );
+        for other in [1, 2].map(|step| &group.hosts[(index + step) % 3]) {
+            host.set_link(other, link).unwrap();
+            other.set_link(host, link).unwrap();
+        }
+    };
+    let mut keys = Vec::new();
+    // One of them is the archive's source.
+    for backup in group.backups() {
+        set_cut(backup, true);
+        keys.push(format!("without-{backup}"));
+        let put = [
+            "client",
+            "--timeout",
+            "120",
+            "put",
+            &keys[keys.len() - 1],
+            &"x".repeat(16 << 10),
+        ];
+        expect(&group, &put, 0, "");
+        let listed = || {
+            archive
+                .list(&group, &[])
+                .into_iter()
+                .map(|it| it[4].clone())
+        };
+        group.poll("the write", || listed().eq(keys.clone()).then_some(()));
+        set_cut(backup, false);
+        group.wait_equal();
+    }
+    let checked = expect(&group, &["restore", &archive.path(), "--check"], 0, "has");
+    assert!(!checked.contains("gap"), "{checked}");
 }
 
 #[test]

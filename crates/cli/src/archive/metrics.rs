@@ -61,7 +61,7 @@ impl Metrics {
         let metrics = [
             (
                 "age_seconds",
-                "The age of the latest moment that can be restored.",
+                "The age of the latest moment that can be restored; before there is one, of this process.",
                 age,
             ),
             (

@@ -77,7 +77,7 @@ fn pause(source: &mut Connection, time: Duration) -> Result<()> {
     ensure!(
         reply == "+OK",
         "CLIENT PAUSE failed: {}. It needs Redis 6.2 and +client|pause. Without it, stop the writers, wait \
-         until the lag is 0, and use --stop-following",
+         until the importer's offset is the server's master_repl_offset, and use --stop-following",
         shown(&reply)
     );
     Ok(())

@@ -108,7 +108,7 @@ impl Follower<'_> {
             (Start::Full(offset), Some(known)) if offset.id != known.id => {
                 return Err(Stop::Fatal(self.of_source(anyhow!(
                     "its replication ID is {}, and the group has followed {}: it is another server, or has \
-                     restarted. To copy it anew, run `electrode import --stop-following`, and empty the group",
+                     restarted. To copy it again, run `electrode import --stop-following`, and empty the group",
                     offset.id,
                     known.id
                 ))));
