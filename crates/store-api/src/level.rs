@@ -11,7 +11,7 @@ pub const STREAMS: u32 = 1;
 pub const BATCHES: u32 = 2;
 
 /// Release 0.3.0: settings and users are state, and no result depends on a value's form in memory or on
-/// the room for a reply. Fields of hashes expire, and SET and DEL have conditions.
+/// the room for a reply. Fields of hashes expire, SET and DEL have conditions, and groups form clusters.
 pub const SETTINGS: u32 = 3;
 
 /// The highest level that this release knows.

@@ -1,5 +1,5 @@
 //! What clients of the key-value store encode and decode: single operations and transactions ([`kv`]),
-//! and Redis commands ([`pipeline`]) with their replies ([`answer`]).
+//! and Redis commands ([`pipeline`]) with their replies ([`answer`]). In a cluster each key has a [`slot`].
 
 #![forbid(unsafe_code)]
 
@@ -7,5 +7,6 @@ pub mod answer;
 pub mod kv;
 pub mod level;
 pub mod pipeline;
+pub mod slot;
 
 pub use kv::{Compare, KvOp, KvResult, KvTxn, TxnResult};

@@ -10,6 +10,7 @@
 //! index:    nothing
 //! evict:    bytes that may stay (8) | for each key three words: database (1), key, version (8)
 //! uses:     for each key its hash (8)
+//! cluster:  a `cluster::Op` in postcard's format
 //! result:   kind (1) | for each unit that was begun: outcome (1) | commands (4) | length (4) | answers
 //! ```
 
@@ -54,6 +55,8 @@ pub enum Kind {
     Evict = 13,
     /// Keys that a replica's clients have read. It changes no state.
     Uses = 14,
+    /// A [`cluster::Op`](crate::cluster::Op). All but the read are admin requests, and every replica executes them.
+    Cluster = 15,
 }
 
 bitflags::bitflags! {
@@ -98,13 +101,16 @@ impl Header {
             Kind::Index,
             Kind::Evict,
             Kind::Uses,
+            Kind::Cluster,
         ];
         let header = Header {
             kind: kinds.into_iter().find(|known| *known as u8 == *kind)?,
             marks: Marks::from_bits(*marks)?,
             seed: u64::from_le_bytes(*seed),
         };
-        Some((header, body))
+        let is_plain_admin = header.marks & (Marks::ADMIN | Marks::AT_PRIMARY) == Marks::ADMIN;
+        let is_report = header.marks.is_empty() && body == [0];
+        (header.kind != Kind::Cluster || is_plain_admin || is_report).then_some((header, body))
     }
 
     /// Its bytes.

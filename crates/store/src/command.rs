@@ -140,6 +140,10 @@ bitflags! {
         const UNQUEUED = 1 << 27;
         /// Its reply depends on the group's settings or users.
         const READS_SETTINGS = 1 << 28;
+        /// It removes all keys.
+        const FLUSHES = 1 << 29;
+        /// Its arguments may name another database.
+        const NAMES_DATABASE = 1 << 30;
     }
 
     /// Categories for access rules, in the words of Redis's ACL CAT.
@@ -338,6 +342,33 @@ impl Command {
             keys.extend(by(words));
         }
         keys
+    }
+
+    /// Visits the words by whose slots a cluster routes a call: its keys, or its shard channels.
+    ///
+    /// # Errors
+    /// The first one of `each`.
+    #[inline]
+    pub fn try_each_routed<E>(
+        &self,
+        words: &[&[u8]],
+        mut each: impl FnMut(&[u8]) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let is_single = matches!(
+            (self.keys.first, self.keys.last, self.keys.by),
+            (1, 1, None)
+        );
+        if is_single
+            || self
+                .flags
+                .contains(Flags::SHARDED | Flags::FIRST_IS_CHANNEL)
+        {
+            return words.get(1).map_or(Ok(()), |key| each(key));
+        }
+        match self.flags.contains(Flags::SHARDED | Flags::SUBSCRIBES) {
+            true => words[1..].iter().copied().try_for_each(each),
+            false => self.keys(words).into_iter().try_for_each(each),
+        }
     }
 
     /// The categories that it belongs to.

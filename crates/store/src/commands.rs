@@ -56,6 +56,7 @@ use call::{Call, Done};
 pub use glob::matches;
 pub use numbers::integer;
 pub use sort::pattern_option;
+pub(crate) use sort::patterns;
 
 /// A command with the function that executes it.
 #[derive(Clone, Copy, Debug)]
@@ -330,6 +331,16 @@ pub(crate) fn run(space: &mut Access<'_>, call: &mut Call<'_>, quota: Option<Quo
         return Err(Failure::Error(command.arity_error().into()));
     }
     call.check_words(command)?;
+    if space.look().table().is_some()
+        && space.look().selected() != INTERNAL
+        && (space.look().selected() != 0
+            || command
+                .flags
+                .intersects(Flags::NAMES_DATABASE | Flags::READS_BY_PATTERN))
+        && let Some(error) = space.look().refusal_in_cluster(command.name, words)
+    {
+        return Err(Failure::Error(error));
+    }
     if space.look().is_read_only()
         && command.flags.contains(Flags::WRITE)
         && command.group != Group::PubSub

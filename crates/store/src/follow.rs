@@ -24,6 +24,9 @@ pub const NOT_EMPTY: &str = "ERR the group has keys or functions";
 /// The error for other clients' writes.
 pub const READ_ONLY: &str = "READONLY the group follows another server: finish with `electrode import --cut-over`, or `--stop-following`";
 
+/// The error if a group of a cluster is to start following.
+pub const IN_CLUSTER: &str = "ERR a cluster can't follow a server: follow with one group, and make that a cluster afterwards";
+
 const KEY: &[u8] = b"import";
 
 /// The refusal of a unit whose command at this place has failed.
@@ -57,6 +60,9 @@ pub(crate) fn run(space: &mut Access<'_>, call: &mut Call<'_>) -> Done {
         (Access::Write(space), [_, expected, next]) => (space, *expected, *next),
         _ => return Err(Failure::SYNTAX),
     };
+    if space.table().is_some() {
+        return Err(Failure::error(IN_CLUSTER));
+    }
     if position(space) != expected {
         return Err(Failure::error(MOVED));
     }

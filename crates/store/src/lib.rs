@@ -7,12 +7,14 @@
 //! | the commands, a file for each family | [`commands`]; a row of their table is a [`command`] |
 //! | ops, snapshots, the quota | `exec`; the Redis server's ops are in [`batch`] |
 //! | the settings in the state | [`settings`] |
+//! | slots, and their moves between groups | [`cluster`] |
 //! | following another server | [`follow`] |
 //! | RDB files and DUMP payloads | [`rdb`] |
 
 #![forbid(unsafe_code)]
 
 pub mod batch;
+pub mod cluster;
 pub mod command;
 pub mod commands;
 mod data;
@@ -24,7 +26,7 @@ pub mod settings;
 pub mod watch;
 
 pub use electrode_store_api::{
-    Compare, KvOp, KvResult, KvTxn, TxnResult, answer, kv, level, pipeline,
+    Compare, KvOp, KvResult, KvTxn, TxnResult, answer, kv, level, pipeline, slot,
 };
 pub use exec::batch::{Mark, Stage, finds_nothing};
 pub use exec::eviction::Policy;

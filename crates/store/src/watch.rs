@@ -21,6 +21,13 @@ pub enum Event {
         /// Whether it is a shard channel. Those have their own subscribers.
         is_shard: bool,
     },
+    /// A message that was published at another group of the cluster.
+    Relayed {
+        /// The channel.
+        channel: Vec<u8>,
+        /// The message.
+        message: Vec<u8>,
+    },
     /// A key has changed.
     Changed {
         /// The key's database.
@@ -176,6 +183,14 @@ impl Events {
                 message: message.to_vec(),
                 is_shard,
             });
+        }
+    }
+
+    /// A message has come from another group.
+    pub(crate) fn relayed(&mut self, channel: &[u8], message: &[u8]) {
+        if self.wanted.messages {
+            let (channel, message) = (channel.to_vec(), message.to_vec());
+            self.list.push(Event::Relayed { channel, message });
         }
     }
 

@@ -346,6 +346,24 @@ rules! {
     NonceUsedOnce,
     /// A replica begins to encrypt when a peer does.
     EncryptingPeerFollowed,
+    /// A slot's owner is checked where a command executes.
+    OwnerCheckedInLog,
+    /// The source executes nothing in frozen slots.
+    FrozenSlotPaused,
+    /// What has changed until the freeze is copied again.
+    LastChangesCopied,
+    /// A step of a move follows the step that its sender has seen.
+    MoveStepsInOrder,
+    /// The target takes each batch of the present attempt once, in order.
+    BatchesFenced,
+    /// It begins an attempt only without keys in those slots.
+    ImportStartsEmpty,
+    /// It serves the slots only after the source has released them.
+    ActivatedAfterRelease,
+    /// Its versions rise above the source's.
+    VersionsRiseAcrossMove,
+    /// A key that moves keeps the time that it has left.
+    TimeLeftMoves,
 }
 
 #[cfg(electrode_mutations)]

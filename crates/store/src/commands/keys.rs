@@ -7,7 +7,7 @@ use crate::data::keyspace::{INTERNAL, Keyspace};
 use crate::level;
 
 family! { Generic:
-    "copy" -3 Write(copy) [DENYOOM] (1 2 1) "6.2.0" "Copies a key, whatever its size, in one step."
+    "copy" -3 Write(copy) [DENYOOM NAMES_DATABASE] (1 2 1) "6.2.0" "Copies a key, whatever its size, in one step."
         .needs_first(Read, Write);
     "del" -2 Write(del) [NO_USE] (1 -1 1) "1.0.0" "Deletes keys, and returns how many existed."
         .needs(Write);
@@ -15,7 +15,7 @@ family! { Generic:
         .needs(Nothing);
     "keys" 2 Read(keys) [] (0 0 0) "1.0.0" "Returns the keys that match a pattern, if they aren't too many."
         .in_categories(Categories::KEYSPACE.union(Categories::DANGEROUS));
-    "move" 3 Write(move_key) [FAST] (1 1 1) "1.0.0" "Moves a key to another database, unless it exists there."
+    "move" 3 Write(move_key) [FAST NAMES_DATABASE] (1 1 1) "1.0.0" "Moves a key to another database, unless it exists there."
         .since_level(level::BATCHES);
     "randomkey" 1 Read(randomkey) [] (0 0 0) "1.0.0" "Returns a random key.";
     "rename" 3 Write(rename) [] (1 2 1) "1.0.0" "Renames a key, and overwrites another."
@@ -31,11 +31,11 @@ family! { Generic:
 Server:
     "dbsize" 1 Read(dbsize) [FAST] (0 0 0) "1.0.0" "Returns the number of keys in the database."
         .in_categories(Categories::KEYSPACE);
-    "flushall" -1 Write(flushall) [] (0 0 0) "1.0.0" "Deletes all keys of all databases."
+    "flushall" -1 Write(flushall) [FLUSHES] (0 0 0) "1.0.0" "Deletes all keys of all databases."
         .in_categories(Categories::KEYSPACE.union(Categories::DANGEROUS));
-    "flushdb" -1 Write(flushdb) [] (0 0 0) "1.0.0" "Deletes all keys of the database."
+    "flushdb" -1 Write(flushdb) [FLUSHES] (0 0 0) "1.0.0" "Deletes all keys of the database."
         .in_categories(Categories::KEYSPACE.union(Categories::DANGEROUS));
-    "swapdb" 3 Write(swapdb) [FAST] (0 0 0) "4.0.0" "Swaps the keys of two databases."
+    "swapdb" 3 Write(swapdb) [FAST NAMES_DATABASE] (0 0 0) "4.0.0" "Swaps the keys of two databases."
         .since_level(level::BATCHES).in_categories(Categories::KEYSPACE.union(Categories::DANGEROUS));
 Transactions:
     "watch" -2 Read(watch) [FAST NO_USE UNQUEUED] (1 -1 1) "2.2.0" "Lets the next transaction fail if one of the keys changes."
@@ -191,7 +191,7 @@ fn keys(space: &Keyspace, call: &mut Call<'_>) -> Done {
 fn randomkey(space: &Keyspace, call: &mut Call<'_>) -> Done {
     // Some may have expired, but hardly so many.
     const TRIES: usize = 100;
-    let count = space.len();
+    let count = space.entries().len();
     let found = (0..if count == 0 { 0 } else { TRIES }).find_map(|_| {
         let name = space.names().get(call.random(count))?;
         space.entry(name.as_ref()).map(|entry| &entry.key)

@@ -148,7 +148,18 @@ impl<'a> Options<'a> {
         rows: impl Iterator<Item = V>,
         name_and_rest: impl Fn(V) -> (N, usize),
     ) -> Done<(u64, Vec<V>)> {
-        let cursor_of = |name: N| hash_of(name.as_ref()) >> LEFT_OUT;
+        self.page_by(hash_of, call, rows, name_and_rest)
+    }
+
+    /// The same for elements that are sorted by another hash.
+    fn page_by<V: Copy, N: AsRef<[u8]> + Copy>(
+        &self,
+        hash: impl Fn(&[u8]) -> u64,
+        call: &mut Call<'_>,
+        rows: impl Iterator<Item = V>,
+        name_and_rest: impl Fn(V) -> (N, usize),
+    ) -> Done<(u64, Vec<V>)> {
+        let cursor_of = |name: N| hash(name.as_ref()) >> LEFT_OUT;
         let (mut found, mut room, mut last) = (Vec::new(), MAX_RESULT_BYTES / 2, None);
         for (looked, row) in rows.enumerate() {
             let (name, rest) = name_and_rest(row);
@@ -184,7 +195,8 @@ fn begin(call: &mut Call<'_>, cursor: u64, items: usize) -> Done {
 fn scan(space: &Keyspace, call: &mut Call<'_>) -> Done {
     let options = Options::read(call, 1)?;
     let names = space.names().starting_at(options.start());
-    let (cursor, names) = options.page(call, names, |name| (name, 0))?;
+    let hash = |name: &[u8]| space.names().order_of(name);
+    let (cursor, names) = options.page_by(hash, call, names, |name| (name, 0))?;
     let kind = options.kind.map(<[u8]>::to_ascii_lowercase);
     let wanted = |name: &&[u8]| {
         let entry = space.entry(name);

@@ -48,9 +48,14 @@ pub fn pattern_option(command: &Command, words: &[&[u8]]) -> Option<&'static str
     if !command.flags.contains(Flags::READS_BY_PATTERN) {
         return None;
     }
+    patterns(words).next().map(|it| it.0)
+}
+
+/// Those options, with their patterns.
+pub(crate) fn patterns<'a>(words: &[&'a [u8]]) -> impl Iterator<Item = (&'static str, &'a [u8])> {
     let reads =
         |(name, word): &(&str, &[u8])| *name == "GET" || *name == "BY" && word.contains(&b'*');
-    arguments(words).into_iter().find(reads).map(|it| it.0)
+    arguments(words).into_iter().filter(reads)
 }
 
 /// What BY or GET looks up for an element.

@@ -58,6 +58,15 @@ impl Clocks {
         }
     }
 
+    /// The deadline here for one of another group, whose elapsed clock has shown this time. It is never
+    /// earlier, although both clocks count whole milliseconds.
+    pub(crate) fn adopt(self, deadline: u64, elapsed_there: u64) -> u64 {
+        match deadline & ELAPSED {
+            0 => deadline,
+            _ => self.after((deadline & !ELAPSED).saturating_sub(elapsed_there) + 1),
+        }
+    }
+
     /// The time of a deadline's clock, as a deadline.
     fn now_for(self, deadline: u64) -> u64 {
         match deadline & ELAPSED {

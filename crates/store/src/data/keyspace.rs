@@ -6,6 +6,7 @@ mod expiry;
 mod fields;
 mod front_coded;
 mod names;
+mod slots;
 
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, LazyLock};
@@ -24,6 +25,8 @@ pub(crate) use database::{BulkAfter, Database, Entry};
 use expiry::Added;
 pub(crate) use fields::FIELDS_EXPIRED;
 use names::Names;
+pub(crate) use names::first_of_slot;
+use slots::Slots;
 
 /// The database in which the store's front keeps its own keys. Clients' databases have the numbers
 /// below it. It causes no events, and doesn't count for the quota.
@@ -42,6 +45,7 @@ pub(crate) struct Keyspace {
     added: Added,
     /// Whether the internal database has an importer's position.
     pub(crate) is_following: bool,
+    slots: Slots,
     /// What the present op has done, for those who watch.
     pub(crate) events: Events,
     /// What it has changed in database 0, for those who ask later.
@@ -140,6 +144,9 @@ impl Keyspace {
             self.bulk.0.get_or_insert(self.changes);
         }
         self.added = Added::default();
+        if context.floor != 0 && self.table().is_some() {
+            self.check_restored(context.floor);
+        }
         self.sweep();
     }
 
@@ -234,6 +241,11 @@ impl Keyspace {
     /// Number of keys. Keys that have expired count until they are removed.
     pub(crate) fn len(&self) -> usize {
         self.entries().len()
+            - if self.selected() == 0 {
+                self.hidden_keys()
+            } else {
+                0
+            }
     }
 
     pub(crate) fn entries(&self) -> &Tree<Entry> {
@@ -258,7 +270,8 @@ impl Keyspace {
 
     /// A key that exists.
     pub(crate) fn entry(&self, key: &[u8]) -> Option<&Entry> {
-        self.current().entry(key, self.clocks)
+        let entry = self.current().entry(key, self.clocks)?;
+        (!self.is_hidden(self.selected(), key)).then_some(entry)
     }
 
     /// The value of a key, if it exists and has this type.
@@ -293,7 +306,8 @@ impl Keyspace {
     /// The keys from one on, in the order of their bytes.
     pub(crate) fn range(&self, start: &[u8], inclusive: bool) -> impl Iterator<Item = &Entry> {
         let entries = self.current().range(start, inclusive);
-        entries.filter(|entry| !entry.has_expired(self.clocks))
+        entries
+            .filter(|it| !it.has_expired(self.clocks) && !self.is_hidden(self.selected(), &it.key))
     }
 
     /// Number of keys with this prefix, counted as [`Keyspace::len`] does.
@@ -304,7 +318,7 @@ impl Keyspace {
     /// Reports a change of a key, as the present command's event or as another one.
     pub(crate) fn notify(&mut self, event: Option<&'static str>, key: &[u8]) {
         let db = self.selected();
-        if db != INTERNAL {
+        if db != INTERNAL && !self.is_hidden(db, key) {
             self.events.changed(db, event, key);
         }
     }
@@ -412,6 +426,7 @@ impl Keyspace {
             return Err(Failure::WRONG_TYPE);
         }
         let (db, version) = (self.selected(), self.changes + 1);
+        let is_hidden = self.is_hidden(db, key);
         let (result, has_changed, is_empty) =
             self.databases
                 .get_mut(db)
@@ -423,6 +438,8 @@ impl Keyspace {
                     let has_changed = entry.value.digest() != content;
                     if has_changed {
                         entry.version = version;
+                    }
+                    if has_changed && !is_hidden {
                         self.recent.changed(db, version, &entry.key, &entry.value);
                     }
                     (result, has_changed, entry.value.len() == 0)
@@ -500,7 +517,7 @@ impl Keyspace {
         };
         let entry = self.entries().item(&place).expect("it was found");
         let exists = !entry.has_expired(self.clocks);
-        let is_same = entry.version == version;
+        let is_same = entry.version == version && !self.is_arriving(key);
         if is_same && exists {
             self.remove_at(&place, "evicted");
         } else if is_same {
@@ -532,7 +549,9 @@ impl Keyspace {
         let db = self.selected();
         let entry = self.databases.get_mut(db).remove(place, self.bulk);
         self.notify(Some(event), &entry.key);
-        self.recent.removed(db, self.changes, &entry.key);
+        if !self.is_hidden(db, &entry.key) {
+            self.recent.removed(db, self.changes, &entry.key);
+        }
         forget(entry.value);
     }
 
@@ -554,7 +573,11 @@ impl Keyspace {
     fn empty(&mut self, db: u8) {
         if !self.database(db).entries().is_empty() {
             self.changes += 1;
-            self.replace(db, Database::default()).discard();
+            let empty = self.database(db).emptied();
+            self.replace(db, empty).discard();
+        }
+        if db == 0 && self.table().is_some() {
+            self.fail_import();
         }
     }
 

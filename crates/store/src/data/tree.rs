@@ -5,6 +5,8 @@
 //! aren't persistent. Clones share nodes, and a node is copied when one of them changes it. So
 //! cloning a large tree takes no longer than cloning a small one. Items should be cheap to clone.
 
+mod compare;
+
 use std::cmp::Ordering;
 use std::fmt::Debug;
 use std::slice;

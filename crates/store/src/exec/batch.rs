@@ -64,6 +64,7 @@ impl Kv {
             Kind::Batch if header.marks.contains(Marks::AT_PRIMARY) => {
                 Results::refusal("ERR the primary can't run scripts")
             }
+            Kind::Cluster => unreachable!("it is executed elsewhere, and has no parts"),
             Kind::Batch | Kind::Part => self.apply_units(context, runner, body),
         };
         if result.len() <= MAX_REPLY_BYTES {
@@ -101,6 +102,9 @@ impl Kv {
     }
 
     fn apply_transaction<'r>(&mut self, runner: &'r mut Runner, unit: &Unit<'_>) -> Outcome<'r> {
+        if let Some(Err(error)) = self.space.table().map(|it| it.admit_unit(unit)) {
+            return runner.refuse(&error);
+        }
         if !is_unchanged(&self.space, unit) {
             return Outcome::Aborted;
         }
@@ -191,7 +195,10 @@ impl Kv {
         let outcome = runner.run_unit(Access::Read(&self.space), unit, None);
         let commands = match outcome {
             Outcome::Executed { commands, .. } => commands,
-            Outcome::Refused(_) => return Outcome::Refused(runner::TOO_LARGE),
+            Outcome::Refused(error) => {
+                *buffer = error.into();
+                return Outcome::Refused(str::from_utf8(buffer).expect("it is text"));
+            }
             _ => return Outcome::Long,
         };
         *buffer = runner.answers;

@@ -73,7 +73,7 @@ impl Policy {
         matches!(self, Policy::AllKeysLfu | Policy::VolatileLfu)
     }
 
-    fn takes_all_keys(self) -> bool {
+    pub(crate) fn takes_all_keys(self) -> bool {
         matches!(
             self,
             Policy::AllKeysLru | Policy::AllKeysLfu | Policy::AllKeysRandom

@@ -7,6 +7,7 @@ use super::eviction::Uses;
 use super::quota::Quota;
 use super::snapshot::Arriving;
 use crate::batch::{self, Header, Marks};
+use crate::cluster;
 use crate::commands;
 use crate::commands::Failure;
 use crate::data::created::Created;
@@ -61,6 +62,10 @@ impl StateMachine for Kv {
         }
         self.begin_op(context);
         let result = match Header::read(op) {
+            Some((header, body)) if header.kind == batch::Kind::Cluster => match context.level {
+                level::SETTINGS.. => self.apply_cluster(context, body),
+                _ => KvResult::BadOperation.encode(),
+            },
             Some((header, body)) if context.level >= level::BATCHES && !self.is_admin(op) => {
                 self.apply_batch(context, header, body)
             }
@@ -92,7 +97,8 @@ impl StateMachine for Kv {
                 quota.bytes.saturating_sub(self.used_bytes()) / (op_bytes as u64 + OVERHEAD);
             let room = quota.footprint.saturating_sub(self.footprint());
             let by_memory = room / (2 * op_bytes as u64 + FOOTPRINT);
-            if quota.is_disk_full || self.space.is_following {
+            let may_redirect = self.space.table().is_some_and(|it| !it.serves_all());
+            if quota.is_disk_full || self.space.is_following || may_redirect {
                 0
             } else {
                 by_bytes.min(by_memory)
@@ -154,7 +160,7 @@ impl StateMachine for Kv {
             Some(Operation::Single(op)) => op.is_read(),
             Some(Operation::Pipeline(pipeline)) => commands::only_reads(&pipeline),
             Some(Operation::Txn(_)) => false,
-            None => is_index(op),
+            None => is_index(op) || cluster::Op::is_read(op),
         }
     }
 
@@ -178,8 +184,15 @@ impl StateMachine for Kv {
         if is_index(op) {
             return Some(self.read_index(elapsed).encode());
         }
+        if cluster::Op::is_read(op) {
+            return Some(self.cluster_report());
+        }
         self.space.select(0);
-        match Operation::decode(op)? {
+        let operation = Operation::decode(op)?;
+        if let Some(refusal) = self.refusal_of(&operation).filter(|_| self.is_read(op)) {
+            return Some(refusal);
+        }
+        match operation {
             Operation::Single(op) => {
                 let result = self.look(&op, MAX_ANSWER_BYTES)?;
                 Some(result.encode())
@@ -202,6 +215,7 @@ impl StateMachine for Kv {
             return Err(RestoreError("the last entry is cut off".into()));
         }
         let mut snapshot = self.make_way_for(snapshot);
+        (snapshot.space.load_cluster()).map_err(|problem| RestoreError(problem.into()))?;
         (snapshot.first_quota, snapshot.settings) = (self.first_quota, None);
         snapshot.follow_settings();
         snapshot.uses = std::mem::take(&mut self.uses);
@@ -284,7 +298,11 @@ impl Kv {
     }
 
     fn apply_op(&mut self, context: &Context, op: &[u8]) -> Vec<u8> {
-        match Operation::decode(op) {
+        let operation = Operation::decode(op);
+        if let Some(refusal) = operation.as_ref().and_then(|it| self.refusal_of(it)) {
+            return refusal;
+        }
+        match operation {
             // Replicas may remember different changes, so this is no part of the log.
             Some(Operation::Single(KvOp::Changes { .. })) | None => KvResult::BadOperation.encode(),
             Some(Operation::Single(op)) => {

@@ -5,7 +5,7 @@
 //! ```text
 //! record:  length of the rest (4) | the rest
 //! clocks:  number of changes (8) | wall time (8) | elapsed time (8), from level 2 on
-//!          | number of changes when level 3 was reached (8), from then on
+//!          | number of changes when level 3 was reached (8), from then on | 1 (8), in a cluster
 //! key:     8 * database + type (1) | expiry (8) | version (8) | length of the key (4) | key
 //!          | a string's bytes, or the number of elements (8), each of which is a record after it
 //! element: of a list or a set its bytes; of a hash the length of the field (4), the field and the
@@ -141,7 +141,8 @@ impl Kv {
         let numbers = [changes, wall]
             .into_iter()
             .chain(elapsed)
-            .chain(self.space.bulk.0);
+            .chain(self.space.bulk.0)
+            .chain(self.space.is_by_slots().then_some(1));
         numbers.flat_map(u64::to_le_bytes).collect()
     }
 
@@ -176,6 +177,9 @@ impl Kv {
             };
             self.space.set_clocks(changes, clocks);
             self.space.bulk = BulkAfter(bulk);
+            let in_cluster = rest.strip_prefix(&1_u64.to_le_bytes());
+            self.space.order_by_slots(in_cluster.is_some());
+            let rest = in_cluster.unwrap_or(rest);
             return match rest {
                 [] if !self.is_untouched() => Ok(()),
                 _ => Err("these are no clocks"),
@@ -185,7 +189,7 @@ impl Kv {
             Some((db, mut entry, missing)) => {
                 match (record.strip_prefix(&DEADLINE), &mut entry.value) {
                     (Some(record), Value::Hash(hash)) if self.arriving.has_deadlines => {
-                        add_deadline(hash, record)?
+                        add_deadline(hash, record, |it| it)?
                     }
                     (_, value) => grow(value, record)?,
                 }
@@ -212,6 +216,58 @@ impl Kv {
             true => Ok(()),
             false => Err("a key comes twice"),
         }
+    }
+}
+
+/// An entry's records from the one at this byte on: those that end within so many bytes, and at least up to
+/// an element.
+pub(crate) fn whole_records(entry: &Entry, offset: u64, bytes: usize) -> Vec<u8> {
+    let left = usize::try_from(entry_bytes(entry) - offset).unwrap_or(usize::MAX);
+    let mut count = if matches!(entry.value, Value::String(_)) {
+        left
+    } else {
+        bytes.clamp(1, left)
+    };
+    loop {
+        let mut records = begin(0, entry, offset, count).into_bytes();
+        let (mut rest, mut found) = (&records[..], 0);
+        while let Some((_, after)) = name(rest) {
+            (rest, found) = (after, found + 1);
+        }
+        if count == left || found > usize::from(offset == 0) {
+            records.truncate(records.len() - rest.len());
+            return records;
+        }
+        count = left.min(4 * count);
+    }
+}
+
+/// The value in such records, which continue `known` or else start with the key's. `deadline` converts those of
+/// fields.
+pub(crate) fn read_value(
+    known: Option<Value>,
+    mut records: &[u8],
+    deadline: impl Fn(u64) -> u64,
+) -> Result<Value, &'static str> {
+    let mut next = || {
+        let record;
+        (record, records) = name(records)?;
+        Some(record)
+    };
+    let mut value = match known {
+        Some(value) => value,
+        None => read_entry(next().ok_or("a key is cut off")?)?.1.value,
+    };
+    while let Some(record) = next() {
+        match (record.strip_prefix(&DEADLINE), &mut value) {
+            (_, Value::String(_)) => return Err("a string has no elements"),
+            (Some(record), Value::Hash(hash)) => add_deadline(hash, record, &deadline)?,
+            (_, value) => grow(value, record)?,
+        }
+    }
+    match records.is_empty() && value.len() > 0 {
+        true => Ok(value),
+        false => Err("an element is cut off"),
     }
 }
 
@@ -412,12 +468,16 @@ fn read_entry(record: &[u8]) -> Result<(u8, Entry, u64), &'static str> {
 }
 
 /// Adds a field's deadline from the rest of its record.
-fn add_deadline(hash: &mut Hash, record: &[u8]) -> Result<(), &'static str> {
+fn add_deadline(
+    hash: &mut Hash,
+    record: &[u8],
+    convert: impl Fn(u64) -> u64,
+) -> Result<(), &'static str> {
     let (expires, field) = number(record).ok_or("a deadline is cut off")?;
     if expires == 0 || hash.value(field).is_none() || hash.deadline(field) != 0 {
         return Err("a deadline doesn't fit its hash");
     }
-    hash.set_deadline(field, expires);
+    hash.set_deadline(field, convert(expires));
     Ok(())
 }
 

@@ -1,5 +1,6 @@
 //! Writes the store as an RDB file.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::io::{self, BufWriter, Write};
 
@@ -9,10 +10,12 @@ use electrode_vr::Pieces as _;
 use super::write::Output;
 use super::{CRC, VALKEY_VERSION, VERSION, libraries, opcode};
 use crate::Kv;
+use crate::cluster::Ranges;
 use crate::commands::matches;
 use crate::data::clocks::Clocks;
 use crate::data::keyspace::{Entry, INTERNAL, Keyspace};
 use crate::data::value::Value;
+use crate::slot::slot_of;
 
 /// Passes bytes on, and keeps their checksum.
 struct Checked<'a> {
@@ -39,6 +42,10 @@ struct File<'a> {
     keys: u64,
     /// Whether elements of the last key are missing.
     is_open: bool,
+    /// The slots whose keys are written; `None`: all.
+    slots: Option<Ranges>,
+    /// The libraries that were written.
+    libraries: BTreeSet<Vec<u8>>,
 }
 
 impl<'a> File<'a> {
@@ -54,6 +61,8 @@ impl<'a> File<'a> {
             database: None,
             keys: 0,
             is_open: false,
+            slots: None,
+            libraries: BTreeSet::new(),
         })
     }
 
@@ -62,10 +71,19 @@ impl<'a> File<'a> {
         if database == INTERNAL {
             return match &entry.value {
                 Value::Hash(hash) if *entry.key == *libraries::KEY => {
-                    (hash.fields().iter()).try_for_each(|(_, code)| self.output.library(code))
+                    let all = hash.fields().iter();
+                    let mut new = all.filter(|(name, _)| self.libraries.insert(name.to_vec()));
+                    new.try_for_each(|(_, code)| self.output.library(code))
                 }
                 _ => Ok(()),
             };
+        }
+        if self
+            .slots
+            .as_ref()
+            .is_some_and(|it| !it.contains(slot_of(&entry.key)))
+        {
+            return Ok(());
         }
         let output = &mut self.output;
         if std::mem::replace(&mut self.is_open, missing > 0) {
@@ -137,6 +155,7 @@ impl Kv {
             VERSION
         };
         let mut file = File::begin(out, version)?;
+        file.slots = self.cluster().map(|it| it.map.slots_of(it.shard));
         file.entries(&self.space, what.pattern)?;
         file.finish()
     }
@@ -179,6 +198,18 @@ impl<'a> Export<'a> {
         Ok(Export { file, arrived })
     }
 
+    /// Goes on with the snapshot of a group of a cluster, which owns these slots.
+    ///
+    /// # Errors
+    /// The snapshot before isn't whole.
+    pub fn begin_group(&mut self, slots: Ranges) -> io::Result<()> {
+        self.file.slots = Some(slots);
+        match std::mem::take(&mut self.arrived).is_cut_off() {
+            true => Err(invalid("its last key is cut off")),
+            false => Ok(()),
+        }
+    }
+
     /// Takes the next bytes of the snapshot, wherever they were cut.
     ///
     /// # Errors
@@ -186,6 +217,11 @@ impl<'a> Export<'a> {
     pub fn add(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.arrived.add(bytes).map_err(|error| invalid(&error.0))?;
         let space = std::mem::take(&mut self.arrived.space);
+        if space.is_by_slots() && self.file.slots.is_none() {
+            return Err(io::Error::other(
+                "the group is in a cluster: give a configuration with its `cluster` and `shard` lines",
+            ));
+        }
         self.arrived
             .space
             .set_clocks(space.changes(), space.clocks());

@@ -77,6 +77,23 @@ pub struct Restore<'a> {
     pub is_last: bool,
 }
 
+impl Summary {
+    /// Adds that of another file. A library that both have counts once.
+    pub fn add(&mut self, other: Summary) {
+        (self.keys.iter_mut().zip(other.keys)).for_each(|(sum, keys)| *sum += keys);
+        self.expired += other.expired;
+        self.field_ttls += other.field_ttls;
+        self.functions = self.functions.max(other.functions);
+        for (name, count) in other.skipped {
+            *self.skipped.entry(name).or_default() += count;
+        }
+        let known: std::collections::BTreeSet<_> = self.libraries.iter().cloned().collect();
+        (self.libraries).extend(other.libraries.into_iter().filter(|it| !known.contains(it)));
+        self.is_aof_base |= other.is_aof_base;
+        self.is_cluster_node |= other.is_cluster_node;
+    }
+}
+
 impl Restore<'_> {
     /// Commands that leave an existing key as it is. A key that takes several grows under the name `spare`,
     /// which expires at `spare_until` if it is abandoned. Its last command is RENAMENX.

@@ -137,8 +137,22 @@ impl Database {
         &self.entries
     }
 
-    pub(super) fn names(&self) -> &Names {
+    pub(crate) fn names(&self) -> &Names {
         &self.names
+    }
+
+    /// A database without keys, whose names will have the same order.
+    pub(super) fn emptied(&self) -> Database {
+        Database {
+            names: Names::new(self.names.is_by_slots()),
+            ..Database::default()
+        }
+    }
+
+    /// Puts the names in the order of their slots, or in the usual one.
+    pub(super) fn reorder(&mut self, by_slots: bool) {
+        self.names = Names::new(by_slots);
+        self.entries.iter().for_each(|it| self.names.add(&it.key));
     }
 
     pub(super) fn digest(&self) -> u64 {

@@ -2,19 +2,35 @@
 //!
 //! Those commands are rare, and every key pays for this index. So it stores no hashes: the keys of a
 //! range of hashes share a bucket in no order, and readers sort it.
+//!
+//! In a cluster a hash begins with the key's slot, so the index also finds a slot's keys.
 
 use std::sync::Arc;
 
 use super::front_coded::{FrontCoded, ShortKey};
 use crate::data::tree::{Item, Tree, TreePath};
 use crate::data::value::{ShortBytes, hash_of};
+use crate::slot::{SLOTS, slot_of};
 
 /// A bucket with more keys is split.
 const MOST: usize = 32;
 
-/// The index. Clones share it.
+/// The index, and whether it is in the order of the slots. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Names(Tree<Bucket>);
+pub(crate) struct Names(Tree<Bucket>, bool);
+
+/// The lowest hash of a slot's keys, in the order of the slots.
+pub(crate) fn first_of_slot(slot: u16) -> u64 {
+    u64::from(slot) << (u64::BITS - SLOTS.ilog2())
+}
+
+#[inline]
+fn order_of(by_slots: bool, key: &[u8]) -> u64 {
+    match by_slots {
+        true => first_of_slot(slot_of(key)) | hash_of(key) >> SLOTS.ilog2(),
+        false => hash_of(key),
+    }
+}
 
 /// A key of the index.
 #[derive(Clone, Copy, Debug)]
@@ -77,22 +93,28 @@ impl Bucket {
     }
 
     /// Its keys in order, with their hashes.
-    fn sorted(&self) -> Vec<(u64, Key<'_>)> {
+    fn sorted(&self, by_slots: bool) -> Vec<(u64, Key<'_>)> {
         let long = self.long().iter().map(|key| Key::Long(key));
         let keys = self.short.iter().map(Key::Short).chain(long);
-        let mut keys: Vec<_> = keys.map(|key| (hash_of(key.as_ref()), key)).collect();
+        let mut keys: Vec<_> = keys
+            .map(|key| (order_of(by_slots, key.as_ref()), key))
+            .collect();
         keys.sort_unstable_by(|a, b| (a.0, a.1.as_ref()).cmp(&(b.0, b.1.as_ref())));
         keys
     }
 
     /// Splits off the upper half of its keys, if their hashes differ from the others'.
-    fn split(&mut self) -> Option<Bucket> {
+    fn split(&mut self, by_slots: bool) -> Option<Bucket> {
         let short: Vec<_> = self
             .short
             .iter()
-            .map(|it| (hash_of(it.as_ref()), it))
+            .map(|it| (order_of(by_slots, it.as_ref()), it))
             .collect();
-        let long: Vec<_> = self.long().iter().map(|it| (hash_of(it), it)).collect();
+        let long: Vec<_> = self
+            .long()
+            .iter()
+            .map(|it| (order_of(by_slots, it), it))
+            .collect();
         let mut hashes: Vec<u64> = short.iter().map(|it| it.0).collect();
         hashes.extend(long.iter().map(|it| it.0));
         hashes.sort_unstable();
@@ -117,6 +139,28 @@ impl Bucket {
 }
 
 impl Names {
+    pub(super) fn new(by_slots: bool) -> Names {
+        Names(Tree::default(), by_slots)
+    }
+
+    pub(super) fn is_by_slots(&self) -> bool {
+        self.1
+    }
+
+    /// The hash by which a key is sorted.
+    pub(crate) fn order_of(&self, key: &[u8]) -> u64 {
+        order_of(self.1, key)
+    }
+
+    /// The number of keys with a lower hash.
+    pub(super) fn count_before(&self, hash: u64) -> usize {
+        let Some(at) = self.bucket_for(hash) else {
+            return 0;
+        };
+        let keys = self.0.get(at).map_or(Vec::new(), |it| it.sorted(self.1));
+        self.0.bytes_between(0..at) + keys.partition_point(|key| key.0 < hash)
+    }
+
     /// The position of the last bucket that doesn't start after a hash.
     fn bucket_for(&self, hash: u64) -> Option<usize> {
         match self.0.find(|low| low.cmp(&hash)) {
@@ -126,7 +170,8 @@ impl Names {
     }
 
     fn place_for(&self, key: &[u8]) -> Option<TreePath> {
-        self.bucket_for(hash_of(key)).map(|at| self.0.place(at))
+        self.bucket_for(self.order_of(key))
+            .map(|at| self.0.place(at))
     }
 
     /// Adds a key that is new.
@@ -134,7 +179,7 @@ impl Names {
         let new = match self.place_for(key) {
             Some(place) => self.0.update(&place, |bucket| {
                 bucket.add(key);
-                (bucket.bytes() > MOST as u64).then(|| bucket.split())?
+                (bucket.bytes() > MOST as u64).then(|| bucket.split(self.1))?
             }),
             None => {
                 let mut first = Bucket::default();
@@ -164,14 +209,14 @@ impl Names {
     /// The key at a position.
     pub(crate) fn get(&self, position: usize) -> Option<Key<'_>> {
         let (mut buckets, skip) = self.0.range_from_byte(position as u64);
-        let sorted = buckets.next()?.sorted();
+        let sorted = buckets.next()?.sorted(self.1);
         sorted.get(usize::try_from(skip).ok()?).map(|key| key.1)
     }
 
     /// The keys from a hash on.
     pub(crate) fn starting_at(&self, start: u64) -> impl Iterator<Item = Key<'_>> {
         let first = self.0.place(self.bucket_for(start).unwrap_or(0));
-        let keys = self.0.range(&first).flat_map(Bucket::sorted);
+        let keys = self.0.range(&first).flat_map(|it| it.sorted(self.1));
         keys.skip_while(move |key| key.0 < start).map(|key| key.1)
     }
 }

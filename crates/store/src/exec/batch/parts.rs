@@ -36,7 +36,8 @@ pub(super) fn take(
     }
     op.extend_from_slice(bytes);
     let is_whole = Header::read(&op).is_some_and(|(header, _)| {
-        header.kind != Kind::Part && (is_admin || !header.marks.contains(Marks::ADMIN))
+        !matches!(header.kind, Kind::Part | Kind::Cluster)
+            && (is_admin || !header.marks.contains(Marks::ADMIN))
     });
     is_whole.then_some(op).ok_or_else(incomplete)
 }

@@ -10,7 +10,7 @@ use crate::data::keyspace::Keyspace;
 use crate::exec::eviction::Frequencies;
 use crate::exec::quota::Quota;
 use crate::kv::MAX_ANSWER_BYTES;
-use crate::{follow, level};
+use crate::{cluster, follow, level};
 
 /// Most steps of a long command or transaction: some seconds.
 const LONG_STEPS: usize = 64 << 20;
@@ -94,6 +94,11 @@ impl Runner {
         let (mut list, mut words) = (unit.commands, Vec::new());
         let (mut commands, is_import) = (0, unit.is_import(self.level));
         while list.next_into(&mut words) {
+            match space.look().table().map(|it| it.admit_keys(&words)) {
+                Some(Err(_)) if commands > 0 && !unit.atomic => break,
+                Some(Err(error)) => return self.refuse(&error),
+                _ => {}
+            }
             match self.run(&mut space, &words, quota) {
                 Ok(()) => commands += 1,
                 Err(_) if commands > 0 && !unit.atomic => break,
@@ -102,8 +107,7 @@ impl Runner {
             }
             if is_import {
                 if let Some(Answer::Error(error)) = Answers::new(&self.answers).next() {
-                    self.answers = follow::refusal(commands - 1, error).into();
-                    return Outcome::Refused(str::from_utf8(&self.answers).expect("it is text"));
+                    return self.refuse(&follow::refusal(commands - 1, error));
                 }
                 self.answers.clear();
             }
@@ -115,6 +119,11 @@ impl Runner {
             commands,
             answers: &self.answers,
         }
+    }
+
+    pub(super) fn refuse(&mut self, error: &str) -> Outcome<'_> {
+        self.answers = error.into();
+        Outcome::Refused(str::from_utf8(&self.answers).expect("it is text"))
     }
 
     /// Runs a command and appends its answer, which may be an error.
@@ -191,6 +200,7 @@ impl Runner {
             b"select" => select(space.look(), &mut call),
             b"watch" => watch(space.look(), &mut call),
             follow::COMMAND if self.level >= level::SETTINGS => follow::run(space, &mut call),
+            cluster::RELAY if space.look().table().is_some() => relay(space, &mut call),
             _ => run(space, &mut call, quota),
         };
         (call, done)
@@ -242,9 +252,23 @@ fn select(space: &Keyspace, call: &mut Call<'_>) -> Done {
         return Err(Failure::SYNTAX);
     };
     let db = u8::try_from(integer(db).ok_or(Failure::NO_INTEGER)?).ok();
-    let db = db.filter(|db| *db < DATABASES);
+    let db = db.filter(|db| {
+        *db < if space.table().is_some() {
+            1
+        } else {
+            DATABASES
+        }
+    });
     space.select(db.ok_or(Failure::error("ERR DB index is out of range"))?);
     call.ok()
+}
+
+fn relay(space: &mut Access<'_>, call: &mut Call<'_>) -> Done {
+    let (Access::Write(space), [_, channel, message]) = (space, call.words) else {
+        return Err(Failure::SYNTAX);
+    };
+    space.events.relayed(channel, message);
+    call.count(0)
 }
 
 fn watch(space: &Keyspace, call: &mut Call<'_>) -> Done {

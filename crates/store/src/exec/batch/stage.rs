@@ -1,6 +1,8 @@
 //! The working copy on which the primary runs scripts. It records the writes, which all replicas then
 //! execute on the same state, at the same time and with the same seeds, and so with the same results.
 
+use std::borrow::Cow;
+
 use electrode_vr::Context;
 use electrode_vr::rules::{Rule, kept};
 
@@ -119,6 +121,30 @@ impl Stage {
     #[must_use]
     pub fn is_read_only(&self) -> bool {
         self.space.is_read_only()
+    }
+
+    /// Whether the group is in a cluster.
+    #[must_use]
+    pub fn is_in_cluster(&self) -> bool {
+        self.space.table().is_some()
+    }
+
+    /// In a cluster: the error if a key isn't served here now.
+    #[must_use]
+    pub fn refusal_of_key(&self, key: &[u8]) -> Option<Cow<'static, str>> {
+        self.space.table()?.admit_key(key).err()
+    }
+
+    /// The same for the keys of a command of the store.
+    #[must_use]
+    pub fn refusal_of_command(&self, words: &[&[u8]]) -> Option<Cow<'static, str>> {
+        self.space.table()?.admit_keys(words).err()
+    }
+
+    /// The same for a unit's watched keys.
+    #[must_use]
+    pub fn refusal_of_watched(&self, unit: &Unit<'_>) -> Option<Cow<'static, str>> {
+        watched(unit).find_map(|(_, key, _)| self.refusal_of_key(key))
     }
 
     /// Begins a unit. False: it is a transaction that the quota refuses.
