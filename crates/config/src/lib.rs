@@ -9,12 +9,14 @@
 //! ```
 //! `f` is the number of failures that the group survives. It may be left out, and the group may then
 //! have any size from 1 on. After a change of the members, `replica none` keeps the place of one that
-//! was removed. A line `encrypt` has replicas and clients encrypt their messages.
+//! was removed. A line `encrypt` has replicas and clients encrypt their messages. The lines `cluster` and `shard`
+//! describe a [`Cluster`].
 //!
 //! Parsing uses neither the network nor a resolver; only [`Config::resolve`] does.
 
 #![forbid(unsafe_code)]
 
+mod cluster;
 mod endpoint;
 mod parse;
 mod resolve;
@@ -24,6 +26,7 @@ use std::fmt;
 use std::io::ErrorKind;
 use std::path::Path;
 
+pub use cluster::{Cluster, Shard};
 pub use endpoint::Endpoint;
 pub use parse::{ConfigError, Place};
 pub use resolve::ResolveError;
@@ -42,6 +45,8 @@ pub struct Config {
     pub warnings: Vec<String>,
     /// Whether replicas and clients encrypt their messages, and take no cleartext: the line `encrypt`.
     pub encrypt: bool,
+    /// The cluster that the group belongs to: the lines `cluster` and `shard`.
+    pub cluster: Option<Cluster>,
     /// The name of the file, for later errors.
     file: String,
     /// The line of each replica in the file, from 1.
@@ -80,7 +85,8 @@ impl fmt::Display for Config {
         }
         self.replicas
             .iter()
-            .try_for_each(|replica| writeln!(f, "replica {replica}"))
+            .try_for_each(|replica| writeln!(f, "replica {replica}"))?;
+        self.cluster.iter().try_for_each(|it| write!(f, "{it}"))
     }
 }
 

@@ -4,9 +4,9 @@ use std::fmt;
 
 use electrode_vr::MAX_REPLICAS;
 
-use crate::Config;
 use crate::endpoint::Endpoint;
 use crate::text::{self, Comments, NotText};
+use crate::{Config, cluster};
 
 /// The most failures that a group of [`MAX_REPLICAS`] survives.
 const MAX_F: usize = (MAX_REPLICAS - 1) / 2;
@@ -115,6 +115,7 @@ struct Group {
     f: Option<(usize, Place)>,
     replicas: Vec<(Endpoint, Place)>,
     encrypt: bool,
+    cluster: cluster::Lines,
 }
 
 impl Group {
@@ -126,6 +127,8 @@ impl Group {
         let what = match keyword.to_ascii_lowercase().as_str() {
             "f" => "a number, the failures to tolerate",
             "replica" => "host:port",
+            "cluster" => "the cluster's name",
+            "shard" => return self.cluster.take_shard(line),
             "encrypt" => {
                 self.encrypt = true;
                 let extra = words.next();
@@ -133,9 +136,15 @@ impl Group {
                     Err(line.unexpected(at, "the end of the line", it))
                 });
             }
-            _ => return Err(line.unexpected(at, "`f`, `replica` or `encrypt`", keyword)),
+            _ => {
+                return Err(line.unexpected(
+                    at,
+                    "`f`, `replica`, `encrypt`, `cluster` or `shard`",
+                    keyword,
+                ));
+            }
         };
-        let end = line.text.trim_end().len();
+        let end = line.end();
         let Some((value_at, value)) = words.next() else {
             return Err(line.unexpected(end, what, ""));
         };
@@ -144,6 +153,8 @@ impl Group {
         }
         if keyword.eq_ignore_ascii_case("f") {
             self.take_f(line, at, value_at, value)
+        } else if keyword.eq_ignore_ascii_case("cluster") {
+            self.cluster.take_name(line, value_at, value)
         } else {
             self.take_replica(line, value_at, value)
         }
@@ -226,6 +237,7 @@ impl Group {
         let lines = places.into_iter().map(|place| place.line).collect();
         Ok(Config {
             f,
+            cluster: self.cluster.finish(&replicas)?,
             replicas,
             warnings,
             encrypt: self.encrypt,
@@ -240,7 +252,7 @@ const END: &str = "the end of the file";
 
 /// One line, with its file and number.
 #[derive(Clone, Copy)]
-struct Line<'a> {
+pub(crate) struct Line<'a> {
     file: &'a str,
     number: usize,
     text: &'a str,
@@ -248,14 +260,19 @@ struct Line<'a> {
 
 impl<'a> Line<'a> {
     /// The words and their byte offsets.
-    fn words(self) -> impl Iterator<Item = (usize, &'a str)> {
+    pub(crate) fn words(self) -> impl Iterator<Item = (usize, &'a str)> {
         let content = self.text;
         content
             .split_whitespace()
             .map(move |word| (word.as_ptr().addr() - content.as_ptr().addr(), word))
     }
 
-    fn place(self, offset: usize) -> Place {
+    /// The byte offset after the last word.
+    pub(crate) fn end(self) -> usize {
+        self.text.trim_end().len()
+    }
+
+    pub(crate) fn place(self, offset: usize) -> Place {
         let column = self.text[..offset].chars().count() + 1;
         Place {
             file: self.file.to_owned(),
@@ -264,7 +281,7 @@ impl<'a> Line<'a> {
         }
     }
 
-    fn unexpected(self, offset: usize, expected: &str, found: &str) -> ConfigError {
+    pub(crate) fn unexpected(self, offset: usize, expected: &str, found: &str) -> ConfigError {
         let found = match found {
             "" => "the end of the line".to_owned(),
             // An invisible character would make the word look right.

@@ -112,8 +112,10 @@ impl Config {
         let (mut known, mut unknown) = (self.clone(), Vec::new());
         loop {
             match known.resolve() {
-                Err(error @ ResolveError::Unknown { line, .. }) => {
-                    let index = known.lines.iter().position(|it| *it == line);
+                Err(error @ ResolveError::Unknown { .. }) => {
+                    // A `shard` line has several replicas.
+                    let is_it = |it: &Endpoint| matches!(&error, ResolveError::Unknown { endpoint, .. } if *endpoint == it.to_string());
+                    let index = known.replicas.iter().position(is_it);
                     known.replicas[index.expect("a replica's line")] = Endpoint::none();
                     unknown.push(error);
                     if known.replicas.iter().all(Endpoint::is_none) {

@@ -18,6 +18,7 @@ use electrode_store::Kv;
 use electrode_store::Stage;
 use electrode_store::answer::{Answer, Answers};
 use electrode_store::batch::{Header, Kind, MAX_BYTES, Marks, Outcome, Results, Unit};
+use electrode_store::slot::{Moved, PAUSED};
 use electrode_store::{follow, level};
 use electrode_vr::Context;
 
@@ -167,7 +168,7 @@ impl Run {
                     Err(result) => result,
                 }
             }
-            Kind::Part | Kind::Effects | Kind::Index | Kind::Evict | Kind::Uses => {
+            Kind::Part | Kind::Effects | Kind::Index | Kind::Evict | Kind::Uses | Kind::Cluster => {
                 Results::refusal("ERR clients can't send this operation")
             }
         };
@@ -178,6 +179,10 @@ impl Run {
         self.started = Instant::now();
         let mut results = Results::default();
         for unit in Unit::all(body) {
+            if let Some(error) = self.stage().refusal_of_watched(&unit) {
+                results.push(Outcome::Refused(&error));
+                continue;
+            }
             if !self.stage().is_unchanged(&unit) {
                 results.push(Outcome::Aborted);
                 continue;
@@ -192,6 +197,11 @@ impl Run {
             match &stopped {
                 Some(Stopped(why)) if commands == 0 && is_first && why == LACKS_FACTS => {
                     return Err(Needs::Facts);
+                }
+                Some(Stopped(why))
+                    if commands == 0 && (why == PAUSED || Moved::parse(why).is_some()) =>
+                {
+                    results.push(Outcome::Refused(why));
                 }
                 Some(_) if commands == 0 && !self.long && is_first => return Err(Needs::Worker),
                 // It is first in the next op.
@@ -272,6 +282,7 @@ impl Run {
         words: &[&[u8]],
     ) -> Result<(), Stopped> {
         self.stage().begin_command(false);
+        self.admit(words)?;
         let answer = match table::locate(words[0]) {
             Some((command, Place::Primary(_))) if !command.accepts(words.len()) => {
                 error(&command.arity_error())
@@ -315,6 +326,23 @@ impl Run {
             true => Err(Stopped(TOO_LONG.into())),
             false => Ok(()),
         }
+    }
+
+    /// In a cluster, stops a command whose keys aren't served here now.
+    fn admit(&mut self, words: &[&[u8]]) -> Result<(), Stopped> {
+        let stage = self.stage();
+        let refusal = match stage
+            .is_in_cluster()
+            .then(|| table::locate(words[0]))
+            .flatten()
+        {
+            None => None,
+            Some((_, Place::Store)) => stage.refusal_of_command(words),
+            Some((command, _)) => {
+                (command.keys(words).iter()).find_map(|key| stage.refusal_of_key(key))
+            }
+        };
+        refusal.map_or(Ok(()), |error| Err(Stopped(error.into_owned())))
     }
 
     /// EVAL or one of its relatives.

@@ -1,11 +1,13 @@
 //! The commands that the front answers itself. The store has a table of the others.
 
+mod cluster;
 mod place;
 pub mod syntax;
 
 use electrode_store::command::{Access, Categories, Command, Flags, Group, counted_keys};
 use electrode_store::{commands, level};
 
+pub use cluster::routing_tips;
 pub use place::{AtPrimary, Here, Place};
 
 /// Answered at once, whatever the state of the group.
@@ -117,6 +119,7 @@ const COMMANDS: &[(Command, Place)] = &[
                 server("whoami", 2, "6.0.0", "Returns the connection's user."),
             ]),
     ),
+    here(Here::Asking, cluster::ASKING),
     here(
         Here::Auth,
         connection("auth", -2, "1.0.0", "Authenticates the connection.").with(LOGS_IN),
@@ -190,6 +193,7 @@ const COMMANDS: &[(Command, Place)] = &[
             connection("setname", 3, "2.6.9", "Names the connection."),
         ]),
     ),
+    here(Here::Cluster, cluster::CLUSTER),
     here(
         Here::Command,
         server("command", -1, "2.8.13", "Describes the commands.")

@@ -188,14 +188,6 @@ impl Client {
         Some(message)
     }
 
-    /// The mode of its port, for INFO and HELLO.
-    pub(crate) fn mode(&self) -> &'static str {
-        match self.is_sentinel {
-            true => "sentinel",
-            false => "standalone",
-        }
-    }
-
     /// Whether it has subscriptions.
     pub(crate) fn listens(&self) -> bool {
         self.details.borrow().subscriptions != [0; 3]

@@ -9,6 +9,7 @@ mod answers;
 mod blocking;
 mod change;
 mod client;
+mod cluster;
 mod configure;
 mod describe;
 mod gathering;
@@ -17,6 +18,8 @@ mod listen;
 mod login;
 mod lookups;
 mod monitor;
+mod moves;
+mod routing;
 mod sentinel;
 mod sync;
 mod tracking;
@@ -108,6 +111,8 @@ pub(crate) struct Connection {
     /// Whether its reads don't count as uses of their keys.
     pub(crate) no_touch: bool,
     pub(crate) recency: Recency,
+    /// Whether the slots of its shard channels may have moved.
+    pub(crate) checks_channels: bool,
     /// Whether the client has introduced itself as a replica of Redis.
     is_replica: bool,
     /// The snapshot that it is sent, after which it ends.
@@ -137,6 +142,8 @@ enum Purpose {
     Changed(Vec<u8>),
     /// SYNC's snapshot is taken at its place in the log.
     Snapshot,
+    /// It changes the cluster.
+    Cluster,
 }
 
 /// What happens with a command.
@@ -175,6 +182,7 @@ impl Connection {
             replies: Replies::default(),
             no_touch: false,
             recency: Recency::default(),
+            checks_channels: false,
             is_replica: false,
             transfer: None,
             output: Vec::new(),
@@ -229,6 +237,9 @@ impl Connection {
         self.deliver(FULL);
         if self.output.len() >= FULL {
             return Step::Flush;
+        }
+        if std::mem::take(&mut self.checks_channels) {
+            self.leave_moved_channels();
         }
         if let Some(step) = self.go_on_waiting() {
             return step;
@@ -378,6 +389,11 @@ impl Connection {
             Purpose::Current(command, call) => self.run(command, &call.words()),
             Purpose::Changed(answers) => self.say_answers(&answers),
             Purpose::Snapshot => self.begin_transfer(outcome),
+            Purpose::Cluster => self.say_done(
+                (outcome == Outcome::DONE)
+                    .then_some(())
+                    .ok_or(outcome.error(true)),
+            ),
             Purpose::Barrier(command, call) => self.on_barrier(command, &call, outcome),
         }
         if let Outcome::Executed { answers, .. } = outcome {
@@ -422,7 +438,10 @@ impl Connection {
         let Some((command, place)) = table::locate(words[0]) else {
             return Err(unknown(words));
         };
-        if self.client.is_sentinel && !sentinel::is_offered(command, place, words) {
+        let in_cluster = self.service.is_in_cluster.get();
+        if self.client.is_sentinel && !sentinel::is_offered(command, place, words)
+            || !in_cluster && matches!(place, Place::Here(Here::Asking | Here::Cluster))
+        {
             return Err(unknown(words));
         }
         if !command.accepts(words.len()) {
@@ -436,6 +455,12 @@ impl Connection {
             return Err("ERR Command not allowed inside a transaction".to_owned());
         }
         self.permit_listening(command)?;
+        if in_cluster
+            && let (Some(slot), Some(transaction)) =
+                (self.slot_for(command, words)?, &self.transaction)
+        {
+            transaction.note_slot(slot);
+        }
         let route = match place {
             _ if self.transaction.is_some() && !command.flags.contains(Flags::UNQUEUED) => {
                 Route::Queue

@@ -14,6 +14,7 @@ mod outcomes;
 mod presence;
 mod reads;
 mod settings;
+mod sharding;
 mod slot;
 #[cfg(test)]
 mod tests;
@@ -30,6 +31,7 @@ use electrode_store::watch::Event;
 use electrode_vr::{ReplicaId, SplitMix64, Time, View};
 use foldhash::fast::FixedState;
 
+use crate::cluster::{Groups, Times};
 use crate::connection::Step;
 use crate::service::{Service, Settings};
 use disks::DiskReports;
@@ -41,6 +43,7 @@ use link::Link;
 use presence::Presence;
 use reads::Reads;
 use settings::Own;
+use sharding::Sharding;
 use slot::Slot;
 use writes::{Flight, Lane};
 
@@ -87,6 +90,10 @@ pub trait Transport {
     fn tcp(&mut self) -> Option<(&mut electrode_client::tcp::Tcp, &mut bool)> {
         None
     }
+    /// The sessions with the other groups of its cluster, if it has any.
+    fn groups(&mut self) -> Option<&mut dyn Groups> {
+        None
+    }
 }
 
 /// What has happened to a connection. It is reported once.
@@ -128,6 +135,7 @@ pub struct Front {
     freshness: Freshness,
     presence: Presence,
     disks: DiskReports,
+    sharding: Sharding,
     /// Whether it has no port, and nothing to do until the settings or the replica's state change.
     is_idle: bool,
     /// The store's events that the clients haven't been told yet.
@@ -174,6 +182,7 @@ impl Front {
             freshness: Freshness::default(),
             presence: Presence::new(entropy[1].rotate_left(32) ^ entropy[2]),
             disks: DiskReports::default(),
+            sharding: Sharding::new(!entropy[0]),
             is_idle: false,
             service: Service::new(settings, machine, random.next()),
             slots: HashMap::default(),
@@ -217,6 +226,7 @@ impl Front {
         self.service.now.set(start);
         self.follow(replica, sockets);
         self.follow_settings();
+        self.follow_cluster(sockets);
         self.release_held();
         self.take_readiness(sockets);
         self.take_events(replica, start.plus(BUDGET));
@@ -235,6 +245,7 @@ impl Front {
         self.send_report(replica);
         self.send_announcement(replica);
         self.send_disk_report(replica);
+        self.coordinate(replica, sockets);
         self.send_evictions();
         self.send_writes();
         let has_port = self.service.settings.has_port;
@@ -243,7 +254,8 @@ impl Front {
         if !has_port {
             self.is_idle = is_done && self.deadline().is_none();
         } else if self.events.is_empty() {
-            let wanted = self.service.hub.borrow().wanted();
+            let mut wanted = self.service.hub.borrow().wanted();
+            wanted.messages |= self.sharding.relays();
             self.service.machine.store_mut().want(wanted);
         }
     }
@@ -281,6 +293,7 @@ impl Front {
             self.disks.retry_at,
             self.freshness_deadline(),
             self.presence_deadline(),
+            self.sharding.deadline(now, Times(self.timeout())),
             self.evictor.as_ref().and_then(|evictor| evictor.deadline),
             waits.min(),
             (!self.held.is_empty()).then(|| now.plus(10 * MS)),
@@ -408,6 +421,7 @@ impl Front {
                     if event == Event::Missed {
                         self.on_gap();
                     }
+                    self.relay(&event);
                     let barrier = self.service.hub.borrow_mut().on_event(event, now);
                     if let Some((id, seed)) = barrier {
                         self.on_barrier(id, seed);

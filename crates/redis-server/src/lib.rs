@@ -9,11 +9,13 @@
 //! | one client: its user, its transaction, its own commands | `connection` |
 //! | all clients: batches, read indexes, the session with the primary | `group`, with [`Front`] |
 //! | subscribers, blocked clients and cached keys, here and at other replicas | `pubsub` |
+//! | the primary's work in a cluster: joining, reports, moves | [`cluster`] |
 //! | sockets and TLS | [`net`], with [`Server`] |
 
 #![forbid(unsafe_code)]
 
 mod clients;
+pub mod cluster;
 mod connection;
 mod group;
 pub mod net;

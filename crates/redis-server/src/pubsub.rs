@@ -112,6 +112,7 @@ impl Hub {
                 true => self.channels.say_in_shard(&channel, &message),
                 false => self.channels.say(&channel, &message),
             },
+            Event::Relayed { channel, message } => self.channels.say(&channel, &message),
             Event::Changed { db, event, key } => {
                 self.notify(db, event, &key);
                 // The event of the command follows this one.

@@ -1,6 +1,7 @@
 //! What a connection asks of the group, and what becomes of it.
 
 use electrode_store::batch::{Commands, Marks, ReadIndex, Unit};
+use electrode_store::cluster::Op;
 use electrode_store::command::{Command, Flags, Group};
 use electrode_store::commands::find;
 use electrode_vr::Time;
@@ -85,6 +86,8 @@ pub(crate) struct Request {
     pub(crate) is_barrier: bool,
     /// Whether it has no commands, and ends when this replica has the group's present settings.
     pub(crate) awaits_settings: bool,
+    /// In place of commands, an op that changes the cluster, and whether it ends only with the move that it queues.
+    pub(crate) for_cluster: Option<Box<(Op<'static>, bool)>>,
     /// Whether it is an admin request that starts from the present users.
     pub(crate) changes_users: bool,
     /// The read index that its reads have got, and this replica has reached.

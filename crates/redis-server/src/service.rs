@@ -2,12 +2,14 @@
 
 mod info;
 mod metrics;
+mod nodes;
 mod roles;
 mod statistics;
 mod topology;
 
 use std::cell::{Cell, Ref, RefCell};
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -17,6 +19,7 @@ use electrode_store::kv::MAX_REDIS_VALUE_BYTES;
 use electrode_vr::Time;
 
 use crate::clients::{Client, Post};
+use crate::cluster::Plan;
 use crate::connection::Connection;
 use crate::pubsub::{Clients, Hub};
 use crate::room::Room;
@@ -26,6 +29,7 @@ use electrode_redis_machine::settings::ports::Ports;
 use electrode_redis_machine::settings::{Given, SETTINGS};
 
 pub(crate) use metrics::Metric;
+pub(crate) use nodes::{Listed, NOT_JOINED, shard_id};
 pub(crate) use statistics::Statistics;
 pub(crate) use topology::{Node, Role, Topology};
 
@@ -75,6 +79,12 @@ pub struct Settings {
     pub has_one_host: bool,
     /// The users of the Sentinel port: `default`, with or without a password.
     pub sentinel_users: Users,
+    /// The cluster in the configuration.
+    pub cluster: Option<Plan>,
+    /// The configuration file. In a cluster it has the other groups' addresses, and is read again when it changes.
+    pub config_file: Option<PathBuf>,
+    /// The size of the batches in which keys move to another group, in bytes.
+    pub batch_bytes: usize,
 }
 
 impl Settings {
@@ -100,6 +110,9 @@ impl Default for Settings {
             ports: None,
             has_one_host: false,
             sentinel_users: Users::default(),
+            cluster: None,
+            config_file: None,
+            batch_bytes: 256 << 10,
         }
     }
 }
@@ -113,6 +126,10 @@ pub(crate) struct Service {
     pub(crate) users: RefCell<Users>,
     sentinel_users: RefCell<Users>,
     pub(crate) topology: RefCell<Topology>,
+    /// The cluster in the configuration, as it was last read.
+    pub(crate) plan: RefCell<Option<Plan>>,
+    /// Whether that or the state has one.
+    pub(crate) is_in_cluster: Cell<bool>,
     /// The users that ACL LOAD has just read, for the front to take.
     pub(crate) loaded: RefCell<Option<Users>>,
     /// The group's feature level, if this replica is normal.
@@ -148,6 +165,8 @@ impl Service {
             users: RefCell::new(settings.users.clone()),
             sentinel_users: RefCell::new(settings.sentinel_users.clone()),
             topology: RefCell::default(),
+            plan: RefCell::new(settings.cluster.clone()),
+            is_in_cluster: Cell::new(settings.cluster.is_some()),
             loaded: RefCell::default(),
             level: Cell::default(),
             may_lag: Cell::default(),
@@ -210,6 +229,24 @@ impl Service {
         }
     }
 
+    /// How many databases clients have.
+    pub(crate) fn databases(&self) -> u8 {
+        if self.machine.store().cluster().is_some() {
+            1
+        } else {
+            DATABASES
+        }
+    }
+
+    /// The mode of a client's port, for INFO and HELLO.
+    pub(crate) fn mode(&self, client: Option<&Client>) -> &'static str {
+        match client {
+            Some(client) if client.is_sentinel => "sentinel",
+            _ if self.is_in_cluster.get() => "cluster",
+            _ => "standalone",
+        }
+    }
+
     /// How many backups have an op before it is answered.
     pub(crate) fn backups(&self) -> i64 {
         i64::try_from(self.replicas.get() / 2).unwrap_or(i64::MAX)
@@ -222,8 +259,16 @@ impl Service {
         let mut all = vec![
             ("appendfsync", "always".to_owned()),
             ("appendonly", on_disk.to_owned()),
-            ("cluster-enabled", "no".to_owned()),
-            ("databases", DATABASES.to_string()),
+            (
+                "cluster-enabled",
+                if self.is_in_cluster.get() {
+                    "yes"
+                } else {
+                    "no"
+                }
+                .to_owned(),
+            ),
+            ("databases", self.databases().to_string()),
             ("latency-monitor-threshold", "0".to_owned()),
             ("maxclients", self.settings.connections.to_string()),
             ("port", self.settings.port.to_string()),

@@ -10,6 +10,8 @@ pub trait Front: electrode_driver::Front + AsFd {
     fn has_users(&self) -> bool {
         false
     }
+    /// Brings its report of a cluster up to date.
+    fn report_cluster(&mut self, _report: &mut Option<crate::ClusterReport>) {}
     /// What it adds to `/metrics`.
     fn metrics(&self) -> Vec<crate::Metric> {
         Vec::new()

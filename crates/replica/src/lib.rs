@@ -37,7 +37,8 @@ pub use electrode_dataplane::{Programs, Requests};
 pub use electrode_driver::{Front as PolledFront, Local, Stopped};
 pub use electrode_status::metrics::Metric;
 pub use electrode_status::{
-    Accelerated, DivergenceReport, DriverReport, PeerReport, StatusReport, query,
+    Accelerated, ClusterReport, DivergenceReport, DriverReport, PeerReport, ShardReport,
+    StatusReport, query,
 };
 pub use error::RunError;
 pub use front::Front;

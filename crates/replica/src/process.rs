@@ -203,6 +203,7 @@ impl<'m> Process<'m> {
             entropy,
             refusals: Refusals::default(),
             bypasses_users: false,
+            cluster: None,
             status: (Time(0), 0),
             record: Vec::new(),
             commit_times: CommitTimes::default(),
@@ -509,6 +510,7 @@ impl<'m> Process<'m> {
         }
         self.look_at_addresses(now);
         self.look_at_access();
+        (self.front.iter_mut()).for_each(|it| it.report_cluster(&mut self.linux.cluster));
         self.linux.supervisor.feed(now);
         self.linux.fast_path.look(now);
     }

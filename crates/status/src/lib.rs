@@ -10,4 +10,7 @@ mod page;
 pub mod query;
 mod report;
 
-pub use report::{Accelerated, DivergenceReport, DriverReport, PeerReport, StatusReport};
+pub use report::{
+    Accelerated, ClusterReport, DivergenceReport, DriverReport, PeerReport, ShardReport,
+    StatusReport,
+};

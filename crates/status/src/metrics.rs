@@ -119,7 +119,8 @@ impl Site {
             }
             (Some(b"GET"), Some(b"/")) => match self.group().await {
                 Ok(answers) => {
-                    let page = page::render(&answers, &self.history.borrow());
+                    let cluster = self.report().await.cluster;
+                    let page = page::render(&answers, cluster.as_ref(), &self.history.borrow());
                     ("200 OK", "text/html; charset=utf-8", page)
                 }
                 Err(error) => ("500 Internal Server Error", TEXT, format!("{error}\n")),

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use crate::history::History;
 use crate::query::{Answer, Health};
-use crate::report::StatusReport;
+use crate::report::{ClusterReport, StatusReport};
 
 const HEAD: &str = r#"<!doctype html>
 <html lang="en">
@@ -14,6 +14,7 @@ const HEAD: &str = r#"<!doctype html>
 <style>
   :root { color-scheme: light dark; font: 16px/1.5 system-ui, sans-serif; }
   body { max-width: 70rem; margin: 2rem auto; padding: 0 1rem; }
+  h2 { font-size: 1.1rem; }
   h1 { font-size: 1.4rem; margin-bottom: .2rem; }
   .said { display: inline-block; padding: .3rem .8rem; border-radius: .4rem; color: #fff; background: #b3261e; }
   .said.good { background: #1b7f3b; }
@@ -38,7 +39,11 @@ const COLUMNS: &str = "<tr><th>Replica<th>Role<th>Status<th class=number>View<th
                        <th class=number>Behind<th class=number>State<th class=number>Sessions<th>Fast path\n";
 
 /// Renders the answers of all replicas.
-pub(crate) fn render(answers: &[Answer], history: &History) -> String {
+pub(crate) fn render(
+    answers: &[Answer],
+    cluster: Option<&ClusterReport>,
+    history: &History,
+) -> String {
     let health = Health::of(answers);
     let (class, title) = match (health.is_healthy(), health.is_whole()) {
         (true, true) => ("said good", "works"),
@@ -63,11 +68,45 @@ pub(crate) fn render(answers: &[Answer], history: &History) -> String {
         page.push('\n');
     }
     page.push_str("</table></div>\n");
+    cluster.inspect(|cluster| groups(cluster, answers, &mut page));
     history.render(&mut page);
     page.push_str(
         "<p>This replica's <a href=\"/metrics\">metrics</a> and <a href=\"/status.json\">status</a></p>\n</html>\n",
     );
     page
+}
+
+/// The groups of the cluster. Only the primary's answer has the problem.
+fn groups(cluster: &ClusterReport, answers: &[Answer], page: &mut String) {
+    let reports = answers
+        .iter()
+        .filter_map(|it| it.report.as_ref().ok()?.cluster.as_ref());
+    let _ = writeln!(page, "<h2>Cluster {}</h2>", escaped(&cluster.name));
+    for problem in reports.filter_map(|it| it.problem.as_ref()) {
+        let _ = writeln!(page, "<p class=bad>{}</p>", escaped(problem));
+    }
+    page.push_str(
+        "<div class=wide><table>\n<tr><th>Shard<th class=number>Slots<th>Primary<th>Status\n",
+    );
+    for group in &cluster.shards {
+        let is_own = group.shard == cluster.shard;
+        let class = if group.status == "serving" {
+            ""
+        } else {
+            " class=bad"
+        };
+        let _ = writeln!(
+            page,
+            "<tr><td>{}{}<td class=number>{}<td>{}<td{class}>{}{}",
+            group.shard,
+            small(is_own.then_some("this group")),
+            group.slots,
+            escaped(group.primary.as_deref().unwrap_or("–")),
+            group.status,
+            small(cluster.moving.as_deref().filter(|_| is_own)),
+        );
+    }
+    page.push_str("</table></div>\n");
 }
 
 fn row(report: &StatusReport, behind: u64, page: &mut String) {
@@ -127,7 +166,7 @@ mod tests {
             Answer::new(0, "a:1", Ok(report)),
             Answer::new(1, "b:1", Err("no answer in 300 ms".into())),
         ];
-        let page = render(&answers, &History::default());
+        let page = render(&answers, None, &History::default());
         for part in [
             "the group can't serve",
             "<td class=number>4711<",

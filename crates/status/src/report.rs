@@ -107,6 +107,9 @@ pub struct StatusReport {
     /// Why such a file can't be written. The state isn't repaired meanwhile.
     #[serde(default)]
     pub outvoted_error: Option<String>,
+    /// The group's cluster, if it is in one or is to join one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster: Option<ClusterReport>,
     /// How much of the fast path is in use.
     pub accelerated: Accelerated,
     /// The other replicas, as seen from here.
@@ -173,6 +176,40 @@ impl Accelerated {
             (false, false) => None,
         }
     }
+}
+
+/// A cluster, as one of its replicas knows it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ClusterReport {
+    /// The cluster's name.
+    pub name: String,
+    /// The number of the replica's group.
+    pub shard: u16,
+    /// Whether that group has joined, and serves its slots.
+    pub joined: bool,
+    /// The number of those slots.
+    pub slots: usize,
+    /// The move under way, in words.
+    pub moving: Option<String>,
+    /// At the primary: what keeps the group from joining, or from reaching another.
+    pub problem: Option<String>,
+    /// All groups. A reply to `electrode status` lacks them if they are too many.
+    pub shards: Vec<ShardReport>,
+}
+
+/// A group of a cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ShardReport {
+    /// Its number.
+    pub shard: u16,
+    /// The number of its slots.
+    pub slots: usize,
+    /// Its primary's Redis port.
+    pub primary: Option<String>,
+    /// `serving`, `degraded` (a replica is down), `joining` or `unreachable`.
+    pub status: String,
 }
 
 /// Replicas have different state digests after the same op.
@@ -267,13 +304,14 @@ impl StatusReport {
         members
     }
 
-    /// The report as JSON that fits one datagram. If it is too long, the notices go first, then the
-    /// kernel's counters, then the directory of the outvoted files.
+    /// The report as JSON that fits one datagram. If it is too long, the cluster's groups go first, then
+    /// the notices, then the kernel's counters, then the directory of the outvoted files.
     #[doc(hidden)]
     #[must_use]
     pub fn into_datagram(mut self) -> Vec<u8> {
-        let shorter: [fn(&mut StatusReport); 4] = [
+        let shorter: [fn(&mut StatusReport); 5] = [
             |_| {},
+            |report| report.cluster.iter_mut().for_each(|it| it.shards.clear()),
             |report| report.notices.clear(),
             |report| report.counters.clear(),
             |report| {

@@ -7,7 +7,7 @@ use super::{Commands, User};
 use crate::table;
 
 /// The commands of Redis 7.2 that don't exist here. ACL files forbid many of them.
-const ABSENT: &str = "asking bgrewriteaof bgsave cluster debug failover \
+const ABSENT: &str = "bgrewriteaof bgsave debug failover \
     lastsave lolwut migrate module pfdebug pfselftest psync \
     replicaof restore-asking save shutdown slaveof slowlog";
 
@@ -159,7 +159,12 @@ fn commands(text: &str, allowed: bool) -> Result<Commands, String> {
         return Err(format!("Redis 7.2 has no command `{name}`"));
     }
     // Release 0.2.0 lacks these, and so accepts any subcommand of theirs in a users file.
-    let checked = command.filter(|_| !among("fcall fcall_ro function readonly readwrite", name));
+    let checked = command.filter(|_| {
+        !among(
+            "asking cluster fcall fcall_ro function readonly readwrite",
+            name,
+        )
+    });
     if let (Some(command), Some(argument)) = (checked, argument) {
         let undeclared = UNDECLARED.iter().find(|(parent, _)| *parent == name);
         let is_known = match undeclared {

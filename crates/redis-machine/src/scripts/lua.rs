@@ -89,14 +89,19 @@ pub(super) fn play(
         protocol: Protocol::Two,
         facts: script.facts.clone(),
         lacks_facts: false,
+        is_paused: false,
     }));
     let played = INTERPRETERS_HERE.with_borrow_mut(|interpreters| interpreters.run(&script));
     let Running {
-        stage, lacks_facts, ..
+        stage,
+        lacks_facts,
+        is_paused,
+        ..
     } = RUNNING.take().expect("it was set");
     // A script that fails by itself keeps the writes before that, as in Redis.
     let answer = match limit_reached(played.as_ref().err()) {
         _ if lacks_facts => Err(Stopped(LACKS_FACTS.into())),
+        _ if is_paused => Err(Stopped(electrode_store::slot::PAUSED.into())),
         _ if stage.is_exceeded() => Err(Stopped(Stage::TOO_LARGE.into())),
         Some(stopped) => Err(stopped),
         None => Ok(played.unwrap_or_else(|failure| error(&text_of(&failure)))),

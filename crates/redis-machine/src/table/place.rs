@@ -37,8 +37,10 @@ pub enum AtPrimary {
 #[allow(missing_docs, reason = "they are named like their commands")]
 pub enum Here {
     Acl,
+    Asking,
     Auth,
     Client,
+    Cluster,
     Command,
     Config,
     Discard,

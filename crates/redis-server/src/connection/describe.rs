@@ -67,8 +67,8 @@ impl Connection {
         self.say(&Answer::Error(error));
     }
 
-    /// A command as COMMAND INFO has it: name, arity, flags, keys, categories, hints, key
-    /// specifications (neither is kept here) and subcommands.
+    /// A command as COMMAND INFO has it: name, arity, flags, keys, categories, tips, key
+    /// specifications (there are none) and subcommands.
     fn info_of(&mut self, command: &Command, name: &str) {
         self.say_all([
             Answer::Array(10),
@@ -80,11 +80,22 @@ impl Connection {
             .map(|(name, _)| name);
         self.words_set(flags.map(|name| name.to_ascii_lowercase()).collect());
         let place = |place: usize| i64::try_from(place).unwrap_or(i64::MAX);
-        self.say_all([
-            Answer::Integer(place(command.keys.first)),
-            Answer::Integer(command.keys.last.into()),
-            Answer::Integer(place(command.keys.step)),
-        ]);
+        let in_cluster = self.service.is_in_cluster.get();
+        let channels = Flags::FIRST_IS_CHANNEL | Flags::SUBSCRIBES | Flags::UNSUBSCRIBES;
+        // Clients route a shard channel as they do a key.
+        let keys = match in_cluster
+            && command.flags.contains(Flags::SHARDED)
+            && command.flags.intersects(channels)
+        {
+            true if command.flags.contains(Flags::FIRST_IS_CHANNEL) => [1, 1, 1],
+            true => [1, -1, 1],
+            false => [
+                place(command.keys.first),
+                command.keys.last.into(),
+                place(command.keys.step),
+            ],
+        };
+        self.say_all(keys.map(Answer::Integer));
         let categories = command.categories();
         let categories = categories.iter_names().map(|(name, _)| name);
         self.words_set(
@@ -92,8 +103,9 @@ impl Connection {
                 .map(|name| format!("@{}", name.to_ascii_lowercase()))
                 .collect(),
         );
+        let tips = in_cluster.then(|| table::routing_tips(name));
+        self.say_texts(tips.into_iter().flatten());
         self.say_all([
-            Answer::Array(0),
             Answer::Array(0),
             Answer::Array(count(command.subcommands.iter())),
         ]);

@@ -1,7 +1,6 @@
 //! The commands that a connection answers itself.
 
 use electrode_store::answer::Answer;
-use electrode_store::batch::DATABASES;
 use electrode_store::command::{Command, Flags, Group};
 
 use electrode_redis_machine::table::{self, Here, Place};
@@ -24,6 +23,9 @@ impl Connection {
         }
         if handler_of(command) == Here::Sync {
             return self.sync();
+        }
+        if handler_of(command) == Here::Cluster && self.begin_for_cluster(&words) {
+            return;
         }
         match self.change_for(command, &words) {
             Some(Ok(change)) => return self.begin_change(change),
@@ -94,8 +96,10 @@ impl Connection {
             .map(|sub| sub.name);
         match handler_of(command) {
             Here::Acl => self.acl(sub.unwrap_or_default(), words),
+            Here::Asking => self.say(&Answer::Status("OK")),
             Here::Auth => self.auth(words),
             Here::Client => self.client(sub.unwrap_or_default(), words),
+            Here::Cluster => self.cluster(sub.unwrap_or_default(), words),
             Here::Command => self.command(sub, words),
             Here::Config => self.config(sub.unwrap_or_default(), &words[2..]),
             Here::Discard => self.discard(),
@@ -173,7 +177,9 @@ impl Connection {
     pub(super) fn select(&mut self, word: &[u8]) {
         let db = number(word).ok_or("ERR value is not an integer or out of range");
         let db = db.and_then(|db| {
-            let db = u8::try_from(db).ok().filter(|db| *db < DATABASES);
+            let db = u8::try_from(db)
+                .ok()
+                .filter(|db| *db < self.service.databases());
             db.ok_or("ERR DB index is out of range")
         });
         let done = db.map(|db| (self.db, self.client.details.borrow_mut().db) = (db, db));

@@ -6,6 +6,7 @@ use electrode_redis_machine::acl::User;
 use electrode_store::answer::{Answer, Answers};
 use electrode_store::command::{Command, Flags};
 use electrode_store::commands::{find, matches};
+use electrode_store::slot::slot_of;
 
 use super::Connection;
 use crate::clients::Message;
@@ -122,6 +123,8 @@ impl Connection {
             }
             self.confirm("subscribe", kind, Some(name));
         }
+        // The slot may have moved since the command was checked.
+        self.checks_channels |= kind == Kind::Shard;
     }
 
     /// Listens to these no more, or to none at all.
@@ -137,6 +140,18 @@ impl Connection {
             }
             self.confirm("unsubscribe", kind, Some(name));
         }
+    }
+
+    /// Ends the subscriptions of shard channels whose slots belong to another group now.
+    pub(super) fn leave_moved_channels(&mut self) {
+        let store = self.service.machine.store();
+        let moved = (self.subscriptions.shards.keys())
+            .filter(|name| store.foreign(slot_of(name)).is_some());
+        let moved: Vec<_> = moved.cloned().collect();
+        drop(store);
+        moved
+            .iter()
+            .for_each(|name| self.unsubscribe(Kind::Shard, &[name]));
     }
 
     /// Listens to nothing any more, and says nothing about it.

@@ -141,7 +141,7 @@ impl Connection {
             text("id"),
             Answer::Integer(self.client.id.cast_signed()),
             text("mode"),
-            text(self.client.mode()),
+            text(self.service.mode(Some(&self.client))),
         ]);
         self.say_all(role.into_iter().flat_map(|role| [text("role"), text(role)]));
         self.say_all([text("modules"), Answer::Array(0)]);

@@ -1,5 +1,6 @@
 //! MULTI, EXEC, DISCARD, WATCH and UNWATCH.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::mem;
 use std::sync::Arc;
@@ -33,6 +34,8 @@ pub(super) struct Transaction {
     bytes: usize,
     /// Whether a command was refused, so that EXEC will be, too.
     failed: bool,
+    /// In a cluster, the lowest and the highest slot of its keys.
+    slots: Cell<Option<(u16, u16)>>,
 }
 
 /// A command that waits for EXEC.
@@ -74,6 +77,11 @@ impl Transaction {
             failed: true,
             ..Transaction::default()
         };
+    }
+
+    pub(super) fn note_slot(&self, slot: u16) {
+        let (lowest, highest) = self.slots.get().unwrap_or((slot, slot));
+        self.slots.set(Some((lowest.min(slot), highest.max(slot))));
     }
 
     /// The client may cache the reply to the last command.
@@ -190,11 +198,18 @@ impl Connection {
             mut request,
             queued,
             failed,
+            slots,
             ..
         } = *transaction;
         if failed {
             let error = "EXECABORT Transaction discarded because of previous errors.";
             return self.say(&Answer::Error(error));
+        }
+        if slots
+            .get()
+            .is_some_and(|(lowest, highest)| lowest != highest)
+        {
+            return self.say(&Answer::Error(super::routing::CROSS_SLOT));
         }
         if request.commands.list().is_empty() && watched.versions.is_empty() {
             return self.answer_transaction(&queued, &[]);

@@ -15,6 +15,9 @@ const NO_RESULT: &str =
 impl Front {
     /// Ends a connection's request, or its first commands.
     pub(super) fn end(&mut self, id: u64, outcome: Outcome<'_>) {
+        if matches!(outcome, Outcome::Refused(error) if self.on_redirect(id, error)) {
+            return;
+        }
         if let Some(slot) = self.slots.get_mut(&id) {
             slot.is_asking = false;
             slot.connection.on_outcome(outcome);
@@ -37,6 +40,10 @@ impl Front {
     }
 
     pub(super) fn on_ended(&mut self, token: u64, result: Result<Vec<u8>, RequestError>) {
+        if self.sharding.calls.waits_for(token) {
+            let result = result.map_err(|error| error.to_string());
+            return self.sharding.calls.on_result(token, result);
+        }
         if !self.on_index(token, &result)
             && !self.on_probe(token, &result)
             && let Some(flight) = self.take_flight(token)

@@ -117,6 +117,9 @@ impl Front {
         };
         slot.is_asking = true;
         let request = &mut slot.connection.request;
+        if let Some(command) = request.for_cluster.take() {
+            return self.send_cluster_command(id, &command.0, command.1);
+        }
         if request.awaits_settings {
             return self.await_settings(id);
         }
@@ -179,7 +182,7 @@ impl Front {
         }
     }
 
-    fn is_late(&self, id: u64) -> bool {
+    pub(super) fn is_late(&self, id: u64) -> bool {
         let since = self
             .slots
             .get(&id)

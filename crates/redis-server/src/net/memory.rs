@@ -5,7 +5,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::rc::Rc;
+use std::time::Duration;
 
+use electrode_store::cluster::Shard;
+use electrode_wire::ClientKey;
+
+use crate::cluster::{Groups, Plan};
 use crate::group::{Readiness, Transport};
 
 /// A front's sockets. Clones are handles to the same ones.
@@ -20,6 +25,8 @@ struct Shared {
     ready: VecDeque<(u64, Readiness)>,
     arrived: VecDeque<(SocketAddr, Vec<u8>)>,
     sent: Vec<(SocketAddr, Vec<u8>)>,
+    for_groups: Vec<(Shard, u64, Vec<u8>)>,
+    from_groups: VecDeque<(u64, Vec<u8>)>,
 }
 
 #[derive(Debug, Default)]
@@ -89,11 +96,22 @@ impl Sockets {
         std::mem::take(&mut self.0.borrow_mut().sent)
     }
 
+    /// The ops for other groups since the last call, each with its group and its token.
+    #[must_use]
+    pub fn take_for_groups(&self) -> Vec<(Shard, u64, Vec<u8>)> {
+        std::mem::take(&mut self.0.borrow_mut().for_groups)
+    }
+
+    /// The result of one of those arrives.
+    pub fn deliver_result(&self, token: u64, result: Vec<u8>) {
+        self.0.borrow_mut().from_groups.push_back((token, result));
+    }
+
     /// Whether the front has something to take.
     #[must_use]
     pub fn is_ready(&self) -> bool {
         let shared = self.0.borrow();
-        !shared.ready.is_empty() || !shared.arrived.is_empty()
+        !shared.ready.is_empty() || !shared.arrived.is_empty() || !shared.from_groups.is_empty()
     }
 
     /// The front's process has ended.
@@ -206,5 +224,24 @@ impl Transport for Sockets {
         let (from, datagram) = self.0.borrow_mut().arrived.pop_front()?;
         buffer.get_mut(..datagram.len())?.copy_from_slice(&datagram);
         Some((datagram.len(), from))
+    }
+
+    fn groups(&mut self) -> Option<&mut dyn Groups> {
+        Some(self)
+    }
+}
+
+impl Groups for Sockets {
+    fn changed_plan(&mut self) -> Option<Option<Plan>> {
+        None
+    }
+
+    fn send(&mut self, to: Shard, token: u64, op: Vec<u8>, _: Duration, _: Option<&ClientKey>) {
+        self.0.borrow_mut().for_groups.push((to, token, op));
+    }
+
+    fn next_result(&mut self) -> Option<(u64, Result<Vec<u8>, String>)> {
+        let (token, result) = self.0.borrow_mut().from_groups.pop_front()?;
+        Some((token, Ok(result)))
     }
 }

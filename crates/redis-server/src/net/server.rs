@@ -2,6 +2,7 @@
 //! epoll watches.
 
 mod addresses;
+mod groups;
 mod handshakes;
 mod sockets;
 
@@ -25,6 +26,10 @@ pub use addresses::Addresses;
 
 /// Most connections that wait to be accepted. The kernel may allow fewer.
 const BACKLOG: i32 = 4096;
+
+/// The file descriptors of a session with another group, and for how many later groups some are kept.
+const FILES_OF_GROUP: usize = 8;
+const SPARE_GROUPS: usize = 32;
 
 /// The front can't start.
 #[derive(Debug, thiserror::Error)]
@@ -74,13 +79,26 @@ impl Server {
             allow_files(
                 &mut settings.connections,
                 listeners.iter().flatten().count(),
+                settings
+                    .cluster
+                    .as_ref()
+                    .map_or(0, |it| it.others.len() + SPARE_GROUPS),
             );
         }
         let entropy = [0_u8, 1, 2].map(|number| RandomState::new().hash_one(number));
         let tls = tls.map(Arc::new);
+        let mut sockets = Sockets::new(listeners, tls.as_ref(), replica).map_err(failed)?;
+        if let Some(file) = settings
+            .config_file
+            .clone()
+            .filter(|_| settings.cluster.is_some())
+        {
+            let added = groups::Sessions::start(file).and_then(|it| sockets.add_groups(it));
+            added.map_err(failed)?;
+        }
         Ok(Server {
             addresses: bound,
-            sockets: Sockets::new(listeners, tls.as_ref(), replica).map_err(failed)?,
+            sockets,
             tls,
             front: Front::new(settings, machine, entropy),
         })
@@ -114,6 +132,12 @@ impl Server {
     #[must_use]
     pub fn has_users(&self) -> bool {
         self.front.has_users()
+    }
+
+    /// As [`Front::cluster_problem`].
+    #[must_use]
+    pub fn cluster_problem(&self) -> Option<&str> {
+        self.front.cluster_problem()
     }
 
     /// As [`Front::reload`].
@@ -161,9 +185,11 @@ fn listen(address: &mut SocketAddr, is_sentinel: bool) -> Result<TcpListener, St
 
 /// Each connection takes a file descriptor, and many systems allow 1024 unless a process asks for
 /// more. Clients must never take those that the replica needs, so they may get fewer.
-fn allow_files(connections: &mut usize, listeners: usize) {
+fn allow_files(connections: &mut usize, listeners: usize, groups: usize) {
     // For the replica, for handshakes, and for connections that are about to be refused.
-    let others = (128 + listeners * (handshakes::AT_ONCE * 2 + sockets::ACCEPTED)) as u64;
+    let others = (128
+        + groups * FILES_OF_GROUP
+        + listeners * (handshakes::AT_ONCE * 2 + sockets::ACCEPTED)) as u64;
     let limit = getrlimit(Resource::Nofile);
     let wanted = *connections as u64 + others;
     let allowed = limit.maximum.map_or(wanted, |maximum| maximum.min(wanted));

@@ -95,7 +95,7 @@ impl Tracking {
         }
     }
 
-    pub(super) fn invalidate_all(&mut self, clients: &Clients) {
+    pub(crate) fn invalidate_all(&mut self, clients: &Clients) {
         (self.keys, self.bytes) = Default::default();
         self.trackers
             .values()

@@ -33,7 +33,11 @@ const SECTIONS: &[Section] = &[
     ("CPU", true, |_, _| cpu()),
     ("Commandstats", false, |it, _| it.commands()),
     ("Errorstats", true, |it, _| it.errors()),
-    ("Cluster", true, |_, _| fields! { "cluster_enabled": 0, }),
+    (
+        "Cluster",
+        true,
+        |it, _| fields! { "cluster_enabled": u8::from(it.is_in_cluster.get()), },
+    ),
     ("Keyspace", true, |it, _| it.keyspace()),
 ];
 
@@ -102,7 +106,7 @@ impl Service {
         fields! {
             "redis_version": REDIS_VERSION,
             "electrode_version": env!("CARGO_PKG_VERSION"),
-            "redis_mode": client.map_or("standalone", Client::mode),
+            "redis_mode": self.mode(client),
             "os": std::env::consts::OS,
             "arch_bits": usize::BITS,
             "process_id": std::process::id(),

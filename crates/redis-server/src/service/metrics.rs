@@ -1,6 +1,7 @@
 //! What the store and the Redis port add to `/metrics`.
 
 use electrode_store::Policy;
+use electrode_store::cluster::Cluster;
 
 use super::Service;
 
@@ -56,7 +57,37 @@ impl Service {
         if self.settings.has_port {
             metrics.extend(self.port_metrics());
         }
+        if self.is_in_cluster.get() {
+            metrics.extend(self.cluster_metrics());
+        }
         metrics
+    }
+
+    fn cluster_metrics(&self) -> [Metric; 4] {
+        let store = self.machine.store();
+        let of = |count: fn(&Cluster) -> usize| store.cluster().map_or(0, count) as u64;
+        [
+            (
+                "cluster_joined",
+                "1 once the group has joined its cluster, and serves its slots.",
+                self.has_joined().into(),
+            ),
+            (
+                "cluster_slots",
+                "The slots that the group owns.",
+                of(|it| it.map.slots_of(it.shard).count()),
+            ),
+            (
+                "cluster_moves",
+                "Moves of slots to other groups that haven't ended.",
+                of(|it| it.moves.iter().filter(|it| !it.phase.is_final()).count()),
+            ),
+            (
+                "cluster_silent_groups",
+                "Other groups from which the primary gets no reply.",
+                of(|it| it.peers.values().filter(|it| it.is_silent).count()),
+            ),
+        ]
     }
 
     fn port_metrics(&self) -> [Metric; 10] {

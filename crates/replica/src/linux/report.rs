@@ -121,6 +121,7 @@ impl Linux {
             }
             .to_owned(),
             bypasses_users: self.bypasses_users,
+            cluster: self.cluster.clone(),
             status: status.to_owned(),
             reason: self.reason(driver, core.reason),
             catching_up: driver.core().is_catching_up(),

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use electrode_store::Stage;
 use electrode_store::answer::{Answer, Answers, format_double};
 use electrode_store::command::Flags;
+use electrode_store::slot::PAUSED;
 use mlua::{Lua, Value, Variadic};
 
 use super::limits::Deadline;
@@ -28,6 +29,8 @@ pub(super) struct Running {
     pub(super) facts: Option<Arc<Facts>>,
     /// Whether it has asked for them, and there were none.
     pub(super) lacks_facts: bool,
+    /// Whether it has used a key whose slot is paused.
+    pub(super) is_paused: bool,
 }
 
 thread_local! {
@@ -45,7 +48,7 @@ pub(super) fn call(lua: &Lua, words: &Variadic<Value>, raises: bool) -> mlua::Re
     Deadline.check()?;
     let (answer, protocol) = with_running(|running| {
         let answer = with_words(words, |words| running.call(words));
-        if running.stage.is_exceeded() || running.lacks_facts {
+        if running.stage.is_exceeded() || running.lacks_facts || running.is_paused {
             Deadline::expire();
         }
         (
@@ -122,6 +125,10 @@ impl Running {
         }
         if let Some(user) = &self.user {
             user.permit(command, words)?;
+        }
+        if let Some(refusal) = self.stage.refusal_of_command(words) {
+            self.is_paused |= refusal == PAUSED;
+            return Err("ERR Script attempted to access a non local key in a cluster node".into());
         }
         let items = |items: &[Answer<'_>]| {
             items

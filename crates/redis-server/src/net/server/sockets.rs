@@ -13,7 +13,9 @@ use rustix::event::epoll::{self, CreateFlags, Event, EventData, EventFlags};
 use rustix::net::sockopt;
 use rustix::time::Timespec;
 
+use super::groups::Sessions;
 use super::handshakes::Handshakes;
+use crate::cluster::Groups;
 use crate::group::{Readiness, Transport};
 use crate::net::tls::{Session, Tls};
 
@@ -31,6 +33,7 @@ const LISTENER: u64 = 0;
 const SENTINEL: u64 = u64::MAX - 1;
 const DATAGRAMS: u64 = u64::MAX;
 const TO_REPLICAS: u64 = u64::MAX / 2;
+const TO_GROUPS: u64 = u64::MAX - 2;
 
 /// Where connections come from.
 #[derive(Debug)]
@@ -53,6 +56,7 @@ pub(super) struct Sockets {
     has_datagrams: bool,
     /// Streams to the other replicas, and whether they have events.
     to_replicas: (Tcp, bool),
+    to_groups: Option<Sessions>,
 }
 
 struct Events(Vec<Event>);
@@ -117,7 +121,20 @@ impl Sockets {
             datagrams,
             has_datagrams: false,
             to_replicas: (tcp, false),
+            to_groups: None,
         })
+    }
+
+    /// Adds the sessions with the other groups of a cluster.
+    pub(super) fn add_groups(&mut self, sessions: Sessions) -> io::Result<()> {
+        epoll::add(
+            &self.epoll,
+            &sessions,
+            EventData::new_u64(TO_GROUPS),
+            EventFlags::IN,
+        )?;
+        self.to_groups = Some(sessions);
+        Ok(())
     }
 
     /// Takes the epoll's events.
@@ -133,6 +150,7 @@ impl Sockets {
                 SENTINEL => self.accept(true),
                 DATAGRAMS => self.has_datagrams = true,
                 TO_REPLICAS => self.to_replicas.1 = true,
+                TO_GROUPS => self.to_groups.iter_mut().for_each(Sessions::on_readable),
                 id => {
                     let changed = Readiness::Changed {
                         readable: flags.contains(EventFlags::IN),
@@ -254,6 +272,10 @@ impl Transport for Sockets {
 
     fn tcp(&mut self) -> Option<(&mut Tcp, &mut bool)> {
         Some((&mut self.to_replicas.0, &mut self.to_replicas.1))
+    }
+
+    fn groups(&mut self) -> Option<&mut dyn Groups> {
+        Some(self.to_groups.as_mut()?)
     }
 }
 

@@ -1,0 +1,382 @@
+//! The lines `cluster` and `shard`, which are the same in the files of all groups of a cluster.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::ops::RangeInclusive;
+
+use electrode_vr::MAX_REPLICAS;
+
+use crate::parse::Line;
+use crate::{Config, ConfigError, Endpoint, Place};
+
+/// The number of hash slots.
+const SLOTS: u16 = 16384;
+
+/// The longest name of a cluster, in bytes.
+const NAME_BYTES: usize = 64;
+
+/// The highest number of a shard.
+const LAST_SHARD: u16 = 999;
+
+/// The cluster that a group belongs to.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Cluster {
+    /// Its name.
+    pub name: String,
+    /// The number of this file's group.
+    pub own: u16,
+    /// All groups, by their numbers.
+    pub shards: BTreeMap<u16, Shard>,
+}
+
+/// A group of a cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Shard {
+    /// Its slots when the cluster is created. Afterwards the groups' state decides.
+    pub slots: Vec<RangeInclusive<u16>>,
+    /// Its replicas, in order.
+    pub replicas: Vec<Endpoint>,
+    line: usize,
+}
+
+impl Cluster {
+    /// The group that has a slot when the cluster is created.
+    #[must_use]
+    pub fn first_owner(&self, slot: u16) -> u16 {
+        let has = |shard: &Shard| shard.slots.iter().any(|range| range.contains(&slot));
+        let found = self.shards.iter().find(|(_, shard)| has(shard));
+        found.map_or(self.own, |(number, _)| *number)
+    }
+}
+
+impl fmt::Display for Cluster {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "cluster {}", self.name)?;
+        for (number, shard) in &self.shards {
+            write!(f, "shard {number}")?;
+            for (at, range) in shard.slots.iter().enumerate() {
+                let before = if at == 0 { " slots=" } else { "," };
+                write!(f, "{before}{}-{}", range.start(), range.end())?;
+            }
+            (shard.replicas.iter()).try_for_each(|replica| write!(f, " {replica}"))?;
+            writeln!(f)?;
+        }
+        Ok(())
+    }
+}
+
+impl Config {
+    /// The configuration of a group of this cluster; `None` if the file has no such shard.
+    #[must_use]
+    pub fn of_shard(&self, number: u16) -> Option<Config> {
+        let cluster = self.cluster.as_ref()?;
+        let shard = cluster.shards.get(&number)?;
+        if number == cluster.own {
+            return Some(self.clone());
+        }
+        let listed = shard.replicas.iter().filter(|it| !it.is_none()).count();
+        Some(Config {
+            f: (listed - 1) / 2,
+            replicas: shard.replicas.clone(),
+            warnings: Vec::new(),
+            encrypt: self.encrypt,
+            cluster: Some(Cluster {
+                own: number,
+                ..cluster.clone()
+            }),
+            file: self.file.clone(),
+            lines: vec![shard.line; shard.replicas.len()],
+        })
+    }
+}
+
+fn wrong<T>(place: &Place, expected: &str, found: String) -> Result<T, ConfigError> {
+    Err(ConfigError::Unexpected {
+        place: place.clone(),
+        expected: expected.to_owned(),
+        found,
+    })
+}
+
+/// Those lines, as far as they have been parsed.
+#[derive(Default)]
+pub(crate) struct Lines {
+    name: Option<(String, Place)>,
+    shards: BTreeMap<u16, (Shard, Place)>,
+}
+
+impl Lines {
+    pub(crate) fn take_name(
+        &mut self,
+        line: Line<'_>,
+        at: usize,
+        name: &str,
+    ) -> Result<(), ConfigError> {
+        if let Some((_, first)) = &self.name {
+            let expected = format!("one `cluster` line only (the first is line {})", first.line);
+            return Err(line.unexpected(at, &expected, name));
+        }
+        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+        if name.len() > NAME_BYTES || !name.bytes().all(is_allowed) {
+            let expected =
+                format!("a name of up to {NAME_BYTES} letters, digits, `.`, `_` and `-`");
+            return Err(line.unexpected(at, &expected, name));
+        }
+        self.name = Some((name.to_owned(), line.place(at)));
+        Ok(())
+    }
+
+    pub(crate) fn take_shard(&mut self, line: Line<'_>) -> Result<(), ConfigError> {
+        let (mut words, end) = (line.words().skip(1), line.end());
+        let (start, word) = words.next().unwrap_or((end, ""));
+        let number = number_below(word, LAST_SHARD + 1).filter(|it| !self.shards.contains_key(it));
+        let expected = format!("a number from 0 to {LAST_SHARD} that no other shard has");
+        let number = number.ok_or_else(|| line.unexpected(start, &expected, word))?;
+        let place = line.place(start);
+        let mut shard = Shard {
+            slots: Vec::new(),
+            replicas: Vec::new(),
+            line: place.line,
+        };
+        for (at, word) in words {
+            match word
+                .split_once('=')
+                .filter(|it| it.0.eq_ignore_ascii_case("slots"))
+            {
+                Some((_, ranges)) => (ranges.split(',')).try_for_each(|it| {
+                    self.add_slots(&mut shard, it)
+                        .map_err(|expected| line.unexpected(at, &expected, word))
+                })?,
+                None => {
+                    let endpoint = Endpoint::parse(word).map_err(|error| {
+                        line.unexpected(at + error.offset, error.expected, &word[error.offset..])
+                    })?;
+                    (self.add_replica(&mut shard, endpoint))
+                        .map_err(|expected| line.unexpected(at, &expected, word))?;
+                }
+            }
+        }
+        if shard.replicas.iter().all(Endpoint::is_none) {
+            return Err(line.unexpected(end, "host:port of each of the shard's replicas", ""));
+        }
+        self.shards.insert(number, (shard, place));
+        Ok(())
+    }
+
+    /// The earlier shards, and then this one.
+    fn with<'a>(&'a self, shard: &'a Shard) -> impl Iterator<Item = &'a Shard> {
+        self.shards.values().map(|it| &it.0).chain([shard])
+    }
+
+    /// The error is what was expected.
+    fn add_slots(&self, shard: &mut Shard, text: &str) -> Result<(), String> {
+        let (first, last) = text.split_once('-').unwrap_or((text, text));
+        let ends = number_below(first, SLOTS).zip(number_below(last, SLOTS));
+        let (first, last) = (ends.filter(|(first, last)| first <= last))
+            .ok_or_else(|| format!("slots from 0 to {}, as in slots=0-99,200", SLOTS - 1))?;
+        for other in self.with(shard) {
+            if let Some(range) = other
+                .slots
+                .iter()
+                .find(|it| *it.start() <= last && first <= *it.end())
+            {
+                let slot = first.max(*range.start());
+                return Err(format!(
+                    "slots that don't overlap (line {} has slot {slot})",
+                    other.line
+                ));
+            }
+        }
+        shard.slots.push(first..=last);
+        Ok(())
+    }
+
+    fn add_replica(&self, shard: &mut Shard, endpoint: Endpoint) -> Result<(), String> {
+        let same = self.with(shard).find(|it| has(&it.replicas, &endpoint));
+        if let Some(other) = same {
+            return Err(format!(
+                "a replica that line {} doesn't have already",
+                other.line
+            ));
+        }
+        if shard.replicas.len() == MAX_REPLICAS {
+            return Err(format!("at most {MAX_REPLICAS} replicas"));
+        }
+        shard.replicas.push(endpoint);
+        Ok(())
+    }
+
+    /// The cluster of the group with these replicas.
+    pub(crate) fn finish(mut self, replicas: &[Endpoint]) -> Result<Option<Cluster>, ConfigError> {
+        let first = self
+            .shards
+            .values()
+            .map(|it| it.1.clone())
+            .min_by_key(|it| it.line);
+        let Some((name, place)) = self.name else {
+            let found = || "`shard` lines alone".to_owned();
+            return first.map_or(Ok(None), |it| {
+                wrong(&it, "a line `cluster NAME` too", found())
+            });
+        };
+        if first.is_none() {
+            let (slots, replicas, line) = (Vec::new(), replicas.to_vec(), place.line);
+            self.shards.insert(
+                0,
+                (
+                    Shard {
+                        slots,
+                        replicas,
+                        line,
+                    },
+                    place.clone(),
+                ),
+            );
+        }
+        let is_own = |shard: &Shard| replicas.iter().any(|it| has(&shard.replicas, it));
+        let own: Vec<_> = self.shards.iter().filter(|(_, it)| is_own(&it.0)).collect();
+        let [(&own, _)] = own[..] else {
+            let expected = "one `shard` line with this file's replicas, written in the same way";
+            return wrong(&first.unwrap_or(place), expected, own.len().to_string());
+        };
+        let mut shards: BTreeMap<u16, Shard> =
+            self.shards.into_iter().map(|(at, it)| (at, it.0)).collect();
+        if shards.values().all(|it| it.slots.is_empty()) {
+            let count = shards.len();
+            let start =
+                |at: usize| u16::try_from(at * usize::from(SLOTS) / count).expect("at most SLOTS");
+            (shards.values_mut().enumerate())
+                .for_each(|(at, it)| it.slots.push(start(at)..=start(at + 1) - 1));
+        }
+        let cluster = Cluster { name, own, shards };
+        let has_owner = |slot: &u16| {
+            cluster.shards[&cluster.first_owner(*slot)]
+                .slots
+                .iter()
+                .any(|it| it.contains(slot))
+        };
+        // A gap starts at 0, or after a range.
+        let ranges = cluster.shards.values().flat_map(|it| &it.slots);
+        let starts = ranges
+            .map(|it| it.end() + 1)
+            .chain([0])
+            .filter(|it| *it < SLOTS);
+        match starts.filter(|it| !has_owner(it)).min() {
+            Some(slot) => wrong(
+                &first.unwrap_or(place),
+                &format!("a shard for each slot from 0 to {}", SLOTS - 1),
+                format!("none for slot {slot}"),
+            ),
+            None => Ok(Some(cluster)),
+        }
+    }
+}
+
+fn has(replicas: &[Endpoint], endpoint: &Endpoint) -> bool {
+    !endpoint.is_none()
+        && replicas
+            .iter()
+            .any(|it| it.canonical() == endpoint.canonical())
+}
+
+fn number_below(text: &str, end: u16) -> Option<u16> {
+    let number = text.parse().ok().filter(|it| *it < end);
+    number.filter(|_| text.bytes().all(|it| it.is_ascii_digit()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(lines: &str) -> Result<Config, String> {
+        Config::parse(&format!("replica b:1\n{lines}"), "f").map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn slots_are_shared_evenly_unless_some_are_given() {
+        for (lines, own, owners) in [
+            ("cluster c", 0, [0, 0, 0]),
+            (
+                "cluster c\nshard 7 B:1\nshard 2 a:1\nshard 9 none c:1",
+                7,
+                [2, 7, 9],
+            ),
+            (
+                "shard 0 a:1 SLOTS=0-8191,8193-16383\nshard 1 slots=8192 b:1\nshard 2 c:1\ncluster c",
+                1,
+                [0, 1, 0],
+            ),
+        ] {
+            let config = parse(lines).unwrap();
+            let cluster = config.cluster.as_ref().unwrap();
+            assert_eq!(
+                (
+                    cluster.own,
+                    [0, 8192, 16383].map(|it| cluster.first_owner(it))
+                ),
+                (own, owners)
+            );
+            assert_eq!(
+                Config::parse(&config.to_string(), "f").unwrap().to_string(),
+                config.to_string()
+            );
+        }
+        let other = parse("cluster c\nshard 0 b:1\nshard 1 x:1 y:1 z:1")
+            .unwrap()
+            .of_shard(1)
+            .unwrap();
+        assert_eq!(
+            (other.f, other.replicas.len(), other.cluster.unwrap().own),
+            (1, 3, 1)
+        );
+    }
+
+    #[test]
+    fn a_mistake_is_named_with_its_place() {
+        for (lines, error) in [
+            ("shard 0 b:1", "f:2:7: expected a line `cluster NAME` too"),
+            ("cluster a/b", "f:2:9: expected a name of up to 64"),
+            (
+                "cluster a\ncluster a",
+                "f:3:9: expected one `cluster` line only",
+            ),
+            (
+                "cluster c\nshard b:1",
+                "f:3:7: expected a number from 0 to 999",
+            ),
+            (
+                "cluster c\nshard 0 b:1\nshard 0 c:1",
+                "f:4:7: expected a number from 0 to 999 that no other",
+            ),
+            (
+                "cluster c\nshard 0 slots=0-16383",
+                "f:3:22: expected host:port",
+            ),
+            (
+                "cluster c\nshard 0 b:1\nshard 1 b:1",
+                "f:4:9: expected a replica that line 3 doesn't have",
+            ),
+            (
+                "cluster c\nshard 0 a:1",
+                "f:3:7: expected one `shard` line with this file's replicas",
+            ),
+            (
+                "cluster c\nshard 0 slots=0-16384 b:1",
+                "f:3:9: expected slots from 0 to 16383",
+            ),
+            (
+                "cluster c\nshard 0 slots=0-9 b:1\nshard 1 slots=9-16383 c:1",
+                "(line 3 has slot 9)",
+            ),
+            (
+                "cluster c\nshard 0 slots=0-9 b:1\nshard 1 slots=11-16383 c:1",
+                "found none for slot 10",
+            ),
+        ] {
+            let found = parse(lines).unwrap_err();
+            assert!(found.contains(error), "{lines}: {found}");
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! Requests to this group and to others, and their replies.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::rc::{Rc, Weak};
+
+use electrode_store::cluster::{Reply, Shard};
+use electrode_vr::{SplitMix64, Time};
+
+/// The group that gets a request.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum To {
+    Own,
+    Shard(Shard),
+}
+
+/// A request that hasn't left yet.
+#[derive(Debug)]
+pub(crate) struct Outgoing {
+    pub(crate) to: To,
+    pub(crate) token: u64,
+    pub(crate) op: Vec<u8>,
+    /// In nanoseconds.
+    pub(crate) timeout: u64,
+}
+
+type Mailbox = Cell<Option<Result<Vec<u8>, String>>>;
+
+/// A request under way. Dropping it abandons the reply.
+pub(crate) struct Ticket {
+    mailbox: Rc<Mailbox>,
+    deadline: Time,
+}
+
+impl std::fmt::Debug for Ticket {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Ticket")
+    }
+}
+
+impl Ticket {
+    /// Takes a request that has ended out of its place. After an error it may still be executed.
+    pub(crate) fn take(place: &mut Option<Ticket>, now: Time) -> Option<Result<Vec<u8>, String>> {
+        let ticket = place.as_ref()?;
+        let late = || (now >= ticket.deadline).then(|| Err("it doesn't reply".to_owned()));
+        let ended = ticket.mailbox.take().or_else(late)?;
+        *place = None;
+        Some(ended)
+    }
+
+    /// The same for an op of the cluster.
+    pub(crate) fn reply(place: &mut Option<Ticket>, now: Time) -> Option<Reply> {
+        Some(Ticket::take(place, now)?.map_or_else(Reply::Later, |it| Reply::decode(&it)))
+    }
+
+    /// Whether no request is under way there any more.
+    pub(crate) fn is_free(place: &mut Option<Ticket>, now: Time) -> bool {
+        Ticket::take(place, now);
+        place.is_none()
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Calls {
+    pub(crate) outgoing: Vec<Outgoing>,
+    waiting: BTreeMap<u64, Weak<Mailbox>>,
+    /// Whether a reply has come since this was last taken.
+    pub(crate) has_news: bool,
+    random: SplitMix64,
+}
+
+impl Calls {
+    pub(crate) fn new(entropy: u64) -> Calls {
+        Calls {
+            outgoing: Vec::new(),
+            waiting: BTreeMap::new(),
+            has_news: false,
+            random: SplitMix64(entropy),
+        }
+    }
+
+    /// A random number other than 0.
+    pub(crate) fn random(&mut self) -> u64 {
+        self.random.next() | 1
+    }
+
+    pub(crate) fn send(&mut self, to: To, op: Vec<u8>, now: Time, timeout: u64) -> Ticket {
+        let (token, mailbox) = (self.random(), Rc::default());
+        self.waiting.retain(|_, it| it.strong_count() > 0);
+        self.waiting.insert(token, Rc::downgrade(&mailbox));
+        self.outgoing.push(Outgoing {
+            to,
+            token,
+            op,
+            timeout,
+        });
+        // The session's own error says more, so it gets time to come first.
+        let deadline = now.plus(timeout + timeout / 4);
+        Ticket { mailbox, deadline }
+    }
+
+    pub(crate) fn waits_for(&self, token: u64) -> bool {
+        self.waiting.contains_key(&token)
+    }
+
+    pub(crate) fn on_result(&mut self, token: u64, result: Result<Vec<u8>, String>) {
+        if let Some(mailbox) = self.waiting.remove(&token).and_then(|it| it.upgrade()) {
+            mailbox.set(Some(result));
+            self.has_news = true;
+        }
+    }
+}

@@ -1,0 +1,37 @@
+//! In a cluster: the checks of a command's slots before it is sent. The store checks them again where it
+//! executes the command, since this replica may be behind.
+
+use electrode_store::command::Command;
+use electrode_store::slot::slot_of;
+
+use super::Connection;
+use crate::service::NOT_JOINED;
+
+pub(super) const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
+
+impl Connection {
+    /// The slot of a command's keys, or its error. A group that has data and hasn't begun to join serves all keys.
+    pub(super) fn slot_for(
+        &self,
+        command: &Command,
+        words: &[&[u8]],
+    ) -> Result<Option<u16>, String> {
+        let (store, mut found) = (self.service.machine.store(), None);
+        if store.cluster().is_none() && !store.is_empty() {
+            return Ok(None);
+        }
+        command.try_each_routed(words, |key| {
+            let slot = slot_of(key);
+            (*found.get_or_insert(slot) == slot)
+                .then_some(())
+                .ok_or(CROSS_SLOT)
+        })?;
+        if found.is_some() && store.cluster().is_none() {
+            return Err(NOT_JOINED.to_owned());
+        }
+        match found.and_then(|slot| store.foreign(slot)) {
+            Some(moved) => Err(self.service.redirect(moved)),
+            None => Ok(found),
+        }
+    }
+}

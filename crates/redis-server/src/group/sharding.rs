@@ -1,0 +1,282 @@
+//! The Redis server's part in a cluster: it runs the [`Coordinator`] at the primary, holds requests for paused
+//! slots, and sends clients' CLUSTER commands to the group.
+
+use std::time::Duration;
+
+use electrode_driver::Local;
+use electrode_store::cluster::{Cluster, Node, Op, Phase, Ranges, Reply};
+use electrode_store::level;
+use electrode_store::slot::{Moved, PAUSED};
+use electrode_store::watch::Event;
+use electrode_vr::Time;
+
+use super::{Front, Transport};
+use crate::clients::Order;
+use crate::cluster::{Calls, Coordinator, Ticket, Times, To, Turn};
+use crate::request::Outcome;
+use crate::service::NOT_JOINED;
+
+#[derive(Debug)]
+pub(super) struct Sharding {
+    pub(super) calls: Calls,
+    coordinator: Option<Box<Coordinator>>,
+    /// The version of the cluster's state at the last poll, and the slots that the group owned.
+    version: u64,
+    owned: Option<Ranges>,
+    /// The connections whose requests wait for paused slots, and when they are sent again at the latest.
+    paused: Vec<u64>,
+    resume_at: Option<Time>,
+    commands: Vec<Command>,
+}
+
+/// A client's command that changes the cluster.
+#[derive(Debug)]
+struct Command {
+    id: u64,
+    ticket: Option<Ticket>,
+    /// The move that it has queued.
+    queued: Option<u64>,
+    awaits_end: bool,
+}
+
+impl Sharding {
+    pub(super) fn new(entropy: u64) -> Sharding {
+        Sharding {
+            calls: Calls::new(entropy),
+            coordinator: None,
+            version: 0,
+            owned: None,
+            paused: Vec::new(),
+            resume_at: None,
+            commands: Vec::new(),
+        }
+    }
+
+    /// Whether messages have to be passed on to other groups.
+    pub(super) fn relays(&self) -> bool {
+        self.coordinator.is_some()
+    }
+
+    pub(super) fn deadline(&self, now: Time, times: Times) -> Option<Time> {
+        let commands = (!self.commands.is_empty()).then(|| now.plus(times.retry()));
+        let coordinator = self.coordinator.as_ref().map(|it| it.deadline);
+        let at_once = self.calls.has_news.then_some(now);
+        [commands, coordinator, self.resume_at, at_once]
+            .into_iter()
+            .flatten()
+            .min()
+    }
+}
+
+impl Command {
+    /// Its outcome, once this replica's state shows it.
+    fn poll(&mut self, now: Time, cluster: Option<&Cluster>) -> Option<Result<(), String>> {
+        match Ticket::take(&mut self.ticket, now).map(|it| it.map(|it| Reply::decode(&it))) {
+            Some(Err(why)) => return Some(Err(format!("UNKNOWN {why}"))),
+            Some(Ok(Reply::Refused(error))) => return Some(Err(error)),
+            Some(Ok(Reply::Later(why))) => return Some(Err(format!("TRYAGAIN {why}"))),
+            Some(Ok(Reply::Queued(number))) => self.queued = Some(number),
+            Some(Ok(_)) => return Some(Ok(())),
+            None => {}
+        }
+        let number = self.queued?;
+        let queued = cluster?.moves.iter().find(|it| it.id >= number)?;
+        match queued.phase {
+            _ if !self.awaits_end => Some(Ok(())),
+            _ if queued.id > number => Some(Err("UNKNOWN the move is no longer listed".into())),
+            Phase::Done => Some(Ok(())),
+            Phase::Failed => Some(Err(format!("ERR {}", queued.message))),
+            Phase::Cancelled => Some(Err("ERR the move was cancelled".into())),
+            _ => None,
+        }
+    }
+}
+
+impl Front {
+    /// At the primary: what keeps the group from joining its cluster, or from reaching another group.
+    #[must_use]
+    pub fn cluster_problem(&self) -> Option<&str> {
+        self.sharding.coordinator.as_ref()?.problem.as_deref()
+    }
+
+    /// Follows the configuration and the state, before the connections work.
+    pub(super) fn follow_cluster(&mut self, sockets: &mut dyn Transport) {
+        let version = self.service.machine.store().cluster_version();
+        let has_changed = std::mem::replace(&mut self.sharding.version, version) != version;
+        if !has_changed && !self.service.is_in_cluster.get() {
+            return;
+        }
+        if let Some(groups) = sockets.groups() {
+            while let Some((token, result)) = groups.next_result() {
+                self.sharding.calls.on_result(token, result);
+            }
+            if let Some(plan) = groups.changed_plan() {
+                self.service.plan.replace(plan);
+            }
+        }
+        (self.service.is_in_cluster).set(version != 0 || self.service.plan.borrow().is_some());
+        if has_changed {
+            self.sharding.calls.has_news = true;
+            self.follow_slots();
+        }
+        let now = self.now();
+        if self
+            .sharding
+            .resume_at
+            .take_if(|at| has_changed || *at <= now)
+            .is_some()
+        {
+            std::mem::take(&mut self.sharding.paused)
+                .into_iter()
+                .for_each(|id| self.enqueue(id));
+        }
+    }
+
+    /// Clients that wait for a slot that has left are sent on.
+    fn follow_slots(&mut self) {
+        let owned = self
+            .service
+            .machine
+            .store()
+            .cluster()
+            .map(|it| it.map.slots_of(it.shard));
+        if std::mem::replace(&mut self.sharding.owned, owned) == self.sharding.owned {
+            return;
+        }
+        let clients: Vec<_> = {
+            let hub = &mut *self.service.hub.borrow_mut();
+            hub.tracking.invalidate_all(&hub.clients);
+            hub.clients.values().cloned().collect()
+        };
+        for client in clients {
+            if client.wants_element.get() {
+                client.tell(Order::Retry);
+            }
+            if let Some(slot) = self.slots.get_mut(&client.id).filter(|_| client.listens()) {
+                slot.connection.checks_channels = true;
+                self.wake(client.id);
+            }
+        }
+    }
+
+    pub(super) fn relay(&mut self, event: &Event) {
+        if let Some(coordinator) = &mut self.sharding.coordinator
+            && let Event::Published {
+                channel,
+                message,
+                is_shard: false,
+            } = event
+            && let Some(cluster) = self.service.machine.store().cluster()
+        {
+            coordinator.relay.push(cluster, channel, message);
+            self.sharding.calls.has_news = true;
+        }
+    }
+
+    /// Takes a request that the store has refused for its slot. False: it has another reason.
+    pub(super) fn on_redirect(&mut self, id: u64, error: &str) -> bool {
+        let is_late = self.is_late(id);
+        let error = match (Moved::parse(error), self.slots.get_mut(&id)) {
+            (Some(moved), _) => self.service.redirect(moved),
+            (None, Some(slot)) if error == PAUSED && !is_late => {
+                (slot.is_asking, slot.connection.request.index) = (true, None);
+                let later = self.now().plus(Times(self.timeout()).retry());
+                self.sharding.resume_at.get_or_insert(later);
+                self.sharding.paused.push(id);
+                return true;
+            }
+            _ if error == PAUSED && !self.service.has_joined() => NOT_JOINED.to_owned(),
+            _ => return false,
+        };
+        self.end(id, Outcome::Refused(&error));
+        true
+    }
+
+    pub(super) fn send_cluster_command(&mut self, id: u64, op: &Op<'_>, awaits_end: bool) {
+        let (now, timeout, calls) = (self.now(), self.timeout(), &mut self.sharding.calls);
+        let op = op.encode(calls.random(), *op == Op::Leave);
+        self.sharding.commands.push(Command {
+            id,
+            ticket: Some(calls.send(To::Own, op, now, timeout)),
+            queued: None,
+            awaits_end,
+        });
+    }
+
+    /// The group's replicas as its primary sees them, itself first.
+    fn nodes(&self) -> Vec<Node> {
+        let (topology, own) = (self.service.topology.borrow(), &self.service.settings.ports);
+        let all = own
+            .iter()
+            .map(|it| (&topology.own, it))
+            .chain(&topology.others);
+        let node = |(index, ports): (&u8, &electrode_redis_machine::settings::ports::Ports)| Node {
+            index: *index,
+            host: ports.data.host.clone(),
+            port: ports.data.port,
+            is_down: topology.is_down(*index),
+        };
+        all.map(node).collect()
+    }
+
+    /// Lets the commands and the coordinator go on, and sends their requests.
+    pub(super) fn coordinate(&mut self, replica: &Local<'_>, sockets: &mut dyn Transport) {
+        let (now, service) = (self.now(), self.service.clone());
+        let has_news = std::mem::take(&mut self.sharding.calls.has_news);
+        for mut command in std::mem::take(&mut self.sharding.commands) {
+            let done = command.poll(now, service.machine.store().cluster());
+            match &done {
+                Some(done) => self.end(
+                    command.id,
+                    done.as_ref()
+                        .map_or_else(|it| Outcome::Refused(it), |()| Outcome::DONE),
+                ),
+                None if self.slots.contains_key(&command.id) => {
+                    self.sharding.commands.push(command)
+                }
+                None => {}
+            }
+        }
+        let coordinates = service.is_in_cluster.get()
+            && self.standing.leads
+            && self.standing.level >= level::SETTINGS
+            && service.settings.has_port
+            && !service.is_out_of_service();
+        let kept = self.sharding.coordinator.take();
+        self.sharding.coordinator = coordinates.then(|| kept.unwrap_or_default());
+        if self
+            .sharding
+            .coordinator
+            .as_ref()
+            .is_some_and(|it| has_news || it.deadline <= now)
+        {
+            let nodes = self.nodes();
+            let mut turn = Turn {
+                now,
+                times: Times(self.timeout()),
+                store: &service.machine.store(),
+                calls: &mut self.sharding.calls,
+                workers: service.machine.workers(),
+                batch_bytes: service.settings.batch_bytes,
+            };
+            let coordinator = self.sharding.coordinator.as_mut().expect("it was checked");
+            coordinator.poll(&mut turn, service.plan.borrow().as_ref(), &nodes);
+        }
+        for call in std::mem::take(&mut self.sharding.calls.outgoing) {
+            let timeout = Duration::from_nanos(call.timeout);
+            match (call.to, sockets.groups()) {
+                (To::Own, _) => {
+                    self.link
+                        .submit(now, call.token, call.op, (now.plus(call.timeout), false))
+                }
+                (To::Shard(to), Some(groups)) => {
+                    groups.send(to, call.token, call.op, timeout, replica.admin_key)
+                }
+                (To::Shard(_), None) => {
+                    let why = "this replica was started without a `cluster` line: restart it";
+                    self.sharding.calls.on_result(call.token, Err(why.into()));
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,238 @@
+//! The sessions with the other groups of a cluster. A thread reads the configuration and resolves names, and smol's
+//! executor waits for the replies, so the event loop never waits.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::path::{Path, PathBuf};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use electrode_client::{Client, Options, RequestError};
+use electrode_config::Config;
+use electrode_store::cluster::{Op, Shard};
+use electrode_wire::ClientKey;
+use rustix::event::{EventfdFlags, eventfd};
+
+use crate::cluster::{Groups, Plan};
+
+/// How often the configuration is read.
+const READ_EVERY: Duration = Duration::from_secs(1);
+
+type Ended = (u64, Result<Vec<u8>, String>);
+
+#[derive(Debug)]
+struct Request {
+    to: Shard,
+    token: u64,
+    op: Vec<u8>,
+    timeout: Duration,
+    key: Option<ClientKey>,
+}
+
+/// A client, and what distinguishes its key.
+type Session = Arc<(Client, Option<(u32, bool)>)>;
+
+#[derive(Debug, Default)]
+struct State {
+    sessions: BTreeMap<Shard, Session>,
+    ended: Vec<Ended>,
+    plan: Option<Option<Plan>>,
+}
+
+#[derive(Debug)]
+struct Shared {
+    state: Mutex<State>,
+    /// Readable while the state has something for the event loop.
+    bell: OwnedFd,
+}
+
+#[derive(Debug)]
+pub(super) struct Sessions {
+    shared: Arc<Shared>,
+    /// For requests that need a new session.
+    connecting: Sender<Request>,
+    /// What was taken from the state, the next result last.
+    ended: Vec<Ended>,
+    plan: Option<Option<Plan>>,
+}
+
+impl Request {
+    fn key_id(&self) -> Option<(u32, bool)> {
+        self.key.as_ref().map(|key| (key.id(), key.encrypts()))
+    }
+}
+
+impl Shared {
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn tell(&self, change: impl FnOnce(&mut State)) {
+        change(&mut self.state());
+        let _ = rustix::io::write(&self.bell, &1_u64.to_ne_bytes());
+    }
+
+    fn session_for(&self, request: &Request) -> Option<Session> {
+        let known = self.state().sessions.get(&request.to).cloned();
+        known.filter(|it| it.1 == request.key_id())
+    }
+
+    fn submit(self: &Arc<Shared>, session: Session, request: Request) {
+        let Request {
+            to,
+            token,
+            op,
+            timeout,
+            ..
+        } = request;
+        let reply: smol::future::Boxed<_> = match Op::is_read(&op) {
+            true => Box::pin(session.0.read_within(op, timeout)),
+            false => Box::pin(session.0.request_within(op, timeout)),
+        };
+        let shared = Arc::clone(self);
+        let wait = async move {
+            let result = reply.await.map_err(explained);
+            shared.tell(|state| {
+                // The next session resolves the names again, and takes whichever group is there now.
+                if result.is_err()
+                    && state
+                        .sessions
+                        .get(&to)
+                        .is_some_and(|it| Arc::ptr_eq(it, &session))
+                {
+                    state.sessions.remove(&to);
+                }
+                state.ended.push((token, result));
+            });
+        };
+        smol::spawn(wait).detach();
+    }
+
+    fn connect(&self, config: Option<&Config>, request: &Request) -> Result<Session, String> {
+        let config = config.and_then(|it| it.of_shard(request.to));
+        let config = config.ok_or("the primary's configuration has no `shard` line for it")?;
+        let (addresses, _) = config.resolve_known().map_err(|it| it.to_string())?;
+        let options = Options {
+            key: request.key.clone(),
+            ..Options::new(addresses)
+        };
+        let client = Client::connect(options).map_err(|it| it.to_string())?;
+        let session = Arc::new((client, request.key_id()));
+        self.state()
+            .sessions
+            .insert(request.to, Arc::clone(&session));
+        Ok(session)
+    }
+
+    /// Runs until the server is dropped.
+    fn work(self: &Arc<Shared>, file: &Path, requests: &Receiver<Request>) {
+        let (mut config, mut error, mut read_at) = (None, None, Instant::now());
+        loop {
+            if read_at <= Instant::now() {
+                read_at = Instant::now() + READ_EVERY;
+                match Config::load(file) {
+                    Ok(new) if config.as_ref() != Some(&new) => {
+                        let plan = Some(new.cluster.as_ref().map(Plan::from));
+                        self.tell(|state| (state.plan, state.sessions) = (plan, BTreeMap::new()));
+                        config = Some(new);
+                    }
+                    Ok(_) => error = None,
+                    Err(new) if error.as_ref() != Some(&new) => {
+                        tracing::error!("{new}; the cluster's last configuration still applies");
+                        error = Some(new);
+                    }
+                    Err(_) => {}
+                }
+            }
+            match requests.recv_timeout(READ_EVERY) {
+                Ok(request) => match self
+                    .session_for(&request)
+                    .map_or_else(|| self.connect(config.as_ref(), &request), Ok)
+                {
+                    Ok(session) => self.submit(session, request),
+                    Err(why) => self.tell(|state| state.ended.push((request.token, Err(why)))),
+                },
+                Err(RecvTimeoutError::Timeout) => {}
+                Err(RecvTimeoutError::Disconnected) => return,
+            }
+        }
+    }
+}
+
+fn explained(error: RequestError) -> String {
+    match error {
+        RequestError::Forbidden => "it refuses this group's key: give all groups the same --group-key-file".into(),
+        RequestError::NotRead => "it doesn't run the store of 0.3.0 or later".into(),
+        RequestError::DeadlineUnknown { .. } | RequestError::NotSent { .. } | RequestError::Unavailable { .. } => {
+            "it doesn't reply: check that it has a quorum, the addresses of its `shard` line, and this group's key".into()
+        }
+        other => other.to_string(),
+    }
+}
+
+impl Sessions {
+    pub(super) fn start(file: PathBuf) -> io::Result<Sessions> {
+        let shared = Arc::new(Shared {
+            state: Mutex::default(),
+            bell: eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?,
+        });
+        let ((connecting, requests), own) = (channel(), Arc::clone(&shared));
+        let thread = std::thread::Builder::new().name("cluster".into());
+        thread.spawn(move || own.work(&file, &requests))?;
+        Ok(Sessions {
+            shared,
+            connecting,
+            ended: Vec::new(),
+            plan: None,
+        })
+    }
+
+    /// Its descriptor is readable.
+    pub(super) fn on_readable(&mut self) {
+        let _ = rustix::io::read(&self.shared.bell, &mut [0; 8]);
+        let mut state = self.shared.state();
+        self.ended.splice(..0, state.ended.drain(..).rev());
+        self.plan = state.plan.take().or(self.plan.take());
+    }
+}
+
+impl AsFd for Sessions {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.shared.bell.as_fd()
+    }
+}
+
+impl Groups for Sessions {
+    fn changed_plan(&mut self) -> Option<Option<Plan>> {
+        self.plan.take()
+    }
+
+    fn send(
+        &mut self,
+        to: Shard,
+        token: u64,
+        op: Vec<u8>,
+        timeout: Duration,
+        key: Option<&ClientKey>,
+    ) {
+        let key = key.cloned();
+        let request = Request {
+            to,
+            token,
+            op,
+            timeout,
+            key,
+        };
+        match self.shared.session_for(&request) {
+            Some(session) => self.shared.submit(session, request),
+            // The thread ends only with this sender.
+            None => drop(self.connecting.send(request)),
+        }
+    }
+
+    fn next_result(&mut self) -> Option<Ended> {
+        self.ended.pop()
+    }
+}
