@@ -4,15 +4,17 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{Duration, UNIX_EPOCH};
 
-use anyhow::bail;
+use anyhow::{Context as _, bail, ensure};
 use argh::FromArgs;
+use electrode::{ClientKey, Config};
 use electrode_client::MembershipError;
 use electrode_replica::saved::{self, Saved, SavedError};
 use electrode_vr::OpNumber;
 use indicatif::{BinaryBytes, HumanDuration};
 
-use crate::arguments::{Time, USAGE};
-use crate::member::{addresses_and_key, replica};
+use crate::arguments::{Time, USAGE, config_path};
+use crate::cluster::{self, Cluster};
+use crate::member::{addresses_and_key, known_addresses, replica};
 
 /// Save the state of a running group, or of a stopped replica, to a file.
 #[derive(FromArgs, Debug)]
@@ -30,7 +32,7 @@ use crate::member::{addresses_and_key, replica};
     error_code(3, "the group doesn't answer")
 )]
 pub(crate) struct Backup {
-    /// the file to write
+    /// the file to write; with --cluster, a new directory
     #[argh(option, long = "output")]
     out: PathBuf,
 
@@ -42,6 +44,10 @@ pub(crate) struct Backup {
     /// otherwise none)
     #[argh(option)]
     group_key_file: Option<PathBuf>,
+
+    /// save every group of the configuration's cluster, as shard-N.backup; each file is of a moment of its own
+    #[argh(switch)]
+    cluster: bool,
 
     /// index of the replica to read from, even without a quorum (default: an up-to-date backup)
     #[argh(option)]
@@ -61,16 +67,27 @@ pub(crate) struct Backup {
 }
 
 pub(crate) fn back_up(arguments: &Backup) -> ExitCode {
-    match save(arguments) {
-        Ok(saved) => {
-            println!("{}: {}", arguments.out.display(), describe(&saved));
+    let saved = match arguments.cluster {
+        true => save_cluster(arguments),
+        false => save(arguments).map(|saved| vec![(arguments.out.clone(), saved)]),
+    };
+    match saved {
+        Ok(files) => {
+            (files.iter())
+                .for_each(|(file, saved)| println!("{}: {}", file.display(), describe(saved)));
             ExitCode::SUCCESS
         }
         Err(error) => {
             eprintln!("electrode backup: {error:#}");
-            error
-                .downcast_ref()
-                .map_or(ExitCode::from(USAGE), exit_code)
+            let code = error.downcast_ref().map(exit_code);
+            let of_file = || {
+                error
+                    .is::<std::io::Error>()
+                    .then_some(ExitCode::FAILURE)
+                    .filter(|_| arguments.cluster)
+            };
+            (code.or_else(|| cluster::exit_code(&error)).or_else(of_file))
+                .unwrap_or(ExitCode::from(USAGE))
         }
     }
 }
@@ -108,6 +125,60 @@ fn save(arguments: &Backup) -> anyhow::Result<Saved> {
     };
     bar.finish_and_clear();
     Ok(saved?)
+}
+
+/// The directory gets its name only when it has every slot, in exactly one file.
+fn save_cluster(arguments: &Backup) -> anyhow::Result<Vec<(PathBuf, Saved)>> {
+    let (out, timeout) = (&arguments.out, arguments.timeout.0);
+    if arguments.state_dir.is_some() || arguments.replica.is_some() || arguments.before_op.is_some()
+    {
+        bail!("--cluster takes neither --replica nor --state-dir");
+    }
+    ensure!(
+        !out.exists(),
+        "{} exists: name a new directory",
+        out.display()
+    );
+    let (_, key) = addresses_and_key(
+        arguments.config.clone(),
+        arguments.group_key_file.as_deref(),
+    )?;
+    let config = Config::load(config_path(arguments.config.clone()))?;
+    let cluster = Cluster::connect(&config, ClientKey::of_group(key.key).as_ref(), timeout)?;
+    let parent = out
+        .parent()
+        .filter(|it| !it.as_os_str().is_empty())
+        .unwrap_or(".".as_ref());
+    let writing = || format!("writing {}", out.display());
+    let directory = tempfile::TempDir::with_prefix_in(".backup-", parent).with_context(writing)?;
+    let mut files = Vec::new();
+    for (shard, (config, _)) in &cluster.groups {
+        let (name, bar) = (
+            format!("shard-{shard}.backup"),
+            crate::progress::bar("saving", 0),
+        );
+        let progress = |done, total| {
+            bar.set_length(total);
+            bar.set_position(done);
+        };
+        let saved = saved::save(
+            &known_addresses(config)?,
+            key,
+            None,
+            &directory.path().join(&name),
+            timeout,
+            progress,
+        );
+        bar.finish_and_clear();
+        files.push((
+            out.join(name),
+            saved.with_context(|| format!("shard {shard}"))?,
+        ));
+    }
+    cluster.confirm()?;
+    let renamed = std::fs::rename(directory.path(), out);
+    (renamed.and_then(|()| std::fs::File::open(parent)?.sync_all())).with_context(writing)?;
+    Ok(files)
 }
 
 pub(crate) fn describe(saved: &Saved) -> String {

@@ -46,6 +46,12 @@ pub(crate) fn run(arguments: Check) -> ExitCode {
     if config.encrypt {
         text.push_str("Messages are encrypted: replicas and clients need keys.\n");
     }
+    if let Some(cluster) = &config.cluster {
+        let (own, name, count) = (cluster.own, &cluster.name, cluster.shards.len());
+        text.push_str(&format!(
+            "It is shard {own} of the cluster {name}. Shards in all: {count}.\n"
+        ));
+    }
     // A reader that has closed the pipe is no error.
     let _ = std::io::stdout().write_all(text.as_bytes());
     ExitCode::SUCCESS

@@ -138,13 +138,11 @@ fn ask(arguments: &Client, printer: &Printer) -> Result<ExitCode, (Problem, bool
     smol::block_on(async {
         match &question {
             Question::One(op) => {
-                let asked = op.encode();
-                let result = if writes {
-                    client.request(asked).await
-                } else {
-                    client.read(asked).await
-                };
-                let result = result.map_err(|error| (Problem::of(error), writes))?;
+                let op = op.of_store();
+                let result = Store::new(client.clone())
+                    .execute(op.key(), &op.encode(), !writes)
+                    .await;
+                let result = result.map_err(|error| (problem_of(error), writes))?;
                 let answer =
                     Answer::read(&result).map_err(|words| (Problem::Application(words), writes))?;
                 Ok(printer.answer(&answer))
@@ -165,10 +163,15 @@ fn ask(arguments: &Client, printer: &Printer) -> Result<ExitCode, (Problem, bool
 
 /// Takes numbers of a sequence.
 async fn take(client: &Session, sequence: &[u8], count: u32) -> Result<Answer, Problem> {
-    match Store::new(client.clone()).take(sequence, count).await {
-        Ok(taken) => Ok(Answer::Taken(*taken.start(), *taken.end())),
-        Err(StoreError::Request(error)) => Err(Problem::of(error)),
-        Err(error) => Err(Problem::Application(error.to_string())),
+    let taken = Store::new(client.clone()).take(sequence, count).await;
+    let taken = taken.map_err(problem_of)?;
+    Ok(Answer::Taken(*taken.start(), *taken.end()))
+}
+
+fn problem_of(error: StoreError) -> Problem {
+    match error {
+        StoreError::Request(error) => Problem::of(error),
+        error => Problem::Application(error.to_string()),
     }
 }
 

@@ -8,6 +8,7 @@ mod banner;
 mod data_dir;
 mod forward;
 mod relay;
+mod shards;
 mod signals;
 mod supervisor;
 
@@ -23,6 +24,7 @@ use electrode_local::{Group, Host, Lab, Launch, is_root};
 use crate::arguments::USAGE;
 use data_dir::DataDir;
 use forward::{Ports, Routes, Service};
+use shards::Shards;
 use signals::Signals;
 use supervisor::Supervisor;
 
@@ -48,6 +50,11 @@ pub(crate) struct Dev {
     #[argh(switch)]
     accelerate: bool,
 
+    /// run a Redis Cluster of so many groups, 1 to 16; each further group takes three more ports (default: the data
+    /// directory's, or no cluster)
+    #[argh(option)]
+    shards: Option<u16>,
+
     /// the group's Redis port; the next three ports are those of the replicas. 0 picks free ports (default: 6379)
     #[argh(option, default = "6379")]
     resp_port: u16,
@@ -69,16 +76,37 @@ pub(crate) fn run(arguments: &Dev) -> ExitCode {
     }
 }
 
-fn check(arguments: &Dev) -> Result<()> {
+fn check_ports(arguments: &Dev, replicas: usize) -> Result<()> {
     let (resp, http) = (arguments.resp_port, arguments.http_port);
+    let (next, all) = match replicas {
+        REPLICAS => ("three".to_owned(), "four".to_owned()),
+        _ => (replicas.to_string(), (replicas + 1).to_string()),
+    };
     for (flag, port) in [("--resp-port", resp), ("--http-port", http)] {
-        if usize::from(u16::MAX - port) < REPLICAS {
-            bail!("{flag} {port}: expected at most 65532, since the replicas take the next three");
+        let most = usize::from(u16::MAX) - replicas;
+        if usize::from(port) > most {
+            bail!(
+                "{flag} {port}: expected at most {most}, since the replicas take the next {next}"
+            );
         }
     }
-    if resp != 0 && http != 0 && usize::from(resp.abs_diff(http)) <= REPLICAS {
-        bail!("--resp-port {resp} and --http-port {http} overlap: each takes four ports");
+    if resp != 0 && http != 0 && usize::from(resp.abs_diff(http)) <= replicas {
+        bail!("--resp-port {resp} and --http-port {http} overlap: each takes {all} ports");
     }
+    Ok(())
+}
+
+fn check(arguments: &Dev) -> Result<()> {
+    if let Some(count) = arguments
+        .shards
+        .filter(|it| !(1..=shards::MOST).contains(it))
+    {
+        bail!("--shards {count}: expected 1 to {}", shards::MOST);
+    }
+    check_ports(
+        arguments,
+        REPLICAS * usize::from(arguments.shards.unwrap_or(1)),
+    )?;
     if arguments.accelerate && !is_root() {
         bail!(
             "--accelerate needs root, to create network namespaces and load eBPF programs: run it \
@@ -90,10 +118,18 @@ fn check(arguments: &Dev) -> Result<()> {
 
 fn serve(arguments: &Dev) -> Result<()> {
     let mut signals = Signals::new()?;
-    let resp = Ports::bind(Service::Resp, arguments.resp_port)?;
-    let http = Ports::bind(Service::Http, arguments.http_port)?;
     let data_dir = arguments.data_dir.as_deref().map(DataDir::open);
     let data_dir = data_dir.transpose()?;
+    let config = data_dir
+        .as_ref()
+        .map(DataDir::config)
+        .transpose()?
+        .flatten();
+    let shards = Shards::new(arguments.shards, config.as_ref())?;
+    let replicas = REPLICAS * shards.as_ref().map_or(1, Shards::count);
+    check_ports(arguments, replicas)?;
+    let resp = Ports::bind(Service::Resp, arguments.resp_port, replicas)?;
+    let http = Ports::bind(Service::Http, arguments.http_port, replicas)?;
     let earlier = data_dir.as_ref().map(|it| it.address(arguments.accelerate));
     let lab = match earlier.transpose()?.flatten() {
         _ if arguments.accelerate => Lab::new("dev").context("creating network namespaces")?,
@@ -105,33 +141,63 @@ fn serve(arguments: &Dev) -> Result<()> {
     let binary = std::env::current_exe().context("finding this binary")?;
     let launch = Launch::new(binary).with(&["--durability", "disk"]);
     let launch = launch.accelerate(if arguments.accelerate { "all" } else { "none" });
-    let (hosts, client) = (lab.replica_hosts(REPLICAS)?, lab.host("client")?);
-    let mut group = Group::new(directory, &hosts, &client, false, &launch)?;
-    for (replica, host) in hosts.iter().enumerate() {
-        let [resp, http] = [&resp, &http].map(|ports| listens_at(host, ports.group()).to_string());
-        *group.launch_mut(replica) = launch.clone().with(&["--resp", &resp, "--http", &http]);
+    // Addresses follow from this order, and a data directory keeps them.
+    let (mut hosts, client) = (lab.replica_hosts(REPLICAS)?, lab.host("client")?);
+    for replica in REPLICAS..replicas {
+        hosts.push(lab.host(&format!("r{replica}"))?);
     }
+    let mut groups = Vec::new();
+    for (shard, hosts) in hosts.chunks(REPLICAS).enumerate() {
+        let mut group = Group::new(
+            &shards::directory(directory, shard),
+            hosts,
+            &client,
+            false,
+            &launch,
+        )?;
+        for (replica, host) in hosts.iter().enumerate() {
+            let announced = format!(
+                "--resp-announce=127.0.0.1:{}",
+                resp.of(shard * REPLICAS + replica)
+            );
+            let [resp, http] =
+                [&resp, &http].map(|ports| listens_at(host, ports.group()).to_string());
+            *group.launch_mut(replica) = launch.clone().with(&["--resp", &resp, "--http", &http]);
+            (group.launch_mut(replica).arguments).extend(shards.as_ref().map(|_| announced));
+        }
+        groups.push(group);
+    }
+    shards.iter().try_for_each(|it| it.configure(&groups))?;
     let routes = Arc::new(Routes::new(hosts));
     resp.forward(&routes)?;
     http.forward(&routes)?;
 
-    let mut supervisor = Supervisor::start(group, routes)?;
+    let start = |(shard, group)| {
+        Supervisor::start(group, shards.as_ref().map(|_| shard), Arc::clone(&routes))
+    };
+    let mut supervisors = groups
+        .into_iter()
+        .enumerate()
+        .map(start)
+        .collect::<Result<Vec<_>>>()?;
     let mut announced = false;
-    while !signals.ask_to_stop(supervisor.group())? {
-        supervisor.step()?;
-        if !announced && let Some(primary) = supervisor.primary() {
+    while !signals.ask_to_stop(&supervisors)? {
+        std::thread::sleep(supervisor::POLL);
+        supervisors.iter_mut().try_for_each(Supervisor::step)?;
+        let ready = supervisors
+            .iter()
+            .map(|it| Some((it.group(), it.primary()?)));
+        if let Some(groups) = ready.collect::<Option<Vec<_>>>().filter(|_| !announced) {
             announced = true;
-            let kept = data_dir.is_some();
             say(&banner::text(
-                supervisor.group(),
-                primary,
-                &resp,
-                &http,
-                kept,
+                &groups,
+                shards.is_some(),
+                (&resp, &http),
+                data_dir.is_some(),
             ));
         }
     }
-    drop(supervisor);
+    drop(supervisors);
     drop(lab);
     say(&match data_dir {
         Some(kept) => format!("\nStopped. The data is in {}.", kept.path().display()),

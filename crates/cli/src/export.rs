@@ -1,19 +1,22 @@
 //! `electrode export`: the store of a running group as an RDB file (docs/operating/import-export.md).
 
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use argh::FromArgs;
+use electrode::{ClientKey, Config};
+use electrode_client::GroupKey;
 use electrode_replica::saved::SnapshotReader;
 use electrode_store::rdb;
-use electrode_vr::OpNumber;
 use indicatif::HumanCount;
 use tempfile::NamedTempFile;
 
-use crate::arguments::{Time, USAGE};
-use crate::member::addresses_and_key;
+use crate::arguments::{Time, USAGE, config_path};
+use crate::cluster::{self, Cluster};
+use crate::member::{addresses_and_key, known_addresses};
 use crate::{backup, progress};
 
 /// Write the store of a running group to an RDB file, which Redis 7.0 and later load.
@@ -22,7 +25,8 @@ use crate::{backup, progress};
     subcommand,
     name = "export",
     note = "The file is one consistent snapshot, with everything that was acknowledged before the \
-            command started. The group keeps serving. Only the file's owner can read it.",
+            command started. The group keeps serving. Only the file's owner can read it. In a cluster it \
+            has one such snapshot of each group.",
     error_code(
         1,
         "the file can't be written, or the group is not a store: nothing was saved"
@@ -56,53 +60,114 @@ pub(crate) struct Export {
 pub(crate) fn run(arguments: &Export) -> ExitCode {
     let fail = |error: anyhow::Error, otherwise| {
         eprintln!("electrode export: {error:#}");
-        error.downcast_ref().map_or(otherwise, backup::exit_code)
+        let code = error.downcast_ref().map(backup::exit_code);
+        code.or_else(|| cluster::exit_code(&error))
+            .unwrap_or(otherwise)
     };
-    let key_file = arguments.group_key_file.as_deref();
-    let (addresses, key) = match addresses_and_key(arguments.config.clone(), key_file) {
+    let found = addresses_and_key(
+        arguments.config.clone(),
+        arguments.group_key_file.as_deref(),
+    )
+    .and_then(|found| Ok((found, Config::load(config_path(arguments.config.clone()))?)));
+    let ((addresses, key), config) = match found {
         Ok(found) => found,
         Err(error) => return fail(error, ExitCode::from(USAGE)),
     };
-    let reader = SnapshotReader::begin(&addresses, key, arguments.timeout.0);
-    match reader
-        .map_err(Into::into)
-        .and_then(|it| write(it, &arguments.output, arguments.valkey))
-    {
-        Ok((keys, op)) => {
-            let path = arguments.output.display();
-            println!("{path}: {} keys, as of op {op}", HumanCount(keys));
+    let written = match config.cluster {
+        Some(_) => arguments.write_cluster(&config, key),
+        None => arguments.write_group(&addresses, key),
+    };
+    match written {
+        Ok((keys, moment)) => {
+            println!(
+                "{}: {} keys, {moment}",
+                arguments.output.display(),
+                HumanCount(keys)
+            );
             ExitCode::SUCCESS
         }
         Err(error) => fail(error, ExitCode::FAILURE),
     }
 }
 
-/// Returns the number of keys, and the last op.
-fn write(
-    mut reader: SnapshotReader,
-    path: &Path,
-    for_valkey: bool,
-) -> anyhow::Result<(u64, OpNumber)> {
-    let app = reader.app();
-    ensure!(
-        app == "kv",
-        "the group runs the application {app:?}, not the store"
-    );
-    let writing = || format!("writing {}", path.display());
-    let keys = write_whole(path, |file| {
-        let export = match for_valkey {
-            true => rdb::Export::begin_for_valkey(file),
-            false => rdb::Export::begin(file),
-        };
-        let mut export = export.with_context(writing)?;
+impl Export {
+    fn writing(&self) -> String {
+        format!("writing {}", self.output.display())
+    }
+
+    /// Has `fill` give the file its snapshots. Returns the number of keys.
+    fn write(
+        &self,
+        fill: impl FnOnce(&mut rdb::Export<'_>) -> anyhow::Result<()>,
+    ) -> anyhow::Result<u64> {
+        write_whole(&self.output, |file| {
+            let export = match self.valkey {
+                true => rdb::Export::begin_for_valkey(file),
+                false => rdb::Export::begin(file),
+            };
+            let mut export = export.with_context(|| self.writing())?;
+            fill(&mut export)?;
+            export.finish().with_context(|| self.writing())
+        })
+    }
+
+    fn read(&self, addresses: &[SocketAddr], key: GroupKey) -> anyhow::Result<SnapshotReader> {
+        let reader = SnapshotReader::begin(addresses, key, self.timeout.0)?;
+        let app = reader.app();
+        ensure!(
+            app == "kv",
+            "the group runs the application {app:?}, not the store"
+        );
+        Ok(reader)
+    }
+
+    fn copy(
+        &self,
+        reader: &mut SnapshotReader,
+        export: &mut rdb::Export<'_>,
+    ) -> anyhow::Result<()> {
         let bar = progress::bar("exporting", reader.bytes());
         while let Some(chunk) = reader.next_chunk()? {
-            export.add(&chunk).with_context(writing)?;
+            export.add(&chunk).with_context(|| self.writing())?;
             bar.inc(chunk.len() as u64);
         }
-        export.finish().with_context(writing)
-    })?;
-    Ok((keys, reader.op()))
+        Ok(())
+    }
+
+    /// Returns the number of keys, and their moment.
+    fn write_group(
+        &self,
+        addresses: &[SocketAddr],
+        key: GroupKey,
+    ) -> anyhow::Result<(u64, String)> {
+        let mut reader = self.read(addresses, key)?;
+        let keys = self.write(|export| self.copy(&mut reader, export))?;
+        Ok((keys, format!("as of op {}", reader.op())))
+    }
+
+    fn write_cluster(&self, config: &Config, key: GroupKey) -> anyhow::Result<(u64, String)> {
+        let cluster = Cluster::connect(
+            config,
+            ClientKey::of_group(key.key).as_ref(),
+            self.timeout.0,
+        )?;
+        let keys = self.write(|export| {
+            for (shard, (config, _)) in &cluster.groups {
+                export.begin_group(cluster.map.slots_of(*shard))?;
+                let reader = self.read(&known_addresses(config)?, key);
+                (reader.and_then(|mut it| self.copy(&mut it, export)))
+                    .with_context(|| format!("shard {shard}"))?;
+            }
+            cluster.confirm()
+        })?;
+        Ok((
+            keys,
+            format!(
+                "from {} shards, each as of a moment of its own",
+                cluster.groups.len()
+            ),
+        ))
+    }
 }
 
 /// Has `write` fill a file, which gets its name only when it is whole and durable.

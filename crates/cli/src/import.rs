@@ -6,11 +6,13 @@ mod connection;
 mod cut_over;
 mod follow;
 mod link;
+mod nodes;
 mod position;
 mod server;
 mod spool;
 mod target;
 mod writer;
+mod writers;
 
 use std::fs::File;
 use std::io::{BufReader, Read, Seek as _};
@@ -21,18 +23,22 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use argh::FromArgs;
-use electrode::{Client, RequestError};
+use electrode::{Config, RequestError};
 use electrode_redis_server::net::tls::TlsClient;
 use electrode_replica::saved::now;
+use electrode_store::cluster::Ranges;
 use electrode_store::rdb::{self, Restore, Summary};
+use electrode_store::slot::slot_of;
 use indicatif::HumanCount;
 
-use crate::arguments::{Time, USAGE};
-use crate::connect::connect;
+use crate::arguments::{Time, USAGE, config_path};
+use crate::cluster::Cluster;
+use crate::connect::{connect, key_for};
 use crate::progress;
 use connection::Connection;
 use server::Server;
-use writer::{Mode, Writer};
+use writer::Mode;
+use writers::{Destination, Writers};
 
 /// Copy the keys of an RDB file, an AOF or a running Redis into a running group.
 #[derive(FromArgs, Debug)]
@@ -75,6 +81,10 @@ pub(crate) struct Import {
     /// add only the keys that the group lacks, and leave its own as they are
     #[argh(switch)]
     only_missing: bool,
+
+    /// the URL is a node of a Redis Cluster: import the keys of all its masters
+    #[argh(switch)]
+    cluster: bool,
 
     /// replicate from the server into an empty group until the cut-over; other clients can only read
     #[argh(switch)]
@@ -136,6 +146,9 @@ impl From<anyhow::Error> for Failure {
     }
 }
 
+/// An RDB file with its name. Of a cluster's master, only the keys in its slots count.
+type Part = (String, File, Option<Ranges>);
+
 /// A server, and how it is reached.
 struct Source {
     server: Server,
@@ -196,8 +209,30 @@ impl Import {
             _ if self.stop_following => Ok(cut_over::stop_following(&connect()?)?),
             Some(source) if self.cut_over => cut_over::run(&source, &connect()?),
             Some(source) if self.follow => follow::run(self, &source, connect()?),
-            source => self.copy(source, (!self.check).then(connect).transpose()?),
+            source => self.copy(
+                source,
+                (!self.check)
+                    .then(|| self.destination(connect))
+                    .transpose()?,
+            ),
         }
+    }
+
+    fn destination(
+        &self,
+        connect: impl Fn() -> Result<electrode::Client, Failure>,
+    ) -> Result<Destination, Failure> {
+        let config = Config::load(config_path(self.config.clone()))
+            .map_err(|it| Failure::Usage(it.into()))?;
+        if config.cluster.is_none() {
+            return connect().map(Destination::Group);
+        }
+        let key = key_for(&config, self.client_key_file.as_ref()).map_err(Failure::Usage)?;
+        Ok(Destination::Cluster(Cluster::connect(
+            &config,
+            key.as_ref(),
+            self.timeout.0,
+        )?))
     }
 
     /// Checks that the options fit together. Returns the source, if it is a server.
@@ -226,6 +261,10 @@ impl Import {
         ensure!(
             !replicates || server.as_ref().is_some_and(|it| it.database.is_none()),
             "--follow and --cut-over take all databases of a server: expected redis[s]://[user:password@]host[:port]"
+        );
+        ensure!(
+            !self.cluster || server.is_some() && !replicates,
+            "--cluster takes the URL of a node, and copies one moment of each master: it can't follow"
         );
         let has_tls = server.as_ref().is_some_and(|it| it.has_tls);
         ensure!(
@@ -260,47 +299,79 @@ impl Import {
         }
     }
 
-    /// Imports the data of one moment; without a client it only checks it.
-    fn copy(&self, source: Option<Source>, client: Option<Client>) -> Result<(), Failure> {
+    /// Opens and checks the source's files. Each has its name, and the slots that count of it.
+    fn check_all(
+        &self,
+        source: Option<&Source>,
+        import: rdb::Import<'_>,
+    ) -> Result<(Vec<Part>, Summary)> {
+        let name = source.map_or_else(
+            || self.source.clone().unwrap_or_default(),
+            |it| it.server.to_string(),
+        );
+        let (parts, mut summary) = match source.filter(|_| self.cluster) {
+            Some(source) => (nodes::download(source).context(name)?, Summary::default()),
+            None => {
+                let (file, notes) = self.open(source, name.as_ref()).context(name.clone())?;
+                let summary = Summary {
+                    skipped: notes.skipped,
+                    is_cluster_node: notes.is_cluster_node,
+                    ..Summary::default()
+                };
+                (vec![(name, file, None)], summary)
+            }
+        };
+        for (name, file, _) in &parts {
+            summary.add(read_file(import, file, "checking", |_| Ok(())).context(name.clone())?);
+        }
+        summary.is_cluster_node &= !self.cluster;
+        Ok((parts, summary))
+    }
+
+    /// Imports the data of one moment; without a destination it only checks it.
+    fn copy(
+        &self,
+        source: Option<Source>,
+        destination: Option<Destination>,
+    ) -> Result<(), Failure> {
         let mode = match (self.replace, self.only_missing) {
             (true, _) => Mode::Replace,
             (_, true) => Mode::OnlyMissing,
             _ => Mode::Fresh,
         };
-        let writer = client.map(|it| Writer::new(it, mode.clone()));
+        let writers = destination.map(|it| Writers::new(it, &mode));
         // Asked first, so that a group that is down shows before a long download.
-        let occupied = writer
+        let occupied = writers
             .as_ref()
-            .map(Writer::occupied_databases)
+            .map(Writers::occupied_databases)
             .transpose()?;
-        let name = match &source {
-            Some(source) => source.server.to_string(),
-            None => self.source.clone().unwrap_or_default(),
-        };
-        let (file, notes) = (self.open(source.as_ref(), name.as_ref())).context(name.clone())?;
         let import = rdb::Import {
             now: now().0,
-            database: source.and_then(|it| it.server.database),
+            database: source.as_ref().and_then(|it| it.server.database),
             drops_field_ttls: self.drop_field_ttls,
             ..self.unexpired()
         };
-        let mut summary = read_file(import, &file, "checking", |_| Ok(())).context(name)?;
-        summary.skipped.extend(notes.skipped);
-        summary.is_cluster_node |= notes.is_cluster_node;
-        let Some((mut writer, occupied)) = writer.zip(occupied) else {
+        let (parts, summary) = self.check_all(source.as_ref(), import)?;
+        let Some((mut writers, occupied)) = writers.zip(occupied) else {
             report(&summary, "can import");
             return Ok(());
         };
+        writers.check(&summary)?;
         let conflict = (occupied.into_iter()).find(|it| summary.keys[usize::from(*it)] > 0);
         if let (Some(database), Mode::Fresh) = (conflict, &mode) {
             let remedy =
                 "--replace overwrites keys of the same name, and --only-missing keeps them";
             return Err(anyhow!("database {database} of the group is not empty; {remedy}").into());
         }
-        let kept = (writer.load(&summary.libraries))
-            .and_then(|()| read_file(import, &file, "importing", |restore| writer.add(&restore)))
-            .and_then(|_| writer.finish())
-            .map_err(Failure::Midway)?;
+        writers.load(&summary.libraries).map_err(Failure::Midway)?;
+        for (_, file, slots) in &parts {
+            let write = |restore: Restore<'_>| match slots {
+                Some(slots) if !slots.contains(slot_of(restore.key)) => Ok(()),
+                _ => writers.add(&restore),
+            };
+            read_file(import, file, "importing", write).map_err(Failure::Midway)?;
+        }
+        let kept = writers.finish().map_err(Failure::Midway)?;
         report(
             &summary,
             if self.only_missing {
@@ -375,7 +446,7 @@ fn report(summary: &Summary, action: &str) {
         ),
         (
             summary.is_cluster_node,
-            "this is one node of a Redis Cluster, and lacks the keys of the others",
+            "this is one node of a Redis Cluster, and lacks the keys of the others; --cluster with a node's URL imports all",
         ),
     ] {
         if is_part {

@@ -7,6 +7,7 @@ mod backup;
 mod bench;
 mod check;
 mod client;
+mod cluster;
 mod completions;
 mod connect;
 mod demo;

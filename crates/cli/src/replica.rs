@@ -3,6 +3,7 @@
 #[cfg(feature = "mimalloc")]
 mod allocator;
 mod app;
+mod cluster;
 mod flags;
 pub(crate) mod key;
 mod log;
@@ -123,7 +124,7 @@ pub(crate) struct Replica {
     resp_master_name: Option<String>,
 
     /// report the primary as the only master to Redis clients, and the backups as its replicas, which still take
-    /// writes (default: every replica reports itself as a master)
+    /// writes (default: every replica reports itself as a master, except in a cluster)
     #[argh(switch)]
     resp_roles: bool,
 
@@ -267,7 +268,11 @@ pub(crate) fn run(arguments: Replica) -> ExitCode {
         checked.replicas[usize::from(arguments.index)],
         Reloads::default(),
     );
-    let start = |front: resp::Front| front.start(own, store.clone(), reloads.clone());
+    let file = config_path(arguments.config.clone());
+    let start = |front: resp::Front| {
+        let front = front.in_cluster(checked.config.cluster.as_ref(), file);
+        front.start(own, store.clone(), reloads.clone())
+    };
     let server = match front.map(start).transpose() {
         Ok(server) => server,
         Err(error) => {
@@ -346,6 +351,11 @@ impl Checked {
                 config.replicas.len()
             ),
         }
+        if config.cluster.is_some() && arguments.resp.is_none() {
+            bail!(
+                "the configuration has a `cluster` line, which needs --resp: the Redis port speaks to the other groups"
+            );
+        }
         if arguments.quota_mib.is_some() && arguments.app != App::Kv {
             bail!("--quota-mib needs --app kv");
         }
@@ -377,7 +387,11 @@ impl Checked {
         let keys = key::group_keys(arguments.group_key_file.as_deref(), credentials)?;
         // The library decides whether the replica can start without some name.
         let replicas = config.resolve_known()?.0;
-        sentinel::check_family(arguments, replicas[usize::from(index)])?;
+        sentinel::check_family(
+            arguments,
+            config.cluster.is_some(),
+            replicas[usize::from(index)],
+        )?;
         Ok(Checked {
             // A credential that says `none` has no key to read.
             key_file: key::key_file(arguments.group_key_file.clone(), credentials)

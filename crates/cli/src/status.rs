@@ -1,5 +1,6 @@
 //! `electrode status`: shows the replicas of a group.
 
+mod cluster;
 mod table;
 
 use std::io::{ErrorKind, IsTerminal, Write};
@@ -23,6 +24,7 @@ const WATCH_EVERY: Duration = Duration::from_secs(1);
 #[argh(
     subcommand,
     name = "status",
+    note = "In a cluster a line for each shard follows. The exit code is that of the configuration's own group.",
     error_code(2, "the command line or the configuration is wrong"),
     error_code(3, "no quorum is normal with one primary"),
     error_code(5, "the group serves, but the replicas' states have diverged")
@@ -72,10 +74,17 @@ fn show(arguments: &Status, patience: Duration) -> anyhow::Result<(Health, bool)
     let addresses = crate::member::known_addresses(&config)?;
     let answers = query::ask_group(&addresses, patience)?;
     let health = Health::of(&answers);
+    let groups = cluster::ask(&config, &answers, patience);
+    let name = config.cluster.as_ref().map(|it| &it.name);
     let text = if arguments.json {
-        as_json(&answers, &health)
+        as_json(
+            &answers,
+            &health,
+            name.map(|it| cluster::as_json(it, &groups)),
+        )
     } else {
-        table::render(&answers, &health)
+        let others = name.map(|it| cluster::render(it, &groups));
+        table::render(&answers, &health) + &others.unwrap_or_default()
     };
     let mut out = std::io::stdout().lock();
     let mut page = format!("{}\n", text.trim_end());
@@ -92,15 +101,18 @@ fn show(arguments: &Status, patience: Duration) -> anyhow::Result<(Health, bool)
     }
 }
 
-fn as_json(answers: &[Answer], health: &Health) -> String {
+fn as_json(answers: &[Answer], health: &Health, cluster: Option<serde_json::Value>) -> String {
     let replicas: Vec<serde_json::Value> =
         answers.iter().map(|answer| row(answer, health)).collect();
-    let summary = serde_json::json!({
+    let mut summary = serde_json::json!({
         "healthy": health.is_healthy() && !health.has_diverged(),
         "diverged": health.has_diverged(),
         "summary": health.to_string(),
         "replicas": replicas,
     });
+    if let Some(cluster) = cluster {
+        summary["cluster"] = cluster;
+    }
     summary.to_string()
 }
 
@@ -144,7 +156,7 @@ mod tests {
             Answer::new(0, "a:1", Ok(report)),
             Answer::new(1, "b:1", Err("no answer".into())),
         ];
-        let text = as_json(&answers, &Health::of(&answers));
+        let text = as_json(&answers, &Health::of(&answers), None);
         let value: serde_json::Value = serde_json::from_str(&text).unwrap();
         assert_eq!(value["healthy"], false);
         assert_eq!(

@@ -9,6 +9,7 @@ use electrode_client::encryption::encrypting;
 use electrode_client::{ClientKey, Options, Resolver};
 use electrode_config::Config;
 
+use crate::store::routing::Cluster;
 use crate::{ConnectError, OpNumber, RequestError};
 
 /// A client of one group, for async programs with any runtime. Clones share the session and its
@@ -19,7 +20,9 @@ use crate::{ConnectError, OpNumber, RequestError};
 #[derive(Clone, Debug)]
 pub struct Client {
     inner: electrode_client::Client,
-    deadline: Duration,
+    pub(crate) deadline: Duration,
+    /// For the store, which routes keys.
+    pub(crate) cluster: Option<Arc<Cluster>>,
 }
 
 impl Client {
@@ -42,6 +45,17 @@ impl Client {
     }
 
     fn with_key(config: &Config, key: Option<ClientKey>) -> Result<Client, ConnectError> {
+        Ok(Client {
+            cluster: Cluster::of(config, key.as_ref()).map(Arc::new),
+            ..Client::of_group(config, key)?
+        })
+    }
+
+    /// A client that knows no other group.
+    pub(crate) fn of_group(
+        config: &Config,
+        key: Option<ClientKey>,
+    ) -> Result<Client, ConnectError> {
         let key = if config.encrypt {
             Some(encrypting(key)?)
         } else {
@@ -53,7 +67,11 @@ impl Client {
         };
         let deadline = options.deadline;
         let inner = electrode_client::Client::connect(options)?;
-        Ok(Client { inner, deadline })
+        Ok(Client {
+            inner,
+            deadline,
+            cluster: None,
+        })
     }
 
     /// The same session, with another deadline for its requests. The default is five seconds.

@@ -76,10 +76,10 @@ pub use admin::{Admin, AdminError, Backup, Inspection, Member, Members, StoredSt
 pub use builder::Builder;
 pub use client::Client;
 pub use electrode_client::{ClientKey, ConnectError as SocketError, EncryptionError, RequestError};
-pub use electrode_config::{Config, ConfigError, Endpoint, Place, ResolveError};
+pub use electrode_config::{Cluster, Config, ConfigError, Endpoint, Place, ResolveError, Shard};
 pub use electrode_replica::{
-    Accelerate, Accelerated, DivergenceReport, DriverReport, Log, PeerReport, Programs, Role,
-    RoleChange, StatusReport,
+    Accelerate, Accelerated, ClusterReport, DivergenceReport, DriverReport, Log, PeerReport,
+    Programs, Role, RoleChange, ShardReport, StatusReport,
     query::{Answer, Health},
     without_signals,
 };

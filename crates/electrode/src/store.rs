@@ -1,6 +1,7 @@
 //! A client of the built-in key-value store: keys, locks, leader election, sequences and watches.
 //!
-//! The group runs `electrode replica --app kv`. Redis clients see the same keys.
+//! The group runs `electrode replica --app kv`. Redis clients see the same keys. If the configuration has a
+//! cluster, each key goes to the group that owns it; a watch covers only the configuration's own group.
 //!
 //! ```no_run
 //! use electrode::store::{LockOptions, Store, block_on};
@@ -21,6 +22,7 @@
 
 mod boot_clock;
 mod lock;
+pub(crate) mod routing;
 mod watch;
 
 use std::ops::RangeInclusive;
@@ -106,11 +108,20 @@ impl Store {
     /// [`StoreError`]; [`StoreError::Refused`] if the key holds another type than a string.
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Vec<u8>>, StoreError> {
         let key = key.as_ref();
-        let answer = self.client.read(KvOp::Get { key }.encode()).await;
-        match KvResult::decode(&answer.map_err(of_read)?) {
+        let answer = self.read(key, &KvOp::Get { key }.encode()).await?;
+        match KvResult::decode(&answer) {
             Ok(KvResult::Value(value)) => Ok(value.map(<[u8]>::to_vec)),
             other => Err(refused(other.ok())),
         }
+    }
+
+    async fn read(&self, key: &[u8], op: &[u8]) -> Result<Vec<u8>, StoreError> {
+        self.execute(key, op, true)
+            .await
+            .map_err(|error| match error {
+                StoreError::Request(error) => of_read(error),
+                other => other,
+            })
     }
 
     /// Sets a key.
@@ -123,11 +134,11 @@ impl Store {
         value: impl AsRef<[u8]>,
     ) -> Result<(), StoreError> {
         let (key, value) = (key.as_ref(), value.as_ref());
-        let op = KvOp::Put { key, value }.encode();
+        let (op, within) = (|| KvOp::Put { key, value }.encode(), self.client.deadline);
         let is_store = self.is_store.load(Ordering::Relaxed);
         let answer = match is_store {
-            true => self.client.write(op).await?,
-            false => self.client.request(op).await?,
+            true => self.route(key, within, |it| it.write(op())).await?,
+            false => self.route(key, within, |it| it.request(op())).await?,
         };
         match KvResult::decode(&answer) {
             // A store's kernel acknowledges only puts that will be stored.
@@ -146,7 +157,9 @@ impl Store {
     /// [`StoreError`]
     pub async fn delete(&self, key: impl AsRef<[u8]>) -> Result<bool, StoreError> {
         let key = key.as_ref();
-        let answer = self.client.request(KvOp::Delete { key }.encode()).await?;
+        let answer = self
+            .execute(key, &KvOp::Delete { key }.encode(), false)
+            .await?;
         match KvResult::decode(&answer) {
             Ok(KvResult::Deleted { existed }) => Ok(existed),
             other => Err(refused(other.ok())),
@@ -165,7 +178,7 @@ impl Store {
     ) -> Result<bool, StoreError> {
         let (key, new) = (key.as_ref(), new.as_ref());
         let op = KvOp::CompareAndSwap { key, expected, new };
-        match KvResult::decode(&self.client.request(op.encode()).await?) {
+        match KvResult::decode(&self.execute(key, &op.encode(), false).await?) {
             Ok(KvResult::Stored) => Ok(true),
             Ok(KvResult::Mismatch { .. } | KvResult::Omitted) => Ok(false),
             other => Err(refused(other.ok())),
@@ -188,7 +201,9 @@ impl Store {
         let count_text = count.to_string();
         let command: &[&[u8]] = &[b"incrby", sequence.as_ref(), count_text.as_bytes()];
         let pipeline = pipeline(Pipeline::new, &[command])?;
-        let answer = self.client.request(pipeline.encode()).await?;
+        let answer = self
+            .execute(sequence.as_ref(), &pipeline.encode(), false)
+            .await?;
         match answers(&answer)?.first() {
             Some(Answer::Integer(last)) => {
                 let last = u64::try_from(*last).map_err(|_| negative())?;

@@ -25,7 +25,7 @@ pub(super) enum Op {
 }
 
 impl Op {
-    pub(super) fn encode(&self) -> Vec<u8> {
+    pub(super) fn of_store(&self) -> KvOp<'_> {
         match self {
             Op::Get(key) => KvOp::Get { key },
             Op::Put(key, value) => KvOp::Put { key, value },
@@ -38,7 +38,6 @@ impl Op {
             Op::Append(key, value) => KvOp::Append { key, value },
             Op::Count(prefix) => KvOp::Count { prefix },
         }
-        .encode()
     }
 }
 

@@ -5,15 +5,25 @@ use std::path::{Path, PathBuf};
 
 use electrode_local::Group;
 
+use super::REPLICAS;
 use super::forward::Ports;
 
+/// `groups` are the groups with their primaries.
 pub(super) fn text(
-    group: &Group,
-    primary: usize,
-    resp: &Ports,
-    http: &Ports,
+    groups: &[(&Group, usize)],
+    is_cluster: bool,
+    (resp, http): (&Ports, &Ports),
     kept: bool,
 ) -> String {
+    let (group, primary) = groups[0];
+    let (what, column, follow) = match (is_cluster, groups.len()) {
+        (false, _) => ("Three replicas are".to_owned(), "", ""),
+        (true, count) => (
+            format!("A cluster of {count} × 3 replicas is"),
+            "shard  ",
+            "-c ",
+        ),
+    };
     let namespace = group.client.namespace();
     let path = match namespace {
         Some(_) => "on the fast path",
@@ -21,7 +31,7 @@ pub(super) fn text(
     };
     let config = group.config();
     let mut lines = vec![
-        format!("Three replicas are running {path}.\n"),
+        format!("{what} running {path}.\n"),
         format!("  Redis        127.0.0.1:{}", resp.group()),
         format!("  Status page  http://127.0.0.1:{}/", http.group()),
         format!(
@@ -29,20 +39,27 @@ pub(super) fn text(
             config.parent().unwrap_or(&config).display(),
             if kept { "" } else { " (temporary)" }
         ),
-        "  replica  role     pid      Redis            status page".to_owned(),
+        format!("  {column}replica  role     pid      Redis            status page"),
     ];
     let pid = |replica| group.pid(replica).unwrap_or_default();
-    for replica in 0..group.size() {
+    for at in 0..groups.len() * REPLICAS {
+        let (shard, replica) = (at / REPLICAS, at % REPLICAS);
+        let (group, primary) = groups[shard];
+        let shard = if is_cluster {
+            format!("{shard:<7}")
+        } else {
+            String::new()
+        };
         lines.push(format!(
-            "  {replica:<8} {:<8} {:<8} 127.0.0.1:{:<6} http://127.0.0.1:{}/",
+            "  {shard}{replica:<8} {:<8} {:<8} 127.0.0.1:{:<6} http://127.0.0.1:{}/",
             if replica == primary {
                 "primary"
             } else {
                 "backup"
             },
-            pid(replica),
-            resp.of(replica),
-            http.of(replica)
+            group.pid(replica).unwrap_or_default(),
+            resp.of(at),
+            http.of(at)
         ));
     }
     // The other terminal is that of the user who ran sudo.
@@ -57,7 +74,7 @@ pub(super) fn text(
     lines.extend([
         "\nIn another terminal, write a key, look at the group, and kill its primary:\n".to_owned(),
         match in_path("redis-cli") {
-            Some(_) => format!("  redis-cli -p {} set greeting hello", resp.group()),
+            Some(_) => format!("  redis-cli {follow}-p {} set greeting hello", resp.group()),
             None => format!("  {electrode} client --config {config} put greeting hello"),
         },
         format!("  {electrode} status --config {config}"),

@@ -43,14 +43,20 @@ impl DataDir {
         &self.path
     }
 
+    /// The first group's configuration in the last run, if there was one.
+    pub(super) fn config(&self) -> Result<Option<Config>> {
+        let file = Some(self.path.join("config.txt")).filter(|it| it.exists());
+        Ok(file.map(Config::load).transpose()?)
+    }
+
     /// The first replica's address in earlier runs, if there were any. The replicas store their
     /// addresses, so a group can't move between the loopback device and namespaces.
     pub(super) fn address(&self, accelerate: bool) -> Result<Option<Ipv4Addr>> {
         let file = self.path.join("config.txt");
-        if !file.exists() {
+        let Some(config) = self.config()? else {
             return Ok(None);
-        }
-        let addresses = Config::load(&file)?.resolve()?;
+        };
+        let addresses = config.resolve()?;
         let Some(IpAddr::V4(address)) = addresses.first().map(|first| first.ip()) else {
             bail!("{}: the first replica has no IPv4 address", file.display());
         };

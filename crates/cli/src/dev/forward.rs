@@ -11,7 +11,7 @@ use electrode_local::Host;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::socket::{Backlog, listen};
 
-use super::{REPLICAS, listens_at, relay};
+use super::{listens_at, relay};
 
 /// How long a connection to the group's port waits if no replica runs.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -82,19 +82,19 @@ pub(super) struct Ports {
 
 impl Ports {
     /// Binds `first` and the ports after it; any free ports if that is 0.
-    pub(super) fn bind(service: Service, first: u16) -> Result<Ports> {
+    pub(super) fn bind(service: Service, first: u16, replicas: usize) -> Result<Ports> {
         let (name, flag) = match service {
             Service::Resp => ("Redis", "--resp-port"),
             Service::Http => ("the status page", "--http-port"),
         };
         let mut listeners = Vec::new();
-        for offset in (0..).take(1 + REPLICAS) {
+        for offset in (0..).take(1 + replicas) {
             let port = if first == 0 { 0 } else { first + offset };
             let listener = match TcpListener::bind((Ipv4Addr::LOCALHOST, port)) {
                 Err(error) if error.kind() == ErrorKind::AddrInUse => bail!(
                     "port {port} is in use, and {name} needs the ports {first} to {}: stop the \
                      program that has it, or give {flag} another port ({flag} 0 picks free ones)",
-                    usize::from(first) + REPLICAS
+                    usize::from(first) + replicas
                 ),
                 bound => bound.with_context(|| format!("{flag}: listening on port {port}"))?,
             };

@@ -4,11 +4,10 @@ use std::fs::OpenOptions;
 use std::os::unix::fs::OpenOptionsExt;
 
 use anyhow::{Context, Result};
-use electrode_local::Group;
 use nix::fcntl::OFlag;
 use nix::sys::signal::Signal;
 
-use super::{REPLICAS, say};
+use super::{REPLICAS, Supervisor, say};
 use crate::signals::effects::{self, Effect, Receiver};
 use crate::signals::is_ignored;
 
@@ -32,7 +31,7 @@ impl Signals {
     }
 
     /// Handles the signals since the last call. Returns whether `dev` is to stop.
-    pub(super) fn ask_to_stop(&mut self, group: &Group) -> Result<bool> {
+    pub(super) fn ask_to_stop(&mut self, groups: &[Supervisor]) -> Result<bool> {
         for _ in 0..AT_ONCE {
             let Some(signal) = self.receiver.receive().context("reading signals")? else {
                 break;
@@ -41,7 +40,9 @@ impl Signals {
                 Effect::Stop => return Ok(true),
                 Effect::Reload => {
                     self.received_sighup = true;
-                    (0..REPLICAS).try_for_each(|replica| group.reload(replica))?;
+                    for group in groups.iter().map(Supervisor::group) {
+                        (0..REPLICAS).try_for_each(|replica| group.reload(replica))?;
+                    }
                     say(&format!("forwarded {signal} to the replicas"));
                 }
                 Effect::Ignore => say(&format!("ignored {signal}")),

@@ -3,12 +3,11 @@
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
 use std::sync::Arc;
-use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 use electrode_local::{Group, are_ready, is_ready};
-use electrode_replica::StatusReport;
+use electrode_replica::{ClusterReport, StatusReport};
 use signal_hook::consts::{SIGKILL, SIGTERM};
 
 use super::forward::Routes;
@@ -16,7 +15,7 @@ use super::{REPLICAS, say};
 use crate::arguments::USAGE;
 
 /// The pause between two looks at the group.
-const POLL: Duration = Duration::from_millis(100);
+pub(super) const POLL: Duration = Duration::from_millis(100);
 
 /// How long a killed replica stays down: long enough to watch the others continue.
 const DOWN: Duration = Duration::from_secs(2);
@@ -43,6 +42,8 @@ struct Replica {
 
 pub(super) struct Supervisor {
     group: Group,
+    /// Its number, in a cluster.
+    shard: Option<usize>,
     routes: Arc<Routes>,
     replicas: [Replica; REPLICAS],
     primary: Option<usize>,
@@ -51,11 +52,16 @@ pub(super) struct Supervisor {
 }
 
 impl Supervisor {
-    pub(super) fn start(mut group: Group, routes: Arc<Routes>) -> Result<Supervisor> {
+    pub(super) fn start(
+        mut group: Group,
+        shard: Option<usize>,
+        routes: Arc<Routes>,
+    ) -> Result<Supervisor> {
         group.start_all()?;
         let start = Instant::now();
         Ok(Supervisor {
             group,
+            shard,
             routes,
             replicas: std::array::from_fn(|_| Replica {
                 start,
@@ -67,6 +73,12 @@ impl Supervisor {
         })
     }
 
+    fn say(&self, line: &str) {
+        say(&self
+            .shard
+            .map_or(line.to_owned(), |shard| format!("shard {shard}: {line}")));
+    }
+
     pub(super) fn group(&self) -> &Group {
         &self.group
     }
@@ -76,9 +88,8 @@ impl Supervisor {
         self.primary
     }
 
-    /// Waits a moment, and then looks after the group.
+    /// Looks after the group.
     pub(super) fn step(&mut self) -> Result<()> {
-        thread::sleep(POLL);
         for index in 0..REPLICAS {
             if let Some(status) = self.group.reap(index)? {
                 self.on_exit(index, status)?;
@@ -107,11 +118,11 @@ impl Supervisor {
             failures => BACKOFF * (1 << (failures - 1)),
         };
         (replica.start, replica.away) = (Instant::now() + pause, true);
-        say(&format!(
+        self.say(&format!(
             "replica {index} exited ({status}); restarting it in {pause:?}"
         ));
         if self.primary.is_some() && self.group.live().len() == REPLICAS / 2 {
-            say("no quorum: requests wait until two replicas are running");
+            self.say("no quorum: requests wait until two replicas are running");
         }
         Ok(())
     }
@@ -121,15 +132,27 @@ impl Supervisor {
         let leads = |report: &StatusReport| report.role == "primary";
         reports.sort_by_key(|it| std::cmp::Reverse((it.epoch, it.view, leads(it))));
         let normal = reports.iter().map(|report| report.index.into());
-        self.routes.set_normal(normal.collect());
+        if self.shard.unwrap_or(0) == 0 {
+            self.routes.set_normal(normal.collect());
+        }
         let primary = reports.first().filter(|report| leads(report));
         if self.primary.is_none() {
             // A new group starts an epoch to enable all of the store's commands.
-            if reports.len() == REPLICAS && are_ready(&reports) && reports[0].epoch > 0 {
+            let has_joined = |it: &StatusReport| {
+                let is_whole = |it: &ClusterReport| {
+                    it.joined && it.shards.iter().all(|it| it.status == "serving")
+                };
+                it.cluster.as_ref().is_none_or(is_whole)
+            };
+            if reports.len() == REPLICAS
+                && are_ready(&reports)
+                && reports[0].epoch > 0
+                && reports.iter().all(has_joined)
+            {
                 self.primary = primary.map(|report| report.index.into());
                 self.replicas.iter_mut().for_each(|it| it.away = false);
             } else if self.slow.take_if(|slow| *slow < Instant::now()).is_some() {
-                say(&format!(
+                self.say(&format!(
                     "The group isn't ready yet:\n{}",
                     self.group.describe()
                 ));
@@ -138,14 +161,14 @@ impl Supervisor {
         }
         if let Some(report) = primary.filter(|it| self.primary != Some(it.index.into())) {
             self.primary = Some(report.index.into());
-            say(&format!(
+            self.say(&format!(
                 "failover: replica {} (pid {}) is the primary of view {}",
                 report.index, report.pid, report.view
             ));
         }
         for report in reports.iter().filter(|report| is_ready(report)) {
             if std::mem::take(&mut self.replicas[usize::from(report.index)].away) {
-                say(&format!(
+                self.say(&format!(
                     "replica {} (pid {}) is back, as {}",
                     report.index,
                     report.pid,

@@ -95,13 +95,15 @@ impl Connection {
 
     /// The text of a section of INFO.
     pub(super) fn info(&mut self, section: &str) -> Result<String> {
-        let reply = self.call(&[b"INFO", section.as_bytes()])?;
+        self.text(&["INFO", section], "Give the password of a user with +info")
+    }
+
+    /// The string that a command returns.
+    pub(super) fn text(&mut self, words: &[&str; 2], remedy: &str) -> Result<String> {
+        let reply = self.call(&words.map(str::as_bytes))?;
         let length = reply.strip_prefix('$').and_then(|it| it.parse().ok());
         let Some(length @ ..MAX_INFO) = length else {
-            bail!(
-                "INFO failed: {}. Give the password of a user with +info",
-                shown(&reply)
-            );
+            bail!("{} failed: {}. {remedy}", words[0], shown(&reply));
         };
         Ok(io::read_to_string((&mut self.stream).take(length + 2))?)
     }

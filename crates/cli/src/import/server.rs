@@ -11,7 +11,7 @@ use percent_encoding::percent_decode_str;
 
 use super::connection::{Connection, shown};
 
-#[derive(PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub(super) struct Server {
     /// `host:port`
     address: String,
@@ -61,6 +61,20 @@ impl Server {
             password: (!password.is_empty()).then(|| decode(password)),
             database: database.context(malformed)?,
         }))
+    }
+
+    /// Another node with the same credentials. An empty host is this one's.
+    pub(super) fn at(&self, host: &str, port: u16) -> Server {
+        let (own, _) = self.address.rsplit_once(':').expect("it has a port");
+        let address = match host {
+            "" | "?" => format!("{own}:{port}"),
+            _ if host.contains(':') => format!("[{host}]:{port}"),
+            _ => format!("{host}:{port}"),
+        };
+        Server {
+            address,
+            ..self.clone()
+        }
     }
 
     fn connect(&self, timeout: Duration) -> io::Result<TcpStream> {

@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result, bail};
 use electrode::Client;
 use electrode_replica::saved::now;
 use electrode_store::answer::{Answer, Answers};
-use electrode_store::batch::{self, Outcome, Unit};
+use electrode_store::batch::{Outcome, Unit};
 use electrode_store::rdb::{Restore, libraries};
 
 use super::position::Position;
@@ -40,6 +40,8 @@ pub(super) struct Writer {
     current: usize,
     /// It makes the temporary name of a large key, and rises with each key.
     spare: u64,
+    /// In a cluster, the hash tag by which that name belongs to this group.
+    tag: String,
 }
 
 /// A thread that sends one batch after the other, while the next is read.
@@ -78,13 +80,18 @@ impl Writer {
             mode,
             current: 0,
             spare: RandomState::new().hash_one(0),
+            tag: String::new(),
         }
     }
 
-    /// The databases that have keys.
-    pub(super) fn occupied_databases(&self) -> Result<Vec<u8>> {
+    pub(super) fn tagged(self, tag: String) -> Writer {
+        Writer { tag, ..self }
+    }
+
+    /// Those of the first databases that have keys.
+    pub(super) fn occupied_databases(&self, count: u8) -> Result<Vec<u8>> {
         let (mut batch, mut occupied) = (Batch::default(), Vec::new());
-        (0..batch::DATABASES).for_each(|database| batch.push(database, &["DBSIZE"]));
+        (0..count).for_each(|database| batch.push(database, &["DBSIZE"]));
         let mut databases = 0..;
         execute(&self.client, &batch, |_, answer| {
             if let Answer::Integer(keys) = answer {
@@ -116,7 +123,7 @@ impl Writer {
     pub(super) fn add(&mut self, restore: &Restore<'_>) -> Result<()> {
         let lane = &mut self.lanes[self.current];
         if self.mode == Mode::OnlyMissing {
-            let spare = format!("electrode-import:{:016x}", self.spare);
+            let spare = format!("electrode-import:{:016x}{}", self.spare, self.tag);
             let commands = restore.if_missing(spare.as_bytes(), now().0 + ABANDONED_MS);
             lane.batch.push(restore.database, &commands[0]);
             if let Some(rename) = commands.get(1) {

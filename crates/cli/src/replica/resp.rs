@@ -12,7 +12,8 @@ use electrode_redis_machine::settings::{self, Given, SETTINGS, USERS_FILE};
 use electrode_redis_server::net::tls::Tls;
 use electrode_redis_server::{Addresses, Files, Machine, Server, Settings};
 use electrode_replica::key_files::read_client_keys;
-use electrode_replica::{Local, Metric, PolledFront};
+use electrode_replica::{ClusterReport, Local, Metric, PolledFront};
+use electrode_store::cluster::Shard;
 use electrode_vr::Time;
 
 use super::Replica;
@@ -145,6 +146,17 @@ impl Front {
         Ok(Some(front))
     }
 
+    /// The same for a group of this cluster, if the configuration file has one. Its clients need the roles.
+    pub(super) fn in_cluster(
+        mut self,
+        cluster: Option<&electrode_config::Cluster>,
+        file: PathBuf,
+    ) -> Front {
+        (self.settings.cluster, self.settings.config_file) = (cluster.map(Into::into), Some(file));
+        (self.addresses.iter_mut()).for_each(|it| it.has_roles |= cluster.is_some());
+        self
+    }
+
     /// Listens, for the replica with this address and this store.
     pub(super) fn start(
         mut self,
@@ -168,6 +180,11 @@ impl Front {
             flags: Writer::start(self.state_dir, self.first)?,
         }));
         let encrypted = self.tls.is_some();
+        let reported = Reported {
+            machine: machine.clone(),
+            configured: (self.settings.cluster.as_ref()).map(|it| (it.name.clone(), it.shard)),
+            version: None,
+        };
         let server = without_signals(|| {
             Server::start(self.addresses, replica, self.settings, self.tls, machine)
         })??;
@@ -177,12 +194,20 @@ impl Front {
                 tracing::info!(encrypted, "serving Sentinel clients at {address}");
             }
         }
-        Ok(Port(server, reloads))
+        Ok(Port(server, reloads, reported))
     }
 }
 
 /// The server as the replica's event loop takes it.
-pub(super) struct Port(Server, Reloads);
+pub(super) struct Port(Server, Reloads, Reported);
+
+/// What the report of the cluster is made from.
+struct Reported {
+    machine: Machine,
+    /// The name and the number in the configuration, until the state has some.
+    configured: Option<(String, Shard)>,
+    version: Option<u64>,
+}
 
 impl AsFd for Port {
     fn as_fd(&self) -> BorrowedFd<'_> {
@@ -219,6 +244,23 @@ impl electrode_replica::Front for Port {
 
     fn has_users(&self) -> bool {
         self.0.has_users()
+    }
+
+    fn report_cluster(&mut self, report: &mut Option<ClusterReport>) {
+        let Reported {
+            machine,
+            configured,
+            version,
+        } = &mut self.2;
+        let (store, problem) = (machine.store(), self.0.cluster_problem());
+        if version.replace(store.cluster_version()) != *version
+            || report
+                .as_ref()
+                .is_some_and(|it| it.problem.as_deref() != problem)
+        {
+            configured.take_if(|_| store.cluster().is_some());
+            *report = super::cluster::report(store.cluster(), configured.as_ref(), problem);
+        }
     }
 
     fn metrics(&self) -> Vec<Metric> {

@@ -60,15 +60,20 @@ pub(super) fn addresses(arguments: &Replica) -> anyhow::Result<Option<Addresses>
 }
 
 /// A port on all addresses is announced with the replica's own, so it has to listen there.
-pub(super) fn check_family(arguments: &Replica, own: SocketAddr) -> anyhow::Result<()> {
+pub(super) fn check_family(
+    arguments: &Replica,
+    in_cluster: bool,
+    own: SocketAddr,
+) -> anyhow::Result<()> {
     let data = arguments.resp.filter(|it| it.ip() == Ipv4Addr::UNSPECIFIED);
     if let (Some(data), true, None) = (
         data,
-        arguments.resp_roles && own.is_ipv6(),
+        (arguments.resp_roles || in_cluster) && own.is_ipv6(),
         &arguments.resp_announce,
     ) {
         bail!(
-            "--resp-roles: --resp {data} doesn't listen on this replica's address {}: use [::]:{}, or give --resp-announce",
+            "{}--resp {data} doesn't listen on this replica's address {}: use [::]:{}, or give --resp-announce",
+            if in_cluster { "" } else { "--resp-roles: " },
             own.ip(),
             data.port()
         );

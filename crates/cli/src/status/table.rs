@@ -24,21 +24,7 @@ const HEAD: [&str; 9] = [
 pub(super) fn render(answers: &[Answer], health: &Health) -> String {
     let mut rows = vec![HEAD.map(str::to_owned)];
     rows.extend(answers.iter().map(|answer| row(answer, health)));
-    let widths: [usize; HEAD.len()] = std::array::from_fn(|column| {
-        rows.iter()
-            .map(|row| row[column].chars().count())
-            .max()
-            .unwrap_or(0)
-    });
-    let mut text = String::new();
-    for row in &rows {
-        let cells: Vec<String> = row
-            .iter()
-            .zip(widths)
-            .map(|(cell, width)| format!("{cell:<width$}"))
-            .collect();
-        let _ = writeln!(text, "{}", cells.join("  ").trim_end());
-    }
+    let mut text = aligned(&rows);
     for answer in answers {
         if let Ok(report) = &answer.report {
             details(answer.index, report, &mut text);
@@ -46,6 +32,26 @@ pub(super) fn render(answers: &[Answer], health: &Health) -> String {
     }
     releases(answers, &mut text);
     let _ = writeln!(text, "\n{health}");
+    text
+}
+
+/// Rows as lines, with aligned columns.
+pub(super) fn aligned<const COLUMNS: usize>(rows: &[[String; COLUMNS]]) -> String {
+    let widths: [usize; COLUMNS] = std::array::from_fn(|column| {
+        rows.iter()
+            .map(|row| row[column].chars().count())
+            .max()
+            .unwrap_or(0)
+    });
+    let mut text = String::new();
+    for row in rows {
+        let cells: Vec<String> = row
+            .iter()
+            .zip(widths)
+            .map(|(cell, width)| format!("{cell:<width$}"))
+            .collect();
+        let _ = writeln!(text, "{}", cells.join("  ").trim_end());
+    }
     text
 }
 

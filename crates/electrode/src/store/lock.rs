@@ -185,7 +185,7 @@ impl Store {
         let key = key_of(name.as_ref());
         // A request, not a read: its time decides whether the lock has expired.
         let pipeline = pipeline(Pipeline::new, &[&[b"get", &key]])?;
-        let answer = self.client.request(pipeline.encode()).await?;
+        let answer = self.execute(&key, &pipeline.encode(), false).await?;
         let value = match answers(&answer)?.first() {
             Some(Answer::Bulk(value)) => value.to_vec(),
             _ => return Ok(None),
@@ -281,6 +281,7 @@ fn may_pass(error: &StoreError) -> bool {
             error,
             RequestError::TooLarge { .. } | RequestError::Forbidden
         ),
+        StoreError::Refused(error) => error == electrode_store_api::slot::PAUSED,
         _ => false,
     }
 }
@@ -330,7 +331,10 @@ impl Key {
     /// Whether the key exists. One that may have expired since the last op doesn't.
     async fn exists(&self) -> Result<bool, StoreError> {
         let question = pipeline(Pipeline::new, &[&[b"exists", &self.key]])?;
-        let answer = self.store.client.read(question.encode()).await?;
+        let answer = self
+            .store
+            .execute(&self.key, &question.encode(), true)
+            .await?;
         match PipelineResult::decode(&answer) {
             Ok(PipelineResult::Overdue) => Ok(false),
             _ => Ok(answers(&answer)?.first() != Some(&Answer::Integer(0))),
@@ -382,8 +386,10 @@ impl Key {
     }
 
     async fn ask(&self, pipeline: Pipeline, within: Duration) -> Result<Vec<u8>, StoreError> {
-        let client = self.store.client.clone().with_deadline(within);
-        Ok(client.request(pipeline.encode()).await?)
+        let op = pipeline.encode();
+        self.store
+            .route(&self.key, within, |it| it.request(op.clone()))
+            .await
     }
 }
 

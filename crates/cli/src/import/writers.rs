@@ -1,0 +1,88 @@
+//! Sends each key to the group that owns it.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Result, ensure};
+use electrode::Client;
+use electrode_store::batch::DATABASES;
+use electrode_store::cluster::{Shard, SlotMap};
+use electrode_store::rdb::{Restore, Summary};
+use electrode_store::slot::slot_of;
+
+use super::writer::{Mode, Writer};
+use crate::cluster::Cluster;
+
+/// Where an import goes.
+pub(super) enum Destination {
+    Group(Client),
+    Cluster(Cluster),
+}
+
+pub(super) struct Writers {
+    /// `None`: there is one group, with the number 0.
+    map: Option<SlotMap>,
+    writers: BTreeMap<Shard, Writer>,
+}
+
+impl Writers {
+    pub(super) fn new(destination: Destination, mode: &Mode) -> Writers {
+        let (groups, map) = match destination {
+            Destination::Group(client) => {
+                let writers = [(0, Writer::new(client, mode.clone()))].into();
+                return Writers { map: None, writers };
+            }
+            Destination::Cluster(Cluster { groups, map }) => (groups, map),
+        };
+        let writer = |(shard, (_, client))| {
+            // Each slot has such a tag among the first 110,000.
+            let mut tags = (0..1 << 17).map(|number: u32| format!("{{{number}}}"));
+            let tag = tags.find(|tag| map.owner(slot_of(tag.as_bytes())) == shard);
+            (
+                shard,
+                Writer::new(client, mode.clone()).tagged(tag.unwrap_or_default()),
+            )
+        };
+        let writers = groups.into_iter().map(writer).collect();
+        Writers {
+            map: Some(map),
+            writers,
+        }
+    }
+
+    /// The databases that have keys.
+    pub(super) fn occupied_databases(&self) -> Result<Vec<u8>> {
+        let count = if self.map.is_some() { 1 } else { DATABASES };
+        let each = self.writers.values().map(|it| it.occupied_databases(count));
+        Ok(each.collect::<Result<Vec<_>>>()?.concat())
+    }
+
+    pub(super) fn check(&self, summary: &Summary) -> Result<()> {
+        let other = summary.keys.iter().rposition(|keys| *keys > 0).unwrap_or(0);
+        ensure!(
+            self.map.is_none() || other == 0,
+            "database {other} has keys, and a cluster has only database 0; a URL that ends with /0 takes only that"
+        );
+        Ok(())
+    }
+
+    /// Gives every group these libraries of functions.
+    pub(super) fn load(&self, codes: &[Vec<u8>]) -> Result<()> {
+        self.writers.values().try_for_each(|it| it.load(codes))
+    }
+
+    pub(super) fn add(&mut self, restore: &Restore<'_>) -> Result<()> {
+        let shard = self
+            .map
+            .as_ref()
+            .map_or(0, |map| map.owner(slot_of(restore.key)));
+        self.writers
+            .get_mut(&shard)
+            .expect("every owner is listed")
+            .add(restore)
+    }
+
+    /// As [`Writer::finish`].
+    pub(super) fn finish(self) -> Result<u64> {
+        self.writers.into_values().map(Writer::finish).sum()
+    }
+}

@@ -1,0 +1,68 @@
+//! A replica's cluster, for its status.
+
+use electrode_redis_machine::settings::ports::Address;
+use electrode_replica::{ClusterReport, ShardReport};
+use electrode_store::cluster::{Cluster, Phase, Ranges, Shard, Standing};
+
+/// The report of a group with this state, or else with this name and number in its configuration.
+pub(super) fn report(
+    state: Option<&Cluster>,
+    configured: Option<&(String, Shard)>,
+    problem: Option<&str>,
+) -> Option<ClusterReport> {
+    let mut report = ClusterReport::default();
+    (report.name, report.shard) = state
+        .map(|it| (it.name.clone(), it.shard))
+        .or(configured.cloned())?;
+    report.problem = problem.map(str::to_owned);
+    let Some(cluster) = state else {
+        return Some(report);
+    };
+    report.joined = cluster.is_member();
+    let slots_of = |shard| {
+        if report.joined {
+            cluster.map.slots_of(shard).count()
+        } else {
+            0
+        }
+    };
+    report.slots = slots_of(cluster.shard);
+    report.moving = moving(cluster);
+    for (shard, profile, is_silent) in cluster.groups() {
+        let mut group = ShardReport::default();
+        (group.shard, group.slots) = (shard, slots_of(shard));
+        let address = |host: &String, port| {
+            Address {
+                host: host.clone(),
+                port,
+            }
+            .to_string()
+        };
+        group.primary = profile.nodes.first().map(|it| address(&it.host, it.port));
+        group.status = String::from(match profile.standing {
+            _ if is_silent => "unreachable",
+            Standing::Proposed | Standing::Restored => "joining",
+            Standing::Member if profile.nodes.iter().any(|it| it.is_down) => "degraded",
+            Standing::Member => "serving",
+        });
+        report.shards.push(group);
+    }
+    Some(report)
+}
+
+fn moving(cluster: &Cluster) -> Option<String> {
+    let counted = |slots: &Ranges| match slots.count() {
+        1 => "1 slot".to_owned(),
+        count => format!("{count} slots"),
+    };
+    let outgoing = cluster.current_move().map(|it| match it.phase {
+        Phase::Released => format!("has released {} to shard {}", counted(&it.slots), it.target),
+        _ => format!("sends {} to shard {}", counted(&it.slots), it.target),
+    });
+    let incoming = (cluster.import.iter())
+        .map(|it| format!("receives {} from shard {}", counted(&it.slots), it.source));
+    outgoing
+        .into_iter()
+        .chain(incoming)
+        .reduce(|one, other| format!("{one}; {other}"))
+}

@@ -1,0 +1,128 @@
+//! The groups of a cluster, each as its own replicas report it.
+
+use std::fmt::Write as _;
+use std::time::Duration;
+
+use electrode_config::Config;
+use electrode_replica::ClusterReport;
+use electrode_replica::query::{self, Answer, Health};
+use serde_json::{Value, json};
+
+use super::table::aligned;
+
+/// A group's state.
+pub(super) struct Group {
+    shard: u16,
+    is_healthy: bool,
+    summary: String,
+    /// Its primary's report, or else another replica's.
+    report: Option<ClusterReport>,
+}
+
+impl Group {
+    fn of(shard: u16, answers: &[Answer]) -> Group {
+        let health = Health::of(answers);
+        let reports = answers.iter().filter_map(|it| it.report.as_ref().ok());
+        let latest = reports.max_by_key(|it| (it.epoch, it.view, it.role == "primary"));
+        let report = latest.and_then(|it| it.cluster.clone());
+        Group {
+            shard,
+            is_healthy: health.is_healthy()
+                && !health.has_diverged()
+                && report
+                    .as_ref()
+                    .is_some_and(|it| it.joined && it.shard == shard),
+            summary: health.to_string(),
+            report,
+        }
+    }
+}
+
+/// Asks the other groups at once. `own` are the answers of the configuration's group.
+pub(super) fn ask(config: &Config, own: &[Answer], timeout: Duration) -> Vec<Group> {
+    let ask = |shard: u16| {
+        let other = config.of_shard(shard).expect("it is listed");
+        let addresses = crate::member::known_addresses(&other).map_err(anyhow::Error::from);
+        addresses.and_then(|it| Ok(query::ask_group(&it, timeout)?))
+    };
+    let Some(cluster) = &config.cluster else {
+        return Vec::new();
+    };
+    std::thread::scope(|scope| {
+        let start = |shard: &u16| {
+            let shard = *shard;
+            (
+                shard,
+                (shard != cluster.own).then(|| scope.spawn(move || ask(shard))),
+            )
+        };
+        let asked: Vec<_> = cluster.shards.keys().map(start).collect();
+        let groups = asked.into_iter().map(|(shard, thread)| {
+            match thread.map(|it| it.join().expect("it doesn't panic")) {
+                None => Group::of(shard, own),
+                Some(Ok(answers)) => Group::of(shard, &answers),
+                Some(Err(error)) => Group {
+                    shard,
+                    is_healthy: false,
+                    summary: format!("{error:#}"),
+                    report: None,
+                },
+            }
+        });
+        groups.collect()
+    })
+}
+
+pub(super) fn render(name: &str, groups: &[Group]) -> String {
+    let mut rows = vec![["SHARD", "SLOTS", "STATE"].map(str::to_owned)];
+    let mut details = String::new();
+    for Group {
+        shard,
+        summary,
+        report,
+        ..
+    } in groups
+    {
+        let slots = report.as_ref().filter(|it| it.joined);
+        rows.push([
+            shard.to_string(),
+            slots.map_or("-".into(), |it| it.slots.to_string()),
+            summary.clone(),
+        ]);
+        let notes = report.iter().flat_map(|it| {
+            let other = ((&*it.name, it.shard) != (name, *shard))
+                .then(|| format!("it is shard {} of the cluster {}", it.shard, it.name));
+            let joining =
+                (!it.joined && it.problem.is_none()).then(|| "it hasn't joined yet".to_owned());
+            [other, joining, it.problem.clone(), it.moving.clone()]
+        });
+        for note in notes.flatten() {
+            let _ = writeln!(details, "  {shard}: {note}");
+        }
+    }
+    let serving = groups.iter().filter(|it| it.is_healthy).count();
+    format!(
+        "\n{}{details}\ncluster {name}: {serving} of {} shards serve\n",
+        aligned(&rows),
+        groups.len()
+    )
+}
+
+pub(super) fn as_json(name: &str, groups: &[Group]) -> Value {
+    let row = |it: &Group| {
+        let report = it.report.as_ref();
+        json!({
+            "shard": it.shard,
+            "healthy": it.is_healthy,
+            "summary": it.summary,
+            "slots": report.filter(|it| it.joined).map(|it| it.slots),
+            "moving": report.and_then(|it| it.moving.as_ref()),
+            "problem": report.and_then(|it| it.problem.as_ref()),
+        })
+    };
+    json!({
+        "name": name,
+        "healthy": groups.iter().all(|it| it.is_healthy),
+        "shards": groups.iter().map(row).collect::<Vec<_>>(),
+    })
+}

@@ -1,0 +1,142 @@
+//! In a cluster, sends each op to the group that owns its key. A group's refusal names the owner.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use electrode_store_api::slot::{Moved, PAUSED, refusal_in, slot_of};
+use smol::Timer;
+
+use super::{Store, StoreError};
+use crate::{Client, ClientKey, Config, RequestError};
+
+/// The pause before an op is sent again whose slot is changing its owner.
+const PAUSE: Duration = Duration::from_millis(10);
+
+/// The other groups of a client's cluster.
+#[derive(Debug)]
+pub(crate) struct Cluster {
+    config: Config,
+    key: Option<ClientKey>,
+    known: Mutex<Known>,
+}
+
+#[derive(Debug, Default)]
+struct Known {
+    clients: BTreeMap<u16, Client>,
+    /// The owners that refusals have named, by slot.
+    owners: BTreeMap<u16, u16>,
+}
+
+impl Cluster {
+    /// `None` if the configuration has no cluster.
+    pub(crate) fn of(config: &Config, key: Option<&ClientKey>) -> Option<Cluster> {
+        config.cluster.is_some().then(|| Cluster {
+            config: config.clone(),
+            key: key.cloned(),
+            known: Mutex::default(),
+        })
+    }
+
+    fn known(&self) -> MutexGuard<'_, Known> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn owner(&self, slot: u16) -> Option<Client> {
+        let known = self.known();
+        known.clients.get(known.owners.get(&slot)?).cloned()
+    }
+
+    async fn learn(&self, moved: Moved) -> Result<(), StoreError> {
+        if !self.known().clients.contains_key(&moved.shard) {
+            let (config, key) = (
+                self.config
+                    .of_shard(moved.shard)
+                    .ok_or_else(|| unreachable_owner(moved, LACKS))?,
+                self.key.clone(),
+            );
+            let connected = smol::unblock(move || Client::of_group(&config, key)).await;
+            let client = connected.map_err(|error| unreachable_owner(moved, &error.to_string()))?;
+            self.known().clients.insert(moved.shard, client);
+        }
+        self.known().owners.insert(moved.slot, moved.shard);
+        Ok(())
+    }
+
+    /// The owner may have been drained or replaced, so the next op starts at the client's own group.
+    fn forget(&self, slot: u16, error: &RequestError) {
+        let known = &mut *self.known();
+        if let (Some(shard), RequestError::WrongGroup { .. }) = (known.owners.remove(&slot), error)
+        {
+            known.clients.remove(&shard);
+        }
+    }
+}
+
+const LACKS: &str = "the configuration has no `shard` line for it";
+
+fn unreachable_owner(moved: Moved, why: &str) -> StoreError {
+    StoreError::Refused(format!("{moved}: that group owns the key, and {why}"))
+}
+
+impl Store {
+    /// Has `send` execute an op for this key at its group, within so much time.
+    pub(super) async fn route<F: Future<Output = Result<Vec<u8>, RequestError>>>(
+        &self,
+        key: &[u8],
+        within: Duration,
+        send: impl Fn(Client) -> F,
+    ) -> Result<Vec<u8>, StoreError> {
+        let (cluster, began) = (self.client.cluster.as_deref(), Instant::now());
+        let (mut left, mut has_moved) = (within, false);
+        loop {
+            let owner = cluster.and_then(|it| it.owner(slot_of(key)));
+            let result = send(
+                owner
+                    .unwrap_or_else(|| self.client.clone())
+                    .with_deadline(left),
+            )
+            .await;
+            let result = result.inspect_err(|error| {
+                cluster.iter().for_each(|it| it.forget(slot_of(key), error))
+            })?;
+            let refusal = refusal_in(&result).map(|error| (error, Moved::parse(error)));
+            let waits = match (refusal, cluster) {
+                (Some((PAUSED, _)), _) => true,
+                (Some((_, Some(moved))), None) => return Err(unreachable_owner(moved, LACKS)),
+                (Some((_, Some(moved))), Some(cluster)) => {
+                    cluster.learn(moved).await?;
+                    std::mem::replace(&mut has_moved, true)
+                }
+                _ => return Ok(result),
+            };
+            if waits {
+                Timer::after(PAUSE).await;
+            }
+            left = within.saturating_sub(began.elapsed());
+            if left < PAUSE {
+                return Err(StoreError::Refused(PAUSED.to_owned()));
+            }
+        }
+    }
+
+    /// Executes an op for this key at its group, and returns the result. For the command `electrode client`.
+    #[doc(hidden)]
+    pub async fn execute(
+        &self,
+        key: &[u8],
+        op: &[u8],
+        is_read: bool,
+    ) -> Result<Vec<u8>, StoreError> {
+        match is_read {
+            true => {
+                self.route(key, self.client.deadline, |it| it.read(op.to_vec()))
+                    .await
+            }
+            false => {
+                self.route(key, self.client.deadline, |it| it.request(op.to_vec()))
+                    .await
+            }
+        }
+    }
+}
