@@ -1,5 +1,6 @@
 //! `electrode dev`, as a user runs it: by what it prints.
 
+mod cluster;
 mod quick_start;
 mod signals;
 

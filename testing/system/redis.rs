@@ -3,6 +3,7 @@
 mod aof;
 mod archive;
 mod cache;
+mod cluster;
 mod debian;
 mod failover;
 mod failures;

@@ -12,6 +12,7 @@ mod loss;
 mod returning;
 mod service;
 mod starvation;
+mod stepped;
 
 use std::cell::Cell;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -30,6 +31,7 @@ use crate::tcp::TcpFaults;
 use crate::trace::{Kind, diagram};
 use crate::world::World;
 pub use loaded::{run_recovery_under_load, run_stalled_streams, run_stopped_primary};
+pub use stepped::Stepped;
 
 const PROGRESS: Rule = Rule {
     name: "a healed group works again in bounded time, its fast path armed",

@@ -68,7 +68,16 @@ pub fn run_service(
     service: Rc<dyn Service>,
     programs: &Rc<Programs>,
 ) -> Result<Report, Failure> {
-    let mut plan = Plan::of(seed, 0, Acceleration::Seeded);
+    let plan = plan_for(Plan::of(seed, 0, Acceleration::Seeded), levels, service);
+    if !trace {
+        return run(&plan, programs);
+    }
+    let traced = run_traced(&plan, programs, 0);
+    print!("{}", traced.timeline);
+    traced.outcome
+}
+
+pub(crate) fn plan_for(mut plan: Plan, levels: [u32; 2], service: Rc<dyn Service>) -> Plan {
     // These have workloads and checkers of their own, made for the ledger's clients.
     (plan.coordination, plan.divergence) = (false, false);
     if plan.only_loss {
@@ -79,10 +88,5 @@ pub fn run_service(
     plan.limits.session_requests = 64;
     plan.limits.sessions += plan.replicas;
     plan.service = Some(service);
-    if !trace {
-        return run(&plan, programs);
-    }
-    let traced = run_traced(&plan, programs, 0);
-    print!("{}", traced.timeline);
-    traced.outcome
+    plan
 }

@@ -42,10 +42,13 @@ const ALL: &[&str] = &[
     "cli/system::bench::",
     // These need Valkey 9 and Redis 8.8 in PATH.
     "cli/system::redis::aof::later::",
+    "cli/system::redis::cluster::against_redis::later::",
+    "cli/system::redis::cluster::programs::later::",
     "cli/system::redis::follow::later::",
 ];
 
 const PROGRAMS: &[&str] = &[
+    "cli/system::redis::cluster::programs::libraries::",
     "cli/system::redis::failures::every_client::",
     "cli/system::redis::programs::",
 ];
@@ -67,6 +70,9 @@ const GATE: &[&str] = &[
     "cli/system::redis::aof::",
     "cli/system::redis::archive::a_gap",
     "cli/system::redis::archive::every_moment",
+    "cli/system::redis::cluster::chaos::",
+    "cli/system::redis::cluster::data::",
+    "cli/system::redis::cluster::membership::",
     "cli/system::redis::footprint::a_",
     "dataplane/kernel::mutation::",
     "redis-server/lib::tests::scripts::a_script_has_limits",

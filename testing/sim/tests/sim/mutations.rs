@@ -57,12 +57,28 @@ const OF_SETTINGS: [Rule; 3] = [
     Rule::LaggingReadSeesOwnWrite,
 ];
 
+/// The same for the seeds with several groups.
+const OF_CLUSTER: [Rule; 9] = [
+    Rule::OwnerCheckedInLog,
+    Rule::FrozenSlotPaused,
+    Rule::LastChangesCopied,
+    Rule::MoveStepsInOrder,
+    Rule::BatchesFenced,
+    Rule::ImportStartsEmpty,
+    Rule::ActivatedAfterRelease,
+    Rule::VersionsRiseAcrossMove,
+    Rule::TimeLeftMoves,
+];
+
 /// Runs a seed with the workload that can notice this rule; without one, with the ledger.
 fn run_seed(seed: u64, rule: Option<Rule>, programs: &Rc<Programs>) -> Option<Failure> {
     match rule {
         Some(rule) if OF_REDIS.contains(&rule) => crate::redis::run(seed, programs).err(),
         Some(rule) if OF_SETTINGS.contains(&rule) => {
             crate::redis::operated::run(seed, programs).err()
+        }
+        Some(rule) if OF_CLUSTER.contains(&rule) => {
+            crate::redis::cluster::run(seed, programs).err()
         }
         Some(Rule::WritesWaitForPeer) => {
             electrode_sim::run_recovery_under_load(seed, programs).err()

@@ -5,6 +5,7 @@
 //! the order of writes, and says by when a command without a reply has taken effect if it ever does.
 
 mod clients;
+pub(crate) mod cluster;
 mod history;
 mod model;
 pub(crate) mod operated;
@@ -222,6 +223,73 @@ fn without_replies(op: &[u8]) -> &[u8] {
     &body[digits + length..]
 }
 
+/// The methods of a state machine that leave everything to `self.machine`.
+macro_rules! delegate_to_machine {
+    () => {
+        fn needs_resolving(&self, op: &[u8]) -> bool {
+            self.machine.needs_resolving(op)
+        }
+
+        fn resolve(&mut self, context: &Context, op: &[u8]) -> Option<Vec<Vec<u8>>> {
+            self.machine.resolve(context, op)
+        }
+
+        fn resolve_after(
+            &mut self,
+            earlier: &[Step<'_>],
+            context: &Context,
+            op: &[u8],
+        ) -> Option<Vec<Vec<u8>>> {
+            self.machine.resolve_after(earlier, context, op)
+        }
+
+        fn is_ready(&mut self, context: &Context, op: &[u8]) -> bool {
+            self.machine.is_ready(context, op)
+        }
+
+        fn is_urgent(&self, op: &[u8]) -> bool {
+            self.machine.is_urgent(op)
+        }
+
+        fn is_read(&self, op: &[u8]) -> bool {
+            self.machine.is_read(op)
+        }
+
+        fn read_at(&self, elapsed: u64, op: &[u8]) -> Option<Vec<u8>> {
+            self.machine.read_at(elapsed, op)
+        }
+
+        fn elapsed_from_level(&self) -> Option<u32> {
+            self.machine.elapsed_from_level()
+        }
+
+        fn has_timers(&self) -> bool {
+            self.machine.has_timers()
+        }
+
+        fn advance(&mut self, context: &Context) {
+            self.machine.advance(context);
+        }
+
+        fn stored_settings(&self) -> Option<StoredSettings> {
+            // The core's share of a real limit would never be reached here.
+            self.machine.stored_settings().map(|it| StoredSettings {
+                memory_limit: it.memory_limit.map(|bytes| bytes >> 13),
+                ..it
+            })
+        }
+
+        fn snapshot(&self) -> Kv {
+            self.machine.snapshot()
+        }
+
+        fn restore(&mut self, snapshot: Kv) -> Result<(), RestoreError> {
+            self.machine.restore(snapshot)
+        }
+    };
+}
+use delegate_to_machine;
+
 impl StateMachine for Watched {
     type Snapshot = Kv;
 
@@ -262,66 +330,7 @@ impl StateMachine for Watched {
         result
     }
 
-    fn needs_resolving(&self, op: &[u8]) -> bool {
-        self.machine.needs_resolving(op)
-    }
-
-    fn resolve(&mut self, context: &Context, op: &[u8]) -> Option<Vec<Vec<u8>>> {
-        self.machine.resolve(context, op)
-    }
-
-    fn resolve_after(
-        &mut self,
-        earlier: &[Step<'_>],
-        context: &Context,
-        op: &[u8],
-    ) -> Option<Vec<Vec<u8>>> {
-        self.machine.resolve_after(earlier, context, op)
-    }
-
-    fn is_ready(&mut self, context: &Context, op: &[u8]) -> bool {
-        self.machine.is_ready(context, op)
-    }
-
-    fn is_urgent(&self, op: &[u8]) -> bool {
-        self.machine.is_urgent(op)
-    }
-
-    fn is_read(&self, op: &[u8]) -> bool {
-        self.machine.is_read(op)
-    }
-
-    fn read_at(&self, elapsed: u64, op: &[u8]) -> Option<Vec<u8>> {
-        self.machine.read_at(elapsed, op)
-    }
-
-    fn elapsed_from_level(&self) -> Option<u32> {
-        self.machine.elapsed_from_level()
-    }
-
-    fn has_timers(&self) -> bool {
-        self.machine.has_timers()
-    }
-
-    fn advance(&mut self, context: &Context) {
-        self.machine.advance(context);
-    }
-
-    fn stored_settings(&self) -> Option<StoredSettings> {
-        // The core's share of a real limit would never be reached here.
-        self.machine.stored_settings().map(|it| StoredSettings {
-            memory_limit: it.memory_limit.map(|bytes| bytes >> 13),
-            ..it
-        })
-    }
-
-    fn snapshot(&self) -> Kv {
-        self.machine.snapshot()
-    }
-
-    fn restore(&mut self, snapshot: Kv) -> Result<(), RestoreError> {
-        self.machine.restore(snapshot)
-    }
+    delegate_to_machine!();
 }
 
 #[cfg(not(electrode_mutations))]
@@ -334,6 +343,12 @@ fn the_clients_of_all_replicas_see_one_sequential_store() {
 #[test]
 fn no_command_and_no_change_of_settings_or_users_loses_a_write() {
     run_seeds(40, operated::run, &operated::KINDS);
+}
+
+#[cfg(not(electrode_mutations))]
+#[test]
+fn slots_move_through_faults_on_both_sides_and_keep_their_history() {
+    run_seeds(20, cluster::run, &cluster::KINDS);
 }
 
 /// How many commands of each kind were answered.

@@ -1,0 +1,89 @@
+//! A group whose time its caller advances, so that several can run side by side as a cluster.
+
+use std::rc::Rc;
+
+use electrode_store::level;
+
+use super::{Failure, caught, checked};
+use crate::nic::Programs;
+use crate::plan::{Acceleration, Plan};
+use crate::service::{Service, plan_for};
+use crate::world::World;
+
+/// A group with a service. The checkers judge each of its steps.
+pub struct Stepped {
+    world: World,
+    /// When the next fault comes; `None`: the group is healed.
+    fault_at: Option<u64>,
+}
+
+impl std::fmt::Debug for Stepped {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.world.describe())
+    }
+}
+
+impl Stepped {
+    /// Starts the group of a seed, at the latest level and without faults.
+    #[must_use]
+    pub fn new(
+        seed: u64,
+        acceleration: Acceleration,
+        service: Rc<dyn Service>,
+        programs: &Rc<Programs>,
+    ) -> Stepped {
+        let mut plan = plan_for(Plan::of(seed, 0, acceleration), [level::LATEST; 2], service);
+        // Each front has a second session, for the other groups' requests.
+        plan.limits.sessions += plan.replicas;
+        plan.flood = 0;
+        let mut world = World::new(plan, Rc::clone(programs), false);
+        world.set_calm(true);
+        Stepped {
+            world,
+            fault_at: None,
+        }
+    }
+
+    /// Lets faults happen from now on, or repairs all.
+    pub fn set_faulty(&mut self, is_faulty: bool) {
+        match (self.fault_at, is_faulty) {
+            (None, true) => {
+                self.world.set_calm(false);
+                self.fault_at = Some(self.world.now);
+            }
+            (Some(_), false) => {
+                self.world.heal();
+                self.fault_at = None;
+            }
+            _ => {}
+        }
+    }
+
+    /// Runs until this simulated nanosecond.
+    ///
+    /// # Errors
+    /// A rule was broken.
+    pub fn run_until(&mut self, until: u64) -> Result<(), Failure> {
+        let (world, fault_at) = (&mut self.world, &mut self.fault_at);
+        let ran = caught(|| {
+            world.run_until(until);
+            if fault_at.is_some_and(|at| at <= until) {
+                *fault_at = Some(until + world.fault_gap());
+                world.clog();
+                world.delay_disks();
+                world.stop_some();
+                match world.leader().filter(|_| world.whim(100)) {
+                    Some(leader) => world.hand_over(leader),
+                    None => world.break_something(),
+                }
+            }
+            checked(world)
+        });
+        ran.flatten().map_err(|violation| Failure {
+            seed: self.world.plan.seed,
+            at: until,
+            violation,
+            state: String::new(),
+        })
+    }
+}

@@ -1,0 +1,143 @@
+//! A real cluster beside ours: the same replies, and an import of its keys.
+
+use std::io::{Read as _, Write as _};
+use std::net::{SocketAddr, TcpStream};
+
+use electrode_lab::{patience, wait_until};
+
+use super::harness::{Cluster, ask, command};
+use crate::redis::source::{DEBIAN, Source, expect};
+
+/// Two masters with the slots of [`Cluster::start`].
+fn real(cluster: &Cluster, program: &'static str) -> Option<[Source; 2]> {
+    let ip = cluster[0].hosts[0].ip().to_string();
+    let options = [
+        "--cluster-enabled",
+        "yes",
+        "--cluster-announce-ip",
+        &ip,
+        "--bind-source-addr",
+        &ip,
+    ];
+    let nodes = [
+        Source::start(&cluster[0], program, 0, &options)?,
+        Source::start(&cluster[0], program, 1, &options)?,
+    ];
+    let meet = format!("cluster meet {ip} {}", nodes[1].address.port());
+    for (node, line) in [
+        (0, "cluster addslotsrange 0 8191"),
+        (1, "cluster addslotsrange 8192 16383"),
+        (0, &meet),
+    ] {
+        command(line).exec(&mut nodes[node].connect()).unwrap();
+    }
+    for node in &nodes {
+        wait_until("the real cluster", || {
+            command("cluster info")
+                .query::<String>(&mut node.connect())
+                .unwrap()
+                .contains("state:ok")
+        });
+    }
+    Some(nodes)
+}
+
+/// The bytes that a server replies to these lines, with a name for each address and ID.
+fn replies(addresses: [SocketAddr; 2], lines: &str) -> String {
+    let mut stream = TcpStream::connect(addresses[0]).unwrap();
+    stream.set_read_timeout(Some(patience())).unwrap();
+    write!(
+        stream,
+        "auth default secret\r\n{}\r\nquit\r\n",
+        lines.replace(';', "\r\n")
+    )
+    .unwrap();
+    let mut text = String::new();
+    stream.read_to_string(&mut text).unwrap();
+    text.replace(&addresses[1].to_string(), "OTHER")
+}
+
+/// The first group has the keys b, c and f, and the second has a.
+const OF_ALL: &str = "get a|get b|set a 1|mget b c|mset {b}1 1 {b}2 2;mget {b}1 {b}2|del a b|watch a|watch b c|rename b c|\
+    multi;set b 1;set f 1;exec|multi;set a 1;exec|multi;set {b}3 1;incr {b}3;exec|blpop a 1|xread streams a 0|zunionstore b 1 a|\
+    eval \"return 1\" 1 a|eval \"return 1\" 2 b c|eval \"return redis.call('get','{b}1')\" 1 b|spublish a x|spublish b x|ssubscribe a|\
+    publish a x|select 0|swapdb 0 1|asking;get a|readonly;get a|cluster keyslot a{b}c|cluster keyslot \"\"|cluster countkeysinslot 3300|\
+    cluster countkeysinslot 15495|cluster countkeysinslot 16384|cluster countkeysinslot x|cluster getkeysinslot 1 5|\
+    cluster getkeysinslot 1 -1|cluster replicas abc|cluster keyslot|dbsize|info cluster|config get cluster-enabled|config get databases";
+
+fn has_the_same_replies(program: &'static str, more: &str) {
+    let cluster = Cluster::start(&["", ""], &[]);
+    let Some(nodes) = real(&cluster, program) else {
+        return;
+    };
+    let ours = [0, 1].map(|it| cluster[it].addresses.0[cluster[it].primary()]);
+    let theirs = nodes.each_ref().map(|it| it.address);
+    for lines in OF_ALL.split('|').chain(more.split_terminator('|')) {
+        assert_eq!(replies(ours, lines), replies(theirs, lines), "{lines}");
+    }
+    // Addresses, IDs and the number of replicas differ, so the lists are compared by their types and field names.
+    let shape = |addresses, lines| {
+        let text = replies(addresses, lines);
+        let is_name = |line: &str| {
+            line.len() < 20 && line.bytes().all(|it| it.is_ascii_lowercase() || it == b'-')
+        };
+        let lines = text.split("\r\n").map(|line| {
+            if is_name(line) {
+                line
+            } else {
+                line.get(..1).filter(|it| "*%$:".contains(it)).unwrap_or("")
+            }
+        });
+        lines.collect::<Vec<_>>().join(" ")
+    };
+    let [ours_slots, their_slots] = [ours, theirs].map(|it| shape(it, "cluster slots"));
+    assert!(
+        ours_slots.contains("* * : : * $  : $  *") && their_slots.contains("* * : : * $  : $  *"),
+        "{ours_slots}\n{their_slots}"
+    );
+    let node = "* $ id $  $ port : $ ip $  $ endpoint $ ";
+    assert!([ours, theirs].iter().all(|it| {
+        shape(*it, "cluster shards").contains(&format!("$ slots * : : $ nodes * {node}"))
+    }));
+
+    for (node, key) in [(0, "{b}list"), (1, "{a}list")] {
+        command(&format!("rpush {key} 1 2"))
+            .exec(&mut nodes[node].connect())
+            .unwrap();
+    }
+    cluster.expect_move(1, 0, 15_000..=16_000);
+    expect(
+        &cluster[0],
+        &["import", "--check", &nodes[0].url()],
+        0,
+        "--cluster with a node's URL imports all",
+    );
+    expect(
+        &cluster[0],
+        &["import", "--replace", "--cluster", &nodes[0].url()],
+        0,
+        "imported 5 keys",
+    );
+    assert_eq!(
+        ["{a}list", "{b}list"].map(|key| ask::<u8>(&cluster[0], &format!("llen {key}"))),
+        [2, 2]
+    );
+}
+
+#[test]
+fn replies_are_those_of_debian_s_redis() {
+    has_the_same_replies(DEBIAN, "");
+}
+
+mod later {
+    #[test]
+    fn replies_are_those_of_valkey() {
+        super::has_the_same_replies(
+            crate::redis::source::VALKEY,
+            "select 1|move {b}1 1|copy {b}1 {b}9 db 1|sort b by x*|sort b get x*|sort b by {b}* get # get {b}*|\
+             cluster getslotmigrations|cluster cancelslotmigrations|cluster migrateslots slotsrange 5 4 node x|\
+             cluster migrateslots slotsrange 3 5 4 6 node x|cluster migrateslots slotsrange 3 5 node x|\
+             cluster migrateslots slotsrange 3 99999 node x|cluster migrateslots slotsrange 3 node x|cluster migrateslots x 3 4 node x",
+        );
+    }
+}

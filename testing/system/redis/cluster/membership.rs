@@ -1,0 +1,164 @@
+//! Groups join and leave a cluster, and mistakes are refused with their remedy.
+
+use electrode_lab::{wait_for, wait_until};
+
+use super::harness::{Cluster, ask, command, configure, connect, error_of, lines, stopped};
+use crate::redis::harness::Group;
+
+/// Waits until `electrode status` shows these words.
+#[track_caller]
+fn wait_shown(group: &Group, words: &str) {
+    wait_until(words, || {
+        String::from_utf8_lossy(&group.run(&["status"]).stdout).contains(words)
+    });
+}
+
+fn restart(group: &mut Group) {
+    for replica in 0..3 {
+        group.terminate(replica);
+        group.spawn(replica);
+        group.wait_ready();
+    }
+}
+
+#[test]
+fn a_group_with_data_becomes_a_cluster_grows_is_drained_and_leaves() {
+    let mut first = Group::start();
+    (0..200).for_each(|it| ask::<()>(&first, &format!("set key:{it} {it}")));
+    assert!(error_of(&first, "cluster slots").starts_with("ERR unknown command"));
+    ask::<()>(&first, "move key:0 3");
+    configure(&first, "cluster test\n");
+    restart(&mut first);
+    wait_shown(
+        &first,
+        "database 3 has keys, and a cluster has only database 0: move or delete them",
+    );
+    // It serves as before meanwhile.
+    let mut connection = connect(&first, 0);
+    for line in ["select 3", "move key:0 0", "select 0", "mget key:0 key:1"] {
+        command(line).exec(&mut connection).unwrap();
+    }
+    // A new primary tries again at once.
+    assert!(first.run(&["transfer-primary"]).status.success());
+    wait_shown(&first, "1 of 1 shards serve");
+    assert!(error_of(&first, "mget key:0 key:1").starts_with("CROSSSLOT"));
+
+    let second = stopped(&["--quota-mib", "1"]);
+    let both = lines("test", [(&*first, "slots=0-16383"), (&second, "")]);
+    configure(&second, &both);
+    let second = Group::serve(second);
+    wait_shown(
+        &second,
+        "shard 0 doesn't know this group: add the line of shard 1 to its configuration",
+    );
+    configure(&first, &both);
+    let cluster = Cluster(vec![first, second]);
+    cluster.wait_agreed();
+    ask::<()>(&cluster[0], "setrange large 2000000 x");
+    let (state, message) = cluster.migrate(0, 1, 0..=16383);
+    assert!(
+        state == "failed" && message.contains("it has room for 1048576: raise its maxmemory"),
+        "{message}"
+    );
+    assert_eq!(
+        ask::<String>(&cluster[1], "info keyspace").trim(),
+        "# Keyspace"
+    );
+    ask::<()>(&cluster[1], "config set maxmemory 0");
+    cluster.expect_move(0, 1, 0..=16383);
+
+    let last = &cluster[1];
+    configure(
+        last,
+        &both
+            .lines()
+            .filter(|it| !it.starts_with("shard 0"))
+            .collect::<Vec<_>>()
+            .join("\n"),
+    );
+    wait_until("the drained group's removal", || {
+        ask::<String>(last, "cluster nodes").lines().count() == 3
+    });
+    assert!(
+        error_of(last, "cluster reset").contains("first remove the `cluster` and `shard` lines")
+    );
+    configure(last, "");
+    wait_for("the reset", || {
+        command("cluster reset")
+            .exec(&mut connect(last, last.primary()))
+            .ok()
+    });
+    assert_eq!(ask::<[u32; 2]>(last, "mget key:0 key:199"), [0, 199]);
+    assert_eq!(ask::<u32>(last, "dbsize"), 201);
+}
+
+#[test]
+fn groups_whose_configurations_disagree_serve_nothing_until_they_are_corrected() {
+    let groups = [stopped(&[]), stopped(&[])];
+    let of = |name, slots| lines(name, groups.iter().zip(slots));
+    let (right, other_name, other_slots) = (
+        of("test", ["", ""]),
+        of("other", ["", ""]),
+        of("test", ["", "slots=0-16383"]),
+    );
+    configure(&groups[0], &right);
+    configure(&groups[1], &other_name);
+    let cluster = Cluster(groups.map(Group::serve).into());
+    wait_shown(
+        &cluster[0],
+        "its addresses are those of shard 1 of the cluster other: correct the `shard` line",
+    );
+    configure(&cluster[1], &other_slots);
+    wait_shown(&cluster[0], "shard 1 was configured with other slots");
+    assert!(ask::<String>(&cluster[0], "cluster info").starts_with("cluster_state:fail"));
+    configure(&cluster[1], &right);
+    cluster.wait_agreed();
+    let status: serde_json::Value =
+        serde_json::from_slice(&cluster[1].run(&["status", "--json"]).stdout).unwrap();
+    assert_eq!(
+        (
+            &status["cluster"]["healthy"],
+            &status["cluster"]["shards"][0]["slots"]
+        ),
+        (&true.into(), &8192.into())
+    );
+    assert_eq!(cluster[0].metric(0, "cluster_slots"), Some(8192));
+    let id: String = ask(&cluster[1], "cluster myid");
+    for (ranges, error) in [
+        (
+            "3 5 4 6",
+            "ERR Slot range 4-6 overlaps with previous range 3-5.",
+        ),
+        ("8000 9000", "ERR Slots are not served by this node."),
+        (
+            &format!("1 2 node {id} slotsrange 2 3"),
+            "ERR I am already migrating slot 2.",
+        ),
+    ] {
+        assert_eq!(
+            error_of(
+                &cluster[0],
+                &format!("cluster migrateslots slotsrange {ranges} node {id}")
+            ),
+            error
+        );
+    }
+    assert_eq!(
+        ask::<Vec<redis::Value>>(&cluster[0], "cluster getslotmigrations"),
+        []
+    );
+}
+
+#[test]
+fn slots_move_between_groups_that_encrypt() {
+    let key = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&key, "0123456789abcdef0123456789abcdef").unwrap();
+    let groups = [(); 2].map(|()| stopped(&["--group-key-file", key.path().to_str().unwrap()]));
+    groups
+        .iter()
+        .for_each(|group| configure(group, "encrypt\n"));
+    let cluster = Cluster::of(groups.into(), &super::ONE_FULL);
+    ask::<()>(&cluster[0], "setrange large 2000000 x");
+    cluster.expect_move(0, 1, 0..=16383);
+    assert_eq!(ask::<u32>(&cluster[1], "strlen large"), 2_000_001);
+}
