@@ -47,6 +47,7 @@ const FIGURES: &[(&str, Measure)] = &[
     ("amplification", store::footprint::measure_amplification),
     ("archive", store::moving::measure_archive),
     ("clients", clients::measure),
+    ("cluster", store::cluster::measure),
     ("disk", disk::measure),
     ("expiry", store::footprint::measure_expiry),
     ("failover", failover::measure),
@@ -79,7 +80,8 @@ const FIGURES: &[(&str, Measure)] = &[
 /// memory: its resident bytes per item, beside Valkey or Redis; zones: values of 64 bytes to 1 MB over links with delay and loss,
 /// beside Valkey or Redis; mixed: small writes beside large ones; resync: a replica that lost everything catches up;
 /// follow: a cut-over from Valkey or Redis under load; archive: what one costs; tools: backup, export, import and native puts;
-/// limit: peak memory under a limit; expiry: how soon expired keys are gone; amplification: bytes written to disk
+/// limit: peak memory under a limit; expiry: how soon expired keys are gone; amplification: bytes written to disk;
+/// cluster: a primary's death and a move of slots beside Valkey 9, and CPU per command with 8 groups
 #[derive(FromArgs, Debug)]
 pub(crate) struct Options {
     /// which figure
@@ -96,13 +98,13 @@ pub(crate) struct Options {
     /// failover: mebibytes that each replica has besides, in its second half (default 1024; 0: no second half)
     #[argh(option, default = "1024")]
     ballast_mib: u32,
-    /// state, resync, tools, amplification: mebibytes of values; limit: the limit; expiry: 1,024 keys for each (default 1024)
+    /// state, resync, tools, amplification, cluster: mebibytes of values; limit: the limit; expiry: 1,024 keys for each (default 1024)
     #[argh(option, default = "1024")]
     state_mib: u32,
     /// limit: in disk mode
     #[argh(switch)]
     on_disk: bool,
-    /// store, paper, zones, memory, limit, resync, follow, archive: measure only this row, counted from 1; may be repeated
+    /// store, paper, zones, memory, limit, resync, follow, archive, cluster: measure only this row, counted from 1; may be repeated
     #[argh(option)]
     row: Vec<usize>,
     /// paper: a file with a line `replica ADDRESS COMMAND` for each host and a line `client COMMAND`, where COMMAND

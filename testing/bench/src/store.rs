@@ -3,6 +3,7 @@
 //! Valkey answers a write before its replicas have it. With `WAIT 1 0` behind the write one of them
 //! has it, as with a group of three.
 
+pub(crate) mod cluster;
 mod connections;
 pub(crate) mod footprint;
 pub(crate) mod memory;

@@ -531,7 +531,7 @@ impl Servers {
         load.add(Box::new(connections))?;
         let sample = |after| {
             std::thread::sleep(after);
-            anyhow::Ok((self.cpu_time()?, answered.load(Ordering::Relaxed)))
+            anyhow::Ok((cpu_time(&self.pids)?, answered.load(Ordering::Relaxed)))
         };
         let (before, after) = (sample(Duration::from_millis(500))?, sample(length)?);
         load.end()?;
@@ -540,16 +540,16 @@ impl Servers {
             (after.0 - before.0) / (after.1 - before.1),
         ))
     }
+}
 
-    /// In nanoseconds, of all threads.
-    fn cpu_time(&self) -> Result<u64> {
-        let mut sum = 0;
-        for pid in &self.pids {
-            for task in std::fs::read_dir(format!("/proc/{pid}/task"))? {
-                let text = std::fs::read_to_string(task?.path().join("schedstat"))?;
-                sum += text.split(' ').next().unwrap_or_default().parse::<u64>()?;
-            }
+/// In nanoseconds, of all threads.
+pub(super) fn cpu_time(pids: &[u32]) -> Result<u64> {
+    let mut sum = 0;
+    for pid in pids {
+        for task in std::fs::read_dir(format!("/proc/{pid}/task"))? {
+            let text = std::fs::read_to_string(task?.path().join("schedstat"))?;
+            sum += text.split(' ').next().unwrap_or_default().parse::<u64>()?;
         }
-        Ok(sum)
     }
+    Ok(sum)
 }
