@@ -125,6 +125,18 @@ in
 
   units = {
     plain = service (good // { acceleration = "none"; });
+    cluster = service (
+      good
+      // {
+        redis = "0.0.0.0:6379";
+        cluster = "shop";
+        shards."0" = {
+          inherit (good) replicas;
+          slots = "0-16383";
+        };
+        shards."1".replicas = [ { address = "fd00::4"; } ];
+      }
+    );
     encrypted = service (
       good
       // {
@@ -258,6 +270,8 @@ in
       redisUsersFile = ./stand-in.nix;
       redisTlsFile = ./stand-in.nix;
     };
+    clusterWithoutRedis.cluster = "shop";
+    shardsWithoutCluster.shards."0".replicas = [ { address = "a b"; } ];
     encryptionWithoutKey = {
       encrypt = true;
       requireClientKey = true;

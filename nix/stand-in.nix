@@ -47,6 +47,14 @@ let
       // {
         merge = map inner.merge;
       };
+    attrsOf =
+      inner:
+      type "attribute set of ${inner.name}" (
+        value: isAttrs value && all inner.check (builtins.attrValues value)
+      )
+      // {
+        merge = mapAttrs (_: inner.merge);
+      };
     either = a: b: type "${a.name} or ${b.name}" (value: a.check value || b.check value);
     submodule =
       { options }:

@@ -17,7 +17,34 @@ let
   + lib.concatMapStrings (replica: ''
     replica ${host replica.address}:${toString replica.port}
   '') cfg.replicas
-  + (if cfg.encrypt then "encrypt\n" else "");
+  + (if cfg.encrypt then "encrypt\n" else "")
+  + (if cfg.cluster == null then "" else "cluster ${cfg.cluster}\n")
+  + lib.concatMapStrings shardLine (builtins.attrNames cfg.shards);
+  shardLine =
+    number:
+    let
+      inherit (cfg.shards.${number}) slots replicas;
+      words =
+        lib.optional (slots != null) "slots=${slots}"
+        ++ map (replica: "${host replica.address}:${toString replica.port}") replicas;
+    in
+    "shard ${number} ${lib.concatStringsSep " " words}\n";
+  replicaList = lib.types.listOf (
+    lib.types.submodule {
+      options = {
+        address = lib.mkOption {
+          type = lib.types.str;
+          example = "10.0.0.1";
+          description = "The replica's address: a name, IPv4 or IPv6.";
+        };
+        port = lib.mkOption {
+          type = lib.types.port;
+          default = 7700;
+          description = "The replica's port: UDP for the other replicas and for clients, and TCP for their long messages.";
+        };
+      };
+    }
+  );
   # The binary itself checks the file, while the system is built.
   configFile =
     pkgs.runCommand "electrode-config.txt"
@@ -150,24 +177,37 @@ in
     };
 
     replicas = lib.mkOption {
-      type = lib.types.listOf (
+      type = replicaList;
+      default = [ ];
+      description = "Every replica of the group, in the same order everywhere: 2f+1 of them.";
+    };
+
+    cluster = lib.mkOption {
+      type = lib.types.nullOr (lib.types.strMatching "[a-zA-Z0-9._-]+");
+      default = null;
+      example = "shop";
+      description = "The name of the Redis Cluster that the group belongs to (docs/cluster.md); null: none. It needs `redis`.";
+    };
+
+    shards = lib.mkOption {
+      type = lib.types.attrsOf (
         lib.types.submodule {
           options = {
-            address = lib.mkOption {
-              type = lib.types.str;
-              example = "10.0.0.1";
-              description = "The replica's address: a name, IPv4 or IPv6.";
+            replicas = lib.mkOption {
+              type = replicaList;
+              description = "That group's `replicas`.";
             };
-            port = lib.mkOption {
-              type = lib.types.port;
-              default = 7700;
-              description = "The replica's port: UDP for the other replicas and for clients, and TCP for their long messages.";
+            slots = lib.mkOption {
+              type = lib.types.nullOr (lib.types.strMatching "[0-9,-]+");
+              default = null;
+              example = "0-8191";
+              description = "Its slots when the cluster is created. null: none, or an equal share if no shard has this option.";
             };
           };
         }
       );
-      default = [ ];
-      description = "Every replica of the group, in the same order everywhere: 2f+1 of them.";
+      default = { };
+      description = "All groups of the cluster, this one included, by numbers from 0 to 999; the same on all machines. Empty: this group alone.";
     };
 
     index = lib.mkOption {
@@ -426,6 +466,11 @@ in
       (listens "redisSentinel" "26379")
       (needs "groupKeyFile" "encrypt")
       (needs "groupKeyFile" "requireClientKey")
+      {
+        assertion = cfg.shards == { } || cfg.cluster != null;
+        message = "services.electrode.shards: needs cluster; set that, or remove the option.";
+      }
+      (needs "redis" "cluster")
       (needs "redis" "redisRoles")
       (needs "redis" "redisAnnounce")
       (needs "redis" "redisSentinel")
@@ -443,6 +488,7 @@ in
       }
     ]
     ++ map reachable cfg.replicas
+    ++ builtins.concatMap (shard: map reachable shard.replicas) (builtins.attrValues cfg.shards)
     ++ map givenOnce flags
     ++ map (each: secrets.assertion "services.electrode.${each.option}" cfg.${each.option}) credentials
     ++ builtins.concatMap notInStore [

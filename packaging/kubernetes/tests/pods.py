@@ -24,10 +24,12 @@ def sh(line):
 class Pod:
     def __init__(self, node, index, number):
         self.node, self.index, self.address = node, index, f"10.99.0.{number}"
+        service = node.objects["StatefulSet", node.name]["spec"]["serviceName"]
+        self.dns_name = f"{node.name}-{index}.{service}.electrode.svc.cluster.local"
         self.published = time.monotonic() + 1
-        self.spec = node.objects["StatefulSet", "electrode"]["spec"]["template"]["spec"]
+        self.spec = node.objects["StatefulSet", node.name]["spec"]["template"]["spec"]
         [self.container] = self.spec["containers"]
-        self.root, self.log = node.directory / f"root-{number}", node.directory / f"electrode-{index}.log"
+        self.root, self.log = node.directory / f"root-{number}", node.directory / f"{node.name}-{index}.log"
         self.process = None
         self.sandbox = subprocess.Popen(["unshare", "--net", "sh", "-c", "echo; exec sleep 3600"], stdout=-1)
         self.sandbox.stdout.readline()
@@ -112,14 +114,20 @@ class Pod:
 
 
 class Node:
-    def __init__(self, directory, binary):
-        self.directory, self.binary, self.objects, self.pods = directory, binary, {}, {}
-        self.numbers = itertools.count(2)
+    """The pods of the StatefulSet `name`. Those of all instances resolve each other's names."""
+
+    all = []
+    numbers = itertools.count(2)
+
+    def __init__(self, directory, binary, name="electrode"):
+        self.directory, self.binary, self.name, self.objects, self.pods = directory, binary, name, {}, {}
         self.ready = []
-        sh("ip link set lo up; ip link add node up type bridge; ip address add 10.99.0.1/24 dev node")
+        if not self.all:
+            sh("ip link set lo up; ip link add node up type bridge; ip address add 10.99.0.1/24 dev node")
+        self.all.append(self)
 
     def claim(self, index):
-        return self.directory / f"data-electrode-{index}"
+        return self.directory / f"data-{self.name}-{index}"
 
     def delete(self, index, force=False, with_claim=False):
         self.pods.pop(index).delete(force)
@@ -128,13 +136,14 @@ class Node:
 
     def reconcile(self):
         """Creates missing pods, publishes names, restarts containers, and probes."""
-        for index in range(self.objects["StatefulSet", "electrode"]["spec"]["replicas"]):
+        for index in range(self.objects["StatefulSet", self.name]["spec"]["replicas"]):
             if index not in self.pods:
                 self.pods[index] = Pod(self, index, next(self.numbers))
         for pod in self.pods.values():
-            known = [other for other in self.pods.values() if other is pod or other.published < time.monotonic()]
+            pods = [other for node in self.all for other in node.pods.values()]
+            known = [other for other in pods if other is pod or other.published < time.monotonic()]
             hosts = pod.root / "etc/hosts.new"
-            hosts.write_text("".join(f"{other.address} electrode-{other.index}.{DOMAIN}\n" for other in known))
+            hosts.write_text("".join(f"{other.address} {other.dns_name}\n" for other in known))
             hosts.rename(pod.root / "etc/hosts")
             pod.keep_running()
         self.ready = [pod for pod in self.pods.values() if pod.passes("readinessProbe")]

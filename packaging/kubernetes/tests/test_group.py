@@ -64,7 +64,7 @@ def call(stream, line):
 
 
 def apply_all(directory):
-    """The objects of the base, of the base grown to five, and of that with each overlay."""
+    """The objects of the base, of the base grown to five, of that with each overlay, and of the cluster."""
     server = ApiServer(directory)
     server.kubectl("create", "namespace", "electrode")
     server.kubectl("label", "namespace", "electrode", "pod-security.kubernetes.io/enforce=restricted")
@@ -82,6 +82,9 @@ def apply_all(directory):
         assert all(selector == template["metadata"]["labels"] for selector in selectors)
         return objects
 
+    server.kubectl("apply", "--validate=strict", "--kustomize", str(copy / "cluster"))
+    cluster = server.objects()
+    assert server.admits(cluster["StatefulSet", "electrode-shard0"]["spec"]["template"])
     base = apply("base", True)
     with (copy / "base/config.txt").open("a") as config:
         config.writelines(f"replica electrode-{index}.{DOMAIN}:51510\n" for index in (3, 4))
@@ -90,12 +93,12 @@ def apply_all(directory):
     variants = base, apply("base", True), apply("sentinel", True), apply("accelerated", False)
     print(f"ok  Kubernetes {json.loads(server.kubectl('get', '--raw=/version'))['gitVersion']} accepts the manifests")
     server.stop()
-    return variants
+    return *variants, cluster
 
 
 def test(directory, binary):
     node = Node(directory, binary)
-    node.objects, grown, sentinel, accelerated = apply_all(directory)
+    node.objects, grown, sentinel, accelerated, cluster = apply_all(directory)
     load = Load(node)
     load.start()
     node.wait_ready()
@@ -153,6 +156,53 @@ def test(directory, binary):
 
     node.wait("the fast path", are_accelerated)
     load.check("the accelerated overlay")
+
+    for index in list(node.pods):
+        node.delete(index)
+    node.ready = []
+    test_cluster(directory, binary, cluster)
+
+
+def test_cluster(directory, binary, objects):
+    shards = [Node(directory, binary, f"electrode-shard{number}") for number in range(3)]
+    for shard in shards:
+        shard.objects, name = objects, shard.name
+        template = objects["StatefulSet", name]["spec"]["template"]
+        [apart] = template["spec"]["affinity"]["podAntiAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"]
+        selectors = [objects["Service", name]["spec"]["selector"], apart["labelSelector"]["matchLabels"]]
+        selectors.append(objects["PodDisruptionBudget", name]["spec"]["selector"]["matchLabels"])
+        assert all(selector == template["metadata"]["labels"] for selector in selectors)
+
+    def ask(line):
+        """The first line of the reply, after following MOVED."""
+        host = shards[0].pods[0].address
+        try:
+            for _ in range(3):
+                with socket.create_connection((host, 6379), 5) as connection, connection.makefile("rwb") as stream:
+                    call(stream, f"AUTH {PASSWORD}")
+                    reply = call(stream, line).decode()
+                if not reply.startswith("-MOVED"):
+                    return reply
+                host = reply.split()[2].removesuffix(":6379")
+                host = {pod.dns_name: pod.address for each in shards for pod in each.pods.values()}.get(host, host)
+        except OSError:
+            return None
+
+    def wait_for_all(command, reply):
+        def done():
+            return not any([shard.reconcile() for shard in shards]) and all(ask(command % key) == reply for key in "abc")
+
+        shards[0].wait(command, done)
+
+    # Each shard has one of the keys.
+    wait_for_all("SET %s 1", "+OK\r\n")
+    for shard in shards:
+        shard.wait_ready()
+    for shard in shards:
+        for index in range(3):
+            shard.delete(index, force=True)
+    wait_for_all("EXISTS %s", ":1\r\n")
+    print("ok  the cluster overlay: all three shards serve, and come back at new addresses", flush=True)
 
 
 if __name__ == "__main__":
