@@ -696,6 +696,8 @@ impl World {
         sent: &mut Vec<Vec<u8>>,
     ) -> (Option<End>, Rest) {
         let deadly = self.plan.sudden_death > 0 || self.plan.promise_death > 0;
+        // It may be the only replica that knows of an epoch with fewer voters.
+        self.machines[node].epoch = Some(Arc::clone(process.core().epoch()));
         let may_die = !self.calm && deadly && self.machines_allow_death(node);
         let wall = self.wall(node);
         let slept = std::mem::take(&mut self.machines[node].asleep);

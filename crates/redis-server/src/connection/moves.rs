@@ -13,7 +13,9 @@ use crate::service::{Listed, NOT_JOINED, shard_id};
 
 const SYNTAX: &str = "ERR syntax error";
 
+/// valkey-cli 9.1 sends a zero byte after SLOTSRANGE.
 fn is(word: &[u8], name: &str) -> bool {
+    let word = word.strip_suffix(b"\0").unwrap_or(word);
     word.eq_ignore_ascii_case(name.as_bytes())
 }
 

@@ -19,24 +19,34 @@ pub struct Stepped {
 
 impl std::fmt::Debug for Stepped {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        for line in &self.world.trace.lines {
+            writeln!(
+                f,
+                "{:>12.6} {:?}  {}",
+                line.at as f64 / 1e6,
+                line.node,
+                line.text
+            )?;
+        }
         f.write_str(&self.world.describe())
     }
 }
 
 impl Stepped {
-    /// Starts the group of a seed, at the latest level and without faults.
+    /// Starts the group of a seed, at the latest level and without faults. If it is traced, `Debug` shows all events.
     #[must_use]
     pub fn new(
         seed: u64,
         acceleration: Acceleration,
         service: Rc<dyn Service>,
         programs: &Rc<Programs>,
+        is_traced: bool,
     ) -> Stepped {
         let mut plan = plan_for(Plan::of(seed, 0, acceleration), [level::LATEST; 2], service);
         // Each front has a second session, for the other groups' requests.
         plan.limits.sessions += plan.replicas;
         plan.flood = 0;
-        let mut world = World::new(plan, Rc::clone(programs), false);
+        let mut world = World::new(plan, Rc::clone(programs), is_traced);
         world.set_calm(true);
         Stepped {
             world,

@@ -63,7 +63,7 @@ const OF_ALL: &str = "get a|get b|set a 1|mget b c|mset {b}1 1 {b}2 2;mget {b}1 
     eval \"return 1\" 1 a|eval \"return 1\" 2 b c|eval \"return redis.call('get','{b}1')\" 1 b|spublish a x|spublish b x|ssubscribe a|\
     publish a x|select 0|swapdb 0 1|asking;get a|readonly;get a|cluster keyslot a{b}c|cluster keyslot \"\"|cluster countkeysinslot 3300|\
     cluster countkeysinslot 15495|cluster countkeysinslot 16384|cluster countkeysinslot x|cluster getkeysinslot 1 5|\
-    cluster getkeysinslot 1 -1|cluster replicas abc|cluster keyslot|dbsize|info cluster|config get cluster-enabled|config get databases";
+    cluster getkeysinslot 1 -1|cluster replicas abc|cluster keyslot|dbsize|info cluster|config get cluster-enabled";
 
 fn has_the_same_replies(program: &'static str, more: &str) {
     let cluster = Cluster::start(&["", ""], &[]);

@@ -4,6 +4,7 @@ It adds each number to the set NAME:(number % 512), reads that back, and prints 
 """
 
 import itertools
+import logging
 import sys
 import time
 from urllib.parse import urlsplit
@@ -24,6 +25,8 @@ if name == "valkey-glide":
 else:
     from redis import cluster, exceptions
 
+    # Older versions log each redirection.
+    logging.disable()
     Error = (exceptions.RedisError, exceptions.RedisClusterException)
     nodes = [cluster.ClusterNode(*address) for address in addresses]
     client = cluster.RedisCluster(startup_nodes=nodes, socket_timeout=1)

@@ -176,6 +176,7 @@ pub(crate) fn run(seed: u64, programs: &Rc<Programs>) -> Result<Counts, Failure>
                 shared,
             }),
             programs,
+            std::env::var_os("TRACE").is_some(),
         )
     };
     let mut groups: Vec<_> = (0..count).map(start).collect();
