@@ -147,11 +147,11 @@ fn errors_name_the_place_and_what_was_expected() {
         ),
         (
             "f\u{200b} 1\n",
-            "config.txt:1:1: expected `f`, `replica` or `encrypt`, found `f\\u{200b}`",
+            "config.txt:1:1: expected `f`, `replica`, `encrypt`, `cluster` or `shard`, found `f\\u{200b}`",
         ),
         (
             "é 1\n",
-            "config.txt:1:1: expected `f`, `replica` or `encrypt`, found `é`",
+            "config.txt:1:1: expected `f`, `replica`, `encrypt`, `cluster` or `shard`, found `é`",
         ),
         (
             "replica\n",

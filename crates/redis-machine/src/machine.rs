@@ -6,7 +6,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use electrode_store::batch::{self, Header, Marks};
-use electrode_store::{Kv, Spool, level};
+use electrode_store::{Kv, Spool, cluster, level, slot};
+use electrode_vr::rules::{Rule, kept};
 use electrode_vr::state_machine::Step;
 use electrode_vr::{Context, Credit, RestoreError, StateMachine, StoredSettings};
 
@@ -34,6 +35,8 @@ struct Shared {
     workers: Workers,
     /// This replica's flags, which the group gets if this primary stores the first settings.
     flags: Cell<settings::OtherFlags>,
+    /// Whether this replica's configuration lists other groups.
+    has_other_groups: Cell<bool>,
     spools: RefCell<Option<Box<dyn Spools>>>,
     /// The scripts that the primary runs in the background.
     resolving: Pending<Result<Vec<Vec<u8>>, Needs>>,
@@ -64,6 +67,7 @@ impl Machine {
             store: RefCell::new(store),
             workers,
             flags: Cell::default(),
+            has_other_groups: Cell::default(),
             spools: RefCell::default(),
             resolving: RefCell::default(),
             facts: RefCell::default(),
@@ -83,6 +87,22 @@ impl Machine {
     pub fn with_flags(self, flags: settings::OtherFlags) -> Machine {
         self.0.flags.set(flags);
         self
+    }
+
+    /// Tells it whether this replica's configuration lists other groups of a cluster.
+    pub fn set_other_groups(&self, has_some: bool) {
+        self.0.has_other_groups.set(has_some);
+    }
+
+    /// Whether the group is new and hasn't begun to join its cluster. Its state doesn't show that, and other groups
+    /// may own any slot, so the primary keeps native ops out of the log.
+    fn is_about_to_join(&self) -> bool {
+        let is_new = |store: &Kv| store.cluster().is_none() && store.is_empty();
+        self.0.has_other_groups.get() && is_new(&self.store()) && kept(Rule::NewGroupServesNothing)
+    }
+
+    fn refuses(&self, op: &[u8]) -> bool {
+        self.is_about_to_join() && Kv::is_native(op)
     }
 
     /// The values of this replica that apply until the state has settings.
@@ -167,10 +187,15 @@ impl StateMachine for Machine {
 
     fn needs_resolving(&self, op: &[u8]) -> bool {
         // A client's effects are refused.
-        batch::marks_of(op).contains(Marks::AT_PRIMARY) || batch::has_effects(op)
+        batch::marks_of(op).contains(Marks::AT_PRIMARY)
+            || batch::has_effects(op)
+            || self.refuses(op)
     }
 
     fn resolve(&mut self, context: &Context, op: &[u8]) -> Option<Vec<Vec<u8>>> {
+        if self.refuses(op) {
+            return Some(vec![cluster::Op::Refuse.encode(0, false)]);
+        }
         let header = Header::read(op).filter(|_| context.level >= level::BATCHES);
         let Some((header, body)) = header else {
             return Some(vec![op.to_vec()]);
@@ -253,7 +278,11 @@ impl StateMachine for Machine {
     }
 
     fn credit(&self, op_bytes: usize) -> Credit {
-        self.store().credit(op_bytes)
+        let mut credit = self.store().credit(op_bytes);
+        if self.is_about_to_join() {
+            credit.ops = 0;
+        }
+        credit
     }
 
     fn is_admin(&self, op: &[u8]) -> bool {
@@ -277,10 +306,13 @@ impl StateMachine for Machine {
     }
 
     fn read(&self, op: &[u8]) -> Option<Vec<u8>> {
-        self.store().read(op)
+        self.read_at(0, op)
     }
 
     fn read_at(&self, elapsed: u64, op: &[u8]) -> Option<Vec<u8>> {
+        if self.refuses(op) && self.is_read(op) {
+            return Some(slot::refusal(slot::PAUSED));
+        }
         self.store().read_at(elapsed, op)
     }
 

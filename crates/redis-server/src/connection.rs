@@ -457,7 +457,7 @@ impl Connection {
         self.permit_listening(command)?;
         if in_cluster
             && let (Some(slot), Some(transaction)) =
-                (self.slot_for(command, words)?, &self.transaction)
+                (self.slot_for((command, place), words)?, &self.transaction)
         {
             transaction.note_slot(slot);
         }

@@ -161,6 +161,7 @@ impl Service {
         if settings.has_port {
             machine.store_mut().want(hub.wanted());
         }
+        machine.set_other_groups(settings.cluster.iter().any(|it| !it.others.is_empty()));
         Rc::new(Service {
             users: RefCell::new(settings.users.clone()),
             sentinel_users: RefCell::new(settings.sentinel_users.clone()),

@@ -364,6 +364,8 @@ rules! {
     VersionsRiseAcrossMove,
     /// A key that moves keeps the time that it has left.
     TimeLeftMoves,
+    /// A new group executes no native op before it has begun to join its cluster.
+    NewGroupServesNothing,
 }
 
 #[cfg(electrode_mutations)]

@@ -77,8 +77,8 @@ pub trait StateMachine {
     fn digest_version(&self) -> u32 {
         self.level()
     }
-    /// Whether the primary has to [`resolve`](StateMachine::resolve) this op before it orders it. The
-    /// op's bytes alone decide that.
+    /// Whether the primary has to [`resolve`](StateMachine::resolve) this op before it orders it. Only
+    /// the primary asks, and may ask again.
     #[doc(hidden)]
     fn needs_resolving(&self, op: &[u8]) -> bool {
         let _ = op;

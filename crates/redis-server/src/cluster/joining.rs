@@ -40,26 +40,35 @@ fn check_proposals(others: &[&Report], map: &SlotMap) -> Result<(), Waiting> {
 }
 
 fn proposal(turn: &mut Turn<'_>, plan: &Plan, reports: &Reports) -> Result<Op<'static>, Waiting> {
-    // A group with data goes on serving it until nothing can keep it from joining.
+    let mut map = plan.map.clone();
+    // A group with data goes on serving it until nothing can keep it from joining, or others serve the slots.
     if turn.store.cluster().is_none() && !turn.store.is_empty() {
         let others = all_reports(plan, reports)?;
         if others
             .iter()
             .any(|it| it.profile.standing != Standing::Proposed)
         {
-            return Err(Some("it has keys, and the cluster exists already: export them, empty it, and import them".into()));
+            map = SlotMap::first(|_| plan.shard);
+        } else {
+            check_proposals(&others, &plan.map)?;
         }
-        check_proposals(&others, &plan.map)?;
     }
     Ok(Op::Propose {
         name: plan.name.clone(),
         shard: plan.shard,
         incarnation: turn.calls.random(),
-        map: plan.map.clone(),
+        map,
     })
 }
 
-fn admission(cluster: &Cluster, plan: &Plan, reports: &Reports) -> Result<Op<'static>, Waiting> {
+const HAS_KEYS: &str = "it has keys, and the cluster exists already: export them with a configuration without \
+                        `cluster` and `shard` lines, send it FLUSHALL, and import them";
+
+fn admission(
+    (cluster, has_keys): (&Cluster, bool),
+    plan: &Plan,
+    reports: &Reports,
+) -> Result<Op<'static>, Waiting> {
     let (others, incarnation) = (all_reports(plan, reports)?, cluster.own.incarnation);
     for other in &others {
         if other.known.get(&plan.shard) != Some(&incarnation) {
@@ -83,6 +92,9 @@ fn admission(cluster: &Cluster, plan: &Plan, reports: &Reports) -> Result<Op<'st
         .map(|it| it.map.clone())
         .reduce(|all, it| all.merged(&it))
     {
+        Some(map) if has_keys && own.profile.standing == Standing::Proposed && map != own.map => {
+            return Err(Some(HAS_KEYS.into()));
+        }
         Some(map) => map,
         None => check_proposals(&others, &own.map).map(|()| own.map)?,
     };
@@ -97,11 +109,24 @@ fn admission(cluster: &Cluster, plan: &Plan, reports: &Reports) -> Result<Op<'st
     }
 }
 
+/// Warns if a restored group joins with other slots than those of its backup.
+fn compare_with_backup(cluster: &Cluster, map: &SlotMap) {
+    let [then, now] = [&cluster.map, map].map(|it| it.slots_of(cluster.shard));
+    if cluster.own.standing == Standing::Restored && then != now {
+        tracing::warn!(
+            "the backup has the slots {then}, and the cluster gives this group {now}. The keys of slots that have left \
+             are removed, and new slots are empty. To restore all groups, stop all of them first"
+        );
+    }
+}
+
 /// Whether the state has a proposal that fits the configuration.
-fn is_proposed(cluster: &Cluster, plan: &Plan) -> bool {
+fn is_proposed((cluster, has_keys): (&Cluster, bool), plan: &Plan) -> bool {
     cluster.own.incarnation != 0
         && (&cluster.name, cluster.shard) == (&plan.name, plan.shard)
-        && (cluster.own.standing == Standing::Restored || cluster.map == plan.map)
+        && (cluster.own.standing == Standing::Restored
+            || cluster.map == plan.map
+            || has_keys && cluster.map == SlotMap::first(|_| plan.shard))
 }
 
 impl Joining {
@@ -129,12 +154,16 @@ impl Joining {
             }
             return None;
         }
-        let next = match cluster.filter(|it| is_proposed(it, plan)) {
-            Some(cluster) => admission(cluster, plan, reports),
+        let state = cluster.map(|it| (it, !turn.store.is_empty()));
+        let next = match state.filter(|it| is_proposed(*it, plan)) {
+            Some(state) => admission(state, plan, reports),
             None => proposal(turn, plan, reports),
         };
         let is_due = self.ticket.is_none() && self.refusal.as_ref().is_none_or(|it| it.1 <= now);
         if let (Ok(op), true) = (&next, is_due) {
+            if let (Op::Join { map, .. }, Some(cluster), None) = (op, cluster, &self.refusal) {
+                compare_with_backup(cluster, map);
+            }
             self.ticket = Some(turn.ask_own(op));
         }
         // Groups that start together wait a moment for each other.

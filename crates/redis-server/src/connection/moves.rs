@@ -76,7 +76,7 @@ impl Connection {
                 ranges.push((slot(first)?, slot(last)?));
                 words = rest;
             }
-            let [_, id, rest @ ..] = words else {
+            let ([_, id, rest @ ..], false) = (words, ranges.is_empty()) else {
                 return Err(SYNTAX.into());
             };
             moves.push((ranges.try_into()?, self.shard_of(id)?));

@@ -1,6 +1,7 @@
 //! In a cluster: the checks of a command's slots before it is sent. The store checks them again where it
 //! executes the command, since this replica may be behind.
 
+use electrode_redis_machine::table::{AtPrimary, Place};
 use electrode_store::command::Command;
 use electrode_store::slot::slot_of;
 
@@ -13,7 +14,7 @@ impl Connection {
     /// The slot of a command's keys, or its error. A group that has data and hasn't begun to join serves all keys.
     pub(super) fn slot_for(
         &self,
-        command: &Command,
+        (command, place): (&Command, Place),
         words: &[&[u8]],
     ) -> Result<Option<u16>, String> {
         let (store, mut found) = (self.service.machine.store(), None);
@@ -26,7 +27,12 @@ impl Connection {
                 .then_some(())
                 .ok_or(CROSS_SLOT)
         })?;
-        if found.is_some() && store.cluster().is_none() {
+        // A script may use keys that it doesn't declare.
+        let is_script = matches!(
+            place,
+            Place::Primary(AtPrimary::Eval { .. } | AtPrimary::Call { .. })
+        );
+        if (found.is_some() || is_script) && store.cluster().is_none() {
             return Err(NOT_JOINED.to_owned());
         }
         match found.and_then(|slot| store.foreign(slot)) {

@@ -111,6 +111,8 @@ impl Front {
                 self.sharding.calls.on_result(token, result);
             }
             if let Some(plan) = groups.changed_plan() {
+                (self.service.machine)
+                    .set_other_groups(plan.iter().any(|it| !it.others.is_empty()));
                 self.service.plan.replace(plan);
             }
         }

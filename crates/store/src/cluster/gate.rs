@@ -156,6 +156,12 @@ impl Keyspace {
 }
 
 impl Kv {
+    /// Whether these bytes are an op of a native client.
+    #[must_use]
+    pub fn is_native(op: &[u8]) -> bool {
+        Operation::decode(op).is_some()
+    }
+
     /// The result of a native op with a key that isn't served here now.
     pub(crate) fn refusal_of(&self, operation: &Operation<'_>) -> Option<Vec<u8>> {
         let table = self.space.table()?;

@@ -127,10 +127,24 @@ impl Cluster {
         Ok(Reply::Done)
     }
 
+    /// A source that is replaced by an empty group may have released the slots. A sealed copy is all that is left.
+    pub(super) fn inherit_from(&mut self, source: Shard) {
+        if let Some(import) = self
+            .import
+            .take_if(|it| it.source == source && it.is_sealed)
+        {
+            self.map = self.map.moved(&import.slots, self.shard);
+            self.announce();
+        }
+    }
+
     /// Takes the slots if their source has released them, or gives them up if it no longer can.
     pub(super) fn end_import(&mut self, report: &Report) {
+        // A third group may have heard of the release, which alone raises these epochs.
+        let is_released = |slot| report.map.claim(slot) > self.map.claim(slot);
         let has_ended = |it: &mut Import| {
             it.source == report.shard && report.profile.attempt != Some(it.attempt)
+                || it.is_sealed && it.slots.slots().all(is_released)
         };
         if let Some(import) = self.import.take_if(has_ended).filter(|it| it.is_sealed) {
             self.map = self.map.combined(&report.map, |slot, known, claimed| {

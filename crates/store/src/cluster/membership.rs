@@ -159,7 +159,10 @@ impl Cluster {
             }
             Some((same, _)) if same == profile.incarnation => {}
             other if replaces == Some(other.map(|it| it.0)) => {
-                self.fail_moves_to(shard, space.now())
+                self.fail_moves_to(shard, space.now());
+                if profile.standing == Standing::Proposed {
+                    self.inherit_from(shard);
+                }
             }
             _ => {
                 return Err(Reply::Later(format!(

@@ -9,6 +9,7 @@ use crate::answer::as_bytes;
 use crate::batch::{self, Commands, Header, Kind, Marks, Unit};
 use crate::data::keyspace::Keyspace;
 use crate::pipeline::{put, take};
+use crate::slot;
 
 /// The first byte of a reply.
 const REPLY: u8 = 16;
@@ -93,6 +94,8 @@ pub enum Op<'a> {
     },
     /// Removes some keys of slots that the group neither owns nor imports.
     Purge,
+    /// Takes the place of a native op that came before the group had begun to join. Its result is that op's refusal.
+    Refuse,
 }
 
 /// A step of a move, at its source.
@@ -223,6 +226,7 @@ impl Kv {
     pub(crate) fn apply_cluster(&mut self, context: &Context, body: &[u8]) -> Vec<u8> {
         let done = match take(body) {
             Some((Op::Report, [])) => return self.cluster_report(),
+            Some((Op::Refuse, [])) => return slot::refusal(slot::PAUSED),
             Some((op, [])) => self.change_cluster(context, op),
             _ => Err(Reply::refused("ERR this release doesn't know the request")),
         };
@@ -232,7 +236,7 @@ impl Kv {
     fn change_cluster(&mut self, context: &Context, op: Op<'_>) -> Result<Reply, Reply> {
         let (space, quota) = (&mut self.space, self.quota);
         match op {
-            Op::Report => {}
+            Op::Report | Op::Refuse => {}
             Op::Propose {
                 name,
                 shard,

@@ -186,7 +186,13 @@ fn every_type_arrives_whole_in_batches_of_any_size_and_is_hidden_until_then() {
             "Integer(0) Array(0) Array(2) 0 Array(0) Null"
         );
         assert_eq!(target.run("get s"), "MOVED 3828 shard 0");
-        assert_eq!(target.store.credit(10).ops, 0);
+        assert_eq!(
+            (
+                target.store.credit(10).ops,
+                target.store.space.count_prefix(b"b")
+            ),
+            (0, 0)
+        );
         // The last one changes the stream without a new version.
         source.run("del gone;lpop l;xreadgroup group g ann streams x 0");
         let before = source.run(reads);
@@ -273,6 +279,31 @@ fn a_restored_group_serves_nothing_and_its_earlier_incarnation_is_fenced() {
         [restored.run("get a"), target.run("get a")],
         ["1", "MOVED 15495 shard 0"]
     );
+}
+
+#[test]
+fn a_sealed_import_is_served_without_its_source() {
+    for is_replaced in [false, true] {
+        let (mut source, mut target) = pair("set a 1");
+        let (mut copier, mut other) = (begin(&mut source, &mut target, 100), Group::new(0));
+        source.advance(Transition::Freeze);
+        send_round(&mut copier, &source, &mut target, true);
+        other.propose(if is_replaced { 0 } else { 2 }, 30);
+        if !is_replaced {
+            other.join(SlotMap::first(|_| 0));
+            target.learn(&other);
+        }
+        source.advance(Transition::Release);
+        assert_eq!(target.run("get a"), PAUSED);
+        if !is_replaced {
+            other.learn(&source);
+        }
+        target.learn(&other);
+        assert_eq!(
+            (&*target.run("get a"), &target.cluster().map),
+            ("1", &source.cluster().map)
+        );
+    }
 }
 
 #[test]

@@ -312,7 +312,14 @@ impl Keyspace {
 
     /// Number of keys with this prefix, counted as [`Keyspace::len`] does.
     pub(crate) fn count_prefix(&self, prefix: &[u8]) -> usize {
-        self.current().positions_with(prefix).len()
+        let count = self.current().positions_with(prefix).len();
+        if self.hidden_keys() == 0 {
+            return count;
+        }
+        let entries = self.current().range(prefix, true).take(count);
+        entries
+            .filter(|it| !self.is_hidden(self.selected(), &it.key))
+            .count()
     }
 
     /// Reports a change of a key, as the present command's event or as another one.

@@ -58,7 +58,8 @@ const OF_SETTINGS: [Rule; 3] = [
 ];
 
 /// The same for the seeds with several groups.
-const OF_CLUSTER: [Rule; 9] = [
+const OF_CLUSTER: [Rule; 10] = [
+    Rule::NewGroupServesNothing,
     Rule::OwnerCheckedInLog,
     Rule::FrozenSlotPaused,
     Rule::LastChangesCopied,

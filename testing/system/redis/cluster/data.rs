@@ -1,11 +1,14 @@
 //! Backup, restore, export and import of a whole cluster.
 
 use std::path::Path;
+use std::process::{Command, Stdio};
 
-use electrode_lab::TestGroup;
+use electrode_lab::{TestGroup, wait_until};
 
-use super::harness::{Cluster, ask, stopped};
+use super::harness::{Cluster, ask, error_of, stopped, wait_shown};
+use crate::redis::harness::Group;
 use crate::redis::source::{LIBRARY, expect};
+use crate::{ELECTRODE, Running};
 
 const KEYS: u32 = 300;
 
@@ -91,6 +94,97 @@ fn a_cluster_is_restored_exported_and_imported_with_the_slots_that_have_moved() 
         &["import", "--only-missing", file],
         0,
         "added 0 keys",
+    );
+}
+
+#[test]
+fn an_empty_replacement_takes_no_write_for_the_slots_of_others() {
+    let mut cluster = Cluster::start(&["", ""], &[]);
+    let lost = &mut cluster.0[0];
+    for replica in 0..3 {
+        lost.kill(replica);
+        std::fs::remove_dir_all(lost.state_dir(replica)).unwrap();
+    }
+    // They wait for the new group, and ask it first.
+    let put = |value: u8| {
+        Running::start(
+            lost.electrode("client")
+                .args(["--timeout", "60", "put", "a", &value.to_string()])
+                .stdout(Stdio::null()),
+        )
+    };
+    let puts: Vec<_> = (0..6).map(put).collect();
+    lost.start_all().unwrap();
+    let script = redis::cmd("eval")
+        .arg("return redis.call('set', 'a', 9)")
+        .arg(0)
+        .clone();
+    wait_until("the script's refusal", || {
+        let connection = redis::Client::open(lost.addresses.url(0))
+            .unwrap()
+            .get_connection();
+        connection.is_ok_and(|mut it| {
+            !matches!(
+                script.exec(&mut it).unwrap_err().code(),
+                None | Some("CLUSTERDOWN" | "TRYAGAIN")
+            )
+        })
+    });
+    puts.into_iter()
+        .for_each(|mut it| assert_eq!(it.wait(), Some(0)));
+    cluster.wait_agreed();
+    assert!(ask::<u8>(&cluster[1], "get a") < 6 && ask::<u8>(&cluster[0], "dbsize") == 0);
+}
+
+#[test]
+fn a_group_with_keys_from_elsewhere_stops_serving_until_it_is_emptied() {
+    let (directory, outside) = (tempfile::tempdir().unwrap(), Group::start());
+    let (file, dump) = (
+        directory.path().join("backup"),
+        directory.path().join("dump.rdb"),
+    );
+    ask::<()>(&outside, "mset a 1 b 2");
+    expect(
+        &outside,
+        &["backup", "--output", file.to_str().unwrap()],
+        0,
+        "the state",
+    );
+    drop(outside);
+    let mut cluster = Cluster::start(&["", ""], &[]);
+    let lost = &mut cluster.0[0];
+    for replica in 0..3 {
+        lost.kill(replica);
+        std::fs::remove_dir_all(lost.state_dir(replica)).unwrap();
+    }
+    restore(lost, &file);
+    lost.start_all().unwrap();
+    wait_shown(lost, "it has keys, and the cluster exists already");
+    assert!(error_of(lost, "set a 3").starts_with("CLUSTERDOWN"));
+    let (alone, text) = (
+        directory.path().join("config.txt"),
+        std::fs::read_to_string(lost.config()).unwrap(),
+    );
+    std::fs::write(&alone, text.split("cluster ").next().unwrap()).unwrap();
+    let mut export = Command::new(ELECTRODE);
+    assert!(
+        export
+            .args(["export", "--config"])
+            .arg(alone)
+            .arg("--output")
+            .arg(&dump)
+            .output()
+            .unwrap()
+            .status
+            .success()
+    );
+    ask::<()>(lost, "flushall");
+    cluster.wait_agreed();
+    expect(
+        &cluster[0],
+        &["import", dump.to_str().unwrap()],
+        0,
+        "imported 2 keys",
     );
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::ops::RangeInclusive;
 
-use electrode_lab::{TestGroup, patience, wait_for};
+use electrode_lab::{TestGroup, patience, wait_for, wait_until};
 use electrode_store::slot::slot_of;
 use redis::{Cmd, Connection, FromRedisValue, RedisResult};
 
@@ -211,4 +211,12 @@ impl Client {
         }
         panic!("{key} is redirected for ever");
     }
+}
+
+/// Waits until `electrode status` shows these words.
+#[track_caller]
+pub(super) fn wait_shown(group: &Group, words: &str) {
+    wait_until(words, || {
+        String::from_utf8_lossy(&group.run(&["status"]).stdout).contains(words)
+    });
 }

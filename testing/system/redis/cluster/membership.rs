@@ -2,16 +2,10 @@
 
 use electrode_lab::{wait_for, wait_until};
 
-use super::harness::{Cluster, ask, command, configure, connect, error_of, lines, stopped};
+use super::harness::{
+    Cluster, ask, command, configure, connect, error_of, lines, stopped, wait_shown,
+};
 use crate::redis::harness::Group;
-
-/// Waits until `electrode status` shows these words.
-#[track_caller]
-fn wait_shown(group: &Group, words: &str) {
-    wait_until(words, || {
-        String::from_utf8_lossy(&group.run(&["status"]).stdout).contains(words)
-    });
-}
 
 fn restart(group: &mut Group) {
     for replica in 0..3 {

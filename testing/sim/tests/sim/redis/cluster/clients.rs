@@ -439,11 +439,7 @@ impl Clients {
             }
             native.call = None;
         }
-        // Until a group has proposed to join, it serves a native client's keys as any other group does.
-        if works
-            && shared.states.borrow().len() == usize::from(self.groups)
-            && self.random.chance(100)
-        {
+        if works && self.random.chance(100) {
             let (tag, seed) = (self.random.index(TAGS.len()), self.random.next());
             let (key, mut pipeline) = (
                 format!("{}lock", TAGS[tag]),
