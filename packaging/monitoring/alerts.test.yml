@@ -234,3 +234,22 @@ tests:
             exp_annotations:
               summary: "a: the archive has a new gap."
               what_to_do: "It was down, or too slow. `electrode restore --check` says which moments can be restored."
+
+  - interval: 1m
+    input_series:
+      - series: electrode_cluster_joined{instance="r0"}
+        values: 0 1x8
+      - series: electrode_cluster_silent_groups{instance="r0"}
+        values: 0x4 1x4
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: ElectrodeClusterIncomplete
+      - eval_time: 8m
+        alertname: ElectrodeClusterIncomplete
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              instance: r0
+            exp_annotations:
+              summary: "r0: the group hasn't joined its cluster, or can't reach another group."
+              what_to_do: "`electrode status` says which, and why. No slot can move to or from that group."

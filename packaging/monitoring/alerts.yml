@@ -147,6 +147,15 @@ groups:
           summary: "{{ $labels.instance }}: the Redis port's certificate expires within 14 days."
           what_to_do: "Replace the file of --resp-tls; the next connection loads it. A systemd credential needs a restart."
 
+      - alert: ElectrodeClusterIncomplete
+        expr: electrode_cluster_joined == 0 or electrode_cluster_silent_groups > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }}: the group hasn't joined its cluster, or can't reach another group."
+          what_to_do: "`electrode status` says which, and why. No slot can move to or from that group."
+
       # These two expect that the job `electrode-archive` scrapes `electrode archive --http ADDRESS`.
       - alert: ElectrodeArchiveOld
         expr: electrode_archive_age_seconds > 300 or up{job="electrode-archive"} == 0

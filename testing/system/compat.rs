@@ -123,7 +123,7 @@ fn no_nixos_option_is_lost() {
 
 #[test]
 fn no_route_json_key_or_metric_is_lost_and_the_reference_has_all() {
-    // This group has every optional part: a disk, a Redis port, and the kernel's counters.
+    // This group has every optional part: a disk, a Redis port, a cluster, and the kernel's counters.
     let arguments = [
         "--durability",
         "disk",
@@ -139,7 +139,15 @@ fn no_route_json_key_or_metric_is_lost_and_the_reference_has_all() {
     else {
         return;
     };
+    fs::write(
+        group.config(),
+        fs::read_to_string(group.config()).unwrap() + "cluster c\n",
+    )
+    .unwrap();
     group.start_all().unwrap();
+    group.wait("the cluster", |all| {
+        all.iter().all(|it| it.cluster.iter().any(|it| it.joined))
+    });
     group.wait_ready();
     let mut keys = BTreeSet::new();
     let mut add = |source: &str, text: &[u8]| {
@@ -249,7 +257,7 @@ fn metrics(text: &str) -> (BTreeSet<String>, String) {
     let mut lines = BTreeSet::new();
     let mut page =
         "# Metrics\n\nGenerated from `/metrics`. Those of the disk exist only in disk mode, \
-        `electrode_store_*` with the store, and `electrode_redis_*` with `--resp`. \
+        `electrode_store_*` with the store, `electrode_redis_*` with `--resp`, and `electrode_cluster_*` in a cluster. \
         [monitoring.md](../operating/monitoring.md) says what to alert on.\n\n\
         | metric | type | labels | description |\n| --- | --- | --- | --- |\n"
             .to_owned();

@@ -104,7 +104,7 @@ impl Times {
     }
 
     /// Between two requests for a member's report: 2 s.
-    fn poll(self) -> u64 {
+    pub(crate) fn poll(self) -> u64 {
         self.unscaled() / 5 * 2
     }
 

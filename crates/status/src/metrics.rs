@@ -508,6 +508,7 @@ mod tests {
                 .filter(|word| {
                     !word.contains("_redis_")
                         && !word.contains("_archive_")
+                        && !word.contains("_cluster_")
                         && !word.contains("_store_")
                         && !word.contains("_filesystem_")
                 })

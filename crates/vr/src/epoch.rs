@@ -159,12 +159,20 @@ pub enum GroupReply {
     Log(crate::LogReply),
 }
 
+/// Encodes into one allocation. A vector would grow in steps, and be copied at the end.
+pub(crate) fn encode_shared(value: &impl Serialize) -> Arc<[u8]> {
+    let size = postcard::ser_flavors::Size::default();
+    let length = postcard::serialize_with_flavor(value, size).expect("it has an encoding");
+    let mut bytes: Arc<[u8]> = core::iter::repeat_n(0, length).collect();
+    postcard::to_slice(value, Arc::make_mut(&mut bytes)).expect("it was measured");
+    bytes
+}
+
 impl GroupReply {
     /// The bytes of the answer.
     #[must_use]
     pub fn encode(&self) -> Arc<[u8]> {
-        let bytes = postcard::to_allocvec(self);
-        bytes.expect("memory takes a list").into()
+        encode_shared(self)
     }
 
     /// Reads an answer; `None` if it is none.

@@ -38,11 +38,11 @@ pub(super) fn install() -> Result<()> {
         fs::read_to_string(&path).with_context(|| path.display().to_string())
     };
     let (requirements, packages) = (read("requirements.txt")?, read("package.json")?);
-    let go = read("clients/writer.go")?;
+    let (writer, cluster) = (read("clients/writer.go")?, read("cluster.go")?);
     let directory = target()?.join("tools/programs");
     let (stamp, versions) = (
         directory.join("versions"),
-        requirements.clone() + &packages + &go,
+        requirements.clone() + &packages + &writer + &cluster,
     );
     if fs::read_to_string(&stamp).is_ok_and(|installed| installed == versions) {
         return Ok(());
@@ -53,13 +53,15 @@ pub(super) fn install() -> Result<()> {
     let mut npm = Command::new("npm");
     npm.args(["install", "--ignore-scripts", "--no-audit", "--no-fund"]);
     tools::output_of(npm.current_dir(&directory))?;
-    fs::write(directory.join("writer.go"), go)?;
-    let mut go = Command::new("go");
-    go.args(["build", "-o", "go-writer", "writer.go"]);
-    go.envs([("GO111MODULE", "off"), ("GOPATH", "/usr/share/gocode")]);
-    tools::output_of(
-        go.env("GOCACHE", directory.join("go"))
-            .current_dir(&directory),
-    )?;
+    for (name, source) in [("go-writer", writer), ("go-cluster", cluster)] {
+        fs::write(directory.join("main.go"), source)?;
+        let mut go = Command::new("go");
+        go.args(["build", "-o", name, "main.go"]);
+        go.envs([("GO111MODULE", "off"), ("GOPATH", "/usr/share/gocode")]);
+        tools::output_of(
+            go.env("GOCACHE", directory.join("go"))
+                .current_dir(&directory),
+        )?;
+    }
     fs::write(&stamp, versions).with_context(|| stamp.display().to_string())
 }

@@ -14,11 +14,15 @@ const FRONT_BYTES: usize = 12;
 /// No payload is longer.
 const MOST_BYTES: u32 = 16 << 20;
 
-pub(super) fn encode(chunk: &LogChunk, group: GroupId) -> Vec<u8> {
+/// The record's front and its payload.
+pub(super) fn encode(chunk: &LogChunk, group: GroupId) -> [Vec<u8>; 2] {
     let payload = chunk.encode();
     let length = u32::try_from(payload.len()).expect("it came in one reply");
     let check = xxh3_64_with_seed(&payload, group.0);
-    [&length.to_le_bytes()[..], &check.to_le_bytes(), &payload].concat()
+    [
+        [&length.to_le_bytes()[..], &check.to_le_bytes()].concat(),
+        payload,
+    ]
 }
 
 /// The next record, and its length.

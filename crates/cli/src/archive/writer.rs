@@ -132,15 +132,16 @@ impl Writer {
                     self.file.insert(file)
                 }
             };
-            file.write_all(&record)?;
+            record.iter().try_for_each(|part| file.write_all(part))?;
             // This starts the write to disk, so the next sync waits less.
             let _ = posix_fadvise(&*file, last.bytes.cast_signed(), 0, POSIX_FADV_DONTNEED);
             std::io::Result::Ok(())
         };
         write().with_context(|| format!("writing {}", path.display()))?;
         (last.end, last.digest) = (chunk.end.op, chunk.end.digest);
-        last.bytes += record.len() as u64;
-        self.unsynced += record.len() as u64;
+        let bytes: u64 = record.iter().map(|part| part.len() as u64).sum();
+        last.bytes += bytes;
+        self.unsynced += bytes;
         Ok(())
     }
 

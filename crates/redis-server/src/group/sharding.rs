@@ -177,7 +177,13 @@ impl Front {
 
     /// Takes a request that the store has refused for its slot. False: it has another reason.
     pub(super) fn on_redirect(&mut self, id: u64, error: &str) -> bool {
-        let is_late = self.is_late(id);
+        // A group that is joining may have to wait for an operator.
+        let (since, wait) = (
+            self.slots.get(&id).map(|it| it.connection.request.since),
+            Times(self.timeout()).poll(),
+        );
+        let is_late = self.is_late(id)
+            || !self.service.has_joined() && since.is_some_and(|it| it.plus(wait) <= self.now());
         let error = match (Moved::parse(error), self.slots.get_mut(&id)) {
             (Some(moved), _) => self.service.redirect(moved),
             (None, Some(slot)) if error == PAUSED && !is_late => {

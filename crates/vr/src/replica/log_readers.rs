@@ -125,7 +125,7 @@ impl<S: StateMachine> Replica<S> {
             after,
             end: end_at(OpNumber(after.op.0 + entries.len() as u64))?,
             levels: self.epoch.levels.clone(),
-            entries: postcard::to_allocvec(&entries).ok()?.into(),
+            entries: crate::epoch::encode_shared(&entries),
         })
     }
 

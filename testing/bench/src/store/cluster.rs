@@ -56,6 +56,16 @@ struct Written {
     server: Option<SocketAddr>,
 }
 
+/// The replies to the increments. The library's own method would wait for its timeout once for each command.
+fn exchange(connection: &mut redis::Connection, commands: &[u8], pairs: usize) -> Result<Vec<u64>> {
+    connection.send_packed_command(commands)?;
+    let pair = |_| {
+        connection.recv_response()?.extract_error()?;
+        Ok(redis::from_redis_value(connection.recv_response()?)?)
+    };
+    (0..pairs).map(pair).collect()
+}
+
 /// Sends pipelines of `SET` with 1 KiB and `INCR` to whichever of these servers takes them, until it is stopped.
 fn write(key: &str, pairs: usize, servers: &[SocketAddr], stop: &AtomicBool) -> Written {
     let (mut written, mut pipeline) = (Written::default(), redis::pipe());
@@ -65,6 +75,7 @@ fn write(key: &str, pairs: usize, servers: &[SocketAddr], stop: &AtomicBool) -> 
             .ignore()
             .incr(key, 1);
     }
+    let commands = pipeline.get_packed_pipeline();
     let timeout = if pairs == 1 { STARTS } else { TIMEOUT };
     for address in servers
         .iter()
@@ -74,7 +85,7 @@ fn write(key: &str, pairs: usize, servers: &[SocketAddr], stop: &AtomicBool) -> 
         let Ok(mut connection) = connect(*address, timeout) else {
             continue;
         };
-        while let Ok(counts) = pipeline.query::<Vec<u64>>(&mut connection) {
+        while let Ok(counts) = exchange(&mut connection, &commands, pairs) {
             written.lost += (written.count + 1).saturating_sub(counts[0]);
             (written.count, written.server) = (counts[pairs - 1], Some(*address));
             written.replies.push(Instant::now());
@@ -133,11 +144,15 @@ fn beside_writers(
     ])
 }
 
-fn death(options: &Options, side: Side) -> Result<Vec<f64>> {
+fn death(options: &Options, side: Side, after_partition: bool) -> Result<Vec<f64>> {
     let mut nodes = Nodes::start(options, side, &shares(3))?;
     let (primary, mut servers) = (nodes.primary(0)?, nodes.addresses(0));
     servers.rotate_left(primary);
     let figures = beside_writers(&mut nodes, (8, PIPELINE / 2), &servers, |nodes| {
+        if after_partition {
+            nodes.isolate(primary)?;
+            thread::sleep(Duration::from_secs(1));
+        }
         nodes.cut_power(primary)?;
         let set = format!("set {} 1", tag(&(0..100)));
         until_started("a new primary", || {
@@ -250,8 +265,22 @@ type Run<'a> = Box<dyn Fn() -> Result<Vec<f64>> + 'a>;
 /// The names of an experiment's figures, and its sides.
 type Experiment<'a> = (&'static [&'static str], Vec<(&'static str, Run<'a>)>);
 
-fn experiments(options: &Options) -> [Experiment<'_>; 4] {
-    let death = |name, side| (name, Box::new(move || death(options, side)) as Run<'_>);
+fn experiments(options: &Options) -> [Experiment<'_>; 5] {
+    let deaths = |after_partition| {
+        let side = |(name, side)| {
+            (
+                name,
+                Box::new(move || death(options, side, after_partition)) as Run<'_>,
+            )
+        };
+        [
+            ("Electrode", Side::Ours),
+            ("peer", PEER),
+            ("peer, cluster-node-timeout 500", Side::Peer(500)),
+        ]
+        .map(side)
+        .into()
+    };
     let cost = |name, side, groups| {
         (
             name,
@@ -273,11 +302,14 @@ fn experiments(options: &Options) -> [Experiment<'_>; 4] {
                 "a primary's death: writes lost",
                 "a primary's death: gap, ms",
             ],
-            vec![
-                death("Electrode", Side::Ours),
-                death("peer", PEER),
-                death("peer, cluster-node-timeout 500", Side::Peer(500)),
+            deaths(false),
+        ),
+        (
+            &[
+                "a death after a partition of 1 s: writes lost",
+                "a death after a partition of 1 s: gap, ms",
             ],
+            deaths(true),
         ),
         (
             &[

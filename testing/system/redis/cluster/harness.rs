@@ -198,6 +198,7 @@ impl Client {
                 .or_insert_with(|| try_connect(url).unwrap());
             match command.query(connection) {
                 Ok(reply) => return reply,
+                Err(error) if error.code() == Some("CLUSTERDOWN") => {}
                 Err(error) => {
                     *url = format!(
                         "redis://{}",

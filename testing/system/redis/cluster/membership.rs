@@ -116,7 +116,12 @@ fn groups_whose_configurations_disagree_serve_nothing_until_they_are_corrected()
         ),
         (&true.into(), &8192.into())
     );
-    assert_eq!(cluster[0].metric(0, "cluster_slots"), Some(8192));
+    for (name, value) in [("slots", 8192), ("joined", 1), ("silent_groups", 0)] {
+        assert_eq!(
+            cluster[0].metric(0, &format!("cluster_{name}")),
+            Some(value)
+        );
+    }
     let id: String = ask(&cluster[1], "cluster myid");
     for (ranges, error) in [
         (

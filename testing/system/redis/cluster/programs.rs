@@ -9,7 +9,7 @@ use super::harness::{Cluster, ask};
 use crate::redis::debian;
 use crate::redis::harness::StopOnDrop;
 use crate::redis::jobs::{acknowledged_through_a_failover, succeeds};
-use crate::redis::programs::{are_installed, program};
+use crate::redis::programs::{are_installed, installed, program};
 
 /// Runs a tool, in whose arguments HOST and PORT are those of the first replica. Returns its output.
 #[track_caller]
@@ -106,7 +106,7 @@ mod libraries {
     use super::*;
 
     #[test]
-    fn four_cluster_clients_lose_no_write() {
+    fn five_cluster_clients_lose_no_write() {
         if are_installed() {
             let clients = [
                 ("redis-py", "cluster.py"),
@@ -114,10 +114,9 @@ mod libraries {
                 ("ioredis", "cluster.js"),
                 ("node-redis", "cluster.js"),
             ];
-            super::super::chaos::loses_no_write(
-                30,
-                clients.map(|(name, file)| (name, program(file))).into(),
-            );
+            let mut clients = Vec::from(clients.map(|(name, file)| (name, program(file))));
+            clients.push(("go-redis", Command::new(installed().join("go-cluster"))));
+            super::super::chaos::loses_no_write(30, clients);
         }
     }
 

@@ -7,7 +7,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use electrode_lab::{Child, Group, Host, HostOptions, Lab};
+use electrode_lab::{Child, Group, Host, HostFaults as _, HostOptions, Lab, Link};
 use redis::{Connection, FromRedisValue};
 
 use crate::Options;
@@ -195,6 +195,27 @@ impl Nodes {
 
     pub(super) fn primary_address(&self, shard: usize) -> Result<SocketAddr> {
         Ok(self.addresses(shard)[self.primary(shard)?])
+    }
+
+    /// Cuts a server of the first shard off from the other servers. Clients still reach it.
+    pub(super) fn isolate(&self, server: usize) -> Result<()> {
+        let (alone, cut) = (
+            &self.shards[0][server],
+            Link {
+                cut: true,
+                ..Link::default()
+            },
+        );
+        let mut others = self
+            .shards
+            .iter()
+            .flatten()
+            .filter(|it| it.name() != alone.name());
+        others.try_for_each(|other| {
+            other
+                .set_link(alone, cut)
+                .and_then(|()| alone.set_link(other, cut))
+        })
     }
 
     /// Does to a server of the first shard what a power cut would: nothing more leaves its host.
