@@ -9,7 +9,7 @@ use electrode_store::batch::{self, Header, Marks};
 use electrode_store::{Kv, Spool, cluster, level, slot};
 use electrode_vr::rules::{Rule, kept};
 use electrode_vr::state_machine::Step;
-use electrode_vr::{Context, Credit, RestoreError, StateMachine, StoredSettings};
+use electrode_vr::{Context, Credit, RestoreError, SplitMix64, StateMachine, StoredSettings};
 
 use crate::job::{Job, Workers};
 use crate::scripts::facts::Facts;
@@ -194,7 +194,8 @@ impl StateMachine for Machine {
 
     fn resolve(&mut self, context: &Context, op: &[u8]) -> Option<Vec<Vec<u8>>> {
         if self.refuses(op) {
-            return Some(vec![cluster::Op::Refuse.encode(0, false)]);
+            let seed = SplitMix64(context.op.0).next();
+            return Some(vec![cluster::Op::Refuse.encode(seed, false)]);
         }
         let header = Header::read(op).filter(|_| context.level >= level::BATCHES);
         let Some((header, body)) = header else {

@@ -15,6 +15,8 @@ addresses = [(url.hostname, url.port) for url in map(urlsplit, sys.argv[2:])]
 if name == "valkey-glide":
     import glide_sync as glide
 
+    # It would log to standard output.
+    glide.Logger.set_logger_config(glide.LogLevel.OFF)
     Error = glide.GlideError
     nodes = [glide.NodeAddress(*address) for address in addresses]
     client = glide.GlideClusterClient.create(glide.GlideClusterClientConfiguration(nodes, request_timeout=2000))
