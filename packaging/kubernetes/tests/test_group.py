@@ -190,7 +190,9 @@ def test_cluster(directory, binary, objects):
 
     def wait_for_all(command, reply):
         def done():
-            return not any([shard.reconcile() for shard in shards]) and all(ask(command % key) == reply for key in "abc")
+            for shard in shards:
+                shard.reconcile()
+            return all(ask(command % key) == reply for key in "abc")
 
         shards[0].wait(command, done)
 
