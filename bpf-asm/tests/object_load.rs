@@ -237,6 +237,8 @@ impl Namespace {
 
     fn run(&self, command: &str) -> String {
         let mut ip = Command::new("ip");
+        // Otherwise ip and tc use any bpffs that is mounted, and another test may remove its own.
+        ip.env("TC_BPF_MNT", "/sys/fs/bpf");
         ip.args(["netns", "exec", &self.name]);
         succeed(ip.args(command.split(' ')).output().unwrap())
     }

@@ -291,7 +291,14 @@ impl Import {
     /// The source as an RDB file, and what that lacks of it.
     fn open(&self, source: Option<&Source>, path: &Path) -> Result<(File, Summary)> {
         if let Some(source) = source {
-            return Ok((source.open()?.download()?, Summary::default()));
+            // Before Redis 7.4 a snapshot doesn't show that it is of a cluster's node.
+            let mut connection = source.open()?;
+            let info = connection.text(&["INFO", "cluster"], "");
+            let notes = Summary {
+                is_cluster_node: info.is_ok_and(|it| it.contains("cluster_enabled:1")),
+                ..Summary::default()
+            };
+            return Ok((connection.download()?, notes));
         }
         match aof::files(path)? {
             Some(files) => aof::to_rdb(&files, self),

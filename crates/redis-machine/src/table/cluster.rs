@@ -57,7 +57,7 @@ pub(super) const CLUSTER: Command = server(
     server("keyslot", 3, "3.0.0", "Returns a key's slot."),
     admin(
         "migrateslots",
-        -4,
+        -7,
         "9.0.0",
         "Begins to move slots to other groups.",
     ),

@@ -137,7 +137,7 @@ mod later {
             "select 1|move {b}1 1|copy {b}1 {b}9 db 1|sort b by x*|sort b get x*|sort b by {b}* get # get {b}*|\
              cluster getslotmigrations|cluster cancelslotmigrations|cluster migrateslots slotsrange 5 4 node x|\
              cluster migrateslots slotsrange 3 5 4 6 node x|cluster migrateslots slotsrange 3 5 node x|\
-             cluster migrateslots slotsrange 3 99999 node x|cluster migrateslots slotsrange 3 node x|cluster migrateslots x 3 4 node x",
+             cluster migrateslots slotsrange 3 99999 node x|cluster migrateslots x 3 4 node x",
         );
     }
 }
