@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use electrode_store_api::KvResult;
 use electrode_store_api::slot::{Moved, PAUSED, refusal_in, slot_of};
 use smol::Timer;
 
@@ -73,6 +74,9 @@ impl Cluster {
     }
 }
 
+/// A new group can't refuse an op by its slot before it has reached level 3, and reports a bad operation.
+const EARLY_TRIES: u32 = 300;
+
 const LACKS: &str = "the configuration has no `shard` line for it";
 
 fn unreachable_owner(moved: Moved, why: &str) -> StoreError {
@@ -88,7 +92,7 @@ impl Store {
         send: impl Fn(Client) -> F,
     ) -> Result<Vec<u8>, StoreError> {
         let (cluster, began) = (self.client.cluster.as_deref(), Instant::now());
-        let (mut left, mut has_moved) = (within, false);
+        let (mut left, mut has_moved, mut early) = (within, false, EARLY_TRIES);
         loop {
             let owner = cluster.and_then(|it| it.owner(slot_of(key)));
             let result = send(
@@ -107,6 +111,10 @@ impl Store {
                 (Some((_, Some(moved))), Some(cluster)) => {
                     cluster.learn(moved).await?;
                     std::mem::replace(&mut has_moved, true)
+                }
+                (None, Some(_)) if early > 0 && result == KvResult::BadOperation.encode() => {
+                    early -= 1;
+                    true
                 }
                 _ => return Ok(result),
             };

@@ -61,8 +61,8 @@ fn proposal(turn: &mut Turn<'_>, plan: &Plan, reports: &Reports) -> Result<Op<'s
     })
 }
 
-const HAS_KEYS: &str = "it has keys, and the cluster exists already: export them with a configuration without \
-                        `cluster` and `shard` lines, send it FLUSHALL, and import them";
+const HAS_KEYS: &str = "it has keys, and the cluster exists already: save them by `redis-cli --rdb FILE`, \
+                        send it FLUSHALL, and import the file";
 
 fn admission(
     (cluster, has_keys): (&Cluster, bool),

@@ -6,9 +6,10 @@ use std::process::{Command, Stdio};
 use electrode_lab::{TestGroup, wait_until};
 
 use super::harness::{Cluster, ask, error_of, stopped, wait_shown};
+use crate::Running;
 use crate::redis::harness::Group;
+use crate::redis::jobs::succeeds;
 use crate::redis::source::{LIBRARY, expect};
-use crate::{ELECTRODE, Running};
 
 const KEYS: u32 = 300;
 
@@ -138,6 +139,9 @@ fn an_empty_replacement_takes_no_write_for_the_slots_of_others() {
 
 #[test]
 fn a_group_with_keys_from_elsewhere_stops_serving_until_it_is_emptied() {
+    if !electrode_testkit::require_tool("redis-cli") {
+        return;
+    }
     let (directory, outside) = (tempfile::tempdir().unwrap(), Group::start());
     let (file, dump) = (
         directory.path().join("backup"),
@@ -161,22 +165,11 @@ fn a_group_with_keys_from_elsewhere_stops_serving_until_it_is_emptied() {
     lost.start_all().unwrap();
     wait_shown(lost, "it has keys, and the cluster exists already");
     assert!(error_of(lost, "set a 3").starts_with("CLUSTERDOWN"));
-    let (alone, text) = (
-        directory.path().join("config.txt"),
-        std::fs::read_to_string(lost.config()).unwrap(),
-    );
-    std::fs::write(&alone, text.split("cluster ").next().unwrap()).unwrap();
-    let mut export = Command::new(ELECTRODE);
-    assert!(
-        export
-            .args(["export", "--config"])
-            .arg(alone)
-            .arg("--output")
-            .arg(&dump)
-            .output()
-            .unwrap()
-            .status
-            .success()
+    let url = lost.addresses.url(lost.primary());
+    succeeds(
+        Command::new("redis-cli")
+            .args(["-u", &url, "--rdb"])
+            .arg(&dump),
     );
     ask::<()>(lost, "flushall");
     cluster.wait_agreed();
