@@ -162,6 +162,12 @@ impl Source {
     }
 }
 
+/// Before Redis 7.4 a snapshot doesn't show that it is of a cluster's node.
+fn is_cluster_node(connection: &mut Connection) -> bool {
+    let info = connection.text(&["INFO", "cluster"], "");
+    info.is_ok_and(|it| it.contains("cluster_enabled:1"))
+}
+
 pub(crate) fn run(arguments: &Import) -> ExitCode {
     const UNCHANGED: &str = "Nothing was changed.";
     let (code, error, advice) = match arguments.run() {
@@ -291,11 +297,9 @@ impl Import {
     /// The source as an RDB file, and what that lacks of it.
     fn open(&self, source: Option<&Source>, path: &Path) -> Result<(File, Summary)> {
         if let Some(source) = source {
-            // Before Redis 7.4 a snapshot doesn't show that it is of a cluster's node.
             let mut connection = source.open()?;
-            let info = connection.text(&["INFO", "cluster"], "");
             let notes = Summary {
-                is_cluster_node: info.is_ok_and(|it| it.contains("cluster_enabled:1")),
+                is_cluster_node: is_cluster_node(&mut connection),
                 ..Summary::default()
             };
             return Ok((connection.download()?, notes));

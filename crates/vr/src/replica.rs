@@ -447,7 +447,8 @@ impl<S: StateMachine> Replica<S> {
         self.table.highest(client)
     }
 
-    /// The latest checkpoint, if it is still kept: until the next flush, or while a peer fetches it.
+    /// The latest checkpoint, if it is still kept: while a peer fetches it, and otherwise until the next
+    /// flush or for 32 KiB of later ops.
     #[must_use]
     pub fn checkpoint(&self) -> Option<StoredCheckpoint> {
         self.checkpoint.as_ref().map(Checkpoint::stored)

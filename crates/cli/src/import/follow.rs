@@ -17,7 +17,7 @@ use super::position::{Offset, Position};
 use super::spool::SpoolReader;
 use super::target::{Batch, Moved, Target as _};
 use super::writer::{Mode, Writer};
-use super::{Failure, Import, Source, read_file, report};
+use super::{Failure, Import, Source, is_cluster_node, read_file, report};
 
 /// The pause after a failure, and the interval at which an idle importer looks for the cut-over.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -63,6 +63,13 @@ pub(super) fn run(arguments: &Import, source: &Source, client: Client) -> Result
         client,
         has_begun: false,
     };
+    if source.open().is_ok_and(|mut it| is_cluster_node(&mut it)) {
+        eprintln!(
+            "electrode import: warning: {} is one node of a Redis Cluster, and only its keys are followed; \
+             to copy all, stop the writers and import with --cluster",
+            source.server
+        );
+    }
     loop {
         match (follower.attempt(), follower.has_begun) {
             (Ok(()), _) => break,

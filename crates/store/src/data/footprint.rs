@@ -6,8 +6,8 @@
 use super::keyspace::Entry;
 use super::value::Value;
 
-/// A key's place in the indexes. A third of it is for the nodes that are copied while a checkpoint is in use.
-const KEY: u64 = 132;
+/// A key's place in the indexes. A quarter of it is for the nodes that are copied while a checkpoint is in use.
+const KEY: u64 = 112;
 
 /// The same for a deadline, and for the pointer to a key that isn't stored in place.
 const DEADLINE: u64 = 54;

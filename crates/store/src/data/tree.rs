@@ -5,12 +5,16 @@
 //! aren't persistent. Clones share nodes, and a node is copied when one of them changes it. So
 //! cloning a large tree takes no longer than cloning a small one. Items should be cheap to clone.
 
+mod capacity;
 mod compare;
 
 use std::cmp::Ordering;
 use std::fmt::Debug;
 use std::slice;
-use std::sync::Arc;
+
+use triomphe::Arc;
+
+use capacity::{fit, insert_at, insert_by_shifting, trim};
 
 /// Most items or children of a node.
 const MOST: usize = 32;
@@ -283,7 +287,7 @@ impl<T: Item> Tree<T> {
     /// Gives up the tree. Returns what was only in this clone of it, if anything: to free that may
     /// take long.
     pub(crate) fn into_own(self) -> Option<impl Sized + use<T>> {
-        Arc::into_inner(self.root)
+        Arc::into_unique(self.root)
     }
 }
 
@@ -373,26 +377,6 @@ fn child_for<T: Item>(children: &[Child<T>], order: &impl Fn(&T::Key) -> Orderin
     children.partition_point(after).saturating_sub(1)
 }
 
-/// By how many items a node's memory grows. Doubling would leave half of a store's memory unused.
-const fn growth<I>() -> usize {
-    const BYTES: usize = 128;
-    BYTES.div_ceil(size_of::<I>())
-}
-
-fn insert_at<I>(items: &mut Vec<I>, at: usize, item: I) {
-    if items.len() == items.capacity() {
-        items.reserve_exact(growth::<I>());
-    }
-    items.insert(at, item);
-}
-
-/// Gives back memory that a node is unlikely to need soon.
-fn trim<I>(items: &mut Vec<I>) {
-    if items.capacity() - items.len() > 2 * growth::<I>() {
-        items.shrink_to_fit();
-    }
-}
-
 fn index(at: usize) -> u8 {
     u8::try_from(at).expect("nodes are narrow")
 }
@@ -413,6 +397,7 @@ fn insert<T: Item>(
         }
         Node::Inner(children) => {
             let is_last = is_last && at + 1 == children.len();
+            let item = insert_by_shifting(children, path, item)?;
             let child = &mut children[at];
             let bytes = item.bytes();
             // The item comes before all others of the child.
@@ -446,7 +431,7 @@ fn split<T: Item, I>(
     }
     let half = items.len() / 2;
     let right = items.split_off(if at_end { items.len() - 1 } else { half });
-    items.shrink_to_fit();
+    fit(items);
     Some(Child::of(Arc::new(node(right))))
 }
 

@@ -24,6 +24,10 @@ const BULK_BYTES: usize = 256;
 /// A Prepare with more bytes never bypasses its stream.
 const LONG_BYTES: usize = 16 << 10;
 
+/// A checkpoint that no peer fetches is dropped after so many bytes of later ops, even within one step. A backup
+/// that catches up executes megabytes in a step, and each op copies what it shares with the checkpoint.
+const UNFETCHED_BYTES: usize = 32 << 10;
+
 impl<S: StateMachine> Replica<S> {
     /// Begins to lead the view that was just entered: all uncommitted ops are sent again, in
     /// windows (rule 10).
@@ -436,6 +440,8 @@ impl<S: StateMachine> Replica<S> {
             self.unsaved_bytes += bytes;
             if self.checkpoint_is_due() {
                 self.take_checkpoint();
+            } else if self.checkpoint.is_some() && self.unsaved_bytes > UNFETCHED_BYTES {
+                self.release_checkpoints();
             }
         }
         self.trim_gradually();

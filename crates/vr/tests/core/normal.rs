@@ -335,6 +335,21 @@ fn rule_14_the_log_stays_bounded_and_checkpoints_are_equal() {
 }
 
 #[test]
+fn rule_14_a_checkpoint_is_not_kept_through_a_long_run_of_ops() {
+    for (last, is_kept) in [(110, true), (199, false)] {
+        let mut limited = config(3, 1);
+        limited.limits.checkpoint_ops = 100;
+        let mut bench = Bench::normal(limited);
+        for op in 1..=last {
+            let one = prepare(0, op, op - 1, vec![entry(op, 1, &"x".repeat(1000))]);
+            bench.hear(0, Message::Prepare(one));
+        }
+        assert_eq!(bench.shows().checkpoint, OpNumber(100));
+        assert_eq!(bench.replica.checkpoint().is_some(), is_kept, "{last}");
+    }
+}
+
+#[test]
 fn rule_13_the_digest_covers_all_before_it() {
     let same = digest_of(&entries(&["a", "b"]));
     assert_eq!(same, digest_of(&entries(&["a", "b"])));

@@ -6,7 +6,7 @@ use std::net::{SocketAddr, TcpStream};
 use electrode_lab::{patience, wait_until};
 
 use super::harness::{Cluster, ask, command};
-use crate::redis::source::{DEBIAN, Source, expect};
+use crate::redis::source::{Background, DEBIAN, Source, expect};
 
 /// Two masters with the slots of [`Cluster::start`].
 fn real(cluster: &Cluster, program: &'static str) -> Option<[Source; 2]> {
@@ -112,6 +112,8 @@ fn has_the_same_replies(program: &'static str, more: &str) {
         0,
         "--cluster with a node's URL imports all",
     );
+    Background::start(&cluster[0], &["import", "--follow", &nodes[0].url()])
+        .expect_end(1, "only its keys are followed");
     expect(
         &cluster[0],
         &["import", "--replace", "--cluster", &nodes[0].url()],

@@ -1,9 +1,10 @@
 //! A small sorted set of short keys in one allocation. Each key is stored as the length of the prefix that it
-//! shares with the one before, the length of the rest, and the rest.
+//! shares with the one before, the length of the rest, and the rest. Both lengths share a byte if the rest is short.
 
 use std::cmp::Ordering;
 use std::ops::Range;
-use std::sync::Arc;
+
+use triomphe::{Arc, UniqueArc};
 
 /// The longest key.
 pub(super) const LONGEST: usize = 22;
@@ -29,8 +30,46 @@ fn shared(one: &[u8], other: &[u8]) -> usize {
     one.iter().zip(other).take_while(|(a, b)| a == b).count()
 }
 
-fn lengths(shared: usize, rest: usize) -> [u8; 2] {
-    [shared, rest].map(|it| u8::try_from(it).expect("keys are short"))
+/// A rest of at least this length has a byte of its own for it.
+const LONG_REST: usize = 10;
+
+/// The one or two bytes in front of a key's rest.
+struct Lengths([u8; 2], usize);
+
+impl Lengths {
+    fn new(shared: usize, rest: usize) -> Lengths {
+        let bytes = [shared * (LONG_REST + 1) + rest.min(LONG_REST), rest].map(byte);
+        Lengths(bytes, Lengths::size(rest))
+    }
+
+    fn size(rest: usize) -> usize {
+        1 + usize::from(rest >= LONG_REST)
+    }
+
+    fn bytes(&self) -> &[u8] {
+        &self.0[..self.1]
+    }
+}
+
+fn byte(length: usize) -> u8 {
+    u8::try_from(length).expect("keys are short")
+}
+
+/// The bytes of a key with this rest.
+fn size(rest: &[u8]) -> usize {
+    Lengths::size(rest.len()) + rest.len()
+}
+
+/// These parts in one allocation.
+fn joined(parts: &[&[u8]]) -> Arc<[u8]> {
+    let length = parts.iter().map(|part| part.len()).sum();
+    let mut all: UniqueArc<[u8]> = std::iter::repeat_n(0, length).collect();
+    let mut free = &mut all[..];
+    for part in parts {
+        let start = free.split_off_mut(..part.len());
+        start.expect("it was counted").copy_from_slice(part);
+    }
+    all.shareable()
 }
 
 impl FrontCoded {
@@ -40,7 +79,7 @@ impl FrontCoded {
         let mut before: &[u8] = &[];
         for key in keys.iter().map(ShortKey::as_ref) {
             let common = shared(before, key);
-            bytes.extend(lengths(common, key.len() - common));
+            bytes.extend(Lengths::new(common, key.len() - common).bytes());
             bytes.extend(&key[common..]);
             before = key;
         }
@@ -57,8 +96,13 @@ impl FrontCoded {
 
     /// The shared length and the rest of the key at an offset.
     fn at(&self, offset: usize) -> Option<(usize, &[u8])> {
-        let ([common, length], rest) = self.bytes()[offset..].split_first_chunk()?;
-        Some(((*common).into(), &rest[..usize::from(*length)]))
+        let (both, after) = self.bytes()[offset..].split_first()?;
+        let both = usize::from(*both);
+        let rest = match both % (LONG_REST + 1) {
+            LONG_REST => &after[1..][..usize::from(after[0])],
+            length => &after[..length],
+        };
+        Some((both / (LONG_REST + 1), rest))
     }
 
     /// The keys in order.
@@ -66,9 +110,9 @@ impl FrontCoded {
         let (mut key, mut offset) = (ShortKey::default(), 1);
         std::iter::from_fn(move || {
             let (common, rest) = self.at(offset)?;
-            offset += 2 + rest.len();
+            offset += size(rest);
             key.bytes[common..][..rest.len()].copy_from_slice(rest);
-            key.length = lengths(0, common + rest.len())[1];
+            key.length = byte(common + rest.len());
             Some(key)
         })
     }
@@ -84,7 +128,7 @@ impl FrontCoded {
                     order => return (offset, matched, order.is_eq()),
                 }
             }
-            offset += 2 + rest.len();
+            offset += size(rest);
         }
         (offset, matched, false)
     }
@@ -94,7 +138,7 @@ impl FrontCoded {
         let [first, second, third] = new;
         let (before, after) = (&bytes[1..old.start], &bytes[old.end..]);
         let parts = [&[count], before, first, second, third, after];
-        FrontCoded((count > 0).then(|| parts.concat().into()))
+        FrontCoded((count > 0).then(|| joined(&parts)))
     }
 
     /// Adds a key that is new. False: there is no room for it.
@@ -104,13 +148,14 @@ impl FrontCoded {
             return false;
         };
         let (offset, matched, _) = self.seek(key);
-        let (own, front) = (&key[matched..], lengths(matched, key.len() - matched));
+        let (own, front) = (&key[matched..], Lengths::new(matched, key.len() - matched));
         *self = match self.at(offset).filter(|it| it.0 == matched) {
-            None => self.spliced(count, offset..offset, [&front, own, &[]]),
+            None => self.spliced(count, offset..offset, [front.bytes(), own, &[]]),
             Some((_, rest)) => {
                 let more = shared(rest, own);
-                let next = lengths(matched + more, rest.len() - more);
-                self.spliced(count, offset..offset + 2 + more, [&front, own, &next])
+                let next = Lengths::new(matched + more, rest.len() - more);
+                let end = offset + Lengths::size(rest.len()) + more;
+                self.spliced(count, offset..end, [front.bytes(), own, next.bytes()])
             }
         };
         true
@@ -122,13 +167,14 @@ impl FrontCoded {
         let Some((common, rest)) = self.at(offset).filter(|_| is_there) else {
             return false;
         };
-        let (count, end) = (self.bytes()[0] - 1, offset + 2 + rest.len());
+        let (count, end) = (self.bytes()[0] - 1, offset + size(rest));
         *self = match self.at(end).filter(|next| next.0 > common) {
             None => self.spliced(count, offset..end, [&[]; 3]),
             Some((longer, next)) => {
                 let moved = &rest[..longer - common];
-                let front = lengths(common, moved.len() + next.len());
-                self.spliced(count, offset..end + 2, [&front, moved, &[]])
+                let front = Lengths::new(common, moved.len() + next.len());
+                let end = end + Lengths::size(next.len());
+                self.spliced(count, offset..end, [front.bytes(), moved, &[]])
             }
         };
         true
@@ -148,8 +194,15 @@ mod tests {
         let (mut set, mut model, mut random) =
             (FrontCoded::default(), BTreeSet::new(), SplitMix64(1));
         for _ in 0..5000 {
-            let length = random.next() % 6;
-            let key: Vec<u8> = (0..length).map(|_| (random.next() % 2) as u8).collect();
+            // Runs of one byte give prefixes and rests of every length.
+            let mut key = Vec::new();
+            for _ in 0..random.next() % 3 {
+                let byte = (random.next() % 2) as u8;
+                key.resize(key.len() + 1 + random.next() as usize % (LONGEST / 2), byte);
+            }
+            if model.len() == 200 && !model.contains(&key) {
+                continue;
+            }
             assert_eq!(set.remove(&key), model.contains(&key));
             if !model.remove(&key) {
                 assert!(set.add(&key) && model.insert(key));

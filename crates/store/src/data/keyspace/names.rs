@@ -5,7 +5,9 @@
 //!
 //! In a cluster a hash begins with the key's slot, so the index also finds a slot's keys.
 
-use std::sync::Arc;
+use std::cmp::Ordering;
+
+use triomphe::Arc;
 
 use super::front_coded::{FrontCoded, ShortKey};
 use crate::data::tree::{Item, Tree, TreePath};
@@ -13,7 +15,7 @@ use crate::data::value::{ShortBytes, hash_of};
 use crate::slot::{SLOTS, slot_of};
 
 /// A bucket with more keys is split.
-const MOST: usize = 32;
+const MOST: usize = 64;
 
 /// The index, and whether it is in the order of the slots. Clones share it.
 #[derive(Clone, Debug, Default)]
@@ -46,6 +48,12 @@ impl AsRef<[u8]> for Key<'_> {
             Key::Long(key) => key,
         }
     }
+}
+
+type Hashed<'a> = (u64, Key<'a>);
+
+fn by_hash(one: &Hashed<'_>, other: &Hashed<'_>) -> Ordering {
+    (one.0.cmp(&other.0)).then_with(|| one.1.as_ref().cmp(other.1.as_ref()))
 }
 
 /// The keys from a hash up to the next bucket's. It is never empty.
@@ -92,15 +100,13 @@ impl Bucket {
         Arc::make_mut(long).retain(|known| **known != *key);
     }
 
-    /// Its keys in order, with their hashes.
-    fn sorted(&self, by_slots: bool) -> Vec<(u64, Key<'_>)> {
+    /// Its keys with their hashes, in no order.
+    fn hashed(&self, by_slots: bool) -> Vec<Hashed<'_>> {
         let long = self.long().iter().map(|key| Key::Long(key));
         let keys = self.short.iter().map(Key::Short).chain(long);
-        let mut keys: Vec<_> = keys
-            .map(|key| (order_of(by_slots, key.as_ref()), key))
-            .collect();
-        keys.sort_unstable_by(|a, b| (a.0, a.1.as_ref()).cmp(&(b.0, b.1.as_ref())));
-        keys
+        let mut all = Vec::with_capacity(self.short.len() + self.long().len());
+        all.extend(keys.map(|key| (order_of(by_slots, key.as_ref()), key)));
+        all
     }
 
     /// Splits off the upper half of its keys, if their hashes differ from the others'.
@@ -157,8 +163,8 @@ impl Names {
         let Some(at) = self.bucket_for(hash) else {
             return 0;
         };
-        let keys = self.0.get(at).map_or(Vec::new(), |it| it.sorted(self.1));
-        self.0.bytes_between(0..at) + keys.partition_point(|key| key.0 < hash)
+        let keys = self.0.get(at).map_or(Vec::new(), |it| it.hashed(self.1));
+        self.0.bytes_between(0..at) + keys.iter().filter(|key| key.0 < hash).count()
     }
 
     /// The position of the last bucket that doesn't start after a hash.
@@ -209,15 +215,20 @@ impl Names {
     /// The key at a position.
     pub(crate) fn get(&self, position: usize) -> Option<Key<'_>> {
         let (mut buckets, skip) = self.0.range_from_byte(position as u64);
-        let sorted = buckets.next()?.sorted(self.1);
-        sorted.get(usize::try_from(skip).ok()?).map(|key| key.1)
+        let mut keys = buckets.next()?.hashed(self.1);
+        let at = usize::try_from(skip).ok().filter(|at| *at < keys.len())?;
+        Some(keys.select_nth_unstable_by(at, by_hash).1.1)
     }
 
     /// The keys from a hash on.
     pub(crate) fn starting_at(&self, start: u64) -> impl Iterator<Item = Key<'_>> {
         let first = self.0.place(self.bucket_for(start).unwrap_or(0));
-        let keys = self.0.range(&first).flat_map(|it| it.sorted(self.1));
-        keys.skip_while(move |key| key.0 < start).map(|key| key.1)
+        self.0.range(&first).flat_map(move |bucket| {
+            let mut keys = bucket.hashed(self.1);
+            keys.retain(|key| key.0 >= start);
+            keys.sort_unstable_by(by_hash);
+            keys.into_iter().map(|key| key.1)
+        })
     }
 }
 

@@ -189,3 +189,32 @@ fn keys_that_descend_into_a_gap_leave_no_narrow_nodes() {
     }
     assert!(check(&tree.root, true) <= 4);
 }
+
+/// The items that the leaves of a subtree have memory for.
+fn capacity<T: Item>(node: &Node<T>) -> usize {
+    match node {
+        Node::Leaf(items) => items.capacity(),
+        Node::Inner(children) => children.iter().map(|it| capacity(&it.node)).sum(),
+    }
+}
+
+#[test]
+fn leaves_have_little_unused_memory_in_any_order_of_insertion() {
+    const COUNT: u64 = 30_000;
+    let orders: [fn(u64) -> u64; 4] = [
+        |it| it,
+        |it| COUNT - it,
+        |it| it * 18_541 % COUNT,
+        |it| electrode_vr::SplitMix64(it).next(),
+    ];
+    for order in orders {
+        let mut tree = Map::default();
+        for number in 0..COUNT {
+            put(&mut tree, &order(number).to_be_bytes(), 0);
+        }
+        check(&tree.root, true);
+        check_order(&tree.root);
+        let unused = capacity(&tree.root) - tree.len();
+        assert!(unused * 20 <= tree.len(), "{unused} of {}", tree.len());
+    }
+}

@@ -3,7 +3,8 @@
 
 use std::fmt::Debug;
 use std::ops::Range;
-use std::sync::Arc;
+
+use triomphe::Arc;
 
 use super::LENGTH;
 use crate::data::tree::{self, Item, Tree};
@@ -48,7 +49,11 @@ impl<T: Clone> Form<T> {
     pub(super) fn set_digest(&mut self, digest: u64) {
         match self {
             Form::Packed(packed) => {
-                Arc::make_mut(&mut packed.0)[..DIGEST].copy_from_slice(&digest.to_le_bytes());
+                if !packed.0.is_unique() {
+                    packed.0 = Arc::from(&packed.0[..]);
+                }
+                let bytes = Arc::get_mut(&mut packed.0).expect("it isn't shared");
+                bytes[..DIGEST].copy_from_slice(&digest.to_le_bytes());
             }
             Form::Trees(trees) => Arc::make_mut(trees).1 = digest,
         }
@@ -96,8 +101,14 @@ impl<T: Row> PartialEq for Form<Tree<T>> {
 
 /// Short byte strings, the cells, in one allocation: a header, then of each its length (1 byte) and
 /// its bytes. A value that never had a cell has no header.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(crate) struct Packed(Arc<[u8]>);
+
+impl Default for Packed {
+    fn default() -> Packed {
+        Packed(Arc::from(&[][..]))
+    }
+}
 
 /// An iterator over cells.
 #[derive(Clone, Debug)]

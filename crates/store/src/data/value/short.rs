@@ -3,16 +3,15 @@
 use std::cmp::Ordering;
 use std::fmt;
 use std::ops::Deref;
-use std::sync::Arc;
 
+use triomphe::{Arc, HeaderSlice};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The longest string that is stored in place.
 const MOST: usize = 22;
 
-/// From this length on a string is stored behind its checksum, which has so many bytes.
+/// From this length on a string is stored behind its checksum.
 const LONG: usize = 256;
-const CHECKSUM: usize = size_of::<u64>();
 
 /// A byte string that is stored in place if it is short, and shared by its clones otherwise.
 ///
@@ -25,7 +24,7 @@ pub(crate) struct ShortBytes(Form);
 enum Form {
     Here { length: u8, bytes: [u8; MOST] },
     Elsewhere(Arc<[u8]>),
-    Long(Arc<[u8]>),
+    Long(Arc<HeaderSlice<u64, [u8]>>),
 }
 
 /// Bytes that are prepared to be compared with many short strings, without a call of `memcmp`.
@@ -73,17 +72,9 @@ impl ShortBytes {
     #[inline]
     pub(crate) fn checksum(&self) -> u64 {
         match &self.0 {
-            Form::Long(bytes) => u64::from_le_bytes(*bytes.first_chunk().expect("it is in front")),
+            Form::Long(long) => long.header,
             _ => xxh3_64(self),
         }
-    }
-
-    fn long(from: &[u8]) -> ShortBytes {
-        let mut all: Arc<[u8]> = std::iter::repeat_n(0, CHECKSUM + from.len()).collect();
-        let new = Arc::get_mut(&mut all).expect("it is new");
-        new[..CHECKSUM].copy_from_slice(&xxh3_64(from).to_le_bytes());
-        new[CHECKSUM..].copy_from_slice(from);
-        ShortBytes(Form::Long(all))
     }
 }
 
@@ -107,7 +98,7 @@ impl Deref for ShortBytes {
         match &self.0 {
             Form::Here { length, bytes } => &bytes[..usize::from(*length)],
             Form::Elsewhere(bytes) => bytes,
-            Form::Long(bytes) => &bytes[CHECKSUM..],
+            Form::Long(long) => &long.slice,
         }
     }
 }
@@ -127,7 +118,9 @@ impl From<&[u8]> for ShortBytes {
                 let length = u8::try_from(from.len()).expect("at most MOST");
                 Form::Here { length, bytes }
             }
-            None if from.len() >= LONG => return ShortBytes::long(from),
+            None if from.len() >= LONG => {
+                Form::Long(Arc::from_header_and_slice(xxh3_64(from), from))
+            }
             None => Form::Elsewhere(from.into()),
         })
     }
