@@ -37,54 +37,63 @@ fn room<T: Item>(leaf: &Child<T>) -> usize {
     capacity_for::<T>(leaf.count).min(MOST) - leaf.count
 }
 
-/// Inserts into a full leaf, and moves its first or last item to a neighbour. Returns the item if the child
-/// on its path is no such leaf, or has no neighbour with room.
+/// How many leaves away there may be room.
+const REACH: usize = 4;
+
+/// Inserts into a full leaf, which passes its first or last item on towards a leaf with room. Returns the item
+/// if the child on its path is no full leaf, or there is no room nearby.
 pub(super) fn insert_by_shifting<T: Item>(
     children: &mut [Child<T>],
     path: &[u8],
-    item: T,
+    mut item: T,
 ) -> Option<T> {
-    let (at, within) = (usize::from(path[0]), usize::from(path[1]));
+    let (mut at, mut within) = (usize::from(path[0]), usize::from(path[1]));
     let child = &children[at];
     if !matches!(*child.node, Node::Leaf(_)) || child.count < LEAST || room(child) > 0 {
         return Some(item);
     }
-    // A leaf that a clone shares would have to be copied.
-    let room_of = |at: usize| {
-        let neighbour = children
-            .get(at)
-            .filter(|it| room(it) > 0 && it.node.is_unique());
-        neighbour.map_or(0, room)
+    let roomiest = |distance: usize| {
+        let both = [at.wrapping_sub(distance), at + distance].into_iter();
+        let rooms = both.filter_map(|at| Some((room(children.get(at)?), at)));
+        rooms.max().filter(|it| it.0 > 0).map(|it| it.1)
     };
-    let (left, right) = (room_of(at.wrapping_sub(1)), room_of(at + 1));
-    if left == 0 && right == 0 {
+    // A leaf that a clone shares would have to be copied.
+    let is_cheap = |end: &usize| {
+        (at.min(*end)..=at.max(*end)).all(|it| it == at || children[it].node.is_unique())
+    };
+    let Some(end) = (1..=REACH).find_map(roomiest).filter(is_cheap) else {
         return Some(item);
+    };
+    while at != end {
+        exchange(&mut children[at], within, &mut item, end < at);
+        (at, within) = match end < at {
+            true => (at - 1, children[at - 1].count),
+            false => (at + 1, 0),
+        };
     }
-    let (child, bytes) = (&mut children[at], item.bytes());
+    let child = &mut children[end];
+    child.count += 1;
+    child.bytes += item.bytes();
+    if within == 0 {
+        child.first = item.key().clone();
+    }
+    insert_at(leaf(child), within, item);
+    None
+}
+
+/// Inserts an item into a leaf, and takes the first or the last one out in its place.
+fn exchange<T: Item>(child: &mut Child<T>, at: usize, item: &mut T, takes_first: bool) {
+    let added = item.bytes();
     let items = leaf(child);
-    let mut moved = item;
-    if left >= right && within > 0 {
-        std::mem::swap(&mut items[0], &mut moved);
-        items[..within].rotate_left(1);
-    } else if left < right && within < items.len() {
-        let last = items.len() - 1;
-        std::mem::swap(&mut items[last], &mut moved);
-        items[within..].rotate_right(1);
+    if takes_first && at > 0 {
+        std::mem::swap(&mut items[0], item);
+        items[..at].rotate_left(1);
+    } else if !takes_first && let Some(last) = items[at..].last_mut() {
+        std::mem::swap(last, item);
+        items[at..].rotate_right(1);
     }
     child.first = items[0].key().clone();
-    child.bytes = child.bytes + bytes - moved.bytes();
-    let (neighbour, place) = match left >= right {
-        true => (at - 1, children[at - 1].count),
-        false => (at + 1, 0),
-    };
-    let neighbour = &mut children[neighbour];
-    neighbour.count += 1;
-    neighbour.bytes += moved.bytes();
-    if place == 0 {
-        neighbour.first = moved.key().clone();
-    }
-    insert_at(leaf(neighbour), place, moved);
-    None
+    child.bytes = child.bytes + added - item.bytes();
 }
 
 fn leaf<T: Item>(child: &mut Child<T>) -> &mut Vec<T> {
