@@ -3,9 +3,10 @@
 
   inputs.nixpkgs.url = "github:NixOS/nixpkgs/nixos-26.05";
 
-  # The release that `vm-upgrade` starts from. No other output fetches it.
+  # The release that `vm-upgrade` starts from. The project has no public URL, so this is a placeholder
+  # that `--override-input` replaces.
   inputs.previous = {
-    url = "github:electrode-rs/electrode/91c963f559023734cae7ec1511e4e0a22c16a6d4";
+    follows = "nixpkgs";
     flake = false;
   };
 
@@ -28,6 +29,10 @@
         bench-client = import ./nixos-modules/bench-client.nix self;
       };
       images = import ./nix/images.nix { inherit lib nixpkgs self; };
+      noPrevious = ''
+        vm-upgrade needs the previous release. In a clone, add:
+        --override-input previous "git+file://$PWD?rev=$(git rev-parse 91c963f5)"
+      '';
     in
     {
       packages = forAllSystems (
@@ -104,12 +109,8 @@
       legacyPackages = forAllSystems (
         pkgs:
         import ./nix/vm-tests.nix {
-          inherit
-            lib
-            pkgs
-            previous
-            self
-            ;
+          inherit lib pkgs self;
+          previous = if "${previous}" == "${nixpkgs}" then throw noPrevious else previous;
         }
       );
 

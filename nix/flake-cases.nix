@@ -111,22 +111,21 @@ let
     };
 
   flake = import ../flake.nix;
-  self = flake.outputs {
-    inherit self;
-    previous = "/previous";
-    nixpkgs = {
-      inherit lib;
-      outPath = "/nixpkgs";
-      legacyPackages = lib.genAttrs [ "x86_64-linux" "aarch64-linux" ] packagesFor;
-    };
+  nixpkgs = {
+    inherit lib;
+    outPath = "/nixpkgs";
+    legacyPackages = lib.genAttrs [ "x86_64-linux" "aarch64-linux" ] packagesFor;
   };
+  outputsWith = previous: flake.outputs { inherit nixpkgs previous self; };
+  self = outputsWith "/previous";
 
   checks = self.checks.x86_64-linux;
   tests = self.legacyPackages.x86_64-linux;
   vmChecks = attrValues (lib.filterAttrs (name: _: lib.hasPrefix "vm-" name) checks);
   buildsOf = test: test.nodes.replica0.systemd.tmpfiles.rules;
   packagesOf = node: node.environment.systemPackages;
-  locked = (lib.importJSON ../flake.lock).nodes.previous.locked;
+  locked = (lib.importJSON ../flake.lock).nodes.root.inputs;
+  upgradeWithoutPrevious = buildsOf (outputsWith nixpkgs).legacyPackages.x86_64-linux.vm-upgrade;
 
   disk = self.nixosConfigurations.replica-x86_64.config;
   iso = self.packages.x86_64-linux.image-iso;
@@ -172,8 +171,10 @@ let
     "no check fetches the previous release" = all (
       test: !(test.nodes ? replica0) || !any (lib.hasInfix "previous") (buildsOf test)
     ) vmChecks;
-    "flake.lock has the previous release" =
-      flake.inputs.previous.url == "github:${locked.owner}/${locked.repo}/${locked.rev}";
+    "flake.lock has the placeholder for the previous release" =
+      locked.previous == [ flake.inputs.previous.follows ];
+    "vm-upgrade refuses that placeholder" =
+      !(builtins.tryEval (builtins.deepSeq upgradeWithoutPrevious true)).success;
     "the images have drivers for virtio and other disks" = everyImage (
       image: image.hardware.enableAllHardware
     );

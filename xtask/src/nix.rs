@@ -57,8 +57,10 @@ pub(crate) fn run() -> Result<()> {
             cases["broken"]
         );
     }
-    if !fs::read_to_string(root().join("flake.nix"))?.contains(&format!("/electrode/{PREVIOUS}")) {
-        bail!("flake.nix: the input `previous` should be {PREVIOUS}, as in xtask/src/chaos.rs");
+    if !fs::read_to_string(root().join("flake.nix"))?.contains(&format!("rev-parse {PREVIOUS}")) {
+        bail!(
+            "flake.nix: the advice for the input `previous` should name {PREVIOUS}, as in xtask/src/chaos.rs"
+        );
     }
     let rendered = rendered(&cases)?;
     compare(&rendered)?;

@@ -411,7 +411,11 @@ impl Servers {
     /// Makes a replica lose its data, and waits until it has caught up.
     pub(super) fn resync(&mut self) -> Result<()> {
         if let Some(measured) = self.processes.downcast_mut::<Measured>() {
-            let lost = (measured.wait()? + 2) % self.addresses.len();
+            // After a view change the clients' replica is a backup too.
+            let (primary, hosts) = (measured.wait()?, &measured.group.hosts);
+            let backups = [2, 1].map(|distance| (primary + distance) % hosts.len());
+            let is_unused = |index: &usize| hosts[*index].ip() != self.addresses[0].ip();
+            let lost = backups.into_iter().find(is_unused).context("no backup")?;
             measured.group.kill(lost)?;
             return measured.revive(lost);
         }
