@@ -132,9 +132,7 @@ fn cache(mut servers: Servers, mib: u32, bytes: usize) -> Result<Vec<Cell>> {
         .unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
     peak = peak.max(most_mib(&servers, "VmHWM:")?);
     drop(confined);
-    if let Some(views) = servers.view_changes() {
-        eprintln!("{bytes} bytes: a peak of {peak} MiB, and {views} view changes");
-    }
+    eprintln!("values of {bytes} bytes: a peak of {peak} MiB");
     let kept = keys(&servers)?;
     servers.write(["FLUSHALL".to_owned()].into_iter(), 1)?;
     let flushed = Instant::now();
