@@ -14,5 +14,8 @@ pub const BATCHES: u32 = 2;
 /// the room for a reply. Fields of hashes expire, SET and DEL have conditions, and groups form clusters.
 pub const SETTINGS: u32 = 3;
 
+/// Release 0.4.0: see "Upgrade notes" in the changelog for the results that change.
+pub const CHAINS: u32 = 4;
+
 /// The highest level that this release knows.
-pub const LATEST: u32 = SETTINGS;
+pub const LATEST: u32 = CHAINS;
