@@ -1,9 +1,10 @@
 //! The manual's table of signals, for the tests of `electrode replica` and `electrode dev`.
 
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use nix::libc::{SIGRTMAX, SIGRTMIN};
-use nix::sys::signal::Signal;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 
 /// The signals of the rows in which the replica's effect starts with these words.
 pub(crate) fn stated(effect: &str) -> Vec<i32> {
@@ -35,6 +36,35 @@ pub(crate) fn send(signals: &[i32], pids: &[u32]) {
     let script = String::from_iter(lines);
     let sent = Command::new("sh").args(["-ec", &script]).status();
     assert!(sent.unwrap().success(), "{script}");
+}
+
+/// The command with the default action for every signal. Under `nohup` it would inherit that SIGHUP
+/// is ignored, and in a background job SIGINT and SIGQUIT.
+pub(crate) fn with_default_actions(command: &Command) -> Command {
+    let mut reset = Command::new("env");
+    reset.arg("--default-signal").arg(command.get_program());
+    reset.args(command.get_args()).stdin(Stdio::null());
+    for (name, value) in command.get_envs() {
+        match value {
+            Some(value) => reset.env(name, value),
+            None => reset.env_remove(name),
+        };
+    }
+    reset.current_dir(command.get_current_dir().unwrap_or(".".as_ref()));
+    reset
+}
+
+/// Processes that have left the test's children. They are killed if the test fails.
+pub(crate) struct Orphans(pub(crate) Vec<u32>);
+
+impl Drop for Orphans {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            for pid in self.0.iter().filter(|pid| crate::is_running(**pid)) {
+                let _ = kill(Pid::from_raw(pid.cast_signed()), Signal::SIGKILL);
+            }
+        }
+    }
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Signals to `electrode dev` and its children (docs/operating/maintenance.md).
 
 use super::*;
-use crate::signals::{name, send, stated};
+use crate::signals::{Orphans, name, send, stated, with_default_actions};
 
 fn children(pid: u32) -> Vec<u32> {
     let listed = fs::read_to_string(format!("/proc/{pid}/task/{pid}/children"));
@@ -70,8 +70,9 @@ fn it_stops_when_its_terminal_is_closed_and_not_at_another_sighup() {
     let mut command = Command::new("sh");
     let line = r#"exec script --quiet --command "exec \"$0\" $*" /dev/null"#;
     command.args(["-c", line, ELECTRODE]).env("SHELL", "sh");
-    let mut dev = Dev::spawn(command, &[]).ready();
+    let mut dev = Dev::spawn(with_default_actions(&command), &[]).ready();
     let (pid, replicas) = (children(dev.process.0.id())[0], dev.pids());
+    let _orphan = Orphans(vec![pid]);
     signal(pid, Signal::SIGHUP);
     dev.expect("forwarded SIGHUP", 1);
     let () = dev.redis().set("key", "value").unwrap();

@@ -8,6 +8,7 @@ use electrode_lab::{wait_for, wait_until};
 use nix::sys::signal::Signal;
 
 use super::harness::Group;
+use crate::signals::{Orphans, with_default_actions};
 use crate::{Running, is_running, signal};
 
 fn lock(group: &Group, words: &[&str]) -> Command {
@@ -51,7 +52,7 @@ fn a_lock_has_one_holder_at_a_time_also_when_the_primary_dies() {
 struct Holder {
     process: Running,
     /// The command and those two.
-    pids: Vec<u32>,
+    pids: Orphans,
 }
 
 impl Holder {
@@ -63,17 +64,17 @@ impl Holder {
             file.display()
         );
         let words = [options, &[name, "--", "sh", "-c", &script]].concat();
-        let process = Running::start(&mut lock(group, &words));
+        let process = Running::start(&mut with_default_actions(&lock(group, &words)));
         let pids = wait_for("the command's pids", || {
             let text = fs::read_to_string(&file).ok()?;
             let pids = text.split_whitespace().map(|pid| pid.parse().unwrap());
-            (text.matches('\n').count() == 2).then(|| pids.collect())
+            (text.matches('\n').count() == 2).then(|| Orphans(pids.collect()))
         });
         Holder { process, pids }
     }
 
     fn runs(&self) -> bool {
-        self.pids.iter().any(|pid| is_running(*pid))
+        self.pids.0.iter().any(|pid| is_running(*pid))
     }
 }
 
