@@ -7,6 +7,17 @@
 }:
 let
   electrode = self.packages.${pkgs.stdenv.hostPlatform.system}.electrode;
+  inherit (lib.importJSON ./inputs.json) programs;
+
+  # Only these commands of a package. Tests use others where they find them, such as Redis's server.
+  only =
+    name: commands:
+    pkgs.runCommand "${name}-commands" { } ''
+      mkdir -p $out/bin
+      for command in ${toString commands}; do
+        ln -s "$(realpath -es ${lib.getBin pkgs.${name}}/bin/$command)" $out/bin/$command
+      done
+    '';
 
   # The package's build with another command in place of its own.
   cargo =
@@ -60,13 +71,19 @@ in
 
   rustfmt = cargo "rustfmt" [ pkgs.rustfmt ] "cargo fmt --all --check";
 
-  # The README's tests. Those that need root skip themselves by name. stdenv's bash has no `complete`.
-  tests = cargo "tests" [
-    pkgs.bashInteractive
-    pkgs.iproute2
-    pkgs.procps
-    pkgs.python3
-  ] "cargo xtask test";
+  # The README's tests. Those that need root skip themselves by name. `cargo xtask test --sandbox` runs them
+  # with only the commands of the same list.
+  tests = cargo "tests" (lib.mapAttrsToList only programs) "cargo xtask test";
+
+  # The scenarios that run the images' settings on Debian read them from this file.
+  image-settings =
+    let
+      evaluated = import ./image-settings.nix self.nixosConfigurations.replica-x86_64.config;
+    in
+    if evaluated == lib.importJSON ./golden/image.json then
+      pkgs.emptyFile
+    else
+      throw "nix/golden/image.json isn't what nixpkgs evaluates, ${builtins.toJSON evaluated}; correct nixpkgsDefaults in nix/flake-cases.nix";
 
   nixfmt =
     pkgs.runCommand "electrode-nixfmt"

@@ -20,10 +20,28 @@ let
     ;
   standIn = import ./stand-in.nix;
 
+  # What nixpkgs' own modules add to the settings in image-settings.nix. As there, they come after ours.
+  # `checks.image-settings` compares the result with that of nixpkgs.
+  nixpkgsDefaults.services = {
+    openssh.authorizedKeysFiles = [
+      "%h/.ssh/authorized_keys"
+      "/etc/ssh/authorized_keys.d/%u"
+    ];
+    cloud-init.settings = {
+      users = [ "root" ];
+      disable_root = false;
+    };
+  };
+
+  ordered =
+    items:
+    filter (item: !(item ? after)) items
+    ++ concatMap (item: lib.optional (item ? after) item.after) items;
+
   merge = builtins.zipAttrsWith (
     _: values:
     if all isList values then
-      concatLists values
+      ordered (concatLists values)
     else if all isAttrs values then
       merge values
     else
@@ -33,9 +51,11 @@ let
   lib = standIn.lib // {
     inherit mapAttrs;
     mkDefault = value: value;
+    mkAfter = map (item: {
+      after = item;
+    });
     hydraJob = value: value;
     importJSON = file: builtins.fromJSON (builtins.readFile file);
-    optionalAttrs = standIn.lib.mkIf;
     genAttrs =
       names: f:
       listToAttrs (
@@ -72,7 +92,7 @@ let
             [ (module.config or module) ] ++ concatMap definitions (module.imports or [ ])
           else
             [ ];
-        config = merge (concatMap definitions modules);
+        config = merge (concatMap definitions modules ++ [ nixpkgsDefaults ]);
       in
       {
         config = config // {
@@ -83,20 +103,22 @@ let
 
   packagesFor =
     system:
-    lib.genAttrs [
-      "bashInteractive"
-      "iproute2"
-      "linuxPackages"
-      "linuxPackages_6_12"
-      "linuxPackages_latest"
-      "procps"
-      "python3"
-    ] (name: name)
+    lib.genAttrs (
+      attrNames (lib.importJSON ./inputs.json).programs
+      ++ [
+        "linuxPackages"
+        "linuxPackages_6_12"
+        "linuxPackages_latest"
+      ]
+    ) (name: name)
     // {
       stdenv.hostPlatform = {
         inherit system;
         isAarch64 = system == "aarch64-linux";
       };
+      runCommand =
+        name: _: _:
+        name;
       runtimeShell = "/bin/sh";
       writeText = name: _: "/nix/store/${name}";
       writeShellScriptBin = _: text: text;
@@ -144,7 +166,8 @@ let
     );
 
   rules = {
-    "checks.tests has a bash with `complete`" = elem "bashInteractive" checks.tests.nativeBuildInputs;
+    "checks.tests has a bash with `complete`" =
+      elem "bashInteractive-commands" checks.tests.nativeBuildInputs;
     "`nix flake check` runs one to six VM tests" = vmChecks != [ ] && builtins.length vmChecks <= 6;
     "`nix flake check` boots only the default kernel" = all (
       test: all (node: node.boot.kernelPackages == "linuxPackages") (attrValues test.nodes)
@@ -183,6 +206,12 @@ let
       image.services.cloud-init.enable
       && any (lib.hasPrefix "/run/credentials/") image.services.openssh.authorizedKeysFiles
     );
+    "cloud-init puts root's key where it survives a reboot" = everyImage (
+      image: head image.services.openssh.authorizedKeysFiles == "%h/.ssh/authorized_keys"
+    );
+    "the NixOS test driver lints every scenario, and checks its types" = all (
+      test: !(test ? skipLint || test ? skipTypeCheck)
+    ) (attrValues tests);
     "the images start their replica after cloud-init has written its files" = everyImage (
       image: elem "cloud-init.service" image.systemd.services.electrode.after
     );
@@ -197,5 +226,10 @@ let
 in
 {
   broken = filter (rule: !rules.${rule}) (attrNames rules);
+  imageSettings = import ./image-settings.nix disk;
+  testScripts = mapAttrs (_: test: {
+    inherit (test) testScript;
+    machines = attrNames test.nodes;
+  }) tests;
   imageUnit = disk.systemd.services.electrode;
 }

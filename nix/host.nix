@@ -51,7 +51,8 @@ in
 
   services.openssh = {
     enable = true;
-    authorizedKeysFiles = [ "/run/credentials/@system/ssh.authorized_keys.%u" ];
+    # cloud-init writes a key once, into the first of these files. That must survive a reboot.
+    authorizedKeysFiles = lib.mkAfter [ "/run/credentials/@system/ssh.authorized_keys.%u" ];
     settings = {
       PermitRootLogin = "prohibit-password";
       PasswordAuthentication = false;

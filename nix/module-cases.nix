@@ -72,6 +72,8 @@ let
 
   failedWith = settings: failed (evaluate (good // settings) "6.12");
 
+  watcher = unit: if unit == { } then null else standIn.renderUnit unit;
+
   service =
     settings:
     let
@@ -80,12 +82,11 @@ let
     {
       unit = standIn.renderUnit evaluated.systemd.services.electrode;
       config = evaluated.environment.etc."electrode/config.txt".source.text;
-      ports =
-        let
-          opened = evaluated.networking.firewall.allowedUDPPorts;
-        in
-        assert !builtins.isList opened || opened == evaluated.networking.firewall.allowedTCPPorts;
-        if builtins.isList opened then opened else [ ];
+      ports = {
+        tcp = evaluated.networking.firewall.allowedTCPPorts;
+        udp = evaluated.networking.firewall.allowedUDPPorts;
+      };
+      watcher = watcher evaluated.systemd.services.electrode-files;
     };
 
   evaluateBench =
@@ -114,14 +115,60 @@ let
       // settings;
       kernel = "6.12";
       inherit package;
+      etc."electrode/config.txt" = {
+        enable = true;
+        source = "/nix/store/electrode";
+      };
+      others.electrode = {
+        enable = true;
+        groupKeyFile = "/run/keys/electrode";
+      };
     };
 
   bench = settings: {
     unit = standIn.renderUnit (evaluateBench settings).systemd.services.electrode-bench;
   };
+
+  # Words that systemd would change.
+  special = [
+    "100%"
+    "%n"
+    "$HOME"
+    "\${HOME}"
+    "$$"
+    "two words"
+    "it's \"so\""
+    "back\\slash\\n"
+    "line\nbreak"
+    ";"
+    ""
+  ];
 in
 {
-  inherit (flake) broken;
+  inherit (flake) broken imageSettings testScripts;
+
+  arguments = {
+    words = special;
+    line =
+      (evaluate (good // { extraArguments = special; }) "6.12")
+      .systemd.services.electrode.serviceConfig.ExecStart;
+  };
+
+  # The scripts that check `settings` while a system is built.
+  settingsChecks = builtins.mapAttrs (_: evaluated: (builtins.head evaluated.system.checks).script) {
+    replica = evaluate (
+      good
+      // {
+        settings = {
+          busy-poll = true;
+          resp-sentinel-password-file = "/a";
+        };
+      }
+    ) "6.12";
+    archive = archive { settings.group-key-file = "/a"; };
+    bench = evaluateBench { settings.plot = "/a"; };
+    misspelt = evaluate (good // { settings.busy = true; }) "6.12";
+  };
 
   units = {
     plain = service (good // { acceleration = "none"; });
@@ -135,6 +182,35 @@ in
           slots = "0-16383";
         };
         shards."1".replicas = [ { address = "fd00::4"; } ];
+      }
+    );
+    # "A lost machine" of docs/operating/recovery.md.
+    replaced = service {
+      autoStart = false;
+      index = 3;
+      openFirewall = true;
+      replicas = [
+        { address = "10.0.0.1"; }
+        { address = "10.0.0.2"; }
+        null
+        {
+          address = "10.0.0.4";
+          port = 7704;
+        }
+      ];
+    };
+    settings = service (
+      good
+      // {
+        redis = "0.0.0.0:6379";
+        settings = {
+          busy-poll = true;
+          no-batching = false;
+          log = null;
+          resp-master-name = "50% of $USER";
+          resp-users = "/etc/100%/users";
+          watchdog-seconds = 30;
+        };
       }
     );
     encrypted = service (
@@ -167,6 +243,8 @@ in
         redisSentinelPasswordFile = "/run/keys/redis-sentinel";
         quotaMiB = 4096;
         openFirewall = true;
+        redisOpenFirewall = true;
+        metricsOpenFirewall = true;
         timeoutFactor = 10;
         extraArguments = [
           "--log"
@@ -210,13 +288,19 @@ in
           "replica2"
         ]).settings.replica0;
     image.unit = standIn.renderUnit flake.imageUnit;
-    archive.unit =
-      standIn.renderUnit
-        (archive {
-          groupKeyFile = "/run/keys/electrode";
+    archive =
+      let
+        evaluated = archive {
           retention = "7days";
           metrics = "127.0.0.1:9101";
-        }).systemd.services.electrode-archive;
+          metricsOpenFirewall = true;
+        };
+      in
+      {
+        unit = standIn.renderUnit evaluated.systemd.services.electrode-archive;
+        watcher = watcher evaluated.systemd.services.electrode-archive-files;
+        ports.tcp = evaluated.networking.firewall.allowedTCPPorts;
+      };
     bench = bench { };
     # Emulated machines run this unit and the accelerated one, so these numbers are patient.
     bench-everything = bench {
@@ -240,6 +324,8 @@ in
   complaints = {
     good = complaints good "6.12";
     even = complaints (good // { replicas = builtins.tail three; }) "6.12";
+    bootstrap = complaints (good // { settings.bootstrap = true; }) "6.12";
+    specifier = complaints (good // { extraArguments = [ "--resp-tls-clients=%d/ca" ]; }) "6.12";
     indexOutOfRange = complaints (good // { index = 3; }) "6.12";
     sameAddress = complaints (
       good // { replicas = three ++ three ++ [ { address = "10.0.0.9"; } ]; }
@@ -269,6 +355,23 @@ in
       clientKeysFile = /run/keys/client-keys;
       redisUsersFile = ./stand-in.nix;
       redisTlsFile = ./stand-in.nix;
+    };
+    removed.replicas = [ null ] ++ three;
+    noMembers.replicas = [ null ];
+    portsOfNothing = {
+      redisOpenFirewall = true;
+      metricsOpenFirewall = true;
+    };
+    wrongSettings = {
+      readLeases = true;
+      extraArguments = [ "--log=info" ];
+      settings = {
+        "--busy-poll" = true;
+        durability = "disk";
+        group-key-file = ./stand-in.nix;
+        log = "debug";
+        read-leases = false;
+      };
     };
     clusterWithoutRedis.cluster = "shop";
     shardsWithoutCluster.shards."0".replicas = [ { address = "a b"; } ];
@@ -333,6 +436,7 @@ in
       { address = "[fd00::1]"; }
       { address = "two words"; }
       { address = ""; }
+      { address = "none"; }
       {
         address = "10.0.0.2";
         port = 0;

@@ -11,15 +11,7 @@ rustPlatform.buildRustPackage {
   inherit ((lib.importTOML ../Cargo.toml).workspace.package) version;
   src = lib.fileset.toSource {
     root = ../.;
-    fileset = lib.fileset.unions [
-      ../Cargo.toml
-      ../Cargo.lock
-      ../config.txt
-      ../bpf-asm
-      ../crates
-      ../testing
-      ../xtask
-    ];
+    fileset = lib.fileset.unions (map (name: ../. + "/${name}") (lib.importJSON ./inputs.json).files);
   };
   cargoLock.lockFile = ../Cargo.lock;
   buildType = "dist";

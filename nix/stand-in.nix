@@ -31,6 +31,9 @@ let
     path = type "path" (value: builtins.isPath value || isString value || value ? outPath);
     package = type "package" (value: isAttrs value || isString value);
     port = type "port" (value: isInt value && value >= 0 && value <= 65535);
+    int = type "integer" isInt;
+    float = type "float" isFloat;
+    oneOf = kinds: type "one of several types" (value: builtins.any (kind: kind.check value) kinds);
     bool = type "boolean" isBool;
     enum = values: type "one of ${builtins.toJSON values}" (value: elem value values);
     strMatching =
@@ -39,7 +42,7 @@ let
       inner:
       type "null or ${inner.name}" (value: value == null || inner.check value)
       // {
-        inherit (inner) merge;
+        merge = value: if value == null then null else inner.merge value;
       };
     listOf =
       inner:
@@ -111,6 +114,7 @@ rec {
       default = false;
       description = "Whether to enable ${what}.";
     };
+    optionalAttrs = lib.mkIf;
     mkIf = condition: content: if condition then content else { };
     literalExpression = text: text;
     optional = condition: value: if condition then [ value ] else [ ];
@@ -139,11 +143,14 @@ rec {
       kernel,
       package,
       etc ? { },
+      others ? { },
     }:
     let
       # A derivation is only its script here: what it would build is checked with the real binary.
       pkgs = {
         stdenv.hostPlatform.system = "x86_64-linux";
+        runtimeShell = "/bin/sh";
+        writeText = name: _: "/nix/store/${name}";
         runCommand =
           _: environment: script:
           environment
@@ -159,16 +166,18 @@ rec {
       config = {
         boot.kernelPackages.kernel.version = kernel;
         environment = { inherit etc; };
-        services = listToAttrs [
-          {
-            inherit name;
-            value =
-              if unknown == [ ] then
-                mapAttrs (option: declared: take "services.${name}.${option}" declared settings option) options
-              else
-                throw "The option `services.${name}.${builtins.head unknown}' does not exist.";
-          }
-        ];
+        services =
+          others
+          // listToAttrs [
+            {
+              inherit name;
+              value =
+                if unknown == [ ] then
+                  mapAttrs (option: declared: take "services.${name}.${option}" declared settings option) options
+                else
+                  throw "The option `services.${name}.${builtins.head unknown}' does not exist.";
+            }
+          ];
       };
     in
     evaluated.config;
@@ -181,6 +190,7 @@ rec {
         key: value:
         "${key}=${if isBool value then (if value then "true" else "false") else toString value}";
       lines = key: value: if isList value then map (line key) value else [ (line key value) ];
+      joined = name: lib.optional (service.${name} or [ ] != [ ]) (toString service.${name});
       section =
         name: entries:
         [ "[${name}]" ] ++ builtins.concatLists (map (key: lines key entries.${key}) (attrNames entries));
@@ -188,8 +198,11 @@ rec {
     concatStringsSep "\n" (
       section "Unit" {
         Description = service.description;
-        After = concatStringsSep " " service.after;
-        Wants = concatStringsSep " " service.wants;
+        After = joined "after";
+        Before = joined "before";
+        PartOf = joined "partOf";
+        Wants = joined "wants";
+        X-Restart-Triggers = joined "restartTriggers";
       }
       ++ (
         if service ? startLimitIntervalSec then
@@ -200,7 +213,7 @@ rec {
       ++ [ "" ]
       ++ section "Service" service.serviceConfig
       ++ (
-        if service ? wantedBy then
+        if service.wantedBy or [ ] != [ ] then
           [
             ""
             "[Install]"

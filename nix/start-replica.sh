@@ -20,8 +20,8 @@ for file in "$credentials"/electrode.*; do
     name=${file##*/electrode.}
     case $name in
     config | index | options) ;;
-    group-key | client-keys | resp-users | resp-tls) ln -s "$file" "$CREDENTIALS_DIRECTORY/$name" ;;
-    *) refuse "$name" "unknown; remove it, or rename it to electrode.config, .index, .options, .group-key, .client-keys, .resp-users or .resp-tls" ;;
+    group-key | client-keys | resp-users | resp-tls | resp-sentinel-password) ln -s "$file" "$CREDENTIALS_DIRECTORY/$name" ;;
+    *) refuse "$name" "unknown; remove it, or rename it to electrode.config, .index, .options, .group-key, .client-keys, .resp-users, .resp-tls or .resp-sentinel-password" ;;
     esac
 done
 

@@ -101,9 +101,6 @@ let
     pkgs.testers.runNixOSTest {
       name = "electrode-${label}";
       nodes = lib.genAttrs scenario.machines (machine scenario script packages);
-      # Written for two drivers; the linters know one.
-      skipLint = true;
-      skipTypeCheck = true;
       testScript = builtins.readFile ../vm-tests/scenarios/prelude.py + "\n" + script;
     };
 in

@@ -10,13 +10,25 @@ self:
 let
   cfg = config.services.electrode-bench;
   secrets = import ./secrets.nix { inherit config lib; };
-  # An option of the command with its value; null leaves it to the command's own default.
-  given =
-    name: value:
-    lib.optionals (value != null) [
-      "--${name}"
-      (toString value)
-    ];
+  command = import ./command.nix { inherit lib pkgs; };
+  # null leaves a flag to the command's own default.
+  given = name: option: command.flag "--${name}" option cfg.${option};
+  flags =
+    given "config" "configFile"
+    ++ given "clients" "clients"
+    ++ given "rate" "rate"
+    ++ given "seconds" "seconds"
+    ++ given "requests" "requests"
+    ++ given "warmup" "warmup"
+    ++ given "timeout" "deadline"
+    ++ given "op" "operation"
+    ++ given "value-size" "valueSize"
+    ++ given "keys" "keys"
+    ++ given "distribution" "distribution"
+    ++ given "read-share" "readShare"
+    ++ given "preload" "preload"
+    ++ command.flag "--plot" "plot" (if cfg.plot then "/var/lib/electrode-bench/plot.svg" else null)
+    ++ given "json" "json";
 in
 {
   options.services.electrode-bench = {
@@ -140,6 +152,12 @@ in
       default = false;
       description = "Whether the report is JSON.";
     };
+
+    settings = lib.mkOption {
+      type = command.settingsType;
+      default = { };
+      description = command.settingsDescription "bench";
+    };
   };
 
   config = lib.mkIf cfg.enable {
@@ -150,7 +168,15 @@ in
         message = "services.electrode-bench.keys: distribution and preload are about shared keys; say how many there are.";
       }
       (secrets.assertion "services.electrode-bench.clientKeyFile" cfg.clientKeyFile)
-    ];
+      (secrets.assertion "services.electrode-bench.settings (--client-key-file)" (
+        cfg.settings.client-key-file or null
+      ))
+    ]
+    ++ command.settingsAssertions "services.electrode-bench" (
+      flags ++ given "client-key-file" "clientKeyFile"
+    ) cfg.settings;
+
+    system.checks = command.settingsChecks "services.electrode-bench" "bench" cfg;
 
     environment.systemPackages = [ cfg.package ];
     systemd.services.electrode-bench = {
@@ -159,34 +185,19 @@ in
       after = [ "network-online.target" ];
       serviceConfig = {
         Type = "oneshot";
-        ExecStart = lib.escapeShellArgs (
-          [
-            (lib.getExe cfg.package)
-            "bench"
-            "--config"
-            cfg.configFile
-            "--clients"
-            (toString cfg.clients)
-          ]
+        ExecStart =
+          command.line (
+            [
+              (lib.getExe cfg.package)
+              "bench"
+            ]
+            ++ command.words (flags ++ command.settingsFlags cfg.settings)
+          )
           # systemd puts the credentials' directory in place of %d.
-          ++ given "client-key-file" (if cfg.clientKeyFile == null then null else "%d/client-key")
-          ++ given "rate" cfg.rate
-          ++ given "seconds" cfg.seconds
-          ++ given "requests" cfg.requests
-          ++ given "warmup" cfg.warmup
-          ++ given "timeout" cfg.deadline
-          ++ given "op" cfg.operation
-          ++ given "value-size" cfg.valueSize
-          ++ given "keys" cfg.keys
-          ++ given "distribution" cfg.distribution
-          ++ given "read-share" cfg.readShare
-          ++ lib.optional cfg.preload "--preload"
-          ++ given "plot" (if cfg.plot then "/var/lib/electrode-bench/plot.svg" else null)
-          ++ lib.optional cfg.json "--json"
+          + (if cfg.clientKeyFile == null then "" else " --client-key-file %d/client-key");
+        LoadCredential = lib.optional (cfg.clientKeyFile != null) (
+          command.literal "client-key:${toString cfg.clientKeyFile}"
         );
-        LoadCredential = lib.optional (
-          cfg.clientKeyFile != null
-        ) "client-key:${toString cfg.clientKeyFile}";
         StateDirectory = lib.optional cfg.plot "electrode-bench";
         DynamicUser = true;
         NoNewPrivileges = true;

@@ -9,42 +9,42 @@ self:
 let
   cfg = config.services.electrode;
   count = builtins.length cfg.replicas;
-  f = (count - 1) / 2;
+  # null holds the place of a removed replica.
+  present = builtins.filter (replica: replica != null);
+  members = builtins.length (present cfg.replicas);
+  own = if cfg.index < count then builtins.elemAt cfg.replicas cfg.index else null;
+  ownPort = lib.optional (cfg.openFirewall && own != null) own.port;
   host = address: if lib.hasInfix ":" address then "[${address}]" else address;
-  text = ''
-    f ${toString f}
-  ''
-  + lib.concatMapStrings (replica: ''
-    replica ${host replica.address}:${toString replica.port}
-  '') cfg.replicas
-  + (if cfg.encrypt then "encrypt\n" else "")
-  + (if cfg.cluster == null then "" else "cluster ${cfg.cluster}\n")
-  + lib.concatMapStrings shardLine (builtins.attrNames cfg.shards);
+  endpoint =
+    replica: if replica == null then "none" else "${host replica.address}:${toString replica.port}";
+  text =
+    (if members == count && lib.mod count 2 == 1 then "f ${toString (count / 2)}\n" else "")
+    + lib.concatMapStrings (replica: "replica ${endpoint replica}\n") cfg.replicas
+    + (if cfg.encrypt then "encrypt\n" else "")
+    + (if cfg.cluster == null then "" else "cluster ${cfg.cluster}\n")
+    + lib.concatMapStrings shardLine (builtins.attrNames cfg.shards);
   shardLine =
     number:
     let
       inherit (cfg.shards.${number}) slots replicas;
-      words =
-        lib.optional (slots != null) "slots=${slots}"
-        ++ map (replica: "${host replica.address}:${toString replica.port}") replicas;
+      words = lib.optional (slots != null) "slots=${slots}" ++ map endpoint replicas;
     in
     "shard ${number} ${lib.concatStringsSep " " words}\n";
-  replicaList = lib.types.listOf (
-    lib.types.submodule {
-      options = {
-        address = lib.mkOption {
-          type = lib.types.str;
-          example = "10.0.0.1";
-          description = "The replica's address: a name, IPv4 or IPv6.";
-        };
-        port = lib.mkOption {
-          type = lib.types.port;
-          default = 7700;
-          description = "The replica's port: UDP for the other replicas and for clients, and TCP for their long messages.";
-        };
+  replicaList = lib.types.listOf (lib.types.nullOr replicaType);
+  replicaType = lib.types.submodule {
+    options = {
+      address = lib.mkOption {
+        type = lib.types.str;
+        example = "10.0.0.1";
+        description = "The replica's address: a name, IPv4 or IPv6.";
       };
-    }
-  );
+      port = lib.mkOption {
+        type = lib.types.port;
+        default = 7700;
+        description = "The replica's port: UDP for the other replicas and for clients, and TCP for their long messages.";
+      };
+    };
+  };
   # The binary itself checks the file, while the system is built.
   configFile =
     pkgs.runCommand "electrode-config.txt"
@@ -76,6 +76,8 @@ let
     "prepare-ok"
   ];
   secrets = import ./secrets.nix { inherit config lib; };
+  command = import ./command.nix { inherit lib pkgs; };
+  files = import ./files.nix { inherit lib pkgs; };
   # The options that name secret files, by the credential that each becomes.
   credentials = builtins.filter (each: cfg.${each.option} != null) [
     {
@@ -97,12 +99,27 @@ let
     {
       name = "resp-sentinel-password";
       option = "redisSentinelPasswordFile";
+      needsRestart = true;
     }
   ];
+  reloadable = builtins.filter (each: !(each ? needsRestart)) credentials;
+  # Interpolating a path, unlike toString, would copy the file into the store before it is refused.
+  named = each: "${each.name}:${toString cfg.${each.option}}";
+  # What a changed secret file needs. The replica notices a changed file of --resp-tls by itself.
+  watched = {
+    reload =
+      map (each: cfg.${each.option}) reloadable
+      ++ builtins.concatMap givenValues [
+        "--group-key-file"
+        "--client-keys"
+        "--resp-users"
+      ];
+    restart =
+      map (each: cfg.${each.option}) (builtins.filter (each: each ? needsRestart) credentials)
+      ++ givenValues "--resp-sentinel-password-file";
+  };
   # The flags that this module passes, each with the option that sets it.
-  flag =
-    name: option: value:
-    lib.optional (value != null) { inherit name option value; };
+  inherit (command) flag;
   flags =
     flag "--config" "replicas" configFile
     ++ flag "--index" "index" cfg.index
@@ -120,6 +137,13 @@ let
     ++ flag "--quota-mib" "quotaMiB" cfg.quotaMiB
     ++ flag "--memory-limit-mib" "memoryLimitMiB" cfg.memoryLimitMiB
     ++ flag "--maxmemory-policy" "maxmemoryPolicy" cfg.maxmemoryPolicy;
+  switches =
+    flag "--read-leases" "readLeases" cfg.readLeases
+    ++ flag "--require-client-key" "requireClientKey" cfg.requireClientKey
+    ++ flag "--resp-roles" "redisRoles" cfg.redisRoles
+    ++ flag "--no-kernel-writes" "kernelWrites" (!cfg.kernelWrites)
+    ++ flag "--no-kernel-reads" "kernelReads" (!cfg.kernelReads);
+  settings = command.settingsFlags cfg.settings;
   # The values that extraArguments has for a flag, as `--flag value` or `--flag=value`.
   extraValues =
     name:
@@ -134,6 +158,8 @@ let
         ++ lib.optional (lib.hasPrefix "${name}=" word) (lib.removePrefix "${name}=" word);
     in
     builtins.concatLists (builtins.genList at (builtins.length words));
+  settingValues = name: map (each: each.value) (builtins.filter (each: each.name == name) settings);
+  givenValues = name: extraValues name ++ settingValues name;
   # The command refuses a flag that is given twice. `--metrics` is the old name of `--http`.
   givenOnce = each: {
     assertion =
@@ -141,7 +167,9 @@ let
     message = "services.electrode.extraArguments: the module already passes ${each.name}; set services.electrode.${each.option} instead.";
   };
   notInStore =
-    name: map (secrets.assertion "services.electrode.extraArguments (${name})") (extraValues name);
+    name:
+    map (secrets.assertion "services.electrode.extraArguments (${name})") (extraValues name)
+    ++ map (secrets.assertion "services.electrode.settings (${name})") (settingValues name);
   listens = option: example: {
     assertion =
       cfg.${option} == null
@@ -159,10 +187,11 @@ let
   reachable = replica: {
     assertion =
       replica.port != 0
+      && replica.address != "none"
       &&
         builtins.match "[^][:space:]#:[]+|[^][:space:]#:[]*(:[^][:space:]#:[]*){2,}" replica.address
         != null;
-    message = "services.electrode.replicas: \"${replica.address}\" with port ${toString replica.port} is not an address; give a host name or an IP address without brackets as `address`, and 1 to 65535 as `port`.";
+    message = "services.electrode.replicas: \"${replica.address}\" with port ${toString replica.port} is not an address; give a host name or an IP address without brackets as `address`, and 1 to 65535 as `port`. A removed replica is null.";
   };
 in
 {
@@ -176,10 +205,16 @@ in
       description = "The package that provides the `electrode` command.";
     };
 
+    autoStart = lib.mkOption {
+      type = lib.types.bool;
+      default = true;
+      description = "Whether a boot or a deployment starts the replica. With false a stopped one stays stopped, as a restore needs it.";
+    };
+
     replicas = lib.mkOption {
       type = replicaList;
       default = [ ];
-      description = "Every replica of the group, in the same order everywhere: 2f+1 of them.";
+      description = "Every replica of the group, in the same order everywhere: 2f+1 of them, except during a change of the members. null holds the place of a removed replica.";
     };
 
     cluster = lib.mkOption {
@@ -423,21 +458,43 @@ in
     openFirewall = lib.mkOption {
       type = lib.types.bool;
       default = false;
-      description = "Whether to open the replica's port, for UDP and TCP.";
+      description = "Whether to open the replica's port, for UDP and TCP: that of the other replicas and of native clients.";
+    };
+
+    redisOpenFirewall = lib.mkOption {
+      type = lib.types.bool;
+      default = false;
+      description = "Whether to open the ports of `redis` and `redisSentinel`.";
+    };
+
+    metricsOpenFirewall = lib.mkOption {
+      type = lib.types.bool;
+      default = false;
+      description = "Whether to open the port of `metrics`.";
+    };
+
+    settings = lib.mkOption {
+      type = command.settingsType;
+      default = { };
+      example = {
+        busy-poll = true;
+        resp-master-name = "shop";
+      };
+      description = command.settingsDescription "replica";
     };
 
     extraArguments = lib.mkOption {
       type = lib.types.listOf lib.types.str;
       default = [ ];
-      description = "More arguments of `electrode replica`.";
+      description = "More arguments of `electrode replica`. They reach it unchanged: `%` and `$` have no meaning.";
     };
   };
 
   config = lib.mkIf cfg.enable {
     assertions = [
       {
-        assertion = count >= 1 && lib.mod count 2 == 1;
-        message = "services.electrode.replicas: a group has 2f+1 replicas (1, 3, 5, ...), not ${toString count}.";
+        assertion = members >= 1;
+        message = "services.electrode.replicas: list the group's replicas, 2f+1 of them (1, 3, 5, ...).";
       }
       {
         assertion = count <= 15;
@@ -448,9 +505,11 @@ in
         message = "services.electrode.index: ${toString cfg.index} is not one of the ${toString count} replicas (counted from 0).";
       }
       {
-        assertion = lib.allUnique (
-          map (replica: "${host replica.address}:${toString replica.port}") cfg.replicas
-        );
+        assertion = cfg.index >= count || own != null;
+        message = "services.electrode.index: replica ${toString cfg.index} was removed from the group; set enable = false, or give the index that `electrode member add` printed.";
+      }
+      {
+        assertion = lib.allUnique (map endpoint (present cfg.replicas));
         message = "services.electrode.replicas: two replicas have the same address and port.";
       }
       {
@@ -471,6 +530,8 @@ in
         message = "services.electrode.shards: needs cluster; set that, or remove the option.";
       }
       (needs "redis" "cluster")
+      (needs "redis" "redisOpenFirewall")
+      (needs "metrics" "metricsOpenFirewall")
       (needs "redis" "redisRoles")
       (needs "redis" "redisAnnounce")
       (needs "redis" "redisSentinel")
@@ -487,9 +548,12 @@ in
         message = "services.electrode.maxmemoryPolicy: eviction needs redis, and quotaMiB or memoryLimitMiB; set them, or remove the option.";
       }
     ]
-    ++ map reachable cfg.replicas
-    ++ builtins.concatMap (shard: map reachable shard.replicas) (builtins.attrValues cfg.shards)
-    ++ map givenOnce flags
+    ++ map reachable (present cfg.replicas)
+    ++ builtins.concatMap (shard: map reachable (present shard.replicas)) (
+      builtins.attrValues cfg.shards
+    )
+    ++ map givenOnce (flags ++ settings)
+    ++ command.settingsAssertions "services.electrode" (flags ++ switches) cfg.settings
     ++ map (each: secrets.assertion "services.electrode.${each.option}" cfg.${each.option}) credentials
     ++ builtins.concatMap notInStore [
       "--group-key-file"
@@ -499,49 +563,66 @@ in
       "--resp-sentinel-password-file"
     ];
 
-    warnings = lib.optional (
-      cfg.acceleration == "auto" && oldKernel
-    ) "services.electrode: Linux ${kernel} is older than 5.15, so the replica runs in user space only.";
+    warnings =
+      lib.optional (
+        cfg.acceleration == "auto" && oldKernel
+      ) "services.electrode: Linux ${kernel} is older than 5.15, so the replica runs in user space only."
+      ++
+        lib.optional (members > 0 && lib.mod members 2 == 0)
+          "services.electrode.replicas: ${toString members} replicas tolerate no more failures than ${toString (members - 1)}; use an odd number, except during a change of the members."
+      ++
+        lib.optional (settingValues "--bootstrap" != [ ] || builtins.elem "--bootstrap" cfg.extraArguments)
+          "services.electrode: remove --bootstrap once the group exists; with it, a replica that loses its disk can create a second group."
+      ++
+        lib.optional
+          (builtins.any (word: lib.hasPrefix "%d/" word || lib.hasInfix "=%d/" word) cfg.extraArguments)
+          "services.electrode.extraArguments: %d reaches the replica unchanged; write /run/credentials/electrode.service instead.";
+
+    system.checks = command.settingsChecks "services.electrode" "replica" cfg;
 
     # Commands on this machine find the group's configuration here.
     environment.etc."electrode/config.txt".source = configFile;
     environment.etc."electrode/log-level".text = toString cfg.logLevel;
     environment.systemPackages = [ cfg.package ];
 
-    networking.firewall.allowedUDPPorts = lib.mkIf (cfg.openFirewall && cfg.index < count) [
-      (builtins.elemAt cfg.replicas cfg.index).port
-    ];
-    networking.firewall.allowedTCPPorts = lib.mkIf (cfg.openFirewall && cfg.index < count) [
-      (builtins.elemAt cfg.replicas cfg.index).port
-    ];
+    networking.firewall.allowedUDPPorts = ownPort;
+    networking.firewall.allowedTCPPorts =
+      ownPort
+      ++ lib.optionals cfg.redisOpenFirewall (command.port cfg.redis ++ command.port cfg.redisSentinel)
+      ++ lib.optionals cfg.metricsOpenFirewall (command.port cfg.metrics);
 
     systemd.services.electrode = import ./unit.nix {
       inherit lib accelerated;
       inherit (cfg) durability stateDirectory;
       unit = {
         description = "Electrode replica ${toString cfg.index}";
+        wantedBy = lib.optional cfg.autoStart "multi-user.target";
         reloadTriggers = [ (toString cfg.logLevel) ];
       };
       service = {
-        ExecStart = lib.escapeShellArgs (
-          [
+        ExecStart = command.line (
+          lib.optionals (reloadable != [ ]) (files.script ++ [ "start" ])
+          ++ [
             (lib.getExe cfg.package)
             "replica"
           ]
-          ++ builtins.concatMap (each: [
-            each.name
-            (toString each.value)
-          ]) flags
-          ++ lib.optional cfg.readLeases "--read-leases"
-          ++ lib.optional cfg.requireClientKey "--require-client-key"
-          ++ lib.optional cfg.redisRoles "--resp-roles"
-          ++ lib.optional (!cfg.kernelWrites) "--no-kernel-writes"
-          ++ lib.optional (!cfg.kernelReads) "--no-kernel-reads"
+          ++ command.words (flags ++ switches ++ settings)
           ++ cfg.extraArguments
         );
-        # Interpolating a path, unlike toString, would copy the file into the store before it is refused.
-        LoadCredential = map (each: "${each.name}:${toString cfg.${each.option}}") credentials;
+        LoadCredential = map (each: command.literal (named each)) credentials;
+      }
+      // lib.optionalAttrs (reloadable != [ ]) {
+        RuntimeDirectory = "electrode";
+        RuntimeDirectoryMode = "0700";
       };
+      # With `+` it runs as root, who alone can read the files.
+      beforeReload =
+        lib.optional (reloadable != [ ])
+          "+${command.line (files.script ++ [ "refresh" ] ++ map named reloadable)}";
     };
+
+    systemd.services.electrode-files = lib.mkIf (watched.reload ++ watched.restart != [ ]) (
+      files.watcher (watched // { unit = "electrode.service"; })
+    );
   };
 }

@@ -6,6 +6,7 @@
   stateDirectory,
   unit,
   service,
+  beforeReload ? [ ],
 }:
 let
   capabilities = lib.optionals accelerated [
@@ -22,7 +23,7 @@ in
   startLimitIntervalSec = 0;
   serviceConfig = {
     Type = "notify";
-    ExecReload = "/bin/sh -c 'kill -HUP $MAINPID'";
+    ExecReload = beforeReload ++ [ "/bin/sh -c 'kill -HUP $MAINPID'" ];
     ConfigurationDirectory = "electrode";
     Restart = "always";
     # An exit by usage or configuration can't be mended by another start.
@@ -41,7 +42,6 @@ in
     NoNewPrivileges = true;
     PrivateDevices = true;
     PrivateTmp = true;
-    ProcSubset = "pid";
     ProtectClock = true;
     ProtectControlGroups = true;
     ProtectHome = true;
@@ -49,6 +49,7 @@ in
     ProtectKernelLogs = true;
     ProtectKernelModules = true;
     ProtectKernelTunables = true;
+    # No ProcSubset: it would hide /proc/meminfo, which the metric of the memory limit needs.
     ProtectProc = "invisible";
     ProtectSystem = "strict";
     RemoveIPC = true;

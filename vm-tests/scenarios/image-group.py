@@ -1,15 +1,16 @@
 # Follows docs/operating/images.md, with the page's own commands. Debian stands in for NixOS: it gets the
-# images' unit and their settings for cloud-init and sshd. replica0 is set up by the hypervisor's
-# credentials, the others by cloud-init.
+# images' unit and their evaluated settings for cloud-init and sshd. replica0 is set up by the
+# hypervisor's credentials, the others by cloud-init.
 import re
 import shlex
 import textwrap
 
-CONFIG = "--config /run/electrode/config.txt"
 OPTIONS = "--durability disk --require-client-key --timeout-factor 10"
 GET = "electrode client --client-key-file /run/electrode/credentials/group-key --timeout 60 get greeting"
 start_all()
 page = replica0.succeed("cat /run/packages/images.md")
+image = json.loads(replica0.succeed("cat /run/packages/image.json"))
+CONFIG = f"--config {image['configFile']}"
 
 
 def commands(with_text: str) -> str:
@@ -41,17 +42,17 @@ for machine in machines:
         "install -D -m 444 /run/packages/start-replica.sh /nix/store/electrode-start",
         "install -m 644 /run/packages/image.service /etc/systemd/system/electrode.service",
         "systemctl enable electrode 2>&1",
-        "echo ELECTRODE_CONFIG=/run/electrode/config.txt > /etc/environment",
         # NixOS's name for the stage that writes files.
         "ln -s /usr/lib/systemd/system/cloud-init-network.service /etc/systemd/system/cloud-init.service",
         # Otherwise Debian itself copies the credential with root's SSH keys.
         "ln -s /dev/null /etc/tmpfiles.d/provision.conf",
         timeout=60,
     )
-    settings = "users: [root]\ndisable_root: false\ndatasource_list: [NoCloud, None]\nnetwork: {config: disabled}\n"
-    write(machine, "/etc/cloud/cloud.cfg.d/99-image.cfg", settings)
-    keys = "AuthorizedKeysFile .ssh/authorized_keys /run/credentials/@system/ssh.authorized_keys.%u\n"
-    write(machine, "/etc/ssh/sshd_config.d/image.conf", keys)
+    write(machine, "/etc/environment", f"ELECTRODE_CONFIG={image['configFile']}\n")
+    # These machines have no cloud, and the runner sets their addresses.
+    settings = image["cloudInit"] | {"datasource_list": ["NoCloud", "None"], "network": {"config": "disabled"}}
+    write(machine, "/etc/cloud/cloud.cfg.d/99-image.cfg", json.dumps(settings))
+    write(machine, "/etc/ssh/sshd_config.d/image.conf", "".join(f"{line}\n" for line in image["sshd"]))
 
 with subtest("the page's user data is valid"):
     replica0.succeed("ssh-keygen -q -t ed25519 -N '' -f ~/.ssh/id_ed25519", commands("#cloud-config"))
@@ -93,7 +94,7 @@ with subtest("every kernel helps"):
     loaded = wait_loaded(replica0, CONFIG)
     assert all(report["accelerated"]["xdp"] != "off" for report in loaded), loaded
 
-with subtest("after a power cut the machines keep their settings and the data"):
+with subtest("after a power cut the machines keep root's key, their settings and the data"):
     power_cycle()
     for machine in machines:
         machine.wait_for_unit("electrode.service")

@@ -2,7 +2,8 @@
 # /etc/credstore, where cloud-init writes them. The other two replicas run on the same machine.
 start_all()
 machine.wait_for_unit("multi-user.target")
-CONFIG = "--config /run/electrode/config.txt"
+image = json.loads(machine.succeed("cat /run/packages/image.json"))
+CONFIG = f"--config {image['configFile']}"
 machine.succeed(
     "dpkg --install /run/packages/electrode.deb 2>&1",
     "install -D -m 444 /run/packages/start-replica.sh /nix/store/electrode-start",

@@ -54,7 +54,7 @@ with subtest("insisting is an error with the command that helps"):
 with subtest("a group works in user space and says why"):
     start()
     machine.succeed(f"{ask} put greeting hello", timeout=30)
-    said = machine.succeed(f"electrode bench --config /tmp/config.txt --clients 4 --requests 200 --deadline 60 --json", timeout=60)
+    said = machine.succeed("electrode bench --config /tmp/config.txt --clients 4 --requests 200 --deadline 60 --json", timeout=60)
     assert json.loads(said)["errors"] == 0, said
     said = accelerated()
     machine.wait_until_succeeds("grep -q 'running in user space' /tmp/log-1", timeout=10)

@@ -5,6 +5,10 @@ start_all()
 machine.wait_for_unit("multi-user.target")
 CONFIG = "--config /etc/electrode/config.txt"
 KEY = "00112233445566778899aabbccddeeff"
+NEW_CERTIFICATE = (
+    "(umask 077; cd /run/keys; openssl req -x509 -newkey ed25519 -nodes -subj /CN=here -keyout key -out certificate"
+    " 2>&1; cat key certificate > redis-tls)"
+)
 machine.succeed(
     "dpkg --install /run/packages/electrode.deb 2>&1",
     "ip netns add others",
@@ -21,12 +25,15 @@ machine.succeed(
     "install -D -m 644 /run/packages/accelerated.config.txt /nix/store/electrode",
     "ln -sf /nix/store/electrode /etc/electrode/config.txt",
     "install -m 644 /run/packages/accelerated.service /etc/systemd/system/electrode.service",
+    "install -m 444 /run/packages/files.sh /nix/store/electrode-files",
+    "install -m 644 /run/packages/accelerated-files.service /etc/systemd/system/electrode-files.service",
+    "systemctl enable electrode-files 2>&1",
     "install -m 644 /run/packages/bench-everything.service /etc/systemd/system/electrode-bench.service",
     "systemctl daemon-reload && mkdir -m 700 /run/keys",
     f"(umask 077; cd /run/keys; echo {KEY} > electrode; echo 'bench {KEY}' | tee client-keys > bench)",
     "(umask 077; echo 'user web on >secret ~web:* +@all' > /run/keys/redis-users)",
-    "(umask 077; cd /run/keys; openssl req -x509 -newkey ed25519 -nodes -subj /CN=here -keyout key -out certificate"
-    " 2>&1; cat certificate key > redis-tls)",
+    "(umask 077; echo secret > /run/keys/redis-sentinel)",
+    NEW_CERTIFICATE,
 )
 for index in (1, 2):
     machine.succeed(
@@ -53,13 +60,22 @@ with subtest("the replica starts with its credentials, and its kernel helps"):
     assert accelerated["tc"] in ("tcx", "clsact"), said
 
 with subtest("it serves metrics, and Redis's protocol to its users, encrypted"):
-    assert "electrode_" in talk(9700, "GET /metrics HTTP/1.0\\r\\n\\r\\n")
+    assert "electrode_memory_limit_bytes" in talk(9700, "GET /metrics HTTP/1.0\\r\\n\\r\\n")
     said = machine.succeed(
         r"printf 'GET web:a\r\nAUTH web secret\r\nSET web:a 1\r\nGET web:a\r\nQUIT\r\n'"
         " | openssl s_client -quiet -verify_return_error -CAfile /run/keys/certificate -connect 127.0.0.1:6379",
         timeout=30,
     )
     assert said.split("\r\n")[0].startswith("-NOAUTH") and "$1\r\n1\r\n" in said, said
+
+with subtest("the same process takes a renewed certificate"):
+    process = machine.succeed("systemctl show -p MainPID electrode")
+    machine.succeed(NEW_CERTIFICATE)
+    machine.wait_until_succeeds(
+        "openssl s_client -verify_return_error -CAfile /run/keys/certificate -connect 127.0.0.1:6379 < /dev/null 2>&1",
+        timeout=60,
+    )
+    assert machine.succeed("systemctl show -p MainPID electrode") == process
 
 with subtest("the load generator finds its key, and reports and draws what it measured"):
     machine.succeed("systemctl start electrode-bench", timeout=90)

@@ -8,9 +8,15 @@ CONFIG = "--config /etc/electrode/config.txt"
 LOADING = 180
 
 
+def client_machine():
+    """The machine `client`. Scenarios of one machine have no such name."""
+    (found,) = [machine for machine in machines if machine.name == "client"]
+    return found
+
+
 def reports():
     """What each replica says of itself; None for one that is silent."""
-    _, said = client.execute(f"electrode status {CONFIG} --json --timeout-ms 3000")
+    _, said = client_machine().execute(f"electrode status {CONFIG} --json --timeout-ms 3000")
     answers = json.loads(said)["replicas"]
     return [answer if answer["reachable"] else None for answer in answers]
 
@@ -30,7 +36,7 @@ def wait_for(what, holds, timeout=30):
     return latest[0]
 
 
-def wait_loaded(where: object, config: str = CONFIG) -> list[dict]:
+def wait_loaded(where, config: str = CONFIG) -> list[dict]:
     """Waits until all replicas reply to `where` and none is loading its programs; returns their reports."""
     latest: list[dict] = []
 
@@ -69,16 +75,16 @@ def agree(all_reports):
 
 
 def put(key, value, deadline=60):
-    client.succeed(f"electrode client {CONFIG} --deadline {deadline} put {key} {value}", timeout=30)
+    client_machine().succeed(f"electrode client {CONFIG} --deadline {deadline} put {key} {value}", timeout=30)
 
 
 def get(key, deadline=60):
-    return client.succeed(f"electrode client {CONFIG} --deadline {deadline} get {key}", timeout=30).strip()
+    return client_machine().succeed(f"electrode client {CONFIG} --deadline {deadline} get {key}", timeout=30).strip()
 
 
 def in_background(script):
     """Has the client run a script beside what follows; what it prints is in /tmp/background."""
-    client.succeed(f"(setsid bash -c {shlex.quote(script)} < /dev/null > /tmp/background 2>&1 &)")
+    client_machine().succeed(f"(setsid bash -c {shlex.quote(script)} < /dev/null > /tmp/background 2>&1 &)")
 
 
 def start_group(accelerated=True):
@@ -89,7 +95,7 @@ def start_group(accelerated=True):
         replica.wait_for_unit("electrode.service")
     wait_for("a new group", lambda all_reports: all(normal(report) for report in all_reports))
     put("first", "1")
-    wait_loaded(client)
+    wait_loaded(client_machine())
     if accelerated:
         wait_for("every kernel helps", lambda all_reports: all(armed(report) for report in all_reports))
     return replicas

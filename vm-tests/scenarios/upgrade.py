@@ -6,7 +6,7 @@ begin_anew("electrode-binary previous && systemctl start --no-block electrode")
 replicas = start_group()
 
 
-def assert_runs(replica: object, build: str) -> None:
+def assert_runs(replica, build: str) -> None:
     process = "$(systemctl show -p MainPID --value electrode)"
     replica.succeed(f"test /proc/{process}/exe -ef /opt/electrode-{build}/bin/electrode")
 

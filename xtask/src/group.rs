@@ -23,7 +23,7 @@ pub(crate) fn configuration() -> String {
 }
 
 /// A process that is killed with this value.
-struct Replica(Child);
+pub(crate) struct Replica(pub(crate) Child);
 
 impl Drop for Replica {
     fn drop(&mut self) {

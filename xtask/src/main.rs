@@ -115,7 +115,7 @@ fn main() -> ExitCode {
         Task::Fix(_) => fix(),
         Task::Tidy(_) => tidy::check(),
         Task::Vm(arguments) => vm::run(&arguments),
-        Task::Nix(_) => nix::run(),
+        Task::Nix(arguments) => nix::run(&arguments),
         Task::Deb(arguments) => deb::run(&arguments),
         Task::Install(_) => install::run(),
         Task::Kubernetes(_) => kubernetes::run(),

@@ -2,14 +2,18 @@
 //! the modules against the stand-in in `nix/`, and compares the resulting units and config.txt with
 //! golden files. Then systemd and the `electrode` binary check them.
 
+mod alerts;
 mod image;
+pub(crate) mod inputs;
+mod manual;
+mod scenarios;
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use argh::FromArgs;
 use serde_json::Value;
 
@@ -26,10 +30,14 @@ const BINARY_IN_CASES: &str = "/usr/bin/electrode";
 /// check the Nix files and what the modules write, without nixpkgs; GOLDEN=write takes what comes for right
 #[derive(FromArgs, Debug)]
 #[argh(subcommand, name = "nix")]
-pub(crate) struct Nix {}
+pub(crate) struct Nix {
+    /// a nixpkgs tree, to check the manual's snippets and the VM tests' scripts with; it needs a Nix in PATH that is new enough
+    #[argh(option)]
+    nixpkgs: Option<PathBuf>,
+}
 
 /// Runs all checks whose tools are installed, and names the others.
-pub(crate) fn run() -> Result<()> {
+pub(crate) fn run(arguments: &Nix) -> Result<()> {
     if !tools::provided("nix-instantiate", "nix-bin") {
         println!("SKIPPED: the Nix files: no nix-instantiate here (package nix-bin)");
         return Ok(());
@@ -64,7 +72,10 @@ pub(crate) fn run() -> Result<()> {
     }
     let rendered = rendered(&cases)?;
     compare(&rendered)?;
-    every_option(&rendered["bench-everything.service"], &binary)?;
+    let folder = target()?.join("nix");
+    inputs::check_files(&binary)?;
+    settings_checks(&cases["settingsChecks"], &binary, &folder)?;
+    special_arguments(&cases["arguments"], &folder)?;
     let mut units_and_configs = rendered;
     let debian = debian_unit(&units_and_configs["accelerated.service"])?;
     units_and_configs.insert("electrode-debian.service".into(), debian);
@@ -73,7 +84,22 @@ pub(crate) fn run() -> Result<()> {
     let archive = archive.replace("Documentation=", "#");
     units_and_configs.insert("archive-debian.service".into(), archive);
     units(&units_and_configs, &binary)?;
-    image::check(&binary, &target()?.join("nix/image"))
+    alerts::check(units_and_configs.values(), &binary, &folder.join("alerts"))?;
+    image::check(&binary, &folder.join("image"))?;
+    let nixpkgs = arguments.nixpkgs.as_deref().map(fs::canonicalize);
+    let nixpkgs = nixpkgs.transpose().context("--nixpkgs")?;
+    scenarios::check(
+        &cases["testScripts"],
+        &folder.join("scripts"),
+        nixpkgs.as_deref(),
+    )?;
+    manual::check(&binary, &folder.join("manual"), nixpkgs.as_deref())
+}
+
+/// The strings of a JSON array.
+fn strings(list: &Value) -> Vec<String> {
+    let items = list.as_array().into_iter().flatten();
+    items.filter_map(Value::as_str).map(Into::into).collect()
 }
 
 /// The unit of the Debian package, after a check that its settings equal those of the module's
@@ -98,6 +124,9 @@ fn settings(unit: &str) -> String {
         "LoadCredential=",
         "SetCredential=",
         "EnvironmentFile=",
+        // The module's copy of the credentials, which a reload renews.
+        "ExecReload=+",
+        "RuntimeDirectory",
         "#",
     ];
     let starts = unit.lines().filter(|line| line.starts_with("StartLimit"));
@@ -184,6 +213,9 @@ fn rendered(cases: &Value) -> Result<BTreeMap<String, String>> {
     for (name, unit) in units {
         let text = unit["unit"].as_str().context("a unit's text")?;
         files.insert(format!("{name}.service"), text.to_owned());
+        if let Some(watcher) = unit["watcher"].as_str() {
+            files.insert(format!("{name}-files.service"), watcher.to_owned());
+        }
         if let Some(config) = unit["config"].as_str() {
             files.insert(format!("{name}.config.txt"), config.to_owned());
         }
@@ -199,6 +231,8 @@ fn rendered(cases: &Value) -> Result<BTreeMap<String, String>> {
     });
     let complaints = serde_json::to_string_pretty(&complaints)? + "\n";
     files.insert("complaints.json".into(), complaints);
+    let image = serde_json::to_string_pretty(&cases["imageSettings"])? + "\n";
+    files.insert("image.json".into(), image);
     Ok(files)
 }
 
@@ -245,17 +279,53 @@ fn difference(expected: &str, found: &str) -> Option<String> {
     None
 }
 
-/// Checks that the module of the load generator can set every option of `electrode bench`.
-fn every_option(unit: &str, binary: &Path) -> Result<()> {
-    let help = output_of(Command::new(binary).args(["bench", "--help"]))?;
-    let words = help
-        .lines()
-        .filter_map(|line| line.split_whitespace().next());
-    for option in words.filter(|word| word.starts_with("--") && *word != "--help,") {
-        if !unit.split_whitespace().any(|word| word == option) {
-            bail!("nixos-modules/bench-client.nix, or its case with everything, lacks {option}");
-        }
+/// Runs the scripts that check the modules' `settings`. Only the case `misspelt` must fail.
+fn settings_checks(scripts: &Value, binary: &Path, folder: &Path) -> Result<()> {
+    for (name, script) in scripts.as_object().context("the checks of settings")? {
+        let script = script.as_str().context("a script")?;
+        let script = script.replace(BINARY_IN_CASES, "\"$0\"");
+        let mut shell = Command::new("sh");
+        shell.current_dir(folder).env("out", "checked");
+        let output = shell.args(["-ec", &script]).arg(binary).output()?;
+        let is_refused = String::from_utf8_lossy(&output.stderr).contains("no such flag");
+        ensure!(
+            is_refused == (name == "misspelt") && is_refused != output.status.success(),
+            "the check of the settings of {name}: {output:?}"
+        );
     }
+    Ok(())
+}
+
+/// Checks that systemd reads the case's `words` at the end of its command `line`.
+fn special_arguments(case: &Value, folder: &Path) -> Result<()> {
+    if !tools::present("systemd-analyze") {
+        return Ok(());
+    }
+    let line = case["line"].as_str().context("the command line")?;
+    let line = line.replace(BINARY_IN_CASES, "/bin/echo");
+    let unit = folder.join("arguments.service");
+    fs::write(&unit, format!("[Service]\nExecStart={line}\n"))?;
+    let mut verify = Command::new("systemd-analyze");
+    let dump = output_of(
+        verify
+            .env("SYSTEMD_LOG_LEVEL", "debug")
+            .arg("verify")
+            .arg(unit),
+    )?;
+    // systemd prints the line for a shell, with specifiers resolved. Variables follow at the start,
+    // where `$$` is a `$`.
+    let mut lines = dump.lines();
+    let read = lines.find_map(|it| it.trim().strip_prefix("Command Line: /bin/echo "));
+    let print = format!("printf '%s\\0' {}", read.context("systemd's command line")?);
+    let found = output_of(Command::new("sh").args(["-c", &print]))?;
+    let words = strings(&case["words"]).into_iter();
+    // A shell doesn't read systemd's `\n`.
+    let expected = words.map(|it| it.replace('$', "$$").replace('\n', "\\n") + "\0");
+    let expected: String = expected.collect();
+    ensure!(
+        found.ends_with(&expected),
+        "systemd reads {line} as {found:?}"
+    );
     Ok(())
 }
 
@@ -278,8 +348,9 @@ fn units(rendered: &BTreeMap<String, String>, binary: &Path) -> Result<()> {
         }
         if name.ends_with(".service") && systemd {
             output_of(Command::new("systemd-analyze").arg("verify").arg(&path))?;
-            // The unit of the load generator is started by hand and holds no data.
-            if !name.starts_with("bench") {
+            // The unit of the load generator is started by hand and holds no data. A watcher has to
+            // be root, and has no network.
+            if !name.starts_with("bench") && !name.ends_with("-files.service") {
                 let threshold = format!("--threshold={EXPOSURE_TENTHS}");
                 let mut security = Command::new("systemd-analyze");
                 output_of(
@@ -326,7 +397,12 @@ mod tests {
         let names: Vec<_> = files.keys().map(String::as_str).collect();
         assert_eq!(
             names,
-            ["complaints.json", "plain.config.txt", "plain.service"]
+            [
+                "complaints.json",
+                "image.json",
+                "plain.config.txt",
+                "plain.service"
+            ]
         );
         assert!(rendered(&serde_json::json!({})).is_err());
     }

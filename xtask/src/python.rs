@@ -8,7 +8,7 @@ use anyhow::{Context, Result, bail};
 use crate::cargo::{root, target};
 use crate::{tidy, tools};
 
-const PACKAGES: &[&str] = &["ruff==0.17.8", "mypy==2.5.0"];
+const PACKAGES: &[&str] = &["ruff==0.17.8", "mypy==2.5.0", "ty==0.0.54"];
 
 /// The files that are older than these checks, and exempt.
 const EXEMPT: &str = include_str!("python-exempt.txt");
@@ -35,7 +35,7 @@ fn is_test(path: &str) -> bool {
 }
 
 /// A tool of [`PACKAGES`], installed below the target directory at its first use.
-fn tool(name: &str) -> Result<Command> {
+pub(crate) fn tool(name: &str) -> Result<Command> {
     let environment: PathBuf = target()?
         .join("tools")
         .join(PACKAGES.join("-").replace('=', ""));

@@ -1,13 +1,15 @@
 //! `cargo xtask test` and `cargo xtask gate`: the tiers of tests.
 
+mod leftovers;
 mod programs;
 mod report;
+mod sandbox;
 mod schedule;
 mod suite;
 mod tiers;
 
-use std::env;
 use std::process::Command;
+use std::{env, panic, thread};
 
 use anyhow::{Context, Result, bail};
 use argh::FromArgs;
@@ -16,6 +18,7 @@ use crate::cargo::{Part, cargo};
 use crate::tools::{self, Needed};
 use crate::{FEATURES, checks, sim};
 use report::Report;
+use sandbox::Sandbox;
 use schedule::Planned;
 use suite::{Mode, Suite};
 use tiers::Tier;
@@ -31,6 +34,10 @@ pub(crate) struct Test {
     /// run everything: also the gate, programs written for Redis, `cargo install`, and every VM scenario on every kernel
     #[argh(switch)]
     all: bool,
+
+    /// run them as the flake's check `tests` does: without root or network, and with only its files and commands
+    #[argh(switch)]
+    sandbox: bool,
 }
 
 /// run what CI adds to `test`: lints, docs, packages, API listings, all seeds, mutations, real clients, Nix, some VMs
@@ -40,17 +47,26 @@ pub(crate) struct Gate {}
 
 pub(crate) fn test(arguments: &Test) -> Result<()> {
     let mut report = Report::open()?;
+    let suites = || {
+        let suites = build(Needed::Tests)?;
+        if arguments.sandbox {
+            sandboxed(&suites)
+        } else {
+            Ok(suites)
+        }
+    };
     match (&arguments.filter, arguments.all) {
         (Some(_), true) => bail!("--all runs everything: give no filter with it"),
+        (None, true) if arguments.sandbox => bail!("--all includes --sandbox: give only one"),
         (Some(filter), false) => {
-            let suites = build(Needed::Tests)?;
+            let suites = suites()?;
             let chosen = |suite: &Suite, test: &str| suite.qualified(test).contains(filter);
             if run(&suites, chosen, Mode::Scaled, &mut report)? == 0 {
                 bail!("no test has {filter:?} in its `package/target::name`");
             }
         }
         (None, false) => {
-            let suites = build(Needed::Tests)?;
+            let suites = suites()?;
             let chosen = |suite: &Suite, test: &str| {
                 matches!(
                     tiers::of(&suite.qualified(test)),
@@ -62,7 +78,7 @@ pub(crate) fn test(arguments: &Test) -> Result<()> {
         (None, true) => {
             let suites = build(Needed::Gate)?;
             run(&suites, |_, _| true, Mode::Full, &mut report)?;
-            gate_checks(&mut report)?;
+            gate_checks(&suites, &mut report)?;
             report.command("mutations", &mut xtask(&["sim", "--mutations"])?);
             report.command("installation", &mut xtask(&["install"])?);
             report.command("virtual machines", &mut xtask(&["vm", "--all"])?);
@@ -79,7 +95,7 @@ pub(crate) fn gate() -> Result<()> {
     };
     sim::while_building_mutations(|| -> Result<()> {
         run(&suites, chosen, Mode::Full, &mut report)?;
-        gate_checks(&mut report)?;
+        gate_checks(&suites, &mut report)?;
         // Most of these scenarios use one CPU.
         report.commands([
             ("virtual machines", &mut xtask(&["vm", "--test"])?),
@@ -127,8 +143,35 @@ fn run(
     Ok(count)
 }
 
+fn sandboxed(suites: &[Suite]) -> Result<Vec<Suite>> {
+    let sandbox = Sandbox::prepare()?;
+    Ok(suites.iter().map(|suite| suite.inside(&sandbox)).collect())
+}
+
+/// The default tier in the sandbox, except for what only computes. Skips are expected there, and its
+/// tests are counted already, so it has a report of its own.
+fn repeat_in_sandbox(suites: &[Suite]) -> Result<()> {
+    let mut report = Report::default();
+    let chosen = |suite: &Suite, test: &str| tiers::needs_sandbox(&suite.qualified(test));
+    run(&sandboxed(suites)?, chosen, Mode::Scaled, &mut report)?;
+    report.failures()
+}
+
+/// The checks, and beside them the sandbox, whose tests mostly wait.
+fn gate_checks(suites: &[Suite], report: &mut Report) -> Result<()> {
+    thread::scope(|scope| {
+        let sandbox = scope.spawn(|| Part::new("sandbox").run(|| repeat_in_sandbox(suites)));
+        let checked = other_checks(report);
+        report.check(
+            "sandbox",
+            sandbox.join().unwrap_or_else(|it| panic::resume_unwind(it)),
+        );
+        checked
+    })
+}
+
 /// The gate without its test binaries, mutations and virtual machines. A failed check doesn't stop the others.
-fn gate_checks(report: &mut Report) -> Result<()> {
+fn other_checks(report: &mut Report) -> Result<()> {
     for (name, check) in checks::ALL {
         report.check(name, Part::new(name).run(check));
     }

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 
 use crate::cargo::root;
 use crate::group;
@@ -31,11 +31,17 @@ const WRONG: &[(&str, Option<&str>, &str)] = &[
     ("client-keys", Some("admin"), "credentials/client-keys"),
     ("resp-users", Some("nobody"), "credentials/resp-users"),
     ("resp-tls", Some("nothing"), "credentials/resp-tls"),
+    (
+        "resp-sentinel-password",
+        Some(""),
+        "credentials/resp-sentinel-password",
+    ),
     ("options", Some("--durabilty disk"), "--durabilty"),
     ("options", Some("--app $(true)"), "$(true)"),
 ];
 
 pub(super) fn check(binary: &Path, directory: &Path) -> Result<()> {
+    every_credential_has_a_case()?;
     let _ = fs::remove_dir_all(directory);
     for (number, (name, text, expected)) in WRONG.iter().enumerate() {
         let machine = directory.join(format!("wrong-{number}"));
@@ -77,6 +83,33 @@ pub(super) fn check(binary: &Path, directory: &Path) -> Result<()> {
     Ok(fs::remove_dir_all(directory)?)
 }
 
+/// The error in a case of [`WRONG`] shows that the script has passed the credential on.
+fn every_credential_has_a_case() -> Result<()> {
+    let read = |name| fs::read_to_string(root().join("docs/operating").join(name));
+    let (install, images) = (read("install.md")?, read("images.md")?);
+    let (_, table) = install
+        .split_once("| credential | flag |")
+        .context("install.md: the credentials")?;
+    let rows = table.lines().skip(2).take_while(|it| it.starts_with('|'));
+    let secrets = rows.filter_map(|row| row.split('`').nth(1));
+    for name in secrets.clone() {
+        ensure!(
+            images.contains(&format!("`electrode.{name}`")),
+            "images.md lacks electrode.{name}"
+        );
+    }
+    let named = images
+        .split('`')
+        .filter_map(|it| it.strip_prefix("electrode."));
+    for name in secrets.chain(named.filter(|it| *it != "*")) {
+        ensure!(
+            WRONG.iter().any(|case| case.0 == name),
+            "the manual has the credential {name}: add it to nix/start-replica.sh, and a case to xtask/src/nix/image.rs"
+        );
+    }
+    Ok(())
+}
+
 /// Writes a machine's credentials, as editors leave them. Returns the command that its unit runs.
 fn provision(binary: &Path, machine: &Path, index: u8) -> Result<Command> {
     fs::create_dir_all(machine)?;
@@ -86,7 +119,7 @@ fn provision(binary: &Path, machine: &Path, index: u8) -> Result<Command> {
         (
             "options",
             format!(
-                "# for tests\r\n{} # all\r\n--resp 127.0.0.1:0",
+                "# for tests\r\n{} # all\r\n--resp 127.0.0.1:0 --resp-sentinel 127.0.0.1:0",
                 group::FLAGS
             ),
         ),

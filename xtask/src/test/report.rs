@@ -149,6 +149,14 @@ impl Report {
         Ok(())
     }
 
+    /// An error that names the failed tests, if there are any.
+    pub(super) fn failures(self) -> Result<()> {
+        if !self.failed.is_empty() {
+            bail!("FAILED {}", self.failed.join(", "));
+        }
+        Ok(())
+    }
+
     fn refuse_unexpected_skips(&mut self) {
         for (test, reason) in &self.skipped {
             if !EXPECTED.iter().any(|start| reason.starts_with(start)) {

@@ -4,6 +4,7 @@
 //! test run, and a process for each test would build the eBPF programs again in each.
 
 use std::fs::{self, File};
+use std::io::Write;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::thread;
@@ -11,6 +12,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 
+use super::leftovers::{GRACE, Mark};
+use super::sandbox::Sandbox;
 use crate::cargo::{Executable, cargo, executables, root, target};
 use crate::{FEATURES, TEST_TARGETS};
 
@@ -27,13 +30,14 @@ const MAX_THREADS: usize = 8;
 const TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 /// A test binary with the names of its tests.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Suite {
     /// `package/target`: `vr/lib`, `cli/system`.
     pub(super) name: String,
     pub(super) tests: Vec<String>,
     directory: PathBuf,
     binary: PathBuf,
+    sandbox: Option<Sandbox>,
 }
 
 /// How a suite is run.
@@ -73,6 +77,7 @@ impl Suite {
             tests: Vec::new(),
             directory: built.folder,
             binary: built.path,
+            sandbox: None,
         };
         let listed = suite.command().args(["--list", "--format=terse"]).output();
         let listed = listed.with_context(|| suite.binary.display().to_string())?;
@@ -83,6 +88,15 @@ impl Suite {
         let names = lines.lines().filter_map(|line| line.strip_suffix(": test"));
         suite.tests = names.map(str::to_owned).collect();
         Ok(suite)
+    }
+
+    /// The same suite, to be run in this sandbox.
+    pub(super) fn inside(&self, sandbox: &Sandbox) -> Suite {
+        let sandbox = Some(sandbox.clone());
+        Suite {
+            sandbox,
+            ..self.clone()
+        }
     }
 
     /// `package/target::name`, as filters and the table of tiers name a test.
@@ -102,7 +116,12 @@ impl Suite {
         mut vacate: impl FnMut(),
     ) -> Result<Outcome> {
         let started = Instant::now();
-        let directory = target()?.join("test-logs");
+        let logs = if self.sandbox.is_some() {
+            "test-logs/sandbox"
+        } else {
+            "test-logs"
+        };
+        let directory = target()?.join(logs);
         fs::create_dir_all(&directory).with_context(|| directory.display().to_string())?;
         let path = directory.join(self.name.replace('/', "-") + ".log");
         // A file, unlike a pipe, ends with the binary even if a failed test leaves a child behind.
@@ -125,7 +144,15 @@ impl Suite {
             command.arg(format!("--test-threads={threads}"));
             command.arg("--exact").args(tests);
             command.stdout(log.try_clone()?).stderr(log.try_clone()?);
+            let mark = Mark::put(&mut command);
             success &= wait(&mut command, TIMEOUT)?;
+            for process in mark.end(GRACE) {
+                writeln!(
+                    &log,
+                    "a test left this process, which was killed: {process}"
+                )?;
+                success = false;
+            }
         }
         let output = String::from_utf8_lossy(&fs::read(&path)?).into_owned();
         Ok(Outcome {
@@ -137,7 +164,10 @@ impl Suite {
 
     /// The binary, in the environment that `cargo test` would give it.
     fn command(&self) -> Command {
-        let mut command = Command::new(&self.binary);
+        let mut command = match &self.sandbox {
+            Some(sandbox) => sandbox.command(&self.binary, &self.directory),
+            None => Command::new(&self.binary),
+        };
         command
             .current_dir(root().join(&self.directory))
             .env("CARGO_MANIFEST_DIR", &self.directory)

@@ -133,6 +133,12 @@ pub(super) fn of(test: &str) -> Tier {
     }
 }
 
+/// Whether the gate repeats a test in the sandbox. A random search or a suite that only computes
+/// has the same result there.
+pub(super) fn needs_sandbox(test: &str) -> bool {
+    of(test) == Tier::Default && !COMPUTING.iter().any(|start| test.starts_with(start))
+}
+
 /// The key by which suites are sorted.
 pub(super) fn order(suite: &str) -> (Option<usize>, String) {
     (

@@ -43,9 +43,12 @@ const TESTS: &[(&str, &str, &str)] = &[
 /// Debian's systemd run them.
 const NIXOS: &[&str] = &[
     "golden/accelerated.service",
+    "golden/accelerated-files.service",
     "golden/accelerated.config.txt",
     "golden/bench-everything.service",
+    "golden/image.json",
     "golden/image.service",
+    "../nixos-modules/files.sh",
     "start-replica.sh",
 ];
 
@@ -144,7 +147,7 @@ pub(crate) fn write_debian(
         archive.copy(&format!("packages/{name}.deb"), &package)?;
     }
     for path in NIXOS {
-        let name = path.trim_start_matches("golden/");
+        let name = path.rsplit('/').next().unwrap_or(path);
         archive.copy(&format!("packages/{name}"), &root().join("nix").join(path))?;
     }
     let page = root().join("docs/operating/images.md");
