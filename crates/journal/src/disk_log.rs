@@ -5,6 +5,7 @@
 //! all files before it are synced and marked first.
 
 use std::collections::VecDeque;
+use std::sync::{Arc, Mutex};
 
 use electrode_vr::rules::{Rule, kept};
 use electrode_vr::{Digest, GroupId, Limits, LogBounds, OpNumber, ReplicaId, View, Write};
@@ -12,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::DiskError;
 use crate::files::Files;
-use crate::mark::Mark;
+use crate::mark::Slots;
 use crate::pace::{FileStart, Longest};
 use crate::record::{Kind, encode};
 
@@ -82,8 +83,8 @@ pub struct DiskLog<F> {
     short_syncs: u8,
     /// The length up to which the present file is preallocated.
     preallocated: u64,
-    /// The mark on disk, if there is one.
-    pub(crate) mark: Option<Mark>,
+    /// The marker on disk. It is locked while a slot is written.
+    pub(crate) slots: Arc<Mutex<Slots>>,
     pub(crate) buffer: Vec<u8>,
 }
 
@@ -128,7 +129,7 @@ impl<F: Files> DiskLog<F> {
             committed: OpNumber(0),
             short_syncs: 0,
             preallocated: 0,
-            mark: None,
+            slots: Arc::default(),
             buffer: Vec::new(),
         }
     }
@@ -281,7 +282,7 @@ impl<F: Files> DiskLog<F> {
         self.starts.push_back(start);
         // The mark comes before any older file is removed: from now on a missing header counts as a
         // loss.
-        self.mark()
+        self.mark_one_slot()
     }
 
     pub(crate) fn put(&mut self, kind: Kind, payload: &impl Serialize) -> Result<(), DiskError> {

@@ -1,9 +1,13 @@
-//! The mark: how much of the log is durable, in a small file of its own.
+//! The marker: how much of the log is durable, in a small file of its own.
 //!
 //! Each record says how much was durable when it was written, so no later record vouches for the
-//! last ones. The mark does, as soon as the writer thread has time. It is a file apart from the
-//! log, so that a log file that lost its end, or is gone, is noticed as well. It is written in
-//! place. If it is lost or torn it says nothing; it never claims more than is durable.
+//! last ones. The marker does. It is a file apart from the log, so that a log file that lost its end,
+//! or is gone, is noticed as well. It never claims more than is durable.
+//!
+//! It has two slots, which are overwritten in turn, so that a power cut tears at most one. Releases
+//! before 0.4.0 know only the first.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use electrode_vr::rules::{Rule, kept};
 use serde::{Deserialize, Serialize};
@@ -18,10 +22,12 @@ use crate::record::{Kind, decode_any, encode};
 pub(crate) const MARK: &str = "durable";
 /// The file number that its check covers.
 pub(crate) const NUMBER: u64 = u64::MAX;
+/// The offsets of the slots, which share no block.
+pub(crate) const SLOTS: [usize; 2] = [0, 4096];
 
 /// The part of the log that is durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Mark {
+pub struct Mark {
     /// This file, and every earlier one that wasn't removed.
     #[serde(with = "postcard::fixint::le")]
     pub(crate) number: u64,
@@ -30,60 +36,144 @@ pub(crate) struct Mark {
     pub(crate) length: u64,
 }
 
-impl<F: Files> DiskLog<F> {
-    /// Whether the mark covers everything that is durable.
-    #[must_use]
-    pub fn marked(&self) -> bool {
-        self.mark == self.durable()
+impl Mark {
+    fn place(self) -> (u64, u64) {
+        (self.number, self.length)
     }
 
-    /// Writes down how much is durable, so that the next start doesn't take damage to the last
-    /// records for a torn write. It costs a small write and a sync of another file, and nothing if
-    /// the mark is up to date. Call it when nobody waits for the disk.
-    ///
-    /// # Errors
-    /// As [`DiskLog::sync`].
-    pub fn mark(&mut self) -> Result<(), DiskError> {
-        let Some(mark) = self.durable().filter(|_| !self.marked()) else {
-            return Ok(());
-        };
-        self.buffer.clear();
-        encode(Kind::Mark, NUMBER, 0, 0, &mark, &mut self.buffer);
-        self.files.overwrite(MARK, 0, &self.buffer).map_err(failed(
-            &self.files,
-            "writing",
-            MARK,
-        ))?;
-        self.files
-            .sync(MARK)
-            .map_err(failed(&self.files, "syncing", MARK))?;
-        if self.mark.is_none() {
-            let what = "syncing the directory of";
-            self.files
-                .sync_directory()
-                .map_err(failed(&self.files, what, MARK))?;
+    fn record(self, offset: usize) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        encode(Kind::Mark, NUMBER, offset as u64, 0, &self, &mut bytes);
+        bytes
+    }
+
+    fn read(bytes: &[u8], offset: usize) -> Option<Mark> {
+        let (_, record) = decode_any(bytes.get(offset..)?, NUMBER, offset as u64)?;
+        record.read(Kind::Mark)
+    }
+}
+
+/// The content of the file. A slot that is torn or missing is `None`.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Slots([Option<Mark>; 2]);
+
+impl Slots {
+    /// Reads the file; a marker of another version is an error.
+    pub(crate) fn read<F: Files>(files: &mut F, names: &[String]) -> Result<Slots, DiskError> {
+        if !kept(Rule::MarkRead) || !names.iter().any(|name| name == MARK) {
+            return Ok(Slots::default());
         }
-        self.mark = Some(mark);
+        let bytes = files.read(MARK).map_err(failed(files, "reading", MARK))?;
+        same_version(files, MARK, &bytes, NUMBER)?;
+        Ok(Slots(SLOTS.map(|offset| Mark::read(&bytes, offset))))
+    }
+
+    pub(crate) fn newest(self) -> Option<Mark> {
+        self.0.into_iter().flatten().max_by_key(|it| it.place())
+    }
+
+    /// Makes the bytes that a start has read durable. They may have been in the cache only, and then
+    /// the next power cut could tear both slots.
+    pub(crate) fn settle<F: Files>(self, files: &mut F) -> Result<(), DiskError> {
+        if self.newest().is_none() {
+            return Ok(());
+        }
+        let bytes = files.read(MARK).map_err(failed(files, "reading", MARK))?;
+        overwrite(files, 0, &bytes)
+    }
+
+    /// Overwrites the older slot, unless it has this mark already.
+    fn write<F: Files>(&mut self, files: &mut F, mark: Mark) -> Result<(), DiskError> {
+        let places = self.0.map(|slot| slot.map(Mark::place));
+        if places == [None; 2] {
+            let mut bytes = mark.record(SLOTS[0]);
+            bytes.resize(SLOTS[1], 0);
+            bytes.extend(mark.record(SLOTS[1]));
+            overwrite(files, 0, &bytes)?;
+            let synced = files.sync_directory();
+            synced.map_err(failed(files, "syncing the directory of", MARK))?;
+            self.0 = [Some(mark); 2];
+            return Ok(());
+        }
+        let older = usize::from(places[1] < places[0]);
+        if places[older] < Some(mark.place()) {
+            self.0[older] = None;
+            overwrite(files, SLOTS[older], &mark.record(SLOTS[older]))?;
+            self.0[older] = Some(mark);
+        }
         Ok(())
     }
+}
 
-    fn durable(&self) -> Option<Mark> {
+fn overwrite<F: Files>(files: &mut F, offset: usize, bytes: &[u8]) -> Result<(), DiskError> {
+    let written = files.overwrite(MARK, offset as u64, bytes);
+    written.map_err(failed(files, "writing", MARK))?;
+    files.sync(MARK).map_err(failed(files, "syncing", MARK))
+}
+
+fn lock(slots: &Mutex<Slots>) -> MutexGuard<'_, Slots> {
+    // A slot is `None` while it is written, so a panic leaves them true.
+    slots.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Writes a log's marker beside the log's own writes, so that no commit waits for it.
+#[derive(Debug)]
+pub struct Marker<F> {
+    files: F,
+    slots: Arc<Mutex<Slots>>,
+}
+
+impl<F: Files> Marker<F> {
+    /// Stores a result of [`DiskLog::durable`], by a small write and a sync.
+    ///
+    /// # Errors
+    /// As the file system says. The other slot is intact, and the call may be repeated.
+    pub fn write(&mut self, mark: Mark) -> Result<(), DiskError> {
+        lock(&self.slots).write(&mut self.files, mark)
+    }
+}
+
+impl<F: Files> DiskLog<F> {
+    /// A handle for another thread.
+    #[must_use]
+    pub fn marker(&self) -> Marker<F> {
+        Marker {
+            files: self.files.another(),
+            slots: Arc::clone(&self.slots),
+        }
+    }
+
+    /// The part of the log that the marker may vouch for.
+    #[must_use]
+    pub fn durable(&self) -> Option<Mark> {
         self.current.as_ref().map(|current| Mark {
             number: current.number,
             length: current.synced,
         })
     }
-}
 
-/// The mark, if there is a readable one; a mark of another version is an error.
-pub(crate) fn read_mark<F: Files>(
-    files: &mut F,
-    names: &[String],
-) -> Result<Option<Mark>, DiskError> {
-    if !kept(Rule::MarkRead) || !names.iter().any(|name| name == MARK) {
-        return Ok(None);
+    /// Whether the marker covers all of that.
+    #[must_use]
+    pub fn marked(&self) -> bool {
+        self.mark_on_disk().map(Mark::place) >= self.durable().map(Mark::place)
     }
-    let bytes = files.read(MARK).map_err(failed(files, "reading", MARK))?;
-    same_version(files, MARK, &bytes, NUMBER)?;
-    Ok(decode_any(&bytes, NUMBER, 0).and_then(|(_, record)| record.read(Kind::Mark)))
+
+    pub(crate) fn mark_on_disk(&self) -> Option<Mark> {
+        lock(&self.slots).newest()
+    }
+
+    /// Brings both slots up to date, so that either is enough, also for an earlier release.
+    ///
+    /// # Errors
+    /// As [`DiskLog::sync`].
+    pub fn mark(&mut self) -> Result<(), DiskError> {
+        SLOTS.iter().try_for_each(|_| self.mark_one_slot())
+    }
+
+    pub(crate) fn mark_one_slot(&mut self) -> Result<(), DiskError> {
+        match self.durable() {
+            Some(mark) => lock(&self.slots).write(&mut self.files, mark),
+            None => Ok(()),
+        }
+    }
 }

@@ -14,7 +14,7 @@ use crate::error::DiskError;
 use crate::files::Files;
 use crate::format::same_version;
 use crate::format_1::{self, Checkpoint, Entry};
-use crate::mark::{Mark, read_mark};
+use crate::mark::{Mark, Slots};
 use crate::record::{Kind, encode, version_at};
 use crate::replay::{check_owner, log_numbers, vouched_for};
 
@@ -37,7 +37,7 @@ pub(crate) fn migrate<F: Files>(files: &mut F, identity: Identity) -> Result<(),
     if !is_old(files, first)? {
         return Ok(());
     }
-    let mark = read_mark(files, &names)?;
+    let mark = Slots::read(files, &names)?.newest();
     if let Some(mark) = mark.filter(|mark| mark.number > last) {
         let name = log_name(mark.number);
         return Err(damaged(files, &name, 0, "it was durable, but is missing"));

@@ -6,7 +6,7 @@
 //! written. (The last synced records have neither witness until a mark is written; damage to them
 //! looks like a torn write.)
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use electrode_vr::rules::{Rule, kept};
 use electrode_vr::{GroupId, OpNumber, Stored, Write};
@@ -19,7 +19,7 @@ use crate::disk_log::{
 use crate::error::DiskError;
 use crate::files::Files;
 use crate::format::{number_of, same_version};
-use crate::mark::{MARK, read_mark};
+use crate::mark::{MARK, Slots};
 use crate::migration::{migrate, remove_old};
 use crate::pace::FileStart;
 use crate::record::{ALIGNMENT, Kind, Record, decode};
@@ -89,10 +89,11 @@ impl<F: Files> DiskLog<F> {
             None => None,
         };
 
-        let mark = read_mark(&mut files, &names)?;
+        let slots = Slots::read(&mut files, &names)?;
+        let mark = slots.newest();
 
         let mut log = DiskLog::empty(files, identity);
-        log.mark = mark;
+        log.slots = Arc::new(Mutex::new(slots));
         if let Some(mark) =
             mark.filter(|mark| numbers.last().is_none_or(|last| *last < mark.number))
         {
@@ -136,6 +137,7 @@ impl<F: Files> DiskLog<F> {
             stored.apply(Write::Checkpoint(checkpoint)).map_err(what)?;
             log.trim(op)?;
         }
+        slots.settle(&mut log.files)?;
         remove_old(&mut log.files, &names, numbers[0])?;
         if names.iter().any(|name| name == TEMPORARY) {
             let removed = log.files.remove(TEMPORARY);
@@ -210,7 +212,7 @@ impl<F: Files> DiskLog<F> {
         }
         self.bytes += at as u64;
         let torn = (bytes.len() - at) as u64;
-        let marked = self.mark.filter(|mark| mark.number == number);
+        let marked = self.mark_on_disk().filter(|mark| mark.number == number);
         let durable = marked.map_or(0, |mark| mark.length);
         if durable > at as u64 || torn > 0 && (!last || vouched_for(&bytes, number, at, decode)) {
             return Err(damaged(at, "it was durable, but is corrupt".into()));

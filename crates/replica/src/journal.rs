@@ -6,6 +6,7 @@
 //! busy, and syncs them once. Then it signals an eventfd that the reactor watches.
 
 mod directory;
+mod marking;
 mod room;
 #[cfg(test)]
 mod tests;
@@ -31,14 +32,14 @@ use rustix::event::{EventfdFlags, eventfd};
 
 use crate::calls::counted;
 pub(crate) use directory::{Directory, READS};
+use marking::Marking;
 use room::Room;
 use writer::{CheckpointThread, Writer};
 
 /// The directory in the state directory.
 const DIRECTORY: &str = "log";
-/// After so long without writes the writer makes the mark, which says how much is durable. That is
-/// so seldom that one more sync costs nothing, and soon enough after the last writes.
-const IDLE: Duration = Duration::from_millis(250);
+/// The marker is written so long after a sync of the log, and so at most 20 times a second.
+const MARKER_DELAY: Duration = Duration::from_millis(50);
 /// How long a replica that leaves waits for its disk: longer than a slow disk takes for all writes
 /// that may wait for it, and shorter than a service manager waits.
 const LEAVING: Duration = Duration::from_secs(10);
@@ -181,18 +182,18 @@ impl Journal {
             );
             Ok(create(state_dir)?.waiting_for(&room))
         })?;
-        let journal = Journal::start_in(log.within(limits), IDLE, Some(room));
+        let journal = Journal::start_in(log.within(limits), MARKER_DELAY, Some(room));
         Ok((journal.map_err(thread_failed())?, opened))
     }
 
     #[cfg(test)]
-    fn start<F: Files>(log: DiskLog<F>, idle: Duration) -> std::io::Result<Journal> {
-        Journal::start_in(log, idle, None)
+    fn start<F: Files>(log: DiskLog<F>, marker_delay: Duration) -> std::io::Result<Journal> {
+        Journal::start_in(log, marker_delay, None)
     }
 
     fn start_in<F: Files>(
         log: DiskLog<F>,
-        idle: Duration,
+        marker_delay: Duration,
         room: Option<Arc<Room>>,
     ) -> std::io::Result<Journal> {
         let (commands, receiver) = channel();
@@ -204,9 +205,9 @@ impl Journal {
             answered: AtomicU64::new(0),
         });
         let writer = Writer {
+            marking: Marking::start(log.marker(), marker_delay, shared.clone())?,
             log: LogWriter::new(log, CheckpointThread::new(commands.clone(), room.clone())),
             shared: shared.clone(),
-            idle,
             barrier: None,
         };
         let (ending, ended) = channel();
@@ -340,6 +341,12 @@ impl Shared {
     fn news(&self) -> MutexGuard<'_, News> {
         // Two plain values stay consistent after any panic.
         self.news.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Reports an error, unless an earlier one is waiting.
+    fn fail(&self, error: DiskError) {
+        self.news().failed.get_or_insert(error);
+        self.ring();
     }
 
     fn ring(&self) {

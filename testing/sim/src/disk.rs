@@ -111,7 +111,7 @@ impl Book {
         self.cut = false;
     }
 
-    /// The mark is about to be written anew, or was damaged.
+    /// The marker was damaged.
     pub(crate) fn unmarked(&mut self) {
         self.marked = None;
     }

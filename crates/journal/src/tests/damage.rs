@@ -5,7 +5,7 @@ use super::{IDENTITY, Place, open, place, write_checkpoint};
 use crate::author::Author;
 use crate::disk_log::{log_name, parse_name};
 use crate::forgetful::Forgetful;
-use crate::mark::MARK;
+use crate::mark::{MARK, SLOTS};
 use crate::{DiskError, DiskLog, Files as _};
 
 /// A record, with the file's offsets when it was written.
@@ -214,26 +214,53 @@ fn two_damaged_places_are_judged_by_the_witnesses_that_they_leave() {
 }
 
 #[test]
-fn a_damaged_or_torn_mark_harms_nothing_and_is_made_anew() {
+fn either_slot_of_the_marker_reveals_a_lost_end_and_the_other_is_written_again() {
     let sample = Sample::new(GROUPS.len());
     let good = sample.files.disk().seen[MARK].clone();
-    for at in 0..good.len() {
-        for cut in [false, true] {
-            let files = sample.files.copy();
-            let mut bad = good.clone();
-            bad[at] ^= 4;
-            if cut {
-                bad.truncate(at);
-            }
-            files.disk().seen.insert(MARK.to_owned(), bad);
+    for at in SLOTS.into_iter().flat_map(|slot| slot..slot + 48) {
+        let files = sample.files.copy();
+        let mut bad = good.clone();
+        bad[at] ^= 4;
+        files.tamper(MARK, Some(bad));
+        let short = files.copy();
+        let rest = sample.good[..sample.marked - 1].to_vec();
+        short.tamper(&sample.name, Some(rest));
+        assert!(matches!(open(&short), Err(DiskError::Damaged { .. })));
+        let (mut log, found) = open(&files).unwrap();
+        assert_eq!(
+            Some(place(&found.unwrap().stored)),
+            sample.records.last().unwrap().place
+        );
+        log.mark().unwrap();
+        assert!(log.marked());
+    }
+}
+
+#[test]
+fn a_power_cut_within_a_write_of_the_marker_leaves_the_mark_before_it() {
+    // One slot is the file of an earlier release.
+    for (writes, length) in [(1, 48), (1, usize::MAX), (2, usize::MAX), (3, usize::MAX)] {
+        for torn in 0..48 {
+            let sample = Sample::new(GROUPS.len());
+            let (files, mut author) = (sample.files.copy(), Author::new());
+            let mut bytes = files.disk().seen[MARK].clone();
+            bytes.truncate(length);
+            files.tamper(MARK, Some(bytes));
             let (mut log, found) = open(&files).unwrap();
-            assert_eq!(
-                Some(place(&found.unwrap().stored)),
-                sample.records.last().unwrap().place
-            );
-            assert!(!log.marked());
-            log.mark().unwrap();
-            assert!(log.marked());
+            author.stored = found.unwrap().stored;
+            let (mut marker, mut marked) = (log.marker(), sample.marked);
+            for write in 1..=writes {
+                log.write(&author.append(|_| 0)).unwrap();
+                log.sync().unwrap();
+                files.disk().left = (write == writes).then_some(1);
+                if marker.write(log.durable().unwrap()).is_ok() {
+                    marked = files.disk().seen[&sample.name].len();
+                }
+            }
+            files.disk().lose_power(|below| torn % below.max(1));
+            let rest = files.disk().seen[&sample.name][..marked - 1].to_vec();
+            files.tamper(&sample.name, Some(rest));
+            assert!(matches!(open(&files), Err(DiskError::Damaged { .. })));
         }
     }
 }

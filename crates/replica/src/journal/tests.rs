@@ -42,7 +42,7 @@ fn settle(journal: &mut Journal) -> Result<(), DiskError> {
     settled.recv().map_err(|_| journal.error())
 }
 
-/// With this idle time a mark is made only at start and stop.
+/// With this delay a mark is made only at start and stop.
 const NEVER: Duration = Duration::MAX;
 
 #[test]
@@ -215,6 +215,45 @@ fn the_last_write_is_told_from_a_torn_one_after_a_moment_without_work_after_a_st
             assert_eq!(found.unwrap().stored.op(), author.stored.op());
         }
     }
+}
+
+#[test]
+fn the_marker_follows_a_log_that_is_never_idle() {
+    let files = Held::default();
+    let (log, _) = DiskLog::open(files.clone(), IDENTITY).unwrap();
+    let mut journal = Journal::start(log, Duration::from_millis(1)).unwrap();
+    let mut author = Author::new();
+    journal.write(author.enter(|_| 0)).unwrap();
+    journal.write(author.append(|_| 0)).unwrap();
+    settle(&mut journal).unwrap();
+    // From now on the writer is always within a sync, while the marker has to reach this append.
+    files.hold("log-");
+    let synced = files.files.copy();
+    journal.write(author.append(|_| 0)).unwrap();
+    files.wait_for_a_sync();
+    wait_until(|| {
+        let marker = files.files.disk().seen["durable"].clone();
+        synced.tamper("durable", Some(marker));
+        last_is_missed(&synced)
+    });
+    files.release();
+}
+
+#[test]
+fn no_write_waits_for_the_marker() {
+    let files = Held::default();
+    let (log, _) = DiskLog::open(files.clone(), IDENTITY).unwrap();
+    let mut journal = Journal::start(log, Duration::from_millis(1)).unwrap();
+    let mut author = Author::new();
+    journal.write(author.enter(|_| 0)).unwrap();
+    settle(&mut journal).unwrap();
+    files.hold("durable");
+    journal.write(author.append(|_| 0)).unwrap();
+    files.wait_for_a_sync();
+    journal.write(author.append(|_| 0)).unwrap();
+    let durable = journal.barrier().unwrap();
+    assert_eq!(durable.recv_timeout(Duration::from_secs(60)), Ok(()));
+    files.release();
 }
 
 /// Whether a start would notice that the last byte was changed.

@@ -1,17 +1,15 @@
 //! The writer thread: it takes all writes that have queued up, syncs them once, and reports them.
-//! It makes the mark, which says how much is durable, only when nothing has come for a while, so
-//! that a busy log pays nothing for it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, SyncSender, TryRecvError, sync_channel};
+use std::sync::mpsc::{Receiver, Sender, SyncSender, TryRecvError, sync_channel};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use electrode_journal::{CheckpointWriter, Checkpointer, Files, LogWriter, TEMPORARY};
 use electrode_vr::{OpNumber, StoredCheckpoint};
 
-use super::{Command, DiskError, Room, Shared, failed};
+use super::{Command, DiskError, Marking, Room, Shared, failed};
 
 /// How many writes are synced together at most, since their acknowledgements wait for the last of
 /// them.
@@ -26,8 +24,7 @@ const PAUSE: Duration = Duration::from_millis(1);
 pub(super) struct Writer<F> {
     pub(super) log: LogWriter<F, CheckpointThread>,
     pub(super) shared: Arc<Shared>,
-    /// After so long without a command the mark is made.
-    pub(super) idle: Duration,
+    pub(super) marking: Marking,
     /// Answers the barrier of the present group. It is kept until an error is reported, so that the
     /// replica's thread finds the error when it notices the disconnection.
     pub(super) barrier: Option<SyncSender<()>>,
@@ -38,34 +35,22 @@ impl<F: Files> Writer<F> {
     /// isn't known, so nothing more is reported as durable.
     pub(super) fn run(mut self, commands: &Receiver<Command>) {
         if let Err(error) = self.serve(commands) {
-            self.shared.news().failed = Some(error);
-            self.shared.ring();
+            self.shared.fail(error);
         }
+        self.marking.stop();
     }
 
     fn serve(&mut self, commands: &Receiver<Command>) -> Result<(), DiskError> {
         // Everything that this start has read is durable. The process before may have had no time
         // to make the mark.
         self.log.mark()?;
-        while let Some(first) = self.next(commands)? {
+        while let Ok(first) = commands.recv() {
             if !self.turn(first, commands)? {
                 self.log.checkpointer().cancel();
                 break;
             }
         }
         self.log.mark()
-    }
-
-    /// The next command; `None` when there will be no more.
-    fn next(&mut self, commands: &Receiver<Command>) -> Result<Option<Command>, DiskError> {
-        if !self.log.log().marked() {
-            match commands.recv_timeout(self.idle) {
-                Ok(command) => return Ok(Some(command)),
-                Err(RecvTimeoutError::Disconnected) => return Ok(None),
-                Err(RecvTimeoutError::Timeout) => self.log.mark()?,
-            }
-        }
-        Ok(commands.recv().ok())
     }
 
     /// Writes and syncs one group. Returns false when it was the last.
@@ -105,6 +90,9 @@ impl<F: Files> Writer<F> {
         if persisted.is_some() {
             self.shared.news().persisted = persisted;
             self.shared.ring();
+        }
+        if let Some(mark) = self.log.log().durable() {
+            self.marking.follow(mark);
         }
         if let Some(done) = self.barrier.take() {
             // The receiver may be gone, since the replica may be stopping.

@@ -8,6 +8,9 @@ use electrode_journal::forgetful::Forgetful;
 use super::{Disk, MARK};
 use crate::random::Random;
 
+/// The offset of the marker's second slot.
+const SECOND_SLOT: usize = 4096;
+
 /// How a start has to treat the damage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Notice {
@@ -48,6 +51,10 @@ impl Damage {
         // damaged one.
         let amid = amid_a_sync(&disk.files, &last, marked..synced_before, random);
         let after = match (random.below(4), amid) {
+            _ if name == MARK => {
+                let slot = random.index(2) * SECOND_SLOT;
+                flipped(&before, slot..slot + 48, random)
+            }
             _ if name != last => flipped(&before, whole, random),
             (0, _) => changed(&before, random),
             (1..=3, Some(amid)) => flipped(&before, amid, random),

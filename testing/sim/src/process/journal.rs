@@ -12,8 +12,7 @@ use crate::disk::Book;
 use crate::plan::US;
 use crate::random::Random;
 
-/// Per mille of the thread's idle moments at which it writes the mark, as if it had been idle for
-/// long enough.
+/// Per mille of the thread's moments at which the marker's thread runs, whether or not the log is busy.
 const MARKS: u64 = 30;
 
 /// Bytes of a checkpoint that are written at a time: so few that the small states here have several
@@ -235,13 +234,11 @@ impl Journal {
             self.writer.checkpointer().go_on()?;
             self.writer.poll_checkpoint()?;
         }
+        if random.chance(MARKS) {
+            self.mark(book)?;
+        }
         match self.stage {
-            Stage::Write if self.queue.is_empty() => {
-                if random.chance(MARKS) {
-                    self.mark(book)?;
-                }
-                Ok(())
-            }
+            Stage::Write if self.queue.is_empty() => Ok(()),
             // The thread gets no processor for a while, and more writes queue up.
             Stage::Write if random.chance(400) => Ok(()),
             Stage::Write => {
@@ -264,13 +261,7 @@ impl Journal {
     }
 
     fn take(&mut self, write: &Write, book: &mut Book) -> Result<(), DiskError> {
-        let written = self.writer.write(write).inspect_err(|_| {
-            if let Write::Checkpoint(_) | Write::Installed(_) | Write::Required(_) = write {
-                // With the new file comes a mark, which may be torn.
-                book.unmarked();
-            }
-        });
-        match written? {
+        match self.writer.write(write)? {
             Written::Record => book.wrote(write),
             Written::Checkpoint => {
                 book.synced();
@@ -296,12 +287,11 @@ impl Journal {
         Ok(())
     }
 
-    /// Writes the mark: there was nothing to write for a while, or the log has just been opened.
+    /// Writes one slot of the marker.
     pub(crate) fn mark(&mut self, book: &mut Book) -> Result<(), DiskError> {
-        if !self.writer.log().marked() {
-            // Until the mark is synced it may be torn.
-            book.unmarked();
-            self.writer.mark()?;
+        let log = self.writer.log();
+        if let Some(mark) = log.durable().filter(|_| !log.marked()) {
+            log.marker().write(mark)?;
             book.marked(self.writer.log().files());
         }
         Ok(())

@@ -21,7 +21,7 @@ struct Gate {
 /// A [`Forgetful`] disk with a gate before each sync.
 #[derive(Clone, Default)]
 pub(super) struct Held {
-    files: Forgetful,
+    pub(super) files: Forgetful,
     gate: Arc<(Mutex<Gate>, Condvar)>,
 }
 
