@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::DiskError;
 use crate::files::Files;
-use crate::mark::Slots;
+use crate::mark::{Proof, Slots};
 use crate::pace::{FileStart, Longest};
 use crate::record::{Kind, encode};
 
@@ -85,6 +85,7 @@ pub struct DiskLog<F> {
     preallocated: u64,
     /// The marker on disk. It is locked while a slot is written.
     pub(crate) slots: Arc<Mutex<Slots>>,
+    pub(crate) proof: Proof,
     pub(crate) buffer: Vec<u8>,
 }
 
@@ -130,6 +131,7 @@ impl<F: Files> DiskLog<F> {
             short_syncs: 0,
             preallocated: 0,
             slots: Arc::default(),
+            proof: Proof::Verified,
             buffer: Vec::new(),
         }
     }
@@ -176,6 +178,9 @@ impl<F: Files> DiskLog<F> {
                 digest,
                 ..
             } => {
+                if self.proof == Proof::Unverified {
+                    self.proof = Proof::Entered;
+                }
                 self.now.entered = true;
                 self.now.last_normal = *view;
                 self.now.op = OpNumber(after.0 + entries.len() as u64);
@@ -225,6 +230,10 @@ impl<F: Files> DiskLog<F> {
             false => self.short_syncs / 2,
         };
         current.synced = current.length;
+        if self.proof == Proof::Entered {
+            self.proof = Proof::Verified;
+            self.mark()?;
+        }
         Ok(())
     }
 

@@ -38,7 +38,7 @@ pub use error::DiskError;
 pub use files::Files;
 pub use format::{FORMAT, release_of, written_by_another};
 pub use log_writer::{Checkpointer, LogWriter, Written};
-pub use mark::{Mark, Marker};
+pub use mark::{Mark, Marker, TRUST};
 pub use opening::{Opened, Opening};
 pub use promise::{Kept, PROMISE, PromiseFile, Promised, promised, read_promise};
 pub use promise_writer::{PromiseStep, PromiseWriter};

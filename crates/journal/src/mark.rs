@@ -6,6 +6,9 @@
 //!
 //! It has two slots, which are overwritten in turn, so that a power cut tears at most one. Releases
 //! before 0.4.0 know only the first.
+//!
+//! A log without a valid slot is *unverified*: it may have lost its end (protocol.md, rule 42). It gets
+//! no marker until it has entered a view, so that it is still unverified at the next start.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -20,6 +23,8 @@ use crate::record::{Kind, decode_any, encode};
 
 /// The file's name.
 pub(crate) const MARK: &str = "durable";
+/// An operator creates this file to have the next start accept an unverified log.
+pub const TRUST: &str = "trust";
 /// The file number that its check covers.
 pub(crate) const NUMBER: u64 = u64::MAX;
 /// The offsets of the slots, which share no block.
@@ -51,6 +56,15 @@ impl Mark {
         let (_, record) = decode_any(bytes.get(offset..)?, NUMBER, offset as u64)?;
         record.read(Kind::Mark)
     }
+}
+
+/// Whether a log is known to have all that its replica acknowledged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Proof {
+    Verified,
+    Unverified,
+    /// It has entered a view, and is verified after the next sync.
+    Entered,
 }
 
 /// The content of the file. A slot that is torn or missing is `None`.
@@ -146,13 +160,33 @@ impl<F: Files> DiskLog<F> {
     /// The part of the log that the marker may vouch for.
     #[must_use]
     pub fn durable(&self) -> Option<Mark> {
-        self.current.as_ref().map(|current| Mark {
+        let current = self.current.as_ref().filter(|_| self.is_verified());
+        current.map(|current| Mark {
             number: current.number,
             length: current.synced,
         })
     }
 
-    /// Whether the marker covers all of that.
+    /// Whether it is known to have all that its replica acknowledged.
+    #[must_use]
+    pub fn is_verified(&self) -> bool {
+        self.proof == Proof::Verified
+    }
+
+    /// A start has read the log. The operator's override counts for this start only.
+    pub(crate) fn verify(&mut self, names: &[String]) -> Result<(), DiskError> {
+        if names.iter().any(|name| name == TRUST) {
+            self.mark()?;
+            let removed = self.files.remove(TRUST);
+            let removed = removed.and_then(|()| self.files.sync_directory());
+            removed.map_err(failed(&self.files, "removing", TRUST))?;
+        } else if self.mark_on_disk().is_none() {
+            self.proof = Proof::Unverified;
+        }
+        Ok(())
+    }
+
+    /// Whether the marker covers all that it may.
     #[must_use]
     pub fn marked(&self) -> bool {
         self.mark_on_disk().map(Mark::place) >= self.durable().map(Mark::place)

@@ -151,6 +151,10 @@ impl<F: Files> DiskLog<F> {
                 cuts: replayed.cuts,
             }));
         }
+        log.verify(&names)?;
+        if !log.is_verified() {
+            stored.set_unverified();
+        }
         let found = Found {
             group: log.now.group,
             stored,

@@ -665,6 +665,7 @@ impl<S: StateMachine> Replica<S> {
         self.view = view;
         self.last_normal = view;
         self.acknowledged = None;
+        self.disk.is_unverified = false;
         // This log is the view's, so no older state has to be fetched any more.
         self.end_transfer();
         for peer in &mut self.peers {

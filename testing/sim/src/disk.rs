@@ -38,6 +38,10 @@ pub(crate) struct Book {
     /// The file of the log whose mark is on disk, and how much of it had been confirmed as durable
     /// by then.
     marked: Option<(String, usize)>,
+    /// The marker was damaged, and the log hasn't been verified since.
+    pub(crate) is_unverified: bool,
+    /// The log lost its end with the marker, so the next start may find any part of it.
+    pub(crate) is_short: bool,
 }
 
 /// One machine's disk.
@@ -113,7 +117,7 @@ impl Book {
 
     /// The marker was damaged.
     pub(crate) fn unmarked(&mut self) {
-        self.marked = None;
+        (self.marked, self.is_unverified) = (None, true);
     }
 
     /// The mark is on disk, and covers everything that is durable.
@@ -139,7 +143,12 @@ impl Book {
             digest: stored.digest(),
         });
         let newest = self.since.last().copied().or(self.durable);
+        let is_unverified = stored.is_some_and(Stored::is_unverified);
+        if is_unverified && !self.is_unverified {
+            return Err("the log is unverified, and its marker wasn't damaged".to_owned());
+        }
         let possible = there == newest
+            || self.is_short
             || self.cut
                 && (there == self.durable || there.is_some_and(|it| self.since.contains(&it)));
         if !possible {
@@ -150,6 +159,7 @@ impl Book {
         }
         *self = Book {
             durable: there,
+            is_unverified,
             marked: self.marked.take().filter(|_| there.is_some()),
             ..Book::default()
         };
@@ -229,6 +239,23 @@ impl Disk {
         bytes[slot + random.index(64)] ^= 1 << random.index(8);
         self.state.tamper(PROMISE, Some(bytes));
         true
+    }
+
+    /// The marker is lost, and with it the end of the log's last file: cut off, or zeroed.
+    pub(crate) fn lose_marker_and_end(&mut self, random: &mut Random) {
+        let Some(name) = self.files.last_log() else {
+            return;
+        };
+        for name in [MARK, &name] {
+            let mut bytes = self.files.disk().seen.get(name).cloned();
+            let bytes = bytes.get_or_insert_default();
+            let length = bytes.len();
+            bytes.truncate(random.index(if name == MARK { 8 } else { length }));
+            bytes.resize(bytes.len().max(length * random.index(2)), 0);
+            self.files.tamper(name, Some(bytes.clone()));
+        }
+        self.book.unmarked();
+        self.book.is_short = true;
     }
 
     /// The log is moved aside, and a new one begins.

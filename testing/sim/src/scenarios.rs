@@ -1,6 +1,7 @@
 //! Tests of single behaviours, each in a group of its own: real programs, and a good network but
 //! for the faults of the test.
 
+mod lost_end;
 mod replacement;
 mod transfer;
 

@@ -357,3 +357,27 @@ fn a_replica_with_a_full_disk_waits_with_a_reason_and_the_others_go_on() {
     });
     group.wait_equal(done);
 }
+
+#[test]
+fn a_log_without_a_marker_waits_for_the_third_replica_or_the_operator() {
+    let mut group = on_disk(3);
+    let mut client = Client::new(&group, 1);
+    client.call(b"op");
+    group.wait_equal(1);
+    kill_all(&mut group);
+    let log = group.state_dir(1).join("log");
+    fs::remove_file(log.join("durable")).unwrap();
+    group.spawn(1);
+    group.spawn(2);
+    wait_until("two views in vain", || {
+        group.status(1).is_some_and(|report| {
+            assert_ne!(report.status, "normal");
+            report.view >= 3 && report.reason.is_some_and(|it| it.contains("no marker"))
+        })
+    });
+    group.kill(1);
+    fs::write(log.join("trust"), "").unwrap();
+    group.spawn(1);
+    client.call(b"two of three");
+    assert!(!log.join("trust").exists());
+}

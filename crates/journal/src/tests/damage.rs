@@ -266,6 +266,32 @@ fn a_power_cut_within_a_write_of_the_marker_leaves_the_mark_before_it() {
 }
 
 #[test]
+fn a_log_without_a_marker_is_unverified_until_it_enters_a_view_or_is_trusted_once() {
+    let is_unverified = |files: &Forgetful| open(files).unwrap().1.unwrap().stored.is_unverified();
+    for marker in [None, Some(Vec::new()), Some(vec![0; 5000])] {
+        let files = Sample::new(GROUPS.len()).files.copy();
+        assert!(!is_unverified(&files));
+        files.tamper(MARK, marker.clone());
+        let (mut log, found) = open(&files).unwrap();
+        let mut author = Author::new();
+        author.stored = found.unwrap().stored;
+        log.mark().unwrap();
+        log.rotate().unwrap();
+        log.write(&author.enter(|_| 0)).unwrap();
+        log.mark().unwrap();
+        assert!(is_unverified(&files.copy()));
+        log.sync().unwrap();
+        assert!(!is_unverified(&files));
+
+        files.tamper(MARK, marker.clone());
+        files.tamper(crate::TRUST, Some(Vec::new()));
+        assert!(!is_unverified(&files) && !is_unverified(&files));
+        files.tamper(MARK, marker);
+        assert!(is_unverified(&files));
+    }
+}
+
+#[test]
 fn the_mark_is_written_only_when_there_is_news() {
     let files = Forgetful::default();
     let mut author = Author::new();

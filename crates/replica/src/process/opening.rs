@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use electrode_driver::{NOWHERE, Stopped};
 use electrode_journal::stopped::{self, STOPPED, open_stopped};
-use electrode_journal::{Opened, Opening};
+use electrode_journal::{Opened, Opening, TRUST};
 use electrode_vr::{
     Durability, Epoch, GroupId, Members, OpNumber, Promise, SavedState, Standing, Start, Stored,
 };
@@ -181,6 +181,13 @@ pub(super) fn open_journal(
             torn => format!("; {torn} bytes of an unfinished write were truncated"),
         }
     );
+    if found.stored.is_unverified() {
+        tracing::error!(
+            "the log's marker is missing or damaged, so the log may have lost its end. A view needs a quorum of other \
+             replicas, or all voters. If those are gone for good, create the file {} and restart: acknowledged writes may be lost then",
+            journal::directory(state_dir).join(TRUST).display()
+        );
+    }
     Ok((Some(journal), Some(found.stored)))
 }
 

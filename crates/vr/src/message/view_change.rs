@@ -59,6 +59,8 @@ pub struct DoViewChange {
     pub log: LogEnd,
     /// The sender's commit number.
     pub commit: OpNumber,
+    /// Whether the log may lack ops that the sender has acknowledged (rule 42).
+    pub is_unverified: bool,
 }
 
 /// Section 4.2, step 3, without the log: a backup whose log differs fetches by [`super::GetState`].

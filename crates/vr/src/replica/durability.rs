@@ -34,6 +34,8 @@ pub(super) struct Disk {
     entered: Option<View>,
     /// The state came from disk, and the first tick begins with it.
     pub(super) resuming: bool,
+    /// That log may lack ops that this replica has acknowledged, and no view has replaced it yet (rule 42).
+    pub(super) is_unverified: bool,
     /// That state was saved at an orderly stop. The next promise invalidates its file.
     stopped: bool,
     /// The disk hasn't answered for long.
@@ -160,7 +162,7 @@ impl<S: StateMachine> Replica<S> {
             return Ok(());
         }
         let promised = self.promised;
-        let backlog = stored.backlog();
+        let (backlog, is_unverified) = (stored.backlog(), stored.is_unverified());
         let (last_normal, log, checkpoint) = stored.into_parts();
         if last_normal > promised {
             return Err(RestoreError(alloc::format!(
@@ -204,6 +206,7 @@ impl<S: StateMachine> Replica<S> {
             written: op,
             entered: joins.then_some(last_normal),
             resuming: true,
+            is_unverified,
             ..Disk::default()
         };
         Ok(())
@@ -238,6 +241,10 @@ impl<S: StateMachine> Replica<S> {
 
     /// Takes part again, with the state from the disk.
     pub(super) fn resume(&mut self) {
+        if self.disk.is_unverified && !self.members.votes() {
+            self.disk.disown_log();
+            return self.begin_recovery();
+        }
         (self.disk.resuming, self.rejoins) = (false, true);
         self.recovery = Recovering::new(self.members);
         let view = self.promised;
@@ -251,6 +258,11 @@ impl<S: StateMachine> Replica<S> {
             if kept(Rule::StoppedStateUsedOnce) {
                 self.promise(view);
             }
+        }
+        if self.disk.is_unverified {
+            // It may have acknowledged ops in any view that it promised. Only a later one is sure to
+            // give it those that were committed.
+            return self.enter_view_change(view.next());
         }
         if self.last_normal < view && !self.members.votes() {
             return self.leave_normal();

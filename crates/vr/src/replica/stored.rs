@@ -21,11 +21,18 @@ pub struct Stored {
     log: Log,
     checkpoint: Option<StoredCheckpoint>,
     backlog: Option<Arc<dyn Backlog>>,
+    is_unverified: bool,
 }
 
 impl Hash for Stored {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        (self.last_normal, &self.log, &self.checkpoint).hash(state);
+        (
+            self.last_normal,
+            &self.log,
+            &self.checkpoint,
+            self.is_unverified,
+        )
+            .hash(state);
     }
 }
 
@@ -134,6 +141,7 @@ impl Stored {
             log: Log::starting_after(op, digest),
             checkpoint: None,
             backlog: None,
+            is_unverified: false,
         }
     }
 
@@ -175,6 +183,17 @@ impl Stored {
             self.log.trim(op);
         }
         has_them
+    }
+
+    /// The log may lack ops that its replica has acknowledged (rule 42).
+    pub fn set_unverified(&mut self) {
+        self.is_unverified = true;
+    }
+
+    /// Whether it may.
+    #[must_use]
+    pub fn is_unverified(&self) -> bool {
+        self.is_unverified
     }
 
     /// Says where those entries are.

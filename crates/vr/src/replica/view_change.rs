@@ -296,6 +296,7 @@ impl<S: StateMachine> Replica<S> {
             last_normal: self.last_normal,
             log: self.log.end(),
             commit: self.commit,
+            is_unverified: self.disk.is_unverified,
         }
     }
 
@@ -306,6 +307,7 @@ impl<S: StateMachine> Replica<S> {
             last_normal,
             log,
             commit,
+            ..
         } = vote;
         let impossible = commit > log.op || last_normal >= view || log.op.0 >= OpNumber::LIMIT;
         let votes = self.members.is_voter(from) || !kept(Rule::LearnersHaveNoVote);
@@ -338,6 +340,13 @@ impl<S: StateMachine> Replica<S> {
             return;
         }
         let own = (self.members.own(), self.own_vote());
+        // Rule 42: a committed op is in one of f + 1 verified logs, and in one of all logs.
+        let all = votes.clone().chain([own]);
+        let unverified = all.clone().filter(|(_, vote)| vote.is_unverified).count();
+        let count = all.count();
+        if unverified > 0 && count - unverified <= wanted && count < self.members.count() {
+            return;
+        }
         let rank = |(_, vote): &(ReplicaId, DoViewChange)| {
             if !kept(Rule::LastNormalViewDecides) {
                 return (View(0), vote.log.op);
@@ -456,8 +465,14 @@ impl<S: StateMachine> Replica<S> {
         }
         let starters = self.view_change.starters.len();
         let quorum = self.members.quorum();
+        let unverified = match self.disk.is_unverified {
+            true => {
+                "; its log has no marker and may have lost its end, so the view needs a quorum of others, or all voters"
+            }
+            false => "",
+        };
         alloc::format!(
-            "changing to view {view} (primary: replica {primary}), {starters} of {quorum} votes"
+            "changing to view {view} (primary: replica {primary}), {starters} of {quorum} votes{unverified}"
         )
     }
 

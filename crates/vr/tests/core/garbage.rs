@@ -117,6 +117,7 @@ impl Random<'_> {
             7 => {
                 let last_normal = View(self.number());
                 Message::DoViewChange(DoViewChange {
+                    is_unverified: last_normal.0 % 4 == 3,
                     view,
                     last_normal,
                     log: LogEnd { op, digest },

@@ -492,6 +492,7 @@ fn rule_12_what_is_here_of_a_checkpoint_outlives_its_source_and_its_view() {
     second.hear(
         2,
         Message::DoViewChange(DoViewChange {
+            is_unverified: false,
             view: View(1),
             last_normal: View(0),
             log: LogEnd {

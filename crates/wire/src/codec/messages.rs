@@ -210,12 +210,21 @@ only_a_view!(PreVote PreVoteOk StartViewChange);
 impl Form for DoViewChange {
     fn write<'a>(&self, writer: Writer<'a>) -> Writer<'a> {
         let writer = writer.view(self.view).op(self.log.op).commit(self.commit);
-        writer.body(&(self.last_normal, self.log.digest))
+        // A release that can't weigh an unverified vote refuses the longer body.
+        let writer = writer.body(&(self.last_normal, self.log.digest));
+        match self.is_unverified {
+            true => writer.body(&1_u8),
+            false => writer,
+        }
     }
 
     fn read(fields: &Fields, body: &[u8]) -> Result<DoViewChange, DecodeError> {
-        let (last_normal, digest) = whole(body)?;
+        let ((last_normal, digest), rest) = part(body)?;
+        if !matches!(rest, [] | [1]) {
+            return Err(DecodeError::Body);
+        }
         Ok(DoViewChange {
+            is_unverified: !rest.is_empty(),
             view: fields.view,
             last_normal,
             log: log_end(fields.op, digest),

@@ -299,6 +299,7 @@ fn packets() -> Vec<(&'static str, Envelope, Packet)> {
         (
             "do-view-change",
             message(Message::DoViewChange(DoViewChange {
+                is_unverified: false,
                 view,
                 last_normal: View(5),
                 log: LogEnd { op, digest },

@@ -121,8 +121,8 @@ fn message() -> impl Strategy<Value = Message> {
             |(view, nonce, since)| Message::AliveOk(AliveOk { view, nonce, since })),
         1 => (view(), op(), sign()).prop_map(|(view, op, sign)| Message::Resign(Resign { view, op, sign })),
         1 => view().prop_map(|view| Message::StartViewChange(StartViewChange { view })),
-        1 => (view(), view(), op(), op(), digest()).prop_map(
-            |(view, last_normal, op, commit, digest)| Message::DoViewChange(DoViewChange { view, last_normal, log: LogEnd { op, digest }, commit })),
+        1 => (view(), view(), op(), op(), digest(), any::<bool>()).prop_map(
+            |(view, last_normal, op, commit, digest, is_unverified)| Message::DoViewChange(DoViewChange { is_unverified, view, last_normal, log: LogEnd { op, digest }, commit })),
         1 => (view(), op(), op(), digest(), sign()).prop_map(
             |(view, op, commit, digest, sign)| Message::StartView(StartView { sign, view, log: LogEnd { op, digest }, commit })),
         1 => (view(), nonce(), op(), sign()).prop_map(

@@ -265,7 +265,9 @@ impl Journal {
             Written::Record => book.wrote(write),
             Written::Checkpoint => {
                 book.synced();
-                book.marked(self.writer.log().files());
+                if self.writer.log().is_verified() {
+                    book.marked(self.writer.log().files());
+                }
             }
             Written::Skipped => {}
         }
@@ -283,6 +285,7 @@ impl Journal {
     fn sync(&mut self, book: &mut Book) -> Result<(), DiskError> {
         self.persisted = self.writer.sync()?.or(self.persisted);
         book.synced();
+        book.is_unverified = !self.writer.log().is_verified();
         self.stage = Stage::Write;
         Ok(())
     }

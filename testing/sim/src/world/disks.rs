@@ -52,6 +52,11 @@ impl World {
         }
     }
 
+    #[cfg(test)]
+    pub(crate) fn disk(&mut self, node: usize) -> &mut crate::disk::Disk {
+        &mut self.machines[node].disk
+    }
+
     /// A start opens the log on disk, and the checkers judge the result. None: a rule is broken.
     pub(super) fn open_log(&mut self, node: usize, start: Start, epoch: &Epoch) -> Option<Log> {
         if !self.plan.disk {
@@ -81,7 +86,7 @@ impl World {
         let opened = match (opened.map_err(|error| error.to_string()), aside) {
             (Ok(_), None) if damaged => Err("starts with a log that was damaged".to_owned()),
             (Ok(opened), None) => Ok(opened),
-            (Ok(opened), Some(damage)) if damaged => {
+            (Ok(opened), Some(damage)) if damaged || expected.is_short => {
                 self.fault(Some(node), || format!("its log is moved aside: {damage}"));
                 Ok(opened)
             }
@@ -514,7 +519,8 @@ impl World {
         let without = |machine: &&Machine| {
             // A new member of a group begins a log, and recovers before it has what was decided.
             let recovers = machine.process.as_ref().is_some_and(|it| !it.has_state());
-            machine.disk.damaged || !machine.disk.book.exists() || recovers
+            let book = &machine.disk.book;
+            machine.disk.damaged || book.is_unverified || !book.exists() || recovers
         };
         let lost = self.machines.iter().filter(without).count();
         if !self.formed || lost >= self.faults() {
@@ -522,8 +528,14 @@ impl World {
         }
         let disk = &mut self.machines[node].disk;
         // A second damage might destroy the only witness of the first.
-        if disk.damaged {
+        if disk.damaged || disk.book.is_unverified {
             return;
+        }
+        if self.random.chance(250) {
+            disk.lose_marker_and_end(&mut self.random);
+            return self.fault(Some(node), || {
+                "its marker and the end of its log are lost".to_owned()
+            });
         }
         for _ in 0..TRIES {
             let Some(damage) = Damage::draw(disk, &mut self.random) else {

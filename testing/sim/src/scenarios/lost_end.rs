@@ -1,0 +1,60 @@
+//! A log loses its end while another replica is behind, and those two start first.
+
+use electrode_vr::Status;
+
+use super::{held, nothing_lost_and_works, quiet_as};
+use crate::plan::{Acceleration, MS, Plan};
+use crate::random::Random;
+use crate::world::World;
+
+/// Three replicas on disk, which take no checkpoint within a test.
+fn three(seed: u64) -> World {
+    let mut plan = Plan::of(seed, 100_000, Acceleration::None)
+        .without_faults()
+        .on_disk();
+    (plan.replicas, plan.programs) = (3, vec![plan.programs[0]; 3]);
+    plan.limits.checkpoint_ops = 100_000;
+    quiet_as(plan)
+}
+
+fn run_for(world: &mut World, ms: u64) {
+    world.run_until(world.now + ms * MS);
+}
+
+#[test]
+fn a_log_without_its_marker_and_end_starts_no_view_with_a_replica_that_is_behind() {
+    for (seed, short, behind) in [(1, 1, 2), (2, 2, 1), (3, 0, 2), (4, 1, 2)] {
+        let (mut world, intact) = (three(seed), 3 - short - behind);
+        world.crash(behind, None);
+        run_for(&mut world, 300);
+        world.crash(short, None);
+        world.crash(intact, None);
+        let disk = world.disk(short);
+        disk.lose_marker_and_end(&mut Random::new(seed));
+        world.start(behind);
+        // The second start must not take the log for sound.
+        for _ in 0..2 {
+            world.crash(short, None);
+            world.start(short);
+            run_for(&mut world, 1000);
+            held(&world);
+            let (status, _) = world.process(short).unwrap().core().status_and_view();
+            assert_ne!(status, Status::Normal);
+        }
+        world.start(intact);
+        nothing_lost_and_works(&mut world);
+    }
+}
+
+#[test]
+fn a_group_whose_markers_are_all_lost_starts_when_all_replicas_are_up() {
+    let mut world = three(5);
+    for node in 0..3 {
+        world.crash(node, Some(MS));
+        let disk = world.disk(node);
+        disk.files.tamper("durable", None);
+        disk.book.unmarked();
+    }
+    nothing_lost_and_works(&mut world);
+    assert!((0..3).all(|node| !world.disk(node).book.is_unverified));
+}
