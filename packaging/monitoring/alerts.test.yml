@@ -72,7 +72,19 @@ tests:
         values: 0x10 1 0x48 1x60
       - series: electrode_state_repairs_total{job="electrode", instance="r0"}
         values: 0x11 1x109
+      - series: electrode_outvoted_files{job="electrode", instance="r0"}
+        values: 0x11 1x109
     alert_rule_test:
+      - eval_time: 3m
+        alertname: ElectrodeStateSaved
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              instance: r0
+              job: electrode
+            exp_annotations:
+              summary: r0 has saved a state with writes that the group may lack.
+              what_to_do: Follow "An outvoted state" in docs/operating/recovery.md.
       - eval_time: 3m
         alertname: ElectrodeStatesDiverged
         exp_alerts: []

@@ -38,6 +38,14 @@ groups:
           summary: "{{ $labels.instance }} diverged from the majority, and has replaced its state."
           what_to_do: Find the cause; see "Divergence" in docs/operating/recovery.md.
 
+      - alert: ElectrodeStateSaved
+        expr: electrode_outvoted_files > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} has saved a state with writes that the group may lack."
+          what_to_do: Follow "An outvoted state" in docs/operating/recovery.md.
+
       - alert: ElectrodeViewsChange
         expr: changes(electrode_view[10m]) > 3
         labels:

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use electrode_fastpath::host::{Host, Memory};
 use electrode_vr::{
-    Effect, Epoch, GroupId, Input, LogBounds, Message, Nonce, Note, OpNumber, Prepare, Promise,
-    ReplicaId, Reply, StateMachine, StoredCheckpoint, Time, UnixTime, View, Write,
+    Effect, Epoch, GroupId, Input, LogBounds, LogEnd, Message, Nonce, Note, OpNumber, Prepare,
+    Promise, ReplicaId, Reply, SavedState, StateMachine, Time, UnixTime, View, Write,
 };
 use electrode_wire::Question;
 use electrode_wire::admission::Refusal;
@@ -103,11 +103,11 @@ pub trait Storage: Fallible {
     /// The group has entered this epoch: every promise from now on is stored together with it.
     fn remember(&mut self, epoch: &Arc<Epoch>);
     /// Takes a write to the log, in disk mode. For an Enter, and all before it, [`Storage::settled`]
-    /// says when it is durable.
+    /// says when it is durable. The log is committed up to `committed`.
     ///
     /// # Errors
     /// The log can't be written: the replica ends.
-    fn write(&mut self, write: Write) -> Result<(), Self::Error>;
+    fn write(&mut self, write: Write, committed: Option<LogEnd>) -> Result<(), Self::Error>;
     /// Whether the promise that was stored, or the Enter that was written last, is durable. The
     /// disk wakes a thread that waits for this.
     ///
@@ -121,7 +121,7 @@ pub trait Storage: Fallible {
     fn persisted(&mut self) -> Result<Option<(View, OpNumber)>, Self::Error>;
     /// Begins to write an outvoted state of this group to a backup file. A file that can't be
     /// written just now is no error: the system tries again.
-    fn save_outvoted(&mut self, group: GroupId, state: StoredCheckpoint);
+    fn save_outvoted(&mut self, group: GroupId, state: SavedState);
     /// Whether that file is durable. The driver asks in every turn until it is.
     fn outvoted_saved(&mut self) -> bool;
     /// Whether the disk of the log was asked for something and hasn't answered for

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 
 use electrode_vr::rules::{Rule, kept};
-use electrode_vr::{Digest, GroupId, Limits, LogBounds, OpNumber, ReplicaId, View, Write};
+use electrode_vr::{Digest, GroupId, Limits, LogBounds, LogEnd, OpNumber, ReplicaId, View, Write};
 use serde::{Deserialize, Serialize};
 
 use crate::error::DiskError;
@@ -86,6 +86,8 @@ pub struct DiskLog<F> {
     /// The marker on disk. It is locked while a slot is written.
     pub(crate) slots: Arc<Mutex<Slots>>,
     pub(crate) proof: Proof,
+    /// What the next marker says to be committed.
+    pub(crate) known_committed: Option<LogEnd>,
     pub(crate) buffer: Vec<u8>,
 }
 
@@ -132,6 +134,7 @@ impl<F: Files> DiskLog<F> {
             preallocated: 0,
             slots: Arc::default(),
             proof: Proof::Verified,
+            known_committed: None,
             buffer: Vec::new(),
         }
     }

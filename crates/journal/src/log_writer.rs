@@ -3,7 +3,7 @@
 //! schedule in the simulator.
 
 use electrode_vr::rules::{Rule, kept};
-use electrode_vr::{LogBounds, OpNumber, StoredCheckpoint, View, Write};
+use electrode_vr::{LogBounds, LogEnd, OpNumber, StoredCheckpoint, View, Write};
 
 use crate::checkpoint::TEMPORARY;
 use crate::disk_log::{DiskLog, failed};
@@ -111,6 +111,11 @@ impl<F: Files, C: Checkpointer<F>> LogWriter<F, C> {
     /// As [`DiskLog::set_bounds`].
     pub fn set_bounds(&mut self, bounds: LogBounds) {
         self.log.set_bounds(bounds);
+    }
+
+    /// The log that was written so far is committed up to here. The marker records that.
+    pub fn set_committed(&mut self, end: LogEnd) {
+        self.log.known_committed = Some(end);
     }
 
     fn is_due(&self, checkpoint: &StoredCheckpoint) -> bool {

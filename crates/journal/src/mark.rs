@@ -12,6 +12,7 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use electrode_vr::LogEnd;
 use electrode_vr::rules::{Rule, kept};
 use serde::{Deserialize, Serialize};
 
@@ -39,6 +40,9 @@ pub struct Mark {
     /// Durable bytes of that file.
     #[serde(with = "postcard::fixint::le")]
     pub(crate) length: u64,
+    /// The log is committed up to here. It follows the other fields, where earlier releases ignore it.
+    #[serde(skip)]
+    pub(crate) committed: Option<LogEnd>,
 }
 
 impl Mark {
@@ -48,13 +52,19 @@ impl Mark {
 
     fn record(self, offset: usize) -> Vec<u8> {
         let mut bytes = Vec::new();
-        encode(Kind::Mark, NUMBER, offset as u64, 0, &self, &mut bytes);
+        let at = offset as u64;
+        match self.committed {
+            Some(end) => encode(Kind::Mark, NUMBER, at, 0, &(self, end), &mut bytes),
+            None => encode(Kind::Mark, NUMBER, at, 0, &self, &mut bytes),
+        }
         bytes
     }
 
     fn read(bytes: &[u8], offset: usize) -> Option<Mark> {
         let (_, record) = decode_any(bytes.get(offset..)?, NUMBER, offset as u64)?;
-        record.read(Kind::Mark)
+        let longer: Option<(Mark, LogEnd)> = record.read(Kind::Mark);
+        let committed = longer.map(|(_, end)| end);
+        (record.read(Kind::Mark)).map(|mark| Mark { committed, ..mark })
     }
 }
 
@@ -164,6 +174,7 @@ impl<F: Files> DiskLog<F> {
         current.map(|current| Mark {
             number: current.number,
             length: current.synced,
+            committed: self.known_committed,
         })
     }
 

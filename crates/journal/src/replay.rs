@@ -151,6 +151,8 @@ impl<F: Files> DiskLog<F> {
                 cuts: replayed.cuts,
             }));
         }
+        log.known_committed = mark.and_then(|mark| mark.committed);
+        stored.set_committed(log.known_committed);
         log.verify(&names)?;
         if !log.is_verified() {
             stored.set_unverified();

@@ -27,7 +27,7 @@ use electrode_driver::DISK_HANGS;
 pub use electrode_journal::DiskError;
 pub(crate) use electrode_journal::Identity;
 use electrode_journal::{DiskLog, Files, LogWriter, Opened, Opening};
-use electrode_vr::{Limits, LogBounds, OpNumber, Time, View, Write};
+use electrode_vr::{Limits, LogBounds, LogEnd, OpNumber, Time, View, Write};
 use rustix::event::{EventfdFlags, eventfd};
 
 use crate::calls::counted;
@@ -48,7 +48,8 @@ const OFFERS: u64 = 50_000_000;
 
 /// A command to the writer thread.
 enum Command {
-    Write(Write),
+    /// With how much of the log is committed.
+    Write(Write, Option<LogEnd>),
     Bounds(LogBounds),
     /// Answer when everything before this is durable.
     Barrier(SyncSender<()>),
@@ -227,10 +228,19 @@ impl Journal {
         })
     }
 
+    #[cfg(test)]
+    fn write(&mut self, write: Write) -> Result<(), DiskError> {
+        self.write_with(write, None)
+    }
+
     /// Takes a write. [`Journal::entered`] says when an Enter is durable, and all before it.
-    pub(crate) fn write(&mut self, write: Write) -> Result<(), DiskError> {
+    pub(crate) fn write_with(
+        &mut self,
+        write: Write,
+        committed: Option<LogEnd>,
+    ) -> Result<(), DiskError> {
         let enters = matches!(write, Write::Enter { .. });
-        self.tell(Command::Write(write))?;
+        self.tell(Command::Write(write, committed))?;
         if enters {
             self.entering = Some(self.barrier()?);
         }

@@ -17,8 +17,8 @@ use electrode_driver::{
 };
 use electrode_fastpath::host::Host;
 use electrode_vr::{
-    Epoch, GroupId, Message, Nonce, Note, OpNumber, Prepare, Promise, ReplicaId, Standing,
-    StateMachine, StoredCheckpoint, Time, UnixTime, View, Write,
+    Epoch, GroupId, LogEnd, Message, Nonce, Note, OpNumber, Prepare, Promise, ReplicaId,
+    SavedState, Standing, StateMachine, Time, UnixTime, View, Write,
 };
 use electrode_wire::admission::{Refusal, Refusals};
 use electrode_wire::claim::is_claim;
@@ -232,14 +232,14 @@ impl Storage for Linux {
         self.keeper.remember(Arc::clone(epoch));
     }
 
-    fn write(&mut self, write: Write) -> Result<(), RunError> {
+    fn write(&mut self, write: Write, committed: Option<LogEnd>) -> Result<(), RunError> {
         if let Write::Enter { .. } = write {
             self.promising = false;
         }
         let journal = self.journal.as_mut();
         journal
             .expect("the core writes in disk mode only")
-            .write(write)?;
+            .write_with(write, committed)?;
         Ok(())
     }
 
@@ -261,7 +261,7 @@ impl Storage for Linux {
         }
     }
 
-    fn save_outvoted(&mut self, group: GroupId, state: StoredCheckpoint) {
+    fn save_outvoted(&mut self, group: GroupId, state: SavedState) {
         let (app, saved) = (self.app.clone(), saved::now());
         self.outvoted.save(About { app, group, saved }, state);
     }

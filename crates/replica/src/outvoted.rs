@@ -12,7 +12,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use electrode_journal::saved::{About, temporary, write_saved};
-use electrode_vr::{SavedState, StoredCheckpoint};
+use electrode_vr::SavedState;
 
 use crate::journal::Directory;
 use crate::without_signals;
@@ -40,7 +40,7 @@ const POLL: Duration = Duration::from_millis(50);
 #[derive(Debug, Default)]
 struct Shared {
     /// The state that has no file yet.
-    unsaved: Option<(About, StoredCheckpoint)>,
+    unsaved: Option<(About, SavedState)>,
     /// Why the last attempt to write it failed.
     error: Option<String>,
     /// When the write last made progress.
@@ -84,7 +84,7 @@ impl OutvotedFiles {
     }
 
     /// Begins to write a file, and tries until it is durable.
-    pub(crate) fn save(&mut self, about: About, state: StoredCheckpoint) {
+    pub(crate) fn save(&mut self, about: About, state: SavedState) {
         let mut shared = lock(&self.shared);
         (shared.unsaved, shared.progress) = (Some((about, state)), Some(Instant::now()));
         drop(shared);
@@ -156,7 +156,7 @@ fn run(state_dir: &Path, shared: &Mutex<Shared>, woken: &mpsc::Receiver<()>) {
             let progress = |_, _| lock(shared).progress = Some(Instant::now());
             match write(state_dir, &about, &state, progress) {
                 Ok(path) => {
-                    let (op, path) = (state.op, path.display());
+                    let (op, path) = (state.op(), path.display());
                     tracing::warn!("saved the outvoted state at op {op} in {path}");
                     prune(state_dir);
                     let files = list(state_dir);
@@ -185,12 +185,12 @@ fn run(state_dir: &Path, shared: &Mutex<Shared>, woken: &mpsc::Receiver<()>) {
 fn write(
     state_dir: &Path,
     about: &About,
-    state: &StoredCheckpoint,
+    state: &SavedState,
     progress: impl FnMut(u64, u64),
 ) -> Result<PathBuf, String> {
     let at = |error: io::Error| format!("{}: {error}", state_dir.display());
     // The log on disk, or the save at a stop, must not find the disk full because of this file.
-    let needed = state.content.length().saturating_mul(2);
+    let needed = state.checkpoint.content.length().saturating_mul(2);
     let space = rustix::fs::statvfs(state_dir).map_err(|errno| at(errno.into()))?;
     let free = space.f_bavail.saturating_mul(space.f_frsize);
     // Some file systems report no size.
@@ -203,12 +203,12 @@ fn write(
     let last = numbered(state_dir, SUFFIX).map_err(at)?.pop();
     let number = last.map_or(1, |(number, _)| number + 1);
     let name = format!("{PREFIX}{number}{SUFFIX}");
-    let (path, state) = (state_dir.join(&name), SavedState::from(state));
+    let path = state_dir.join(&name);
     let written = write_saved(
         Directory::new(state_dir),
         &name,
         (about, 0),
-        &state,
+        state,
         progress,
     );
     if written.is_err() {
@@ -253,7 +253,9 @@ fn numbered(state_dir: &Path, suffix: &str) -> io::Result<Vec<(u64, PathBuf)>> {
 
 #[cfg(test)]
 mod tests {
-    use electrode_vr::{Digest, GroupId, OpNumber, RestoreError, Source, UnixTime};
+    use electrode_vr::{
+        Digest, GroupId, OpNumber, RestoreError, Source, StoredCheckpoint, UnixTime,
+    };
 
     use super::*;
     use crate::saved;
@@ -270,7 +272,7 @@ mod tests {
             digest: Digest(2),
             content: Arc::new(content),
         };
-        files.save(about, state);
+        files.save(about, SavedState::from(&state));
     }
 
     fn save(files: &mut OutvotedFiles, op: u64) {

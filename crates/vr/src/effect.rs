@@ -1,11 +1,13 @@
 //! The core's interface: its inputs, and the ordered effects that come out.
 
+use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
+use crate::Tail;
 use crate::epoch::Epoch;
 use crate::ids::{
     ClientId, Digest, GroupId, LifeSign, Nonce, OpNumber, QuotaClass, ReplicaId, RequestNumber,
@@ -222,9 +224,9 @@ pub enum Effect {
     /// Disk mode: change the log on disk, in the order given. Each kind says whether the next
     /// effects wait for it.
     Write(Write),
-    /// Write this state, which a majority has outvoted, to a backup file, in either mode. The next
+    /// Write this state, which a majority has outvoted, and this log to a backup file, in either mode. The next
     /// effects don't wait; [`Input::OutvotedSaved`] says when it is durable.
-    SaveOutvoted(StoredCheckpoint),
+    SaveOutvoted(StoredCheckpoint, Box<Tail>),
     /// Send to one replica.
     Send {
         /// The receiver.

@@ -666,6 +666,9 @@ impl<S: StateMachine> Replica<S> {
         self.last_normal = view;
         self.acknowledged = None;
         self.disk.is_unverified = false;
+        if self.outvoted_file.lost.take().is_some() {
+            self.disk.committed = None;
+        }
         // This log is the view's, so no older state has to be fetched any more.
         self.end_transfer();
         for peer in &mut self.peers {
@@ -738,6 +741,7 @@ impl<S: StateMachine> Replica<S> {
     fn reason(&self) -> Option<alloc::string::String> {
         let reasons = [
             self.status_reason(),
+            self.lost_ops_reason(),
             self.progress_text(),
             self.pacing_reason(),
             self.disk.hangs.then(|| self.disk_reason()),

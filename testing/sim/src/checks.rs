@@ -143,6 +143,10 @@ pub(crate) struct Checks {
     on_disk: bool,
     /// Whether states get flaws. Then checkpoints of the same op may differ.
     divergence: bool,
+    /// Whether a quorum may start from old copies of its disks. No rule holds then.
+    pub(crate) may_lose_ops: bool,
+    /// The replicas that have saved an outvoted state, each with its last op.
+    pub(crate) saved: Vec<(usize, OpNumber)>,
     /// How many repairs there were.
     pub(crate) repairs: u64,
     acked: Acked,
@@ -231,6 +235,7 @@ impl Checks {
     pub(crate) fn require(&mut self, rule: Rule, verdict: Verdict) {
         if let Err(text) = verdict
             && self.violation.is_none()
+            && !self.may_lose_ops
         {
             self.violation = Some(Violation { rule, text });
         }
@@ -400,6 +405,15 @@ impl Checks {
     pub(crate) fn persisted(&mut self, node: usize, old: Option<Promise>, new: Promise) {
         let verdict = promises::persisted(old, new, node);
         self.require(promises::RULE, verdict);
+    }
+
+    /// A replica begins to save a state with this last op. Without a flaw or a lost op that is a false alarm.
+    pub(crate) fn saves_outvoted(&mut self, node: usize, op: OpNumber) {
+        self.saved.push((node, op));
+        if !self.divergence {
+            let text = format!("replica {node} saves its state at op {op} as outvoted");
+            self.require(divergence::RULE, Err(text));
+        }
     }
 
     /// The file of a replica's outvoted state is durable.

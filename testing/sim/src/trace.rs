@@ -182,7 +182,7 @@ impl Trace {
                     format!("removed by epoch {epoch}")
                 });
             }
-            Effect::SaveOutvoted(state) => {
+            Effect::SaveOutvoted(state, _) => {
                 self.line(at, Some(node), Kind::Plain, || {
                     format!("saves its outvoted state at op {}", state.op)
                 });

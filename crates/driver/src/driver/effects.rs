@@ -6,8 +6,8 @@ use electrode_fastpath::abi::peers;
 use electrode_vr::message::Commit;
 use electrode_vr::rules::{Rule, kept};
 use electrode_vr::{
-    Effect, Epoch, FastPathCommand, FastPathEvent, Input, Message, Note, OpNumber, Prepare,
-    Promise, Reply, StateMachine, View, Write,
+    Effect, Epoch, FastPathCommand, FastPathEvent, Input, LogEnd, Message, Note, OpNumber, Prepare,
+    Promise, Reply, SavedState, StateMachine, View, Write,
 };
 use electrode_wire::{
     ClientKeys, ENTRY_HEADER_BYTES, FLAG_BROADCAST, HEADER_BYTES, Keys, Question,
@@ -33,14 +33,16 @@ impl<S: StateMachine> Driver<S> {
                     // due already needn't.
                     system.flush(&mut self.door);
                 }
-                system.write(write)?;
+                let committed = self.committed_with(&write);
+                system.write(write, committed)?;
                 if enters && kept(Rule::GateKept) {
                     self.close_gate(system, None)?;
                 }
             }
-            Effect::SaveOutvoted(state) => {
+            Effect::SaveOutvoted(checkpoint, tail) => {
                 self.saves_outvoted = true;
-                system.save_outvoted(self.door.group(), state);
+                let tail = *tail;
+                system.save_outvoted(self.door.group(), SavedState { checkpoint, tail });
             }
             Effect::Send { to, message } => {
                 system.send(&mut self.door, 0, &message, &[to]);
@@ -78,6 +80,17 @@ impl<S: StateMachine> Driver<S> {
             Effect::Unfit(why) => return Err(Stopped::Unfit(why).into()),
         }
         Ok(())
+    }
+
+    /// How much of the log that this write leaves is committed.
+    fn committed_with(&self, write: &Write) -> Option<LogEnd> {
+        let Write::Append { after, entries, .. } = write else {
+            return None;
+        };
+        let end = OpNumber(after.0 + entries.len() as u64);
+        let op = self.core().commit().min(end);
+        let digest = self.core().log_digest_at(op)?;
+        Some(LogEnd { op, digest })
     }
 
     /// Gives the core a fast path that has arrived since the last turn. Group, members and keys may

@@ -178,7 +178,7 @@ impl<S: StateMachine> Driver<S> {
             && system.wants_checkpoint(self.now)
             && let Some(checkpoint) = self.core.checkpoint_for_disk()
         {
-            system.write(electrode_vr::Write::Checkpoint(checkpoint))?;
+            system.write(electrode_vr::Write::Checkpoint(checkpoint), None)?;
         }
         Ok(())
     }

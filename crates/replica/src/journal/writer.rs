@@ -61,9 +61,12 @@ impl<F: Files> Writer<F> {
         while let Some(command) = next {
             answered += u64::from(!matches!(command, Command::Wake | Command::Bounds(_)));
             match command {
-                Command::Write(write) => {
+                Command::Write(write, committed) => {
                     self.shared.writes.fetch_add(1, Ordering::Relaxed);
                     self.log.write(&write)?;
+                    if let Some(end) = committed {
+                        self.log.set_committed(end);
+                    }
                 }
                 Command::Bounds(bounds) => self.log.set_bounds(bounds),
                 Command::Wake => {}

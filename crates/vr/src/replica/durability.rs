@@ -16,7 +16,7 @@ use crate::config::{Config, Durability, Start};
 use crate::effect::{Promise, Write};
 use crate::epoch::Epoch;
 use crate::ids::{Nonce, OpNumber, Time, View};
-use crate::message::Entry;
+use crate::message::{Entry, LogEnd};
 use crate::migrated::CHECKPOINT_TAG;
 use crate::pieces::Pieces;
 use crate::rules::{Rule, kept};
@@ -31,11 +31,13 @@ pub(super) struct Disk {
     /// The log on disk is, or will be, the one in memory up to here.
     written: OpNumber,
     /// The last view that was entered on disk.
-    entered: Option<View>,
+    pub(super) entered: Option<View>,
     /// The state came from disk, and the first tick begins with it.
     pub(super) resuming: bool,
     /// That log may lack ops that this replica has acknowledged, and no view has replaced it yet (rule 42).
     pub(super) is_unverified: bool,
+    /// That log was committed up to here. `None` once the group is found to lack that (rule 43).
+    pub(super) committed: Option<LogEnd>,
     /// That state was saved at an orderly stop. The next promise invalidates its file.
     stopped: bool,
     /// The disk hasn't answered for long.
@@ -163,6 +165,7 @@ impl<S: StateMachine> Replica<S> {
         }
         let promised = self.promised;
         let (backlog, is_unverified) = (stored.backlog(), stored.is_unverified());
+        let committed = stored.committed();
         let (last_normal, log, checkpoint) = stored.into_parts();
         if last_normal > promised {
             return Err(RestoreError(alloc::format!(
@@ -207,6 +210,7 @@ impl<S: StateMachine> Replica<S> {
             entered: joins.then_some(last_normal),
             resuming: true,
             is_unverified,
+            committed: committed.filter(|end| joins && end.op > commit),
             ..Disk::default()
         };
         Ok(())

@@ -1,11 +1,13 @@
 //! The effects of the step that is being taken.
 
+use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
 
 use super::requests::Asker;
+use super::saved::Tail;
 use super::stored::StoredCheckpoint;
 use crate::effect::{Effect, FastPathCommand, Note, Promise, Write};
 use crate::epoch::Epoch;
@@ -60,8 +62,8 @@ impl Output {
     }
 
     /// Has an outvoted state written to a backup file.
-    pub(super) fn save_outvoted(&mut self, state: StoredCheckpoint) {
-        self.0.push(Effect::SaveOutvoted(state));
+    pub(super) fn save_outvoted(&mut self, state: StoredCheckpoint, tail: Tail) {
+        self.0.push(Effect::SaveOutvoted(state, Box::new(tail)));
     }
 
     /// Gives an order to the fast path.

@@ -1,8 +1,14 @@
 //! An outvoted state is saved before it is replaced (protocol.md, rule 33). The majority may be
-//! wrong, and clients may have seen replies that only this state reflects.
+//! wrong, and clients may have seen replies that only this state reflects. So is a state with committed
+//! ops that the group has lost (rule 43).
+
+use alloc::string::String;
 
 use super::Replica;
+use super::log::chain;
+use super::saved::Tail;
 use crate::ids::OpNumber;
+use crate::message::{Entry, LogEnd};
 use crate::state_machine::StateMachine;
 
 /// What is saved of the present state.
@@ -12,6 +18,8 @@ pub(super) struct OutvotedFile {
     op: Option<OpNumber>,
     /// Whether the driver is still writing. It has one state at a time, perhaps an earlier one.
     writing: bool,
+    /// The group lacks this committed op, and whether the driver has been given the state with it.
+    pub(super) lost: Option<(OpNumber, bool)>,
 }
 
 impl OutvotedFile {
@@ -39,12 +47,63 @@ impl<S: StateMachine> Replica<S> {
         }
         if self.outvoted_file.op.is_none() && !self.outvoted_file.writing {
             let state = self.checkpoint_of_now().stored();
-            self.outvoted_file = OutvotedFile {
-                op: Some(state.op),
-                writing: true,
-            };
-            self.out.save_outvoted(state);
+            (self.outvoted_file.op, self.outvoted_file.writing) = (Some(state.op), true);
+            self.out.save_outvoted(state, Tail::default());
         }
         !self.outvoted_file.writing
+    }
+
+    /// A view's log lacks this committed op. Has the driver save state and log, once.
+    pub(super) fn save_lost_ops(&mut self, op: OpNumber) {
+        if self.outvoted_file.lost.is_none() {
+            self.outvoted_file.lost = Some((op, false));
+            let reason = self.lost_ops_reason().unwrap_or_default();
+            self.out.warn(reason);
+        }
+        let file = &mut self.outvoted_file;
+        if let Some((_, is_given @ false)) = file.lost.as_mut().filter(|_| !file.writing) {
+            (*is_given, file.writing) = (true, true);
+            let (state, tail) = (self.checkpoint_of_now().stored(), self.tail());
+            self.out.save_outvoted(state, tail);
+        }
+    }
+
+    /// Whether the log may be replaced by one that has these entries after `start`. If the group
+    /// lacks committed ops, that has to wait until they are in a file.
+    pub(super) fn may_replace_log(&mut self, start: LogEnd, entries: &[Entry]) -> bool {
+        let is_lost = |known: &LogEnd| {
+            let ops = (start.op.0 + 1..=known.op.0).map(OpNumber);
+            let end = ops.zip(entries).fold(start, |end, (op, entry)| LogEnd {
+                op,
+                digest: chain(end.digest, op, entry),
+            });
+            // A later checkpoint doesn't show which ops it has.
+            start.op <= known.op && end != *known
+        };
+        let found = self.outvoted_file.lost.map(|(op, _)| op);
+        let Some(op) = found.or(self.disk.committed.filter(is_lost).map(|it| it.op)) else {
+            return true;
+        };
+        self.save_lost_ops(op);
+        !self.outvoted_file.writing
+    }
+
+    /// The same if the log is only cut after `end`.
+    pub(super) fn may_cut_log(&mut self, end: LogEnd) -> bool {
+        self.may_replace_log(end, &[])
+    }
+
+    pub(super) fn lost_ops_reason(&self) -> Option<String> {
+        let (op, _) = self.outvoted_file.lost?;
+        let next = match op > self.commit {
+            true => "and then rejoins",
+            false => {
+                "and doesn't rejoin: copy that file, and start the replica with an empty state directory"
+            }
+        };
+        Some(alloc::format!(
+            "the group has lost acknowledged writes: op {op} is committed here, and missing there. This replica saves its \
+             state as outvoted-N.backup, {next}"
+        ))
     }
 }

@@ -470,11 +470,9 @@ impl<S: StateMachine> Replica<S> {
             return self.ignore_new_state();
         }
         let above = !transfer.staged.is_empty() || transfer.checkpoint.is_some();
-        assert!(
-            after.digest == transfer.digest || above,
-            "divergence: replica {from} has another log below the commit number {}",
-            after.op
-        );
+        if after.digest != transfer.digest && !above {
+            return self.save_lost_ops(after.op);
+        }
         if after.digest != transfer.digest {
             return self.restart_transfer("another log than it showed before");
         }
@@ -710,6 +708,17 @@ impl<S: StateMachine> Replica<S> {
         let Some(mut transfer) = self.transfer.take() else {
             return;
         };
+        let digest = match &transfer.checkpoint {
+            Some(checkpoint) => Some(checkpoint.log_digest),
+            None => self.log.digest_at(transfer.base),
+        };
+        let op = transfer.base;
+        let start = digest.map(|digest| LogEnd { op, digest });
+        if start.is_some_and(|start| !self.may_replace_log(start, &transfer.staged)) {
+            // The next request finds nothing more to fetch, and ends here again.
+            self.transfer = Some(transfer);
+            return;
+        }
         if let Some(checkpoint) = transfer.checkpoint.take() {
             if let Err(error) = self.restore_checkpoint(checkpoint) {
                 self.transfer = Some(transfer);

@@ -9,7 +9,7 @@ use core::hash::{Hash, Hasher};
 use super::log::Log;
 use crate::effect::Write;
 use crate::ids::{Digest, OpNumber, View};
-use crate::message::Entry;
+use crate::message::{Entry, LogEnd};
 use crate::pieces::Pieces;
 use crate::rules::{Rule, kept};
 use crate::state_machine::RestoreError;
@@ -22,17 +22,13 @@ pub struct Stored {
     checkpoint: Option<StoredCheckpoint>,
     backlog: Option<Arc<dyn Backlog>>,
     is_unverified: bool,
+    committed: Option<LogEnd>,
 }
 
 impl Hash for Stored {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        (
-            self.last_normal,
-            &self.log,
-            &self.checkpoint,
-            self.is_unverified,
-        )
-            .hash(state);
+        (self.last_normal, &self.log, &self.checkpoint).hash(state);
+        (self.is_unverified, self.committed).hash(state);
     }
 }
 
@@ -142,6 +138,7 @@ impl Stored {
             checkpoint: None,
             backlog: None,
             is_unverified: false,
+            committed: None,
         }
     }
 
@@ -194,6 +191,15 @@ impl Stored {
     #[must_use]
     pub fn is_unverified(&self) -> bool {
         self.is_unverified
+    }
+
+    /// The replica knew a log with this end to be committed. That counts if this log has it (rule 43).
+    pub fn set_committed(&mut self, end: Option<LogEnd>) {
+        self.committed = end.filter(|end| self.log.digest_at(end.op) == Some(end.digest));
+    }
+
+    pub(super) fn committed(&self) -> Option<LogEnd> {
+        self.committed
     }
 
     /// Says where those entries are.

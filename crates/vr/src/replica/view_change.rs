@@ -285,7 +285,10 @@ impl<S: StateMachine> Replica<S> {
 
     fn send_do_view_change(&mut self) {
         let to = self.members.primary(self.view);
-        if self.view_change.announced && to != self.members.own() {
+        // Its commit number would keep a group that has lost ops from starting any view.
+        let lost = self.outvoted_file.lost;
+        let abstains = lost.is_some_and(|(op, _)| op <= self.commit);
+        if self.view_change.announced && to != self.members.own() && !abstains {
             self.out.send(to, self.own_vote());
         }
     }
@@ -419,10 +422,17 @@ impl<S: StateMachine> Replica<S> {
             return self.catch_up_if_behind();
         }
         if log.op < self.commit {
+            // A checkpoint that was fetched in this view may be ahead of a late StartView.
+            if !self.on_disk() || self.disk.entered.is_some() {
+                return self.save_lost_ops(self.commit);
+            }
             let text = "a view was started without ops that are committed here: not joined";
             return self.out.warn(text);
         }
         if self.log.digest_at(log.op) == Some(log.digest) {
+            if !self.may_cut_log(log) {
+                return;
+            }
             // This log is the new view's, except for a longer suffix that lost (rule 3).
             if kept(Rule::LongerSuffixDropped) {
                 self.truncate(log.op);

@@ -107,7 +107,7 @@ fn outvoted() -> Bench {
 
 fn saved_ops(effects: &[Effect]) -> Vec<u64> {
     let saved = effects.iter().filter_map(|effect| match effect {
-        Effect::SaveOutvoted(state) => Some(state.op.0),
+        Effect::SaveOutvoted(state, _) => Some(state.op.0),
         _ => None,
     });
     saved.collect()

@@ -500,3 +500,27 @@ fn old_entries_are_dropped_unless_a_backup_lacks_them() {
         );
     }
 }
+
+#[test]
+fn rule_43_committed_ops_that_a_view_lacks_are_saved_before_the_log_is_cut() {
+    let log = entries(&["a", "b", "c"]);
+    for (committed, is_lost) in [(1, false), (2, true)] {
+        let mut disk = stored([enter(0, 0, &[]), append(0, 0, &log)]);
+        disk.set_committed(Some(log_end(&log[..committed])));
+        let mut backup = restored(on_disk(3, 2), 0, disk);
+        backup.tick();
+        let effects = backup.hear(1, start_view(1, 1, &log[..1]));
+        let saved = effects.iter().find_map(|effect| match effect {
+            Effect::SaveOutvoted(_, tail) => Some(tail.entries.clone()),
+            _ => None,
+        });
+        assert_eq!(saved, is_lost.then(|| log.clone()));
+        if is_lost {
+            backup.hear(1, start_view(1, 1, &log[..1]));
+            assert_eq!(backup.replica.op(), OpNumber(3));
+            backup.step(Input::OutvotedSaved);
+            backup.hear(1, start_view(1, 1, &log[..1]));
+        }
+        assert_eq!(backup.replica.op(), OpNumber(1));
+    }
+}

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use electrode_driver::DISK_HANGS;
 use electrode_journal::forgetful::Forgetful;
 use electrode_journal::{CheckpointWriter, Checkpointer, DiskError, DiskLog, LogWriter, Written};
-use electrode_vr::{LogBounds, OpNumber, StoredCheckpoint, View, Write};
+use electrode_vr::{LogBounds, LogEnd, OpNumber, StoredCheckpoint, View, Write};
 
 use crate::disk::Book;
 use crate::plan::US;
@@ -88,7 +88,7 @@ impl Checkpointer<Forgetful> for Pieces {
 /// The log of a process, and its queue; both go with it.
 pub(crate) struct Journal {
     writer: LogWriter<Forgetful, Pieces>,
-    queue: VecDeque<Write>,
+    queue: VecDeque<(Write, Option<LogEnd>)>,
     stage: Stage,
     /// The fetched checkpoint that the next Enter relies on.
     fetched: Option<OpNumber>,
@@ -149,7 +149,7 @@ impl Journal {
     /// Takes a write.
     pub(super) fn write(
         &mut self,
-        write: Write,
+        (write, committed): (Write, Option<LogEnd>),
         at: u64,
         random: &mut Random,
     ) -> Result<(), DiskError> {
@@ -157,7 +157,7 @@ impl Journal {
             return Err(error);
         }
         self.awaited = matches!(write, Write::Enter { .. });
-        self.queue.push_back(write);
+        self.queue.push_back((write, committed));
         self.writes += 1;
         self.unanswered.get_or_insert(at);
         if self.due.is_none() {
@@ -246,12 +246,15 @@ impl Journal {
                     0 => self.queue.len(),
                     _ => 1 + random.index(self.queue.len()),
                 };
-                for write in self
+                for (write, committed) in self
                     .queue
                     .drain(..group.min(self.queue.len()))
                     .collect::<Vec<_>>()
                 {
                     self.take(&write, book)?;
+                    if let Some(end) = committed {
+                        self.writer.set_committed(end);
+                    }
                 }
                 self.stage = Stage::Sync;
                 Ok(())

@@ -11,8 +11,8 @@ use electrode_driver::{
 use electrode_fastpath::abi::MESSAGE_BYTES;
 use electrode_fastpath::host::Host as FastPath;
 use electrode_vr::{
-    Effect, Epoch, FastPathCommand, GroupId, Input, Message, Nonce, Note, OpNumber, Prepare,
-    Promise, ReplicaId, StoredCheckpoint, Time, UnixTime, View, Write,
+    Effect, Epoch, FastPathCommand, GroupId, Input, LogEnd, Message, Nonce, Note, OpNumber,
+    Prepare, Promise, ReplicaId, SavedState, Time, UnixTime, View, Write,
 };
 use electrode_wire::admission::Refusal;
 use electrode_wire::pack::{datagrams, join, may_join, unpack};
@@ -258,7 +258,7 @@ impl Storage for Simulated<'_, '_> {
         self.equipment.keeper.remember(Arc::clone(epoch));
     }
 
-    fn write(&mut self, write: Write) -> Result<(), End> {
+    fn write(&mut self, write: Write, committed: Option<LogEnd>) -> Result<(), End> {
         let Surroundings {
             at, random, checks, ..
         } = &mut *self.around;
@@ -269,7 +269,7 @@ impl Storage for Simulated<'_, '_> {
         let journal = self.equipment.journal.as_mut();
         journal
             .expect("the core writes in disk mode only")
-            .write(write, *at, random)
+            .write((write, committed), *at, random)
             .map_err(disk_failed)
     }
 
@@ -288,7 +288,9 @@ impl Storage for Simulated<'_, '_> {
         Ok(made)
     }
 
-    fn save_outvoted(&mut self, _: GroupId, _: StoredCheckpoint) {
+    fn save_outvoted(&mut self, _: GroupId, state: SavedState) {
+        let index = self.equipment.index;
+        self.around.checks.saves_outvoted(index, state.op());
         self.equipment.outvoted_saved_at = self.around.at + SAVING_OUTVOTED;
     }
 
@@ -444,7 +446,7 @@ impl Observer<Ledger> for Simulated<'_, '_> {
             | Effect::Note(_)
             | Effect::Members(_)
             | Effect::Removed { .. }
-            | Effect::SaveOutvoted(_)
+            | Effect::SaveOutvoted(..)
             | Effect::Unfit(_) => {}
         }
         Ok(())

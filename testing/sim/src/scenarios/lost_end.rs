@@ -58,3 +58,36 @@ fn a_group_whose_markers_are_all_lost_starts_when_all_replicas_are_up() {
     nothing_lost_and_works(&mut world);
     assert!((0..3).all(|node| !world.disk(node).book.is_unverified));
 }
+
+#[test]
+fn a_replica_that_returns_to_a_group_without_its_committed_ops_saves_them() {
+    // The group's new log is shorter than the lost one, or longer.
+    for (seed, meanwhile_ms) in [(6, 400), (7, 2500)] {
+        let mut world = three(seed);
+        world.crash(2, None);
+        let old = world.disk(1).copy();
+        run_for(&mut world, 1000);
+        let committed = world.checks.committed().last();
+        world.crash(1, None);
+        // Its marker catches up.
+        run_for(&mut world, 1000);
+        world.crash(0, None);
+        *world.disk(1) = old;
+        world.checks.may_lose_ops = true;
+        world.start(1);
+        world.start(2);
+        run_for(&mut world, meanwhile_ms);
+        world.start(0);
+        run_for(&mut world, 1000);
+        assert!(
+            matches!(world.checks.saved[..], [(0, op)] if op >= committed),
+            "{:?} of {committed}: {}",
+            world.checks.saved,
+            world.describe()
+        );
+        // It rejoins unless it has executed them.
+        let state = world.describe();
+        assert!(world.works() || state.contains("doesn't rejoin"), "{state}");
+        assert!(world.is_normal(1) && world.is_normal(2), "{state}");
+    }
+}

@@ -293,7 +293,7 @@ impl Storage for Paper {
         self.line("remember", epoch.number);
     }
 
-    fn write(&mut self, _write: Write) -> Result<(), Stopped> {
+    fn write(&mut self, _write: Write, _: Option<electrode_vr::LogEnd>) -> Result<(), Stopped> {
         unreachable!("it is in memory mode")
     }
 
@@ -302,7 +302,7 @@ impl Storage for Paper {
         Ok(!self.hangs)
     }
 
-    fn save_outvoted(&mut self, _: electrode_vr::GroupId, _: electrode_vr::StoredCheckpoint) {
+    fn save_outvoted(&mut self, _: electrode_vr::GroupId, _: electrode_vr::SavedState) {
         unreachable!("its state machine is deterministic")
     }
 

@@ -209,7 +209,7 @@ impl Storage for Timeless<'_> {
         self.making.epoch = Some(Arc::clone(epoch));
     }
 
-    fn write(&mut self, write: Write) -> Result<(), Ended> {
+    fn write(&mut self, write: Write, _: Option<electrode_vr::LogEnd>) -> Result<(), Ended> {
         let Some(disk) = &mut self.log_disk else {
             unreachable!("groups in memory mode write no log")
         };
@@ -232,7 +232,7 @@ impl Storage for Timeless<'_> {
         Ok(true)
     }
 
-    fn save_outvoted(&mut self, _: electrode_vr::GroupId, _: electrode_vr::StoredCheckpoint) {
+    fn save_outvoted(&mut self, _: electrode_vr::GroupId, _: electrode_vr::SavedState) {
         unreachable!("its state machine is deterministic")
     }
 
@@ -335,7 +335,7 @@ impl Observer<Sequence> for Timeless<'_> {
             | Effect::Note(_)
             | Effect::Members(_)
             | Effect::Removed { .. }
-            | Effect::SaveOutvoted(_)
+            | Effect::SaveOutvoted(..)
             | Effect::Unfit(_) => {}
         }
         Ok(())
