@@ -1,6 +1,7 @@
 //! `electrode archive`: checkpoints and the committed log of a running group, as files in a directory
 //! (docs/operating/archive.md).
 
+mod access;
 mod follower;
 mod listing;
 mod manifest;
@@ -22,8 +23,8 @@ use electrode_store::level;
 use electrode_vr::SavedState;
 
 use crate::arguments::USAGE;
-use crate::member::addresses_and_key;
 use crate::signals::StopSignal;
+use access::Access;
 use follower::Settings;
 use listing::Filter;
 use metrics::Metrics;
@@ -128,12 +129,10 @@ impl Archive {
             self.from.or(self.until).is_none() && self.command.is_empty() && self.pattern.is_none(),
             "--from, --until, --command and --match need --list"
         );
-        let (addresses, key) =
-            addresses_and_key(self.config.clone(), self.group_key_file.as_deref())?;
+        let access = Access::read(self.config.clone(), self.group_key_file.clone())?;
         let retention_ms = moment::millis(self.retention);
         Ok(Some(Settings {
-            addresses,
-            key,
+            access,
             retention_ms,
         }))
     }
@@ -148,12 +147,12 @@ impl Archive {
             };
             return listing::print(&Reader::open(&self.directory)?, &filter);
         };
-        let (metrics, stop) = (Metrics::new(), StopSignal::catch()?);
+        let (metrics, stop) = (Metrics::new(), StopSignal::catch_ignoring_hangup()?);
         if let Some(address) = self.http {
             metrics
                 .serve(address)
                 .with_context(|| format!("--http {address}"))?;
         }
-        follower::run(&self.directory, &settings, &metrics, &stop)
+        follower::run(&self.directory, settings, &metrics, &stop)
     }
 }

@@ -13,7 +13,7 @@ use electrode_client::membership::{as_config, changed};
 use electrode_client::{Membership, MembershipError};
 use electrode_config::{Config, ResolveError};
 use electrode_vr::{Epoch, MAX_REPLICAS, ReplicaId, Standing};
-use electrode_wire::Key;
+use electrode_wire::{Key, Keys};
 
 use crate::arguments::{Time, USAGE, config_path};
 use crate::replica::key::group_keys;
@@ -94,14 +94,23 @@ pub(crate) fn addresses_and_key(
     config: Option<PathBuf>,
     group_key_file: Option<&Path>,
 ) -> anyhow::Result<(Vec<SocketAddr>, GroupKey)> {
+    let (config, keys) = config_and_keys(config, group_key_file)?;
+    let (key, encrypts) = (keys.own, config.encrypt);
+    Ok((known_addresses(&config)?, GroupKey { key, encrypts }))
+}
+
+/// A configuration file, and the group's keys.
+pub(crate) fn config_and_keys(
+    config: Option<PathBuf>,
+    group_key_file: Option<&Path>,
+) -> anyhow::Result<(Config, Keys)> {
     let config = Config::load(config_path(config))?;
     let credentials = std::env::var_os("CREDENTIALS_DIRECTORY").map(PathBuf::from);
     let keys = group_keys(group_key_file, credentials.as_deref())?;
-    let (key, encrypts) = (keys.own, config.encrypt);
-    if encrypts && key == Key::UNKEYED {
+    if config.encrypt && keys.own == Key::UNKEYED {
         bail!("the configuration says `encrypt`: give the group's key with --group-key-file");
     }
-    Ok((known_addresses(&config)?, GroupKey { key, encrypts }))
+    Ok((config, keys))
 }
 
 /// The addresses at which to ask a group. A name that doesn't resolve is only a warning, since the

@@ -14,8 +14,17 @@ pub(crate) struct StopSignal(Arc<AtomicUsize>);
 impl StopSignal {
     /// Installs the handlers. Under `nohup`, SIGHUP stays ignored.
     pub(crate) fn catch() -> Result<StopSignal> {
+        StopSignal::catch_with((!is_ignored(SIGHUP)).then_some(SIGHUP))
+    }
+
+    /// The same for a service, to which operators send SIGHUP when its files have changed.
+    pub(crate) fn catch_ignoring_hangup() -> Result<StopSignal> {
+        signal_hook::flag::register(SIGHUP, Arc::default()).context("handling signals")?;
+        StopSignal::catch_with(None)
+    }
+
+    fn catch_with(hangup: Option<i32>) -> Result<StopSignal> {
         let received = Arc::new(AtomicUsize::new(0));
-        let hangup = (!is_ignored(SIGHUP)).then_some(SIGHUP);
         for signal in [SIGINT, SIGTERM].into_iter().chain(hangup) {
             signal_hook::flag::register_usize(signal, Arc::clone(&received), signal.try_into()?)
                 .context("handling signals")?;

@@ -6,13 +6,15 @@ use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 
 use electrode_lab::{HostFaults as _, HostOptions, Link, TestGroup};
+use electrode_replica::StatusReport;
+use electrode_wire::Key;
 use nix::sys::signal::Signal;
 use redis::{Commands as _, Connection};
 use tempfile::TempDir;
 
 use super::harness::Group;
 use super::source::{Background, call, connect, expect};
-use crate::{launch, signal, timeout_factor};
+use crate::{Running, launch, signal, timeout_factor};
 
 /// An archive of a group, in a temporary directory.
 pub(super) struct Archive(TempDir);
@@ -535,4 +537,53 @@ fn an_archive_of_format_1_opens_and_any_damage_is_named() {
         1,
         "name an archive or an empty directory",
     );
+}
+
+#[test]
+fn an_archive_follows_a_new_key_and_encryption_and_exits_when_its_key_is_retired() {
+    const OLD: &str = "0123456789abcdef0123456789abcdef";
+    const NEW: &str = "fedcba9876543210fedcba9876543210";
+    let (archive, stale) = (Archive::new(), Archive::new());
+    let files = ["group", "archive", "stale"].map(|it| archive.beside(&format!("{it}.key")));
+    files.iter().for_each(|it| fs::write(it, OLD).unwrap());
+    let mut group = Group::start_with(&["--group-key-file", &files[0]]);
+    // Its own configuration never gets the line `encrypt`.
+    let config = archive.beside("config.txt");
+    fs::copy(group.config(), &config).unwrap();
+    let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_electrode"));
+    command.args(["archive", &archive.path(), "--config", &config]);
+    let process = Running::start(command.args(["--group-key-file", &files[1]]));
+    let mut stuck = stale.start(&group, &["--group-key-file", &files[2]]);
+    archive.wait(&group);
+    let restart = |group: &mut Group| {
+        for replica in 0..3 {
+            group.terminate(replica);
+            group.spawn(replica);
+            group.wait_ready();
+        }
+        set(&mut connect(group, 0), 0..1);
+        archive.wait(group);
+    };
+
+    // The archive's file stays at the first step of the rotation.
+    fs::write(&files[1], format!("{OLD}\n{NEW}\n")).unwrap();
+    signal(process.0.id(), Signal::SIGHUP);
+    for keys in [&[OLD, NEW][..], &[NEW, OLD], &[NEW]] {
+        fs::write(&files[0], keys.join("\n")).unwrap();
+        for replica in 0..3 {
+            signal(group.expect_status(replica).pid, Signal::SIGHUP);
+        }
+        let first = Key::parse(keys[0].as_bytes()).unwrap().name();
+        group.wait("the keys", |reports| {
+            let has = |it: &StatusReport| it.keys.len() == keys.len() && it.keys[0] == first;
+            reports.len() == 3 && reports.iter().all(has)
+        });
+    }
+    set(&mut connect(&group, 0), 0..1);
+    archive.wait(&group);
+
+    let text = fs::read_to_string(group.config()).unwrap();
+    fs::write(group.config(), text + "encrypt\n").unwrap();
+    restart(&mut group);
+    stuck.expect_end(1, "the key of --group-key-file");
 }

@@ -11,6 +11,7 @@ use electrode_client::GroupKey;
 use electrode_replica::saved::{self, now};
 use electrode_vr::{GroupId, Nonce, OpNumber, UnixTime};
 
+use super::access::Access;
 use super::manifest::{Checkpoint, Manifest};
 use super::metrics::Metrics;
 use super::moment::shown;
@@ -30,15 +31,19 @@ const DEPOSED_MS: u64 = 1000;
 /// How long replicas may take to reply, or to start a checkpoint. It is also the pause after a checkpoint has failed.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
+/// An archive that stands still is reported after `TIMEOUT`, and then at this interval.
+const REMINDER: Duration = Duration::from_secs(60);
+
+const REFUSED: &str = "the replicas answer, but don't give their log: they need 0.3.0 or later, and the key of --group-key-file";
+
 /// A group, and how long its past is kept.
 pub(super) struct Settings {
-    pub(super) addresses: Vec<SocketAddr>,
-    pub(super) key: GroupKey,
+    pub(super) access: Access,
     pub(super) retention_ms: u64,
 }
 
-struct Follower<'a> {
-    settings: &'a Settings,
+struct Follower {
+    settings: Settings,
     writer: Writer,
     replicas: Replicas,
     checkpoint: Option<JoinHandle<Result<Checkpoint>>>,
@@ -46,20 +51,25 @@ struct Follower<'a> {
     fetched: Option<Checkpoint>,
     /// No checkpoint starts before this time.
     checkpoint_at: Instant,
+    /// How far the archive has come, and since when.
+    progress: ((OpNumber, UnixTime), Instant),
+    /// When that was last reported as a standstill.
+    warned: Option<Instant>,
 }
 
 /// Returns after a signal.
 pub(super) fn run(
     path: &Path,
-    settings: &Settings,
+    mut settings: Settings,
     metrics: &Metrics,
     stop: &StopSignal,
 ) -> Result<()> {
     let (directory, known) = Directory::lock(path)?;
     known.as_ref().inspect(|it| metrics.update(it));
-    let Some((replicas, manifest)) = connect(settings, known, stop)? else {
+    let Some((replicas, manifest)) = connect(&mut settings.access, known, stop)? else {
         return Ok(());
     };
+    let retention_ms = settings.retention_ms;
     let mut follower = Follower {
         settings,
         writer: Writer::open(directory, manifest)?,
@@ -67,6 +77,8 @@ pub(super) fn run(
         checkpoint: None,
         fetched: None,
         checkpoint_at: Instant::now(),
+        progress: (Default::default(), Instant::now()),
+        warned: None,
     };
     eprintln!(
         "archiving group {:016x} after op {}",
@@ -79,9 +91,13 @@ pub(super) fn run(
             follower.writer.sync()?;
             follower
                 .writer
-                .expire(UnixTime(now().0.saturating_sub(settings.retention_ms)))?;
+                .expire(UnixTime(now().0.saturating_sub(retention_ms)))?;
             metrics.update(&follower.writer.manifest);
             synced = Instant::now();
+            if follower.settings.access.reload() {
+                follower.find_members()?;
+            }
+            follower.check_progress()?;
         }
         follower.tend_checkpoints()?;
         if !is_behind {
@@ -93,7 +109,7 @@ pub(super) fn run(
 
 /// Waits for the group. A new archive starts at its commit number. `None`: a signal came first.
 fn connect(
-    settings: &Settings,
+    access: &mut Access,
     known: Option<Manifest>,
     stop: &StopSignal,
 ) -> Result<Option<(Replicas, Manifest)>> {
@@ -104,19 +120,19 @@ fn connect(
     let durable = known.as_ref().map_or(OpNumber(0), |it| it.last().end);
     let mut found = None;
     while stop.received().is_none() {
-        let Some(mut replicas) =
-            Replicas::find(&settings.addresses, settings.key, (group, reader))?
-        else {
+        access.reload();
+        let Some(mut replicas) = Replicas::find(&access.addresses, access, (group, reader))? else {
             if !std::mem::replace(&mut has_warned, true) {
                 eprintln!("no replica answers with its state; waiting for the group");
             }
             found = None;
+            access.resolve_again();
             thread::sleep(IDLE);
             continue;
         };
         ensure!(
             found.get_or_insert_with(Instant::now).elapsed() < TIMEOUT,
-            "the replicas answer, but don't give their log: they need 0.3.0 or later, and the key of --group-key-file"
+            REFUSED
         );
         while replicas.commit().is_none() && !replicas.is_outdated() {
             replicas.fetch(durable, None)?;
@@ -129,7 +145,7 @@ fn connect(
     Ok(None)
 }
 
-impl Follower<'_> {
+impl Follower {
     /// Takes the next chunk. Returns whether there is more.
     fn fetch(&mut self) -> Result<bool> {
         if self.replicas.is_outdated() {
@@ -176,11 +192,40 @@ impl Follower<'_> {
     /// The configuration's replicas may all have been replaced, or may have come back.
     fn find_members(&mut self) -> Result<()> {
         let names = (Some(self.replicas.group), self.writer.manifest.reader);
-        for addresses in [&self.replicas.addresses(), &self.settings.addresses] {
-            if let Some(found) = Replicas::find(addresses, self.settings.key, names)? {
+        let access = &self.settings.access;
+        for addresses in [&self.replicas.addresses(), &access.addresses] {
+            if let Some(found) = Replicas::find(addresses, access, names)? {
                 self.replicas = found;
-                break;
+                return Ok(());
             }
+        }
+        self.settings.access.resolve_again();
+        Ok(())
+    }
+
+    /// Reports an archive that stands still. With a wrong key it fails, since a service manager
+    /// passes a new one only at a start.
+    fn check_progress(&mut self) -> Result<()> {
+        let op = self.writer.end().op;
+        let reached = (op, self.writer.manifest.last().complete_until);
+        if reached != self.progress.0 {
+            self.progress = (reached, Instant::now());
+            if self.warned.take().is_some() {
+                eprintln!("the archive continues, at op {op}");
+            }
+        }
+        let waited = self.progress.1.elapsed();
+        if waited < TIMEOUT {
+            return Ok(());
+        }
+        let is_answered = self.replicas.commit().is_some();
+        ensure!(is_answered || self.replicas.is_key_known, REFUSED);
+        if self.warned.is_none_or(|it| it.elapsed() >= REMINDER) {
+            self.warned = Some(Instant::now());
+            eprintln!(
+                "warning: the archive has stood at op {op} for {} s: no primary or no log can be reached; see `electrode status`",
+                waited.as_secs()
+            );
         }
         Ok(())
     }
@@ -213,7 +258,7 @@ impl Follower<'_> {
                 .writer
                 .needs_checkpoint(now(), self.settings.retention_ms)
         {
-            let (addresses, key) = (self.replicas.addresses(), self.settings.key);
+            let (addresses, key) = (self.replicas.addresses(), self.replicas.key);
             let (group, path) = (
                 self.replicas.group,
                 self.writer.directory.path.join(FETCHED),

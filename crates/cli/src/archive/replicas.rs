@@ -14,6 +14,8 @@ use electrode_vr::{
     GroupId, GroupReply, LogChunk, LogEnd, LogReply, Nonce, OpNumber, Token, UnixTime, Wish,
 };
 
+use super::access::Access;
+
 /// The interval at which all replicas are asked.
 const PROBE: Duration = Duration::from_millis(200);
 
@@ -36,6 +38,9 @@ struct Replica {
 
 pub(super) struct Replicas {
     pub(super) group: GroupId,
+    pub(super) key: GroupKey,
+    /// Whether the status of any replica listed that key.
+    pub(super) is_key_known: bool,
     socket: AdminSocket,
     all: Vec<Replica>,
     epoch: u32,
@@ -63,13 +68,16 @@ impl Replicas {
     /// Finds the members; `None` if none of them has a state.
     pub(super) fn find(
         addresses: &[SocketAddr],
-        key: GroupKey,
+        access: &Access,
         (expected, reader): (Option<GroupId>, Nonce),
     ) -> Result<Option<Replicas>> {
         let answers = ask_group(addresses, Duration::from_millis(300))?;
         let reports = answers.iter().filter_map(|it| it.report.as_ref().ok());
-        let normal = reports.filter(|it| it.status == "normal");
-        let groups = normal.map(|it| (group_of(it.group.as_deref()), it.epoch));
+        let normal: Vec<_> = reports.filter(|it| it.status == "normal").collect();
+        let (key, is_key_known) = access.key_for(&normal);
+        let groups = normal
+            .iter()
+            .map(|it| (group_of(it.group.as_deref()), it.epoch));
         let Some((group, epoch)) = groups.max_by_key(|it| (Some(it.0) == expected, it.1)) else {
             return Ok(None);
         };
@@ -88,6 +96,8 @@ impl Replicas {
         let all: Vec<_> = all.filter(|it| it.address.port() != 0).collect();
         Ok(Some(Replicas {
             group,
+            key,
+            is_key_known,
             socket: AdminSocket::towards(all[0].address, group, key)?,
             all,
             epoch,
