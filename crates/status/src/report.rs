@@ -88,9 +88,9 @@ pub struct StatusReport {
     pub sessions: usize,
     /// The group; `None` before it is known.
     pub group: Option<String>,
-    /// The digest of the log at `commit`.
+    /// The digest of the log at `commit`. With encryption it is keyed by the first of `keys`.
     pub log_digest: String,
-    /// The digest of the state machine at `commit`.
+    /// The digest of the state machine at `commit`, keyed in the same way.
     pub state_digest: String,
     /// How the replicas' states differ, if this replica has found that they do.
     #[serde(default)]

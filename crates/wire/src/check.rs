@@ -51,6 +51,13 @@ impl Key {
         format!("{:08x}", hash >> 32)
     }
 
+    /// A stand-in for a digest of secret data at this op. Without the key it confirms no guess of the data.
+    #[must_use]
+    pub fn conceal(&self, op: u64, digest: u64) -> u64 {
+        let words = [*b"a digest", op.to_le_bytes(), digest.to_le_bytes()];
+        SipHasher24::new_with_key(&self.0).hash(words.as_flattened())
+    }
+
     /// The key for messages of this kind in a group whose key is `self`: messages from and to
     /// clients are unkeyed.
     #[must_use]

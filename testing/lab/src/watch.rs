@@ -88,8 +88,8 @@ impl Kernel {
 #[derive(Debug, Default)]
 pub struct Seen {
     replicas: Vec<Replica>,
-    /// Per commit number, the digests of log and state, and the replica that reported them first.
-    digests: BTreeMap<u64, (String, String, u8)>,
+    /// Per commit number and key that conceals them, the digests of log and state, and the replica that reported them first.
+    digests: BTreeMap<(u64, Option<String>), (String, String, u8)>,
     highest_view: View,
     /// How often the highest view of a normal replica rose.
     pub view_changes: u64,
@@ -204,10 +204,11 @@ impl Seen {
                 self.highest_view = view;
                 self.view_changes += 1;
             }
+            let key = report.keys.first().filter(|_| report.encryption != "off");
             let digests = (&report.log_digest, &report.state_digest);
             let first = self
                 .digests
-                .entry(report.commit)
+                .entry((report.commit, key.cloned()))
                 .or_insert_with(|| (digests.0.clone(), digests.1.clone(), report.index));
             if (&first.0, &first.1) != digests {
                 self.violations.push(format!(

@@ -74,3 +74,28 @@ fn keygen_overwrites_nothing_and_settings_without_a_key_are_refused() {
     assert_eq!(client.status.code(), Some(2));
     assert!(String::from_utf8_lossy(&client.stderr).contains("--client-key-file"));
 }
+
+#[test]
+fn with_encryption_the_digests_in_a_status_depend_on_the_key_and_agree_between_replicas() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let keys = ["0123456789abcdef", "fedcba9876543210"].map(|it| it.repeat(2));
+    std::fs::write(&file, keys.join("\n")).unwrap();
+    let launch = crate::launch(crate::timeout_factor());
+    let launch = launch.with(&["--group-key-file", file.path().to_str().unwrap()]);
+    let group = electrode_lab::TestGroup::on_loopback(3, false, &launch);
+    let text = std::fs::read_to_string(group.config()).unwrap();
+    std::fs::write(group.config(), text + "encrypt\n").unwrap();
+    let group = Group::serve(group);
+    super::source::call::<()>(&mut super::source::connect(&group, 0), "set code 471108");
+    group.wait_equal();
+
+    std::fs::write(&file, format!("{}\n{}", keys[1], keys[0])).unwrap();
+    crate::signal(group.expect_status(0).pid, nix::sys::signal::Signal::SIGHUP);
+    let (one, other) = group.poll("two first keys at one op", || {
+        let (one, other) = (group.status(0)?, group.status(1)?);
+        (one.keys != other.keys && one.commit == other.commit).then_some((one, other))
+    });
+    assert_ne!(one.log_digest, other.log_digest);
+    assert_ne!(one.state_digest, other.state_digest);
+    assert_eq!((one.divergences, other.divergences), (0, 0));
+}

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use electrode_driver::Encryption;
 use electrode_driver::{Counts, Driver};
 use electrode_status::report;
-use electrode_vr::{GroupId, Member, Nonce, Role, Snapshot, Standing, StateMachine, Status, View};
+use electrode_vr::{
+    Digest, GroupId, Member, Nonce, Role, Snapshot, Standing, StateMachine, Status, View,
+};
 use electrode_wire::admission::Refusal;
 use electrode_wire::{Key, Keys, Packet, encode};
 
@@ -106,6 +108,11 @@ impl Linux {
             // The programs may have been loaded before a peer began to encrypt.
             (accelerated.writes, accelerated.reads) = (false, false);
         }
+        // Anyone may ask for the status.
+        let shown = |Digest(digest)| match door.encryption() {
+            Encryption::Off => format!("{digest:016x}"),
+            _ => format!("{:016x}", door.keys().own.conceal(core.commit.0, digest)),
+        };
         report!(StatusReport {
             index: own.0,
             address: door.addresses()[own.index()].to_string(),
@@ -148,8 +155,8 @@ impl Linux {
             state_bytes: core.state_bytes,
             sessions: core.sessions,
             group: (core.group != GroupId(0)).then(|| format!("{:016x}", core.group.0)),
-            log_digest: format!("{:016x}", core.log_digest.0),
-            state_digest: format!("{:016x}", core.state_digest.0),
+            log_digest: shown(core.log_digest),
+            state_digest: shown(core.state_digest),
             divergence: core.divergence.map(|found| report!(DivergenceReport {
                 op: found.op.0,
                 replicas: found.replicas.iter().map(|replica| replica.0).collect(),
