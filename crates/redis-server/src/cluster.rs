@@ -201,6 +201,7 @@ impl Coordinator {
             .is_some_and(|it| it.phase == Phase::Released);
         if Ticket::is_free(&mut self.purging, turn.now)
             && !is_awaited
+            && !cluster.is_just_restored()
             && turn.store.has_foreign_keys()
         {
             self.purging = Some(turn.ask_own(&Op::Purge));

@@ -4,6 +4,7 @@
 //! All of that is one key of the internal database, in postcard's format behind a format byte. So the order of
 //! the fields and variants here is stored data. Only an [`Op`] changes it.
 
+mod conflicts;
 mod copy;
 mod gate;
 mod import;
@@ -11,6 +12,7 @@ mod map;
 mod membership;
 mod moves;
 mod op;
+mod restore;
 #[cfg(test)]
 mod tests;
 
@@ -18,6 +20,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+pub use conflicts::CONFLICT;
 pub use copy::Copier;
 pub(crate) use gate::{Place, Table};
 pub use map::{Ranges, SlotMap};
@@ -177,6 +180,10 @@ pub struct Cluster {
     pub import: Option<Import>,
     /// [`electrode_vr::Context::floor`] when the group joined. It differs after a restore.
     floor: u64,
+    /// Whether a restore keeps the keys of a move that is under way. The first op of a restored group has level 0, so
+    /// a move at level 4 sets this. The format byte stores it.
+    #[serde(skip)]
+    pub(crate) keeps_copies: bool,
 }
 
 impl Cluster {

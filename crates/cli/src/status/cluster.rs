@@ -6,6 +6,7 @@ use std::time::Duration;
 use electrode_config::Config;
 use electrode_replica::ClusterReport;
 use electrode_replica::query::{self, Answer, Health};
+use electrode_store::cluster::CONFLICT;
 use serde_json::{Value, json};
 
 use super::table::aligned;
@@ -36,6 +37,12 @@ impl Group {
             report,
         }
     }
+}
+
+/// Whether the groups disagree about the owner of a slot.
+fn has_conflict(groups: &[Group]) -> bool {
+    let mut problems = (groups.iter()).filter_map(|it| it.report.as_ref()?.problem.as_ref());
+    problems.any(|it| it.contains(CONFLICT))
 }
 
 /// Asks the other groups at once. `own` are the answers of the configuration's group.
@@ -101,8 +108,12 @@ pub(super) fn render(name: &str, groups: &[Group]) -> String {
         }
     }
     let serving = groups.iter().filter(|it| it.is_healthy).count();
+    let conflict = match has_conflict(groups) {
+        true => ", and their slot maps CONFLICT",
+        false => "",
+    };
     format!(
-        "\n{}{details}\ncluster {name}: {serving} of {} shards serve\n",
+        "\n{}{details}\ncluster {name}: {serving} of {} shards serve{conflict}\n",
         aligned(&rows),
         groups.len()
     )
@@ -122,7 +133,7 @@ pub(super) fn as_json(name: &str, groups: &[Group]) -> Value {
     };
     json!({
         "name": name,
-        "healthy": groups.iter().all(|it| it.is_healthy),
+        "healthy": groups.iter().all(|it| it.is_healthy) && !has_conflict(groups),
         "shards": groups.iter().map(row).collect::<Vec<_>>(),
     })
 }

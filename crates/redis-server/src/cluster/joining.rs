@@ -1,7 +1,7 @@
 //! How a new, replaced or restored group finds out which slots it owns.
 //!
 //! It proposes an incarnation, and waits until every other group knows that. From then on no earlier incarnation
-//! can take or release a slot, so the latest of the others' maps is right.
+//! can take or release a slot, so the others' maps are final.
 
 use electrode_store::cluster::{Cluster, Op, Reply, Report, SlotMap, Standing};
 use electrode_vr::Time;
@@ -86,12 +86,11 @@ fn admission(
         }
     }
     let own = cluster.report();
-    let earlier = (others.iter().copied().chain([&own]))
-        .filter(|it| it.profile.standing != Standing::Proposed);
-    let map = match earlier
-        .map(|it| it.map.clone())
-        .reduce(|all, it| all.merged(&it))
-    {
+    let earlier: Vec<_> = (others.iter().copied().chain([&own]))
+        .filter(|it| it.profile.standing != Standing::Proposed)
+        .collect();
+    let map = (!earlier.is_empty()).then(|| cluster.map_to_join(&earlier));
+    let map = match map.transpose()? {
         Some(map) if has_keys && own.profile.standing == Standing::Proposed && map != own.map => {
             return Err(Some(HAS_KEYS.into()));
         }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use electrode_store::cluster::{Cluster, Op, Reply, Report, Shard, Standing};
+use electrode_store::cluster::{CONFLICT, Cluster, Op, Reply, Report, Shard, Standing};
 use electrode_vr::Time;
 
 use super::{Plan, Ticket, To, Turn};
@@ -17,6 +17,8 @@ struct Exchange {
     /// The last report, or why there is none.
     latest: Option<Result<Report, String>>,
     failing_since: Option<Time>,
+    /// A slot to which that report and this group give different owners.
+    tie: Option<String>,
     /// The op that stores the report, or the lack of one.
     storing: Option<Ticket>,
     sending: Option<Ticket>,
@@ -52,15 +54,20 @@ impl Exchange {
         let peer = cluster.and_then(|it| it.peers.get(&shard));
         let is_free = Ticket::is_free(&mut self.storing, now);
         if let Some(reply) = Ticket::reply(&mut self.fetching, now) {
-            let latest = &*self.latest.insert(check(reply, plan, shard));
+            let checked = check(reply, plan, shard).and_then(|report| {
+                let conflict = cluster.and_then(|it| it.foreign(&report));
+                conflict.map_or(Ok(report), Err)
+            });
+            let latest = &*self.latest.insert(checked);
+            self.tie = (cluster.zip(latest.as_ref().ok())).and_then(|(it, report)| it.tie(report));
             self.failing_since = latest.is_err().then(|| self.failing_since.unwrap_or(now));
             let op = match (latest, cluster) {
                 (Ok(report), Some(cluster)) => {
-                    let is_stored = peer
-                        .is_some_and(|it| it.profile == report.profile && !it.is_silent)
-                        && (report.map == cluster.map
-                            || !cluster.is_member()
-                            || cluster.map.merged(&report.map) == cluster.map);
+                    let is_stored = peer.is_some_and(|it| {
+                        it.profile == cluster.profile_to_store(report) && !it.is_silent
+                    }) && (report.map == cluster.map
+                        || !cluster.is_member()
+                        || cluster.map.merged(&report.map) == cluster.map);
                     let replaces = self.fetched.map(|it| it.1);
                     (!is_stored).then(|| Op::Learn {
                         report: report.clone(),
@@ -152,12 +159,16 @@ impl Reports {
                 "shard {shard} has slots, and the configuration lacks it: add its `shard` line"
             ));
         }
-        let mut silent = self.0.iter().filter(|(_, it)| it.is_silent(turn));
-        silent.find_map(|(shard, it)| {
-            Some(format!(
-                "shard {shard}: {}",
-                it.latest.as_ref()?.as_ref().err()?
-            ))
-        })
+        let silent = self.0.iter().filter(|(_, it)| it.is_silent(turn));
+        let errors = silent.filter_map(|(shard, it)| {
+            let why = it.latest.as_ref()?.as_ref().err()?;
+            Some(match why.starts_with(CONFLICT) {
+                true => why.clone(),
+                false => format!("shard {shard}: {why}"),
+            })
+        });
+        let ties = self.0.values().filter_map(|it| it.tie.clone());
+        ties.chain(errors)
+            .min_by_key(|it| !it.starts_with(CONFLICT))
     }
 }

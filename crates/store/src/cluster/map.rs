@@ -101,7 +101,7 @@ impl SlotMap {
         SlotMap::of(owners.map(|owner| Claim { epoch: 0, owner }))
     }
 
-    fn of(claims: impl Iterator<Item = Claim>) -> SlotMap {
+    pub(super) fn of(claims: impl Iterator<Item = Claim>) -> SlotMap {
         let mut runs: Vec<(u16, Claim)> = Vec::new();
         for (slot, claim) in (0..SLOTS).zip(claims) {
             match runs.last_mut() {
@@ -112,7 +112,7 @@ impl SlotMap {
         SlotMap(runs)
     }
 
-    fn runs(&self) -> impl Iterator<Item = (RangeInclusive<u16>, Claim)> {
+    pub(super) fn runs(&self) -> impl Iterator<Item = (RangeInclusive<u16>, Claim)> {
         let mut next = 0;
         (self.0.iter())
             .map(move |(last, claim)| (std::mem::replace(&mut next, last + 1)..=*last, *claim))

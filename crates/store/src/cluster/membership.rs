@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::map::Claim;
 use super::{Cluster, Node, Peer, Profile, Reply, Report, Shard, SlotMap, Standing};
 use crate::data::keyspace::{INTERNAL, Keyspace};
+use crate::level;
 use crate::slot::{SLOTS, slot_of};
 
 impl Keyspace {
@@ -13,6 +14,7 @@ impl Keyspace {
         (name, shard): (String, Shard),
         (incarnation, floor): (u64, u64),
         map: SlotMap,
+        level: u32,
     ) -> Result<(), Reply> {
         let (standing, map) = match self.cluster() {
             Some(known) if known.is_member() => {
@@ -25,13 +27,19 @@ impl Keyspace {
                 )));
             }
             Some(known) if known.own.standing == Standing::Restored => {
-                (Standing::Restored, known.map.clone())
+                match level >= level::CHAINS && !known.keeps_copies {
+                    true => (Standing::Restored, known.map_with_hidden_keys(self)),
+                    false => (Standing::Restored, known.map.clone()),
+                }
             }
             _ => {
                 self.check_fit(shard, &map)?;
                 (Standing::Proposed, map)
             }
         };
+        let known = self.cluster();
+        let import = known.and_then(|it| it.import.clone());
+        let keeps_copies = known.is_some_and(|it| it.keeps_copies);
         self.set_cluster(Some(Cluster {
             name,
             shard,
@@ -47,8 +55,9 @@ impl Keyspace {
             peers: BTreeMap::new(),
             moves: Vec::new(),
             step: 0,
-            import: None,
+            import,
             floor,
+            keeps_copies,
         }));
         Ok(())
     }
@@ -75,7 +84,10 @@ impl Keyspace {
         }
     }
 
-    pub(super) fn leave(&mut self) -> Result<(), Reply> {
+    pub(super) fn leave(&mut self, level: u32) -> Result<(), Reply> {
+        if level >= level::CHAINS {
+            self.drop_restored_copies();
+        }
         let Some(cluster) = self.cluster() else {
             return Ok(());
         };
@@ -91,19 +103,6 @@ impl Keyspace {
         self.set_cluster(None);
         Ok(())
     }
-
-    /// A group that has started from a backup no longer knows that it owns its slots.
-    pub(crate) fn check_restored(&mut self, floor: u64) {
-        let Some(mut cluster) = self.cluster().filter(|it| it.floor != floor).cloned() else {
-            return;
-        };
-        if cluster.is_member() {
-            cluster.own.standing = Standing::Restored;
-        }
-        (cluster.own.incarnation, cluster.own.attempt, cluster.floor) = (0, None, floor);
-        (cluster.moves, cluster.import) = (Vec::new(), None);
-        self.set_cluster(Some(cluster));
-    }
 }
 
 impl Cluster {
@@ -116,7 +115,7 @@ impl Cluster {
         if self.is_member() || incarnation != self.own.incarnation {
             return Err(Reply::later("the group has changed meanwhile"));
         }
-        if space.hidden_keys() > 0 {
+        if space.first_to_purge().is_some() {
             return Err(Reply::later(
                 "it is removing the keys of other groups' slots",
             ));
@@ -125,6 +124,8 @@ impl Cluster {
             space.check_fit(self.shard, &map)?;
         }
         (self.own.standing, self.map) = (Standing::Member, map);
+        // The keys of a restored import are its own now, or are purged.
+        self.import = None;
         self.announce();
         Ok(())
     }
@@ -143,14 +144,19 @@ impl Cluster {
         &mut self,
         report: Report,
         replaces: Option<Option<u64>>,
+        level: u32,
         space: &mut Keyspace,
     ) -> Result<(), Reply> {
+        let is_strict = level >= level::CHAINS;
         let (shard, profile) = (report.shard, &report.profile);
         if report.name != self.name || shard == self.shard {
             return Err(Reply::Refused(format!(
                 "it is shard {} of the cluster {}: correct the `shard` lines",
                 self.shard, self.name
             )));
+        }
+        if let Some(conflict) = is_strict.then(|| self.foreign(&report)).flatten() {
+            return Err(Reply::Later(conflict));
         }
         let known = self.peers.get(&shard).map(|it| &it.profile);
         match known.map(|it| (it.incarnation, it.version)) {
@@ -174,16 +180,36 @@ impl Cluster {
             self.end_import(&report);
             let own = self.shard;
             // A slot comes only by an import, and goes only by a release.
-            let later =
-                |_, known: Claim, other: Claim| match known.owner == own || other.owner == own {
+            let later = |_, known: Claim, other: Claim| {
+                let is_tie = is_strict && known.epoch == other.epoch;
+                match known.owner == own || other.owner == own || is_tie {
                     true => known,
                     false => known.max(other),
-                };
+                }
+            };
             self.map = self.map.combined(&report.map, later);
         }
-        let (profile, is_silent) = (report.profile, false);
+        let profile = match is_strict {
+            true => self.profile_to_store(&report),
+            false => report.profile,
+        };
+        let is_silent = false;
         self.peers.insert(shard, Peer { profile, is_silent });
         Ok(())
+    }
+
+    /// Another group's profile as this one stores it. A restored group keeps the standing in which it first saw the
+    /// other, which shows whether they were restored together.
+    #[must_use]
+    pub fn profile_to_store(&self, report: &Report) -> Profile {
+        let mut profile = report.profile.clone();
+        let known = self.peers.get(&report.shard).map(|it| &it.profile);
+        if let Some(known) = known.filter(|it| it.incarnation == profile.incarnation)
+            && self.own.standing == Standing::Restored
+        {
+            profile.standing = known.standing;
+        }
+        profile
     }
 
     pub(super) fn note_silence(&mut self, shard: Shard) -> Result<(), Reply> {

@@ -9,7 +9,7 @@ use crate::answer::as_bytes;
 use crate::batch::{self, Commands, Header, Kind, Marks, Unit};
 use crate::data::keyspace::Keyspace;
 use crate::pipeline::{put, take};
-use crate::slot;
+use crate::{level, slot};
 
 /// The first byte of a reply.
 const REPLY: u8 = 16;
@@ -235,6 +235,7 @@ impl Kv {
 
     fn change_cluster(&mut self, context: &Context, op: Op<'_>) -> Result<Reply, Reply> {
         let (space, quota) = (&mut self.space, self.quota);
+        let (level, is_chains) = (context.level, context.level >= level::CHAINS);
         match op {
             Op::Report | Op::Refuse => {}
             Op::Propose {
@@ -242,14 +243,14 @@ impl Kv {
                 shard,
                 incarnation,
                 map,
-            } => space.propose((name, shard), (incarnation, context.floor), map)?,
+            } => space.propose((name, shard), (incarnation, context.floor), map, level)?,
             Op::Join { incarnation, map } => {
                 space.edit(|it, space| it.join(incarnation, map, space))?
             }
-            Op::Leave => space.leave()?,
+            Op::Leave => space.leave(level)?,
             Op::Describe(nodes) => space.edit(|it, _| it.describe(nodes))?,
             Op::Learn { report, replaces } => {
-                space.edit(|it, space| it.learn(report, replaces, space))?
+                space.edit(|it, space| it.learn(report, replaces, level, space))?
             }
             Op::Silent(shard) => space.edit(|it, _| it.note_silence(shard))?,
             Op::Forget(shard) => space.edit(|it, _| it.forget(shard))?,
@@ -257,16 +258,17 @@ impl Kv {
                 return space.edit(|it, space| it.queue(moves, space.now()).map(Reply::Queued));
             }
             Op::Cancel => space.edit(|it, space| it.cancel(space.now()))?,
-            Op::Advance { step, transition } => {
-                space.edit(|it, space| it.advance(step, transition, space))?
-            }
+            Op::Advance { step, transition } => space.edit(|it, space| {
+                it.keeps_copies |= is_chains;
+                it.advance(step, transition, space)
+            })?,
             Op::Import {
                 report,
                 slots,
                 size,
             } => {
                 let (source, attempt) = (report.shard, report.profile.attempt);
-                space.edit(|it, space| it.learn(report, None, space))?;
+                space.edit(|it, space| it.learn(report, None, level, space))?;
                 space.edit(|it, space| {
                     it.begin_import((source, attempt), slots, (size, quota), space)
                 })?;
@@ -287,8 +289,12 @@ impl Kv {
                     seal,
                     bytes,
                 };
-                return space.edit(|it, space| it.take_batch(&batch, quota, space));
+                return space.edit(|it, space| {
+                    it.keeps_copies |= is_chains;
+                    it.take_batch(&batch, quota, space)
+                });
             }
+            Op::Purge if is_chains && space.cluster().is_some_and(Cluster::is_just_restored) => {}
             Op::Purge => space.purge(),
         }
         Ok(Reply::Done)

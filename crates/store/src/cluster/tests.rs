@@ -1,5 +1,7 @@
 //! Two stores and the ops between them, step by step. The simulator adds replication, faults and real timing.
 
+mod mistakes;
+
 use electrode_vr::{ClientId, Context, OpNumber, Pieces as _, StateMachine as _, UnixTime};
 
 use super::*;

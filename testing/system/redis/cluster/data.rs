@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 
 use electrode_lab::{TestGroup, wait_until};
 
-use super::harness::{Cluster, ask, error_of, stopped, wait_shown};
+use super::harness::{Cluster, ask, configure, error_of, lines, stopped, wait_shown};
 use crate::Running;
 use crate::redis::harness::Group;
 use crate::redis::jobs::succeeds;
@@ -209,5 +209,39 @@ fn a_group_from_an_old_backup_gives_up_the_slots_that_have_left_it() {
     expect_keys(&cluster);
     cluster.wait_agreed();
     cluster.expect_move(1, 0, 0..=16383);
+    expect_keys(&cluster);
+}
+
+#[test]
+fn a_restored_cluster_waits_until_a_shard_that_was_added_later_is_emptied() {
+    let (directory, mut cluster) = (tempfile::tempdir().unwrap(), Cluster::start(&["", ""], &[]));
+    let (backups, mut client) = (directory.path().join("backups"), cluster.client());
+    (0..KEYS).for_each(|it| client.call::<()>(&format!("set key:{it} {it}")));
+    let backup = ["backup", "--cluster", "--output", backups.to_str().unwrap()];
+    expect(&cluster[0], &backup, 0, "shard-1.backup");
+    let later = stopped(&[]);
+    let groups = [&*cluster[0], &cluster[1], &later];
+    let all = lines("test", groups.map(|it| (it, "")));
+    groups.iter().for_each(|group| configure(group, &all));
+    cluster.0.push(Group::serve(later));
+    cluster.wait_agreed();
+    cluster.expect_move(0, 2, 0..=4000);
+    ask::<()>(&cluster[2], "flushall");
+
+    let wipe = |group: &mut Group| {
+        for replica in 0..3 {
+            group.kill(replica);
+            std::fs::remove_dir_all(group.state_dir(replica)).unwrap();
+        }
+    };
+    cluster.0[..2].iter_mut().for_each(wipe);
+    for (shard, group) in cluster.0[..2].iter_mut().enumerate() {
+        restore(group, &backups.join(format!("shard-{shard}.backup")));
+        group.start_all().unwrap();
+    }
+    wait_shown(&cluster[0], "so does shard 2, which wasn't restored");
+    wipe(&mut cluster.0[2]);
+    cluster.0[2].start_all().unwrap();
+    cluster.wait_agreed();
     expect_keys(&cluster);
 }

@@ -161,3 +161,36 @@ fn slots_move_between_groups_that_encrypt() {
     cluster.expect_move(0, 1, 0..=16383);
     assert_eq!(ask::<u32>(&cluster[1], "strlen large"), 2_000_001);
 }
+
+#[test]
+fn a_new_group_whose_file_lacks_the_others_gets_no_slot_and_is_reported() {
+    let (mut cluster, new) = (Cluster::start(&["", ""], &[]), stopped(&[]));
+    let mut client = cluster.client();
+    (0..50).for_each(|it| client.call::<()>(&format!("set key:{it} {it}")));
+    let all = lines("test", [(&*cluster[0], ""), (&cluster[1], ""), (&new, "")]);
+    cluster.iter().for_each(|group| configure(group, &all));
+    let own = all.lines().last().unwrap();
+    configure(&new, &format!("cluster test\n{own}\n"));
+    let mut new = Group::serve(new);
+    wait_shown(
+        &cluster[0],
+        "1: conflict: shard 2 and this group have formed separate clusters",
+    );
+    wait_shown(&cluster[0], "their slot maps CONFLICT");
+    let expect_keys = |cluster: &Cluster| {
+        let mut client = cluster.client();
+        (0..50).for_each(|it| assert_eq!(client.call::<u32>(&format!("get key:{it}")), it));
+    };
+    expect_keys(&cluster);
+
+    for replica in 0..3 {
+        new.kill(replica);
+        std::fs::remove_dir_all(new.state_dir(replica)).unwrap();
+    }
+    configure(&new, &all);
+    new.start_all().unwrap();
+    cluster.0.push(new);
+    cluster.wait_agreed();
+    wait_shown(&cluster[0], "3 of 3 shards serve\n");
+    expect_keys(&cluster);
+}

@@ -15,7 +15,7 @@ use crate::slot::{SLOTS, slot_of};
 const STATE: &[u8] = b"cluster";
 const FRAGMENTS: &[u8] = b"cluster fragments";
 
-/// The first byte of that state.
+/// The first byte of that state; one more with [`Cluster::keeps_copies`].
 const FORMAT: u8 = 1;
 
 /// The keys that one op purges.
@@ -56,7 +56,10 @@ impl Keyspace {
     pub(crate) fn set_cluster(&mut self, cluster: Option<Cluster>) {
         self.within(INTERNAL, |space| {
             match &cluster {
-                Some(it) => space.put(STATE, Value::String(put(it, vec![FORMAT]).into()), 0),
+                Some(it) => {
+                    let format = FORMAT + u8::from(it.keeps_copies);
+                    space.put(STATE, Value::String(put(it, vec![format]).into()), 0)
+                }
                 None => drop(space.remove(STATE)),
             }
             if cluster.as_ref().is_none_or(|it| it.import.is_none()) {
@@ -83,7 +86,11 @@ impl Keyspace {
     pub(crate) fn load_cluster(&mut self) -> Result<(), &'static str> {
         let read = |value: &Value| match value {
             Value::String(bytes) => {
-                take(bytes.strip_prefix(&[FORMAT])?).map(|(cluster, _)| cluster)
+                let later = bytes.strip_prefix(&[FORMAT + 1]);
+                let (mut cluster, _): (Cluster, _) =
+                    take(later.or(bytes.strip_prefix(&[FORMAT]))?)?;
+                cluster.keeps_copies = later.is_some();
+                Some(cluster)
             }
             _ => None,
         };
