@@ -11,7 +11,8 @@ use argh::FromArgs;
 use electrode_client::GroupKey;
 use electrode_client::membership::{as_config, changed};
 use electrode_client::{Membership, MembershipError};
-use electrode_config::{Config, ResolveError};
+use electrode_config::{Config, ResolveError, with_own_replicas};
+use electrode_replica::query::ask_group;
 use electrode_vr::{Epoch, MAX_REPLICAS, ReplicaId, Standing};
 use electrode_wire::{Key, Keys};
 
@@ -20,6 +21,8 @@ use crate::replica::key::group_keys;
 
 /// How long the replicas have to say who the members are.
 const ANSWER: Duration = Duration::from_secs(3);
+
+const NO_CLUSTER_LINES: &str = "the group is a shard of a cluster: add the `cluster` and `shard` lines to the configuration file";
 
 /// Show the members of a group, or change them.
 #[derive(FromArgs, Debug)]
@@ -136,20 +139,27 @@ fn act(arguments: &Member) -> anyhow::Result<String> {
             "expected list, add HOST:PORT, promote INDEX, remove INDEX or replace INDEX HOST:PORT"
         ),
     };
-    let mut group = group(
+    let (file, keys) = config_and_keys(
         arguments.config.clone(),
         arguments.group_key_file.as_deref(),
     )?;
+    let (key, encrypts) = (keys.own, file.encrypt);
+    let addresses = known_addresses(&file)?;
+    let mut group = Membership::new(&addresses, GroupKey { key, encrypts })?;
     let epoch = group.members(ANSWER)?;
     let until = Instant::now() + arguments.timeout.0;
-    let first_line = if group.encrypts() { "encrypt\n" } else { "" };
-    let config = |epoch: &Epoch| first_line.to_owned() + &as_config(epoch);
+    let config = |epoch: &Epoch| config_of(epoch, &file);
+    let lacks_cluster = || file.cluster.is_none() && is_in_cluster(&addresses);
+    if matches!(wish, Wish::Add(_) | Wish::Replace(..)) && lacks_cluster() {
+        eprintln!("warning: {NO_CLUSTER_LINES}, and to the new replica's");
+    }
     let epoch = match wish {
-        Wish::List if arguments.as_config => return Ok(config(&epoch)),
+        Wish::List if arguments.as_config && lacks_cluster() => bail!(NO_CLUSTER_LINES),
+        Wish::List if arguments.as_config => return config(&epoch),
         Wish::List => return Ok(table(&epoch)),
         Wish::Add(address) => {
             let (epoch, index) = group.add_learner(&epoch, address, ANSWER)?;
-            let (table, start) = (table(&epoch), how_to_start(&config(&epoch), index));
+            let (table, start) = (table(&epoch), how_to_start(&config(&epoch)?, index));
             return Ok(format!(
                 "{table}{start}When it has caught up, give it a vote: electrode member promote {index}\n"
             ));
@@ -165,7 +175,7 @@ fn act(arguments: &Member) -> anyhow::Result<String> {
         Wish::Replace(index, address) => {
             changed(&epoch, None, Some(index))?;
             let (epoch, new) = group.add_learner(&epoch, address, ANSWER)?;
-            eprint!("{}", how_to_start(&config(&epoch), new));
+            eprint!("{}", how_to_start(&config(&epoch)?, new));
             eprintln!(
                 "Replica {index} is removed when the new one has caught up; this command waits for that and promotes it."
             );
@@ -174,6 +184,24 @@ fn act(arguments: &Member) -> anyhow::Result<String> {
         }
     };
     Ok(table(&epoch))
+}
+
+/// The file for these members, with the other lines of the present one.
+fn config_of(epoch: &Epoch, file: &Config) -> anyhow::Result<String> {
+    let members = as_config(epoch);
+    let replicas = Config::parse(&members, "the group's members")?.replicas;
+    let cluster = (file.cluster.clone()).map(|it| with_own_replicas(it, &replicas).to_string());
+    let first_line = if file.encrypt { "encrypt\n" } else { "" };
+    Ok(format!(
+        "{first_line}{members}{}",
+        cluster.unwrap_or_default()
+    ))
+}
+
+/// Whether a replica reports a cluster.
+fn is_in_cluster(addresses: &[SocketAddr]) -> bool {
+    let answers = ask_group(addresses, Duration::from_millis(500)).unwrap_or_default();
+    (answers.iter()).any(|it| it.report.as_ref().is_ok_and(|it| it.cluster.is_some()))
 }
 
 enum Wish {

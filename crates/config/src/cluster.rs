@@ -51,6 +51,15 @@ impl Cluster {
     }
 }
 
+/// The same cluster, after the members of the file's own group have changed.
+#[must_use]
+pub fn with_own_replicas(mut cluster: Cluster, replicas: &[Endpoint]) -> Cluster {
+    if let Some(own) = cluster.shards.get_mut(&cluster.own) {
+        own.replicas = replicas.to_vec();
+    }
+    cluster
+}
+
 impl fmt::Display for Cluster {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "cluster {}", self.name)?;

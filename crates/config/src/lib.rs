@@ -26,7 +26,7 @@ use std::fmt;
 use std::io::ErrorKind;
 use std::path::Path;
 
-pub use cluster::{Cluster, Shard};
+pub use cluster::{Cluster, Shard, with_own_replicas};
 pub use endpoint::Endpoint;
 pub use parse::{ConfigError, Place};
 pub use resolve::ResolveError;

@@ -34,6 +34,7 @@ pub struct Admin {
     /// By index; port 0 where there is no replica.
     addresses: Vec<SocketAddr>,
     key: GroupKey,
+    cluster: Option<electrode_config::Cluster>,
     timeout: Duration,
 }
 
@@ -59,6 +60,7 @@ impl Admin {
 
     pub(crate) fn with_key(config: &Config, key: Key) -> Result<Admin, AdminError> {
         Ok(Admin {
+            cluster: config.cluster.clone(),
             addresses: known_addresses(config)?,
             key: GroupKey {
                 key,
@@ -171,7 +173,7 @@ impl Admin {
     }
 
     fn follow(&mut self, epoch: &Epoch) -> Result<Members, AdminError> {
-        let members = Members::of(epoch, self.key.encrypts)?;
+        let members = Members::of(epoch, self.key.encrypts, self.cluster.clone())?;
         self.addresses = members.config().resolve()?;
         Ok(members)
     }

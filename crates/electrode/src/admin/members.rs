@@ -1,6 +1,7 @@
 //! The members of a group.
 
 use electrode_client::membership::as_config;
+use electrode_config::{Cluster, with_own_replicas};
 use electrode_vr::{Epoch, Standing};
 
 use crate::{AdminError, Config};
@@ -31,7 +32,11 @@ pub struct Member {
 }
 
 impl Members {
-    pub(super) fn of(epoch: &Epoch, encrypt: bool) -> Result<Members, AdminError> {
+    pub(super) fn of(
+        epoch: &Epoch,
+        encrypt: bool,
+        cluster: Option<Cluster>,
+    ) -> Result<Members, AdminError> {
         let current = epoch
             .members
             .iter()
@@ -43,6 +48,7 @@ impl Members {
         });
         let mut config = Config::parse(&as_config(epoch), "the group's members")?;
         config.encrypt = encrypt;
+        config.cluster = cluster.map(|it| with_own_replicas(it, &config.replicas));
         Ok(Members {
             epoch: epoch.number,
             level: epoch.level(),

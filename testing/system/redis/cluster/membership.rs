@@ -6,6 +6,7 @@ use super::harness::{
     Cluster, ask, command, configure, connect, error_of, lines, stopped, wait_shown,
 };
 use crate::redis::harness::Group;
+use crate::redis::source::expect;
 
 fn restart(group: &mut Group) {
     for replica in 0..3 {
@@ -193,4 +194,25 @@ fn a_new_group_whose_file_lacks_the_others_gets_no_slot_and_is_reported() {
     cluster.wait_agreed();
     wait_shown(&cluster[0], "3 of 3 shards serve\n");
     expect_keys(&cluster);
+}
+
+#[test]
+fn the_file_for_a_new_member_has_the_cluster_with_that_member_in_its_shard() {
+    let cluster = Cluster::start(&["", ""], &[]);
+    let address = format!("{}:19999", cluster[1].hosts[0].ip());
+    let added = expect(&cluster[1], &["member", "add", &address], 0, "");
+    let list = ["member", "list", "--as-config"];
+    let printed = expect(&cluster[1], &list, 0, "cluster test\n");
+    assert!(added.contains(&printed), "{added}");
+    let [new, old] = [
+        printed,
+        std::fs::read_to_string(cluster[1].config()).unwrap(),
+    ]
+    .map(|text| electrode::Config::parse(&text, "file").unwrap());
+    let (lines, old) = (new.cluster.unwrap(), old.cluster.unwrap());
+    assert_eq!((lines.own, new.replicas.len()), (1, 4));
+    assert_eq!(lines.shards[&1].replicas, new.replicas);
+    assert_eq!(lines.shards[&0].replicas, old.shards[&0].replicas);
+    configure(&cluster[1], "");
+    expect(&cluster[1], &list, 2, "add the `cluster` and `shard` lines");
 }
