@@ -135,7 +135,13 @@ fn connections_are_encrypted_and_a_new_certificate_is_used_at_once() {
     // Half a file is no certificate, and the one before it stays.
     fs::write(&file, "-----BEGIN CERTIFICATE-----\n").unwrap();
     assert_eq!(ping(&old), b"20\n");
+    // Packages and images give every file the same time.
+    let modified = fs::metadata(&file).unwrap().modified().unwrap();
     certificates.make("server", None);
+    fs::File::open(&file)
+        .unwrap()
+        .set_modified(modified)
+        .unwrap();
     wait_until("the new certificate", || !ping(&file).is_empty());
     assert!(ping(&old).is_empty(), "the old certificate isn't used");
 }

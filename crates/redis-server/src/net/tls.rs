@@ -5,10 +5,10 @@ mod client;
 
 use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::SystemTime;
 
 use electrode_config::text;
 use rustls::pki_types::pem::PemObject;
@@ -35,9 +35,12 @@ pub struct Tls {
 #[derive(Clone, Debug)]
 struct Loaded {
     config: Arc<ServerConfig>,
-    /// When the files changed last.
-    times: [Option<SystemTime>; 2],
+    /// Which files it is of.
+    times: [Option<Stamp>; 2],
 }
+
+/// A file's inode, and when that last changed. Unlike the time of modification, no copy keeps them.
+type Stamp = (u64, i64, i64);
 
 /// The files for TLS are no good.
 #[derive(Debug, thiserror::Error)]
@@ -103,8 +106,9 @@ impl Tls {
     }
 }
 
-fn times(file: &Path, clients: Option<&Path>) -> [Option<SystemTime>; 2] {
-    [Some(file), clients].map(|file| file?.metadata().ok()?.modified().ok())
+fn times(file: &Path, clients: Option<&Path>) -> [Option<Stamp>; 2] {
+    let files = [Some(file), clients].map(|file| file?.metadata().ok());
+    files.map(|file| file.map(|it| (it.ino(), it.ctime(), it.ctime_nsec())))
 }
 
 /// The configuration, and when its certificate expires.
