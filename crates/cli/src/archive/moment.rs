@@ -57,20 +57,39 @@ fn time_of(text: &str) -> Option<u64> {
             .0
             .checked_sub(millis(humantime::parse_duration(ago).ok()?));
     }
-    let (local, offset) = match text.strip_suffix('Z') {
-        Some(local) => (local, "+00:00"),
-        None => text.split_at_checked(text.len().checked_sub(6)?)?,
-    };
-    let (hours, minutes) = offset.get(1..)?.split_once(':')?;
-    let ms = (i64::from(hours.parse::<u8>().ok()?) * 60 + i64::from(minutes.parse::<u8>().ok()?))
-        * 60_000;
-    let local = humantime::parse_rfc3339_weak(local).ok()?;
-    let local = millis(local.duration_since(UNIX_EPOCH).ok()?);
-    match offset.as_bytes()[0] {
-        b'+' => local.checked_add_signed(-ms),
-        b'-' => local.checked_add_signed(ms),
-        _ => None,
+    if let Some(seconds) = text.strip_prefix('@') {
+        let seconds = Duration::try_from_secs_f64(seconds.parse().ok()?).ok()?;
+        // A float may fall just short of its millisecond.
+        return Some(millis(seconds.checked_add(Duration::from_micros(1))?));
     }
+    let (local, offset_ms) = match text.strip_suffix('Z').or(text.strip_suffix("UTC")) {
+        Some(local) => (local, 0),
+        None => {
+            let (local, offset) = text.split_at(text.rfind(['+', '-'])?);
+            (local, offset_of(offset)?)
+        }
+    };
+    let local = local.trim_end();
+    let seconds = if local.matches(':').count() == 1 {
+        ":00"
+    } else {
+        ""
+    };
+    let local = humantime::parse_rfc3339_weak(&format!("{local}{seconds}")).ok()?;
+    millis(local.duration_since(UNIX_EPOCH).ok()?).checked_add_signed(-offset_ms)
+}
+
+/// The milliseconds of `+02:00`, `+0200` or `+02`.
+fn offset_of(text: &str) -> Option<i64> {
+    let digits = text[1..].replacen(':', "", 1);
+    let number = i64::from(digits.parse::<u16>().ok()?);
+    let (hours, minutes) = match digits.len() {
+        2 if !text.contains(':') => (number, 0),
+        4 => (number / 100, number % 100),
+        _ => return None,
+    };
+    let sign = if text.starts_with('-') { -1 } else { 1 };
+    (hours < 24 && minutes < 60).then_some(sign * (hours * 60 + minutes) * 60_000)
 }
 
 impl FromStr for Moment {
@@ -119,10 +138,19 @@ mod tests {
             "2026-05-04T13:20:00.25Z",
             "2026-05-04 15:50:00.250+02:30",
             "2026-05-04T08:20:00.250-05:00",
+            "2026-05-04 15:20:00.250 +0200",
+            "2026-05-04 15:20:00.25+02",
+            "2026-05-04 13:20:00.250 UTC",
+            "@1777900800.25",
         ] {
             assert_eq!(text.parse(), Ok(time), "{text}");
         }
         assert_eq!(time.describe(), "2026-05-04T13:20:00.250Z");
+        let minute = Ok(Moment::Time(UnixTime(1_777_900_800_000)));
+        assert_eq!(
+            ["2026-05-04T13:20Z", "@1777900800"].map(str::parse),
+            [minute; 2]
+        );
         assert_eq!("17".parse(), Ok(Moment::Op(OpNumber(17))));
         assert!(
             matches!("1h 5min ago".parse(), Ok(Moment::Time(it)) if it.0 <= now().0 - 3_900_000)
@@ -132,6 +160,9 @@ mod tests {
             "2026-05-04T13:20:00",
             "2026-05-04",
             "13:20",
+            "2026-05-04T13:20+2:0",
+            "2026-05-04T13:20+0299",
+            "@-1",
             "ééééé",
             "soon ago",
         ] {
