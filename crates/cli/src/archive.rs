@@ -61,9 +61,9 @@ pub(crate) struct Archive {
     #[argh(option)]
     group_key_file: Option<PathBuf>,
 
-    /// how far back a restore can go, such as 12h or 7days (default: 24h)
-    #[argh(option, default = "Duration::from_hours(24)", from_str_fn(retention))]
-    retention: Duration,
+    /// how far back a restore can go, such as 12h or 7days (default: as before, at first 24h)
+    #[argh(option, from_str_fn(retention))]
+    retention: Option<Duration>,
 
     /// serve /metrics at this address and port (default: none)
     #[argh(option)]
@@ -130,7 +130,7 @@ impl Archive {
             "--from, --until, --command and --match need --list"
         );
         let access = Access::read(self.config.clone(), self.group_key_file.clone())?;
-        let retention_ms = moment::millis(self.retention);
+        let retention_ms = self.retention.map(moment::millis);
         Ok(Some(Settings {
             access,
             retention_ms,

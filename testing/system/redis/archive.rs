@@ -587,3 +587,16 @@ fn an_archive_follows_a_new_key_and_encryption_and_exits_when_its_key_is_retired
     restart(&mut group);
     stuck.expect_end(1, "the key of --group-key-file");
 }
+
+#[test]
+fn an_archive_keeps_its_retention_until_it_is_given_another() {
+    let (group, archive) = (Group::start(), Archive::new());
+    for (flags, days) in [
+        (&["--retention", "7days"][..], 7),
+        (&[], 7),
+        (&["--retention", "2days"], 2),
+    ] {
+        let _process = archive.start(&group, flags);
+        assert_eq!(archive.manifest()["retention_ms"], days * 86_400_000_u64);
+    }
+}

@@ -36,14 +36,18 @@ const REMINDER: Duration = Duration::from_secs(60);
 
 const REFUSED: &str = "the replicas answer, but don't give their log: they need 0.3.0 or later, and the key of --group-key-file";
 
+/// The retention of an archive that was never given one.
+const RETENTION_MS: u64 = 24 * 3_600_000;
+
 /// A group, and how long its past is kept.
 pub(super) struct Settings {
     pub(super) access: Access,
-    pub(super) retention_ms: u64,
+    pub(super) retention_ms: Option<u64>,
 }
 
 struct Follower {
-    settings: Settings,
+    access: Access,
+    retention_ms: u64,
     writer: Writer,
     replicas: Replicas,
     checkpoint: Option<JoinHandle<Result<Checkpoint>>>,
@@ -66,12 +70,14 @@ pub(super) fn run(
 ) -> Result<()> {
     let (directory, known) = Directory::lock(path)?;
     known.as_ref().inspect(|it| metrics.update(it));
-    let Some((replicas, manifest)) = connect(&mut settings.access, known, stop)? else {
+    let Some((replicas, mut manifest)) = connect(&mut settings.access, known, stop)? else {
         return Ok(());
     };
-    let retention_ms = settings.retention_ms;
+    manifest.retention_ms = settings.retention_ms.or(manifest.retention_ms);
+    let retention_ms = manifest.retention_ms.unwrap_or(RETENTION_MS);
     let mut follower = Follower {
-        settings,
+        access: settings.access,
+        retention_ms,
         writer: Writer::open(directory, manifest)?,
         replicas,
         checkpoint: None,
@@ -94,7 +100,7 @@ pub(super) fn run(
                 .expire(UnixTime(now().0.saturating_sub(retention_ms)))?;
             metrics.update(&follower.writer.manifest);
             synced = Instant::now();
-            if follower.settings.access.reload() {
+            if follower.access.reload() {
                 follower.find_members()?;
             }
             follower.check_progress()?;
@@ -192,14 +198,14 @@ impl Follower {
     /// The configuration's replicas may all have been replaced, or may have come back.
     fn find_members(&mut self) -> Result<()> {
         let names = (Some(self.replicas.group), self.writer.manifest.reader);
-        let access = &self.settings.access;
+        let access = &self.access;
         for addresses in [&self.replicas.addresses(), &access.addresses] {
             if let Some(found) = Replicas::find(addresses, access, names)? {
                 self.replicas = found;
                 return Ok(());
             }
         }
-        self.settings.access.resolve_again();
+        self.access.resolve_again();
         Ok(())
     }
 
@@ -254,9 +260,7 @@ impl Follower {
         if self.checkpoint.is_none()
             && self.fetched.is_none()
             && self.checkpoint_at <= Instant::now()
-            && self
-                .writer
-                .needs_checkpoint(now(), self.settings.retention_ms)
+            && self.writer.needs_checkpoint(now(), self.retention_ms)
         {
             let (addresses, key) = (self.replicas.addresses(), self.replicas.key);
             let (group, path) = (

@@ -8,6 +8,8 @@ use std::path::Path;
 use anyhow::{Context as _, Result, bail, ensure};
 use electrode_vr::{Digest, GroupId, LogEnd, Nonce, OpNumber, UnixTime};
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::moment::shown;
 
@@ -17,12 +19,22 @@ pub(super) const NEW_NAME: &str = "archive.json.new";
 /// A later release that changes a file raises this, and still reads the earlier formats.
 const FORMAT: u32 = 1;
 
+/// The key with the checksum of all others. 0.3.0 ignores it, and writes none.
+const CHECKSUM: &str = "checksum";
+
+fn checksum(json: &Value) -> Value {
+    format!("{:016x}", xxh3_64(json.to_string().as_bytes())).into()
+}
+
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Manifest {
     format: u32,
     pub(super) group: GroupId,
     /// The name by which replicas keep the log for this archive.
     pub(super) reader: Nonce,
+    /// The last `--retention` that was given.
+    #[serde(default)]
+    pub(super) retention_ms: Option<u64>,
     /// Both in the order of their ops.
     pub(super) checkpoints: Vec<Checkpoint>,
     pub(super) segments: Vec<Segment>,
@@ -93,6 +105,7 @@ impl Manifest {
             format: FORMAT,
             group,
             reader,
+            retention_ms: None,
             checkpoints: Vec::new(),
             segments: vec![Segment::after(start, UnixTime(0))],
         }
@@ -111,13 +124,15 @@ impl Manifest {
                 path.display()
             )
         };
-        let json: serde_json::Value = serde_json::from_slice(&bytes).with_context(damaged)?;
+        let mut json: Value = serde_json::from_slice(&bytes).with_context(damaged)?;
         if let Some(format) = json["format"].as_u64().filter(|it| *it > FORMAT.into()) {
             bail!(
                 "{} has format {format}; use the release that wrote it, or a later one",
                 path.display()
             );
         }
+        let stored = json.as_object_mut().and_then(|it| it.remove(CHECKSUM));
+        ensure!(stored.is_none_or(|it| it == checksum(&json)), damaged());
         let manifest = Manifest::deserialize(json).with_context(damaged)?;
         let is_ordered = manifest
             .segments
@@ -138,7 +153,9 @@ impl Manifest {
                 .truncate(true)
                 .mode(0o600)
                 .open(&new)?;
-            file.write_all(&serde_json::to_vec_pretty(self)?)?;
+            let mut json = serde_json::to_value(self)?;
+            json[CHECKSUM] = checksum(&json);
+            file.write_all(&serde_json::to_vec_pretty(&json)?)?;
             file.sync_all()?;
             fs::rename(&new, directory.join(NAME))?;
             File::open(directory)?.sync_all()
@@ -210,5 +227,25 @@ impl Manifest {
             }
             spans => format!("the archive has {spans}"),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_changed_digit_is_damage() {
+        let directory = tempfile::tempdir().unwrap();
+        let (op, digest) = (OpNumber(4711), Digest(u64::MAX));
+        let manifest = Manifest::new(GroupId(1), Nonce(2), LogEnd { op, digest });
+        manifest.write(directory.path()).unwrap();
+        let read = Manifest::read(directory.path()).unwrap().unwrap();
+        assert_eq!(read.last().log_end(), LogEnd { op, digest });
+        let path = directory.path().join(NAME);
+        let text = fs::read_to_string(&path).unwrap();
+        fs::write(&path, text.replace(": 4711", ": 4710")).unwrap();
+        let error = Manifest::read(directory.path()).unwrap_err();
+        assert!(error.to_string().contains("is damaged"), "{error}");
     }
 }
