@@ -99,3 +99,11 @@ fn with_encryption_the_digests_in_a_status_depend_on_the_key_and_agree_between_r
     assert_ne!(one.state_digest, other.state_digest);
     assert_eq!((one.divergences, other.divergences), (0, 0));
 }
+
+#[test]
+fn a_key_that_is_text_works_with_a_warning() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, "correct-horse-42").unwrap();
+    let group = Group::start_with(&["--group-key-file", file.path().to_str().unwrap()]);
+    group.wait_logged(0, "the group key is 16 characters of text");
+}

@@ -35,6 +35,18 @@ pub(crate) fn client_keys(named: Option<PathBuf>, credentials: Option<&Path>) ->
 
 /// The keys from the file `named`, else from the credentials, else none.
 pub(crate) fn group_keys(named: Option<&Path>, credentials: Option<&Path>) -> anyhow::Result<Keys> {
+    let keys = read_keys(named, credentials)?;
+    let is_text = |key: &Key| key.0.iter().all(|it| it.is_ascii_graphic() || *it == b' ');
+    if keys.other.iter().chain([&keys.own]).any(is_text) {
+        tracing::warn!(
+            "the group key is 16 characters of text, and its identifier in the status lets anyone test guesses: rotate \
+             to a key from `electrode keygen`"
+        );
+    }
+    Ok(keys)
+}
+
+fn read_keys(named: Option<&Path>, credentials: Option<&Path>) -> anyhow::Result<Keys> {
     if let Some(file) = named {
         let shown = file.display();
         let keys = read_group_keys(file).with_context(|| format!("--group-key-file {shown}"))?;

@@ -6,8 +6,8 @@ use electrode_vr::Message;
 use electrode_wire::admission::Refusal;
 use electrode_wire::cipher::is_encrypted;
 use electrode_wire::{
-    Cipher, DecodeError, Envelope, Key, Keys, Packet, Salts, decode, encode_message, read_verified,
-    write_message,
+    Cipher, DecodeError, Envelope, HEADER_BYTES, Key, Keys, Packet, Salts, decode, encode_message,
+    read_verified, write_message,
 };
 
 /// So many former keys still decrypt what the kernel has stored.
@@ -152,7 +152,13 @@ impl Keyring {
             .filter(|_| is_encrypted(bytes));
         match ciphers.find(|it| it.has_signed(bytes)).cloned() {
             Some(cipher) => Ok((self.decrypt(&cipher, bytes)?, true)),
-            None => self.verify(|key| decode(bytes, key)),
+            None => match self.verify(|key| decode(bytes, key))? {
+                // A replica that encrypts leaves no body in cleartext.
+                ((_, Packet::Message(_)), true) if bytes.len() > HEADER_BYTES => {
+                    Err(Refusal::Cleartext)
+                }
+                opened => Ok(opened),
+            },
         }
     }
 

@@ -100,6 +100,19 @@ fn a_replica_follows_a_peer_that_encrypts_and_nothing_turns_it_back() {
 }
 
 #[test]
+fn a_body_in_cleartext_is_refused_with_the_check_of_an_encrypted_one() {
+    let (primary, mut backup) = (door(0, true), door(1, true));
+    let (key, mut bytes) = (primary.signing_keys().own, Vec::new());
+    let message = Message::Prepare(prepare());
+    electrode_wire::encode_message(&primary.envelope(0), &key, &message, &mut bytes);
+    assert!(shows_text(&bytes));
+    assert_eq!(
+        backup.open(&bytes, Some(address(0))),
+        Err(Refusal::Cleartext)
+    );
+}
+
+#[test]
 fn a_record_of_the_ring_opens_after_its_key_is_gone_but_a_datagram_does_not() {
     let (record, mut backup) = (
         encoded(&door(0, true), &Message::Prepare(prepare())),
