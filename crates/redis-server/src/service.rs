@@ -282,6 +282,8 @@ impl Service {
             ("slowlog-max-len", statistics.slow_kept.to_string()),
             ("timeout", "0".to_owned()),
         ];
+        // `valkey-cli --cluster reshard` ends without it.
+        all.extend((self.is_in_cluster.get()).then(|| ("cluster-databases", "1".to_owned())));
         all.extend(SETTINGS.iter().map(|it| (it.name, self.setting(it.name))));
         all.sort();
         all

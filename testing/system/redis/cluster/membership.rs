@@ -123,6 +123,8 @@ fn groups_whose_configurations_disagree_serve_nothing_until_they_are_corrected()
             Some(value)
         );
     }
+    let databases: (String, u8) = ask(&cluster[0], "config get cluster-databases");
+    assert_eq!(databases.1, 1);
     let id: String = ask(&cluster[1], "cluster myid");
     for (ranges, error) in [
         (
