@@ -35,7 +35,11 @@ impl Connection {
         if (found.is_some() || is_script) && store.cluster().is_none() {
             return Err(NOT_JOINED.to_owned());
         }
-        match found.and_then(|slot| store.foreign(slot)) {
+        let foreign = |slot| match command.name {
+            "ssubscribe" => store.foreign_channel(slot),
+            _ => store.foreign(slot),
+        };
+        match found.and_then(foreign) {
             Some(moved) => Err(self.service.redirect(moved)),
             None => Ok(found),
         }

@@ -194,6 +194,14 @@ impl Kv {
         Some(Moved { slot, shard })
     }
 
+    /// The same for a subscription. No log entry checks that again, so an import doesn't count.
+    #[must_use]
+    pub fn foreign_channel(&self, slot: u16) -> Option<Moved> {
+        let cluster = self.cluster().filter(|it| it.is_member())?;
+        let shard = cluster.map.owner(slot);
+        (shard != cluster.shard).then_some(Moved { slot, shard })
+    }
+
     /// The number of keys in a slot, and the first of them. The slot of another group has none.
     pub fn keys_in_slot(&self, slot: u16) -> (usize, impl Iterator<Item = Vec<u8>>) {
         let is_owned = self

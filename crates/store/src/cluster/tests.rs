@@ -216,6 +216,17 @@ fn every_type_arrives_whole_in_batches_of_any_size_and_is_hidden_until_then() {
 }
 
 #[test]
+fn the_channels_of_a_slot_stay_with_the_source_until_the_move_ends() {
+    let (mut source, mut target) = pair("set a 1");
+    let mut copier = begin(&mut source, &mut target, 100);
+    let owners =
+        |groups: [&Group; 2]| groups.map(|it| it.store.foreign_channel(7).map(|it| it.shard));
+    assert_eq!(owners([&source, &target]), [None, Some(0)]);
+    finish(&mut copier, &mut source, &mut target);
+    assert_eq!(owners([&source, &target]), [Some(1), None]);
+}
+
+#[test]
 fn a_key_that_was_seen_to_expire_is_not_back_at_the_target() {
     let (mut source, mut target) =
         pair(&(many(2200, |it| format!("set k{it} 1 px 5"), ";") + ";set last 1 px 6"));
