@@ -149,6 +149,16 @@ fn clients_that_wait_are_sent_after_their_slots_and_messages_reach_all_groups() 
 }
 
 #[test]
+fn a_native_client_reaches_the_other_shards_while_its_own_is_down() {
+    let mut cluster = Cluster::start(&ONE_FULL, &[]);
+    let put = ["client", "--timeout", "5", "put", "key", "value"];
+    (0..3).for_each(|replica| cluster.0[1].kill(replica));
+    // On a busy machine a probe may get no reply in time.
+    wait_until("the write", || cluster[1].run(&put).status.success());
+    assert_eq!(ask::<String>(&cluster[0], "get key"), "value");
+}
+
+#[test]
 fn native_clients_follow_their_keys_and_a_lock_is_kept_through_a_move() {
     let cluster = Cluster::start(&ONE_FULL, &[]);
     let config = std::fs::read_to_string(cluster[0].config()).unwrap();

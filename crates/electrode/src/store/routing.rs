@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use electrode_store_api::KvResult;
 use electrode_store_api::slot::{Moved, PAUSED, refusal_in, slot_of};
+use electrode_store_api::{KvOp, KvResult};
 use smol::Timer;
 
 use super::{Store, StoreError};
@@ -13,6 +13,12 @@ use crate::{Client, ClientKey, Config, RequestError};
 
 /// The pause before an op is sent again whose slot is changing its owner.
 const PAUSE: Duration = Duration::from_millis(10);
+
+/// A group that has replied within this time is taken to be up.
+const FRESH: Duration = Duration::from_secs(1);
+
+/// How long a group may take to name a key's owner, before the next one is asked.
+const PROBE: Duration = Duration::from_millis(250);
 
 /// The other groups of a client's cluster.
 #[derive(Debug)]
@@ -27,6 +33,8 @@ struct Known {
     clients: BTreeMap<u16, Client>,
     /// The owners that refusals have named, by slot.
     owners: BTreeMap<u16, u16>,
+    /// When each group last replied.
+    replied: BTreeMap<u16, Instant>,
 }
 
 impl Cluster {
@@ -43,25 +51,74 @@ impl Cluster {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn owner(&self, slot: u16) -> Option<Client> {
+    /// The group that is taken to own a slot, and its client unless that is the own one.
+    fn owner(&self, slot: u16) -> (u16, Option<Client>) {
         let known = self.known();
-        known.clients.get(known.owners.get(&slot)?).cloned()
+        let shard = known.owners.get(&slot);
+        let client = shard.and_then(|it| known.clients.get(it)).cloned();
+        let own = self.config.cluster.as_ref().map_or(0, |it| it.own);
+        (*shard.filter(|_| client.is_some()).unwrap_or(&own), client)
+    }
+
+    async fn client(&self, moved: Moved) -> Result<Client, StoreError> {
+        if let Some(client) = self.known().clients.get(&moved.shard) {
+            return Ok(client.clone());
+        }
+        let (config, key) = (
+            self.config
+                .of_shard(moved.shard)
+                .ok_or_else(|| unreachable_owner(moved, LACKS))?,
+            self.key.clone(),
+        );
+        let connected = smol::unblock(move || Client::of_group(&config, key)).await;
+        let client = connected.map_err(|error| unreachable_owner(moved, &error.to_string()))?;
+        self.known().clients.insert(moved.shard, client.clone());
+        Ok(client)
     }
 
     async fn learn(&self, moved: Moved) -> Result<(), StoreError> {
-        if !self.known().clients.contains_key(&moved.shard) {
-            let (config, key) = (
-                self.config
-                    .of_shard(moved.shard)
-                    .ok_or_else(|| unreachable_owner(moved, LACKS))?,
-                self.key.clone(),
-            );
-            let connected = smol::unblock(move || Client::of_group(&config, key)).await;
-            let client = connected.map_err(|error| unreachable_owner(moved, &error.to_string()))?;
-            self.known().clients.insert(moved.shard, client);
-        }
+        self.client(moved).await?;
         self.known().owners.insert(moved.slot, moved.shard);
         Ok(())
+    }
+
+    /// Finds a key's owner by reads, if the presumed one hasn't replied lately. That one may be down or drained,
+    /// and a write that it has been sent can't be sent elsewhere.
+    async fn locate(&self, own: &Client, key: &[u8], until: Instant) {
+        let slot = slot_of(key);
+        let (presumed, client) = self.owner(slot);
+        let replied = self.known().replied.get(&presumed).copied();
+        let all = self.config.cluster.iter().flat_map(|it| it.shards.keys());
+        let others: Vec<u16> = all.copied().filter(|it| *it != presumed).collect();
+        if others.is_empty() || replied.is_some_and(|it| it.elapsed() < FRESH) {
+            return;
+        }
+        let probe = |client: Client| {
+            let left = until.saturating_duration_since(Instant::now());
+            (client.with_deadline(PROBE.min(left))).read(KvOp::Get { key }.encode())
+        };
+        if probe(client.unwrap_or_else(|| own.clone())).await.is_ok() {
+            return;
+        }
+        for shard in others.into_iter().take_while(|_| Instant::now() < until) {
+            let asked = Moved { slot, shard };
+            let Ok(client) = self.client(asked).await else {
+                continue;
+            };
+            let owner = match probe(client).await {
+                Ok(result) if result != KvResult::BadOperation.encode() => {
+                    refusal_in(&result).map_or(Some(asked), Moved::parse)
+                }
+                _ => None,
+            };
+            if let Some(owner) = owner {
+                // Otherwise the op goes to the presumed owner, and fails there.
+                if owner.shard != presumed {
+                    let _ = self.learn(owner).await;
+                }
+                return;
+            }
+        }
     }
 
     /// The owner may have been drained or replaced, so the next op starts at the client's own group.
@@ -92,9 +149,14 @@ impl Store {
         send: impl Fn(Client) -> F,
     ) -> Result<Vec<u8>, StoreError> {
         let (cluster, began) = (self.client.cluster.as_deref(), Instant::now());
-        let (mut left, mut has_moved, mut early) = (within, false, EARLY_TRIES);
+        if let Some(cluster) = cluster {
+            let limit = (within / 2).min(Duration::from_secs(60));
+            cluster.locate(&self.client, key, began + limit).await;
+        }
+        let mut left = within.saturating_sub(began.elapsed());
+        let (mut has_moved, mut early) = (false, EARLY_TRIES);
         loop {
-            let owner = cluster.and_then(|it| it.owner(slot_of(key)));
+            let (shard, owner) = cluster.map_or((0, None), |it| it.owner(slot_of(key)));
             let result = send(
                 owner
                     .unwrap_or_else(|| self.client.clone())
@@ -104,6 +166,9 @@ impl Store {
             let result = result.inspect_err(|error| {
                 cluster.iter().for_each(|it| it.forget(slot_of(key), error))
             })?;
+            if let Some(cluster) = cluster {
+                cluster.known().replied.insert(shard, Instant::now());
+            }
             let refusal = refusal_in(&result).map(|error| (error, Moved::parse(error)));
             let waits = match (refusal, cluster) {
                 (Some((PAUSED, _)), _) => true,
