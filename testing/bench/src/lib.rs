@@ -62,6 +62,7 @@ const FIGURES: &[(&str, Measure)] = &[
     ("requests", requests::measure),
     ("resync", store::resync::measure),
     ("sizes", sizes::measure),
+    ("skewed", store::skewed::measure),
     ("state", state::measure),
     ("store", store::measure),
     ("tools", store::moving::measure_tools),
@@ -78,7 +79,7 @@ const FIGURES: &[(&str, Measure)] = &[
 /// state: much state against 1 MiB, and how soon a replica that lost everything is back; store: Redis's protocol,
 /// beside Valkey or Redis with two replicas and beside etcd; growth: its CPU per command with more connections and keys;
 /// memory: its resident bytes per item, beside Valkey or Redis; zones: values of 64 bytes to 1 MB over links with delay and loss,
-/// beside Valkey or Redis; mixed: small writes beside large ones; resync: a replica that lost everything catches up;
+/// beside Valkey or Redis; skewed: latency of mixed commands in an open loop; mixed: small writes beside large ones; resync: a replica that lost everything catches up;
 /// follow: a cut-over from Valkey or Redis under load; archive: what one costs; tools: backup, export, import and native puts;
 /// limit: peak memory under a limit; expiry: how soon expired keys are gone; amplification: bytes written to disk;
 /// cluster: a primary's death and a move of slots beside Valkey 9, and CPU per command with 8 groups
@@ -87,7 +88,7 @@ pub(crate) struct Options {
     /// which figure
     #[argh(positional)]
     name: String,
-    /// how long each setting is measured, each time (default: 2 after each kill of failover and for clients, sizes and zones, 60 for overload, 1 for paper and requests,
+    /// how long each setting is measured, each time (default: 2 after each kill of failover and for clients, sizes and zones, 60 for overload and skewed, 1 for paper and requests,
     /// otherwise 5)
     #[argh(option)]
     seconds: Option<u64>,

@@ -11,6 +11,7 @@ pub(crate) mod mixed;
 pub(crate) mod moving;
 pub(crate) mod resync;
 mod servers;
+pub(crate) mod skewed;
 pub(crate) mod zones;
 
 use anyhow::{Result, bail};

@@ -198,6 +198,19 @@ fn the_figure_of_zones_delays_both_sides() {
 }
 
 #[test]
+fn the_figure_of_a_skewed_load_has_latencies_of_both_sides() {
+    if !root_or_skip("the figure `skewed`") || !require_tool("redis-check-rdb") {
+        return;
+    }
+    let rows = rows("skewed", &[]);
+    assert_eq!(column(&rows, "side"), ["Electrode", "peer"]);
+    for row in &rows {
+        let [median, longest] = ["p50, ms", "longest, ms"].map(|name| row[name].as_f64().unwrap());
+        assert!(0.0 < median && median <= longest, "{row}");
+    }
+}
+
+#[test]
 fn the_figures_of_moving_data_have_rates() {
     if !root_or_skip("the figures `follow`, `archive` and `tools`")
         || !require_tool("redis-check-rdb")

@@ -17,7 +17,7 @@ use crate::measured::DEADLINE;
 /// What clients send at once, in turn, and the answers that they have to get each time.
 #[derive(Clone, Debug)]
 pub(super) struct Steps {
-    pub(super) commands: Vec<String>,
+    pub(super) commands: Arc<[String]>,
     /// `#` stands for any digit but 0, and `?` for any digit.
     pub(super) answers: String,
 }

@@ -30,6 +30,8 @@ const TLS_PORT: u16 = 6380;
 pub(super) const SOURCE: &str = "127.0.0.1:6390";
 
 pub(super) const KEYS: usize = 10_000;
+/// From so many on, keys have 37 bytes, as those of sessions do.
+pub(super) const MANY_KEYS: usize = 2_000_000;
 pub(super) const VALUE_BYTES: usize = 64;
 
 /// The scripts' counter starts here, so that every reply has the same length.
@@ -62,6 +64,9 @@ pub(super) enum Work {
     Get,
     Eval,
     EvalAndWait,
+    /// MULTI, INCR and EXEC.
+    Transaction,
+    TransactionAndWait,
     /// No work but the connection's: no server can answer anything faster.
     Ping,
 }
@@ -72,41 +77,80 @@ impl Work {
             Work::Set | Work::SetAndWait => "SET",
             Work::Get => "GET",
             Work::Eval | Work::EvalAndWait => "EVAL",
+            Work::Transaction | Work::TransactionAndWait => "MULTI, INCR, EXEC",
             Work::Ping => "PING",
         }
     }
 
+    /// The same work with a WAIT behind each pipeline of writes.
+    pub(super) fn and_wait(self) -> Work {
+        match self {
+            Work::Set => Work::SetAndWait,
+            Work::Eval => Work::EvalAndWait,
+            Work::Transaction => Work::TransactionAndWait,
+            work => work,
+        }
+    }
+
+    /// The value that its keys need at the start.
+    pub(super) fn first_value(self, bytes: usize) -> String {
+        match self {
+            Work::Transaction | Work::TransactionAndWait => COUNTER.to_owned(),
+            _ => "v".repeat(bytes),
+        }
+    }
+
     /// Pipelines with keys at random.
-    fn steps(self, pipeline: usize, (keys, bytes): (usize, usize)) -> Steps {
+    pub(super) fn steps(self, pipeline: usize, (keys, bytes): (usize, usize)) -> Steps {
         let (value, mut random) = ("v".repeat(bytes), SplitMix64(1));
-        let mut next = || match (self, key(random.next() as usize % keys)) {
+        let mut next = || match (self, key(random.next() as usize % keys, keys)) {
             (Work::Set | Work::SetAndWait, key) => command(&["SET", &key, &value]),
             (Work::Get, key) => command(&["GET", &key]),
             (Work::Eval | Work::EvalAndWait, _) => {
                 command(&["EVAL", "return redis.call('incr', KEYS[1])", "1", "counter"])
             }
+            (Work::Transaction | Work::TransactionAndWait, key) => [
+                command(&["MULTI"]),
+                command(&["INCR", &key]),
+                command(&["EXEC"]),
+            ]
+            .concat(),
             (Work::Ping, _) => command(&["PING"]),
         };
         let answer = match self {
             Work::Set | Work::SetAndWait => "+OK\r\n".to_owned(),
             Work::Get => format!("${bytes}\r\n{value}\r\n"),
             Work::Eval | Work::EvalAndWait => format!(":{}\r\n", "?".repeat(COUNTER.len())),
+            Work::Transaction | Work::TransactionAndWait => {
+                format!("+OK\r\n+QUEUED\r\n*1\r\n:{}\r\n", "?".repeat(COUNTER.len()))
+            }
             Work::Ping => "+PONG\r\n".to_owned(),
         };
         let (wait, waited) = match self {
-            Work::SetAndWait | Work::EvalAndWait => (command(&["WAIT", "1", "0"]), ":#\r\n"),
+            Work::SetAndWait | Work::EvalAndWait | Work::TransactionAndWait => {
+                (command(&["WAIT", "1", "0"]), ":#\r\n")
+            }
             _ => (String::new(), ""),
         };
         let step = |_| (0..pipeline).map(|_| next()).collect::<String>() + &wait;
         Steps {
-            commands: (0..2 * keys / pipeline).map(step).collect(),
+            commands: (0..(2 * keys).min(keys.max(MANY_KEYS)).div_ceil(pipeline))
+                .map(step)
+                .collect(),
             answers: answer.repeat(pipeline) + waited,
         }
     }
 }
 
-fn key(number: usize) -> String {
-    format!("key:{number:012}")
+/// One of so many keys.
+pub(super) fn key(number: usize, keys: usize) -> String {
+    match keys {
+        MANY_KEYS.. => format!(
+            "shop:session:{:016x}{number:08x}",
+            SplitMix64(number as u64).next()
+        ),
+        _ => format!("key:{number:012}"),
+    }
 }
 
 pub(super) fn command(words: &[&str]) -> String {
@@ -305,6 +349,11 @@ impl Servers {
 
     /// Waits until the servers work, and gives them so many keys.
     pub(super) fn filled(self, keys: usize) -> Result<Servers> {
+        self.filled_with(keys, &"v".repeat(VALUE_BYTES))
+    }
+
+    /// The same with this value.
+    pub(super) fn filled_with(self, keys: usize, value: &str) -> Result<Servers> {
         let connect = || {
             anyhow::Ok(
                 self.client
@@ -331,10 +380,10 @@ impl Servers {
             ),
             false => exchange(&mut connect()?, set.clone(), "+OK\r\n"),
         })?;
-        let (mut stream, value) = (connect()?, "v".repeat(VALUE_BYTES));
+        let mut stream = connect()?;
         for first in (0..keys).step_by(1000) {
             let commands =
-                (first..first + 1000).map(|number| command(&["SET", &key(number), &value]));
+                (first..first + 1000).map(|number| command(&["SET", &key(number, keys), value]));
             exchange(&mut stream, commands.collect(), &"+OK\r\n".repeat(1000))?;
         }
         Ok(self)
@@ -344,6 +393,11 @@ impl Servers {
         let stream = self.client.in_namespace(|| TcpStream::connect(address))??;
         stream.set_nodelay(true)?;
         Ok(BufReader::new(stream))
+    }
+
+    /// A connection to the primary.
+    pub(super) fn open_primary(&self) -> Result<TcpStream> {
+        Ok(self.open(self.addresses[0])?.into_inner())
     }
 
     /// Sends inline commands whose replies are numbers or states. Returns when all servers have them.
@@ -465,13 +519,7 @@ impl Servers {
         self.processes.downcast_ref().map(Measured::view_changes)
     }
 
-    fn connect(
-        &self,
-        work: Work,
-        (count, pipeline): (usize, usize),
-        spread: bool,
-        values: (usize, usize),
-    ) -> Result<Connections> {
+    fn connect(&self, count: usize, spread: bool, steps: Steps) -> Result<Connections> {
         let (_, most) = getrlimit(Resource::RLIMIT_NOFILE)?;
         setrlimit(Resource::RLIMIT_NOFILE, most, most)?;
         let addresses = if spread {
@@ -487,10 +535,7 @@ impl Servers {
                 .map(TcpStream::connect)
                 .collect::<Result<Vec<_>, _>>()
         };
-        Connections::new(
-            self.client.in_namespace(connect)??,
-            work.steps(pipeline, values),
-        )
+        Connections::new(self.client.in_namespace(connect)??, steps)
     }
 
     /// Starts so many connections, each with pipelines of so many commands.
@@ -508,12 +553,17 @@ impl Servers {
     pub(super) fn load_with(
         &self,
         work: Work,
-        size: (usize, usize),
+        (connections, pipeline): (usize, usize),
         spread: bool,
         values: (usize, usize),
     ) -> Result<Load> {
+        self.load_of(connections, spread, work.steps(pipeline, values))
+    }
+
+    /// The same with steps that were made before.
+    pub(super) fn load_of(&self, connections: usize, spread: bool, steps: Steps) -> Result<Load> {
         let mut load = Load::default();
-        load.add(Box::new(self.connect(work, size, spread, values)?))?;
+        load.add(Box::new(self.connect(connections, spread, steps)?))?;
         Ok(load)
     }
 
@@ -529,7 +579,7 @@ impl Servers {
         self.write(["CLIENT KILL TYPE normal".to_owned()].into_iter(), 1)?;
         let (mut load, connections) = (
             Load::default(),
-            self.connect(work, (connections, 1), false, (keys, VALUE_BYTES))?,
+            self.connect(connections, false, work.steps(1, (keys, VALUE_BYTES)))?,
         );
         let answered = Arc::clone(&connections.answered);
         load.add(Box::new(connections))?;

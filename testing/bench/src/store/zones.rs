@@ -5,14 +5,14 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use electrode_load::median;
 
-use super::servers::{self, KEYS, Servers, Setup, Work};
+use super::servers::{self, KEYS, MANY_KEYS, Servers, Setup, VALUE_BYTES, Work, cpu_time};
 use crate::Options;
 use crate::measured::{REPLICAS, run_for};
 use crate::network::{Link, Zones};
 use crate::table::{Cell, Table};
 
 /// Long values get fewer keys, so that all have at most so many bytes.
-const DATA_BYTES: usize = 32 << 20;
+const DATA_BYTES: usize = 100_000_000;
 
 const KIB: usize = 1 << 10;
 
@@ -26,8 +26,18 @@ pub(super) const NEAR: Link = Link::Zones(Zones {
 /// Connections, commands that each sends at once, and bytes of a value.
 type Shape = (usize, usize, usize);
 
-/// Our set-up, the work, its shape, and our link.
-type Row = (Setup, Work, Shape, Link);
+/// Our set-up, the work, its shape, our link, and the number of keys.
+type Row = (Setup, Work, Shape, Link, usize);
+
+/// Short values have many keys, and long ones few.
+fn row(setup: Setup, work: Work, shape: Shape, link: Link) -> Row {
+    let keys = match (work, shape) {
+        (Work::Eval, _) => 1,
+        (_, (_, _, ..=100)) => MANY_KEYS,
+        (_, (_, _, bytes)) => KEYS.min(DATA_BYTES / bytes),
+    };
+    (setup, work, shape, link, keys)
+}
 
 fn rows() -> Vec<Row> {
     let zones = |ms, mtu, loss| {
@@ -38,8 +48,8 @@ fn rows() -> Vec<Row> {
             loss,
         })
     };
-    let (near, set) = (NEAR, |shape, link| (Setup::Ours, Work::Set, shape, link));
-    let encrypted = |shape, link| (Setup::OursEncrypted, Work::Set, shape, link);
+    let (near, set) = (NEAR, |shape, link| row(Setup::Ours, Work::Set, shape, link));
+    let encrypted = |shape, link| row(Setup::OursEncrypted, Work::Set, shape, link);
     vec![
         set((1, 1, 64), Link::Lan),
         set((50, 1, 64), Link::Lan),
@@ -54,11 +64,11 @@ fn rows() -> Vec<Row> {
         set((50, 1, 16 * KIB), zones(1, 9001, 0)),
         set((50, 1, 16 * KIB), zones(1, 1500, 1000)),
         set((8, 1, 1_000_000), near),
-        (Setup::OursPlain, Work::Set, (50, 1, 16 * KIB), Link::Veth),
+        row(Setup::OursPlain, Work::Set, (50, 1, 16 * KIB), Link::Veth),
         set((50, 1, 16 * KIB), Link::Lan),
-        (Setup::Ours, Work::Eval, (20, 1, 64), near),
-        (Setup::Ours, Work::Get, (1, 1, 64), near),
-        (Setup::OursWithLeases, Work::Get, (1, 1, 64), near),
+        row(Setup::Ours, Work::Eval, (20, 1, 64), near),
+        row(Setup::Ours, Work::Get, (1, 1, 64), near),
+        row(Setup::OursWithLeases, Work::Get, (1, 1, 64), near),
         set((1, 64, 16 * KIB), near),
         set((1, 64, 16 * KIB), zones(20, 1500, 0)),
         set((50, 1, 64), zones(20, 1500, 0)),
@@ -68,12 +78,19 @@ fn rows() -> Vec<Row> {
         encrypted((50, 1, KIB), near),
         encrypted((50, 16, KIB), near),
         encrypted((50, 1, 16 * KIB), near),
+        set((50, 64, 64), near),
+        row(Setup::OursWithLeases, Work::Get, (50, 1, 64), near),
+        row(Setup::OursWithLeases, Work::Get, (50, 16, 64), near),
+        row(Setup::Ours, Work::Transaction, (50, 16, 16), near),
+        (Setup::Ours, Work::Transaction, (1, 32, 16), near, KEYS),
+        (Setup::Ours, Work::Set, (1, 2000, 64), near, KEYS),
+        (Setup::Ours, Work::Set, (50, 16, 64), near, 10 * MANY_KEYS),
     ]
 }
 
 /// The peer's link and its name. On veth any XDP program ends segmentation offloads. The peer gets one
 /// only in the row that shows that floor.
-fn link_of_peer((_, _, (_, _, bytes), link): Row) -> (Link, String) {
+fn link_of_peer((_, _, (_, _, bytes), link, _): Row) -> (Link, String) {
     match link {
         Link::Lan if bytes > KIB => (Link::Filtered, "veth, both with XDP".into()),
         Link::Zones(Zones {
@@ -90,19 +107,56 @@ fn link_of_peer((_, _, (_, _, bytes), link): Row) -> (Link, String) {
     }
 }
 
+/// The medians of each side's commands per second, and of its primary's CPU time for each, in microseconds.
+fn measure_sides(
+    sides: &[(Servers, Work)],
+    row: Row,
+    rounds: usize,
+    length: Duration,
+) -> Result<Vec<[f64; 2]>> {
+    let (_, _, (connections, pipeline, bytes), _, keys) = row;
+    let prepare = |(servers, work): &(Servers, Work)| {
+        anyhow::Ok((
+            servers.process_ids()?[0],
+            work.steps(pipeline, (keys, bytes)),
+            Vec::new(),
+        ))
+    };
+    let mut all = sides.iter().map(prepare).collect::<Result<Vec<_>>>()?;
+    // The first round fills the memory, and isn't counted.
+    for round in 0..=rounds {
+        for ((servers, _), (primary, steps, samples)) in sides.iter().zip(&mut all) {
+            let before = cpu_time(&[*primary])?;
+            let replies = run_for(servers.load_of(connections, false, steps.clone())?, length)?;
+            let micros = cpu_time(&[*primary])?.saturating_sub(before) as f64 / 1000.0;
+            let sample = [
+                replies.rate() * pipeline as f64,
+                micros / (replies.count() * pipeline) as f64,
+            ];
+            samples.extend((round > 0).then_some(sample));
+        }
+    }
+    let medians =
+        |samples: &[[f64; 2]]| [0, 1].map(|at| median(samples.iter().map(|sample| sample[at])));
+    Ok(all.iter().map(|(_, _, samples)| medians(samples)).collect())
+}
+
 /// Measures both sides of each row in turn.
 pub(crate) fn measure(options: &Options) -> Result<Table> {
     let (rounds, seconds, all) = (options.rounds(3), options.seconds(2), rows());
     if let Some(row) = options.row.iter().find(|it| !(1..=all.len()).contains(it)) {
         bail!("--row {row}: from 1 to {}", all.len());
     }
-    let is_wanted = |number: &usize| options.row.is_empty() || options.row.contains(number);
+    // The last row takes half of the memory of a small machine, so it has to be asked for.
+    let last = all.len();
+    let is_wanted =
+        |number: &usize| options.row.contains(number) || (options.row.is_empty() && *number < last);
     let (peer_version, mut table) = (
         format!("The peer is {}.", servers::peer_version()),
         Vec::new(),
     );
     for (_, row) in (1..).zip(all).filter(|(number, _)| is_wanted(number)) {
-        let (setup, work, (connections, pipeline, bytes), link) = row;
+        let (setup, work, (connections, pipeline, bytes), link, keys) = row;
         let (peer_link, link_name) = link_of_peer(row);
         let encrypts = setup == Setup::OursEncrypted;
         let peer_setup = if encrypts {
@@ -111,43 +165,30 @@ pub(crate) fn measure(options: &Options) -> Result<Table> {
             Setup::Peer
         };
         let peer = Servers::peer_on(peer_link, peer_setup)?.context(peer_version.clone())?;
-        let peer_work = match work {
-            Work::Set => Work::SetAndWait,
-            Work::Eval => Work::EvalAndWait,
-            work => work,
-        };
+        let (filled, value) = (keys.max(KEYS), work.first_value(VALUE_BYTES));
         let ours = Servers::ours_on(link, options, setup)?;
-        let mut sides = vec![(ours.filled(KEYS)?, work), (peer.filled(KEYS)?, peer_work)];
+        let mut sides = vec![
+            (ours.filled_with(filled, &value)?, work),
+            (peer.filled_with(filled, &value)?, work.and_wait()),
+        ];
         if encrypts {
-            sides.push((
-                Servers::ours_on(link, options, Setup::Ours)?.filled(KEYS)?,
-                work,
-            ));
+            let cleartext = Servers::ours_on(link, options, Setup::Ours)?;
+            sides.push((cleartext.filled_with(filled, &value)?, work));
         }
-        let values = (KEYS.min(DATA_BYTES / bytes), bytes);
-        let mut rates = vec![Vec::new(); sides.len()];
-        // The first round fills the memory, and isn't counted.
-        for round in 0..=rounds {
-            for ((servers, work), rates) in sides.iter().zip(&mut rates) {
-                let load = servers.load_with(*work, (connections, pipeline), false, values)?;
-                let rate = run_for(load, seconds)?.rate() * pipeline as f64;
-                rates.extend((round > 0).then_some(rate));
-            }
-        }
-        let rates: Vec<f64> = rates.into_iter().map(median).collect();
-        let (ours, other) = (rates[0], rates[1]);
+        let figures = measure_sides(&sides, row, rounds, seconds)?;
+        let ([ours, our_cpu], [other, other_cpu]) = (figures[0], figures[1]);
         let name = match setup {
             Setup::OursPlain => format!("{}, plain", work.name()),
             Setup::OursWithLeases => format!("{} with read leases", work.name()),
             Setup::OursEncrypted => format!(
                 "{}, encrypted ({:.2} of cleartext)",
                 work.name(),
-                ours / rates[2]
+                ours / figures[2][0]
             ),
             _ => work.name().to_owned(),
         };
         eprintln!(
-            "{name}, {connections} x {pipeline} x {bytes}, {link_name}: {ours:.0} / {other:.0} = {:.2}",
+            "{name}, {connections} x {pipeline} x {bytes}, {link_name}: {ours:.0} / {other:.0} = {:.2}; CPU {our_cpu:.2} / {other_cpu:.2} µs",
             ours / other
         );
         let mut cells = vec![Cell::text(name)];
@@ -157,6 +198,9 @@ pub(crate) fn measure(options: &Options) -> Result<Table> {
             Cell::whole(ours),
             Cell::whole(other),
             Cell::Number(ours / other, 2),
+            Cell::count(keys),
+            Cell::Number(our_cpu, 2),
+            Cell::Number(other_cpu, 2),
         ]);
         table.push(cells);
     }
@@ -174,6 +218,9 @@ pub(crate) fn measure(options: &Options) -> Result<Table> {
             "Electrode",
             "peer",
             "ratio",
+            "keys",
+            "primary's CPU, µs",
+            "peer's, µs",
         ],
         rows: table,
         notes: vec![peer_version],
