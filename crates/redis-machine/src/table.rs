@@ -4,8 +4,12 @@ mod cluster;
 mod place;
 pub mod syntax;
 
+use std::collections::HashMap;
+use std::sync::LazyLock;
+
 use electrode_store::command::{Access, Categories, Command, Flags, Group, counted_keys};
 use electrode_store::{commands, level};
+use foldhash::fast::FixedState;
 
 pub use cluster::routing_tips;
 pub use place::{AtPrimary, Here, Place};
@@ -216,6 +220,13 @@ const COMMANDS: &[(Command, Place)] = &[
                 )
                 .in_categories(Categories::CONNECTION),
                 server(
+                    "getkeysandflags",
+                    -3,
+                    "7.0.0",
+                    "Finds those keys, and what the command does with each.",
+                )
+                .in_categories(Categories::CONNECTION),
+                server(
                     "info",
                     -2,
                     "2.8.13",
@@ -346,9 +357,22 @@ const COMMANDS: &[(Command, Place)] = &[
             "Reads the latency monitor, which is off.",
         )
         .with_subcommands(&[
+            server("histogram", -2, "7.0.0", "Returns an empty map.").with(Flags::ADMIN),
             server("history", 3, "2.8.13", "Returns an empty list.").with(Flags::ADMIN),
             server("latest", 2, "2.8.13", "Returns an empty list.").with(Flags::ADMIN),
             server("reset", -2, "2.8.13", "Returns 0.").with(Flags::ADMIN),
+        ]),
+    ),
+    here(
+        Here::Module,
+        server(
+            "module",
+            -2,
+            "4.0.0",
+            "Lists the modules, of which there are none.",
+        )
+        .with_subcommands(&[
+            server("list", 2, "4.0.0", "Returns an empty list.").with(Flags::ADMIN)
         ]),
     ),
     here(
@@ -623,16 +647,20 @@ pub fn find(name: &[u8]) -> Option<&'static Command> {
 /// Finds a command by its name, in any case, and where it is executed.
 #[must_use]
 pub fn locate(name: &[u8]) -> Option<(&'static Command, Place)> {
-    if let Some(command) = commands::find(name) {
-        return Some(match command.group {
-            Group::Transactions => (command, Place::Here(Here::Watch)),
-            _ => (command, Place::Store),
-        });
-    }
-    let named =
-        |(command, _): &&(Command, Place)| command.name.as_bytes().eq_ignore_ascii_case(name);
-    let (command, place) = COMMANDS.iter().find(named)?;
-    Some((command, *place))
+    type ByName = HashMap<&'static [u8], (&'static Command, Place), FixedState>;
+    static BY_NAME: LazyLock<ByName> = LazyLock::new(|| {
+        let of_store = commands::COMMANDS
+            .iter()
+            .map(|command| match command.group {
+                Group::Transactions => (command, Place::Here(Here::Watch)),
+                _ => (command, Place::Store),
+            });
+        let all = COMMANDS.iter().map(|(command, place)| (command, *place));
+        all.chain(of_store)
+            .map(|row| (row.0.name.as_bytes(), row))
+            .collect()
+    });
+    commands::by_lower_case(name, |name| BY_NAME.get(name).copied())
 }
 
 #[cfg(test)]

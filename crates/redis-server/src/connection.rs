@@ -1,12 +1,13 @@
 //! A connection without I/O: bytes go in, requests for the group come out, their outcomes go in,
 //! and bytes come out.
 //!
-//! Commands that arrive together become one request. One request of a connection is under way at a
-//! time, so that its commands are executed and answered in their order.
+//! Commands that arrive together become one request. Later ones wait behind it, or follow it in a [`Chain`], so
+//! that all are executed and answered in their order.
 
 mod acl;
 mod answers;
 mod blocking;
+mod chain;
 mod change;
 mod client;
 mod cluster;
@@ -32,6 +33,7 @@ use electrode_redis_machine::MAX_COMMAND_BYTES as MAX_BYTES;
 use electrode_store::answer::{Answer, Answers};
 use electrode_store::batch::Marks;
 use electrode_store::command::{Command, Flags};
+use electrode_store::level;
 use electrode_store::pipeline::MAX_COMMANDS;
 use electrode_vr::Time;
 
@@ -42,6 +44,7 @@ use crate::request::{Call, Outcome, Recency, Request};
 use crate::service::Service;
 use answers::Rest;
 use blocking::Blocked;
+use chain::Chain;
 use change::Change;
 use client::Replies;
 use electrode_redis_machine::acl::User;
@@ -69,6 +72,8 @@ pub(crate) const FULL: usize = 64 << 10;
 pub(crate) enum Step {
     /// Ask the group for [`Connection::request`], and give the outcome to [`Connection::on_outcome`].
     Ask,
+    /// Wait for the outcomes of followers.
+    Follow,
     /// There is more to do.
     Flush,
     /// A blocking command waits, until then or until the client gets an order or mail. Close instead if
@@ -101,6 +106,10 @@ pub(crate) struct Connection {
     pub(crate) request: Request,
     /// What its outcome is for, while it is under way.
     purpose: Option<Purpose>,
+    /// The requests behind it.
+    pub(crate) chain: Chain,
+    /// Whether a request has ended since the caller last looked.
+    pub(crate) has_new_replies: bool,
     /// Long answers that haven't been encoded yet.
     rest: Option<Rest>,
     /// A command that waits for an element. Those after it wait for its answer.
@@ -175,6 +184,8 @@ impl Connection {
             watched: Watched::default(),
             request: Request::default(),
             purpose: None,
+            chain: Chain::default(),
+            has_new_replies: false,
             rest: None,
             blocked: None,
             subscriptions: Subscriptions::default(),
@@ -224,12 +235,19 @@ impl Connection {
         if self.is_killed() {
             return Step::Close;
         }
+        self.chain.wants_input = false;
         self.encode_rest();
+        self.take_followers();
         if self.rest.is_some() {
             return Step::Flush;
         }
-        if self.purpose.is_some() {
-            return Step::Ask;
+        if self.purpose.is_some() || !self.chain.is_empty() {
+            self.read_ahead();
+            return if self.purpose.is_some() {
+                Step::Ask
+            } else {
+                Step::Follow
+            };
         }
         if let Some(step) = self.go_on_transferring() {
             return step;
@@ -254,18 +272,27 @@ impl Connection {
             {
                 return Step::Receive;
             }
-            if found == Ok(Found::Nothing) || !self.take_input(found) {
+            if found == Ok(Found::Nothing) || !self.take_input(found, false) {
                 break;
             }
         }
         if self.purpose.is_none() && self.is_gathering() {
             self.ask(Purpose::Answers);
         }
-        match (&self.purpose, self.closes) {
-            (Some(_), _) => Step::Ask,
-            (None, true) => Step::Close,
-            (None, false) => Step::Flush,
+        if self.purpose.is_some() {
+            self.read_ahead();
+            return Step::Ask;
         }
+        if self.closes {
+            Step::Close
+        } else {
+            Step::Flush
+        }
+    }
+
+    /// Whether it takes more input although it waits for the group.
+    pub(crate) fn reads_ahead(&self) -> bool {
+        self.chain.wants_input
     }
 
     pub(crate) fn is_gathering(&self) -> bool {
@@ -273,7 +300,8 @@ impl Connection {
     }
 
     /// Takes what the parser has found. False: the request has to be answered before anything else.
-    fn take_input(&mut self, found: Result<Found, ProtocolError>) -> bool {
+    /// `is_ahead`: an earlier request has no outcome yet.
+    fn take_input(&mut self, found: Result<Found, ProtocolError>, is_ahead: bool) -> bool {
         let mut few = [&[][..]; 8];
         let many: Vec<&[u8]>;
         let words: &[&[u8]] = match self.parser.arguments() {
@@ -294,6 +322,10 @@ impl Connection {
             Ok(_) => Err(self.too_long()),
             Err(error) => Err(format!("ERR {error}")),
         };
+        if is_ahead && !matches!(route, Ok((_, place, route)) if chain::may_follow(place, route)) {
+            self.held = Some(found);
+            return false;
+        }
         let joins = matches!(route, Ok((_, _, Route::Batch)));
         if self.is_gathering() && !(joins && self.is_request_short()) {
             let Some(lease) = joins.then(|| self.room_for(words)).flatten() else {
@@ -335,6 +367,12 @@ impl Connection {
         }
         match route {
             Route::Batch => {
+                if self.request.commands.list().len() == 1 {
+                    // A pipeline would be copied each time that its buffer doubles.
+                    let coming =
+                        self.parser.unparsed() + words.iter().map(|word| word.len()).sum::<usize>();
+                    self.request.commands.reserve(coming.min(BATCH_BYTES));
+                }
                 self.request.push(command, words);
                 self.request.cached.extend(cached);
                 if let Some(lease) = self.parser.take_lease() {
@@ -354,6 +392,13 @@ impl Connection {
                 let call = Call::new(words);
                 self.block(command, call, cached);
             }
+            // These are frequent, and need neither their words nor the group's settings.
+            Route::Here if place == Place::Here(Here::Multi) => {
+                self.run_as(command, Connection::multi)
+            }
+            Route::Here if place == Place::Here(Here::Exec) => {
+                self.run_as(command, Connection::exec)
+            }
             Route::Here => {
                 let call = Call::new(words);
                 self.begin_here(command, call);
@@ -362,8 +407,8 @@ impl Connection {
         self.purpose.is_none()
     }
 
-    /// Takes the outcome of the request that [`Connection::advance`] asked for last.
-    pub(crate) fn on_outcome(&mut self, outcome: Outcome<'_>) {
+    /// Replies to the request, or to its first commands.
+    fn end_request(&mut self, outcome: Outcome<'_>) {
         let Some(purpose) = self.purpose.take() else {
             return;
         };
@@ -411,7 +456,9 @@ impl Connection {
         }
         let request = &mut self.request;
         (request.db, request.since) = (self.db, self.service.now.get());
-        request.needs_level |= self.db != 0;
+        if self.db != 0 {
+            request.need_level(level::BATCHES);
+        }
         if let (true, Some(user)) = (request.marks.contains(Marks::AT_PRIMARY), &self.user) {
             request.user = user.rules().into();
         }
@@ -483,7 +530,10 @@ impl Connection {
     }
 
     fn note(&self, command: &'static Command) {
-        self.service.statistics.borrow_mut().count(command);
+        self.service
+            .statistics
+            .borrow_mut()
+            .count(command, self.service.now.get());
         self.client.details.borrow_mut().command = Some(command.name);
     }
 

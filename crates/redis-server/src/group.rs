@@ -5,6 +5,7 @@
 //! budget, and makes ops of their requests. A request that finds nothing under way is sent at once.
 //! Otherwise requests gather and share an op, so many connections cost the group little more than one.
 
+mod chains;
 mod disks;
 mod eviction;
 mod freshness;
@@ -34,6 +35,7 @@ use foldhash::fast::FixedState;
 use crate::cluster::{Groups, Times};
 use crate::connection::Step;
 use crate::service::{Service, Settings};
+use chains::Chains;
 use disks::DiskReports;
 use electrode_redis_machine::Machine;
 use eviction::Evictor;
@@ -125,6 +127,7 @@ pub struct Front {
     link: Link,
     /// Requests for the log, by [`Lane`].
     lanes: [VecDeque<u64>; Lane::COUNT],
+    chains: Chains,
     /// The ops under way, by their seeds.
     flights: Vec<(u64, Flight)>,
     /// Requests that wait for this replica to be normal, for the group's level or users, or for eviction.
@@ -190,6 +193,7 @@ impl Front {
             timers: BTreeSet::new(),
             link: Link::new(entropy[1], entropy[2]),
             lanes: Default::default(),
+            chains: Chains::default(),
             flights: Vec::new(),
             held: Vec::new(),
             reads: Reads::default(),
@@ -485,6 +489,9 @@ impl Front {
             timer.map(|at| self.timers.remove(&(at, id)));
             slot.timer.map(|at| self.timers.insert((at, id)));
         }
+        if slot.connection.has_follower_due() {
+            self.chains.on_due(id, &mut slot.membership);
+        }
         match step {
             Step::Ask if slot.is_asking => {}
             Step::Ask if slot.connection.request.index.is_some() => self.wake(id),
@@ -493,9 +500,10 @@ impl Front {
                 self.enqueue(id);
             }
             Step::Flush => self.wake(id),
-            Step::Wait(_) | Step::Receive => {}
+            Step::Follow | Step::Wait(_) | Step::Receive => {}
             Step::Close => {
                 slot.timer.map(|at| self.timers.remove(&(at, id)));
+                self.chains.on_closed(slot.membership);
                 self.slots.remove(&id);
                 sockets.close(id);
             }

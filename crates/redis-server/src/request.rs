@@ -70,10 +70,8 @@ pub(crate) struct Request {
     pub(crate) is_logged: bool,
     /// Whether one of them publishes.
     pub(crate) publishes: bool,
-    /// Whether a store of level 1 can't execute it.
-    pub(crate) needs_level: bool,
-    /// Whether one of them came with level 3.
-    pub(crate) needs_level_3: bool,
+    /// The feature level that it needs. One below 2 is checked by the store.
+    pub(crate) level: u32,
     /// The highest [`Command::deterministic_from`] among them.
     pub(crate) deterministic_from: u32,
     pub(crate) marks: Marks,
@@ -106,12 +104,21 @@ impl Request {
         self.writes |= is_script || command.flags.contains(Flags::WRITE);
         self.has_reads |= command.flags.contains(Flags::READONLY);
         self.publishes |= command.group == Group::PubSub;
-        self.needs_level |= is_script || command.level >= electrode_store::level::BATCHES;
-        self.needs_level_3 |= command.level_for(words) >= electrode_store::level::SETTINGS;
+        self.need_level(command.level_for(words));
         self.deterministic_from = self.deterministic_from.max(command.deterministic_from);
         if is_script {
             self.marks |= Marks::AT_PRIMARY;
+            self.need_level(electrode_store::level::BATCHES);
         }
+    }
+
+    pub(crate) fn need_level(&mut self, level: u32) {
+        self.level = self.level.max(level);
+    }
+
+    /// Whether its unit has all of its commands.
+    pub(crate) fn is_whole(&self) -> bool {
+        self.later.list().is_empty()
     }
 
     /// The number of commands that have no answer yet.
@@ -180,6 +187,7 @@ impl Request {
         Unit {
             atomic: self.atomic,
             db: self.db,
+            chain: None,
             user: &self.user,
             notice,
             watched: self.watched.list(),

@@ -8,6 +8,7 @@ mod functions;
 pub(crate) mod lab;
 mod lagging;
 mod lookups;
+mod pipelines;
 mod real_redis;
 mod replies;
 mod roles;

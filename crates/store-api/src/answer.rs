@@ -155,8 +155,17 @@ impl<'a> Answers<'a> {
 impl<'a> Iterator for Answers<'a> {
     type Item = Answer<'a>;
 
+    #[inline]
     fn next(&mut self) -> Option<Answer<'a>> {
-        let (item, rest) = postcard::take_from_bytes(self.bytes).ok()?;
+        // The most frequent items are read directly.
+        let (item, rest) = match self.bytes {
+            [2, 2, b'O', b'K', rest @ ..] => (Answer::Status("OK"), rest),
+            [7, length @ 0..=0x7f, rest @ ..] => {
+                let (bytes, rest) = rest.split_at_checked((*length).into())?;
+                (Answer::Bulk(bytes), rest)
+            }
+            bytes => postcard::take_from_bytes(bytes).ok()?,
+        };
         self.bytes = rest;
         Some(item)
     }

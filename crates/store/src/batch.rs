@@ -3,7 +3,8 @@
 //!
 //! ```text
 //! op:       kind (1) | marks (1) | seed (8) | body
-//! batch:    units, each: atomic (1) | database (1) | user | notice | watched keys | commands
+//! batch:    units, each: atomic (1) | database (1) | chain | user | notice | watched keys | commands
+//! chain:    its id (8), if the database has the bit 128; the bit 64 says that the unit follows another
 //! effects:  result | for each write: its seed (8) | database (1) | words
 //!           a read whose keys a client caches has the database 255, and as words a notice and the keys
 //! part:     index (4) | whether it is the last (1) | bytes of a longer op
@@ -183,6 +184,8 @@ pub struct Unit<'a> {
     pub atomic: bool,
     /// The database.
     pub db: u8,
+    /// Its place among other units of its connection that are in flight, from level 4 on.
+    pub chain: Option<Chain>,
     /// The rules of the user, for scripts.
     pub user: &'a [u8],
     /// Bytes for all replicas: [`Event::Notice`](crate::watch::Event::Notice).
@@ -194,10 +197,30 @@ pub struct Unit<'a> {
     pub commands: CommandList<'a>,
 }
 
+/// Units of one connection, in one op or in several of a session, that are sent without waiting for each other.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Chain {
+    /// No other connection has it meanwhile.
+    pub id: u64,
+    /// False for the first unit. A later one is executed only if all before it were executed whole, or aborted.
+    pub follows: bool,
+}
+
+/// The bits of a unit's database that say so.
+const CHAINED: u8 = 1 << 7;
+const FOLLOWS: u8 = 1 << 6;
+
 impl<'a> Unit<'a> {
     /// Appends it to a batch.
     pub fn write(&self, op: &mut Vec<u8>) {
-        op.extend([u8::from(self.atomic), self.db]);
+        op.push(self.atomic.into());
+        match self.chain {
+            None => op.push(self.db),
+            Some(Chain { id, follows }) => {
+                op.push(self.db | CHAINED | if follows { FOLLOWS } else { 0 });
+                op.extend(id.to_le_bytes());
+            }
+        }
         put_bytes(self.user, op);
         put_bytes(self.notice, op);
         self.watched.write(op);
@@ -215,12 +238,19 @@ impl<'a> Unit<'a> {
     }
 
     /// The units in the body of a batch, up to the first that is malformed.
-    pub fn all(mut body: &'a [u8]) -> impl Iterator<Item = Unit<'a>> {
+    pub fn all(mut body: &'a [u8]) -> impl Iterator<Item = Unit<'a>> + Clone {
         std::iter::from_fn(move || {
-            let [atomic, db];
+            let [atomic, mut db];
             ([atomic, db], body) = body.split_first_chunk().map(|(two, rest)| (*two, rest))?;
+            let mut chain = None;
+            if db & CHAINED != 0 {
+                let id = u64::from_le_bytes(*body.split_off(..8)?.first_chunk()?);
+                let follows = db & FOLLOWS != 0;
+                (chain, db) = (Some(Chain { id, follows }), db & !(CHAINED | FOLLOWS));
+            }
             Some(Unit {
                 atomic: atomic != 0,
+                chain,
                 db: Some(db).filter(|db| *db < DATABASES)?,
                 user: take_bytes(&mut body)?,
                 notice: take_bytes(&mut body)?,
@@ -255,6 +285,8 @@ pub enum Outcome<'a> {
     Long,
     /// Nothing was executed, since a key may have expired after the last op. Send it as a write.
     Overdue,
+    /// Nothing was executed, since its [`Chain`] is broken. Send it again after the units before it.
+    Skipped,
 }
 
 /// The result of a batch while it is written. The units that it lacks weren't begun.
@@ -276,6 +308,7 @@ impl Results {
             Outcome::Refused(error) => (2, 0, error.as_bytes()),
             Outcome::Long => (3, 0, &[][..]),
             Outcome::Overdue => (4, 0, &[][..]),
+            Outcome::Skipped => (5, 0, &[][..]),
         };
         let length = u32::try_from(bytes.len()).expect("answers are bounded");
         self.0.reserve(9 + bytes.len());
@@ -323,7 +356,8 @@ impl Results {
                 1 => Outcome::Aborted,
                 2 => Outcome::Refused(str::from_utf8(bytes).ok()?),
                 3 => Outcome::Long,
-                _ => Outcome::Overdue,
+                4 => Outcome::Overdue,
+                _ => Outcome::Skipped,
             })
         }))
     }

@@ -33,6 +33,8 @@ pub struct Command {
     pub level: u32,
     /// Finds the level that the options of a call need.
     level_by: Option<FindLevel>,
+    /// Finds whether a call is bounded.
+    bounded_if: Option<FindBounded>,
     /// Below this level replicas may give different replies, so only one of them may execute it.
     pub deterministic_from: u32,
     /// The keyspace event of its changes.
@@ -83,6 +85,9 @@ pub type FindKeys = for<'a> fn(&[&'a [u8]]) -> Vec<&'a [u8]>;
 
 /// Finds the level that a call needs, from its words.
 pub type FindLevel = fn(&[&[u8]]) -> u32;
+
+/// Finds whether a call is bounded, from its words.
+pub type FindBounded = fn(&[&[u8]]) -> bool;
 
 bitflags! {
     /// What a command does. The flags in [`Flags::OF_REDIS`] have the names of Redis's COMMAND.
@@ -225,6 +230,7 @@ impl Command {
             subcommands: &[],
             level: 0,
             level_by: None,
+            bounded_if: None,
             deterministic_from: 0,
             event: name,
             more: Categories::empty(),
@@ -251,6 +257,26 @@ impl Command {
     #[must_use]
     pub fn level_for(&self, words: &[&[u8]]) -> u32 {
         self.level.max(self.level_by.map_or(0, |by| by(words)))
+    }
+
+    /// The same for a command whose calls are bounded: they take no steps, and reply with a number, a state or an
+    /// error. No limit can stop a short transaction of those, so it needs no undo log.
+    #[must_use]
+    pub const fn bounded(self) -> Command {
+        self.bounded_if(|_| true)
+    }
+
+    /// The same if that depends on the options.
+    #[must_use]
+    pub const fn bounded_if(mut self, holds: FindBounded) -> Command {
+        self.bounded_if = Some(holds);
+        self
+    }
+
+    /// Whether a call is [bounded](Command::bounded) at this level.
+    #[must_use]
+    pub fn is_bounded(&self, words: &[&[u8]], level: u32) -> bool {
+        level >= crate::level::CHAINS && self.bounded_if.is_some_and(|holds| holds(words))
     }
 
     /// The same for a read on whose reply replicas agree only from this level on.

@@ -12,6 +12,7 @@ mod chosen;
 mod conditional;
 mod describe;
 mod dump;
+mod edit;
 mod expiry;
 mod field_expiry;
 mod geo;
@@ -185,11 +186,16 @@ pub fn find(name: &[u8]) -> Option<&'static Command> {
 }
 
 fn find_entry(name: &[u8]) -> Option<&'static Entry> {
+    by_lower_case(name, |name| BY_NAME.get(name).copied())
+}
+
+/// Looks up a command's name in lower case.
+#[inline]
+pub fn by_lower_case<T>(name: &[u8], find: impl FnOnce(&[u8]) -> Option<T>) -> Option<T> {
     let mut lower = [0; NAME_BYTES];
     let lower = lower.get_mut(..name.len())?;
-    lower.copy_from_slice(name);
-    lower.make_ascii_lowercase();
-    BY_NAME.get(&*lower).copied()
+    (lower.iter_mut().zip(name)).for_each(|(lower, byte)| *lower = byte.to_ascii_lowercase());
+    find(lower)
 }
 
 /// Whether no command of the pipeline may change anything.
@@ -264,7 +270,7 @@ pub(crate) fn execute(
     if !pipeline.atomic {
         return run_all(Access::Write(space), pipeline, call, quota);
     }
-    let before = space.clone();
+    let before = space.savepoint();
     let result = run_all(Access::Write(space), pipeline, call, quota);
     if matches!(
         crate::pipeline::take(&result[1..]),
@@ -272,7 +278,7 @@ pub(crate) fn execute(
     ) {
         space.roll_back(before);
     } else {
-        before.discard();
+        space.commit(before);
     }
     result
 }
@@ -355,7 +361,8 @@ pub(crate) fn run(space: &mut Access<'_>, call: &mut Call<'_>, quota: Option<Quo
     {
         return Err(Failure::error(quota.refusal(false)));
     }
-    match (run, space) {
+    let before = (call.spent(), call.answers.len());
+    let done = match (run, space) {
         (Run::Read(run), space) => run(space.look(), call),
         (Run::Write(run), Access::Write(space)) => {
             let always = command.flags.contains(Flags::ALWAYS_NOTIFIES);
@@ -363,7 +370,14 @@ pub(crate) fn run(space: &mut Access<'_>, call: &mut Call<'_>, quota: Option<Quo
             run(space, call)
         }
         (Run::Write(_), Access::Read(_)) => unreachable!("a pipeline that writes is no read"),
-    }
+    };
+    debug_assert!(
+        !command.is_bounded(words, call.level())
+            || (call.spent() == before.0 && call.answers.len() <= before.1 + SMALL_ANSWER),
+        "{} isn't bounded",
+        command.name
+    );
+    done
 }
 
 /// Room for answers that are always accepted: numbers, states and errors.

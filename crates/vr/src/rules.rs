@@ -340,6 +340,16 @@ rules! {
     ArrivedRequestRepeated,
     /// After READONLY, the first read after a connection's write waits for a read index.
     LaggingReadSeesOwnWrite,
+    /// A unit of which some commands are left breaks its chain.
+    RemainderBreaksChain,
+    /// So does one that isn't executed.
+    RefusalBreaksChain,
+    /// So does one that its op doesn't reach.
+    EarlyEndBreaksChain,
+    /// A chain begins again only when none of its requests is in flight.
+    ChainBeginsEmpty,
+    /// A request shares an earlier one's read index only if it had arrived when that was requested.
+    IndexCoversFollower,
     /// Each start of a replica has salts of its own.
     SaltsOfThisStart,
     /// Each encrypted message takes the next nonce.

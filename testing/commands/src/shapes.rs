@@ -204,6 +204,7 @@ hsetex $h pxat:9999999999999|ex:100000000 fields 3 $m $v $m $v $m $v
 set $s a|b|$v ifeq:a|ifeq:$v? get? keepttl|pxat:9999999999999?
 set $s a nx|xx? ifeq a|b
 delifeq $s a|$v
+msetex 1:$s:$v|2:$s:$v:$s:$v nx|xx? keepttl|ex:$r|px:$r|exat:9999999999|pxat:9999999999999?
 ";
 
 /// The same for Redis 8. The digest is that of `a`.

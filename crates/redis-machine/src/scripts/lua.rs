@@ -34,8 +34,8 @@ use commands::{RUNNING, Running, with_running};
 use limits::{Deadline, INSTRUCTIONS, MEMORY, SHORT_MEMORY};
 use values::Protocol;
 
-/// Most interpreters that a thread keeps, and the most bytes of one that is kept.
-const INTERPRETERS: usize = 256;
+/// Most bytes of the interpreters that a thread keeps, and of one of them. A small script has some 40 KiB.
+const ALL_KEPT_BYTES: usize = 64 << 20;
 const KEPT_BYTES: usize = 1 << 20;
 
 /// Lua's error when it reaches its memory limit.
@@ -56,8 +56,9 @@ struct Interpreter {
     /// Runs the script, and returns success and the result or the error.
     run: Function,
     code: Code,
-    /// The number of its last run.
+    /// The number of its last run, and its memory after that.
     used: u64,
+    bytes: usize,
 }
 
 enum Code {
@@ -69,6 +70,8 @@ enum Code {
 #[derive(Default)]
 struct Interpreters {
     kept: HashMap<Vec<u8>, Interpreter>,
+    /// Their memory.
+    bytes: usize,
     runs: u64,
 }
 
@@ -129,15 +132,18 @@ impl Interpreters {
             Some(known) => known,
             None => Interpreter::new(script)?,
         };
+        self.bytes -= interpreter.bytes;
         let answer = interpreter.run(script);
         self.runs += 1;
-        interpreter.used = self.runs;
-        if interpreter.lua.used_memory() <= KEPT_BYTES && !Deadline::has_expired() {
-            if self.kept.len() == INTERPRETERS {
-                let oldest = self.kept.values().map(|it| it.used).min();
-                self.kept.retain(|_, it| Some(it.used) != oldest);
-            }
+        (interpreter.used, interpreter.bytes) = (self.runs, interpreter.lua.used_memory());
+        if interpreter.bytes <= KEPT_BYTES && !Deadline::has_expired() {
+            self.bytes += interpreter.bytes;
             self.kept.insert(key, interpreter);
+        }
+        while self.bytes > ALL_KEPT_BYTES {
+            let oldest = self.kept.values().map(|kept| kept.used).min();
+            let dropped = self.kept.extract_if(|_, kept| Some(kept.used) == oldest);
+            self.bytes -= dropped.map(|(_, kept)| kept.bytes).sum::<usize>();
         }
         answer
     }
@@ -183,6 +189,7 @@ impl Interpreter {
             run,
             code,
             used: 0,
+            bytes: 0,
         })
     }
 

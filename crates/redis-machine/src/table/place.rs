@@ -49,6 +49,7 @@ pub enum Here {
     Hello,
     Info,
     Latency,
+    Module,
     Monitor,
     Multi,
     Ping,

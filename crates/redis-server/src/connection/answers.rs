@@ -70,6 +70,7 @@ impl Connection {
     /// False: there is no room for them, and nothing was said.
     fn try_to_say(&mut self, answers: &[u8]) -> bool {
         if answers.len() <= AT_ONCE || !self.replies.are_wanted() {
+            self.output.reserve(answers.len().min(AT_ONCE) * 5 / 4);
             self.say_all(Answers::new(answers));
             return true;
         }

@@ -1,13 +1,13 @@
 //! COMMAND: what this server can do.
 
 use electrode_store::answer::Answer;
-use electrode_store::command::{Command, Flags, Group};
+use electrode_store::command::{Access, Command, Flags, Group, Keys};
 use electrode_store::commands::matches;
 
 use super::Connection;
 use electrode_redis_machine::acl::category as category_of;
-use electrode_redis_machine::table;
 use electrode_redis_machine::table::syntax::{self, Argument};
+use electrode_redis_machine::table::{self, AtPrimary, Place};
 
 impl Connection {
     pub(super) fn command(&mut self, sub: Option<&'static str>, words: &[&[u8]]) {
@@ -18,7 +18,8 @@ impl Connection {
                 Some(names) => self.say_texts(names.iter()),
                 None => self.say(&Answer::Error("ERR syntax error")),
             },
-            Some("getkeys") => self.keys_of(named),
+            Some("getkeys") => self.keys_of(named, false),
+            Some("getkeysandflags") => self.keys_of(named, true),
             Some("docs") => {
                 let commands: Vec<_> = if named.is_empty() {
                     table::all().collect()
@@ -48,7 +49,7 @@ impl Connection {
         }
     }
 
-    fn keys_of(&mut self, words: &[&[u8]]) {
+    fn keys_of(&mut self, words: &[&[u8]], with_flags: bool) {
         let error = match table::find(words[0]) {
             None => "ERR Invalid command specified",
             Some(command) if !command.accepts(words.len()) => {
@@ -60,7 +61,15 @@ impl Connection {
                 [] => "ERR The command has no key arguments",
                 keys => {
                     self.say(&Answer::Array(count(keys.iter())));
-                    return self.say_all(keys.iter().map(|key| Answer::Bulk(key)));
+                    for (at, key) in keys.iter().enumerate() {
+                        if with_flags {
+                            self.say_all([Answer::Array(2), Answer::Bulk(key)]);
+                            self.key_flags(command.access(words, at));
+                        } else {
+                            self.say(&Answer::Bulk(key));
+                        }
+                    }
+                    return;
                 }
             },
         };
@@ -68,16 +77,22 @@ impl Connection {
     }
 
     /// A command as COMMAND INFO has it: name, arity, flags, keys, categories, tips, key
-    /// specifications (there are none) and subcommands.
+    /// specifications and subcommands.
     fn info_of(&mut self, command: &Command, name: &str) {
         self.say_all([
             Answer::Array(10),
             Answer::Bulk(name.as_bytes()),
             Answer::Integer(command.arity.into()),
         ]);
-        let flags = (command.flags & Flags::OF_REDIS)
-            .iter_names()
-            .map(|(name, _)| name);
+        let mut flags = command.flags;
+        if let Some((
+            _,
+            Place::Primary(AtPrimary::Eval { only_reads, .. } | AtPrimary::Call { only_reads }),
+        )) = table::locate(name.as_bytes())
+        {
+            flags.set(Flags::READONLY, only_reads);
+        }
+        let flags = (flags & Flags::OF_REDIS).iter_names().map(|(name, _)| name);
         self.words_set(flags.map(|name| name.to_ascii_lowercase()).collect());
         let place = |place: usize| i64::try_from(place).unwrap_or(i64::MAX);
         let in_cluster = self.service.is_in_cluster.get();
@@ -105,12 +120,85 @@ impl Connection {
         );
         let tips = in_cluster.then(|| table::routing_tips(name));
         self.say_texts(tips.into_iter().flatten());
-        self.say_all([
-            Answer::Array(0),
-            Answer::Array(count(command.subcommands.iter())),
-        ]);
+        self.key_specifications(command);
+        self.say(&Answer::Array(count(command.subcommands.iter())));
         for sub in command.subcommands {
             self.info_of(sub, &format!("{name}|{}", sub.name));
+        }
+    }
+
+    /// What a command does with a key, in the words of Redis's key specifications.
+    fn key_flags(&mut self, access: Access) {
+        let flags: &[&str] = match access {
+            Access::Nothing => &["RO"],
+            Access::Read => &["RO", "access"],
+            Access::Write => &["RW", "update"],
+            Access::Both => &["RW", "access", "update"],
+        };
+        self.words_set(flags.iter().map(|flag| (*flag).to_owned()).collect());
+    }
+
+    /// One for the keys at fixed places, or two if the first is used in another way. Keys whose places depend on the
+    /// words are `unknown`, so clients ask COMMAND GETKEYS.
+    fn key_specifications(&mut self, command: &Command) {
+        let Keys {
+            first, last, step, ..
+        } = command.keys;
+        let [first, step] = [first, step].map(|number| i64::try_from(number).unwrap_or(i64::MAX));
+        let last = if last < 0 {
+            i64::from(last)
+        } else {
+            i64::from(last) - first
+        };
+        let [of_first, of_others] = [0, 1].map(|key| command.most_access(key));
+        let mut all = match (first, last) {
+            (0, _) => vec![],
+            _ if last == 0 || of_first == of_others => vec![(of_first, Some((first, last)))],
+            _ => {
+                let rest = (first + step, if last < 0 { last } else { last - step });
+                vec![(of_first, Some((first, 0))), (of_others, Some(rest))]
+            }
+        };
+        if command.flags.contains(Flags::MOVABLEKEYS) {
+            all.push((
+                if first == 0 {
+                    of_first.and(of_others)
+                } else {
+                    of_others
+                },
+                None,
+            ));
+        }
+        let text = |text: &'static str| Answer::Bulk(text.as_bytes());
+        self.say(&Answer::Set(count(all.iter())));
+        for (access, places) in all {
+            self.say_all([Answer::Map(3), text("flags")]);
+            self.key_flags(access);
+            let steps = match places {
+                Some((index, last)) => [
+                    ("index", vec![("index", index)]),
+                    (
+                        "range",
+                        vec![("lastkey", last), ("keystep", step), ("limit", 0)],
+                    ),
+                ],
+                None => [("unknown", vec![]), ("unknown", vec![])],
+            };
+            for (name, (kind, fields)) in ["begin_search", "find_keys"].into_iter().zip(steps) {
+                self.say_all([
+                    text(name),
+                    Answer::Map(2),
+                    text("type"),
+                    text(kind),
+                    text("spec"),
+                ]);
+                self.say(&Answer::Map(count(fields.iter())));
+                self.say_all(
+                    fields
+                        .into_iter()
+                        .flat_map(|(name, number)| [text(name), Answer::Integer(number)]),
+                );
+            }
         }
     }
 

@@ -1,5 +1,4 @@
-//! How many commands of a pipeline make one request. A connection has one request under way, so that is
-//! all that it carries in a round trip.
+//! How many commands of a pipeline make one request.
 
 use super::{BATCH_BYTES, Connection};
 use crate::room::Lease;

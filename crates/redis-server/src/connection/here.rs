@@ -81,8 +81,17 @@ impl Connection {
 
     /// Answers one of the front's own commands.
     pub(super) fn run(&mut self, command: &'static Command, words: &[&[u8]]) {
+        self.run_as(command, |connection| connection.answer_here(command, words));
+    }
+
+    /// The same by this function.
+    pub(super) fn run_as(
+        &mut self,
+        command: &'static Command,
+        answer: impl FnOnce(&mut Connection),
+    ) {
         let errors = self.service.statistics.borrow().errors;
-        self.answer_here(command, words);
+        answer(self);
         let mut statistics = self.service.statistics.borrow_mut();
         if statistics.errors > errors {
             statistics.of(command.name).failed += 1;
@@ -112,7 +121,8 @@ impl Connection {
             }
             // The latency monitor is off, as by default in Redis.
             Here::Latency if sub == Some("reset") => self.say_count(0),
-            Here::Latency => self.say_array(0),
+            Here::Latency if sub == Some("histogram") => self.say(&Answer::Map(0)),
+            Here::Latency | Here::Module => self.say_array(0),
             Here::Monitor => {
                 self.monitor();
                 self.say(&Answer::Status("OK"));

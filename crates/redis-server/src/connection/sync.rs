@@ -98,7 +98,8 @@ impl Connection {
             return self.say(&Answer::Error(NO_REPLICAS));
         }
         let request = &mut self.request;
-        (request.is_barrier, request.is_logged, request.needs_level) = (true, true, true);
+        (request.is_barrier, request.is_logged) = (true, true);
+        request.need_level(electrode_store::level::BATCHES);
         self.ask(Purpose::Snapshot);
     }
 

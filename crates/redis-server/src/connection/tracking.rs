@@ -41,6 +41,10 @@ pub(super) struct Caching {
 }
 
 impl Caching {
+    pub(super) fn is_off(&self) -> bool {
+        self.mode.is_none()
+    }
+
     pub(super) fn end_command(&mut self) {
         (self.is_flipped, self.is_unsure) = (false, false);
     }

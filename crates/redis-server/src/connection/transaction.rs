@@ -8,6 +8,7 @@ use std::sync::Arc;
 use electrode_store::answer::{Answer, Answers};
 use electrode_store::batch::Marks;
 use electrode_store::command::Command;
+use electrode_store::level;
 
 use super::acl::allows;
 use super::change::Change;
@@ -55,12 +56,25 @@ pub(super) enum Queued {
     Refused(String),
 }
 
+impl Queued {
+    /// Whether it leaves the connection as it is.
+    pub(super) fn is_plain(&self) -> bool {
+        matches!(self, Queued::Group | Queued::Publish(..))
+    }
+}
+
 /// The watched keys, by database, and their versions.
 #[derive(Debug, Default)]
 pub(super) struct Watched {
     versions: BTreeMap<(u8, Vec<u8>), i64>,
     bytes: usize,
     lease: Option<Lease>,
+}
+
+impl Watched {
+    pub(super) fn is_empty(&self) -> bool {
+        self.versions.is_empty()
+    }
 }
 
 /// Accounts for more bytes of a connection. Few need no room.
@@ -136,7 +150,8 @@ impl Transaction {
             Place::Here(Here::Select) => {
                 self.request.commands.push(&[b"select", words[1]]);
                 // A local read checks expiry in one database only.
-                (self.request.needs_level, self.request.is_logged) = (true, true);
+                self.request.need_level(level::BATCHES);
+                self.request.is_logged = true;
                 Queued::Select(Call::new(words))
             }
             Place::Here(_) => Queued::Here(command, Call::new(words)),
@@ -218,7 +233,9 @@ impl Connection {
         for ((db, key), version) in &watched.versions {
             request.watched.push(&[&[*db], key, &version.to_le_bytes()]);
             request.is_logged = true;
-            request.needs_level |= *db != 0;
+            if *db != 0 {
+                request.need_level(level::BATCHES);
+            }
             if *version < 0 {
                 // The primary knows whether the key was there in between.
                 request.marks |= Marks::AT_PRIMARY;

@@ -8,6 +8,8 @@ use electrode_vr::Time;
 
 use super::{Front, MS};
 use crate::protocol::parser::number;
+use crate::request::Request;
+use crate::service::Service;
 use electrode_redis_machine::table;
 
 /// Reads are reported after this time, in nanoseconds, or when there are so many.
@@ -40,18 +42,14 @@ pub(super) struct Evictor {
     is_behind: bool,
 }
 
-impl Front {
-    /// Counts a connection's new request as a use of its keys.
-    pub(super) fn note_uses(&mut self, id: u64) {
-        let (Some(evictor), Some(slot)) = (&mut self.evictor, self.slots.get(&id)) else {
-            return;
-        };
-        let mut store = self.service.machine.store_mut();
+impl Evictor {
+    /// Counts a request as a use of its keys. `no_touch`: its client has sent CLIENT NO-TOUCH.
+    pub(super) fn note_uses(&mut self, service: &Service, request: &Request, no_touch: bool) {
+        let mut store = service.machine.store_mut();
         let is_lfu = store.policy().is_lfu();
         if !store.policy().is_lru() && !is_lfu {
             return;
         }
-        let request = &slot.connection.request;
         let (mut list, mut words, mut db) = (request.commands.list(), Vec::new(), request.db);
         while list.next_into(&mut words) {
             if let [b"select", selected] = words[..] {
@@ -60,17 +58,34 @@ impl Front {
             } else if let Some(command) = table::find(words[0])
                 && let may_create = (is_lfu && command.flags.contains(Flags::DENYOOM))
                 && (may_create || !command.flags.contains(Flags::NO_USE))
-                && (!slot.connection.no_touch || command.flags.contains(Flags::ALWAYS_USES))
+                && (!no_touch || command.flags.contains(Flags::ALWAYS_USES))
             {
                 let keys = command.keys(&words).into_iter().take(REPORTED_AT_ONCE);
                 let uses = keys.filter_map(|key| match may_create {
                     true => store.note_write(db, key),
                     false => store.note_use(db, key),
                 });
-                evictor.uses.extend(uses);
+                self.uses.extend(uses);
             }
         }
-        evictor.uses.truncate(UNREPORTED);
+        self.uses.truncate(UNREPORTED);
+    }
+}
+
+impl Front {
+    /// The same for a connection's new request.
+    pub(super) fn note_uses(&mut self, id: u64) {
+        if let (Some(evictor), Some(slot)) = (&mut self.evictor, self.slots.get(&id)) {
+            evictor.note_uses(
+                &self.service,
+                &slot.connection.request,
+                slot.connection.no_touch,
+            );
+        }
+    }
+
+    pub(super) fn is_eviction_behind(&self) -> bool {
+        self.evictor.as_ref().is_some_and(|it| it.is_behind)
     }
 
     /// Sends the ops that are due. They go before the writes, which may cause evictions.
@@ -128,7 +143,7 @@ impl Front {
 
     /// Whether this connection's request has to let eviction catch up first.
     pub(super) fn waits_for_eviction(&self, id: u64) -> bool {
-        self.evictor.as_ref().is_some_and(|it| it.is_behind) && {
+        self.is_eviction_behind() && {
             let request = &self.slots[&id].connection.request;
             // A change of the settings may be what ends the eviction.
             request.writes

@@ -108,6 +108,16 @@ impl Front {
                 (Sent::Notice, None) => self.service.hub.borrow_mut().announce_all(),
                 (Sent::Barrier(id), _) | (Sent::Request { id, .. }, None) => self.enqueue(id),
                 (Sent::Request { id, .. }, Some(outcome)) => self.on_unit(id, outcome),
+                (Sent::Follower { id, ticket, .. }, outcome) => {
+                    let outcome = outcome.and_then(|outcome| match outcome {
+                        batch::Outcome::Executed { commands, answers } => {
+                            Some(Outcome::Executed { commands, answers })
+                        }
+                        batch::Outcome::Aborted => Some(Outcome::Aborted),
+                        _ => None,
+                    });
+                    self.end_follower(id, ticket, outcome);
+                }
             }
             *unit = Sent::Ended;
         }
@@ -128,6 +138,7 @@ impl Front {
             }
             batch::Outcome::Aborted => self.end(id, Outcome::Aborted),
             batch::Outcome::Refused(error) => self.end(id, Outcome::Refused(error)),
+            batch::Outcome::Skipped => self.enqueue(id),
             batch::Outcome::Long | batch::Outcome::Overdue => {
                 if let Some(slot) = self.slots.get_mut(&id) {
                     slot.connection.request.on_long();
@@ -173,6 +184,18 @@ impl Front {
                             unknown: unknown && writes,
                             problem,
                         },
+                    );
+                }
+                Sent::Follower { id, ticket, writes } => {
+                    let (sent, unknown) = (0, unknown && writes);
+                    self.end_follower(
+                        id,
+                        ticket,
+                        Some(Outcome::Failed {
+                            sent,
+                            unknown,
+                            problem,
+                        }),
                     );
                 }
                 Sent::Ended => {}

@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 use electrode_client::RequestError;
 use electrode_driver::Local;
 use electrode_store::batch::{self, Header, Kind, Marks, ReadIndex};
+use electrode_store::pipeline::MAX_COMMANDS;
 use electrode_vr::Time;
 use electrode_vr::rules::{Rule, kept};
 
@@ -23,6 +24,9 @@ const LAG: u64 = 100 * MS;
 
 /// Most long reads that run at a time.
 const JOBS: usize = 2;
+
+/// The keys of requests with fewer commands are loaded into the processor's cache together.
+const FEW: usize = 4;
 
 /// The reads of all connections, by their connections' numbers.
 #[derive(Debug, Default)]
@@ -147,6 +151,9 @@ impl Front {
         let is_due =
             |(index, until, _): &mut (ReadIndex, Time, _)| is_reached(index) || *until <= now;
         while let Some((index, _, ids)) = self.reads.indexed.pop_front_if(is_due) {
+            let requests = ids.iter().filter_map(|id| self.slots.get(id));
+            let units = requests.map(|slot| slot.connection.request.unit(&[]));
+            (self.service.machine.store()).prefetch(units.filter(|unit| unit.commands.len() < FEW));
             for id in ids {
                 match self.slots.get_mut(&id) {
                     Some(slot) if is_reached(&index) => {
@@ -177,17 +184,21 @@ impl Front {
 
     /// Answers the connection's next reads, if they have their index and the client takes answers.
     pub(super) fn read_if_indexed(&mut self, id: u64) {
-        let Some(slot) = self
-            .slots
-            .get_mut(&id)
-            .filter(|slot| !slot.is_asking && slot.connection.takes_answers())
-        else {
-            return;
-        };
+        // Short followers share a write to the socket.
+        let mut commands = 0;
+        while commands < MAX_COMMANDS
+            && let Some(count) = self.read_next(id)
+        {
+            commands += count.max(1);
+        }
+    }
+
+    /// The same for one request. Returns its number of commands.
+    fn read_next(&mut self, id: u64) -> Option<usize> {
+        let slot = self.slots.get_mut(&id);
+        let slot = slot.filter(|slot| !slot.is_asking && slot.connection.takes_answers())?;
         let request = &slot.connection.request;
-        let Some(index) = request.index else {
-            return;
-        };
+        let (index, count) = (request.index?, request.unanswered());
         let mut buffer = std::mem::take(&mut self.reads.buffer);
         let store = self.service.machine.store();
         slot.connection.recency.changes = store.changes();
@@ -197,8 +208,16 @@ impl Front {
             &mut buffer,
         );
         drop(store);
+        let is_whole = matches!(outcome, batch::Outcome::Executed { commands, .. } if commands as usize == count);
         self.on_read(id, outcome);
         self.reads.buffer = buffer;
+        if is_whole
+            && self.evictor.is_some()
+            && self.slots.get(&id)?.connection.request.index.is_some()
+        {
+            self.note_uses(id);
+        }
+        is_whole.then_some(count)
     }
 
     fn on_read(&mut self, id: u64, outcome: batch::Outcome<'_>) {
@@ -208,7 +227,9 @@ impl Front {
             }
             batch::Outcome::Refused(error) => self.end(id, Outcome::Refused(error)),
             // The time of an op decides whether a key has expired.
-            batch::Outcome::Overdue | batch::Outcome::Aborted => self.read_through_log(id),
+            batch::Outcome::Overdue | batch::Outcome::Aborted | batch::Outcome::Skipped => {
+                self.read_through_log(id)
+            }
             batch::Outcome::Long => {
                 self.slots
                     .get_mut(&id)

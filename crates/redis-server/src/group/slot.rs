@@ -5,6 +5,7 @@ use std::io::{self, ErrorKind};
 
 use electrode_vr::Time;
 
+use super::chains::Membership;
 use super::{MS, Transport};
 use crate::connection::{Connection, FULL, Step};
 use crate::room::Lease;
@@ -34,6 +35,7 @@ pub(super) struct Slot {
     pub(super) is_ready: bool,
     /// Whether the front has taken its request.
     pub(super) is_asking: bool,
+    pub(super) membership: Membership,
     /// When it has to take a step at the latest.
     pub(super) timer: Option<Time>,
     socket: Socket,
@@ -65,6 +67,7 @@ impl Slot {
             connection,
             is_ready: false,
             is_asking: false,
+            membership: Membership::default(),
             timer: None,
             socket: Socket::default(),
             backlog: VecDeque::new(),
@@ -133,8 +136,16 @@ impl Slot {
             let is_fed = self.feed(service, sockets, buffer).unwrap_or(false);
             step = (self.connection).advance(is_fed && self.has_input() && reads < READS);
         }
+        for _ in 0..READS {
+            let reads = self.connection.reads_ahead() && self.has_input();
+            if !reads || !self.feed(service, sockets, buffer).unwrap_or(false) {
+                break;
+            }
+            step = self.connection.advance(false);
+        }
         // The answers to MULTI and the queued commands leave together with that to EXEC.
-        let waits = step == Step::Ask
+        let waits = !std::mem::take(&mut self.connection.has_new_replies)
+            && step == Step::Ask
             && self.connection.request.atomic
             && self.connection.output.len() < FULL;
         let is_sent = waits || self.write(service, sockets)?;

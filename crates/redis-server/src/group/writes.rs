@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use electrode_store::batch::{self, Header, Kind, Marks, Unit};
+use electrode_store::batch::{self, Chain, Header, Kind, Marks, Unit};
 use electrode_store::command::{Flags, Group};
 use electrode_store::commands::find;
 use electrode_store::level;
@@ -19,8 +19,11 @@ use crate::request::{Outcome, Request};
 /// slices.
 pub(crate) const GATHERED_BYTES: usize = 10_000;
 
-/// The same at the primary for requests with long values: such an op travels on a stream.
+/// The same at the primary, for long values and for pipelines: such an op travels on a stream.
 const BULK_BYTES: usize = 256 << 10;
+
+/// Requests are put together up to so many commands. The store ends an op after about twice as many.
+const OP_COMMANDS: usize = 2048;
 
 /// Such ops get shorter while one has been under way for so long, in nanoseconds. On a slow link a full
 /// window would take so long that the primary resigns.
@@ -89,6 +92,8 @@ pub(super) enum Sent {
         commands: usize,
         writes: bool,
     },
+    /// A request that follows another one of its connection.
+    Follower { id: u64, ticket: u64, writes: bool },
     /// A connection's barrier.
     Barrier(u64),
     /// One that has ended.
@@ -102,10 +107,29 @@ impl Flight {
 }
 
 /// An op while units are added.
-struct Op {
+pub(super) struct Op {
     header: Header,
     bytes: Vec<u8>,
     units: Vec<Sent>,
+    /// The number of its commands, and the bytes up to which it takes requests.
+    commands: usize,
+    most: usize,
+}
+
+impl Op {
+    /// Whether a request fits. The first always does.
+    pub(super) fn takes(&self, request: &Request) -> bool {
+        let commands = request.commands.list();
+        self.units.is_empty()
+            || (self.bytes.len() + commands.bytes() <= self.most
+                && self.commands + commands.len() <= OP_COMMANDS)
+    }
+
+    pub(super) fn push(&mut self, unit: &Unit<'_>, sent: Sent) {
+        unit.write(&mut self.bytes);
+        self.commands += unit.commands.len();
+        self.units.push(sent);
+    }
 }
 
 impl Front {
@@ -116,6 +140,7 @@ impl Front {
             return;
         };
         slot.is_asking = true;
+        slot.connection.chain.on_asked();
         let request = &mut slot.connection.request;
         if let Some(command) = request.for_cluster.take() {
             return self.send_cluster_command(id, &command.0, command.1);
@@ -128,22 +153,26 @@ impl Front {
             request.marks |= Marks::AT_PRIMARY;
         }
         let bytes = request.commands.list().bytes() + request.watched.list().bytes();
-        let needs_level = request.needs_level || bytes > MAX_PIPELINE_BYTES - 256;
+        if bytes > MAX_PIPELINE_BYTES - 256 {
+            request.need_level(level::BATCHES);
+        }
+        if request.marks.contains(Marks::ADMIN) {
+            request.need_level(level::SETTINGS);
+        }
         let is_normal = standing.view.is_some();
         // A replica that isn't normal may not know the group's level yet.
         let waits =
             !is_normal && (request.is_barrier || (request.atomic && !standing.has_batches()));
-        let needs_level_3 = request.needs_level_3 || request.marks.contains(Marks::ADMIN);
-        if waits
-            || (needs_level && !standing.has_batches())
-            || (needs_level_3 && standing.level < level::SETTINGS)
-        {
-            let problem = match is_normal {
-                true if needs_level_3 => {
+        if waits || request.level > standing.level.max(level::STREAMS) {
+            let problem = match (is_normal, request.level) {
+                (false, _) => "this replica isn't ready: ask another",
+                (_, level::CHAINS..) => {
+                    "the command needs every replica to run 0.4.0 or later: finish the upgrade"
+                }
+                (_, level::SETTINGS) => {
                     "the command needs every replica to run 0.3.0 or later: finish the upgrade"
                 }
-                true => "the command needs every replica to run 0.2.0 or later: finish the upgrade",
-                false => "this replica isn't ready: ask another",
+                _ => "the command needs every replica to run 0.2.0 or later: finish the upgrade",
             };
             return match is_late {
                 true => self.end(id, Outcome::unsent(problem)),
@@ -198,9 +227,10 @@ impl Front {
         }
         for lane in Lane::ALL {
             let has_work = |front: &Front| {
-                let has_notice =
-                    lane == Lane::Plain && !front.service.hub.borrow().peers.outbox.is_empty();
-                has_notice || !front.lanes[lane as usize].is_empty()
+                let has_more = || {
+                    front.chains.has_due() || !front.service.hub.borrow().peers.outbox.is_empty()
+                };
+                !front.lanes[lane as usize].is_empty() || (lane == Lane::Plain && has_more())
             };
             while has_work(self) && self.under_way(lane) < lane.window(self.standing.has_batches())
             {
@@ -260,6 +290,8 @@ impl Front {
             header: Header { kind, marks, seed },
             bytes,
             units: Vec::new(),
+            commands: 0,
+            most: GATHERED_BYTES,
         }
     }
 
@@ -279,30 +311,42 @@ impl Front {
                 op.header.marks |= Marks::URGENT;
             }
         }
-        let mut most = GATHERED_BYTES;
+        let is_bulk = lane == Lane::Plain && self.standing.leads;
         while let Some(id) = self.next_of(lane) {
-            let commands = self.slots[&id].connection.request.commands.list();
-            let bytes = commands.bytes();
-            if lane == Lane::Plain && self.standing.leads && bytes > LONG_COMMAND * commands.len() {
-                most = self.service.bulk_bytes.get();
+            let request = &self.slots[&id].connection.request;
+            let (bytes, count) = (
+                request.commands.list().bytes(),
+                request.commands.list().len(),
+            );
+            if is_bulk && (bytes > LONG_COMMAND || count > 1 || request.atomic) {
+                op.most = self.service.bulk_bytes.get();
                 if op.units.is_empty() {
                     let queued = self.lanes[lane as usize].len();
-                    op.bytes.reserve(most.min((1 + queued) * (bytes + 16)));
+                    op.bytes.reserve(op.most.min((1 + queued) * (bytes + 16)));
                 }
             }
-            if !op.units.is_empty() && op.bytes.len() + bytes > most {
+            if !op.takes(request) {
                 self.lanes[lane as usize].push_front(id);
                 break;
             }
-            self.add(&mut op, id);
+            let chain = (lane == Lane::Plain)
+                .then(|| self.begin_chain(id))
+                .flatten();
+            self.add(&mut op, id, chain);
             match lane {
                 Lane::Plain => self.add_waiters(&mut op, id),
                 Lane::AtPrimary => {}
                 Lane::Alone => break,
             }
-            if op.bytes.len() > most {
+            if (chain.is_some() && !self.add_followers(&mut op, id)) || op.bytes.len() > op.most {
                 break;
             }
+        }
+        if lane == Lane::Plain && self.chains.has_due() {
+            if is_bulk {
+                op.most = self.service.bulk_bytes.get();
+            }
+            self.add_due_followers(&mut op);
         }
         if lane == Lane::Plain && op.bytes.len() > GATHERED_BYTES / 2 {
             self.adapt_bulk();
@@ -340,7 +384,7 @@ impl Front {
         .encode()
     }
 
-    fn add(&self, op: &mut Op, id: u64) {
+    fn add(&self, op: &mut Op, id: u64, chain: Option<Chain>) {
         let request = &self.slots[&id].connection.request;
         let mut items = request.notice.clone();
         if request.is_barrier {
@@ -354,7 +398,6 @@ impl Front {
         } else {
             self.notice(items)
         };
-        request.unit(&notice).write(&mut op.bytes);
         op.header.marks |= request.marks;
         if request.marks.contains(Marks::ADMIN) {
             op.header.marks |= Marks::URGENT;
@@ -362,7 +405,11 @@ impl Front {
         if !notice.is_empty() || (request.marks.contains(Marks::LONG) && !self.standing.leads) {
             op.header.marks |= Marks::URGENT;
         }
-        op.units.push(
+        op.push(
+            &Unit {
+                chain,
+                ..request.unit(&notice)
+            },
             match request.is_barrier && kept(Rule::SubscribedInLogOrder) {
                 true => Sent::Barrier(id),
                 false => Sent::Request {
@@ -401,7 +448,7 @@ impl Front {
                 && slot.connection.try_blocked()
             {
                 slot.is_asking = true;
-                self.add(op, id);
+                self.add(op, id, None);
             }
         }
     }
@@ -409,13 +456,11 @@ impl Front {
     fn send_op(&mut self, lane: Lane, mut op: Op) {
         op.bytes[..Header::BYTES].copy_from_slice(&op.header.encode());
         let more = if lane == Lane::Alone { LONG_TIMEOUT } else { 0 };
-        self.launch(
-            op.header.seed,
-            (lane, false),
-            op.units,
-            batch::parts(op.bytes),
-            more,
-        );
+        let parts = batch::parts(op.bytes);
+        if parts.len() > 1 {
+            self.close_chains(&op.units);
+        }
+        self.launch(op.header.seed, (lane, false), op.units, parts, more);
     }
 
     /// Sends an op whose result no client waits for.

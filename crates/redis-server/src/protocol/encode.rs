@@ -100,6 +100,8 @@ fn head(kind: u8, number: impl Into<i64>, out: &mut Vec<u8>) {
 }
 
 fn bulk(bytes: &[u8], out: &mut Vec<u8>) {
+    // Otherwise the line's end may copy a long string again.
+    out.reserve(bytes.len() + 25);
     head(b'$', length(bytes.len()), out);
     out.extend(bytes);
     out.extend(b"\r\n");

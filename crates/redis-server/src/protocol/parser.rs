@@ -161,6 +161,11 @@ impl Parser {
         self.input.len()
     }
 
+    /// The bytes behind the command that [`Parser::advance`] found last.
+    pub(crate) fn unparsed(&self) -> usize {
+        self.input.len() - self.at
+    }
+
     /// The arguments of the command that [`Parser::advance`] found last, its name first.
     pub fn arguments(&self) -> impl ExactSizeIterator<Item = &[u8]> + Clone {
         let input = &self.input;

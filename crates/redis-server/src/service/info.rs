@@ -146,17 +146,32 @@ impl Service {
             "maxmemory_policy": self.machine.store().policy(),
         };
         let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-        for (line, name) in [
-            ("VmRSS:", "used_memory_rss"),
-            ("VmHWM:", "used_memory_peak"),
+        let bytes_of = |line: &str| {
+            let value = status.lines().find_map(|it| it.strip_prefix(line))?;
+            Some(value.split_whitespace().next()?.parse::<u64>().ok()? << 10)
+        };
+        // A unit may hide /proc/meminfo.
+        let system = rustix::system::sysinfo();
+        #[allow(
+            clippy::useless_conversion,
+            reason = "it has 32 bits on some platforms"
+        )]
+        let total = u64::from(system.totalram) * u64::from(system.mem_unit);
+        let resident = bytes_of("VmRSS:");
+        for (name, bytes) in [
+            ("used_memory_rss", resident),
+            ("used_memory_peak", bytes_of("VmHWM:")),
+            ("total_system_memory", Some(total)),
         ] {
-            let value = status.lines().find_map(|it| it.strip_prefix(line));
-            let kib = value.and_then(|it| it.split_whitespace().next()?.parse::<u64>().ok());
-            if let Some(kib) = kib {
-                fields.push((name.into(), (kib << 10).to_string()));
-                fields.push((format!("{name}_human"), human(kib << 10)));
+            if let Some(bytes) = bytes {
+                fields.push((name.into(), bytes.to_string()));
+                fields.push((format!("{name}_human"), human(bytes)));
             }
         }
+        // Redis divides by what it has allocated, and an empty one has about a mebibyte.
+        let allocated = self.machine.store().footprint() + (1 << 20);
+        let ratio = resident.map(|resident| format!("{:.2}", resident as f64 / allocated as f64));
+        fields.extend(ratio.map(|ratio| ("mem_fragmentation_ratio".into(), ratio)));
         fields
     }
 
@@ -175,6 +190,7 @@ impl Service {
             "total_connections_received": statistics.connections,
             "rejected_connections": statistics.refused,
             "total_commands_processed": statistics.calls().iter().map(|it| it.count).sum::<u64>(),
+            "instantaneous_ops_per_sec": statistics.rate.per_second(self.now.get()),
             "total_net_input_bytes": statistics.bytes_in,
             "total_net_output_bytes": statistics.bytes_out,
             "keyspace_hits": statistics.hits,

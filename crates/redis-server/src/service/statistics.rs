@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, HashMap, VecDeque};
 
 use electrode_store::command::Command;
+use electrode_vr::Time;
 use foldhash::fast::FixedState;
 
 use crate::clients::Client;
@@ -31,12 +32,44 @@ pub(crate) struct Statistics {
     pub(crate) error_codes: BTreeMap<String, u64>,
     /// By the address of each command's name, which is cheaper to hash than the name.
     commands: HashMap<usize, Calls, FixedState>,
+    pub(crate) rate: Rate,
     /// The latest first.
     pub(crate) slow: VecDeque<Slow>,
     next_slow: i64,
     /// Microseconds from which a request is slow; negative: none is.
     pub(crate) slow_after: i64,
     pub(crate) slow_kept: usize,
+}
+
+/// The commands of the last second or so: for each of the last periods its number, and its commands.
+#[derive(Debug, Default)]
+pub(crate) struct Rate([(u64, u64); Rate::PERIODS as usize]);
+
+impl Rate {
+    /// A period has 2^27 ns, which is 134 ms.
+    const PERIOD_BITS: u32 = 27;
+    const PERIODS: u64 = 8;
+
+    #[inline]
+    fn count(&mut self, now: Time) {
+        let period = now.0 >> Rate::PERIOD_BITS;
+        let known = &mut self.0[(period % Rate::PERIODS) as usize];
+        *known = (period, if known.0 == period { known.1 + 1 } else { 1 });
+    }
+
+    /// Over the periods that have ended.
+    pub(crate) fn per_second(&self, now: Time) -> u64 {
+        let is_recent = |period: u64| {
+            (1..Rate::PERIODS).contains(&(now.0 >> Rate::PERIOD_BITS).wrapping_sub(period))
+        };
+        let commands: u64 = self
+            .0
+            .iter()
+            .filter(|known| is_recent(known.0))
+            .map(|known| known.1)
+            .sum();
+        commands * 1_000_000_000 / ((Rate::PERIODS - 1) << Rate::PERIOD_BITS)
+    }
 }
 
 /// The calls of one command.
@@ -75,6 +108,7 @@ impl Default for Statistics {
             errors: 0,
             error_codes: BTreeMap::new(),
             commands: HashMap::default(),
+            rate: Rate::default(),
             slow: VecDeque::new(),
             next_slow: 0,
             slow_after: 10_000,
@@ -107,7 +141,8 @@ impl Statistics {
         })
     }
 
-    pub(crate) fn count(&mut self, command: &Command) {
+    pub(crate) fn count(&mut self, command: &Command, now: Time) {
+        self.rate.count(now);
         self.of(command.name).count += 1;
     }
 
@@ -161,5 +196,19 @@ impl Statistics {
         let mut calls: Vec<_> = self.commands.values().copied().collect();
         calls.sort_by_key(|calls| calls.name);
         calls
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_rate_follows_the_last_second() {
+        let (mut rate, ms) = (Rate::default(), |ms: u64| Time(ms * 1_000_000));
+        (0..5000).for_each(|at| (0..3).for_each(|_| rate.count(ms(at))));
+        assert!(rate.per_second(ms(5000)).abs_diff(3000) < 10);
+        assert!((1000..2000).contains(&rate.per_second(ms(5500))));
+        assert_eq!(rate.per_second(ms(6100)), 0);
     }
 }

@@ -20,7 +20,8 @@ const CALLS: &str = "set K v get, bitfield K get u1 0, bitfield K set u1 0 1, bi
     bzmpop 0 2 K K min, sintercard 2 K K, zintercard 2 K K, zdiff 2 K K, zinter 2 K K, zunion 2 K K, \
     zdiffstore K 2 K K, zinterstore K 2 K K, zunionstore K 2 K K, xread streams K 0, \
     xreadgroup group g c streams K >, xreadgroup group streams c streams K K > >, xinfo stream K, \
-    command getkeys get a, xinfo groups K, xgroup create K g 0, xgroup destroy K g, object encoding K, memory usage K, mset K v K v, \
+    command getkeys get a, command getkeysandflags get a, \
+    xinfo groups K, xgroup create K g 0, xgroup destroy K g, object encoding K, memory usage K, mset K v K v, \
     sort K, sort K limit 0 1 store K, sort_ro K alpha, georadius K 0 0 1 m, georadius K 0 0 1 m store K, \
     georadiusbymember K a 1 m storedist K, pfmerge K K, pfcount K K, \
     msetnx K v K v, select 0, select 1, publish news:a m, publish abc m, subscribe news:a abc, \
@@ -81,8 +82,16 @@ fn calls() -> Vec<String> {
     for (name, command) in declared() {
         // Redis 7.0 checks no key of a PFMERGE that has only one.
         let is_listed = command.flags.contains(Flags::MOVABLEKEYS)
-            || ["getkeys", "memory", "object", "pfmerge", "xgroup", "xinfo"]
-                .contains(&command.name);
+            || [
+                "getkeys",
+                "getkeysandflags",
+                "memory",
+                "object",
+                "pfmerge",
+                "xgroup",
+                "xinfo",
+            ]
+            .contains(&command.name);
         if !is_listed && command.subcommands.is_empty() && !command.flags.contains(Flags::NO_AUTH) {
             let arguments = command.arity.unsigned_abs() as usize - name.split('|').count();
             calls.push(name.replace('|', " ") + &" K".repeat(arguments));

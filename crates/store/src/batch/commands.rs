@@ -22,6 +22,11 @@ impl Commands {
         self.count += 1;
     }
 
+    /// Makes room for so many more bytes.
+    pub fn reserve(&mut self, bytes: usize) {
+        self.bytes.reserve(bytes);
+    }
+
     /// Drops the first commands.
     pub fn skip(&mut self, count: usize) {
         if count >= self.count {

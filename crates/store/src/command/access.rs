@@ -76,6 +76,15 @@ impl Command {
         self
     }
 
+    /// The most that any call needs for its key number `key`.
+    #[must_use]
+    pub fn most_access(&self, key: usize) -> Access {
+        match self.needs {
+            Some(Needs::ByWords(_)) => Access::Both,
+            _ => self.access(&[], key),
+        }
+    }
+
     /// What a call needs for its key number `key`, from 0.
     #[must_use]
     pub fn access(&self, words: &[&[u8]], key: usize) -> Access {

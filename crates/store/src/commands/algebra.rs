@@ -69,6 +69,7 @@ fn combine<'s>(
 
 fn answer(space: &Keyspace, call: &mut Call<'_>, how: Combination) -> Done {
     let found = combine(space, call, &call.words[1..], how)?;
+    let found = super::sets::as_numbers(call, found.len(), found.iter().copied()).unwrap_or(found);
     call.items(Answer::Set, found.len())?;
     found.into_iter().try_for_each(|name| call.bulk(name))
 }

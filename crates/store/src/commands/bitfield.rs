@@ -1,10 +1,12 @@
 //! BITFIELD: numbers of up to 64 bits anywhere in a string.
 
-use super::strings::replace;
+use std::collections::BTreeMap;
+
+use super::edit;
 use super::{Call, Done, Failure};
 use crate::answer::Answer;
 use crate::data::keyspace::Keyspace;
-use crate::data::value::Bytes;
+use crate::data::value::Text;
 use crate::level;
 
 /// A number's type and place.
@@ -27,6 +29,41 @@ enum Step {
     Get(Field),
     Set(Field, i64, Overflow),
     Add(Field, i64, Overflow),
+}
+
+/// A string, and the bytes that a command has written so far, by their offsets.
+struct Draft<'a> {
+    old: Text<'a>,
+    written: BTreeMap<usize, u8>,
+}
+
+impl<'a> Draft<'a> {
+    fn of(space: &'a Keyspace, key: &[u8]) -> Done<Draft<'a>> {
+        let (old, written) = (space.text(key)?.unwrap_or_default(), BTreeMap::new());
+        Ok(Draft { old, written })
+    }
+
+    fn byte(&self, at: usize) -> u8 {
+        self.written
+            .get(&at)
+            .map_or_else(|| self.old.byte(at), |byte| *byte)
+    }
+
+    /// The runs of bytes that differ from the old ones, with their offsets.
+    fn changes(&self) -> Vec<(usize, Vec<u8>)> {
+        let mut runs: Vec<(usize, Vec<u8>)> = Vec::new();
+        for (at, byte) in self
+            .written
+            .iter()
+            .filter(|(at, byte)| self.old.byte(**at) != **byte)
+        {
+            match runs.last_mut() {
+                Some((start, run)) if *start + run.len() == *at => run.push(*byte),
+                _ => runs.push((*at, vec![*byte])),
+            }
+        }
+        runs
+    }
 }
 
 impl Field {
@@ -63,25 +100,27 @@ impl Field {
         (self.offset + self.bits).div_ceil(8)
     }
 
-    fn get(&self, bytes: &[u8]) -> i128 {
-        let bit = |at: usize| {
-            let byte = bytes.get(at / 8).copied().unwrap_or(0);
-            i128::from(byte >> (7 - at % 8) & 1)
-        };
-        let bits = self.offset..self.offset + self.bits;
-        self.wrap(bits.fold(0, |number, at| number << 1 | bit(at)))
+    /// The bytes that it lies in as one number, and how many bits of that are behind it.
+    fn surroundings(&self, draft: &Draft<'_>) -> (i128, usize) {
+        let bytes = (self.offset / 8..self.end()).map(|at| i128::from(draft.byte(at)));
+        (
+            bytes.fold(0, |all, byte| all << 8 | byte),
+            8 * self.end() - self.offset - self.bits,
+        )
     }
 
-    fn set(&self, bytes: &mut [u8], number: i128) {
-        for at in 0..self.bits {
-            let place = self.offset + self.bits - 1 - at;
-            let mask = 128 >> (place % 8);
-            if number >> at & 1 == 1 {
-                bytes[place / 8] |= mask;
-            } else {
-                bytes[place / 8] &= !mask;
-            }
-        }
+    fn get(&self, draft: &Draft<'_>) -> i128 {
+        let (all, behind) = self.surroundings(draft);
+        self.wrap(all >> behind)
+    }
+
+    fn set(&self, draft: &mut Draft<'_>, number: i128) {
+        let (all, behind) = self.surroundings(draft);
+        let mask = ((1 << self.bits) - 1) << behind;
+        let bytes = (all & !mask | number << behind & mask).to_le_bytes();
+        draft
+            .written
+            .extend((self.offset / 8..self.end()).rev().zip(bytes));
     }
 
     /// The lowest bits of a number, as this type reads them.
@@ -155,8 +194,7 @@ fn answer(call: &mut Call<'_>, number: i128) -> Done {
 
 pub(super) fn bitfield_ro(space: &Keyspace, call: &mut Call<'_>) -> Done {
     let steps = steps(call)?;
-    let value = space.read::<Bytes>(call.words[1])?;
-    let value = value.map(|value| &**value).unwrap_or_default();
+    let value = Draft::of(space, call.words[1])?;
     call.items(Answer::Array, steps.len())?;
     for step in steps {
         let Step::Get(field) = step else {
@@ -164,25 +202,22 @@ pub(super) fn bitfield_ro(space: &Keyspace, call: &mut Call<'_>) -> Done {
                 "ERR BITFIELD_RO only supports the GET subcommand",
             ));
         };
-        answer(call, field.get(value))?;
+        answer(call, field.get(&value))?;
     }
     Ok(())
 }
 
 pub(super) fn bitfield(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     let steps = steps(call)?;
-    let value = space.read::<Bytes>(call.words[1])?;
-    let old = value.map(|value| &**value).unwrap_or_default();
+    let mut value = Draft::of(space, call.words[1])?;
     let ends = steps.iter().filter_map(|step| match step {
         Step::Get(_) => None,
         Step::Set(field, _, _) | Step::Add(field, _, _) => Some(field.end()),
     });
-    let end = ends.max();
-    let length = old.len().max(end.unwrap_or(0));
-    call.spend_bytes(length)?;
+    let (writes, end) = (ends.clone().count(), ends.max());
+    let length = value.old.len().max(end.unwrap_or(0));
+    edit::spend(call, value.old, length, (writes, 0))?;
     call.items(Answer::Array, steps.len())?;
-    let mut value = old.to_vec();
-    value.resize(length, 0);
     for step in steps {
         match step {
             Step::Get(field) => answer(call, field.get(&value))?,
@@ -210,8 +245,12 @@ pub(super) fn bitfield(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
             }
         }
     }
-    if end.is_some() && (call.level() < level::BATCHES || value != old) {
-        replace(space, call.words[1], &value);
+    let changes = value.changes();
+    if end.is_some()
+        && (call.level() < level::BATCHES || !changes.is_empty() || length > value.old.len())
+    {
+        let parts: Vec<_> = changes.iter().map(|(at, run)| (*at, &run[..])).collect();
+        edit::write(space, call, length, &parts);
     }
     Ok(())
 }

@@ -2,11 +2,11 @@
 
 use std::ops::Range;
 
+use super::edit;
 use super::numbers::span_of_string;
-use super::strings::replace;
 use super::{Call, Done, Failure, family};
 use crate::data::keyspace::Keyspace;
-use crate::data::value::{Bytes, Value};
+use crate::data::value::{Text, Value};
 use crate::level;
 
 family! { Bitmap:
@@ -30,16 +30,21 @@ fn offset(call: &Call<'_>) -> Done<usize> {
         ))
 }
 
-fn bit(bytes: &[u8], at: usize) -> bool {
-    bytes
-        .get(at / 8)
-        .is_some_and(|byte| byte & (128 >> (at % 8)) != 0)
+/// The bit of a byte that has this offset in a string.
+fn mask(at: usize) -> u8 {
+    128 >> (at % 8)
 }
 
-fn string<'a>(space: &'a Keyspace, key: &[u8]) -> Done<&'a [u8]> {
-    let value = space.read::<Bytes>(key)?;
-    Ok(value.map(|value| &**value).unwrap_or_default())
+fn bit(text: Text<'_>, at: usize) -> bool {
+    text.byte(at / 8) & mask(at) != 0
 }
+
+fn string<'a>(space: &'a Keyspace, key: &[u8]) -> Done<Text<'a>> {
+    Ok(space.text(key)?.unwrap_or_default())
+}
+
+/// From level 4 on, a step reads so many times the usual bytes. Below, a whole string counts.
+const READ_AT_ONCE: usize = 4;
 
 fn getbit(space: &Keyspace, call: &mut Call<'_>) -> Done {
     let at = offset(call)?;
@@ -58,20 +63,13 @@ fn setbit(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     };
     let value = string(space, call.words[1])?;
     let length = value.len().max(at / 8 + 1);
-    call.spend_bytes(length)?;
+    edit::spend(call, value, length, (1, 1))?;
     let old = bit(value, at);
     if call.level() >= level::BATCHES && old == new && length == value.len() {
         return call.flag(old);
     }
-    let mut value = value.to_vec();
-    value.resize(length, 0);
-    let mask = 128 >> (at % 8);
-    if new {
-        value[at / 8] |= mask;
-    } else {
-        value[at / 8] &= !mask;
-    }
-    replace(space, call.words[1], &value);
+    let byte = value.byte(at / 8) & !mask(at) | if new { mask(at) } else { 0 };
+    edit::write(space, call, length, &[(at / 8, &[byte])]);
     call.flag(old)
 }
 
@@ -113,20 +111,90 @@ fn bitcount(space: &Keyspace, call: &mut Call<'_>) -> Done {
         let (start, end) = (call.number(2)?, call.number(3)?);
         bits = if start < 0 && end < start { 0..0 } else { bits };
     }
-    call.spend_bytes(4 * value.len())?;
-    let mut count = 0;
-    for (at, byte) in value
-        .iter()
-        .enumerate()
-        .take(bits.end.div_ceil(8))
-        .skip(bits.start / 8)
-    {
-        let from = bits.start.saturating_sub(8 * at).min(8);
-        let to = (bits.end - 8 * at).min(8);
-        let mask = (0xff_u32 >> from) & !(0xff_u32 >> to);
-        count += (u32::from(*byte) & mask).count_ones() as usize;
+    call.spend_bytes(match call.level() {
+        level::CHAINS.. => bits.len() / 8 / READ_AT_ONCE,
+        _ => 4 * value.len(),
+    })?;
+    let (first, bytes, last) = split(bits);
+    let singly = first.chain(last).filter(|at| bit(value, *at)).count();
+    call.count(singly + value.chunks(bytes).map(count_ones).sum::<usize>())
+}
+
+/// The bits before the first whole byte, the whole bytes, and the bits after them.
+fn split(bits: Range<usize>) -> (Range<usize>, Range<usize>, Range<usize>) {
+    let bytes = bits.start.div_ceil(8)..bits.end / 8;
+    match bytes.is_empty() {
+        true => (bits, 0..0, 0..0),
+        false => (
+            bits.start..8 * bytes.start,
+            bytes.clone(),
+            8 * bytes.end..bits.end,
+        ),
     }
-    call.count(count)
+}
+
+/// Adds seven words at a time bit by bit, and then counts only the three words of the sums (Harley and Seal).
+fn count_ones(bytes: &[u8]) -> usize {
+    const LANES: usize = 4;
+    let add = |a: u64, b: u64, c: u64| (a ^ b ^ c, (a & b) | ((a ^ b) & c));
+    let (words, last) = bytes.as_chunks::<8>();
+    let (blocks, rest) = words.as_chunks::<{ 7 * LANES }>();
+    let mut counts = [0_u64; LANES];
+    for block in blocks {
+        for (lane, count) in counts.iter_mut().enumerate() {
+            let word = |row: usize| u64::from_ne_bytes(block[row * LANES + lane]);
+            let (one, first) = add(word(0), word(1), word(2));
+            let (other, second) = add(word(3), word(4), word(5));
+            let (ones, third) = add(one, other, word(6));
+            let (twos, fours) = add(first, second, third);
+            *count += u64::from(ones.count_ones())
+                + 2 * u64::from(twos.count_ones())
+                + 4 * u64::from(fours.count_ones());
+        }
+    }
+    let rest = rest
+        .iter()
+        .map(|word| u64::from_ne_bytes(*word).count_ones());
+    let singly = rest
+        .chain(last.iter().map(|byte| byte.count_ones()))
+        .map(u64::from);
+    usize::try_from(singly.chain(counts).sum::<u64>()).expect("the string is in memory")
+}
+
+/// The offset of the first byte that isn't this one.
+fn first_other(bytes: &[u8], other: u8) -> Option<usize> {
+    const BLOCK: usize = 256;
+    let is_plain = |block: &&[u8]| block.iter().fold(0, |all, byte| all | (byte ^ other)) == 0;
+    let start = bytes
+        .len()
+        .min(BLOCK * bytes.chunks(BLOCK).take_while(is_plain).count());
+    Some(start + bytes[start..].iter().position(|byte| *byte != other)?)
+}
+
+/// The first of these bits that has a value. From level 4 on it takes the steps for the bytes that it passes.
+fn find_bit(
+    call: &mut Call<'_>,
+    value: Text<'_>,
+    bits: Range<usize>,
+    wanted: bool,
+) -> Done<Option<usize>> {
+    const AT_ONCE: usize = 64 << 10;
+    let among = |mut bits: Range<usize>| bits.find(|at| bit(value, *at) == wanted);
+    let (first, bytes, last) = split(bits);
+    if let Some(at) = among(first) {
+        return Ok(Some(at));
+    }
+    let mut start = bytes.start;
+    for part in value.chunks(bytes).flat_map(|chunk| chunk.chunks(AT_ONCE)) {
+        if let Some(at) = first_other(part, if wanted { 0 } else { 0xff }) {
+            return Ok(among(8 * (start + at)..8 * (start + at + 1)));
+        }
+        if call.level() >= level::CHAINS {
+            call.spend_bytes(part.len() / READ_AT_ONCE)?;
+        }
+        start += part.len();
+    }
+    Ok(among(last))
 }
 
 fn bitpos(space: &Keyspace, call: &mut Call<'_>) -> Done {
@@ -141,17 +209,11 @@ fn bitpos(space: &Keyspace, call: &mut Call<'_>) -> Done {
         return call.integer(if wanted { -1 } else { 0 });
     }
     let bits = chosen(call, 3, value.len())?;
-    call.spend_bytes(8 * value.len())?;
-    let other = if wanted { 0 } else { 0xff };
-    let mut at = bits.start;
-    while at < bits.end {
-        if at % 8 == 0 && value[at / 8] == other {
-            at += 8;
-        } else if bit(value, at) == wanted {
-            return call.count(at);
-        } else {
-            at += 1;
-        }
+    if call.level() < level::CHAINS {
+        call.spend_bytes(8 * value.len())?;
+    }
+    if let Some(at) = find_bit(call, value, bits.clone(), wanted)? {
+        return call.count(at);
     }
     // Behind a string come zeros without end, unless the caller has named an end.
     if wanted || call.words.len() > 4 || bits.is_empty() {
@@ -163,12 +225,32 @@ fn bitpos(space: &Keyspace, call: &mut Call<'_>) -> Done {
 
 fn bitop(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     let (target, sources) = (call.words[2], &call.words[3..]);
-    let negates = call.is(1, "not");
-    let combine: fn(u8, u8) -> u8 = match call.words[1].to_ascii_lowercase().as_slice() {
-        b"and" => |left, right| left & right,
-        b"or" => |left, right| left | right,
-        b"xor" => |left, right| left ^ right,
-        b"not" if sources.len() == 1 => |left, _| left,
+    let name = call.words[1].to_ascii_lowercase();
+    let combine: fn(&mut [u8], &[u8]) = match name.as_slice() {
+        b"and" => |result, bytes| {
+            result
+                .iter_mut()
+                .zip(bytes)
+                .for_each(|(own, byte)| *own &= byte)
+        },
+        b"or" => |result, bytes| {
+            result
+                .iter_mut()
+                .zip(bytes)
+                .for_each(|(own, byte)| *own |= byte)
+        },
+        b"xor" => |result, bytes| {
+            result
+                .iter_mut()
+                .zip(bytes)
+                .for_each(|(own, byte)| *own ^= byte)
+        },
+        b"not" if sources.len() == 1 => |result, bytes| {
+            result
+                .iter_mut()
+                .zip(bytes)
+                .for_each(|(own, byte)| *own = !byte)
+        },
         b"not" => {
             return Err(Failure::error(
                 "ERR BITOP NOT must be called with a single source key.",
@@ -185,18 +267,18 @@ fn bitop(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     let length = values.iter().map(|value| value.len()).max().unwrap_or(0);
     call.check_length(length)?;
     call.spend_bytes(length * values.len())?;
-    let byte = |at: usize| {
-        let mut bytes = values
-            .iter()
-            .map(|value| value.get(at).copied().unwrap_or(0));
-        let first = bytes.next().unwrap_or(0);
-        if negates {
-            !first
-        } else {
-            bytes.fold(first, combine)
+    let is_and = name == b"and";
+    let mut result = vec![if is_and { 0xff } else { 0 }; length];
+    for value in values {
+        let mut start = 0;
+        for chunk in value.chunks(0..value.len()) {
+            combine(&mut result[start..], chunk);
+            start += chunk.len();
         }
-    };
-    let result: Vec<u8> = (0..length).map(byte).collect();
+        if is_and {
+            result[start..].fill(0);
+        }
+    }
     if result.is_empty() {
         space.remove(target);
     } else {

@@ -1,7 +1,7 @@
 //! One command's words, its answer, and what it may cost.
 
 use std::borrow::Cow;
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 
 use electrode_vr::SplitMix64;
 
@@ -10,7 +10,7 @@ use super::chosen::{Chosen, draw};
 use super::numbers::{float, integer, long_float};
 use crate::answer::Answer;
 use crate::command::Command;
-use crate::data::value::{Row, Rows, Value};
+use crate::data::value::{Row, Rows, Text, Value};
 use crate::kv::{
     MAX_ANSWER_BYTES, MAX_KEY_BYTES, MAX_REDIS_KEY_BYTES, MAX_REDIS_VALUE_BYTES, MAX_RESULT_BYTES,
     MAX_VALUE_BYTES,
@@ -346,6 +346,24 @@ impl<'a> Call<'a> {
         }
     }
 
+    /// Answers a part of a string.
+    #[inline]
+    pub(crate) fn part(&mut self, text: Text<'_>, range: Range<usize>) -> Done {
+        // Chunks aren't joined for an answer that has no room.
+        if range.len() > self.room() {
+            return Err(Failure::TooLong);
+        }
+        self.bulk(&text.range(range))
+    }
+
+    #[inline]
+    pub(crate) fn text_or_null(&mut self, text: Option<Text<'_>>) -> Done {
+        match text {
+            Some(text) => self.part(text, 0..text.len()),
+            None => self.answer(Answer::Null),
+        }
+    }
+
     /// Begins a container of so many items, each of which takes a step.
     pub(crate) fn items(&mut self, container: fn(u32) -> Answer<'static>, count: usize) -> Done {
         // Any item takes a byte at least.
@@ -380,10 +398,10 @@ impl<'a> Call<'a> {
         self.spend_bytes(bytes.saturating_mul(times))
     }
 
-    /// Takes the steps for hashing a string anew. Other values keep their hashes.
+    /// Takes the steps for hashing a string again, below level 4. Other values keep their hashes.
     pub(crate) fn spend_string(&mut self, value: &Value) -> Done {
         match value {
-            Value::String(bytes) => self.spend_bytes(bytes.len()),
+            Value::String(bytes) if self.level < level::CHAINS => self.spend_bytes(bytes.len()),
             _ => Ok(()),
         }
     }

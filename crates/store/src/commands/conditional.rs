@@ -4,7 +4,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Call, Done, Failure, family};
 use crate::data::keyspace::Keyspace;
-use crate::data::value::{Bytes, Value};
+use crate::data::value::Text;
 use crate::level;
 
 family! { String:
@@ -52,10 +52,10 @@ impl<'a> Comparison<'a> {
     }
 
     /// Whether it holds for a string. A missing one differs from everything.
-    pub(super) fn holds(self, call: &mut Call<'_>, known: Option<&Bytes>) -> Done<bool> {
+    pub(super) fn holds(self, call: &mut Call<'_>, known: Option<Text<'_>>) -> Done<bool> {
         let is_equal = match known {
             None => false,
-            Some(known) if !self.by_digest => **known == *self.with,
+            Some(known) if !self.by_digest => is_equal(known, self.with),
             Some(known) if self.with.len() == DIGITS => self
                 .with
                 .eq_ignore_ascii_case(digest_of(call, known)?.as_bytes()),
@@ -77,20 +77,26 @@ pub(super) fn level_of_set(words: &[&[u8]]) -> u32 {
     }
 }
 
-fn digest_of(call: &mut Call<'_>, string: &[u8]) -> Done<String> {
+fn is_equal(known: Text<'_>, other: &[u8]) -> bool {
+    known.len() == other.len() && *known.bytes() == *other
+}
+
+fn digest_of(call: &mut Call<'_>, string: Text<'_>) -> Done<String> {
     call.spend_bytes(string.len())?;
-    Ok(format!("{:0DIGITS$x}", xxh3_64(string)))
+    Ok(format!("{:0DIGITS$x}", xxh3_64(&string.bytes())))
 }
 
 fn digest(space: &Keyspace, call: &mut Call<'_>) -> Done {
-    let string = space.read::<Bytes>(call.words[1])?;
+    let string = space.text(call.words[1])?;
     let digest = string.map(|string| digest_of(call, string)).transpose()?;
     call.bulk_or_null(digest)
 }
 
 fn delifeq(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     let (key, expected) = (call.words[1], call.words[2]);
-    let holds = (space.read::<Bytes>(key)?).is_some_and(|known| **known == *expected);
+    let holds = space
+        .text(key)?
+        .is_some_and(|known| is_equal(known, expected));
     call.flag(holds && space.remove(key))
 }
 
@@ -101,10 +107,10 @@ fn delex(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
             "ERR wrong number of arguments for 'delex' command",
         ));
     }
-    let holds = match space.entry(key).map(|entry| &entry.value) {
+    let holds = match space.entry(key).map(|entry| entry.value.text()) {
         None => false,
         Some(_) if condition.is_empty() => true,
-        Some(Value::String(known)) => {
+        Some(Some(known)) => {
             let unknown = Failure::error("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE");
             Comparison::read(condition)
                 .ok_or(unknown)?

@@ -1,6 +1,7 @@
 //! OBJECT and MEMORY: how a key is stored.
 
 use super::numbers::integer;
+use super::sets::FEW_NUMBERS;
 use super::{Call, Done, Failure, family};
 use crate::answer::Answer;
 use crate::data::keyspace::Keyspace;
@@ -19,12 +20,11 @@ Server:
 }
 
 /// Redis's default limits of the small encodings: bytes of a string, elements, bytes of one of them,
-/// bytes of a list, and members of a set of numbers.
+/// and bytes of a list.
 const SHORT_STRING: usize = 44;
 const FEW: usize = 128;
 const SHORT_ELEMENT: usize = 64;
 const SHORT_LIST: u64 = 8 << 10;
-const FEW_NUMBERS: usize = 512;
 
 fn object(space: &Keyspace, call: &mut Call<'_>) -> Done {
     if call.level() < level::BATCHES {
@@ -104,7 +104,7 @@ fn exact_encoding(value: &Value) -> &'static str {
             .iter()
             .all(|it| is_short(it.0) && is_short(it.1)),
         Value::Sorted(sorted) => sorted.ranks().iter().all(|rank| is_short(rank.member)),
-        Value::String(_) | Value::Stream(_) => false,
+        Value::String(_) | Value::Chunked(_) | Value::Stream(_) => false,
     };
     encoding(value, is_small)
 }
@@ -113,7 +113,7 @@ fn encoding(value: &Value, is_small: bool) -> &'static str {
     match value {
         Value::String(bytes) if integer(bytes).is_some() => "int",
         Value::String(bytes) if bytes.len() <= SHORT_STRING => "embstr",
-        Value::String(_) => "raw",
+        Value::String(_) | Value::Chunked(_) => "raw",
         Value::Stream(_) => "stream",
         _ if is_small && value.deadlines().is_some() => "listpackex",
         _ if is_small => "listpack",

@@ -10,19 +10,21 @@ use crate::level;
 
 family! { Generic:
     "expire" -3 Write(expire) [FAST] (1 1 1) "1.0.0" "Sets a key's TTL in seconds."
-        .needs(Write);
+        .needs(Write).bounded();
     "expireat" -3 Write(expireat) [FAST] (1 1 1) "1.2.0" "Lets a key expire at a time in seconds."
-        .needs(Write).event("expire");
+        .needs(Write).event("expire").bounded();
     "expiretime" 2 Read(expiretime) [FAST NO_USE] (1 1 1) "7.0.0" "Returns the second when a key expires.";
     "persist" 2 Write(persist) [FAST] (1 1 1) "2.2.0" "Removes a key's expiry."
-        .needs(Write);
+        .needs(Write).bounded();
     "pexpire" -3 Write(pexpire) [FAST] (1 1 1) "2.6.0" "Sets a key's TTL in milliseconds."
-        .needs(Write).event("expire");
+        .needs(Write).event("expire").bounded();
     "pexpireat" -3 Write(pexpireat) [FAST] (1 1 1) "2.6.0" "Lets a key expire at a time in milliseconds."
-        .needs(Write).event("expire");
+        .needs(Write).event("expire").bounded();
     "pexpiretime" 2 Read(pexpiretime) [FAST NO_USE] (1 1 1) "7.0.0" "Returns the millisecond when a key expires.";
-    "pttl" 2 Read(pttl) [FAST NO_USE] (1 1 1) "2.6.0" "Returns in how many milliseconds a key expires.";
-    "ttl" 2 Read(ttl) [FAST NO_USE] (1 1 1) "1.0.0" "Returns in how many seconds a key expires.";
+    "pttl" 2 Read(pttl) [FAST NO_USE] (1 1 1) "2.6.0" "Returns in how many milliseconds a key expires."
+        .bounded();
+    "ttl" 2 Read(ttl) [FAST NO_USE] (1 1 1) "1.0.0" "Returns in how many seconds a key expires."
+        .bounded();
 }
 
 /// How a command says a time.

@@ -12,26 +12,27 @@ use crate::data::value::Hash;
 
 family! { Hash:
     "hdel" -3 Write(hdel) [FAST] (1 1 1) "2.0.0" "Deletes fields, and returns how many existed."
-        .needs(Write);
+        .needs(Write).bounded();
     "hexists" 3 Read(hexists) [FAST] (1 1 1) "2.0.0" "Returns whether a field exists."
-        .needs(Nothing);
+        .needs(Nothing).bounded();
     "hget" 3 Read(hget) [FAST] (1 1 1) "2.0.0" "Returns the value of a field.";
     "hgetall" 2 Read(hgetall) [] (1 1 1) "2.0.0" "Returns all fields and their values.";
-    "hincrby" 4 Write(hincrby) [DENYOOM FAST ALWAYS_NOTIFIES] (1 1 1) "2.0.0" "Adds to a number in a field.";
+    "hincrby" 4 Write(hincrby) [DENYOOM FAST ALWAYS_NOTIFIES] (1 1 1) "2.0.0" "Adds to a number in a field."
+        .bounded();
     "hincrbyfloat" 4 Write(hincrbyfloat) [DENYOOM FAST ALWAYS_NOTIFIES] (1 1 1) "2.6.0" "Adds to a number in a field that may have a fraction.";
     "hkeys" 2 Read(hkeys) [] (1 1 1) "2.0.0" "Returns all fields.";
     "hlen" 2 Read(hlen) [FAST] (1 1 1) "2.0.0" "Returns the number of fields."
-        .needs(Nothing);
+        .needs(Nothing).bounded();
     "hmget" -3 Read(hmget) [FAST] (1 1 1) "2.0.0" "Returns the values of several fields.";
     "hmset" -4 Write(hmset) [DENYOOM FAST ALWAYS_NOTIFIES] (1 1 1) "2.0.0" "Sets fields."
-        .needs(Write).event("hset");
+        .needs(Write).event("hset").bounded();
     "hrandfield" -2 Read(hrandfield) [] (1 1 1) "6.2.0" "Returns random fields.";
     "hset" -4 Write(hset) [DENYOOM FAST ALWAYS_NOTIFIES] (1 1 1) "2.0.0" "Sets fields, and returns how many are new."
-        .needs(Write);
+        .needs(Write).bounded();
     "hsetnx" 4 Write(hsetnx) [DENYOOM FAST] (1 1 1) "2.0.0" "Sets a field if it doesn't exist."
-        .needs(Write).event("hset");
+        .needs(Write).event("hset").bounded();
     "hstrlen" 3 Read(hstrlen) [FAST] (1 1 1) "3.2.0" "Returns the length of a field's value."
-        .needs(Nothing);
+        .needs(Nothing).bounded();
     "hvals" 2 Read(hvals) [] (1 1 1) "2.0.0" "Returns the values of all fields.";
 }
 

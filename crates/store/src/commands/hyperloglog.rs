@@ -6,7 +6,6 @@ mod sketch;
 use super::strings::replace;
 use super::{Call, Done, family};
 use crate::data::keyspace::Keyspace;
-use crate::data::value::Bytes;
 use estimate::{REGISTERS, Registers, estimate, register_of};
 use sketch::Sketch;
 
@@ -22,11 +21,11 @@ family! { HyperLogLog:
 const PASS: usize = REGISTERS / 128;
 
 fn read(space: &Keyspace, call: &mut Call<'_>, key: &[u8]) -> Done<Option<Sketch>> {
-    let Some(bytes) = space.read::<Bytes>(key)? else {
+    let Some(text) = space.text(key)? else {
         return Ok(None);
     };
-    call.spend_bytes(bytes.len())?;
-    Sketch::parse(bytes).map(Some)
+    call.spend_bytes(text.len())?;
+    Sketch::parse(&text.bytes()).map(Some)
 }
 
 fn pfadd(space: &mut Keyspace, call: &mut Call<'_>) -> Done {

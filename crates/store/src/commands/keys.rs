@@ -10,9 +10,9 @@ family! { Generic:
     "copy" -3 Write(copy) [DENYOOM NAMES_DATABASE] (1 2 1) "6.2.0" "Copies a key, whatever its size, in one step."
         .needs_first(Read, Write);
     "del" -2 Write(del) [NO_USE] (1 -1 1) "1.0.0" "Deletes keys, and returns how many existed."
-        .needs(Write);
+        .needs(Write).bounded();
     "exists" -2 Read(exists) [FAST NO_USE] (1 -1 1) "1.0.0" "Returns how many of the keys exist."
-        .needs(Nothing);
+        .needs(Nothing).bounded();
     "keys" 2 Read(keys) [] (0 0 0) "1.0.0" "Returns the keys that match a pattern, if they aren't too many."
         .in_categories(Categories::KEYSPACE.union(Categories::DANGEROUS));
     "move" 3 Write(move_key) [FAST NAMES_DATABASE] (1 1 1) "1.0.0" "Moves a key to another database, unless it exists there."
@@ -23,11 +23,11 @@ family! { Generic:
     "renamenx" 3 Write(renamenx) [FAST] (1 2 1) "1.0.0" "Renames a key if the new name is free."
         .needs_first(Both, Write);
     "touch" -2 Read(exists) [FAST ALWAYS_USES] (1 -1 1) "3.2.1" "Returns how many of the keys exist."
-        .needs(Nothing);
+        .needs(Nothing).bounded();
     "type" 2 Read(type_of) [FAST NO_USE] (1 1 1) "1.0.0" "Returns the type of a value."
-        .needs(Nothing);
+        .needs(Nothing).bounded();
     "unlink" -2 Write(del) [FAST NO_USE] (1 -1 1) "4.0.0" "Deletes keys, as DEL does."
-        .needs(Write);
+        .needs(Write).bounded();
 Server:
     "dbsize" 1 Read(dbsize) [FAST] (0 0 0) "1.0.0" "Returns the number of keys in the database."
         .in_categories(Categories::KEYSPACE);

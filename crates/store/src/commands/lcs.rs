@@ -5,7 +5,6 @@ use std::ops::Range;
 use super::{Call, Done, Failure, family};
 use crate::answer::Answer;
 use crate::data::keyspace::Keyspace;
-use crate::data::value::Value;
 
 family! { String:
     "lcs" -3 Read(lcs) [] (1 2 1) "7.0.0" "Returns the longest common subsequence of two strings."
@@ -23,13 +22,12 @@ struct Match {
 }
 
 fn string<'s>(space: &'s Keyspace, key: &[u8]) -> Done<&'s [u8]> {
-    match space.entry(key).map(|entry| &entry.value) {
-        None => Ok(&[]),
-        Some(Value::String(bytes)) => Ok(bytes),
-        Some(_) => Err(Failure::error(
-            "ERR The specified keys must contain string values",
-        )),
-    }
+    let string = space
+        .entry(key)
+        .map_or(Some(&[][..]), |entry| entry.value.string());
+    string.ok_or(Failure::error(
+        "ERR The specified keys must contain string values",
+    ))
 }
 
 /// The subsequence that Redis chooses, from the end.

@@ -14,25 +14,25 @@ family! { List:
     "linsert" 5 Write(linsert) [DENYOOM] (1 1 1) "2.2.0" "Inserts an element before or after another."
         .needs(Write);
     "llen" 2 Read(llen) [FAST] (1 1 1) "1.0.0" "Returns the length of a list."
-        .needs(Nothing);
+        .needs(Nothing).bounded();
     "lpop" -2 Write(lpop) [FAST] (1 1 1) "1.0.0" "Removes and returns the first elements.";
     "lpos" -3 Read(lpos) [] (1 1 1) "6.0.6" "Returns the positions of an element.";
     "lpush" -3 Write(lpush) [DENYOOM FAST] (1 1 1) "1.0.0" "Adds elements in front."
-        .needs(Write);
+        .needs(Write).bounded();
     "lpushx" -3 Write(lpushx) [DENYOOM FAST] (1 1 1) "2.2.0" "Adds elements in front if the list exists."
-        .needs(Write).event("lpush");
+        .needs(Write).event("lpush").bounded();
     "lrange" 4 Read(lrange) [] (1 1 1) "1.0.0" "Returns the elements between two positions.";
     "lrem" 4 Write(lrem) [] (1 1 1) "1.0.0" "Removes elements that are equal to one."
         .needs(Write);
     "lset" 4 Write(lset) [DENYOOM ALWAYS_NOTIFIES] (1 1 1) "1.0.0" "Replaces the element at a position."
-        .needs(Write);
+        .needs(Write).bounded();
     "ltrim" 4 Write(ltrim) [ALWAYS_NOTIFIES] (1 1 1) "1.0.0" "Removes all elements but those between two positions."
         .needs(Write);
     "rpop" -2 Write(rpop) [FAST] (1 1 1) "1.0.0" "Removes and returns the last elements.";
     "rpush" -3 Write(rpush) [DENYOOM FAST] (1 1 1) "1.0.0" "Adds elements at the end."
-        .needs(Write);
+        .needs(Write).bounded();
     "rpushx" -3 Write(rpushx) [DENYOOM FAST] (1 1 1) "2.2.0" "Adds elements at the end if the list exists."
-        .needs(Write).event("rpush");
+        .needs(Write).event("rpush").bounded();
 }
 
 fn push(space: &mut Keyspace, call: &mut Call<'_>, end: End, creates: bool) -> Done {

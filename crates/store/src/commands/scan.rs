@@ -6,6 +6,7 @@
 
 use std::cmp::Ordering;
 
+use super::sets::as_numbers;
 use super::{Call, Done, Failure, family, glob};
 use crate::answer::{Answer, format_double};
 use crate::data::keyspace::Keyspace;
@@ -122,7 +123,7 @@ impl<'a> Options<'a> {
         }
         let start = self.start();
         let position = if let Rows::Tree(tree) = rows {
-            let (Ok(place) | Err(place)) = tree.find(|name| match name.hash < start {
+            let (Ok(place) | Err(place)) = tree.find_by(|name| match name.hash < start {
                 true => Ordering::Less,
                 false => Ordering::Greater,
             });
@@ -138,6 +139,18 @@ impl<'a> Options<'a> {
             false => self.count,
         };
         Options { count, ..*self }.page(call, rows.iter_from(position), name_and_rest)
+    }
+
+    /// All elements of a small value that match, in their own order, as the last page.
+    fn whole<'t, V: Copy>(
+        &self,
+        call: &mut Call<'_>,
+        rows: impl Iterator<Item = V>,
+        name: impl Fn(V) -> &'t [u8],
+    ) -> Done<(u64, Vec<V>)> {
+        let count = usize::MAX;
+        // With one hash for all, no page ends among them.
+        Options { count, ..*self }.page_by(|_| 0, call, rows, |row| (name(row), 0))
     }
 
     /// Looks at the next elements, and returns those that match and where to go on. `name_and_rest`
@@ -235,7 +248,10 @@ fn sscan(space: &Keyspace, call: &mut Call<'_>) -> Done {
     let Some(set) = space.read::<Set>(call.words[1])? else {
         return begin(call, 0, 0);
     };
-    let (cursor, names) = options.page_of(call, set.members(), |name| (name, 0))?;
+    let (cursor, names) = match as_numbers(call, set.len(), set.members().iter()) {
+        Some(numbers) => options.whole(call, numbers.into_iter(), |name| name)?,
+        None => options.page_of(call, set.members(), |name| (name, 0))?,
+    };
     begin(call, cursor, names.len())?;
     names.iter().try_for_each(|name| call.bulk(name))
 }
@@ -245,9 +261,14 @@ fn zscan(space: &Keyspace, call: &mut Call<'_>) -> Done {
     let Some(sorted) = space.read::<Sorted>(call.words[1])? else {
         return begin(call, 0, 0);
     };
-    let (cursor, members) = options.page_of(call, sorted.members(), |member| {
-        (member.member, size_of::<u64>())
-    })?;
+    let is_small =
+        || sorted.len() <= FEW && sorted.ranks().iter().all(|rank| rank.member.len() <= SHORT);
+    let (cursor, members) = match call.level() >= level::CHAINS && is_small() {
+        true => options.whole(call, sorted.ranks().iter(), |rank| rank.member)?,
+        false => options.page_of(call, sorted.members(), |rank| {
+            (rank.member, size_of::<u64>())
+        })?,
+    };
     begin(call, cursor, 2 * members.len())?;
     members.iter().try_for_each(|member| {
         call.bulk(member.member)?;

@@ -1,25 +1,45 @@
 //! Sets.
 
+use super::numbers::integer;
 use super::{Call, Done, Failure, family};
 use crate::answer::Answer;
 use crate::data::keyspace::Keyspace;
 use crate::data::value::{Bytes, Set};
+use crate::level;
 
 family! { Set:
     "sadd" -3 Write(sadd) [DENYOOM FAST] (1 1 1) "1.0.0" "Adds members, and returns how many are new."
-        .needs(Write);
+        .needs(Write).bounded();
     "scard" 2 Read(scard) [FAST] (1 1 1) "1.0.0" "Returns the number of members."
-        .needs(Nothing);
+        .needs(Nothing).bounded();
     "sismember" 3 Read(sismember) [FAST] (1 1 1) "1.0.0" "Returns whether a set has a member."
-        .needs(Nothing);
+        .needs(Nothing).bounded();
     "smembers" 2 Read(smembers) [] (1 1 1) "1.0.0" "Returns all members.";
     "smismember" -3 Read(smismember) [FAST] (1 1 1) "6.2.0" "Returns whether a set has each of several members.";
     "smove" 4 Write(smove) [FAST] (1 2 1) "1.0.0" "Moves a member to another set."
-        .needs_first(Both, Write);
+        .needs_first(Both, Write).bounded();
     "spop" -2 Write(spop) [FAST] (1 1 1) "1.0.0" "Removes and returns random members.";
     "srandmember" -2 Read(srandmember) [] (1 1 1) "1.0.0" "Returns random members.";
     "srem" -3 Write(srem) [FAST] (1 1 1) "1.0.0" "Removes members, and returns how many there were."
-        .needs(Write);
+        .needs(Write).bounded();
+}
+
+/// Most members of a set that Redis holds as sorted numbers.
+pub(super) const FEW_NUMBERS: usize = 512;
+
+/// From level 4 on, members in ascending order if they are a few integers, as Redis gives them.
+pub(super) fn as_numbers<'a>(
+    call: &Call<'_>,
+    count: usize,
+    members: impl Iterator<Item = &'a [u8]>,
+) -> Option<Vec<&'a [u8]>> {
+    if call.level() < level::CHAINS || count > FEW_NUMBERS {
+        return None;
+    }
+    let numbers = members.map(|member| Some((integer(member)?, member)));
+    let mut numbers = numbers.collect::<Option<Vec<_>>>()?;
+    numbers.sort_unstable();
+    Some(numbers.into_iter().map(|(_, member)| member).collect())
 }
 
 fn sadd(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
@@ -63,7 +83,10 @@ fn smembers(space: &Keyspace, call: &mut Call<'_>) -> Done {
         return call.answer(Answer::Set(0));
     };
     call.items(Answer::Set, set.len())?;
-    set.members().iter().try_for_each(|name| call.bulk(name))
+    match as_numbers(call, set.len(), set.members().iter()) {
+        Some(numbers) => numbers.into_iter().try_for_each(|name| call.bulk(name)),
+        None => set.members().iter().try_for_each(|name| call.bulk(name)),
+    }
 }
 
 fn smove(space: &mut Keyspace, call: &mut Call<'_>) -> Done {

@@ -116,7 +116,7 @@ impl<'a> Pattern<'a> {
             } => ([prefix, element, suffix].concat(), field),
         };
         match (space.entry(&key).map(|entry| &entry.value), field) {
-            (Some(Value::String(bytes)), None) => Some(bytes),
+            (Some(value), None) => value.string(),
             (Some(Value::Hash(hash)), Some(field)) => hash.value_at(field, space.clocks()),
             _ => None,
         }

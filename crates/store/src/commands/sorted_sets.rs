@@ -12,20 +12,24 @@ family! { SortedSet:
     "bzpopmax" -3 Write(bzpopmax) [FAST BLOCKING] (1 -2 1) "5.0.0" "Removes and returns the highest member, and waits for one.";
     "bzpopmin" -3 Write(bzpopmin) [FAST BLOCKING] (1 -2 1) "5.0.0" "Removes and returns the lowest member, and waits for one.";
     "zadd" -4 Write(zadd) [DENYOOM FAST] (1 1 1) "1.2.0" "Sets the scores of members."
-        .needs(Write);
+        .needs(Write).bounded();
     "zcard" 2 Read(zcard) [FAST] (1 1 1) "1.2.0" "Returns the number of members."
-        .needs(Nothing);
-    "zincrby" 4 Write(zincrby) [DENYOOM FAST] (1 1 1) "1.2.0" "Adds to the score of a member.";
+        .needs(Nothing).bounded();
+    "zincrby" 4 Write(zincrby) [DENYOOM FAST] (1 1 1) "1.2.0" "Adds to the score of a member."
+        .bounded();
     "zmpop" -4 Write(zmpop) [] (0 0 0 |words| counted_keys(words, 1)) "7.0.0" "Removes and returns members of the first sorted set that has some.";
     "zmscore" -3 Read(zmscore) [FAST] (1 1 1) "6.2.0" "Returns the scores of several members.";
     "zpopmax" -2 Write(zpopmax) [FAST] (1 1 1) "5.0.0" "Removes and returns the highest members.";
     "zpopmin" -2 Write(zpopmin) [FAST] (1 1 1) "5.0.0" "Removes and returns the lowest members.";
     "zrandmember" -2 Read(zrandmember) [] (1 1 1) "6.2.0" "Returns random members.";
-    "zrank" -3 Read(zrank) [FAST] (1 1 1) "2.0.0" "Returns how many members are lower.";
+    "zrank" -3 Read(zrank) [FAST] (1 1 1) "2.0.0" "Returns how many members are lower."
+        .bounded();
     "zrem" -3 Write(zrem) [FAST] (1 1 1) "1.2.0" "Removes members, and returns how many there were."
-        .needs(Write);
-    "zrevrank" -3 Read(zrevrank) [FAST] (1 1 1) "2.0.0" "Returns how many members are higher.";
-    "zscore" 3 Read(zscore) [FAST] (1 1 1) "1.2.0" "Returns the score of a member.";
+        .needs(Write).bounded();
+    "zrevrank" -3 Read(zrevrank) [FAST] (1 1 1) "2.0.0" "Returns how many members are higher."
+        .bounded();
+    "zscore" 3 Read(zscore) [FAST] (1 1 1) "1.2.0" "Returns the score of a member."
+        .bounded();
 }
 
 /// The options of ZADD.

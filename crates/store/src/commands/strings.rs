@@ -1,6 +1,7 @@
 //! Strings.
 
 use super::conditional::{Comparison, level_of_set};
+use super::edit;
 use super::expiry::{Span, expire_at, time};
 use super::numbers::{Decimal, digits, float, integer, span_of_string};
 use super::{Call, Done, Failure, family};
@@ -8,16 +9,16 @@ use crate::answer::Answer;
 use crate::command::Command;
 use crate::data::clocks::Clocks;
 use crate::data::keyspace::Keyspace;
-use crate::data::value::{Bytes, Value};
+use crate::data::value::Text;
 use crate::level;
 
 family! { String:
     "append" 3 Write(append) [DENYOOM FAST] (1 1 1) "2.0.0" "Appends to a string, and returns its length."
         .needs(Write);
     "decr" 2 Write(decr) [DENYOOM FAST] (1 1 1) "1.0.0" "Subtracts one from a number."
-        .event("incrby");
+        .event("incrby").bounded();
     "decrby" 3 Write(decrby) [DENYOOM FAST] (1 1 1) "1.0.0" "Subtracts from a number."
-        .event("incrby");
+        .event("incrby").bounded();
     "get" 2 Read(get) [FAST] (1 1 1) "1.0.0" "Returns a string.";
     "getdel" 2 Write(getdel) [FAST] (1 1 1) "6.2.0" "Returns a string, and deletes the key.";
     "getex" -2 Write(getex) [FAST] (1 1 1) "6.2.0" "Returns a string, and sets when the key expires."
@@ -26,37 +27,41 @@ family! { String:
     "getset" 3 Write(getset) [DENYOOM FAST] (1 1 1) "1.0.0" "Sets a string, and returns the old one."
         .event("set");
     "incr" 2 Write(incr) [DENYOOM FAST] (1 1 1) "1.0.0" "Adds one to a number."
-        .event("incrby");
-    "incrby" 3 Write(incrby) [DENYOOM FAST] (1 1 1) "1.0.0" "Adds to a number.";
+        .event("incrby").bounded();
+    "incrby" 3 Write(incrby) [DENYOOM FAST] (1 1 1) "1.0.0" "Adds to a number."
+        .bounded();
     "incrbyfloat" 3 Write(incrbyfloat) [DENYOOM FAST] (1 1 1) "2.6.0" "Adds to a number that may have a fraction.";
     "mget" -2 Read(mget) [FAST] (1 -1 1) "1.0.0" "Returns several strings.";
     "mset" -3 Write(mset) [DENYOOM NO_USE] (1 -1 2) "1.0.1" "Sets several strings."
-        .needs(Write).event("set");
+        .needs(Write).event("set").bounded();
+    "msetex" -4 Write(msetex) [DENYOOM NO_USE] (0 0 0 keys_of_msetex) "8.4.0" "Sets several strings, perhaps under a condition or for some time."
+        .since_level(level::CHAINS).needs(Write).event("set");
     "msetnx" -3 Write(msetnx) [DENYOOM] (1 -1 2) "1.0.1" "Sets several strings if none of the keys exists."
-        .needs(Write).event("set");
+        .needs(Write).event("set").bounded();
     "psetex" 4 Write(psetex) [DENYOOM NO_USE] (1 1 1) "2.6.0" "Sets a string that expires after some milliseconds."
-        .needs(Write).event("set");
+        .needs(Write).event("set").bounded();
     "set" -3 Write(set) [DENYOOM NO_USE] (1 1 1) "1.0.0" "Sets a string, perhaps under a condition or for some time."
-        .needs_by(|words| crate::command::Access::of(has_option(words, 3, "get"), true)).level_by(level_of_set);
+        .needs_by(|words| crate::command::Access::of(has_option(words, 3, "get"), true)).level_by(level_of_set)
+        .bounded_if(|words| !has_option(words, 3, "get") && level_of_set(words) == level::FIRST);
     "setex" 4 Write(setex) [DENYOOM NO_USE] (1 1 1) "2.0.0" "Sets a string that expires after some seconds."
-        .needs(Write).event("set");
+        .needs(Write).event("set").bounded();
     "setnx" 3 Write(setnx) [DENYOOM FAST] (1 1 1) "1.0.0" "Sets a string if the key doesn't exist."
-        .needs(Write).event("set");
+        .needs(Write).event("set").bounded();
     "setrange" 4 Write(setrange) [DENYOOM] (1 1 1) "2.2.0" "Overwrites a part of a string."
         .needs(Write);
     "strlen" 2 Read(strlen) [FAST] (1 1 1) "2.2.0" "Returns the length of a string."
-        .needs(Nothing);
+        .needs(Nothing).bounded();
     "substr" 4 Read(getrange) [] (1 1 1) "1.0.0" "Returns a part of a string, as GETRANGE.";
 }
 
 /// Replaces a string, and leaves alone when its key expires.
 pub(super) fn replace(space: &mut Keyspace, key: &[u8], value: &[u8]) {
     let expires = space.entry(key).map_or(0, |entry| entry.expires);
-    space.put(key, Value::String(value.into()), expires);
+    space.put_string(key, value, expires);
 }
 
 fn get(space: &Keyspace, call: &mut Call<'_>) -> Done {
-    call.bulk_or_null(space.read::<Bytes>(call.words[1])?)
+    call.text_or_null(space.text(call.words[1])?)
 }
 
 fn mget(space: &Keyspace, call: &mut Call<'_>) -> Done {
@@ -64,24 +69,22 @@ fn mget(space: &Keyspace, call: &mut Call<'_>) -> Done {
     call.items(Answer::Array, keys.len())?;
     for key in keys {
         // A key of another type counts as missing.
-        call.bulk_or_null(space.read::<Bytes>(key).unwrap_or_default())?;
+        call.text_or_null(space.text(key).unwrap_or_default())?;
     }
     Ok(())
 }
 
 fn strlen(space: &Keyspace, call: &mut Call<'_>) -> Done {
-    let value = space.read::<Bytes>(call.words[1])?;
-    call.count(value.map_or(0, |value| value.len()))
+    call.count(space.text(call.words[1])?.map_or(0, Text::len))
 }
 
 fn getrange(space: &Keyspace, call: &mut Call<'_>) -> Done {
     let (start, end) = (call.number(2)?, call.number(3)?);
-    let value = space.read::<Bytes>(call.words[1])?;
-    let value = value.map(|value| &**value).unwrap_or_default();
+    let value = space.text(call.words[1])?.unwrap_or_default();
     if start < 0 && end < start {
         return call.bulk(b"");
     }
-    call.bulk(&value[span_of_string(start, end, value.len())])
+    call.part(value, span_of_string(start, end, value.len()))
 }
 
 /// The options of SET.
@@ -96,9 +99,9 @@ struct Options<'a> {
 }
 
 impl<'a> Options<'a> {
-    fn read(call: &Call<'a>, now: Clocks) -> Done<Options<'a>> {
+    /// Reads the words from one on.
+    fn read(call: &Call<'a>, mut at: usize, now: Clocks) -> Done<Options<'a>> {
         let mut options = Options::default();
-        let mut at = 3;
         while at < call.words.len() {
             let is_timed = options.expires.is_some() || options.keeps_expiry;
             if call.is(at, "nx") && options.if_exists != Some(true) {
@@ -133,16 +136,16 @@ impl<'a> Options<'a> {
 }
 
 fn set(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
-    let options = Options::read(call, space.clocks())?;
+    let options = Options::read(call, 3, space.clocks())?;
     let (key, value) = (call.words[1], call.words[2]);
     call.check_length(value.len())?;
     if options.answers_old {
-        call.bulk_or_null(space.read::<Bytes>(key)?)?;
+        call.text_or_null(space.text(key)?)?;
     }
     let needs_old = options.if_exists.is_some() || options.keeps_expiry;
     let known = needs_old.then(|| space.entry(key)).flatten();
     let holds = match options.comparison {
-        Some(comparison) => comparison.holds(call, space.read(key)?)?,
+        Some(comparison) => comparison.holds(call, space.text(key)?)?,
         None => (options.if_exists).is_none_or(|exists| exists == known.is_some()),
     };
     if !holds {
@@ -153,11 +156,7 @@ fn set(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     }
     let kept = known.map_or(0, |entry| entry.expires);
     let kept = if options.keeps_expiry { kept } else { 0 };
-    space.put(
-        key,
-        Value::String(value.into()),
-        options.expires.unwrap_or(kept),
-    );
+    space.put_string(key, value, options.expires.unwrap_or(kept));
     if options.expires.is_some() {
         space.notify(Some("expire"), key);
     }
@@ -171,7 +170,7 @@ fn set(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
 fn set_for(space: &mut Keyspace, call: &mut Call<'_>, span: Span) -> Done {
     let expires = time(call, span, 2, space.clocks())?;
     call.check_length(call.words[3].len())?;
-    space.put(call.words[1], Value::String(call.words[3].into()), expires);
+    space.put_string(call.words[1], call.words[3], expires);
     space.notify(Some("expire"), call.words[1]);
     call.ok()
 }
@@ -186,7 +185,7 @@ fn psetex(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
 
 fn set_all(space: &mut Keyspace, pairs: &[&[u8]]) {
     for pair in pairs.chunks_exact(2) {
-        space.put(pair[0], Value::String(pair[1].into()), 0);
+        space.put_string(pair[0], pair[1], 0);
     }
 }
 
@@ -217,12 +216,53 @@ fn msetnx(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     call.flag(!any)
 }
 
+/// The keys and values of MSETEX, after their number.
+fn counted_pairs<'w, 'a>(words: &'w [&'a [u8]]) -> Done<&'w [&'a [u8]]> {
+    let count = words
+        .get(1)
+        .and_then(|word| i32::try_from(integer(word)?).ok());
+    let count = count
+        .and_then(|count| usize::try_from(count).ok())
+        .filter(|count| *count > 0);
+    let count = count.ok_or(Failure::error("ERR invalid numkeys value or out of range"))?;
+    words.get(2..2 + 2 * count).ok_or(Failure::SYNTAX)
+}
+
+fn keys_of_msetex<'a>(words: &[&'a [u8]]) -> Vec<&'a [u8]> {
+    counted_pairs(words)
+        .unwrap_or_default()
+        .iter()
+        .step_by(2)
+        .copied()
+        .collect()
+}
+
+fn msetex(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
+    let pairs = counted_pairs(call.words)?;
+    let options = Options::read(call, 2 + pairs.len(), space.clocks())?;
+    if options.answers_old || options.comparison.is_some() {
+        return Err(Failure::SYNTAX);
+    }
+    let is_as_asked =
+        |exists| (pairs.iter().step_by(2)).all(|key| space.entry(key).is_some() == exists);
+    let holds = options.if_exists.is_none_or(is_as_asked);
+    for pair in pairs.chunks_exact(2).filter(|_| holds) {
+        let known = options.keeps_expiry.then(|| space.entry(pair[0])).flatten();
+        let expires = options.expires.or(known.map(|entry| entry.expires));
+        space.put_string(pair[0], pair[1], expires.unwrap_or(0));
+        if options.expires.is_some() {
+            space.notify(Some("expire"), pair[0]);
+        }
+    }
+    call.flag(holds)
+}
+
 fn setnx(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     let key = call.words[1];
     let is_new = space.entry(key).is_none();
     if is_new {
         call.check_length(call.words[2].len())?;
-        space.put(key, Value::String(call.words[2].into()), 0);
+        space.put_string(key, call.words[2], 0);
     }
     call.flag(is_new)
 }
@@ -230,14 +270,14 @@ fn setnx(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
 fn getset(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     let key = call.words[1];
     call.check_length(call.words[2].len())?;
-    call.bulk_or_null(space.read::<Bytes>(key)?)?;
-    space.put(key, Value::String(call.words[2].into()), 0);
+    call.text_or_null(space.text(key)?)?;
+    space.put_string(key, call.words[2], 0);
     Ok(())
 }
 
 fn getdel(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     let key = call.words[1];
-    call.bulk_or_null(space.read::<Bytes>(key)?)?;
+    call.text_or_null(space.text(key)?)?;
     space.remove(key);
     Ok(())
 }
@@ -250,7 +290,7 @@ fn getex(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
         4 if let Some(span) = Span::option(call, 2) => Some(span),
         _ => return Err(Failure::SYNTAX),
     };
-    call.bulk_or_null(space.read::<Bytes>(key)?)?;
+    call.text_or_null(space.text(key)?)?;
     let Some(known) = space.entry(key).map(|entry| entry.expires) else {
         return Ok(());
     };
@@ -272,13 +312,11 @@ fn getex(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
 
 fn append(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     let (key, more) = (call.words[1], call.words[2]);
-    let value = space.read::<Bytes>(key)?;
-    let value = value.map(|value| &**value).unwrap_or_default();
+    let value = space.text(key)?.unwrap_or_default();
     let length = value.len() + more.len();
     call.check_length(length)?;
-    call.spend_bytes(length)?;
-    let longer = [value, more].concat();
-    replace(space, key, &longer);
+    edit::spend(call, value, length, (1, more.len()))?;
+    edit::write(space, call, length, &[(length - more.len(), more)]);
     call.count(length)
 }
 
@@ -286,25 +324,26 @@ fn setrange(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     let (key, part) = (call.words[1], call.words[3]);
     let offset = usize::try_from(call.number(2)?);
     let offset = offset.map_err(|_| Failure::error("ERR offset is out of range"))?;
-    let value = space.read::<Bytes>(key)?;
-    let value = value.map(|value| &**value).unwrap_or_default();
+    let value = space.text(key)?.unwrap_or_default();
     if part.is_empty() {
         return call.count(value.len());
     }
     let end = offset.saturating_add(part.len());
     call.check_length(end)?;
     let length = value.len().max(end);
-    call.spend_bytes(length)?;
-    let mut value = value.to_vec();
-    value.resize(length, 0);
-    value[offset..end].copy_from_slice(part);
-    replace(space, key, &value);
+    edit::spend(call, value, length, (1, part.len()))?;
+    edit::write(space, call, length, &[(offset, part)]);
     call.count(length)
 }
 
 fn add(space: &mut Keyspace, call: &mut Call<'_>, by: i64) -> Done {
     let sum = space.update_string(call.words[1], |known| {
-        let number = known.map_or(Some(0), integer).ok_or(Failure::NO_INTEGER)?;
+        let number = match known {
+            None => Some(0),
+            Some(Text::Whole(known)) => integer(known),
+            Some(Text::Chunked(_)) => None,
+        };
+        let number = number.ok_or(Failure::NO_INTEGER)?;
         let sum = number.checked_add(by);
         let sum = sum.ok_or(Failure::error("ERR increment or decrement would overflow"))?;
         Ok((digits(sum), sum))
@@ -362,7 +401,8 @@ const INFINITE: &str = "ERR increment would produce NaN or Infinity";
 
 fn incrbyfloat(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     let key = call.words[1];
-    let value = space.read::<Bytes>(key)?.map(|value| &**value);
+    let value = space.text(key)?.map(Text::bytes);
+    let value = value.as_deref();
     // An error of the value comes before one of the increment.
     let sum = add_decimal(value, Decimal::ZERO, Failure::NO_FLOAT)
         .and_then(|_| increment(call.words[2], INFINITE))

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 
 use electrode_vr::rules::{Rule, kept};
 
-use super::value::{Bytes, Value};
+use super::value::Value;
 use crate::answer::write_varint;
 use crate::kv::{Changed, KvResult, MAX_ANSWER_BYTES, MAX_RESULT_BYTES, NewValue};
 
@@ -27,7 +27,7 @@ const FRONT: usize = 17;
 const BLOCK: usize = 8 << 10;
 
 /// A value of at least so many bytes is shared with the store, and not copied.
-const SHARED: usize = 2048;
+const SHARED: usize = 256;
 
 /// Most bytes of a block's shared values, unless it has a single longer one.
 const SHARED_BLOCK: usize = 128 << 10;
@@ -52,19 +52,18 @@ impl PartialEq for Recent {
 impl Recent {
     /// A key has another value.
     pub(crate) fn changed(&mut self, db: u8, version: u64, key: &[u8], value: &Value) {
-        let (new, bytes) = match value {
-            Value::String(bytes) if FRONT + key.len() + bytes.len() <= MAX_ANSWER_BYTES => {
-                (NewValue::String(bytes), Some(bytes))
-            }
-            _ => (NewValue::Other, None),
+        let fits = |length: &usize| FRONT + key.len() + length <= MAX_ANSWER_BYTES;
+        let content = match (value, value.text().map(|text| text.len()).filter(fits)) {
+            (_, Some(length @ SHARED..)) => Content::Shared(value.clone(), length),
+            (Value::String(bytes), Some(_)) => Content::Copied(NewValue::String(bytes)),
+            _ => Content::Copied(NewValue::Other),
         };
-        self.add(db, Changed { version, key, new }, bytes);
+        self.add(db, version, key, content);
     }
 
     /// A key is gone.
     pub(crate) fn removed(&mut self, db: u8, version: u64, key: &[u8]) {
-        let new = NewValue::Nothing;
-        self.add(db, Changed { version, key, new }, None);
+        self.add(db, version, key, Content::Copied(NewValue::Nothing));
     }
 
     /// All keys are gone, or the numbers have jumped: earlier changes don't lead to this one.
@@ -81,17 +80,32 @@ impl Recent {
             let earlier = history
                 .changes_from(0)
                 .take_while(|it| it.version <= version);
-            earlier.for_each(|change| kept.push(change, None));
+            for Changed { version, key, new } in earlier {
+                let content = match new {
+                    NewValue::String(bytes) if bytes.len() >= SHARED => {
+                        Content::Shared(Value::String(bytes.into()), bytes.len())
+                    }
+                    new => Content::Copied(new),
+                };
+                kept.push(version, key, content);
+            }
             *history = kept;
         }
     }
 
     /// Only database 0 has a history.
-    fn add(&mut self, db: u8, change: Changed<'_>, value: Option<&Bytes>) {
+    fn add(&mut self, db: u8, version: u64, key: &[u8], content: Content<'_>) {
         if let (Some(history), 0) = (&mut self.0, db) {
-            history.push(change, value);
+            history.push(version, key, content);
         }
     }
+}
+
+/// A key's new value on its way into the history.
+enum Content<'a> {
+    Copied(NewValue<'a>),
+    /// A string of so many bytes, at least [`SHARED`].
+    Shared(Value, usize),
 }
 
 /// The last changes, with their keys and values.
@@ -112,12 +126,12 @@ struct Block {
     count: usize,
     records: Vec<u8>,
     /// The long values, in order, which the records lack, and their bytes.
-    shared: Vec<Bytes>,
+    shared: Vec<Value>,
     shared_bytes: usize,
 }
 
 /// An iterator over the changes of a block.
-struct Records<'a>(&'a [u8], &'a [Bytes]);
+struct Records<'a>(&'a [u8], &'a [Value]);
 
 impl Records<'_> {
     fn number(&mut self) -> Option<u64> {
@@ -144,7 +158,7 @@ impl<'a> Iterator for Records<'a> {
         let new = match kind {
             0 => NewValue::Nothing,
             1 => NewValue::Other,
-            _ if kind - 2 >= SHARED as u64 => NewValue::String(self.1.split_off_first()?),
+            _ if kind - 2 >= SHARED as u64 => NewValue::String(self.1.split_off_first()?.string()?),
             _ => NewValue::String(take(kind - 2)?),
         };
         Some(Changed { version, key, new })
@@ -213,31 +227,30 @@ impl History {
         self.add(&mut Recent(Some(later)));
     }
 
-    /// `stored` is the change's value, if the store has it.
     #[inline]
-    fn push(&mut self, change: Changed<'_>, stored: Option<&Bytes>) {
-        let (kind, value) = match change.new {
-            NewValue::Nothing => (0, &[][..]),
-            NewValue::Other => (1, &[][..]),
-            NewValue::String(value) => (2 + value.len() as u64, value),
+    fn push(&mut self, version: u64, key: &[u8], content: Content<'_>) {
+        let (kind, copied, shared) = match content {
+            Content::Copied(NewValue::Nothing) => (0, &[][..], 0),
+            Content::Copied(NewValue::Other) => (1, &[][..], 0),
+            Content::Copied(NewValue::String(value)) => (2 + value.len(), value, 0),
+            Content::Shared(_, length) => (2 + length, &[][..], length),
         };
-        let shared = if value.len() >= SHARED {
-            value.len()
-        } else {
-            0
-        };
-        let bytes = (FRONT + bytes_of(&change) - shared, shared);
-        self.append(change.version, 1, bytes, |block| {
-            let records = &mut block.records;
-            write_varint(change.version, records);
-            write_varint(change.key.len() as u64, records);
-            write_varint(kind, records);
-            records.extend_from_slice(change.key);
-            match shared {
-                0 => records.extend_from_slice(value),
-                _ => (block.shared).push(stored.map_or_else(|| value.into(), Bytes::clone)),
-            }
-        });
+        self.append(
+            version,
+            1,
+            (FRONT + key.len() + copied.len(), shared),
+            |block| {
+                let records = &mut block.records;
+                write_varint(version, records);
+                write_varint(key.len() as u64, records);
+                write_varint(kind as u64, records);
+                records.extend_from_slice(key);
+                records.extend_from_slice(copied);
+                if let Content::Shared(value, _) = content {
+                    block.shared.push(value);
+                }
+            },
+        );
     }
 
     /// Adds so many changes up to this one, which `write` writes in so many bytes at most, and

@@ -2,26 +2,28 @@
 //! in the history.
 
 mod database;
+mod databases;
 mod expiry;
 mod fields;
 mod front_coded;
 mod names;
+mod savepoint;
 mod slots;
 
 use std::sync::atomic::{AtomicU8, Ordering};
-use std::sync::{Arc, LazyLock};
 
 use electrode_vr::Context;
 
 use super::clocks::Clocks;
 use super::history::Recent;
 use super::tree::{Tree, TreePath};
-use super::value::{Bytes, Kind, Value, hash_pair};
+use super::value::{Bytes, Chunked, Kind, Text, Value, hash_pair};
 use crate::commands::Failure;
 use crate::watch::Events;
 
 use database::forget;
 pub(crate) use database::{BulkAfter, Database, Entry};
+use databases::Databases;
 use expiry::Added;
 pub(crate) use fields::FIELDS_EXPIRED;
 use names::Names;
@@ -50,44 +52,6 @@ pub(crate) struct Keyspace {
     pub(crate) events: Events,
     /// What it has changed in database 0, for those who ask later.
     pub(crate) recent: Recent,
-}
-
-#[derive(Clone, Debug, Default)]
-struct Databases {
-    first: Database,
-    /// From database 1 on; `None` until one of them is written.
-    others: Option<Arc<[Database; INTERNAL as usize]>>,
-}
-
-impl Databases {
-    fn get(&self, db: u8) -> &Database {
-        static EMPTY: LazyLock<Database> = LazyLock::new(Database::default);
-        match (db, &self.others) {
-            (0, _) => &self.first,
-            (_, Some(others)) => &others[usize::from(db) - 1],
-            (_, None) => &EMPTY,
-        }
-    }
-
-    fn get_mut(&mut self, db: u8) -> &mut Database {
-        match db {
-            0 => &mut self.first,
-            _ => &mut Arc::make_mut(self.others.get_or_insert_default())[usize::from(db) - 1],
-        }
-    }
-
-    /// Those that have keys.
-    fn iter(&self) -> impl Iterator<Item = (u8, &Database)> {
-        let others = self.others.as_deref().map_or(&[][..], |others| others);
-        let all = (0..).zip([&self.first].into_iter().chain(others));
-        all.filter(|(_, database)| !database.entries().is_empty())
-    }
-}
-
-impl PartialEq for Databases {
-    fn eq(&self, other: &Databases) -> bool {
-        self.iter().eq(other.iter())
-    }
 }
 
 /// The number of the selected database. It is no part of the state: any two are equal.
@@ -282,6 +246,15 @@ impl Keyspace {
         }
     }
 
+    /// A key's string, if it exists and has this type.
+    #[inline]
+    pub(crate) fn text(&self, key: &[u8]) -> Result<Option<Text<'_>>, Failure> {
+        let text = self
+            .entry(key)
+            .map(|entry| entry.value.text().ok_or(Failure::WRONG_TYPE));
+        text.transpose()
+    }
+
     /// A key's version; 0 if it doesn't exist.
     pub(crate) fn version(&self, key: &[u8]) -> u64 {
         self.entry(key).map_or(0, |entry| entry.version)
@@ -340,53 +313,84 @@ impl Keyspace {
 
     /// Sets a key's value and when it expires (0: never).
     pub(crate) fn put(&mut self, key: &[u8], value: Value, expires: u64) {
-        self.put_at(self.current().place(key), key, value, expires);
+        self.added.fields += expiring_fields(&value);
+        let set = |own: &mut Value| forget(std::mem::replace(own, value));
+        self.put_at(self.current().place(key), key, set, expires);
+    }
+
+    /// The same for a string. Freeing an old one would wait for memory, so it is overwritten if it can be.
+    pub(crate) fn put_string(&mut self, key: &[u8], bytes: &[u8], expires: u64) {
+        let set = |own: &mut Value| match own {
+            Value::String(own) => own.assign(bytes),
+            _ => forget(std::mem::replace(own, Value::String(bytes.into()))),
+        };
+        self.put_at(self.current().place(key), key, set, expires);
     }
 
     /// Replaces a string with what `make` makes of it, with one look-up. The key keeps its deadline.
     pub(crate) fn update_string<R>(
         &mut self,
         key: &[u8],
-        make: impl FnOnce(Option<&[u8]>) -> Result<(Bytes, R), Failure>,
+        make: impl FnOnce(Option<Text<'_>>) -> Result<(Bytes, R), Failure>,
     ) -> Result<R, Failure> {
         let place = self.current().place(key);
         let entry = place.ok().and_then(|place| self.entries().item(&place));
         let entry = entry.filter(|entry| !entry.has_expired(self.clocks));
         let (new, result) = match entry.map(|entry| &entry.value) {
             None => make(None)?,
-            Some(Value::String(old)) => make(Some(old))?,
-            Some(_) => return Err(Failure::WRONG_TYPE),
+            Some(old) => make(Some(old.text().ok_or(Failure::WRONG_TYPE)?))?,
         };
         let expires = entry.map_or(0, |entry| entry.expires);
-        self.put_at(place, key, Value::String(new), expires);
+        let set = |own: &mut Value| forget(std::mem::replace(own, Value::String(new)));
+        self.put_at(place, key, set, expires);
         Ok(result)
+    }
+
+    /// Changes an existing string that is held in chunks.
+    pub(crate) fn change_chunks(&mut self, key: &[u8], change: impl FnOnce(&mut Chunked)) {
+        let place = self.current().place(key).expect("the key exists");
+        self.changes += 1;
+        let (db, version) = (self.selected(), self.changes);
+        self.databases.update(db, &place, self.bulk, |entry| {
+            let Value::Chunked(chunked) = &mut entry.value else {
+                unreachable!("the form was checked");
+            };
+            change(chunked);
+            entry.version = version;
+            self.recent.changed(db, version, &entry.key, &entry.value);
+        });
+        self.notify(None, key);
     }
 
     fn put_at(
         &mut self,
         place: Result<TreePath, TreePath>,
         key: &[u8],
-        value: Value,
+        set: impl FnOnce(&mut Value),
         expires: u64,
     ) {
         self.changes += 1;
         let (db, version) = (self.selected(), self.changes);
         self.added.keys += usize::from(expires != 0);
-        self.added.fields += expiring_fields(&value);
-        let database = self.databases.get_mut(db);
         let replaced = match place {
-            Ok(place) => database.update(&place, self.bulk, |entry| {
-                self.recent.changed(db, version, &entry.key, &value);
+            Ok(place) => self.databases.update(db, &place, self.bulk, |entry| {
                 let ended = events_of_expiry(entry, self.clocks);
-                forget(std::mem::replace(&mut entry.value, value));
+                set(&mut entry.value);
+                self.recent.changed(db, version, &entry.key, &entry.value);
                 entry.expires = expires;
                 entry.version = version;
                 Some(ended)
             }),
             Err(place) => {
-                let entry = Entry::new(key.into(), value, expires, version);
+                let mut entry = Entry::new(
+                    key.into(),
+                    Value::String(Bytes::default()),
+                    expires,
+                    version,
+                );
+                set(&mut entry.value);
                 self.recent.changed(db, version, &entry.key, &entry.value);
-                database.insert(&place, self.bulk, entry);
+                self.databases.insert(db, &place, self.bulk, entry);
                 None
             }
         };
@@ -402,10 +406,9 @@ impl Keyspace {
 
     /// Adds an entry to a database as it is; false if there is one with the same key.
     pub(crate) fn add(&mut self, db: u8, entry: Entry) -> bool {
-        let database = self.databases.get_mut(db);
-        let place = database.place(&entry.key).err();
+        let place = self.databases.get(db).place(&entry.key).err();
         place
-            .map(|place| database.insert(&place, self.bulk, entry))
+            .map(|place| self.databases.insert(db, &place, self.bulk, entry))
             .is_some()
     }
 
@@ -435,22 +438,20 @@ impl Keyspace {
         let (db, version) = (self.selected(), self.changes + 1);
         let is_hidden = self.is_hidden(db, key);
         let (result, has_changed, is_empty) =
-            self.databases
-                .get_mut(db)
-                .update(&place, self.bulk, |entry| {
-                    let (content, fields) = (entry.value.digest(), expiring_fields(&entry.value));
-                    let value = T::of_mut(&mut entry.value).expect("the type was checked");
-                    let result = change(value);
-                    self.added.fields += expiring_fields(&entry.value).saturating_sub(fields);
-                    let has_changed = entry.value.digest() != content;
-                    if has_changed {
-                        entry.version = version;
-                    }
-                    if has_changed && !is_hidden {
-                        self.recent.changed(db, version, &entry.key, &entry.value);
-                    }
-                    (result, has_changed, entry.value.len() == 0)
-                });
+            self.databases.update(db, &place, self.bulk, |entry| {
+                let (content, fields) = (entry.value.digest(), expiring_fields(&entry.value));
+                let value = T::of_mut(&mut entry.value).expect("the type was checked");
+                let result = change(value);
+                self.added.fields += expiring_fields(&entry.value).saturating_sub(fields);
+                let has_changed = entry.value.digest() != content;
+                if has_changed {
+                    entry.version = version;
+                }
+                if has_changed && !is_hidden {
+                    self.recent.changed(db, version, &entry.key, &entry.value);
+                }
+                (result, has_changed, entry.value.len() == 0)
+            });
         if has_changed {
             self.changes = version;
         }
@@ -471,8 +472,7 @@ impl Keyspace {
         };
         self.changes += 1;
         self.databases
-            .get_mut(self.selected())
-            .update(&place, self.bulk, |entry| {
+            .update(self.selected(), &place, self.bulk, |entry| {
                 T::of_mut(&mut entry.value).map(change);
             });
     }
@@ -495,12 +495,10 @@ impl Keyspace {
         self.changes += 1;
         self.added.keys += usize::from(expires != 0);
         let (db, version) = (self.selected(), self.changes);
-        self.databases
-            .get_mut(db)
-            .update(&place, self.bulk, |entry| {
-                entry.expires = expires;
-                entry.version = version;
-            });
+        self.databases.update(db, &place, self.bulk, |entry| {
+            entry.expires = expires;
+            entry.version = version;
+        });
         self.notify(Some(if expires == 0 { "persist" } else { "expire" }), key);
     }
 
@@ -554,7 +552,7 @@ impl Keyspace {
     fn remove_at(&mut self, place: &TreePath, event: &'static str) {
         self.changes += 1;
         let db = self.selected();
-        let entry = self.databases.get_mut(db).remove(place, self.bulk);
+        let entry = self.databases.remove(db, place, self.bulk);
         self.notify(Some(event), &entry.key);
         if !self.is_hidden(db, &entry.key) {
             self.recent.removed(db, self.changes, &entry.key);
@@ -605,22 +603,11 @@ impl Keyspace {
         if db == 0 {
             self.recent.cleared(self.changes);
         }
-        std::mem::replace(self.databases.get_mut(db), database)
-    }
-
-    /// Returns to a clone that was made earlier in the present op. What the op had changed until
-    /// then still reaches the history.
-    pub(crate) fn roll_back(&mut self, mut before: Keyspace) {
-        std::mem::swap(&mut self.recent, &mut before.recent);
-        before.recent.roll_back(before.changes);
-        std::mem::replace(self, before).discard();
+        self.databases.replace(db, database)
     }
 
     /// Frees this clone. A large store is freed by another thread, unless most of it is shared.
     pub(crate) fn discard(self) {
-        let Databases { first, others } = self.databases;
-        first.discard();
-        let others = others.and_then(Arc::into_inner);
-        others.into_iter().flatten().for_each(Database::discard);
+        self.databases.discard();
     }
 }

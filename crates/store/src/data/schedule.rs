@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 
 use super::clocks::{Clocks, clock_of};
-use super::tree::{Item, Tree};
+use super::tree::{Item, Key, SortKey, Tree};
 use super::value::ShortBytes;
 
 /// A tree for each clock. Clones share them.
@@ -15,6 +15,13 @@ pub(crate) struct Schedule([Tree<Due>; 2]);
 pub(crate) struct Due {
     pub(crate) expires: u64,
     pub(crate) name: ShortBytes,
+}
+
+impl Key for Due {
+    #[inline]
+    fn sort_key(&self) -> SortKey<'_> {
+        SortKey::new(self.expires, &self.name)
+    }
 }
 
 impl Item for Due {
@@ -47,7 +54,7 @@ impl Schedule {
     #[inline]
     pub(crate) fn first(&self) -> impl Iterator<Item = &Due> {
         let used = self.0.iter().filter(|tree| !tree.is_empty());
-        used.filter_map(|tree| tree.get(0))
+        used.map(Tree::first)
     }
 
     /// A name that has expired by this time.
@@ -60,7 +67,7 @@ impl Schedule {
     /// How many names have expired by this time.
     pub(crate) fn count_passed(&self, time: Clocks) -> usize {
         let count = |tree: &Tree<Due>| {
-            let (Ok(place) | Err(place)) = tree.find(|due| match time.has_passed(due.expires) {
+            let (Ok(place) | Err(place)) = tree.find_by(|due| match time.has_passed(due.expires) {
                 true => Ordering::Less,
                 false => Ordering::Greater,
             });
@@ -72,15 +79,14 @@ impl Schedule {
     /// Changes a name's deadline; 0 is none.
     #[inline]
     pub(crate) fn change(&mut self, name: &ShortBytes, old: u64, new: u64) {
-        let order = |expires| move |due: &Due| (due.expires, &due.name).cmp(&(expires, name));
         if old != 0 {
             let tree = &mut self.0[clock_of(old)];
-            let place = tree.find(order(old));
+            let place = tree.find(SortKey::new(old, name));
             tree.remove(&place.expect("it was to expire"));
         }
         if new != 0 {
             let tree = &mut self.0[clock_of(new)];
-            let place = tree.find(order(new));
+            let place = tree.find(SortKey::new(new, name));
             let (expires, name) = (new, name.clone());
             let due = Due { expires, name };
             tree.insert(&place.expect_err("a name expires once"), due);

@@ -7,14 +7,19 @@
 
 mod capacity;
 mod compare;
+mod index;
+mod node;
+mod search;
 
-use std::cmp::Ordering;
 use std::fmt::Debug;
 use std::slice;
 
+use prefetch_index::prefetch_index;
 use triomphe::Arc;
 
-use capacity::{fit, insert_at, insert_by_shifting, trim};
+pub(crate) use index::{Key, SortKey};
+use node::{Child, Inner, Node};
+pub(crate) use search::TOGETHER;
 
 /// Most items or children of a node.
 const MOST: usize = 32;
@@ -27,7 +32,7 @@ const LEVELS: usize = 24;
 /// An item of a tree.
 pub(crate) trait Item: Clone + Debug {
     /// What a sorted tree is sorted by; `()` if the items have an order of their own.
-    type Key: Clone + Debug;
+    type Key: Key;
     /// Its key.
     fn key(&self) -> &Self::Key;
     /// How many bytes it has in a snapshot.
@@ -37,25 +42,10 @@ pub(crate) trait Item: Clone + Debug {
 /// The tree. All methods except iteration take logarithmic time.
 #[derive(Clone, Debug)]
 pub(crate) struct Tree<T: Item> {
-    root: Arc<Node<T>>,
-}
-
-#[derive(Clone, Debug)]
-enum Node<T: Item> {
-    Leaf(Vec<T>),
-    Inner(Vec<Child<T>>),
-}
-
-#[derive(Clone, Debug)]
-struct Child<T: Item> {
-    /// In a sorted tree a lower bound of the child's keys; all keys of the children before it are
-    /// lower.
-    first: T::Key,
-    /// Number of its items.
+    root: Node<T>,
+    /// Number of its items, and their bytes.
     count: usize,
-    /// Bytes of its items.
     bytes: u64,
-    node: Arc<Node<T>>,
 }
 
 /// Where an item is, or would be inserted, as long as the tree doesn't change: the index in each
@@ -66,7 +56,9 @@ pub(crate) struct TreePath([u8; LEVELS]);
 impl<T: Item> Default for Tree<T> {
     fn default() -> Tree<T> {
         Tree {
-            root: Arc::new(Node::Leaf(Vec::new())),
+            root: Node::Leaf(Arc::default()),
+            count: 0,
+            bytes: 0,
         }
     }
 }
@@ -74,73 +66,36 @@ impl<T: Item> Default for Tree<T> {
 impl<T: Item> Tree<T> {
     /// Number of items.
     pub(crate) fn len(&self) -> usize {
-        self.root.count()
+        self.count
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.root.width() == 0
+        self.count == 0
     }
 
     /// Bytes of all items.
     pub(crate) fn bytes(&self) -> u64 {
-        self.root.bytes()
-    }
-
-    /// Finds an item in a sorted tree. `order` compares a key with the key that is sought. If there
-    /// is none, the error is the place where it would be.
-    pub(crate) fn find(&self, order: impl Fn(&T::Key) -> Ordering) -> Result<TreePath, TreePath> {
-        let mut path = [0; LEVELS];
-        let mut node = &*self.root;
-        for level in 0.. {
-            match node {
-                Node::Leaf(items) => {
-                    let found = search(items, &order);
-                    path[level] = index(found.unwrap_or_else(|at| at));
-                    return found.map(|_| TreePath(path)).map_err(|_| TreePath(path));
-                }
-                Node::Inner(children) => {
-                    let at = child_for(children, &order);
-                    path[level] = index(at);
-                    node = &children[at].node;
-                }
-            }
-        }
-        unreachable!("every path ends in a leaf")
-    }
-
-    /// The item of a sorted tree that [`Tree::find`] would find.
-    #[inline]
-    pub(crate) fn lookup(&self, order: impl Fn(&T::Key) -> Ordering) -> Option<&T> {
-        let mut node = &*self.root;
-        loop {
-            match node {
-                Node::Leaf(items) => {
-                    let found = search(items, &order);
-                    return found.ok().map(|at| &items[at]);
-                }
-                Node::Inner(children) => node = &children[child_for(children, &order)].node,
-            }
-        }
+        self.bytes
     }
 
     /// The place of a position; the end for positions beyond it.
     pub(crate) fn place(&self, mut position: usize) -> TreePath {
         let mut path = [0; LEVELS];
-        let mut node = &*self.root;
+        let mut node = &self.root;
         for step in &mut path {
             match node {
-                Node::Leaf(items) => {
-                    *step = index(position.min(items.len()));
+                Node::Leaf(leaf) => {
+                    *step = index(position.min(leaf.items.len()));
                     break;
                 }
-                Node::Inner(children) => {
+                Node::Inner(inner) => {
                     let mut at = 0;
-                    while position >= children[at].count && at + 1 < children.len() {
-                        position -= children[at].count;
+                    while position >= inner.children[at].count && at + 1 < inner.children.len() {
+                        position -= inner.children[at].count;
                         at += 1;
                     }
                     *step = index(at);
-                    node = &children[at].node;
+                    node = &inner.children[at].node;
                 }
             }
         }
@@ -149,15 +104,15 @@ impl<T: Item> Tree<T> {
 
     /// Number of items before a place.
     pub(crate) fn position(&self, place: &TreePath) -> usize {
-        let mut node = &*self.root;
+        let mut node = &self.root;
         let mut before = 0;
         for at in place.0.map(usize::from) {
             match node {
                 Node::Leaf(_) => return before + at,
-                Node::Inner(children) => {
-                    let counts = children[..at].iter().map(|child| child.count);
+                Node::Inner(inner) => {
+                    let counts = inner.children[..at].iter().map(|child| child.count);
                     before += counts.sum::<usize>();
-                    node = &children[at].node;
+                    node = &inner.children[at].node;
                 }
             }
         }
@@ -173,16 +128,19 @@ impl<T: Item> Tree<T> {
 
     /// Bytes of the items before a place.
     fn offset(&self, place: &TreePath) -> u64 {
-        let mut node = &*self.root;
+        let mut node = &self.root;
         let mut before = 0;
         for at in place.0.map(usize::from) {
             match node {
-                Node::Leaf(items) => {
-                    return before + items[..at].iter().map(Item::bytes).sum::<u64>();
+                Node::Leaf(leaf) => {
+                    return before + leaf.items[..at].iter().map(Item::bytes).sum::<u64>();
                 }
-                Node::Inner(children) => {
-                    before += children[..at].iter().map(|child| child.bytes).sum::<u64>();
-                    node = &children[at].node;
+                Node::Inner(inner) => {
+                    before += inner.children[..at]
+                        .iter()
+                        .map(|child| child.bytes)
+                        .sum::<u64>();
+                    node = &inner.children[at].node;
                 }
             }
         }
@@ -191,14 +149,26 @@ impl<T: Item> Tree<T> {
 
     /// The item at a place where one was found.
     pub(crate) fn item(&self, place: &TreePath) -> Option<&T> {
-        let mut node = &*self.root;
+        let mut node = &self.root;
         for at in place.0.map(usize::from) {
             match node {
-                Node::Leaf(items) => return items.get(at),
-                Node::Inner(children) => node = &children[at].node,
+                Node::Leaf(leaf) => return leaf.items.get(at),
+                Node::Inner(inner) => node = &inner.children[at].node,
             }
         }
         None
+    }
+
+    /// The first item of a tree that has some.
+    #[inline]
+    pub(crate) fn first(&self) -> &T {
+        let mut node = &self.root;
+        loop {
+            match node {
+                Node::Leaf(leaf) => return &leaf.items[0],
+                Node::Inner(inner) => node = &inner.children[0].node,
+            }
+        }
     }
 
     /// The item at a position.
@@ -209,16 +179,16 @@ impl<T: Item> Tree<T> {
     /// The items from a place on.
     pub(crate) fn range(&self, place: &TreePath) -> Range<'_, T> {
         let mut range = Range::default();
-        let mut node = &*self.root;
+        let mut node = &self.root;
         for at in place.0.map(usize::from) {
             match node {
-                Node::Leaf(items) => {
-                    range.items = items[at..].iter();
+                Node::Leaf(leaf) => {
+                    range.items = leaf.items[at..].iter();
                     break;
                 }
-                Node::Inner(children) => {
-                    range.path.push(children[at + 1..].iter());
-                    node = &children[at].node;
+                Node::Inner(inner) => {
+                    range.path.push(inner.children[at + 1..].iter());
+                    node = &inner.children[at].node;
                 }
             }
         }
@@ -234,7 +204,7 @@ impl<T: Item> Tree<T> {
     /// before it.
     pub(crate) fn range_from_byte(&self, mut offset: u64) -> (Range<'_, T>, u64) {
         let mut path = [0; LEVELS];
-        let mut node = &*self.root;
+        let mut node = &self.root;
         // Skips what ends before the offset.
         let mut ends_before = |bytes: u64| {
             let before = bytes <= offset;
@@ -243,17 +213,17 @@ impl<T: Item> Tree<T> {
         };
         for step in &mut path {
             match node {
-                Node::Leaf(items) => {
+                Node::Leaf(leaf) => {
                     let before = |item: &&T| ends_before(item.bytes());
-                    *step = index(items.iter().take_while(before).count());
+                    *step = index(leaf.items.iter().take_while(before).count());
                     break;
                 }
-                Node::Inner(children) => {
-                    let others = &children[..children.len() - 1];
+                Node::Inner(inner) => {
+                    let others = &inner.children[..inner.children.len() - 1];
                     let before = |child: &&Child<T>| ends_before(child.bytes);
                     let at = others.iter().take_while(before).count();
                     *step = index(at);
-                    node = &children[at].node;
+                    node = &inner.children[at].node;
                 }
             }
         }
@@ -262,32 +232,52 @@ impl<T: Item> Tree<T> {
 
     /// Inserts an item at a place; in a sorted tree the one that [`Tree::find`] gave.
     pub(crate) fn insert(&mut self, place: &TreePath, item: T) {
-        if let Some(right) = insert(&mut self.root, &place.0, item, true) {
-            let left = Child::of(Arc::clone(&self.root));
-            self.root = Arc::new(Node::Inner(vec![left, right]));
+        self.count += 1;
+        self.bytes += item.bytes();
+        if let Some(right) = self.root.insert(&place.0, item, true) {
+            let left = Child::of(self.root.clone());
+            self.root = Node::Inner(Arc::new(Inner::of(vec![left, right])));
         }
     }
 
     /// Changes the item at a place, but not its key.
     pub(crate) fn update<R>(&mut self, place: &TreePath, change: impl FnOnce(&mut T) -> R) -> R {
-        update(&mut self.root, &place.0, change).0
+        let (result, growth) = self.root.update(&place.0, change);
+        self.bytes = self.bytes.wrapping_add(growth);
+        result
     }
 
     /// Removes the item at a place.
     pub(crate) fn remove(&mut self, place: &TreePath) -> T {
-        let item = remove(&mut self.root, &place.0);
-        while let Node::Inner(children) = &*self.root
-            && let [only] = &children[..]
+        let item = self.root.remove(&place.0);
+        self.count -= 1;
+        self.bytes -= item.bytes();
+        while let Node::Inner(inner) = &self.root
+            && let [only] = &inner.children[..]
         {
-            self.root = Arc::clone(&only.node);
+            self.root = only.node.clone();
         }
         item
     }
 
-    /// Gives up the tree. Returns what was only in this clone of it, if anything: to free that may
-    /// take long.
-    pub(crate) fn into_own(self) -> Option<impl Sized + use<T>> {
-        Arc::into_unique(self.root)
+    /// Whether something is only in this clone of it: to free that may take long.
+    pub(crate) fn has_own_nodes(&self) -> bool {
+        self.root.is_unique()
+    }
+}
+
+/// Starts to load the first bytes of a value into the processor's cache.
+#[inline]
+pub(crate) fn prefetch<T>(value: &T) {
+    prefetch_index(slice::from_ref(value), 0);
+}
+
+/// The same for a string: all of a short one, and both ends of a longer one.
+#[inline]
+pub(crate) fn prefetch_bytes(bytes: &[u8]) {
+    if let Some(last) = bytes.len().checked_sub(1) {
+        prefetch_index(bytes, 0);
+        prefetch_index(bytes, last);
     }
 }
 
@@ -309,206 +299,8 @@ impl<T: Item + PartialEq> PartialEq for Tree<T> {
 
 impl<T: Item + Eq> Eq for Tree<T> {}
 
-impl<T: Item> Node<T> {
-    fn count(&self) -> usize {
-        match self {
-            Node::Leaf(items) => items.len(),
-            Node::Inner(children) => children.iter().map(|child| child.count).sum(),
-        }
-    }
-
-    fn bytes(&self) -> u64 {
-        match self {
-            Node::Leaf(items) => items.iter().map(Item::bytes).sum(),
-            Node::Inner(children) => children.iter().map(|child| child.bytes).sum(),
-        }
-    }
-
-    /// Number of its items or children.
-    fn width(&self) -> usize {
-        match self {
-            Node::Leaf(items) => items.len(),
-            Node::Inner(children) => children.len(),
-        }
-    }
-
-    /// Its lowest key. A node without items is never a child.
-    fn first(&self) -> &T::Key {
-        match self {
-            Node::Leaf(items) => items[0].key(),
-            Node::Inner(children) => &children[0].first,
-        }
-    }
-}
-
-impl<T: Item> Child<T> {
-    fn of(node: Arc<Node<T>>) -> Child<T> {
-        Child {
-            first: node.first().clone(),
-            count: node.count(),
-            bytes: node.bytes(),
-            node,
-        }
-    }
-}
-
-/// Finds a key in a leaf, or the place where it would be.
-///
-/// A leaf is rarely in the cache, and each step of a binary search would wait for memory. This takes
-/// two steps, and the loads of one step don't depend on each other.
-#[inline]
-fn search<T: Item>(items: &[T], order: &impl Fn(&T::Key) -> Ordering) -> Result<usize, usize> {
-    const STRIDE: usize = 6;
-    let is_before = |item: &T| usize::from(order(item.key()) == Ordering::Less);
-    let ends = items.chunks_exact(STRIDE).map(|run| &run[STRIDE - 1]);
-    let start = STRIDE * ends.map(is_before).sum::<usize>();
-    let run = &items[start..items.len().min(start + STRIDE - 1)];
-    let at = start + run.iter().map(is_before).sum::<usize>();
-    match items.get(at).map(|item| order(item.key())) {
-        Some(Ordering::Equal) => Ok(at),
-        _ => Err(at),
-    }
-}
-
-/// The child below which a key is, or would be.
-#[inline]
-fn child_for<T: Item>(children: &[Child<T>], order: &impl Fn(&T::Key) -> Ordering) -> usize {
-    let after = |child: &Child<T>| order(&child.first) != Ordering::Greater;
-    children.partition_point(after).saturating_sub(1)
-}
-
 fn index(at: usize) -> u8 {
     u8::try_from(at).expect("nodes are narrow")
-}
-
-/// Inserts into a subtree. Returns the node that was split off to the right, if any. `is_last`: no
-/// node of this level is further right.
-fn insert<T: Item>(
-    node: &mut Arc<Node<T>>,
-    path: &[u8],
-    item: T,
-    is_last: bool,
-) -> Option<Child<T>> {
-    let at = usize::from(path[0]);
-    match Arc::make_mut(node) {
-        Node::Leaf(items) => {
-            insert_at(items, at, item);
-            split(items, is_last && at + 1 == items.len(), Node::Leaf)
-        }
-        Node::Inner(children) => {
-            let is_last = is_last && at + 1 == children.len();
-            let item = insert_by_shifting(children, path, item)?;
-            let child = &mut children[at];
-            let bytes = item.bytes();
-            // The item comes before all others of the child.
-            let first = path[1..].iter().all(|at| *at == 0);
-            let first = first.then(|| item.key().clone());
-            let right = insert(&mut child.node, &path[1..], item, is_last);
-            let Some(right) = right else {
-                child.count += 1;
-                child.bytes += bytes;
-                if let Some(first) = first {
-                    child.first = first;
-                }
-                return None;
-            };
-            *child = Child::of(Arc::clone(&child.node));
-            insert_at(children, at + 1, right);
-            split(children, is_last, Node::Inner)
-        }
-    }
-}
-
-/// Splits a node that has become too wide. If that was by an item at the tree's end, only the last
-/// one is split off, so that ascending keys leave full nodes behind.
-fn split<T: Item, I>(
-    items: &mut Vec<I>,
-    at_end: bool,
-    node: impl Fn(Vec<I>) -> Node<T>,
-) -> Option<Child<T>> {
-    if items.len() <= MOST {
-        return None;
-    }
-    let half = items.len() / 2;
-    let right = items.split_off(if at_end { items.len() - 1 } else { half });
-    fit(items);
-    Some(Child::of(Arc::new(node(right))))
-}
-
-/// Changes an item of a subtree. Returns its bytes before and after, too.
-fn update<T: Item, R>(
-    node: &mut Arc<Node<T>>,
-    path: &[u8],
-    change: impl FnOnce(&mut T) -> R,
-) -> (R, u64, u64) {
-    let at = usize::from(path[0]);
-    match Arc::make_mut(node) {
-        Node::Leaf(items) => {
-            let item = &mut items[at];
-            let before = item.bytes();
-            (change(item), before, item.bytes())
-        }
-        Node::Inner(children) => {
-            let child = &mut children[at];
-            let (result, before, after) = update(&mut child.node, &path[1..], change);
-            child.bytes = child.bytes + after - before;
-            (result, before, after)
-        }
-    }
-}
-
-/// Removes an item from a subtree.
-fn remove<T: Item>(node: &mut Arc<Node<T>>, path: &[u8]) -> T {
-    let at = usize::from(path[0]);
-    match Arc::make_mut(node) {
-        Node::Leaf(items) => {
-            let item = items.remove(at);
-            trim(items);
-            item
-        }
-        Node::Inner(children) => {
-            let child = &mut children[at];
-            let item = remove(&mut child.node, &path[1..]);
-            child.count -= 1;
-            child.bytes -= item.bytes();
-            if child.node.width() < LEAST {
-                join(children, at);
-            }
-            item
-        }
-    }
-}
-
-/// Joins a narrow child with a neighbour; if both are too wide together, they are divided evenly. A
-/// child without items is removed.
-fn join<T: Item>(children: &mut Vec<Child<T>>, at: usize) {
-    if children[at].count == 0 {
-        children.remove(at);
-        return;
-    }
-    if children.len() == 1 {
-        return;
-    }
-    let at = at.saturating_sub(1);
-    let right = children.remove(at + 1);
-    let left = &mut children[at];
-    let rest = match (Arc::make_mut(&mut left.node), &*right.node) {
-        (Node::Leaf(items), Node::Leaf(more)) => {
-            items.reserve_exact(more.len());
-            items.extend(more.iter().cloned());
-            split(items, false, Node::Leaf)
-        }
-        (Node::Inner(inner), Node::Inner(more)) => {
-            inner.reserve_exact(more.len());
-            inner.extend(more.iter().cloned());
-            split(inner, false, Node::Inner)
-        }
-        _ => unreachable!("neighbours are equally deep"),
-    };
-    *left = Child::of(Arc::clone(&left.node));
-    if let Some(rest) = rest {
-        children.insert(at + 1, rest);
-    }
 }
 
 /// An iterator over items.
@@ -535,9 +327,9 @@ impl<'a, T: Item> Iterator for Range<'a, T> {
             if let Some(item) = self.items.next() {
                 return Some(item);
             }
-            match self.path.last_mut()?.next().map(|child| &*child.node) {
-                Some(Node::Leaf(items)) => self.items = items.iter(),
-                Some(Node::Inner(children)) => self.path.push(children.iter()),
+            match self.path.last_mut()?.next().map(|child| &child.node) {
+                Some(Node::Leaf(leaf)) => self.items = leaf.items.iter(),
+                Some(Node::Inner(inner)) => self.path.push(inner.children.iter()),
                 None => drop(self.path.pop()),
             }
         }

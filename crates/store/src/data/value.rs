@@ -3,6 +3,7 @@
 //!
 //! Each has a digest of its content that follows every change in time that doesn't grow with it.
 
+mod chunked;
 mod deadlines;
 mod hash;
 mod list;
@@ -12,21 +13,21 @@ mod short;
 mod sorted;
 mod stream;
 
-use std::cmp::Ordering;
 use std::hash::Hasher;
 
 use siphasher::sip::SipHasher13;
 
-use super::tree::Item;
+use super::tree::{Item, Key, SortKey, prefetch, prefetch_bytes};
 
 use packed::Cells;
 
+pub(crate) use chunked::{CHUNK, Chunked, Text};
 pub(crate) use deadlines::{Deadline, Deadlines};
 pub(crate) use hash::Hash;
 pub(crate) use list::{End, List};
 pub(crate) use packed::{Row, Rows};
 pub(crate) use set::Set;
-pub(crate) use short::{Probe, ShortBytes};
+pub(crate) use short::ShortBytes;
 pub(crate) use sorted::{Rank, Score, Sorted};
 pub(crate) use stream::{Consumer, Group, Head, Id, Part, Pending, Stream, read};
 
@@ -40,6 +41,8 @@ pub(crate) const LENGTH: usize = size_of::<u32>();
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Value {
     String(Bytes),
+    /// Clients see it as a string.
+    Chunked(Chunked),
     List(List),
     Hash(Hash),
     Set(Set),
@@ -52,7 +55,7 @@ const _: () = assert!(
     "every key has one"
 );
 
-/// A type of values.
+/// A type of collections.
 pub(crate) trait Kind: Default {
     fn of(value: &Value) -> Option<&Self>;
     fn of_mut(value: &mut Value) -> Option<&mut Self>;
@@ -84,7 +87,6 @@ macro_rules! kinds {
 }
 
 kinds! {
-    String = Bytes;
     List = List;
     Hash = Hash;
     Set = Set;
@@ -93,10 +95,30 @@ kinds! {
 }
 
 impl Value {
+    /// Its bytes, if it is a string.
+    #[inline]
+    pub(crate) fn text(&self) -> Option<Text<'_>> {
+        match self {
+            Value::String(bytes) => Some(Text::Whole(bytes)),
+            Value::Chunked(chunked) => Some(Text::Chunked(chunked)),
+            _ => None,
+        }
+    }
+
+    /// The same in one piece, at the cost of [`Chunked::joined`].
+    #[inline]
+    pub(crate) fn string(&self) -> Option<&[u8]> {
+        match self {
+            Value::String(bytes) => Some(bytes),
+            Value::Chunked(chunked) => Some(chunked.joined()),
+            _ => None,
+        }
+    }
+
     /// The name of its type, as TYPE answers it.
     pub(crate) fn type_name(&self) -> &'static str {
         match self {
-            Value::String(_) => "string",
+            Value::String(_) | Value::Chunked(_) => "string",
             Value::List(_) => "list",
             Value::Hash(_) => "hash",
             Value::Set(_) => "set",
@@ -108,7 +130,7 @@ impl Value {
     /// Number of its elements; of a string 1.
     pub(crate) fn len(&self) -> usize {
         match self {
-            Value::String(_) => 1,
+            Value::String(_) | Value::Chunked(_) => 1,
             Value::List(list) => list.len(),
             Value::Hash(hash) => hash.len(),
             Value::Set(set) => set.len(),
@@ -122,6 +144,7 @@ impl Value {
     pub(crate) fn bytes(&self) -> u64 {
         match self {
             Value::String(bytes) => bytes.len() as u64,
+            Value::Chunked(chunked) => chunked.len() as u64,
             Value::List(list) => list.elements().bytes(),
             Value::Hash(hash) => hash.bytes(),
             Value::Set(set) => set.members().bytes(),
@@ -136,10 +159,25 @@ impl Value {
         Hash::of(self)?.deadlines()
     }
 
+    /// Starts to load its first allocation into the processor's cache.
+    #[inline]
+    pub(crate) fn prefetch(&self) {
+        match self {
+            Value::String(bytes) => prefetch_bytes(bytes),
+            Value::Chunked(_) => {}
+            Value::List(list) => list.0.prefetch(),
+            Value::Hash(hash) => hash.0.prefetch(),
+            Value::Set(set) => set.0.prefetch(),
+            Value::Sorted(sorted) => sorted.0.prefetch(),
+            Value::Stream(stream) => prefetch(stream.parts()),
+        }
+    }
+
     /// The digest of its content.
     pub(crate) fn digest(&self) -> u64 {
         match self {
             Value::String(bytes) => hash_of(bytes),
+            Value::Chunked(chunked) => chunked.digest(),
             Value::List(list) => list.digest(),
             Value::Hash(hash) => hash.digest(),
             Value::Set(set) => set.digest(),
@@ -163,6 +201,13 @@ impl Name {
             hash: hash_of(bytes),
             bytes: bytes.into(),
         }
+    }
+}
+
+impl Key for Name {
+    #[inline]
+    fn sort_key(&self) -> SortKey<'_> {
+        SortKey::new(self.hash, &self.bytes)
     }
 }
 
@@ -193,11 +238,6 @@ impl Row for Name {
     fn unpack<'a>(cells: &mut Cells<'a>) -> Option<&'a [u8]> {
         cells.next()
     }
-}
-
-/// Compares a name with one that has this hash.
-fn by_name(hash: u64, name: &[u8]) -> impl Fn(&Name) -> Ordering {
-    move |known| known.hash.cmp(&hash).then_with(|| (*known.bytes).cmp(name))
 }
 
 /// The key is fixed, since all replicas have to agree.

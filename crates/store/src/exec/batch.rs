@@ -1,6 +1,8 @@
 //! Executes the ops of the Redis port ([`crate::batch`]), and its reads.
 
+mod chains;
 pub(super) mod parts;
+mod prefetch;
 mod runner;
 mod stage;
 #[cfg(test)]
@@ -19,6 +21,7 @@ use crate::batch::{
 use crate::commands::{Access, is_due};
 use crate::data::keyspace::{INTERNAL, Keyspace};
 use crate::level;
+use prefetch::prefetch;
 use runner::Runner;
 
 pub use stage::{Mark, Stage};
@@ -80,10 +83,18 @@ impl Kv {
             (1..sweeps).for_each(|_| self.space.sweep());
         }
         let mut results = Results::default();
-        for unit in Unit::all(body) {
-            let outcome = match unit.atomic {
-                true => self.apply_transaction(&mut runner, &unit),
-                false => runner.run_unit(Access::Write(&mut self.space), &unit, self.quota),
+        // Below level 4 a unit with a chain is malformed.
+        let is_known = |unit: &Unit<'_>| unit.chain.is_none() || context.level >= level::CHAINS;
+        let (mut units, mut prefetched) = (Unit::all(body).take_while(is_known), 0);
+        while let Some(unit) = units.next() {
+            if prefetched == 0 {
+                prefetched = prefetch(&self.space, [unit].into_iter().chain(units.clone()), true);
+            }
+            prefetched -= 1;
+            let outcome = match (chains::admit(&mut self.space, &unit), unit.atomic) {
+                (false, _) => Outcome::Skipped,
+                (true, true) => self.apply_transaction(&mut runner, &unit),
+                (true, false) => runner.run_unit(Access::Write(&mut self.space), &unit, self.quota),
             };
             if let Outcome::Executed { commands, answers } = outcome
                 && commands as usize == unit.commands.len()
@@ -93,11 +104,13 @@ impl Kv {
                 self.space.events.notice(unit.notice, is_empty);
             }
             self.space.set_importing(false);
+            chains::note(&mut self.space, &unit, Some(outcome));
             results.push(outcome);
             if runner.has_done_enough(results.bytes()) {
                 break;
             }
         }
+        units.for_each(|unit| chains::note(&mut self.space, &unit, None));
         results.encode()
     }
 
@@ -117,14 +130,16 @@ impl Kv {
             }
             quota = None;
         }
-        // What earlier units did is reported now, so that the clone needn't copy it.
+        // What earlier units did is reported now, so that a rollback needn't tell it apart.
         self.end_op();
-        let before = self.space.clone();
+        let before = runner.may_stop(unit).then(|| self.space.savepoint());
         let outcome = runner.run_unit(Access::Write(&mut self.space), unit, quota);
-        if matches!(outcome, Outcome::Executed { .. }) {
-            before.discard();
-        } else {
-            self.space.roll_back(before);
+        match (before, outcome) {
+            (None, Outcome::Executed { .. }) => {}
+            (Some(before), Outcome::Executed { .. }) => self.space.commit(before),
+            (before, _) => self
+                .space
+                .roll_back(before.expect("no limit stops bounded commands")),
         }
         outcome
     }
@@ -188,6 +203,7 @@ impl Kv {
                 }
             }
         }
+        prefetch(&self.space, std::iter::once(*unit), false);
         let mut runner = Runner::new(seed, level::LATEST, long);
         runner.is_local = true;
         runner.frequencies = (self.policy().is_lfu()).then(|| self.uses.frequencies.clone());

@@ -364,13 +364,16 @@ impl Kv {
         self.string(key).ok().flatten()
     }
 
-    fn string(&self, key: &[u8]) -> Result<Option<&[u8]>, Failure> {
+    fn stored(&self, key: &[u8]) -> Option<&Value> {
         let entry = self.space.database(0).entry(key, self.space.clocks());
-        match entry.map(|entry| &entry.value) {
-            None => Ok(None),
-            Some(Value::String(bytes)) => Ok(Some(bytes)),
-            Some(_) => Err(Failure::WRONG_TYPE),
-        }
+        entry.map(|entry| &entry.value)
+    }
+
+    fn string(&self, key: &[u8]) -> Result<Option<&[u8]>, Failure> {
+        (self
+            .stored(key)
+            .map(|value| value.string().ok_or(Failure::WRONG_TYPE)))
+        .transpose()
     }
 
     /// Executes one op and gives its result to `then`, which may borrow it only for the call. A
@@ -412,9 +415,13 @@ impl Kv {
     /// The result of a read-only op; `None` for an op that may change something.
     fn look<'a>(&'a self, op: &KvOp<'a>, budget: usize) -> Option<KvResult<'a>> {
         match *op {
-            KvOp::Get { key } => Some(match self.string(key) {
-                Ok(value) => within(budget, value, KvResult::Value(value)),
-                Err(_) => KvResult::WrongType,
+            KvOp::Get { key } => Some(match self.stored(key) {
+                None => KvResult::Value(None),
+                Some(Value::Chunked(chunked)) if chunked.len() > budget => KvResult::Omitted,
+                Some(value) => match value.string() {
+                    None => KvResult::WrongType,
+                    value => within(budget, value, KvResult::Value(value)),
+                },
             }),
             KvOp::Scan {
                 prefix,
@@ -478,10 +485,8 @@ impl Kv {
         let mut bytes = 0;
         for entry in found {
             let longest = MAX_ANSWER_BYTES - 2 * LENGTHS - entry.key.len();
-            let value = match &entry.value {
-                Value::String(value) if value.len() <= longest => Some(&**value),
-                _ => None,
-            };
+            let fits = entry.value.bytes() <= longest as u64;
+            let value = fits.then(|| entry.value.string()).flatten();
             bytes += entry.key.len() + value.map_or(0, <[u8]>::len) + LENGTHS;
             // A single entry may be as long as any value.
             let most = match entries.is_empty() {
@@ -509,7 +514,7 @@ impl Kv {
         if self.is_full() {
             return KvResult::Full;
         }
-        self.space.put(key, Value::String(value.into()), 0);
+        self.space.put_string(key, value, 0);
         KvResult::Stored
     }
 

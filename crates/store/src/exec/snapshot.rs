@@ -15,6 +15,7 @@
 //! ```
 //!
 //! A hash whose fields have deadlines has a type of its own. They follow its fields, and count as elements.
+//! So has a string that is held in chunks, from level 4 on.
 //! A store that no op has reached has no bytes.
 
 use electrode_vr::pieces::{Piece, Pieces, RECORD_FRONT, Records};
@@ -27,7 +28,7 @@ use crate::data::keyspace::{BulkAfter, Entry, INTERNAL};
 use crate::data::tree::Item;
 use crate::data::value::{
     Deadline, End, Hash, LENGTH, List, Part as StreamPart, Rank, Row, Rows, Score, Set, Sorted,
-    Stream, Value, hash_of,
+    Stream, Text, Value, hash_of,
 };
 use crate::kv::{MAX_REDIS_KEY_BYTES, MAX_REDIS_VALUE_BYTES};
 
@@ -39,6 +40,9 @@ const TYPE_BITS: u8 = 3;
 
 /// The type of a hash with deadlines.
 const HASH_WITH_DEADLINES: u8 = 6;
+
+/// The type of a string that is held in chunks.
+const CHUNKED: u8 = 7;
 
 /// The start of a deadline's record. No field is as long as this.
 const DEADLINE: [u8; LENGTH] = [u8::MAX; LENGTH];
@@ -58,7 +62,7 @@ pub(crate) struct Arriving {
 /// How many bytes an entry has in a snapshot.
 pub(crate) fn entry_bytes(entry: &Entry) -> u64 {
     let count = match entry.value {
-        Value::String(_) => 0,
+        Value::String(_) | Value::Chunked(_) => 0,
         _ => size_of::<u64>(),
     };
     (KEY_FRONT + entry.key.len() + count) as u64 + entry.value.bytes()
@@ -222,6 +226,18 @@ impl Kv {
 /// An entry's records from the one at this byte on: those that end within so many bytes, and at least up to
 /// an element.
 pub(crate) fn whole_records(entry: &Entry, offset: u64, bytes: usize) -> Vec<u8> {
+    if let Value::Chunked(chunked) = &entry.value {
+        // The other group may have an earlier level.
+        let value = Value::String((*Text::Chunked(chunked).bytes()).into());
+        return whole_records(
+            &Entry {
+                value,
+                ..entry.clone()
+            },
+            offset,
+            bytes,
+        );
+    }
     let left = usize::try_from(entry_bytes(entry) - offset).unwrap_or(usize::MAX);
     let mut count = if matches!(entry.value, Value::String(_)) {
         left
@@ -260,7 +276,7 @@ pub(crate) fn read_value(
     };
     while let Some(record) = next() {
         match (record.strip_prefix(&DEADLINE), &mut value) {
-            (_, Value::String(_)) => return Err("a string has no elements"),
+            (_, Value::String(_) | Value::Chunked(_)) => return Err("a string has no elements"),
             (Some(record), Value::Hash(hash)) => add_deadline(hash, record, &deadline)?,
             (_, value) => grow(value, record)?,
         }
@@ -286,7 +302,7 @@ fn short(length: usize) -> [u8; LENGTH] {
 fn begin(db: u8, entry: &Entry, skip: u64, count: usize) -> Piece {
     let front = (KEY_FRONT + entry.key.len() + 8) as u64;
     match skip.checked_sub(front) {
-        Some(skip) if !matches!(entry.value, Value::String(_)) => match &entry.value {
+        Some(skip) if entry.value.text().is_none() => match &entry.value {
             Value::List(list) => begin_in(list.elements(), skip, count),
             Value::Hash(hash) => begin_in_hash(hash, skip, count),
             Value::Set(set) => begin_in(set.members(), skip, count),
@@ -297,7 +313,7 @@ fn begin(db: u8, entry: &Entry, skip: u64, count: usize) -> Piece {
                 put_elements(parts, &mut piece);
                 piece
             }
-            Value::String(_) => unreachable!("a string has no elements"),
+            Value::String(_) | Value::Chunked(_) => unreachable!("a string has no elements"),
         },
         _ => {
             let mut piece = Piece::new(skip, count);
@@ -338,6 +354,7 @@ fn put_deadlines(hash: &Hash, piece: &mut Piece) {
 fn put_entry(db: u8, entry: &Entry, piece: &mut Piece) {
     let (kind, count) = match &entry.value {
         Value::String(_) => (0, None),
+        Value::Chunked(_) => (CHUNKED, None),
         Value::List(list) => (1, Some(list.len())),
         Value::Hash(hash) => match hash.deadlines() {
             None => (2, Some(hash.len())),
@@ -351,20 +368,25 @@ fn put_entry(db: u8, entry: &Entry, piece: &mut Piece) {
         Value::Stream(stream) => (5, Some(stream.parts().len())),
     };
     let count = count.map(|count| (count as u64).to_le_bytes());
-    let value = match (&count, &entry.value) {
-        (Some(count), _) => &count[..],
-        (None, Value::String(bytes)) => bytes,
-        (None, _) => unreachable!("others have a count"),
-    };
+    let (count, text) = (
+        count.as_ref().map_or(&[][..], |count| count),
+        entry.value.text(),
+    );
     let (expires, version) = (entry.expires.to_le_bytes(), entry.version.to_le_bytes());
     let length = short(entry.key.len());
     let kind = db << TYPE_BITS | kind;
-    put_record(
-        piece,
-        &[&[kind], &expires, &version, &length, &entry.key, value],
-    );
+    let front: [&[u8]; 6] = [&[kind], &expires, &version, &length, &entry.key, count];
+    let bytes = front.iter().map(|part| part.len()).sum::<usize>() + text.map_or(0, Text::len);
+    piece.put(&short(bytes));
+    front.iter().for_each(|part| piece.put(part));
     match &entry.value {
-        Value::String(_) => {}
+        Value::String(bytes) => piece.put(bytes),
+        Value::Chunked(chunked) => {
+            let mut chunks = Text::Chunked(chunked).chunks(0..chunked.len());
+            while let Some(chunk) = chunks.next().filter(|_| !piece.is_full()) {
+                piece.put(chunk);
+            }
+        }
         Value::List(list) => put_elements(list.elements().iter(), piece),
         Value::Hash(hash) => {
             put_elements(hash.fields().iter(), piece);
@@ -455,10 +477,10 @@ fn read_entry(record: &[u8]) -> Result<(u8, Entry, u64), &'static str> {
         3 => Value::Set(Set::default()),
         4 => Value::Sorted(Sorted::default()),
         5 => Value::Stream(Stream::default()),
-        _ => return Err("there is no such type"),
+        _ => Value::Chunked(rest.into()),
     };
     let count = match value {
-        Value::String(_) => 0,
+        Value::String(_) | Value::Chunked(_) => 0,
         _ => match number(rest) {
             Some((count, [])) if count > 0 => count,
             _ => return Err("a value has no elements"),
@@ -485,7 +507,7 @@ fn add_deadline(
 fn grow(value: &mut Value, record: &[u8]) -> Result<(), &'static str> {
     let cut_off = "an element is cut off";
     let is_new = match value {
-        Value::String(_) => unreachable!("a string has no elements"),
+        Value::String(_) | Value::Chunked(_) => unreachable!("a string has no elements"),
         Value::List(list) => {
             list.push(End::Right, record);
             true

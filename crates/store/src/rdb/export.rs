@@ -237,7 +237,7 @@ impl<'a> Export<'a> {
             Value::Hash(_) => Value::Hash(Default::default()),
             Value::Set(_) => Value::Set(Default::default()),
             Value::Sorted(_) => Value::Sorted(Default::default()),
-            Value::String(_) | Value::Stream(_) => return Ok(()),
+            Value::String(_) | Value::Chunked(_) | Value::Stream(_) => return Ok(()),
         };
         self.file
             .entry(*database, entry, *missing, space.clocks())?;

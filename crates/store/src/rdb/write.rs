@@ -7,7 +7,7 @@ use super::packed::Listpack;
 use super::{ENTRY_HAS_SAME_FIELDS, VALKEY_VERSION, VERSION_WITH_ACTIVE_TIME, kind};
 use crate::answer::{Answer, Answers};
 use crate::data::clocks::Clocks;
-use crate::data::value::{Hash, Id, Part, Stream, Value};
+use crate::data::value::{Hash, Id, Part, Stream, Text, Value};
 
 /// A node of a stream ends at so many entries or bytes: Redis's defaults.
 const NODE_ENTRIES: usize = 100;
@@ -47,7 +47,7 @@ impl<W: Write> Output<W> {
 
     pub(super) fn kind(&mut self, value: &Value) -> Result<()> {
         self.bytes(&[match value {
-            Value::String(_) => kind::STRING,
+            Value::String(_) | Value::Chunked(_) => kind::STRING,
             Value::List(_) => kind::LIST,
             Value::Hash(hash) if hash.deadlines().is_none() => kind::HASH,
             Value::Hash(_) if self.version >= VALKEY_VERSION => kind::VALKEY_HASH_WITH_TTLS,
@@ -67,7 +67,10 @@ impl<W: Write> Output<W> {
         {
             return self.hash_with_deadlines(hash, now);
         }
-        if !matches!(value, Value::String(_) | Value::Stream(_)) {
+        if !matches!(
+            value,
+            Value::String(_) | Value::Chunked(_) | Value::Stream(_)
+        ) {
             self.number(value.len() as u64 + more)?;
         }
         self.elements(value)
@@ -76,6 +79,11 @@ impl<W: Write> Output<W> {
     pub(super) fn elements(&mut self, value: &Value) -> Result<()> {
         match value {
             Value::String(bytes) => self.string(bytes),
+            Value::Chunked(chunked) => {
+                self.count(chunked.len())?;
+                (Text::Chunked(chunked).chunks(0..chunked.len()))
+                    .try_for_each(|chunk| self.bytes(chunk))
+            }
             Value::List(list) => list.elements().iter().try_for_each(|it| self.string(it)),
             Value::Set(set) => set.members().iter().try_for_each(|it| self.string(it)),
             Value::Hash(hash) => hash.fields().iter().try_for_each(|(name, value)| {

@@ -122,13 +122,13 @@ fn bytes_that_are_no_snapshot_are_refused() {
     let good = bytes(&full().kv);
     let clocks = 36;
     let twice = [&good[..], &good[clocks..]].concat();
-    let mut other_type = good.clone();
-    other_type[clocks + 4] = 7;
+    let mut other_database = good.clone();
+    other_database[clocks + 4] = 17 << 3;
     for (bytes, why) in [
         (&good[..good.len() - 1], "the last entry is cut off"),
         (&good[..clocks + 10], "the last entry is cut off"),
         (&twice, "a key comes twice"),
-        (&other_type, "there is no such type"),
+        (&other_database, "there is no such database"),
         (b"\x01\0\0\0\x01", "the clocks are cut off"),
         (
             &[&good[..clocks], b"\x01\0\0\0\0"].concat(),

@@ -57,6 +57,15 @@ const OF_SETTINGS: [Rule; 3] = [
     Rule::LaggingReadSeesOwnWrite,
 ];
 
+/// The same for the seeds whose clients don't wait for replies.
+const OF_PIPELINES: [Rule; 5] = [
+    Rule::RemainderBreaksChain,
+    Rule::RefusalBreaksChain,
+    Rule::EarlyEndBreaksChain,
+    Rule::ChainBeginsEmpty,
+    Rule::IndexCoversFollower,
+];
+
 /// The same for the seeds with several groups.
 const OF_CLUSTER: [Rule; 10] = [
     Rule::NewGroupServesNothing,
@@ -77,6 +86,9 @@ fn run_seed(seed: u64, rule: Option<Rule>, programs: &Rc<Programs>) -> Option<Fa
         Some(rule) if OF_REDIS.contains(&rule) => crate::redis::run(seed, programs).err(),
         Some(rule) if OF_SETTINGS.contains(&rule) => {
             crate::redis::operated::run(seed, programs).err()
+        }
+        Some(rule) if OF_PIPELINES.contains(&rule) => {
+            crate::redis::pipelines::run(seed, programs).err()
         }
         Some(rule) if OF_CLUSTER.contains(&rule) => {
             crate::redis::cluster::run(seed, programs).err()

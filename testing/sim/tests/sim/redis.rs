@@ -9,6 +9,7 @@ pub(crate) mod cluster;
 mod history;
 mod model;
 pub(crate) mod operated;
+pub(crate) mod pipelines;
 mod replies;
 
 use std::cell::{Cell, RefCell};
@@ -180,6 +181,7 @@ impl electrode_driver::Front for Attached {
             self.shared.disturbed.set(self.shared.now.get());
         }
         self.front.poll(&mut replica, &mut self.sockets);
+        self.front.assert_invariants();
     }
 
     fn deadline(&self) -> Option<Time> {
@@ -349,6 +351,12 @@ fn no_command_and_no_change_of_settings_or_users_loses_a_write() {
 #[test]
 fn slots_move_through_faults_on_both_sides_and_keep_their_history() {
     run_seeds(20, cluster::run, &cluster::KINDS);
+}
+
+#[cfg(not(electrode_mutations))]
+#[test]
+fn pipelined_requests_keep_their_order_through_faults_and_limits() {
+    run_seeds(30, pipelines::run, &pipelines::KINDS);
 }
 
 /// How many commands of each kind were answered.

@@ -24,12 +24,13 @@ fn a_command_beyond_a_limit_changes_nothing_and_works_with_a_higher_one() {
     }
     ask(&mut kv.space, "xgroup create x g 0");
     ask(&mut kv.space, "xreadgroup group g c streams x >");
-    ask(&mut kv.space, "setrange text 200000 x");
+    ask(&mut kv.space, "setrange chunks 200000 x");
+    ask(&mut kv.space, "bitop not text chunks");
     let lines = "smembers s,hgetall h,keys *,lrange l 0 -1,lrem l 0 1,lpop l 1900,ltrim l 900 -1,spop s 1900,\
         zremrangebyscore z 1 1900,zpopmin z 1900,sunionstore t s s,zunionstore t 2 s z,zrangestore t z 0 -1,\
         xrange x - +,xtrim x maxlen 1,xgroup destroy x g,xautoclaim x g d 0 0 count 2000,getdel text,\
         getset text v,set text v get,getex text ex 9,append text v,setbit text 1 1,bitop not t text,\
-        bitfield text set u8 0 1,rename text t,move text 1,copy text t";
+        bitfield text set u8 0 1,getdel chunks,setbit chunks 99999999 1";
     for line in lines.split(',') {
         let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
         let mut space = kv.space.clone();

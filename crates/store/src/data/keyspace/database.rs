@@ -12,8 +12,8 @@ use super::names::Names;
 use crate::data::clocks::{Clocks, clock_of};
 use crate::data::footprint::footprint;
 use crate::data::schedule::Schedule;
-use crate::data::tree::{Item, Range, Tree, TreePath};
-use crate::data::value::{Probe, ShortBytes, Value};
+use crate::data::tree::{Item, Range, SortKey, Tree, TreePath};
+use crate::data::value::{ShortBytes, Value};
 
 /// A value with more elements than this is freed by another thread, and so is a database with
 /// more bytes: that takes seconds for each gigabyte, and this thread may be a replica's.
@@ -193,8 +193,7 @@ impl Database {
     }
 
     pub(super) fn place(&self, key: &[u8]) -> Result<TreePath, TreePath> {
-        let probe = Probe::new(key);
-        self.entries.find(|known| probe.order_of(known))
+        self.entries.find(SortKey::of(key))
     }
 
     /// A key that exists at this time.
@@ -206,13 +205,17 @@ impl Database {
     /// A key, also if it has expired.
     #[inline]
     pub(crate) fn stored(&self, key: &[u8]) -> Option<&Entry> {
-        let probe = Probe::new(key);
-        self.entries.lookup(|known| probe.order_of(known))
+        self.entries.lookup(SortKey::of(key))
+    }
+
+    /// Loads these keys and the start of their values into the processor's cache, for commands that `write` or not.
+    pub(crate) fn prefetch(&self, keys: &[SortKey<'_>], writes: bool) {
+        (self.entries).prefetch(keys, writes, |entry| entry.value.prefetch());
     }
 
     /// The keys from one on, in the order of their bytes.
     pub(super) fn range(&self, start: &[u8], inclusive: bool) -> Range<'_, Entry> {
-        let before = self.entries.find(|known| match (**known).cmp(start) {
+        let before = self.entries.find_by(|known| match (**known).cmp(start) {
             Ordering::Equal if inclusive => Ordering::Greater,
             Ordering::Equal => Ordering::Less,
             other => other,
@@ -278,16 +281,8 @@ impl Database {
 
     /// Frees this clone. A large database is freed by another thread, unless most of it is shared.
     pub(super) fn discard(self) {
-        if self.entries.bytes() > LARGE_DATABASE {
-            let own = (
-                self.entries.into_own(),
-                self.names,
-                self.due,
-                self.hashes_due,
-            );
-            if own.0.is_some() {
-                free(own);
-            }
+        if self.entries.bytes() > LARGE_DATABASE && self.entries.has_own_nodes() {
+            free(self);
         }
     }
 }

@@ -40,7 +40,7 @@ impl Keyspace {
     }
 
     fn sweep_up_to(&mut self, keys: usize, fields: usize) {
-        if !self.is_following {
+        if !self.is_following && keys + fields > 0 {
             self.sweep_keys(keys);
             self.sweep_fields(fields);
         }

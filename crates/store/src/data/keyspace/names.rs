@@ -10,7 +10,7 @@ use std::cmp::Ordering;
 use triomphe::Arc;
 
 use super::front_coded::{FrontCoded, ShortKey};
-use crate::data::tree::{Item, Tree, TreePath};
+use crate::data::tree::{Item, Key as _, Tree, TreePath};
 use crate::data::value::{ShortBytes, hash_of};
 use crate::slot::{SLOTS, slot_of};
 
@@ -97,7 +97,10 @@ impl Bucket {
             return;
         }
         let long = self.long.as_mut().expect("every key is in its bucket");
-        Arc::make_mut(long).retain(|known| **known != *key);
+        // An entry shares its key with this index, so the address finds it without reading the others.
+        let at = long.iter().position(|known| std::ptr::eq(&**known, key));
+        let at = at.or_else(|| long.iter().position(|known| **known == *key));
+        Arc::make_mut(long).swap_remove(at.expect("every key is in its bucket"));
     }
 
     /// Its keys with their hashes, in no order.
@@ -169,15 +172,11 @@ impl Names {
 
     /// The position of the last bucket that doesn't start after a hash.
     fn bucket_for(&self, hash: u64) -> Option<usize> {
-        match self.0.find(|low| low.cmp(&hash)) {
-            Ok(place) => Some(self.0.position(&place)),
-            Err(place) => self.0.position(&place).checked_sub(1),
-        }
+        Some(self.0.position(&self.0.floor(hash.sort_key())?))
     }
 
     fn place_for(&self, key: &[u8]) -> Option<TreePath> {
-        self.bucket_for(self.order_of(key))
-            .map(|at| self.0.place(at))
+        self.0.floor(self.order_of(key).sort_key())
     }
 
     /// Adds a key that is new.
@@ -194,7 +193,7 @@ impl Names {
             }
         };
         if let Some(new) = new {
-            let place = self.0.find(|low| low.cmp(&new.low));
+            let place = self.0.find(new.low.sort_key());
             self.0
                 .insert(&place.expect_err("its range had no bucket"), new);
         }

@@ -114,13 +114,13 @@ impl Keyspace {
 
     /// Whether database 0 has its names in the order of their slots.
     pub(crate) fn is_by_slots(&self) -> bool {
-        self.databases.first.names().is_by_slots()
+        self.database(0).names().is_by_slots()
     }
 
     /// Changes that. It visits every key.
     pub(crate) fn order_by_slots(&mut self, by_slots: bool) {
         if self.is_by_slots() != by_slots {
-            self.databases.first.reorder(by_slots);
+            self.databases.reorder(by_slots);
         }
     }
 
@@ -208,9 +208,9 @@ impl Keyspace {
 
     /// Removes a key of database 0 without an event, and returns its value.
     pub(crate) fn take_hidden(&mut self, key: &[u8]) -> Option<Value> {
-        let place = self.databases.first.place(key).ok()?;
+        let place = self.database(0).place(key).ok()?;
         self.changes += 1;
-        Some(self.databases.first.remove(&place, self.bulk).value)
+        Some(self.databases.remove(0, &place, self.bulk).value)
     }
 
     /// Adds a new one in the same way.

@@ -3,7 +3,9 @@
 
 use triomphe::Arc;
 
-use super::{Child, Item, LEAST, MOST, Node};
+use super::index::Key as _;
+use super::node::{Child, Inner, Leaf, Node};
+use super::{Item, LEAST, MOST};
 
 /// How many items fit into the size class of so many.
 fn capacity_for<I>(items: usize) -> usize {
@@ -43,13 +45,14 @@ const REACH: usize = 4;
 /// Inserts into a full leaf, which passes its first or last item on towards a leaf with room. Returns the item
 /// if the child on its path is no full leaf, or there is no room nearby.
 pub(super) fn insert_by_shifting<T: Item>(
-    children: &mut [Child<T>],
+    inner: &mut Inner<T>,
     path: &[u8],
     mut item: T,
 ) -> Option<T> {
+    let children = &mut inner.children;
     let (mut at, mut within) = (usize::from(path[0]), usize::from(path[1]));
     let child = &children[at];
-    if !matches!(*child.node, Node::Leaf(_)) || child.count < LEAST || room(child) > 0 {
+    if !matches!(child.node, Node::Leaf(_)) || child.count < LEAST || room(child) > 0 {
         return Some(item);
     }
     let roomiest = |distance: usize| {
@@ -64,8 +67,9 @@ pub(super) fn insert_by_shifting<T: Item>(
     let Some(end) = (1..=REACH).find_map(roomiest).filter(is_cheap) else {
         return Some(item);
     };
+    let (mut tag, changed) = (item.key().sort_key().tag(), at.min(end)..=at.max(end));
     while at != end {
-        exchange(&mut children[at], within, &mut item, end < at);
+        exchange(&mut children[at], within, (&mut item, &mut tag), end < at);
         (at, within) = match end < at {
             true => (at - 1, children[at - 1].count),
             false => (at + 1, 0),
@@ -77,14 +81,27 @@ pub(super) fn insert_by_shifting<T: Item>(
     if within == 0 {
         child.first = item.key().clone();
     }
-    insert_at(leaf(child), within, item);
+    leaf(child).insert(within, item, tag);
+    inner.follow_bounds(changed);
     None
 }
 
-/// Inserts an item into a leaf, and takes the first or the last one out in its place.
-fn exchange<T: Item>(child: &mut Child<T>, at: usize, item: &mut T, takes_first: bool) {
+/// Inserts an item with its tag into a leaf, and takes the first or the last one out in its place.
+fn exchange<T: Item>(
+    child: &mut Child<T>,
+    at: usize,
+    (item, tag): (&mut T, &mut u8),
+    takes_first: bool,
+) {
     let added = item.bytes();
-    let items = leaf(child);
+    let Leaf { items, tags } = leaf(child);
+    exchange_in(&mut tags.0[..items.len()], at, tag, takes_first);
+    exchange_in(items, at, item, takes_first);
+    child.first = items[0].key().clone();
+    child.bytes = child.bytes + added - item.bytes();
+}
+
+fn exchange_in<I>(items: &mut [I], at: usize, item: &mut I, takes_first: bool) {
     if takes_first && at > 0 {
         std::mem::swap(&mut items[0], item);
         items[..at].rotate_left(1);
@@ -92,13 +109,11 @@ fn exchange<T: Item>(child: &mut Child<T>, at: usize, item: &mut T, takes_first:
         std::mem::swap(last, item);
         items[at..].rotate_right(1);
     }
-    child.first = items[0].key().clone();
-    child.bytes = child.bytes + added - item.bytes();
 }
 
-fn leaf<T: Item>(child: &mut Child<T>) -> &mut Vec<T> {
-    match Arc::make_mut(&mut child.node) {
-        Node::Leaf(items) => items,
+fn leaf<T: Item>(child: &mut Child<T>) -> &mut Leaf<T> {
+    match &mut child.node {
+        Node::Leaf(leaf) => Arc::make_mut(leaf),
         Node::Inner(_) => unreachable!("neighbours are equally deep"),
     }
 }

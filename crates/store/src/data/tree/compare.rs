@@ -1,7 +1,6 @@
 //! The differences between a sorted tree and a changed clone of it. The nodes that they share are skipped.
 
 use std::cmp::Ordering;
-use std::ptr;
 
 use super::{Item, Node, Tree};
 
@@ -22,11 +21,11 @@ impl<'a, T: Item> Rest<'a, T> {
     /// Replaces the next part, a node, by what it contains.
     fn open(&mut self) {
         match self.0.pop() {
-            Some(Part::Node(Node::Leaf(items), _)) => {
-                self.0.extend(items.iter().rev().map(Part::Item))
+            Some(Part::Node(Node::Leaf(leaf), _)) => {
+                self.0.extend(leaf.items.iter().rev().map(Part::Item))
             }
-            Some(Part::Node(Node::Inner(children), _)) => {
-                let children = children.iter().rev();
+            Some(Part::Node(Node::Inner(inner), _)) => {
+                let children = inner.children.iter().rev();
                 self.0
                     .extend(children.map(|it| Part::Node(&it.node, it.count)));
             }
@@ -49,7 +48,9 @@ impl<T: Item<Key: Ord>> Tree<T> {
         for _ in 0..steps {
             let order = match (old.0.last(), new.0.last()) {
                 (None, None) => return true,
-                (Some(Part::Node(one, _)), Some(Part::Node(other, _))) if ptr::eq(*one, *other) => {
+                (Some(Part::Node(one, _)), Some(Part::Node(other, _)))
+                    if one.is_shared_with(other) =>
+                {
                     Ordering::Equal
                 }
                 (Some(Part::Node(_, one)), Some(Part::Node(_, other))) => {
@@ -110,6 +111,7 @@ mod tests {
     use electrode_vr::SplitMix64;
 
     use super::*;
+    use crate::data::tree::Key as _;
 
     impl Item for (u64, u64) {
         type Key = u64;
@@ -138,15 +140,12 @@ mod tests {
             let (before, known) = (tree.clone(), model.clone());
             for _ in 0..changes {
                 let (key, value) = (random.next() % 20_000, random.next() % 3);
-                if let Ok(place) = tree.find(|it: &u64| it.cmp(&key)) {
+                if let Ok(place) = tree.find(key.sort_key()) {
                     tree.remove(&place);
                     model.remove(&key);
                 }
                 if random.next() % 100 < percent {
-                    tree.insert(
-                        &tree.find(|it: &u64| it.cmp(&key)).unwrap_err(),
-                        (key, value),
-                    );
+                    tree.insert(&tree.find(key.sort_key()).unwrap_err(), (key, value));
                     model.insert(key, value);
                 }
             }

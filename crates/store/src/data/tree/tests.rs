@@ -7,6 +7,16 @@ use proptest::prelude::*;
 
 use super::*;
 
+impl Key for Vec<u8> {
+    /// A high first byte is the key's number, so that numbers and bytes decide.
+    fn sort_key(&self) -> SortKey<'_> {
+        match &self[..] {
+            [first @ 200..=255, rest @ ..] => SortKey::new((*first).into(), rest),
+            bytes => SortKey::of(bytes),
+        }
+    }
+}
+
 /// An item has the bytes of its key, and some more.
 impl Item for (Vec<u8>, u32) {
     type Key = Vec<u8>;
@@ -26,8 +36,13 @@ type Map = Tree<(Vec<u8>, u32)>;
 /// be narrow.
 fn check<T: Item>(node: &Node<T>, is_last: bool) -> usize {
     assert!(node.width() <= MOST && (is_last || node.width() >= LEAST));
-    let Node::Inner(children) = node else {
-        return 0;
+    let children = match node {
+        Node::Inner(inner) => &inner.children,
+        Node::Leaf(leaf) => {
+            let tags = leaf.items.iter().map(|item| item.key().sort_key().tag());
+            assert!(tags.eq(leaf.tags.0[..leaf.items.len()].iter().copied()));
+            return 0;
+        }
     };
     let depths = children.iter().enumerate().map(|(at, child)| {
         assert_eq!(child.count, child.node.count());
@@ -45,21 +60,22 @@ fn check<T: Item>(node: &Node<T>, is_last: bool) -> usize {
 
 /// Checks that each child has its bound.
 fn check_order(node: &Node<(Vec<u8>, u32)>) {
-    let Node::Inner(children) = node else {
+    let Node::Inner(inner) = node else {
         return;
     };
+    let children = &inner.children;
     for (at, child) in children.iter().enumerate() {
-        let root = Arc::clone(&child.node);
+        let (root, count, bytes) = (child.node.clone(), child.count, child.bytes);
         let end = children.get(at + 1).map(|next| &next.first);
         let within =
             |(key, _): &(Vec<u8>, u32)| *key >= child.first && end.is_none_or(|end| key < end);
-        assert!(Tree { root }.iter().all(within));
+        assert!(Tree { root, count, bytes }.iter().all(within));
         check_order(&child.node);
     }
 }
 
 fn put(tree: &mut Map, key: &[u8], value: u32) -> Option<u32> {
-    match tree.find(|known| known.as_slice().cmp(key)) {
+    match tree.find(key.to_vec().sort_key()) {
         Ok(place) => Some(tree.update(&place, |item| std::mem::replace(&mut item.1, value))),
         Err(place) => {
             tree.insert(&place, (key.to_vec(), value));
@@ -69,7 +85,7 @@ fn put(tree: &mut Map, key: &[u8], value: u32) -> Option<u32> {
 }
 
 fn take(tree: &mut Map, key: &[u8]) -> Option<u32> {
-    let place = tree.find(|known| known.as_slice().cmp(key)).ok()?;
+    let place = tree.find(key.to_vec().sort_key()).ok()?;
     Some(tree.remove(&place).1)
 }
 
@@ -122,7 +138,7 @@ proptest! {
             prop_assert!(tree.len() == all.len() && tree.iter().eq(&all));
             let mut offset = 0;
             for (at, item) in all.iter().enumerate() {
-                let place = tree.find(|known| known.cmp(&item.0)).unwrap();
+                let place = tree.find(item.0.sort_key()).unwrap();
                 prop_assert_eq!((tree.item(&place), tree.position(&place)), (Some(item), at));
                 prop_assert_eq!(tree.get(at), Some(item));
                 prop_assert!(tree.range(&place).take(3).eq(all[at..].iter().take(3)));
@@ -193,8 +209,8 @@ fn keys_that_descend_into_a_gap_leave_no_narrow_nodes() {
 /// The items that the leaves of a subtree have memory for.
 fn capacity<T: Item>(node: &Node<T>) -> usize {
     match node {
-        Node::Leaf(items) => items.capacity(),
-        Node::Inner(children) => children.iter().map(|it| capacity(&it.node)).sum(),
+        Node::Leaf(leaf) => leaf.items.capacity(),
+        Node::Inner(inner) => inner.children.iter().map(|it| capacity(&it.node)).sum(),
     }
 }
 
@@ -216,5 +232,63 @@ fn leaves_have_little_unused_memory_in_any_order_of_insertion() {
         check_order(&tree.root);
         let unused = capacity(&tree.root) - tree.len();
         assert!(unused * 20 <= tree.len(), "{unused} of {}", tree.len());
+    }
+}
+
+/// Searches by the abbreviated keys find what a search by order does, also for keys that are missing.
+#[test]
+fn keys_of_every_shape_are_found_while_they_come_and_go() {
+    let mut random = electrode_vr::SplitMix64(1);
+    let shapes: [fn(u64) -> Vec<u8>; 7] = [
+        |number| format!("shop:session:{number:024}").into(),
+        |number| format!("{}{number}", "p".repeat(40 + number as usize % 3 * 8)).into(),
+        |number| format!("{}:{}:{}", number % 7, "middle".repeat(3), number / 7).into(),
+        |number| vec![0; number as usize % 700],
+        |number| [vec![255; number as usize % 12], vec![(number / 12) as u8]].concat(),
+        |number| [&[200 + (number % 3) as u8][..], &number.to_be_bytes()].concat(),
+        // All of these have the same tag.
+        |number| {
+            let keys = (0..).map(|suffix| format!("{number}-{suffix}").into_bytes());
+            { keys }.find(|key| key.sort_key().tag() == 0).unwrap()
+        },
+    ];
+    for first in 0..=shapes.len() {
+        let shapes = shapes.get(first..=first).unwrap_or(&shapes);
+        let all: Vec<_> = (0..3000)
+            .map(|number| shapes[number % shapes.len()](number as u64))
+            .collect();
+        let (mut tree, mut model) = (Map::default(), BTreeMap::new());
+        for percent in [95, 10, 60, 0] {
+            let snapshot = (percent == 60).then(|| tree.clone());
+            for _ in 0..6000 {
+                let key = &all[random.next() as usize % all.len()];
+                match random.next() % 100 < percent {
+                    true => assert_eq!(put(&mut tree, key, 1), model.insert(key.clone(), 1)),
+                    false => assert_eq!(take(&mut tree, key), model.remove(key)),
+                }
+            }
+            drop(snapshot);
+            check(&tree.root, true);
+            check_order(&tree.root);
+            for keys in all.chunks(TOGETHER) {
+                let sought: Vec<_> = keys.iter().map(Key::sort_key).collect();
+                tree.prefetch(&sought, true, |_| {});
+                for key in keys {
+                    let position = |place| tree.position(&place);
+                    let by_order = tree.find_by(|known| known.cmp(key));
+                    let found = tree.find(key.sort_key()).map(position).map_err(position);
+                    assert_eq!(found, by_order.map(position).map_err(position));
+                    assert_eq!(
+                        tree.lookup(key.sort_key()).is_some(),
+                        model.contains_key(key)
+                    );
+                    let floor = tree
+                        .floor(key.sort_key())
+                        .and_then(|place| tree.item(&place));
+                    let expected = model.range(..=key.clone()).next_back();
+                    assert_eq!(floor.map(|item| &item.0), expected.map(|item| item.0));
+                }
+            }
+        }
     }
 }

@@ -1,8 +1,8 @@
 //! The deadlines of a hash's fields.
 
-use super::{LENGTH, Probe, ShortBytes};
+use super::{LENGTH, ShortBytes};
 use crate::data::schedule::Schedule;
-use crate::data::tree::{Item, Tree};
+use crate::data::tree::{Item, SortKey, Tree};
 
 /// The fields that expire, in two orders. Clones share them.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -41,15 +41,14 @@ impl Deadlines {
 
     /// A field's deadline; 0 if it has none.
     pub(super) fn of(&self, field: &[u8]) -> u64 {
-        let probe = Probe::new(field);
-        let found = self.by_field.lookup(|known| probe.order_of(known));
+        let found = self.by_field.lookup(SortKey::of(field));
         found.map_or(0, |found| found.expires)
     }
 
     /// Sets a field's deadline, or removes it (0). Returns the old one.
     pub(super) fn replace(&mut self, field: &[u8], expires: u64) -> u64 {
-        let (probe, tree) = (Probe::new(field), &mut self.by_field);
-        let (field, old) = match (tree.find(|known| probe.order_of(known)), expires) {
+        let tree = &mut self.by_field;
+        let (field, old) = match (tree.find(SortKey::of(field)), expires) {
             (Err(_), 0) => return 0,
             (Err(place), _) => {
                 let field = ShortBytes::from(field);

@@ -1,9 +1,9 @@
 //! A map from fields to values, both byte strings.
 
 use super::packed::{Cells, Form, Packed, Row, Rows};
-use super::{Bytes, Deadlines, LENGTH, Name, by_name, hash_of, hash_pair};
+use super::{Bytes, Deadlines, LENGTH, Name, hash_of, hash_pair};
 use crate::data::clocks::Clocks;
-use crate::data::tree::{Item, Tree};
+use crate::data::tree::{Item, SortKey, Tree};
 use crate::level;
 
 /// A hash. Its digest is a sum with a term for each field, and one for each deadline.
@@ -16,10 +16,10 @@ use crate::level;
 /// A hash with deadlines is never packed. It keeps fields that have expired until they are removed;
 /// only methods that take a time leave them out.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Hash(Form<Trees>);
+pub(crate) struct Hash(pub(super) Form<Trees>);
 
 #[derive(Clone, Debug)]
-struct Trees {
+pub(super) struct Trees {
     fields: Tree<Field>,
     /// Never empty.
     deadlines: Option<Box<Deadlines>>,
@@ -108,7 +108,7 @@ impl Hash {
         match &self.0 {
             Form::Packed(packed) => find_packed(packed, field).map(|(_, value)| value),
             Form::Trees(tree) => {
-                let found = tree.0.fields.lookup(by_name(hash_of(field), field));
+                let found = tree.0.fields.lookup(SortKey::new(hash_of(field), field));
                 found.map(|field| &*field.value)
             }
         }
@@ -162,7 +162,7 @@ impl Hash {
             }
         }
         let (tree, value) = (&mut self.trees().fields, value.into());
-        match tree.find(by_name(hash, field)) {
+        match tree.find(SortKey::new(hash, field)) {
             Ok(place) => {
                 let old = tree.update(&place, |field| std::mem::replace(&mut field.value, value));
                 Some(hash_pair(hash, &old))
@@ -188,7 +188,7 @@ impl Hash {
             old
         } else {
             let tree = &mut self.trees().fields;
-            let Ok(place) = tree.find(by_name(hash, field)) else {
+            let Ok(place) = tree.find(SortKey::new(hash, field)) else {
                 return false;
             };
             hash_pair(hash, &tree.remove(&place).value)

@@ -12,7 +12,7 @@ use crate::data::tree::{Item, Tree};
 /// multiplied by [`BASE`] n times. So it depends on the order, and can follow a change at either end
 /// without reading the rest.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct List(Form<Tree<Element>>);
+pub(crate) struct List(pub(super) Form<Tree<Element>>);
 
 #[derive(Clone, Debug)]
 pub(crate) struct Element(Bytes);

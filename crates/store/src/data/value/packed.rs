@@ -45,6 +45,14 @@ impl<T: Clone> Form<T> {
         }
     }
 
+    #[inline]
+    pub(super) fn prefetch(&self) {
+        match self {
+            Form::Packed(packed) => tree::prefetch_bytes(&packed.0),
+            Form::Trees(trees) => tree::prefetch(&trees.0),
+        }
+    }
+
     /// Sets the digest after a change.
     pub(super) fn set_digest(&mut self, digest: u64) {
         match self {

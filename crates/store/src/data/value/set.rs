@@ -1,12 +1,12 @@
 //! A set of byte strings.
 
 use super::packed::{Form, Rows};
-use super::{Name, by_name, hash_of};
-use crate::data::tree::Tree;
+use super::{Name, hash_of};
+use crate::data::tree::{SortKey, Tree};
 
 /// A set, sorted by its members' hashes. Its digest is the sum of those.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Set(Form<Tree<Name>>);
+pub(crate) struct Set(pub(super) Form<Tree<Name>>);
 
 impl Set {
     pub(crate) fn members(&self) -> Rows<'_, Name> {
@@ -23,7 +23,7 @@ impl Set {
 
     pub(crate) fn contains(&self, member: &[u8]) -> bool {
         match self.members() {
-            Rows::Tree(tree) => tree.lookup(by_name(hash_of(member), member)).is_some(),
+            Rows::Tree(tree) => tree.lookup(SortKey::new(hash_of(member), member)).is_some(),
             rows => rows.iter().any(|known| known == member),
         }
     }
@@ -43,7 +43,7 @@ impl Set {
             }
         }
         let tree = self.0.tree();
-        let Err(place) = tree.find(by_name(hash, member)) else {
+        let Err(place) = tree.find(SortKey::new(hash, member)) else {
             return false;
         };
         let bytes = member.into();
@@ -60,7 +60,7 @@ impl Set {
             at.map(|at| packed.remove(at..at + 1)).is_some()
         } else {
             let tree = self.0.tree();
-            let place = tree.find(by_name(hash, member));
+            let place = tree.find(SortKey::new(hash, member));
             place.map(|place| tree.remove(&place)).is_ok()
         };
         if removed {

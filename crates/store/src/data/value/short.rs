@@ -7,6 +7,8 @@ use std::ops::Deref;
 use triomphe::{Arc, HeaderSlice};
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::data::tree::{Key, SortKey};
+
 /// The longest string that is stored in place.
 const MOST: usize = 22;
 
@@ -14,9 +16,6 @@ const MOST: usize = 22;
 const LONG: usize = 256;
 
 /// A byte string that is stored in place if it is short, and shared by its clones otherwise.
-///
-/// A search compares it with a few dozen others. If each of those lay somewhere else in memory, most
-/// of a search would be waiting for memory: in a store of 1 GiB a quarter of a replica's time.
 #[derive(Clone)]
 pub(crate) struct ShortBytes(Form);
 
@@ -27,47 +26,21 @@ enum Form {
     Long(Arc<HeaderSlice<u64, [u8]>>),
 }
 
-/// Bytes that are prepared to be compared with many short strings, without a call of `memcmp`.
-pub(crate) struct Probe<'a> {
-    /// Its first bytes, filled with zeros.
-    start: [u8; MOST],
-    bytes: &'a [u8],
-}
-
-/// A number that has the order of eight of these bytes.
-#[inline]
-fn word(bytes: &[u8; MOST], at: usize) -> u64 {
-    u64::from_be_bytes(*bytes[at..].first_chunk().expect("there are enough"))
-}
-
-impl<'a> Probe<'a> {
+impl ShortBytes {
+    /// Takes other bytes. It keeps its allocation if they are as long, and no clone shares it.
     #[inline]
-    pub(crate) fn new(bytes: &'a [u8]) -> Probe<'a> {
-        let (mut start, length) = ([0; MOST], bytes.len().min(MOST));
-        start[..length].copy_from_slice(&bytes[..length]);
-        Probe { start, bytes }
-    }
-
-    /// Compares a string with these bytes.
-    #[inline]
-    pub(crate) fn order_of(&self, known: &ShortBytes) -> Ordering {
-        match &known.0 {
-            // Both are filled with zeros. If they are equal then, the shorter one comes first.
-            Form::Here { length, bytes } => {
-                for at in [0, 8, MOST - 8] {
-                    let (own, other) = (word(bytes, at), word(&self.start, at));
-                    if own != other {
-                        return own.cmp(&other);
-                    }
-                }
-                usize::from(*length).cmp(&self.bytes.len())
+    pub(crate) fn assign(&mut self, bytes: &[u8]) {
+        match &mut self.0 {
+            Form::Elsewhere(own)
+                if own.len() == bytes.len()
+                    && let Some(own) = Arc::get_mut(own) =>
+            {
+                own.copy_from_slice(bytes);
             }
-            Form::Elsewhere(_) | Form::Long(_) => (**known).cmp(self.bytes),
+            _ => *self = bytes.into(),
         }
     }
-}
 
-impl ShortBytes {
     /// Its XXH3, in time that doesn't grow with it.
     #[inline]
     pub(crate) fn checksum(&self) -> u64 {
@@ -75,6 +48,13 @@ impl ShortBytes {
             Form::Long(long) => long.header,
             _ => xxh3_64(self),
         }
+    }
+}
+
+impl Key for ShortBytes {
+    #[inline]
+    fn sort_key(&self) -> SortKey<'_> {
+        SortKey::of(self)
     }
 }
 
@@ -169,8 +149,14 @@ mod tests {
             assert_eq!((&*short, &*short.clone()), (&one[..], &one[..]));
             assert_eq!(short.checksum(), xxh3_64(one));
             for other in &strings {
+                for mut assigned in [short.clone(), ShortBytes::from(&one[..])] {
+                    assigned.assign(other);
+                    assert_eq!(
+                        (&*assigned, assigned.checksum(), &*short),
+                        (&other[..], xxh3_64(other), &one[..])
+                    );
+                }
                 assert_eq!(short.cmp(&ShortBytes::from(&other[..])), one.cmp(other));
-                assert_eq!(Probe::new(other).order_of(&short), one.cmp(other));
             }
         }
     }

@@ -4,16 +4,16 @@ use std::cmp::Ordering;
 use std::ops::Range;
 
 use super::packed::{Cells, Form, MOST_REORDERED, Packed, Row, Rows};
-use super::{LENGTH, Name, Probe, ShortBytes, by_name, hash_of, hash_pair};
-use crate::data::tree::{Item, Tree};
+use super::{LENGTH, Name, ShortBytes, hash_of, hash_pair};
+use crate::data::tree::{Item, Key, SortKey, Tree};
 
 /// A sorted set. Its digest is a sum with a term for each member. The packed form has the members
 /// by rank.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Sorted(Form<Trees>);
+pub(crate) struct Sorted(pub(super) Form<Trees>);
 
 #[derive(Clone, Debug)]
-struct Trees {
+pub(super) struct Trees {
     /// By the members' hashes.
     members: Tree<Member>,
     /// By score; members with equal scores by their bytes.
@@ -108,6 +108,13 @@ pub(crate) struct Ranked {
     member: ShortBytes,
 }
 
+impl Key for Ranked {
+    #[inline]
+    fn sort_key(&self) -> SortKey<'_> {
+        by_rank(self.score, &self.member)
+    }
+}
+
 impl Item for Ranked {
     type Key = Ranked;
 
@@ -198,7 +205,10 @@ impl Sorted {
         match &self.0 {
             Form::Packed(packed) => find_packed(packed, member).map(|(_, score)| score),
             Form::Trees(trees) => {
-                let found = trees.0.members.lookup(by_name(hash_of(member), member));
+                let found = trees
+                    .0
+                    .members
+                    .lookup(SortKey::new(hash_of(member), member));
                 found.map(|member| member.score)
             }
         }
@@ -225,7 +235,7 @@ impl Sorted {
     ) -> Range<usize> {
         let count = |holds: &dyn Fn(&Rank<'_>) -> bool| match self.ranks() {
             Rows::Tree(ranks) => {
-                let (Ok(place) | Err(place)) = ranks.find(|rank| match holds(&rank.view()) {
+                let (Ok(place) | Err(place)) = ranks.find_by(|rank| match holds(&rank.view()) {
                     true => Ordering::Less,
                     false => Ordering::Greater,
                 });
@@ -268,7 +278,7 @@ impl Sorted {
             }
         }
         let Trees { members, ranks } = self.trees();
-        let (old, bytes) = match members.find(by_name(hash, member)) {
+        let (old, bytes) = match members.find(SortKey::new(hash, member)) {
             Ok(place) => {
                 let (old, bytes) = members.update(&place, |member| {
                     let old = std::mem::replace(&mut member.score, score);
@@ -306,7 +316,7 @@ impl Sorted {
             score
         } else {
             let Trees { members, ranks } = self.trees();
-            let place = members.find(by_name(hash, member)).ok()?;
+            let place = members.find(SortKey::new(hash, member)).ok()?;
             let score = members.remove(&place).score;
             remove_rank(ranks, score, member);
             score
@@ -342,11 +352,9 @@ fn remove_rank(ranks: &mut Tree<Ranked>, score: Score, member: &[u8]) {
     ranks.remove(&place.expect("every member has a rank"));
 }
 
-fn by_rank(score: Score, member: &[u8]) -> impl Fn(&Ranked) -> Ordering {
-    let probe = Probe::new(member);
-    move |rank| {
-        rank.score
-            .cmp(&score)
-            .then_with(|| probe.order_of(&rank.member))
-    }
+/// The number has the order of the scores.
+fn by_rank(score: Score, member: &[u8]) -> SortKey<'_> {
+    const SIGN: u64 = 1 << 63;
+    let bits = score.0.to_bits();
+    SortKey::new(if bits < SIGN { bits | SIGN } else { !bits }, member)
 }

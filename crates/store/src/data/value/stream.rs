@@ -5,9 +5,10 @@ use std::ops::Range;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use triomphe::Arc;
 
-use super::{Bytes, LENGTH, Probe, ShortBytes, hash_of, hash_pair};
-use crate::data::tree::{Item, Tree, TreePath};
+use super::{Bytes, LENGTH, ShortBytes, hash_of, hash_pair};
+use crate::data::tree::{Item, SortKey, Tree, TreePath};
 use crate::pipeline::{put, take};
 
 /// An entry's ID: a time in milliseconds, and a number among the entries of that time.
@@ -65,7 +66,7 @@ impl Id {
 /// A stream. All its parts are in one tree, sorted by keys that begin with the kind of part.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Stream {
-    parts: Tree<Part>,
+    parts: Arc<Tree<Part>>,
     /// The sum of the parts' digests.
     digest: u64,
 }
@@ -230,15 +231,14 @@ impl Stream {
     }
 
     fn find(&self, key: &[u8]) -> Result<TreePath, TreePath> {
-        let probe = Probe::new(key);
-        self.parts.find(|known| probe.order_of(known))
+        self.parts.find(SortKey::of(key))
     }
 
     /// Sets a part; whether it is new.
     pub(crate) fn set(&mut self, key: &[u8], value: &[u8]) -> bool {
         match self.find(key) {
             Ok(place) => {
-                let (old, new) = self.parts.update(&place, |part| {
+                let (old, new) = Arc::make_mut(&mut self.parts).update(&place, |part| {
                     let old = part.digest();
                     part.value = value.into();
                     (old, part.digest())
@@ -250,7 +250,7 @@ impl Stream {
                 let (key, value) = (key.into(), value.into());
                 let part = Part { key, value };
                 self.digest = self.digest.wrapping_add(part.digest());
-                self.parts.insert(&place, part);
+                Arc::make_mut(&mut self.parts).insert(&place, part);
                 true
             }
         }
@@ -260,7 +260,7 @@ impl Stream {
         let Ok(place) = self.find(key) else {
             return false;
         };
-        let part = self.parts.remove(&place);
+        let part = Arc::make_mut(&mut self.parts).remove(&place);
         self.digest = self.digest.wrapping_sub(part.digest());
         true
     }
@@ -295,7 +295,7 @@ impl Stream {
     fn remove_all(&mut self, positions: Range<usize>) {
         for _ in positions.clone() {
             let place = self.parts.place(positions.start);
-            let part = self.parts.remove(&place);
+            let part = Arc::make_mut(&mut self.parts).remove(&place);
             self.digest = self.digest.wrapping_sub(part.digest());
         }
     }

@@ -10,6 +10,7 @@ use crate::data::keyspace::Keyspace;
 use crate::exec::eviction::Frequencies;
 use crate::exec::quota::Quota;
 use crate::kv::MAX_ANSWER_BYTES;
+use crate::pipeline::MAX_PIPELINE_BYTES;
 use crate::{cluster, follow, level};
 
 /// Most steps of a long command or transaction: some seconds.
@@ -17,6 +18,14 @@ const LONG_STEPS: usize = 64 << 20;
 
 /// What a command costs besides the steps that it counts itself.
 const COMMAND_STEPS: usize = 8;
+
+/// So many bounded commands stay far within the limits of any op.
+const BOUNDED_COMMANDS: usize = 512;
+
+const _: () = assert!(
+    4 * BOUNDED_COMMANDS * SMALL_ANSWER <= MAX_ANSWER_BYTES
+        && 4 * BOUNDED_COMMANDS * COMMAND_STEPS <= MAX_STEPS
+);
 
 /// An op takes no further command when it has answers of so many bytes.
 const ENOUGH_BYTES: usize = 256 << 10;
@@ -79,6 +88,16 @@ impl Runner {
     /// Whether the rest has to wait for another op, given the length of the result so far.
     pub(super) fn has_done_enough(&self, bytes: usize) -> bool {
         self.steps >= MAX_STEPS || bytes >= ENOUGH_BYTES
+    }
+
+    /// Whether an atomic unit may fail after it has begun.
+    pub(super) fn may_stop(&self, unit: &Unit<'_>) -> bool {
+        let (mut list, mut words) = (unit.commands, Vec::new());
+        let mut may_stop = list.len() > BOUNDED_COMMANDS || list.bytes() > MAX_PIPELINE_BYTES / 2;
+        while !may_stop && list.next_into(&mut words) {
+            may_stop = !find(words[0]).is_some_and(|it| it.is_bounded(&words, self.level));
+        }
+        may_stop
     }
 
     /// Runs the first commands of a unit, or all of an atomic one. The caller undoes an atomic unit

@@ -104,7 +104,7 @@ fn a_short_stage_does_little_and_what_is_undone_has_no_effect() {
     call(&mut stage, "set a 1");
     let mark = stage.mark();
     let exceeded = (0..1000).find(|number| {
-        call(&mut stage, &format!("setrange {number} 100000 x"));
+        call(&mut stage, &format!("setrange {number} 4000000 x"));
         stage.is_exceeded()
     });
     assert!(exceeded.is_some_and(|number| number < 100), "{exceeded:?}");

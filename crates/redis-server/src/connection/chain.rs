@@ -1,0 +1,387 @@
+//! The requests of a connection behind the one that is under way (docs/internals/redis-port.md, "Pipelines").
+//!
+//! The connection goes on parsing while the commands don't depend on earlier replies. These followers may be sent at
+//! once, as a chain. Their outcomes arrive in any order, and wait here until it is their turn.
+
+use std::collections::VecDeque;
+use std::mem;
+
+use electrode_redis_machine::table::{Here, Place};
+use electrode_store::batch::ReadIndex;
+use electrode_store::pipeline::{MAX_COMMANDS, MAX_PIPELINE_BYTES};
+use electrode_vr::rules::{Rule, kept};
+
+use super::transaction::Queued;
+use super::{BATCH_BYTES, Connection, FULL, Purpose, Route};
+use crate::protocol::parser::Found;
+use crate::request::{Outcome, Request};
+use crate::room::Lease;
+
+/// Most followers, and the bytes from which on no further one is parsed.
+const FOLLOWERS: usize = 1024;
+const FOLLOWER_BYTES: usize = 2 << 20;
+
+/// The followers of a connection. Each has a ticket: its number among all that the connection has had.
+#[derive(Debug)]
+pub(crate) struct Chain {
+    /// In order. Those that were sent since the chain began come first.
+    followers: VecDeque<Follower>,
+    /// The ticket of the first.
+    first: u64,
+    /// The ticket of the next one to send, while the chain is whole.
+    next: Option<u64>,
+    /// The followers before this ticket had arrived when the group was last asked.
+    covered: u64,
+    /// The read index of the request that ended last.
+    index: Option<ReadIndex>,
+    /// No follower from this ticket on writes.
+    reads_from: u64,
+    /// How many followers aren't [`State::Unsent`], and how many may be. It shrinks when they are skipped.
+    sent: usize,
+    window: usize,
+    /// The replies behind the last follower, such as QUEUED.
+    output: Vec<u8>,
+    /// The memory of the followers, and the part of it that is reserved.
+    bytes: usize,
+    reserved: (usize, Option<Lease>),
+    /// Whether there was a follower since a chain last began.
+    is_expected: bool,
+    /// Whether more input could make another follower.
+    pub(super) wants_input: bool,
+}
+
+#[derive(Debug)]
+struct Follower {
+    request: Request,
+    purpose: Purpose,
+    /// The replies that come before its own.
+    output: Vec<u8>,
+    bytes: usize,
+    state: State,
+}
+
+#[derive(Debug)]
+enum State {
+    /// It wasn't sent, or the group has executed nothing of it.
+    Unsent,
+    InFlight,
+    /// The others are as in [`Outcome`].
+    Executed(u32, Vec<u8>),
+    Aborted,
+    Failed {
+        unknown: bool,
+        problem: String,
+    },
+}
+
+impl Default for Chain {
+    fn default() -> Chain {
+        Chain {
+            followers: VecDeque::new(),
+            first: 0,
+            next: None,
+            covered: 0,
+            index: None,
+            reads_from: 0,
+            sent: 0,
+            window: FOLLOWERS,
+            output: Vec::new(),
+            bytes: 0,
+            reserved: (0, None),
+            is_expected: false,
+            wants_input: false,
+        }
+    }
+}
+
+impl Chain {
+    pub(super) fn is_empty(&self) -> bool {
+        self.followers.is_empty()
+    }
+
+    /// The ticket behind the last follower.
+    fn end(&self) -> u64 {
+        self.first + self.followers.len() as u64
+    }
+
+    fn position(&self, ticket: u64) -> Option<usize> {
+        usize::try_from(ticket.checked_sub(self.first)?).ok()
+    }
+
+    /// The request before the followers is given to the group, perhaps not for the first time.
+    pub(crate) fn on_asked(&mut self) {
+        (self.next, self.covered) = (None, self.end());
+    }
+
+    /// Sends no further follower until it begins again.
+    pub(crate) fn close(&mut self) {
+        self.next = None;
+    }
+
+    /// The ticket and the request of the follower that may be sent now. Reads without a write behind them stay out of
+    /// the log, and a long request goes alone.
+    pub(crate) fn due(&self) -> Option<(u64, &Request)> {
+        let ticket = self
+            .next
+            .filter(|next| *next < self.reads_from && self.sent < self.window)?;
+        let request = &self.followers.get(self.position(ticket)?)?.request;
+        (request.commands.list().bytes() <= MAX_PIPELINE_BYTES / 2).then_some((ticket, request))
+    }
+
+    /// That follower was sent.
+    pub(crate) fn on_sent(&mut self, ticket: u64) {
+        let at = self.position(ticket).expect("it was due");
+        self.followers[at].state = State::InFlight;
+        (self.next, self.sent) = (Some(ticket + 1), self.sent + 1);
+    }
+
+    fn push(&mut self, request: Request, purpose: Purpose, output: Vec<u8>) {
+        let bytes = size_of::<Follower>() + request.commands.list().bytes() + output.len();
+        if request.writes {
+            self.reads_from = self.end() + 1;
+        }
+        (self.bytes, self.is_expected) = (self.bytes + bytes, true);
+        let state = State::Unsent;
+        self.followers.push_back(Follower {
+            request,
+            purpose,
+            output,
+            bytes,
+            state,
+        });
+    }
+
+    /// Takes the first follower, unless it is in flight.
+    fn pop(&mut self) -> Option<Follower> {
+        let follower =
+            (self.followers).pop_front_if(|first| !matches!(first.state, State::InFlight))?;
+        (self.first, self.bytes) = (self.first + 1, self.bytes - follower.bytes);
+        match follower.state {
+            State::Unsent => self.close(),
+            _ => (self.sent, self.window) = (self.sent - 1, FOLLOWERS.min(self.window + 1)),
+        }
+        if self.followers.is_empty() {
+            self.followers.shrink_to(16);
+            self.reserved = (0, None);
+        }
+        Some(follower)
+    }
+
+    pub(crate) fn assert_invariants(&self) {
+        let is_sent = |follower: &&Follower| !matches!(follower.state, State::Unsent);
+        assert_eq!(self.followers.iter().filter(is_sent).count(), self.sent);
+        assert_eq!(
+            self.followers.iter().map(|it| it.bytes).sum::<usize>(),
+            self.bytes
+        );
+        assert!(self.followers.len() <= FOLLOWERS && self.reads_from <= self.end());
+        if let Some(next) = self.next.filter(|_| kept(Rule::ChainBeginsEmpty)) {
+            let sent = self.followers.iter().take_while(is_sent).count();
+            assert_eq!((self.position(next), sent), (Some(self.sent), self.sent));
+        }
+    }
+}
+
+/// Whether a command may be taken before the replies to earlier ones. It must not read or change the connection's
+/// state, but for its transaction.
+pub(super) fn may_follow(place: Place, route: Route) -> bool {
+    match route {
+        Route::Batch | Route::Queue => place == Place::Store,
+        Route::Here => matches!(place, Place::Here(Here::Multi | Here::Exec)),
+        Route::Block => false,
+    }
+}
+
+impl Connection {
+    /// Whether the outcome of what is under way changes nothing but the output.
+    fn takes_followers(&self) -> bool {
+        let is_plain = match &self.purpose {
+            None | Some(Purpose::Answers) => true,
+            Some(Purpose::Transaction(queued)) => queued.iter().all(Queued::is_plain),
+            Some(_) => false,
+        };
+        is_plain
+            && self.replies.are_wanted()
+            && self.caching.is_off()
+            && self.watched.is_empty()
+            && !self.closes
+    }
+
+    /// Whether the request, which goes into the log now, begins a chain.
+    pub(crate) fn begin_chain(&mut self) -> bool {
+        let is_wanted = mem::take(&mut self.chain.is_expected) || !self.chain.is_empty();
+        let is_free = self.chain.sent == 0 || !kept(Rule::ChainBeginsEmpty);
+        if !(is_wanted && is_free && self.takes_followers() && self.request.is_whole()) {
+            return false;
+        }
+        let chain = &mut self.chain;
+        let unsent = chain
+            .followers
+            .iter()
+            .take_while(|it| !matches!(it.state, State::Unsent));
+        chain.next = Some(chain.first + unsent.count() as u64);
+        true
+    }
+
+    /// Whether a follower may be sent now.
+    pub(crate) fn has_follower_due(&self) -> bool {
+        self.chain.due().is_some() && self.takes_answers() && !self.is_killed() && !self.closes
+    }
+
+    /// Makes followers of the commands that have arrived.
+    pub(super) fn read_ahead(&mut self) {
+        if !self.takes_followers() || !self.has_room_for_follower() {
+            return;
+        }
+        let found = self.held.take().unwrap_or_else(|| self.parser.advance());
+        if found == Ok(Found::Nothing) {
+            self.chain.wants_input = true;
+            return;
+        }
+        self.held = Some(found);
+        let under_way = (mem::take(&mut self.request), self.purpose.take());
+        mem::swap(&mut self.output, &mut self.chain.output);
+        while self.has_room_for_follower() {
+            self.gather_follower();
+            let Some(purpose) = self.purpose.take() else {
+                break;
+            };
+            (self.chain).push(
+                mem::take(&mut self.request),
+                purpose,
+                mem::take(&mut self.output),
+            );
+        }
+        mem::swap(&mut self.output, &mut self.chain.output);
+        (self.request, self.purpose) = under_way;
+    }
+
+    fn gather_follower(&mut self) {
+        self.chain.wants_input = false;
+        for _ in 0..MAX_COMMANDS {
+            if self.output.len() >= FULL {
+                break;
+            }
+            let found = self.held.take().unwrap_or_else(|| self.parser.advance());
+            if found == Ok(Found::Nothing) {
+                self.chain.wants_input = !self.is_gathering();
+                break;
+            }
+            if !self.take_input(found, true) {
+                break;
+            }
+        }
+        if self.purpose.is_none() && self.is_gathering() {
+            self.ask(Purpose::Answers);
+        }
+    }
+
+    /// The first followers are as short as a request. Further ones reserve memory that all connections share.
+    fn has_room_for_follower(&mut self) -> bool {
+        let chain = &mut self.chain;
+        if chain.followers.len() == FOLLOWERS || chain.bytes >= FOLLOWER_BYTES {
+            return false;
+        }
+        let Some(more) = chain.bytes.checked_sub(chain.reserved.0 + BATCH_BYTES) else {
+            return true;
+        };
+        let lease = self.service.room.take(more + BATCH_BYTES);
+        lease.is_some_and(|lease| {
+            chain.reserved.0 += more + BATCH_BYTES;
+            lease.join(&mut chain.reserved.1);
+            true
+        })
+    }
+
+    /// Takes what became of a follower. `None`: nothing of it was executed, and it has to be sent again.
+    pub(crate) fn on_follower(&mut self, ticket: u64, outcome: Option<Outcome<'_>>) {
+        let chain = &mut self.chain;
+        let Some(follower) = chain
+            .position(ticket)
+            .and_then(|at| chain.followers.get_mut(at))
+        else {
+            return;
+        };
+        follower.state = match outcome {
+            Some(Outcome::Executed { commands, answers }) => {
+                State::Executed(commands, answers.to_vec())
+            }
+            Some(Outcome::Aborted) => State::Aborted,
+            Some(Outcome::Failed {
+                unknown, problem, ..
+            }) => {
+                let problem = problem.to_owned();
+                State::Failed { unknown, problem }
+            }
+            Some(Outcome::Refused(_)) | None => {
+                (chain.next, chain.sent, chain.window) =
+                    (None, chain.sent - 1, chain.window.div_ceil(2));
+                State::Unsent
+            }
+        };
+        self.take_followers();
+    }
+
+    /// Takes the outcome of the request that [`Connection::advance`] asked for last.
+    pub(crate) fn on_outcome(&mut self, outcome: Outcome<'_>) {
+        self.finish(outcome);
+        self.take_followers();
+    }
+
+    fn finish(&mut self, outcome: Outcome<'_>) {
+        (self.chain.index, self.has_new_replies) = (self.request.index, true);
+        self.end_request(outcome);
+    }
+
+    /// Replies to the followers whose turn it is. The first that has to be sent becomes the request.
+    pub(super) fn take_followers(&mut self) {
+        while self.purpose.is_none() && self.rest.is_none() {
+            if self.chain.is_empty() {
+                if !self.chain.output.is_empty() && !self.closes {
+                    self.output.extend(mem::take(&mut self.chain.output));
+                }
+                return;
+            }
+            let is_covered =
+                self.chain.first < self.chain.covered || !kept(Rule::IndexCoversFollower);
+            let Some(Follower {
+                request,
+                purpose,
+                output,
+                state,
+                ..
+            }) = self.chain.pop()
+            else {
+                return;
+            };
+            self.output.extend(output);
+            (self.request, self.purpose) = (request, Some(purpose));
+            match state {
+                State::Executed(commands, answers) => self.finish(Outcome::Executed {
+                    commands,
+                    answers: &answers,
+                }),
+                State::Aborted => self.finish(Outcome::Aborted),
+                State::Failed { unknown, problem } => {
+                    let (sent, problem) = (self.request.unanswered(), &*problem);
+                    self.finish(Outcome::Failed {
+                        sent,
+                        unknown,
+                        problem,
+                    });
+                }
+                State::Unsent | State::InFlight if self.closes => {
+                    self.finish(Outcome::unsent(
+                        "a command before it has no answer: it was not executed",
+                    ));
+                }
+                State::Unsent | State::InFlight => {
+                    let is_known = Some(self.request.level) <= self.service.level.get();
+                    let shares_index = is_covered && is_known && !self.request.writes;
+                    self.request.index = self.chain.index.filter(|_| shares_index);
+                    self.request.since = self.service.now.get();
+                }
+            }
+        }
+    }
+}

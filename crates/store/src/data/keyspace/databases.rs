@@ -1,0 +1,184 @@
+//! All databases, and the undo log of a transaction. Every change of a key passes here.
+
+use std::sync::{Arc, LazyLock};
+
+use super::INTERNAL;
+use super::database::{BulkAfter, Database, Entry, forget};
+use crate::data::tree::TreePath;
+use crate::data::value::ShortBytes;
+
+/// After so many keys an undo log takes a snapshot instead. A collection that the log shares is copied in part
+/// at each change, and the log would keep every copy.
+const UNDONE_KEYS: usize = 256;
+
+/// Clones share the keys.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Databases {
+    first: Database,
+    /// From database 1 on; `None` until one of them is written.
+    others: Option<Arc<[Database; INTERNAL as usize]>>,
+    /// A bit for each database that may have keys.
+    written: u32,
+    undo: UndoLog,
+}
+
+/// What leads back to the start of a transaction. A clone has none.
+#[derive(Debug, Default)]
+struct UndoLog {
+    /// While it records: the store's number of changes at the start.
+    since: Option<u64>,
+    /// Keys with their databases and their earlier entries, in the order of the changes.
+    keys: Vec<(u8, ShortBytes, Option<Entry>)>,
+    /// The databases after those changes. No later change is recorded.
+    snapshot: Option<Box<Databases>>,
+}
+
+impl Clone for UndoLog {
+    fn clone(&self) -> UndoLog {
+        UndoLog::default()
+    }
+}
+
+impl PartialEq for Databases {
+    fn eq(&self, other: &Databases) -> bool {
+        self.iter().eq(other.iter())
+    }
+}
+
+impl Databases {
+    #[inline]
+    pub(super) fn get(&self, db: u8) -> &Database {
+        static EMPTY: LazyLock<Database> = LazyLock::new(Database::default);
+        match (db, &self.others) {
+            (0, _) => &self.first,
+            (_, Some(others)) => &others[usize::from(db) - 1],
+            (_, None) => &EMPTY,
+        }
+    }
+
+    #[inline]
+    fn get_mut(&mut self, db: u8) -> &mut Database {
+        self.written |= 1 << db;
+        match db {
+            0 => &mut self.first,
+            _ => &mut Arc::make_mut(self.others.get_or_insert_default())[usize::from(db) - 1],
+        }
+    }
+
+    /// Those that have keys.
+    #[inline]
+    pub(super) fn iter(&self) -> impl Iterator<Item = (u8, &Database)> {
+        let mut left = self.written;
+        let numbers = std::iter::from_fn(move || {
+            let db = (left != 0).then(|| left.trailing_zeros().to_le_bytes()[0])?;
+            left &= left - 1;
+            Some(db)
+        });
+        (numbers.map(|db| (db, self.get(db))))
+            .filter(|(_, database)| !database.entries().is_empty())
+    }
+
+    /// As [`Database::insert`].
+    pub(super) fn insert(&mut self, db: u8, place: &TreePath, bulk: BulkAfter, entry: Entry) {
+        if self.undo.since.is_some() {
+            self.record(db, entry.key.clone(), None);
+        }
+        self.get_mut(db).insert(place, bulk, entry);
+    }
+
+    /// As [`Database::update`].
+    #[inline]
+    pub(super) fn update<R>(
+        &mut self,
+        db: u8,
+        place: &TreePath,
+        bulk: BulkAfter,
+        change: impl FnOnce(&mut Entry) -> R,
+    ) -> R {
+        self.record_at(db, place);
+        self.get_mut(db).update(place, bulk, change)
+    }
+
+    /// As [`Database::remove`].
+    pub(super) fn remove(&mut self, db: u8, place: &TreePath, bulk: BulkAfter) -> Entry {
+        self.record_at(db, place);
+        self.get_mut(db).remove(place, bulk)
+    }
+
+    /// Replaces a whole database, and returns the old one.
+    pub(super) fn replace(&mut self, db: u8, database: Database) -> Database {
+        self.record_all();
+        std::mem::replace(self.get_mut(db), database)
+    }
+
+    /// As [`Database::reorder`], for database 0.
+    pub(super) fn reorder(&mut self, by_slots: bool) {
+        self.record_all();
+        self.first.reorder(by_slots);
+    }
+
+    #[inline]
+    fn record_at(&mut self, db: u8, place: &TreePath) {
+        if let Some(since) = self.undo.since {
+            let entry = self.get(db).entries().item(place).expect("it was found");
+            // A later version was made by this transaction, so the key is in the log.
+            if entry.version <= since {
+                self.record(db, entry.key.clone(), Some(entry.clone()));
+            }
+        }
+    }
+
+    fn record(&mut self, db: u8, key: ShortBytes, earlier: Option<Entry>) {
+        match self.undo.keys.len() < UNDONE_KEYS {
+            true => self.undo.keys.push((db, key, earlier)),
+            false => self.record_all(),
+        }
+    }
+
+    fn record_all(&mut self) {
+        if self.undo.since.take().is_some() {
+            self.undo.snapshot = Some(Box::new(self.clone()));
+        }
+    }
+
+    /// Records what undoes the changes after so many.
+    pub(super) fn begin_undo(&mut self, changes: u64) {
+        self.undo.since = Some(changes);
+    }
+
+    /// Keeps those changes.
+    pub(super) fn commit(&mut self) {
+        self.undo.since = None;
+        self.undo
+            .snapshot
+            .take()
+            .into_iter()
+            .for_each(|it| it.discard());
+        let earlier = self.undo.keys.drain(..).filter_map(|(_, _, entry)| entry);
+        earlier.for_each(|entry| forget(entry.value));
+    }
+
+    /// Undoes them.
+    pub(super) fn roll_back(&mut self, bulk: BulkAfter) {
+        let UndoLog { keys, snapshot, .. } = std::mem::take(&mut self.undo);
+        if let Some(snapshot) = snapshot {
+            std::mem::replace(self, *snapshot).discard();
+        }
+        for (db, key, earlier) in keys.into_iter().rev() {
+            let database = self.get_mut(db);
+            if let Ok(place) = database.place(&key) {
+                forget(database.remove(&place, bulk).value);
+            }
+            if let (Some(entry), Err(place)) = (earlier, database.place(&key)) {
+                database.insert(&place, bulk, entry);
+            }
+        }
+    }
+
+    /// Frees this clone. A large database is freed by another thread, unless most of it is shared.
+    pub(super) fn discard(self) {
+        self.first.discard();
+        let others = self.others.and_then(Arc::into_inner);
+        others.into_iter().flatten().for_each(Database::discard);
+    }
+}

@@ -1,0 +1,59 @@
+//! The start of a transaction, to which a keyspace can return.
+
+use super::{Added, Clocks, Events, Keyspace, Slots};
+
+/// All of a keyspace but its keys, for which the databases keep an undo log.
+#[must_use = "the undo log grows until a commit or a rollback"]
+pub(crate) struct Savepoint {
+    selected: u8,
+    changes: u64,
+    clocks: Clocks,
+    added: Added,
+    is_following: bool,
+    slots: Slots,
+    events: Events,
+}
+
+impl Keyspace {
+    /// Begins a transaction within the present op. There is one at a time.
+    pub(crate) fn savepoint(&mut self) -> Savepoint {
+        // A new field has to be saved, or named here.
+        let Keyspace {
+            databases,
+            selected: _,
+            changes,
+            clocks,
+            bulk: _,
+            added,
+            is_following,
+            slots,
+            events,
+            recent: _,
+        } = self;
+        databases.begin_undo(*changes);
+        Savepoint {
+            changes: *changes,
+            clocks: *clocks,
+            added: *added,
+            is_following: *is_following,
+            slots: slots.clone(),
+            events: events.clone(),
+            selected: self.selected(),
+        }
+    }
+
+    /// Keeps the transaction's changes.
+    pub(crate) fn commit(&mut self, _: Savepoint) {
+        self.databases.commit();
+    }
+
+    /// Undoes them. What the op had changed before still reaches the history.
+    pub(crate) fn roll_back(&mut self, before: Savepoint) {
+        self.databases.roll_back(self.bulk);
+        self.recent.roll_back(before.changes);
+        self.select(before.selected);
+        (self.changes, self.clocks, self.added) = (before.changes, before.clocks, before.added);
+        (self.is_following, self.slots, self.events) =
+            (before.is_following, before.slots, before.events);
+    }
+}
