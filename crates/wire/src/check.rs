@@ -8,7 +8,7 @@ use core::fmt;
 use core::hash::Hasher;
 
 use siphasher::sip::SipHasher24;
-use xxhash_rust::xxh3::xxh3_64;
+use twox_hash::XxHash3_64;
 
 use crate::codec::DecodeError;
 use crate::header::{FLAG_BULK, Header, Kind};
@@ -196,7 +196,8 @@ impl fmt::Debug for Key {
 pub fn check(key: &Key, message: &[u8]) -> u64 {
     const FLAGS: usize = core::mem::offset_of!(Header, flags);
     if message.len() > BULK_BYTES && message[FLAGS] & FLAG_BULK != 0 && *key == Key::UNKEYED {
-        return xxh3_64(&message[..CHECK.start]) ^ xxh3_64(&message[CHECK.end..]);
+        return XxHash3_64::oneshot(&message[..CHECK.start])
+            ^ XxHash3_64::oneshot(&message[CHECK.end..]);
     }
     let mut hasher = SipHasher24::new_with_key(&key.0);
     match message.first_chunk() {

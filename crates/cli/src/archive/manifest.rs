@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use electrode_vr::{Digest, GroupId, LogEnd, Nonce, OpNumber, UnixTime};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use xxhash_rust::xxh3::xxh3_64;
+use twox_hash::XxHash3_64;
 
 use super::moment::shown;
 
@@ -23,7 +23,7 @@ const FORMAT: u32 = 1;
 const CHECKSUM: &str = "checksum";
 
 fn checksum(json: &Value) -> Value {
-    format!("{:016x}", xxh3_64(json.to_string().as_bytes())).into()
+    format!("{:016x}", XxHash3_64::oneshot(json.to_string().as_bytes())).into()
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

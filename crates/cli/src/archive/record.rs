@@ -7,7 +7,7 @@
 use std::io::{self, ErrorKind, Read};
 
 use electrode_vr::{GroupId, LogChunk};
-use xxhash_rust::xxh3::xxh3_64_with_seed;
+use twox_hash::XxHash3_64;
 
 const FRONT_BYTES: usize = 12;
 
@@ -18,7 +18,7 @@ const MOST_BYTES: u32 = 16 << 20;
 pub(super) fn encode(chunk: &LogChunk, group: GroupId) -> [Vec<u8>; 2] {
     let payload = chunk.encode();
     let length = u32::try_from(payload.len()).expect("it came in one reply");
-    let check = xxh3_64_with_seed(&payload, group.0);
+    let check = XxHash3_64::oneshot_with_seed(group.0, &payload);
     [
         [&length.to_le_bytes()[..], &check.to_le_bytes()].concat(),
         payload,
@@ -36,7 +36,7 @@ pub(super) fn read(file: &mut impl Read, group: GroupId) -> io::Result<(LogChunk
     }
     let mut payload = vec![0; length as usize];
     file.read_exact(&mut payload)?;
-    let is_intact = xxh3_64_with_seed(&payload, group.0) == u64::from_le_bytes(check);
+    let is_intact = XxHash3_64::oneshot_with_seed(group.0, &payload) == u64::from_le_bytes(check);
     let chunk = is_intact.then(|| LogChunk::decode(&payload)).flatten();
     Ok((
         chunk.ok_or(ErrorKind::InvalidData)?,

@@ -1,6 +1,6 @@
 //! Commands that compare a string before they change its key: with a value, or with a value's digest.
 
-use xxhash_rust::xxh3::xxh3_64;
+use twox_hash::XxHash3_64;
 
 use super::{Call, Done, Failure, family};
 use crate::data::keyspace::Keyspace;
@@ -83,7 +83,10 @@ fn is_equal(known: Text<'_>, other: &[u8]) -> bool {
 
 fn digest_of(call: &mut Call<'_>, string: Text<'_>) -> Done<String> {
     call.spend_bytes(string.len())?;
-    Ok(format!("{:0DIGITS$x}", xxh3_64(&string.bytes())))
+    Ok(format!(
+        "{:0DIGITS$x}",
+        XxHash3_64::oneshot(&string.bytes())
+    ))
 }
 
 fn digest(space: &Keyspace, call: &mut Call<'_>) -> Done {

@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use core::hash::Hasher;
 
 use siphasher::sip::SipHasher13;
-use xxhash_rust::xxh3::xxh3_64;
+use twox_hash::XxHash3_64;
 
 use crate::ids::{Digest, OpNumber};
 use crate::message::{Entry, LogEnd};
@@ -36,7 +36,7 @@ pub(super) fn chain(previous: Digest, op: OpNumber, entry: &Entry) -> Digest {
         hasher.write_u64(number.to_le());
     }
     if entry.is_bulk() {
-        return Digest(hasher.hash(&xxh3_64(&entry.op).to_le_bytes()));
+        return Digest(hasher.hash(&XxHash3_64::oneshot(&entry.op).to_le_bytes()));
     }
     // `hash` goes on from what was written, and is faster than another `write`.
     Digest(hasher.hash(&entry.op))

@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 use std::sync::mpsc::{Sender, channel};
 
 use siphasher::sip::SipHasher13;
-use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+use twox_hash::XxHash3_64;
 
 use super::names::Names;
 use crate::data::clocks::{Clocks, clock_of};
@@ -118,9 +118,14 @@ impl Entry {
                 Value::String(bytes) => bytes.checksum(),
                 value => value.digest(),
             };
-            let numbers = [xxh3_64(kind), content, self.expires, self.version];
-            let seed = xxh3_64(numbers.map(u64::to_le_bytes).as_flattened());
-            return xxh3_64_with_seed(&self.key, seed);
+            let numbers = [
+                XxHash3_64::oneshot(kind),
+                content,
+                self.expires,
+                self.version,
+            ];
+            let seed = XxHash3_64::oneshot(numbers.map(u64::to_le_bytes).as_flattened());
+            return XxHash3_64::oneshot_with_seed(seed, &self.key);
         }
         let mut hasher = SipHasher13::new();
         hasher.write(kind);

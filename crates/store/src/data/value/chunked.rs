@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::sync::OnceLock;
 
 use triomphe::Arc;
-use xxhash_rust::xxh3::xxh3_64;
+use twox_hash::XxHash3_64;
 
 use super::Bytes;
 use crate::data::tree::{Item, Tree};
@@ -51,7 +51,7 @@ impl PartialEq for Chunked {
 }
 
 fn term(position: usize, chunk: &Bytes) -> u64 {
-    xxh3_64(
+    XxHash3_64::oneshot(
         [position as u64, chunk.checksum()]
             .map(u64::to_le_bytes)
             .as_flattened(),

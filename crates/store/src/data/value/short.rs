@@ -5,7 +5,7 @@ use std::fmt;
 use std::ops::Deref;
 
 use triomphe::{Arc, HeaderSlice};
-use xxhash_rust::xxh3::xxh3_64;
+use twox_hash::XxHash3_64;
 
 use crate::data::tree::{Key, SortKey};
 
@@ -30,14 +30,13 @@ impl ShortBytes {
     /// Takes other bytes. It keeps its allocation if they are as long, and no clone shares it.
     #[inline]
     pub(crate) fn assign(&mut self, bytes: &[u8]) {
-        match &mut self.0 {
-            Form::Elsewhere(own)
-                if own.len() == bytes.len()
-                    && let Some(own) = Arc::get_mut(own) =>
-            {
-                own.copy_from_slice(bytes);
-            }
-            _ => *self = bytes.into(),
+        let own = match &mut self.0 {
+            Form::Elsewhere(own) if own.len() == bytes.len() => Arc::get_mut(own),
+            _ => None,
+        };
+        match own {
+            Some(own) => own.copy_from_slice(bytes),
+            None => *self = bytes.into(),
         }
     }
 
@@ -46,7 +45,7 @@ impl ShortBytes {
     pub(crate) fn checksum(&self) -> u64 {
         match &self.0 {
             Form::Long(long) => long.header,
-            _ => xxh3_64(self),
+            _ => XxHash3_64::oneshot(self),
         }
     }
 }
@@ -99,7 +98,7 @@ impl From<&[u8]> for ShortBytes {
                 Form::Here { length, bytes }
             }
             None if from.len() >= LONG => {
-                Form::Long(Arc::from_header_and_slice(xxh3_64(from), from))
+                Form::Long(Arc::from_header_and_slice(XxHash3_64::oneshot(from), from))
             }
             None => Form::Elsewhere(from.into()),
         })
@@ -147,13 +146,13 @@ mod tests {
         for one in &strings {
             let short = ShortBytes::from(&one[..]);
             assert_eq!((&*short, &*short.clone()), (&one[..], &one[..]));
-            assert_eq!(short.checksum(), xxh3_64(one));
+            assert_eq!(short.checksum(), XxHash3_64::oneshot(one));
             for other in &strings {
                 for mut assigned in [short.clone(), ShortBytes::from(&one[..])] {
                     assigned.assign(other);
                     assert_eq!(
                         (&*assigned, assigned.checksum(), &*short),
-                        (&other[..], xxh3_64(other), &one[..])
+                        (&other[..], XxHash3_64::oneshot(other), &one[..])
                     );
                 }
                 assert_eq!(short.cmp(&ShortBytes::from(&other[..])), one.cmp(other));
