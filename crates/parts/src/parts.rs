@@ -457,6 +457,8 @@ impl Parts {
     pub fn set_client_key(&mut self, key: Option<&ClientKey>) {
         if self.client_key.as_ref() != key {
             self.client_key = key.cloned();
+            // A retransmission would otherwise repeat the bytes that the old key has signed.
+            self.sent[CLIENTS] = Sent::new(TO_CLIENTS);
         }
     }
 

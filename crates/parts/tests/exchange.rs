@@ -11,7 +11,9 @@ use electrode_vr::{
     View,
 };
 use electrode_wire::part::{Missing, PartPacket, decode_part, encode_missing};
-use electrode_wire::{CLIENT, Envelope, FLAG_CLIENT, Key, decode, encode_message};
+use electrode_wire::{
+    CLIENT, ClientKey, Cookie, Envelope, FLAG_CLIENT, Key, Question, decode, encode_message,
+};
 use proptest::prelude::*;
 
 const KEY: Key = Key([3; 16]);
@@ -226,6 +228,38 @@ fn what_is_said_again_with_another_key_is_sent_anew() {
     }
     assert_eq!(sent, message);
     assert!(decode(&sent, &key).is_ok());
+}
+
+#[test]
+fn a_request_that_is_repeated_with_another_client_key_has_the_new_signature() {
+    let (mut sender, mut now) = (Parts::new(CLIENT, Key::UNKEYED, [1, 2]), Time(0));
+    for secret in [1, 2] {
+        let key = ClientKey::of_group(Key([secret; 16])).unwrap();
+        let envelope = Envelope {
+            group: GroupId(1),
+            epoch: 0,
+            sender: CLIENT,
+            flags: 0,
+        };
+        let (mut request, question) = (
+            Vec::new(),
+            Question {
+                client: ClientId(1),
+                ..Question::default()
+            },
+        );
+        key.encode_request(&envelope, question, Cookie(0), &[7; 5000], &mut request);
+        sender.set_client_key(Some(&key));
+        sender.send(now, address(1), &request);
+        let mut sent = vec![0; request.len()];
+        now = now.plus(MS);
+        sender.poll(now, |_, datagram| {
+            if let Ok(PartPacket::Part(part)) = decode_part(datagram, &Key::UNKEYED) {
+                sent[part.offset..][..part.bytes.len()].copy_from_slice(part.bytes);
+            }
+        });
+        assert!(sent == request, "key {secret}");
+    }
 }
 
 #[test]
