@@ -183,6 +183,13 @@ fn load(
     existing: Existing,
     limits: Limits,
 ) -> Result<Vec<String>, Refusal> {
+    if let ([code], false) = (codes, existing == Existing::Go) {
+        let (name, functions) = examine(code, limits)?;
+        if is_new_and_fits(stage, &name, code, &functions) {
+            add(stage, &name, code, &functions);
+            return Ok(vec![name]);
+        }
+    }
     let old = all_functions(stage);
     let mut staying: BTreeSet<&str> = old.iter().map(|it| &*it.library).collect();
     if existing == Existing::Go {
@@ -224,13 +231,35 @@ fn load(
         remove(stage, name.as_bytes(), &old);
     }
     for (name, (code, functions)) in &new {
-        stage.call_internal(&[b"hset", CODES, name.as_bytes(), code]);
-        for function in functions {
-            let (key, record) = (function.key(), function.encode());
-            stage.call_internal(&[b"hset", FUNCTIONS, key.as_bytes(), record.as_bytes()]);
-        }
+        add(stage, name, code, functions);
     }
     Ok(new.into_keys().collect())
+}
+
+/// Whether a library certainly conflicts with no other, and exceeds no limit. This doesn't read the others.
+fn is_new_and_fits(stage: &mut Stage, name: &str, code: &[u8], functions: &[Function]) -> bool {
+    let mut number = |words: &[&[u8]]| usize::try_from(integer(stage, words)).unwrap_or(0);
+    let keys: BTreeSet<String> = functions.iter().map(Function::key).collect();
+    let records: usize = functions
+        .iter()
+        .map(|function| function.encode().len())
+        .sum();
+    keys.len() == functions.len()
+        && records <= MOST_BYTES
+        && number(&[b"hlen", FUNCTIONS]) + keys.len() <= MOST_FUNCTIONS
+        && number(&[b"memory", b"usage", CODES]) + code.len() <= MOST_BYTES
+        && number(&[b"hexists", CODES, name.as_bytes()]) == 0
+        && keys
+            .iter()
+            .all(|key| number(&[b"hexists", FUNCTIONS, key.as_bytes()]) == 0)
+}
+
+fn add(stage: &mut Stage, name: &str, code: &[u8], functions: &[Function]) {
+    stage.call_internal(&[b"hset", CODES, name.as_bytes(), code]);
+    for function in functions {
+        let (key, record) = (function.key(), function.encode());
+        stage.call_internal(&[b"hset", FUNCTIONS, key.as_bytes(), record.as_bytes()]);
+    }
 }
 
 fn encoded(items: &[Answer<'_>]) -> Vec<u8> {

@@ -257,10 +257,7 @@ fn ltrim(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     let pops = removed <= kept.len();
     call.spend_bytes(if pops { removed_bytes } else { kept_bytes })?;
     if pops {
-        space.change(call.words[1], |list: &mut List| {
-            (0..kept.start).for_each(|_| drop(list.pop(End::Left)));
-            (kept.end..len).for_each(|_| drop(list.pop(End::Right)));
-        })?;
+        space.change(call.words[1], |list: &mut List| list.keep(kept))?;
     } else {
         let part = Value::List(list.part(kept));
         let expires = space.entry(call.words[1]).map_or(0, |entry| entry.expires);

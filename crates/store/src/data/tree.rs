@@ -249,15 +249,32 @@ impl<T: Item> Tree<T> {
 
     /// Removes the item at a place.
     pub(crate) fn remove(&mut self, place: &TreePath) -> T {
-        let item = self.root.remove(&place.0);
-        self.count -= 1;
-        self.bytes -= item.bytes();
+        let mut removed = None;
+        self.remove_from_leaf(place, 1, &mut |item| removed = Some(item));
+        removed.expect("the place has an item")
+    }
+
+    /// Removes the items at these positions, a leaf at a time, and gives them to `take` in order.
+    pub(crate) fn drain(&mut self, positions: std::ops::Range<usize>, mut take: impl FnMut(T)) {
+        assert!(
+            positions.is_empty() || positions.end <= self.count,
+            "there are no such items"
+        );
+        let kept = self.count - positions.len();
+        while self.count > kept {
+            self.remove_from_leaf(&self.place(positions.start), self.count - kept, &mut take);
+        }
+    }
+
+    fn remove_from_leaf(&mut self, place: &TreePath, most: usize, take: &mut impl FnMut(T)) {
+        let (count, bytes) = self.root.remove(&place.0, most, take);
+        self.count -= count;
+        self.bytes -= bytes;
         while let Node::Inner(inner) = &self.root
             && let [only] = &inner.children[..]
         {
             self.root = only.node.clone();
         }
-        item
     }
 
     /// Whether something is only in this clone of it: to free that may take long.

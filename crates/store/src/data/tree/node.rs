@@ -52,11 +52,19 @@ impl<T> Leaf<T> {
         insert_at(&mut self.items, at, item);
     }
 
-    fn remove(&mut self, at: usize) -> T {
-        self.tags.0.copy_within(at + 1..self.items.len(), at);
-        let item = self.items.remove(at);
+    /// Removes up to so many items from a position on. Returns their number and their bytes.
+    fn remove(&mut self, at: usize, most: usize, take: &mut impl FnMut(T)) -> (usize, u64)
+    where
+        T: Item,
+    {
+        let (end, mut bytes) = (self.items.len().min(at + most), 0);
+        self.tags.0.copy_within(end..self.items.len(), at);
+        for item in self.items.drain(at..end) {
+            bytes += item.bytes();
+            take(item);
+        }
         trim(&mut self.items);
-        item
+        (end - at, bytes)
     }
 
     fn split_off(&mut self, at: usize) -> Leaf<T> {
@@ -279,21 +287,26 @@ impl<T: Item> Node<T> {
         }
     }
 
-    /// Removes an item from the subtree.
-    pub(super) fn remove(&mut self, path: &[u8]) -> T {
+    /// Removes up to so many items of one leaf of the subtree. Returns their number and their bytes.
+    pub(super) fn remove(
+        &mut self,
+        path: &[u8],
+        most: usize,
+        take: &mut impl FnMut(T),
+    ) -> (usize, u64) {
         let at = usize::from(path[0]);
         match self {
-            Node::Leaf(leaf) => Arc::make_mut(leaf).remove(at),
+            Node::Leaf(leaf) => Arc::make_mut(leaf).remove(at, most, take),
             Node::Inner(inner) => {
                 let inner = Arc::make_mut(inner);
                 let child = &mut inner.children[at];
-                let item = child.node.remove(&path[1..]);
-                child.count -= 1;
-                child.bytes -= item.bytes();
+                let (count, bytes) = child.node.remove(&path[1..], most, take);
+                child.count -= count;
+                child.bytes -= bytes;
                 if child.node.width() < LEAST {
                     inner.join(at);
                 }
-                item
+                (count, bytes)
             }
         }
     }

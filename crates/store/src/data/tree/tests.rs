@@ -168,6 +168,11 @@ proptest! {
             };
             if kind == 4 && at < model.len() {
                 prop_assert_eq!(tree.remove(&tree.place(at)), model.remove(at));
+            } else if number % 200 == 199 {
+                let (positions, mut drained) = (at..model.len().min(at + number / 5), Vec::new());
+                tree.drain(positions.clone(), |item| drained.push(item));
+                prop_assert!(model.drain(positions).eq(drained));
+                check(&tree.root, true);
             } else {
                 tree.insert(&tree.place(at), item.clone());
                 model.insert(at, item);
@@ -195,6 +200,36 @@ fn ascending_keys_leave_full_nodes_and_all_of_them_can_go_again() {
         }
     }
     assert_eq!((tree.len(), check(&tree.root, true)), (0, 0));
+}
+
+#[test]
+fn any_range_of_a_deep_tree_can_be_drained() {
+    let full: Map = (0..40_000_u32)
+        .map(|number| (number.to_be_bytes().to_vec(), number))
+        .collect();
+    for (start, end) in [
+        (0, 40_000),
+        (0, 39_999),
+        (1, 40_000),
+        (31, 32_769),
+        (1024, 2048),
+        (5, 39_990),
+        (9, 9),
+    ] {
+        let mut tree = full.clone();
+        tree.drain(start..end, drop);
+        check(&tree.root, true);
+        check_order(&tree.root);
+        assert!(
+            tree.iter()
+                .eq(full.iter().take(start).chain(full.iter().skip(end)))
+        );
+        assert!(
+            tree.iter()
+                .all(|item| tree.lookup(item.0.sort_key()) == Some(item))
+        );
+        assert_eq!(tree.bytes(), tree.root.bytes());
+    }
 }
 
 #[test]

@@ -128,6 +128,28 @@ impl List {
         Some(element)
     }
 
+    /// Removes all elements but those at these positions. This reads only the removed ones.
+    pub(crate) fn keep(&mut self, positions: Range<usize>) {
+        let (before, after) = (0..positions.start, positions.end..self.len());
+        let removed = self
+            .terms(before.clone())
+            .wrapping_add(self.terms(after.clone()));
+        let digest = self
+            .digest()
+            .wrapping_sub(removed)
+            .wrapping_mul(power(INVERSE, positions.start));
+        for positions in [after, before]
+            .into_iter()
+            .filter(|positions| !positions.is_empty())
+        {
+            match &mut self.0 {
+                Form::Packed(packed) => packed.remove(positions),
+                Form::Trees(_) => self.0.tree().drain(positions, drop),
+            }
+        }
+        self.0.set_digest(digest);
+    }
+
     /// Replaces the element at a position that there is.
     pub(crate) fn set(&mut self, at: usize, element: &[u8]) {
         let old = self.take_out(at);
@@ -252,6 +274,8 @@ mod tests {
             check(&|list| list.insert(other, b"z"));
             check(&|list| list.remove(&[one + 1, other + 1]));
         }
+        check(&|list| (0..300).for_each(|_| list.push(End::Right, b"more")));
+        check(&|list| list.keep(7..105));
         for number in 0..98 {
             let end = if number % 5 == 0 {
                 End::Right

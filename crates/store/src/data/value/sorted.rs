@@ -327,13 +327,26 @@ impl Sorted {
 
     /// Removes the members with these ranks.
     pub(crate) fn remove_ranks(&mut self, ranks: Range<usize>) {
-        for _ in ranks.clone() {
-            let member = match self.ranks() {
-                Rows::Tree(tree) => tree.get(ranks.start).map(|rank| rank.member.clone()),
-                rows => rows.get(ranks.start).map(|rank| rank.member.into()),
-            };
-            self.remove(&member.expect("it is a member's rank"));
+        if let Form::Packed(_) = self.0 {
+            for _ in ranks.clone() {
+                let member = self
+                    .ranks()
+                    .get(ranks.start)
+                    .map(|rank| ShortBytes::from(rank.member));
+                self.remove(&member.expect("it is a member's rank"));
+            }
+            return;
         }
+        let (trees, mut terms) = (self.trees(), 0_u64);
+        trees.ranks.drain(ranks, |Ranked { score, member }| {
+            let hash = hash_of(&member);
+            let place = trees.members.find(SortKey::new(hash, &member));
+            trees
+                .members
+                .remove(&place.expect("every rank has a member"));
+            terms = terms.wrapping_add(term(hash, score));
+        });
+        self.0.replace_term(terms, 0);
     }
 
     fn trees(&mut self) -> &mut Trees {

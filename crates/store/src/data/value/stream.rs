@@ -293,11 +293,8 @@ impl Stream {
 
     /// Removes the parts at these positions.
     fn remove_all(&mut self, positions: Range<usize>) {
-        for _ in positions.clone() {
-            let place = self.parts.place(positions.start);
-            let part = Arc::make_mut(&mut self.parts).remove(&place);
-            self.digest = self.digest.wrapping_sub(part.digest());
-        }
+        let forget = |part: Part| self.digest = self.digest.wrapping_sub(part.digest());
+        Arc::make_mut(&mut self.parts).drain(positions, forget);
     }
 
     pub(crate) fn head(&self) -> Head {
