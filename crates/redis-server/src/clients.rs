@@ -177,6 +177,10 @@ impl Client {
         mail.messages.push_back((message, lease));
     }
 
+    pub(crate) fn has_messages(&self) -> bool {
+        !self.mail.borrow().messages.is_empty()
+    }
+
     /// The next message.
     pub(crate) fn next_message(&self) -> Option<Message> {
         let mut mail = self.mail.borrow_mut();

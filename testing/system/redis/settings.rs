@@ -226,6 +226,24 @@ fn a_removed_users_connections_close_at_every_replica() {
 }
 
 #[test]
+fn commands_that_were_read_ahead_lose_a_revoked_permission() {
+    let group = Group::start();
+    let mut admin = connect(&group, 0);
+    change(&group, &mut admin, "ACL SETUSER web on >secret ~* +@all");
+    send(&mut admin, "SETRANGE long 500000 x").unwrap();
+    let mut slow = login(&group, 0, "web", "secret").unwrap();
+    let pipeline = b"MULTI\nGET long\nINCR n\nEXEC\n".repeat(300);
+    slow.send_packed_command(&pipeline).unwrap();
+    slow.recv_response().unwrap();
+    change(&group, &mut admin, "ACL SETUSER web -incr");
+    slow.set_read_timeout(Some(electrode_lab::patience()))
+        .unwrap();
+    let is_closed = (1..1200).any(|_| slow.recv_response().is_err());
+    let count: u32 = redis::cmd("GET").arg("n").query(&mut admin).unwrap_or(0);
+    assert!(is_closed && count < 300, "{count} increments");
+}
+
+#[test]
 fn a_users_file_reaches_the_group_by_sighup_and_by_acl_load_but_not_from_a_replaced_replica() {
     let directory = tempfile::tempdir().unwrap();
     let line = |password: &str| format!("user web on >{password} ~* +@all\n");

@@ -11,6 +11,7 @@ use electrode_vr::Time;
 
 use super::{Connection, Purpose};
 use crate::clients::Order;
+use crate::request::Request;
 
 impl Connection {
     /// The subcommands that change nothing.
@@ -97,6 +98,7 @@ impl Connection {
         let is_monitor = self.service.monitors.borrow().contains_key(&self.client.id);
         (!is_monitor || allows(user, &[b"monitor"]))
             && self.subscriptions.are_allowed(user)
+            && self.chain.is_allowed(user)
             && (self.blocked.as_ref()).is_none_or(|blocked| allows(user, &blocked.words()))
     }
 
@@ -113,4 +115,15 @@ impl Connection {
 /// Whether a user may run a command.
 pub(super) fn allows(user: &User, words: &[&[u8]]) -> bool {
     table::find(words[0]).is_some_and(|command| user.permit(command, words).is_ok())
+}
+
+/// The same for the commands of a request.
+pub(super) fn allows_all(user: &User, request: &Request) -> bool {
+    let (mut list, mut words) = (request.commands.list(), Vec::new());
+    while list.next_into(&mut words) {
+        if !allows(user, &words) {
+            return false;
+        }
+    }
+    true
 }

@@ -6,11 +6,13 @@
 use std::collections::VecDeque;
 use std::mem;
 
+use electrode_redis_machine::acl::User;
 use electrode_redis_machine::table::{Here, Place};
 use electrode_store::batch::ReadIndex;
 use electrode_store::pipeline::{MAX_COMMANDS, MAX_PIPELINE_BYTES};
 use electrode_vr::rules::{Rule, kept};
 
+use super::acl::allows_all;
 use super::transaction::Queued;
 use super::{BATCH_BYTES, Connection, FULL, Purpose, Route};
 use crate::protocol::parser::Found;
@@ -167,6 +169,12 @@ impl Chain {
         Some(follower)
     }
 
+    /// Whether a user may run the followers that may yet have to be sent.
+    pub(super) fn is_allowed(&self, user: &User) -> bool {
+        let is_open = |it: &&Follower| matches!(it.state, State::Unsent | State::InFlight);
+        (self.followers.iter().filter(is_open)).all(|it| allows_all(user, &it.request))
+    }
+
     pub(crate) fn assert_invariants(&self) {
         let is_sent = |follower: &&Follower| !matches!(follower.state, State::Unsent);
         assert_eq!(self.followers.iter().filter(is_sent).count(), self.sent);
@@ -230,7 +238,9 @@ impl Connection {
 
     /// Makes followers of the commands that have arrived.
     pub(super) fn read_ahead(&mut self) {
-        if !self.takes_followers() || !self.has_room_for_follower() {
+        // Messages go out between requests, when no follower is left.
+        let has_news = self.client.has_messages() || self.checks_channels;
+        if has_news || !self.takes_followers() || !self.has_room_for_follower() {
             return;
         }
         let found = self.held.take().unwrap_or_else(|| self.parser.advance());

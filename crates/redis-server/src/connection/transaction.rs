@@ -10,7 +10,7 @@ use electrode_store::batch::Marks;
 use electrode_store::command::Command;
 use electrode_store::level;
 
-use super::acl::allows;
+use super::acl::{allows, allows_all};
 use super::change::Change;
 use super::listen::publishes_in;
 use super::{BATCH_BYTES, Connection, MAX_BYTES, Purpose};
@@ -105,17 +105,12 @@ impl Transaction {
 
     /// Whether a user may run all of its commands.
     pub(super) fn is_allowed(&self, user: &User) -> bool {
-        let (mut list, mut words) = (self.request.commands.list(), Vec::new());
-        while list.next_into(&mut words) {
-            if !allows(user, &words) {
-                return false;
-            }
-        }
-        self.queued.iter().all(|queued| match queued {
-            Queued::Here(_, call) => allows(user, &call.words()),
-            Queued::Change(_, is_sent) => *is_sent,
-            _ => true,
-        })
+        allows_all(user, &self.request)
+            && self.queued.iter().all(|queued| match queued {
+                Queued::Here(_, call) => allows(user, &call.words()),
+                Queued::Change(_, is_sent) => *is_sent,
+                _ => true,
+            })
     }
 
     /// Adds a command. Returns the number of commands, or the error.

@@ -54,6 +54,20 @@ fn requests_in_flight_fail_together_and_those_behind_them_go_on() {
     );
 }
 
+#[test]
+fn a_message_overtakes_a_long_pipeline() {
+    let mut lab = lab(level::LATEST);
+    let stream = lab.connect();
+    lab.say(&stream, b"hello 3\nsubscribe c\n");
+    let pipeline = [
+        &b"publish c news\n"[..],
+        &b"multi\nincr n\nexec\n".repeat(5000),
+    ]
+    .concat();
+    let replies = lab.say(&stream, &pipeline);
+    assert!(replies.find("news").unwrap() < replies.find(":3000 ").unwrap());
+}
+
 /// Commands that change the connection, wait, or exceed a limit of an op or of a reply.
 const SPECIAL: &str = "multi,multi,multi,multi,exec,exec,exec,exec,exec,discard,watch s0,unwatch,select 1,select 0,ping,\
     nonsense,get,client reply skip,publish c m,srandmember one -33000,srandmember one -20000,get long,getrange long 0 300000,\

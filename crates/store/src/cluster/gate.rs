@@ -96,8 +96,8 @@ impl Table {
     }
 
     /// Whether a command's keys are served here now.
-    pub(crate) fn admit_keys(&self, words: &[&[u8]]) -> Verdict {
-        match find(words[0]) {
+    pub(crate) fn admit_keys(&self, words: &[&[u8]], level: u32) -> Verdict {
+        match find(words[0]).filter(|command| command.level <= level) {
             Some(command) if command.flags.contains(Flags::FLUSHES) && self.has_paused => {
                 Err(PAUSED.into())
             }
@@ -107,13 +107,13 @@ impl Table {
     }
 
     /// The same for all of a transaction.
-    pub(crate) fn admit_unit(&self, unit: &Unit<'_>) -> Verdict {
+    pub(crate) fn admit_unit(&self, unit: &Unit<'_>, level: u32) -> Verdict {
         let (mut watched, mut commands, mut words) = (unit.watched, unit.commands, Vec::new());
         while watched.next_into(&mut words) {
             words.get(1).map_or(Ok(()), |key| self.admit_key(key))?;
         }
         while commands.next_into(&mut words) {
-            self.admit_keys(&words)?;
+            self.admit_keys(&words, level)?;
         }
         Ok(())
     }
@@ -163,7 +163,7 @@ impl Kv {
     }
 
     /// The result of a native op with a key that isn't served here now.
-    pub(crate) fn refusal_of(&self, operation: &Operation<'_>) -> Option<Vec<u8>> {
+    pub(crate) fn refusal_of(&self, operation: &Operation<'_>, level: u32) -> Option<Vec<u8>> {
         let table = self.space.table()?;
         let admit = |op: &KvOp<'_>| match op {
             KvOp::Scan { .. } | KvOp::Count { .. } | KvOp::Changes { .. } => Ok(()),
@@ -179,7 +179,7 @@ impl Kv {
                 .and_then(|()| {
                     pipeline
                         .commands()
-                        .try_for_each(|words| table.admit_keys(words))
+                        .try_for_each(|words| table.admit_keys(words, level))
                 }),
         };
         verdict.err().map(|error| slot::refusal(&error))

@@ -5,6 +5,7 @@ use std::ops::Range;
 use super::{Call, Done, Failure, family};
 use crate::answer::Answer;
 use crate::data::keyspace::Keyspace;
+use crate::data::value::Text;
 
 family! { String:
     "lcs" -3 Read(lcs) [] (1 2 1) "7.0.0" "Returns the longest common subsequence of two strings."
@@ -21,10 +22,10 @@ struct Match {
     right: usize,
 }
 
-fn string<'s>(space: &'s Keyspace, key: &[u8]) -> Done<&'s [u8]> {
+fn string<'s>(space: &'s Keyspace, key: &[u8]) -> Done<Text<'s>> {
     let string = space
         .entry(key)
-        .map_or(Some(&[][..]), |entry| entry.value.string());
+        .map_or(Some(Text::default()), |entry| entry.value.text());
     string.ok_or(Failure::error(
         "ERR The specified keys must contain string values",
     ))
@@ -97,7 +98,11 @@ fn lcs(space: &Keyspace, call: &mut Call<'_>) -> Done {
         ));
     }
     call.spend(left.len().saturating_mul(right.len()) / CELLS_PER_STEP)?;
-    let mut found = matches(left, right);
+    let [left, right] = match left.len().min(right.len()) {
+        0 => Default::default(),
+        _ => [left, right].map(Text::bytes),
+    };
+    let mut found = matches(&left, &right);
     let length = found.iter().map(|it| it.left.len()).sum();
     if only_length {
         return call.count(length);

@@ -401,8 +401,11 @@ const INFINITE: &str = "ERR increment would produce NaN or Infinity";
 
 fn incrbyfloat(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     let key = call.words[1];
-    let value = space.text(key)?.map(Text::bytes);
-    let value = value.as_deref();
+    let value = match space.text(key)? {
+        Some(Text::Whole(bytes)) => Some(bytes),
+        Some(Text::Chunked(_)) => return Err(Failure::NO_FLOAT),
+        None => None,
+    };
     // An error of the value comes before one of the increment.
     let sum = add_decimal(value, Decimal::ZERO, Failure::NO_FLOAT)
         .and_then(|_| increment(call.words[2], INFINITE))

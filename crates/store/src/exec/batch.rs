@@ -115,7 +115,11 @@ impl Kv {
     }
 
     fn apply_transaction<'r>(&mut self, runner: &'r mut Runner, unit: &Unit<'_>) -> Outcome<'r> {
-        if let Some(Err(error)) = self.space.table().map(|it| it.admit_unit(unit)) {
+        if let Some(Err(error)) = self
+            .space
+            .table()
+            .map(|it| it.admit_unit(unit, runner.level))
+        {
             return runner.refuse(&error);
         }
         if !is_unchanged(&self.space, unit) {

@@ -14,6 +14,7 @@ use crate::data::value::Value;
 use crate::kv::{KvOp, KvResult, Operation, TxnResult};
 use crate::pipeline::{self, Received};
 use crate::rdb::libraries;
+use crate::watch::Event;
 
 /// A write command that was executed.
 #[derive(Clone, Copy, Debug)]
@@ -129,10 +130,23 @@ impl Kv {
     /// Executes an op, and gives its writes to `each`.
     pub fn apply_listing(&mut self, context: &Context, op: &[u8], each: Each<'_>) -> Vec<u8> {
         let joined = self.joined(op);
+        // A long result is an event.
+        let (wanted, known) = (self.watched.wanted, self.watched.events.len());
+        self.watched.wanted.notices = true;
         let result = self.apply(context, op);
+        self.watched.wanted = wanted;
+        let long = self
+            .watched
+            .events
+            .drain(known..)
+            .find_map(|event| match event {
+                Event::Result { bytes, .. } => Some(bytes),
+                _ => None,
+            });
+        let outcome = long.as_ref().unwrap_or(&result);
         match joined {
-            None => of_op(op, &result, each),
-            Some(whole) => of_op(&whole, &result, &mut |it| each(Write { place: 0, ..it })),
+            None => of_op(op, outcome, each),
+            Some(whole) => of_op(&whole, outcome, &mut |it| each(Write { place: 0, ..it })),
         }
         result
     }

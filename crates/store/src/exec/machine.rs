@@ -13,7 +13,7 @@ use crate::commands::Failure;
 use crate::data::created::Created;
 use crate::data::history::History;
 use crate::data::keyspace::{INTERNAL, Keyspace};
-use crate::data::value::Value;
+use crate::data::value::{Text, Value};
 use crate::kv::{
     Compare, KvOp, KvResult, KvTxn, MAX_ANSWER_BYTES, MAX_COST, MAX_KEY_BYTES, MAX_RESULT_BYTES,
     MAX_VALUE_BYTES, Operation, SINGLE, TXN_RESULT,
@@ -39,7 +39,7 @@ pub struct Kv {
     pub(crate) first_quota: Option<Quota>,
     pub(crate) settings: Option<Settings>,
     pub(crate) uses: Uses,
-    watched: Watched,
+    pub(super) watched: Watched,
     pub(crate) created: Created,
     pub(crate) history: History,
     /// Of a snapshot that is being put together.
@@ -189,7 +189,10 @@ impl StateMachine for Kv {
         }
         self.space.select(0);
         let operation = Operation::decode(op)?;
-        if let Some(refusal) = self.refusal_of(&operation).filter(|_| self.is_read(op)) {
+        if let Some(refusal) = self
+            .refusal_of(&operation, level::LATEST)
+            .filter(|_| self.is_read(op))
+        {
             return Some(refusal);
         }
         match operation {
@@ -299,7 +302,10 @@ impl Kv {
 
     fn apply_op(&mut self, context: &Context, op: &[u8]) -> Vec<u8> {
         let operation = Operation::decode(op);
-        if let Some(refusal) = operation.as_ref().and_then(|it| self.refusal_of(it)) {
+        if let Some(refusal) = operation
+            .as_ref()
+            .and_then(|it| self.refusal_of(it, context.level))
+        {
             return refusal;
         }
         match operation {
@@ -519,10 +525,9 @@ impl Kv {
     }
 
     fn append<'a>(&mut self, key: &[u8], value: &[u8]) -> KvResult<'a> {
-        let Ok(known) = self.string(key) else {
+        let Some(known) = self.stored(key).map_or(Some(Text::default()), Value::text) else {
             return KvResult::WrongType;
         };
-        let known = known.unwrap_or_default();
         let length = known.len() + value.len();
         if key.len() > MAX_KEY_BYTES || length > MAX_VALUE_BYTES {
             return KvResult::TooLarge;
@@ -530,7 +535,7 @@ impl Kv {
         if self.is_full() {
             return KvResult::Full;
         }
-        let longer = [known, value].concat().into();
+        let longer = [&*known.bytes(), value].concat().into();
         let expires = self.space.entry(key).map_or(0, |entry| entry.expires);
         self.space.put(key, Value::String(longer), expires);
         KvResult::Appended {

@@ -159,4 +159,14 @@ fn a_listing_has_the_writes_that_took_effect_and_an_op_is_cut_between_transactio
         assert_eq!(list(&op_before(&op, place).unwrap()), all[..count]);
     }
     assert_eq!((op_before(&op, 6), op_before(&op, 8)), (None, None));
+    // The result is too long for a reply, and the op ends early.
+    let mut long = batch(&["setrange a 2000000 x; lpush a x; get a", "set b 1"]);
+    let (header, _) = Header::read(&long).unwrap();
+    let header = Header {
+        marks: Marks::LONG,
+        ..header
+    }
+    .encode();
+    long[..header.len()].copy_from_slice(&header);
+    assert!(!list(&long).contains(&"1 0 a".to_owned()) && list(&long)[0] == "0 0 a");
 }

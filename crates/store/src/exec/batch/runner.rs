@@ -113,7 +113,11 @@ impl Runner {
         let (mut list, mut words) = (unit.commands, Vec::new());
         let (mut commands, is_import) = (0, unit.is_import(self.level));
         while list.next_into(&mut words) {
-            match space.look().table().map(|it| it.admit_keys(&words)) {
+            match space
+                .look()
+                .table()
+                .map(|it| it.admit_keys(&words, self.level))
+            {
                 Some(Err(_)) if commands > 0 && !unit.atomic => break,
                 Some(Err(error)) => return self.refuse(&error),
                 _ => {}

@@ -138,7 +138,10 @@ impl Stage {
     /// The same for the keys of a command of the store.
     #[must_use]
     pub fn refusal_of_command(&self, words: &[&[u8]]) -> Option<Cow<'static, str>> {
-        self.space.table()?.admit_keys(words).err()
+        self.space
+            .table()?
+            .admit_keys(words, crate::level::LATEST)
+            .err()
     }
 
     /// The same for a unit's watched keys.
