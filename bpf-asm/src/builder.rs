@@ -74,6 +74,8 @@ mod hooks;
 mod ir;
 mod kernel;
 mod kfunc;
+#[cfg(feature = "lang")]
+pub(crate) mod lang;
 mod layout;
 mod loops;
 mod maps;

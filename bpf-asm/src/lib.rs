@@ -85,6 +85,8 @@ pub mod helper;
 pub mod hook;
 pub mod insn;
 pub mod interpreter;
+#[cfg(feature = "lang")]
+pub mod lang;
 pub mod object;
 pub mod program;
 pub mod target;

@@ -35,7 +35,9 @@ macro_rules! edges {
 }
 
 edges! {
-    "bpf-asm" may [] never EFFECTS;
+    "bpf-asm" may ["bpf-asm-macros"] never EFFECTS;
+    "bpf-asm-macros" may [] never EFFECTS;
+    "electrode-bpf-oracle" may [] never EFFECTS;
     "electrode-vr" may [] never EFFECTS;
     "electrode-wire" may ["electrode-vr"] never EFFECTS;
     "electrode-parts" may ["electrode-vr", "electrode-wire"] never EFFECTS;

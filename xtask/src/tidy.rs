@@ -184,7 +184,7 @@ mod tests {
         let metadata = |dependency: Value| {
             serde_json::json!({ "packages": [
                 { "name": "electrode-vr", "dependencies": [dependency] },
-                { "name": "bpf-asm", "dependencies": [] },
+                { "name": "bpf-asm", "dependencies": [{ "name": "bpf-asm-macros" }] },
             ] })
         };
         let findings = |dependency| {

@@ -184,6 +184,8 @@ pub struct Body {
     pub(super) at: At,
     /// The line that instructions are attributed to, if it isn't the caller's.
     pub(super) line: Cell<Option<At>>,
+    /// Whether that is a line of a `#[program]`. It then also holds for errors, and inside `on_line`.
+    is_pinned: Cell<bool>,
 }
 
 impl Body {
@@ -210,6 +212,7 @@ impl Body {
             is_checked_alone: Cell::new(false),
             arguments: Vec::new(),
             line: Cell::new(None),
+            is_pinned: Cell::new(false),
         };
         for _ in 0..arguments {
             let reg = body.fresh(returned.is_none(), u64::MAX);
@@ -228,7 +231,14 @@ impl Body {
     /// Records an error, unless there is one already.
     #[track_caller]
     pub(super) fn fail(&self, kind: BuildErrorKind) {
-        self.fail_at(kind, Location::caller());
+        self.fail_at(kind, self.here());
+    }
+
+    /// The line of the program that is being written.
+    #[track_caller]
+    pub(super) fn here(&self) -> At {
+        let pinned = self.line.get().filter(|_| self.is_pinned.get());
+        pinned.unwrap_or(Location::caller())
     }
 
     pub(super) fn fail_at(&self, kind: BuildErrorKind, at: At) {
@@ -318,10 +328,35 @@ impl Body {
     /// Attributes the instructions that `f` writes to the line `at`, because closures have lines of
     /// their own.
     pub(super) fn on_line<R>(&self, at: At, f: impl FnOnce() -> R) -> R {
+        if self.is_pinned.get() {
+            return f();
+        }
         let before = self.line.replace(Some(at));
         let result = f();
         self.line.set(before);
         result
+    }
+
+    /// Attributes all that `f` writes to the line `at`, or without one to its callers again.
+    #[cfg(feature = "lang")]
+    pub(super) fn pinned<R>(&self, at: Option<At>, f: impl FnOnce() -> R) -> R {
+        let before = (self.line.replace(at), self.is_pinned.replace(at.is_some()));
+        let result = f();
+        self.line.set(before.0);
+        self.is_pinned.set(before.1);
+        result
+    }
+
+    /// Leaves the current block unfinished, and returns it.
+    #[cfg(feature = "lang")]
+    pub(super) fn suspend(&self) -> Option<BlockId> {
+        self.state.borrow_mut().current.take()
+    }
+
+    /// Goes on with an unfinished block.
+    #[cfg(feature = "lang")]
+    pub(super) fn resume(&self, block: Option<BlockId>) {
+        self.state.borrow_mut().current = block;
     }
 
     /// Writes `f` as rarely executed code.

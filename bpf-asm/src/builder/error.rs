@@ -339,4 +339,15 @@ pub enum BuildErrorKind {
         /// The argument, as the file describes it.
         operand: String,
     },
+    /// A loop has more instructions than the verifier follows.
+    #[error(
+        "the verifier would follow about {instructions} instructions in the {iterations} iterations of this loop, and gives \
+         up after a million: lower the bound, shorten the body, or use the builder's `loop_callback`"
+    )]
+    LoopCost {
+        /// The loop's bound.
+        iterations: u64,
+        /// The instructions of its body, with those of inner loops, times the bound.
+        instructions: u64,
+    },
 }

@@ -173,8 +173,13 @@ impl<'f, S> Remote<'f, S> {
     /// Copies the array field that is here. If the kernel's is shorter, zeros follow it.
     #[track_caller]
     pub(super) fn copy_array<T>(self, access: FieldAccess, into: Ptr<'f, T>) -> Val<'f, i64> {
+        self.fetch_array(access, into.argument(self.body), size_of::<T>() as u64)
+    }
+
+    /// [`Remote::copy_array`] to `declared` bytes at an address.
+    #[track_caller]
+    pub(super) fn fetch_array(self, access: FieldAccess, into: Arg, declared: u64) -> Val<'f, i64> {
         let body = self.body;
-        let declared = size_of::<T>() as u64;
         let bytes = Var::<u64>::new(body, Operand::Const(declared));
         let actual = field_fact(body, access, FieldFact::Bytes);
         let (shorter, join) = (body.block(), body.block());
@@ -182,12 +187,12 @@ impl<'f, S> Remote<'f, S> {
         (actual.ne(0) & actual.lt(declared)).branch(shorter, join);
         body.begin(shorter);
         // A failed read clears its destination.
-        let null = Remote::<T>::null(body);
-        null.fetch(into.argument(body), Operand::Const(declared));
+        let null = Remote::<S>::null(body);
+        null.fetch(into, Operand::Const(declared));
         bytes.set(field_fact(body, access, FieldFact::Bytes));
         body.jump(join);
         body.begin(join);
-        self.fetch(into.argument(body), bytes.get().used())
+        self.fetch(into, bytes.get().used())
     }
 }
 

@@ -12,7 +12,7 @@ mod events;
 mod globals;
 mod hash;
 mod locked;
-mod lookup;
+pub(super) mod lookup;
 mod nested;
 mod programs;
 mod queue;

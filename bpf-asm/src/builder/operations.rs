@@ -1,7 +1,5 @@
 //! Operations with the registers and buffers that they need.
 
-use std::panic::Location;
-
 use super::body::Body;
 use super::ir::{Arg, Base, Callee, Op, Operand, Reg};
 use super::tracked::Tracked;
@@ -98,7 +96,7 @@ impl Body {
     pub(super) fn buffer(&self, bytes: u32) -> usize {
         self.is_written();
         let buffers = &mut self.state.borrow_mut().buffers;
-        buffers.push((bytes, Location::caller()));
+        buffers.push((bytes, self.here()));
         buffers.len() - 1
     }
 

@@ -59,7 +59,7 @@ impl<S, T> FieldOf<S> for KernelField<S, T> {
 
 /// The way to read the memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Access {
+pub(super) enum Access {
     /// By loads. The verifier knows the pointer's type, and a load that fails reads 0.
     Known,
     /// By `bpf_probe_read_kernel`.
@@ -104,7 +104,7 @@ impl<'f, K: Kind> Function<'f, K> {
 }
 
 impl<'f, S> Remote<'f, S> {
-    fn at(body: &'f Body, address: Operand, access: Access) -> Remote<'f, S> {
+    pub(super) fn at(body: &'f Body, address: Operand, access: Access) -> Remote<'f, S> {
         Remote {
             body,
             address,
@@ -233,7 +233,7 @@ impl<'f, S> Remote<'f, S> {
     }
 
     #[track_caller]
-    fn part_at<T>(self, offset: &FieldOffset) -> Remote<'f, T> {
+    pub(super) fn part_at<T>(self, offset: &FieldOffset) -> Remote<'f, T> {
         self.body.used(self.mark);
         let mut part = Remote::at(self.body, self.address, self.access);
         part.offset = self.offset;

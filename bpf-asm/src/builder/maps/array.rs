@@ -61,7 +61,7 @@ impl<V> Array<V> {
         }
     }
 
-    pub(super) fn definition(&self) -> MapDef {
+    pub(in crate::builder) fn definition(&self) -> MapDef {
         let sizes = [4, size_of::<V>()];
         definition(self.name, self.map_type, sizes, self.entries, self.flags)
             .with_types(u32::SHAPE, self.value)

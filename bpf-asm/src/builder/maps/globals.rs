@@ -17,16 +17,16 @@ use crate::program::{BSS, DATA, RODATA};
 /// knows its value and drops the code that can't run.
 #[derive(Clone, Copy, Debug)]
 pub struct Constant<T> {
-    name: &'static str,
-    value: T,
+    pub(in crate::builder) name: &'static str,
+    pub(in crate::builder) value: T,
 }
 
 /// A variable that all CPUs and programs of the object share (`.data`, or `.bss` if it starts as
 /// zeros).
 #[derive(Clone, Copy, Debug)]
 pub struct Global<T> {
-    name: &'static str,
-    value: Option<T>,
+    pub(in crate::builder) name: &'static str,
+    pub(in crate::builder) value: Option<T>,
     of: PhantomData<fn() -> T>,
 }
 

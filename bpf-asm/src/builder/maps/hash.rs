@@ -76,7 +76,7 @@ impl<K, V> Hash<K, V> {
         }
     }
 
-    pub(super) fn definition(&self) -> MapDef {
+    pub(in crate::builder) fn definition(&self) -> MapDef {
         let sizes = [size_of::<K>(), size_of::<V>()];
         let [key, value] = self.types;
         definition(self.name, self.map_type, sizes, self.entries, self.flags).with_types(key, value)
@@ -231,7 +231,7 @@ impl<D: Shaped, V: Shaped> LpmTrie<D, V> {
 }
 
 impl<D, V> LpmTrie<D, V> {
-    pub(super) fn definition(&self) -> MapDef {
+    pub(in crate::builder) fn definition(&self) -> MapDef {
         let [key, value] = self.types;
         let sizes = [size_of::<LpmKey<D>>(), size_of::<V>()];
         // The kernel requires `BPF_F_NO_PREALLOC` for tries.

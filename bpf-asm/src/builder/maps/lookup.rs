@@ -107,7 +107,7 @@ pub(super) fn operate(body: &Body, helper: u32, arguments: Vec<Arg>) -> Val<'_, 
 
 /// `bpf_map_update_elem`: 0 or a negative error.
 #[track_caller]
-pub(super) fn update<'f>(
+pub(in crate::builder) fn update<'f>(
     body: &'f Body,
     map: Arg,
     key: Arg,
@@ -120,6 +120,6 @@ pub(super) fn update<'f>(
 
 /// `bpf_map_delete_elem`: 0 or a negative error.
 #[track_caller]
-pub(super) fn delete<'f>(body: &'f Body, map: Arg, key: Arg) -> Val<'f, i64> {
+pub(in crate::builder) fn delete<'f>(body: &'f Body, map: Arg, key: Arg) -> Val<'f, i64> {
     operate(body, helper::MAP_DELETE_ELEM, vec![map, key])
 }

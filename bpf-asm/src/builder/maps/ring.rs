@@ -36,7 +36,7 @@ impl RingBuf {
         RingBuf { name, bytes }
     }
 
-    fn definition(&self) -> MapDef {
+    pub(in crate::builder) fn definition(&self) -> MapDef {
         definition(self.name, MapType::RingBuf, [0, 0], self.bytes, 0)
     }
 

@@ -1,0 +1,234 @@
+//! Whole functions: `#[program]` and `#[function]`.
+
+use proc_macro2::{Delimiter, Span, TokenStream, TokenTree};
+use quote::{ToTokens, quote, quote_spanned};
+use syn::ext::IdentExt;
+use syn::parse::{Parse, ParseStream};
+use syn::spanned::Spanned;
+use syn::{Expr, FnArg, GenericParam, Ident, ItemFn, Result, ReturnType, Token, Type};
+
+use crate::translator::{Both, Owner, Translator, generated, internal, refuse};
+
+/// The arguments of `#[program]`.
+struct Options {
+    hook: Expr,
+    otherwise: Option<Expr>,
+    name: Option<Expr>,
+    target: Option<Expr>,
+}
+
+impl Parse for Options {
+    fn parse(input: ParseStream<'_>) -> Result<Options> {
+        if input.is_empty() {
+            return Err(input.error("name the hook: `#[program(Xdp)]`"));
+        }
+        let (hook, [mut otherwise, mut name, mut target]) = (input.parse()?, [None, None, None]);
+        while input.parse::<Option<Token![,]>>()?.is_some() && !input.is_empty() {
+            let key: Ident = input.parse()?;
+            let option = match key.to_string().as_str() {
+                "otherwise" => &mut otherwise,
+                "name" => &mut name,
+                "target" => &mut target,
+                _ => return refuse(key, "the options are `otherwise`, `name` and `target`"),
+            };
+            input.parse::<Token![=]>()?;
+            if option.replace(input.parse()?).is_some() {
+                return refuse(key, "this option is given twice: remove one");
+            }
+        }
+        Ok(Options {
+            hook,
+            otherwise,
+            name,
+            target,
+        })
+    }
+}
+
+fn parse(function: TokenStream) -> Result<ItemFn> {
+    let function: ItemFn = syn::parse2(function)?;
+    let signature = &function.sig;
+    let qualifiers = [
+        signature.constness.to_token_stream(),
+        signature.asyncness.to_token_stream(),
+        signature.unsafety.to_token_stream(),
+        signature.abi.to_token_stream(),
+    ];
+    if let Some(qualifier) = qualifiers.iter().find(|it| !it.is_empty()) {
+        return refuse(qualifier, "this has no meaning for eBPF: use a plain `fn`");
+    }
+    check_attributes(function.block.to_token_stream())?;
+    Ok(function)
+}
+
+/// Refuses attributes in a body. The tree would ignore a `#[cfg]`.
+fn check_attributes(tokens: TokenStream) -> Result<()> {
+    let mut follows_hash = false;
+    for token in tokens {
+        if let TokenTree::Group(group) = &token {
+            let first = group.stream().into_iter().next();
+            let is_bound = first.is_some_and(|first| first.to_string() == "bound");
+            if follows_hash && group.delimiter() == Delimiter::Bracket && !is_bound {
+                return refuse(
+                    group,
+                    "the only attribute inside a program is `#[bound(..)]`: move this to the function, or use \
+                     `if build_time!(cfg!(..))`",
+                );
+            }
+            check_attributes(group.stream())?;
+        }
+        follows_hash = matches!(&token, TokenTree::Punct(it) if it.as_char() == '#');
+    }
+    Ok(())
+}
+
+fn result_type(function: &ItemFn) -> TokenStream {
+    match &function.sig.output {
+        ReturnType::Type(_, result) => quote!(#result),
+        ReturnType::Default => quote_spanned!(function.sig.ident.span()=> ()),
+    }
+}
+
+/// The lints that the shadow's form would raise.
+fn allowed() -> TokenStream {
+    quote!(#[allow(unused_parens, unused_braces, clippy::redundant_pattern, clippy::double_parens)])
+}
+
+fn is_context(ty: &Type) -> bool {
+    match ty {
+        Type::Reference(it) => is_context(&it.elem),
+        Type::Group(it) => is_context(&it.elem),
+        Type::Path(it) => it.path.segments.last().is_some_and(|it| it.ident == "Ctx"),
+        _ => false,
+    }
+}
+
+pub(crate) fn program(options: TokenStream, function: TokenStream) -> Result<TokenStream> {
+    let (options, function): (Options, _) = (syn::parse2(options)?, parse(function)?);
+    let ItemFn {
+        attrs,
+        vis,
+        sig,
+        block,
+    } = &function;
+    let (ident, span) = (&sig.ident, sig.ident.span());
+    let (at, internal) = (generated(span), internal(span));
+    let can_fail = options.otherwise.is_some() || matches!(sig.output, ReturnType::Default);
+    let mut translator = Translator::new(Owner::Program { can_fail });
+    let mut inputs = sig.inputs.iter().peekable();
+    let context = inputs.next_if(|it| matches!(it, FnArg::Typed(it) if is_context(&it.ty)));
+    let (mut parameter, mut parameters, mut context_type) = (quote!(), Vec::new(), quote!(_));
+    if let Some(FnArg::Typed(context)) = context {
+        let (Both { shadow, tree }, ty) = (translator.pattern(&context.pat)?, &context.ty);
+        let Type::Reference(reference) = &**ty else {
+            return refuse(
+                ty,
+                "take the context by reference: `&Ctx<..>` or `&mut Ctx<..>`",
+            );
+        };
+        (parameter, parameters) = (quote!(#shadow: #ty), vec![tree]);
+        context_type = reference.elem.to_token_stream();
+    }
+    let Both { shadow, tree } = translator.on_line(span, |this| this.block(block))?;
+    let (slots, written) = translator.finish(&parameters, &tree);
+    let (hook, result, allowed) = (&options.hook, result_type(&function), allowed());
+    let name = ident.unraw().to_string();
+    let name = options.name.map_or(quote!(#name), |name| quote!(#name));
+    let target = options.target.map(ToTokens::into_token_stream);
+    let target = target.unwrap_or_else(|| quote!(&::bpf_asm::target::Target::common()));
+    let otherwise = match options.otherwise {
+        Some(otherwise) => quote!(::core::option::Option::Some(#otherwise)),
+        None if can_fail => quote!(::core::option::Option::Some(())),
+        None => quote!(::core::option::Option::None),
+    };
+    let (generics, clause) = (&sig.generics, &sig.generics.where_clause);
+    let check = quote_spanned!(generated(hook.span())=> #internal::hook::<#context_type, _>(#hook));
+    Ok(quote_spanned! {at=>
+        #(#attrs)*
+        #allowed
+        #vis fn #ident #generics(#(#inputs),*)
+            -> ::core::result::Result<::bpf_asm::program::Program, ::bpf_asm::builder::BuildError>
+        #clause {
+            #slots
+            let written = #written;
+            let _ = |#parameter| -> #result #shadow;
+            #internal::build::<_, #result>(#target, #check, #name, #otherwise, &written)
+        }
+    })
+}
+
+pub(crate) fn function(options: TokenStream, function: TokenStream) -> Result<TokenStream> {
+    if !options.is_empty() {
+        return refuse(options, "`#[function]` has no options");
+    }
+    let function = parse(function)?;
+    let ItemFn {
+        attrs,
+        vis,
+        sig,
+        block,
+    } = &function;
+    let (ident, span) = (&sig.ident, sig.ident.span());
+    let (at, internal) = (generated(span), internal(Span::call_site()));
+    let mut translator = Translator::new(Owner::Function);
+    let (mut inputs, mut parameters, mut checks) = (Vec::new(), Vec::new(), TokenStream::new());
+    let mut receiver = quote!(Value);
+    for input in &sig.inputs {
+        match input {
+            FnArg::Receiver(it) if it.colon_token.is_some() => {
+                return refuse(it, "write `self`, `&self` or `&mut self`");
+            }
+            FnArg::Receiver(it) => {
+                let number = translator.declare(&Ident::new("self", it.self_token.span));
+                let is_mutable = it.reference.is_none() && it.mutability.is_some();
+                receiver = match (&it.reference, it.mutability) {
+                    (None, _) => quote!(Value),
+                    (Some(_), None) => quote!(Shared),
+                    (Some(_), Some(_)) => quote!(Mutable),
+                };
+                inputs.push(quote!(#it));
+                parameters.push(quote!(P::Bind(#number, #is_mutable, None, &P::Any)));
+            }
+            FnArg::Typed(it) => {
+                if let Type::ImplTrait(ty) = &*it.ty {
+                    return refuse(ty, "name this type by a parameter: `fn f<T: Int>(x: T)`");
+                }
+                let ((Both { shadow, tree }, types), ty) =
+                    (translator.typed_pattern(&it.pat)?, &it.ty);
+                checks
+                    .extend(quote_spanned!(generated(ty.span())=> #internal::parameter::<#ty>();));
+                checks.extend(types);
+                inputs.push(quote!(#shadow: #ty));
+                parameters.push(tree);
+            }
+        }
+    }
+    let Both { shadow, tree } = translator.on_line(span, |this| this.block(block))?;
+    let (slots, written) = translator.finish(&parameters, &tree);
+    let (result, allowed) = (result_type(&function), allowed());
+    let (generics, clause) = (&sig.generics, &sig.generics.where_clause);
+    let captured = generics
+        .params
+        .iter()
+        .filter_map(|parameter| match parameter {
+            GenericParam::Type(it) => Some(&it.ident),
+            GenericParam::Const(it) => Some(&it.ident),
+            GenericParam::Lifetime(_) => None,
+        });
+    let returned = translator.returned(quote_spanned!(at=> result), span);
+    Ok(quote_spanned! {at=>
+        #(#attrs)*
+        #allowed
+        #vis fn #ident #generics(#(#inputs),*)
+            -> ::bpf_asm::lang::Bpf<#result, impl ::bpf_asm::lang::Code + use<#(#captured),*>>
+        #clause {
+            #slots
+            let code = move || #internal::Callee::Written(#internal::Receiver::#receiver, #written);
+            #internal::called_natively();
+            #checks
+            let result: #result = #shadow;
+            #[allow(unreachable_code)]
+            #returned
+        }
+    })
+}

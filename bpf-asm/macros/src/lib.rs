@@ -1,0 +1,56 @@
+//! The attributes and derives of `bpf-asm`. Use them from `bpf_asm::lang`, which documents the
+//! language.
+//!
+//! A function's body is translated twice. The *shadow* is the same Rust, which never runs: rustc
+//! checks its types, borrows and patterns. The *tree* is its syntax as data, from which `bpf-asm`
+//! writes the program. *Slots* carry the types that rustc infers in the shadow over to the tree.
+
+mod calls;
+mod control;
+mod derive;
+mod expression;
+mod item;
+mod macros;
+mod pattern;
+mod translator;
+
+use proc_macro::TokenStream;
+
+/// Makes a function an eBPF program for a hook: `#[program(Xdp)]`, `#[program(Kprobe("vfs_read"))]`.
+///
+/// The function then returns `Result<Program, BuildError>`. Its first parameter may be the context,
+/// `&Ctx<Hook>` or `&mut Ctx<Hook>`. The caller passes the other parameters, which are values of
+/// build time.
+///
+/// | option | meaning |
+/// | --- | --- |
+/// | `otherwise = XDP_PASS` | the result after a failed `?`, and where Rust would panic |
+/// | `name = "short"` | the program's name, if it isn't the function's |
+/// | `target = &target` | the kernel to build for, instead of `Target::common()` |
+#[proc_macro_attribute]
+pub fn program(options: TokenStream, function: TokenStream) -> TokenStream {
+    finish(item::program(options.into(), function.into()))
+}
+
+/// Makes a function or an inherent method callable from programs, and from there only. Each call is
+/// inlined.
+#[proc_macro_attribute]
+pub fn function(options: TokenStream, function: TokenStream) -> TokenStream {
+    finish(item::function(options.into(), function.into()))
+}
+
+/// Lets programs, maps and user space share a `#[repr(C)]` struct.
+#[proc_macro_derive(Data)]
+pub fn data(item: TokenStream) -> TokenStream {
+    finish(derive::data(item.into()))
+}
+
+/// Declares the fields that programs read of the kernel's struct of the same name.
+#[proc_macro_derive(Kernel)]
+pub fn kernel(item: TokenStream) -> TokenStream {
+    finish(derive::kernel(item.into()))
+}
+
+fn finish(result: syn::Result<proc_macro2::TokenStream>) -> TokenStream {
+    result.unwrap_or_else(syn::Error::into_compile_error).into()
+}

@@ -1,0 +1,199 @@
+//! The state of one function's translation: its variables, labels, slots and lines.
+
+use std::collections::HashMap;
+
+use proc_macro2::{Ident, Span, TokenStream};
+use quote::{ToTokens, quote, quote_spanned};
+use syn::ext::IdentExt;
+use syn::{Error, Lifetime, Result};
+
+/// The two translations of a piece of syntax.
+pub(crate) struct Both {
+    /// Rust for rustc to check.
+    pub(crate) shadow: TokenStream,
+    /// An expression of the types in `bpf_asm::lang::internal`.
+    pub(crate) tree: TokenStream,
+}
+
+/// Separates a list of translations.
+pub(crate) fn unzip(all: Vec<Both>) -> (Vec<TokenStream>, Vec<TokenStream>) {
+    all.into_iter().map(|it| (it.shadow, it.tree)).unzip()
+}
+
+/// An error at these tokens.
+pub(crate) fn refuse<T>(tokens: impl ToTokens, message: &str) -> Result<T> {
+    Err(Error::new_spanned(tokens, message))
+}
+
+/// A span for generated code: errors point at the user's tokens, and lints leave it alone.
+pub(crate) fn generated(span: Span) -> Span {
+    Span::mixed_site().located_at(span)
+}
+
+/// The module with all that generated code uses.
+pub(crate) fn internal(span: Span) -> TokenStream {
+    quote_spanned!(generated(span)=> ::bpf_asm::lang::internal)
+}
+
+/// The kind of function, which decides what `return` and `?` mean.
+pub(crate) enum Owner {
+    /// A `#[function]`.
+    Function,
+    /// A `#[program]`, and whether it has a result for a failed `?`.
+    Program { can_fail: bool },
+}
+
+/// A loop or a labeled block.
+pub(crate) struct Label {
+    pub(crate) name: Option<Lifetime>,
+    pub(crate) is_loop: bool,
+}
+
+pub(crate) struct Translator {
+    pub(crate) owner: Owner,
+    /// The variables in scope with their numbers, the innermost last.
+    pub(crate) scope: Vec<(Ident, usize)>,
+    pub(crate) variables: usize,
+    /// The labels in scope. The number of one is its place here.
+    pub(crate) labels: Vec<Label>,
+    /// The slots of literals with a suffix, by that suffix.
+    pub(crate) suffixes: HashMap<String, (Ident, usize)>,
+    slots: Vec<Ident>,
+    /// What the tree refers to by number: types, values of build time, and callees.
+    items: Vec<TokenStream>,
+    /// A span on each line that has code.
+    lines: Vec<Span>,
+    /// The number in `lines` of the expression around the current one.
+    line: Option<usize>,
+}
+
+impl Translator {
+    pub(crate) fn new(owner: Owner) -> Translator {
+        Translator {
+            owner,
+            scope: Vec::new(),
+            variables: 0,
+            labels: Vec::new(),
+            suffixes: HashMap::new(),
+            slots: Vec::new(),
+            items: Vec::new(),
+            lines: Vec::new(),
+            line: None,
+        }
+    }
+
+    /// Brings a new variable into scope.
+    pub(crate) fn declare(&mut self, name: &Ident) -> usize {
+        self.scope.push((name.clone(), self.variables));
+        self.variables += 1;
+        self.variables - 1
+    }
+
+    /// The variable that a name means, if any.
+    pub(crate) fn variable(&self, name: &Ident) -> Option<usize> {
+        let mut variables = self.scope.iter().rev();
+        let found = variables.find(|(other, _)| is_same(other, name));
+        found.map(|(_, number)| *number)
+    }
+
+    /// Runs `translate`, and ends the scope of the variables that it declares.
+    pub(crate) fn scoped<T>(&mut self, translate: impl FnOnce(&mut Self) -> T) -> T {
+        let outer = self.scope.len();
+        let result = translate(self);
+        self.scope.truncate(outer);
+        result
+    }
+
+    /// Adds an item, and returns its number.
+    pub(crate) fn item(&mut self, item: TokenStream) -> usize {
+        self.items.push(item);
+        self.items.len() - 1
+    }
+
+    /// Adds a slot, and the item that `item` makes of it.
+    pub(crate) fn slot(
+        &mut self,
+        span: Span,
+        item: impl FnOnce(&Ident) -> TokenStream,
+    ) -> (Ident, usize) {
+        let slot = Ident::new(&format!("slot{}", self.slots.len()), generated(span));
+        self.slots.push(slot.clone());
+        let number = self.item(item(&slot));
+        (slot, number)
+    }
+
+    /// Adds a slot whose item is a type.
+    pub(crate) fn type_slot(&mut self, span: Span) -> (Ident, usize) {
+        self.slot(span, |slot| quote_spanned!(generated(span)=> #slot.ty()))
+    }
+
+    /// Attributes the code of `translate` to the line of `span`.
+    pub(crate) fn on_line(
+        &mut self,
+        span: Span,
+        translate: impl FnOnce(&mut Self) -> Result<Both>,
+    ) -> Result<Both> {
+        let line = |span: &Span| span.unwrap().line();
+        let known = self.lines.iter().position(|it| line(it) == line(&span));
+        let number = known.unwrap_or_else(|| {
+            self.lines.push(span);
+            self.lines.len() - 1
+        });
+        let outer = self.line.replace(number);
+        let both = translate(self);
+        self.line = outer;
+        let Both { shadow, mut tree } = both?;
+        if outer != Some(number) {
+            tree = quote!(E::Line(#number, &#tree));
+        }
+        Ok(Both { shadow, tree })
+    }
+
+    /// The shadow of a value that the function returns.
+    pub(crate) fn returned(&self, value: TokenStream, span: Span) -> TokenStream {
+        let span = generated(span);
+        match self.owner {
+            Owner::Function => quote_spanned!(span=> ::bpf_asm::lang::Bpf::returning(code, #value)),
+            Owner::Program { .. } => value,
+        }
+    }
+
+    /// The statements that declare the slots, and the expression for the function's `Written`.
+    pub(crate) fn finish(
+        &self,
+        parameters: &[TokenStream],
+        body: &TokenStream,
+    ) -> (TokenStream, TokenStream) {
+        let internal = internal(Span::call_site());
+        let (slots, items, variables) = (&self.slots, &self.items, self.variables);
+        let lines = self.lines.iter();
+        let lines = lines.map(|line| quote_spanned!(*line=> ::core::panic::Location::caller()));
+        let written = quote! {
+            #internal::Written {
+                tree: {
+                    #[allow(unused_imports)]
+                    use #internal::{Arm, Cmp, Expr as E, Method, Op, Pattern as P, Source, Tree};
+                    const TREE: Tree = Tree {
+                        parameters: &[#(#parameters),*],
+                        variables: #variables,
+                        body: &#body,
+                    };
+                    TREE
+                },
+                items: ::std::vec![#(#items),*],
+                lines: ::std::vec![#(#lines),*],
+            }
+        };
+        (quote!(#(let #slots = #internal::Slot::EMPTY;)*), written)
+    }
+}
+
+/// Whether two names are the same variable. Those of different `macro_rules!` expansions aren't,
+/// which only the debug form of a span shows: `#7 bytes(1..2)`.
+pub(crate) fn is_same(a: &Ident, b: &Ident) -> bool {
+    let expansion = |name: &Ident| {
+        let text = format!("{:?}", name.span());
+        text.split(' ').next().map(str::to_owned)
+    };
+    a.unraw() == b.unraw() && expansion(a) == expansion(b)
+}

@@ -1,0 +1,195 @@
+//! Values on their way to the builder and back, for `builder!` and for this crate's own functions.
+
+use super::hooks::Ctx;
+use super::types::{Be16, Be32, Be64, Data};
+use super::value::{IntTy, Memory, Place, Ty, Value};
+use super::writer::{Ways, Writer, stack};
+use crate::builder::ir::{Arg, Base, Operand};
+use crate::builder::{Be, Cond, Function, IntoVal, Kind, Ptr, Val};
+
+/// A type whose values the builder has handles for.
+#[diagnostic::on_unimplemented(
+    message = "the builder has no handle for `{Self}`",
+    note = "pass the context, integers, `Be16` and its kin, `bool`, or references to plain data"
+)]
+pub trait Lower {
+    type Handle<'f>;
+
+    fn lower<'f>(writer: &mut Writer<'f>, value: &Value) -> Self::Handle<'f>;
+}
+
+/// A result of the builder that stands for a `T`.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` is no `{T}` of a program",
+    note = "`builder!` gives a `Val` as an integer, a `Cond` as a `bool`, or `()`"
+)]
+pub trait Lift<'f, T> {
+    fn lift(self, writer: &mut Writer<'f>) -> Option<Ways>;
+}
+
+macro_rules! numbers {
+    ($($type:ty, $scalar:ty;)*) => {$(
+        impl Lower for $type {
+            type Handle<'f> = Val<'f, $scalar>;
+
+            fn lower<'f>(writer: &mut Writer<'f>, value: &Value) -> Val<'f, $scalar> {
+                let int = writer.int(value.clone());
+                Val::new(writer.body, int.map_or(Operand::Const(0), |int| int.operand))
+            }
+        }
+
+        impl<'f> Lift<'f, $type> for Val<'f, $scalar> {
+            fn lift(self, writer: &mut Writer<'f>) -> Option<Ways> {
+                let Ty::Int(ty) = <$type as super::types::Typed>::TY else { return None };
+                Some(writer.way(Value::Int(ty.with(self.operand(writer.body)))))
+            }
+        }
+    )*};
+}
+numbers! {
+    u8, u8; u16, u16; u32, u32; u64, u64; usize, u64;
+    i8, i8; i16, i16; i32, i32; i64, i64; isize, i64;
+    Be16, Be<u16>; Be32, Be<u32>; Be64, Be<u64>;
+}
+
+impl Lower for bool {
+    type Handle<'f> = Cond<'f>;
+
+    fn lower<'f>(writer: &mut Writer<'f>, value: &Value) -> Cond<'f> {
+        u8::lower(writer, value).ne(0)
+    }
+}
+
+impl<'f> Lift<'f, bool> for Cond<'f> {
+    fn lift(self, writer: &mut Writer<'f>) -> Option<Ways> {
+        Some(writer.decide(true, |writer, failed| {
+            writer.require_condition(self.of(writer.body), failed)
+        }))
+    }
+}
+
+impl<'f> Lift<'f, ()> for () {
+    fn lift(self, writer: &mut Writer<'f>) -> Option<Ways> {
+        Some(writer.way(Value::UNIT))
+    }
+}
+
+impl<K: Kind> Lower for &Ctx<K> {
+    type Handle<'f> = Function<'f, K>;
+
+    fn lower<'f>(writer: &mut Writer<'f>, _: &Value) -> Function<'f, K> {
+        Function::of(writer.body)
+    }
+}
+
+impl<K: Kind> Lower for &mut Ctx<K> {
+    type Handle<'f> = Function<'f, K>;
+
+    fn lower<'f>(writer: &mut Writer<'f>, _: &Value) -> Function<'f, K> {
+        Function::of(writer.body)
+    }
+}
+
+impl<T: Data> Lower for &T {
+    type Handle<'f> = Ptr<'f, T>;
+
+    fn lower<'f>(writer: &mut Writer<'f>, value: &Value) -> Ptr<'f, T> {
+        let memory = writer.readable(value, Writer::buffer);
+        writer.pointer(memory)
+    }
+}
+
+impl<T: Data> Lower for &mut T {
+    type Handle<'f> = Ptr<'f, T>;
+
+    fn lower<'f>(writer: &mut Writer<'f>, value: &Value) -> Ptr<'f, T> {
+        let memory = writer.lend(value);
+        writer.pointer(memory)
+    }
+}
+
+impl<'f> Writer<'f> {
+    /// Runs the author's code for the builder, which knows its own lines.
+    pub fn on_own_lines<R>(&self, write: impl FnOnce() -> R) -> R {
+        self.body.pinned(None, write)
+    }
+
+    /// Without memory there was an error, and the pointer is never used.
+    fn pointer<T>(&self, memory: Option<Memory>) -> Ptr<'f, T> {
+        let (base, offset) = memory.map_or((Base::Reg(0), 0), |it| (it.base, it.offset));
+        Ptr::new(self.body, base, offset)
+    }
+
+    /// The target of a reference in memory that a helper can read. `buffer` is for a copy.
+    fn readable(
+        &mut self,
+        reference: &Value,
+        buffer: impl FnOnce(&Self, Ty) -> Memory,
+    ) -> Option<Memory> {
+        let place = match self.deref(Place::Fixed(reference.clone()))? {
+            place @ Place::Memory(Memory {
+                is_input: false, ..
+            }) => place,
+            place => Place::Fixed(self.read(&place)?),
+        };
+        self.memory(&place, buffer)
+    }
+
+    /// The target of a reference as a helper's argument. A key and a value have separate buffers.
+    pub(super) fn argument(&mut self, reference: &Value, is_value: bool) -> Option<Arg> {
+        let buffer =
+            |writer: &Self, ty: Ty| stack(ty, writer.body.key_buffer(ty.bytes() as u32, is_value));
+        let memory = self.readable(reference, buffer)?;
+        Some(Arg::Address(memory.base, memory.offset))
+    }
+
+    /// The target of a mutable reference in memory. A variable in a register gets a copy there.
+    fn lend(&mut self, reference: &Value) -> Option<Memory> {
+        match self.deref(Place::Fixed(reference.clone()))? {
+            Place::Memory(memory) => Some(memory),
+            place => {
+                let value = self.read(&place)?;
+                let memory = self.buffer(value.ty()?);
+                self.write(&Place::Memory(memory), value)?;
+                self.lent.push((place, memory));
+                Some(memory)
+            }
+        }
+    }
+
+    /// Reads the variables that were lent to a call back from memory.
+    pub(super) fn write_back(&mut self, ways: Ways) -> Ways {
+        let lent = std::mem::take(&mut self.lent);
+        self.body.suspend();
+        self.each(ways, |writer, value| {
+            for (place, memory) in &lent {
+                let changed = writer.read(&Place::Memory(*memory))?;
+                writer.write(place, changed)?;
+            }
+            Some(writer.way(value))
+        })
+    }
+
+    /// An argument that has to be known at build time.
+    pub(super) fn constant(&mut self, value: &Value) -> Option<u64> {
+        match self.int(value.clone())?.operand {
+            Operand::Const(number) => Some(number),
+            Operand::Reg(_) => self.fail(
+                "this argument has to be a constant: use a literal, or `match` on the number",
+            ),
+        }
+    }
+
+    /// The ways of a helper's result as a `bool`: true unless it is an error.
+    pub(super) fn succeeded(&mut self, result: Val<'f, i64>) -> Option<Ways> {
+        Lift::<bool>::lift(result.ge(0), self)
+    }
+
+    /// The ways of a helper's result as an `Option<usize>`: `None` if it is an error.
+    pub(super) fn counted(&mut self, result: Val<'f, i64>) -> Ways {
+        let none = self.body.block();
+        self.function()
+            .require(result.ge(0), || self.body.jump(none));
+        self.found(Some(Value::Int(IntTy::U64.with(result.used()))), none)
+    }
+}

@@ -1,0 +1,158 @@
+//! Functions that programs call. Each call is inlined.
+
+use std::fmt;
+use std::marker::PhantomData;
+
+use super::tree::{Expr, Tree};
+use super::value::{Place, Ty, Value};
+use super::writer::{Frame, Ways, Writer};
+use crate::builder::ir::At;
+
+/// The result `R` of a function that only programs can call. There the call gives an `R`.
+#[must_use = "this does something only inside a `#[program]` or a `#[function]`"]
+pub struct Bpf<R, F>(PhantomData<fn() -> (R, F)>);
+
+impl<R, F> fmt::Debug for Bpf<R, F> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Bpf")
+    }
+}
+
+impl<R, F: Code> Bpf<R, F> {
+    pub(super) fn new(_code: F) -> Bpf<R, F> {
+        Bpf(PhantomData)
+    }
+
+    #[doc(hidden)]
+    pub fn returning(code: F, _result: R) -> Bpf<R, F> {
+        Bpf::new(code)
+    }
+}
+
+/// The code of a function that programs call, as a type.
+pub trait Code: Copy {
+    #[doc(hidden)]
+    fn callee() -> Callee<'static>;
+}
+
+impl<F: Fn() -> Callee<'static> + Copy> Code for F {
+    #[allow(unsafe_code)]
+    fn callee() -> Callee<'static> {
+        const {
+            assert!(
+                size_of::<F>() == 0,
+                "the code of a function captures nothing"
+            )
+        };
+        // SAFETY: `F` has no bytes. It is a closure of this crate or of `#[function]`, which captures
+        // only slots, and those have no invariant.
+        let code: F = unsafe { std::mem::zeroed() };
+        code()
+    }
+}
+
+/// What a tree refers to by number.
+pub enum Item<'a> {
+    Ty(Ty),
+    Value(Value),
+    Callee(Callee<'a>),
+}
+
+/// A function in Rust.
+pub struct Written<'a> {
+    pub tree: Tree,
+    pub items: Vec<Item<'a>>,
+    pub lines: Vec<At>,
+}
+
+/// How a method takes `self`.
+#[derive(Clone, Copy, Debug)]
+pub enum Receiver {
+    Value,
+    Shared,
+    Mutable,
+}
+
+type Native<'a> = Box<dyn Fn(&mut Writer<'_>, &[Value]) -> Option<Ways> + 'a>;
+
+pub enum Callee<'a> {
+    Written(Receiver, Written<'a>),
+    /// Written with the builder.
+    Native(Native<'a>),
+    /// An array's `get`, or `get_mut` if true.
+    Element(bool),
+}
+
+impl<'a> Callee<'a> {
+    pub fn native(write: impl Fn(&mut Writer<'_>, &[Value]) -> Option<Ways> + 'a) -> Callee<'a> {
+        Callee::Native(Box::new(write))
+    }
+}
+
+/// The body of a function that this crate provides: it writes code for its arguments.
+macro_rules! native {
+    (|$writer:ident $(, $argument:pat_param)*| $body:expr) => {
+        $crate::builder::lang::callee::Bpf::new(|| {
+            $crate::builder::lang::callee::Callee::native(|$writer, arguments| {
+                let [$($argument),*] = arguments else {
+                    unreachable!("rustc counts the arguments")
+                };
+                $body
+            })
+        })
+    };
+}
+pub(super) use native;
+
+impl Writer<'_> {
+    pub(super) fn call(
+        &mut self,
+        frame: &mut Frame<'_>,
+        callee: &Callee<'_>,
+        receiver: Option<&Expr>,
+        arguments: &[Expr],
+    ) -> Option<Ways> {
+        let mut values = Vec::new();
+        if let Some(receiver) = receiver {
+            let place = self.place(frame, receiver)?;
+            let place = self.referent(place)?;
+            values.push(match callee {
+                Callee::Written(Receiver::Value, _) => self.read(&place)?,
+                Callee::Written(Receiver::Mutable, _) | Callee::Element(true) => {
+                    self.borrow(true, place)?
+                }
+                _ => self.borrow(false, place)?,
+            });
+        }
+        for argument in arguments {
+            values.push(self.value(frame, argument)?);
+        }
+        match callee {
+            Callee::Written(_, written) => Some(self.inline(written, values)),
+            Callee::Native(write) => {
+                let ways = write(self, &values);
+                Some(self.write_back(ways.unwrap_or_default()))
+            }
+            Callee::Element(_) => {
+                let array = self.referent(Place::Fixed(values.remove(0)))?;
+                let index = self.int(values.pop()?)?;
+                let none = self.body.block();
+                let element = self.element(array, index, |writer| writer.body.jump(none));
+                Some(self.found(element.map(Value::reference), none))
+            }
+        }
+    }
+
+    /// Writes a function's body here.
+    pub(super) fn inline(&mut self, written: &Written<'_>, arguments: Vec<Value>) -> Ways {
+        let mut frame = Frame::new(written);
+        let mut ways = self.scoped(|writer| {
+            for (pattern, argument) in written.tree.parameters.iter().zip(arguments) {
+                writer.destructure(&mut frame, pattern, argument)?;
+            }
+            Some(writer.ways(&mut frame, written.tree.body))
+        });
+        ways.append(&mut frame.returns);
+        ways
+    }
+}

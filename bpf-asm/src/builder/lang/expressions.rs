@@ -1,0 +1,399 @@
+//! The code of expressions.
+
+use super::callee::Item;
+use super::chunks;
+use super::tree::{Cmp, Expr, Op};
+use super::value::{Int, Memory, Place, Ty, Value};
+use super::writer::{Frame, Jumps, Ways, Writer};
+use crate::builder::ir::{Base, BlockId};
+
+/// Up to this size, a copy between two places that may overlap reads all before it writes.
+const MOST_BUFFERED_BYTES: usize = 256;
+
+impl Expr {
+    fn unplaced(&self) -> &Expr {
+        match self {
+            Expr::Line(_, inner) => inner.unplaced(),
+            other => other,
+        }
+    }
+
+    pub(super) fn is_constant(&self) -> bool {
+        matches!(
+            self.unplaced(),
+            Expr::Literal(..) | Expr::Bool(_) | Expr::Constant(_)
+        )
+    }
+
+    /// Whether it names a place, and changes nothing on the way there.
+    fn is_plain_place(&self) -> bool {
+        match self.unplaced() {
+            Expr::Variable(_) => true,
+            Expr::Deref(inner) | Expr::Field(inner, _) => inner.is_plain_place(),
+            Expr::Index(inner, index) => {
+                inner.is_plain_place() && (index.is_constant() || index.is_plain_place())
+            }
+            _ => false,
+        }
+    }
+}
+
+impl Writer<'_> {
+    fn on_line<R>(
+        &mut self,
+        frame: &mut Frame<'_>,
+        line: usize,
+        write: impl FnOnce(&mut Self, &mut Frame<'_>) -> R,
+    ) -> R {
+        let body = self.body;
+        body.pinned(Some(frame.written.lines[line]), || write(self, frame))
+    }
+
+    /// Writes an expression, and leaves the blocks at its end unfinished.
+    pub(super) fn ways(&mut self, frame: &mut Frame<'_>, expr: &Expr) -> Ways {
+        self.control(frame, expr).unwrap_or_default()
+    }
+
+    fn control(&mut self, frame: &mut Frame<'_>, expr: &Expr) -> Option<Ways> {
+        Some(match *expr {
+            Expr::Line(line, inner) => {
+                self.on_line(frame, line, |writer, frame| writer.ways(frame, inner))
+            }
+            Expr::Compare(cmp @ (Cmp::Eq | Cmp::Ne), a, b) => {
+                let (a, b) = (self.value(frame, a)?, self.value(frame, b)?);
+                self.decide(cmp == Cmp::Eq, |writer, failed| {
+                    writer.require_equal(a, b, failed)
+                })
+            }
+            Expr::Compare(cmp, a, b) => {
+                let (a, b) = (self.number(frame, a)?, self.number(frame, b)?);
+                self.decide(true, |writer, failed| writer.require(cmp, a, b, failed))
+            }
+            Expr::And(a, b) | Expr::Or(a, b) => {
+                let is_or = matches!(expr, Expr::Or(..));
+                let (yes, no) = self.condition(frame, a);
+                let (decided, open) = if is_or { (yes, no) } else { (no, yes) };
+                let mut ways = self.ways_of(decided, &Value::bool(is_or));
+                ways.append(&mut self.ways_after(frame, open, b));
+                ways
+            }
+            Expr::Not(inner) => {
+                let ways = self.ways(frame, inner);
+                self.each(ways, |writer, value| {
+                    let int = writer.int(value)?;
+                    Some(writer.way(Value::Int(writer.not(int))))
+                })
+            }
+            Expr::Try(inner) => {
+                let ways = self.ways(frame, inner);
+                let (some, none) = self.split(ways);
+                if std::ptr::addr_eq(frame.written, self.program) {
+                    self.panic_in(none, "add `otherwise = ..` to `#[program]`");
+                } else {
+                    frame.returns.append(&mut self.ways_of(none, &Value::NONE));
+                }
+                some
+            }
+            Expr::Block(statements, value) => self.scoped(|writer| {
+                for statement in statements {
+                    let ways = writer.ways(frame, statement);
+                    writer.join_blocks(ways.iter().map(|way| way.block))?;
+                }
+                Some(writer.ways(frame, value))
+            }),
+            Expr::Labeled(label, inner) => {
+                frame.jumps.resize_with(label + 1, Jumps::default);
+                let mut ways = self.ways(frame, inner);
+                ways.append(&mut frame.jumps[label].breaks);
+                ways
+            }
+            Expr::Let(pattern, value, otherwise) => {
+                let ways = self.ways(frame, value);
+                let (matched, failed) = self.test(frame, pattern, ways, otherwise.is_none());
+                let failed = failed.into_iter().map(|way| way.block).collect();
+                if let Some(otherwise) = otherwise {
+                    let body = self.body;
+                    body.coldly(|| self.ways_after(frame, failed, otherwise));
+                } else {
+                    failed.into_iter().for_each(|block| self.impossible(block));
+                }
+                self.bind(frame, pattern, matched)?;
+                self.way(Value::UNIT)
+            }
+            Expr::Test(pattern, value) => {
+                let ways = self.ways(frame, value);
+                let (matched, mut all) = self.test(frame, pattern, ways, false);
+                all.iter_mut()
+                    .for_each(|way| way.value = Value::bool(false));
+                if self.bind(frame, pattern, matched).is_some() {
+                    all.append(&mut self.way(Value::bool(true)));
+                }
+                all
+            }
+            Expr::If(condition, then, otherwise) => {
+                let (yes, no) = self.condition(frame, condition);
+                let mut ways = self.ways_after(frame, yes, then);
+                ways.append(&mut self.ways_after(frame, no, otherwise));
+                ways
+            }
+            Expr::Match(value, arms) => {
+                let ways = self.ways(frame, value);
+                self.matching(frame, ways, arms)
+            }
+            Expr::While(label, bound, condition, body) => {
+                self.while_loop(frame, label, bound, condition, body)?
+            }
+            Expr::For(label, bound, pattern, source, body) => {
+                self.for_loop(frame, label, bound, pattern, source, body)?
+            }
+            Expr::Break(label, value) => {
+                let mut ways = self.ways(frame, value);
+                frame.jumps[label].breaks.append(&mut ways);
+                return None;
+            }
+            Expr::Continue(label) => {
+                frame.jumps[label]
+                    .continues
+                    .append(&mut self.way(Value::UNIT));
+                return None;
+            }
+            Expr::Return(value) => {
+                let mut ways = self.ways(frame, value);
+                frame.returns.append(&mut ways);
+                return None;
+            }
+            Expr::Panic => {
+                return self.panic("the program has no result for a panic: add `otherwise = ..` to `#[program]`, or `return` one");
+            }
+            Expr::Call(item, receiver, arguments) => {
+                let Item::Callee(callee) = &frame.written.items[item] else {
+                    unreachable!("the attribute made this item a callee")
+                };
+                self.call(frame, callee, receiver, arguments)?
+            }
+            Expr::Method(method, receiver, argument) => {
+                self.method(frame, method, receiver, argument)?
+            }
+            _ => {
+                let value = self.value(frame, expr)?;
+                self.way(value)
+            }
+        })
+    }
+
+    /// Writes an expression after these blocks, if there are any.
+    pub(super) fn ways_after(
+        &mut self,
+        frame: &mut Frame<'_>,
+        blocks: Vec<BlockId>,
+        expr: &Expr,
+    ) -> Ways {
+        self.join_blocks(blocks)
+            .map_or_else(Vec::new, |()| self.ways(frame, expr))
+    }
+
+    /// The blocks in which a condition holds, and those in which it doesn't.
+    pub(super) fn condition(
+        &mut self,
+        frame: &mut Frame<'_>,
+        expr: &Expr,
+    ) -> (Vec<BlockId>, Vec<BlockId>) {
+        let (ways, mut no) = (self.ways(frame, expr), Vec::new());
+        let yes = self.each(ways, |writer, value| {
+            let flag = writer.int(value)?.operand;
+            writer.require_flag(flag, true, &mut no)?;
+            Some(writer.way(Value::UNIT))
+        });
+        (yes.into_iter().map(|way| way.block).collect(), no)
+    }
+
+    pub(super) fn number(&mut self, frame: &mut Frame<'_>, expr: &Expr) -> Option<Int> {
+        let value = self.value(frame, expr)?;
+        self.int(value)
+    }
+
+    /// Writes an expression, and goes on after it.
+    pub(super) fn value(&mut self, frame: &mut Frame<'_>, expr: &Expr) -> Option<Value> {
+        Some(match *expr {
+            Expr::Line(line, inner) => {
+                self.on_line(frame, line, |writer, frame| writer.value(frame, inner))?
+            }
+            Expr::Literal(number, ty) => match frame.ty(ty) {
+                Ty::Int(ty) if (ty.range().0..=ty.range().1).contains(&number) => {
+                    Value::Int(ty.of(number))
+                }
+                _ => {
+                    return self
+                        .fail("this number doesn't fit its type: give it a suffix, such as `u64`");
+                }
+            },
+            Expr::Bool(truth) => Value::bool(truth),
+            Expr::Constant(item) => frame.constant(item),
+            Expr::Variable(_) | Expr::Deref(_) | Expr::Field(..) | Expr::Index(..) => {
+                let place = self.place(frame, expr)?;
+                self.read(&place)?
+            }
+            Expr::Negate(inner) => {
+                let int = self.number(frame, inner)?;
+                Value::Int(self.compute(Op::Sub, int.ty.of(0), int))
+            }
+            Expr::Binary(op, a, b) => {
+                let (a, b) = (self.number(frame, a)?, self.number(frame, b)?);
+                Value::Int(self.operator(op, a, b)?)
+            }
+            Expr::Cast(inner, to) => match (self.value(frame, inner)?, frame.ty(to)) {
+                // `from_le_bytes`
+                (Value::Data(_, all), to) => self.assemble(to, &all, 0),
+                (value, Ty::Int(to)) => {
+                    let int = self.int(value)?;
+                    Value::Int(self.cast(int, to))
+                }
+                _ => unreachable!("the shadow casts to integers only"),
+            },
+            Expr::Assign(to, from) => {
+                self.assignment(frame, to, from)?;
+                Value::UNIT
+            }
+            Expr::Update(op, to, by) => {
+                let (by, to) = (self.number(frame, by)?, self.place(frame, to)?);
+                let to = self.writable(to)?;
+                let Value::Int(old) = self.read(&to)? else {
+                    return self.fail(
+                        "programs have this operator for integers only: use a `#[function]`",
+                    );
+                };
+                let new = self.operator(op, old, by)?;
+                self.write(&to, Value::Int(new))?;
+                Value::UNIT
+            }
+            Expr::Borrow(is_mutable, inner) => {
+                let place = self.place(frame, inner)?;
+                self.borrow(is_mutable, place)?
+            }
+            Expr::Tuple(elements) => Value::Tuple(
+                elements
+                    .iter()
+                    .map(|it| self.value(frame, it))
+                    .collect::<Option<_>>()?,
+            ),
+            Expr::Array(..) | Expr::Repeat(..) | Expr::Struct(..) => self.aggregate(frame, expr)?,
+            Expr::Some(inner) => Value::some(self.value(frame, inner)?),
+            Expr::None => Value::NONE,
+            Expr::Untyped(_) => unreachable!("only patterns have such numbers"),
+            _ => {
+                let ways = self.ways(frame, expr);
+                self.join(ways)?
+            }
+        })
+    }
+
+    pub(super) fn place(&mut self, frame: &mut Frame<'_>, expr: &Expr) -> Option<Place> {
+        match *expr {
+            Expr::Line(line, inner) => {
+                self.on_line(frame, line, |writer, frame| writer.place(frame, inner))
+            }
+            Expr::Variable(number) => Some(frame.variables[number].clone()),
+            Expr::Deref(inner) => {
+                let place = self.place(frame, inner)?;
+                self.deref(place)
+            }
+            Expr::Field(inner, name) => {
+                let place = self.place(frame, inner)?;
+                self.field(place, name)
+            }
+            Expr::Index(array, index) => {
+                let array = self.place(frame, array)?;
+                let (array, index) = (self.referent(array)?, self.number(frame, index)?);
+                self.element(array, index, |writer| {
+                    writer.panic::<()>(
+                        "this index may be out of range, and the program has no result for that: use `get`, `min` or \
+                         `%`, or add `otherwise = ..` to `#[program]`",
+                    );
+                })
+            }
+            _ => self.value(frame, expr).map(Place::Fixed),
+        }
+    }
+
+    fn assignment(&mut self, frame: &mut Frame<'_>, to: &Expr, from: &Expr) -> Option<()> {
+        if !(to.is_plain_place() && from.is_plain_place()) {
+            let value = self.value(frame, from)?;
+            return self.assign(frame, to, value);
+        }
+        let (from, to) = (self.place(frame, from)?, self.place(frame, to)?);
+        let is_stack = |memory: &Memory| matches!(memory.base, Base::Stack(_));
+        match (&to, &from) {
+            // Two views of the packet may overlap.
+            (Place::Memory(to), Place::Memory(from))
+                if is_stack(to) || is_stack(from) || to.ty.bytes() > MOST_BUFFERED_BYTES =>
+            {
+                chunks::copy(self.body, *to, *from);
+                Some(())
+            }
+            _ => {
+                let value = self.read(&from)?;
+                self.write(&to, value)
+            }
+        }
+    }
+
+    fn assign(&mut self, frame: &mut Frame<'_>, to: &Expr, value: Value) -> Option<()> {
+        match (to, value) {
+            // `_` is a tuple without elements.
+            (Expr::Tuple([]), _) => Some(()),
+            (Expr::Tuple(places), Value::Tuple(values)) => places
+                .iter()
+                .zip(values)
+                .try_for_each(|(to, value)| self.assign(frame, to, value)),
+            (_, value) => {
+                let place = self.place(frame, to)?;
+                let place = self.writable(place)?;
+                self.write(&place, value)
+            }
+        }
+    }
+
+    fn aggregate(&mut self, frame: &mut Frame<'_>, expr: &Expr) -> Option<Value> {
+        let (Expr::Array(ty, _) | Expr::Repeat(ty, _) | Expr::Struct(ty, ..)) = *expr else {
+            unreachable!("only these are aggregates")
+        };
+        let (ty, mut all) = (frame.ty(ty), Vec::new());
+        match (expr, ty) {
+            (Expr::Array(_, elements), Ty::Array(element, _)) => {
+                for (number, expr) in elements.iter().enumerate() {
+                    let value = self.value(frame, expr)?;
+                    self.append(&mut all, number * element.bytes(), value)?;
+                }
+            }
+            (Expr::Repeat(_, expr), Ty::Array(element, len)) => {
+                let value = self.value(frame, expr)?;
+                (0..len).try_for_each(|number| {
+                    self.append(&mut all, number * element.bytes(), value.clone())
+                })?;
+            }
+            (Expr::Struct(_, fields, rest), Ty::Struct { members, .. }) => {
+                for (name, expr) in *fields {
+                    let value = self.value(frame, expr)?;
+                    self.append(
+                        &mut all,
+                        members.iter().find(|it| it.name == *name)?.offset,
+                        value,
+                    )?;
+                }
+                if let Some(rest) = rest {
+                    let rest = self.place(frame, rest)?;
+                    for member in members
+                        .iter()
+                        .filter(|it| fields.iter().all(|field| field.0 != it.name))
+                    {
+                        let place = self.field(rest.clone(), member.name)?;
+                        let value = self.read(&place)?;
+                        self.append(&mut all, member.offset, value)?;
+                    }
+                }
+            }
+            _ => unreachable!("rustc gave the expression this type"),
+        }
+        Some(Value::Data(ty, all))
+    }
+}

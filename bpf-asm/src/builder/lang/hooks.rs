@@ -1,0 +1,257 @@
+//! Programs: their contexts and their results.
+
+use std::marker::PhantomData;
+
+use super::bridge::{Lift, Lower};
+use super::callee::{Bpf, Code, Written, native};
+use super::types::{Be16, Be32, Data, Kernel, Typed};
+use super::value::{Foreign, Memory, Place, Ty, Value};
+use super::writer::Writer;
+use crate::builder::ir::{Base, Operand};
+use crate::builder::remote::Access;
+use crate::builder::{
+    BuildError, CgroupDevice, CgroupSkb, CgroupSock, CgroupSockAddr, CgroupSockopt, CgroupSysctl,
+    Fentry, Fexit, Function, Iter, Kind, Kprobe, Kretprobe, Kretsyscall, Ksyscall, Lsm, Packets,
+    PerfEvent, RawTracepoint, SkLookup, SkMsg, SkReuseport, SkSkb, SleepableUprobe,
+    SleepableUretprobe, SockOps, SocketFilter, Tc, TpBtf, Tracepoint, Uprobe, Uretprobe, Val, Xdp,
+    program_for,
+};
+use crate::program::Program;
+use crate::target::Target;
+
+/// The context of a program for the hook `K`. What it lacks, `builder!` has.
+#[derive(Debug)]
+pub struct Ctx<K>(PhantomData<K>);
+
+impl<K: Kind> Typed for Ctx<K> {
+    type Static = Self;
+    const TY: Ty = Ty::Opaque;
+
+    fn value(&self) -> Value {
+        Value::Unusable
+    }
+}
+
+/// What a program for the hook `K` can return.
+#[diagnostic::on_unimplemented(
+    message = "a program for `{K}` can't return `{Self}`",
+    note = "return a `u32` or an `i32`; only a program that observes can return nothing"
+)]
+pub trait Verdict<K>: Typed {}
+impl<K> Verdict<K> for u32 {}
+impl<K> Verdict<K> for i32 {}
+
+macro_rules! observers {
+    ($($hook:ident)*) => {$(impl Verdict<$hook> for () {})*};
+}
+observers! {
+    Fentry Fexit Iter Kprobe Kretprobe Kretsyscall Ksyscall PerfEvent RawTracepoint SleepableUprobe SleepableUretprobe
+    TpBtf Tracepoint Uprobe Uretprobe
+}
+
+/// Writes the program of a `#[program]`.
+#[track_caller]
+pub fn build<K: Kind, R: Verdict<K>>(
+    target: &Target,
+    hook: K,
+    name: &str,
+    otherwise: Option<R>,
+    written: &Written<'_>,
+) -> Result<Program, BuildError> {
+    let verdict = |value: &Value| match value {
+        Value::Int(int) => int.operand,
+        _ => Operand::Const(0),
+    };
+    program_for(target, hook, name, |f| {
+        let body = f.body;
+        let mut writer = Writer::new(body, written, otherwise.map(|it| verdict(&it.value())));
+        let context = Value::reference(Place::Fixed(Value::Unusable));
+        for way in body.pinned(written.lines.first().copied(), || {
+            writer.inline(written, vec![context])
+        }) {
+            body.resume(Some(way.block));
+            body.pinned(Some(way.at), || {
+                f.ret(Val::<u32>::new(body, verdict(&way.value)))
+            });
+        }
+    })
+}
+
+impl<K: Packets> Ctx<K> {
+    /// The `T` at an offset of the packet, if the packet is long enough. The reference ends where a
+    /// method with `&mut self` moves the packet.
+    pub fn packet<T: Data>(&self, _offset: usize) -> Bpf<Option<&mut T>, impl Code + use<K, T>> {
+        native!(|writer, _, offset| {
+            let (body, offset) = (writer.body, usize::lower(writer, offset));
+            let (packet, none) = (Function::<K>::of(body).packet(), body.block());
+            let view = match offset.used() {
+                Operand::Const(offset) => packet.view::<T>(offset, || body.jump(none)),
+                Operand::Reg(_) => packet.view_at::<T>(offset, u16::MAX.into(), || body.jump(none)),
+            };
+            let memory = Memory::new(
+                T::TY,
+                view.ptr.base,
+                std::ops::Deref::deref(&view.ptr).offset,
+            );
+            Some(writer.found(
+                Some(Value::reference(Place::Memory(Memory {
+                    is_input: true,
+                    ..memory
+                }))),
+                none,
+            ))
+        })
+    }
+
+    /// The number of bytes that [`Ctx::packet`] can reach.
+    pub fn packet_len(&self) -> Bpf<usize, impl Code + use<K>> {
+        native!(|writer, _| Lift::<usize>::lift(
+            Function::<K>::of(writer.body).packet().length(),
+            writer
+        ))
+    }
+}
+
+impl Ctx<Tracepoint> {
+    /// The tracepoint's record. `T` has the layout of `events/*/*/format`. Its first 8 bytes can't
+    /// be read.
+    pub fn record<T: Data>(&self) -> Bpf<&T, impl Code + use<T>> {
+        native!(|writer, _| {
+            let memory = Memory::new(T::TY, Base::Reg(writer.body.context()), 0);
+            Some(writer.way(Value::reference(Place::Memory(Memory {
+                align: Some(8),
+                is_input: true,
+                ..memory
+            }))))
+        })
+    }
+}
+
+impl Ctx<Iter> {
+    /// The current object, from word `number` of the context: 1 for the task of `iter/task`. It is
+    /// `None` after the last one.
+    pub fn object<T: Kernel>(&self, _number: usize) -> Bpf<Option<&'static T>, impl Code + use<T>> {
+        native!(|writer, _, number| {
+            let (body, number, none) = (writer.body, writer.constant(number)?, writer.body.block());
+            let object =
+                Function::<Iter>::of(body).object::<T>(number as usize, || body.jump(none));
+            let place = Place::Foreign(Foreign::at(T::TY, object.address().used(), Access::Known));
+            Some(writer.found(Some(Value::reference(place)), none))
+        })
+    }
+
+    /// Appends to the iterator's output. Gives false if there is no room.
+    pub fn output<T: Data>(&self, _data: &T) -> Bpf<bool, impl Code + use<T>> {
+        native!(|writer, _, data| {
+            let data = <&T>::lower(writer, data);
+            writer.succeeded(Function::<Iter>::of(writer.body).output(data))
+        })
+    }
+}
+
+macro_rules! pointers {
+    ($($hook:ident)*) => {$(
+        impl Ctx<$hook> {
+            /// An argument that points to a kernel struct, counted from 0.
+            pub fn pointer<T: Kernel>(&self, _number: usize) -> Bpf<&'static T, impl Code + use<T>> {
+                native!(|writer, _, number| {
+                    let number = writer.constant(number)? as usize;
+                    Some(writer.foreign(Function::<$hook>::of(writer.body).pointer::<T>(number), Access::Known))
+                })
+            }
+        }
+    )*};
+}
+pointers! { Fentry Fexit Lsm TpBtf }
+
+macro_rules! loads {
+    ($($hook:ident)*) => {$(
+        impl Ctx<$hook> {
+            /// Copies from the packet, also from its fragments. Gives false if it is too short.
+            pub fn load_bytes<T: Data>(&self, _offset: u32, _into: &mut T) -> Bpf<bool, impl Code + use<T>> {
+                native!(|writer, _, offset, into| {
+                    let (offset, into) = (u32::lower(writer, offset), <&mut T>::lower(writer, into));
+                    writer.succeeded(Function::<$hook>::of(writer.body).load_bytes(offset, into))
+                })
+            }
+        }
+    )*};
+}
+loads! { CgroupSkb SkReuseport SkSkb SocketFilter Tc Xdp }
+
+/// Methods that move the packet, and give whether they could.
+macro_rules! moves {
+    ($($hook:ident $name:ident($type:ty) $doc:literal;)*) => {$(
+        impl Ctx<$hook> {
+            #[doc = $doc]
+            /// Gives false if that fails.
+            pub fn $name(&mut self, _bytes: $type) -> Bpf<bool, impl Code + use<>> {
+                native!(|writer, _, bytes| {
+                    let (f, bytes) = (Function::<$hook>::of(writer.body), <$type>::lower(writer, bytes));
+                    writer.succeeded(f.$name(f.packet(), bytes))
+                })
+            }
+        }
+    )*};
+}
+moves! {
+    Xdp adjust_head(i64) "Grows (negative) or shrinks the packet at its start.";
+    Xdp adjust_tail(i64) "Grows (positive) or shrinks the packet at its end.";
+    Tc change_head(u32) "Grows the packet at its start.";
+    Tc change_tail(u32) "Sets the packet's length.";
+    Tc pull_data(u32) "Makes the first bytes of the packet reachable by [`Ctx::packet`].";
+}
+
+/// Methods that are the builder's of the same name. An argument in brackets is a constant.
+macro_rules! forward {
+    ($($($hook:ident)+: $methods:tt)*) => {$($(forward! { @hook $hook $methods })+)*};
+    (@hook $hook:ident { $($name:ident $([$number:ident])? ($($value:ident: $type:ty)?) -> $result:ty;)* }) => {
+        #[allow(unused_variables)]
+        impl Ctx<$hook> {$(
+            #[doc = concat!("`", stringify!($name), "` of the builder's [`Function`] for [`", stringify!($hook), "`].")]
+            pub fn $name(&self $(, $number: usize)? $(, $value: $type)?) -> Bpf<$result, impl Code + use<>> {
+                native!(|writer, _ $(, $number)? $(, $value)?| {
+                    let f = Function::<$hook>::of(writer.body);
+                    let result = f.$name($(writer.constant($number)? as usize,)? $(<$type>::lower(writer, $value))?);
+                    Lift::<$result>::lift(result, writer)
+                })
+            }
+        )*}
+    };
+}
+forward! {
+    Fentry Fexit Kprobe Ksyscall Lsm RawTracepoint SleepableUprobe TpBtf Uprobe: { argument[number]() -> u64; }
+    Kretprobe Kretsyscall SleepableUretprobe Uretprobe: { returned() -> u64; }
+    Fexit: { returned[arguments]() -> u64; }
+    Kprobe Kretprobe PerfEvent SleepableUprobe SleepableUretprobe Uprobe Uretprobe: {
+        instruction_pointer() -> u64;
+        stack_pointer() -> u64;
+    }
+    PerfEvent: { sample_period() -> u64; }
+    Xdp: { rx_queue_index() -> u32; }
+    CgroupSkb SkLookup Tc Xdp: { ingress_ifindex() -> u32; }
+    CgroupSkb SocketFilter Tc: { ifindex() -> u32; }
+    CgroupSkb SkReuseport SocketFilter Tc: { protocol() -> Be16; }
+    CgroupSkb CgroupSock SocketFilter Tc: { mark() -> u32; }
+    CgroupSkb CgroupSock Tc: { set_mark(mark: u32) -> (); }
+    CgroupSkb CgroupSock SkSkb Tc: { priority() -> u32; set_priority(priority: u32) -> (); }
+    SkReuseport SocketFilter Tc: { hash() -> u32; }
+    CgroupSkb CgroupSock CgroupSockAddr SkLookup SkMsg SkSkb SockOps: { family() -> u32; }
+    CgroupSkb SkLookup SkMsg SkSkb SockOps: { local_ip4() -> Be32; local_port() -> u32; remote_ip4() -> Be32; }
+    CgroupSock CgroupSockAddr SkLookup: { protocol() -> u32; }
+    CgroupSock CgroupSockAddr: { socket_type() -> u32; }
+    CgroupSockAddr: {
+        user_family() -> u32;
+        user_ip4() -> Be32;
+        user_ip6[word]() -> Be32;
+        user_port() -> Be16;
+        set_user_ip4(address: Be32) -> ();
+        set_user_ip6[word](part: Be32) -> ();
+        set_user_port(port: Be16) -> ();
+    }
+    CgroupSockopt: { level() -> i32; optname() -> i32; optlen() -> i32; }
+    CgroupSysctl: { is_write() -> u32; }
+    CgroupDevice: { access() -> u32; device_type() -> u32; major() -> u32; minor() -> u32; }
+    SkMsg: { size() -> u32; }
+    SockOps: { op() -> u32; argument[number]() -> u32; state() -> u32; srtt_us() -> u32; set_reply(reply: u32) -> (); }
+}

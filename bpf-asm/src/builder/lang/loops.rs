@@ -1,0 +1,319 @@
+//! The code of loops. Each has a bound that the verifier can see.
+
+use super::tree::{Cmp, Expr, Op, Pattern, Source};
+use super::value::{Int, IntTy, Place, Ty, Value};
+use super::writer::{Frame, Jumps, Ways, Writer};
+use crate::builder::arithmetic::covering;
+use crate::builder::error::BuildErrorKind;
+use crate::builder::ir::{self, BlockId, Operand};
+use crate::builder::tracked::Tracked;
+
+/// The instructions that the verifier follows before it gives up (BPF_COMPLEXITY_LIMIT_INSNS).
+const MOST_VERIFIED: u64 = 1_000_000;
+/// A range that may be longer has no visible bound: its end is just any number of its type.
+const MOST_VISIBLE: i128 = 1 << 15;
+
+/// The parts of a `for` loop.
+#[derive(Clone, Copy)]
+struct For<'t> {
+    label: usize,
+    bound: Option<u64>,
+    pattern: &'t Pattern,
+    body: &'t Expr,
+}
+
+/// Counts the iterations of a loop with `#[bound]`.
+#[derive(Clone, Copy)]
+struct Limit {
+    done: ir::Reg,
+    bound: u64,
+}
+
+fn bound_of(frame: &Frame<'_>, item: usize) -> u64 {
+    match frame.constant(item) {
+        Value::Int(Int {
+            operand: Operand::Const(bound),
+            ..
+        }) => bound,
+        _ => unreachable!("a bound is a `usize`"),
+    }
+}
+
+impl Writer<'_> {
+    pub(super) fn while_loop(
+        &mut self,
+        frame: &mut Frame<'_>,
+        label: usize,
+        bound: usize,
+        condition: &Expr,
+        body: &Expr,
+    ) -> Option<Ways> {
+        let limit = self.limit(bound_of(frame, bound));
+        Some(
+            self.repeat(frame, label, limit.bound, |writer, frame, exits| {
+                let (yes, mut no) = writer.condition(frame, condition);
+                exits.append(&mut no);
+                let ways = match writer.join_blocks(yes).and_then(|()| writer.count(limit)) {
+                    Some(()) => writer.ways(frame, body),
+                    None => Vec::new(),
+                };
+                writer.next(frame, label, ways)
+            }),
+        )
+    }
+
+    pub(super) fn for_loop(
+        &mut self,
+        frame: &mut Frame<'_>,
+        label: usize,
+        bound: Option<usize>,
+        pattern: &Pattern,
+        source: &Source,
+        body: &Expr,
+    ) -> Option<Ways> {
+        let each = For {
+            label,
+            bound: bound.map(|item| bound_of(frame, item)),
+            pattern,
+            body,
+        };
+        let (array, is_borrowed) = match source {
+            Source::Range(start, end, is_inclusive) => {
+                let (start, end) = (self.number(frame, start)?, self.number(frame, end)?);
+                return self.range(frame, each, [start, end], *is_inclusive, |_, number| {
+                    Some(Value::Int(number))
+                });
+            }
+            Source::List(item) => return Some(self.unrolled(frame, each, frame.constant(*item))),
+            Source::Array(array) => {
+                let array = Place::Fixed(self.value(frame, array)?);
+                let is_borrowed = Self::is_reference(&array);
+                (self.referent(array)?, is_borrowed)
+            }
+            Source::Borrowed(is_mutable, array) => {
+                let array = self.place(frame, array)?;
+                let array = self.referent(array)?;
+                (
+                    if *is_mutable {
+                        self.writable(array)?
+                    } else {
+                        array
+                    },
+                    true,
+                )
+            }
+        };
+        let Some(Ty::Array(_, len)) = array.ty() else {
+            return self.fail(
+                "programs can't loop over this: loop over `a..b`, an array, or `build_time!(list)`",
+            );
+        };
+        let array = match array {
+            Place::Foreign(_) => array,
+            _ => Place::Memory(self.memory(&array, Self::buffer)?),
+        };
+        let range = [IntTy::U64.of(0), IntTy::U64.of(len as i128)];
+        self.range(frame, each, range, false, |writer, index| {
+            let element = writer.element(array.clone(), index, |_| {
+                unreachable!("the index is in range")
+            })?;
+            if is_borrowed {
+                Some(Value::reference(element))
+            } else {
+                writer.read(&element)
+            }
+        })
+    }
+
+    fn unrolled(&mut self, frame: &mut Frame<'_>, each: For<'_>, list: Value) -> Ways {
+        let Value::Tuple(values) = list else {
+            unreachable!("a list is a tuple")
+        };
+        frame.jumps.resize_with(each.label + 1, Jumps::default);
+        if each.bound.is_some() {
+            self.fail::<()>("a list of build time needs no bound: remove `#[bound]`");
+            return Vec::new();
+        }
+        let end = values
+            .into_iter()
+            .try_for_each(|value| self.iteration(frame, each, value));
+        let mut ways = end.map_or_else(Vec::new, |()| self.way(Value::UNIT));
+        ways.append(&mut frame.jumps[each.label].breaks);
+        ways
+    }
+
+    /// Loops over a range. `element` makes the pattern's value of each number.
+    fn range(
+        &mut self,
+        frame: &mut Frame<'_>,
+        each: For<'_>,
+        [start, mut end]: [Int; 2],
+        is_inclusive: bool,
+        element: impl Fn(&mut Self, Int) -> Option<Value>,
+    ) -> Option<Ways> {
+        let (body, ty) = (self.body, start.ty);
+        // A register with a negative number has a greater maximum.
+        let natural =
+            |int: Int| Some(i128::from(body.max(int.operand))).filter(|max| *max <= ty.range().1);
+        let least = start
+            .constant()
+            .or(natural(start).map(|_| 0))
+            .unwrap_or(ty.range().0);
+        let last =
+            end.constant().or(natural(end)).unwrap_or(ty.range().1) - i128::from(!is_inclusive);
+        let iterations = (last - least + 1).max(0);
+        let is_constant = start.constant().is_some() && end.constant().is_some();
+        let limit = each.bound.filter(|bound| i128::from(*bound) < iterations);
+        if each.bound.is_none() && !is_constant && iterations > MOST_VISIBLE {
+            return self.fail("the verifier needs a bound for this loop: end the range with `n.min(64)` of an unsigned `n`, or write `#[bound(64)]` before it");
+        }
+        if let (None, Some(max)) = (limit, natural(end)) {
+            end.operand = body.provably_at_most(end.operand, max as u64);
+        }
+        let mut skipped = Vec::new();
+        let enters = self.require(
+            if is_inclusive { Cmp::Le } else { Cmp::Lt },
+            start,
+            end,
+            &mut skipped,
+        );
+        let mut ways = self.ways_of(skipped, &Value::UNIT);
+        if enters.is_none() {
+            return Some(ways);
+        }
+        let counter = body.fresh_variable(false, ty.mask());
+        body.copy(counter, start.operand);
+        let max = if least >= 0 {
+            last.max(0) as u64
+        } else {
+            ty.mask()
+        };
+        let times = limit.unwrap_or(iterations.try_into().unwrap_or(u64::MAX));
+        let limit = limit.map(|bound| self.limit(bound));
+        ways.append(
+            &mut self.repeat(frame, each.label, times, |writer, frame, exits| {
+                limit.map_or(Some(()), |limit| writer.count(limit))?;
+                let number = writer.snapshot(ty, counter, max);
+                if let (true, Operand::Reg(register)) = (is_constant, number.operand) {
+                    // The verifier knows the number in each iteration.
+                    body.set_tracked(
+                        register,
+                        Tracked {
+                            bits: covering(max),
+                            max,
+                        },
+                    );
+                }
+                let value = element(writer, number)?;
+                writer.iteration(frame, each, value)?;
+                if is_inclusive {
+                    writer.require(Cmp::Lt, number, end, exits)?;
+                }
+                let next = writer.compute(Op::Add, number, ty.of(1));
+                body.copy(counter, next.operand);
+                if is_inclusive {
+                    Some(())
+                } else {
+                    writer.require(Cmp::Lt, ty.with(Operand::Reg(counter)), end, exits)
+                }
+            }),
+        );
+        Some(ways)
+    }
+
+    /// Writes the body of a `for` loop for one value, and goes on where the next one is due.
+    fn iteration(&mut self, frame: &mut Frame<'_>, each: For<'_>, value: Value) -> Option<()> {
+        let ways = self.scoped(|writer| {
+            writer.destructure(frame, each.pattern, value)?;
+            Some(writer.ways(frame, each.body))
+        });
+        self.next(frame, each.label, ways)
+    }
+
+    /// Goes on after the end of a loop's body, and after each `continue`.
+    fn next(&mut self, frame: &mut Frame<'_>, label: usize, mut ways: Ways) -> Option<()> {
+        ways.append(&mut frame.jumps[label].continues);
+        self.join_blocks(ways.iter().map(|way| way.block))
+    }
+
+    /// Repeats the code of `write` wherever that goes on, at most `times` times. It adds the blocks
+    /// that leave the loop to its last argument.
+    fn repeat(
+        &mut self,
+        frame: &mut Frame<'_>,
+        label: usize,
+        times: u64,
+        write: impl FnOnce(&mut Self, &mut Frame<'_>, &mut Vec<BlockId>) -> Option<()>,
+    ) -> Ways {
+        let (body, before, mut exits) = (self.body, self.repeated, Vec::new());
+        frame.jumps.resize_with(label + 1, Jumps::default);
+        let (start, repeats) = body.in_loop(|| {
+            let start = body.block();
+            body.jump(start);
+            body.begin(start);
+            (
+                start,
+                write(self, frame, &mut exits)
+                    .map(|()| body.jump(start))
+                    .is_some(),
+            )
+        });
+        if repeats {
+            let once = self
+                .instructions_from(start)
+                .saturating_add(self.repeated - before);
+            let instructions = once.saturating_mul(times);
+            self.repeated = self
+                .repeated
+                .saturating_add(instructions.saturating_sub(once));
+            if instructions > MOST_VERIFIED {
+                body.fail(BuildErrorKind::LoopCost {
+                    iterations: times,
+                    instructions,
+                });
+            }
+        }
+        let mut ways = self.ways_of(exits, &Value::UNIT);
+        ways.append(&mut frame.jumps[label].breaks);
+        ways
+    }
+
+    /// An estimate of the instructions in this block and the later ones. Most copies need none.
+    fn instructions_from(&self, block: BlockId) -> u64 {
+        let state = self.body.state.borrow();
+        let each = state.blocks[block..].iter().map(|block| {
+            let ops = block
+                .ops
+                .iter()
+                .filter(|(op, _)| !matches!(op, ir::Op::Copy { .. }));
+            ops.count()
+                + usize::from(matches!(
+                    block.end,
+                    Some((ir::Terminator::Branch { .. }, _))
+                ))
+        });
+        each.sum::<usize>() as u64
+    }
+
+    fn limit(&self, bound: u64) -> Limit {
+        let done = self.body.fresh_variable(false, u64::MAX);
+        self.body.copy(done, Operand::Const(0));
+        Limit { done, bound }
+    }
+
+    /// Begins an iteration, unless the loop has had its last one.
+    fn count(&self, Limit { done, bound }: Limit) -> Option<()> {
+        let (number, mut exceeded) = (IntTy::U64.with(Operand::Reg(done)), Vec::new());
+        let goes_on = self.require(Cmp::Lt, number, IntTy::U64.of(bound.into()), &mut exceeded);
+        self.panic_in(
+            exceeded,
+            "this loop may exceed its bound, and the program has no result for that: add `otherwise = ..` to `#[program]`",
+        );
+        goes_on?;
+        self.body.copy(
+            done,
+            self.compute(Op::Add, number, IntTy::U64.of(1)).operand,
+        );
+        Some(())
+    }
+}

@@ -1,0 +1,285 @@
+//! The methods that maps and global variables have in programs.
+
+use std::rc::Rc;
+
+use super::callee::{Bpf, Code, native};
+use super::chunks;
+use super::types::{Data, Typed};
+use super::value::{Chunk, Memory, Place, Ty, Value};
+use super::writer::{Ways, Writer};
+use crate::builder::checks::{branch_if_null, non_null};
+use crate::builder::ir::{Arg, Base, Operand};
+use crate::builder::maps::lookup::{delete, update};
+use crate::builder::{
+    Array, BPF_ANY, BPF_NOEXIST, Constant, Global, Hash, LpmKey, LpmTrie, RingBuf, Val,
+};
+use crate::helper;
+use crate::program::{BSS, DATA, MapDef, RODATA};
+
+/// A ring buffer whose records are `T`s: `BPF_MAP_TYPE_RINGBUF`.
+#[derive(Clone, Copy, Debug)]
+pub struct Events<T> {
+    ring: RingBuf,
+    of: std::marker::PhantomData<fn() -> T>,
+}
+
+impl<T: Data> Events<T> {
+    /// A ring of this many bytes: a power of two and a multiple of the page size.
+    #[must_use]
+    pub const fn new(name: &'static str, bytes: u32) -> Events<T> {
+        Events {
+            ring: RingBuf::new(name, bytes),
+            of: std::marker::PhantomData,
+        }
+    }
+
+    /// Copies a record into the ring. Gives false if there is no room.
+    pub fn send(&self, _record: &T) -> Bpf<bool, impl Code + use<T>> {
+        native!(|writer, ring, record| {
+            let (ring, record) = (writer.map(ring)?, writer.argument(record, true)?);
+            let [bytes, flags] =
+                [size_of::<T>() as u64, 0].map(|it| Arg::Value(Operand::Const(it)));
+            let result = writer
+                .body
+                .helper(helper::RINGBUF_OUTPUT, vec![ring, record, bytes, flags]);
+            writer.succeeded(Val::new(writer.body, Operand::Reg(result)))
+        })
+    }
+}
+
+impl<T> Events<T> {
+    pub(super) fn definition(&self) -> MapDef {
+        self.ring.definition()
+    }
+}
+
+macro_rules! maps {
+    ($($name:ident<$($type:ident),*>)*) => {$(
+        impl<$($type: Data),*> Typed for $name<$($type),*> {
+            type Static = Self;
+            const TY: Ty = Ty::Opaque;
+
+            fn value(&self) -> Value {
+                Value::Map(Rc::new(self.definition()))
+            }
+        }
+    )*};
+}
+maps! { Hash<K, V> Array<V> LpmTrie<D, V> Events<T> }
+
+impl<K: Data, V: Data> Hash<K, V> {
+    /// In a program: the value of a key.
+    pub fn get(&self, _key: &K) -> Bpf<Option<&'static V>, impl Code + use<K, V>> {
+        native!(|writer, map, key| writer.look_up(map, key, V::TY))
+    }
+
+    /// In a program: the value of a key. Other CPUs may change it too: see
+    /// [`atomic_add`](crate::lang::atomic_add).
+    pub fn get_mut(&self, _key: &K) -> Bpf<Option<&'static mut V>, impl Code + use<K, V>> {
+        native!(|writer, map, key| writer.look_up(map, key, V::TY))
+    }
+
+    /// In a program: the value of a key, which is `value` if the key is new. Gives `None` if the
+    /// table is full.
+    pub fn get_or_insert(
+        &self,
+        _key: &K,
+        _value: &V,
+    ) -> Bpf<Option<&'static mut V>, impl Code + use<K, V>> {
+        native!(|writer, map, key, value| writer.look_up_or_insert(map, key, value, V::TY))
+    }
+
+    /// In a program: the value of a key, which is all zeros if the key is new. A large value takes
+    /// no stack. Gives `None` if the table is full.
+    pub fn get_or_zeroed(&self, _key: &K) -> Bpf<Option<&'static mut V>, impl Code + use<K, V>> {
+        native!(|writer, map, key| {
+            let zeros = Value::reference(Place::Fixed(Value::Data(V::TY, Vec::new())));
+            writer.look_up_or_insert(map, key, &zeros, V::TY)
+        })
+    }
+
+    /// In a program: sets the value of a key. Gives false if the table is full.
+    pub fn insert(&self, _key: &K, _value: &V) -> Bpf<bool, impl Code + use<K, V>> {
+        native!(|writer, map, key, value| {
+            let (map, key, value) = (
+                writer.map(map)?,
+                writer.argument(key, false)?,
+                writer.argument(value, true)?,
+            );
+            writer.succeeded(update(
+                writer.body,
+                map,
+                key,
+                value,
+                Operand::Const(BPF_ANY),
+            ))
+        })
+    }
+
+    /// In a program: removes a key. Gives false if it wasn't there.
+    pub fn remove(&self, _key: &K) -> Bpf<bool, impl Code + use<K, V>> {
+        native!(|writer, map, key| {
+            let (map, key) = (writer.map(map)?, writer.argument(key, false)?);
+            writer.succeeded(delete(writer.body, map, key))
+        })
+    }
+}
+
+impl<V: Data> Array<V> {
+    /// In a program: the value at an index.
+    pub fn get(&self, _index: u32) -> Bpf<Option<&'static V>, impl Code + use<V>> {
+        native!(|writer, map, index| writer.look_up(map, &temporary(index.clone()), V::TY))
+    }
+
+    /// In a program: the value at an index. Unless the array is per CPU, other CPUs may change it
+    /// too: see [`atomic_add`](crate::lang::atomic_add).
+    pub fn get_mut(&self, _index: u32) -> Bpf<Option<&'static mut V>, impl Code + use<V>> {
+        native!(|writer, map, index| writer.look_up(map, &temporary(index.clone()), V::TY))
+    }
+}
+
+impl<D: Data, V: Data> LpmTrie<D, V> {
+    /// In a program: the value of the longest prefix of an address.
+    pub fn get(&self, _address: &D) -> Bpf<Option<&'static V>, impl Code + use<D, V>> {
+        native!(|writer, map, address| writer.longest_prefix::<D>(map, address, V::TY))
+    }
+
+    /// In a program: the value of the longest prefix of an address.
+    pub fn get_mut(&self, _address: &D) -> Bpf<Option<&'static mut V>, impl Code + use<D, V>> {
+        native!(|writer, map, address| writer.longest_prefix::<D>(map, address, V::TY))
+    }
+}
+
+impl<T: Data> Typed for Constant<T> {
+    type Static = Self;
+    const TY: Ty = Ty::Opaque;
+
+    fn value(&self) -> Value {
+        Value::Global(
+            RODATA,
+            self.name,
+            self.value.to_bytes(),
+            <T as crate::builder::Shaped>::SHAPE,
+        )
+    }
+}
+
+impl<T: Data> Constant<T> {
+    /// In a program: its value.
+    pub fn get_ref(&self) -> Bpf<&'static T, impl Code + use<T>> {
+        native!(|writer, constant| writer.variable_of(constant, T::TY))
+    }
+}
+
+impl<T: Data> Typed for Global<T> {
+    type Static = Self;
+    const TY: Ty = Ty::Opaque;
+
+    fn value(&self) -> Value {
+        let (section, bytes) = match &self.value {
+            Some(value) => (DATA, value.to_bytes()),
+            None => (BSS, vec![0; size_of::<T>()]),
+        };
+        Value::Global(
+            section,
+            self.name,
+            bytes,
+            <T as crate::builder::Shaped>::SHAPE,
+        )
+    }
+}
+
+impl<T: Data> Global<T> {
+    /// In a program: the variable. Other CPUs may change it too: see
+    /// [`atomic_add`](crate::lang::atomic_add).
+    pub fn get_mut(&self) -> Bpf<&'static mut T, impl Code + use<T>> {
+        native!(|writer, global| writer.variable_of(global, T::TY))
+    }
+}
+
+fn temporary(value: Value) -> Value {
+    Value::reference(Place::Fixed(value))
+}
+
+impl Writer<'_> {
+    fn map(&mut self, map: &Value) -> Option<Arg> {
+        match self.referent(Place::Fixed(map.clone()))? {
+            Place::Fixed(Value::Map(map)) => Some(Arg::Map(self.body.map(MapDef::clone(&map)))),
+            _ => unreachable!("rustc calls this on maps only"),
+        }
+    }
+
+    fn variable_of(&mut self, global: &Value, ty: Ty) -> Option<Ways> {
+        let Place::Fixed(Value::Global(section, name, bytes, shape)) =
+            self.referent(Place::Fixed(global.clone()))?
+        else {
+            unreachable!("rustc calls this on global variables only")
+        };
+        Some(self.way(Value::reference(Place::Memory(
+            self.global(ty, section, name, &bytes, shape),
+        ))))
+    }
+
+    fn look_up(&mut self, map: &Value, key: &Value, ty: Ty) -> Option<Ways> {
+        let (map, key) = (self.map(map)?, self.argument(key, false)?);
+        let (body, none) = (self.body, self.body.block());
+        let value = body.pointer_helper(helper::MAP_LOOKUP_ELEM, vec![map, key]);
+        non_null(body, value, || body.jump(none));
+        Some(self.found(Some(entry(ty, value)), none))
+    }
+
+    fn look_up_or_insert(
+        &mut self,
+        map: &Value,
+        key: &Value,
+        value: &Value,
+        ty: Ty,
+    ) -> Option<Ways> {
+        let (map, key, body) = (self.map(map)?, self.argument(key, false)?, self.body);
+        let (missing, there, none) = (body.coldly(|| body.block()), body.block(), body.block());
+        let found = body.pointer_helper(helper::MAP_LOOKUP_ELEM, vec![map, key]);
+        let result = body.fresh_variable(true, u64::MAX);
+        body.copy(result, Operand::Reg(found));
+        branch_if_null(body, result, missing, there);
+        body.begin(missing);
+        let value = body.coldly(|| self.argument(value, true))?;
+        // Another CPU may add the key first.
+        update(body, map, key, value, Operand::Const(BPF_NOEXIST));
+        body.copy(
+            result,
+            Operand::Reg(body.pointer_helper(helper::MAP_LOOKUP_ELEM, vec![map, key])),
+        );
+        branch_if_null(body, result, none, there);
+        body.begin(there);
+        Some(self.found(Some(entry(ty, result)), none))
+    }
+
+    fn longest_prefix<D>(&mut self, map: &Value, address: &Value, ty: Ty) -> Option<Ways> {
+        let bits = Operand::Const(8 * size_of::<D>() as u64);
+        let mut all = vec![Chunk {
+            at: 0,
+            bytes: 4,
+            operand: bits,
+        }];
+        let address = self.deref(Place::Fixed(address.clone()))?;
+        let address = self.read(&address)?;
+        self.append(&mut all, std::mem::offset_of!(LpmKey<D>, data), address)?;
+        let key = Ty::Struct {
+            bytes: size_of::<LpmKey<D>>(),
+            align: 4,
+            members: &[],
+        };
+        self.look_up(
+            map,
+            &temporary(Value::Data(
+                key,
+                chunks::slice(self.body, &all, 0, key.bytes()),
+            )),
+            ty,
+        )
+    }
+}
+
+fn entry(ty: Ty, pointer: u32) -> Value {
+    Value::reference(Place::Memory(Memory::new(ty, Base::Reg(pointer), 0)))
+}

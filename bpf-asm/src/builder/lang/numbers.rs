@@ -1,0 +1,307 @@
+//! Operators and comparisons, with the results that Rust has without overflow checks.
+
+use super::chunks;
+use super::tree::{Cmp, Op};
+use super::value::{Form, Int, IntTy, Place, Value};
+use super::writer::{Ways, Writer};
+use crate::builder::ir::{BlockId, Operand, Terminator};
+use crate::builder::{Cond, Val};
+
+/// Runs `$code` with `$T` as the Rust type of an `IntTy`.
+macro_rules! typed {
+    ($ty:expr, $T:ident => $code:expr) => {
+        match ($ty.bytes, $ty.is_signed()) {
+            (1, false) => {
+                type $T = u8;
+                $code
+            }
+            (2, false) => {
+                type $T = u16;
+                $code
+            }
+            (4, false) => {
+                type $T = u32;
+                $code
+            }
+            (_, false) => {
+                type $T = u64;
+                $code
+            }
+            (1, true) => {
+                type $T = i8;
+                $code
+            }
+            (2, true) => {
+                type $T = i16;
+                $code
+            }
+            (4, true) => {
+                type $T = i32;
+                $code
+            }
+            (_, true) => {
+                type $T = i64;
+                $code
+            }
+        }
+    };
+}
+
+impl<'f> Writer<'f> {
+    /// The number that a value is, or refers to.
+    pub(super) fn int(&mut self, value: Value) -> Option<Int> {
+        let place = self.referent(Place::Fixed(value))?;
+        match self.read(&place)? {
+            Value::Int(int) => Some(int),
+            _ => self.fail(
+                "programs have this operation for integers only: use the parts of this value",
+            ),
+        }
+    }
+
+    /// The lowest bits of any register as a `ty`.
+    pub(super) fn normal(&self, ty: IntTy, operand: Operand) -> Int {
+        ty.with(typed!(ty, T => Val::<T>::normal(self.body, operand).used()))
+    }
+
+    /// What `as` gives. A number in network byte order is converted, not reinterpreted.
+    pub(super) fn cast(&self, from: Int, to: IntTy) -> Int {
+        let Int { ty, operand } = self.native(from);
+        let operand =
+            typed!(ty, T => typed!(to, U => Val::<T>::new(self.body, operand).cast::<U>().used()));
+        match to.form {
+            Form::Big => to.with(self.swap_bytes(to.unsigned().with(operand)).operand),
+            _ => to.with(operand),
+        }
+    }
+
+    /// The same number in the machine's byte order.
+    pub(super) fn native(&self, int: Int) -> Int {
+        match int.ty.form {
+            Form::Big => self.swap_bytes(int.ty.unsigned().with(int.operand)),
+            _ => int,
+        }
+    }
+
+    /// The same bits, zero-extended.
+    pub(super) fn bits_of(&self, int: Int) -> Int {
+        match int.ty.form {
+            Form::Signed => self.cast(int, int.ty.unsigned()),
+            _ => int.ty.unsigned().with(int.operand),
+        }
+    }
+
+    pub(super) fn swap_bytes(&self, int: Int) -> Int {
+        let (body, bits) = (self.body, self.bits_of(int));
+        let swapped = match int.ty.bytes {
+            1 => return int,
+            2 => Val::<u16>::new(body, bits.operand).swap_bytes().used(),
+            4 => Val::<u32>::new(body, bits.operand).swap_bytes().used(),
+            _ => Val::<u64>::new(body, bits.operand).swap_bytes().used(),
+        };
+        self.cast(bits.ty.with(swapped), int.ty)
+    }
+
+    /// An operation that can't panic: no division by 0.
+    pub(super) fn compute(&self, op: Op, a: Int, mut b: Int) -> Int {
+        if matches!(op, Op::Shl | Op::Shr) {
+            b = self.cast(b, a.ty.unsigned());
+            b = self.compute(Op::And, b, b.ty.of((a.ty.bits() - 1).into()));
+        }
+        let mut ty = a.ty;
+        // The machine's signed division needs Linux 6.6, and its replacement is long.
+        let is_natural = |int: Int| i128::from(self.body.max(int.operand)) <= int.ty.range().1;
+        if matches!(op, Op::Div | Op::Rem) && is_natural(a) && is_natural(b) {
+            ty = ty.unsigned();
+        }
+        a.ty.with(typed!(ty, T => {
+            let [a, b] = [a, b].map(|it| Val::<T>::new(self.body, it.operand));
+            let result = match op {
+                Op::Add => a + b,
+                Op::Sub => a - b,
+                Op::Mul => a * b,
+                Op::Div => a / b,
+                Op::Rem => a % b,
+                Op::And => a & b,
+                Op::Or => a | b,
+                Op::Xor => a ^ b,
+                Op::Shl => a << b,
+                Op::Shr => a >> b,
+            };
+            result.used()
+        }))
+    }
+
+    pub(super) fn binary(&mut self, op: Op, a: Int, b: Int) -> Option<Int> {
+        if a.ty.form == Form::Big {
+            return self
+                .fail("a number in network byte order has no operators: use its `get` and `set`");
+        }
+        if matches!(op, Op::Div | Op::Rem) {
+            let mut zero = Vec::new();
+            let goes_on = self.require(Cmp::Ne, b, b.ty.of(0), &mut zero);
+            self.panic_in(
+                zero,
+                "this divisor may be 0, and the program has no result for that: add `otherwise = ..` to `#[program]`",
+            );
+            goes_on?;
+        }
+        Some(self.compute(op, a, b))
+    }
+
+    /// An operator. Unlike `wrapping_div`, `/` and `%` panic for the least number and -1.
+    pub(super) fn operator(&mut self, op: Op, a: Int, b: Int) -> Option<Int> {
+        let (least, most) = a.ty.range();
+        let may_be = |int: Int, number| match int.constant() {
+            Some(constant) => constant == number,
+            None => i128::from(self.body.max(int.operand)) > most,
+        };
+        if matches!(op, Op::Div | Op::Rem) && a.ty.is_signed() && may_be(a, least) && may_be(b, -1)
+        {
+            let mut fits = Vec::new();
+            let overflows = self.require(Cmp::Eq, b, b.ty.of(-1), &mut fits);
+            if overflows
+                .and_then(|()| self.require(Cmp::Eq, a, a.ty.of(least), &mut fits))
+                .is_some()
+            {
+                self.panic::<()>(
+                    "this division may overflow, and the program has no result for that: add `otherwise = ..` to `#[program]`",
+                );
+            }
+            self.join_blocks(fits)?;
+        }
+        self.binary(op, a, b)
+    }
+
+    pub(super) fn not(&self, int: Int) -> Int {
+        match int.ty.form {
+            Form::Bool => self.compute(Op::Xor, int, int.ty.of(1)),
+            _ => int
+                .ty
+                .with(typed!(int.ty, T => (!Val::<T>::new(self.body, int.operand)).used())),
+        }
+    }
+
+    /// Goes on where the comparison holds, and adds the block where it doesn't to `failed`.
+    pub(super) fn require(
+        &self,
+        cmp: Cmp,
+        a: Int,
+        b: Int,
+        failed: &mut Vec<BlockId>,
+    ) -> Option<()> {
+        let (a, b) = if a.ty == b.ty {
+            (a, b)
+        } else {
+            (self.native(a), self.native(b))
+        };
+        let condition = typed!(a.ty, T => {
+            let [a, b] = [a, b].map(|it| Val::<T>::new(self.body, it.operand));
+            match cmp {
+                Cmp::Eq => a.eq(b),
+                Cmp::Ne => a.ne(b),
+                Cmp::Lt => a.lt(b),
+                Cmp::Le => a.le(b),
+                Cmp::Gt => a.gt(b),
+                Cmp::Ge => a.ge(b),
+            }
+        });
+        self.require_condition(condition, failed)
+    }
+
+    pub(super) fn require_condition(
+        &self,
+        condition: Cond<'f>,
+        failed: &mut Vec<BlockId>,
+    ) -> Option<()> {
+        let body = self.body;
+        let (from, yes, no) = (body.current_block()?, body.block(), body.block());
+        condition.branch(yes, no);
+        let end = body.state.borrow().blocks[from].end.clone();
+        let [may_hold, may_fail] = match end {
+            Some((Terminator::Jump(to), _)) if to == yes || to == no => [to == yes, to == no],
+            _ => [true, true],
+        };
+        if may_fail {
+            body.begin(no);
+            failed.extend(body.suspend());
+        }
+        may_hold.then(|| body.begin(yes))
+    }
+
+    /// Goes on where `flag` is 1, or where it is 0.
+    pub(super) fn require_flag(
+        &self,
+        flag: Operand,
+        is_set: bool,
+        failed: &mut Vec<BlockId>,
+    ) -> Option<()> {
+        let cmp = if is_set { Cmp::Ne } else { Cmp::Eq };
+        self.require(cmp, IntTy::BOOL.with(flag), IntTy::BOOL.of(0), failed)
+    }
+
+    /// The ways of a `bool` that is `truth` where `test` goes on.
+    pub(super) fn decide(
+        &mut self,
+        truth: bool,
+        test: impl FnOnce(&mut Self, &mut Vec<BlockId>) -> Option<()>,
+    ) -> Ways {
+        let mut failed = Vec::new();
+        let passed = test(self, &mut failed);
+        let mut ways = passed.map_or_else(Vec::new, |()| self.way(Value::bool(truth)));
+        ways.append(&mut self.ways_of(failed, &Value::bool(!truth)));
+        ways
+    }
+
+    /// Goes on where two values are equal.
+    pub(super) fn require_equal(
+        &mut self,
+        a: Value,
+        b: Value,
+        failed: &mut Vec<BlockId>,
+    ) -> Option<()> {
+        let [a, b] = [a, b].map(|value| {
+            let place = self.referent(Place::Fixed(value))?;
+            self.read(&place)
+        });
+        match (a?, b?) {
+            (Value::Int(a), Value::Int(b)) => self.require(Cmp::Eq, a, b, failed),
+            (Value::Tuple(a), Value::Tuple(b)) => a
+                .into_iter()
+                .zip(b)
+                .try_for_each(|(a, b)| self.require_equal(a, b, failed)),
+            (Value::Option(tag, Some(a)), Value::Option(other, Some(b))) => {
+                self.require(
+                    Cmp::Eq,
+                    IntTy::BOOL.with(tag),
+                    IntTy::BOOL.with(other),
+                    failed,
+                )?;
+                let mut equal = Vec::new();
+                let is_some = self.require_flag(tag, true, &mut equal);
+                if is_some
+                    .and_then(|()| self.require_equal(*a, *b, failed))
+                    .is_some()
+                {
+                    equal.extend(self.body.suspend());
+                }
+                self.join_blocks(equal)
+            }
+            (Value::Option(tag, _), Value::Option(_, None))
+            | (Value::Option(_, None), Value::Option(tag, _)) => {
+                self.require_flag(tag, false, failed)
+            }
+            (Value::Data(ty, a), Value::Data(other, b)) if ty.has_same_order(other) => {
+                (0..ty.bytes()).step_by(8).try_for_each(|at| {
+                    let bytes = (ty.bytes() - at).min(8);
+                    let [a, b] = [&a, &b]
+                        .map(|it| IntTy::U64.with(chunks::extract(self.body, it, at, bytes)));
+                    self.require(Cmp::Eq, a, b, failed)
+                })
+            }
+            _ => self.fail(
+                "programs can't compare these: compare their parts, which have to be of one type",
+            ),
+        }
+    }
+}

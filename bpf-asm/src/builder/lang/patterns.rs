@@ -1,0 +1,332 @@
+//! The code of patterns and of `match`.
+
+use super::tree::{Arm, Cmp, Expr, Pattern};
+use super::value::{Int, Place, Ty, Value};
+use super::writer::{Frame, Way, Ways, Writer};
+use crate::builder::ir::{BlockId, Operand};
+
+/// An immutable struct of more bytes lies on the stack, not in registers. So does every array.
+const MOST_REGISTER_BYTES: usize = 16;
+
+/// A variable of a pattern: its number, whether it is mutable, and the item of its type.
+type Variable = (usize, bool, Option<usize>);
+
+/// A block in which a pattern has matched so far, with the values of its variables.
+type Partial = (BlockId, Vec<(usize, Value)>);
+
+/// What a part of a pattern is tested against.
+#[derive(Clone)]
+struct Subject {
+    place: Place,
+    /// Whether a reference led here, so that variables get references too.
+    is_borrowed: bool,
+    /// Whether the pattern is known to match.
+    is_sure: bool,
+}
+
+impl Pattern {
+    fn variables(&self, all: &mut Vec<Variable>) {
+        match *self {
+            Pattern::Bind(number, is_mutable, ty, inner) => {
+                all.push((number, is_mutable, ty));
+                inner.variables(all);
+            }
+            Pattern::Or(alternatives) => alternatives[0].variables(all),
+            Pattern::Tuple(parts) => parts.iter().for_each(|part| part.variables(all)),
+            Pattern::Deref(inner) | Pattern::Some(inner) => inner.variables(all),
+            Pattern::Any | Pattern::Equal(_) | Pattern::Range(..) | Pattern::None => {}
+        }
+    }
+
+    /// Its variables, sorted by number.
+    fn sorted_variables(&self) -> Vec<Variable> {
+        let mut all = Vec::new();
+        self.variables(&mut all);
+        all.sort_unstable();
+        all
+    }
+}
+
+impl Writer<'_> {
+    /// Sorts ways into those that match, with a tuple of the pattern's variables, and the others.
+    pub(super) fn test(
+        &mut self,
+        frame: &Frame<'_>,
+        pattern: &Pattern,
+        ways: Ways,
+        is_sure: bool,
+    ) -> (Ways, Ways) {
+        let (mut matched, mut others) = (Vec::new(), Vec::new());
+        for Way { block, value, at } in ways {
+            let (place, mut failed) = (Place::Fixed(value.clone()), Vec::new());
+            let subject = Subject {
+                place,
+                is_borrowed: false,
+                is_sure,
+            };
+            for (block, mut variables) in
+                self.part(frame, pattern, &subject, (block, Vec::new()), &mut failed)
+            {
+                variables.sort_by_key(|(number, _)| *number);
+                let value = Value::Tuple(variables.into_iter().map(|(_, value)| value).collect());
+                matched.push(Way { block, value, at });
+            }
+            others.append(&mut self.ways_of(failed, &value));
+        }
+        (matched, others)
+    }
+
+    fn part(
+        &mut self,
+        frame: &Frame<'_>,
+        pattern: &Pattern,
+        subject: &Subject,
+        (block, variables): Partial,
+        failed: &mut Vec<BlockId>,
+    ) -> Vec<Partial> {
+        if let Pattern::Or(alternatives) = pattern {
+            let subject = Subject {
+                is_sure: false,
+                ..subject.clone()
+            };
+            let (mut matched, mut open) = (Vec::new(), vec![block]);
+            for alternative in *alternatives {
+                if self.join_blocks(std::mem::take(&mut open)).is_some()
+                    && let Some(block) = self.body.suspend()
+                {
+                    matched.append(&mut self.part(
+                        frame,
+                        alternative,
+                        &subject,
+                        (block, variables.clone()),
+                        &mut open,
+                    ));
+                }
+            }
+            failed.append(&mut open);
+            return matched;
+        }
+        self.body.resume(Some(block));
+        let mut variables = variables;
+        let parts = self.step(frame, pattern, subject.clone(), &mut variables, failed);
+        let (Some(parts), Some(block)) = (parts, self.body.suspend()) else {
+            return Vec::new();
+        };
+        let mut matched = vec![(block, variables)];
+        for (pattern, subject) in parts {
+            let each = matched
+                .into_iter()
+                .flat_map(|partial| self.part(frame, pattern, &subject, partial, failed));
+            matched = each.collect();
+        }
+        matched
+    }
+
+    /// Tests the outermost level of a pattern, and returns the parts that are left.
+    fn step(
+        &mut self,
+        frame: &Frame<'_>,
+        pattern: &Pattern,
+        mut subject: Subject,
+        variables: &mut Vec<(usize, Value)>,
+        failed: &mut Vec<BlockId>,
+    ) -> Option<Vec<(&'static Pattern, Subject)>> {
+        if !matches!(
+            pattern,
+            Pattern::Any | Pattern::Bind(..) | Pattern::Deref(_)
+        ) {
+            subject.is_borrowed |= Self::is_reference(&subject.place);
+            subject.place = self.referent(subject.place)?;
+        }
+        let at = |place| Subject {
+            place,
+            ..subject.clone()
+        };
+        match *pattern {
+            Pattern::Any | Pattern::Or(_) => {}
+            Pattern::Bind(number, _, _, inner) => {
+                let place = subject.place.clone();
+                let value = if subject.is_borrowed {
+                    Value::reference(place)
+                } else {
+                    self.read(&place)?
+                };
+                variables.push((number, value));
+                return Some(vec![(inner, subject)]);
+            }
+            Pattern::Deref(inner) => {
+                let place = self.deref(subject.place.clone())?;
+                return Some(vec![(
+                    inner,
+                    Subject {
+                        is_borrowed: false,
+                        ..at(place)
+                    },
+                )]);
+            }
+            Pattern::Tuple(parts) => {
+                let parts = parts.iter().enumerate().map(|(number, part)| {
+                    Some((
+                        part,
+                        at(self.field(subject.place.clone(), &number.to_string())?),
+                    ))
+                });
+                return parts.collect();
+            }
+            Pattern::Some(_) | Pattern::None => {
+                let (tag, content) = match subject.place.clone() {
+                    Place::Option(tag, content) => (Operand::Reg(tag), Some(*content)),
+                    Place::Fixed(Value::Option(tag, content)) => {
+                        (tag, content.map(|it| Place::Fixed(*it)))
+                    }
+                    _ => unreachable!("rustc matches only an option against this"),
+                };
+                if !subject.is_sure || matches!(tag, Operand::Const(_)) {
+                    self.require_flag(tag, matches!(pattern, Pattern::Some(_)), failed)?;
+                }
+                if let Pattern::Some(inner) = *pattern {
+                    return Some(vec![(inner, at(content?))]);
+                }
+            }
+            Pattern::Equal(_) | Pattern::Range(..) if subject.is_sure => {}
+            Pattern::Equal(ref constant) => {
+                let value = self.read(&subject.place)?;
+                let constant = limit(frame, constant, &value);
+                self.require_equal(value, constant, failed)?;
+            }
+            Pattern::Range(ref start, ref end, is_inclusive) => {
+                let value = self.read(&subject.place)?;
+                let below = if is_inclusive { Cmp::Le } else { Cmp::Lt };
+                for (cmp, bound) in [(Cmp::Ge, start), (below, end)] {
+                    if let Some(bound) = bound {
+                        let (int, bound) = (
+                            self.int(value.clone())?,
+                            self.int(limit(frame, bound, &value))?,
+                        );
+                        self.require(cmp, int, bound, failed)?;
+                    }
+                }
+            }
+        }
+        Some(Vec::new())
+    }
+
+    /// Goes on after the ways that have matched a pattern, with its variables.
+    pub(super) fn bind(
+        &mut self,
+        frame: &mut Frame<'_>,
+        pattern: &Pattern,
+        matched: Ways,
+    ) -> Option<()> {
+        let Value::Tuple(values) = self.join(matched)? else {
+            unreachable!("`test` makes tuples")
+        };
+        for ((number, is_mutable, ty), value) in pattern.sorted_variables().into_iter().zip(values)
+        {
+            let is_large = match &value {
+                Value::Data(ty, all) => {
+                    let is_constant = all.iter().all(|it| matches!(it.operand, Operand::Const(_)));
+                    !is_constant
+                        && (matches!(ty, Ty::Array(..)) || ty.bytes() > MOST_REGISTER_BYTES)
+                }
+                _ => false,
+            };
+            frame.variables[number] = if is_mutable || is_large {
+                self.variable(ty.map(|ty| frame.ty(ty)), value, true)?
+            } else {
+                Place::Fixed(value)
+            };
+        }
+        Some(())
+    }
+
+    /// Binds a pattern that matches every value.
+    pub(super) fn destructure(
+        &mut self,
+        frame: &mut Frame<'_>,
+        pattern: &Pattern,
+        value: Value,
+    ) -> Option<()> {
+        let ways = self.way(value);
+        let (matched, others) = self.test(frame, pattern, ways, true);
+        others.iter().for_each(|way| self.impossible(way.block));
+        self.bind(frame, pattern, matched)
+    }
+
+    pub(super) fn matching(&mut self, frame: &mut Frame<'_>, mut open: Ways, arms: &[Arm]) -> Ways {
+        let mut all = Vec::new();
+        for (number, Arm(pattern, guard, body)) in arms.iter().enumerate() {
+            let mut matched = Vec::new();
+            match (guard, pattern) {
+                (None, _) => {
+                    (matched, open) = self.test(frame, pattern, open, number + 1 == arms.len())
+                }
+                // Rust tries the guard for each alternative.
+                (Some(guard), Pattern::Or(alternatives)) => {
+                    for alternative in *alternatives {
+                        open = self.guarded(frame, alternative, guard, open, &mut matched);
+                    }
+                }
+                (Some(guard), _) => open = self.guarded(frame, pattern, guard, open, &mut matched),
+            }
+            all.append(&mut self.scoped(|writer| {
+                writer.bind(frame, pattern, matched)?;
+                Some(writer.ways(frame, body))
+            }));
+            open = self.gathered(open);
+        }
+        open.iter().for_each(|way| self.impossible(way.block));
+        all
+    }
+
+    /// Adds the ways that pass a pattern and its guard to `matched`, and returns the others.
+    fn guarded(
+        &mut self,
+        frame: &mut Frame<'_>,
+        pattern: &Pattern,
+        guard: &Expr,
+        ways: Ways,
+        matched: &mut Ways,
+    ) -> Ways {
+        let mut open = Vec::new();
+        for way in self.gathered(ways) {
+            let subject = way.value.clone();
+            let (passed, mut failed) = self.test(frame, pattern, vec![way], false);
+            open.append(&mut failed);
+            for Way { block, value, .. } in passed {
+                if let Value::Tuple(values) = &value {
+                    for ((number, ..), value) in pattern.sorted_variables().into_iter().zip(values)
+                    {
+                        frame.variables[number] = Place::Fixed(value.clone());
+                    }
+                }
+                self.join_blocks([block]);
+                let (yes, no) = self.condition(frame, guard);
+                matched.append(&mut self.ways_of(yes, &value));
+                open.append(&mut self.ways_of(no, &subject));
+            }
+        }
+        open
+    }
+
+    /// Joins the ways that have the same value, so that they share the next test.
+    fn gathered(&mut self, mut ways: Ways) -> Ways {
+        let mut all = Vec::new();
+        while let Some(first) = ways.first() {
+            let value = first.value.clone();
+            let same = ways.extract_if(.., |way| way.value == value);
+            self.join_blocks(same.map(|way| way.block));
+            all.append(&mut self.way(value));
+        }
+        all
+    }
+}
+
+/// A constant of a pattern, which is compared with `value`.
+fn limit(frame: &Frame<'_>, constant: &Expr, value: &Value) -> Value {
+    match (constant, value) {
+        (Expr::Untyped(number), Value::Int(Int { ty, .. })) => Value::Int(ty.of(*number)),
+        (Expr::Constant(item), _) => frame.constant(*item),
+        _ => unreachable!("a pattern has numbers and constants only"),
+    }
+}

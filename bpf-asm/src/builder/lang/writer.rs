@@ -1,0 +1,396 @@
+//! The state of a program that is being written, and the joining of its ways.
+//!
+//! An expression ends in *ways*: unfinished blocks, each with the expression's value there. So
+//! `a < b` has one way with `true` and one with `false`, and a look-up one with `Some` and one with
+//! `None`. A branch sorts the ways by these constants, which takes no instruction. Only a value that
+//! is kept joins its ways into registers.
+//!
+//! A method that returns an `Option` goes on in the current block if it returns `Some`. `None` means
+//! that control doesn't get here, or that there was an error; there is no current block then.
+
+use super::callee::{Item, Written};
+use super::chunks;
+use super::value::{Chunk, Int, IntTy, Memory, Place, Ty, Value};
+use crate::builder::body::Body;
+use crate::builder::error::BuildErrorKind;
+use crate::builder::ir::{At, Base, BlockId, Op, Operand, Terminator};
+use crate::builder::tracked::Tracked;
+use crate::builder::{Function, Val, Xdp};
+
+/// An unfinished block, and the value of an expression at its end.
+#[derive(Debug)]
+pub struct Way {
+    pub(super) block: BlockId,
+    pub(super) value: Value,
+    pub(super) at: At,
+}
+
+pub(super) type Ways = Vec<Way>;
+
+/// The jumps to a loop or a labeled block.
+#[derive(Default)]
+pub(super) struct Jumps {
+    pub(super) breaks: Ways,
+    pub(super) continues: Ways,
+}
+
+/// One inlined call.
+pub(super) struct Frame<'w> {
+    pub(super) written: &'w Written<'w>,
+    pub(super) variables: Vec<Place>,
+    /// By label.
+    pub(super) jumps: Vec<Jumps>,
+    pub(super) returns: Ways,
+}
+
+impl<'w> Frame<'w> {
+    pub(super) fn new(written: &'w Written<'w>) -> Frame<'w> {
+        Frame {
+            written,
+            variables: vec![Place::Fixed(Value::Unusable); written.tree.variables],
+            jumps: Vec::new(),
+            returns: Vec::new(),
+        }
+    }
+
+    pub(super) fn ty(&self, item: usize) -> Ty {
+        match self.written.items[item] {
+            Item::Ty(ty) => ty,
+            _ => unreachable!("the attribute made this item a type"),
+        }
+    }
+
+    pub(super) fn constant(&self, item: usize) -> Value {
+        match &self.written.items[item] {
+            Item::Value(value) => value.clone(),
+            _ => unreachable!("the attribute made this item a value"),
+        }
+    }
+}
+
+pub struct Writer<'f> {
+    pub(super) body: &'f Body,
+    /// The program's result where Rust would panic.
+    pub(super) otherwise: Option<Operand>,
+    /// The program's function, where a failed `?` gives `otherwise`.
+    pub(super) program: *const (),
+    /// The stack buffers of the variables in scope, and those that are free again.
+    held: Vec<usize>,
+    free: Vec<usize>,
+    /// Variables that a helper writes through a copy in memory.
+    pub(super) lent: Vec<(Place, Memory)>,
+    /// The instructions that the verifier follows more than once, counted for each repetition.
+    pub(super) repeated: u64,
+}
+
+/// Why a reference can't be kept in a register.
+pub(super) const NO_ADDRESS: &str = "this reference is chosen at run time, and its target has no address: refer to \
+    an element of an array or a field of a struct, or use the value itself";
+
+impl<'f> Writer<'f> {
+    pub(super) fn new(
+        body: &'f Body,
+        program: &Written<'_>,
+        otherwise: Option<Operand>,
+    ) -> Writer<'f> {
+        Writer {
+            body,
+            otherwise,
+            program: std::ptr::from_ref(program).cast(),
+            held: Vec::new(),
+            free: Vec::new(),
+            lent: Vec::new(),
+            repeated: 0,
+        }
+    }
+
+    /// The builder's handle, for what every hook has. Helpers are checked against the real hook.
+    pub(super) fn function(&self) -> Function<'f, Xdp> {
+        Function::of(self.body)
+    }
+
+    pub(super) fn fail<T>(&self, message: &'static str) -> Option<T> {
+        self.body.fail(BuildErrorKind::Misuse(message));
+        self.body.suspend();
+        None
+    }
+
+    /// Ends the program where Rust would panic. `message` is the error if it has no result for that.
+    pub(super) fn panic<T>(&self, message: &'static str) -> Option<T> {
+        let Some(otherwise) = self.otherwise else {
+            return self.fail(message);
+        };
+        self.function().ret(Val::<u32>::new(self.body, otherwise));
+        None
+    }
+
+    /// Ends blocks in which Rust would panic, and goes on in the current one.
+    pub(super) fn panic_in(&self, blocks: Vec<BlockId>, message: &'static str) {
+        if blocks.is_empty() {
+            return;
+        }
+        let current = self.body.suspend();
+        self.body.coldly(|| self.join_blocks(blocks));
+        self.panic::<()>(message);
+        self.body.resume(current);
+    }
+
+    /// Ends a way that rustc has shown to be impossible.
+    pub(super) fn impossible(&self, block: BlockId) {
+        let kind = self.body.session.borrow().kind;
+        let allowed = kind.map_or(0, |kind| kind.hook().returns.0.max(0));
+        self.body.resume(Some(block));
+        self.body
+            .end(Terminator::Return(Operand::Const(allowed.cast_unsigned())));
+    }
+
+    /// Leaves the current block unfinished, with this value.
+    pub(super) fn way(&self, value: Value) -> Ways {
+        let at = self.body.here();
+        let block = self.body.suspend();
+        block
+            .map(|block| Way { block, value, at })
+            .into_iter()
+            .collect()
+    }
+
+    pub(super) fn ways_of(&self, blocks: Vec<BlockId>, value: &Value) -> Ways {
+        let (at, blocks) = (self.body.here(), blocks.into_iter());
+        blocks
+            .map(|block| Way {
+                block,
+                value: value.clone(),
+                at,
+            })
+            .collect()
+    }
+
+    /// `Some(value)` in the current block, and `None` in the block `none`, which is not begun yet.
+    pub(super) fn found(&self, value: Option<Value>, none: BlockId) -> Ways {
+        let mut ways = value.map_or_else(Vec::new, |value| self.way(Value::some(value)));
+        self.body.begin(none);
+        ways.append(&mut self.way(Value::NONE));
+        ways
+    }
+
+    /// Goes on in each way by itself.
+    pub(super) fn each(
+        &mut self,
+        ways: Ways,
+        mut then: impl FnMut(&mut Self, Value) -> Option<Ways>,
+    ) -> Ways {
+        let mut all = Vec::new();
+        for way in ways {
+            self.body.resume(Some(way.block));
+            all.extend(then(self, way.value).into_iter().flatten());
+        }
+        all
+    }
+
+    /// Goes on in one block after all of these.
+    pub(super) fn join_blocks(&self, blocks: impl IntoIterator<Item = BlockId>) -> Option<()> {
+        let mut join = None;
+        for block in blocks {
+            self.body.resume(Some(block));
+            self.body
+                .jump(*join.get_or_insert_with(|| self.body.block()));
+        }
+        self.body.begin(join?);
+        Some(())
+    }
+
+    /// Goes on after all ways, with the value of the one that was taken.
+    pub(super) fn join(&mut self, ways: Ways) -> Option<Value> {
+        if ways.is_empty() {
+            return None;
+        }
+        let blocks: Vec<BlockId> = ways.iter().map(|way| way.block).collect();
+        let value = self.merge(
+            &blocks,
+            ways.into_iter().map(|way| Some(way.value)).collect(),
+        )?;
+        self.join_blocks(blocks)?;
+        Some(value)
+    }
+
+    /// One value for those at the ends of `blocks`. One is missing where its `Option` is `None`.
+    fn merge(&mut self, blocks: &[BlockId], values: Vec<Option<Value>>) -> Option<Value> {
+        let first = values.iter().flatten().next()?.clone();
+        let mut present = values.iter().flatten();
+        let is_same = present.all(|value| *value == first);
+        if is_same && (values.iter().all(Option::is_some) || is_symbolic(&first)) {
+            return Some(first);
+        }
+        let parts = |writer: &mut Self,
+                     part: &mut dyn FnMut(&mut Self, &Value) -> Option<Value>| {
+            let parts = blocks.iter().zip(&values).map(|(block, value)| {
+                writer.body.resume(Some(*block));
+                let part = value.as_ref().and_then(|value| part(writer, value));
+                writer.body.suspend();
+                part
+            });
+            parts.collect::<Vec<_>>()
+        };
+        match first {
+            Value::Int(int) => Some(Value::Int(
+                int.ty.with(self.merge_numbers(blocks, &values, false)),
+            )),
+            Value::Tuple(elements) => {
+                let merged = (0..elements.len()).map(|number| {
+                    let parts = parts(self, &mut |_, value| match value {
+                        Value::Tuple(elements) => elements.get(number).cloned(),
+                        _ => None,
+                    });
+                    self.merge(blocks, parts)
+                });
+                merged.collect::<Option<_>>().map(Value::Tuple)
+            }
+            Value::Option(..) => {
+                let tags = parts(self, &mut |_, value| match value {
+                    Value::Option(tag, _) => Some(Value::Int(IntTy::BOOL.with(*tag))),
+                    _ => None,
+                });
+                let contents = parts(self, &mut |_, value| match value {
+                    Value::Option(_, content) => content.as_deref().cloned(),
+                    _ => None,
+                });
+                if contents.iter().all(Option::is_none) {
+                    return Some(Value::NONE);
+                }
+                let tag = self.merge_numbers(blocks, &tags, false);
+                Some(Value::Option(
+                    tag,
+                    Some(Box::new(self.merge(blocks, contents)?)),
+                ))
+            }
+            Value::Data(ty, _) => {
+                let mut merged = Vec::new();
+                for at in (0..ty.bytes()).step_by(8) {
+                    let bytes = (ty.bytes() - at).min(8);
+                    let words =
+                        parts(self, &mut |writer, value| match value {
+                            Value::Data(_, all) => Some(Value::Int(
+                                IntTy::U64.with(chunks::extract(writer.body, all, at, bytes)),
+                            )),
+                            _ => None,
+                        });
+                    let operand = self.merge_numbers(blocks, &words, false);
+                    merged.push(Chunk { at, bytes, operand });
+                }
+                Some(Value::Data(ty, merged))
+            }
+            Value::Ref(_) => {
+                let (mut ty, mut is_aligned, mut is_input) = (None, false, false);
+                let addresses = parts(self, &mut |writer, value| {
+                    let Value::Ref(place) = value else {
+                        return None;
+                    };
+                    let (target, address, memory) = writer.address(place)?;
+                    ty = Some(target);
+                    is_aligned |= memory.is_some_and(|it| it.align.is_some());
+                    is_input |= memory.is_some_and(|it| it.is_input);
+                    Some(Value::Int(IntTy::U64.with(address)))
+                });
+                let ty = ty?;
+                let mut place = Self::pointee(ty, self.merge_numbers(blocks, &addresses, true));
+                if let Place::Memory(memory) = &mut place {
+                    memory.align = memory.align.filter(|_| is_aligned);
+                    memory.is_input = is_input;
+                }
+                Some(Value::reference(place))
+            }
+            Value::Map(_) | Value::Global(..) | Value::Unusable => {
+                self.fail("a map can't be chosen at run time: use each map in its own branch")
+            }
+        }
+    }
+
+    fn merge_numbers(
+        &self,
+        blocks: &[BlockId],
+        values: &[Option<Value>],
+        is_pointer: bool,
+    ) -> Operand {
+        let body = self.body;
+        let operands = values.iter().map(|value| match value {
+            Some(Value::Int(int)) => int.operand,
+            _ => Operand::Const(0),
+        });
+        let operands: Vec<Operand> = operands.collect();
+        if !is_pointer && operands.iter().all(|it| *it == operands[0]) {
+            return operands[0];
+        }
+        let max = operands.iter().map(|it| body.max(*it)).max();
+        let merged = body.fresh_variable(is_pointer, max.unwrap_or(0));
+        let mut tracked = Tracked::of_bits(0);
+        for (block, operand) in blocks.iter().zip(operands) {
+            tracked.bits |= body.tracked(operand).bits;
+            tracked.max = tracked.max.max(body.tracked(operand).max);
+            body.resume(Some(*block));
+            body.copy(merged, operand);
+            body.suspend();
+        }
+        body.set_tracked(merged, tracked);
+        Operand::Reg(merged)
+    }
+
+    /// Runs `write`, and frees the stack buffers of the variables that it declares.
+    pub(super) fn scoped(&mut self, write: impl FnOnce(&mut Self) -> Option<Ways>) -> Ways {
+        let outer = self.held.len();
+        let ways = write(self).unwrap_or_default();
+        self.free.extend(self.held.drain(outer..));
+        ways
+    }
+
+    /// Stack memory for a variable, until the end of its scope.
+    pub(super) fn scoped_buffer(&mut self, ty: Ty) -> Memory {
+        let fits =
+            |buffer: &usize| self.body.state.borrow().buffers[*buffer].0 as usize >= ty.bytes();
+        let buffer = match self.free.iter().position(fits) {
+            Some(place) => self.free.remove(place),
+            None => self.body.buffer(ty.bytes().try_into().unwrap_or(u32::MAX)),
+        };
+        self.held.push(buffer);
+        stack(ty, buffer)
+    }
+
+    /// Stack memory for a temporary, which may live as long as the program.
+    pub(super) fn buffer(&self, ty: Ty) -> Memory {
+        stack(
+            ty,
+            self.body.buffer(ty.bytes().try_into().unwrap_or(u32::MAX)),
+        )
+    }
+
+    /// The current value of a register that is assigned again.
+    pub(super) fn snapshot(&self, ty: IntTy, register: u32, max: u64) -> Int {
+        let dst = self.body.fresh(false, max);
+        self.body.emit(Op::Copy {
+            dst,
+            src: Operand::Reg(register),
+        });
+        ty.with(Operand::Reg(dst))
+    }
+}
+
+pub(super) fn stack(ty: Ty, buffer: usize) -> Memory {
+    Memory {
+        align: Some(8),
+        ..Memory::new(ty, Base::Stack(buffer), 0)
+    }
+}
+
+/// Whether a value needs no register that only some ways would write.
+fn is_symbolic(value: &Value) -> bool {
+    match value {
+        Value::Int(int) => int.constant().is_some(),
+        Value::Ref(place) => match &**place {
+            Place::Fixed(value) => is_symbolic(value),
+            Place::Memory(memory) => matches!(memory.base, Base::Stack(_)),
+            _ => false,
+        },
+        Value::Tuple(values) => values.iter().all(is_symbolic),
+        Value::Map(_) | Value::Global(..) | Value::Unusable => true,
+        Value::Option(..) | Value::Data(..) => false,
+    }
+}

@@ -1,0 +1,268 @@
+//! Random Rust functions have to give the same results natively, on the interpreter, on rbpf and in
+//! the kernel. Where the native one panics, the program has to end with its `otherwise`.
+//!
+//! The build script writes the functions. `ORACLE_SEEDS=7..8` chooses other seeds.
+
+use std::panic::{catch_unwind, set_hook, take_hook};
+use std::sync::Once;
+
+use aya::EbpfLoader;
+use aya::programs::{TestRun, TestRunOptions, Xdp};
+use bpf_asm::builder::{BuildError, BuildErrorKind, XDP_ABORTED, XDP_PASS};
+use bpf_asm::engine::rbpf;
+use bpf_asm::harness::Harness;
+use bpf_asm::interpreter::XdpInput;
+use bpf_asm::object::Object;
+use bpf_asm::program::Program;
+use bpf_asm::target::Target;
+
+/// A seed, its native function, its program, and their text.
+type Case = (
+    u64,
+    fn(u64, u64, u64) -> u64,
+    fn() -> Result<Program, BuildError>,
+    &'static str,
+);
+
+/// The inputs for each seed.
+const RUNS: u64 = 24;
+
+#[allow(warnings, unconditional_panic, arithmetic_overflow, clippy::all)]
+mod generated {
+    /// What the random functions use, with or without the attribute.
+    macro_rules! shared {
+        ($(#[$function:meta])?) => {
+            pub use bpf_asm::lang::*;
+
+            /// It has padding, and a number without alignment.
+            #[derive(Clone, Copy, Data)]
+            #[repr(C)]
+            pub struct Record {
+                pub small: i8,
+                pub port: Be16,
+                pub word: u32,
+                pub halves: [i16; 3],
+                pub long: u64,
+            }
+
+            pub const SAMPLE: Record =
+                Record { small: -3, port: Be16::new(80), word: 1 << 31, halves: [1, -2, 3], long: u64::MAX - 9 };
+
+            impl Record {
+                $(#[$function])?
+                pub fn digest(&self) -> u64 {
+                    let narrow = self.small as u64 * 7 + u64::from(self.port.get()) + self.halves[1] as u64 * 3;
+                    narrow ^ self.long ^ u64::from(self.word) << 9
+                }
+
+                $(#[$function])?
+                pub fn stir(&mut self, by: u32) {
+                    self.word += by;
+                    for half in &mut self.halves {
+                        *half ^= by as i16;
+                    }
+                }
+            }
+
+            $(#[$function])?
+            pub fn sum<T: Int, const N: usize>(array: [T; N]) -> T {
+                let mut sum = T::default();
+                for index in 0..N {
+                    sum = (sum << 1) + array[index];
+                }
+                sum
+            }
+
+            $(#[$function])?
+            pub fn middle<T: Int>(a: T, b: T) -> T {
+                let greater = if a > b { &a } else { &b };
+                *greater - ((*greater - a.min(b)) >> 1)
+            }
+
+            $(#[$function])?
+            pub fn bump<T: Int>(number: &mut T, by: T) {
+                if by > *number {
+                    return;
+                }
+                *number += by;
+            }
+        };
+    }
+
+    macro_rules! build_time {
+        ($value:expr) => {
+            $value
+        };
+    }
+
+    macro_rules! entry {
+        ($top:ident) => {
+            #[program(Xdp, otherwise = XDP_ABORTED)]
+            pub fn entry(ctx: &Ctx<Xdp>) -> u32 {
+                let words = ctx.packet::<[u64; 4]>(0)?;
+                words[3] = $top(words[0], words[1], words[2]);
+                XDP_PASS
+            }
+        };
+    }
+
+    mod native {
+        shared!();
+    }
+
+    mod bpf {
+        shared!(#[function]);
+    }
+
+    include!(concat!(env!("OUT_DIR"), "/cases.rs"));
+}
+
+/// The verdict and the packet after a run.
+type Outcome = (u32, Vec<u8>);
+
+/// The packets for a case, each with what the native function makes of it.
+fn runs(&(seed, native, ..): &Case) -> Vec<(Vec<u8>, Outcome)> {
+    static QUIET: Once = Once::new();
+    QUIET.call_once(|| {
+        let report = take_hook();
+        set_hook(Box::new(move |panic| {
+            if !panic
+                .location()
+                .is_some_and(|at| at.file().ends_with("cases.rs"))
+            {
+                report(panic);
+            }
+        }));
+    });
+    let word = |number: u64| {
+        let random = (seed << 16 | number).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        let random = (random ^ random >> 29).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        let edge = 1u64 << [7, 15, 31, 63][(random >> 40) as usize % 4];
+        [
+            random,
+            random,
+            random >> 61,
+            !(random >> 62),
+            edge,
+            edge - 1,
+        ][(random >> 50) as usize % 6]
+    };
+    let packet = |words: [u64; 4]| words.map(u64::to_le_bytes).concat();
+    let run = |run: u64| {
+        let [a, b, c] = [0, 1, 2].map(|place| word(3 * run + place));
+        let (verdict, result) =
+            catch_unwind(|| native(a, b, c)).map_or((XDP_ABORTED, 0), |it| (XDP_PASS, it));
+        (packet([a, b, c, 0]), (verdict, packet([a, b, c, result])))
+    };
+    (0..RUNS).map(run).collect()
+}
+
+/// The cases with their programs. A few need more stack than there is.
+fn programs() -> Vec<(&'static Case, Program)> {
+    let built =
+        generated::CASES
+            .iter()
+            .filter_map(|case @ (seed, _, program, text)| match program() {
+                Ok(program) => Some((case, program)),
+                Err(BuildError {
+                    kind: BuildErrorKind::StackOverflow { .. },
+                    ..
+                }) => None,
+                Err(error) => panic!("ORACLE_SEEDS={seed}..{}: {error}\n{text}", seed + 1),
+            });
+    let built: Vec<_> = built.collect();
+    let (all, refused) = (generated::CASES.len(), generated::CASES.len() - built.len());
+    println!("{all} seeds, {refused} of them too large for the stack");
+    assert!(refused <= all.div_ceil(10));
+    built
+}
+
+#[track_caller]
+fn check(
+    (seed, .., text): &Case,
+    engine: &str,
+    result: Result<Outcome, String>,
+    expected: &Outcome,
+) {
+    assert!(
+        result.as_ref() == Ok(expected),
+        "ORACLE_SEEDS={seed}..{}: {engine} gives {result:x?}, rustc {expected:x?}\n{text}",
+        seed + 1
+    );
+}
+
+#[test]
+fn random_functions_agree_with_rustc_on_the_interpreter_and_on_rbpf() {
+    let (mut ended, mut panicked) = (0, 0);
+    for (case, program) in programs() {
+        let plain = Harness::new([Target::rbpf().lower(&program).unwrap()]).unwrap();
+        let harness = Harness::new([program]).unwrap();
+        for (packet, expected) in runs(case) {
+            let ran = harness
+                .xdp("entry", packet.clone())
+                .map_err(|it| it.to_string());
+            check(
+                case,
+                "the interpreter",
+                ran.map(|it| (it.verdict, it.packet)),
+                &expected,
+            );
+            let ran = rbpf::run(
+                plain.machine(),
+                plain.program("entry").unwrap(),
+                XdpInput::new(packet),
+            );
+            check(
+                case,
+                "rbpf",
+                ran.map(|it| (it.verdict, it.packet))
+                    .map_err(|it| it.to_string()),
+                &expected,
+            );
+            *(if expected.0 == XDP_PASS {
+                &mut ended
+            } else {
+                &mut panicked
+            }) += 1;
+        }
+    }
+    println!("{ended} runs ended with a result, {panicked} with a panic");
+    assert!(ended > panicked || generated::CASES.len() == 1);
+}
+
+#[test]
+fn random_functions_load_and_agree_with_rustc_in_the_kernel() {
+    if !electrode_testkit::require_root() {
+        return;
+    }
+    let mut loader = EbpfLoader::new();
+    loader.btf(None);
+    for (case @ (seed, .., text), program) in programs() {
+        let mut ebpf = loader
+            .load(&Object::new("GPL").program(program).to_elf().unwrap())
+            .unwrap();
+        let loaded: &mut Xdp = ebpf.program_mut("entry").unwrap().try_into().unwrap();
+        if let Err(error) = loaded.load() {
+            let complaint = bpf_asm::verifier::complaint(&error.to_string());
+            panic!(
+                "ORACLE_SEEDS={seed}..{}: the verifier refuses it: {complaint:?}\n{text}",
+                seed + 1
+            );
+        }
+        for (packet, expected) in runs(case) {
+            let mut out = vec![0; packet.len()];
+            let options = TestRunOptions {
+                data_in: Some(&packet),
+                data_out: Some(&mut out),
+                ..TestRunOptions::default()
+            };
+            let ran = loaded.test_run(options).map_err(|it| it.to_string());
+            check(
+                case,
+                "the kernel",
+                ran.map(|it| (it.return_value, out)),
+                &expected,
+            );
+        }
+    }
+}
