@@ -13,6 +13,7 @@ mod strings;
 use std::collections::BTreeMap;
 
 pub use ext::{BtfExt, Fact, FactInfo, FunctionInfo, LineInfo};
+pub(crate) use read::suggestion;
 #[doc(hidden)]
 pub use read::word;
 pub use read::{Reader, Type};

@@ -1,4 +1,41 @@
-//! eBPF programs in ordinary Rust.
+//! eBPF programs in ordinary Rust. The guide, `docs/guide.md`, has walk-throughs and the details.
+//!
+//! ```
+//! use bpf_asm::harness::Harness;
+//! use bpf_asm::lang::*;
+//!
+//! /// By EtherType: the packets so far.
+//! const SEEN: Hash<Be16, u64> = Hash::new("seen", 64);
+//!
+//! /// A failed `?` gives `otherwise`, and so does a panic. `limit` is a value of build time.
+//! #[program(Xdp, otherwise = XDP_PASS)]
+//! fn quota(ctx: &Ctx<Xdp>, limit: u64) -> u32 {
+//!     let seen = SEEN.get_or_zeroed(ctx.packet(12)?)?;
+//!     if atomic_fetch_add(seen, 1) < limit { XDP_PASS } else { XDP_DROP }
+//! }
+//!
+//! let harness = Harness::new([quota(1)?])?;
+//! assert_eq!(harness.xdp("quota", [0; 60])?.verdict, XDP_PASS);
+//! assert_eq!(harness.xdp("quota", [0; 60])?.verdict, XDP_DROP);
+//! assert_eq!(SEEN.open(&harness)?.get(&Be16::new(0))?, Some(2));
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
+//! A program does what the same Rust does without overflow checks. It can call what returns a
+//! [`Bpf<R, _>`](Bpf), and gets an `R`: the functions here, the methods of [`Ctx`] and of maps, and
+//! your own with [`macro@function`]. Of Rust's own methods it has these:
+//!
+//! | type | methods |
+//! | --- | --- |
+//! | integers | `min`, `max`, `abs`, `abs_diff`; `wrapping_` `add`, `sub`, `mul`, `div`, `rem`, `neg`, `abs`, `shl`, `shr`; `checked_` and `saturating_` `add`, `sub`; `ilog2`, `checked_ilog2`, `count_ones`, `leading_zeros`, `trailing_zeros`, `rotate_left`, `rotate_right`, `swap_bytes`, `to_be`, `from_be`, to and from bytes, `from`, `into` |
+//! | `Option` | `is_some`, `is_none`, `unwrap`, `unwrap_or`, `copied` |
+//! | arrays | `len`, `get`, `get_mut` |
+//!
+//! | in a body | meaning |
+//! | --- | --- |
+//! | `build_time!(expression)` | any Rust, evaluated while the program is built; after `for .. in`, the loop unrolls |
+//! | `#[bound(64)]` | the most iterations of a loop; one more is a panic |
+//! | `builder!(\|a: u32\| -> u32 { .. })` | code for the [builder](crate::builder), with handles of the named variables |
 
 pub use bpf_asm_macros::{Data, Kernel, function, program};
 
@@ -11,6 +48,7 @@ pub use crate::builder::lang::helpers::{
 };
 pub use crate::builder::lang::hooks::{Ctx, Verdict};
 pub use crate::builder::lang::maps::Events;
+pub use crate::builder::lang::open::{AccessError, EventReader, Maps, Prefixes, Table};
 pub use crate::builder::lang::types::{Be16, Be32, Be64, Data, Int, Kernel, Typed};
 #[doc(no_inline)]
 pub use crate::builder::{

@@ -1,5 +1,8 @@
 //! Write eBPF programs in Rust: assembler, typed builder, ELF and BTF writer; no LLVM.
 //!
+//! Start with the module `lang`: programs in ordinary Rust. The rest of this page is about the layers
+//! below it.
+//!
 //! Bottom up: [`insn`] is the instruction set as types, [`asm`] an assembler with labels, and
 //! [`builder`] structured code with typed values on top of it. Both produce a [`program`].
 //! [`object`] writes the ELF file that loaders take, and [`btf`] the type information in it.
@@ -98,3 +101,8 @@ pub mod verifier;
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]
 struct Readme;
+
+/// The same for the guide.
+#[cfg(doctest)]
+#[doc = include_str!("../docs/guide.md")]
+struct Guide;

@@ -14,6 +14,7 @@
 
 mod collect;
 mod elf;
+mod fields;
 mod globals;
 mod kernel;
 mod kfuncs;
@@ -170,6 +171,14 @@ pub enum ObjectError {
         /// The number of arguments in the call.
         given: usize,
     },
+    /// A struct or a field that the kernel lacks, or has with another type.
+    #[error("{}:{}: {problem}", line.file, line.line)]
+    KernelType {
+        /// What is wrong, with the nearest name or the kernel's type.
+        problem: String,
+        /// The line that uses it.
+        line: Line,
+    },
 }
 
 impl Object {
@@ -234,6 +243,20 @@ impl Object {
             }
         }
         Ok(self)
+    }
+
+    /// Checks that a kernel has the structs and fields that the programs read. `kernel` is the content
+    /// of `/sys/kernel/btf/vmlinux`, which lacks the types of modules. Without this check the
+    /// verifier reports a missing field as `invalid func unknown#195896080`.
+    ///
+    /// # Errors
+    /// [`ObjectError::KernelType`] for the first one that is missing, or is another kind of type,
+    /// unless `kernel_has` skips its use.
+    pub fn check_fields(&self, kernel: &Reader<'_>) -> Result<(), ObjectError> {
+        let programs = self.programs.iter();
+        let mut functions =
+            programs.flat_map(|it| std::iter::once(&it.main).chain(&it.subprograms));
+        functions.try_for_each(|function| fields::check(function, kernel))
     }
 
     /// The bytes of the file, which are the same each time.

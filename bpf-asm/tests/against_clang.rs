@@ -21,8 +21,19 @@ fn programs_answer_as_clang_s_do_in_at_most_a_tenth_more_instructions() {
     if !require(compiler::has_clang(), "no clang for BPF") || !require_root() {
         return;
     }
-    for pair in pairs::pairs() {
+    let in_rust = pairs::pairs().into_iter().filter_map(|pair| {
+        let name = pair.program.main.name.trim_start_matches("lpm_");
+        let program = crate::tools::programs(name).ok()?.pop()?;
+        Some(compare::Pair { program, ..pair })
+    });
+    let in_rust: Vec<_> = in_rust.collect();
+    assert_eq!(in_rust.len(), 4);
+    for pair in pairs::pairs().into_iter().chain(in_rust) {
         let (name, ours, theirs) = pair.compare(&frames::mixed(), 1);
+        println!(
+            "{name}: {} instructions, clang's {}",
+            ours.instructions, theirs.instructions
+        );
         assert!(
             ours.native_bytes > 0 && !ours.time.is_zero(),
             "{name}: {ours:?}"

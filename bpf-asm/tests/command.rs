@@ -363,6 +363,20 @@ fn help_and_version_are_found_anywhere() {
 }
 
 #[test]
+fn btf_prints_the_structs_of_a_kernel_or_names_the_nearest() {
+    let mut kernel = tempfile::NamedTempFile::new().unwrap();
+    kernel
+        .write_all(&crate::lang::kernel::small_kernel())
+        .unwrap();
+    let file = kernel.path().to_str().unwrap();
+    let output = printed(&["btf", "--file", file, "node"], "");
+    assert!(output.contains("pub struct node {\n"), "{output}");
+    let told = refused(&["btf", "--file", file, "nod"], "", 1);
+    assert!(told.contains("the nearest is `node`"), "{told}");
+    assert!(refused(&["btf"], "", 2).contains("name a struct"));
+}
+
+#[test]
 fn no_flag_is_lost() {
     use electrode_testkit::listing;
     let helps = listing::helps(env!("CARGO_BIN_EXE_bpf-asm").as_ref());

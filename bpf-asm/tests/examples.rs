@@ -3,6 +3,6 @@
 
 pub(crate) mod attached;
 pub(crate) mod frames;
-mod harness;
+pub(crate) mod harness;
 mod helpers;
 mod kernel;

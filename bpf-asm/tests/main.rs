@@ -15,6 +15,7 @@ mod features;
 mod fuzz_bounded;
 mod hooks;
 mod interpreter;
+mod lang;
 mod lines;
 mod loader;
 mod lowering;
@@ -52,3 +53,7 @@ mod programs {
     pub(crate) mod tasks;
     pub(crate) mod tcp_lifetime;
 }
+
+/// The examples in ordinary Rust.
+#[path = "../examples/tools/main.rs"]
+mod tools;

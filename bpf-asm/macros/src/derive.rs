@@ -31,6 +31,18 @@ fn fields(item: &ItemStruct) -> (Vec<&Ident>, Vec<String>, Vec<&Type>) {
     (fields, names, item.fields.iter().map(|it| &it.ty).collect())
 }
 
+/// Conflicts with a `Deref`, which rustc would follow where the tree doesn't.
+fn no_deref(name: &Ident) -> TokenStream {
+    quote_spanned! {generated(name.span())=>
+        const _: () = {
+            #[allow(dead_code)]
+            trait ProgramsCannotFollowDeref {}
+            impl<T: ::core::ops::Deref> ProgramsCannotFollowDeref for T {}
+            impl ProgramsCannotFollowDeref for #name {}
+        };
+    }
+}
+
 pub(crate) fn data(item: TokenStream) -> Result<TokenStream> {
     let item = parse(item)?;
     let mut reprs = item.attrs.iter().filter(|it| it.path().is_ident("repr"));
@@ -50,6 +62,7 @@ pub(crate) fn data(item: TokenStream) -> Result<TokenStream> {
     let offsets: Vec<_> = offsets
         .map(|it| quote!(::core::mem::offset_of!(#ident, #it)))
         .collect();
+    let no_deref = no_deref(ident);
     Ok(quote! {
         impl ::bpf_asm::lang::Typed for #ident {
             type Static = Self;
@@ -75,6 +88,8 @@ pub(crate) fn data(item: TokenStream) -> Result<TokenStream> {
                 Self { #(#fields: #data::read_from(&bytes[#offsets..]),)* }
             }
         }
+
+        #no_deref
 
         impl #internal::Stored for #ident {
             const SHAPE: ::bpf_asm::program::Shape = <Self as ::bpf_asm::builder::Shaped>::SHAPE;
@@ -103,6 +118,7 @@ pub(crate) fn kernel(item: TokenStream) -> Result<TokenStream> {
     let item = parse(item)?;
     let (ident, name) = (&item.ident, item.ident.unraw().to_string());
     let (internal, (fields, names, types)) = (internal(Span::call_site()), fields(&item));
+    let no_deref = no_deref(ident);
     Ok(quote! {
         impl ::bpf_asm::lang::Typed for #ident {
             type Static = Self;
@@ -122,6 +138,8 @@ pub(crate) fn kernel(item: TokenStream) -> Result<TokenStream> {
             const SHAPE: ::bpf_asm::program::Shape =
                 ::bpf_asm::program::Shape::Struct { name: #name, bytes: 0, members: &[] };
         }
+
+        #no_deref
 
         impl ::bpf_asm::lang::Kernel for #ident {}
     })

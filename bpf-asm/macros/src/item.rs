@@ -117,7 +117,8 @@ pub(crate) fn program(options: TokenStream, function: TokenStream) -> Result<Tok
     let mut translator = Translator::new(Owner::Program { can_fail });
     let mut inputs = sig.inputs.iter().peekable();
     let context = inputs.next_if(|it| matches!(it, FnArg::Typed(it) if is_context(&it.ty)));
-    let (mut parameter, mut parameters, mut context_type) = (quote!(), Vec::new(), quote!(_));
+    let (mut parameter, mut parameters, mut hook) =
+        (quote!(_: ()), Vec::new(), options.hook.to_token_stream());
     if let Some(FnArg::Typed(context)) = context {
         let (Both { shadow, tree }, ty) = (translator.pattern(&context.pat)?, &context.ty);
         let Type::Reference(reference) = &**ty else {
@@ -127,11 +128,12 @@ pub(crate) fn program(options: TokenStream, function: TokenStream) -> Result<Tok
             );
         };
         (parameter, parameters) = (quote!(#shadow: #ty), vec![tree]);
-        context_type = reference.elem.to_token_stream();
+        let context = &reference.elem;
+        hook = quote_spanned!(generated(ty.span())=> #internal::hook::<#context, _>(#hook));
     }
     let Both { shadow, tree } = translator.on_line(span, |this| this.block(block))?;
     let (slots, written) = translator.finish(&parameters, &tree);
-    let (hook, result, allowed) = (&options.hook, result_type(&function), allowed());
+    let (result, allowed) = (result_type(&function), allowed());
     let name = ident.unraw().to_string();
     let name = options.name.map_or(quote!(#name), |name| quote!(#name));
     let target = options.target.map(ToTokens::into_token_stream);
@@ -142,7 +144,6 @@ pub(crate) fn program(options: TokenStream, function: TokenStream) -> Result<Tok
         None => quote!(::core::option::Option::None),
     };
     let (generics, clause) = (&sig.generics, &sig.generics.where_clause);
-    let check = quote_spanned!(generated(hook.span())=> #internal::hook::<#context_type, _>(#hook));
     Ok(quote_spanned! {at=>
         #(#attrs)*
         #allowed
@@ -151,8 +152,9 @@ pub(crate) fn program(options: TokenStream, function: TokenStream) -> Result<Tok
         #clause {
             #slots
             let written = #written;
-            let _ = |#parameter| -> #result #shadow;
-            #internal::build::<_, #result>(#target, #check, #name, #otherwise, &written)
+            let shadow = |#parameter| -> #result #shadow;
+            #internal::program(shadow);
+            #internal::build::<_, #result>(#target, #hook, #name, #otherwise, &written)
         }
     })
 }
@@ -195,8 +197,8 @@ pub(crate) fn function(options: TokenStream, function: TokenStream) -> Result<To
                 }
                 let ((Both { shadow, tree }, types), ty) =
                     (translator.typed_pattern(&it.pat)?, &it.ty);
-                checks
-                    .extend(quote_spanned!(generated(ty.span())=> #internal::parameter::<#ty>();));
+                translator
+                    .item(quote_spanned!(generated(ty.span())=> #internal::parameter::<#ty>()));
                 checks.extend(types);
                 inputs.push(quote!(#shadow: #ty));
                 parameters.push(tree);

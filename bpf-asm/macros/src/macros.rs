@@ -9,6 +9,16 @@ use syn::{Expr, ExprClosure, LitStr, Macro, Pat, Result, ReturnType, Token, pars
 use crate::expression::both;
 use crate::translator::{Both, Translator, generated, internal, refuse};
 
+/// Skips the message of a panic, which programs can't report.
+fn message(input: ParseStream<'_>) -> Result<()> {
+    input.parse::<Option<LitStr>>()?;
+    input.parse::<Option<Token![,]>>()?;
+    if input.is_empty() {
+        return Ok(());
+    }
+    Err(input.error("programs format no messages: use a plain text, or none"))
+}
+
 impl Translator {
     pub(crate) fn invocation(&mut self, invocation: &Macro) -> Result<Both> {
         let span = invocation.path.span();
@@ -30,11 +40,15 @@ impl Translator {
                 both(quote_spanned!(at=> (#shadow)), tree)
             }
             "panic" | "unreachable" => {
-                invocation.parse_body::<Option<LitStr>>()?;
+                invocation.parse_body_with(message)?;
                 both(quote_spanned!(at=> #internal::panic()), quote!(E::Panic))
             }
             "assert" => {
-                let condition: Expr = invocation.parse_body()?;
+                let condition = invocation.parse_body_with(|input: ParseStream<'_>| {
+                    let condition: Expr = input.parse()?;
+                    input.parse::<Option<Token![,]>>()?;
+                    message(input).map(|()| condition)
+                })?;
                 self.expr(&parse_quote_spanned!(span=> if (#condition) {} else { panic!() }))
             }
             _ => refuse(

@@ -1,6 +1,10 @@
 //! Reads BTF, as far as maps and calls of kernel functions need it. The format is described in `Documentation/bpf/btf.rst` of the
 //! kernel.
 
+mod structs;
+
+pub(crate) use structs::suggestion;
+
 /// The most type references to follow until a type has a size; the kernel has the same limit.
 const MAX_DEPTH: usize = 32;
 

@@ -353,6 +353,12 @@ impl Body {
         self.state.borrow_mut().current.take()
     }
 
+    /// Forgets the bounds checks so far, which may be on other paths.
+    #[cfg(feature = "lang")]
+    pub(super) fn forget_proven(&self) {
+        self.state.borrow_mut().proven.clear();
+    }
+
     /// Goes on with an unfinished block.
     #[cfg(feature = "lang")]
     pub(super) fn resume(&self, block: Option<BlockId>) {

@@ -19,6 +19,9 @@ mod tail_calls;
 #[cfg(test)]
 mod tests;
 
+#[cfg(feature = "lang")]
+pub(super) use records::targets;
+
 use super::body::{Body, Costs};
 use super::error::{BuildError, BuildErrorKind};
 use super::names::is_name;

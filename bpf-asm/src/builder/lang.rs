@@ -15,6 +15,8 @@ mod loops;
 pub(crate) mod maps;
 mod methods;
 mod numbers;
+pub(crate) mod open;
+mod packets;
 mod patterns;
 mod places;
 pub(crate) mod shadow;

@@ -20,9 +20,9 @@ const OFFSETS: u64 = 1 << 16;
 /// The packet's bytes, valid until a helper moves them. Such helpers take this value, and the
 /// program has to ask for the packet again.
 pub struct Packet<'f> {
-    body: &'f Body,
-    data: Reg,
-    end: Reg,
+    pub(super) body: &'f Body,
+    pub(super) data: Reg,
+    pub(super) end: Reg,
 }
 
 /// An `S` in the packet whose bounds are proven.

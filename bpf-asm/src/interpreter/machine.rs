@@ -339,6 +339,12 @@ impl Map {
         self.lookup_on(0, key)
     }
 
+    /// The number of its machine's CPUs.
+    #[cfg(feature = "lang")]
+    pub(crate) fn cpus(&self) -> u32 {
+        self.state.borrow().cpus
+    }
+
     /// The value of a key on a CPU.
     ///
     /// # Errors

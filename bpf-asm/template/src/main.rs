@@ -6,7 +6,6 @@ use std::error::Error;
 use std::time::Duration;
 
 use aya::Ebpf;
-use aya::maps::Array;
 use aya::programs::{ProgramError, Xdp, XdpMode};
 use bpf_asm::object::{Object, link};
 use bpf_asm::verifier;
@@ -28,27 +27,27 @@ fn main() -> Result<(), Box<dyn Error>> {
 
 fn object() -> Result<Vec<u8>, Box<dyn Error>> {
     let object = Object::new("GPL").sources(SOURCES);
-    Ok(object.program(program::program()?).to_elf()?)
+    Ok(object.program(program::count_packets()?).to_elf()?)
 }
 
 fn count(interface: &str) -> Result<(), Box<dyn Error>> {
     let mut ebpf = Ebpf::load(&object()?)?;
-    let loaded = ebpf.program_mut(program::NAME).ok_or("no program")?;
+    let loaded = ebpf.program_mut("count_packets").ok_or("no program")?;
     let loaded: &mut Xdp = loaded.try_into()?;
     match loaded.load() {
         Err(ProgramError::LoadError { verifier_log, .. }) => {
-            let linked = link(&program::program()?)?;
+            let linked = link(&program::count_packets()?)?;
             let told = verifier::explain(&verifier_log.to_string(), &linked, SOURCES);
             return Err(told.to_string().into());
         }
         result => result?,
     }
     loaded.attach(interface, XdpMode::default())?;
-    let packets: Array<_, u64> = ebpf.map("packets").ok_or("no map")?.try_into()?;
+    let packets = program::PACKETS.open(&ebpf)?;
     loop {
         std::thread::sleep(Duration::from_secs(1));
         for (protocol, name) in PROTOCOLS {
-            print!("{name}: {}  ", packets.get(&protocol, 0)?);
+            print!("{name}: {}  ", packets.get(&protocol)?.unwrap_or(0));
         }
         println!();
     }

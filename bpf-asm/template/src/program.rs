@@ -1,49 +1,42 @@
 //! The eBPF program: it counts packets by IP protocol, and passes all of them.
 
-use bpf_asm::builder::{Array, Be, BuildError, XDP_PASS, xdp};
-use bpf_asm::layout;
-use bpf_asm::program::Program;
-use zerocopy::byteorder::big_endian::U16;
+use bpf_asm::lang::*;
 
-layout! {
-    struct Ethernet: 14 bytes {
-        0 => destination: [u8; 6],
-        6 => source: [u8; 6],
-        12 => ethertype: U16,
-    }
-
-    struct Ipv4: 20 bytes {
-        0 => version_length: u8,
-        1 => tos: u8,
-        2 => length: U16,
-        4 => identification: U16,
-        6 => fragment: U16,
-        8 => ttl: u8,
-        9 => protocol: u8,
-        10 => checksum: U16,
-        12 => source: [u8; 4],
-        16 => destination: [u8; 4],
-    }
+#[derive(Clone, Copy, Data)]
+#[repr(C)]
+struct Ethernet {
+    destination: [u8; 6],
+    source: [u8; 6],
+    ethertype: Be16,
 }
 
-/// The name of the program in the object.
-pub const NAME: &str = "count_packets";
-/// The packets by protocol number. User space reads this map by its name.
+#[derive(Clone, Copy, Data)]
+#[repr(C)]
+struct Ipv4 {
+    version_length: u8,
+    tos: u8,
+    length: Be16,
+    identification: Be16,
+    fragment: Be16,
+    ttl: u8,
+    protocol: u8,
+    checksum: Be16,
+    source: Be32,
+    destination: Be32,
+}
+
+/// The packets by protocol number. User space opens this map by the same constant.
 pub const PACKETS: Array<u64> = Array::new("packets", 256);
 
-/// Writes the program.
-pub fn program() -> Result<Program, BuildError> {
-    xdp(NAME, |f| {
-        let pass = || f.ret(XDP_PASS);
-        let packet = f.packet();
-        let ethernet = packet.view::<Ethernet>(0, pass);
-        f.require(ethernet.load(Ethernet::ethertype).eq(Be::new(0x0800)), pass);
-        let ip = packet.view::<Ipv4>(14, pass);
-        PACKETS
-            .lookup(f, ip.load(Ipv4::protocol).widen(), pass)
-            .atomic_add(1);
-        f.ret(XDP_PASS);
-    })
+/// Calling this function builds the program. A failed `?` passes the packet.
+#[program(Xdp, otherwise = XDP_PASS)]
+pub fn count_packets(ctx: &Ctx<Xdp>) -> u32 {
+    let ethernet = ctx.packet::<Ethernet>(0)?;
+    if ethernet.ethertype == 0x0800 {
+        let ip = ctx.packet::<Ipv4>(size_of::<Ethernet>())?;
+        atomic_add(PACKETS.get_mut(ip.protocol.into())?, 1);
+    }
+    XDP_PASS
 }
 
 #[cfg(test)]
@@ -61,15 +54,14 @@ mod tests {
 
     #[test]
     fn packets_are_counted_by_protocol_and_pass() {
-        let harness = Harness::new([program().unwrap()]).unwrap();
+        let harness = Harness::new([count_packets().unwrap()]).unwrap();
         for protocol in [6, 17, 17] {
-            let outcome = harness.xdp(NAME, packet(protocol)).unwrap();
+            let outcome = harness.xdp("count_packets", packet(protocol)).unwrap();
             assert_eq!(outcome.verdict, XDP_PASS);
         }
-        let packets = harness.map("packets").unwrap();
-        for (protocol, count) in [(1u32, 0u64), (6, 1), (17, 2)] {
-            let value = packets.lookup(&protocol.to_ne_bytes()).unwrap();
-            assert_eq!(value, Some(count.to_ne_bytes().to_vec()));
+        let packets = PACKETS.open(&harness).unwrap();
+        for (protocol, count) in [(1, 0), (6, 1), (17, 2)] {
+            assert_eq!(packets.get(&protocol).unwrap(), Some(count));
         }
     }
 }

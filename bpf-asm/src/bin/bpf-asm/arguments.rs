@@ -23,6 +23,7 @@ const WITH_VALUE: &[&str] = &[
     "--interface",
     "--cgroup",
     "--program",
+    "--file",
 ];
 
 /// Commands whose `--hex` is a switch.

@@ -8,6 +8,7 @@
 
 mod arguments;
 mod asm;
+mod btf;
 mod build;
 mod disasm;
 mod explain;
@@ -41,6 +42,7 @@ enum Command {
     Build(build::Build),
     Load(load::Load),
     Explain(explain::Explain),
+    Btf(btf::Btf),
     Asm(asm::Asm),
     Disasm(disasm::Disasm),
     Run(run::Run),
@@ -74,6 +76,7 @@ fn main() -> ExitCode {
         Command::Build(arguments) => ("build", build::run(&arguments)),
         Command::Load(arguments) => ("load", load::run(&arguments)),
         Command::Explain(arguments) => ("explain", explain::run(&arguments)),
+        Command::Btf(arguments) => ("btf", btf::run(&arguments)),
         Command::Asm(arguments) => ("asm", asm::run(&arguments)),
         Command::Disasm(arguments) => ("disasm", disasm::run(&arguments)),
         Command::Run(arguments) => ("run", run::run(&arguments)),

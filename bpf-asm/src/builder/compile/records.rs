@@ -74,7 +74,7 @@ fn through(
     states
 }
 
-pub(super) fn targets(block: &Block) -> impl Iterator<Item = BlockId> + use<> {
+pub(in crate::builder) fn targets(block: &Block) -> impl Iterator<Item = BlockId> + use<> {
     match block.end {
         Some((Terminator::Jump(to), _)) => [Some(to), None],
         Some((

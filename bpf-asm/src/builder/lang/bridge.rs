@@ -126,7 +126,7 @@ impl<'f> Writer<'f> {
         reference: &Value,
         buffer: impl FnOnce(&Self, Ty) -> Memory,
     ) -> Option<Memory> {
-        let place = match self.deref(Place::Fixed(reference.clone()))? {
+        let place = match self.referent(Place::Fixed(reference.clone()))? {
             place @ Place::Memory(Memory {
                 is_input: false, ..
             }) => place,
@@ -145,7 +145,7 @@ impl<'f> Writer<'f> {
 
     /// The target of a mutable reference in memory. A variable in a register gets a copy there.
     fn lend(&mut self, reference: &Value) -> Option<Memory> {
-        match self.deref(Place::Fixed(reference.clone()))? {
+        match self.referent(Place::Fixed(reference.clone()))? {
             Place::Memory(memory) => Some(memory),
             place => {
                 let value = self.read(&place)?;

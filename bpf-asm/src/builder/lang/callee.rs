@@ -5,7 +5,7 @@ use std::marker::PhantomData;
 
 use super::tree::{Expr, Tree};
 use super::value::{Place, Ty, Value};
-use super::writer::{Frame, Ways, Writer};
+use super::writer::{Frame, NESTED, Ways, Writer};
 use crate::builder::ir::At;
 
 /// The result `R` of a function that only programs can call. There the call gives an `R`.
@@ -125,7 +125,17 @@ impl Writer<'_> {
             });
         }
         for argument in arguments {
-            values.push(self.value(frame, argument)?);
+            let Expr::Borrow(is_mutable, inner) = *argument.unplaced() else {
+                values.push(self.value(frame, argument)?);
+                continue;
+            };
+            // No parameter is a `&&T`, so rustc has removed the outer references. `kernel_has` and
+            // `address` mean the pointer itself.
+            let mut place = self.place(frame, inner)?;
+            if !matches!((callee, &place), (Callee::Native(_), Place::Foreign(_))) {
+                place = self.referent(place)?;
+            }
+            values.push(self.borrow(is_mutable, place)?);
         }
         match callee {
             Callee::Written(_, written) => Some(self.inline(written, values)),
@@ -145,6 +155,10 @@ impl Writer<'_> {
 
     /// Writes a function's body here.
     pub(super) fn inline(&mut self, written: &Written<'_>, arguments: Vec<Value>) -> Ways {
+        let is_nested = |item: &Item<'_>| matches!(item, Item::Ty(ty) if ty.has_nested_reference());
+        if written.items.iter().any(is_nested) {
+            return self.fail(NESTED).unwrap_or_default();
+        }
         let mut frame = Frame::new(written);
         let mut ways = self.scoped(|writer| {
             for (pattern, argument) in written.tree.parameters.iter().zip(arguments) {

@@ -4,14 +4,14 @@ use super::callee::Item;
 use super::chunks;
 use super::tree::{Cmp, Expr, Op};
 use super::value::{Int, Memory, Place, Ty, Value};
-use super::writer::{Frame, Jumps, Ways, Writer};
+use super::writer::{Frame, Jumps, NESTED, Ways, Writer};
 use crate::builder::ir::{Base, BlockId};
 
 /// Up to this size, a copy between two places that may overlap reads all before it writes.
 const MOST_BUFFERED_BYTES: usize = 256;
 
 impl Expr {
-    fn unplaced(&self) -> &Expr {
+    pub(super) fn unplaced(&self) -> &Expr {
         match self {
             Expr::Line(_, inner) => inner.unplaced(),
             other => other,
@@ -268,6 +268,9 @@ impl Writer<'_> {
             }
             Expr::Borrow(is_mutable, inner) => {
                 let place = self.place(frame, inner)?;
+                if Self::is_reference(&place) {
+                    return self.fail(NESTED);
+                }
                 self.borrow(is_mutable, place)?
             }
             Expr::Tuple(elements) => Value::Tuple(
@@ -303,7 +306,7 @@ impl Writer<'_> {
             }
             Expr::Index(array, index) => {
                 let array = self.place(frame, array)?;
-                let (array, index) = (self.referent(array)?, self.number(frame, index)?);
+                let (index, array) = (self.number(frame, index)?, self.referent(array)?);
                 self.element(array, index, |writer| {
                     writer.panic::<()>(
                         "this index may be out of range, and the program has no result for that: use `get`, `min` or \

@@ -11,10 +11,9 @@ use crate::builder::ir::{Base, Operand};
 use crate::builder::remote::Access;
 use crate::builder::{
     BuildError, CgroupDevice, CgroupSkb, CgroupSock, CgroupSockAddr, CgroupSockopt, CgroupSysctl,
-    Fentry, Fexit, Function, Iter, Kind, Kprobe, Kretprobe, Kretsyscall, Ksyscall, Lsm, Packets,
-    PerfEvent, RawTracepoint, SkLookup, SkMsg, SkReuseport, SkSkb, SleepableUprobe,
-    SleepableUretprobe, SockOps, SocketFilter, Tc, TpBtf, Tracepoint, Uprobe, Uretprobe, Val, Xdp,
-    program_for,
+    Fentry, Fexit, Function, Iter, Kind, Kprobe, Kretprobe, Kretsyscall, Ksyscall, Lsm, PerfEvent,
+    RawTracepoint, SkLookup, SkMsg, SkReuseport, SkSkb, SleepableUprobe, SleepableUretprobe,
+    SockOps, SocketFilter, Tc, TpBtf, Tracepoint, Uprobe, Uretprobe, Val, Xdp, program_for,
 };
 use crate::program::Program;
 use crate::target::Target;
@@ -75,41 +74,6 @@ pub fn build<K: Kind, R: Verdict<K>>(
             });
         }
     })
-}
-
-impl<K: Packets> Ctx<K> {
-    /// The `T` at an offset of the packet, if the packet is long enough. The reference ends where a
-    /// method with `&mut self` moves the packet.
-    pub fn packet<T: Data>(&self, _offset: usize) -> Bpf<Option<&mut T>, impl Code + use<K, T>> {
-        native!(|writer, _, offset| {
-            let (body, offset) = (writer.body, usize::lower(writer, offset));
-            let (packet, none) = (Function::<K>::of(body).packet(), body.block());
-            let view = match offset.used() {
-                Operand::Const(offset) => packet.view::<T>(offset, || body.jump(none)),
-                Operand::Reg(_) => packet.view_at::<T>(offset, u16::MAX.into(), || body.jump(none)),
-            };
-            let memory = Memory::new(
-                T::TY,
-                view.ptr.base,
-                std::ops::Deref::deref(&view.ptr).offset,
-            );
-            Some(writer.found(
-                Some(Value::reference(Place::Memory(Memory {
-                    is_input: true,
-                    ..memory
-                }))),
-                none,
-            ))
-        })
-    }
-
-    /// The number of bytes that [`Ctx::packet`] can reach.
-    pub fn packet_len(&self) -> Bpf<usize, impl Code + use<K>> {
-        native!(|writer, _| Lift::<usize>::lift(
-            Function::<K>::of(writer.body).packet().length(),
-            writer
-        ))
-    }
 }
 
 impl Ctx<Tracepoint> {

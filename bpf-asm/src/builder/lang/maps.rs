@@ -197,6 +197,16 @@ impl<T: Data> Global<T> {
     }
 }
 
+/// A trie compares the bytes that follow the prefix length, so no padding may be among them.
+pub(super) fn check_address<D>() {
+    const {
+        assert!(
+            size_of::<LpmKey<D>>() == 4 + size_of::<D>(),
+            "a trie's address has a multiple of 4 bytes, and no `u64`: use `Be32` or `[u8; 16]`"
+        )
+    };
+}
+
 fn temporary(value: Value) -> Value {
     Value::reference(Place::Fixed(value))
 }
@@ -255,13 +265,14 @@ impl Writer<'_> {
     }
 
     fn longest_prefix<D>(&mut self, map: &Value, address: &Value, ty: Ty) -> Option<Ways> {
+        check_address::<D>();
         let bits = Operand::Const(8 * size_of::<D>() as u64);
         let mut all = vec![Chunk {
             at: 0,
             bytes: 4,
             operand: bits,
         }];
-        let address = self.deref(Place::Fixed(address.clone()))?;
+        let address = self.referent(Place::Fixed(address.clone()))?;
         let address = self.read(&address)?;
         self.append(&mut all, std::mem::offset_of!(LpmKey<D>, data), address)?;
         let key = Ty::Struct {

@@ -2,7 +2,7 @@
 
 use super::tree::{Arm, Cmp, Expr, Pattern};
 use super::value::{Int, Place, Ty, Value};
-use super::writer::{Frame, Way, Ways, Writer};
+use super::writer::{Frame, NESTED, Way, Ways, Writer};
 use crate::builder::ir::{BlockId, Operand};
 
 /// An immutable struct of more bytes lies on the stack, not in registers. So does every array.
@@ -146,6 +146,9 @@ impl Writer<'_> {
             Pattern::Any | Pattern::Or(_) => {}
             Pattern::Bind(number, _, _, inner) => {
                 let place = subject.place.clone();
+                if subject.is_borrowed && Self::is_reference(&place) {
+                    return self.fail(NESTED);
+                }
                 let value = if subject.is_borrowed {
                     Value::reference(place)
                 } else {

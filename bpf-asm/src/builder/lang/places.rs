@@ -165,7 +165,8 @@ impl Writer<'_> {
             }
             (Place::Fixed(old), value) if *old == value => {}
             _ => {
-                return self.fail("this can't change at run time: bind it by a `let` without `mut`");
+                return self
+                    .fail("this can't change at run time: bind it by a `let` without `mut`");
             }
         }
         Some(())
@@ -274,6 +275,8 @@ impl Writer<'_> {
     pub(super) fn deref(&mut self, place: Place) -> Option<Place> {
         match self.read(&place)? {
             Value::Ref(target) => Some(*target),
+            Value::Unusable => self
+                .fail("a program can't change a value of build time: pass it by value, or by `&`"),
             _ => self
                 .fail("programs can apply `*` to references only: use a field or a `#[function]`"),
         }

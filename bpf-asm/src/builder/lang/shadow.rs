@@ -79,7 +79,12 @@ checks! {
     typed: Typed,
 }
 
-pub fn parameter<T: Typed>() {}
+pub fn parameter<T: Typed>() -> Item<'static> {
+    Item::Ty(T::TY)
+}
+
+/// Takes the shadow of a program. As an `Fn` it can't change the values of build time.
+pub fn program<C, R>(_: impl Fn(C) -> R) {}
 
 /// The hook of a program whose context is a `C`.
 pub fn hook<C: ContextOf<K>, K>(hook: K) -> K {

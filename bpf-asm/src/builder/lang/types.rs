@@ -208,19 +208,24 @@ fn type_of<T: Typed>() -> Ty {
     T::TY
 }
 
-macro_rules! references {
-    ($($type:ty),*) => {$(
-        impl<T: Typed> Typed for $type {
-            type Static = &'static T::Static;
-            const TY: Ty = Ty::Ref(type_of::<T>);
+impl<T: Typed> Typed for &T {
+    type Static = &'static T::Static;
+    const TY: Ty = Ty::Ref(type_of::<T>);
 
-            fn value(&self) -> Value {
-                Value::reference(Place::Fixed(T::value(self)))
-            }
-        }
-    )*};
+    fn value(&self) -> Value {
+        Value::reference(Place::Fixed(T::value(self)))
+    }
 }
-references! { &T, &mut T }
+
+impl<T: Typed> Typed for &mut T {
+    type Static = &'static T::Static;
+    const TY: Ty = Ty::Ref(type_of::<T>);
+
+    /// A program can't change a value of build time.
+    fn value(&self) -> Value {
+        Value::Unusable
+    }
+}
 
 /// A pointer in a kernel struct.
 impl<T: Typed> Stored for &T {

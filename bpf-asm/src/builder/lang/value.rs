@@ -133,6 +133,15 @@ impl Ty {
         }
     }
 
+    pub(super) fn has_nested_reference(self) -> bool {
+        match self {
+            Ty::Ref(target) => matches!(target(), Ty::Ref(_)) || target().has_nested_reference(),
+            Ty::Tuple(parts) => parts.iter().any(|part| part.has_nested_reference()),
+            Ty::Option(content) => content.has_nested_reference(),
+            _ => false,
+        }
+    }
+
     /// The alignment that each value of it has in memory.
     pub(super) fn align(self) -> usize {
         match self {

@@ -81,11 +81,17 @@ pub struct Writer<'f> {
     pub(super) lent: Vec<(Place, Memory)>,
     /// The instructions that the verifier follows more than once, counted for each repetition.
     pub(super) repeated: u64,
+    /// The packet's ends, as they were loaded last.
+    pub(super) packet: Option<super::packets::Ends>,
 }
 
 /// Why a reference can't be kept in a register.
 pub(super) const NO_ADDRESS: &str = "this reference is chosen at run time, and its target has no address: refer to \
     an element of an array or a field of a struct, or use the value itself";
+
+/// rustc turns a `&&T` into a `&T` where it needs one, and the tree doesn't show where.
+pub(super) const NESTED: &str =
+    "programs have no references to references: use the inner one, without `&`";
 
 impl<'f> Writer<'f> {
     pub(super) fn new(
@@ -101,6 +107,7 @@ impl<'f> Writer<'f> {
             free: Vec::new(),
             lent: Vec::new(),
             repeated: 0,
+            packet: None,
         }
     }
 
@@ -286,7 +293,14 @@ impl<'f> Writer<'f> {
                         return None;
                     };
                     let (target, address, memory) = writer.address(place)?;
-                    ty = Some(target);
+                    // rustc has made slices of arrays.
+                    if ty
+                        .replace(target)
+                        .is_some_and(|other: Ty| other.bytes() != target.bytes())
+                    {
+                        return writer
+                            .fail("programs have no slices: refer to arrays of one length");
+                    }
                     is_aligned |= memory.is_some_and(|it| it.align.is_some());
                     is_input |= memory.is_some_and(|it| it.is_input);
                     Some(Value::Int(IntTy::U64.with(address)))

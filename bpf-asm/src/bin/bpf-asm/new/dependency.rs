@@ -76,14 +76,15 @@ impl Dependency {
         };
         let to = project.join(VENDORED);
         copy_library(&source.join("src"), &to.join("src"))?;
+        copy_library(&source.join("macros/src"), &to.join("macros/src"))?;
         for name in ["README.md", "LICENSE-APACHE", "LICENSE-MIT"] {
             fs::write(to.join(name), fs::read(source.join(name))?)?;
         }
-        let manifest = include_str!("../../../../template/vendored.toml.txt");
-        fs::write(
-            to.join("Cargo.toml"),
-            manifest.replace("{{version}}", VERSION),
-        )?;
+        let library = include_str!("../../../../template/vendored.toml.txt");
+        let macros = include_str!("../../../../template/vendored-macros.toml.txt");
+        for (name, manifest) in [("Cargo.toml", library), ("macros/Cargo.toml", macros)] {
+            fs::write(to.join(name), manifest.replace("{{version}}", VERSION))?;
+        }
         Ok(format!(
             "copied the library to {VENDORED}, because its source is local to this machine\n"
         ))

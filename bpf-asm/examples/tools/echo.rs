@@ -1,0 +1,20 @@
+//! An echo server (RFC 862) for UDP. Swapping addresses and ports changes no checksum.
+
+use super::headers::{Ethernet, Ports, UDP, ipv4};
+use bpf_asm::lang::*;
+
+#[program(Xdp, otherwise = XDP_PASS)]
+pub(crate) fn echo(ctx: &Ctx<Xdp>) -> u32 {
+    let ip = ipv4(ctx)?;
+    if ip.version_length != 0x45 || ip.protocol != UDP {
+        return XDP_PASS;
+    }
+    let (udp, link) = (ctx.packet::<Ports>(34)?, ctx.packet::<Ethernet>(0)?);
+    if udp.destination != 7 {
+        return XDP_PASS;
+    }
+    (udp.source, udp.destination) = (Be16::new(7), udp.source);
+    (ip.source, ip.destination) = (ip.destination, ip.source);
+    (link.source, link.destination) = (link.destination, link.source);
+    XDP_TX
+}

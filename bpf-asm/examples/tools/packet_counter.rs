@@ -1,0 +1,25 @@
+//! Counts packets and bytes by IP protocol, per CPU. Packets other than IPv4 count as protocol 0.
+
+use super::headers::{Ethernet, IPV4, Ipv4};
+use bpf_asm::lang::*;
+
+#[derive(Clone, Copy, Data)]
+#[repr(C)]
+pub(crate) struct Count {
+    pub(crate) packets: u64,
+    pub(crate) bytes: u64,
+}
+
+pub(crate) const COUNTS: Array<Count> = Array::per_cpu("counts", 256);
+
+#[program(Xdp, otherwise = XDP_PASS)]
+pub(crate) fn packet_counter(ctx: &Ctx<Xdp>) -> u32 {
+    let protocol = match ctx.packet::<Ethernet>(0)?.ethertype.get() {
+        IPV4 => ctx.packet::<Ipv4>(14)?.protocol,
+        _ => 0,
+    };
+    let count = COUNTS.get_mut(protocol.into())?;
+    count.packets += 1;
+    count.bytes += ctx.packet_len() as u64;
+    XDP_PASS
+}

@@ -1,0 +1,159 @@
+//! Errors that only building can find name the line of the mistake, and so does the verifier.
+
+use bpf_asm::builder::BuildError;
+use bpf_asm::lang::*;
+use bpf_asm::program::Program;
+
+const SOURCE: &str = include_str!("errors.rs");
+
+/// Asserts the text of an error, and that of its line.
+#[track_caller]
+fn refused(result: Result<Program, BuildError>, code: &str, words: &str) {
+    let error = result.unwrap_err();
+    let line = SOURCE.lines().nth(error.line.line as usize - 1).unwrap();
+    assert!(
+        error.line.file.ends_with("lang/errors.rs") && line.contains(code),
+        "{error}: {line}"
+    );
+    assert!(error.to_string().contains(words), "{error}");
+}
+
+#[test]
+fn a_possible_panic_needs_a_result() {
+    #[function]
+    fn pick(index: usize) -> u32 {
+        let table = [1, 2, 3];
+        table[index]
+    }
+    #[program(Xdp)]
+    fn it(mistake: u8) -> u32 {
+        let number = random_u32();
+        match mistake {
+            0 => pick(number as usize),
+            1 => 100 / number,
+            2 => number.checked_sub(1).unwrap(),
+            _ => pick(number as usize % 3) / 2,
+        }
+    }
+    refused(it(0), "table[index]", "may be out of range");
+    refused(it(1), "100 / number", "may be 0");
+    refused(it(2), "unwrap", "may be `None`");
+    it(3).unwrap();
+}
+
+#[test]
+fn a_loop_without_a_visible_bound_is_named() {
+    #[program(Xdp)]
+    fn it(is_bounded: bool) -> u32 {
+        let (mut sum, end) = (0, if is_bounded { cpu().min(9) } else { cpu() });
+        for number in 0..end {
+            sum += number;
+        }
+        sum
+    }
+    refused(it(false), "for number", "needs a bound");
+    it(true).unwrap();
+}
+
+#[test]
+fn a_loop_that_the_verifier_would_give_up_on_is_named() {
+    #[program(Xdp)]
+    fn it(rows: u32) -> u32 {
+        let mut sum = 0;
+        for row in 0..rows {
+            for column in 0..1000 {
+                sum ^= row + column;
+            }
+        }
+        sum
+    }
+    refused(it(1000), "for row", "gives up after a million");
+    it(10).unwrap();
+}
+
+#[test]
+fn the_rules_of_the_builder_name_the_line() {
+    #[program(Xdp)]
+    fn it(is_large: bool) -> u32 {
+        if is_large {
+            let mut large = [0u8; 600];
+            large[1] = 1;
+        }
+        current_task::<task_struct>().pid
+    }
+    #[derive(Kernel)]
+    #[allow(non_camel_case_types)]
+    struct task_struct {
+        pid: u32,
+    }
+    #[program(CgroupSkb::Ingress)]
+    fn answer() -> u32 {
+        if cpu() == 0 {
+            return 77;
+        }
+        1
+    }
+    refused(it(true), "let mut large", "the stack needs");
+    refused(answer(), "return 77", "77");
+}
+
+#[test]
+fn a_reference_to_a_register_cannot_be_chosen_at_run_time() {
+    #[program(Xdp)]
+    fn it() -> u32 {
+        let (mut a, mut b) = (1, 2);
+        *(if cpu() == 0 { &mut a } else { &mut b }) += 1;
+        a + b
+    }
+    refused(it(), "&mut a", "has no address");
+}
+
+#[test]
+fn the_conversions_that_rustc_inserts_are_refused_where_they_would_change_a_result() {
+    #[program(Xdp)]
+    #[allow(clippy::needless_borrow)]
+    fn it(is_nested: bool) -> u32 {
+        if is_nested {
+            let inner = &cpu();
+            let outer: &u32 = &inner;
+            return *outer;
+        }
+        let slice: &[u8] = if cpu() == 0 { &[1, 2] } else { &[3] };
+        slice.len() as u32
+    }
+    refused(it(true), "let outer", "references to references");
+    refused(it(false), "let slice", "no slices");
+}
+
+#[test]
+fn a_refusal_of_the_verifier_quotes_the_line() {
+    #[program(Tracepoint(""))]
+    fn it(ctx: &Ctx<Tracepoint>) -> u32 {
+        let words = ctx.record::<[u32; 4]>();
+        let allowed = words[2];
+        allowed + words[0] // the common fields
+    }
+    let program = it().unwrap();
+    assert!(
+        program
+            .main
+            .lines
+            .iter()
+            .all(|line| line.file.ends_with("lang/errors.rs"))
+    );
+    if !electrode_testkit::require_root() {
+        return;
+    }
+    let kinds = [program.kind];
+    if crate::hooks::load::probed(&kinds, None).has_hook(program.kind) == Some(false) {
+        return electrode_testkit::skip("this kernel takes no `tracepoint`");
+    }
+    let log = crate::hooks::load::load(&program).unwrap_err();
+    let linked = bpf_asm::object::link(&program).unwrap();
+    let told = bpf_asm::verifier::explain(&log, &linked, &[("lang/errors.rs", SOURCE)]);
+    let source = told.steps.last().and_then(|step| step.source.clone());
+    assert!(
+        source.is_some_and(|it| it.ends_with("the common fields")),
+        "{told}"
+    );
+}
