@@ -1,8 +1,8 @@
 //! Programs in ordinary Rust. `testing/bpf-oracle` compares their arithmetic and control flow with
 //! rustc's; these tests cover what has no native counterpart.
 
+mod contexts;
 mod errors;
-mod hooks;
 pub(crate) mod kernel;
 mod maps;
 mod meaning;

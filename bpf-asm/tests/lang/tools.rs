@@ -48,9 +48,13 @@ fn attached(tool: &str) -> Option<Ebpf> {
         let target = program.attach.as_deref().unwrap();
         match ebpf.program_mut(&program.main.name).unwrap() {
             Loaded::BtfTracePoint(it) => {
-                drop((it.load(target, &BTF).unwrap(), it.attach().unwrap()))
+                it.load(target, &BTF).unwrap();
+                it.attach().unwrap();
             }
-            Loaded::FEntry(it) => drop((it.load(target, &BTF).unwrap(), it.attach().unwrap())),
+            Loaded::FEntry(it) => {
+                it.load(target, &BTF).unwrap();
+                it.attach().unwrap();
+            }
             other => panic!("no tool attaches {other:?}"),
         }
     }

@@ -27,7 +27,13 @@ type Case = (
 /// The inputs for each seed.
 const RUNS: u64 = 24;
 
-#[allow(warnings, unconditional_panic, arithmetic_overflow, clippy::all)]
+#[allow(
+    warnings,
+    overflowing_literals,
+    unconditional_panic,
+    arithmetic_overflow,
+    clippy::all
+)]
 mod generated {
     /// What the random functions use, with or without the attribute.
     macro_rules! shared {
