@@ -198,6 +198,7 @@ fn built_in(folder: &Path, target: &Path) -> Vec<u8> {
         std::fs::write(path, text).unwrap();
     };
     copy(&own.join("src"), &workspace.join("bpf-asm/src"));
+    copy(&own.join("macros"), &workspace.join("bpf-asm/macros"));
     let manifest = std::fs::read_to_string(own.join("Cargo.toml")).unwrap();
     write(&workspace.join("bpf-asm/Cargo.toml"), &manifest);
     copy(&root.join("testing/kit"), &workspace.join("testing/kit"));
@@ -221,10 +222,10 @@ fn built_in(folder: &Path, target: &Path) -> Vec<u8> {
             "[package]\nname = \"{name}\"\nversion = \"0.1.0\"\nedition = \"2024\"\n[dependencies]\n{dependencies}"
         )
     };
-    let asm = "bpf-asm = { path = \"../workspace/bpf-asm\" }\n";
+    let asm = "bpf-asm = { path = \"../workspace/bpf-asm\", default-features = false }\n";
     write(&folder.join("library/Cargo.toml"), &package("library", asm));
     write(&folder.join("library/src/lib.rs"), LIBRARY);
-    let both = "bpf-asm = { path = \"../bpf-asm\" }\nlibrary = { path = \"../../library\" }\n";
+    let both = "bpf-asm = { path = \"../bpf-asm\", default-features = false }\nlibrary = { path = \"../../library\" }\n";
     write(
         &workspace.join("program/Cargo.toml"),
         &package("program", both),
