@@ -132,7 +132,7 @@ pub(crate) fn program(options: TokenStream, function: TokenStream) -> Result<Tok
         hook = quote_spanned!(generated(ty.span())=> #internal::hook::<#context, _>(#hook));
     }
     let Both { shadow, tree } = translator.on_line(span, |this| this.block(block))?;
-    let (slots, written) = translator.finish(&parameters, &tree);
+    let (slots, written) = translator.finish(&parameters, &tree, &sig.generics);
     let (result, allowed) = (result_type(&function), allowed());
     let name = ident.unraw().to_string();
     let name = options.name.map_or(quote!(#name), |name| quote!(#name));
@@ -206,7 +206,7 @@ pub(crate) fn function(options: TokenStream, function: TokenStream) -> Result<To
         }
     }
     let Both { shadow, tree } = translator.on_line(span, |this| this.block(block))?;
-    let (slots, written) = translator.finish(&parameters, &tree);
+    let (slots, written) = translator.finish(&parameters, &tree, &sig.generics);
     let (result, allowed) = (result_type(&function), allowed());
     let (generics, clause) = (&sig.generics, &sig.generics.where_clause);
     let captured = generics

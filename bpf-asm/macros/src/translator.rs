@@ -163,9 +163,11 @@ impl Translator {
         &self,
         parameters: &[TokenStream],
         body: &TokenStream,
+        generics: &syn::Generics,
     ) -> (TokenStream, TokenStream) {
         let internal = internal(Span::call_site());
         let (slots, items, variables) = (&self.slots, &self.items, self.variables);
+        let is_generic = generics.type_params().next().is_some();
         let lines = self.lines.iter();
         let lines = lines.map(|line| quote_spanned!(*line=> ::core::panic::Location::caller()));
         let written = quote! {
@@ -176,6 +178,7 @@ impl Translator {
                     const TREE: Tree = Tree {
                         parameters: &[#(#parameters),*],
                         variables: #variables,
+                        is_generic: #is_generic,
                         body: &#body,
                     };
                     TREE

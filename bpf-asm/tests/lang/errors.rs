@@ -126,6 +126,26 @@ fn the_conversions_that_rustc_inserts_are_refused_where_they_would_change_a_resu
 }
 
 #[test]
+fn an_update_whose_order_depends_on_types_is_refused() {
+    #[function]
+    fn next<T: Int>(index: &mut usize, step: T) -> T {
+        *index += 1;
+        step
+    }
+    #[function]
+    fn add<T: Int>(step: T) -> T {
+        let (mut sums, mut index) = ([step; 2], 0);
+        sums[index] += next(&mut index, step);
+        sums[0]
+    }
+    #[program(Xdp, otherwise = 0)]
+    fn it() -> u32 {
+        add(1)
+    }
+    refused(it(), "sums[index] +=", "compute the right one first");
+}
+
+#[test]
 fn a_refusal_of_the_verifier_quotes_the_line() {
     #[program(Tracepoint(""))]
     fn it(ctx: &Ctx<Tracepoint>) -> u32 {

@@ -25,6 +25,25 @@ impl Expr {
         )
     }
 
+    /// Whether it names the same place whenever it is evaluated.
+    fn is_fixed_place(&self) -> bool {
+        match self.unplaced() {
+            Expr::Variable(_) => true,
+            Expr::Deref(inner) | Expr::Field(inner, _) => inner.is_fixed_place(),
+            Expr::Index(inner, index) => inner.is_fixed_place() && index.is_constant(),
+            _ => false,
+        }
+    }
+
+    /// Whether it only reads and computes.
+    fn is_pure(&self) -> bool {
+        match self.unplaced() {
+            Expr::Binary(_, a, b) => a.is_pure() && b.is_pure(),
+            Expr::Cast(inner, _) | Expr::Not(inner) | Expr::Negate(inner) => inner.is_pure(),
+            _ => self.is_constant() || self.is_plain_place(),
+        }
+    }
+
     /// Whether it names a place, and changes nothing on the way there.
     fn is_plain_place(&self) -> bool {
         match self.unplaced() {
@@ -255,7 +274,13 @@ impl Writer<'_> {
                 Value::UNIT
             }
             Expr::Update(op, to, by) => {
-                let (by, to) = (self.number(frame, by)?, self.place(frame, to)?);
+                // Rust evaluates the right side first for two integers, and last for other types.
+                let order_matters = !by.is_pure() && !to.is_fixed_place();
+                let by = self.value(frame, by)?;
+                if order_matters && (frame.written.tree.is_generic || matches!(by, Value::Ref(_))) {
+                    return self.fail("the order of these two sides depends on their types: compute the right one first, by `let`");
+                }
+                let (by, to) = (self.int(by)?, self.place(frame, to)?);
                 let to = self.writable(to)?;
                 let Value::Int(old) = self.read(&to)? else {
                     return self.fail(

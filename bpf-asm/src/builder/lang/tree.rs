@@ -9,6 +9,8 @@ type List = &'static [Expr];
 pub struct Tree {
     pub parameters: &'static [Pattern],
     pub variables: usize,
+    /// Whether it has type parameters.
+    pub is_generic: bool,
     pub body: Inner,
 }
 

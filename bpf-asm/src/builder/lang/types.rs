@@ -72,7 +72,7 @@ pub trait Data: Stored + Typed<Static = Self> + Shaped + Copy {
         (bytes.len() == size_of::<Self>()).then(|| Self::read_from(bytes))
     }
 
-    /// The value whose bytes are all 0. It is also the `Default` of a struct with long arrays.
+    /// The value whose bytes are all 0. In a program, write `build_time!(T::zeroed())`.
     #[must_use]
     fn zeroed() -> Self {
         Self::read_from(&vec![0; size_of::<Self>()])
