@@ -7,7 +7,8 @@ mod statements;
 use std::fmt::Write;
 use std::path::Path;
 
-const SEEDS: &str = "0..32";
+/// Some runs of these end in a panic, which few seeds have.
+const SEEDS: &str = "32..82";
 /// The functions of one seed. Each may call the earlier ones.
 const FUNCTIONS: usize = 3;
 const INTEGERS: [&str; 10] = [
