@@ -114,7 +114,7 @@ let
         "--client-keys"
         "--resp-users"
       ];
-    restart =
+    report =
       map (each: cfg.${each.option}) (builtins.filter (each: each ? needsRestart) credentials)
       ++ givenValues "--resp-sentinel-password-file";
   };
@@ -621,7 +621,7 @@ in
           "+${command.line (files.script ++ [ "refresh" ] ++ map named reloadable)}";
     };
 
-    systemd.services.electrode-files = lib.mkIf (watched.reload ++ watched.restart != [ ]) (
+    systemd.services.electrode-files = lib.mkIf (watched.reload ++ watched.report != [ ]) (
       files.watcher (watched // { unit = "electrode.service"; })
     );
   };

@@ -14,7 +14,8 @@ rec {
     {
       unit,
       reload,
-      restart,
+      restart ? [ ],
+      report ? [ ],
     }:
     {
       description = "Watcher of the files of ${unit}";
@@ -34,6 +35,7 @@ rec {
           ]
           ++ map (file: "reload:${toString file}") reload
           ++ map (file: "restart:${toString file}") restart
+          ++ map (file: "report:${toString file}") report
         );
         Restart = "always";
         RestartSec = 1;

@@ -55,16 +55,17 @@ sums() {
 
 # watch UNIT SECONDS ACTION:FILE...: reads the files, then reloads or restarts the unit in the background whenever
 # one has changed. It compares contents: tools for secrets replace links and rewrite unchanged files.
+# The action `report` only logs: a file changes on all machines at once, and replicas must not restart together.
 watch() {
     unit=$1 seconds=$2
     shift 2
-    reloaded=$(sums reload "$@") restarted=$(sums restart "$@")
-    before= handled="$reloaded $restarted"
+    reloaded=$(sums reload "$@") restarted=$(sums restart "$@") reported=$(sums report "$@")
+    before= handled="$reloaded $restarted $reported"
     while sleep "$seconds"; do
-        reload=$(sums reload "$@") restart=$(sums restart "$@")
+        reload=$(sums reload "$@") restart=$(sums restart "$@") report=$(sums report "$@")
         # A file that differs from the last look may be half written.
-        if [ "$reload $restart" != "$before" ] || [ "$before" = "$handled" ]; then
-            before="$reload $restart"
+        if [ "$reload $restart $report" != "$before" ] || [ "$before" = "$handled" ]; then
+            before="$reload $restart $report"
             continue
         fi
         state=$(systemctl is-active "$unit") || true
@@ -72,6 +73,10 @@ watch() {
         active | activating | failed) ;;
         *) continue ;;
         esac
+        if [ "$state" = active ] && [ "$report" != "$reported" ]; then
+            echo "a file has changed that $unit reads only at its start: restart one machine at a time"
+        fi
+        reported=$report
         # With a wrong key a replica never finishes its start, and takes no reload. Without a file it can't start again.
         if { [ "$state" != active ] || [ "$restart" != "$restarted" ]; } && is_complete "$@"; then
             echo "a file has changed: restarting $unit"

@@ -27,7 +27,7 @@ impl Machine {
         for folder in ["given", "run"] {
             fs::create_dir(machine.path(folder)).unwrap();
         }
-        for name in ["key", "password", "given/group-key", "given/other"] {
+        for name in ["key", "password", "late", "given/group-key", "given/other"] {
             machine.write(name, "old");
         }
         machine.write("state", "active");
@@ -118,13 +118,15 @@ fn a_refresh_changes_the_credentials_of_a_started_command_but_takes_no_empty_fil
 #[test]
 fn the_watcher_acts_once_on_each_changed_content_and_never_starts_a_stopped_unit() {
     let machine = Machine::new();
-    let mut watch = machine.command("watch unit 1 reload:key restart:password");
+    let mut watch = machine.command("watch unit 1 reload:key restart:password report:late");
     let _watcher = Watcher(watch.process_group(0).spawn().unwrap());
     assert_eq!(machine.calls(), "");
     let restart = "--no-block restart unit\n";
     for (file, text, calls) in [
         ("key", "old", ""),
         ("key", "new", "reload unit\n"),
+        ("late", "new", ""),
+        ("late", "\n", ""),
         ("password", "new", restart),
         ("password", "", ""),
         ("key", "second", "reload unit\n"),
@@ -134,6 +136,7 @@ fn the_watcher_acts_once_on_each_changed_content_and_never_starts_a_stopped_unit
         ("state", "activating", restart),
         ("state", "failed", ""),
         ("key", "fourth", restart),
+        ("late", "corrected", restart),
     ] {
         machine.write(file, text);
         assert_eq!(machine.calls(), calls, "{file} {text:?}");
