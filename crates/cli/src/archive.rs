@@ -61,7 +61,7 @@ pub(crate) struct Archive {
     #[argh(option)]
     group_key_file: Option<PathBuf>,
 
-    /// how far back a restore can go, such as 12h or 7days (default: as before, at first 24h)
+    /// how far back a restore can go, such as 12h or 7days (default: the stored setting, or 24h)
     #[argh(option, from_str_fn(retention))]
     retention: Option<Duration>,
 

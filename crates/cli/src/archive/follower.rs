@@ -31,7 +31,7 @@ const DEPOSED_MS: u64 = 1000;
 /// How long replicas may take to reply, or to start a checkpoint. It is also the pause after a checkpoint has failed.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// An archive that stands still is reported after `TIMEOUT`, and then at this interval.
+/// A stalled archive is reported after `TIMEOUT`, and then at this interval.
 const REMINDER: Duration = Duration::from_secs(60);
 
 const REFUSED: &str = "the replicas answer, but don't give their log: they need 0.3.0 or later, and the key of --group-key-file";
@@ -209,7 +209,7 @@ impl Follower {
         Ok(())
     }
 
-    /// Reports an archive that stands still. With a wrong key it fails, since a service manager
+    /// Reports a stalled archive. With a wrong key it fails, since a service manager
     /// passes a new one only at a start.
     fn check_progress(&mut self) -> Result<()> {
         let op = self.writer.end().op;
