@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
-use electrode_lab::{root_or_skip, wait_until};
+use electrode_lab::root_or_skip;
 use nix::fcntl::{FallocateFlags, fallocate};
 
 use super::harness::{Client, Group, Mounted};
@@ -53,10 +53,15 @@ fn what_a_group_has_in_memory_outlives_disks_that_refuse_a_promise_for_a_while()
     let (mut group, _small) = in_memory();
     let mut client = Client::new(&group, 1);
     client.call(b"before");
+    // A replica is normal before its first promise is written, and the op needed only one backup.
+    group.wait_equal(1);
+    group.wait("the first promises", |reports| {
+        reports.len() == 3 && reports.iter().all(|it| it.reason.is_none())
+    });
     // A copy-on-write file system has no room for the promise, either, when it is full. This file
     // system is made to behave like one: the promise's file becomes a hole.
     let mut fillers = Vec::new();
-    for index in 1..3 {
+    for index in 0..3 {
         let file = group.state_dir(index).join("promise");
         let length = fs::metadata(&file).unwrap().len();
         let file = File::options().write(true).open(file).unwrap();
@@ -64,7 +69,10 @@ fn what_a_group_has_in_memory_outlives_disks_that_refuse_a_promise_for_a_while()
         fallocate(&file, hole, 0, length.try_into().unwrap()).unwrap();
         fillers.push(fill(&group.state_dir(index)));
     }
-    group.kill(0);
+    // A busy machine may have caused a view change, so any replica may lead, or none.
+    let primary = (0..3).find(|index| group.status(*index).is_some_and(|it| it.role == "primary"));
+    let primary = primary.unwrap_or(0);
+    group.kill(primary);
     let silent = |index: usize| {
         let report = group.status(index);
         report.is_some_and(|report| {
@@ -72,16 +80,15 @@ fn what_a_group_has_in_memory_outlives_disks_that_refuse_a_promise_for_a_while()
             report.status != "normal" && said.contains("No space left on device")
         })
     };
-    wait_until("some backup says why it is silent", || {
-        silent(1) || silent(2)
-    });
+    let some_is_silent = || (silent((primary + 1) % 3) || silent((primary + 2) % 3)).then_some(());
+    group.poll("some backup says why it is silent", some_is_silent);
     // It answers questions about its status all the while, and takes part in nothing.
     std::thread::sleep(std::time::Duration::from_secs(2));
-    wait_until("it still says so", || silent(1) || silent(2));
+    group.poll("it still says so", some_is_silent);
     for filler in fillers {
         fs::remove_file(filler).unwrap();
     }
     client.call(b"after");
-    group.spawn(0);
+    group.spawn(primary);
     group.wait_equal(2);
 }
