@@ -1,12 +1,13 @@
 //! A connection as the rest of the front sees it: its description, and its mail.
 
-use std::cell::{Cell, RefCell};
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 use std::net::SocketAddr;
+use std::ops::{Index, IndexMut};
 use std::rc::Rc;
 use std::sync::Arc;
 
 use electrode_vr::Time;
+use foldhash::fast::FixedState;
 
 use crate::protocol::encode::Protocol;
 use crate::room::{Lease, Room};
@@ -16,18 +17,19 @@ const MAIL_BYTES: usize = 32 << 20;
 
 const SECOND: u64 = 1_000_000_000;
 
-/// What all clients' mail shares.
+/// All clients of a replica, by their numbers. Indexing panics for a client that has gone.
 #[derive(Debug)]
-pub(crate) struct Post {
+pub(crate) struct Clients {
+    all: HashMap<u64, Box<Client>, FixedState>,
     /// For messages, and for the names that clients listen to.
     pub(crate) room: Arc<Room>,
-    /// The clients that have something to do.
-    pub(crate) rung: RefCell<Vec<u64>>,
+    /// The clients that have got an order or a first message since this was last taken.
+    pub(crate) woken: Vec<u64>,
 }
 
-/// A connection as others see it.
-#[derive(Debug)]
-pub(crate) struct Client {
+/// The ends of a connection.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Identity {
     /// Its number, from 1.
     pub(crate) id: u64,
     /// The client's address.
@@ -36,14 +38,19 @@ pub(crate) struct Client {
     pub(crate) local: SocketAddr,
     /// Whether that is the Sentinel port.
     pub(crate) is_sentinel: bool,
+}
+
+/// A connection as others see it.
+#[derive(Debug)]
+pub(crate) struct Client {
+    pub(crate) identity: Identity,
     since: Time,
-    pub(crate) details: RefCell<Details>,
+    pub(crate) details: Details,
     /// What it has been told to do.
-    pub(crate) order: Cell<Option<Order>>,
+    pub(crate) order: Option<Order>,
     /// Whether it has a blocking command that hasn't ended.
-    pub(crate) wants_element: Cell<bool>,
-    post: Rc<Post>,
-    mail: RefCell<Mail>,
+    pub(crate) wants_element: bool,
+    mail: Mail,
 }
 
 /// What changes in a connection's life.
@@ -123,67 +130,109 @@ impl Message {
     }
 }
 
-impl Client {
-    pub(crate) fn new(
-        id: u64,
-        [peer, local]: [SocketAddr; 2],
-        is_sentinel: bool,
-        now: Time,
-        post: &Rc<Post>,
-    ) -> Client {
-        Client {
-            id,
-            peer,
-            local,
-            is_sentinel,
+impl Clients {
+    pub(crate) fn new(room: Arc<Room>) -> Clients {
+        Clients {
+            all: HashMap::default(),
+            room,
+            woken: Vec::new(),
+        }
+    }
+
+    pub(crate) fn insert(&mut self, identity: Identity, now: Time) {
+        let client = Client {
+            identity,
             since: now,
-            details: RefCell::new(Details {
+            details: Details {
                 active: now,
                 ..Details::default()
-            }),
-            order: Cell::new(None),
-            wants_element: Cell::default(),
-            post: Rc::clone(post),
-            mail: RefCell::default(),
-        }
+            },
+            order: None,
+            wants_element: false,
+            mail: Mail::default(),
+        };
+        self.all.insert(identity.id, Box::new(client));
     }
 
-    /// Gives it an order.
-    pub(crate) fn tell(&self, order: Order) {
-        self.order.set(self.order.get().max(Some(order)));
+    pub(crate) fn remove(&mut self, id: u64) {
+        self.all.remove(&id);
+    }
+
+    pub(crate) fn get(&self, id: u64) -> Option<&Client> {
+        self.all.get(&id).map(Box::as_ref)
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.all.len()
+    }
+
+    /// In any order.
+    pub(crate) fn values(&self) -> impl Iterator<Item = &Client> {
+        self.all.values().map(Box::as_ref)
+    }
+
+    /// The oldest first.
+    pub(crate) fn ids(&self) -> Vec<u64> {
+        let mut ids: Vec<u64> = self.all.keys().copied().collect();
+        ids.sort_unstable();
+        ids
+    }
+
+    /// Gives a client an order, unless it has gone.
+    pub(crate) fn order(&mut self, id: u64, order: Order) {
+        let Some(client) = self.all.get_mut(&id) else {
+            return;
+        };
+        client.order = client.order.max(Some(order));
         if order == Order::Close {
             // What waits is given up, for the others.
-            self.mail.take();
+            client.mail = Mail::default();
         }
-        self.post.rung.borrow_mut().push(self.id);
+        self.woken.push(id);
     }
 
-    /// Gives it a message. Without room for that it is closed: a subscriber that went on would take
+    /// Gives a client a message. Without room for that it is closed: a subscriber that went on would take
     /// what it hears for everything.
-    pub(crate) fn send(&self, message: Message) {
-        if self.order.get() == Some(Order::Close) {
+    pub(crate) fn send(&mut self, id: u64, message: Message) {
+        let client = self.all.get_mut(&id);
+        let Some(client) = client.filter(|client| client.order != Some(Order::Close)) else {
             return;
-        }
-        let (size, waiting) = (message.size(), self.mail.borrow().bytes);
-        let fits = waiting == 0 || waiting + size <= MAIL_BYTES;
-        let Some(lease) = self.post.room.take(size).filter(|_| fits) else {
-            return self.tell(Order::Close);
         };
-        if waiting == 0 {
-            self.post.rung.borrow_mut().push(self.id);
+        let (size, mail) = (message.size(), &mut client.mail);
+        let fits = mail.bytes == 0 || mail.bytes + size <= MAIL_BYTES;
+        let Some(lease) = self.room.take(size).filter(|_| fits) else {
+            return self.order(id, Order::Close);
+        };
+        if mail.bytes == 0 {
+            self.woken.push(id);
         }
-        let mut mail = self.mail.borrow_mut();
         mail.bytes += size;
         mail.messages.push_back((message, lease));
     }
+}
 
+impl Index<u64> for Clients {
+    type Output = Client;
+
+    fn index(&self, id: u64) -> &Client {
+        &self.all[&id]
+    }
+}
+
+impl IndexMut<u64> for Clients {
+    fn index_mut(&mut self, id: u64) -> &mut Client {
+        self.all.get_mut(&id).expect("a connection has its client")
+    }
+}
+
+impl Client {
     pub(crate) fn has_messages(&self) -> bool {
-        !self.mail.borrow().messages.is_empty()
+        !self.mail.messages.is_empty()
     }
 
     /// The next message.
-    pub(crate) fn next_message(&self) -> Option<Message> {
-        let mut mail = self.mail.borrow_mut();
+    pub(crate) fn next_message(&mut self) -> Option<Message> {
+        let mail = &mut self.mail;
         let (message, _) = mail.messages.pop_front()?;
         mail.bytes -= message.size();
         if mail.bytes == 0 {
@@ -194,7 +243,7 @@ impl Client {
 
     /// Whether it has subscriptions.
     pub(crate) fn listens(&self) -> bool {
-        self.details.borrow().subscriptions != [0; 3]
+        self.details.subscriptions != [0; 3]
     }
 
     /// In seconds.
@@ -204,7 +253,7 @@ impl Client {
 
     /// The connection in the words of CLIENT LIST: those fields that mean something here.
     pub(crate) fn line(&self, now: Time) -> String {
-        let details = self.details.borrow();
+        let details = &self.details;
         let flags = [
             (self.listens(), 'P'),
             (details.queued.is_some(), 'x'),
@@ -216,9 +265,9 @@ impl Client {
         format!(
             "id={} addr={} laddr={} name={} age={} idle={} flags={} db={} sub={} psub={} ssub={} multi={} watch={} omem={} cmd={} user={} \
              lib-name={} lib-ver={} resp={}\n",
-            self.id,
-            self.peer,
-            self.local,
+            self.identity.id,
+            self.identity.peer,
+            self.identity.local,
             details.name,
             self.age(now),
             now.0.saturating_sub(details.active.0) / SECOND,
@@ -231,7 +280,7 @@ impl Client {
                 .queued
                 .map_or("-1".into(), |count| count.to_string()),
             details.watched,
-            self.mail.borrow().bytes,
+            self.mail.bytes,
             details.command.unwrap_or("NULL"),
             details.user,
             details.library,

@@ -26,7 +26,6 @@ mod sync;
 mod tracking;
 mod transaction;
 
-use std::rc::Rc;
 use std::sync::Arc;
 
 use electrode_redis_machine::MAX_COMMAND_BYTES as MAX_BYTES;
@@ -37,7 +36,7 @@ use electrode_store::level;
 use electrode_store::pipeline::MAX_COMMANDS;
 use electrode_vr::Time;
 
-use crate::clients::{Client, Order};
+use crate::clients::{Identity, Order};
 use crate::protocol::encode::Protocol;
 use crate::protocol::parser::{Found, Limits, Parser, ProtocolError};
 use crate::request::{Call, Outcome, Recency, Request};
@@ -88,8 +87,7 @@ pub(crate) enum Step {
 /// A client's connection.
 #[derive(Debug)]
 pub(crate) struct Connection {
-    service: Rc<Service>,
-    client: Rc<Client>,
+    client: Identity,
     parser: Parser,
     /// What the parser has found, if it waits until the commands before it are answered.
     held: Option<Result<Found, ProtocolError>>,
@@ -128,6 +126,9 @@ pub(crate) struct Connection {
     transfer: Option<Box<Transfer>>,
     /// The bytes for the client. The caller takes them out.
     pub(crate) output: Vec<u8>,
+    /// The error replies that the statistics lack, and the number of all so far.
+    uncounted_errors: Vec<String>,
+    errors: u64,
     closes: bool,
 }
 
@@ -164,15 +165,14 @@ enum Route {
     Block,
     /// The connection executes it.
     Here,
-    /// It waits for EXEC.
-    Queue,
+    /// It waits for EXEC. In a cluster its keys have this slot.
+    Queue(Option<u16>),
 }
 
 impl Connection {
     /// A connection that begins.
-    pub(crate) fn new(service: Rc<Service>, client: Rc<Client>) -> Connection {
+    pub(crate) fn new(service: &mut Service, client: Identity) -> Connection {
         let mut connection = Connection {
-            service,
             client,
             parser: Parser::new(LIMITS),
             held: None,
@@ -197,16 +197,18 @@ impl Connection {
             is_replica: false,
             transfer: None,
             output: Vec::new(),
+            uncounted_errors: Vec::new(),
+            errors: 0,
             closes: false,
         };
-        connection.become_initial_user();
+        connection.become_initial_user(service);
         connection
     }
 
     /// Takes bytes from the client.
-    pub(crate) fn receive(&mut self, bytes: &[u8]) {
+    pub(crate) fn receive(&mut self, service: &mut Service, bytes: &[u8]) {
         self.parser.receive(bytes);
-        self.client.details.borrow_mut().active = self.service.now.get();
+        service.hub.clients[self.client.id].details.active = service.now;
     }
 
     /// Whether a long command is on its way, and keeps room from others.
@@ -225,41 +227,41 @@ impl Connection {
     }
 
     /// Whether it was told to close, whatever it still has to send.
-    pub(crate) fn is_killed(&self) -> bool {
-        self.client.order.get() == Some(Order::Close)
+    pub(crate) fn is_killed(&self, service: &Service) -> bool {
+        service.hub.clients[self.client.id].order == Some(Order::Close)
     }
 
     /// Goes on as far as possible. If there is `more_input`, it may ask for that although it has commands.
     /// The caller then has to call again at once.
-    pub(crate) fn advance(&mut self, more_input: bool) -> Step {
-        if self.is_killed() {
+    pub(crate) fn advance(&mut self, service: &mut Service, more_input: bool) -> Step {
+        if self.is_killed(service) {
             return Step::Close;
         }
         self.chain.wants_input = false;
         self.encode_rest();
-        self.take_followers();
+        self.take_followers(service);
         if self.rest.is_some() {
             return Step::Flush;
         }
         if self.purpose.is_some() || !self.chain.is_empty() {
-            self.read_ahead();
+            self.read_ahead(service);
             return if self.purpose.is_some() {
                 Step::Ask
             } else {
                 Step::Follow
             };
         }
-        if let Some(step) = self.go_on_transferring() {
+        if let Some(step) = self.go_on_transferring(service) {
             return step;
         }
-        self.deliver(FULL);
+        self.deliver(service, FULL);
         if self.output.len() >= FULL {
             return Step::Flush;
         }
         if std::mem::take(&mut self.checks_channels) {
-            self.leave_moved_channels();
+            self.leave_moved_channels(service);
         }
-        if let Some(step) = self.go_on_waiting() {
+        if let Some(step) = self.go_on_waiting(service) {
             return step;
         }
         for _ in 0..MAX_COMMANDS {
@@ -268,19 +270,19 @@ impl Connection {
             }
             let found = self.held.take().unwrap_or_else(|| self.parser.advance());
             if found == Ok(Found::Nothing)
-                && (!self.is_gathering() || (more_input && self.gathers_long_values()))
+                && (!self.is_gathering() || (more_input && self.gathers_long_values(service)))
             {
                 return Step::Receive;
             }
-            if found == Ok(Found::Nothing) || !self.take_input(found, false) {
+            if found == Ok(Found::Nothing) || !self.take_input(service, found, false) {
                 break;
             }
         }
         if self.purpose.is_none() && self.is_gathering() {
-            self.ask(Purpose::Answers);
+            self.ask(service, Purpose::Answers);
         }
         if self.purpose.is_some() {
-            self.read_ahead();
+            self.read_ahead(service);
             return Step::Ask;
         }
         if self.closes {
@@ -301,7 +303,12 @@ impl Connection {
 
     /// Takes what the parser has found. False: the request has to be answered before anything else.
     /// `is_ahead`: an earlier request has no outcome yet.
-    fn take_input(&mut self, found: Result<Found, ProtocolError>, is_ahead: bool) -> bool {
+    fn take_input(
+        &mut self,
+        service: &mut Service,
+        found: Result<Found, ProtocolError>,
+        is_ahead: bool,
+    ) -> bool {
         let mut few = [&[][..]; 8];
         let many: Vec<&[u8]>;
         let words: &[&[u8]] = match self.parser.arguments() {
@@ -318,7 +325,7 @@ impl Connection {
             }
         };
         let route = match &found {
-            Ok(Found::Command) => self.route(words),
+            Ok(Found::Command) => self.route(service, words),
             Ok(_) => Err(self.too_long()),
             Err(error) => Err(format!("ERR {error}")),
         };
@@ -328,7 +335,7 @@ impl Connection {
         }
         let joins = matches!(route, Ok((_, _, Route::Batch)));
         if self.is_gathering() && !(joins && self.is_request_short()) {
-            let Some(lease) = joins.then(|| self.room_for(words)).flatten() else {
+            let Some(lease) = joins.then(|| self.room_for(service, words)).flatten() else {
                 // Answers keep the order of the commands.
                 self.held = Some(found);
                 return false;
@@ -343,24 +350,20 @@ impl Connection {
                 if let (Ok(Found::Command), Some(command)) =
                     (found, words.first().and_then(|name| table::find(name)))
                 {
-                    self.service
-                        .statistics
-                        .borrow_mut()
-                        .of(command.name)
-                        .rejected += 1;
+                    service.statistics.of(command.name).rejected += 1;
                 }
                 self.refuse(&error);
                 return true;
             }
         };
-        self.note(command);
-        if !self.service.monitors.borrow().is_empty() && !self.client.is_sentinel {
-            self.show(command, words);
+        self.note(service, command);
+        if !service.monitors.is_empty() && !self.client.is_sentinel {
+            self.show(service, command, words);
         }
         let cached = self.cached_by(command, words);
         let is_client = place == Place::Here(Here::Client);
         match route {
-            Route::Queue => self.caching.is_unsure |= is_client,
+            Route::Queue(_) => self.caching.is_unsure |= is_client,
             // As in Redis, CLIENT CACHING counts for the next command or transaction.
             _ if is_client || self.transaction.is_some() || place == Place::Here(Here::Multi) => {}
             _ => self.caching.end_command(),
@@ -377,85 +380,85 @@ impl Connection {
                 self.request.cached.extend(cached);
                 if let Some(lease) = self.parser.take_lease() {
                     lease.join(&mut self.request.lease);
-                    return self.replies != Replies::NotThis && self.gathers_long_values();
+                    return self.replies != Replies::NotThis && self.gathers_long_values(service);
                 }
                 return self.replies != Replies::NotThis;
             }
-            Route::Queue => {
-                let change = self.change_for(command, words);
+            Route::Queue(slot) => {
+                let change = self.change_for(service, command, words);
                 let transaction = self.transaction.as_mut().expect("it is open");
-                let queued = transaction.queue((command, place), words, change, &self.service.room);
+                let queued = transaction.queue((command, place), words, change, &service.room);
+                transaction.note_slot(slot);
                 transaction.cache(cached);
-                self.on_queued(queued);
+                self.on_queued(service, queued);
             }
             Route::Block => {
                 let call = Call::new(words);
-                self.block(command, call, cached);
+                self.block(service, command, call, cached);
             }
             // These are frequent, and need neither their words nor the group's settings.
             Route::Here if place == Place::Here(Here::Multi) => {
-                self.run_as(command, Connection::multi)
+                self.run_as(service, command, Connection::multi)
             }
             Route::Here if place == Place::Here(Here::Exec) => {
-                self.run_as(command, Connection::exec)
+                self.run_as(service, command, Connection::exec)
             }
             Route::Here => {
                 let call = Call::new(words);
-                self.begin_here(command, call);
+                self.begin_here(service, command, call);
             }
         }
         self.purpose.is_none()
     }
 
     /// Replies to the request, or to its first commands.
-    fn end_request(&mut self, outcome: Outcome<'_>) {
+    fn end_request(&mut self, service: &mut Service, outcome: Outcome<'_>) {
         let Some(purpose) = self.purpose.take() else {
             return;
         };
         // The client gets the error, and then looks for another replica.
-        self.closes |=
-            matches!(outcome, Outcome::Failed { .. }) && self.service.is_out_of_service();
+        self.closes |= matches!(outcome, Outcome::Failed { .. }) && service.is_out_of_service();
         if matches!(purpose, Purpose::Answers | Purpose::Transaction(_)) {
-            self.note_time();
-            self.count_lookups(outcome);
+            self.note_time(service);
+            self.count_lookups(service, outcome);
         }
-        let errors = self.service.statistics.borrow().errors;
+        let errors = self.errors;
         let cached = match purpose {
             // More of its commands may follow.
             Purpose::Answers => Vec::new(),
             _ => std::mem::take(&mut self.request.cached),
         };
         match purpose {
-            Purpose::Answers => return self.on_answers(outcome, errors),
-            Purpose::Element => self.on_element(outcome),
-            Purpose::Versions => self.on_versions(outcome),
-            Purpose::Transaction(queued) => self.on_transaction(&queued, outcome),
-            Purpose::Change(change) => return self.on_change(&change, outcome),
-            Purpose::Current(command, call) => self.run(command, &call.words()),
-            Purpose::Changed(answers) => self.say_answers(&answers),
-            Purpose::Snapshot => self.begin_transfer(outcome),
+            Purpose::Answers => return self.on_answers(service, outcome, errors),
+            Purpose::Element => self.on_element(service, outcome),
+            Purpose::Versions => self.on_versions(service, outcome),
+            Purpose::Transaction(queued) => self.on_transaction(service, &queued, outcome),
+            Purpose::Change(change) => return self.on_change(service, &change, outcome),
+            Purpose::Current(command, call) => self.run(service, command, &call.words()),
+            Purpose::Changed(answers) => self.say_answers(service, &answers),
+            Purpose::Snapshot => self.begin_transfer(service, outcome),
             Purpose::Cluster => self.say_done(
                 (outcome == Outcome::DONE)
                     .then_some(())
                     .ok_or(outcome.error(true)),
             ),
-            Purpose::Barrier(command, call) => self.on_barrier(command, &call, outcome),
+            Purpose::Barrier(command, call) => self.on_barrier(service, command, &call, outcome),
         }
         if let Outcome::Executed { answers, .. } = outcome {
-            self.note_failures(errors, answers);
+            self.note_failures(service, errors, answers);
         }
         if !cached.is_empty() {
-            self.track_after(&cached);
+            self.track_after(service, &cached);
         }
         self.request.clear();
     }
 
-    fn ask(&mut self, purpose: Purpose) {
+    fn ask(&mut self, service: &mut Service, purpose: Purpose) {
         if !self.request.cached.is_empty() {
-            self.track_before();
+            self.track_before(service);
         }
         let request = &mut self.request;
-        (request.db, request.since) = (self.db, self.service.now.get());
+        (request.db, request.since) = (self.db, service.now);
         if self.db != 0 {
             request.need_level(level::BATCHES);
         }
@@ -481,11 +484,15 @@ impl Connection {
     }
 
     /// Decides what happens with a command, or why it isn't executed.
-    fn route(&self, words: &[&[u8]]) -> Result<(&'static Command, Place, Route), String> {
+    fn route(
+        &self,
+        service: &Service,
+        words: &[&[u8]],
+    ) -> Result<(&'static Command, Place, Route), String> {
         let Some((command, place)) = table::locate(words[0]) else {
             return Err(unknown(words));
         };
-        let in_cluster = self.service.is_in_cluster.get();
+        let in_cluster = service.is_in_cluster;
         if self.client.is_sentinel && !sentinel::is_offered(command, place, words)
             || !in_cluster && matches!(place, Place::Here(Here::Asking | Here::Cluster))
         {
@@ -502,15 +509,13 @@ impl Connection {
             return Err("ERR Command not allowed inside a transaction".to_owned());
         }
         self.permit_listening(command)?;
-        if in_cluster
-            && let (Some(slot), Some(transaction)) =
-                (self.slot_for((command, place), words)?, &self.transaction)
-        {
-            transaction.note_slot(slot);
-        }
+        let slot = match in_cluster {
+            true => self.slot_for(service, (command, place), words)?,
+            false => None,
+        };
         let route = match place {
             _ if self.transaction.is_some() && !command.flags.contains(Flags::UNQUEUED) => {
-                Route::Queue
+                Route::Queue(slot)
             }
             Place::Here(_) => Route::Here,
             _ if blocking::may_wait(command, words) => Route::Block,
@@ -529,20 +534,17 @@ impl Connection {
         self.say(&Answer::Error(error));
     }
 
-    fn note(&self, command: &'static Command) {
-        self.service
-            .statistics
-            .borrow_mut()
-            .count(command, self.service.now.get());
-        self.client.details.borrow_mut().command = Some(command.name);
+    fn note(&self, service: &mut Service, command: &'static Command) {
+        service.statistics.count(command, service.now);
+        service.hub.clients[self.client.id].details.command = Some(command.name);
     }
 
     /// Counts the failed calls among the request's commands, if there were errors after so many.
-    fn note_failures(&self, errors: u64, answers: &[u8]) {
-        let mut statistics = self.service.statistics.borrow_mut();
-        if statistics.errors == errors {
+    fn note_failures(&self, service: &mut Service, errors: u64, answers: &[u8]) {
+        if self.errors == errors {
             return;
         }
+        let statistics = &mut service.statistics;
         let (mut list, mut words) = (self.request.commands.list(), Vec::new());
         let mut answers = Answers::new(answers);
         while let Some(mut answer) = answers.next_command()
@@ -556,30 +558,49 @@ impl Connection {
     }
 
     /// Counts the time of the request, and logs its first command if it was slow.
-    fn note_time(&self) {
-        let time = self
-            .service
-            .now
-            .get()
-            .0
-            .saturating_sub(self.request.since.0);
-        let last = self.client.details.borrow().command.unwrap_or_default();
-        let mut statistics = self.service.statistics.borrow_mut();
+    fn note_time(&self, service: &mut Service) {
+        let time = service.now.0.saturating_sub(self.request.since.0);
+        let last = service.hub.clients[self.client.id]
+            .details
+            .command
+            .unwrap_or_default();
+        let statistics = &mut service.statistics;
         let mut words = Vec::new();
         if statistics.time(last, time) && self.request.commands.list().next_into(&mut words) {
-            statistics.log_slow(&self.client, &words, time);
+            statistics.log_slow(&service.hub.clients[self.client.id], &words, time);
         }
     }
-}
 
-impl Drop for Connection {
-    fn drop(&mut self) {
-        self.leave_all();
-        self.stop_tracking();
-        self.stop_monitoring();
-        self.stop_waiting(true);
-        let mut hub = self.service.hub.borrow_mut();
-        hub.clients.remove(&self.client.id);
+    /// Checks what holds between steps, and that the replica's record of the client agrees.
+    pub(crate) fn assert_invariants(&self, service: &Service) {
+        self.request.assert_invariants();
+        self.chain.assert_invariants();
+        let client = &service.hub.clients[self.client.id];
+        assert_eq!(client.wants_element, self.blocked.is_some());
+        assert_eq!(client.details.queued.is_some(), self.transaction.is_some());
+        assert_eq!(
+            client.details.subscriptions.iter().sum::<usize>(),
+            self.subscriptions.len()
+        );
+        assert!(self.purpose.is_some() || self.request.index.is_none());
+    }
+
+    /// Passes the error replies on to the statistics.
+    pub(crate) fn count_errors(&mut self, service: &mut Service) {
+        for code in self.uncounted_errors.drain(..) {
+            service.statistics.count_error(code);
+        }
+    }
+
+    /// Removes all that the replica knows of the connection.
+    pub(crate) fn close(mut self, service: &mut Service) {
+        self.count_errors(service);
+        self.leave_all(service);
+        self.stop_tracking(service);
+        self.stop_monitoring(service);
+        self.stop_waiting(service, true);
+        let hub = &mut service.hub;
+        hub.clients.remove(self.client.id);
         if hub.pending.remove(&self.client.id).is_some() {
             // The other fronts may count a subscription that never began.
             hub.announce_all();

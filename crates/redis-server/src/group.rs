@@ -5,18 +5,31 @@
 //! budget, and makes ops of their requests. A request that finds nothing under way is sent at once.
 //! Otherwise requests gather and share an op, so many connections cost the group little more than one.
 
+/// The [`ops::Context`] of a front. It is a macro, so that a part of the front can be borrowed beside it.
+macro_rules! context {
+    ($front:ident) => {
+        $crate::group::ops::Context {
+            service: &mut $front.service,
+            ops: &mut $front.ops,
+            standing: $front.standing,
+        }
+    };
+}
+
 mod chains;
 mod disks;
 mod eviction;
 mod freshness;
 mod lagging;
 mod link;
+mod ops;
 mod outcomes;
 mod presence;
 mod reads;
 mod settings;
 mod sharding;
 mod slot;
+mod sweeps;
 #[cfg(test)]
 mod tests;
 mod writes;
@@ -24,7 +37,6 @@ mod writes;
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::io;
 use std::net::SocketAddr;
-use std::rc::Rc;
 
 use electrode_driver::Local;
 use electrode_store::level;
@@ -42,12 +54,14 @@ use eviction::Evictor;
 use freshness::Freshness;
 use lagging::GroupClock;
 use link::Link;
+use ops::Ops;
 use presence::Presence;
 use reads::Reads;
 use settings::Own;
 use sharding::Sharding;
 use slot::Slot;
-use writes::{Flight, Lane};
+use sweeps::Sweeps;
+use writes::Lane;
 
 pub(crate) use writes::GATHERED_BYTES;
 
@@ -119,17 +133,15 @@ pub enum Readiness {
 /// The Redis port of a replica.
 #[derive(Debug)]
 pub struct Front {
-    service: Rc<Service>,
+    service: Service,
     slots: HashMap<u64, Box<Slot>, FixedState>,
     /// The connections that have something to do.
     ready: VecDeque<u64>,
     timers: BTreeSet<(Time, u64)>,
-    link: Link,
+    ops: Ops,
     /// Requests for the log, by [`Lane`].
     lanes: [VecDeque<u64>; Lane::COUNT],
     chains: Chains,
-    /// The ops under way, by their seeds.
-    flights: Vec<(u64, Flight)>,
     /// Requests that wait for this replica to be normal, for the group's level or users, or for eviction.
     held: Vec<u64>,
     reads: Reads,
@@ -144,13 +156,9 @@ pub struct Front {
     /// The store's events that the clients haven't been told yet.
     events: VecDeque<Event>,
     standing: Standing,
-    /// When the primary looks for expired keys next, and the store's changes when it last did.
-    sweep: (Option<Time>, u64),
-    /// The seed of the last op that only removes expired keys.
-    swept: u64,
+    sweeps: Sweeps,
     /// `None`: the store evicts nothing.
     evictor: Option<Box<Evictor>>,
-    random: SplitMix64,
     buffer: Vec<u8>,
 }
 
@@ -191,19 +199,16 @@ impl Front {
             slots: HashMap::default(),
             ready: VecDeque::new(),
             timers: BTreeSet::new(),
-            link: Link::new(entropy[1], entropy[2]),
+            ops: Ops::new(Link::new(entropy[1], entropy[2]), random),
             lanes: Default::default(),
             chains: Chains::default(),
-            flights: Vec::new(),
             held: Vec::new(),
             reads: Reads::default(),
             clock: GroupClock::default(),
             events: VecDeque::new(),
             standing: Standing::default(),
-            sweep: (None, 0),
-            swept: 0,
+            sweeps: Sweeps::default(),
             evictor: None,
-            random,
             buffer: vec![0; READ_BYTES],
         };
         front.follow_policy();
@@ -220,45 +225,31 @@ impl Front {
         self.serve_scripts();
         if self.is_idle
             && self.own.is_unchanged(&self.service, replica)
-            && self.is_disk_reported(replica)
+            && self.disks.is_reported(&self.service, replica)
             && self.standing.view == replica.view
             && self.standing.leads == replica.leads
         {
             return replica.replies.clear();
         }
         let start = (replica.clock)();
-        self.service.now.set(start);
+        self.service.now = start;
         self.follow(replica, sockets);
-        self.follow_settings();
-        self.follow_cluster(sockets);
-        self.release_held();
-        self.take_readiness(sockets);
-        self.take_events(replica, start.plus(BUDGET));
-        self.publish_lost_peer();
-        self.take_replies(replica, sockets);
-        self.poll_reads();
-        self.poll_freshness();
-        self.take_timers();
+        self.take_input(replica, sockets, start.plus(BUDGET));
         self.work(replica, sockets, start.plus(2 * BUDGET));
         if self.index_by_lease(replica) {
             self.work(replica, sockets, start.plus(2 * BUDGET));
         }
-        self.sweep();
-        self.send_reads();
-        self.send_probe();
-        self.send_report(replica);
-        self.send_announcement(replica);
-        self.send_disk_report(replica);
-        self.coordinate(replica, sockets);
-        self.send_evictions();
+        self.poll_parts(replica, sockets);
         self.send_writes();
         let has_port = self.service.settings.has_port;
-        let is_done = !has_port && self.evictor.is_none() && self.flights.is_empty();
-        self.link.transmit((self.now(), is_done), replica, sockets);
+        let is_done = !has_port && self.evictor.is_none() && self.ops.flights.is_empty();
+        self.ops
+            .link
+            .transmit((self.now(), is_done), replica, sockets);
         if !has_port {
             self.is_idle = is_done && self.deadline().is_none();
         } else if self.events.is_empty() {
-            let mut wanted = self.service.hub.borrow().wanted();
+            let mut wanted = self.service.hub.wanted();
             wanted.messages |= self.sharding.relays();
             self.service.machine.store_mut().want(wanted);
         }
@@ -278,29 +269,50 @@ impl Front {
         let now = self.now();
         if !self.ready.is_empty()
             || !self.events.is_empty()
-            || self.service.loaded.borrow().is_some()
-            || !self.service.post.rung.borrow().is_empty()
+            || self.service.loaded.is_some()
+            || !self.service.hub.clients.woken.is_empty()
         {
             return Some(now);
         }
-        let waits = self
-            .flights
-            .iter()
-            .filter_map(|(_, flight)| flight.waits_until());
+        let flights = self.ops.flights.iter();
+        let waits = flights.filter_map(|(_, flight)| flight.waits_until());
         let deadlines = [
             self.timers.first().map(|timer| timer.0),
-            self.link.deadline(),
-            self.reads.deadline(now),
-            self.service.hub.borrow().deadline(),
-            self.sweep.0,
-            self.own.retry_at,
-            self.disks.retry_at,
-            self.freshness_deadline(),
-            self.presence_deadline(),
-            self.sharding.deadline(now, Times(self.timeout())),
-            self.evictor.as_ref().and_then(|evictor| evictor.deadline),
             waits.min(),
             (!self.held.is_empty()).then(|| now.plus(10 * MS)),
+            self.ops.link.deadline(),
+            self.service.hub.deadline(),
+            self.deadline_of_parts(),
+        ];
+        deadlines.into_iter().flatten().min()
+    }
+
+    /// Lets each part send what is due. They go before the clients' writes, which may cause evictions; among
+    /// themselves their order doesn't matter.
+    fn poll_parts(&mut self, replica: &Local<'_>, sockets: &mut dyn Transport) {
+        self.coordinate(replica, sockets);
+        let context = &mut context!(self);
+        self.sweeps.poll(context);
+        self.reads.poll(context);
+        self.freshness.poll(context);
+        self.own.poll(context, replica);
+        self.presence.poll(context, replica);
+        self.disks.poll(context, replica);
+        if let Some(evictor) = &mut self.evictor {
+            evictor.poll(context);
+        }
+    }
+
+    fn deadline_of_parts(&self) -> Option<Time> {
+        let deadlines = [
+            self.sharding.deadline(self.now(), Times(self.timeout())),
+            self.sweeps.deadline(),
+            self.reads.deadline(self.now()),
+            self.freshness.deadline(&self.service),
+            self.own.deadline(),
+            self.presence.deadline(&self.service),
+            self.disks.deadline(),
+            self.evictor.as_deref().and_then(Evictor::deadline),
         ];
         deadlines.into_iter().flatten().min()
     }
@@ -314,10 +326,10 @@ impl Front {
         self.reads.wait_for_state()
             || self.freshness.waits_for_state()
             // A front that writes has to see when eviction is behind.
-            || (self.evictor.is_some() && !(self.flights.is_empty() && self.held.is_empty()))
-            || self.service.hub.borrow().has_local_interest()
+            || (self.evictor.is_some() && !(self.ops.flights.is_empty() && self.held.is_empty()))
+            || self.service.hub.has_local_interest()
             || self
-                .flights
+                .ops.flights
                 .iter()
                 .any(|(_, flight)| flight.waits_until().is_some())
     }
@@ -331,8 +343,13 @@ impl Front {
         &self.service
     }
 
+    #[cfg(test)]
+    pub(crate) fn service_mut(&mut self) -> &mut Service {
+        &mut self.service
+    }
+
     fn now(&self) -> Time {
-        self.service.now.get()
+        self.service.now
     }
 
     /// When a request that is made now has waited too long.
@@ -340,17 +357,16 @@ impl Front {
         self.service.settings.timeout_ns()
     }
 
+    /// Takes what has changed in the replica, its settings and its cluster. Connections then see one state for the
+    /// whole poll.
     fn follow(&mut self, replica: &Local<'_>, sockets: &mut dyn Transport) {
-        let service = &self.service;
-        service
-            .started
-            .set(service.started.get().or(Some(self.now())));
-        if let Some(voters) = self.link.follow(replica) {
-            service.replicas.set(voters);
+        self.service.started.get_or_insert(self.service.now);
+        if let Some(voters) = self.ops.link.follow(replica) {
+            self.service.replicas = voters;
         }
         let last_view = self.standing.last_view;
         let has_new_primary = (replica.view.zip(last_view))
-            .is_some_and(|(new, old)| self.link.has_other_primary(new, old));
+            .is_some_and(|(new, old)| self.ops.link.has_other_primary(new, old));
         if replica.view.is_some() && replica.view != last_view {
             // A new primary may count from an earlier time (protocol.md, rule 31).
             self.clock = lagging::GroupClock::default();
@@ -365,6 +381,21 @@ impl Front {
         };
         self.follow_role();
         self.follow_topology(replica, sockets, has_new_primary);
+        self.follow_settings();
+        self.follow_cluster(sockets);
+    }
+
+    /// Makes the connections ready that can go on. Readiness comes first, so that no element goes to a client that
+    /// has hung up. Events come before replies, so that an invalidation precedes the replies to later commands.
+    fn take_input(&mut self, replica: &mut Local<'_>, sockets: &mut dyn Transport, until: Time) {
+        self.release_held();
+        self.take_readiness(sockets);
+        self.take_events(replica, until);
+        self.publish_lost_peer();
+        self.take_replies(replica, sockets);
+        self.take_indexed();
+        self.take_probes();
+        self.take_timers();
     }
 
     fn release_held(&mut self) {
@@ -426,7 +457,7 @@ impl Front {
                         self.on_gap();
                     }
                     self.relay(&event);
-                    let barrier = self.service.hub.borrow_mut().on_event(event, now);
+                    let barrier = self.service.hub.on_event(event, now);
                     if let Some((id, seed)) = barrier {
                         self.on_barrier(id, seed);
                     }
@@ -440,7 +471,7 @@ impl Front {
             self.events.shrink_to(1024);
         }
         let store = self.service.machine.store();
-        self.service.hub.borrow_mut().settle(&store, now);
+        self.service.hub.settle(&store, now);
     }
 
     fn take_timers(&mut self) {
@@ -462,7 +493,7 @@ impl Front {
 
     /// Lets each ready connection take one step, as long as there is time.
     fn work(&mut self, replica: &mut Local<'_>, sockets: &mut dyn Transport, until: Time) {
-        for id in self.service.post.rung.take() {
+        for id in std::mem::take(&mut self.service.hub.clients.woken) {
             self.wake(id);
         }
         for _ in 0..self.ready.len() {
@@ -470,7 +501,7 @@ impl Front {
                 break;
             };
             self.step(id, sockets);
-            self.service.now.set((replica.clock)());
+            self.service.now = (replica.clock)();
             if self.now() >= until {
                 break;
             }
@@ -484,12 +515,13 @@ impl Front {
         };
         slot.is_ready = false;
         let timer = slot.timer;
-        let step = slot.step(&self.service, sockets, &mut self.buffer);
+        let step = slot.step(&mut self.service, sockets, &mut self.buffer);
+        slot.connection.count_errors(&mut self.service);
         if slot.timer != timer {
             timer.map(|at| self.timers.remove(&(at, id)));
             slot.timer.map(|at| self.timers.insert((at, id)));
         }
-        if slot.connection.has_follower_due() {
+        if slot.connection.has_follower_due(&self.service) {
             self.chains.on_due(id, &mut slot.membership);
         }
         match step {
@@ -504,7 +536,9 @@ impl Front {
             Step::Close => {
                 slot.timer.map(|at| self.timers.remove(&(at, id)));
                 self.chains.on_closed(slot.membership);
-                self.slots.remove(&id);
+                if let Some(slot) = self.slots.remove(&id) {
+                    slot.connection.close(&mut self.service);
+                }
                 sockets.close(id);
             }
         }

@@ -10,7 +10,6 @@ mod tracking;
 mod waiters;
 
 use std::collections::BTreeMap;
-use std::rc::Rc;
 
 use electrode_redis_machine::settings::DEFAULT_EVENTS;
 use electrode_store::Kv;
@@ -18,7 +17,7 @@ use electrode_store::watch::{Event, Wanted, class_of};
 use electrode_vr::Time;
 use electrode_vr::rules::{Rule, kept};
 
-use crate::clients::{Client, Order};
+use crate::clients::{Clients, Identity, Order};
 
 pub(crate) use channels::{Channels, Kind};
 pub(crate) use notices::{Item, Notice, Peers, Who};
@@ -31,9 +30,6 @@ const KEY_MISS: &str = "keymiss";
 /// It is dropped if so many items wait to be sent, or if the key has more bytes.
 const UNSENT_MISSES: usize = 16 << 10;
 const MISSED_KEY_BYTES: usize = 1 << 10;
-
-/// This replica's clients, by their numbers.
-pub(crate) type Clients = BTreeMap<u64, Rc<Client>>;
 
 /// All clients of a replica, and what they and those of other replicas wait for.
 #[derive(Debug)]
@@ -57,9 +53,9 @@ pub(crate) struct Hub {
 
 impl Hub {
     /// `front` is a random number that names this front until its process ends.
-    pub(crate) fn new(front: u64, master_name: &str) -> Hub {
+    pub(crate) fn new(front: u64, master_name: &str, clients: Clients) -> Hub {
         Hub {
-            clients: Clients::new(),
+            clients,
             channels: Channels::default(),
             sentinel_channels: Channels::default(),
             has_lost_peer: false,
@@ -73,7 +69,7 @@ impl Hub {
     }
 
     /// The subscriptions of this client's port.
-    pub(crate) fn channels_of(&mut self, client: &Client) -> &mut Channels {
+    pub(crate) fn channels_of(&mut self, client: &Identity) -> &mut Channels {
         match client.is_sentinel {
             true => &mut self.sentinel_channels,
             false => &mut self.channels,
@@ -109,20 +105,24 @@ impl Hub {
                 message,
                 is_shard,
             } => match is_shard {
-                true => self.channels.say_in_shard(&channel, &message),
-                false => self.channels.say(&channel, &message),
+                true => self
+                    .channels
+                    .say_in_shard(&channel, &message, &mut self.clients),
+                false => self.channels.say(&channel, &message, &mut self.clients),
             },
-            Event::Relayed { channel, message } => self.channels.say(&channel, &message),
+            Event::Relayed { channel, message } => {
+                self.channels.say(&channel, &message, &mut self.clients)
+            }
             Event::Changed { db, event, key } => {
                 self.notify(db, event, &key);
                 // The event of the command follows this one.
                 if event != "new" {
-                    self.tracking.invalidate(&key, &self.clients);
+                    self.tracking.invalidate(&key, &mut self.clients);
                 }
                 self.waiters.changed(db, &key, event);
             }
             Event::Flushed { db } => {
-                self.tracking.invalidate_all(&self.clients);
+                self.tracking.invalidate_all(&mut self.clients);
                 self.waiters.flushed(db);
             }
             Event::Notice { bytes, is_empty } => {
@@ -131,7 +131,8 @@ impl Hub {
             Event::Read { notice, keys } => {
                 let own = Notice::decode(&notice).filter(|it| it.front == self.peers.own)?;
                 if let [Item::Track { client }] = own.items[..] {
-                    (keys.iter()).for_each(|key| self.tracking.track(client, key, &self.clients));
+                    (keys.iter())
+                        .for_each(|key| self.tracking.track(client, key, &mut self.clients));
                 }
             }
             Event::Missed => self.on_gap(),
@@ -153,7 +154,7 @@ impl Hub {
         }
     }
 
-    fn notify(&self, db: u8, event: &str, key: &[u8]) {
+    fn notify(&mut self, db: u8, event: &str, key: &[u8]) {
         if !self.channels.hears_of_keys() {
             return;
         }
@@ -168,11 +169,13 @@ impl Hub {
         }
         if has(b'K') {
             let channel = [format!("__keyspace@{db}__:").as_bytes(), key].concat();
-            self.channels.say(&channel, event.as_bytes());
+            self.channels
+                .say(&channel, event.as_bytes(), &mut self.clients);
         }
         if has(b'E') {
             let channel = format!("__keyevent@{db}__:{event}");
-            self.channels.say(channel.as_bytes(), key);
+            self.channels
+                .say(channel.as_bytes(), key, &mut self.clients);
         }
     }
 
@@ -200,10 +203,9 @@ impl Hub {
                     // A cancellation that was sent again may follow the client's next command.
                     if is_own
                         && is_cancellation
-                        && let Some(client) = self.clients.get(&client)
-                        && client.details.borrow().is_blocked
+                        && (self.clients.get(client)).is_some_and(|it| it.details.is_blocked)
                     {
-                        client.tell(Order::Retry);
+                        self.clients.order(client, Order::Retry);
                     }
                 }
                 Item::Barrier { client, ticket } if is_own => barrier = Some((client, ticket)),
@@ -247,21 +249,33 @@ impl Hub {
         if kept(Rule::SubscriberToldOfGap) {
             self.channels
                 .local_clients()
-                .for_each(|it| it.tell(Order::Close));
+                .for_each(|id| self.clients.order(id, Order::Close));
         }
-        self.tracking.invalidate_all(&self.clients);
+        self.tracking.invalidate_all(&mut self.clients);
         for front in self.peers.forget_all() {
             self.forget_front(front);
         }
-        self.waiters.retry_all(&self.clients);
+        self.waiters.retry_all(&mut self.clients);
     }
 
     /// Wakes the blocked clients whose turn it is, and keeps the fronts' knowledge fresh.
     pub(crate) fn settle(&mut self, store: &Kv, now: Time) {
-        self.waiters.wake(store, &self.clients, now);
+        self.waiters.wake(store, &mut self.clients, now);
         for front in self.peers.tick(now, self.channels.has_local()) {
             self.has_lost_peer |= self.channels.has_front(front);
             self.channels.forget_front(front);
+        }
+    }
+
+    /// Checks that nothing is kept for a client that has gone.
+    pub(crate) fn assert_invariants(&self) {
+        let subscribers = self
+            .channels
+            .local_clients()
+            .chain(self.sentinel_channels.local_clients());
+        let others = self.tracking.trackers.keys().chain(self.pending.keys());
+        for id in subscribers.chain(others.copied()) {
+            assert!(self.clients.get(id).is_some(), "client {id} has gone");
         }
     }
 

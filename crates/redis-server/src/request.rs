@@ -48,6 +48,54 @@ pub(crate) struct Recency {
     pub(crate) changes: u64,
 }
 
+/// What a request asks for.
+#[derive(Debug, Default)]
+pub(crate) enum Kind {
+    /// Its commands are executed one by one.
+    #[default]
+    Commands,
+    /// They are executed all at once, or not at all.
+    Transaction,
+    /// It has no commands, and ends when this replica executes its notice.
+    Barrier,
+    /// It has no commands, and ends when this replica has the group's present settings.
+    Settings,
+    /// It has no commands, and changes the cluster by this op.
+    Cluster {
+        op: Box<Op<'static>>,
+        /// Whether it ends only with the move that it queues.
+        awaits_end: bool,
+    },
+}
+
+bitflags::bitflags! {
+    /// What is among a request's commands.
+    #[derive(Clone, Copy, Debug, Default)]
+    pub(crate) struct Contents: u8 {
+        /// One that may change something.
+        const WRITE = 1;
+        /// One that only reads.
+        const READ = 1 << 1;
+        const PUBLISH = 1 << 2;
+        /// An admin request that starts from the present users.
+        const CHANGE_OF_USERS = 1 << 3;
+    }
+}
+
+/// Where a request is executed while it has no write.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Path {
+    /// At this replica.
+    #[default]
+    Local,
+    /// In the log.
+    Log,
+    /// At this replica, after its first command was too long for the log.
+    LocalAfterLog,
+    /// In the log again. It doesn't leave it a second time.
+    LogAgain,
+}
+
 /// Commands of one connection for the group to execute, in order.
 #[derive(Debug, Default)]
 pub(crate) struct Request {
@@ -55,21 +103,12 @@ pub(crate) struct Request {
     pub(crate) commands: Commands,
     /// Those that follow when these reads are answered. The first of them writes.
     later: Commands,
-    /// Whether its first command has been taken out of the log once.
-    was_unlogged: bool,
+    pub(crate) kind: Kind,
+    pub(crate) contents: Contents,
+    path: Path,
     pub(crate) db: u8,
-    /// Whether they are a transaction.
-    pub(crate) atomic: bool,
     /// As [`Unit::watched`].
     pub(crate) watched: Commands,
-    /// Whether it may change something.
-    pub(crate) writes: bool,
-    /// Whether one of them only reads.
-    pub(crate) has_reads: bool,
-    /// Whether it goes through the log although it doesn't.
-    pub(crate) is_logged: bool,
-    /// Whether one of them publishes.
-    pub(crate) publishes: bool,
     /// The feature level that it needs. One below 2 is checked by the store.
     pub(crate) level: u32,
     /// The highest [`Command::deterministic_from`] among them.
@@ -80,14 +119,6 @@ pub(crate) struct Request {
     pub(crate) cached: Vec<Cached>,
     /// What all replicas are told with it.
     pub(crate) notice: Vec<Item>,
-    /// Whether it has no commands, and ends when this replica executes its notice.
-    pub(crate) is_barrier: bool,
-    /// Whether it has no commands, and ends when this replica has the group's present settings.
-    pub(crate) awaits_settings: bool,
-    /// In place of commands, an op that changes the cluster, and whether it ends only with the move that it queues.
-    pub(crate) for_cluster: Option<Box<(Op<'static>, bool)>>,
-    /// Whether it is an admin request that starts from the present users.
-    pub(crate) changes_users: bool,
     /// The read index that its reads have got, and this replica has reached.
     pub(crate) index: Option<ReadIndex>,
     /// When it was made.
@@ -101,15 +132,56 @@ impl Request {
     pub(crate) fn push(&mut self, command: &Command, words: &[&[u8]]) {
         self.commands.push(words);
         let is_script = command.group == Group::Scripting;
-        self.writes |= is_script || command.flags.contains(Flags::WRITE);
-        self.has_reads |= command.flags.contains(Flags::READONLY);
-        self.publishes |= command.group == Group::PubSub;
+        if is_script || command.flags.contains(Flags::WRITE) {
+            self.contents |= Contents::WRITE;
+        }
+        if command.flags.contains(Flags::READONLY) {
+            self.contents |= Contents::READ;
+        }
+        if command.group == Group::PubSub {
+            self.contents |= Contents::PUBLISH;
+        }
         self.need_level(command.level_for(words));
         self.deterministic_from = self.deterministic_from.max(command.deterministic_from);
         if is_script {
             self.marks |= Marks::AT_PRIMARY;
             self.need_level(electrode_store::level::BATCHES);
         }
+    }
+
+    /// Whether it may change something.
+    pub(crate) fn writes(&self) -> bool {
+        self.contents.contains(Contents::WRITE)
+    }
+
+    pub(crate) fn is_transaction(&self) -> bool {
+        matches!(self.kind, Kind::Transaction)
+    }
+
+    pub(crate) fn is_barrier(&self) -> bool {
+        matches!(self.kind, Kind::Barrier)
+    }
+
+    /// Whether this replica may answer it from its own store.
+    pub(crate) fn is_local(&self) -> bool {
+        !self.writes()
+            && !self.is_barrier()
+            && matches!(self.path, Path::Local | Path::LocalAfterLog)
+    }
+
+    /// Makes it go through the log, also if it only reads.
+    pub(crate) fn need_log(&mut self) {
+        self.path = match self.path {
+            Path::Local | Path::Log => Path::Log,
+            Path::LocalAfterLog | Path::LogAgain => Path::LogAgain,
+        };
+    }
+
+    pub(crate) fn assert_invariants(&self) {
+        let has_commands = matches!(self.kind, Kind::Commands | Kind::Transaction);
+        assert!(has_commands || self.unanswered() == 0, "{self:?}");
+        assert!(self.is_transaction() || self.watched.list().is_empty());
+        assert!(self.is_whole() || matches!(self.kind, Kind::Commands));
     }
 
     pub(crate) fn need_level(&mut self, level: u32) {
@@ -132,12 +204,16 @@ impl Request {
             .skip(count.saturating_sub(self.commands.list().len()));
         self.commands.skip(count);
         self.marks.remove(Marks::LONG);
-        self.was_unlogged = false;
+        self.path = match self.path {
+            Path::Local | Path::LocalAfterLog => Path::Local,
+            Path::Log | Path::LogAgain => Path::Log,
+        };
         if !self.commands.list().is_empty() {
-            self.writes = self.writes && self.leading_reads() < self.commands.list().len();
+            let writes = self.writes() && self.leading_reads() < self.commands.list().len();
+            self.contents.set(Contents::WRITE, writes);
         } else if !self.later.list().is_empty() {
             self.commands = std::mem::take(&mut self.later);
-            (self.writes, self.index) = (true, None);
+            (self.contents, self.index) = (self.contents | Contents::WRITE, None);
         }
     }
 
@@ -145,7 +221,8 @@ impl Request {
     /// read in the log, so this one answers it alone, with the reads that follow it.
     pub(crate) fn on_long(&mut self) {
         let reads = self.leading_reads();
-        if reads == 0 || self.atomic || !self.notice.is_empty() || self.was_unlogged {
+        let has_left_log = matches!(self.path, Path::LocalAfterLog | Path::LogAgain);
+        if reads == 0 || self.is_transaction() || !self.notice.is_empty() || has_left_log {
             self.marks |= Marks::LONG;
             return;
         }
@@ -158,7 +235,7 @@ impl Request {
             self.later = std::mem::replace(&mut self.commands, first);
             self.later.skip(reads);
         }
-        (self.writes, self.is_logged, self.was_unlogged) = (false, false, true);
+        (self.contents, self.path) = (self.contents - Contents::WRITE, Path::LocalAfterLog);
     }
 
     /// The number of commands before the first that may write.
@@ -185,7 +262,7 @@ impl Request {
     /// As a part of a batch, with its encoded notice.
     pub(crate) fn unit<'a>(&'a self, notice: &'a [u8]) -> Unit<'a> {
         Unit {
-            atomic: self.atomic,
+            atomic: self.is_transaction(),
             db: self.db,
             chain: None,
             user: &self.user,

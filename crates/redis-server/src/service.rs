@@ -7,7 +7,7 @@ mod roles;
 mod statistics;
 mod topology;
 
-use std::cell::{Cell, Ref, RefCell};
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -18,10 +18,10 @@ use electrode_store::batch::DATABASES;
 use electrode_store::kv::MAX_REDIS_VALUE_BYTES;
 use electrode_vr::Time;
 
-use crate::clients::{Client, Post};
+use crate::clients::{Clients, Identity};
 use crate::cluster::Plan;
 use crate::connection::Connection;
-use crate::pubsub::{Clients, Hub};
+use crate::pubsub::Hub;
 use crate::room::Room;
 use electrode_redis_machine::Machine;
 use electrode_redis_machine::acl::Users;
@@ -123,111 +123,115 @@ pub(crate) struct Service {
     pub(crate) settings: Settings,
     pub(crate) machine: Machine,
     /// The users in effect: the group's, or else those of this replica's file.
-    pub(crate) users: RefCell<Users>,
-    sentinel_users: RefCell<Users>,
-    pub(crate) topology: RefCell<Topology>,
+    pub(crate) users: Users,
+    sentinel_users: Users,
+    pub(crate) topology: Topology,
     /// The cluster in the configuration, as it was last read.
-    pub(crate) plan: RefCell<Option<Plan>>,
+    pub(crate) plan: Option<Plan>,
     /// Whether that or the state has one.
-    pub(crate) is_in_cluster: Cell<bool>,
+    pub(crate) is_in_cluster: bool,
     /// The users that ACL LOAD has just read, for the front to take.
-    pub(crate) loaded: RefCell<Option<Users>>,
+    pub(crate) loaded: Option<Users>,
     /// The group's feature level, if this replica is normal.
-    pub(crate) level: Cell<Option<u32>>,
+    pub(crate) level: Option<u32>,
     /// Whether this replica may lack a change of the settings that has been acknowledged.
-    pub(crate) may_lag: Cell<bool>,
-    pub(crate) hub: RefCell<Hub>,
-    pub(crate) post: Rc<Post>,
+    pub(crate) may_lag: bool,
+    pub(crate) hub: Hub,
     /// For input.
     pub(crate) room: Arc<Room>,
     /// The size of ops with long values that the link carries in time, in bytes.
-    pub(crate) bulk_bytes: Cell<usize>,
-    pub(crate) statistics: RefCell<Statistics>,
+    pub(crate) bulk_bytes: usize,
+    pub(crate) statistics: Statistics,
     /// The clients that have sent MONITOR.
-    pub(crate) monitors: RefCell<Clients>,
+    pub(crate) monitors: BTreeSet<u64>,
     /// The time of the event loop.
-    pub(crate) now: Cell<Time>,
+    pub(crate) now: Time,
     /// The number of voters.
-    pub(crate) replicas: Cell<usize>,
-    pub(crate) started: Cell<Option<Time>>,
+    pub(crate) replicas: usize,
+    pub(crate) started: Option<Time>,
     /// The snapshots that were sent lately. Those under way are alive.
-    pub(crate) transfers: RefCell<Vec<Weak<()>>>,
+    pub(crate) transfers: Vec<Weak<()>>,
 }
 
 impl Service {
     /// `name` is a random number.
-    pub(crate) fn new(settings: Settings, machine: Machine, name: u64) -> Rc<Service> {
-        let hub = Hub::new(name, &settings.master_name);
+    pub(crate) fn new(settings: Settings, machine: Machine, name: u64) -> Service {
+        let clients = Clients::new(Room::new(MAIL_BYTES));
+        let hub = Hub::new(name, &settings.master_name, clients);
         if settings.has_port {
             machine.store_mut().want(hub.wanted());
         }
         machine.set_other_groups(settings.cluster.iter().any(|it| !it.others.is_empty()));
-        Rc::new(Service {
-            users: RefCell::new(settings.users.clone()),
-            sentinel_users: RefCell::new(settings.sentinel_users.clone()),
-            topology: RefCell::default(),
-            plan: RefCell::new(settings.cluster.clone()),
-            is_in_cluster: Cell::new(settings.cluster.is_some()),
-            loaded: RefCell::default(),
-            level: Cell::default(),
-            may_lag: Cell::default(),
+        Service {
+            users: settings.users.clone(),
+            sentinel_users: settings.sentinel_users.clone(),
+            topology: Topology::default(),
+            plan: settings.cluster.clone(),
+            is_in_cluster: settings.cluster.is_some(),
+            loaded: None,
+            level: None,
+            may_lag: false,
             settings,
             machine,
-            hub: RefCell::new(hub),
-            post: Rc::new(Post {
-                room: Room::new(MAIL_BYTES),
-                rung: RefCell::default(),
-            }),
+            hub,
             room: Room::new(INPUT_BYTES),
-            statistics: RefCell::default(),
-            bulk_bytes: Cell::new(crate::group::GATHERED_BYTES),
-            monitors: RefCell::default(),
-            now: Cell::default(),
-            replicas: Cell::new(1),
-            started: Cell::new(None),
-            transfers: RefCell::default(),
-        })
+            statistics: Statistics::default(),
+            bulk_bytes: crate::group::GATHERED_BYTES,
+            monitors: BTreeSet::new(),
+            now: Time(0),
+            replicas: 1,
+            started: None,
+            transfers: Vec::new(),
+        }
     }
 
     /// A connection that begins, with the client's address and this replica's. `None`: there are too
     /// many already.
     pub(crate) fn connect(
-        self: &Rc<Service>,
+        &mut self,
         id: u64,
-        addresses: [SocketAddr; 2],
+        [peer, local]: [SocketAddr; 2],
         is_sentinel: bool,
     ) -> Option<Connection> {
-        let mut statistics = self.statistics.borrow_mut();
-        statistics.connections += 1;
+        self.statistics.connections += 1;
         if !self.has_room_for(is_sentinel) {
-            statistics.refused += 1;
+            self.statistics.refused += 1;
             return None;
         }
-        let client = Rc::new(Client::new(
+        let client = Identity {
             id,
-            addresses,
+            peer,
+            local,
             is_sentinel,
-            self.now.get(),
-            &self.post,
-        ));
-        self.hub.borrow_mut().clients.insert(id, Rc::clone(&client));
-        Some(Connection::new(Rc::clone(self), client))
+        };
+        self.hub.clients.insert(client, self.now);
+        Some(Connection::new(self, client))
     }
 
     /// The Sentinel port gets at most half of the connections, so that it can't lock the others out.
     fn has_room_for(&self, is_sentinel: bool) -> bool {
-        let (clients, most) = (&self.hub.borrow().clients, self.settings.connections);
+        let (clients, most) = (&self.hub.clients, self.settings.connections);
         let half = most.div_ceil(2);
-        let sentinels = || clients.values().filter(|it| it.is_sentinel).count();
+        let sentinels = || {
+            clients
+                .values()
+                .filter(|it| it.identity.is_sentinel)
+                .count()
+        };
         clients.len() < most && (!is_sentinel || clients.len() < half || sentinels() < half)
     }
 
     /// The users of this client's port.
-    pub(crate) fn users_of(&self, client: &Client) -> Ref<'_, Users> {
+    pub(crate) fn users_of(&self, client: &Identity) -> &Users {
         match client.is_sentinel {
-            true => self.sentinel_users.borrow(),
-            false => self.users.borrow(),
+            true => &self.sentinel_users,
+            false => &self.users,
         }
+    }
+
+    /// So many twentieths of a command's timeout, in nanoseconds.
+    pub(crate) fn span(&self, twentieths: u64) -> u64 {
+        self.settings.timeout_ns() / 20 * twentieths
     }
 
     /// How many databases clients have.
@@ -240,34 +244,29 @@ impl Service {
     }
 
     /// The mode of a client's port, for INFO and HELLO.
-    pub(crate) fn mode(&self, client: Option<&Client>) -> &'static str {
+    pub(crate) fn mode(&self, client: Option<&Identity>) -> &'static str {
         match client {
             Some(client) if client.is_sentinel => "sentinel",
-            _ if self.is_in_cluster.get() => "cluster",
+            _ if self.is_in_cluster => "cluster",
             _ => "standalone",
         }
     }
 
     /// How many backups have an op before it is answered.
     pub(crate) fn backups(&self) -> i64 {
-        i64::try_from(self.replicas.get() / 2).unwrap_or(i64::MAX)
+        i64::try_from(self.replicas / 2).unwrap_or(i64::MAX)
     }
 
     /// The settings of Redis that mean something here, with their values.
     pub(crate) fn configuration(&self) -> Vec<(&'static str, String)> {
         let on_disk = if self.settings.on_disk { "yes" } else { "no" };
-        let statistics = self.statistics.borrow();
+        let statistics = &self.statistics;
         let mut all = vec![
             ("appendfsync", "always".to_owned()),
             ("appendonly", on_disk.to_owned()),
             (
                 "cluster-enabled",
-                if self.is_in_cluster.get() {
-                    "yes"
-                } else {
-                    "no"
-                }
-                .to_owned(),
+                if self.is_in_cluster { "yes" } else { "no" }.to_owned(),
             ),
             ("databases", self.databases().to_string()),
             ("latency-monitor-threshold", "0".to_owned()),
@@ -283,7 +282,7 @@ impl Service {
             ("timeout", "0".to_owned()),
         ];
         // `valkey-cli --cluster reshard` ends without it.
-        all.extend((self.is_in_cluster.get()).then(|| ("cluster-databases", "1".to_owned())));
+        all.extend((self.is_in_cluster).then(|| ("cluster-databases", "1".to_owned())));
         all.extend(SETTINGS.iter().map(|it| (it.name, self.setting(it.name))));
         all.sort();
         all
@@ -293,7 +292,7 @@ impl Service {
     pub(crate) fn setting(&self, name: &str) -> String {
         let stored = self.machine.store().setting(name).map(str::to_owned);
         let first = || self.machine.first_settings().remove(name);
-        (stored.or_else(first)).unwrap_or_else(|| self.hub.borrow().notify.clone())
+        (stored.or_else(first)).unwrap_or_else(|| self.hub.notify.clone())
     }
 
     /// The quota in bytes; 0: there is none.

@@ -12,15 +12,15 @@ use electrode_vr::Time;
 use super::{Connection, Purpose};
 use crate::clients::Order;
 use crate::request::Request;
+use crate::service::Service;
 
 impl Connection {
     /// The subcommands that change nothing.
-    pub(super) fn acl(&mut self, sub: &str, words: &[&[u8]]) {
-        let service = self.service.clone();
-        let users = service.users.borrow();
+    pub(super) fn acl(&mut self, service: &Service, sub: &str, words: &[&[u8]]) {
+        let users = &service.users;
         match sub {
             "whoami" => {
-                let name = self.client.details.borrow_mut().user.clone();
+                let name = service.hub.clients[self.client.id].details.user.clone();
                 self.say(&Answer::Bulk(name.as_bytes()));
             }
             "users" => self.say_texts(users.iter().map(User::name)),
@@ -70,32 +70,35 @@ impl Connection {
 
     /// The users have changed. As in Redis, a new password or `off` ends no connection. But this replica
     /// knows only up to `confirmed` that its users were the group's, and a later login may have been wrong.
-    pub(crate) fn on_users(&mut self, confirmed: Option<Time>, removals: &Removals) {
+    pub(crate) fn on_users(
+        &mut self,
+        service: &mut Service,
+        confirmed: Option<Time>,
+        removals: &Removals,
+    ) {
         let Some(old) = self.user.clone().filter(|_| !self.client.is_sentinel) else {
             return;
         };
-        let new = self
-            .service
+        let new = service
             .users
-            .borrow()
             .get(old.name().as_bytes())
             .filter(|_| !removals.may_have(old.name()))
             .cloned();
         let is_verified = confirmed >= Some(self.logged_in);
         match new {
             Some(new) if new == old => {}
-            Some(new) if is_verified && self.may_go_on_as(&new) => self.change_rules(new),
+            Some(new) if is_verified && self.may_go_on_as(service, &new) => self.change_rules(new),
             // It may have removed its own user, and gets the reply.
             _ if matches!(self.purpose, Some(Purpose::Change(_) | Purpose::Changed(_))) => {
                 (self.user, self.closes) = (None, true);
             }
-            _ => self.client.tell(Order::Close),
+            _ => service.hub.clients.order(self.client.id, Order::Close),
         }
     }
 
     /// Whether these rules allow what the connection is in the middle of.
-    fn may_go_on_as(&self, user: &User) -> bool {
-        let is_monitor = self.service.monitors.borrow().contains_key(&self.client.id);
+    fn may_go_on_as(&self, service: &Service, user: &User) -> bool {
+        let is_monitor = service.monitors.contains(&self.client.id);
         (!is_monitor || allows(user, &[b"monitor"]))
             && self.subscriptions.are_allowed(user)
             && self.chain.is_allowed(user)

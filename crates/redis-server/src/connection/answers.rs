@@ -5,8 +5,9 @@ use electrode_store::answer::{Answer, Answers};
 use super::listen::publishes_in;
 use super::{Connection, FULL, Purpose};
 use crate::clients::Order;
-use crate::request::Outcome;
+use crate::request::{Contents, Outcome};
 use crate::room::Lease;
+use crate::service::{Service, Statistics};
 
 /// Answers of more bytes are encoded bit by bit, as the client takes them.
 const AT_ONCE: usize = 256 << 10;
@@ -24,17 +25,17 @@ pub(super) struct Rest {
 
 impl Connection {
     /// `errors` is the number of error replies so far.
-    pub(super) fn on_answers(&mut self, outcome: Outcome<'_>, errors: u64) {
+    pub(super) fn on_answers(&mut self, service: &mut Service, outcome: Outcome<'_>, errors: u64) {
         let done = match outcome {
             Outcome::Executed { commands, answers } if commands > 0 => {
-                if self.request.publishes {
-                    self.say_with_audiences(answers);
-                } else if self.request.writes {
-                    self.say_answers(answers);
-                } else if !self.try_to_say(answers) {
+                if self.request.contents.contains(Contents::PUBLISH) {
+                    self.say_with_audiences(service, answers);
+                } else if self.request.writes() {
+                    self.say_answers(service, answers);
+                } else if !self.try_to_say(service, answers) {
                     (0..commands).for_each(|_| self.say(&Answer::Error(NO_ROOM)));
                 }
-                self.note_failures(errors, answers);
+                self.note_failures(service, errors, answers);
                 commands as usize
             }
             Outcome::Failed { sent, .. } => {
@@ -48,12 +49,12 @@ impl Connection {
             }
         };
         self.request.skip(done);
-        if self.is_gathering() && !self.is_killed() {
-            self.ask(Purpose::Answers);
+        if self.is_gathering() && !self.is_killed(service) {
+            self.ask(service, Purpose::Answers);
         } else {
             if !self.request.cached.is_empty() {
                 let cached = std::mem::take(&mut self.request.cached);
-                self.track_after(&cached);
+                self.track_after(service, &cached);
             }
             self.request.clear();
         }
@@ -61,20 +62,20 @@ impl Connection {
 
     /// Says the items of answers. Without room for them the client is given up: it would take any later
     /// answer for one of these.
-    pub(super) fn say_answers(&mut self, answers: &[u8]) {
-        if !self.try_to_say(answers) {
-            self.client.tell(Order::Close);
+    pub(super) fn say_answers(&mut self, service: &mut Service, answers: &[u8]) {
+        if !self.try_to_say(service, answers) {
+            service.hub.clients.order(self.client.id, Order::Close);
         }
     }
 
     /// False: there is no room for them, and nothing was said.
-    fn try_to_say(&mut self, answers: &[u8]) -> bool {
+    fn try_to_say(&mut self, service: &Service, answers: &[u8]) -> bool {
         if answers.len() <= AT_ONCE || !self.replies.are_wanted() {
             self.output.reserve(answers.len().min(AT_ONCE) * 5 / 4);
             self.say_all(Answers::new(answers));
             return true;
         }
-        let (lease, mut copy) = (self.service.room.take(answers.len()), Vec::new());
+        let (lease, mut copy) = (service.room.take(answers.len()), Vec::new());
         let Some(lease) = lease.filter(|_| copy.try_reserve_exact(answers.len()).is_ok()) else {
             return false;
         };
@@ -104,7 +105,7 @@ impl Connection {
     }
 
     /// The store doesn't know how many clients hear a message.
-    fn say_with_audiences(&mut self, answers: &[u8]) {
+    fn say_with_audiences(&mut self, service: &Service, answers: &[u8]) {
         let commands = std::mem::take(&mut self.request.commands);
         let (mut list, mut words) = (commands.list(), Vec::new());
         let mut answers = Answers::new(answers);
@@ -112,7 +113,7 @@ impl Connection {
             && list.next_into(&mut words)
         {
             match publishes_in(words[0]) {
-                Some(kind) => self.say_audience(kind, words[1], answer),
+                Some(kind) => self.say_audience(service, kind, words[1], answer),
                 None => self.say_all(answer),
             }
         }
@@ -149,10 +150,10 @@ impl Connection {
 
     /// Tells the client something, whether it wants answers or not.
     pub(super) fn tell<'a>(&mut self, items: impl IntoIterator<Item = Answer<'a>>) {
-        let statistics = &self.service.statistics;
         let items = items.into_iter().inspect(|item| {
             if let Answer::Error(text) = item {
-                statistics.borrow_mut().count_error(text);
+                self.uncounted_errors.push(Statistics::code_of(text));
+                self.errors += 1;
             }
         });
         self.protocol.put_all(items, &mut self.output);

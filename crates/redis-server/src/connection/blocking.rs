@@ -12,6 +12,7 @@ use super::{Connection, Purpose, Step};
 use crate::clients::Order;
 use crate::pubsub::{Item, Needs, Who};
 use crate::request::{Cached, Call, Outcome};
+use crate::service::Service;
 
 const MS: u64 = 1_000_000;
 
@@ -65,7 +66,13 @@ impl Blocked {
 
 impl Connection {
     /// Begins a command that may wait.
-    pub(super) fn block(&mut self, command: &'static Command, call: Call, cached: Option<Cached>) {
+    pub(super) fn block(
+        &mut self,
+        service: &mut Service,
+        command: &'static Command,
+        call: Call,
+        cached: Option<Cached>,
+    ) {
         let words = call.words();
         let mut keys: Vec<_> = command
             .keys(&words)
@@ -75,15 +82,15 @@ impl Connection {
         if Blocked::moves(command) {
             keys.truncate(1);
         }
-        let end = timeout(command, &words).map(|time| self.service.now.get().plus(time));
+        let end = timeout(command, &words).map(|time| service.now.plus(time));
         let needs = match command.group {
             Group::Stream if command.flags.contains(Flags::READONLY) => Needs::Entry,
             Group::Stream => Needs::GroupEntry,
             Group::SortedSet => Needs::SortedSet,
             _ => Needs::List,
         };
-        self.client.order.take();
-        self.client.wants_element.set(true);
+        service.hub.clients[self.client.id].order.take();
+        service.hub.clients[self.client.id].wants_element = true;
         self.blocked = Some(Box::new(Blocked {
             command,
             call,
@@ -93,27 +100,28 @@ impl Connection {
             end,
             tried: None,
         }));
-        self.try_blocked();
+        self.try_blocked(service);
     }
 
     /// Sends the waiting command again. False: there is none, or it is under way.
-    pub(crate) fn try_blocked(&mut self) -> bool {
-        let is_free = self.purpose.is_none() && self.client.order.get() <= Some(Order::Retry);
+    pub(crate) fn try_blocked(&mut self, service: &mut Service) -> bool {
+        let is_free = self.purpose.is_none()
+            && service.hub.clients[self.client.id].order <= Some(Order::Retry);
         let Some(blocked) = self.blocked.as_ref().filter(|_| is_free) else {
             return false;
         };
-        self.client.order.take();
+        service.hub.clients[self.client.id].order.take();
         self.request.push(blocked.command, &blocked.call.words());
         self.request.cached.extend(blocked.cached.clone());
         // The log gives the client its place.
-        self.request.is_logged = true;
+        self.request.need_log();
         self.request.notice.push(Item::Take {
             client: self.client.id,
             db: self.db,
             keys: blocked.keys.clone(),
             needs: blocked.needs,
         });
-        self.ask(Purpose::Element);
+        self.ask(service, Purpose::Element);
         true
     }
 
@@ -122,13 +130,13 @@ impl Connection {
         self.blocked.as_ref().is_some_and(|it| it.tried.is_some())
     }
 
-    pub(super) fn on_element(&mut self, outcome: Outcome<'_>) {
+    pub(super) fn on_element(&mut self, service: &mut Service, outcome: Outcome<'_>) {
         let Some(blocked) = &mut self.blocked else {
             return;
         };
         let Outcome::Executed { answers, .. } = outcome else {
             self.say(&Answer::Error(&outcome.error(true)));
-            return self.stop_waiting(true);
+            return self.stop_waiting(service, true);
         };
         // A key of another type ends no wait. The destination of a move is an exception.
         let first = Answers::new(answers).next();
@@ -137,20 +145,20 @@ impl Connection {
             && blocked.needs != Needs::GroupEntry
             && !Blocked::moves(blocked.command);
         if !is_other_type && !finds_nothing(&self.request.unit(&[]), answers) {
-            self.say_answers(answers);
-            return self.stop_waiting(false);
+            self.say_answers(service, answers);
+            return self.stop_waiting(service, false);
         }
         if blocked.needs == Needs::Entry {
             blocked.go_on_from(answers);
         }
-        blocked.tried = Some(self.service.now.get());
-        self.client.details.borrow_mut().is_blocked = true;
+        blocked.tried = Some(service.now);
+        service.hub.clients[self.client.id].details.is_blocked = true;
     }
 
     /// What a waiting command needs next; `None` if there is none, or it has just ended.
-    pub(super) fn go_on_waiting(&mut self) -> Option<Step> {
+    pub(super) fn go_on_waiting(&mut self, service: &mut Service) -> Option<Step> {
         let blocked = self.blocked.as_ref()?;
-        let (now, order) = (self.service.now.get(), self.client.order.get());
+        let (now, order) = (service.now, service.hub.clients[self.client.id].order);
         if order == Some(Order::Fail) {
             self.say(&Answer::Error(
                 "UNBLOCKED client unblocked via CLIENT UNBLOCK",
@@ -158,41 +166,35 @@ impl Connection {
         } else if order == Some(Order::TimeOut) || blocked.end.is_some_and(|end| end <= now) {
             self.say(&Answer::NullArray);
         } else {
-            let hub = self.service.hub.borrow();
+            let hub = &service.hub;
             let has_place = hub.waiters.has(Who {
                 front: hub.peers.own,
                 client: self.client.id,
             });
-            drop(hub);
             let poll = blocked.tried.filter(|_| !has_place).map(|at| at.plus(POLL));
             if order != Some(Order::Retry) && poll.is_none_or(|poll| now < poll) {
                 return Some(Step::Wait(poll.into_iter().chain(blocked.end).min()));
             }
-            self.try_blocked();
+            self.try_blocked(service);
             return Some(Step::Ask);
         }
-        self.stop_waiting(true);
+        self.stop_waiting(service, true);
         None
     }
 
     /// Ends the wait. With `cancel` the client may still have its place.
-    pub(super) fn stop_waiting(&mut self, cancel: bool) {
+    pub(super) fn stop_waiting(&mut self, service: &mut Service, cancel: bool) {
         if self.blocked.take().is_none() {
             return;
         }
-        if !self.is_killed() {
-            self.client.order.take();
+        if !self.is_killed(service) {
+            service.hub.clients[self.client.id].order.take();
         }
-        self.client.wants_element.set(false);
-        self.client.details.borrow_mut().is_blocked = false;
+        service.hub.clients[self.client.id].wants_element = false;
+        service.hub.clients[self.client.id].details.is_blocked = false;
         if cancel {
             let client = self.client.id;
-            self.service
-                .hub
-                .borrow_mut()
-                .peers
-                .outbox
-                .push(Item::Cancel { client });
+            service.hub.peers.outbox.push(Item::Cancel { client });
         }
     }
 }

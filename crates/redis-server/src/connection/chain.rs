@@ -18,6 +18,7 @@ use super::{BATCH_BYTES, Connection, FULL, Purpose, Route};
 use crate::protocol::parser::Found;
 use crate::request::{Outcome, Request};
 use crate::room::Lease;
+use crate::service::Service;
 
 /// Most followers, and the bytes from which on no further one is parsed.
 const FOLLOWERS: usize = 1024;
@@ -139,7 +140,7 @@ impl Chain {
 
     fn push(&mut self, request: Request, purpose: Purpose, output: Vec<u8>) {
         let bytes = size_of::<Follower>() + request.commands.list().bytes() + output.len();
-        if request.writes {
+        if request.writes() {
             self.reads_from = self.end() + 1;
         }
         (self.bytes, self.is_expected) = (self.bytes + bytes, true);
@@ -194,7 +195,7 @@ impl Chain {
 /// state, but for its transaction.
 pub(super) fn may_follow(place: Place, route: Route) -> bool {
     match route {
-        Route::Batch | Route::Queue => place == Place::Store,
+        Route::Batch | Route::Queue(_) => place == Place::Store,
         Route::Here => matches!(place, Place::Here(Here::Multi | Here::Exec)),
         Route::Block => false,
     }
@@ -232,15 +233,18 @@ impl Connection {
     }
 
     /// Whether a follower may be sent now.
-    pub(crate) fn has_follower_due(&self) -> bool {
-        self.chain.due().is_some() && self.takes_answers() && !self.is_killed() && !self.closes
+    pub(crate) fn has_follower_due(&self, service: &Service) -> bool {
+        self.chain.due().is_some()
+            && self.takes_answers()
+            && !self.is_killed(service)
+            && !self.closes
     }
 
     /// Makes followers of the commands that have arrived.
-    pub(super) fn read_ahead(&mut self) {
+    pub(super) fn read_ahead(&mut self, service: &mut Service) {
         // Messages go out between requests, when no follower is left.
-        let has_news = self.client.has_messages() || self.checks_channels;
-        if has_news || !self.takes_followers() || !self.has_room_for_follower() {
+        let has_news = service.hub.clients[self.client.id].has_messages() || self.checks_channels;
+        if has_news || !self.takes_followers() || !self.has_room_for_follower(service) {
             return;
         }
         let found = self.held.take().unwrap_or_else(|| self.parser.advance());
@@ -251,8 +255,8 @@ impl Connection {
         self.held = Some(found);
         let under_way = (mem::take(&mut self.request), self.purpose.take());
         mem::swap(&mut self.output, &mut self.chain.output);
-        while self.has_room_for_follower() {
-            self.gather_follower();
+        while self.has_room_for_follower(service) {
+            self.gather_follower(service);
             let Some(purpose) = self.purpose.take() else {
                 break;
             };
@@ -266,7 +270,7 @@ impl Connection {
         (self.request, self.purpose) = under_way;
     }
 
-    fn gather_follower(&mut self) {
+    fn gather_follower(&mut self, service: &mut Service) {
         self.chain.wants_input = false;
         for _ in 0..MAX_COMMANDS {
             if self.output.len() >= FULL {
@@ -277,17 +281,17 @@ impl Connection {
                 self.chain.wants_input = !self.is_gathering();
                 break;
             }
-            if !self.take_input(found, true) {
+            if !self.take_input(service, found, true) {
                 break;
             }
         }
         if self.purpose.is_none() && self.is_gathering() {
-            self.ask(Purpose::Answers);
+            self.ask(service, Purpose::Answers);
         }
     }
 
     /// The first followers are as short as a request. Further ones reserve memory that all connections share.
-    fn has_room_for_follower(&mut self) -> bool {
+    fn has_room_for_follower(&mut self, service: &Service) -> bool {
         let chain = &mut self.chain;
         if chain.followers.len() == FOLLOWERS || chain.bytes >= FOLLOWER_BYTES {
             return false;
@@ -295,7 +299,7 @@ impl Connection {
         let Some(more) = chain.bytes.checked_sub(chain.reserved.0 + BATCH_BYTES) else {
             return true;
         };
-        let lease = self.service.room.take(more + BATCH_BYTES);
+        let lease = service.room.take(more + BATCH_BYTES);
         lease.is_some_and(|lease| {
             chain.reserved.0 += more + BATCH_BYTES;
             lease.join(&mut chain.reserved.1);
@@ -304,7 +308,12 @@ impl Connection {
     }
 
     /// Takes what became of a follower. `None`: nothing of it was executed, and it has to be sent again.
-    pub(crate) fn on_follower(&mut self, ticket: u64, outcome: Option<Outcome<'_>>) {
+    pub(crate) fn on_follower(
+        &mut self,
+        service: &mut Service,
+        ticket: u64,
+        outcome: Option<Outcome<'_>>,
+    ) {
         let chain = &mut self.chain;
         let Some(follower) = chain
             .position(ticket)
@@ -329,22 +338,23 @@ impl Connection {
                 State::Unsent
             }
         };
-        self.take_followers();
+        self.take_followers(service);
     }
 
     /// Takes the outcome of the request that [`Connection::advance`] asked for last.
-    pub(crate) fn on_outcome(&mut self, outcome: Outcome<'_>) {
-        self.finish(outcome);
-        self.take_followers();
+    pub(crate) fn on_outcome(&mut self, service: &mut Service, outcome: Outcome<'_>) {
+        self.finish(service, outcome);
+        self.take_followers(service);
+        self.count_errors(service);
     }
 
-    fn finish(&mut self, outcome: Outcome<'_>) {
+    fn finish(&mut self, service: &mut Service, outcome: Outcome<'_>) {
         (self.chain.index, self.has_new_replies) = (self.request.index, true);
-        self.end_request(outcome);
+        self.end_request(service, outcome);
     }
 
     /// Replies to the followers whose turn it is. The first that has to be sent becomes the request.
-    pub(super) fn take_followers(&mut self) {
+    pub(super) fn take_followers(&mut self, service: &mut Service) {
         while self.purpose.is_none() && self.rest.is_none() {
             if self.chain.is_empty() {
                 if !self.chain.output.is_empty() && !self.closes {
@@ -367,29 +377,36 @@ impl Connection {
             self.output.extend(output);
             (self.request, self.purpose) = (request, Some(purpose));
             match state {
-                State::Executed(commands, answers) => self.finish(Outcome::Executed {
-                    commands,
-                    answers: &answers,
-                }),
-                State::Aborted => self.finish(Outcome::Aborted),
+                State::Executed(commands, answers) => self.finish(
+                    service,
+                    Outcome::Executed {
+                        commands,
+                        answers: &answers,
+                    },
+                ),
+                State::Aborted => self.finish(service, Outcome::Aborted),
                 State::Failed { unknown, problem } => {
                     let (sent, problem) = (self.request.unanswered(), &*problem);
-                    self.finish(Outcome::Failed {
-                        sent,
-                        unknown,
-                        problem,
-                    });
+                    self.finish(
+                        service,
+                        Outcome::Failed {
+                            sent,
+                            unknown,
+                            problem,
+                        },
+                    );
                 }
                 State::Unsent | State::InFlight if self.closes => {
-                    self.finish(Outcome::unsent(
-                        "a command before it has no answer: it was not executed",
-                    ));
+                    self.finish(
+                        service,
+                        Outcome::unsent("a command before it has no answer: it was not executed"),
+                    );
                 }
                 State::Unsent | State::InFlight => {
-                    let is_known = Some(self.request.level) <= self.service.level.get();
-                    let shares_index = is_covered && is_known && !self.request.writes;
+                    let is_known = Some(self.request.level) <= service.level;
+                    let shares_index = is_covered && is_known && !self.request.writes();
                     self.request.index = self.chain.index.filter(|_| shares_index);
-                    self.request.since = self.service.now.get();
+                    self.request.since = service.now;
                 }
             }
         }

@@ -12,7 +12,8 @@ use electrode_store::level;
 use super::here::{handler_of, subcommand};
 use super::{Connection, Purpose};
 use crate::protocol::parser::number;
-use crate::request::{Outcome, Request};
+use crate::request::{self, Contents, Outcome, Request};
+use crate::service::Service;
 
 /// Most lines of the slow log.
 const SLOW_LINES: usize = 1 << 14;
@@ -47,8 +48,10 @@ impl Change {
         let words: Vec<&[u8]> = self.words.iter().map(Vec::as_slice).collect();
         request.commands.push(&words);
         request.marks |= Marks::AT_PRIMARY | Marks::ADMIN;
-        request.writes = true;
-        request.changes_users |= self.has_users;
+        request.contents |= Contents::WRITE;
+        if self.has_users {
+            request.contents |= Contents::CHANGE_OF_USERS;
+        }
         true
     }
 
@@ -66,6 +69,7 @@ impl Connection {
     /// The change that a command asks for, or its error. `None`: it is no such command.
     pub(super) fn change_for(
         &self,
+        service: &Service,
         command: &Command,
         words: &[&[u8]],
     ) -> Option<Result<Change, String>> {
@@ -75,7 +79,7 @@ impl Connection {
         let sub = subcommand(command, words).ok().flatten()?;
         let arguments = &words[2..];
         Some(match (handler_of(command), sub.name) {
-            (Here::Config, "set") => self.change_of_settings(arguments),
+            (Here::Config, "set") => self.change_of_settings(service, arguments),
             (Here::Acl, "setuser") => acl::prepared(arguments[0], &arguments[1..]).map(|rules| {
                 Change::of_users("setuser", [arguments[0].to_vec()].into_iter().chain(rules))
             }),
@@ -83,21 +87,18 @@ impl Connection {
                 "deluser",
                 arguments.iter().map(|it| it.to_vec()),
             )),
-            (Here::Acl, "load") => self.change_to_file(),
+            (Here::Acl, "load") => self.change_to_file(service),
             _ => return None,
         })
     }
 
     /// Whether the group is being upgraded, and each replica still has settings of its own.
-    fn is_upgrading(&self) -> bool {
+    fn is_upgrading(&self, service: &Service) -> bool {
         let levels = level::STREAMS..level::SETTINGS;
-        self.service
-            .level
-            .get()
-            .is_some_and(|level| levels.contains(&level))
+        service.level.is_some_and(|level| levels.contains(&level))
     }
 
-    fn change_of_settings(&self, words: &[&[u8]]) -> Result<Change, String> {
+    fn change_of_settings(&self, service: &Service, words: &[&[u8]]) -> Result<Change, String> {
         let (pairs, []) = words.as_chunks() else {
             return Err("ERR wrong number of arguments for 'config|set' command".into());
         };
@@ -105,16 +106,16 @@ impl Connection {
         for [name, value] in pairs {
             if let Some(setting) = settings::find(name) {
                 let value = setting.value(value)?;
-                match self.is_upgrading() {
+                match self.is_upgrading(service) {
                     true if setting.name == EVENTS => change.own.push(Own::Events(value)),
-                    true if value == self.service.setting(setting.name) => {}
+                    true if value == service.setting(setting.name) => {}
                     _ => of_group.extend([setting.name.into(), value.into()]),
                 }
             } else if name.eq_ignore_ascii_case(PASSWORD.as_bytes()) {
                 of_group.extend([PASSWORD.into(), settings::password_rule(value)]);
                 change.has_users = true;
             } else {
-                change.own.extend(self.own_setting(name, value)?);
+                change.own.extend(self.own_setting(service, name, value)?);
             }
         }
         if !of_group.is_empty() {
@@ -127,7 +128,12 @@ impl Connection {
     }
 
     /// `None`: it can't be changed, and has this value.
-    fn own_setting(&self, name: &[u8], value: &[u8]) -> Result<Option<Own>, String> {
+    fn own_setting(
+        &self,
+        service: &Service,
+        name: &[u8],
+        value: &[u8],
+    ) -> Result<Option<Own>, String> {
         let is = |known: &str| name.eq_ignore_ascii_case(known.as_bytes());
         let (own, why) = if is("slowlog-log-slower-than") {
             (number(value).map(Own::SlowAfter), "expected microseconds")
@@ -136,7 +142,7 @@ impl Connection {
             let lines = lines.filter(|it| *it <= SLOW_LINES);
             (lines.map(Own::SlowKept), "expected 0 to 16384")
         } else {
-            match self.service.configuration().iter().find(|it| is(it.0)) {
+            match service.configuration().iter().find(|it| is(it.0)) {
                 Some((_, known)) if known.as_bytes() == value => return Ok(None),
                 Some(_) => (None, "it can't be changed while the replica runs"),
                 None => (None, "there is no such setting; CONFIG GET * lists them"),
@@ -145,13 +151,8 @@ impl Connection {
         own.map(Some).ok_or_else(|| refusal(name, why))
     }
 
-    fn change_to_file(&self) -> Result<Change, String> {
-        let read = self
-            .service
-            .settings
-            .files
-            .as_ref()
-            .map(|it| it.read_users());
+    fn change_to_file(&self, service: &Service) -> Result<Change, String> {
+        let read = service.settings.files.as_ref().map(|it| it.read_users());
         let users = read
             .transpose()
             .map_err(|why| format!("ERR {why}; no user was changed"))?;
@@ -160,7 +161,7 @@ impl Connection {
         )?;
         let words = [b"acl".to_vec(), b"load".to_vec(), users.text().into()];
         Ok(Change {
-            words: if self.is_upgrading() {
+            words: if self.is_upgrading(service) {
                 Vec::new()
             } else {
                 words.into()
@@ -171,40 +172,49 @@ impl Connection {
     }
 
     /// Begins a change outside a transaction.
-    pub(super) fn begin_change(&mut self, change: Change) {
+    pub(super) fn begin_change(&mut self, service: &mut Service, change: Change) {
         if change.add_to(&mut self.request) {
-            return self.ask(Purpose::Change(Box::new(change)));
+            return self.ask(service, Purpose::Change(Box::new(change)));
         }
-        self.finish_change(&change, None);
+        self.finish_change(service, &change, None);
     }
 
-    pub(super) fn on_change(&mut self, change: &Change, outcome: Outcome<'_>) {
+    pub(super) fn on_change(
+        &mut self,
+        service: &mut Service,
+        change: &Change,
+        outcome: Outcome<'_>,
+    ) {
         self.request.clear();
         let Outcome::Executed { answers, .. } = outcome else {
             return self.say(&Answer::Error(&outcome.error(true)));
         };
-        self.change_own(change, Answers::new(answers).next());
-        self.request.awaits_settings = true;
-        self.ask(Purpose::Changed(answers.to_vec()));
+        self.change_own(service, change, Answers::new(answers).next());
+        self.request.kind = request::Kind::Settings;
+        self.ask(service, Purpose::Changed(answers.to_vec()));
     }
 
     /// Ends a change, with the group's answer if it had a part in it.
-    pub(super) fn finish_change(&mut self, change: &Change, answer: Option<Answer<'_>>) {
-        self.change_own(change, answer);
+    pub(super) fn finish_change(
+        &mut self,
+        service: &mut Service,
+        change: &Change,
+        answer: Option<Answer<'_>>,
+    ) {
+        self.change_own(service, change, answer);
         self.say(&answer.unwrap_or(Answer::Status("OK")));
     }
 
-    fn change_own(&self, change: &Change, answer: Option<Answer<'_>>) {
+    fn change_own(&self, service: &mut Service, change: &Change, answer: Option<Answer<'_>>) {
         if matches!(answer, Some(Answer::Error(_))) {
             return;
         }
-        let service = &self.service;
         for own in &change.own {
             match own {
-                Own::SlowAfter(time) => service.statistics.borrow_mut().slow_after = *time,
-                Own::SlowKept(lines) => service.statistics.borrow_mut().slow_kept = *lines,
-                Own::Events(letters) => service.hub.borrow_mut().notify.clone_from(letters),
-                Own::Loaded(users) => *service.loaded.borrow_mut() = Some(users.clone()),
+                Own::SlowAfter(time) => service.statistics.slow_after = *time,
+                Own::SlowKept(lines) => service.statistics.slow_kept = *lines,
+                Own::Events(letters) => service.hub.notify.clone_from(letters),
+                Own::Loaded(users) => service.loaded = Some(users.clone()),
             }
         }
     }

@@ -1,12 +1,11 @@
 //! CLIENT: what a connection is called, and what others there are.
 
-use std::rc::Rc;
-
 use electrode_store::answer::Answer;
 
 use super::Connection;
 use crate::clients::{Client, Order};
 use crate::protocol::parser::number;
+use crate::service::Service;
 
 /// The longest name of a client or of its library, in bytes.
 const NAME_BYTES: usize = 256;
@@ -39,11 +38,11 @@ impl Replies {
 }
 
 impl Connection {
-    pub(super) fn client(&mut self, sub: &str, words: &[&[u8]]) {
+    pub(super) fn client(&mut self, service: &mut Service, sub: &str, words: &[&[u8]]) {
         let argument = words.get(2).copied().unwrap_or_default();
         let done = match sub {
             "getname" => {
-                let name = self.client.details.borrow_mut().name.clone();
+                let name = service.hub.clients[self.client.id].details.name.clone();
                 return self.say(&match name.as_str() {
                     "" => Answer::Null,
                     name => Answer::Bulk(name.as_bytes()),
@@ -51,25 +50,29 @@ impl Connection {
             }
             "id" => return self.say(&Answer::Integer(self.client.id.cast_signed())),
             "info" => {
-                return self.say(&Answer::Verbatim(&self.client.line(self.service.now.get())));
+                return self.say(&Answer::Verbatim(
+                    &service.hub.clients[self.client.id].line(service.now),
+                ));
             }
-            "list" => match self.matching(&words[2..], false) {
+            "list" => match self.matching(service, &words[2..], false) {
                 Ok(found) => {
-                    let now = self.service.now.get();
+                    let now = service.now;
                     let list: String = found.iter().map(|client| client.line(now)).collect();
                     return self.say(&Answer::Verbatim(&list));
                 }
                 Err(error) => Err(error),
             },
-            "kill" => return self.kill(&words[2..]),
-            "unblock" => return self.unblock(&words[2..]),
-            "tracking" => self.set_tracking(&words[2..]).map_err(String::from),
+            "kill" => return self.kill(service, &words[2..]),
+            "unblock" => return self.unblock(service, &words[2..]),
+            "tracking" => self
+                .set_tracking(service, &words[2..])
+                .map_err(String::from),
             "caching" => self.set_caching(argument).map_err(String::from),
-            "getredir" => return self.say(&Answer::Integer(self.redirection())),
-            "trackinginfo" => return self.describe_tracking(),
+            "getredir" => return self.say(&Answer::Integer(self.redirection(service))),
+            "trackinginfo" => return self.describe_tracking(service),
             "reply" => self.choose_replies(argument),
-            "setname" => self.set_name(argument),
-            "setinfo" => self.set_library(argument, words[3]),
+            "setname" => self.set_name(service, argument),
+            "setinfo" => self.set_library(service, argument, words[3]),
             // No-evict and no-touch.
             _ if [&b"on"[..], b"off"]
                 .iter()
@@ -86,19 +89,14 @@ impl Connection {
     }
 
     /// This replica's clients that pass the filters of CLIENT LIST or CLIENT KILL.
-    fn matching(
+    fn matching<'a>(
         &self,
+        service: &'a Service,
         mut filters: &[&[u8]],
         mut skips_own: bool,
-    ) -> Result<Vec<Rc<Client>>, String> {
-        let mut found: Vec<_> = self
-            .service
-            .hub
-            .borrow()
-            .clients
-            .values()
-            .cloned()
-            .collect();
+    ) -> Result<Vec<&'a Client>, String> {
+        let clients = &service.hub.clients;
+        let mut found: Vec<_> = clients.ids().into_iter().map(|id| &clients[id]).collect();
         while let [name, value, rest @ ..] = filters {
             let is = |text: &dyn ToString| text.to_string().as_bytes() == *value;
             let (name, word) = (name.to_ascii_lowercase(), value.to_ascii_lowercase());
@@ -109,44 +107,45 @@ impl Connection {
                     let first = number(value).ok_or("ERR Invalid client ID")?;
                     let ids: Vec<i64> = [first].into_iter().chain(more).collect();
                     filters = &rest[ids.len() - 1..];
-                    found.retain(|client| ids.contains(&client.id.cast_signed()));
+                    found.retain(|client| ids.contains(&client.identity.id.cast_signed()));
                 }
                 (b"type", b"normal") => found.retain(|client| !client.listens()),
                 (b"type", b"pubsub") => found.retain(|client| client.listens()),
                 (b"type", b"master" | b"replica" | b"slave") => found.clear(),
-                (b"addr", _) => found.retain(|client| is(&client.peer)),
-                (b"laddr", _) => found.retain(|client| is(&client.local)),
-                (b"user", _) => found.retain(|client| is(&client.details.borrow().user)),
+                (b"addr", _) => found.retain(|client| is(&client.identity.peer)),
+                (b"laddr", _) => found.retain(|client| is(&client.identity.local)),
+                (b"user", _) => found.retain(|client| is(&client.details.user)),
                 (b"maxage", _) => {
                     let age =
                         number(value).ok_or("ERR maxage is not an integer or out of range")?;
                     let age = u64::try_from(age).ok().filter(|age| *age > 0);
                     let age = age.ok_or("ERR maxage should be greater than 0")?;
-                    found.retain(|client| client.age(self.service.now.get()) >= age);
+                    found.retain(|client| client.age(service.now) >= age);
                 }
                 (b"skipme", b"yes" | b"no") => skips_own = word == b"yes",
                 _ => return Err("ERR syntax error".into()),
             }
         }
-        found.retain(|client| !skips_own || client.id != self.client.id);
+        found.retain(|client| !skips_own || client.identity.id != self.client.id);
         filters
             .is_empty()
             .then_some(found)
             .ok_or("ERR syntax error".into())
     }
 
-    fn kill(&mut self, filters: &[&[u8]]) {
+    fn kill(&mut self, service: &mut Service, filters: &[&[u8]]) {
         let found = match *filters {
-            [address] => self.matching(&[b"addr", address], false),
-            _ => self.matching(filters, true),
+            [address] => self.matching(service, &[b"addr", address], false),
+            _ => self.matching(service, filters, true),
         };
         let Ok(found) = found.map_err(|error| self.say(&Answer::Error(&error))) else {
             return;
         };
-        for client in &found {
-            match client.id == self.client.id {
+        let found: Vec<u64> = found.iter().map(|client| client.identity.id).collect();
+        for id in &found {
+            match *id == self.client.id {
                 true => self.closes = true,
-                false => client.tell(Order::Close),
+                false => service.hub.clients.order(*id, Order::Close),
             }
         }
         match filters.len() {
@@ -155,7 +154,7 @@ impl Connection {
         }
     }
 
-    fn unblock(&mut self, words: &[&[u8]]) {
+    fn unblock(&mut self, service: &mut Service, words: &[&[u8]]) {
         let order = match &words[1..] {
             [] => Order::TimeOut,
             [word] if word.eq_ignore_ascii_case(b"timeout") => Order::TimeOut,
@@ -171,20 +170,18 @@ impl Connection {
                 "ERR value is not an integer or out of range",
             ));
         };
-        let client = self
-            .service
-            .hub
-            .borrow()
-            .clients
-            .get(&id.cast_unsigned())
-            .cloned();
-        let client = client.filter(|client| client.details.borrow().is_blocked);
-        client.iter().for_each(|client| client.tell(order));
-        self.say_count(client.iter().count());
+        let (id, clients) = (id.cast_unsigned(), &mut service.hub.clients);
+        let is_blocked = clients
+            .get(id)
+            .is_some_and(|client| client.details.is_blocked);
+        if is_blocked {
+            clients.order(id, order);
+        }
+        self.say_count(is_blocked.into());
     }
 
-    pub(super) fn set_name(&mut self, name: &[u8]) -> Result<(), String> {
-        self.client.details.borrow_mut().name = label(name, "Client names")?;
+    pub(super) fn set_name(&mut self, service: &mut Service, name: &[u8]) -> Result<(), String> {
+        service.hub.clients[self.client.id].details.name = label(name, "Client names")?;
         Ok(())
     }
 
@@ -199,11 +196,16 @@ impl Connection {
         Ok(())
     }
 
-    fn set_library(&mut self, option: &[u8], value: &[u8]) -> Result<(), String> {
+    fn set_library(
+        &mut self,
+        service: &mut Service,
+        option: &[u8],
+        value: &[u8],
+    ) -> Result<(), String> {
         if option.eq_ignore_ascii_case(b"lib-name") {
-            self.client.details.borrow_mut().library = label(value, "lib-name")?;
+            service.hub.clients[self.client.id].details.library = label(value, "lib-name")?;
         } else if option.eq_ignore_ascii_case(b"lib-ver") {
-            self.client.details.borrow_mut().library_version = label(value, "lib-ver")?;
+            service.hub.clients[self.client.id].details.library_version = label(value, "lib-ver")?;
         } else {
             return Err("ERR Unrecognized option; expected LIB-NAME or LIB-VER".to_owned());
         }

@@ -8,7 +8,7 @@ use electrode_store::slot::{SLOTS, slot_of};
 
 use super::Connection;
 use crate::protocol::parser::number;
-use crate::service::{Listed, shard_id};
+use crate::service::{Listed, Service, shard_id};
 
 const NO_INTEGER: &str = "ERR value is not an integer or out of range";
 
@@ -67,14 +67,13 @@ fn line(listed: &Listed, all: &[Listed], cluster: Option<&Cluster>) -> String {
 }
 
 impl Connection {
-    pub(super) fn cluster(&mut self, sub: &str, words: &[&[u8]]) {
-        if let Err(error) = self.try_cluster(sub, words) {
+    pub(super) fn cluster(&mut self, service: &Service, sub: &str, words: &[&[u8]]) {
+        if let Err(error) = self.try_cluster(service, sub, words) {
             self.say(&Answer::Error(&error));
         }
     }
 
-    fn try_cluster(&mut self, sub: &str, words: &[&[u8]]) -> Result<(), String> {
-        let service = self.service.clone();
+    fn try_cluster(&mut self, service: &Service, sub: &str, words: &[&[u8]]) -> Result<(), String> {
         let store = service.machine.store();
         let cluster = store.cluster().filter(|it| it.is_member());
         match sub {
@@ -98,25 +97,26 @@ impl Connection {
             }
             "slots" | "shards" if service.is_out_of_service() => return Err(OUT_OF_SERVICE.into()),
             "slots" => self.say_slots(cluster, &service.nodes()),
-            "shards" => self.say_shards(cluster, &service.nodes()),
-            "info" => self.say(&Answer::Verbatim(&self.cluster_info(cluster))),
+            "shards" => self.say_shards(service, cluster, &service.nodes()),
+            "info" => self.say(&Answer::Verbatim(&self.cluster_info(service, cluster))),
             "getslotmigrations" => self.say_moves(cluster, &service.nodes()),
-            "setslot" => self.confirm_slot(words)?,
+            "setslot" => self.confirm_slot(service, words)?,
             "cancelslotmigrations" | "migrateslots" | "reset" => {
                 return Err("ERR Command not allowed inside a transaction".into());
             }
-            _ => self.say_nodes(sub, words.get(2).copied(), cluster)?,
+            _ => self.say_nodes(service, sub, words.get(2).copied(), cluster)?,
         }
         Ok(())
     }
 
     fn say_nodes(
         &mut self,
+        service: &Service,
         sub: &str,
         id: Option<&[u8]>,
         cluster: Option<&Cluster>,
     ) -> Result<(), String> {
-        let all = self.service.nodes();
+        let all = service.nodes();
         let named = all
             .iter()
             .find(|it| id.map_or(it.is_own, |id| it.id.as_bytes() == id));
@@ -166,8 +166,8 @@ impl Connection {
         }
     }
 
-    fn say_shards(&mut self, cluster: Option<&Cluster>, all: &[Listed]) {
-        let (name, _) = self.service.identity();
+    fn say_shards(&mut self, service: &Service, cluster: Option<&Cluster>, all: &[Listed]) {
+        let (name, _) = service.identity();
         let groups: Vec<_> = all.chunk_by(|one, next| one.shard == next.shard).collect();
         self.say_array(groups.len());
         for nodes in groups {
@@ -211,8 +211,8 @@ impl Connection {
     }
 
     /// The state is `ok` while this group serves, whatever the others do.
-    fn cluster_info(&self, cluster: Option<&Cluster>) -> String {
-        let all = self.service.nodes();
+    fn cluster_info(&self, service: &Service, cluster: Option<&Cluster>) -> String {
+        let all = service.nodes();
         let slots = |is_wanted: fn(&Listed) -> bool| {
             let primaries = all.iter().filter(|it| it.is_primary && is_wanted(it));
             primaries
@@ -223,7 +223,7 @@ impl Connection {
         let epoch = |is_own: bool| {
             cluster.map_or(0, |it| it.map.epoch(is_own.then_some(it.shard))) as usize
         };
-        let is_ok = cluster.is_some() && !self.service.is_out_of_service();
+        let is_ok = cluster.is_some() && !service.is_out_of_service();
         let mut info = format!("cluster_state:{}\r\n", if is_ok { "ok" } else { "fail" });
         for (name, value) in [
             ("slots_assigned", assigned.iter().sum()),

@@ -5,19 +5,20 @@ use electrode_store::commands::matches;
 
 use super::Connection;
 use crate::protocol::parser::number;
+use crate::service::Service;
 
 impl Connection {
-    pub(super) fn config(&mut self, sub: &str, words: &[&[u8]]) {
+    pub(super) fn config(&mut self, service: &mut Service, sub: &str, words: &[&[u8]]) {
         match sub {
             "resetstat" => {
-                self.service.statistics.borrow_mut().reset();
-                self.service.machine.store_mut().reset_evicted_keys();
-                self.service.machine.store_mut().reset_expired_keys();
+                service.statistics.reset();
+                service.machine.store_mut().reset_evicted_keys();
+                service.machine.store_mut().reset_expired_keys();
                 self.say(&Answer::Status("OK"));
             }
             _ => {
                 let patterns: Vec<_> = words.iter().map(|word| word.to_ascii_lowercase()).collect();
-                let mut found = self.service.configuration();
+                let mut found = service.configuration();
                 found.retain(|(name, _)| patterns.iter().any(|it| matches(it, name.as_bytes())));
                 self.say(&Answer::Map(
                     u32::try_from(found.len()).expect("there are few"),
@@ -32,13 +33,12 @@ impl Connection {
         }
     }
 
-    pub(super) fn slowlog(&mut self, sub: &str, words: &[&[u8]]) {
-        let service = self.service.clone();
-        let statistics = &service.statistics;
+    pub(super) fn slowlog(&mut self, service: &mut Service, sub: &str, words: &[&[u8]]) {
+        let statistics = &mut service.statistics;
         let count = match (sub, words.get(2).map_or(Some(10), |word| number(word))) {
-            ("len", _) => return self.say_count(statistics.borrow().slow.len()),
+            ("len", _) => return self.say_count(statistics.slow.len()),
             ("reset", _) => {
-                statistics.borrow_mut().slow.clear();
+                statistics.slow.clear();
                 return self.say(&Answer::Status("OK"));
             }
             (_, Some(count @ -1..)) => usize::try_from(count).unwrap_or(usize::MAX),
@@ -48,7 +48,7 @@ impl Connection {
                 ));
             }
         };
-        let slow = &statistics.borrow().slow;
+        let slow = &statistics.slow;
         self.say_array(count.min(slow.len()));
         for line in slow.iter().take(count) {
             self.say_array(6);

@@ -5,12 +5,18 @@ use electrode_store::command::{Access, Command, Flags, Group, Keys};
 use electrode_store::commands::matches;
 
 use super::Connection;
+use crate::service::Service;
 use electrode_redis_machine::acl::category as category_of;
 use electrode_redis_machine::table::syntax::{self, Argument};
 use electrode_redis_machine::table::{self, AtPrimary, Place};
 
 impl Connection {
-    pub(super) fn command(&mut self, sub: Option<&'static str>, words: &[&[u8]]) {
+    pub(super) fn command(
+        &mut self,
+        service: &Service,
+        sub: Option<&'static str>,
+        words: &[&[u8]],
+    ) {
         let named = words.get(2..).unwrap_or_default();
         match sub {
             Some("count") => self.say(&Answer::Integer(i64::from(count(table::all())))),
@@ -35,7 +41,7 @@ impl Connection {
                 self.say(&Answer::Array(count(named.iter())));
                 for name in named {
                     match table::find(name) {
-                        Some(command) => self.info_of(command, command.name),
+                        Some(command) => self.info_of(service, command, command.name),
                         None => self.say(&Answer::NullArray),
                     }
                 }
@@ -43,7 +49,7 @@ impl Connection {
             _ => {
                 self.say(&Answer::Array(count(table::all())));
                 for command in table::all() {
-                    self.info_of(command, command.name);
+                    self.info_of(service, command, command.name);
                 }
             }
         }
@@ -78,7 +84,7 @@ impl Connection {
 
     /// A command as COMMAND INFO has it: name, arity, flags, keys, categories, tips, key
     /// specifications and subcommands.
-    fn info_of(&mut self, command: &Command, name: &str) {
+    fn info_of(&mut self, service: &Service, command: &Command, name: &str) {
         self.say_all([
             Answer::Array(10),
             Answer::Bulk(name.as_bytes()),
@@ -95,7 +101,7 @@ impl Connection {
         let flags = (flags & Flags::OF_REDIS).iter_names().map(|(name, _)| name);
         self.words_set(flags.map(|name| name.to_ascii_lowercase()).collect());
         let place = |place: usize| i64::try_from(place).unwrap_or(i64::MAX);
-        let in_cluster = self.service.is_in_cluster.get();
+        let in_cluster = service.is_in_cluster;
         let channels = Flags::FIRST_IS_CHANNEL | Flags::SUBSCRIBES | Flags::UNSUBSCRIBES;
         // Clients route a shard channel as they do a key.
         let keys = match in_cluster
@@ -123,7 +129,7 @@ impl Connection {
         self.key_specifications(command);
         self.say(&Answer::Array(count(command.subcommands.iter())));
         for sub in command.subcommands {
-            self.info_of(sub, &format!("{name}|{}", sub.name));
+            self.info_of(service, sub, &format!("{name}|{}", sub.name));
         }
     }
 

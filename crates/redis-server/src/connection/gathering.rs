@@ -2,6 +2,7 @@
 
 use super::{BATCH_BYTES, Connection};
 use crate::room::Lease;
+use crate::service::Service;
 
 /// Commands have long values if they have more bytes than this on average.
 pub(crate) const LONG_COMMAND: usize = 512;
@@ -9,14 +10,15 @@ pub(crate) const LONG_COMMAND: usize = 512;
 impl Connection {
     /// Commands with long values go together up to this size, in bytes: 448 KiB, which still fits one op,
     /// or less on a slow link.
-    fn long_batch_bytes(&self) -> usize {
-        BATCH_BYTES.max(self.service.bulk_bytes.get() / 4 * 7)
+    fn long_batch_bytes(&self, service: &Service) -> usize {
+        BATCH_BYTES.max(service.bulk_bytes / 4 * 7)
     }
 
     /// Whether more input could make the request longer.
-    pub(super) fn gathers_long_values(&self) -> bool {
+    pub(super) fn gathers_long_values(&self, service: &Service) -> bool {
         let gathered = self.request.commands.list();
-        (LONG_COMMAND * gathered.len() + 1..self.long_batch_bytes()).contains(&gathered.bytes())
+        (LONG_COMMAND * gathered.len() + 1..self.long_batch_bytes(service))
+            .contains(&gathered.bytes())
     }
 
     /// Whether the command that was just parsed joins the request without further room.
@@ -25,14 +27,14 @@ impl Connection {
     }
 
     /// The room for it otherwise, of that which all connections share. `None`: it begins the next request.
-    pub(super) fn room_for(&self, words: &[&[u8]]) -> Option<Lease> {
+    pub(super) fn room_for(&self, service: &Service, words: &[&[u8]]) -> Option<Lease> {
         let gathered = self.request.commands.list().bytes();
         let bytes: usize = words.iter().map(|word| word.len() + 4).sum();
-        if !self.gathers_long_values() || gathered + bytes > self.long_batch_bytes() {
+        if !self.gathers_long_values(service) || gathered + bytes > self.long_batch_bytes(service) {
             return None;
         }
         // A long command has its room already.
-        self.service
+        service
             .room
             .take(if self.parser.holds_room() { 0 } else { bytes })
     }

@@ -10,69 +10,65 @@ use super::{Connection, Purpose};
 use crate::protocol::encode::Protocol;
 use crate::protocol::parser::number;
 use crate::pubsub::Kind;
-use crate::request::{Call, Outcome};
+use crate::request::{self, Call, Outcome};
+use crate::service::Service;
 use electrode_redis_machine::clock::time;
 
 impl Connection {
     /// Begins one of the front's own commands. Those about channels run at their place in the log, so
     /// that all replicas know the same subscribers.
-    pub(super) fn begin_here(&mut self, command: &'static Command, call: Call) {
+    pub(super) fn begin_here(
+        &mut self,
+        service: &mut Service,
+        command: &'static Command,
+        call: Call,
+    ) {
         let words = call.words();
         if self.client.is_sentinel {
-            return self.run(command, &words);
+            return self.run(service, command, &words);
         }
         if handler_of(command) == Here::Sync {
-            return self.sync();
+            return self.sync(service);
         }
-        if handler_of(command) == Here::Cluster && self.begin_for_cluster(&words) {
+        if handler_of(command) == Here::Cluster && self.begin_for_cluster(service, &words) {
             return;
         }
-        match self.change_for(command, &words) {
-            Some(Ok(change)) => return self.begin_change(change),
+        match self.change_for(service, command, &words) {
+            Some(Ok(change)) => return self.begin_change(service, change),
             Some(Err(error)) => return self.say(&Answer::Error(&error)),
             None => {}
         }
         let only_greets = handler_of(command) == Here::Hello && words.len() <= 2;
-        if command.flags.contains(Flags::READS_SETTINGS)
-            && self.service.may_lag.get()
-            && !only_greets
-        {
-            self.request.awaits_settings = true;
-            return self.ask(Purpose::Current(command, call));
+        if command.flags.contains(Flags::READS_SETTINGS) && service.may_lag && !only_greets {
+            self.request.kind = request::Kind::Settings;
+            return self.ask(service, Purpose::Current(command, call));
         }
         if command.group != Group::PubSub {
-            return self.run(command, &words);
+            return self.run(service, command, &words);
         }
         self.request.notice = self.changes_of_subscriptions(command, &words[1..]);
         let changes = self.request.notice.clone();
-        self.service
-            .hub
-            .borrow_mut()
-            .pending
-            .insert(self.client.id, changes);
-        (self.request.is_barrier, self.request.is_logged) = (true, true);
-        self.ask(Purpose::Barrier(command, call));
+        service.hub.pending.insert(self.client.id, changes);
+        self.request.kind = request::Kind::Barrier;
+        self.ask(service, Purpose::Barrier(command, call));
     }
 
     pub(super) fn on_barrier(
         &mut self,
+        service: &mut Service,
         command: &'static Command,
         call: &Call,
         outcome: Outcome<'_>,
     ) {
-        self.service
-            .hub
-            .borrow_mut()
-            .pending
-            .remove(&self.client.id);
+        service.hub.pending.remove(&self.client.id);
         // Messages from before that place come first.
-        self.deliver(usize::MAX);
+        self.deliver(service, usize::MAX);
         self.subscriptions.are_announced = matches!(outcome, Outcome::Executed { .. });
         if self.subscriptions.are_announced || command.flags.contains(Flags::UNSUBSCRIBES) {
-            self.run(command, &call.words());
+            self.run(service, command, &call.words());
         } else {
             // The notice may have been executed all the same.
-            self.service.hub.borrow_mut().announce_all();
+            service.hub.announce_all();
             let problem = "the group doesn't answer: the command was not executed";
             self.say(&Answer::Error(&Outcome::unsent(problem).error(false)));
         }
@@ -80,43 +76,52 @@ impl Connection {
     }
 
     /// Answers one of the front's own commands.
-    pub(super) fn run(&mut self, command: &'static Command, words: &[&[u8]]) {
-        self.run_as(command, |connection| connection.answer_here(command, words));
+    pub(super) fn run(
+        &mut self,
+        service: &mut Service,
+        command: &'static Command,
+        words: &[&[u8]],
+    ) {
+        self.run_as(service, command, |connection, service| {
+            connection.answer_here(service, command, words)
+        });
     }
 
     /// The same by this function.
     pub(super) fn run_as(
         &mut self,
+        service: &mut Service,
         command: &'static Command,
-        answer: impl FnOnce(&mut Connection),
+        answer: impl FnOnce(&mut Connection, &mut Service),
     ) {
-        let errors = self.service.statistics.borrow().errors;
-        answer(self);
-        let mut statistics = self.service.statistics.borrow_mut();
-        if statistics.errors > errors {
-            statistics.of(command.name).failed += 1;
+        // The command may show or reset the statistics.
+        self.count_errors(service);
+        let errors = self.errors;
+        answer(self, service);
+        if self.errors > errors {
+            service.statistics.of(command.name).failed += 1;
         }
     }
 
-    fn answer_here(&mut self, command: &'static Command, words: &[&[u8]]) {
+    fn answer_here(&mut self, service: &mut Service, command: &'static Command, words: &[&[u8]]) {
         let sub = subcommand(command, words)
             .ok()
             .flatten()
             .map(|sub| sub.name);
         match handler_of(command) {
-            Here::Acl => self.acl(sub.unwrap_or_default(), words),
+            Here::Acl => self.acl(service, sub.unwrap_or_default(), words),
             Here::Asking => self.say(&Answer::Status("OK")),
-            Here::Auth => self.auth(words),
-            Here::Client => self.client(sub.unwrap_or_default(), words),
-            Here::Cluster => self.cluster(sub.unwrap_or_default(), words),
-            Here::Command => self.command(sub, words),
-            Here::Config => self.config(sub.unwrap_or_default(), &words[2..]),
-            Here::Discard => self.discard(),
+            Here::Auth => self.auth(service, words),
+            Here::Client => self.client(service, sub.unwrap_or_default(), words),
+            Here::Cluster => self.cluster(service, sub.unwrap_or_default(), words),
+            Here::Command => self.command(service, sub, words),
+            Here::Config => self.config(service, sub.unwrap_or_default(), &words[2..]),
+            Here::Discard => self.discard(service),
             Here::Echo => self.say(&Answer::Bulk(words[1])),
-            Here::Exec => self.exec(),
-            Here::Hello => self.hello(words),
+            Here::Exec => self.exec(service),
+            Here::Hello => self.hello(service, words),
             Here::Info => {
-                let text = self.service.info(&self.client, &words[1..]);
+                let text = service.info(&self.client, &words[1..]);
                 self.say(&Answer::Verbatim(&text));
             }
             // The latency monitor is off, as by default in Redis.
@@ -124,27 +129,27 @@ impl Connection {
             Here::Latency if sub == Some("histogram") => self.say(&Answer::Map(0)),
             Here::Latency | Here::Module => self.say_array(0),
             Here::Monitor => {
-                self.monitor();
+                self.monitor(service);
                 self.say(&Answer::Status("OK"));
             }
-            Here::Multi => self.multi(),
+            Here::Multi => self.multi(service),
             Here::Ping => self.ping(words),
-            Here::PubSub => self.pubsub(sub.unwrap_or_default(), words),
+            Here::PubSub => self.pubsub(service, sub.unwrap_or_default(), words),
             Here::Quit => {
                 self.closes = true;
                 self.say(&Answer::Status("OK"));
             }
             Here::ReadOnly | Here::ReadWrite => {
-                self.allow_lag(handler_of(command) == Here::ReadOnly);
+                self.allow_lag(service, handler_of(command) == Here::ReadOnly);
                 self.say(&Answer::Status("OK"));
             }
             Here::ReplConf => self.replconf(&words[1..]),
-            Here::Reset => self.reset(),
-            Here::Role => self.role(),
-            Here::Select => self.select(words[1]),
-            Here::SlowLog => self.slowlog(sub.unwrap_or_default(), words),
-            Here::Sentinel => self.sentinel(sub.unwrap_or_default(), words),
-            Here::Subscribe => self.subscribe(Kind::of(command), &words[1..]),
+            Here::Reset => self.reset(service),
+            Here::Role => self.role(service),
+            Here::Select => self.select(service, words[1]),
+            Here::SlowLog => self.slowlog(service, sub.unwrap_or_default(), words),
+            Here::Sentinel => self.sentinel(service, sub.unwrap_or_default(), words),
+            Here::Subscribe => self.subscribe(service, Kind::of(command), &words[1..]),
             Here::Time => {
                 let [seconds, micros] = time();
                 self.say_all([
@@ -153,22 +158,22 @@ impl Connection {
                     Answer::Bulk(micros.as_bytes()),
                 ]);
             }
-            Here::Unsubscribe => self.unsubscribe(Kind::of(command), &words[1..]),
+            Here::Unsubscribe => self.unsubscribe(service, Kind::of(command), &words[1..]),
             Here::Unwatch => {
-                self.take_watched();
+                self.take_watched(service);
                 self.say(&Answer::Status("OK"));
             }
             // Each write was on so many backups before it was answered.
-            Here::Wait => self.say(&Answer::Integer(self.service.backups())),
-            Here::WaitAof => self.wait_for_disks(words),
-            Here::Watch => self.watch(words),
+            Here::Wait => self.say(&Answer::Integer(service.backups())),
+            Here::WaitAof => self.wait_for_disks(service, words),
+            Here::Watch => self.watch(service, words),
             Here::Sync => unreachable!("it is refused in a transaction"),
         }
     }
 
     /// In disk mode each write was on a majority's disks before it was answered. One counts as local.
-    fn wait_for_disks(&mut self, words: &[&[u8]]) {
-        let on_disk = i64::from(self.service.settings.on_disk);
+    fn wait_for_disks(&mut self, service: &Service, words: &[&[u8]]) {
+        let on_disk = i64::from(service.settings.on_disk);
         match [words[1], words[2], words[3]].map(number) {
             [Some(1), Some(0..), Some(0..)] if on_disk == 0 => self.say(&Answer::Error(
                 "ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.",
@@ -176,7 +181,7 @@ impl Connection {
             [Some(0 | 1), Some(0..), Some(0..)] => self.say_all([
                 Answer::Array(2),
                 Answer::Integer(on_disk),
-                Answer::Integer(on_disk * self.service.backups()),
+                Answer::Integer(on_disk * service.backups()),
             ]),
             _ => self.say(&Answer::Error(
                 "ERR value is not an integer or out of range",
@@ -184,15 +189,14 @@ impl Connection {
         }
     }
 
-    pub(super) fn select(&mut self, word: &[u8]) {
+    pub(super) fn select(&mut self, service: &mut Service, word: &[u8]) {
         let db = number(word).ok_or("ERR value is not an integer or out of range");
         let db = db.and_then(|db| {
-            let db = u8::try_from(db)
-                .ok()
-                .filter(|db| *db < self.service.databases());
+            let db = u8::try_from(db).ok().filter(|db| *db < service.databases());
             db.ok_or("ERR DB index is out of range")
         });
-        let done = db.map(|db| (self.db, self.client.details.borrow_mut().db) = (db, db));
+        let done =
+            db.map(|db| (self.db, service.hub.clients[self.client.id].details.db) = (db, db));
         self.say_done(done);
     }
 
@@ -211,23 +215,23 @@ impl Connection {
         }
     }
 
-    fn allow_lag(&mut self, allows: bool) {
+    fn allow_lag(&mut self, service: &mut Service, allows: bool) {
         self.recency.allows_lag = allows;
-        self.client.details.borrow_mut().is_read_only = allows;
+        service.hub.clients[self.client.id].details.is_read_only = allows;
     }
 
-    fn reset(&mut self) {
-        self.allow_lag(false);
-        self.take_transaction();
-        self.take_watched();
-        self.stop_tracking();
-        self.stop_monitoring();
-        (self.db, self.client.details.borrow_mut().db) = (0, 0);
-        self.leave_all();
+    fn reset(&mut self, service: &mut Service) {
+        self.allow_lag(service, false);
+        self.take_transaction(service);
+        self.take_watched(service);
+        self.stop_tracking(service);
+        self.stop_monitoring(service);
+        (self.db, service.hub.clients[self.client.id].details.db) = (0, 0);
+        self.leave_all(service);
         (self.replies, self.no_touch) = (Replies::default(), false);
-        self.speak(Protocol::Two);
-        self.client.details.borrow_mut().name = String::new();
-        self.become_initial_user();
+        self.speak(service, Protocol::Two);
+        service.hub.clients[self.client.id].details.name = String::new();
+        self.become_initial_user(service);
         self.say(&Answer::Status("RESET"));
     }
 }

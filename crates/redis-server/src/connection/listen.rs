@@ -13,6 +13,7 @@ use crate::clients::Message;
 use crate::protocol::encode::Protocol;
 use crate::pubsub::{Item, Kind};
 use crate::room::Lease;
+use crate::service::Service;
 
 /// What a name costs besides its bytes.
 const NAME_BYTES: usize = 256;
@@ -100,7 +101,7 @@ impl Connection {
         }
     }
 
-    pub(super) fn subscribe(&mut self, kind: Kind, names: &[&[u8]]) {
+    pub(super) fn subscribe(&mut self, service: &mut Service, kind: Kind, names: &[&[u8]]) {
         for name in names {
             if !self.subscriptions.named(kind).contains_key(*name) {
                 if self.client.is_sentinel
@@ -111,15 +112,15 @@ impl Connection {
                     )));
                     continue;
                 }
-                let Some(lease) = self.service.post.room.take(name.len() + NAME_BYTES) else {
+                let Some(lease) = service.hub.clients.room.take(name.len() + NAME_BYTES) else {
                     let (client, name) = (self.client.id, name.to_vec());
                     let leave = Item::Leave { client, kind, name };
-                    self.service.hub.borrow_mut().peers.outbox.push(leave);
+                    service.hub.peers.outbox.push(leave);
                     self.say(&Answer::Error("ERR too many subscriptions"));
                     continue;
                 };
                 self.subscriptions.named(kind).insert(name.to_vec(), lease);
-                self.listen(kind, name);
+                self.listen(service, kind, name);
             }
             self.confirm("subscribe", kind, Some(name));
         }
@@ -128,7 +129,7 @@ impl Connection {
     }
 
     /// Listens to these no more, or to none at all.
-    pub(super) fn unsubscribe(&mut self, kind: Kind, names: &[&[u8]]) {
+    pub(super) fn unsubscribe(&mut self, service: &mut Service, kind: Kind, names: &[&[u8]]) {
         let all = self.subscriptions.named(kind).keys();
         let all: Vec<Vec<u8>> = all.take_while(|_| names.is_empty()).cloned().collect();
         if names.is_empty() && all.is_empty() {
@@ -136,65 +137,63 @@ impl Connection {
         }
         for name in all.iter().map(Vec::as_slice).chain(names.iter().copied()) {
             if self.subscriptions.named(kind).remove(name).is_some() {
-                self.unlisten(kind, name);
+                self.unlisten(service, kind, name);
             }
             self.confirm("unsubscribe", kind, Some(name));
         }
     }
 
     /// Ends the subscriptions of shard channels whose slots belong to another group now.
-    pub(super) fn leave_moved_channels(&mut self) {
-        let store = self.service.machine.store();
+    pub(super) fn leave_moved_channels(&mut self, service: &mut Service) {
+        let store = service.machine.store();
         let moved = (self.subscriptions.shards.keys())
             .filter(|name| store.foreign(slot_of(name)).is_some());
         let moved: Vec<_> = moved.cloned().collect();
         drop(store);
         moved
             .iter()
-            .for_each(|name| self.unsubscribe(Kind::Shard, &[name]));
+            .for_each(|name| self.unsubscribe(service, Kind::Shard, &[name]));
     }
 
     /// Listens to nothing any more, and says nothing about it.
-    pub(super) fn leave_all(&mut self) {
+    pub(super) fn leave_all(&mut self, service: &mut Service) {
         for kind in Kind::SUBSCRIBED {
             for name in std::mem::take(self.subscriptions.named(kind)).into_keys() {
-                self.unlisten(kind, &name);
+                self.unlisten(service, kind, &name);
             }
         }
     }
 
-    pub(super) fn listen(&self, kind: Kind, name: &[u8]) {
-        self.service
+    pub(super) fn listen(&self, service: &mut Service, kind: Kind, name: &[u8]) {
+        service
             .hub
-            .borrow_mut()
             .channels_of(&self.client)
-            .add(kind, name, &self.client);
+            .add(kind, name, self.client.id);
         let (client, name) = (self.client.id, name.to_vec());
-        self.announce(Item::Listen { client, kind, name });
+        self.announce(service, Item::Listen { client, kind, name });
     }
 
-    pub(super) fn unlisten(&self, kind: Kind, name: &[u8]) {
+    pub(super) fn unlisten(&self, service: &mut Service, kind: Kind, name: &[u8]) {
         let client = self.client.id;
-        self.service
+        service
             .hub
-            .borrow_mut()
             .channels_of(&self.client)
             .remove(kind, name, client);
         let name = name.to_vec();
-        self.announce(Item::Leave { client, kind, name });
+        self.announce(service, Item::Leave { client, kind, name });
     }
 
-    fn announce(&self, item: Item) {
+    fn announce(&self, service: &mut Service, item: Item) {
         let Subscriptions {
             channels,
             patterns,
             shards,
             are_announced,
         } = &self.subscriptions;
-        self.client.details.borrow_mut().subscriptions =
+        service.hub.clients[self.client.id].details.subscriptions =
             [channels, patterns, shards].map(BTreeMap::len);
         if !are_announced && !self.client.is_sentinel {
-            self.service.hub.borrow_mut().peers.outbox.push(item);
+            service.hub.peers.outbox.push(item);
         }
     }
 
@@ -215,9 +214,9 @@ impl Connection {
     }
 
     /// Passes on messages until there are so many bytes to send.
-    pub(super) fn deliver(&mut self, enough: usize) {
+    pub(super) fn deliver(&mut self, service: &mut Service, enough: usize) {
         while self.output.len() < enough
-            && let Some(message) = self.client.next_message()
+            && let Some(message) = service.hub.clients[self.client.id].next_message()
         {
             self.pass_on(&message);
         }
@@ -261,24 +260,28 @@ impl Connection {
     }
 
     /// Says how many clients of the group heard a message, unless the store answered an error.
-    pub(super) fn say_audience(&mut self, kind: Kind, channel: &[u8], answer: Answers<'_>) {
+    pub(super) fn say_audience(
+        &mut self,
+        service: &Service,
+        kind: Kind,
+        channel: &[u8],
+        answer: Answers<'_>,
+    ) {
         match { answer }.next() {
             Some(Answer::Integer(_)) => {
-                let hub = self.service.hub.borrow();
+                let hub = &service.hub;
                 let audience = match kind {
                     Kind::Shard => hub.channels.subscribers(kind, channel),
                     _ => hub.channels.audience(channel),
                 };
-                drop(hub);
                 self.say_count(audience);
             }
             _ => self.say_all(answer),
         }
     }
 
-    pub(super) fn pubsub(&mut self, sub: &str, words: &[&[u8]]) {
-        let service = self.service.clone();
-        let channels = &service.hub.borrow().channels;
+    pub(super) fn pubsub(&mut self, service: &Service, sub: &str, words: &[&[u8]]) {
+        let channels = &service.hub.channels;
         let (kind, sub) = sub
             .strip_prefix("shard")
             .map_or((Kind::Channel, sub), |sub| (Kind::Shard, sub));

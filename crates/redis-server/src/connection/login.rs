@@ -7,7 +7,7 @@ use electrode_store::command::{Command, Flags};
 
 use super::Connection;
 use crate::protocol::encode::Protocol;
-use crate::service::Role;
+use crate::service::{Role, Service};
 use electrode_redis_machine::REDIS_VERSION;
 use electrode_redis_machine::acl::{DEFAULT_USER, User};
 
@@ -26,30 +26,30 @@ impl Connection {
         user.permit(command, words)
     }
 
-    pub(super) fn become_user(&mut self, user: Option<Arc<User>>) {
+    pub(super) fn become_user(&mut self, service: &mut Service, user: Option<Arc<User>>) {
         let name = user.as_ref().map_or(DEFAULT_USER, |user| user.name());
-        name.clone_into(&mut self.client.details.borrow_mut().user);
+        name.clone_into(&mut service.hub.clients[self.client.id].details.user);
         // A stranger's commands are short.
         let is_trusted = user.is_some() && !self.client.is_sentinel;
-        let room = is_trusted.then(|| self.service.room.clone());
+        let room = is_trusted.then(|| service.room.clone());
         self.parser.set_room(room);
-        (self.user, self.logged_in) = (user, self.service.now.get());
+        (self.user, self.logged_in) = (user, service.now);
     }
 
     /// Becomes the user that needs no password, if there is one.
-    pub(super) fn become_initial_user(&mut self) {
-        let user = self.service.users_of(&self.client).initial();
-        self.become_user(user);
+    pub(super) fn become_initial_user(&mut self, service: &mut Service) {
+        let user = service.users_of(&self.client).initial();
+        self.become_user(service, user);
     }
 
-    pub(super) fn speak(&mut self, protocol: Protocol) {
+    pub(super) fn speak(&mut self, service: &mut Service, protocol: Protocol) {
         self.protocol = protocol;
-        self.client.details.borrow_mut().protocol = protocol;
+        service.hub.clients[self.client.id].details.protocol = protocol;
     }
 
-    pub(super) fn auth(&mut self, words: &[&[u8]]) {
+    pub(super) fn auth(&mut self, service: &mut Service, words: &[&[u8]]) {
         let (name, password) = match *words {
-            [_, password] if self.service.users_of(&self.client).default_has_password() => {
+            [_, password] if service.users_of(&self.client).default_has_password() => {
                 (DEFAULT_USER.as_bytes(), password)
             }
             [_, _] => {
@@ -61,13 +61,10 @@ impl Connection {
             [_, name, password] => (name, password),
             _ => return self.say(&Answer::Error("ERR syntax error")),
         };
-        let user = self
-            .service
-            .users_of(&self.client)
-            .authenticate(name, password);
+        let user = service.users_of(&self.client).authenticate(name, password);
         match user {
             Some(user) => {
-                self.become_user(Some(user));
+                self.become_user(service, Some(user));
                 self.say(&Answer::Status("OK"));
             }
             None => self.say(&Answer::Error(WRONG_PASSWORD)),
@@ -75,7 +72,7 @@ impl Connection {
     }
 
     /// `HELLO [VERSION [AUTH USER PASSWORD] [SETNAME NAME]]`. Nothing changes if a part is wrong.
-    pub(super) fn hello(&mut self, words: &[&[u8]]) {
+    pub(super) fn hello(&mut self, service: &mut Service, words: &[&[u8]]) {
         let protocol = match words.get(1).copied() {
             None => self.protocol,
             Some(b"2") => Protocol::Two,
@@ -88,10 +85,7 @@ impl Connection {
         while let Some(option) = rest.first() {
             rest = match *rest {
                 [_, name, password, ref rest @ ..] if option.eq_ignore_ascii_case(b"auth") => {
-                    user = self
-                        .service
-                        .users_of(&self.client)
-                        .authenticate(name, password);
+                    user = service.users_of(&self.client).authenticate(name, password);
                     if user.is_none() {
                         return self.say(&Answer::Error(WRONG_PASSWORD));
                     }
@@ -115,17 +109,17 @@ impl Connection {
                  and select the RESP protocol version at the same time",
             ));
         }
-        if let Some(Err(error)) = client_name.map(|name| self.set_name(name)) {
+        if let Some(Err(error)) = client_name.map(|name| self.set_name(service, name)) {
             return self.say(&Answer::Error(&error));
         }
-        self.become_user(user);
-        self.speak(protocol);
-        self.greet();
+        self.become_user(service, user);
+        self.speak(service, protocol);
+        self.greet(service);
     }
 
-    fn greet(&mut self) {
+    fn greet(&mut self, service: &Service) {
         let text = |text: &'static str| Answer::Bulk(text.as_bytes());
-        let role = match self.service.topology.borrow().role(&self.service.settings) {
+        let role = match service.topology.role(&service.settings) {
             _ if self.client.is_sentinel => None,
             Role::Master => Some("master"),
             Role::Replica(..) | Role::Detached => Some("replica"),
@@ -141,7 +135,7 @@ impl Connection {
             text("id"),
             Answer::Integer(self.client.id.cast_signed()),
             text("mode"),
-            text(self.service.mode(Some(&self.client))),
+            text(service.mode(Some(&self.client))),
         ]);
         self.say_all(role.into_iter().flat_map(|role| [text("role"), text(role)]));
         self.say_all([text("modules"), Answer::Array(0)]);

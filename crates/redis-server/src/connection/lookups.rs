@@ -8,7 +8,8 @@ use electrode_store::level;
 
 use super::Connection;
 use crate::protocol::parser::number;
-use crate::request::Outcome;
+use crate::request::{Contents, Outcome};
+use crate::service::Service;
 
 /// Longer answers aren't looked at, in bytes.
 const ANSWER_BYTES: usize = 64 << 10;
@@ -26,16 +27,17 @@ fn has_data(mut answer: Answers<'_>) -> bool {
 impl Connection {
     /// Counts the keys of the reads that were executed. This replica's store may not be at their place in
     /// the log, so the answer decides where it can.
-    pub(super) fn count_lookups(&self, outcome: Outcome<'_>) {
-        let (Outcome::Executed { commands, answers }, true) = (outcome, self.request.has_reads)
+    pub(super) fn count_lookups(&self, service: &mut Service, outcome: Outcome<'_>) {
+        let (Outcome::Executed { commands, answers }, true) =
+            (outcome, self.request.contents.contains(Contents::READ))
         else {
             return;
         };
-        let (service, request) = (&self.service, &self.request);
-        let (store, mut statistics) = (service.machine.store(), service.statistics.borrow_mut());
-        let mut hub = service.hub.borrow_mut();
+        let request = &self.request;
+        let (store, statistics) = (service.machine.store(), &mut service.statistics);
+        let hub = &mut service.hub;
         // A server of 0.2.0 would ignore the whole control record.
-        let publishes = service.level.get() >= Some(level::SETTINGS) && hub.wants_misses();
+        let publishes = service.level >= Some(level::SETTINGS) && hub.wants_misses();
         let mut count = |db, key: &[u8], exists: bool| {
             statistics.hits += u64::from(exists);
             statistics.misses += u64::from(!exists);

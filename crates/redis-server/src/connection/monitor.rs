@@ -9,25 +9,24 @@ use electrode_store::command::{Command, Flags};
 use super::Connection;
 use super::here::subcommand;
 use crate::clients::Message;
+use crate::service::Service;
 use electrode_redis_machine::clock::wall_time;
 
 /// A line ends after about so many bytes.
 const LINE_BYTES: usize = 64 << 10;
 
 impl Connection {
-    pub(super) fn monitor(&mut self) {
-        let client = Rc::clone(&self.client);
-        let monitors = &mut self.service.monitors.borrow_mut();
-        monitors.insert(client.id, client);
+    pub(super) fn monitor(&mut self, service: &mut Service) {
+        service.monitors.insert(self.client.id);
     }
 
-    pub(super) fn stop_monitoring(&self) {
-        self.service.monitors.borrow_mut().remove(&self.client.id);
+    pub(super) fn stop_monitoring(&self, service: &mut Service) {
+        service.monitors.remove(&self.client.id);
     }
 
     /// Shows a command to the monitors. As in Redis, they see no admin commands and no passwords.
     #[cold]
-    pub(super) fn show(&self, command: &Command, words: &[&[u8]]) {
+    pub(super) fn show(&self, service: &mut Service, command: &Command, words: &[&[u8]]) {
         let sub = subcommand(command, words).ok().flatten();
         if sub.unwrap_or(command).flags.contains(Flags::ADMIN) {
             return;
@@ -45,8 +44,11 @@ impl Connection {
             }
         }
         let line: Rc<str> = line.into();
-        for monitor in self.service.monitors.borrow().values() {
-            monitor.send(Message::Monitored(Rc::clone(&line)));
+        for monitor in &service.monitors {
+            service
+                .hub
+                .clients
+                .send(*monitor, Message::Monitored(Rc::clone(&line)));
         }
     }
 }

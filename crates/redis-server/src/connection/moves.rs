@@ -9,7 +9,8 @@ use electrode_store::cluster::{Cluster, Op, Phase, Ranges, Shard};
 use super::cluster::{shown, slot_in, text};
 use super::{Connection, Purpose};
 use crate::protocol::parser::number;
-use crate::service::{Listed, NOT_JOINED, shard_id};
+use crate::request;
+use crate::service::{Listed, NOT_JOINED, Service, shard_id};
 
 const SYNTAX: &str = "ERR syntax error";
 
@@ -27,9 +28,8 @@ fn slot(word: &[u8]) -> Result<u16, &'static str> {
 
 impl Connection {
     /// The group of the replica with this ID.
-    fn shard_of(&self, id: &[u8]) -> Result<Shard, String> {
-        let found = self
-            .service
+    fn shard_of(&self, service: &Service, id: &[u8]) -> Result<Shard, String> {
+        let found = service
             .nodes()
             .into_iter()
             .find(|it| it.id.as_bytes() == id);
@@ -40,23 +40,26 @@ impl Connection {
     }
 
     /// Begins a subcommand that changes the cluster. False: it is another.
-    pub(super) fn begin_for_cluster(&mut self, words: &[&[u8]]) -> bool {
+    pub(super) fn begin_for_cluster(&mut self, service: &mut Service, words: &[&[u8]]) -> bool {
         let op = match words[1..] {
-            [sub, ref rest @ ..] if is(sub, "migrateslots") => self.moves_in(rest).map(|it| (Op::Migrate(it), false)),
+            [sub, ref rest @ ..] if is(sub, "migrateslots") => self.moves_in(service, rest).map(|it| (Op::Migrate(it), false)),
             [sub] if is(sub, "cancelslotmigrations") => Ok((Op::Cancel, false)),
             [sub, number, action, id, ..] if is(sub, "setslot") && is(action, "migrating") => {
-                self.moves_in(&[b"slotsrange", number, number, b"node", id]).map(|it| (Op::Migrate(it), true))
+                self.moves_in(service, &[b"slotsrange", number, number, b"node", id]).map(|it| (Op::Migrate(it), true))
             }
-            [sub, ..] if is(sub, "reset") && self.service.plan.borrow().is_some() => Err(
+            [sub, ..] if is(sub, "reset") && service.plan.is_some() => Err(
                 "ERR the group would join again: first remove the `cluster` and `shard` lines at all of its replicas".into(),
             ),
             [sub, ..] if is(sub, "reset") => Ok((Op::Leave, false)),
             _ => return false,
         };
         match op {
-            Ok(op) => {
-                self.request.for_cluster = Some(Box::new(op));
-                self.ask(Purpose::Cluster);
+            Ok((op, awaits_end)) => {
+                self.request.kind = request::Kind::Cluster {
+                    op: Box::new(op),
+                    awaits_end,
+                };
+                self.ask(service, Purpose::Cluster);
             }
             Err(error) => self.say(&Answer::Error(&error)),
         }
@@ -64,7 +67,11 @@ impl Connection {
     }
 
     /// Reads `SLOTSRANGE first last ... NODE id`, once or more.
-    fn moves_in(&self, mut words: &[&[u8]]) -> Result<Vec<(Ranges, Shard)>, String> {
+    fn moves_in(
+        &self,
+        service: &Service,
+        mut words: &[&[u8]],
+    ) -> Result<Vec<(Ranges, Shard)>, String> {
         let mut moves = Vec::new();
         while let [keyword, rest @ ..] = words {
             is(keyword, "slotsrange").then_some(()).ok_or(SYNTAX)?;
@@ -79,17 +86,20 @@ impl Connection {
             let ([_, id, rest @ ..], false) = (words, ranges.is_empty()) else {
                 return Err(SYNTAX.into());
             };
-            moves.push((ranges.try_into()?, self.shard_of(id)?));
+            moves.push((ranges.try_into()?, self.shard_of(service, id)?));
             words = rest;
         }
         Ok(moves)
     }
 
     /// The forms of SETSLOT that change nothing.
-    pub(super) fn confirm_slot(&mut self, words: &[&[u8]]) -> Result<(), String> {
+    pub(super) fn confirm_slot(
+        &mut self,
+        service: &Service,
+        words: &[&[u8]],
+    ) -> Result<(), String> {
         let slot = slot(words[2])?;
-        let known = self
-            .service
+        let known = service
             .machine
             .store()
             .cluster()
@@ -100,8 +110,8 @@ impl Connection {
             [action, _, ..] if is(action, "importing") && owner == own => {
                 return Err(format!("ERR I'm already the owner of hash slot {slot}"));
             }
-            [action, id, ..] if is(action, "importing") => drop(self.shard_of(id)?),
-            [action, id, ..] if is(action, "node") && self.shard_of(id)? == owner => {}
+            [action, id, ..] if is(action, "importing") => drop(self.shard_of(service, id)?),
+            [action, id, ..] if is(action, "node") && self.shard_of(service, id)? == owner => {}
             [action, _, ..] if is(action, "node") => {
                 return Err(format!(
                     "ERR slot {slot} belongs to shard {owner}: CLUSTER MIGRATESLOTS at that group moves it"

@@ -6,7 +6,7 @@ use electrode_store::command::Command;
 use electrode_store::slot::slot_of;
 
 use super::Connection;
-use crate::service::NOT_JOINED;
+use crate::service::{NOT_JOINED, Service};
 
 pub(super) const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
 
@@ -14,10 +14,11 @@ impl Connection {
     /// The slot of a command's keys, or its error. A group that has data and hasn't begun to join serves all keys.
     pub(super) fn slot_for(
         &self,
+        service: &Service,
         (command, place): (&Command, Place),
         words: &[&[u8]],
     ) -> Result<Option<u16>, String> {
-        let (store, mut found) = (self.service.machine.store(), None);
+        let (store, mut found) = (service.machine.store(), None);
         if store.cluster().is_none() && !store.is_empty() {
             return Ok(None);
         }
@@ -40,7 +41,7 @@ impl Connection {
             _ => store.foreign(slot),
         };
         match found.and_then(foreign) {
-            Some(moved) => Err(self.service.redirect(moved)),
+            Some(moved) => Err(service.redirect(moved)),
             None => Ok(found),
         }
     }

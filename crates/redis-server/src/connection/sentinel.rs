@@ -6,7 +6,7 @@ use electrode_store::answer::Answer;
 use electrode_store::command::{Command, Flags};
 
 use super::Connection;
-use crate::service::{Node, Role, Topology};
+use crate::service::{Node, Role, Service, Topology};
 
 /// Most names of the group that are remembered, and the most bytes of each.
 const NAMES: usize = 16;
@@ -48,17 +48,17 @@ pub(super) fn is_offered(command: &Command, place: Place, words: &[&[u8]]) -> bo
 }
 
 impl Connection {
-    pub(super) fn sentinel(&mut self, sub: &str, words: &[&[u8]]) {
-        let service = self.service.clone();
-        let (settings, topology) = (&service.settings, &*service.topology.borrow());
+    pub(super) fn sentinel(&mut self, service: &mut Service, sub: &str, words: &[&[u8]]) {
+        if !self.client.is_sentinel && sub != "myid" {
+            remember_name(service, words.get(2).copied());
+        }
+        let (settings, topology) = (&service.settings, &service.topology);
         if sub == "myid" {
             return self.say(&Answer::Bulk(topology.id_of(topology.own).as_bytes()));
         }
         let own = settings.master_name.as_bytes();
         let name = words.get(2).copied().unwrap_or(own);
-        if !self.client.is_sentinel {
-            self.remember_name(name);
-        } else if name != own {
+        if self.client.is_sentinel && name != own {
             return self.say(&match sub {
                 "get-master-addr-by-name" => Answer::NullArray,
                 _ => Answer::Error(NO_MASTER),
@@ -77,11 +77,11 @@ impl Connection {
             "get-master-addr-by-name" => {
                 self.say_texts([master.host, master.port.to_string()].iter());
             }
-            "master" => self.say_fields(&self.master_fields(topology, name, &master)),
-            "masters" => self.say_list(&[self.master_fields(topology, name, &master)]),
+            "master" => self.say_fields(&self.master_fields(service, topology, name, &master)),
+            "masters" => self.say_list(&[self.master_fields(service, topology, name, &master)]),
             "ckquorum" => {
                 let down = (0..16).filter(|index| topology.is_down(*index)).count();
-                let up = service.replicas.get().saturating_sub(down);
+                let up = service.replicas.saturating_sub(down);
                 self.say(&Answer::Status(&format!(
                     "OK {up} usable Sentinels. This replica has a quorum"
                 )));
@@ -102,16 +102,14 @@ impl Connection {
         }
     }
 
-    /// At the port for commands any name is the group's, and a failover is published under each.
-    fn remember_name(&self, name: &[u8]) {
-        let names = &mut self.service.hub.borrow_mut().master_names;
-        if names.len() < NAMES && name.len() <= NAME_BYTES && !names.iter().any(|it| it == name) {
-            names.push(name.to_vec());
-        }
-    }
-
-    fn master_fields(&self, topology: &Topology, name: &[u8], address: &Address) -> Fields {
-        let (settings, voters) = (&self.service.settings, self.service.replicas.get());
+    fn master_fields(
+        &self,
+        service: &Service,
+        topology: &Topology,
+        name: &[u8],
+        address: &Address,
+    ) -> Fields {
+        let (settings, voters) = (&service.settings, service.replicas);
         let index = match topology.role(settings) {
             Role::Replica(primary, _) => primary,
             _ => topology.own,
@@ -156,9 +154,8 @@ impl Connection {
     }
 
     /// There is no replication stream, so every offset is 0.
-    pub(super) fn role(&mut self) {
-        let service = self.service.clone();
-        let (settings, topology) = (&service.settings, service.topology.borrow());
+    pub(super) fn role(&mut self, service: &Service) {
+        let (settings, topology) = (&service.settings, &service.topology);
         let role = topology.role(settings);
         if self.client.is_sentinel {
             self.say_all([Answer::Array(2), Answer::Bulk(b"sentinel")]);
@@ -191,6 +188,15 @@ impl Connection {
             Answer::Bulk(state.as_bytes()),
             Answer::Integer(offset),
         ]);
+    }
+}
+
+/// At the port for commands any name is the group's, and a failover is published under each.
+fn remember_name(service: &mut Service, name: Option<&[u8]>) {
+    let names = &mut service.hub.master_names;
+    let name = name.filter(|name| name.len() <= NAME_BYTES && !names.iter().any(|it| it == name));
+    if names.len() < NAMES {
+        names.extend(name.map(<[u8]>::to_vec));
     }
 }
 

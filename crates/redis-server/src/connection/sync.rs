@@ -13,7 +13,8 @@ use electrode_store::Kv;
 use electrode_store::answer::Answer;
 
 use super::{Connection, FULL, Purpose, Step};
-use crate::request::Outcome;
+use crate::request::{self, Outcome};
+use crate::service::Service;
 
 /// Most snapshots that a replica sends at a time.
 const AT_ONCE: usize = 2;
@@ -93,20 +94,20 @@ impl Connection {
         self.say_done(done);
     }
 
-    pub(super) fn sync(&mut self) {
+    pub(super) fn sync(&mut self, service: &mut Service) {
         if self.is_replica {
             return self.say(&Answer::Error(NO_REPLICAS));
         }
         let request = &mut self.request;
-        (request.is_barrier, request.is_logged) = (true, true);
+        request.kind = request::Kind::Barrier;
         request.need_level(electrode_store::level::BATCHES);
-        self.ask(Purpose::Snapshot);
+        self.ask(service, Purpose::Snapshot);
     }
 
     /// SYNC's barrier has ended, so the store has every write that was acknowledged before.
-    pub(super) fn begin_transfer(&mut self, outcome: Outcome<'_>) {
+    pub(super) fn begin_transfer(&mut self, service: &mut Service, outcome: Outcome<'_>) {
         let started = match outcome {
-            Outcome::Executed { .. } => self.start_thread(),
+            Outcome::Executed { .. } => self.start_thread(service),
             _ => Err(outcome.error(false)),
         };
         match started {
@@ -115,15 +116,15 @@ impl Connection {
         }
     }
 
-    fn start_thread(&self) -> Result<Transfer, String> {
-        let mut transfers = self.service.transfers.borrow_mut();
+    fn start_thread(&self, service: &mut Service) -> Result<Transfer, String> {
+        let transfers = &mut service.transfers;
         transfers.retain(|wanted| wanted.strong_count() > 0);
         if transfers.len() >= AT_ONCE {
             return Err(format!(
                 "TRYAGAIN this replica is sending {AT_ONCE} snapshots already: wait, or ask another"
             ));
         }
-        let (store, wanted) = (self.service.machine.store().clone(), Arc::new(()));
+        let (store, wanted) = (service.machine.store().clone(), Arc::new(()));
         let ((sender, chunks), weak) = (sync_channel(CHUNKS), Arc::downgrade(&wanted));
         transfers.push(weak.clone());
         // It only fails if the client has gone.
@@ -137,14 +138,14 @@ impl Connection {
     }
 
     /// What a snapshot on its way needs next; `None` if there is none.
-    pub(super) fn go_on_transferring(&mut self) -> Option<Step> {
+    pub(super) fn go_on_transferring(&mut self, service: &Service) -> Option<Step> {
         let transfer = self.transfer.as_ref()?;
         while self.output.len() < FULL {
             match transfer.chunks.try_recv() {
                 Ok(chunk) => self.output.extend(chunk),
                 Err(TryRecvError::Disconnected) => return Some(Step::Close),
                 Err(TryRecvError::Empty) => {
-                    return Some(Step::Wait(Some(self.service.now.get().plus(POLL))));
+                    return Some(Step::Wait(Some(service.now.plus(POLL))));
                 }
             }
         }

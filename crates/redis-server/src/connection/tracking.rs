@@ -8,6 +8,7 @@ use super::Connection;
 use crate::protocol::parser::number;
 use crate::pubsub::{Item, Kind, Tracker};
 use crate::request::Cached;
+use crate::service::Service;
 
 /// Most bytes of a client's prefixes.
 const PREFIX_BYTES: usize = 16 << 10;
@@ -79,12 +80,12 @@ impl Connection {
     }
 
     /// Registers the keys of the request before it is executed, so that no change after it is missed.
-    pub(super) fn track_before(&mut self) {
-        let (hub, client) = (&mut *self.service.hub.borrow_mut(), self.client.id);
+    pub(super) fn track_before(&mut self, service: &mut Service) {
+        let (hub, client) = (&mut service.hub, self.client.id);
         self.caching.was_tracking =
             matches!(self.caching.mode, Some(mode) if mode != Mode::Broadcast);
         for key in self.request.cached.iter().flat_map(|cached| &cached.keys) {
-            hub.tracking.track(client, key, &hub.clients);
+            hub.tracking.track(client, key, &mut hub.clients);
         }
         if self.request.cached.iter().any(|cached| cached.is_script) {
             // Only the primary knows which keys a script reads.
@@ -94,44 +95,41 @@ impl Connection {
 
     /// Registers them again when it has ended, since a change before it may have used that up. A reply
     /// whose keys weren't watched is invalidated at once.
-    pub(super) fn track_after(&mut self, cached: &[Cached]) {
-        let (hub, client) = (&mut *self.service.hub.borrow_mut(), self.client.id);
+    pub(super) fn track_after(&mut self, service: &mut Service, cached: &[Cached]) {
+        let (hub, client) = (&mut service.hub, self.client.id);
         for cached in cached {
             for key in &cached.keys {
                 match self.caching.was_tracking && !cached.has_other_keys {
-                    true => hub.tracking.track(client, key, &hub.clients),
-                    false => hub.tracking.refuse(client, key, &hub.clients),
+                    true => hub.tracking.track(client, key, &mut hub.clients),
+                    false => hub.tracking.refuse(client, key, &mut hub.clients),
                 }
             }
         }
     }
 
-    pub(super) fn stop_tracking(&mut self) {
+    pub(super) fn stop_tracking(&mut self, service: &mut Service) {
         if self.caching.mode.take().is_some() {
-            self.service.hub.borrow_mut().tracking.stop(self.client.id);
-            self.client.details.borrow_mut().is_tracking = false;
-            self.unlisten(Kind::Tracking, b"");
+            service.hub.tracking.stop(self.client.id);
+            service.hub.clients[self.client.id].details.is_tracking = false;
+            self.unlisten(service, Kind::Tracking, b"");
         }
     }
 
     /// CLIENT TRACKING, from ON or OFF on.
-    pub(super) fn set_tracking(&mut self, words: &[&[u8]]) -> Result<(), &'static str> {
+    pub(super) fn set_tracking(
+        &mut self,
+        service: &mut Service,
+        words: &[&[u8]],
+    ) -> Result<(), &'static str> {
         if words[0].eq_ignore_ascii_case(b"off") {
-            self.stop_tracking();
+            self.stop_tracking(service);
             return Ok(());
         }
         if !words[0].eq_ignore_ascii_case(b"on") {
             return Err(SYNTAX);
         }
         let id = self.client.id;
-        let known = self
-            .service
-            .hub
-            .borrow()
-            .tracking
-            .trackers
-            .get(&id)
-            .cloned();
+        let known = service.hub.tracking.trackers.get(&id).cloned();
         let mut tracker = Tracker {
             client: id,
             target: id,
@@ -144,9 +142,9 @@ impl Connection {
                 b"redirect" => {
                     let target =
                         number(words.next().ok_or(SYNTAX)?).and_then(|it| u64::try_from(it).ok());
-                    let clients = &self.service.hub.borrow().clients;
-                    let target =
-                        target.filter(|id| clients.get(id).is_some_and(|it| !it.is_sentinel));
+                    let clients = &service.hub.clients;
+                    let target = target
+                        .filter(|id| clients.get(*id).is_some_and(|it| !it.identity.is_sentinel));
                     tracker.target =
                         target.ok_or("ERR The client ID you want redirect to does not exist")?;
                     continue;
@@ -186,10 +184,10 @@ impl Connection {
         if mode == Mode::Broadcast && tracker.prefixes.is_empty() {
             tracker.prefixes.push(Vec::new());
         }
-        self.service.hub.borrow_mut().tracking.start(id, tracker);
-        self.client.details.borrow_mut().is_tracking = true;
+        service.hub.tracking.start(id, tracker);
+        service.hub.clients[self.client.id].details.is_tracking = true;
         self.caching.mode = Some(mode);
-        self.listen(Kind::Tracking, b"");
+        self.listen(service, Kind::Tracking, b"");
         Ok(())
     }
 
@@ -213,26 +211,20 @@ impl Connection {
         }
     }
 
-    fn tracker(&self) -> Option<Tracker> {
-        self.service
-            .hub
-            .borrow()
-            .tracking
-            .trackers
-            .get(&self.client.id)
-            .cloned()
+    fn tracker(&self, service: &Service) -> Option<Tracker> {
+        service.hub.tracking.trackers.get(&self.client.id).cloned()
     }
 
     /// The client that gets the invalidations: 0 for this one, -1 without tracking.
-    pub(super) fn redirection(&self) -> i64 {
-        match self.tracker().map(|tracker| tracker.target) {
+    pub(super) fn redirection(&self, service: &Service) -> i64 {
+        match self.tracker(service).map(|tracker| tracker.target) {
             None => -1,
             Some(target) if target == self.client.id => 0,
             Some(target) => target.cast_signed(),
         }
     }
 
-    pub(super) fn describe_tracking(&mut self) {
+    pub(super) fn describe_tracking(&mut self, service: &Service) {
         let flags: &[&str] = match self.caching.mode {
             None => &["off"],
             Some(Mode::All) => &["on"],
@@ -242,13 +234,13 @@ impl Connection {
         };
         self.say_all([Answer::Map(3), Answer::Bulk(b"flags")]);
         self.say_texts(flags.iter());
-        let redirection = Answer::Integer(self.redirection());
+        let redirection = Answer::Integer(self.redirection(service));
         self.say_all([
             Answer::Bulk(b"redirect"),
             redirection,
             Answer::Bulk(b"prefixes"),
         ]);
-        let prefixes = self.tracker().unwrap_or_default().prefixes;
+        let prefixes = self.tracker(service).unwrap_or_default().prefixes;
         self.say_array(prefixes.len());
         self.say_all(prefixes.iter().map(|prefix| Answer::Bulk(prefix)));
     }

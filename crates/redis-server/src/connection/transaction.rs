@@ -1,6 +1,5 @@
 //! MULTI, EXEC, DISCARD, WATCH and UNWATCH.
 
-use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::mem;
 use std::sync::Arc;
@@ -15,8 +14,9 @@ use super::change::Change;
 use super::listen::publishes_in;
 use super::{BATCH_BYTES, Connection, MAX_BYTES, Purpose};
 use crate::pubsub::Kind;
-use crate::request::{Cached, Call, Outcome, Request};
+use crate::request::{self, Cached, Call, Outcome, Request};
 use crate::room::{Lease, Room};
+use crate::service::Service;
 use electrode_redis_machine::acl::User;
 use electrode_redis_machine::table::{Here, Place};
 
@@ -36,7 +36,7 @@ pub(super) struct Transaction {
     /// Whether a command was refused, so that EXEC will be, too.
     failed: bool,
     /// In a cluster, the lowest and the highest slot of its keys.
-    slots: Cell<Option<(u16, u16)>>,
+    slots: Option<(u16, u16)>,
 }
 
 /// A command that waits for EXEC.
@@ -93,9 +93,11 @@ impl Transaction {
         };
     }
 
-    pub(super) fn note_slot(&self, slot: u16) {
-        let (lowest, highest) = self.slots.get().unwrap_or((slot, slot));
-        self.slots.set(Some((lowest.min(slot), highest.max(slot))));
+    pub(super) fn note_slot(&mut self, slot: Option<u16>) {
+        if let Some(slot) = slot {
+            let (lowest, highest) = self.slots.unwrap_or((slot, slot));
+            self.slots = Some((lowest.min(slot), highest.max(slot)));
+        }
     }
 
     /// The client may cache the reply to the last command.
@@ -146,7 +148,7 @@ impl Transaction {
                 self.request.commands.push(&[b"select", words[1]]);
                 // A local read checks expiry in one database only.
                 self.request.need_level(level::BATCHES);
-                self.request.is_logged = true;
+                self.request.need_log();
                 Queued::Select(Call::new(words))
             }
             Place::Here(_) => Queued::Here(command, Call::new(words)),
@@ -163,45 +165,48 @@ impl Transaction {
 }
 
 impl Connection {
-    pub(super) fn on_queued(&mut self, queued: Result<usize, String>) {
+    pub(super) fn on_queued(&mut self, service: &mut Service, queued: Result<usize, String>) {
         match queued {
             Ok(count) => {
-                self.client.details.borrow_mut().queued = Some(count);
+                service.hub.clients[self.client.id].details.queued = Some(count);
                 self.say(&Answer::Status("QUEUED"));
             }
             Err(error) => self.refuse(&error),
         }
     }
 
-    pub(super) fn multi(&mut self) {
+    pub(super) fn multi(&mut self, service: &mut Service) {
         if self.transaction.is_some() {
             return self.say(&Answer::Error("ERR MULTI calls can not be nested"));
         }
         self.transaction = Some(Box::default());
-        self.client.details.borrow_mut().queued = Some(0);
+        service.hub.clients[self.client.id].details.queued = Some(0);
         self.say(&Answer::Status("OK"));
     }
 
     /// Ends the transaction, if there is one.
-    pub(super) fn take_transaction(&mut self) -> Option<(Box<Transaction>, Watched)> {
+    pub(super) fn take_transaction(
+        &mut self,
+        service: &mut Service,
+    ) -> Option<(Box<Transaction>, Watched)> {
         let transaction = self.transaction.take()?;
-        self.client.details.borrow_mut().queued = None;
+        service.hub.clients[self.client.id].details.queued = None;
         self.caching.end_command();
-        Some((transaction, self.take_watched()))
+        Some((transaction, self.take_watched(service)))
     }
 
-    pub(super) fn take_watched(&mut self) -> Watched {
-        self.client.details.borrow_mut().watched = 0;
+    pub(super) fn take_watched(&mut self, service: &mut Service) -> Watched {
+        service.hub.clients[self.client.id].details.watched = 0;
         mem::take(&mut self.watched)
     }
 
-    pub(super) fn discard(&mut self) {
-        let done = self.take_transaction().map(drop);
+    pub(super) fn discard(&mut self, service: &mut Service) {
+        let done = self.take_transaction(service).map(drop);
         self.say_done(done.ok_or("ERR DISCARD without MULTI"));
     }
 
-    pub(super) fn exec(&mut self) {
-        let Some((transaction, watched)) = self.take_transaction() else {
+    pub(super) fn exec(&mut self, service: &mut Service) {
+        let Some((transaction, watched)) = self.take_transaction(service) else {
             return self.say(&Answer::Error("ERR EXEC without MULTI"));
         };
         let Transaction {
@@ -215,19 +220,16 @@ impl Connection {
             let error = "EXECABORT Transaction discarded because of previous errors.";
             return self.say(&Answer::Error(error));
         }
-        if slots
-            .get()
-            .is_some_and(|(lowest, highest)| lowest != highest)
-        {
+        if slots.is_some_and(|(lowest, highest)| lowest != highest) {
             return self.say(&Answer::Error(super::routing::CROSS_SLOT));
         }
         if request.commands.list().is_empty() && watched.versions.is_empty() {
-            return self.answer_transaction(&queued, &[]);
+            return self.answer_transaction(service, &queued, &[]);
         }
-        request.atomic = true;
+        request.kind = request::Kind::Transaction;
         for ((db, key), version) in &watched.versions {
             request.watched.push(&[&[*db], key, &version.to_le_bytes()]);
-            request.is_logged = true;
+            request.need_log();
             if *db != 0 {
                 request.need_level(level::BATCHES);
             }
@@ -237,36 +239,43 @@ impl Connection {
             }
         }
         self.request = request;
-        self.ask(Purpose::Transaction(queued));
+        self.ask(service, Purpose::Transaction(queued));
     }
 
-    pub(super) fn on_transaction(&mut self, queued: &[Queued], outcome: Outcome<'_>) {
+    pub(super) fn on_transaction(
+        &mut self,
+        service: &mut Service,
+        queued: &[Queued],
+        outcome: Outcome<'_>,
+    ) {
         match outcome {
-            Outcome::Executed { answers, .. } => self.answer_transaction(queued, answers),
+            Outcome::Executed { answers, .. } => self.answer_transaction(service, queued, answers),
             Outcome::Aborted => self.say(&Answer::NullArray),
             _ => self.say(&Answer::Error(&outcome.error(true))),
         }
     }
 
-    fn answer_transaction(&mut self, queued: &[Queued], answers: &[u8]) {
+    fn answer_transaction(&mut self, service: &mut Service, queued: &[Queued], answers: &[u8]) {
         self.say_array(queued.len());
         if queued.iter().all(|queued| matches!(queued, Queued::Group)) {
-            return self.say_answers(answers);
+            return self.say_answers(service, answers);
         }
         let mut answers = Answers::new(answers);
         let mut next = || answers.next_command().unwrap_or(Answers::new(&[]));
         for queued in queued {
             match queued {
                 Queued::Group => self.say_all(next()),
-                Queued::Publish(kind, channel) => self.say_audience(*kind, channel, next()),
+                Queued::Publish(kind, channel) => {
+                    self.say_audience(service, *kind, channel, next())
+                }
                 Queued::Select(call) => {
                     next();
-                    self.select(call.words()[1]);
+                    self.select(service, call.words()[1]);
                 }
-                Queued::Here(command, call) => self.run(command, &call.words()),
+                Queued::Here(command, call) => self.run(service, command, &call.words()),
                 Queued::Change(change, is_sent) => {
                     let answer = is_sent.then(|| next().next()).flatten();
-                    self.finish_change(change, answer);
+                    self.finish_change(service, change, answer);
                 }
                 Queued::Refused(error) => self.say(&Answer::Error(error)),
             }
@@ -274,7 +283,7 @@ impl Connection {
         self.caching.end_command();
     }
 
-    pub(super) fn watch(&mut self, words: &[&[u8]]) {
+    pub(super) fn watch(&mut self, service: &mut Service, words: &[&[u8]]) {
         if self.transaction.is_some() {
             return self.say(&Answer::Error("ERR WATCH inside MULTI is not allowed"));
         }
@@ -282,7 +291,7 @@ impl Connection {
         let Watched {
             bytes: used, lease, ..
         } = &mut self.watched;
-        if *used + bytes > WATCHED_BYTES || !take_room(used, bytes, &self.service.room, lease) {
+        if *used + bytes > WATCHED_BYTES || !take_room(used, bytes, &service.room, lease) {
             let error =
                 format!("ERR no room for more watched keys: the limit is {WATCHED_BYTES} bytes");
             return self.say(&Answer::Error(&error));
@@ -290,10 +299,10 @@ impl Connection {
         self.request
             .commands
             .push(&[&[&b"watch"[..]], &words[1..]].concat());
-        self.ask(Purpose::Versions);
+        self.ask(service, Purpose::Versions);
     }
 
-    pub(super) fn on_versions(&mut self, outcome: Outcome<'_>) {
+    pub(super) fn on_versions(&mut self, service: &mut Service, outcome: Outcome<'_>) {
         let Outcome::Executed { answers, .. } = outcome else {
             return self.say(&Answer::Error(&outcome.error(true)));
         };
@@ -310,7 +319,7 @@ impl Connection {
                 .entry((self.db, key.to_vec()))
                 .or_insert(version);
         }
-        self.client.details.borrow_mut().watched = self.watched.versions.len();
+        service.hub.clients[self.client.id].details.watched = self.watched.versions.len();
         self.say(&Answer::Status("OK"));
     }
 }

@@ -46,7 +46,7 @@ impl Chains {
 
 impl Front {
     fn chain_of(&self, membership: Membership, follows: bool) -> Option<Chain> {
-        let id = (self.service.hub.borrow().peers.own).wrapping_add(membership.number?);
+        let id = (self.service.hub.peers.own).wrapping_add(membership.number?);
         Some(Chain { id, follows })
     }
 
@@ -75,7 +75,7 @@ impl Front {
         let chain = (self.slots.get(&id)).and_then(|slot| self.chain_of(slot.membership, true));
         while let Some(slot) = self.slots.get_mut(&id)
             && may_send
-            && slot.connection.has_follower_due()
+            && slot.connection.has_follower_due(&self.service)
             && let Some((ticket, request)) = slot.connection.chain.due()
         {
             if !op.takes(request) {
@@ -85,7 +85,7 @@ impl Front {
             if let Some(evictor) = &mut self.evictor {
                 evictor.note_uses(&self.service, request, slot.connection.no_touch);
             }
-            let writes = request.writes;
+            let writes = request.writes();
             op.push(
                 &Unit {
                     chain,
@@ -113,7 +113,8 @@ impl Front {
     /// Ends a follower. `None`: nothing of it was executed.
     pub(super) fn end_follower(&mut self, id: u64, ticket: u64, outcome: Option<Outcome<'_>>) {
         if let Some(slot) = self.slots.get_mut(&id) {
-            slot.connection.on_follower(ticket, outcome);
+            slot.connection
+                .on_follower(&mut self.service, ticket, outcome);
             self.wake(id);
         }
     }
@@ -134,9 +135,21 @@ impl Front {
     /// # Panics
     /// If something doesn't.
     pub fn assert_invariants(&self) {
+        assert_eq!(self.service.hub.clients.len(), self.slots.len());
+        self.service.hub.assert_invariants();
+        assert!(
+            self.service
+                .monitors
+                .iter()
+                .all(|id| self.slots.contains_key(id))
+        );
         let mut numbers = self.chains.free.clone();
         for (id, slot) in &self.slots {
-            slot.connection.chain.assert_invariants();
+            slot.connection.assert_invariants(&self.service);
+            assert!(
+                slot.timer
+                    .is_none_or(|at| at <= self.now() || self.timers.contains(&(at, *id)))
+            );
             assert_eq!(slot.membership.is_due, self.chains.due.contains(id));
             assert_eq!(slot.is_ready, self.ready.contains(id));
             numbers.extend(slot.membership.number);

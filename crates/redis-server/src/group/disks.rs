@@ -5,7 +5,9 @@ use electrode_redis_machine::settings::disks::Disks;
 use electrode_store::level;
 use electrode_vr::{MAX_REPLICAS, Members, ReplicaId, Time};
 
-use super::{Front, MS};
+use super::MS;
+use super::ops::Context;
+use crate::service::Service;
 
 /// The pause between two reports, in nanoseconds.
 const RETRY: u64 = 50 * MS;
@@ -19,42 +21,49 @@ pub(super) struct DiskReports {
     reported: Option<Sources>,
     /// The seed of the last report, and the earliest time of the next.
     sent: u64,
-    pub(super) retry_at: Option<Time>,
+    retry_at: Option<Time>,
 }
 
-impl Front {
-    fn disk_sources(&self, replica: &Local<'_>) -> Sources {
-        let version = self.service.machine.store().settings_version();
+impl DiskReports {
+    fn sources(service: &Service, replica: &Local<'_>) -> Sources {
+        let version = service.machine.store().settings_version();
         let (down, epoch) = (replica.unresponsive, replica.epoch.number);
         (replica.disk_is_low, down, replica.leads, epoch, version)
     }
 
-    pub(super) fn is_disk_reported(&self, replica: &Local<'_>) -> bool {
-        self.disks.reported == Some(self.disk_sources(replica))
+    pub(super) fn is_reported(&self, service: &Service, replica: &Local<'_>) -> bool {
+        self.reported == Some(DiskReports::sources(service, replica))
     }
 
     /// Sends a report if the state lacks something of it.
-    pub(super) fn send_disk_report(&mut self, replica: &Local<'_>) {
-        let now = self.now();
-        self.disks.retry_at.take_if(|at| *at <= now);
-        if self.is_disk_reported(replica) || self.disks.retry_at.is_some() || !replica.has_quorum {
+    pub(super) fn poll(&mut self, context: &mut Context<'_>, replica: &Local<'_>) {
+        let now = context.service.now;
+        self.retry_at.take_if(|at| *at <= now);
+        if self.is_reported(context.service, replica)
+            || self.retry_at.is_some()
+            || !replica.has_quorum
+        {
             return;
         }
         let disks = Disks {
-            replica: self.standing.index.0,
+            replica: context.standing.index.0,
             is_low: replica.disk_is_low,
             voters: Members::of(replica.epoch, ReplicaId(MAX_REPLICAS as u8)).voting(),
             down: replica.unresponsive,
         };
-        let sources = self.disk_sources(replica);
-        let has_settings = sources.4.is_some() && self.standing.level >= level::SETTINGS;
-        if !has_settings || !disks.is_news_to(&self.service.machine.store(), replica.leads) {
-            self.disks.reported = Some(sources);
+        let sources = DiskReports::sources(context.service, replica);
+        let has_settings = sources.4.is_some() && context.standing.level >= level::SETTINGS;
+        if !has_settings || !disks.is_news_to(&context.service.machine.store(), replica.leads) {
+            self.reported = Some(sources);
             return;
         }
-        self.disks.retry_at = Some(now.plus(RETRY));
-        if !self.is_under_way(self.disks.sent) {
-            self.disks.sent = self.send_admin(&disks.command());
+        self.retry_at = Some(now.plus(RETRY));
+        if !context.ops.is_under_way(self.sent) {
+            self.sent = context.send_admin(&disks.command());
         }
+    }
+
+    pub(super) fn deadline(&self) -> Option<Time> {
+        self.retry_at
     }
 }

@@ -6,6 +6,7 @@ use electrode_store::batch::{DATABASES, Marks};
 use electrode_store::command::Flags;
 use electrode_vr::Time;
 
+use super::ops::Context;
 use super::{Front, MS};
 use crate::protocol::parser::number;
 use crate::request::Request;
@@ -38,7 +39,7 @@ pub(super) struct Evictor {
     attempted: u64,
     retry_at: Option<Time>,
     /// When the next poll is due.
-    pub(super) deadline: Option<Time>,
+    deadline: Option<Time>,
     is_behind: bool,
 }
 
@@ -70,6 +71,58 @@ impl Evictor {
         }
         self.uses.truncate(UNREPORTED);
     }
+
+    /// Sends the ops that are due.
+    pub(super) fn poll(&mut self, context: &mut Context<'_>) {
+        (self.deadline, self.is_behind) = (None, false);
+        if context.standing.has_batches() && context.standing.view.is_some() {
+            self.report_uses(context);
+            let excess = context.service.machine.store().evictable_excess();
+            self.is_behind = context.service.machine.store().is_eviction_behind();
+            if excess.is_some() && context.standing.leads {
+                self.evict(context);
+            }
+        }
+    }
+
+    pub(super) fn deadline(&self) -> Option<Time> {
+        self.deadline
+    }
+
+    fn report_uses(&mut self, context: &mut Context<'_>) {
+        if self.uses.is_empty() || context.ops.is_under_way(self.report) {
+            return;
+        }
+        let now = context.service.now;
+        let at = *self.report_at.get_or_insert(now.plus(REPORT_AFTER));
+        if now < at && self.uses.len() < REPORTED_AT_ONCE {
+            self.deadline = Some(at);
+            return;
+        }
+        let count = self.uses.len().min(REPORTED_AT_ONCE);
+        (self.report, self.report_at) = (context.ops.seed(), None);
+        let op = Kv::uses_op(self.report, self.uses.drain(..count).as_slice());
+        context.send_own(self.report, op);
+    }
+
+    fn evict(&mut self, context: &mut Context<'_>) {
+        if context.ops.is_under_way(self.eviction) {
+            return;
+        }
+        let (now, changes) = (
+            context.service.now,
+            context.service.machine.store().changes(),
+        );
+        if changes != self.attempted || self.retry_at <= Some(now) {
+            (self.attempted, self.retry_at) = (changes, Some(now.plus(RETRY)));
+            self.eviction = context.ops.seed();
+            let op = context.service.machine.store().eviction_op(self.eviction);
+            if let Some(op) = op {
+                return context.send_own(self.eviction, op);
+            }
+        }
+        self.deadline = self.deadline.into_iter().chain(self.retry_at).min();
+    }
 }
 
 impl Front {
@@ -88,65 +141,12 @@ impl Front {
         self.evictor.as_ref().is_some_and(|it| it.is_behind)
     }
 
-    /// Sends the ops that are due. They go before the writes, which may cause evictions.
-    pub(super) fn send_evictions(&mut self) {
-        let Some(mut evictor) = self.evictor.take() else {
-            return;
-        };
-        (evictor.deadline, evictor.is_behind) = (None, false);
-        if self.standing.has_batches() && self.standing.view.is_some() {
-            self.report_uses(&mut evictor);
-            let excess = self.service.machine.store().evictable_excess();
-            evictor.is_behind = self.service.machine.store().is_eviction_behind();
-            if excess.is_some() && self.standing.leads {
-                self.evict(&mut evictor);
-            }
-        }
-        self.evictor = Some(evictor);
-    }
-
-    pub(super) fn is_under_way(&self, seed: u64) -> bool {
-        self.flights.iter().any(|flight| flight.0 == seed)
-    }
-
-    fn report_uses(&mut self, evictor: &mut Evictor) {
-        if evictor.uses.is_empty() || self.is_under_way(evictor.report) {
-            return;
-        }
-        let now = self.now();
-        let at = *evictor.report_at.get_or_insert(now.plus(REPORT_AFTER));
-        if now < at && evictor.uses.len() < REPORTED_AT_ONCE {
-            evictor.deadline = Some(at);
-            return;
-        }
-        let count = evictor.uses.len().min(REPORTED_AT_ONCE);
-        (evictor.report, evictor.report_at) = (self.random.next(), None);
-        let op = Kv::uses_op(evictor.report, evictor.uses.drain(..count).as_slice());
-        self.send_own(evictor.report, op);
-    }
-
-    fn evict(&mut self, evictor: &mut Evictor) {
-        if self.is_under_way(evictor.eviction) {
-            return;
-        }
-        let (now, changes) = (self.now(), self.service.machine.store().changes());
-        if changes != evictor.attempted || evictor.retry_at <= Some(now) {
-            (evictor.attempted, evictor.retry_at) = (changes, Some(now.plus(RETRY)));
-            evictor.eviction = self.random.next();
-            let op = self.service.machine.store().eviction_op(evictor.eviction);
-            if let Some(op) = op {
-                return self.send_own(evictor.eviction, op);
-            }
-        }
-        evictor.deadline = evictor.deadline.into_iter().chain(evictor.retry_at).min();
-    }
-
     /// Whether this connection's request has to let eviction catch up first.
     pub(super) fn waits_for_eviction(&self, id: u64) -> bool {
         self.is_eviction_behind() && {
             let request = &self.slots[&id].connection.request;
             // A change of the settings may be what ends the eviction.
-            request.writes
+            request.writes()
                 && !request.marks.contains(Marks::ADMIN)
                 && self.now() < request.since.plus(self.timeout() / LONGEST_DELAY)
         }

@@ -11,7 +11,9 @@ use electrode_vr::rules::{Rule, kept};
 use electrode_vr::{Time, View};
 
 use super::Front;
+use super::ops::Context;
 use crate::request::Outcome;
+use crate::service::Service;
 
 /// These times are so many twentieths of a command's timeout, which is 5 s by default: between two
 /// probes; for which a probe vouches; and for which AUTH, ACL and CONFIG wait for one.
@@ -50,43 +52,86 @@ impl Freshness {
     pub(super) fn waits_for_state(&self) -> bool {
         self.answered.is_some()
     }
+
+    /// Whether the users were confirmed since this replica became normal. It then gets their changes.
+    fn follows_users(&self) -> bool {
+        let is_later = |(_, since)| self.confirmed >= Some(since);
+        self.normal_since.is_some_and(is_later) && !self.has_old_users()
+    }
+
+    fn has_recent_users(&self, service: &Service) -> bool {
+        let is_recent = |at: Time| service.now < at.plus(service.span(VALID));
+        !self.has_old_users() && self.confirmed.is_some_and(is_recent)
+    }
+
+    /// When the next probe is due.
+    fn next_probe(&self, service: &Service) -> Option<Time> {
+        if self.token.is_some() {
+            return None;
+        }
+        let is_awaited = (self.waiting.last()).is_some_and(|(_, since)| self.sent < Some(*since));
+        let is_new = service.may_lag && service.settings.has_port && !self.follows_users();
+        let is_first = is_new || self.is_relied_on && !self.has_recent_users(service);
+        let pause = match () {
+            () if is_awaited => 0,
+            () if is_first => service.span(WAIT),
+            () if self.is_relied_on || self.tracks_since.is_some() => service.span(PERIOD),
+            () => return None,
+        };
+        Some(self.sent.map_or(Time(0), |at| at.plus(pause)))
+    }
+
+    /// From when on clients may have missed an invalidation.
+    fn caches_expire(&self, service: &Service) -> Option<Time> {
+        let since = self.tracks_since?;
+        let since = since.max(self.reached.unwrap_or(since));
+        Some(since.plus(service.span(VALID)))
+    }
+
+    /// Sends a probe if one is due.
+    pub(super) fn poll(&mut self, context: &mut Context<'_>) {
+        let (now, tracks) = (context.service.now, context.service.hub.tracking.is_on());
+        self.tracks_since = tracks.then(|| self.tracks_since.unwrap_or(now));
+        if self.next_probe(context.service).is_some_and(|at| at <= now) {
+            self.token = Some(context.ask_for_index(context.service.span(VALID)));
+            (self.sent, self.is_relied_on) = (Some(now), false);
+        }
+    }
+
+    pub(super) fn deadline(&self, service: &Service) -> Option<Time> {
+        let waits = self.waiting.first();
+        let waits = waits.map(|(_, since)| since.plus(service.span(WAIT)));
+        [waits, self.next_probe(service), self.caches_expire(service)]
+            .into_iter()
+            .flatten()
+            .min()
+    }
 }
 
 impl Front {
-    pub(super) fn span(&self, twentieths: u64) -> u64 {
-        self.timeout() / 20 * twentieths
-    }
-
     /// Notes the replica's view and role.
     pub(super) fn follow_role(&mut self) {
         let (now, view) = (self.now(), self.standing.view);
         let known = self.freshness.normal_since.filter(|it| Some(it.0) == view);
         self.freshness.normal_since = known.or(view.map(|view| (view, now)));
         // A new primary may not have executed the last changes yet.
-        let is_current = self.standing.leads && self.follows_users();
+        let is_current = self.standing.leads && self.freshness.follows_users();
         let level = view.map(|_| self.standing.level);
-        self.service.level.set(level);
-        (self.service.may_lag).set(level >= Some(level::SETTINGS) && !is_current);
+        self.service.level = level;
+        self.service.may_lag = level >= Some(level::SETTINGS) && !is_current;
     }
 
     /// Whether the users in effect can't be outdated: this is the primary, or they aren't replicated.
     fn has_own_users(&self) -> bool {
-        self.service.level.get().is_some() && !self.service.may_lag.get()
+        self.service.level.is_some() && !self.service.may_lag
     }
 
     /// Up to when logins were checked against the group's users.
     pub(super) fn users_confirmed(&self) -> Option<Time> {
-        match self.follows_users() {
+        match self.freshness.follows_users() {
             true => Some(self.now()),
             false => self.freshness.confirmed,
         }
-    }
-
-    /// Whether the users were confirmed since this replica became normal. It then gets their changes.
-    fn follows_users(&self) -> bool {
-        let freshness = &self.freshness;
-        let is_later = |(_, since)| freshness.confirmed >= Some(since);
-        freshness.normal_since.is_some_and(is_later) && !freshness.has_old_users()
     }
 
     /// Whether a request that the users in effect allow may go to the log.
@@ -95,48 +140,14 @@ impl Front {
             return true;
         }
         self.freshness.is_relied_on = true;
-        self.has_recent_users()
-    }
-
-    fn has_recent_users(&self) -> bool {
-        let is_recent = |at: Time| self.now() < at.plus(self.span(VALID));
-        !self.freshness.has_old_users() && self.freshness.confirmed.is_some_and(is_recent)
+        self.freshness.has_recent_users(&self.service)
     }
 
     /// Ends a connection's request when this replica has the settings as of now, or can't get them.
     pub(super) fn await_settings(&mut self, id: u64) {
-        match self.service.may_lag.get() {
+        match self.service.may_lag {
             true => self.freshness.waiting.push((id, self.now())),
             false => self.end(id, Outcome::DONE),
-        }
-    }
-
-    /// When the next probe is due.
-    fn next_probe(&self) -> Option<Time> {
-        let freshness = &self.freshness;
-        if freshness.token.is_some() {
-            return None;
-        }
-        let is_awaited =
-            (freshness.waiting.last()).is_some_and(|(_, since)| freshness.sent < Some(*since));
-        let is_new =
-            self.service.may_lag.get() && self.service.settings.has_port && !self.follows_users();
-        let is_first = is_new || freshness.is_relied_on && !self.has_recent_users();
-        let pause = match () {
-            () if is_awaited => 0,
-            () if is_first => self.span(WAIT),
-            () if freshness.is_relied_on || freshness.tracks_since.is_some() => self.span(PERIOD),
-            () => return None,
-        };
-        Some(freshness.sent.map_or(Time(0), |at| at.plus(pause)))
-    }
-
-    pub(super) fn send_probe(&mut self) {
-        let (now, tracks) = (self.now(), self.service.hub.borrow().tracking.is_on());
-        self.freshness.tracks_since = tracks.then(|| self.freshness.tracks_since.unwrap_or(now));
-        if self.next_probe().is_some_and(|at| at <= now) {
-            self.freshness.token = Some(self.ask_for_index(self.span(VALID)));
-            (self.freshness.sent, self.freshness.is_relied_on) = (Some(now), false);
         }
     }
 
@@ -167,7 +178,7 @@ impl Front {
         true
     }
 
-    pub(super) fn poll_freshness(&mut self) {
+    pub(super) fn take_probes(&mut self) {
         let (now, changes) = (self.now(), self.service.machine.store().changes());
         if self.has_own_users() {
             self.freshness.confirmed = Some(now);
@@ -182,36 +193,24 @@ impl Front {
             self.release_held();
         }
         if !self.freshness.waiting.is_empty() {
-            let (reached, wait) = (self.freshness.reached, self.span(WAIT));
+            let (reached, wait) = (self.freshness.reached, self.service.span(WAIT));
             let is_over =
                 |(_, since): &mut (u64, Time)| reached >= Some(*since) || since.plus(wait) <= now;
             let over: Vec<_> = self.freshness.waiting.extract_if(.., is_over).collect();
             over.into_iter()
                 .for_each(|(id, _)| self.end(id, Outcome::DONE));
         }
-        if self.caches_expire().is_some_and(|at| at <= now) {
+        if self
+            .freshness
+            .caches_expire(&self.service)
+            .is_some_and(|at| at <= now)
+        {
             tracing::warn!(
                 "this replica doesn't follow the group, so it closes the clients that cache keys"
             );
-            let hub = self.service.hub.borrow();
-            hub.tracking.close_all(&hub.clients);
+            let hub = &mut self.service.hub;
+            hub.tracking.close_all(&mut hub.clients);
             self.freshness.tracks_since = Some(now);
         }
-    }
-
-    /// From when on clients may have missed an invalidation.
-    fn caches_expire(&self) -> Option<Time> {
-        let since = self.freshness.tracks_since?;
-        let since = since.max(self.freshness.reached.unwrap_or(since));
-        Some(since.plus(self.span(VALID)))
-    }
-
-    pub(super) fn freshness_deadline(&self) -> Option<Time> {
-        let waits = self.freshness.waiting.first();
-        let waits = waits.map(|(_, since)| since.plus(self.span(WAIT)));
-        [waits, self.next_probe(), self.caches_expire()]
-            .into_iter()
-            .flatten()
-            .min()
     }
 }

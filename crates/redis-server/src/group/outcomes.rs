@@ -20,20 +20,24 @@ impl Front {
         }
         if let Some(slot) = self.slots.get_mut(&id) {
             slot.is_asking = false;
-            slot.connection.on_outcome(outcome);
+            slot.connection.on_outcome(&mut self.service, outcome);
             self.wake(id);
         }
     }
 
     pub(super) fn take_replies(&mut self, replica: &mut Local<'_>, sockets: &mut dyn Transport) {
         let now = self.now();
-        for (token, result) in self.link.receive(now, replica, sockets, &mut self.buffer) {
+        for (token, result) in self
+            .ops
+            .link
+            .receive(now, replica, sockets, &mut self.buffer)
+        {
             self.on_ended(token, result);
         }
         let is_late = |(_, flight): &mut (u64, Flight)| {
             flight.waits_until().is_some_and(|until| until <= now)
         };
-        let late: Vec<_> = self.flights.extract_if(.., is_late).collect();
+        let late: Vec<_> = self.ops.flights.extract_if(.., is_late).collect();
         for (_, flight) in late {
             self.fail(&flight, true, NO_RESULT);
         }
@@ -53,30 +57,34 @@ impl Front {
     }
 
     fn take_flight(&mut self, seed: u64) -> Option<Flight> {
-        let at = self.flights.iter().position(|flight| flight.0 == seed)?;
-        Some(self.flights.remove(at).1)
+        let at = self
+            .ops
+            .flights
+            .iter()
+            .position(|flight| flight.0 == seed)?;
+        Some(self.ops.flights.remove(at).1)
     }
 
     fn on_reply(&mut self, seed: u64, mut flight: Flight, result: Result<Vec<u8>, RequestError>) {
         if flight.units.is_empty() {
-            // A sweep has moved the store's time, also if it removed nothing.
-            self.sweep.1 = u64::MAX;
+            self.sweeps.on_time_moved();
         }
         let result = match result {
             Ok(result) => result,
             Err(error) => {
-                self.on_report(seed, None);
+                self.own.on_report(&context!(self), seed, None);
                 // Only the last part executes anything.
                 let unknown = error.outcome_unknown() && flight.parts.is_empty();
                 return self.fail(&flight, unknown, &error.to_string());
             }
         };
         if let Some(part) = flight.parts.pop_front() {
-            self.link
+            self.ops
+                .link
                 .submit(self.now(), seed, part, (flight.deadline, false));
-            return self.flights.push((seed, flight));
+            return self.ops.flights.push((seed, flight));
         }
-        if self.on_report(seed, Some(&result)) {
+        if self.own.on_report(&context!(self), seed, Some(&result)) {
             return;
         }
         flight.is_answered = true;
@@ -84,7 +92,7 @@ impl Front {
             _ if flight.is_pipeline => self.on_pipeline(&flight, &result),
             _ if result != LOCAL_RESULT => self.on_result(seed, flight, &result),
             Some(result) => self.on_result(seed, flight, &result),
-            None => self.flights.push((seed, flight)),
+            None => self.ops.flights.push((seed, flight)),
         }
     }
 
@@ -105,7 +113,7 @@ impl Front {
                     continue;
                 }
                 (Sent::Ended, _) | (Sent::Notice, Some(_)) => {}
-                (Sent::Notice, None) => self.service.hub.borrow_mut().announce_all(),
+                (Sent::Notice, None) => self.service.hub.announce_all(),
                 (Sent::Barrier(id), _) | (Sent::Request { id, .. }, None) => self.enqueue(id),
                 (Sent::Request { id, .. }, Some(outcome)) => self.on_unit(id, outcome),
                 (Sent::Follower { id, ticket, .. }, outcome) => {
@@ -127,7 +135,7 @@ impl Front {
 
     fn keep_if_awaited(&mut self, seed: u64, flight: Flight) {
         if !flight.is_answered || flight.units.iter().any(|unit| *unit != Sent::Ended) {
-            self.flights.push((seed, flight));
+            self.ops.flights.push((seed, flight));
         }
     }
 
@@ -169,7 +177,7 @@ impl Front {
     fn fail(&mut self, flight: &Flight, unknown: bool, problem: &str) {
         for unit in &flight.units {
             match *unit {
-                Sent::Notice => self.service.hub.borrow_mut().announce_all(),
+                Sent::Notice => self.service.hub.announce_all(),
                 Sent::Barrier(id) => self.end(id, Outcome::unsent(problem)),
                 Sent::Request {
                     id,
@@ -207,7 +215,7 @@ impl Front {
     pub(super) fn on_local_result(&mut self, seed: u64, result: Vec<u8>) {
         match self.take_flight(seed) {
             Some(flight) if flight.is_answered => self.on_result(seed, flight, &result),
-            Some(flight) => self.flights.push((
+            Some(flight) => self.ops.flights.push((
                 seed,
                 Flight {
                     result: Some(result),
@@ -236,7 +244,7 @@ impl Front {
 
     /// This replica has skipped a part of the log, and perhaps barriers. They are sent again.
     pub(super) fn on_gap(&mut self) {
-        for (seed, mut flight) in std::mem::take(&mut self.flights) {
+        for (seed, mut flight) in std::mem::take(&mut self.ops.flights) {
             flight.has_gap = true;
             for unit in flight.units.iter_mut().filter(|_| flight.is_answered) {
                 if let Sent::Barrier(id) = *unit {

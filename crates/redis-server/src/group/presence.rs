@@ -9,9 +9,10 @@ use electrode_store::level;
 use electrode_vr::{MAX_REPLICAS, Members, ReplicaId, SplitMix64, Time, View};
 
 use super::link::Link;
+use super::ops::Context;
 use super::{Front, Transport};
 use crate::clients::Order;
-use crate::service::Topology;
+use crate::service::{Service, Topology};
 
 /// These times are so many twentieths of a command's timeout, which is 5 s by default: for which a replica
 /// without a quorum stays in service; for which the same voters must be unresponsive before the primary
@@ -52,6 +53,43 @@ impl Presence {
             secret: SplitMix64(secret),
         }
     }
+
+    /// Sends this replica's ports, or as the primary the voters that are down, if the state differs.
+    pub(super) fn poll(&mut self, context: &mut Context<'_>, replica: &Local<'_>) {
+        let now = context.service.now;
+        self.retry_at.take_if(|at| *at <= now);
+        let may_send = replica.has_quorum
+            && context.standing.level >= level::SETTINGS
+            && self.sources.is_some_and(|it| it.3.is_some());
+        let (down, own) = (
+            replica.unresponsive,
+            context.service.settings.ports.as_ref(),
+        );
+        let is_news = may_send
+            && context.standing.leads
+            && own.is_some()
+            && down != context.service.topology.down;
+        let known = self.unreported.filter(|it| it.0 == down);
+        self.unreported = is_news.then(|| known.unwrap_or((down, now)));
+        let commands: Commands = match self.unreported {
+            _ if !may_send || self.retry_at.is_some() => return,
+            _ if !self.is_announced => Ports::command(own, context.standing.index.0),
+            Some((_, since)) if since.plus(context.service.span(STEADY)) <= now => {
+                ports::down_command(down)
+            }
+            _ => return,
+        };
+        self.retry_at = Some(now.plus(context.service.span(RETRY)));
+        if !context.ops.is_under_way(self.sent) {
+            self.sent = context.send_admin(&commands);
+        }
+    }
+
+    pub(super) fn deadline(&self, service: &Service) -> Option<Time> {
+        let grace = (self.lacks_quorum_since).map(|since| since.plus(service.span(GRACE)));
+        let steady = (self.unreported).map(|(_, since)| since.plus(service.span(STEADY)));
+        grace.into_iter().chain(self.retry_at.or(steady)).min()
+    }
 }
 
 impl Front {
@@ -65,13 +103,14 @@ impl Front {
         let (now, was_serving) = (self.now(), !self.service.is_out_of_service());
         let since = (was_serving && !replica.has_quorum)
             .then(|| self.presence.lacks_quorum_since.unwrap_or(now));
-        self.presence.lacks_quorum_since = since.filter(|it| now < it.plus(self.span(GRACE)));
+        self.presence.lacks_quorum_since =
+            since.filter(|it| now < it.plus(self.service.span(GRACE)));
         let serves = replica.has_quorum || self.presence.lacks_quorum_since.is_some();
         let version = self.service.machine.store().settings_version();
         let sources = (serves, replica.view, replica.epoch.number, version);
         if self.presence.sources.replace(sources) != Some(sources) {
             let topology = self.topology(replica, serves);
-            let before = self.service.topology.replace(topology);
+            let before = std::mem::replace(&mut self.service.topology, topology);
             self.service.publish_master(&before, has_new_primary);
             self.service.publish_replicas(&before);
             let stored = Ports::stored(&self.service.machine.store(), self.standing.index.0);
@@ -84,11 +123,11 @@ impl Front {
     }
 
     /// Another replica may have failed. Where each names itself, its clients are asked to come here.
-    pub(super) fn publish_lost_peer(&self) {
-        let service = &self.service;
-        let has_lost_peer = std::mem::take(&mut service.hub.borrow_mut().has_lost_peer);
+    pub(super) fn publish_lost_peer(&mut self) {
+        let service = &mut self.service;
+        let has_lost_peer = std::mem::take(&mut service.hub.has_lost_peer);
         if has_lost_peer && !service.settings.ports.iter().any(|own| own.has_roles) {
-            service.publish_master(&service.topology.borrow(), true);
+            service.publish_master(&service.topology.clone(), true);
         }
     }
 
@@ -102,30 +141,21 @@ impl Front {
         Topology {
             group: replica.envelope.group.0,
             own: own.0,
-            primary: primary
-                .or(self.service.topology.borrow().primary)
-                .filter(|_| serves),
+            primary: primary.or(self.service.topology.primary).filter(|_| serves),
             others: announced.collect(),
             down: ports::down(&store) & members.voting(),
         }
     }
 
     fn close_all(&mut self, sockets: &mut dyn Transport) {
-        let clients: Vec<_> = self
-            .service
-            .hub
-            .borrow()
-            .clients
-            .values()
-            .cloned()
-            .collect();
+        let clients = self.service.hub.clients.ids();
         tracing::warn!(
             "this replica has no quorum, so it names no master, and closes {} Redis connections",
             clients.len()
         );
-        for client in clients {
-            client.tell(Order::Close);
-            self.step(client.id, sockets);
+        for id in clients {
+            self.service.hub.clients.order(id, Order::Close);
+            self.step(id, sockets);
         }
     }
 
@@ -135,48 +165,15 @@ impl Front {
         if let Some((tcp, _)) = sockets.tcp() {
             tcp.close_all();
         }
-        self.link = Link::new(self.presence.secret.next(), self.presence.secret.next());
-        self.link.follow(replica);
-        let flights = self.flights.iter().map(|flight| flight.0);
+        self.ops.link = Link::new(self.presence.secret.next(), self.presence.secret.next());
+        self.ops.link.follow(replica);
+        let flights = self.ops.flights.iter().map(|flight| flight.0);
         let tokens = flights
             .chain(self.reads.tokens())
             .chain(self.freshness.token);
-        let waited_ms = self.span(GRACE) / super::MS;
+        let waited_ms = self.service.span(GRACE) / super::MS;
         for token in tokens.collect::<Vec<_>>() {
             self.on_ended(token, Err(RequestError::DeadlineUnknown { waited_ms }));
         }
-    }
-
-    /// Sends this replica's ports, or as the primary the voters that are down, if the state differs.
-    pub(super) fn send_announcement(&mut self, replica: &Local<'_>) {
-        let now = self.now();
-        self.presence.retry_at.take_if(|at| *at <= now);
-        let may_send = replica.has_quorum
-            && self.standing.level >= level::SETTINGS
-            && self.presence.sources.is_some_and(|it| it.3.is_some());
-        let (down, own) = (replica.unresponsive, self.service.settings.ports.as_ref());
-        let is_news = may_send
-            && self.standing.leads
-            && own.is_some()
-            && down != self.service.topology.borrow().down;
-        let known = self.presence.unreported.filter(|it| it.0 == down);
-        self.presence.unreported = is_news.then(|| known.unwrap_or((down, now)));
-        let commands: Commands = match self.presence.unreported {
-            _ if !may_send || self.presence.retry_at.is_some() => return,
-            _ if !self.presence.is_announced => Ports::command(own, self.standing.index.0),
-            Some((_, since)) if since.plus(self.span(STEADY)) <= now => ports::down_command(down),
-            _ => return,
-        };
-        self.presence.retry_at = Some(now.plus(self.span(RETRY)));
-        if !self.flights.iter().any(|it| it.0 == self.presence.sent) {
-            self.presence.sent = self.send_admin(&commands);
-        }
-    }
-
-    pub(super) fn presence_deadline(&self) -> Option<Time> {
-        let presence = &self.presence;
-        let grace = (presence.lacks_quorum_since).map(|since| since.plus(self.span(GRACE)));
-        let steady = (presence.unreported).map(|(_, since)| since.plus(self.span(STEADY)));
-        grace.into_iter().chain(presence.retry_at.or(steady)).min()
     }
 }

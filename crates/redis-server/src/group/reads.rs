@@ -12,6 +12,7 @@ use electrode_store::pipeline::MAX_COMMANDS;
 use electrode_vr::Time;
 use electrode_vr::rules::{Rule, kept};
 
+use super::ops::Context;
 use super::{Front, MS};
 use crate::request::Outcome;
 use electrode_redis_machine::Job;
@@ -68,6 +69,16 @@ impl Reads {
         !self.jobs.is_empty() || !self.long.is_empty()
     }
 
+    /// Asks for the index of the reads that have come since the last one was asked for.
+    pub(super) fn poll(&mut self, context: &mut Context<'_>) {
+        if self.waiting.is_empty() || self.asked.len() >= UNDER_WAY {
+            return;
+        }
+        let seed = context.ask_for_index(context.service.settings.timeout_ns());
+        let ids = std::mem::take(&mut self.waiting);
+        self.asked.push((seed, ids));
+    }
+
     pub(super) fn deadline(&self, now: Time) -> Option<Time> {
         let lag = self.indexed.front().map(|(_, until, _)| *until);
         lag.into_iter()
@@ -93,28 +104,8 @@ impl Front {
         self.reads
             .indexed
             .push_back((index, self.now().plus(LAG), ids));
-        self.poll_reads();
+        self.take_indexed();
         true
-    }
-
-    /// Asks for the index of the reads that have come since the last one was asked for.
-    pub(super) fn send_reads(&mut self) {
-        if self.reads.waiting.is_empty() || self.reads.asked.len() >= UNDER_WAY {
-            return;
-        }
-        let seed = self.ask_for_index(self.timeout());
-        let ids = std::mem::take(&mut self.reads.waiting);
-        self.reads.asked.push((seed, ids));
-    }
-
-    /// Asks the primary for a read index, for so many nanoseconds. Returns the request's token.
-    pub(super) fn ask_for_index(&mut self, timeout: u64) -> u64 {
-        let mut marks = Marks::empty();
-        marks.set(Marks::URGENT, !self.standing.leads);
-        let (kind, seed, now) = (Kind::Index, self.random.next(), self.now());
-        let op = Header { kind, marks, seed }.encode().to_vec();
-        self.link.submit(now, seed, op, (now.plus(timeout), true));
-        seed
     }
 
     /// Takes the answer to a request. False: it is not for a read index.
@@ -144,7 +135,7 @@ impl Front {
     }
 
     /// Lets the reads go on whose index the store has reached, or whose worker is done.
-    pub(super) fn poll_reads(&mut self) {
+    pub(super) fn take_indexed(&mut self) {
         let (changes, now) = (self.service.machine.store().changes(), self.now());
         let is_reached =
             |index: &ReadIndex| index.changes <= changes || !kept(Rule::ReadWaitsForIndex);
@@ -204,7 +195,7 @@ impl Front {
         slot.connection.recency.changes = store.changes();
         let outcome = store.read_unit(
             &request.unit(&[]),
-            (index, self.random.next(), false),
+            (index, self.ops.seed(), false),
             &mut buffer,
         );
         drop(store);
@@ -245,7 +236,7 @@ impl Front {
             return;
         };
         let request = &slot.connection.request;
-        let (index, seed) = (request.index.unwrap_or_default(), self.random.next());
+        let (index, seed) = (request.index.unwrap_or_default(), self.ops.seed());
         let (store, mut bytes) = (self.service.machine.store().clone(), Vec::new());
         request.unit(&[]).write(&mut bytes);
         let work = move || {
@@ -262,7 +253,8 @@ impl Front {
     fn read_through_log(&mut self, id: u64) {
         if let Some(slot) = self.slots.get_mut(&id) {
             let request = &mut slot.connection.request;
-            (request.index, request.is_logged) = (None, true);
+            request.index = None;
+            request.need_log();
             self.enqueue(id);
         }
     }

@@ -7,12 +7,13 @@ use electrode_redis_machine::settings::{
     self, DEFAULT_EVENTS, EVENTS, Given, Removals, Report, Reports, STORED, USERS_FILE,
 };
 use electrode_store::answer::{Answer, Answers};
-use electrode_store::batch::{Commands, Header, Kind, Marks, Outcome, Results, Unit};
+use electrode_store::batch::{Outcome, Results};
 use electrode_store::settings::USERS;
 use electrode_store::{Policy, level};
 use electrode_vr::rules::{Rule, kept};
 use electrode_vr::{Standing, Time, View};
 
+use super::ops::Context;
 use super::{Front, MS};
 use crate::service::{Service, Settings};
 
@@ -37,7 +38,7 @@ pub(super) struct Own {
     reported: Option<(u32, Option<u64>)>,
     /// The seed of the report under way, and the given values at that time.
     sent: Option<(u64, Given)>,
-    pub(super) retry_at: Option<Time>,
+    retry_at: Option<Time>,
     /// Whether the log has been told which given values aren't the group's.
     has_compared: bool,
 }
@@ -68,6 +69,144 @@ impl Own {
             ))
     }
 
+    /// Sends a report if the state lacks something of it.
+    pub(super) fn poll(&mut self, context: &mut Context<'_>, replica: &Local<'_>) {
+        let now = context.service.now;
+        self.retry_at.take_if(|at| *at <= now);
+        let Some(view) = context.standing.view else {
+            return;
+        };
+        let is_unchanged = self.is_unchanged(context.service, replica);
+        if !is_unchanged || self.recorded_in != Some(view) {
+            self.record_in(context, view, replica.kept_state);
+        }
+        if is_unchanged || self.sent.is_some() || self.retry_at.is_some() {
+            return;
+        }
+        let voters = replica
+            .epoch
+            .members
+            .iter()
+            .filter(|it| it.standing == Standing::Voter);
+        let report = Report {
+            replica: context.standing.index.0,
+            voters: voters.map(|member| member.replica.0).collect(),
+            users: context.service.settings.has_port.then_some(&self.users),
+            changed: self.changed(),
+        };
+        let store = context.service.machine.store();
+        let is_first = store.settings_version().is_none();
+        // CONFIG SET came during the upgrade.
+        let events = context.service.hub.notify.clone();
+        let has_events = store.setting(EVENTS).is_none() && events != DEFAULT_EVENTS;
+        if context.standing.level < level::SETTINGS
+            || !(report.is_news_to(&store) || has_events || is_first && context.standing.leads)
+        {
+            // Whichever replica leads has to store the first settings.
+            let is_done = context.standing.level < level::SETTINGS || !is_first;
+            self.reported = is_done.then_some((replica.epoch.number, store.settings_version()));
+            drop(store);
+            return self.compare_with_group(context);
+        }
+        let mut commands = report.command();
+        if has_events {
+            commands.push(&[b"config", b"set", EVENTS.as_bytes(), events.as_bytes()]);
+        }
+        drop(store);
+        self.sent = Some((context.send_admin(&commands), self.given.clone()));
+    }
+
+    /// Takes the result of an op, or that it has none. False: it is not the report.
+    pub(super) fn on_report(
+        &mut self,
+        context: &Context<'_>,
+        seed: u64,
+        result: Option<&[u8]>,
+    ) -> bool {
+        let Some((_, given)) = self.sent.take_if(|sent| sent.0 == seed) else {
+            return false;
+        };
+        // This replica's state may not have the report yet.
+        self.retry_at = Some(context.service.now.plus(RETRY));
+        let outcome = result
+            .and_then(Results::decode)
+            .and_then(|mut it| it.next());
+        let Some(Outcome::Executed { answers, .. }) = outcome else {
+            return true;
+        };
+        for item in Answers::new(answers).next_command().into_iter().flatten() {
+            match item {
+                Answer::Bulk(name) => tracing::info!(
+                    "{} has changed here, and the group has taken the new value",
+                    source_of(&String::from_utf8_lossy(name))
+                ),
+                Answer::Error(error) => {
+                    tracing::error!("the group refused this replica's settings: {error}");
+                    self.retry_at = Some(context.service.now.plus(100 * RETRY));
+                    return true;
+                }
+                _ => {}
+            }
+        }
+        let before = self.settled.clone();
+        self.settled.extend(given);
+        if self.settled != before {
+            self.record(context);
+        }
+        true
+    }
+
+    /// Until the state has settings, the record is written in every view: it also tells that no other
+    /// release has run since.
+    fn record_in(&mut self, context: &Context<'_>, view: View, kept_state: bool) {
+        let (own, settings) = (&mut *self, &context.service.settings);
+        let before = own.recorded_in.replace(view);
+        if before.is_none() && !kept_state && kept(Rule::LostReplicaProposesNothing) {
+            // Its flags and files may be as old as anything.
+            own.settled.extend(settings.given.clone());
+        }
+        let is_due = if own.settled.contains_key(STORED) {
+            before.is_none() && settings.settled.as_ref() != Some(&own.settled)
+        } else if own.version.is_some() {
+            own.settled.insert(STORED.into(), "yes".into());
+            true
+        } else {
+            before != Some(view)
+        };
+        if is_due {
+            self.record(context);
+        }
+    }
+
+    fn record(&self, context: &Context<'_>) {
+        let files = context.service.settings.files.iter();
+        files.for_each(|files| files.settle(&self.settled));
+    }
+
+    /// Logs the given values that have no effect.
+    fn compare_with_group(&mut self, context: &Context<'_>) {
+        let store = context.service.machine.store();
+        if store.settings_version().is_none() || std::mem::replace(&mut self.has_compared, true) {
+            return;
+        }
+        for (name, given) in &self.given {
+            match store.setting(name).filter(|stored| stored != given) {
+                Some(_) if name == USERS_FILE => tracing::warn!(
+                    "the group's users differ from the users file, and apply; ACL LOAD or `electrode users load` replaces them"
+                ),
+                Some(stored) => tracing::warn!(
+                    "the group's {name} is {stored}, and applies; {} gives {given}. `electrode config set` changes it",
+                    source_of(name)
+                ),
+                None => {}
+            }
+        }
+    }
+
+    pub(super) fn deadline(&self) -> Option<Time> {
+        self.retry_at
+    }
+
     fn changed(&self) -> Vec<(&str, &str)> {
         let changed =
             (self.given.iter()).filter(|(name, value)| self.settled.get(*name) != Some(value));
@@ -79,14 +218,14 @@ impl Front {
     /// Whether a new connection has to authenticate.
     #[must_use]
     pub fn has_users(&self) -> bool {
-        self.service.users.borrow().initial().is_none()
+        self.service.users.initial().is_none()
     }
 
     /// Reads the users file again. If it has changed, that is a request to give the group its users.
     pub fn reload(&mut self) {
         let files = self.service.settings.files.as_ref();
         match files.map_or(Ok(None), |files| files.read_users()) {
-            Ok(users) => *self.service.loaded.borrow_mut() = users,
+            Ok(users) => self.service.loaded = users,
             Err(why) => tracing::error!("{why}; no user was changed"),
         }
         self.is_idle = false;
@@ -95,17 +234,18 @@ impl Front {
     /// Takes the settings and the users from the state, if they have changed.
     pub(super) fn follow_settings(&mut self) {
         let loaded = self.service.loaded.take();
-        let store = self.service.machine.store();
-        if store.settings_version() == self.own.version && loaded.is_none() {
+        if self.service.machine.store().settings_version() == self.own.version && loaded.is_none() {
             return;
         }
+        let machine = self.service.machine.clone();
+        let store = machine.store();
         self.own.version = store.settings_version();
         if let Some(users) = loaded {
             (self.own.given).insert(USERS_FILE.into(), users.digest().to_string());
             (self.own.users, self.own.reported, self.own.has_compared) = (users, None, false);
         }
         if let Some(letters) = store.setting(EVENTS) {
-            letters.clone_into(&mut self.service.hub.borrow_mut().notify);
+            letters.clone_into(&mut self.service.hub.notify);
         }
         let stored = store.setting(USERS).and_then(|digest| digest.parse().ok());
         let digest = stored.unwrap_or_else(|| self.own.users.digest());
@@ -114,12 +254,14 @@ impl Front {
             std::mem::replace(&mut self.own.removals, removals.count) != removals.count;
         if (digest != self.own.digest || has_removals) && self.service.settings.has_port {
             let users = settings::stored_users(&store).unwrap_or_else(|| self.own.users.clone());
-            (*self.service.users.borrow_mut(), self.own.digest) = (users, digest);
+            (self.service.users, self.own.digest) = (users, digest);
             let confirmed = self.users_confirmed();
-            (self.slots.values_mut())
-                .for_each(|slot| slot.connection.on_users(confirmed, &removals));
+            (self.slots.values_mut()).for_each(|slot| {
+                slot.connection
+                    .on_users(&mut self.service, confirmed, &removals)
+            });
             // The order of the table differs from run to run.
-            self.service.post.rung.borrow_mut().sort_unstable();
+            self.service.hub.clients.woken.sort_unstable();
         }
         drop(store);
         self.follow_policy();
@@ -135,152 +277,6 @@ impl Front {
         let store = self.service.machine.store();
         store.setting(USERS).is_some()
             || Reports::read(|name| store.setting(name).map(str::to_owned)) != Reports::Missing
-    }
-
-    /// Sends a report if the state lacks something of it.
-    pub(super) fn send_report(&mut self, replica: &Local<'_>) {
-        let now = self.now();
-        self.own.retry_at.take_if(|at| *at <= now);
-        let Some(view) = self.standing.view else {
-            return;
-        };
-        let is_unchanged = self.own.is_unchanged(&self.service, replica);
-        if !is_unchanged || self.own.recorded_in != Some(view) {
-            self.record_in(view, replica.kept_state);
-        }
-        if is_unchanged || self.own.sent.is_some() || self.own.retry_at.is_some() {
-            return;
-        }
-        let voters = replica
-            .epoch
-            .members
-            .iter()
-            .filter(|it| it.standing == Standing::Voter);
-        let report = Report {
-            replica: self.standing.index.0,
-            voters: voters.map(|member| member.replica.0).collect(),
-            users: self.service.settings.has_port.then_some(&self.own.users),
-            changed: self.own.changed(),
-        };
-        let store = self.service.machine.store();
-        let is_first = store.settings_version().is_none();
-        // CONFIG SET came during the upgrade.
-        let events = self.service.hub.borrow().notify.clone();
-        let has_events = store.setting(EVENTS).is_none() && events != DEFAULT_EVENTS;
-        if self.standing.level < level::SETTINGS
-            || !(report.is_news_to(&store) || has_events || is_first && self.standing.leads)
-        {
-            // Whichever replica leads has to store the first settings.
-            let is_done = self.standing.level < level::SETTINGS || !is_first;
-            self.own.reported = is_done.then_some((replica.epoch.number, store.settings_version()));
-            drop(store);
-            return self.compare_with_group();
-        }
-        let mut commands = report.command();
-        if has_events {
-            commands.push(&[b"config", b"set", EVENTS.as_bytes(), events.as_bytes()]);
-        }
-        drop(store);
-        self.own.sent = Some((self.send_admin(&commands), self.own.given.clone()));
-    }
-
-    /// Sends an admin request of this replica. Returns its seed.
-    pub(super) fn send_admin(&mut self, commands: &Commands) -> u64 {
-        let marks = Marks::AT_PRIMARY | Marks::ADMIN | Marks::URGENT;
-        let (kind, seed) = (Kind::Batch, self.random.next());
-        let mut op = Header { kind, marks, seed }.encode().to_vec();
-        let (atomic, commands) = (true, commands.list());
-        Unit {
-            atomic,
-            commands,
-            ..Unit::default()
-        }
-        .write(&mut op);
-        self.send_own(seed, op);
-        seed
-    }
-
-    /// Takes the result of an op, or that it has none. False: it is not the report.
-    pub(super) fn on_report(&mut self, seed: u64, result: Option<&[u8]>) -> bool {
-        let Some((_, given)) = self.own.sent.take_if(|sent| sent.0 == seed) else {
-            return false;
-        };
-        // This replica's state may not have the report yet.
-        self.own.retry_at = Some(self.now().plus(RETRY));
-        let outcome = result
-            .and_then(Results::decode)
-            .and_then(|mut it| it.next());
-        let Some(Outcome::Executed { answers, .. }) = outcome else {
-            return true;
-        };
-        for item in Answers::new(answers).next_command().into_iter().flatten() {
-            match item {
-                Answer::Bulk(name) => tracing::info!(
-                    "{} has changed here, and the group has taken the new value",
-                    source_of(&String::from_utf8_lossy(name))
-                ),
-                Answer::Error(error) => {
-                    tracing::error!("the group refused this replica's settings: {error}");
-                    self.own.retry_at = Some(self.now().plus(100 * RETRY));
-                    return true;
-                }
-                _ => {}
-            }
-        }
-        let before = self.own.settled.clone();
-        self.own.settled.extend(given);
-        if self.own.settled != before {
-            self.record();
-        }
-        true
-    }
-
-    /// Until the state has settings, the record is written in every view: it also tells that no other
-    /// release has run since.
-    fn record_in(&mut self, view: View, kept_state: bool) {
-        let (own, settings) = (&mut self.own, &self.service.settings);
-        let before = own.recorded_in.replace(view);
-        if before.is_none() && !kept_state && kept(Rule::LostReplicaProposesNothing) {
-            // Its flags and files may be as old as anything.
-            own.settled.extend(settings.given.clone());
-        }
-        let is_due = if own.settled.contains_key(STORED) {
-            before.is_none() && settings.settled.as_ref() != Some(&own.settled)
-        } else if own.version.is_some() {
-            own.settled.insert(STORED.into(), "yes".into());
-            true
-        } else {
-            before != Some(view)
-        };
-        if is_due {
-            self.record();
-        }
-    }
-
-    fn record(&self) {
-        let files = self.service.settings.files.iter();
-        files.for_each(|files| files.settle(&self.own.settled));
-    }
-
-    /// Logs the given values that have no effect.
-    fn compare_with_group(&mut self) {
-        let store = self.service.machine.store();
-        if store.settings_version().is_none() || std::mem::replace(&mut self.own.has_compared, true)
-        {
-            return;
-        }
-        for (name, given) in &self.own.given {
-            match store.setting(name).filter(|stored| stored != given) {
-                Some(_) if name == USERS_FILE => tracing::warn!(
-                    "the group's users differ from the users file, and apply; ACL LOAD or `electrode users load` replaces them"
-                ),
-                Some(stored) => tracing::warn!(
-                    "the group's {name} is {stored}, and applies; {} gives {given}. `electrode config set` changes it",
-                    source_of(name)
-                ),
-                None => {}
-            }
-        }
     }
 }
 

@@ -14,7 +14,7 @@ use super::{Front, Transport};
 use crate::clients::Order;
 use crate::cluster::{Calls, Coordinator, Ticket, Times, To, Turn};
 use crate::request::Outcome;
-use crate::service::NOT_JOINED;
+use crate::service::{NOT_JOINED, Service};
 
 #[derive(Debug)]
 pub(super) struct Sharding {
@@ -50,6 +50,26 @@ impl Sharding {
             resume_at: None,
             commands: Vec::new(),
         }
+    }
+
+    /// Sends a client's op to its own group.
+    pub(super) fn send_command(
+        &mut self,
+        service: &Service,
+        id: u64,
+        op: &Op<'_>,
+        awaits_end: bool,
+    ) {
+        let op = op.encode(self.calls.random(), *op == Op::Leave);
+        let ticket = self
+            .calls
+            .send(To::Own, op, service.now, service.settings.timeout_ns());
+        self.commands.push(Command {
+            id,
+            ticket: Some(ticket),
+            queued: None,
+            awaits_end,
+        });
     }
 
     /// Whether messages have to be passed on to other groups.
@@ -103,7 +123,7 @@ impl Front {
     pub(super) fn follow_cluster(&mut self, sockets: &mut dyn Transport) {
         let version = self.service.machine.store().cluster_version();
         let has_changed = std::mem::replace(&mut self.sharding.version, version) != version;
-        if !has_changed && !self.service.is_in_cluster.get() {
+        if !has_changed && !self.service.is_in_cluster {
             return;
         }
         if let Some(groups) = sockets.groups() {
@@ -113,10 +133,10 @@ impl Front {
             if let Some(plan) = groups.changed_plan() {
                 (self.service.machine)
                     .set_other_groups(plan.iter().any(|it| !it.others.is_empty()));
-                self.service.plan.replace(plan);
+                self.service.plan = plan;
             }
         }
-        (self.service.is_in_cluster).set(version != 0 || self.service.plan.borrow().is_some());
+        self.service.is_in_cluster = version != 0 || self.service.plan.is_some();
         if has_changed {
             self.sharding.calls.has_news = true;
             self.follow_slots();
@@ -145,18 +165,16 @@ impl Front {
         if std::mem::replace(&mut self.sharding.owned, owned) == self.sharding.owned {
             return;
         }
-        let clients: Vec<_> = {
-            let hub = &mut *self.service.hub.borrow_mut();
-            hub.tracking.invalidate_all(&hub.clients);
-            hub.clients.values().cloned().collect()
-        };
-        for client in clients {
-            if client.wants_element.get() {
-                client.tell(Order::Retry);
+        let hub = &mut self.service.hub;
+        hub.tracking.invalidate_all(&mut hub.clients);
+        for id in hub.clients.ids() {
+            let clients = &mut self.service.hub.clients;
+            if clients[id].wants_element {
+                clients.order(id, Order::Retry);
             }
-            if let Some(slot) = self.slots.get_mut(&client.id).filter(|_| client.listens()) {
+            if let Some(slot) = self.slots.get_mut(&id).filter(|_| clients[id].listens()) {
                 slot.connection.checks_channels = true;
-                self.wake(client.id);
+                self.wake(id);
             }
         }
     }
@@ -200,20 +218,9 @@ impl Front {
         true
     }
 
-    pub(super) fn send_cluster_command(&mut self, id: u64, op: &Op<'_>, awaits_end: bool) {
-        let (now, timeout, calls) = (self.now(), self.timeout(), &mut self.sharding.calls);
-        let op = op.encode(calls.random(), *op == Op::Leave);
-        self.sharding.commands.push(Command {
-            id,
-            ticket: Some(calls.send(To::Own, op, now, timeout)),
-            queued: None,
-            awaits_end,
-        });
-    }
-
     /// The group's replicas as its primary sees them, itself first.
     fn nodes(&self) -> Vec<Node> {
-        let (topology, own) = (self.service.topology.borrow(), &self.service.settings.ports);
+        let (topology, own) = (&self.service.topology, &self.service.settings.ports);
         let all = own
             .iter()
             .map(|it| (&topology.own, it))
@@ -229,10 +236,10 @@ impl Front {
 
     /// Lets the commands and the coordinator go on, and sends their requests.
     pub(super) fn coordinate(&mut self, replica: &Local<'_>, sockets: &mut dyn Transport) {
-        let (now, service) = (self.now(), self.service.clone());
+        let now = self.now();
         let has_news = std::mem::take(&mut self.sharding.calls.has_news);
         for mut command in std::mem::take(&mut self.sharding.commands) {
-            let done = command.poll(now, service.machine.store().cluster());
+            let done = command.poll(now, self.service.machine.store().cluster());
             match &done {
                 Some(done) => self.end(
                     command.id,
@@ -245,7 +252,8 @@ impl Front {
                 None => {}
             }
         }
-        let coordinates = service.is_in_cluster.get()
+        let service = &self.service;
+        let coordinates = service.is_in_cluster
             && self.standing.leads
             && self.standing.level >= level::SETTINGS
             && service.settings.has_port
@@ -268,13 +276,14 @@ impl Front {
                 batch_bytes: service.settings.batch_bytes,
             };
             let coordinator = self.sharding.coordinator.as_mut().expect("it was checked");
-            coordinator.poll(&mut turn, service.plan.borrow().as_ref(), &nodes);
+            coordinator.poll(&mut turn, service.plan.as_ref(), &nodes);
         }
         for call in std::mem::take(&mut self.sharding.calls.outgoing) {
             let timeout = Duration::from_nanos(call.timeout);
             match (call.to, sockets.groups()) {
                 (To::Own, _) => {
-                    self.link
+                    self.ops
+                        .link
                         .submit(now, call.token, call.op, (now.plus(call.timeout), false))
                 }
                 (To::Shard(to), Some(groups)) => {

@@ -93,7 +93,7 @@ impl Slot {
     /// final.
     pub(super) fn step(
         &mut self,
-        service: &Service,
+        service: &mut Service,
         sockets: &mut dyn Transport,
         buffer: &mut [u8],
     ) -> Step {
@@ -106,27 +106,29 @@ impl Slot {
 
     fn try_step(
         &mut self,
-        service: &Service,
+        service: &mut Service,
         sockets: &mut dyn Transport,
         buffer: &mut [u8],
     ) -> io::Result<Step> {
-        if self.connection.is_killed() || (self.socket.hung_up && self.connection.is_waiting()) {
+        if self.connection.is_killed(service)
+            || (self.socket.hung_up && self.connection.is_waiting())
+        {
             // The client hears the answers before that, if the socket takes them at once.
             self.write(service, sockets)?;
             return Ok(Step::Close);
         }
         if self.timer.take().is_none() {
-            self.moved = service.now.get();
+            self.moved = service.now;
         }
         if self.connection.output.len() >= FULL && !self.write(service, sockets)? {
             return self.stall(service, sockets, buffer);
         }
-        let mut step = self.connection.advance(self.has_input());
+        let mut step = self.connection.advance(service, self.has_input());
         if step == Step::Receive
             && !self.connection.is_gathering()
             && self.feed(service, sockets, buffer)?
         {
-            step = self.connection.advance(self.has_input());
+            step = self.connection.advance(service, self.has_input());
         }
         for reads in 1.. {
             if step != Step::Receive || !self.connection.is_gathering() {
@@ -134,19 +136,19 @@ impl Slot {
             }
             // The commands that have arrived are executed even if the connection is broken.
             let is_fed = self.feed(service, sockets, buffer).unwrap_or(false);
-            step = (self.connection).advance(is_fed && self.has_input() && reads < READS);
+            step = (self.connection).advance(service, is_fed && self.has_input() && reads < READS);
         }
         for _ in 0..READS {
             let reads = self.connection.reads_ahead() && self.has_input();
             if !reads || !self.feed(service, sockets, buffer).unwrap_or(false) {
                 break;
             }
-            step = self.connection.advance(false);
+            step = self.connection.advance(service, false);
         }
         // The answers to MULTI and the queued commands leave together with that to EXEC.
         let waits = !std::mem::take(&mut self.connection.has_new_replies)
             && step == Step::Ask
-            && self.connection.request.atomic
+            && self.connection.request.is_transaction()
             && self.connection.output.len() < FULL;
         let is_sent = waits || self.write(service, sockets)?;
         match step {
@@ -178,7 +180,7 @@ impl Slot {
     /// Waits for the socket, and gives up at this time.
     fn wait_until(&mut self, end: Time, service: &Service) -> io::Result<Step> {
         self.timer = Some(end);
-        match service.now.get() < end {
+        match service.now < end {
             true => Ok(Step::Receive),
             false => Err(ErrorKind::TimedOut.into()),
         }
@@ -187,7 +189,7 @@ impl Slot {
     /// The client doesn't read. It may be writing, and wait for that to end first.
     fn stall(
         &mut self,
-        service: &Service,
+        service: &mut Service,
         sockets: &mut dyn Transport,
         buffer: &mut [u8],
     ) -> io::Result<Step> {
@@ -210,25 +212,25 @@ impl Slot {
     /// Gives the connection more input. False: there is none.
     fn feed(
         &mut self,
-        service: &Service,
+        service: &mut Service,
         sockets: &mut dyn Transport,
         buffer: &mut [u8],
     ) -> io::Result<bool> {
         if let Some((bytes, _)) = self.backlog.pop_front() {
             self.backlog_bytes -= bytes.len();
-            self.connection.receive(&bytes);
+            self.connection.receive(service, &bytes);
             return Ok(true);
         }
         let length = self.read(service, sockets, buffer)?;
         if length > 0 {
-            self.connection.receive(&buffer[..length]);
+            self.connection.receive(service, &buffer[..length]);
         }
         Ok(length > 0)
     }
 
     fn read(
         &mut self,
-        service: &Service,
+        service: &mut Service,
         sockets: &mut dyn Transport,
         buffer: &mut [u8],
     ) -> io::Result<usize> {
@@ -248,13 +250,13 @@ impl Slot {
         socket.hung_up |= socket.at_end;
         // The end of the input isn't reported again.
         socket.is_drained = socket.at_end || !(has_more || socket.hung_up);
-        service.statistics.borrow_mut().bytes_in += length as u64;
-        self.moved = service.now.get();
+        service.statistics.bytes_in += length as u64;
+        self.moved = service.now;
         Ok(length)
     }
 
     /// Sends what the socket takes. False: some bytes are left.
-    fn write(&mut self, service: &Service, sockets: &mut dyn Transport) -> io::Result<bool> {
+    fn write(&mut self, service: &mut Service, sockets: &mut dyn Transport) -> io::Result<bool> {
         /// Most bytes that one step hands to the kernel.
         const AT_ONCE: usize = 4 << 20;
         let output = &mut self.connection.output;
@@ -264,8 +266,8 @@ impl Slot {
                 Ok(0) => return Err(ErrorKind::WriteZero.into()),
                 Ok(sent) => {
                     self.sent += sent;
-                    self.moved = service.now.get();
-                    service.statistics.borrow_mut().bytes_out += sent as u64;
+                    self.moved = service.now;
+                    service.statistics.bytes_out += sent as u64;
                 }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => self.socket.is_full = true,
                 Err(error) => return Err(error),

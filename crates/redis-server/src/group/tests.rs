@@ -5,7 +5,9 @@ use electrode_store::Policy;
 use electrode_store::watch::Event;
 use electrode_vr::Time;
 
+use crate::clients::Clients;
 use crate::pubsub::{Hub, Item, Kind, Notice};
+use crate::room::Room;
 use crate::tests::lab::{Lab, command};
 
 #[test]
@@ -327,9 +329,9 @@ fn a_list_of_all_subscriptions_includes_the_changes_that_are_under_way() {
     lab.say(&coming, b"subscribe new\r\n");
     lab.say(&leaving, b"unsubscribe old\r\n");
     // Another front asks for the list, which follows both changes in the log.
-    let mut hub = lab.front.service.hub.borrow_mut();
+    let hub = &mut lab.front.service.hub;
     hub.on_event(notice(2, vec![Item::Hello]), Time(0));
-    let mut other = Hub::new(2, "");
+    let mut other = Hub::new(2, "", Clients::new(Room::new(0)));
     other.on_event(notice(1, hub.peers.outbox.clone()), Time(0));
     assert_eq!(other.channels.names(Kind::Channel), [&b"new"[..]].into());
 }

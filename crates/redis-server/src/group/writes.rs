@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use electrode_store::batch::{self, Chain, Header, Kind, Marks, Unit};
+use electrode_store::batch::{self, Chain, Header, Marks, Unit};
 use electrode_store::command::{Flags, Group};
 use electrode_store::commands::find;
 use electrode_store::level;
@@ -13,7 +13,7 @@ use electrode_vr::rules::{Rule, kept};
 use super::{Front, MS};
 use crate::connection::LONG_COMMAND;
 use crate::pubsub::{Item, Notice};
-use crate::request::{Outcome, Request};
+use crate::request::{self, Contents, Outcome, Request};
 
 /// Requests are put together up to this size, in bytes: the kernel programs still take such an op, in
 /// slices.
@@ -28,14 +28,6 @@ const OP_COMMANDS: usize = 2048;
 /// Such ops get shorter while one has been under way for so long, in nanoseconds. On a slow link a full
 /// window would take so long that the primary resigns.
 const BULK_DELAY: u64 = 80 * MS;
-
-/// How much longer a long op may take than others, in nanoseconds.
-const LONG_TIMEOUT: u64 = 30_000 * MS;
-
-/// The shortest time between two ops that only remove expired keys, in nanoseconds; and the same while
-/// the last op has left some.
-const SWEEP: u64 = 10 * MS;
-const SWEEP_BEHIND: u64 = MS;
 
 /// Requests that may share an op.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -117,6 +109,18 @@ pub(super) struct Op {
 }
 
 impl Op {
+    fn new(header: Header) -> Op {
+        let mut bytes = Vec::with_capacity(256);
+        bytes.resize(Header::BYTES, 0);
+        Op {
+            header,
+            bytes,
+            units: Vec::new(),
+            commands: 0,
+            most: GATHERED_BYTES,
+        }
+    }
+
     /// Whether a request fits. The first always does.
     pub(super) fn takes(&self, request: &Request) -> bool {
         let commands = request.commands.list();
@@ -142,11 +146,14 @@ impl Front {
         slot.is_asking = true;
         slot.connection.chain.on_asked();
         let request = &mut slot.connection.request;
-        if let Some(command) = request.for_cluster.take() {
-            return self.send_cluster_command(id, &command.0, command.1);
-        }
-        if request.awaits_settings {
-            return self.await_settings(id);
+        match &request.kind {
+            request::Kind::Cluster { op, awaits_end } => {
+                return self
+                    .sharding
+                    .send_command(&self.service, id, op, *awaits_end);
+            }
+            request::Kind::Settings => return self.await_settings(id),
+            _ => {}
         }
         if standing.level < request.deterministic_from {
             // The log then has the primary's reply, and no other replica computes one.
@@ -161,8 +168,8 @@ impl Front {
         }
         let is_normal = standing.view.is_some();
         // A replica that isn't normal may not know the group's level yet.
-        let waits =
-            !is_normal && (request.is_barrier || (request.atomic && !standing.has_batches()));
+        let waits = !is_normal
+            && (request.is_barrier() || (request.is_transaction() && !standing.has_batches()));
         if waits || request.level > standing.level.max(level::STREAMS) {
             let problem = match (is_normal, request.level) {
                 (false, _) => "this replica isn't ready: ask another",
@@ -179,9 +186,11 @@ impl Front {
                 false => self.held.push(id),
             };
         }
-        let (marks, is_barrier, since) = (request.marks, request.is_barrier, request.since);
-        let (only_reads, changes_users) =
-            (!request.writes && !request.is_logged, request.changes_users);
+        let (marks, is_barrier, since) = (request.marks, request.is_barrier(), request.since);
+        let (only_reads, changes_users) = (
+            request.is_local(),
+            request.contents.contains(Contents::CHANGE_OF_USERS),
+        );
         if only_reads && standing.has_batches() && self.read_lagging(id) {
             return;
         }
@@ -199,7 +208,7 @@ impl Front {
             slot.connection.recency.is_ahead = true;
         }
         // If the reports don't come, the primary says what to do.
-        let waited = since.plus(self.service.settings.timeout_ns() / 2) <= self.service.now.get();
+        let waited = since.plus(self.service.settings.timeout_ns() / 2) <= self.service.now;
         let lacks_reports = changes_users && !waited && !self.are_users_reported();
         match (self.may_forward() && !lacks_reports, is_late) {
             (true, _) => self.lanes[lane as usize].push_back(id),
@@ -223,13 +232,12 @@ impl Front {
     pub(super) fn send_writes(&mut self) {
         if !self.standing.has_batches() {
             // Other fronts ask for everything when they hear of this one.
-            self.service.hub.borrow_mut().peers.outbox.clear();
+            self.service.hub.peers.outbox.clear();
         }
         for lane in Lane::ALL {
             let has_work = |front: &Front| {
-                let has_more = || {
-                    front.chains.has_due() || !front.service.hub.borrow().peers.outbox.is_empty()
-                };
+                let has_more =
+                    || front.chains.has_due() || !front.service.hub.peers.outbox.is_empty();
                 !front.lanes[lane as usize].is_empty() || (lane == Lane::Plain && has_more())
             };
             while has_work(self) && self.under_way(lane) < lane.window(self.standing.has_batches())
@@ -243,7 +251,7 @@ impl Front {
     }
 
     fn under_way(&self, lane: Lane) -> usize {
-        let flights = self.flights.iter().map(|(_, flight)| flight);
+        let flights = self.ops.flights.iter().map(|(_, flight)| flight);
         flights
             .filter(|flight| flight.lane == lane && !flight.is_answered)
             // The store holds the parts of an op until its last one, so it counts twice.
@@ -257,8 +265,8 @@ impl Front {
             let Some(slot) = self.slots.get(&id) else {
                 continue;
             };
-            let is_gone =
-                slot.connection.is_killed() || (slot.connection.is_waiting() && !slot.is_there());
+            let is_gone = slot.connection.is_killed(&self.service)
+                || (slot.connection.is_waiting() && !slot.is_there());
             if !is_gone && self.waits_for_eviction(id) {
                 self.held.push(id);
                 continue;
@@ -277,29 +285,11 @@ impl Front {
         None
     }
 
-    fn begin_op(&mut self) -> Op {
-        let hub = self.service.hub.borrow();
-        let mut marks = Marks::empty();
-        let is_awaited =
-            hub.has_remote_interest() || (hub.has_local_interest() && !self.standing.leads);
-        marks.set(Marks::URGENT, is_awaited);
-        let (kind, seed) = (Kind::Batch, self.random.next());
-        let mut bytes = Vec::with_capacity(256);
-        bytes.resize(Header::BYTES, 0);
-        Op {
-            header: Header { kind, marks, seed },
-            bytes,
-            units: Vec::new(),
-            commands: 0,
-            most: GATHERED_BYTES,
-        }
-    }
-
     fn send_batch(&mut self, lane: Lane) {
-        let mut op = self.begin_op();
+        let mut op = Op::new(context!(self).header());
         if lane == Lane::Plain {
             // It comes before later requests of the same clients.
-            let items = std::mem::take(&mut self.service.hub.borrow_mut().peers.outbox);
+            let items = std::mem::take(&mut self.service.hub.peers.outbox);
             if !items.is_empty() {
                 let notice = &self.notice(items);
                 Unit {
@@ -318,8 +308,8 @@ impl Front {
                 request.commands.list().bytes(),
                 request.commands.list().len(),
             );
-            if is_bulk && (bytes > LONG_COMMAND || count > 1 || request.atomic) {
-                op.most = self.service.bulk_bytes.get();
+            if is_bulk && (bytes > LONG_COMMAND || count > 1 || request.is_transaction()) {
+                op.most = self.service.bulk_bytes;
                 if op.units.is_empty() {
                     let queued = self.lanes[lane as usize].len();
                     op.bytes.reserve(op.most.min((1 + queued) * (bytes + 16)));
@@ -344,7 +334,7 @@ impl Front {
         }
         if lane == Lane::Plain && self.chains.has_due() {
             if is_bulk {
-                op.most = self.service.bulk_bytes.get();
+                op.most = self.service.bulk_bytes;
             }
             self.add_due_followers(&mut op);
         }
@@ -362,20 +352,20 @@ impl Front {
 
     fn adapt_bulk(&mut self) {
         let due = self.now().plus(self.timeout().saturating_sub(BULK_DELAY));
-        let mut flights = self.flights.iter().map(|(_, flight)| flight);
+        let mut flights = self.ops.flights.iter().map(|(_, flight)| flight);
         let is_slow =
             flights.any(|it| it.lane == Lane::Plain && !it.is_answered && it.deadline < due);
-        let bytes = self.service.bulk_bytes.get();
+        let bytes = self.service.bulk_bytes;
         let bytes = if is_slow {
             bytes / 2
         } else {
             bytes + bytes / 8
         };
-        (self.service.bulk_bytes).set(bytes.clamp(GATHERED_BYTES, BULK_BYTES));
+        self.service.bulk_bytes = bytes.clamp(GATHERED_BYTES, BULK_BYTES);
     }
 
     fn notice(&self, items: Vec<Item>) -> Vec<u8> {
-        let (replica, front) = (self.standing.index.0, self.service.hub.borrow().peers.own);
+        let (replica, front) = (self.standing.index.0, self.service.hub.peers.own);
         Notice {
             replica,
             front,
@@ -387,7 +377,7 @@ impl Front {
     fn add(&self, op: &mut Op, id: u64, chain: Option<Chain>) {
         let request = &self.slots[&id].connection.request;
         let mut items = request.notice.clone();
-        if request.is_barrier {
+        if request.is_barrier() {
             items.push(Item::Barrier {
                 client: id,
                 ticket: op.header.seed,
@@ -410,12 +400,12 @@ impl Front {
                 chain,
                 ..request.unit(&notice)
             },
-            match request.is_barrier && kept(Rule::SubscribedInLogOrder) {
+            match request.is_barrier() && kept(Rule::SubscribedInLogOrder) {
                 true => Sent::Barrier(id),
                 false => Sent::Request {
                     id,
                     commands: request.commands.list().len(),
-                    writes: request.writes,
+                    writes: request.writes(),
                 },
             },
         );
@@ -424,7 +414,7 @@ impl Front {
     /// Adds the commands of this replica's clients that are first to wait for what this request may
     /// push. They get their elements in the same op.
     fn add_waiters(&mut self, op: &mut Op, id: u64) {
-        let hub = self.service.hub.borrow();
+        let hub = &self.service.hub;
         if !hub.waiters.has_local() {
             return;
         }
@@ -441,11 +431,10 @@ impl Front {
                     .filter_map(|key| hub.waiters.first_local(request.db, key)),
             );
         }
-        drop(hub);
         for id in first {
             if let Some(slot) = self.slots.get_mut(&id)
                 && slot.is_there()
-                && slot.connection.try_blocked()
+                && slot.connection.try_blocked(&mut self.service)
             {
                 slot.is_asking = true;
                 self.add(op, id, None);
@@ -455,42 +444,17 @@ impl Front {
 
     fn send_op(&mut self, lane: Lane, mut op: Op) {
         op.bytes[..Header::BYTES].copy_from_slice(&op.header.encode());
-        let more = if lane == Lane::Alone { LONG_TIMEOUT } else { 0 };
         let parts = batch::parts(op.bytes);
         if parts.len() > 1 {
             self.close_chains(&op.units);
         }
-        self.launch(op.header.seed, (lane, false), op.units, parts, more);
-    }
-
-    /// Sends an op whose result no client waits for.
-    pub(super) fn send_own(&mut self, seed: u64, op: Vec<u8>) {
-        self.launch(seed, (Lane::Plain, false), Vec::new(), batch::parts(op), 0);
-    }
-
-    fn launch(
-        &mut self,
-        seed: u64,
-        (lane, is_pipeline): (Lane, bool),
-        units: Vec<Sent>,
-        parts: Vec<Vec<u8>>,
-        more: u64,
-    ) {
-        let (now, mut parts) = (self.now(), VecDeque::from(parts));
-        let deadline = now.plus(self.timeout()).plus(more);
-        let first = parts.pop_front().expect("an op has a part");
-        self.link.submit(now, seed, first, (deadline, false));
-        let flight = Flight {
-            lane,
-            is_pipeline,
-            units,
+        self.ops.launch(
+            &self.service,
+            op.header.seed,
+            (lane, false),
+            op.units,
             parts,
-            is_answered: false,
-            result: None,
-            has_gap: false,
-            deadline,
-        };
-        self.flights.push((seed, flight));
+        );
     }
 
     /// Sends a request as the op that a group of level 1 knows.
@@ -501,7 +465,7 @@ impl Front {
         // Only a pipeline that is sent as a read needs the time.
         let asker = Asker {
             time: 0,
-            seed: self.random.next(),
+            seed: self.ops.seed(),
         };
         let request = &self.slots[&id].connection.request;
         let Some(pipeline) = pipeline_of(request, asker) else {
@@ -512,47 +476,15 @@ impl Front {
         let sent = Sent::Request {
             id,
             commands: pipeline.len(),
-            writes: request.writes,
+            writes: request.writes(),
         };
-        self.launch(
+        self.ops.launch(
+            &self.service,
             asker.seed,
             (Lane::Alone, true),
             vec![sent],
             vec![pipeline.encode()],
-            0,
         );
-    }
-
-    /// The primary orders an empty op when a key has expired, so that its event is prompt and its memory free.
-    pub(super) fn sweep(&mut self) {
-        let (now, changes) = (self.now(), self.service.machine.store().changes());
-        if !self.standing.leads || !self.standing.has_batches() || !self.service.settings.has_port {
-            self.sweep = (None, u64::MAX);
-            return;
-        }
-        if changes != self.sweep.1 {
-            // The last op was just now, so the store's time is the present.
-            let at = match self.service.machine.store().next_expiry() {
-                // Other ops don't put it off: each of them removes only a few.
-                Some(0) => self
-                    .sweep
-                    .0
-                    .into_iter()
-                    .chain([now.plus(SWEEP_BEHIND)])
-                    .min(),
-                left => left.map(|ms| now.plus(ms.saturating_mul(MS).max(SWEEP))),
-            };
-            self.sweep = (at, changes);
-        }
-        if self.sweep.0.take_if(|at| *at <= now).is_some() {
-            // The op may remove nothing, or be lost.
-            self.sweep.0 = Some(now.plus(10 * SWEEP));
-            if !self.is_under_way(self.swept) {
-                let op = self.begin_op();
-                self.swept = op.header.seed;
-                self.send_op(Lane::Plain, op);
-            }
-        }
     }
 }
 
@@ -562,14 +494,14 @@ fn pipeline_of(request: &Request, asker: Asker) -> Option<Pipeline> {
         let version = i64::from_le_bytes(words[2].try_into().ok()?);
         watched.push((words[1], version.max(0).cast_unsigned()));
     }
-    let mut pipeline = match request.atomic {
+    let mut pipeline = match request.is_transaction() {
         true => Pipeline::transaction(asker, &watched),
         false => Pipeline::new(asker),
     };
     let mut list = request.commands.list();
     while list.next_into(&mut words) {
         if !pipeline.push(&words) {
-            return (!request.atomic && !pipeline.is_empty()).then_some(pipeline);
+            return (!request.is_transaction() && !pipeline.is_empty()).then_some(pipeline);
         }
     }
     Some(pipeline)

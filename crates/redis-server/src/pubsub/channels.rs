@@ -7,8 +7,8 @@ use electrode_store::command::{Command, Flags};
 use electrode_store::commands::matches;
 use serde::{Deserialize, Serialize};
 
-use super::{Clients, Item, Who};
-use crate::clients::{Client, Message};
+use super::{Item, Who};
+use crate::clients::{Clients, Identity, Message};
 
 /// What a connection listens to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,7 +42,7 @@ const KINDS: [Kind; 4] = [Kind::Channel, Kind::Pattern, Kind::Tracking, Kind::Sh
 /// The subscribers, by kind and name.
 #[derive(Debug, Default)]
 pub(crate) struct Channels {
-    local: [BTreeMap<Vec<u8>, Clients>; KINDS.len()],
+    local: [BTreeMap<Vec<u8>, BTreeSet<u64>>; KINDS.len()],
     remote: [BTreeMap<Vec<u8>, BTreeSet<Who>>; KINDS.len()],
     /// How many local names may be, or match, channels about keys.
     about_keys: usize,
@@ -59,10 +59,10 @@ fn is_about_keys(kind: Kind, name: &[u8]) -> bool {
 }
 
 impl Channels {
-    pub(crate) fn add(&mut self, kind: Kind, name: &[u8], client: &Rc<Client>) {
+    pub(crate) fn add(&mut self, kind: Kind, name: &[u8], client: u64) {
         let clients = self.local[kind as usize].entry(name.to_vec()).or_default();
         self.about_keys += usize::from(clients.is_empty() && is_about_keys(kind, name));
-        clients.insert(client.id, Rc::clone(client));
+        clients.insert(client);
     }
 
     pub(crate) fn remove(&mut self, kind: Kind, name: &[u8], client: u64) {
@@ -120,11 +120,11 @@ impl Channels {
     }
 
     /// This replica's subscribers of channels and patterns. Some may come twice.
-    pub(super) fn local_clients(&self) -> impl Iterator<Item = &Rc<Client>> {
+    pub(super) fn local_clients(&self) -> impl Iterator<Item = u64> {
         let named = Kind::SUBSCRIBED
             .iter()
             .map(|kind| &self.local[*kind as usize]);
-        named.flat_map(BTreeMap::values).flat_map(BTreeMap::values)
+        named.flat_map(BTreeMap::values).flatten().copied()
     }
 
     /// This replica's subscriptions, for the other fronts.
@@ -133,7 +133,7 @@ impl Channels {
             self.local[kind as usize]
                 .iter()
                 .flat_map(move |(name, clients)| {
-                    clients.keys().map(move |client| Item::Listen {
+                    clients.iter().map(move |client| Item::Listen {
                         client: *client,
                         kind,
                         name: name.clone(),
@@ -143,31 +143,32 @@ impl Channels {
     }
 
     /// Passes a message to this replica's subscribers.
-    pub(super) fn say(&self, channel: &[u8], text: &[u8]) {
+    pub(super) fn say(&self, channel: &[u8], text: &[u8], clients: &mut Clients) {
         // It is copied once for all of them, if there are any.
         let mut shared: Option<[Rc<[u8]>; 2]> = None;
         self.each_listener(channel, |client, pattern| {
             let [channel, text] = shared
                 .get_or_insert_with(|| [channel.into(), text.into()])
                 .clone();
-            client.send(Message::Published {
-                pattern,
-                channel,
-                text,
-            });
+            clients.send(
+                client,
+                Message::Published {
+                    pattern,
+                    channel,
+                    text,
+                },
+            );
         });
     }
 
     /// Passes a message to this replica's subscribers of a shard channel.
-    pub(super) fn say_in_shard(&self, channel: &[u8], text: &[u8]) {
-        if let Some(clients) = self.local[Kind::Shard as usize].get(channel) {
+    pub(super) fn say_in_shard(&self, channel: &[u8], text: &[u8], clients: &mut Clients) {
+        if let Some(ids) = self.local[Kind::Shard as usize].get(channel) {
             let message = Message::Sharded {
                 channel: channel.into(),
                 text: text.into(),
             };
-            clients
-                .values()
-                .for_each(|client| client.send(message.clone()));
+            ids.iter().for_each(|id| clients.send(*id, message.clone()));
         }
     }
 
@@ -176,31 +177,38 @@ impl Channels {
         &self,
         channel: &[u8],
         by_patterns: bool,
-        text: impl Fn(&Client) -> Option<Vec<u8>>,
+        clients: &mut Clients,
+        text: impl Fn(&Identity) -> Option<Vec<u8>>,
     ) {
         self.each_listener(channel, |client, pattern| {
             if (by_patterns || pattern.is_none())
-                && let Some(text) = text(client)
+                && let Some(text) = text(&clients[client].identity)
             {
                 let (channel, text) = (channel.into(), text.into());
-                client.send(Message::Published {
-                    pattern,
-                    channel,
-                    text,
-                });
+                clients.send(
+                    client,
+                    Message::Published {
+                        pattern,
+                        channel,
+                        text,
+                    },
+                );
             }
         });
     }
 
-    fn each_listener(&self, channel: &[u8], mut call: impl FnMut(&Client, Option<Rc<[u8]>>)) {
+    fn each_listener(&self, channel: &[u8], mut call: impl FnMut(u64, Option<Rc<[u8]>>)) {
         let clients = self.local[Kind::Channel as usize].get(channel);
-        (clients.into_iter().flat_map(BTreeMap::values)).for_each(|client| call(client, None));
+        clients
+            .into_iter()
+            .flatten()
+            .for_each(|client| call(*client, None));
         for (pattern, clients) in &self.local[Kind::Pattern as usize] {
             if matches(pattern, channel) {
                 let pattern: Rc<[u8]> = pattern[..].into();
                 clients
-                    .values()
-                    .for_each(|client| call(client, Some(Rc::clone(&pattern))));
+                    .iter()
+                    .for_each(|client| call(*client, Some(Rc::clone(&pattern))));
             }
         }
     }
@@ -220,7 +228,7 @@ impl Channels {
     /// How many subscribers a channel has in the group, without those by patterns.
     pub(crate) fn subscribers(&self, kind: Kind, channel: &[u8]) -> usize {
         let at = kind as usize;
-        self.local[at].get(channel).map_or(0, BTreeMap::len)
+        self.local[at].get(channel).map_or(0, BTreeSet::len)
             + self.remote[at].get(channel).map_or(0, BTreeSet::len)
     }
 

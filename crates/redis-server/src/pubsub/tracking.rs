@@ -3,8 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use super::Clients;
-use crate::clients::{Message, Order};
+use crate::clients::{Clients, Message, Order};
 
 /// Most bytes of the table of cached keys. Beyond it keys are invalidated early.
 const TABLE_BYTES: usize = 128 << 20;
@@ -54,12 +53,12 @@ impl Tracking {
     }
 
     /// Tells a client that it can't cache what it has read of a key.
-    pub(crate) fn refuse(&self, client: u64, key: &[u8], clients: &Clients) {
+    pub(crate) fn refuse(&self, client: u64, key: &[u8], clients: &mut Clients) {
         (self.trackers.get(&client)).inspect(|tracker| tracker.send(Some(key), clients));
     }
 
     /// A client is about to read a key, or has read it.
-    pub(crate) fn track(&mut self, client: u64, key: &[u8], clients: &Clients) {
+    pub(crate) fn track(&mut self, client: u64, key: &[u8], clients: &mut Clients) {
         if !self.trackers.contains_key(&client) {
             return;
         }
@@ -73,7 +72,7 @@ impl Tracking {
         }
     }
 
-    pub(super) fn invalidate(&mut self, key: &[u8], clients: &Clients) {
+    pub(super) fn invalidate(&mut self, key: &[u8], clients: &mut Clients) {
         self.invalidate_readers(key, clients);
         for tracker in self.broadcast.iter().filter_map(|id| self.trackers.get(id)) {
             if tracker
@@ -86,7 +85,7 @@ impl Tracking {
         }
     }
 
-    fn invalidate_readers(&mut self, key: &[u8], clients: &Clients) {
+    fn invalidate_readers(&mut self, key: &[u8], clients: &mut Clients) {
         for reader in self.keys.remove(key).unwrap_or_default() {
             self.bytes -= key.len() + LINE_BYTES;
             if let Some(tracker) = self.trackers.get(&reader) {
@@ -95,7 +94,7 @@ impl Tracking {
         }
     }
 
-    pub(crate) fn invalidate_all(&mut self, clients: &Clients) {
+    pub(crate) fn invalidate_all(&mut self, clients: &mut Clients) {
         (self.keys, self.bytes) = Default::default();
         self.trackers
             .values()
@@ -103,13 +102,12 @@ impl Tracking {
     }
 
     /// Closes the clients that cache keys, and those that get their invalidations.
-    pub(crate) fn close_all(&self, clients: &Clients) {
+    pub(crate) fn close_all(&self, clients: &mut Clients) {
         let ids = self
             .trackers
             .iter()
             .flat_map(|(id, tracker)| [id, &tracker.target]);
-        ids.filter_map(|id| clients.get(id))
-            .for_each(|client| client.tell(Order::Close));
+        ids.for_each(|id| clients.order(*id, Order::Close));
     }
 
     /// The number of keys in the table.
@@ -119,11 +117,10 @@ impl Tracking {
 }
 
 impl Tracker {
-    fn send(&self, key: Option<&[u8]>, clients: &Clients) {
-        if let Some(client) = clients.get(&self.target) {
-            client.send(Message::Invalidated(key.map(Rc::from)));
-        } else if let Some(client) = clients.get(&self.client) {
-            client.send(Message::RedirectBroken(self.target));
+    fn send(&self, key: Option<&[u8]>, clients: &mut Clients) {
+        match clients.get(self.target) {
+            Some(_) => clients.send(self.target, Message::Invalidated(key.map(Rc::from))),
+            None => clients.send(self.client, Message::RedirectBroken(self.target)),
         }
     }
 }

@@ -10,8 +10,8 @@ use electrode_store::batch::DATABASES;
 use electrode_vr::Time;
 use serde::{Deserialize, Serialize};
 
-use super::{Clients, Who};
-use crate::clients::Order;
+use super::Who;
+use crate::clients::{Clients, Order};
 
 /// How long another front may leave an element for its client, in nanoseconds. Then its clients lose
 /// their places.
@@ -63,9 +63,7 @@ type Key = (u8, Vec<u8>);
 
 /// A client keeps its place until the log has its cancellation, and that may be lost.
 fn still_waits(clients: &Clients, client: u64) -> bool {
-    clients
-        .get(&client)
-        .is_some_and(|it| it.wants_element.get())
+    clients.get(client).is_some_and(|it| it.wants_element)
 }
 
 /// The queues of all keys.
@@ -186,10 +184,9 @@ impl Waiters {
     }
 
     /// Nobody knows what has happened: this replica's clients try again, and get new places.
-    pub(super) fn retry_all(&mut self, clients: &Clients) {
+    pub(super) fn retry_all(&mut self, clients: &mut Clients) {
         let local = self.all.iter().filter(|(_, waiter)| waiter.is_local);
-        let local = local.filter_map(|(who, _)| clients.get(&who.client));
-        local.for_each(|client| client.tell(Order::Retry));
+        local.for_each(|(who, _)| clients.order(who.client, Order::Retry));
         *self = Waiters::default();
     }
 
@@ -219,7 +216,7 @@ impl Waiters {
     }
 
     /// Wakes the clients of this replica whose turn it is.
-    pub(super) fn wake(&mut self, store: &Kv, clients: &Clients, now: Time) {
+    pub(super) fn wake(&mut self, store: &Kv, clients: &mut Clients, now: Time) {
         if self.changed.is_empty() && self.turns.is_empty() {
             return;
         }
@@ -242,7 +239,7 @@ impl Waiters {
         (db, key): &Key,
         has_news: bool,
         store: &Kv,
-        clients: &Clients,
+        clients: &mut Clients,
     ) -> Option<Who> {
         let queue = self.queues[usize::from(*db)].get(key)?;
         let (type_name, mut elements) = store
@@ -266,8 +263,8 @@ impl Waiters {
             } else {
                 return Some(queued.who);
             }
-            if let Some(client) = clients.get(&queued.who.client).filter(|_| queued.is_local) {
-                client.tell(Order::Retry);
+            if queued.is_local {
+                clients.order(queued.who.client, Order::Retry);
             }
         }
         None

@@ -6,7 +6,7 @@ use electrode_redis_machine::REDIS_VERSION;
 use electrode_redis_machine::clock::wall_time;
 
 use super::Service;
-use crate::clients::Client;
+use crate::clients::Identity;
 use crate::pubsub::Kind;
 use electrode_redis_machine::scripts;
 use electrode_redis_machine::scripts::facts::{self, Facts, is_asked};
@@ -21,7 +21,11 @@ macro_rules! fields {
 pub(super) use fields;
 
 /// A section's name, whether INFO has it without arguments, and its fields for a client or a script.
-type Section = (&'static str, bool, fn(&Service, Option<&Client>) -> Fields);
+type Section = (
+    &'static str,
+    bool,
+    fn(&Service, Option<&Identity>) -> Fields,
+);
 
 const SECTIONS: &[Section] = &[
     ("Server", true, Service::server),
@@ -36,7 +40,7 @@ const SECTIONS: &[Section] = &[
     (
         "Cluster",
         true,
-        |it, _| fields! { "cluster_enabled": u8::from(it.is_in_cluster.get()), },
+        |it, _| fields! { "cluster_enabled": u8::from(it.is_in_cluster), },
     ),
     ("Keyspace", true, |it, _| it.keyspace()),
 ];
@@ -51,7 +55,7 @@ const SENTINEL_SECTIONS: &[Section] = &[
 
 impl Service {
     /// These sections, or the usual ones.
-    pub(crate) fn info(&self, client: &Client, asked: &[&[u8]]) -> String {
+    pub(crate) fn info(&self, client: &Identity, asked: &[&[u8]]) -> String {
         let sections = match client.is_sentinel {
             true => SENTINEL_SECTIONS,
             false => SECTIONS,
@@ -67,7 +71,7 @@ impl Service {
     fn section(
         &self,
         &(name, is_usual, fields): &Section,
-        client: Option<&Client>,
+        client: Option<&Identity>,
     ) -> facts::Section {
         let mut text = format!("# {name}\r\n");
         for (field, value) in fields(self, client) {
@@ -83,7 +87,7 @@ impl Service {
     /// Answers a script that waits for INFO or PUBSUB.
     pub(crate) fn serve_scripts(&self) {
         self.machine.supply(|| {
-            let channels = &self.hub.borrow().channels;
+            let channels = &self.hub.channels;
             let subscribers = |kind| {
                 let names = channels.names(kind).into_iter();
                 names
@@ -99,10 +103,10 @@ impl Service {
         });
     }
 
-    fn server(&self, client: Option<&Client>) -> Fields {
+    fn server(&self, client: Option<&Identity>) -> Fields {
         let at_sentinel = client.filter(|it| it.is_sentinel);
-        let now = self.now.get();
-        let up = (now.0 - self.started.get().unwrap_or(now).0) / 1_000_000_000;
+        let now = self.now;
+        let up = (now.0 - self.started.unwrap_or(now).0) / 1_000_000_000;
         fields! {
             "redis_version": REDIS_VERSION,
             "electrode_version": env!("CARGO_PKG_VERSION"),
@@ -110,7 +114,7 @@ impl Service {
             "os": std::env::consts::OS,
             "arch_bits": usize::BITS,
             "process_id": std::process::id(),
-            "run_id": format!("{:040x}", self.hub.borrow().peers.own),
+            "run_id": format!("{:040x}", self.hub.peers.own),
             "tcp_port": at_sentinel.map_or(self.settings.port, |it| it.local.port()),
             "server_time_usec": wall_time().as_micros(),
             "uptime_in_seconds": up,
@@ -119,12 +123,12 @@ impl Service {
     }
 
     fn clients(&self) -> Fields {
-        let hub = self.hub.borrow();
+        let hub = &self.hub;
         let clients = || hub.clients.values();
         fields! {
             "connected_clients": hub.clients.len(),
             "maxclients": self.settings.connections,
-            "blocked_clients": clients().filter(|it| it.details.borrow().is_blocked).count(),
+            "blocked_clients": clients().filter(|it| it.details.is_blocked).count(),
             "total_blocking_keys": hub.waiters.keys(),
             "total_blocking_keys_on_nokey": hub.waiters.keys_of_groups(),
             "tracking_clients": hub.tracking.trackers.len(),
@@ -185,12 +189,12 @@ impl Service {
     }
 
     fn stats(&self) -> Fields {
-        let (statistics, hub) = (self.statistics.borrow(), self.hub.borrow());
+        let (statistics, hub) = (&self.statistics, &self.hub);
         fields! {
             "total_connections_received": statistics.connections,
             "rejected_connections": statistics.refused,
             "total_commands_processed": statistics.calls().iter().map(|it| it.count).sum::<u64>(),
-            "instantaneous_ops_per_sec": statistics.rate.per_second(self.now.get()),
+            "instantaneous_ops_per_sec": statistics.rate.per_second(self.now),
             "total_net_input_bytes": statistics.bytes_in,
             "total_net_output_bytes": statistics.bytes_out,
             "keyspace_hits": statistics.hits,
@@ -206,7 +210,7 @@ impl Service {
     }
 
     fn commands(&self) -> Fields {
-        let calls = self.statistics.borrow().calls().into_iter();
+        let calls = self.statistics.calls().into_iter();
         let lines = calls.filter(|calls| calls.count + calls.rejected > 0).map(|calls| {
             let (count, usec) = (calls.count, calls.time / 1000);
             let each = usec as f64 / count.max(1) as f64;
@@ -218,12 +222,7 @@ impl Service {
 
     fn errors(&self) -> Fields {
         let line = |(code, count)| (format!("errorstat_{code}"), format!("count={count}"));
-        self.statistics
-            .borrow()
-            .error_codes
-            .iter()
-            .map(line)
-            .collect()
+        self.statistics.error_codes.iter().map(line).collect()
     }
 
     fn keyspace(&self) -> Fields {

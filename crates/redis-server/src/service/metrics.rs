@@ -57,7 +57,7 @@ impl Service {
         if self.settings.has_port {
             metrics.extend(self.port_metrics());
         }
-        if self.is_in_cluster.get() {
+        if self.is_in_cluster {
             metrics.extend(self.cluster_metrics());
         }
         metrics
@@ -91,11 +91,8 @@ impl Service {
     }
 
     fn port_metrics(&self) -> [Metric; 10] {
-        let (statistics, hub) = (self.statistics.borrow(), self.hub.borrow());
-        let blocked = hub
-            .clients
-            .values()
-            .filter(|it| it.details.borrow().is_blocked);
+        let (statistics, hub) = (&self.statistics, &self.hub);
+        let blocked = hub.clients.values().filter(|it| it.details.is_blocked);
         let commands = statistics.calls().iter().map(|it| it.count).sum();
         [
             (

@@ -42,22 +42,14 @@ impl Service {
             .store()
             .cluster()
             .map(|it| (it.name.clone(), it.shard));
-        let configured = || {
-            self.plan
-                .borrow()
-                .as_ref()
-                .map(|it| (it.name.clone(), it.shard))
-        };
+        let configured = || self.plan.as_ref().map(|it| (it.name.clone(), it.shard));
         stored.or_else(configured).unwrap_or_default()
     }
 
     /// All replicas, group by group, each primary first. This one is always among them.
     pub(crate) fn nodes(&self) -> Vec<Listed> {
-        let (store, (name, own), index) = (
-            self.machine.store(),
-            self.identity(),
-            self.topology.borrow().own,
-        );
+        let (store, (name, own), index) =
+            (self.machine.store(), self.identity(), self.topology.own);
         let listed = |shard, node: &Node, is_primary, is_silent| Listed {
             id: digest(format!("{name} {shard} {}", node.index).as_bytes()),
             shard,

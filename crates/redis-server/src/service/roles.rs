@@ -2,12 +2,12 @@
 
 use super::info::{Fields, fields};
 use super::{Role, Service};
-use crate::clients::Client;
+use crate::clients::Identity;
 
 impl Service {
     /// There is no replication stream, so every offset is 0.
     pub(super) fn replication(&self) -> Fields {
-        let topology = self.topology.borrow();
+        let topology = &self.topology;
         let (host, port, link) = match topology.role(&self.settings) {
             Role::Replica(_, master) => (&*master.host, master.port, "up"),
             Role::Detached => ("?", 0, "down"),
@@ -38,8 +38,8 @@ impl Service {
         }
     }
 
-    pub(super) fn sentinel(&self, client: &Client) -> Fields {
-        let (topology, settings) = (self.topology.borrow(), &self.settings);
+    pub(super) fn sentinel(&self, client: &Identity) -> Fields {
+        let (topology, settings) = (&self.topology, &self.settings);
         let master = topology.master(settings, client);
         let mut fields = fields! {
             "sentinel_masters": u8::from(master.is_some()),

@@ -146,14 +146,17 @@ impl Statistics {
         self.of(command.name).count += 1;
     }
 
-    /// Counts an error reply by its first word.
+    /// The code by which an error reply is counted: its first word.
     #[cold]
-    pub(crate) fn count_error(&mut self, text: &str) {
-        self.errors += 1;
+    pub(crate) fn code_of(text: &str) -> String {
         let code = text.split_once(' ').map(|(code, _)| code);
         let code = code.filter(|code| code.len() <= 32).unwrap_or("ERR");
         // INFO's lines can't hold these.
-        let code = code.replace(['#', ':', '\r', '\n'], "_");
+        code.replace(['#', ':', '\r', '\n'], "_")
+    }
+
+    pub(crate) fn count_error(&mut self, code: String) {
+        self.errors += 1;
         if self.error_codes.len() < ERROR_CODES || self.error_codes.contains_key(&code) {
             *self.error_codes.entry(code).or_default() += 1;
         }
@@ -184,8 +187,8 @@ impl Statistics {
             at: wall_time().as_secs().cast_signed(),
             microseconds: (time / 1000).cast_signed(),
             words: kept,
-            peer: client.peer.to_string(),
-            name: client.details.borrow().name.clone(),
+            peer: client.identity.peer.to_string(),
+            name: client.details.name.clone(),
         });
         self.next_slow += 1;
         self.slow.truncate(self.slow_kept);

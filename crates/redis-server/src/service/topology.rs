@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use electrode_redis_machine::settings::ports::{Address, Ports};
 
 use super::{Service, Settings};
-use crate::clients::Client;
+use crate::clients::Identity;
 
 /// The channel on which clients of Sentinel learn of a failover.
 const SWITCH_MASTER: &[u8] = b"+switch-master";
@@ -56,7 +56,7 @@ impl Topology {
     }
 
     /// The master's address for this client.
-    pub(crate) fn master(&self, settings: &Settings, client: &Client) -> Option<Address> {
+    pub(crate) fn master(&self, settings: &Settings, client: &Identity) -> Option<Address> {
         match (self.role(settings), &settings.ports) {
             (Role::Detached, _) => None,
             (Role::Replica(_, address), _) => Some(address.clone()),
@@ -108,7 +108,7 @@ impl Topology {
     }
 
     /// The other replicas' ports of the kind that this client is connected to.
-    pub(crate) fn sentinels(&self, settings: &Settings, client: &Client) -> Vec<Node<'_>> {
+    pub(crate) fn sentinels(&self, settings: &Settings, client: &Identity) -> Vec<Node<'_>> {
         let is_reachable =
             |other: &Ports| (settings.ports.iter()).any(|own| own.shares_clients_with(other));
         let reachable = self.others.iter().filter(|(_, ports)| is_reachable(ports));
@@ -128,14 +128,14 @@ impl Topology {
 impl Service {
     /// Whether this replica has had no quorum for a while, or never had one.
     pub(crate) fn is_out_of_service(&self) -> bool {
-        self.topology.borrow().primary.is_none()
+        self.topology.primary.is_none()
     }
 
     /// Publishes `+switch-master` to this replica's subscribers if their master differs from that of
     /// `before`, or `always`.
-    pub(crate) fn publish_master(&self, before: &Topology, always: bool) {
-        let (hub, topology) = (self.hub.borrow(), self.topology.borrow());
-        let text = |name: &[u8], client: &Client| {
+    pub(crate) fn publish_master(&mut self, before: &Topology, always: bool) {
+        let (hub, topology) = (&mut self.hub, &self.topology);
+        let text = |name: &[u8], client: &Identity| {
             let new = topology.master(&self.settings, client)?;
             let old = before.master(&self.settings, client);
             (always || old.as_ref() != Some(&new)).then_some(())?;
@@ -144,15 +144,19 @@ impl Service {
             Some([name, addresses.as_bytes()].concat())
         };
         for name in &hub.master_names {
-            (hub.channels).say_to_each(SWITCH_MASTER, false, |client| text(name, client));
+            (hub.channels).say_to_each(SWITCH_MASTER, false, &mut hub.clients, |client| {
+                text(name, client)
+            });
         }
         let name = self.settings.master_name.as_bytes();
-        (hub.sentinel_channels).say_to_each(SWITCH_MASTER, true, |client| text(name, client));
+        (hub.sentinel_channels).say_to_each(SWITCH_MASTER, true, &mut hub.clients, |client| {
+            text(name, client)
+        });
     }
 
     /// Publishes at the Sentinel port which replicas have come, gone down or returned since `before`.
-    pub(crate) fn publish_replicas(&self, before: &Topology) {
-        let (hub, topology, settings) = (self.hub.borrow(), self.topology.borrow(), &self.settings);
+    pub(crate) fn publish_replicas(&mut self, before: &Topology) {
+        let (hub, topology, settings) = (&mut self.hub, &self.topology, &self.settings);
         let known = before.replicas(settings);
         for node in topology.replicas(settings) {
             let was = known.iter().find(|it| it.address == node.address);
@@ -162,15 +166,16 @@ impl Service {
                 (Some(true), false) => b"-sdown",
                 _ => continue,
             };
-            hub.sentinel_channels.say_to_each(channel, true, |client| {
-                let (master, own) = (topology.master(settings, client)?, node.address);
-                let (name, Address { host, port }) = (&settings.master_name, own);
-                let text = format!(
-                    "slave {own} {host} {port} @ {name} {} {}",
-                    master.host, master.port
-                );
-                Some(text.into_bytes())
-            });
+            hub.sentinel_channels
+                .say_to_each(channel, true, &mut hub.clients, |client| {
+                    let (master, own) = (topology.master(settings, client)?, node.address);
+                    let (name, Address { host, port }) = (&settings.master_name, own);
+                    let text = format!(
+                        "slave {own} {host} {port} @ {name} {} {}",
+                        master.host, master.port
+                    );
+                    Some(text.into_bytes())
+                });
         }
     }
 }

@@ -1,0 +1,133 @@
+//! The server's ops that are under way, and what its parts need to send their own.
+
+use std::collections::VecDeque;
+
+use electrode_store::batch::{self, Commands, Header, Kind, Marks, Unit};
+use electrode_vr::SplitMix64;
+
+use super::Standing;
+use super::link::Link;
+use super::writes::{Flight, Lane, Sent};
+use crate::service::Service;
+
+/// How much longer a long op may take than others, in nanoseconds.
+const LONG_TIMEOUT: u64 = 30_000_000_000;
+
+/// The session with the group, and its ops.
+#[derive(Debug)]
+pub(super) struct Ops {
+    pub(super) link: Link,
+    /// The ops under way, by their seeds.
+    pub(super) flights: Vec<(u64, Flight)>,
+    random: SplitMix64,
+}
+
+/// What a part of the server works with in its `poll`.
+#[derive(Debug)]
+pub(super) struct Context<'a> {
+    pub(super) service: &'a mut Service,
+    pub(super) ops: &'a mut Ops,
+    pub(super) standing: Standing,
+}
+
+impl Ops {
+    pub(super) fn new(link: Link, random: SplitMix64) -> Ops {
+        Ops {
+            link,
+            flights: Vec::new(),
+            random,
+        }
+    }
+
+    /// The seed of a new op, which also names it.
+    pub(super) fn seed(&mut self) -> u64 {
+        self.random.next()
+    }
+
+    pub(super) fn is_under_way(&self, seed: u64) -> bool {
+        self.flights.iter().any(|flight| flight.0 == seed)
+    }
+
+    /// Sends the first fragment of an op.
+    pub(super) fn launch(
+        &mut self,
+        service: &Service,
+        seed: u64,
+        (lane, is_pipeline): (Lane, bool),
+        units: Vec<Sent>,
+        parts: Vec<Vec<u8>>,
+    ) {
+        let is_long = lane == Lane::Alone && !is_pipeline;
+        let timeout = service.settings.timeout_ns();
+        let deadline = service
+            .now
+            .plus(timeout)
+            .plus(if is_long { LONG_TIMEOUT } else { 0 });
+        let mut parts = VecDeque::from(parts);
+        let first = parts.pop_front().expect("an op has a part");
+        self.link
+            .submit(service.now, seed, first, (deadline, false));
+        let flight = Flight {
+            lane,
+            is_pipeline,
+            units,
+            parts,
+            is_answered: false,
+            result: None,
+            has_gap: false,
+            deadline,
+        };
+        self.flights.push((seed, flight));
+    }
+}
+
+impl Context<'_> {
+    /// The header of a new batch.
+    pub(super) fn header(&mut self) -> Header {
+        let (hub, mut marks) = (&self.service.hub, Marks::empty());
+        let is_awaited =
+            hub.has_remote_interest() || (hub.has_local_interest() && !self.standing.leads);
+        marks.set(Marks::URGENT, is_awaited);
+        let (kind, seed) = (Kind::Batch, self.ops.seed());
+        Header { kind, marks, seed }
+    }
+
+    /// Sends an op whose result no client waits for.
+    pub(super) fn send_own(&mut self, seed: u64, op: Vec<u8>) {
+        (self.ops).launch(
+            self.service,
+            seed,
+            (Lane::Plain, false),
+            Vec::new(),
+            batch::parts(op),
+        );
+    }
+
+    /// Sends an admin request of this replica. Returns its seed.
+    pub(super) fn send_admin(&mut self, commands: &Commands) -> u64 {
+        let marks = Marks::AT_PRIMARY | Marks::ADMIN | Marks::URGENT;
+        let (kind, seed) = (Kind::Batch, self.ops.seed());
+        let mut op = Header { kind, marks, seed }.encode().to_vec();
+        let (atomic, commands) = (true, commands.list());
+        Unit {
+            atomic,
+            commands,
+            ..Unit::default()
+        }
+        .write(&mut op);
+        self.send_own(seed, op);
+        seed
+    }
+
+    /// Asks the primary for a read index, for so many nanoseconds. Returns the request's token.
+    pub(super) fn ask_for_index(&mut self, timeout: u64) -> u64 {
+        let mut marks = Marks::empty();
+        marks.set(Marks::URGENT, !self.standing.leads);
+        let (kind, seed, now) = (Kind::Index, self.ops.seed(), self.service.now);
+        let op = Header { kind, marks, seed }.encode().to_vec();
+        self.ops
+            .link
+            .submit(now, seed, op, (now.plus(timeout), true));
+        seed
+    }
+}
