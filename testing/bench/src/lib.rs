@@ -48,6 +48,7 @@ const FIGURES: &[(&str, Measure)] = &[
     ("archive", store::moving::measure_archive),
     ("clients", clients::measure),
     ("cluster", store::cluster::measure),
+    ("commands", store::commands::measure),
     ("disk", disk::measure),
     ("expiry", store::footprint::measure_expiry),
     ("failover", failover::measure),
@@ -65,6 +66,7 @@ const FIGURES: &[(&str, Measure)] = &[
     ("skewed", store::skewed::measure),
     ("state", state::measure),
     ("store", store::measure),
+    ("suite", store::commands::measure_suite),
     ("tools", store::moving::measure_tools),
     ("zones", store::zones::measure),
 ];
@@ -81,6 +83,7 @@ const FIGURES: &[(&str, Measure)] = &[
 /// memory: its resident bytes per item, beside Valkey or Redis; zones: values of 64 bytes to 1 MB over links with delay and loss,
 /// beside Valkey or Redis; skewed: latency of mixed commands in an open loop; mixed: small writes beside large ones; resync: a replica that lost everything catches up;
 /// follow: a cut-over from Valkey or Redis under load; archive: what one costs; tools: backup, export, import and native puts;
+/// commands: CPU time of every command on values of two sizes, beside Valkey; suite: the same for valkey-benchmark's tests;
 /// limit: peak memory under a limit; expiry: how soon expired keys are gone; amplification: bytes written to disk;
 /// cluster: a primary's death and a move of slots beside Valkey 9, and CPU per command with 8 groups
 #[derive(FromArgs, Debug)]
@@ -105,7 +108,7 @@ pub(crate) struct Options {
     /// limit: in disk mode
     #[argh(switch)]
     on_disk: bool,
-    /// store, paper, zones, memory, limit, resync, follow, archive, cluster: measure only this row, counted from 1; may be repeated
+    /// store, paper, zones, memory, limit, resync, follow, archive, cluster, commands, suite: measure only this row, counted from 1; may be repeated
     #[argh(option)]
     row: Vec<usize>,
     /// paper: a file with a line `replica ADDRESS COMMAND` for each host and a line `client COMMAND`, where COMMAND

@@ -4,6 +4,7 @@
 //! has it, as with a group of three.
 
 pub(crate) mod cluster;
+pub(crate) mod commands;
 mod connections;
 pub(crate) mod footprint;
 pub(crate) mod memory;

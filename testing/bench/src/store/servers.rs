@@ -13,6 +13,8 @@ use electrode_lab::Host;
 use electrode_load::Load;
 use electrode_vr::SplitMix64;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use nix::time::ClockId;
+use nix::unistd::Pid;
 use tempfile::TempDir;
 
 use super::connections::{Connections, Steps};
@@ -400,6 +402,24 @@ impl Servers {
         Ok(self.open(self.addresses[0])?.into_inner())
     }
 
+    /// The same by the crate `redis`.
+    pub(super) fn redis_connection(&self) -> Result<redis::Connection> {
+        let client = redis::Client::open(format!("redis://{}", self.addresses[0]))?;
+        Ok(self.client.in_namespace(|| client.get_connection())??)
+    }
+
+    /// A tool of Redis on the clients' host, with the primary's address.
+    pub(super) fn on_client(&self, program: &str) -> Command {
+        let (mut command, primary) = (self.client.command(program), self.addresses[0]);
+        command.args([
+            "-h",
+            &primary.ip().to_string(),
+            "-p",
+            &primary.port().to_string(),
+        ]);
+        command
+    }
+
     /// Sends inline commands whose replies are numbers or states. Returns when all servers have them.
     pub(super) fn write(
         &self,
@@ -596,14 +616,11 @@ impl Servers {
     }
 }
 
-/// In nanoseconds, of all threads.
+/// In nanoseconds, of all threads, also those that have ended.
 pub(super) fn cpu_time(pids: &[u32]) -> Result<u64> {
-    let mut sum = 0;
-    for pid in pids {
-        for task in std::fs::read_dir(format!("/proc/{pid}/task"))? {
-            let text = std::fs::read_to_string(task?.path().join("schedstat"))?;
-            sum += text.split(' ').next().unwrap_or_default().parse::<u64>()?;
-        }
-    }
-    Ok(sum)
+    let of = |pid: &u32| {
+        let time = ClockId::pid_cpu_clock_id(Pid::from_raw(pid.cast_signed()))?.now()?;
+        Ok(u64::try_from(Duration::from(time).as_nanos())?)
+    };
+    pids.iter().map(of).sum()
 }
