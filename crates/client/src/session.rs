@@ -18,8 +18,8 @@ mod registration;
 use std::collections::VecDeque;
 
 use electrode_vr::{
-    ClientId, GroupId, MAX_REPLICAS, Members, OpNumber, ReplicaId, RequestNumber, SplitMix64, Time,
-    Token, View,
+    ClientId, GroupId, MAX_REPLICAS, Members, OpNumber, Payload, ReplicaId, RequestNumber,
+    SplitMix64, Time, Token, View,
 };
 use electrode_wire::{
     CLIENT, ClientKey, Cookie, Envelope, FLAG_AGAIN, FLAG_KERNEL, FLAG_NUMBER, FLAG_PACKS,
@@ -139,6 +139,8 @@ pub struct Transmit<'a> {
     pub cookie: Cookie,
     /// The operation.
     pub op: &'a [u8],
+    /// The same, if it was submitted as a payload.
+    pub payload: Option<&'a Payload>,
     /// Whether it may leave in a pack with others ([`electrode_wire::pack`]): the receiver takes
     /// packs.
     pub packs: bool,
@@ -177,11 +179,47 @@ pub struct Failed {
     pub error: RequestError,
 }
 
+/// The operation of a request.
+#[derive(Debug)]
+enum Op {
+    /// A buffer, which [`Done`] returns.
+    Buffer(Vec<u8>),
+    /// Bytes that a replica in the same process can keep.
+    Shared(Payload),
+}
+
+impl std::ops::Deref for Op {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        match self {
+            Op::Buffer(buffer) => buffer,
+            Op::Shared(payload) => payload,
+        }
+    }
+}
+
+impl Op {
+    fn payload(&self) -> Option<&Payload> {
+        match self {
+            Op::Buffer(_) => None,
+            Op::Shared(payload) => Some(payload),
+        }
+    }
+
+    fn into_buffer(self) -> Vec<u8> {
+        match self {
+            Op::Buffer(buffer) => buffer,
+            Op::Shared(_) => Vec::new(),
+        }
+    }
+}
+
 /// A request without a number yet.
 #[derive(Debug)]
 struct Queued {
     token: u64,
-    op: Vec<u8>,
+    op: Op,
     wanted: Wanted,
     since: Time,
     deadline: Time,
@@ -305,6 +343,20 @@ impl Session {
         self.submit_for(Wanted::Result, now, token, op, deadline)
     }
 
+    /// As [`Session::submit`], for a caller in a replica's process.
+    ///
+    /// # Errors
+    /// As [`Session::submit`].
+    pub fn submit_shared(
+        &mut self,
+        now: Time,
+        token: u64,
+        op: Payload,
+        deadline: Time,
+    ) -> Result<(), RequestError> {
+        self.enqueue(Wanted::Result, now, token, Op::Shared(op), deadline)
+    }
+
     /// As [`Session::submit`], for a caller that may want less than the result.
     ///
     /// # Errors
@@ -315,6 +367,17 @@ impl Session {
         now: Time,
         token: u64,
         op: Vec<u8>,
+        deadline: Time,
+    ) -> Result<(), RequestError> {
+        self.enqueue(wanted, now, token, Op::Buffer(op), deadline)
+    }
+
+    fn enqueue(
+        &mut self,
+        wanted: Wanted,
+        now: Time,
+        token: u64,
+        op: Op,
         deadline: Time,
     ) -> Result<(), RequestError> {
         self.numbers |= wanted == Wanted::Number;
@@ -413,6 +476,7 @@ impl Session {
                         question,
                         cookie: self.cookies[to.index()],
                         op: &pending.asked.op,
+                        payload: pending.asked.op.payload(),
                         packs: self.packs[to.index()],
                     });
                 }
@@ -574,7 +638,7 @@ impl Session {
             token,
             result,
             number,
-            op,
+            op: op.into_buffer(),
         })
     }
 

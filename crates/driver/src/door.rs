@@ -18,8 +18,8 @@ use std::sync::Arc;
 use electrode_parts::Parts;
 use electrode_vr::rules::{Rule, kept};
 use electrode_vr::{
-    ClientId, Entry, Epoch, GroupId, Members, Message, Nonce, OpNumber, Prepare, QuotaClass,
-    ReplicaId, Reply, RequestNumber, Start, StateMachine, Time, Token, View,
+    ClientId, Entry, Epoch, GroupId, Members, Message, Nonce, OpNumber, Payload, Prepare,
+    QuotaClass, ReplicaId, Reply, RequestNumber, Start, StateMachine, Time, Token, View,
 };
 use electrode_wire::admission::Refusal;
 use electrode_wire::part::is_part;
@@ -112,7 +112,7 @@ pub enum Received {
         /// The request's number.
         request: RequestNumber,
         /// The operation.
-        op: Arc<[u8]>,
+        op: Payload,
     },
     /// A part of a message that isn't whole yet, or a question for parts: nothing for the core.
     Part,
@@ -446,7 +446,7 @@ impl Door {
     fn asked(
         &mut self,
         question: Question,
-        op: Arc<[u8]>,
+        op: Payload,
         source: Known,
     ) -> Result<Received, Refusal> {
         let Question {
@@ -518,6 +518,24 @@ impl Door {
     /// Encodes a message for other replicas, in place of what is in `out`.
     pub fn encode_message(&self, flags: u8, message: &Message, out: &mut Vec<u8>) {
         self.keyring.encode(&self.envelope(flags), message, out);
+    }
+
+    /// The same in segments that share its ops. `None`: it has to be in one buffer, as for a key.
+    #[must_use]
+    pub fn encode_in_segments(&self, flags: u8, message: &Message) -> Option<Vec<Payload>> {
+        match message {
+            Message::Prepare(prepare) if self.keys().own == electrode_wire::Key::UNKEYED => Some(
+                electrode_wire::encode_in_segments(&self.envelope(flags), prepare),
+            ),
+            _ => None,
+        }
+    }
+
+    /// Whether long messages are signed in cleartext, for which GMAC is faster than SipHash.
+    #[must_use]
+    pub fn gains_by_gmac(&self) -> bool {
+        let is_keyed = self.keys().own != electrode_wire::Key::UNKEYED;
+        electrode_wire::cipher::IS_BUILT && is_keyed && self.encryption() == Encryption::Off
     }
 
     /// Encodes a reply to a client, in place of what is in `out`.

@@ -43,7 +43,7 @@ pub struct CheckpointWriter<F> {
 }
 
 impl<F: Files> CheckpointWriter<F> {
-    /// Begins to write a checkpoint in pieces of so many bytes.
+    /// Begins to write a checkpoint in pieces of so many bytes, and in this version of the format.
     ///
     /// # Errors
     /// As the file system says.
@@ -51,6 +51,7 @@ impl<F: Files> CheckpointWriter<F> {
         files: F,
         checkpoint: StoredCheckpoint,
         piece: u32,
+        version: u16,
     ) -> Result<CheckpointWriter<F>, DiskError> {
         let front = Front {
             op: checkpoint.op,
@@ -60,7 +61,13 @@ impl<F: Files> CheckpointWriter<F> {
             piece,
         };
         let number = front.op.0;
-        let writer = PieceWriter::begin(files, TEMPORARY, number, Kind::Checkpoint, &front)?;
+        let writer = PieceWriter::begin(
+            files,
+            TEMPORARY,
+            number,
+            (version, Kind::Checkpoint),
+            &front,
+        )?;
         Ok(CheckpointWriter {
             writer,
             checkpoint,

@@ -13,9 +13,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::DiskError;
 use crate::files::Files;
+use crate::format::{FORMAT, FORMAT_WITH_XXH3};
 use crate::mark::{Proof, Slots};
 use crate::pace::{FileStart, Longest};
-use crate::record::{Kind, encode};
+use crate::record::{Kind, encode_in};
 
 /// Bytes after which a new file is begun.
 const FILE_BYTES: u64 = 64 << 20;
@@ -59,6 +60,8 @@ pub(crate) struct Current {
     pub(crate) length: u64,
     /// Bytes of it that are durable.
     pub(crate) synced: u64,
+    /// The version of its next records. An earlier release has to learn from its first record that it can't read them.
+    pub(crate) version: u16,
 }
 
 /// The log, open for writing.
@@ -143,6 +146,15 @@ impl<F: Files> DiskLog<F> {
     #[must_use]
     pub fn files(&self) -> &F {
         &self.files
+    }
+
+    /// The version of new files.
+    pub(crate) fn version(&self) -> u16 {
+        if self.bounds.takes_xxh3 {
+            FORMAT_WITH_XXH3
+        } else {
+            FORMAT
+        }
     }
 
     /// Writes an append or a view's first log; it is durable after [`DiskLog::sync`].
@@ -277,6 +289,7 @@ impl<F: Files> DiskLog<F> {
             number,
             length: 0,
             synced: 0,
+            version: self.version(),
         });
         let header = self.now;
         let start = FileStart {
@@ -300,8 +313,8 @@ impl<F: Files> DiskLog<F> {
     pub(crate) fn put(&mut self, kind: Kind, payload: &impl Serialize) -> Result<(), DiskError> {
         let current = self.current.as_mut().expect("a file was begun");
         self.buffer.clear();
-        encode(
-            kind,
+        encode_in(
+            (current.version, kind),
             current.number,
             current.length,
             current.synced,

@@ -18,12 +18,17 @@ use crate::record::{restamp, version_at};
 /// more, and gets new files in `tests/golden`.
 pub const FORMAT: u16 = 2;
 
+/// The version of the log's files and checkpoints once no earlier release takes part. It differs only in the check
+/// of long records.
+pub const FORMAT_WITH_XXH3: u16 = 4;
+
 /// The release of each version.
-const RELEASES: [(u16, &str); 3] = [
+const RELEASES: [(u16, &str); 4] = [
     (1, "a build from before the release 0.1.0"),
     (2, "the release 0.1.0"),
     // Only the promise, and only after a change of the group's members.
     (3, "the release 0.2.0"),
+    (FORMAT_WITH_XXH3, "the release 0.4.0"),
 ];
 
 /// The release that writes this version, in words.
@@ -42,7 +47,7 @@ pub(crate) fn same_version<F: Files>(
     number: u64,
 ) -> Result<(), DiskError> {
     match version_at(bytes, number) {
-        Some(format_1::VERSION | FORMAT) => Ok(()),
+        Some(format_1::VERSION | FORMAT | FORMAT_WITH_XXH3) => Ok(()),
         Some(version) if kept(Rule::OtherVersionRefused) => Err(DiskError::OtherVersion {
             path: files.path(name),
             version,

@@ -36,7 +36,7 @@ pub use checkpoint::{CheckpointWriter, TEMPORARY};
 pub use disk_log::{DiskLog, Identity};
 pub use error::DiskError;
 pub use files::Files;
-pub use format::{FORMAT, release_of, written_by_another};
+pub use format::{FORMAT, FORMAT_WITH_XXH3, release_of, written_by_another};
 pub use log_writer::{Checkpointer, LogWriter, Written};
 pub use mark::{Mark, Marker, TRUST};
 pub use opening::{Opened, Opening};

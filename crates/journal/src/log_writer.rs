@@ -13,11 +13,16 @@ use crate::files::Files;
 /// Runs one [`CheckpointWriter`](crate::CheckpointWriter) at a time beside the log, since a
 /// checkpoint may be large.
 pub trait Checkpointer<F> {
-    /// Starts to write a checkpoint.
+    /// Starts to write a checkpoint in this version of the format.
     ///
     /// # Errors
     /// It can't be started.
-    fn start(&mut self, files: F, checkpoint: StoredCheckpoint) -> Result<(), DiskError>;
+    fn start(
+        &mut self,
+        files: F,
+        checkpoint: StoredCheckpoint,
+        version: u16,
+    ) -> Result<(), DiskError>;
     /// The op of the started checkpoint, if that is durable by now.
     ///
     /// # Errors
@@ -260,7 +265,8 @@ impl<F: Files, C: Checkpointer<F>> LogWriter<F, C> {
     fn start_checkpoint(&mut self) -> Result<(), DiskError> {
         if let Some(checkpoint) = self.queued.take() {
             let files = self.log.files().another();
-            self.checkpointer.start(files, checkpoint.clone())?;
+            self.checkpointer
+                .start(files, checkpoint.clone(), self.log.version())?;
             self.running = Some(checkpoint);
         }
         Ok(())

@@ -5,6 +5,7 @@
 //! Such a file is written under another name, and gets its own when all of it is durable.
 
 use std::fmt;
+use std::ops::Range;
 
 use electrode_vr::{RestoreError, Source};
 use serde::Serialize;
@@ -12,7 +13,7 @@ use serde::Serialize;
 use crate::disk_log::failed;
 use crate::error::DiskError;
 use crate::files::Files;
-use crate::record::{Kind, decode_at, encode, encode_bytes, padded};
+use crate::record::{FRONT_BYTES, Kind, decode_at, encode_bytes, encode_in, padded};
 
 /// Bytes that are written before they are synced. More would make the log's next sync wait longer.
 const SYNCED_AT_ONCE: u64 = 4 << 20;
@@ -25,6 +26,7 @@ pub(crate) struct PieceWriter<F> {
     temporary: String,
     /// The file number that the records' checks cover.
     number: u64,
+    version: u16,
     /// How long the file is.
     length: u64,
     unsynced: u64,
@@ -37,7 +39,7 @@ impl<F: Files> PieceWriter<F> {
         mut files: F,
         temporary: &str,
         number: u64,
-        kind: Kind,
+        (version, kind): (u16, Kind),
         front: &impl Serialize,
     ) -> Result<PieceWriter<F>, DiskError> {
         files
@@ -47,11 +49,12 @@ impl<F: Files> PieceWriter<F> {
             files,
             temporary: temporary.to_owned(),
             number,
+            version,
             length: 0,
             unsynced: 0,
             buffer: Vec::new(),
         };
-        encode(kind, number, 0, 0, front, &mut writer.buffer);
+        encode_in((version, kind), number, 0, 0, front, &mut writer.buffer);
         writer.append()?;
         Ok(writer)
     }
@@ -59,7 +62,14 @@ impl<F: Files> PieceWriter<F> {
     /// Writes the next piece of the content.
     pub(crate) fn put(&mut self, piece: &[u8]) -> Result<(), DiskError> {
         let (number, at) = (self.number, self.length);
-        encode_bytes(Kind::Piece, number, at, 0, piece, &mut self.buffer);
+        encode_bytes(
+            (self.version, Kind::Piece),
+            number,
+            at,
+            0,
+            piece,
+            &mut self.buffer,
+        );
         self.append()?;
         if self.unsynced >= SYNCED_AT_ONCE {
             self.sync()?;
@@ -129,8 +139,8 @@ impl<F: Files> fmt::Debug for Content<F> {
 }
 
 impl<F: Files> Content<F> {
-    /// The record that has the byte at `offset`, and how much of its content is before that byte.
-    fn record(&self, offset: u64) -> Result<(Vec<u8>, usize), DiskError> {
+    /// The record that has the byte at `offset`, and the place of its content from that byte on.
+    fn record(&self, offset: u64) -> Result<(Vec<u8>, Range<usize>), DiskError> {
         let piece = u64::from(self.piece);
         let (index, skip) = (offset / piece, offset % piece);
         let content = piece.min(self.length - index * piece);
@@ -145,8 +155,11 @@ impl<F: Files> Content<F> {
         let whole = record.filter(|record| {
             record.kind == Kind::Piece as u8 && record.payload.len() as u64 == content
         });
-        match whole {
-            Some(record) => Ok((record.payload.to_vec(), usize::try_from(skip).unwrap_or(0))),
+        match whole.map(|record| record.payload.len()) {
+            Some(length) => Ok((
+                bytes,
+                FRONT_BYTES + usize::try_from(skip).unwrap_or(0)..FRONT_BYTES + length,
+            )),
             None => Err(DiskError::Damaged {
                 path: self.files.path(&self.name),
                 offset: at,
@@ -159,7 +172,7 @@ impl<F: Files> Content<F> {
     pub(crate) fn verify(&self) -> Result<(), DiskError> {
         let mut offset = 0;
         while offset < self.length {
-            let (piece, _) = self.record(offset)?;
+            let (_, piece) = self.record(offset)?;
             offset += piece.len() as u64;
         }
         Ok(())
@@ -174,10 +187,10 @@ impl<F: Files> Source for Content<F> {
     fn read(&self, offset: u64, count: usize) -> Result<Vec<u8>, RestoreError> {
         let mut bytes = Vec::new();
         while bytes.len() < count && offset + (bytes.len() as u64) < self.length {
-            let (piece, skip) = self
+            let (record, content) = self
                 .record(offset + bytes.len() as u64)
                 .map_err(|error| RestoreError(error.to_string()))?;
-            let rest = &piece[skip..];
+            let rest = &record[content];
             bytes.extend_from_slice(&rest[..rest.len().min(count - bytes.len())]);
         }
         Ok(bytes)

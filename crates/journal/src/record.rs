@@ -9,7 +9,8 @@
 //! 32  payload           postcard (or bytes as they are), padded with zeros to 8 bytes
 //! ```
 //! All little-endian. The check covers the record's place, so that the remains of an earlier file
-//! are never taken for a record of this one. The front and the check are the same in every version.
+//! are never taken for a record of this one. The front and the check are the same in every version,
+//! but for long records of version 4: there SipHash takes the XXH3 of the payload. A file's first record is short.
 
 use std::hash::Hasher as _;
 
@@ -17,8 +18,9 @@ use electrode_vr::rules::{Rule, kept};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use siphasher::sip::SipHasher24;
+use twox_hash::XxHash3_64;
 
-use crate::format::FORMAT;
+use crate::format::{FORMAT, FORMAT_WITH_XXH3};
 
 /// "ELOG".
 const MAGIC: u32 = 0x474f_4c45;
@@ -26,6 +28,8 @@ const MAGIC: u32 = 0x474f_4c45;
 pub(crate) const FRONT_BYTES: usize = 32;
 /// Records begin at multiples of this many bytes.
 pub(crate) const ALIGNMENT: usize = 8;
+/// A record is long with more bytes of payload than this.
+const LONG_BYTES: usize = 256;
 /// The key is fixed: the check finds damage, not forgery.
 const KEY: (u64, u64) = (0x656c_6563_7472_6f64, 0x652d_6c6f_672d_6469);
 
@@ -81,15 +85,27 @@ pub(crate) fn encode(
     payload: &impl Serialize,
     out: &mut Vec<u8>,
 ) {
+    encode_in((FORMAT, kind), number, offset, synced, payload, out);
+}
+
+/// The same in this version.
+pub(crate) fn encode_in(
+    (version, kind): (u16, Kind),
+    number: u64,
+    offset: u64,
+    synced: u64,
+    payload: &impl Serialize,
+    out: &mut Vec<u8>,
+) {
     let start = out.len();
     out.extend_from_slice(&[0; FRONT_BYTES]);
     *out = postcard::to_extend(payload, std::mem::take(out)).expect("memory takes any record");
-    seal(kind, number, offset, synced, out, start);
+    seal((version, kind), number, offset, synced, out, start);
 }
 
 /// The same with a payload that is these very bytes.
 pub(crate) fn encode_bytes(
-    kind: Kind,
+    (version, kind): (u16, Kind),
     number: u64,
     offset: u64,
     synced: u64,
@@ -99,7 +115,7 @@ pub(crate) fn encode_bytes(
     let start = out.len();
     out.extend_from_slice(&[0; FRONT_BYTES]);
     out.extend_from_slice(payload);
-    seal(kind, number, offset, synced, out, start);
+    seal((version, kind), number, offset, synced, out, start);
 }
 
 /// How long a record with so many bytes of payload is.
@@ -108,13 +124,20 @@ pub(crate) fn padded(payload: u64) -> u64 {
 }
 
 /// Pads the payload, and fills in the front of the record that begins at `start`.
-fn seal(kind: Kind, number: u64, offset: u64, synced: u64, out: &mut Vec<u8>, start: usize) {
+fn seal(
+    (version, kind): (u16, Kind),
+    number: u64,
+    offset: u64,
+    synced: u64,
+    out: &mut Vec<u8>,
+    start: usize,
+) {
     let length = out.len() - start - FRONT_BYTES;
     out.resize(start + FRONT_BYTES + length.next_multiple_of(ALIGNMENT), 0);
     let front = &mut out[start..];
     front[0..4].copy_from_slice(&MAGIC.to_le_bytes());
     front[4] = kind as u8;
-    front[6..8].copy_from_slice(&FORMAT.to_le_bytes());
+    front[6..8].copy_from_slice(&version.to_le_bytes());
     front[8..16].copy_from_slice(&(length as u64).to_le_bytes());
     front[16..24].copy_from_slice(&synced.to_le_bytes());
     let check = check(number, offset, front);
@@ -137,7 +160,7 @@ pub(crate) fn decode(bytes: &[u8], number: u64, offset: usize) -> Option<Record<
 /// They are at `offset` in the file; `end` counts from there.
 pub(crate) fn decode_at(bytes: &[u8], number: u64, offset: u64) -> Option<Record<'_>> {
     let (version, record) = decode_any(bytes, number, offset)?;
-    (version == FORMAT).then_some(record)
+    matches!(version, FORMAT | FORMAT_WITH_XXH3).then_some(record)
 }
 
 /// The same of any version, and that version.
@@ -184,7 +207,11 @@ fn check(number: u64, offset: u64, record: &[u8]) -> u64 {
     hasher.write(&number.to_le_bytes());
     hasher.write(&offset.to_le_bytes());
     hasher.write(&record[..24]);
-    hasher.write(&record[FRONT_BYTES..]);
+    let payload = &record[FRONT_BYTES..];
+    match payload.len() > LONG_BYTES && record[6..8] == FORMAT_WITH_XXH3.to_le_bytes() {
+        true => hasher.write(&XxHash3_64::oneshot(payload).to_le_bytes()),
+        false => hasher.write(payload),
+    }
     hasher.finish()
 }
 
@@ -209,13 +236,20 @@ mod tests {
 
     #[test]
     fn every_flipped_bit_and_every_cut_is_noticed() {
-        let mut good = Vec::new();
-        encode(Kind::Write, 0, 0, 0, &[7_u8; 8], &mut good);
-        for at in 0..good.len() {
-            let mut bad = good.clone();
-            bad[at] ^= 1;
-            assert!(decode(&bad, 0, 0).is_none(), "byte {at}");
-            assert!(decode(&good[..at], 0, 0).is_none(), "cut at {at}");
+        for (version, length) in [
+            (FORMAT, 8),
+            (FORMAT_WITH_XXH3, LONG_BYTES),
+            (FORMAT_WITH_XXH3, LONG_BYTES + 1),
+        ] {
+            let mut good = Vec::new();
+            encode_bytes((version, Kind::Piece), 0, 0, 0, &vec![7; length], &mut good);
+            assert_eq!(decode(&good, 0, 0).unwrap().payload.len(), length);
+            for at in 0..good.len() {
+                let mut bad = good.clone();
+                bad[at] ^= 1;
+                assert!(decode(&bad, 0, 0).is_none(), "byte {at}");
+                assert!(decode(&good[..at], 0, 0).is_none(), "cut at {at}");
+            }
         }
     }
 

@@ -18,7 +18,7 @@ use crate::disk_log::{
 };
 use crate::error::DiskError;
 use crate::files::Files;
-use crate::format::{number_of, same_version};
+use crate::format::{FORMAT, number_of, same_version};
 use crate::mark::{MARK, Slots};
 use crate::migration::{migrate, remove_old};
 use crate::pace::FileStart;
@@ -304,6 +304,7 @@ impl<F: Files> DiskLog<F> {
             number,
             length,
             synced: length,
+            version: FORMAT,
         });
         Ok(())
     }

@@ -83,10 +83,22 @@ impl<F: Files> SavedWriter<F> {
         };
         let temporary = temporary(name);
         let writer = match log {
-            None => PieceWriter::begin(files, &temporary, NUMBER, Kind::Saved, &(about, front))?,
+            None => PieceWriter::begin(
+                files,
+                &temporary,
+                NUMBER,
+                (FORMAT, Kind::Saved),
+                &(about, front),
+            )?,
             Some(log) => {
                 let first = (about, front, log);
-                PieceWriter::begin(files, &temporary, NUMBER, Kind::SavedWithLog, &first)?
+                PieceWriter::begin(
+                    files,
+                    &temporary,
+                    NUMBER,
+                    (FORMAT, Kind::SavedWithLog),
+                    &first,
+                )?
             }
         };
         Ok(SavedWriter {

@@ -39,7 +39,8 @@ fn open(files: &Forgetful) -> Result<(DiskLog<Forgetful>, Option<Found>), DiskEr
 
 /// Writes a checkpoint to its end, in several pieces.
 fn write_checkpoint(files: &Forgetful, checkpoint: &StoredCheckpoint) -> Result<(), DiskError> {
-    let mut writer = CheckpointWriter::begin(files.clone(), checkpoint.clone(), 100)?;
+    let mut writer =
+        CheckpointWriter::begin(files.clone(), checkpoint.clone(), 100, crate::FORMAT)?;
     while writer.go_on()? {}
     Ok(())
 }
@@ -227,7 +228,9 @@ fn a_crash_amid_a_checkpoint_leaves_the_one_before_it_and_its_log() {
         log.write(&author.append(|_| 2)).unwrap();
         log.sync().unwrap();
         let there = place(&author.stored);
-        let mut writer = CheckpointWriter::begin(files.clone(), author.checkpoint(), 100).unwrap();
+        let mut writer =
+            CheckpointWriter::begin(files.clone(), author.checkpoint(), 100, crate::FORMAT)
+                .unwrap();
         let whole = (0..pieces).any(|_| !writer.go_on().unwrap());
         files.disk().lose_power(|limit| limit / 2);
         let (_, found) = open(&files).unwrap();

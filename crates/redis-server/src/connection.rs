@@ -29,6 +29,7 @@ mod transaction;
 use std::sync::Arc;
 
 use electrode_redis_machine::MAX_COMMAND_BYTES as MAX_BYTES;
+use electrode_store::SharedString;
 use electrode_store::answer::{Answer, Answers};
 use electrode_store::batch::Marks;
 use electrode_store::command::{Command, Flags};
@@ -66,7 +67,7 @@ const LIMITS: Limits = Limits {
 /// With so many unsent bytes a connection stops working until they are taken.
 pub(crate) const FULL: usize = 64 << 10;
 
-/// What a connection needs next. In each case the caller takes [`Connection::output`].
+/// What a connection needs next. In each case the caller takes [`Connection::output_from`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
     /// Ask the group for [`Connection::request`], and give the outcome to [`Connection::on_outcome`].
@@ -124,8 +125,9 @@ pub(crate) struct Connection {
     is_replica: bool,
     /// The snapshot that it is sent, after which it ends.
     transfer: Option<Box<Transfer>>,
-    /// The bytes for the client. The caller takes them out.
-    pub(crate) output: Vec<u8>,
+    /// The bytes for the client, and a long string of the store that belongs at a place among them.
+    output: Vec<u8>,
+    string: Option<(usize, SharedString)>,
     /// The error replies that the statistics lack, and the number of all so far.
     uncounted_errors: Vec<String>,
     errors: u64,
@@ -154,6 +156,8 @@ enum Purpose {
     Snapshot,
     /// It changes the cluster.
     Cluster,
+    /// Its answer is that of WAIT.
+    Wait,
 }
 
 /// What happens with a command.
@@ -197,6 +201,7 @@ impl Connection {
             is_replica: false,
             transfer: None,
             output: Vec::new(),
+            string: None,
             uncounted_errors: Vec::new(),
             errors: 0,
             closes: false,
@@ -211,6 +216,14 @@ impl Connection {
         service.hub.clients[self.client.id].details.active = service.now;
     }
 
+    /// As [`Parser::read_in_place`].
+    pub(crate) fn read_in_place<E>(
+        &mut self,
+        read: impl FnOnce(&mut [u8]) -> Result<usize, E>,
+    ) -> Result<Option<usize>, E> {
+        self.parser.read_in_place(read)
+    }
+
     /// Whether a long command is on its way, and keeps room from others.
     pub(crate) fn holds_room(&self) -> bool {
         self.parser.holds_room()
@@ -223,7 +236,7 @@ impl Connection {
 
     /// Whether it has room for more answers.
     pub(crate) fn takes_answers(&self) -> bool {
-        self.rest.is_none() && self.output.len() < FULL
+        self.rest.is_none() && !self.is_full()
     }
 
     /// Whether it was told to close, whatever it still has to send.
@@ -255,7 +268,7 @@ impl Connection {
             return step;
         }
         self.deliver(service, FULL);
-        if self.output.len() >= FULL {
+        if self.is_full() {
             return Step::Flush;
         }
         if std::mem::take(&mut self.checks_channels) {
@@ -376,7 +389,12 @@ impl Connection {
                         self.parser.unparsed() + words.iter().map(|word| word.len()).sum::<usize>();
                     self.request.commands.reserve(coming.min(BATCH_BYTES));
                 }
-                self.request.push(command, words);
+                if self.parser.is_encoded() && !self.is_gathering() {
+                    self.request.note(command, words);
+                    self.request.commands = self.parser.take_encoded();
+                } else {
+                    self.request.push(command, words);
+                }
                 self.request.cached.extend(cached);
                 if let Some(lease) = self.parser.take_lease() {
                     lease.join(&mut self.request.lease);
@@ -436,6 +454,10 @@ impl Connection {
             Purpose::Change(change) => return self.on_change(service, &change, outcome),
             Purpose::Current(command, call) => self.run(service, command, &call.words()),
             Purpose::Changed(answers) => self.say_answers(service, &answers),
+            Purpose::Wait => match outcome {
+                Outcome::Executed { answers, .. } => self.say_answers(service, answers),
+                _ => self.say(&Answer::Integer(service.backups())),
+            },
             Purpose::Snapshot => self.begin_transfer(service, outcome),
             Purpose::Cluster => self.say_done(
                 (outcome == Outcome::DONE)

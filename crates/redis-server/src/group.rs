@@ -32,6 +32,7 @@ mod slot;
 mod sweeps;
 #[cfg(test)]
 mod tests;
+mod waits;
 mod writes;
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
@@ -61,6 +62,7 @@ use settings::Own;
 use sharding::Sharding;
 use slot::Slot;
 use sweeps::Sweeps;
+use waits::Waits;
 use writes::Lane;
 
 pub(crate) use writes::GATHERED_BYTES;
@@ -91,6 +93,13 @@ pub trait Transport {
     /// # Errors
     /// As [`Transport::read`].
     fn write(&mut self, id: u64, bytes: &[u8]) -> io::Result<usize>;
+    /// The same for the bytes of several slices, of which none is empty.
+    ///
+    /// # Errors
+    /// As [`Transport::read`].
+    fn write_vectored(&mut self, id: u64, slices: &[io::IoSlice<'_>]) -> io::Result<usize> {
+        self.write(id, &slices[0])
+    }
     /// Whether it holds bytes that it has taken, and the socket hasn't.
     fn holds(&mut self, id: u64) -> bool;
     /// Closes a connection.
@@ -157,6 +166,7 @@ pub struct Front {
     events: VecDeque<Event>,
     standing: Standing,
     sweeps: Sweeps,
+    waits: Waits,
     /// `None`: the store evicts nothing.
     evictor: Option<Box<Evictor>>,
     buffer: Vec<u8>,
@@ -208,6 +218,7 @@ impl Front {
             events: VecDeque::new(),
             standing: Standing::default(),
             sweeps: Sweeps::default(),
+            waits: Waits::default(),
             evictor: None,
             buffer: vec![0; READ_BYTES],
         };
@@ -239,6 +250,7 @@ impl Front {
         if self.index_by_lease(replica) {
             self.work(replica, sockets, start.plus(2 * BUDGET));
         }
+        self.end_waits(replica);
         self.poll_parts(replica, sockets);
         self.send_writes();
         let has_port = self.service.settings.has_port;
@@ -307,6 +319,7 @@ impl Front {
         let deadlines = [
             self.sharding.deadline(self.now(), Times(self.timeout())),
             self.sweeps.deadline(),
+            self.waits.deadline(self.now()),
             self.reads.deadline(self.now()),
             self.freshness.deadline(&self.service),
             self.own.deadline(),

@@ -1,5 +1,6 @@
 //! What a connection asks of the group, and what becomes of it.
 
+use electrode_store::SharedString;
 use electrode_store::batch::{Commands, Marks, ReadIndex, Unit};
 use electrode_store::cluster::Op;
 use electrode_store::command::{Command, Flags, Group};
@@ -60,6 +61,8 @@ pub(crate) enum Kind {
     Barrier,
     /// It has no commands, and ends when this replica has the group's present settings.
     Settings,
+    /// It has no commands, and ends when so many backups have the connection's writes, or at that time.
+    Wait { backups: u32, until: Option<Time> },
     /// It has no commands, and changes the cluster by this op.
     Cluster {
         op: Box<Op<'static>>,
@@ -131,6 +134,11 @@ impl Request {
     /// Adds a command of the store, or a script.
     pub(crate) fn push(&mut self, command: &Command, words: &[&[u8]]) {
         self.commands.push(words);
+        self.note(command, words);
+    }
+
+    /// The same for one that the caller puts into its commands.
+    pub(crate) fn note(&mut self, command: &Command, words: &[&[u8]]) {
         let is_script = command.group == Group::Scripting;
         if is_script || command.flags.contains(Flags::WRITE) {
             self.contents |= Contents::WRITE;
@@ -278,6 +286,8 @@ impl Request {
 pub(crate) enum Outcome<'a> {
     /// The first commands were executed; a transaction's all. The others have to be asked again.
     Executed { commands: u32, answers: &'a [u8] },
+    /// The first command was executed, and its answer is this string.
+    String(&'a SharedString),
     /// A watched key had changed: nothing of the transaction was executed.
     Aborted,
     /// The transaction, or the first command, can't be executed, for this reason.
@@ -322,7 +332,7 @@ impl Outcome<'_> {
             }
             Outcome::Failed { problem, .. } => format!("TRYAGAIN {problem}"),
             Outcome::Refused(error) => (*error).to_owned(),
-            Outcome::Executed { .. } | Outcome::Aborted => {
+            Outcome::Executed { .. } | Outcome::String(_) | Outcome::Aborted => {
                 "ERR unexpected reply from the group".to_owned()
             }
         }

@@ -23,6 +23,9 @@ pub const MAX_REDIS_KEY_BYTES: usize = 64 << 10;
 /// [`MAX_VALUE_BYTES`].
 pub const MAX_REDIS_VALUE_BYTES: usize = 64 << 20;
 
+/// From level 4 on, APPEND, SETRANGE and the commands for bits let a string grow to so many bytes.
+pub const MAX_GROWN_STRING_BYTES: usize = 512 << 20;
+
 /// Most bytes of keys and values in a result (their lengths take a few more), so that it fits into
 /// one datagram. A single value may be longer.
 pub const MAX_RESULT_BYTES: usize = 48 << 10;

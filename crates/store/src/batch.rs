@@ -213,6 +213,12 @@ const FOLLOWS: u8 = 1 << 6;
 impl<'a> Unit<'a> {
     /// Appends it to a batch.
     pub fn write(&self, op: &mut Vec<u8>) {
+        self.write_front(op);
+        op.extend_from_slice(self.commands.as_bytes());
+    }
+
+    /// Appends all of it but the bytes of its commands, which have to follow.
+    pub fn write_front(&self, op: &mut Vec<u8>) {
         op.push(self.atomic.into());
         match self.chain {
             None => op.push(self.db),
@@ -223,8 +229,9 @@ impl<'a> Unit<'a> {
         }
         put_bytes(self.user, op);
         put_bytes(self.notice, op);
-        self.watched.write(op);
-        self.commands.write(op);
+        self.watched.write_front(op);
+        op.extend_from_slice(self.watched.as_bytes());
+        self.commands.write_front(op);
     }
 
     /// Whether it is an importer's ([`crate::follow`]) at this level. Its commands then have no answers.

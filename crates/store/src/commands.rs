@@ -30,6 +30,7 @@ mod scan;
 mod sets;
 mod sort;
 mod sorted_sets;
+mod stream_deletion;
 mod stream_groups;
 mod stream_info;
 mod streams;
@@ -126,6 +127,7 @@ const FAMILIES: &[&[Entry]] = &[
     scan::COMMANDS,
     publish::COMMANDS,
     streams::COMMANDS,
+    stream_deletion::COMMANDS,
     stream_groups::COMMANDS,
     sort::COMMANDS,
     dump::COMMANDS,
@@ -360,6 +362,12 @@ pub(crate) fn run(space: &mut Access<'_>, call: &mut Call<'_>, quota: Option<Quo
         && let Some(quota) = quota.filter(is_full)
     {
         return Err(Failure::error(quota.refusal(false)));
+    }
+    if let Some(quota) = quota
+        && command.flags.contains(Flags::DENYOOM)
+        && !command.is_bounded(words, call.level())
+    {
+        call.spare = quota.spare(space.look());
     }
     let before = (call.spent(), call.answers.len());
     let done = match (run, space) {

@@ -7,5 +7,6 @@ pub(crate) mod listing;
 pub(crate) mod machine;
 pub(crate) mod migrated;
 pub(crate) mod quota;
+pub(crate) mod shared_string;
 pub(crate) mod snapshot;
 pub(crate) mod spool;

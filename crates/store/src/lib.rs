@@ -32,5 +32,6 @@ pub use exec::batch::{Mark, Stage, finds_nothing};
 pub use exec::eviction::Policy;
 pub use exec::listing::{Write, op_before};
 pub use exec::machine::Kv;
+pub use exec::shared_string::SharedString;
 pub use exec::spool::Spool;
 pub use null::Null;

@@ -77,6 +77,7 @@ impl Settings {
                 replaces: &COMPARED,
                 read_leases: field(space, KEY, READ_LEASES) == Some("yes"),
                 memory_limit,
+                level_of_xxh3: crate::level::CHAINS,
             },
         })
     }

@@ -5,12 +5,15 @@ use std::ops::Range;
 
 use electrode_parts::SMALL;
 use electrode_vr::Time;
-use electrode_wire::header::MAGIC;
-use electrode_wire::{HEADER_BYTES, Header, Kind, MAX_MESSAGE};
+use electrode_wire::header::{FLAG_BULK, FLAG_OFFERS_GMAC, MAGIC};
+use electrode_wire::{HEADER_BYTES, Header, Kind, MAX_MESSAGE, cipher};
 use zerocopy::FromBytes;
 
-use crate::MS;
 use crate::sockets::{self, Id, Sockets};
+use crate::{MS, TAKES_GMAC};
+
+/// The flags of a message whose sender can sign by GMAC.
+const OFFER: u8 = FLAG_BULK | FLAG_OFFERS_GMAC;
 
 /// The shortest time between two acknowledgements, in nanoseconds.
 const ACK_PAUSE: u64 = MS;
@@ -30,6 +33,7 @@ pub(crate) struct Incoming {
     received: u64,
     acknowledged: u64,
     next_ack: Time,
+    has_taken_gmac: bool,
 }
 
 impl Incoming {
@@ -42,6 +46,7 @@ impl Incoming {
             received: 0,
             acknowledged: 0,
             next_ack: Time(0),
+            has_taken_gmac: false,
         }
     }
 
@@ -71,6 +76,10 @@ impl Incoming {
             }
             if length > self.rest.len() {
                 break;
+            }
+            let offers_gmac = header.flags & OFFER == OFFER && cipher::IS_BUILT;
+            if offers_gmac && !std::mem::replace(&mut self.has_taken_gmac, true) {
+                sockets::write_words(sockets, self.id, &[TAKES_GMAC])?;
             }
             if header.kind == Kind::NewState as u8 {
                 // The request for the next chunk must not be far ahead of this acknowledgement.

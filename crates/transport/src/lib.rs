@@ -38,3 +38,6 @@ const GREETING: u64 = u64::from_le_bytes(*b"ELCTSTR1");
 
 /// How long a connection may take until it is a stream, in nanoseconds.
 const HANDSHAKE: u64 = 2000 * MS;
+
+/// In place of an acknowledgement, the receiver's reply to a message that offers GMAC.
+const TAKES_GMAC: u64 = u64::MAX;

@@ -5,11 +5,11 @@ use std::io::{self, IoSlice};
 use std::sync::Arc;
 
 use electrode_vr::rules::{Rule, kept};
-use electrode_vr::{OpNumber, Time};
+use electrode_vr::{OpNumber, Payload, Time};
 
 use crate::cargo::{Cargo, Name};
 use crate::sockets::{self, Id, Sockets};
-use crate::{GREETING, HANDSHAKE, MS};
+use crate::{GREETING, HANDSHAKE, MS, TAKES_GMAC};
 
 /// An encoded message. The streams to all backups share it.
 pub type Frame = Arc<Vec<u8>>;
@@ -52,9 +52,11 @@ pub(crate) struct Outgoing {
     /// The bytes of an incomplete word from the receiver.
     word: Vec<u8>,
     /// What isn't written yet, and how much of the first message is.
-    queue: VecDeque<Frame>,
+    queue: VecDeque<Payload>,
     offset: usize,
     pub(crate) is_full: bool,
+    /// Whether the receiver has said that it verifies GMAC.
+    pub(crate) takes_gmac: bool,
     /// Positions in the stream: its end, what is written, what has arrived, and the ends of the last long Prepare and of
     /// the last two chunks of the log.
     end: u64,
@@ -83,6 +85,7 @@ impl Outgoing {
             queue: VecDeque::new(),
             offset: 0,
             is_full: false,
+            takes_gmac: false,
             end: 0,
             written: 0,
             arrived: 0,
@@ -155,10 +158,15 @@ impl Outgoing {
     }
 
     pub(crate) fn push(&mut self, now: Time, cargo: Cargo, frame: Frame) {
+        self.push_segments(now, cargo, &[frame.into()]);
+    }
+
+    /// Takes a message in segments, of which none is empty.
+    pub(crate) fn push_segments(&mut self, now: Time, cargo: Cargo, segments: &[Payload]) {
         if self.arrived == self.end {
             self.since = now;
         }
-        self.end += frame.len() as u64;
+        self.end += segments.iter().map(|it| it.len() as u64).sum::<u64>();
         if let Some((_, last)) = cargo.log {
             (self.log_ends, self.log_op) = ([self.log_ends[1], self.end], last);
         }
@@ -168,7 +176,7 @@ impl Outgoing {
                 self.long_end = self.end;
             }
         }
-        self.queue.push_back(frame);
+        self.queue.extend(segments.iter().cloned());
     }
 
     /// Writes as much as the socket takes.
@@ -226,6 +234,7 @@ impl Outgoing {
                 self.phase = Phase::Claiming(word, now);
             }
             Phase::Claiming(..) if word == 0 => self.phase = Phase::Open,
+            Phase::Open if word == TAKES_GMAC => self.takes_gmac = true,
             Phase::Open if self.arrived < word && word <= self.written => {
                 (self.arrived, self.since) = (word, now);
                 while self

@@ -5,8 +5,8 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::ops::Range;
 
-use electrode_vr::Time;
 use electrode_vr::rules::{Rule, kept};
+use electrode_vr::{Payload, Time};
 use electrode_wire::claim::ClientClaim;
 use electrode_wire::{Key, check};
 
@@ -189,12 +189,26 @@ impl Streams {
 
     /// Takes a message whose route is [`Route::Stream`]. It leaves with [`Streams::flush`].
     pub fn push(&mut self, now: Time, to: SocketAddr, cargo: Cargo, frame: Frame) {
+        self.push_segments(now, to, cargo, &[frame.into()]);
+    }
+
+    /// Whether the receiver of the stream to a replica verifies GMAC.
+    #[must_use]
+    pub fn takes_gmac(&self, to: SocketAddr) -> bool {
+        self.peers
+            .get(&to)
+            .and_then(Peer::open)
+            .is_some_and(|stream| stream.takes_gmac)
+    }
+
+    /// As [`Streams::push`], for a message in segments.
+    pub fn push_segments(&mut self, now: Time, to: SocketAddr, cargo: Cargo, segments: &[Payload]) {
         if let Some(stream) = self
             .peers
             .get_mut(&to)
             .and_then(|it| it.connection.as_mut())
         {
-            stream.push(now, cargo, frame);
+            stream.push_segments(now, cargo, segments);
             self.counts.sent += 1;
         }
     }

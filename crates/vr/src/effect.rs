@@ -14,6 +14,7 @@ use crate::ids::{
     Time, Token, UnixTime, View,
 };
 use crate::message::{Entry, Message, Prepare, Reply};
+use crate::payload::Payload;
 use crate::replica::stored::StoredCheckpoint;
 
 /// Something that happened.
@@ -42,7 +43,7 @@ pub enum Input {
         /// The request's number.
         request: RequestNumber,
         /// The operation.
-        op: Arc<[u8]>,
+        op: Payload,
     },
     /// [`crate::Replica::deadline`] has passed (or not: a tick too early changes nothing).
     Tick {

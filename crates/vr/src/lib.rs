@@ -18,6 +18,7 @@ pub mod ids;
 pub mod members;
 pub mod message;
 pub mod migrated;
+pub mod payload;
 pub mod pieces;
 pub mod random;
 pub mod registration;
@@ -36,6 +37,7 @@ pub use ids::{
 };
 pub use members::Members;
 pub use message::{Entry, LogEnd, Message, Prepare, Reply};
+pub use payload::Payload;
 pub use pieces::Pieces;
 pub use random::SplitMix64;
 pub use registration::Registration;

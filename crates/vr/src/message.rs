@@ -15,6 +15,7 @@ use alloc::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{ClientId, Digest, LifeSign, OpNumber, RequestNumber, UnixTime, View};
+use crate::payload::Payload;
 
 pub use digests::StateDigests;
 pub use first_start::{Bootstrap, Hello, HelloOk};
@@ -54,7 +55,7 @@ pub struct Entry {
     pub time: UnixTime,
     /// The operation: bytes for the state machine.
     #[serde(with = "at_once")]
-    pub op: Arc<[u8]>,
+    pub op: Payload,
 }
 
 impl Entry {

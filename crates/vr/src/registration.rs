@@ -4,8 +4,6 @@
 //! entry, or follows from the entries before it. The age of a session is an op number, not a time:
 //! the primary says up to which op everything is long past by its clock.
 
-use alloc::sync::Arc;
-
 use crate::ids::{ClientId, OpNumber, QuotaClass, RequestNumber, Token, UnixTime};
 use crate::message::Entry;
 
@@ -30,7 +28,7 @@ impl Registration {
     #[must_use]
     pub fn entry(self) -> Entry {
         let words = [self.class.0, self.idle.0, self.unused.0];
-        let op: Arc<[u8]> = words.iter().flat_map(|word| word.to_le_bytes()).collect();
+        let op: crate::Payload = words.iter().flat_map(|word| word.to_le_bytes()).collect();
         debug_assert_eq!(op.len(), BYTES);
         Entry {
             client: ClientId::NOBODY,

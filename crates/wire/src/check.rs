@@ -9,13 +9,16 @@ use core::hash::Hasher;
 
 use siphasher::sip::SipHasher24;
 use twox_hash::XxHash3_64;
+use twox_hash::xxhash3_64::{RawHasher, SecretBuffer};
 
 use crate::codec::DecodeError;
-use crate::header::{FLAG_BULK, Header, Kind};
-use electrode_vr::{GroupId, RequestNumber, Token};
+use crate::header::{FLAG_BULK, FLAG_GMAC, Header, Kind};
+use electrode_vr::{GroupId, Payload, RequestNumber, Token};
 
 /// The place of the check in the header. Only these bytes aren't hashed.
 pub(crate) const CHECK: core::ops::Range<usize> = 8..16;
+
+const FLAGS: usize = core::mem::offset_of!(Header, flags);
 
 /// [`FLAG_BULK`] counts in a message of more bytes than this. The kernel programs check none so long.
 pub(crate) const BULK_BYTES: usize = 2048;
@@ -191,13 +194,21 @@ impl fmt::Debug for Key {
 /// as one stream.
 ///
 /// If the message is shorter than a header, only the bytes that exist are hashed. A long message
-/// with [`FLAG_BULK`] and without a key gets XXH3, which is faster but no MAC.
+/// with [`FLAG_BULK`] and without a key gets XXH3, which is faster but no MAC. With a key and [`FLAG_GMAC`],
+/// SipHash takes the message's GMAC in place of its bytes.
 #[must_use]
 pub fn check(key: &Key, message: &[u8]) -> u64 {
-    const FLAGS: usize = core::mem::offset_of!(Header, flags);
-    if message.len() > BULK_BYTES && message[FLAGS] & FLAG_BULK != 0 && *key == Key::UNKEYED {
-        return XxHash3_64::oneshot(&message[..CHECK.start])
-            ^ XxHash3_64::oneshot(&message[CHECK.end..]);
+    if message.len() > BULK_BYTES && message[FLAGS] & FLAG_BULK != 0 {
+        let (front, rest) = (&message[..CHECK.start], &message[CHECK.end..]);
+        if *key == Key::UNKEYED {
+            return XxHash3_64::oneshot(front) ^ XxHash3_64::oneshot(rest);
+        }
+        if message[FLAGS] & FLAG_GMAC != 0
+            && let Some(tag) = gmac(key, rest)
+        {
+            // No message is as short as this.
+            return SipHasher24::new_with_key(&key.0).hash(&[front, &tag].concat());
+        }
     }
     let mut hasher = SipHasher24::new_with_key(&key.0);
     match message.first_chunk() {
@@ -206,6 +217,33 @@ pub fn check(key: &Key, message: &[u8]) -> u64 {
     }
     // `hash` goes on from what was written, and is faster than another `write`.
     hasher.hash(message.get(CHECK.end..).unwrap_or_default())
+}
+
+/// GMAC as a universal hash. Its value is never sent, so one nonce serves all messages. `None`: this build has no AES.
+fn gmac(key: &Key, bytes: &[u8]) -> Option<[u8; 16]> {
+    let half = |purpose: &[u8]| {
+        SipHasher24::new_with_key(&key.0)
+            .hash(purpose)
+            .to_le_bytes()
+    };
+    let halves = [half(b"the key of GMAC, 1"), half(b"the key of GMAC, 2")];
+    crate::cipher::gmac(halves.as_flattened(), bytes)
+}
+
+/// [`check`] without a key, for a header and the segments of its body.
+pub(crate) fn check_of_segments(header: &[u8], body: &[Payload]) -> u64 {
+    let length = header.len() + body.iter().map(|segment| segment.len()).sum::<usize>();
+    if length <= BULK_BYTES || header[FLAGS] & FLAG_BULK == 0 {
+        let all: Vec<&[u8]> = [header]
+            .into_iter()
+            .chain(body.iter().map(|segment| &**segment))
+            .collect();
+        return check(&Key::UNKEYED, &all.concat());
+    }
+    let mut hasher = RawHasher::new(SecretBuffer::default());
+    hasher.write(&header[CHECK.end..]);
+    body.iter().for_each(|segment| hasher.write(segment));
+    XxHash3_64::oneshot(&header[..CHECK.start]) ^ hasher.finish()
 }
 
 /// Shows that a request for other members comes from somebody who knows the group's key. It is the
@@ -267,6 +305,23 @@ mod tests {
         let siphash = |key: Key| SipHasher24::new_with_key(&key.0).hash(&message[CHECK.len()..]);
         assert_ne!(before, siphash(Key::UNKEYED));
         assert_eq!(check(&Key([1; 16]), &message), siphash(Key([1; 16])));
+    }
+
+    #[test]
+    #[cfg(feature = "encryption")]
+    fn gmac_covers_a_long_message_whole_and_depends_on_the_key() {
+        let (key, message) = (Key([1; 16]), vec![FLAG_BULK | FLAG_GMAC; BULK_BYTES + 1]);
+        let before = check(&key, &message);
+        for at in 0..message.len() {
+            let mut changed = message.clone();
+            changed[at] ^= 1;
+            assert_eq!(check(&key, &changed) == before, CHECK.contains(&at));
+        }
+        assert_ne!(before, check(&Key([2; 16]), &message));
+        assert_ne!(
+            before,
+            SipHasher24::new_with_key(&key.0).hash(&message[CHECK.len()..])
+        );
     }
 
     #[test]

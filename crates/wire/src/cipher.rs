@@ -26,6 +26,7 @@ use crate::check::{BULK_BYTES, CHECK, Key, check};
 use crate::codec::{DecodeError, peek};
 use crate::header::{FLAG_ENCRYPTED, HEADER_BYTES, Kind};
 use layout::Layout;
+pub(crate) use primitives::gmac;
 use primitives::{Aead, Root};
 
 /// Whether this build can encrypt.

@@ -10,10 +10,8 @@ mod encode;
 mod entries;
 mod messages;
 
-use std::sync::Arc;
-
 use electrode_vr::{
-    ClientId, GroupId, Message, Nonce, OpNumber, Reply, RequestNumber, Token, View,
+    ClientId, GroupId, Message, Nonce, OpNumber, Payload, Reply, RequestNumber, Token, View,
 };
 
 use crate::cipher::TRAILER_BYTES;
@@ -25,8 +23,8 @@ pub use decode::{
 };
 pub(crate) use encode::write_request;
 pub use encode::{
-    encode, encode_challenge, encode_message, encode_reply, encode_reply_of, encode_request,
-    put_cookie, write_message, write_reply,
+    encode, encode_challenge, encode_in_segments, encode_message, encode_reply, encode_reply_of,
+    encode_request, put_cookie, write_message, write_reply,
 };
 
 /// The longest UDP datagram over IPv4, in bytes.
@@ -93,7 +91,7 @@ pub enum Packet {
         /// The cookie that this replica gave the client.
         cookie: Cookie,
         /// The operation; empty in a registration.
-        op: Arc<[u8]>,
+        op: Payload,
     },
     /// A replica answers a client.
     Reply {

@@ -57,6 +57,12 @@ pub const FLAG_NUMBER: u8 = 32;
 /// `flags` of a message on a stream: if it is long and unkeyed, its check is XXH3 ([`crate::check()`]).
 pub const FLAG_BULK: u8 = 64;
 
+/// `flags` beside [`FLAG_BULK`]: the sender can sign by GMAC, if the receiver says that it takes that.
+pub const FLAG_OFFERS_GMAC: u8 = FLAG_NUMBER;
+
+/// `flags` beside [`FLAG_BULK`]: if the message is long and has a key, its check is by GMAC ([`crate::check()`]).
+pub const FLAG_GMAC: u8 = FLAG_KERNEL;
+
 /// `flags`: the body is encrypted ([`crate::cipher`]).
 pub const FLAG_ENCRYPTED: u8 = 128;
 

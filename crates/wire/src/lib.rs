@@ -22,8 +22,8 @@ pub use client_keys::{ClientKey, ClientKeyError, ClientKeys, Rights, open_reply}
 pub use codec::{
     Cookie, DecodeError, Envelope, MAX_DATAGRAM, MAX_MESSAGE, MAX_RESULT, Packet, Question,
     ReplyRef, ReplyView, decode, decode_challenge, decode_reply, decode_reply_by, encode,
-    encode_challenge, encode_message, encode_reply, encode_reply_of, encode_request, peek,
-    put_cookie, read_verified, write_message, write_reply,
+    encode_challenge, encode_in_segments, encode_message, encode_reply, encode_reply_of,
+    encode_request, peek, put_cookie, read_verified, write_message, write_reply,
 };
 pub use header::{
     CLIENT, ENTRY_HEADER_BYTES, EntryHeader, FLAG_AGAIN, FLAG_BROADCAST, FLAG_CLIENT, FLAG_KERNEL,

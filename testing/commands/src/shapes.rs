@@ -214,6 +214,14 @@ set $s a|b ifdeq|ifdne e6c632b61e964e1f|E6C632B61E964E1F|0000000000000000
 delex $k ifeq:a|ifne:a|ifeq:$v|ifne:$v|ifeq|x:a?
 delex $s ifdeq|ifdne e6c632b61e964e1f|0000000000000000|x
 digest $s
+xadd $q $i $m $v
+xgroup create $q g1|g2 0 mkstream
+xreadgroup group g1|g2 c1|c2 count 2 streams $q >
+xdelex $q keepref|delref|acked? ids:1:$i|ids:3:$i:$i:$i
+xackdel $q g1|g2 keepref|delref|acked? ids:1:$i|ids:4:$i:$i:$i:$i
+xnack $q g1|g2 silent|fail|fatal ids:1:$i|ids:4:$i:$i:$i:$i force? retrycount:$n?
+xpending $q g1|g2
+xpending $q g1|g2 idle 100000 - + 10
 ";
 
 /// Shapes to which Redis answers differently, or that would leave little to compare. They also have a

@@ -235,6 +235,10 @@ impl PolledFront for Port {
     fn follows_log(&self) -> bool {
         self.0.follows_log()
     }
+
+    fn awaits_backups(&self) -> bool {
+        self.0.awaits_backups()
+    }
 }
 
 impl electrode_replica::Front for Port {

@@ -28,6 +28,7 @@ impl Session {
             question,
             cookie: self.cookies[to.index()],
             op: &[],
+            payload: None,
             packs: false,
         })
     }

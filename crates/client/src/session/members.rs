@@ -62,6 +62,7 @@ impl Session {
             },
             cookie: self.cookies[to.index()],
             op: &[],
+            payload: None,
             packs: false,
         });
     }

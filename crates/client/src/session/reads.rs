@@ -34,7 +34,7 @@ impl Session {
         self.next_read = self.next_read.wrapping_add(1) | RequestNumber::READS;
         let asked = Queued {
             token,
-            op,
+            op: super::Op::Buffer(op),
             wanted: Wanted::Result,
             since: now,
             deadline,
@@ -59,7 +59,7 @@ impl Session {
                     token,
                     result,
                     number: None,
-                    op,
+                    op: op.into_buffer(),
                 });
             }
             ReplyRef::NotPrimary

@@ -58,6 +58,7 @@ impl Session {
                     question: Question::registration(self.token),
                     cookie: self.cookies[to.index()],
                     op: &[],
+                    payload: None,
                     packs: false,
                 });
             }

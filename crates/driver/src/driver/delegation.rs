@@ -1,13 +1,13 @@
 //! Lets an idle primary's kernel answer whole requests while the thread sleeps, and takes over what it
 //! has done when the thread wakes (fast-path.md, "Whole requests").
 
-use std::sync::Arc;
-
 use electrode_fastpath::abi::delegation::{Admitted, Grant, READ_WORDS, REPLY_WORDS};
 use electrode_fastpath::host::Progress;
 use electrode_parts::SMALL;
 use electrode_vr::rules::{Rule, kept};
-use electrode_vr::{FastPathEvent, Input, Note, OpNumber, ReplicaId, Reply, StateMachine, Time};
+use electrode_vr::{
+    FastPathEvent, Input, Note, OpNumber, Payload, ReplicaId, Reply, StateMachine, Time,
+};
 use electrode_wire::{ENTRY_HEADER_BYTES, HEADER_BYTES, Question, ReplyRef};
 
 use super::admitted::{AdmittedClients, Losses};
@@ -32,7 +32,7 @@ pub(super) struct Delegating {
     pub(super) admitted: AdmittedClients,
     losses: Losses,
     /// The read that the core is being given, if its result is to be cached, and its client.
-    reading: Option<(Arc<[u8]>, Admitted)>,
+    reading: Option<(Payload, Admitted)>,
     /// The version of cached results, and the state that it names: how often the kernel's part was
     /// armed, and the last op that changed anything.
     version: (u64, (u64, OpNumber)),
@@ -80,7 +80,7 @@ impl<S: StateMachine> Driver<S> {
                 self.note_retry(system);
             } else if !again && wanted && system.may_answer(address) {
                 match request.is_read() {
-                    true => self.delegation.reading = Some((Arc::clone(op), entry)),
+                    true => self.delegation.reading = Some((op.clone(), entry)),
                     false => self.delegation.admitted.admit(entry, self.now),
                 }
             }

@@ -2,9 +2,10 @@
 //! function call, and it runs between the driver's turns.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
 
-use electrode_vr::{ClientId, Epoch, QuotaClass, Reply, StateMachine, Status, Time, Token, View};
+use electrode_vr::{
+    ClientId, Epoch, OpNumber, Payload, QuotaClass, Reply, StateMachine, Status, Time, Token, View,
+};
 use electrode_wire::{ClientKey, ClientKeys, Envelope, Question};
 
 use super::{Driver, Ready};
@@ -22,6 +23,8 @@ pub trait Front {
     fn deadline(&self) -> Option<Time>;
     /// Whether it waits for ops to be executed. A backup then wakes for each Prepare.
     fn follows_log(&self) -> bool;
+    /// Whether it waits for acknowledgements beyond a quorum, which the kernel only records.
+    fn awaits_backups(&self) -> bool;
 }
 
 /// Takes a time and an op, and may return its result.
@@ -54,6 +57,10 @@ pub struct Local<'a> {
     pub is_catching_up: bool,
     /// At the primary, the voters that don't respond, as a bit for each index.
     pub unresponsive: u16,
+    /// Its commit number.
+    pub commit: OpNumber,
+    /// At the primary, the other voters that have an op, in the same form.
+    pub voters_with: &'a dyn Fn(OpNumber) -> u16,
     /// Whether it started with a state of its own: its log, or what it saved at a stop.
     pub kept_state: bool,
     /// Whether its disk has too little room for more data.
@@ -61,14 +68,14 @@ pub struct Local<'a> {
     /// This replica's replies since the last poll.
     pub replies: &'a mut Vec<(Question, View, Reply)>,
     /// Requests to this replica.
-    pub requests: &'a mut Vec<(Question, Arc<[u8]>)>,
+    pub requests: &'a mut Vec<(Question, Payload)>,
 }
 
 /// What is under way between a driver and its front.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Exchange {
     pub(super) replies: Vec<(Question, View, Reply)>,
-    requests: Vec<(Question, Arc<[u8]>)>,
+    requests: Vec<(Question, Payload)>,
     pub(super) follows_log: bool,
     /// Whether there is a front.
     pub(super) exists: bool,
@@ -94,6 +101,9 @@ impl<S: StateMachine> Driver<S> {
     ) -> Result<(), Y::Error> {
         self.front.exists = true;
         for _ in 0..ROUNDS {
+            if front.awaits_backups() && self.gate.is_none() {
+                self.give_heard(system)?;
+            }
             let (status, view) = self.core.status_and_view();
             let disk_is_low = system.disk_is_low();
             front.poll(Local {
@@ -114,6 +124,8 @@ impl<S: StateMachine> Driver<S> {
                 has_quorum: status == Status::Normal && !self.core.has_no_quorum(),
                 is_catching_up: self.core.is_catching_up(),
                 unresponsive: self.core.unresponsive_voters(),
+                commit: self.core.commit(),
+                voters_with: &|op| self.core.voters_with(op),
                 kept_state: self.front.kept_state,
                 disk_is_low,
                 replies: &mut self.front.replies,
@@ -140,7 +152,7 @@ impl<S: StateMachine> Driver<S> {
     }
 
     /// The front has no address, which is how its replies find it.
-    fn admit_local(&mut self, question: Question, op: Arc<[u8]>) -> Received {
+    fn admit_local(&mut self, question: Question, op: Payload) -> Received {
         let Question {
             client, request, ..
         } = question;

@@ -3,8 +3,6 @@
 mod gate;
 mod paper;
 
-use std::sync::Arc;
-
 use electrode_vr::message::{Commit, PrepareOk, StartViewChange};
 use electrode_vr::{
     ClientId, Entry, LifeSign, Message, OpNumber, Prepare, ReplicaId, RequestNumber, Token,
@@ -20,7 +18,7 @@ fn request(number: u64) -> Received {
         client: ClientId(7),
         token: Token(7),
         request: RequestNumber(number),
-        op: Arc::from(&b"op"[..]),
+        op: electrode_vr::Payload::from(&b"op"[..]),
     }
 }
 
@@ -34,7 +32,7 @@ fn prepare(op: u64) -> Prepare {
             client: ClientId(7),
             request: RequestNumber(op),
             time: UnixTime::default(),
-            op: Arc::from(&b"op"[..]),
+            op: electrode_vr::Payload::from(&b"op"[..]),
         }],
     }
 }

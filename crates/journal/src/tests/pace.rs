@@ -55,6 +55,7 @@ fn a_checkpoint_waits_until_the_log_has_its_share_of_the_state() {
 fn a_long_log_gets_as_long_as_the_state_and_follows_a_running_checkpoint() {
     let (mut log, mut author) = (open(&Forgetful::default()).unwrap().0, Author::new());
     log.set_bounds(electrode_vr::LogBounds {
+        takes_xxh3: false,
         is_long: true,
         during_checkpoint: Some(8000),
     });

@@ -1,10 +1,12 @@
 //! Turns the group's answers into the client's bytes.
 
+use electrode_store::SharedString;
 use electrode_store::answer::{Answer, Answers};
 
 use super::listen::publishes_in;
 use super::{Connection, FULL, Purpose};
 use crate::clients::Order;
+use crate::protocol::encode;
 use crate::request::{Contents, Outcome};
 use crate::room::Lease;
 use crate::service::{Service, Statistics};
@@ -37,6 +39,13 @@ impl Connection {
                 }
                 self.note_failures(service, errors, answers);
                 commands as usize
+            }
+            Outcome::String(string) => {
+                if self.replies.are_wanted() {
+                    let place = encode::bulk_without_bytes(string.bytes(), &mut self.output);
+                    self.string = Some((place, string.clone()));
+                }
+                1
             }
             Outcome::Failed { sent, .. } => {
                 let count = self.request.unanswered();
@@ -86,6 +95,49 @@ impl Connection {
             _lease: lease,
         });
         true
+    }
+
+    /// Whether it has so much to send that it stops working.
+    pub(crate) fn is_full(&self) -> bool {
+        self.output.len() >= FULL || self.string.is_some()
+    }
+
+    /// The length of all that it has to send.
+    pub(crate) fn output_bytes(&self) -> usize {
+        self.output.len() + self.string.as_ref().map_or(0, |(_, string)| string.bytes())
+    }
+
+    /// Those bytes, from an offset on.
+    pub(crate) fn output_from(&self, offset: usize) -> impl Iterator<Item = &[u8]> {
+        let (place, string) = match &self.string {
+            Some((place, string)) => (*place, Some(string)),
+            None => (0, None),
+        };
+        let within = offset
+            .saturating_sub(place)
+            .min(string.map_or(0, SharedString::bytes));
+        let chunks = string
+            .into_iter()
+            .flat_map(move |string| string.chunks(within));
+        let (before, after) = (
+            &self.output[offset.min(place)..place],
+            &self.output[(offset - within).max(place)..],
+        );
+        [before]
+            .into_iter()
+            .chain(chunks)
+            .chain([after])
+            .filter(|bytes| !bytes.is_empty())
+    }
+
+    /// All of them were sent. An idle connection keeps only a small buffer.
+    pub(crate) fn clear_output(&mut self) {
+        const KEPT_BYTES: usize = 2 << 10;
+        if self.output.capacity() > KEPT_BYTES {
+            self.output = Vec::new();
+        }
+        self.output.clear();
+        self.string = None;
     }
 
     /// Encodes long answers until there is enough to send.

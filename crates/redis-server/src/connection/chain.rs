@@ -131,6 +131,11 @@ impl Chain {
         (request.commands.list().bytes() <= MAX_PIPELINE_BYTES / 2).then_some((ticket, request))
     }
 
+    /// The request of a follower that has no outcome yet.
+    pub(crate) fn request(&self, ticket: u64) -> &Request {
+        &self.followers[self.position(ticket).expect("it has no outcome")].request
+    }
+
     /// That follower was sent.
     pub(crate) fn on_sent(&mut self, ticket: u64) {
         let at = self.position(ticket).expect("it was due");
@@ -332,6 +337,7 @@ impl Connection {
                 let problem = problem.to_owned();
                 State::Failed { unknown, problem }
             }
+            Some(Outcome::String(_)) => unreachable!("a follower goes through the log"),
             Some(Outcome::Refused(_)) | None => {
                 (chain.next, chain.sent, chain.window) =
                     (None, chain.sent - 1, chain.window.div_ceil(2));

@@ -33,6 +33,15 @@ impl Connection {
         if handler_of(command) == Here::Cluster && self.begin_for_cluster(service, &words) {
             return;
         }
+        if handler_of(command) == Here::Wait
+            && let Ok((backups, timeout)) = wait_arguments(&words)
+            && backups > service.backups()
+        {
+            let backups = u32::try_from(backups).unwrap_or(u32::MAX);
+            let until = (timeout > 0).then(|| service.now.plus(timeout.saturating_mul(1_000_000)));
+            self.request.kind = request::Kind::Wait { backups, until };
+            return self.ask(service, Purpose::Wait);
+        }
         match self.change_for(service, command, &words) {
             Some(Ok(change)) => return self.begin_change(service, change),
             Some(Err(error)) => return self.say(&Answer::Error(&error)),
@@ -164,7 +173,10 @@ impl Connection {
                 self.say(&Answer::Status("OK"));
             }
             // Each write was on so many backups before it was answered.
-            Here::Wait => self.say(&Answer::Integer(service.backups())),
+            Here::Wait => self.say(&match wait_arguments(words) {
+                Ok(_) => Answer::Integer(service.backups()),
+                Err(error) => Answer::Error(error),
+            }),
             Here::WaitAof => self.wait_for_disks(service, words),
             Here::Watch => self.watch(service, words),
             Here::Sync => unreachable!("it is refused in a transaction"),
@@ -234,6 +246,16 @@ impl Connection {
         self.become_initial_user(service);
         self.say(&Answer::Status("RESET"));
     }
+}
+
+/// The number of backups that WAIT asks for, and its timeout in milliseconds.
+fn wait_arguments(words: &[&[u8]]) -> Result<(i64, u64), &'static str> {
+    let backups = number(words[1]).ok_or("ERR value is not an integer or out of range")?;
+    let timeout = number(words[2]).ok_or("ERR timeout is not an integer or out of range")?;
+    Ok((
+        backups,
+        u64::try_from(timeout).or(Err("ERR timeout is negative"))?,
+    ))
 }
 
 /// The handler of a command that the connection executes.

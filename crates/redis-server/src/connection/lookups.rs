@@ -28,6 +28,7 @@ impl Connection {
     /// Counts the keys of the reads that were executed. This replica's store may not be at their place in
     /// the log, so the answer decides where it can.
     pub(super) fn count_lookups(&self, service: &mut Service, outcome: Outcome<'_>) {
+        service.statistics.hits += u64::from(matches!(outcome, Outcome::String(_)));
         let (Outcome::Executed { commands, answers }, true) =
             (outcome, self.request.contents.contains(Contents::READ))
         else {

@@ -89,7 +89,7 @@ impl Link {
     ) {
         let submitted = match is_read {
             true => self.session.submit_read(now, token, op, deadline),
-            false => self.session.submit(now, token, op, deadline),
+            false => self.session.submit_shared(now, token, op.into(), deadline),
         };
         self.refused
             .extend(submitted.err().map(|error| (token, Err(error))));
@@ -175,9 +175,11 @@ impl Link {
         });
         let mut send = |transmit: Transmit<'_>| {
             if transmit.to.0 == replica.envelope.sender {
-                return replica
-                    .requests
-                    .push((transmit.question, transmit.op.into()));
+                let op = transmit
+                    .payload
+                    .cloned()
+                    .unwrap_or_else(|| transmit.op.into());
+                return replica.requests.push((transmit.question, op));
             }
             let Some(to) = replica.addresses.get(transmit.to.index()).copied() else {
                 return undelivered.push(transmit.to);

@@ -198,7 +198,13 @@ impl Front {
             (index, self.ops.seed(), false),
             &mut buffer,
         );
+        let string =
+            (outcome == batch::Outcome::Long).then(|| store.shared_string(&request.unit(&[])));
         drop(store);
+        if let Some(Some(string)) = string {
+            self.end(id, Outcome::String(&string));
+            return None;
+        }
         let is_whole = matches!(outcome, batch::Outcome::Executed { commands, .. } if commands as usize == count);
         self.on_read(id, outcome);
         self.reads.buffer = buffer;

@@ -1,7 +1,7 @@
 //! A connection with its socket: when it reads, when it writes, and when it gives up on its client.
 
 use std::collections::VecDeque;
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, IoSlice};
 
 use electrode_vr::Time;
 
@@ -22,9 +22,6 @@ const ARRIVAL: u64 = 30_000 * MS;
 
 /// Most bytes of input that are kept for a client that doesn't read its answers yet.
 const BACKLOG_BYTES: usize = 256 << 20;
-
-/// An idle connection keeps a buffer of at most so many bytes.
-const KEPT_BYTES: usize = 2 << 10;
 
 /// A connection, and the state of its socket.
 #[derive(Debug)]
@@ -58,6 +55,33 @@ struct Socket {
     is_full: bool,
     hung_up: bool,
     at_end: bool,
+}
+
+impl Socket {
+    /// Reads what has come, which may be nothing.
+    fn read(
+        &mut self,
+        sockets: &mut dyn Transport,
+        id: u64,
+        buffer: &mut [u8],
+    ) -> io::Result<usize> {
+        if self.is_drained || self.at_end {
+            self.is_drained = true;
+            return Ok(0);
+        }
+        let (length, has_more) = match sockets.read(id, buffer) {
+            Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                self.is_drained = true;
+                return Ok(0);
+            }
+            read => read?,
+        };
+        self.at_end = length == 0;
+        self.hung_up |= self.at_end;
+        // The end of the input isn't reported again.
+        self.is_drained = self.at_end || !(has_more || self.hung_up);
+        Ok(length)
+    }
 }
 
 impl Slot {
@@ -120,7 +144,7 @@ impl Slot {
         if self.timer.take().is_none() {
             self.moved = service.now;
         }
-        if self.connection.output.len() >= FULL && !self.write(service, sockets)? {
+        if self.connection.is_full() && !self.write(service, sockets)? {
             return self.stall(service, sockets, buffer);
         }
         let mut step = self.connection.advance(service, self.has_input());
@@ -149,7 +173,7 @@ impl Slot {
         let waits = !std::mem::take(&mut self.connection.has_new_replies)
             && step == Step::Ask
             && self.connection.request.is_transaction()
-            && self.connection.output.len() < FULL;
+            && !self.connection.is_full();
         let is_sent = waits || self.write(service, sockets)?;
         match step {
             Step::Receive if self.has_input() => Ok(Step::Flush),
@@ -195,7 +219,8 @@ impl Slot {
     ) -> io::Result<Step> {
         let has_room = self.backlog_bytes < BACKLOG_BYTES && self.connection.is_known();
         if has_room && service.room.take(buffer.len()).is_some() {
-            let length = self.read(service, sockets, buffer)?;
+            let length = self.socket.read(sockets, self.id, buffer)?;
+            self.count_input(service, length);
             if length > 0 {
                 let lease = service.room.take(length + size_of::<(Vec<u8>, Lease)>());
                 self.backlog.push_back((
@@ -221,48 +246,30 @@ impl Slot {
             self.connection.receive(service, &bytes);
             return Ok(true);
         }
-        let length = self.read(service, sockets, buffer)?;
-        if length > 0 {
+        let (id, socket) = (self.id, &mut self.socket);
+        let in_place = self
+            .connection
+            .read_in_place(|place| socket.read(sockets, id, place))?;
+        let length = in_place.map_or_else(|| socket.read(sockets, id, buffer), Ok)?;
+        self.count_input(service, length);
+        if length > 0 && in_place.is_none() {
             self.connection.receive(service, &buffer[..length]);
         }
         Ok(length > 0)
     }
 
-    fn read(
-        &mut self,
-        service: &mut Service,
-        sockets: &mut dyn Transport,
-        buffer: &mut [u8],
-    ) -> io::Result<usize> {
-        let socket = &mut self.socket;
-        if socket.is_drained || socket.at_end {
-            socket.is_drained = true;
-            return Ok(0);
-        }
-        let (length, has_more) = match sockets.read(self.id, buffer) {
-            Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                socket.is_drained = true;
-                return Ok(0);
-            }
-            read => read?,
-        };
-        socket.at_end = length == 0;
-        socket.hung_up |= socket.at_end;
-        // The end of the input isn't reported again.
-        socket.is_drained = socket.at_end || !(has_more || socket.hung_up);
+    fn count_input(&mut self, service: &mut Service, length: usize) {
         service.statistics.bytes_in += length as u64;
-        self.moved = service.now;
-        Ok(length)
+        if length > 0 {
+            self.moved = service.now;
+        }
     }
 
     /// Sends what the socket takes. False: some bytes are left.
     fn write(&mut self, service: &mut Service, sockets: &mut dyn Transport) -> io::Result<bool> {
-        /// Most bytes that one step hands to the kernel.
-        const AT_ONCE: usize = 4 << 20;
-        let output = &mut self.connection.output;
-        while self.sent < output.len() && !self.socket.is_full {
-            let rest = &output[self.sent..];
-            match sockets.write(self.id, &rest[..rest.len().min(AT_ONCE)]) {
+        let length = self.connection.output_bytes();
+        while self.sent < length && !self.socket.is_full {
+            match write_some(sockets, self.id, self.connection.output_from(self.sent)) {
                 Ok(0) => return Err(ErrorKind::WriteZero.into()),
                 Ok(sent) => {
                     self.sent += sent;
@@ -273,22 +280,31 @@ impl Slot {
                 Err(error) => return Err(error),
             }
         }
-        if self.sent < output.len() {
-            if output.len() > 2 * FULL && self.lease.is_none() {
-                self.lease = Some(
-                    service
-                        .room
-                        .take(output.len())
-                        .ok_or(ErrorKind::OutOfMemory)?,
-                );
+        if self.sent < length {
+            if length > 2 * FULL && self.lease.is_none() {
+                self.lease = Some(service.room.take(length).ok_or(ErrorKind::OutOfMemory)?);
             }
             return Ok(false);
         }
-        if output.capacity() > KEPT_BYTES {
-            *output = Vec::new();
-        }
-        output.clear();
+        self.connection.clear_output();
         (self.sent, self.lease) = (0, None);
         Ok(true)
+    }
+}
+
+/// Writes the first of these bytes, and returns their number.
+fn write_some<'a>(
+    sockets: &mut dyn Transport,
+    id: u64,
+    mut slices: impl Iterator<Item = &'a [u8]>,
+) -> io::Result<usize> {
+    const MOST_SLICES: usize = 256;
+    let first = slices.next().unwrap_or_default();
+    match slices.next() {
+        Some(second) => {
+            let all = [first, second].into_iter().chain(slices).take(MOST_SLICES);
+            sockets.write_vectored(id, &all.map(IoSlice::new).collect::<Vec<_>>())
+        }
+        None => sockets.write(id, first),
     }
 }

@@ -101,7 +101,11 @@ impl Flight {
 /// An op while units are added.
 pub(super) struct Op {
     header: Header,
+    /// Its bytes without long lists of commands, and the place and the unit of each of those. They are copied once,
+    /// when the length is known.
     bytes: Vec<u8>,
+    gaps: Vec<(usize, Sent)>,
+    gap_bytes: usize,
     units: Vec<Sent>,
     /// The number of its commands, and the bytes up to which it takes requests.
     commands: usize,
@@ -115,22 +119,34 @@ impl Op {
         Op {
             header,
             bytes,
+            gaps: Vec::new(),
+            gap_bytes: 0,
             units: Vec::new(),
             commands: 0,
             most: GATHERED_BYTES,
         }
     }
 
+    fn len(&self) -> usize {
+        self.bytes.len() + self.gap_bytes
+    }
+
     /// Whether a request fits. The first always does.
     pub(super) fn takes(&self, request: &Request) -> bool {
         let commands = request.commands.list();
         self.units.is_empty()
-            || (self.bytes.len() + commands.bytes() <= self.most
+            || (self.len() + commands.bytes() <= self.most
                 && self.commands + commands.len() <= OP_COMMANDS)
     }
 
     pub(super) fn push(&mut self, unit: &Unit<'_>, sent: Sent) {
-        unit.write(&mut self.bytes);
+        if unit.commands.bytes() > LONG_COMMAND {
+            unit.write_front(&mut self.bytes);
+            self.gaps.push((self.bytes.len(), sent));
+            self.gap_bytes += unit.commands.bytes();
+        } else {
+            unit.write(&mut self.bytes);
+        }
         self.commands += unit.commands.len();
         self.units.push(sent);
     }
@@ -151,6 +167,9 @@ impl Front {
                 return self
                     .sharding
                     .send_command(&self.service, id, op, *awaits_end);
+            }
+            request::Kind::Wait { backups, until } => {
+                return self.waits.push(id, *backups, self.service.now, *until);
             }
             request::Kind::Settings => return self.await_settings(id),
             _ => {}
@@ -310,10 +329,6 @@ impl Front {
             );
             if is_bulk && (bytes > LONG_COMMAND || count > 1 || request.is_transaction()) {
                 op.most = self.service.bulk_bytes;
-                if op.units.is_empty() {
-                    let queued = self.lanes[lane as usize].len();
-                    op.bytes.reserve(op.most.min((1 + queued) * (bytes + 16)));
-                }
             }
             if !op.takes(request) {
                 self.lanes[lane as usize].push_front(id);
@@ -328,7 +343,7 @@ impl Front {
                 Lane::AtPrimary => {}
                 Lane::Alone => break,
             }
-            if (chain.is_some() && !self.add_followers(&mut op, id)) || op.bytes.len() > op.most {
+            if (chain.is_some() && !self.add_followers(&mut op, id)) || op.len() > op.most {
                 break;
             }
         }
@@ -338,7 +353,7 @@ impl Front {
             }
             self.add_due_followers(&mut op);
         }
-        if lane == Lane::Plain && op.bytes.len() > GATHERED_BYTES / 2 {
+        if lane == Lane::Plain && op.len() > GATHERED_BYTES / 2 {
             self.adapt_bulk();
         }
         if op.header.marks.contains(Marks::AT_PRIMARY) && self.standing.level < level::SETTINGS {
@@ -442,9 +457,32 @@ impl Front {
         }
     }
 
+    /// The bytes of an op, with the commands of its gaps.
+    fn assemble(&self, op: &mut Op) -> Vec<u8> {
+        if op.gaps.is_empty() {
+            return std::mem::take(&mut op.bytes);
+        }
+        let (mut bytes, mut done) = (Vec::with_capacity(op.len()), 0);
+        for (at, sent) in &op.gaps {
+            let request = match *sent {
+                Sent::Request { id, .. } => &self.slots[&id].connection.request,
+                Sent::Follower { id, ticket, .. } => {
+                    self.slots[&id].connection.chain.request(ticket)
+                }
+                _ => unreachable!("it has no commands"),
+            };
+            bytes.extend_from_slice(&op.bytes[done..*at]);
+            bytes.extend_from_slice(request.commands.list().as_bytes());
+            done = *at;
+        }
+        bytes.extend_from_slice(&op.bytes[done..]);
+        assert_eq!(bytes.len(), op.len(), "its requests haven't changed");
+        bytes
+    }
+
     fn send_op(&mut self, lane: Lane, mut op: Op) {
         op.bytes[..Header::BYTES].copy_from_slice(&op.header.encode());
-        let parts = batch::parts(op.bytes);
+        let parts = batch::parts(self.assemble(&mut op));
         if parts.len() > 1 {
             self.close_chains(&op.units);
         }

@@ -164,6 +164,10 @@ impl electrode_driver::Front for Server {
     fn follows_log(&self) -> bool {
         self.front.follows_log()
     }
+
+    fn awaits_backups(&self) -> bool {
+        self.front.awaits_backups()
+    }
 }
 
 /// Port 0 in the address is replaced by the one that the kernel chose.

@@ -107,6 +107,13 @@ fn bulk(bytes: &[u8], out: &mut Vec<u8>) {
     out.extend(b"\r\n");
 }
 
+/// Appends what surrounds a bulk string of so many bytes, and returns their place.
+pub(crate) fn bulk_without_bytes(bytes: usize, out: &mut Vec<u8>) -> usize {
+    head(b'$', length(bytes), out);
+    out.extend(b"\r\n");
+    out.len() - 2
+}
+
 /// A line. Line breaks in the text, which may repeat words of the client, become spaces.
 fn line(kind: u8, text: &str, out: &mut Vec<u8>) {
     out.push(kind);

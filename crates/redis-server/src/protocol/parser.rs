@@ -8,6 +8,8 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use electrode_store::batch::Commands;
+
 use crate::room::{Lease, Room};
 
 /// The longest line that announces a length, or an inline command, in bytes (Redis:
@@ -24,6 +26,12 @@ const ANNOUNCED_ARGUMENTS: usize = 4 << 20;
 /// Beyond so many arguments each one counts with the memory for its place, too.
 const FREE_ARGUMENTS: usize = 1 << 10;
 const PLACE_BYTES: usize = 32;
+
+/// A command's first argument of so many bytes is read in place, in the encoding of [`Commands`].
+const IN_PLACE_BYTES: usize = 64 << 10;
+
+/// The memory for an argument is at most so many times its bytes that have arrived.
+const AHEAD: usize = 16;
 
 /// An idle connection keeps a buffer of at most so many bytes.
 const KEPT_BYTES: usize = 2 << 10;
@@ -78,6 +86,10 @@ pub struct Parser {
     limits: Limits,
     /// The bytes from the present command's first on.
     input: Vec<u8>,
+    /// So many bytes at its end haven't arrived: see [`Parser::read_in_place`].
+    unfilled: usize,
+    /// The argument up to which `input` has the encoding of [`Commands`].
+    encoded: Option<usize>,
     /// The first byte that isn't parsed yet.
     at: usize,
     /// The place of each argument in `input`.
@@ -116,6 +128,8 @@ impl Parser {
         Parser {
             limits,
             input: Vec::new(),
+            unfilled: 0,
+            encoded: None,
             at: 0,
             arguments: Vec::new(),
             bytes: 0,
@@ -152,13 +166,84 @@ impl Parser {
 
     /// Appends bytes that have arrived.
     pub fn receive(&mut self, bytes: &[u8]) {
+        self.input.truncate(self.buffered());
+        self.unfilled = 0;
         self.input.extend_from_slice(bytes);
+    }
+
+    /// Lets `read` put the next bytes of a long argument in their place, and returns its result. `None`: there is no
+    /// such argument.
+    ///
+    /// # Errors
+    /// Those of `read`.
+    pub fn read_in_place<E>(
+        &mut self,
+        read: impl FnOnce(&mut [u8]) -> Result<usize, E>,
+    ) -> Result<Option<usize>, E> {
+        let Progress::Argument { bytes, .. } = self.progress else {
+            return Ok(None);
+        };
+        let (filled, here) = (self.buffered(), self.buffered() - self.at);
+        if self.unfilled == 0 {
+            let wanted = (bytes + 2).saturating_sub(here).min(AHEAD * here);
+            if wanted < IN_PLACE_BYTES {
+                return Ok(None);
+            }
+            // The arguments that follow are mostly short.
+            self.input.reserve_exact(wanted + KEPT_BYTES);
+            self.input.resize(filled + wanted, 0);
+            self.unfilled = wanted;
+        }
+        let length = read(&mut self.input[filled..])?;
+        self.unfilled -= length;
+        Ok(Some(length))
+    }
+
+    /// Whether the command that [`Parser::advance`] found last can be taken without a copy.
+    #[must_use]
+    pub fn is_encoded(&self) -> bool {
+        self.encoded.is_some()
+    }
+
+    /// Takes that command. Its arguments are gone then.
+    ///
+    /// # Panics
+    /// It isn't encoded.
+    pub fn take_encoded(&mut self) -> Commands {
+        let last = self.encoded.take().expect("it is encoded");
+        let end = self.arguments[last].end;
+        let rest = self.input[end..].to_vec();
+        let mut bytes = std::mem::replace(&mut self.input, rest);
+        bytes.truncate(end);
+        self.at -= end;
+        let later = self.arguments.drain(..).skip(last + 1);
+        Commands::completed(
+            bytes,
+            later.map(|place| &self.input[place.start - end..place.end - end]),
+        )
+    }
+
+    /// Encodes the arguments before a long one, of which so many bytes are announced, in place of their bytes.
+    fn encode_start(&mut self, bytes: usize, missing: usize) {
+        let count = self.arguments.len() + missing;
+        let mut input = Commands::start_of(count, self.arguments(), bytes);
+        let mut end = 0;
+        for (taken, place) in self.arguments.iter_mut().enumerate() {
+            end += length_bytes(place.len())
+                + place.len()
+                + if taken == 0 { length_bytes(count) } else { 0 };
+            *place = end - place.len()..end;
+        }
+        let (at, here) = (input.len(), &self.input[self.at..]);
+        input.reserve_exact((bytes + 2).min((1 + AHEAD) * here.len()).max(here.len()) + KEPT_BYTES);
+        input.extend_from_slice(here);
+        (self.input, self.at, self.encoded) = (input, at, Some(self.arguments.len()));
     }
 
     /// The bytes that are kept.
     #[must_use]
     pub fn buffered(&self) -> usize {
-        self.input.len()
+        self.input.len() - self.unfilled
     }
 
     /// The bytes behind the command that [`Parser::advance`] found last.
@@ -213,7 +298,7 @@ impl Parser {
     /// Drops the bytes of the command before this place. An idle connection keeps no buffer.
     fn forget_command(&mut self) {
         self.arguments.clear();
-        self.bytes = 0;
+        (self.bytes, self.encoded) = (0, None);
         (self.too_long, self.crowded) = (false, false);
         self.lease = None;
         if self.at == self.input.len() {
@@ -228,11 +313,14 @@ impl Parser {
     /// Drops the bytes between the last argument and what isn't parsed yet: earlier commands,
     /// lengths, and arguments that aren't kept.
     fn compact(&mut self) {
+        if self.encoded == Some(self.arguments.len()) {
+            return;
+        }
         let kept = self.arguments.last().map_or(0, |argument| argument.end);
         self.input.drain(kept..self.at);
         self.at = kept;
         let first = self.arguments.first().map_or(0, |argument| argument.start);
-        if first > 0 {
+        if first > 0 && self.encoded.is_none() {
             self.input.drain(..first);
             self.at -= first;
             for argument in &mut self.arguments {
@@ -290,10 +378,15 @@ impl Parser {
             (self.too_long, self.crowded) = (true, self.room.is_some());
         }
         if self.too_long && (!self.arguments.is_empty() || bytes > self.limits.short) {
-            self.lease = None;
+            (self.lease, self.encoded) = (None, None);
             self.arguments.truncate(1);
             let bytes = bytes + 2;
             return Ok(Some(Step::To(Progress::Skipping { bytes, missing })));
+        }
+        let is_first_long = bytes >= IN_PLACE_BYTES && self.bytes < IN_PLACE_BYTES;
+        // Of a command that has arrived whole, many more may follow in the buffer.
+        if is_first_long && !self.too_long && self.unparsed() < bytes {
+            self.encode_start(bytes, missing);
         }
         Ok(Some(Step::To(Progress::Argument { bytes, missing })))
     }
@@ -310,11 +403,12 @@ impl Parser {
     }
 
     fn argument(&mut self, bytes: usize, missing: usize) -> Option<Step> {
-        let here = self.input.len() - self.at;
+        let here = self.buffered() - self.at;
         if here < bytes + 2 {
             // Doubling would copy a long argument once more.
             let missing = bytes + 2 - here;
-            self.input.reserve(missing.min(16 * here));
+            self.input
+                .reserve(missing.min(AHEAD * here).saturating_sub(self.unfilled));
             return None;
         }
         self.arguments.push(self.at..self.at + bytes);
@@ -412,6 +506,11 @@ enum Step {
     To(Progress),
     /// An inline command is complete.
     Inline,
+}
+
+/// The bytes of a length in [`Commands`].
+fn length_bytes(length: usize) -> usize {
+    length.max(1).ilog2() as usize / 7 + 1
 }
 
 fn is_space(byte: u8) -> bool {

@@ -1,7 +1,5 @@
 //! A front for unit tests: the store and the front are real, and a few lines stand in for the replica.
 
-use std::sync::Arc;
-
 use electrode_driver::Local;
 use electrode_store::batch::{Marks, marks_of};
 use electrode_store::{Kv, level};
@@ -38,6 +36,7 @@ pub(crate) struct Lab {
     pub(crate) has_quorum: bool,
     pub(crate) is_catching_up: bool,
     pub(crate) unresponsive: u16,
+    pub(crate) voters_with: u16,
     replies: Vec<(Question, View, Reply)>,
 }
 
@@ -85,6 +84,7 @@ impl Lab {
             has_quorum: true,
             is_catching_up: false,
             unresponsive: 0,
+            voters_with: 0,
             replies: Vec::new(),
         };
         // The front reports its flags.
@@ -134,6 +134,8 @@ impl Lab {
                 has_quorum: self.has_quorum,
                 is_catching_up: self.is_catching_up,
                 unresponsive: self.unresponsive,
+                commit: electrode_vr::OpNumber(0),
+                voters_with: &|_| self.voters_with,
                 kept_state: true,
                 replies: &mut self.replies,
                 requests: &mut requests,
@@ -159,7 +161,7 @@ impl Lab {
             .at_level(self.epoch.level())
     }
 
-    fn answer(&mut self, question: Question, op: &Arc<[u8]>) -> Reply {
+    fn answer(&mut self, question: Question, op: &[u8]) -> Reply {
         if question.client == ClientId::NOBODY {
             return Reply::Registered(ClientId(7));
         }

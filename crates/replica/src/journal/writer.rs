@@ -152,7 +152,12 @@ impl CheckpointThread {
 }
 
 impl<F: Files> Checkpointer<F> for CheckpointThread {
-    fn start(&mut self, files: F, checkpoint: StoredCheckpoint) -> Result<(), DiskError> {
+    fn start(
+        &mut self,
+        files: F,
+        checkpoint: StoredCheckpoint,
+        version: u16,
+    ) -> Result<(), DiskError> {
         let failed = failed("starting a thread for", &files.path(""));
         let (commands, cancelled) = (self.commands.clone(), self.cancelled.clone());
         self.written = Arc::default();
@@ -161,7 +166,7 @@ impl<F: Files> Checkpointer<F> for CheckpointThread {
         let thread = thread::Builder::new().name("checkpoint".into());
         let started = thread.spawn(move || {
             if let Some(written) =
-                write_checkpoint(files, checkpoint, &cancelled, &progress).transpose()
+                write_checkpoint(files, checkpoint, version, &cancelled, &progress).transpose()
             {
                 let _ = done.send(written);
                 let _ = commands.send(Command::Wake);
@@ -219,10 +224,11 @@ impl<F: Files> Checkpointer<F> for CheckpointThread {
 fn write_checkpoint<F: Files>(
     mut files: F,
     checkpoint: StoredCheckpoint,
+    version: u16,
     given_up: &AtomicBool,
     written: &AtomicU64,
 ) -> Result<Option<OpNumber>, DiskError> {
-    let mut writer = CheckpointWriter::begin(files.another(), checkpoint, PIECE)?;
+    let mut writer = CheckpointWriter::begin(files.another(), checkpoint, PIECE, version)?;
     while writer.go_on()? {
         written.store(writer.written(), Ordering::Relaxed);
         if given_up.load(Ordering::Relaxed) {

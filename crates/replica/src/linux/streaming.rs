@@ -8,7 +8,7 @@ use electrode_transport::{Cargo, Route, Streams, rank};
 use electrode_vr::{Message, ReplicaId};
 use electrode_wire::admission::Refusal;
 use electrode_wire::claim::ClientClaim;
-use electrode_wire::header::FLAG_BULK;
+use electrode_wire::header::{FLAG_BULK, FLAG_GMAC, FLAG_OFFERS_GMAC};
 use electrode_wire::{FLAG_BROADCAST, peek};
 use nix::sys::socket::SockaddrStorage;
 
@@ -165,13 +165,25 @@ impl Linux {
         let streams = &mut self.streaming.streams;
         let cargo = (flags & FLAG_BROADCAST == 0).then(|| Cargo::of(message, packet));
         let cargo = cargo.flatten().map(|cargo| (cargo, clock::now()));
-        let mut composed = None;
+        let (mut composed, mut segments) = (None, None);
         for to in to {
             let address = door.addresses()[to.index()];
             let route = cargo.map_or(Route::Datagrams, |(cargo, now)| {
                 streams.route(now, address, cargo)
             });
-            let flags = flags | if route == Route::Stream { FLAG_BULK } else { 0 };
+            let flags = match route {
+                Route::Stream if !door.gains_by_gmac() => flags | FLAG_BULK,
+                Route::Stream if streams.takes_gmac(address) => flags | FLAG_BULK | FLAG_GMAC,
+                Route::Stream => flags | FLAG_BULK | FLAG_OFFERS_GMAC,
+                Route::Datagrams | Route::Skip => flags,
+            };
+            if let (Route::Stream, Some((cargo, now))) = (route, cargo)
+                && let Some(segments) =
+                    segments.get_or_insert_with(|| door.encode_in_segments(flags, message))
+            {
+                streams.push_segments(now, address, cargo, segments);
+                continue;
+            }
             if route != Route::Skip && composed.replace(flags) != Some(flags) {
                 self.outgoing
                     .compose(|out| door.encode_message(flags, message, out));

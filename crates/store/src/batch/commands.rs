@@ -22,6 +22,31 @@ impl Commands {
         self.count += 1;
     }
 
+    /// Encodes the start of a command of so many words: the first ones, and the length of the next.
+    #[must_use]
+    pub fn start_of<'w>(
+        count: usize,
+        words: impl Iterator<Item = &'w [u8]>,
+        length: usize,
+    ) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        put_length(count, &mut bytes);
+        words.for_each(|word| put_bytes(word, &mut bytes));
+        put_length(length, &mut bytes);
+        bytes
+    }
+
+    /// The command of [`Commands::start_of`]. `bytes` has that start and the next word, and `rest` the others.
+    #[must_use]
+    pub fn completed<'w>(mut bytes: Vec<u8>, rest: impl Iterator<Item = &'w [u8]>) -> Commands {
+        rest.for_each(|word| put_bytes(word, &mut bytes));
+        Commands {
+            bytes,
+            start: 0,
+            count: 1,
+        }
+    }
+
     /// Makes room for so many more bytes.
     pub fn reserve(&mut self, bytes: usize) {
         self.bytes.reserve(bytes);
@@ -90,9 +115,16 @@ impl<'a> CommandList<'a> {
         found
     }
 
-    pub(super) fn write(&self, out: &mut Vec<u8>) {
+    /// Their encoding.
+    #[must_use]
+    pub fn as_bytes(&self) -> &'a [u8] {
+        self.bytes
+    }
+
+    /// Writes what comes before [`CommandList::as_bytes`] in a unit.
+    pub(super) fn write_front(&self, out: &mut Vec<u8>) {
         put_length(self.count, out);
-        put_bytes(self.bytes, out);
+        put_length(self.bytes.len(), out);
     }
 
     pub(super) fn take(rest: &mut &'a [u8]) -> Option<CommandList<'a>> {

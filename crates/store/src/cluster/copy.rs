@@ -19,8 +19,9 @@ use crate::batch::commands::{put_bytes, take_bytes};
 use crate::data::footprint::footprint;
 use crate::data::keyspace::{Entry, first_of_slot};
 use crate::data::tree::Item as _;
-use crate::data::value::{ShortBytes, Value};
+use crate::data::value::{ShortBytes, Text, Value};
 use crate::exec::snapshot;
+use crate::kv::MAX_REDIS_VALUE_BYTES;
 use crate::slot::slot_of;
 
 /// Keys that the cursor takes at a time.
@@ -104,6 +105,19 @@ impl Kv {
 fn is_same(old: &Entry, new: &Entry) -> bool {
     old.version == new.version
         && (matches!(old.value, Value::String(_)) || old.value.digest() == new.value.digest())
+}
+
+/// The target may have a level below 4, so a string that such a group can hold goes in one piece.
+fn as_sent(entry: &Entry) -> Entry {
+    let mut entry = entry.clone();
+    if let Some(text @ Text::Chunked(_)) = entry
+        .value
+        .text()
+        .filter(|it| it.len() <= MAX_REDIS_VALUE_BYTES)
+    {
+        entry.value = Value::String((*text.bytes()).into());
+    }
+    entry
 }
 
 impl Copier {
@@ -193,7 +207,7 @@ impl Copier {
             self.has_deadlines |=
                 stored.is_some_and(|it| it.expires != 0 || it.value.deadlines().is_some());
             match stored.filter(|it| !it.has_expired(space.clocks())) {
-                Some(entry) => self.open = Some((entry.clone(), 0)),
+                Some(entry) => self.open = Some((as_sent(entry), 0)),
                 None => {
                     let (key, is_first, expires, records) = (&key, true, 0, &[]);
                     Chunk {

@@ -20,6 +20,8 @@ pub(super) struct Arrived<'a> {
     pub(super) is_fragment: bool,
     pub(super) seal: Option<Seal>,
     pub(super) bytes: &'a [u8],
+    /// The level of its op.
+    pub(super) level: u32,
 }
 
 fn check_room(size: Size, quota: Quota, space: &Keyspace) -> Result<(), Reply> {
@@ -167,7 +169,7 @@ fn store_batch(slots: &Ranges, batch: &Arrived<'_>, space: &mut Keyspace) -> Res
     while !bytes.is_empty() {
         let chunk = copy::take_chunk(&mut bytes).filter(|it| slots.contains(slot_of(it.key)));
         let stored = chunk.map_or(Err("a batch is malformed"), |it| {
-            store_chunk(&it, batch.source.1, space)
+            store_chunk(&it, batch, space)
         });
         stored.map_err(|why| format!("it can't read the keys: {why}"))?;
     }
@@ -182,7 +184,7 @@ fn store_batch(slots: &Ranges, batch: &Arrived<'_>, space: &mut Keyspace) -> Res
 
 fn store_chunk(
     chunk: &Chunk<'_>,
-    source_elapsed: u64,
+    batch: &Arrived<'_>,
     space: &mut Keyspace,
 ) -> Result<(), &'static str> {
     let (known, clocks) = (space.take_hidden(chunk.key), space.clocks());
@@ -190,14 +192,14 @@ fn store_chunk(
         return Ok(());
     }
     let deadline = |deadline| match kept(Rule::TimeLeftMoves) {
-        true => clocks.adopt(deadline, source_elapsed),
+        true => clocks.adopt(deadline, batch.source.1),
         false => deadline,
     };
     let known = match (chunk.is_first, known) {
         (true, _) => None,
         (false, known) => Some(known.ok_or("the start of a key is missing")?),
     };
-    let value = snapshot::read_value(known, chunk.records, deadline)?;
+    let value = snapshot::read_value(known, chunk.records, batch.level, deadline)?;
     space.put_hidden(chunk.key, value, deadline(chunk.expires));
     Ok(())
 }

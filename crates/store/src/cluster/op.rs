@@ -288,6 +288,7 @@ impl Kv {
                     is_fragment,
                     seal,
                     bytes,
+                    level,
                 };
                 return space.edit(|it, space| {
                     it.keeps_copies |= is_chains;

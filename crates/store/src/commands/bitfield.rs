@@ -85,7 +85,7 @@ impl Field {
             [b'#', index @ ..] => number(index).and_then(|index| index.checked_mul(bits)),
             _ => number(offset),
         };
-        let offset = offset.filter(|at| at.saturating_add(bits) <= 8 * call.max_string());
+        let offset = offset.filter(|at| at.saturating_add(bits) <= 8 * call.max_grown());
         let offset = offset.ok_or(Failure::error(
             "ERR bit offset is not an integer or out of range",
         ))?;
@@ -216,6 +216,7 @@ pub(super) fn bitfield(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     });
     let (writes, end) = (ends.clone().count(), ends.max());
     let length = value.old.len().max(end.unwrap_or(0));
+    call.check_growth(value.old.len(), length)?;
     edit::spend(call, value.old, length, (writes, 0))?;
     call.items(Answer::Array, steps.len())?;
     for step in steps {

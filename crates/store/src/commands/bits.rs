@@ -6,7 +6,7 @@ use super::edit;
 use super::numbers::span_of_string;
 use super::{Call, Done, Failure, family};
 use crate::data::keyspace::Keyspace;
-use crate::data::value::{Text, Value};
+use crate::data::value::{CHUNK, Chunked, Text, Value};
 use crate::level;
 
 family! { Bitmap:
@@ -24,7 +24,7 @@ family! { Bitmap:
 fn offset(call: &Call<'_>) -> Done<usize> {
     let offset = call.number(2).ok().and_then(|at| usize::try_from(at).ok());
     offset
-        .filter(|at| *at < 8 * call.max_string())
+        .filter(|at| *at < 8 * call.max_grown())
         .ok_or(Failure::error(
             "ERR bit offset is not an integer or out of range",
         ))
@@ -63,6 +63,7 @@ fn setbit(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     };
     let value = string(space, call.words[1])?;
     let length = value.len().max(at / 8 + 1);
+    call.check_growth(value.len(), length)?;
     edit::spend(call, value, length, (1, 1))?;
     let old = bit(value, at);
     if call.level() >= level::BATCHES && old == new && length == value.len() {
@@ -265,25 +266,33 @@ fn bitop(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
         values.push(value);
     }
     let length = values.iter().map(|value| value.len()).max().unwrap_or(0);
-    call.check_length(length)?;
+    call.check_growth(0, length)?;
     call.spend_bytes(length * values.len())?;
     let is_and = name == b"and";
-    let mut result = vec![if is_and { 0xff } else { 0 }; length];
-    for value in values {
-        let mut start = 0;
-        for chunk in value.chunks(0..value.len()) {
-            combine(&mut result[start..], chunk);
-            start += chunk.len();
+    let combined = |range: Range<usize>| {
+        let mut result = vec![if is_and { 0xff } else { 0 }; range.len()];
+        for value in &values {
+            let mut start = 0;
+            for chunk in value.chunks(range.start..range.end.min(value.len())) {
+                combine(&mut result[start..], chunk);
+                start += chunk.len();
+            }
+            if is_and {
+                result[start..].fill(0);
+            }
         }
-        if is_and {
-            result[start..].fill(0);
-        }
-    }
-    if result.is_empty() {
+        result
+    };
+    if length == 0 {
         space.remove(target);
+    } else if length <= call.max_string() {
+        space.put(target, Value::String(combined(0..length).into()), 0);
     } else {
-        let value = Value::String(result.into());
-        space.put(target, value, 0);
+        let mut result = Chunked::default();
+        for start in (0..length).step_by(CHUNK) {
+            result.write(start, &combined(start..length.min(start + CHUNK)));
+        }
+        space.put(target, Value::Chunked(result), 0);
     }
     call.count(length)
 }

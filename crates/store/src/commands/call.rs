@@ -11,9 +11,10 @@ use super::numbers::{float, integer, long_float};
 use crate::answer::Answer;
 use crate::command::Command;
 use crate::data::value::{Row, Rows, Text, Value};
+use crate::exec::quota::NO_MEMORY;
 use crate::kv::{
-    MAX_ANSWER_BYTES, MAX_KEY_BYTES, MAX_REDIS_KEY_BYTES, MAX_REDIS_VALUE_BYTES, MAX_RESULT_BYTES,
-    MAX_VALUE_BYTES,
+    MAX_ANSWER_BYTES, MAX_GROWN_STRING_BYTES, MAX_KEY_BYTES, MAX_REDIS_KEY_BYTES,
+    MAX_REDIS_VALUE_BYTES, MAX_RESULT_BYTES, MAX_VALUE_BYTES,
 };
 use crate::level;
 use crate::pipeline::MAX_PIPELINE_BYTES;
@@ -71,6 +72,14 @@ pub(crate) fn shown(word: &[u8]) -> String {
     String::from_utf8_lossy(&word[..word.len().min(128)]).replace(['\r', '\n'], " ")
 }
 
+fn check_length(bytes: usize, most: usize) -> Done {
+    if bytes > most {
+        let error = format!("ERR string exceeds maximum allowed size ({most} bytes)");
+        return Err(Failure::Error(error.into()));
+    }
+    Ok(())
+}
+
 /// An answer of more bytes is measured before memory is taken for it.
 const UNMEASURED_BYTES: usize = 16 << 20;
 
@@ -114,6 +123,10 @@ pub(crate) struct Call<'a> {
     pub(crate) read_at_elapsed: u64,
     /// For OBJECT FREQ, the counter of its key. Only a read outside the log has one.
     pub(crate) frequency: Option<u8>,
+    /// Whether its caller can take a long string from the store by itself.
+    pub(crate) shares_strings: bool,
+    /// By how many bytes a long string may grow. It is known only for a command that may grow the store.
+    pub(crate) spare: u64,
     /// The level of operations that the group uses.
     level: u32,
     /// Steps that are left to the pipeline.
@@ -138,6 +151,8 @@ impl<'a> Call<'a> {
             read_at: 0,
             read_at_elapsed: 0,
             frequency: None,
+            shares_strings: false,
+            spare: u64::MAX,
             level,
             steps: 0,
             max_steps: 0,
@@ -192,14 +207,30 @@ impl<'a> Call<'a> {
         }
     }
 
+    /// The longest string that changes in place may lead to.
+    pub(crate) fn max_grown(&self) -> usize {
+        match self.level {
+            level::CHAINS.. => MAX_GROWN_STRING_BYTES,
+            _ => self.max_string(),
+        }
+    }
+
     /// Refuses what would be longer than a string may be.
     pub(crate) fn check_length(&self, bytes: usize) -> Done {
-        let most = self.max_string();
-        if bytes > most {
-            let error = format!("ERR string exceeds maximum allowed size ({most} bytes)");
-            return Err(Failure::Error(error.into()));
+        check_length(bytes, self.max_string())
+    }
+
+    /// The same for a string that grows from one length to another. A short command can ask for hundreds of
+    /// mebibytes, so those have to fit the quota.
+    pub(crate) fn check_growth(&self, old: usize, new: usize) -> Done {
+        const UNCHECKED_BYTES: u64 = 1 << 20;
+        check_length(new, self.max_grown())?;
+        match new.saturating_sub(old) as u64 > self.spare.max(UNCHECKED_BYTES)
+            && self.level >= level::CHAINS
+        {
+            true => Err(Failure::error(NO_MEMORY[0])),
+            false => Ok(()),
         }
-        Ok(())
     }
 
     /// Refuses a command with a key or another word that is too long. One that is larger than a

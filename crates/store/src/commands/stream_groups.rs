@@ -42,7 +42,7 @@ pub(super) fn no_such_group(key: &[u8], name: &[u8]) -> Failure {
     Failure::Error(format!("NOGROUP No such consumer group '{name}' for key name '{key}'").into())
 }
 
-fn group_of<'a>(
+pub(super) fn group_of<'a>(
     space: &'a Keyspace,
     key: &[u8],
     name: &[u8],
@@ -455,15 +455,25 @@ fn xpending(space: &Keyspace, call: &mut Call<'_>) -> Done {
         None => stream.pending(name, first, last),
         Some(consumer) => stream.owned(name, consumer, first),
     };
-    let ids = positions.map(|at| stream.part(at).id());
+    let parts = stream
+        .parts()
+        .range(&stream.parts().place(positions.start))
+        .take(positions.len());
     let now = space.now().max(call.read_at);
     let mut found = Vec::new();
-    for id in ids.take_while(|id| *id <= last) {
+    for part in parts.take_while(|part| part.id() <= last) {
         if found.len() == most {
             break;
         }
         call.spend(2)?;
-        let given = stream.given(name, id).expect("it is pending");
+        let id = part.id();
+        if consumer.is_none()
+            && Pending::time_in(part).is_some_and(|time| now.saturating_sub(time) < idle)
+        {
+            continue;
+        }
+        let given = consumer.map_or_else(|| read(part), |_| stream.given(name, id));
+        let given = given.expect("it is pending");
         let since = now.saturating_sub(given.time);
         if since >= idle {
             found.push((id, given, since));
@@ -474,7 +484,10 @@ fn xpending(space: &Keyspace, call: &mut Call<'_>) -> Done {
         call.answer(Answer::Array(4))?;
         call.bulk(id.to_string().as_bytes())?;
         call.bulk(&given.consumer)?;
-        call.integer(i64::try_from(since).unwrap_or(i64::MAX))?;
+        call.integer(match given.is_released() && call.level() >= level::CHAINS {
+            true => -1,
+            false => i64::try_from(since).unwrap_or(i64::MAX),
+        })?;
         call.integer(i64::try_from(given.count).unwrap_or(i64::MAX))?;
     }
     Ok(())

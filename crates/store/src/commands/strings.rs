@@ -10,6 +10,7 @@ use crate::command::Command;
 use crate::data::clocks::Clocks;
 use crate::data::keyspace::Keyspace;
 use crate::data::value::Text;
+use crate::exec::shared_string::SHARED_BYTES;
 use crate::level;
 
 family! { String:
@@ -61,7 +62,11 @@ pub(super) fn replace(space: &mut Keyspace, key: &[u8], value: &[u8]) {
 }
 
 fn get(space: &Keyspace, call: &mut Call<'_>) -> Done {
-    call.text_or_null(space.text(call.words[1])?)
+    let text = space.text(call.words[1])?;
+    if call.shares_strings && text.is_some_and(|text| text.len() >= SHARED_BYTES) {
+        return Err(Failure::TooLong);
+    }
+    call.text_or_null(text)
 }
 
 fn mget(space: &Keyspace, call: &mut Call<'_>) -> Done {
@@ -314,7 +319,7 @@ fn append(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     let (key, more) = (call.words[1], call.words[2]);
     let value = space.text(key)?.unwrap_or_default();
     let length = value.len() + more.len();
-    call.check_length(length)?;
+    call.check_growth(value.len(), length)?;
     edit::spend(call, value, length, (1, more.len()))?;
     edit::write(space, call, length, &[(length - more.len(), more)]);
     call.count(length)
@@ -329,7 +334,7 @@ fn setrange(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
         return call.count(value.len());
     }
     let end = offset.saturating_add(part.len());
-    call.check_length(end)?;
+    call.check_growth(value.len(), end)?;
     let length = value.len().max(end);
     edit::spend(call, value, length, (1, part.len()))?;
     edit::write(space, call, length, &[(offset, part)]);

@@ -50,7 +50,8 @@ fn of_value(value: &Value) -> u64 {
     /// The root of a tree.
     const ROOT: u64 = 160;
     let each = match value {
-        Value::String(_) | Value::Chunked(_) => return of_string(value.bytes()),
+        Value::String(bytes) => return of_string(bytes.len() as u64),
+        Value::Chunked(chunked) => return of_string(chunked.len() as u64),
         Value::List(_) => 48,
         Value::Set(_) => 56,
         Value::Hash(_) | Value::Stream(_) => 96,

@@ -144,7 +144,7 @@ impl Value {
     pub(crate) fn bytes(&self) -> u64 {
         match self {
             Value::String(bytes) => bytes.len() as u64,
-            Value::Chunked(chunked) => chunked.len() as u64,
+            Value::Chunked(chunked) => (chunked.len() + LENGTH * chunked.count()) as u64,
             Value::List(list) => list.elements().bytes(),
             Value::Hash(hash) => hash.bytes(),
             Value::Set(set) => set.members().bytes(),

@@ -5,7 +5,7 @@ use crate::Kv;
 use crate::data::keyspace::Keyspace;
 
 /// The errors of a command, and of a transaction, that would grow a full store.
-const NO_MEMORY: [&str; 2] = [
+pub(crate) const NO_MEMORY: [&str; 2] = [
     "OOM command not allowed when used memory > 'maxmemory'.",
     "EXECABORT Transaction discarded because of: OOM command not allowed when used memory > 'maxmemory'.",
 ];
@@ -96,6 +96,16 @@ impl Quota {
         bytes >= Some(OVERDRAFT)
             || footprint >= Some((self.footprint / share).max(least))
             || !(self.can_evict(space) || frees_by_expiry(space))
+    }
+
+    /// How many bytes one value may gain. Eviction could give it all room.
+    pub(crate) fn spare(self, space: &Keyspace) -> u64 {
+        let most = self.bytes.min(self.footprint);
+        match self.policy.takes_all_keys() {
+            true => most,
+            false => (self.bytes.saturating_sub(space.used_bytes()))
+                .min(self.footprint.saturating_sub(space.footprint())),
+        }
     }
 
     /// The error for a command, or for a whole transaction, when it is reached.

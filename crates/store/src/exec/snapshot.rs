@@ -15,7 +15,7 @@
 //! ```
 //!
 //! A hash whose fields have deadlines has a type of its own. They follow its fields, and count as elements.
-//! So has a string that is held in chunks, from level 4 on.
+//! So has a string that is held in chunks, from level 4 on. Those are its elements.
 //! A store that no op has reached has no bytes.
 
 use electrode_vr::pieces::{Piece, Pieces, RECORD_FRONT, Records};
@@ -27,8 +27,8 @@ use crate::data::clocks::Clocks;
 use crate::data::keyspace::{BulkAfter, Entry, INTERNAL};
 use crate::data::tree::Item;
 use crate::data::value::{
-    Deadline, End, Hash, LENGTH, List, Part as StreamPart, Rank, Row, Rows, Score, Set, Sorted,
-    Stream, Text, Value, hash_of,
+    CHUNK, Chunked, Deadline, End, Hash, LENGTH, List, Part as StreamPart, Rank, Row, Rows, Score,
+    Set, Sorted, Stream, Text, Value, hash_of,
 };
 use crate::kv::{MAX_REDIS_KEY_BYTES, MAX_REDIS_VALUE_BYTES};
 
@@ -62,7 +62,7 @@ pub(crate) struct Arriving {
 /// How many bytes an entry has in a snapshot.
 pub(crate) fn entry_bytes(entry: &Entry) -> u64 {
     let count = match entry.value {
-        Value::String(_) | Value::Chunked(_) => 0,
+        Value::String(_) => 0,
         _ => size_of::<u64>(),
     };
     (KEY_FRONT + entry.key.len() + count) as u64 + entry.value.bytes()
@@ -226,18 +226,6 @@ impl Kv {
 /// An entry's records from the one at this byte on: those that end within so many bytes, and at least up to
 /// an element.
 pub(crate) fn whole_records(entry: &Entry, offset: u64, bytes: usize) -> Vec<u8> {
-    if let Value::Chunked(chunked) = &entry.value {
-        // The other group may have an earlier level.
-        let value = Value::String((*Text::Chunked(chunked).bytes()).into());
-        return whole_records(
-            &Entry {
-                value,
-                ..entry.clone()
-            },
-            offset,
-            bytes,
-        );
-    }
     let left = usize::try_from(entry_bytes(entry) - offset).unwrap_or(usize::MAX);
     let mut count = if matches!(entry.value, Value::String(_)) {
         left
@@ -263,6 +251,7 @@ pub(crate) fn whole_records(entry: &Entry, offset: u64, bytes: usize) -> Vec<u8>
 pub(crate) fn read_value(
     known: Option<Value>,
     mut records: &[u8],
+    level: u32,
     deadline: impl Fn(u64) -> u64,
 ) -> Result<Value, &'static str> {
     let mut next = || {
@@ -274,9 +263,12 @@ pub(crate) fn read_value(
         Some(value) => value,
         None => read_entry(next().ok_or("a key is cut off")?)?.1.value,
     };
+    if matches!(value, Value::Chunked(_)) && level < crate::level::CHAINS {
+        return Err("there is no such type");
+    }
     while let Some(record) = next() {
         match (record.strip_prefix(&DEADLINE), &mut value) {
-            (_, Value::String(_) | Value::Chunked(_)) => return Err("a string has no elements"),
+            (_, Value::String(_)) => return Err("a string has no elements"),
             (Some(record), Value::Hash(hash)) => add_deadline(hash, record, &deadline)?,
             (_, value) => grow(value, record)?,
         }
@@ -302,7 +294,17 @@ fn short(length: usize) -> [u8; LENGTH] {
 fn begin(db: u8, entry: &Entry, skip: u64, count: usize) -> Piece {
     let front = (KEY_FRONT + entry.key.len() + 8) as u64;
     match skip.checked_sub(front) {
-        Some(skip) if entry.value.text().is_none() => match &entry.value {
+        Some(skip) if !matches!(entry.value, Value::String(_)) => match &entry.value {
+            Value::Chunked(chunked) => {
+                const RECORD: u64 = (RECORD_FRONT + CHUNK) as u64;
+                let first = usize::try_from(skip / RECORD).expect("the string is in memory");
+                let mut piece = Piece::new(skip % RECORD, count);
+                put_elements(
+                    Text::Chunked(chunked).chunks(first * CHUNK..chunked.len()),
+                    &mut piece,
+                );
+                piece
+            }
             Value::List(list) => begin_in(list.elements(), skip, count),
             Value::Hash(hash) => begin_in_hash(hash, skip, count),
             Value::Set(set) => begin_in(set.members(), skip, count),
@@ -313,7 +315,7 @@ fn begin(db: u8, entry: &Entry, skip: u64, count: usize) -> Piece {
                 put_elements(parts, &mut piece);
                 piece
             }
-            Value::String(_) | Value::Chunked(_) => unreachable!("a string has no elements"),
+            Value::String(_) => unreachable!("a string has no elements"),
         },
         _ => {
             let mut piece = Piece::new(skip, count);
@@ -354,7 +356,7 @@ fn put_deadlines(hash: &Hash, piece: &mut Piece) {
 fn put_entry(db: u8, entry: &Entry, piece: &mut Piece) {
     let (kind, count) = match &entry.value {
         Value::String(_) => (0, None),
-        Value::Chunked(_) => (CHUNKED, None),
+        Value::Chunked(chunked) => (CHUNKED, Some(chunked.count())),
         Value::List(list) => (1, Some(list.len())),
         Value::Hash(hash) => match hash.deadlines() {
             None => (2, Some(hash.len())),
@@ -368,24 +370,21 @@ fn put_entry(db: u8, entry: &Entry, piece: &mut Piece) {
         Value::Stream(stream) => (5, Some(stream.parts().len())),
     };
     let count = count.map(|count| (count as u64).to_le_bytes());
-    let (count, text) = (
-        count.as_ref().map_or(&[][..], |count| count),
-        entry.value.text(),
-    );
+    let rest: &[u8] = match (&count, &entry.value) {
+        (_, Value::String(bytes)) => bytes,
+        (count, _) => count.as_ref().map_or(&[], |count| count),
+    };
     let (expires, version) = (entry.expires.to_le_bytes(), entry.version.to_le_bytes());
     let length = short(entry.key.len());
     let kind = db << TYPE_BITS | kind;
-    let front: [&[u8]; 6] = [&[kind], &expires, &version, &length, &entry.key, count];
-    let bytes = front.iter().map(|part| part.len()).sum::<usize>() + text.map_or(0, Text::len);
-    piece.put(&short(bytes));
-    front.iter().for_each(|part| piece.put(part));
+    put_record(
+        piece,
+        &[&[kind], &expires, &version, &length, &entry.key, rest],
+    );
     match &entry.value {
-        Value::String(bytes) => piece.put(bytes),
+        Value::String(_) => {}
         Value::Chunked(chunked) => {
-            let mut chunks = Text::Chunked(chunked).chunks(0..chunked.len());
-            while let Some(chunk) = chunks.next().filter(|_| !piece.is_full()) {
-                piece.put(chunk);
-            }
+            put_elements(Text::Chunked(chunked).chunks(0..chunked.len()), piece)
         }
         Value::List(list) => put_elements(list.elements().iter(), piece),
         Value::Hash(hash) => {
@@ -477,10 +476,10 @@ fn read_entry(record: &[u8]) -> Result<(u8, Entry, u64), &'static str> {
         3 => Value::Set(Set::default()),
         4 => Value::Sorted(Sorted::default()),
         5 => Value::Stream(Stream::default()),
-        _ => Value::Chunked(rest.into()),
+        _ => Value::Chunked(Chunked::default()),
     };
     let count = match value {
-        Value::String(_) | Value::Chunked(_) => 0,
+        Value::String(_) => 0,
         _ => match number(rest) {
             Some((count, [])) if count > 0 => count,
             _ => return Err("a value has no elements"),
@@ -507,7 +506,13 @@ fn add_deadline(
 fn grow(value: &mut Value, record: &[u8]) -> Result<(), &'static str> {
     let cut_off = "an element is cut off";
     let is_new = match value {
-        Value::String(_) | Value::Chunked(_) => unreachable!("a string has no elements"),
+        Value::String(_) => unreachable!("a string has no elements"),
+        Value::Chunked(chunked) => {
+            return chunked
+                .push(record)
+                .then_some(())
+                .ok_or("a chunk doesn't fit its string");
+        }
         Value::List(list) => {
             list.push(End::Right, record);
             true

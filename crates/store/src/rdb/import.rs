@@ -23,6 +23,9 @@ const ELEMENT_BYTES: usize = 128;
 /// The longest element. Its payload, which is a little longer, is one argument of a command.
 const MAX_ELEMENT_BYTES: usize = MAX_REDIS_VALUE_BYTES - 1024;
 
+/// A string that no command can carry is sent in segments of so many bytes.
+const SEGMENT_BYTES: usize = 512 << 10;
+
 /// How a file is imported.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Import<'a> {
@@ -109,7 +112,12 @@ impl Restore<'_> {
         }
         words[1] = spare.into();
         if !self.is_last {
-            words[2] = spare_until.to_string().into();
+            let until = spare_until.to_string().into();
+            match (&self.value, self.how) {
+                (Value::String(_), "REPLACE") => words.extend(["PXAT".into(), until]),
+                (Value::String(_), _) => {}
+                _ => words[2] = until,
+            }
             return vec![words];
         }
         vec![
@@ -123,6 +131,11 @@ impl Restore<'_> {
     pub fn words(&self) -> Vec<Vec<u8>> {
         let (key, expires) = (self.key.to_vec(), self.expires.to_string().into());
         match (&self.value, self.expires) {
+            (Value::String(bytes), _) if self.how == "APPEND" && !self.is_last => {
+                vec!["APPEND".into(), key, bytes.to_vec()]
+            }
+            (Value::String(_), 0) if self.how == "APPEND" => vec!["PERSIST".into(), key],
+            (Value::String(_), _) if self.how == "APPEND" => vec!["PEXPIREAT".into(), key, expires],
             (Value::String(bytes), 0) => vec!["SET".into(), key, bytes.to_vec()],
             (Value::String(bytes), _) => {
                 vec!["SET".into(), key, bytes.to_vec(), "PXAT".into(), expires]
@@ -321,6 +334,15 @@ impl Reader<'_> {
                 }
                 let dropped = expires.take_if(|_| import.drops_field_ttls);
                 summary.field_ttls += u64::from(dropped.is_some());
+            }
+            if let Item::String(string) = item
+                && string.len() > MAX_REDIS_VALUE_BYTES
+            {
+                for segment in string.chunks(SEGMENT_BYTES) {
+                    send(Value::String(segment.into()), 0, false)?;
+                }
+                // The last command has only the deadline.
+                return builder.add(Item::String(&[]));
             }
             if item.bytes() > MAX_ELEMENT_BYTES && !matches!(item, Item::String(_)) {
                 return Err(Problem::TooLong(MAX_ELEMENT_BYTES));

@@ -5,7 +5,7 @@ use std::io::{self, Read as _};
 use crc::{Digest, Table};
 
 use super::{CRC, Problem, Read};
-use crate::kv::MAX_REDIS_VALUE_BYTES;
+use crate::kv::{MAX_GROWN_STRING_BYTES, MAX_REDIS_VALUE_BYTES};
 
 /// The longest string: a listpack with an element of the greatest length, and some short ones.
 const MAX_STRING_BYTES: usize = MAX_REDIS_VALUE_BYTES + (1 << 20);
@@ -18,6 +18,7 @@ pub(super) struct Input<'a> {
     digest: Option<Digest<'static, u64, Table<16>>>,
     /// How many bytes compressed strings may still expand to.
     expansion: u64,
+    is_file: bool,
 }
 
 enum Length {
@@ -40,12 +41,14 @@ impl<'a> Input<'a> {
             offset: 0,
             digest: Some(CRC.digest()),
             expansion: u64::MAX,
+            is_file: true,
         }
     }
 
     pub(super) fn of_payload(source: &'a mut dyn io::Read) -> Input<'a> {
         Input {
             digest: None,
+            is_file: false,
             expansion: 2 * MAX_STRING_BYTES as u64,
             ..Input::of_file(source)
         }
@@ -81,7 +84,7 @@ impl<'a> Input<'a> {
 
     /// Memory grows with the bytes that arrive, not with the length that is claimed.
     pub(super) fn bytes(&mut self, length: u64) -> Read<Vec<u8>> {
-        let length = bounded(length)?;
+        let length = self.bounded(length)?;
         let mut bytes = Vec::with_capacity(length.min(64 << 10));
         let read = (&mut self.source)
             .take(length as u64)
@@ -127,16 +130,19 @@ impl<'a> Input<'a> {
         let (packed, length) = (self.number()?, self.number()?);
         let left = self.expansion.checked_sub(length);
         self.expansion = left.ok_or(Problem::TooLong(MAX_REDIS_VALUE_BYTES))?;
-        let (length, packed) = (bounded(length)?, self.bytes(packed)?);
+        let (length, packed) = (self.bounded(length)?, self.bytes(packed)?);
         expand(&packed, length).ok_or(Problem::Damaged("invalid compressed string"))
     }
-}
 
-fn bounded(length: u64) -> Read<usize> {
-    let length = usize::try_from(length)
-        .ok()
-        .filter(|it| *it <= MAX_STRING_BYTES);
-    length.ok_or(Problem::TooLong(MAX_REDIS_VALUE_BYTES))
+    /// Only a file may have strings that no command can carry.
+    fn bounded(&self, length: u64) -> Read<usize> {
+        let (most, stated) = match self.is_file {
+            true => (MAX_GROWN_STRING_BYTES, MAX_GROWN_STRING_BYTES),
+            false => (MAX_STRING_BYTES, MAX_REDIS_VALUE_BYTES),
+        };
+        let length = usize::try_from(length).ok().filter(|it| *it <= most);
+        length.ok_or(Problem::TooLong(stated))
+    }
 }
 
 /// Decompresses LZF: runs of literal bytes, and references to earlier output.

@@ -163,8 +163,12 @@ impl<W: Write> Output<W> {
             self.bytes(&given.time.to_le_bytes())?;
             self.number(given.count)?;
         }
-        self.count(stream.consumers(name).len())?;
-        for (consumer, state) in stream.consumers(name) {
+        // In this format each pending entry has a consumer, so released ones get that without a name.
+        let has_released =
+            stream.consumer(name, b"").is_none() && !stream.owned(name, b"", Id::MIN).is_empty();
+        let nameless = has_released.then(Default::default);
+        self.count(stream.consumers(name).len() + usize::from(has_released))?;
+        for (consumer, state) in nameless.into_iter().chain(stream.consumers(name)) {
             self.string(&consumer)?;
             self.bytes(&state.last_asked().to_le_bytes())?;
             if self.version >= VERSION_WITH_ACTIVE_TIME {

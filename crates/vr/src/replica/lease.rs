@@ -10,13 +10,13 @@
 //! The primary's state has to have every op that earlier views may have decided: the whole log that
 //! its view began with. Clocks need not agree, only run about equally fast.
 
-use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::Replica;
 use super::requests::Asker;
 use crate::ids::{OpNumber, Time, UnixTime};
 use crate::message::{Entry, Reply};
+use crate::payload::Payload;
 use crate::rules::{Rule, kept};
 use crate::state_machine::StateMachine;
 
@@ -27,7 +27,7 @@ impl<S: StateMachine> Replica<S> {
     /// Answers a read from this replica's own state if the lease holds. Otherwise the read goes
     /// through the log, and by that renews the lease. Reads leave no trace, so one that is asked
     /// again is answered again.
-    pub(super) fn on_read(&mut self, asker: Asker, op: Arc<[u8]>) {
+    pub(super) fn on_read(&mut self, asker: Asker, op: Payload) {
         let Asker {
             client, request, ..
         } = asker;

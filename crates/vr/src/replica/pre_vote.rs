@@ -9,7 +9,7 @@ use alloc::string::String;
 use super::Replica;
 use super::replica_set::ReplicaSet;
 use super::view_change::MAX_DOUBLINGS;
-use crate::ids::{LifeSign, ReplicaId, View};
+use crate::ids::{LifeSign, OpNumber, ReplicaId, View};
 use crate::message::{PreVote, PreVoteOk};
 use crate::rules::{Rule, kept};
 use crate::state_machine::StateMachine;
@@ -124,6 +124,15 @@ impl<S: StateMachine> Replica<S> {
         let timeout = self.patience().saturating_mul(2);
         let silent = (self.members.voters()).filter(|voter| !self.follows(*voter, timeout));
         silent.fold(0, |set, voter| set | 1 << voter.0)
+    }
+
+    /// The other voters that have acknowledged this op to this primary, in the same form.
+    #[must_use]
+    pub fn voters_with(&self, op: OpNumber) -> u16 {
+        let has_it = |voter: &ReplicaId| {
+            self.members.is_other(*voter) && self.peers[voter.index()].acked >= op
+        };
+        (self.members.voters().filter(has_it)).fold(0, |set, voter| set | 1 << voter.0)
     }
 
     pub(super) fn no_primary_reason(&self) -> String {

@@ -6,7 +6,6 @@
 //! anew from the log when a view begins (rule 7).
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
-use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::Replica;
@@ -19,6 +18,7 @@ use super::resolving::needs_resolving;
 use crate::config::Limits;
 use crate::ids::{ClientId, LifeSign, OpNumber, RequestNumber, Time, Token, UnixTime};
 use crate::message::{Entry, Reply};
+use crate::payload::Payload;
 use crate::rules::{Rule, kept};
 use crate::state_machine::StateMachine;
 use crate::status::Status;
@@ -57,7 +57,7 @@ pub(super) struct Primary {
     /// How many of them are registrations.
     pub(super) queued_registrations: usize,
     /// Requests that came before their predecessors; likewise.
-    held: BTreeMap<(ClientId, RequestNumber), Arc<[u8]>>,
+    held: BTreeMap<(ClientId, RequestNumber), Payload>,
     held_bytes: usize,
     /// Per session the highest number in the queue or in the log above the commit number.
     pub(super) pending: ByClient<RequestNumber>,
@@ -183,7 +183,7 @@ impl Primary {
         self.queue.push_back(entry);
     }
 
-    fn take_held(&mut self, client: ClientId, request: RequestNumber) -> Option<Arc<[u8]>> {
+    fn take_held(&mut self, client: ClientId, request: RequestNumber) -> Option<Payload> {
         let op = self.held.remove(&(client, request))?;
         self.held_bytes -= entry_bytes(&op);
         Some(op)
@@ -272,7 +272,7 @@ fn registering(log: &Log, commit: OpNumber) -> BTreeSet<Token> {
 }
 
 impl<S: StateMachine> Replica<S> {
-    pub(super) fn on_request(&mut self, asker: Asker, op: Arc<[u8]>) {
+    pub(super) fn on_request(&mut self, asker: Asker, op: Payload) {
         let Asker {
             client, request, ..
         } = asker;
@@ -390,7 +390,7 @@ impl<S: StateMachine> Replica<S> {
 
     /// Holds a request whose predecessor is missing. When too many wait, some predecessor never
     /// came, and one of the clients is told to ask again.
-    fn hold(&mut self, client: ClientId, request: RequestNumber, op: Arc<[u8]>) {
+    fn hold(&mut self, client: ClientId, request: RequestNumber, op: Payload) {
         self.primary.take_held(client, request);
         self.primary.held_bytes += entry_bytes(&op);
         self.primary.held.insert((client, request), op);

@@ -25,6 +25,8 @@ pub struct LogBounds {
     pub is_long: bool,
     /// The most bytes of log while a checkpoint is written. What they overwrite stays in memory until then.
     pub during_checkpoint: Option<u64>,
+    /// Whether its new files may have XXH3 as their checksum.
+    pub takes_xxh3: bool,
 }
 
 /// Finds the entries that were executed a while ago.
@@ -64,6 +66,7 @@ impl<S: StateMachine> Replica<S> {
         LogBounds {
             is_long: self.machine.stored_settings().is_some(),
             during_checkpoint: self.share_of_memory(PINNED).map(|bytes| bytes as u64),
+            takes_xxh3: self.disk_takes_xxh3(),
         }
     }
 

@@ -1,7 +1,6 @@
 //! Messages with any content cause no panic and no long loop, and every bound is kept.
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
-use std::sync::Arc;
 
 use electrode_vr::message::{
     Alive, AliveOk, Bootstrap, CheckpointChunk, Commit, DoViewChange, GetCheckpoint, GetState,
@@ -332,7 +331,7 @@ fn bombard_until_it_stops(start: Start, fast_path: bool, seed: u64, mut random: 
                 client: ClientId(random.number()),
                 token: Token(random.number()),
                 request: RequestNumber(random.number()),
-                op: Arc::from(&b"op"[..]),
+                op: electrode_vr::Payload::from(&b"op"[..]),
             },
             3 => Input::FastPath(FastPathEvent::SlotAcks {
                 op: OpNumber(random.number()),

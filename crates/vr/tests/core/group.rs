@@ -163,7 +163,7 @@ impl Group {
                 client: ClientId(1),
                 token: Token(1),
                 request: RequestNumber(self.requests),
-                op: Arc::from(op),
+                op: electrode_vr::Payload::from(op),
             };
             self.give(leader, request);
         }

@@ -87,6 +87,7 @@ impl StateMachine for Tape {
     fn stored_settings(&self) -> Option<electrode_vr::StoredSettings> {
         (self.level == WITH_SETTINGS).then_some(electrode_vr::StoredSettings {
             memory_limit: None,
+            level_of_xxh3: u32::MAX,
             since: OpNumber(0),
             replaces: &[],
             read_leases: false,
@@ -336,7 +337,7 @@ pub(crate) fn entry(client: u64, number: u64, op: &str) -> Entry {
         client: ClientId(client),
         request: RequestNumber(number),
         time: UnixTime::default(),
-        op: Arc::from(op.as_bytes()),
+        op: electrode_vr::Payload::from(op.as_bytes()),
     }
 }
 

@@ -29,3 +29,7 @@ impl Aead {
         match *self {}
     }
 }
+
+pub(crate) fn gmac(_: &[u8], _: &[u8]) -> Option<[u8; TAG_BYTES]> {
+    None
+}

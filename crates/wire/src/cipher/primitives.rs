@@ -53,6 +53,12 @@ impl Aead {
     }
 }
 
+/// The GMAC of bytes under a key of 16 bytes, with the nonce 0.
+pub(crate) fn gmac(key: &[u8], bytes: &[u8]) -> Option<[u8; TAG_BYTES]> {
+    let key = LessSafeKey::new(UnboundKey::new(&AES_128_GCM, key).ok()?);
+    Some(Aead(key).encrypt(0, bytes, &mut []))
+}
+
 fn nonce(number: u32) -> Nonce {
     let mut bytes = [0; 12];
     bytes[..4].copy_from_slice(&number.to_le_bytes());

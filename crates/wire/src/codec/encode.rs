@@ -1,11 +1,11 @@
 //! Messages to bytes.
 
-use electrode_vr::{LifeSign, Message, Nonce, OpNumber, Reply, UnixTime, View};
+use electrode_vr::{LifeSign, Message, Nonce, OpNumber, Payload, Prepare, Reply, UnixTime, View};
 use serde::Serialize;
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
-use super::{Cookie, Envelope, MAX_RESULT, Packet, Question, ReplyRef, messages};
-use crate::check::{CHECK, Key, check};
+use super::{Cookie, Envelope, MAX_RESULT, Packet, Question, ReplyRef, entries, messages};
+use crate::check::{CHECK, Key, check, check_of_segments};
 use crate::header::{HEADER_BYTES, Header, Kind, MAGIC, VERSION};
 
 /// Writes `packet` into `out`, which is cleared first. With a buffer that was used before, nothing
@@ -171,6 +171,24 @@ pub fn encode_message(envelope: &Envelope, key: &Key, message: &Message, out: &m
 pub fn write_message(envelope: &Envelope, message: &Message, out: &mut Vec<u8>) {
     let writer = Writer::new(envelope, messages::kind_of(message), out);
     messages::write(message, writer).put_header();
+}
+
+/// The bytes of [`encode_message`] for a Prepare of a group without a key, as segments that share its long ops.
+///
+/// # Panics
+/// As [`encode`].
+#[must_use]
+pub fn encode_in_segments(envelope: &Envelope, prepare: &Prepare) -> Vec<Payload> {
+    let (mut front, mut segments) = (Vec::new(), entries::segments_of(&prepare.entries));
+    let writer = Writer::new(envelope, Kind::Prepare, &mut front);
+    let mut header = messages::header_of_prepare(prepare, writer).header;
+    let length: usize = segments.iter().map(|segment| segment.len()).sum();
+    header.length = u32::try_from(length)
+        .expect("bodies are bounded by limits")
+        .into();
+    header.check = check_of_segments(header.as_bytes(), &segments).into();
+    segments.insert(0, header.as_bytes().into());
+    segments
 }
 
 fn sign(key: &Key, message: &mut [u8]) {

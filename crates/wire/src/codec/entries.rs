@@ -2,7 +2,7 @@
 //! padded with zeros to 8 bytes.
 
 use electrode_vr::migrated::Migrated;
-use electrode_vr::{ClientId, Entry, RequestNumber, UnixTime};
+use electrode_vr::{ClientId, Entry, Payload, RequestNumber, UnixTime};
 use zerocopy::{FromBytes, IntoBytes};
 
 use super::DecodeError;
@@ -20,16 +20,36 @@ pub(super) fn put_entries(entries: &[Entry], out: &mut Vec<u8>) {
     let of_entry = |entry: &Entry| size_of::<EntryHeader>() + entry.op.len().next_multiple_of(8);
     out.reserve(entries.iter().map(of_entry).sum());
     for entry in entries {
-        let length = u32::try_from(entry.op.len()).expect("ops are bounded by Limits::op_bytes");
-        let header = EntryHeader {
-            client: entry.client.0.into(),
-            request: entry.request.0.into(),
-            length: length.into(),
-            time: low(entry.time).into(),
-        };
-        out.extend_from_slice(header.as_bytes());
+        out.extend_from_slice(header_of(entry).as_bytes());
         out.extend_from_slice(&entry.op);
         out.resize(out.len() + padding(entry.op.len()), 0);
+    }
+}
+
+/// The same bytes as segments. Long ops are segments of their own, and aren't copied.
+pub(super) fn segments_of(entries: &[Entry]) -> Vec<Payload> {
+    const LONG: usize = 4 << 10;
+    let (mut segments, mut short) = (Vec::new(), Vec::new());
+    for entry in entries {
+        short.extend_from_slice(header_of(entry).as_bytes());
+        if entry.op.len() < LONG {
+            short.extend_from_slice(&entry.op);
+        } else {
+            segments.extend([core::mem::take(&mut short).into(), entry.op.clone()]);
+        }
+        short.resize(short.len() + padding(entry.op.len()), 0);
+    }
+    segments.extend((!short.is_empty()).then(|| short.into()));
+    segments
+}
+
+fn header_of(entry: &Entry) -> EntryHeader {
+    let length = u32::try_from(entry.op.len()).expect("ops are bounded by Limits::op_bytes");
+    EntryHeader {
+        client: entry.client.0.into(),
+        request: entry.request.0.into(),
+        length: length.into(),
+        time: low(entry.time).into(),
     }
 }
 

@@ -84,12 +84,19 @@ macro_rules! forms {
 
 each_message!(forms);
 
+pub(super) fn header_of_prepare<'a>(prepare: &Prepare, writer: Writer<'a>) -> Writer<'a> {
+    let writer = writer
+        .view(prepare.view)
+        .sign(prepare.sign)
+        .commit(prepare.commit);
+    let writer = writer.first(prepare.first).op(prepare.last());
+    writer.time(first_time(&prepare.entries))
+}
+
 impl Form for Prepare {
     fn write<'a>(&self, writer: Writer<'a>) -> Writer<'a> {
-        let writer = writer.view(self.view).sign(self.sign).commit(self.commit);
-        let writer = writer.first(self.first).op(self.last());
         put_entries(&self.entries, writer.out);
-        writer.time(first_time(&self.entries))
+        header_of_prepare(self, writer)
     }
 
     fn read(fields: &Fields, body: &[u8]) -> Result<Prepare, DecodeError> {

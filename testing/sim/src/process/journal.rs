@@ -54,9 +54,14 @@ impl Pieces {
 }
 
 impl Checkpointer<Forgetful> for Pieces {
-    fn start(&mut self, files: Forgetful, checkpoint: StoredCheckpoint) -> Result<(), DiskError> {
+    fn start(
+        &mut self,
+        files: Forgetful,
+        checkpoint: StoredCheckpoint,
+        version: u16,
+    ) -> Result<(), DiskError> {
         assert!(self.writer.is_none(), "one checkpoint at a time");
-        self.writer = Some(CheckpointWriter::begin(files, checkpoint, PIECE)?);
+        self.writer = Some(CheckpointWriter::begin(files, checkpoint, PIECE, version)?);
         Ok(())
     }
 

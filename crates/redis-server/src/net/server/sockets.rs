@@ -244,6 +244,13 @@ impl Transport for Sockets {
         }
     }
 
+    fn write_vectored(&mut self, id: u64, slices: &[io::IoSlice<'_>]) -> io::Result<usize> {
+        match self.stream(id)? {
+            (stream, Some(tls)) => tls.write(stream, &slices[0]),
+            (mut stream, None) => stream.write_vectored(slices),
+        }
+    }
+
     fn holds(&mut self, id: u64) -> bool {
         matches!(self.listener, Some(Listener::Encrypted(_)))
             && self.stream(id).is_ok_and(|(stream, tls)| {

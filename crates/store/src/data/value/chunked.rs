@@ -12,6 +12,7 @@ use twox_hash::XxHash3_64;
 
 use super::Bytes;
 use crate::data::tree::{Item, Tree};
+use crate::kv::MAX_GROWN_STRING_BYTES;
 
 /// The bytes of each chunk but the last. With its header a chunk is a page. Digests depend on this number.
 pub(crate) const CHUNK: usize = 4080;
@@ -83,6 +84,24 @@ impl From<&[u8]> for Chunked {
 impl Chunked {
     pub(crate) fn len(&self) -> usize {
         usize::try_from(self.0.chunks.bytes()).expect("it is in memory")
+    }
+
+    /// The number of its chunks.
+    pub(crate) fn count(&self) -> usize {
+        self.0.chunks.len()
+    }
+
+    /// Adds a chunk behind whole ones. False: it can't be the next.
+    pub(crate) fn push(&mut self, chunk: &[u8]) -> bool {
+        let fits = self.len().is_multiple_of(CHUNK)
+            && (1..=CHUNK).contains(&chunk.len())
+            && self.len() + chunk.len() <= MAX_GROWN_STRING_BYTES;
+        if fits {
+            let content = Arc::make_mut(&mut self.0);
+            content.joined.take();
+            content.set(content.chunks.len(), chunk.into());
+        }
+        fits
     }
 
     pub(crate) fn digest(&self) -> u64 {

@@ -162,6 +162,11 @@ mod keys {
         inside(OWNED, &[group, consumer])
     }
 
+    /// The same for all consumers of a group.
+    pub(super) fn all_owned(group: &[u8]) -> Vec<u8> {
+        inside(OWNED, &[group])
+    }
+
     pub(super) fn with_id(mut front: Vec<u8>, id: Id) -> Vec<u8> {
         front.extend(id.bytes());
         front
@@ -219,6 +224,26 @@ pub(crate) struct Pending {
     pub(crate) time: u64,
     /// How often it was given to consumers.
     pub(crate) count: u64,
+}
+
+impl Pending {
+    /// An entry that no consumer has, after so many deliveries. Any may claim it at once.
+    pub(crate) fn released(count: u64) -> Pending {
+        Pending {
+            consumer: Vec::new(),
+            time: 0,
+            count,
+        }
+    }
+
+    pub(crate) fn is_released(&self) -> bool {
+        self.consumer.is_empty() && self.time == 0
+    }
+
+    /// The time in its part, without a copy of the consumer's name.
+    pub(crate) fn time_in(part: &Part) -> Option<u64> {
+        take::<(&[u8], u64)>(&part.value).map(|((_, time), _)| time)
+    }
 }
 
 impl Stream {
@@ -423,9 +448,12 @@ impl Stream {
 
     /// Removes a group with all that belongs to it.
     pub(crate) fn remove_group(&mut self, name: &[u8]) -> bool {
-        let consumers: Vec<_> = self.consumers(name).map(|(name, _)| name).collect();
-        for consumer in consumers {
-            self.remove_consumer(name, &consumer);
+        for front in [
+            keys::all_owned(name),
+            keys::pending(name),
+            keys::consumers(name),
+        ] {
+            self.remove_all(self.beginning(&front));
         }
         self.remove(&keys::group(name))
     }

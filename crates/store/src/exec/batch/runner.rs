@@ -212,6 +212,7 @@ impl Runner {
             _ => self.is_staged.then_some(MAX_BYTES),
         };
         call.begin_after(answers, words, sizing);
+        call.shares_strings = self.is_local && !self.atomic && !self.long;
         (call.read_at, call.read_at_elapsed) = (self.index.wall, self.index.elapsed);
         if let (Some(frequencies), [name, _, key]) = (&self.frequencies, words)
             && name.eq_ignore_ascii_case(b"object")

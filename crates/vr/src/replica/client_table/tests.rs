@@ -19,7 +19,7 @@ fn run(table: &mut ClientTable, op: u64, client: u64, request: u64) -> Reply {
         client: ClientId(client),
         request: RequestNumber(request),
         time: UnixTime::default(),
-        op: Arc::from(&b"x"[..]),
+        op: crate::Payload::from(&b"x"[..]),
     };
     table.execute(OpNumber(op), &entry, BOUNDS, true, |_| {
         alloc::vec![u8::try_from(op).unwrap()]
@@ -72,7 +72,7 @@ fn the_longest_unused_session_is_evicted_and_what_comes_of_it_is_never_executed(
         client: ClientId(2),
         request: RequestNumber(1),
         time: UnixTime::default(),
-        op: Arc::from(&b"x"[..]),
+        op: crate::Payload::from(&b"x"[..]),
     };
     let reply = table.execute(OpNumber(7), &again, BOUNDS, true, |_| {
         panic!("executed again")
@@ -166,7 +166,7 @@ fn replies_keep_to_their_bytes_and_go_alike_by_log_and_by_checkpoint() {
             client: names[client].unwrap(),
             request: RequestNumber(numbers[client]),
             time: UnixTime::default(),
-            op: Arc::from(&b"x"[..]),
+            op: crate::Payload::from(&b"x"[..]),
         };
         let apply = |_: &[u8]| alloc::vec![7; length];
         let reply = by_log.execute(OpNumber(op), &entry, bounds, true, apply);
@@ -215,7 +215,7 @@ fn a_reply_that_was_forgotten_is_no_session_and_the_session_goes_on() {
             client: ClientId(client),
             request: RequestNumber(request),
             time: UnixTime::default(),
-            op: Arc::from(&b"x"[..]),
+            op: crate::Payload::from(&b"x"[..]),
         };
         let byte = u8::try_from(op).unwrap();
         table.execute(OpNumber(op), &entry, bounds, true, |_| alloc::vec![byte])
@@ -243,7 +243,7 @@ fn one_session_alone_keeps_its_latest_replies() {
             client: ClientId(10),
             request: RequestNumber(number),
             time: UnixTime::default(),
-            op: Arc::from(&b"x"[..]),
+            op: crate::Payload::from(&b"x"[..]),
         };
         let reply = table.execute(
             OpNumber(number),

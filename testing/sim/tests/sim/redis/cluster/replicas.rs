@@ -179,6 +179,10 @@ impl electrode_driver::Front for Attached {
     fn follows_log(&self) -> bool {
         self.front.follows_log()
     }
+
+    fn awaits_backups(&self) -> bool {
+        self.front.awaits_backups()
+    }
 }
 
 impl Port for Attached {
