@@ -223,3 +223,18 @@ fn the_state_saved_at_a_stop_and_a_backup_of_91c963f5_open_whole() {
         group.wait_equal();
     }
 }
+
+#[test]
+fn a_log_of_d73d0f3e_gives_the_state_that_it_gave() {
+    let mut group = with_ports(group(1), &[]);
+    copy_state_dirs("d73d0f3e", &group);
+    let commands = "STRLEN long;BITCOUNT long;GETRANGE long 20000 -1;EXISTS huge;GET count;LRANGE list 0 -1;\
+                    ZCARD sorted;XLEN stream;XACK stream gone 9;HPEXPIRETIME hash FIELDS 2 a b;CONFIG GET maxmemory";
+    let expected = ":20005 :24 $5 xyz18 :0 $1 1 *3 $1 b $1 c $1 d :3 :1 :0 *2 :4102444800000 :-1 \
+                    *2 $9 maxmemory $8 67108864";
+    for _ in 0..2 {
+        group.spawn(0);
+        expect_replies(&group, 0, commands, expected);
+        group.kill(0);
+    }
+}

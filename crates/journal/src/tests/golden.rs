@@ -15,7 +15,9 @@ use electrode_vr::{Promise, View};
 use super::{IDENTITY, open, write_checkpoint};
 use crate::author::Author;
 use crate::forgetful::Forgetful;
-use crate::{DiskError, DiskLog, FORMAT, PROMISE, PromiseFile, written_by_another};
+use crate::{
+    DiskError, DiskLog, FORMAT, FORMAT_WITH_XXH3, PROMISE, PromiseFile, written_by_another,
+};
 
 type Directory = BTreeMap<String, Vec<u8>>;
 
@@ -174,4 +176,38 @@ fn a_version_that_is_damaged_is_damage() {
     directory.get_mut(&first).unwrap()[6] ^= 4;
     let error = DiskLog::open(disk(&directory), IDENTITY).map(|_| ());
     assert!(matches!(error, Err(DiskError::Damaged { .. })), "{error:?}");
+}
+
+#[test]
+fn files_take_xxh3_from_their_start_and_follow_those_of_version_2() {
+    let (files, mut author) = (Forgetful::default(), Author::new());
+    let (mut log, _) = open(&files).unwrap();
+    log.write(&author.enter(|limit| limit / 2)).unwrap();
+    log.set_bounds(electrode_vr::LogBounds {
+        takes_xxh3: true,
+        ..Default::default()
+    });
+    log.write(&author.append(|limit| limit - 1)).unwrap();
+    log.rotate().unwrap();
+    for _ in 0..2 {
+        log.write(&author.append(|limit| limit - 1)).unwrap();
+    }
+    log.sync().unwrap();
+    log.mark().unwrap();
+    let now = files.disk().seen.clone();
+    if std::env::var("GOLDEN").is_ok_and(|value| value == "write") {
+        write(FORMAT_WITH_XXH3, &now);
+    }
+    assert_eq!(read(FORMAT_WITH_XXH3), now);
+    let version =
+        |number: u64| crate::record::version_at(&now[&format!("log-{number:016x}")], number);
+    assert_eq!([0, 1].map(version), [Some(FORMAT), Some(FORMAT_WITH_XXH3)]);
+    assert!(
+        now["log-0000000000000001"].len() > 1000,
+        "its records are long"
+    );
+    assert_eq!(
+        open(&disk(&now)).unwrap().1.unwrap().stored.op(),
+        log.now.op
+    );
 }

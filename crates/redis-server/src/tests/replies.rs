@@ -7,7 +7,7 @@ fn nothing_follows_a_reply_for_which_there_is_no_room() {
     const NO_ROOM: &str = "-TRYAGAIN no room for the reply";
     // The lines, and the start of each reply. After the last one that is listed, the connection closes.
     let cases: [(&str, &[&str]); 5] = [
-        ("get big;get other;quit", &[NO_ROOM, "$5", "value", "+OK"]),
+        ("mget big;get other;quit", &[NO_ROOM, "$5", "value", "+OK"]),
         ("get big;set n 1;get other", &[]),
         ("get other;ping;getex big;ping", &["$5", "value", "+PONG"]),
         (
@@ -69,4 +69,64 @@ fn a_consumer_that_finds_nothing_is_inactive_but_not_idle_and_aborts_no_transact
         lab.say(&watcher, b"multi\r\nxlen s\r\nexec\r\n"),
         "+OK +QUEUED *1 :1 "
     );
+}
+
+#[test]
+fn a_long_string_is_sent_as_it_was_read_and_in_its_place_however_slowly_the_client_reads() {
+    for (length, capacity) in [
+        (65_535, 999),
+        (65_536, 999),
+        (70_000, usize::MAX),
+        (3_000_000, 50_001),
+    ] {
+        let mut lab = Lab::new("");
+        let (writer, reader) = (lab.connect(), lab.sockets.connect(capacity));
+        let whole: String = (0..length)
+            .map(|at| char::from(b'a' + (at % 23) as u8))
+            .collect();
+        lab.say(&writer, &command(&["set", "whole", &whole]));
+        lab.say(&writer, b"copy whole chunked\r\nappend chunked !\r\n");
+        reader
+            .send(b"strlen whole\r\nget whole\r\nget chunked\r\nincr n\r\nget chunked\r\nping\r\n");
+        let mut came = Vec::new();
+        while !came.ends_with(b"+PONG\r\n") {
+            lab.settle();
+            let more = reader.take();
+            assert!(!more.is_empty());
+            came.extend(more);
+            if came.len() > 100 {
+                lab.say(&writer, b"del whole\r\n");
+            }
+        }
+        let chunked = format!("${}\r\n{whole}!\r\n", length + 1);
+        let expected =
+            format!(":{length}\r\n${length}\r\n{whole}\r\n{chunked}:1\r\n{chunked}+PONG\r\n");
+        assert!(came == expected.as_bytes(), "{length}");
+    }
+}
+
+#[test]
+fn wait_counts_the_backups_that_have_the_write_and_waits_only_for_those_that_respond() {
+    let mut lab = Lab::new("");
+    let client = lab.connect();
+    lab.voters_with = 0b010;
+    assert_eq!(
+        lab.say(&client, b"set a 1\r\nwait 1 0\r\nwait 2 100\r\nping\r\n"),
+        "+OK :1 "
+    );
+    lab.wait(99);
+    assert_eq!(lab.say(&client, b""), "");
+    lab.wait(1);
+    assert_eq!(lab.say(&client, b"wait 2 0\r\n"), ":1 +PONG ");
+    lab.voters_with = 0b110;
+    assert_eq!(lab.say(&client, b"wait 9 0\r\n"), ":2 :2 ");
+    (lab.voters_with, lab.unresponsive) = (0b010, 0b100);
+    assert_eq!(
+        lab.say(&client, b"wait 2 0\r\nwait 2 -1\r\n"),
+        ":1 -ERR timeout is negative "
+    );
+    lab.unresponsive = 0;
+    assert_eq!(lab.say(&client, b"wait 2 0\r\n"), "");
+    lab.view = Some(electrode_vr::View(1));
+    assert_eq!(lab.say(&client, b""), ":1 ");
 }

@@ -382,3 +382,25 @@ fn the_state_and_the_ops_keep_their_encoding() {
         ]
     );
 }
+
+#[test]
+fn a_string_that_only_level_4_can_hold_moves_in_chunks_and_only_to_that_level() {
+    for level in [level::SETTINGS, level::CHAINS] {
+        let (mut source, mut target) = pair("set k x");
+        source.context = source.context.at_level(level::CHAINS);
+        target.context = target.context.at_level(level);
+        assert_eq!(source.run("setrange k 68000000 end"), "Integer(68000003)");
+        let mut copier = Copier::new(&source.store, all(), 5, 50 << 20);
+        begin(&mut source, &mut target, 1);
+        if level == level::SETTINGS {
+            let reply = Reply::decode(&target.apply(&copier.next_batch(1, 0, false)));
+            assert_eq!(
+                reply,
+                Reply::refused("it can't read the keys: there is no such type")
+            );
+        } else {
+            finish(&mut copier, &mut source, &mut target);
+            assert_eq!(target.run("getrange k 0 0;getrange k 68000000 -1"), "x end");
+        }
+    }
+}

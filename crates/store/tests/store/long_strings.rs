@@ -3,6 +3,7 @@
 use electrode_store::Kv;
 use electrode_store::answer::Answers;
 use electrode_store::level;
+use electrode_store::rdb::{Export, Import};
 use electrode_test_commands::Random;
 use electrode_vr::{ClientId, Context, OpNumber, Pieces as _, SplitMix64, UnixTime};
 
@@ -123,4 +124,98 @@ fn a_small_change_takes_the_same_steps_in_a_string_of_any_length() {
         calls.map(|call| run(&mut kv, level::CHAINS, &call).1)[1..].to_vec()
     };
     assert_eq!(steps(100_000), steps(60_000_000));
+}
+
+fn ask(kv: &mut Kv, level: u32, line: &str) -> Reply {
+    run(
+        kv,
+        level,
+        &line.split(' ').map(Vec::from).collect::<Vec<_>>(),
+    )
+    .0
+}
+
+#[test]
+fn a_string_grows_to_512_mib_from_level_4_on_and_within_the_quota() {
+    let (mut kv, last) = (Kv::default(), u32::MAX);
+    let is_error =
+        |reply: Reply, start: &str| matches!(reply, Reply::Error(it) if it.starts_with(start));
+    assert!(is_error(
+        ask(&mut kv, level::SETTINGS, &format!("setbit k {last} 1")),
+        "ERR bit offset"
+    ));
+    assert_eq!(
+        ask(&mut kv, level::CHAINS, &format!("setbit k {last} 1")),
+        Reply::Integer(0)
+    );
+    assert_eq!(
+        ask(&mut kv, level::CHAINS, "strlen k"),
+        Reply::Integer(512 << 20)
+    );
+    assert!(is_error(
+        ask(&mut kv, level::CHAINS, "append k x"),
+        "ERR string exceeds"
+    ));
+    assert!(is_error(
+        ask(&mut kv, level::CHAINS, "setbit k 4294967296 1"),
+        "ERR bit offset"
+    ));
+    for line in [
+        "setbit k 80000000 1",
+        "setrange k 10000000 x",
+        "bitfield k set u8 80000000 1",
+    ] {
+        assert!(
+            is_error(
+                ask(&mut Kv::with_quota(8 << 20), level::CHAINS, line),
+                "OOM"
+            ),
+            "{line}"
+        );
+        assert!(
+            !is_error(ask(&mut Kv::with_quota(16 << 20), level::CHAINS, line), ""),
+            "{line}"
+        );
+    }
+}
+
+#[test]
+fn a_string_that_no_command_can_carry_survives_a_snapshot_an_export_and_an_import() {
+    let mut kv = Kv::default();
+    for line in [
+        "setrange a 68000000 end",
+        "setrange b 5 start",
+        "bitop or k a b",
+        "del a b",
+        "pexpireat k 9999999999999",
+    ] {
+        ask(&mut kv, level::CHAINS, line);
+    }
+    let mut file = Vec::new();
+    let mut export = Export::begin(&mut file).unwrap();
+    for offset in (0..kv.length()).step_by(1 << 20) {
+        export.add(&kv.piece(offset, 1 << 20)).unwrap();
+    }
+    export.finish().unwrap();
+    let mut copies = [Kv::default(), Kv::default()];
+    let read = Import::default().read(&mut &file[..], &mut |restore| {
+        run(&mut copies[0], level::CHAINS, &restore.words());
+        for words in restore.if_missing(b"spare", 5000) {
+            run(&mut copies[1], level::CHAINS, &words);
+        }
+        std::ops::ControlFlow::Continue(())
+    });
+    assert_eq!(read.unwrap().keys[0], 1);
+    for line in [
+        "dbsize",
+        "strlen k",
+        "getrange k 0 11",
+        "getrange k -9 -1",
+        "pexpiretime k",
+    ] {
+        let expected = ask(&mut kv, level::CHAINS, line);
+        copies
+            .iter_mut()
+            .for_each(|copy| assert_eq!(ask(copy, level::CHAINS, line), expected, "{line}"));
+    }
 }

@@ -23,6 +23,7 @@ struct Pair {
     receiver: Streams,
     now: Time,
     loses_claims: bool,
+    flags: u8,
     /// What was given to the stream and hasn't arrived, and the ops that have.
     pushed: VecDeque<Frame>,
     arrived: Vec<u64>,
@@ -52,6 +53,7 @@ impl Pair {
             receiver: Streams::new(Key([2; 16])),
             now: Time(1 << 40),
             loses_claims: false,
+            flags: 0,
             pushed: VecDeque::new(),
             arrived: Vec::new(),
         }
@@ -77,7 +79,7 @@ impl Pair {
                 group: GroupId(1),
                 epoch: 0,
                 sender: 0,
-                flags: 0,
+                flags: self.flags,
             };
             let mut frame = Vec::new();
             encode_message(&envelope, &Key::UNKEYED, message, &mut frame);
@@ -348,4 +350,24 @@ fn messages_of_all_lengths_arrive_whole_and_in_order_through_stalls_and_resets()
         pair.run(5, usize::MAX);
         assert_eq!(pair.arrived.last(), Some(&101), "seed {seed}");
     }
+}
+
+#[test]
+fn a_receiver_takes_gmac_only_from_a_sender_that_offers_it() {
+    use electrode_wire::header::{FLAG_BULK, FLAG_OFFERS_GMAC};
+    let mut pair = Pair::open();
+    for (op, flags) in [
+        (2, FLAG_BULK),
+        (3, FLAG_BULK | FLAG_OFFERS_GMAC),
+        (4, FLAG_BULK),
+    ] {
+        pair.flags = flags;
+        assert_eq!(pair.send(op, LONG), Route::Stream);
+        pair.run(5, usize::MAX);
+        assert_eq!(
+            pair.sender.takes_gmac(MEMBERS[1]),
+            op > 2 && electrode_wire::cipher::IS_BUILT
+        );
+    }
+    assert_eq!(pair.arrived, [2, 3, 4]);
 }

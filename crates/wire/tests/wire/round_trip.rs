@@ -501,3 +501,30 @@ fn what_is_wrong_is_said_in_words() {
         Err(DecodeError::TooLong(MAX_MESSAGE + 1))
     );
 }
+
+proptest! {
+    #[test]
+    fn segments_are_the_bytes_of_the_whole_message(
+        lengths in vec(prop_oneof![0..40usize, 1900..2100usize, 4090..4100usize, Just(70_001)], 1..5),
+        flags in prop_oneof![Just(0), Just(electrode_wire::header::FLAG_BULK)],
+    ) {
+        let entry = |length: usize| Entry {
+            client: ClientId(1),
+            request: RequestNumber(2),
+            time: UnixTime(3),
+            op: (0..length).map(|at| (at % 251) as u8).collect(),
+        };
+        let prepare = Prepare {
+            view: View(1),
+            sign: LifeSign(2),
+            first: OpNumber(3),
+            commit: OpNumber(1),
+            entries: lengths.into_iter().map(entry).collect(),
+        };
+        let (envelope, mut whole) = (Envelope { group: GroupId(1), epoch: 0, sender: 0, flags }, Vec::new());
+        let segments = electrode_wire::encode_in_segments(&envelope, &prepare);
+        encode(&envelope, &Key::UNKEYED, &Packet::Message(prepare.into()), &mut whole);
+        prop_assert!(segments.iter().all(|segment| !segment.is_empty()));
+        prop_assert!(segments.iter().map(|segment| &**segment).collect::<Vec<_>>().concat() == whole);
+    }
+}

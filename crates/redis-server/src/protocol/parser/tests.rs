@@ -150,3 +150,68 @@ fn violations_have_the_words_of_redis() {
     let error = parse(&endless, 5000).1;
     assert_eq!(error, Some(ProtocolError::InlineTooLong));
 }
+
+#[test]
+fn long_arguments_that_are_read_in_place_give_the_commands_that_were_sent() {
+    let (mut random, mut taken) = (electrode_vr::SplitMix64(1), 0);
+    let mut below = |most: usize| random.next() as usize % most;
+    for _ in 0..60 {
+        let lengths = [
+            0,
+            1,
+            127,
+            128,
+            IN_PLACE_BYTES - 1,
+            IN_PLACE_BYTES,
+            200_000,
+            1_200_000,
+        ];
+        let mut command =
+            |_| Vec::from_iter((0..1 + below(4)).map(|at| vec![at as u8; lengths[below(8)]]));
+        let sent: Vec<Vec<Vec<u8>>> = (0..3).map(&mut command).collect();
+        let mut bytes = Vec::new();
+        for words in &sent {
+            bytes.extend(format!("*{}\r\n", words.len()).bytes());
+            for word in words {
+                bytes.extend([format!("${}\r\n", word.len()).as_bytes(), word, b"\r\n"].concat());
+            }
+        }
+        let (bytes, most) = (&mut &bytes[..], 2 << 20);
+        let mut parser = Parser::new(Limits {
+            bytes: most,
+            short: 100,
+            arguments: 8,
+        });
+        parser.set_room(Some(Room::new(usize::MAX)));
+        for words in &sent {
+            let found = loop {
+                let found = parser.advance().unwrap();
+                if found != Found::Nothing {
+                    break found;
+                }
+                let step = [9, 70_000, 70_000, 900_000][below(4)];
+                let count = bytes.len().min(1 + below(step));
+                let read = |place: &mut [u8]| {
+                    std::io::Read::read(&mut std::io::Read::take(&mut *bytes, count as u64), place)
+                };
+                if below(9) == 0 || parser.read_in_place(read).unwrap().is_none() {
+                    parser.receive(bytes.split_off(..count).unwrap());
+                }
+            };
+            assert_eq!(
+                found == Found::TooLong,
+                words.iter().map(Vec::len).sum::<usize>() > most
+            );
+            assert!(
+                found == Found::TooLong || parser.arguments().eq(words.iter().map(Vec::as_slice))
+            );
+            if parser.is_encoded() && below(4) > 0 {
+                let mut expected = Commands::default();
+                expected.push(&words.iter().map(Vec::as_slice).collect::<Vec<_>>());
+                assert!(parser.take_encoded().list().as_bytes() == expected.list().as_bytes());
+                taken += 1;
+            }
+        }
+    }
+    assert!(taken > 20);
+}
