@@ -8,6 +8,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::Duration;
 
 use electrode_transport::{Event, Id, Sockets};
+use nix::sys::socket::{setsockopt, sockopt::TcpMaxSeg};
 use rustix::event::epoll::{self, CreateFlags, EventData, EventFlags};
 use rustix::io::Errno;
 use rustix::net::{self, AddressFamily, SendAncillaryBuffer, SendFlags, SocketFlags, SocketType};
@@ -114,6 +115,27 @@ impl Tcp {
         }
     }
 
+    fn open(&mut self, to: SocketAddr, segment: Option<u32>) -> io::Result<Id> {
+        let family = match to {
+            SocketAddr::V4(_) => AddressFamily::INET,
+            SocketAddr::V6(_) => AddressFamily::INET6,
+        };
+        let flags = SocketFlags::NONBLOCK | SocketFlags::CLOEXEC;
+        let socket = net::socket_with(family, SocketType::STREAM, flags, None)?;
+        if let Some(bytes) = segment {
+            setsockopt(&socket, TcpMaxSeg, &bytes)?;
+        }
+        // A claim counts only if it comes from the connection's host.
+        if let Some(mut source) = self.own.or_else(|| self.sources.get(&to.ip()).copied()) {
+            source.set_port(0);
+            net::bind(&socket, &source)?;
+        }
+        match counted(&self.calls, || net::connect(&socket, &to)) {
+            Ok(()) | Err(Errno::INPROGRESS) => self.add(socket.into()),
+            Err(errno) => Err(errno.into()),
+        }
+    }
+
     fn add(&mut self, stream: TcpStream) -> io::Result<Id> {
         self.last += 1;
         stream.set_nodelay(true)?;
@@ -136,21 +158,11 @@ fn counted<T>(calls: &Cell<u64>, call: impl FnOnce() -> T) -> T {
 
 impl Sockets for Tcp {
     fn connect(&mut self, to: SocketAddr) -> io::Result<Id> {
-        let family = match to {
-            SocketAddr::V4(_) => AddressFamily::INET,
-            SocketAddr::V6(_) => AddressFamily::INET6,
-        };
-        let flags = SocketFlags::NONBLOCK | SocketFlags::CLOEXEC;
-        let socket = net::socket_with(family, SocketType::STREAM, flags, None)?;
-        // A claim counts only if it comes from the connection's host.
-        if let Some(mut source) = self.own.or_else(|| self.sources.get(&to.ip()).copied()) {
-            source.set_port(0);
-            net::bind(&socket, &source)?;
-        }
-        match counted(&self.calls, || net::connect(&socket, &to)) {
-            Ok(()) | Err(Errno::INPROGRESS) => self.add(socket.into()),
-            Err(errno) => Err(errno.into()),
-        }
+        self.open(to, None)
+    }
+
+    fn connect_narrow(&mut self, to: SocketAddr, segment: u32) -> io::Result<Id> {
+        self.open(to, Some(segment))
     }
 
     fn accept(&mut self) -> Option<(Id, IpAddr)> {

@@ -251,6 +251,7 @@ impl<S: StateMachine> Driver<S> {
             // Prepares that the kernel stored before a datagram came up are in the log before the
             // core sees the datagram.
             self.ring_left = self.drain_ring(system)?;
+            self.give_arriving(system);
             self.take_datagrams(system, received)?;
             self.look_at_addresses(system);
             if self.disk_rang && self.gate.is_none() {

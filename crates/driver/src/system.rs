@@ -77,6 +77,10 @@ pub trait Network<S: StateMachine>: Fallible {
     fn send_behind(&mut self, _door: &mut Door, _message: &Message) -> bool {
         false
     }
+    /// A replica whose stream has brought bytes since this was last said, and what they belong to.
+    fn take_arriving(&mut self) -> Option<(SocketAddr, electrode_vr::Arriving)> {
+        None
+    }
     /// A reply goes to a client; it leaves with [`Network::flush`] at the latest.
     fn reply(&mut self, door: &mut Door, to: SocketAddr, reply: ReplyTo<'_>);
     /// Sends everything that is waiting, in order, and the parts that the door has

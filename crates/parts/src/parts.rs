@@ -182,10 +182,15 @@ impl Parts {
         }
         if length > SMALL
             && let Ok((header, _)) = Header::ref_from_prefix(message)
-            && self.paths.said_again(to, header)
         {
-            self.suspect(now, to);
-            return false;
+            // No two status replies are the same, so a path that drops them would never be suspected.
+            if header.kind == electrode_wire::Kind::StatusReply as u8 {
+                return false;
+            }
+            if self.paths.said_again(to, header) {
+                self.suspect(now, to);
+                return false;
+            }
         }
         true
     }

@@ -182,6 +182,10 @@ impl<S: StateMachine> Network<S> for Linux {
         follows
     }
 
+    fn take_arriving(&mut self) -> Option<(SocketAddr, electrode_vr::Arriving)> {
+        self.streaming.streams.take_arriving()
+    }
+
     fn reply(&mut self, door: &mut Door, to: SocketAddr, reply: ReplyTo<'_>) {
         self.outgoing.compose_reply(door, reply);
         if !self.streams_reply(to) {

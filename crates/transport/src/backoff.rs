@@ -21,6 +21,10 @@ impl Backoff {
         self.retry_at = now.plus(self.pause);
     }
 
+    pub(crate) fn end(&self) -> Time {
+        self.retry_at
+    }
+
     pub(crate) fn is_over(&self, now: Time) -> bool {
         self.retry_at <= now
     }

@@ -4,7 +4,7 @@ use std::io;
 use std::ops::Range;
 
 use electrode_parts::SMALL;
-use electrode_vr::Time;
+use electrode_vr::{Arriving, Time};
 use electrode_wire::header::{FLAG_BULK, FLAG_OFFERS_GMAC, MAGIC};
 use electrode_wire::{HEADER_BYTES, Header, Kind, MAX_MESSAGE, cipher};
 use zerocopy::FromBytes;
@@ -34,6 +34,8 @@ pub(crate) struct Incoming {
     acknowledged: u64,
     next_ack: Time,
     has_taken_gmac: bool,
+    /// What the last bytes belong to.
+    pub(crate) arriving: Option<Arriving>,
 }
 
 impl Incoming {
@@ -47,6 +49,7 @@ impl Incoming {
             acknowledged: 0,
             next_ack: Time(0),
             has_taken_gmac: false,
+            arriving: None,
         }
     }
 
@@ -73,6 +76,14 @@ impl Incoming {
                 || length > MAX_MESSAGE
             {
                 return Err(io::ErrorKind::InvalidData.into());
+            }
+            if count > 0 {
+                let is_prepare = header.kind == Kind::Prepare as u8;
+                self.arriving = Some(if is_prepare {
+                    Arriving::Prepare
+                } else {
+                    Arriving::State
+                });
             }
             if length > self.rest.len() {
                 break;

@@ -58,12 +58,12 @@ pub(crate) struct Outgoing {
     /// Whether the receiver has said that it verifies GMAC.
     pub(crate) takes_gmac: bool,
     /// Positions in the stream: its end, what is written, what has arrived, and the ends of the last long Prepare and of
-    /// the last two chunks of the log.
+    /// the last chunk of the log.
     end: u64,
     written: u64,
     arrived: u64,
     long_end: u64,
-    log_ends: [u64; 2],
+    log_end: u64,
     /// The last op of the last chunk.
     log_op: OpNumber,
     /// The messages that haven't arrived, each with its end.
@@ -90,7 +90,7 @@ impl Outgoing {
             written: 0,
             arrived: 0,
             long_end: 0,
-            log_ends: [0; 2],
+            log_end: 0,
             log_op: OpNumber(0),
             named: VecDeque::new(),
         }
@@ -148,13 +148,20 @@ impl Outgoing {
         latest.any(|(known, _)| *known == name) && kept(Rule::StreamedOnce)
     }
 
-    /// Whether an earlier chunk of the log holds up the one that begins `after` this op. The last one
-    /// doesn't if it has only earlier ops, since the request for a chunk may overtake the stream's
-    /// acknowledgement. Short chunks may have taken datagrams in between.
+    /// Whether a chunk of the log is on its way, and getting there. Later ops must not overtake it.
+    pub(crate) fn leads_with_log(&self, now: Time) -> bool {
+        self.arrived < self.log_end && !self.is_stalled(now)
+    }
+
+    /// Whether a chunk of the log is on its way that reaches beyond this op.
     pub(crate) fn carries_log(&self, after: OpNumber) -> bool {
         let is_next = after >= self.log_op && kept(Rule::NextLogChunkSent);
-        let end = self.log_ends[usize::from(!is_next)];
-        self.arrived < end && kept(Rule::OneLogChunkInFlight)
+        !is_next && self.arrived < self.log_end && kept(Rule::OneLogChunkInFlight)
+    }
+
+    /// Whether it got messages, and no byte of them has arrived. A path that drops long packets does that.
+    pub(crate) fn is_black_hole(&self, now: Time) -> bool {
+        !self.has_worked() && self.is_stalled(now)
     }
 
     pub(crate) fn push(&mut self, now: Time, cargo: Cargo, frame: Frame) {
@@ -168,7 +175,7 @@ impl Outgoing {
         }
         self.end += segments.iter().map(|it| it.len() as u64).sum::<u64>();
         if let Some((_, last)) = cargo.log {
-            (self.log_ends, self.log_op) = ([self.log_ends[1], self.end], last);
+            (self.log_end, self.log_op) = (self.end, last);
         }
         if let Some(name) = cargo.name {
             self.named.push_back((name, self.end));

@@ -24,6 +24,13 @@ pub trait Sockets {
     /// # Errors
     /// As the system says. A later failure is that of a read.
     fn connect(&mut self, to: SocketAddr) -> io::Result<Id>;
+    /// The same, for a connection whose segments have at most so many bytes.
+    ///
+    /// # Errors
+    /// As [`Sockets::connect`].
+    fn connect_narrow(&mut self, to: SocketAddr, _segment: u32) -> io::Result<Id> {
+        self.connect(to)
+    }
     /// The next connection that has come in, and its host.
     fn accept(&mut self) -> Option<(Id, IpAddr)>;
     /// Reads; 0 is the end.

@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::ops::Range;
 
 use electrode_vr::rules::{Rule, kept};
-use electrode_vr::{Payload, Time};
+use electrode_vr::{Arriving, Payload, Time};
 use electrode_wire::claim::ClientClaim;
 use electrode_wire::{Key, check};
 
@@ -21,6 +21,9 @@ use crate::{GREETING, HANDSHAKE};
 /// Most connections that wait for their claim, of the members' hosts and of all others. Another one
 /// replaces the oldest of its sort.
 pub const PENDING: usize = 16;
+
+/// The bytes of a segment on a path that drops longer ones: what tunnels carry, and then what every path does.
+const NARROW: [u32; 2] = [1200, 536];
 
 /// The path of a message to one replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,14 +81,23 @@ struct Peer {
     /// Whether there has been one since the last attempt to connect.
     is_wanted: bool,
     backoff: Backoff,
-    /// Why the last connection ended.
+    /// Why the last connection ended. It is made again, so that this doesn't outlast its cause.
     problem: Option<String>,
+    /// The limit for the next connection's segments.
+    segment: Option<u32>,
 }
 
 impl Peer {
     fn open(&self) -> Option<&Outgoing> {
         let connection = self.connection.as_ref();
         connection.filter(|it| it.is_open() || !kept(Rule::DatagramsWithoutStream))
+    }
+
+    fn deadline(&self) -> Option<Time> {
+        match &self.connection {
+            Some(connection) => connection.deadline(),
+            None => self.problem.is_some().then(|| self.backoff.end()),
+        }
     }
 
     fn fail(
@@ -96,6 +108,11 @@ impl Peer {
         counts: &mut Counts,
     ) {
         let connection = self.connection.take().inspect(|it| sockets.close(it.id));
+        self.segment = match &connection {
+            Some(it) if it.is_black_hole(now) => Some(NARROW[usize::from(self.segment.is_some())]),
+            Some(it) if it.has_worked() => None,
+            _ => self.segment,
+        };
         self.backoff
             .fail(now, connection.is_some_and(|it| it.has_worked()));
         self.problem = Some(error.to_string());
@@ -153,11 +170,11 @@ impl Streams {
         self.peers.is_empty() && self.clients.is_empty()
     }
 
-    /// Whether a long Prepare is on its way. Short ones then follow it, since they would overtake it.
+    /// Whether a long Prepare or a chunk of the log is on its way. Short Prepares then follow it, since they would overtake it.
     #[must_use]
     pub fn is_leading(&self, now: Time) -> bool {
         let mut open = self.peers.values().filter_map(Peer::open);
-        open.any(|stream| stream.leads(now))
+        open.any(|stream| stream.leads(now) || stream.leads_with_log(now))
     }
 
     /// Chooses a message's path to one replica. A long message makes it open a stream for later ones.
@@ -174,13 +191,21 @@ impl Streams {
             .log
             .is_some_and(|(after, _)| stream.carries_log(after));
         let is_stalled = stream.is_stalled(now) && kept(Rule::StalledStreamBypassed);
-        if is_stalled && (is_repeated && cargo.bytes <= BYPASS_BYTES || is_long_state) {
+        let follows_log = stream.leads_with_log(now)
+            && (cargo.name.is_some() || cargo.log.is_some() && !is_held_up);
+        let follows_prepare = || {
+            self.peers
+                .values()
+                .filter_map(Peer::open)
+                .any(|it| it.leads(now))
+        };
+        if is_stalled && (is_repeated || is_long_state) && cargo.bytes <= BYPASS_BYTES {
             self.counts.bypassed += 1;
             Route::Datagrams
         } else if is_repeated || is_long_state && is_held_up {
             self.counts.skipped += 1;
             Route::Skip
-        } else if cargo.is_long || (cargo.name.is_some() && self.is_leading(now)) {
+        } else if cargo.is_long || follows_log || (cargo.name.is_some() && follows_prepare()) {
             Route::Stream
         } else {
             Route::Datagrams
@@ -221,14 +246,17 @@ impl Streams {
     /// Writes what is waiting, and begins the connections that are wanted.
     pub fn flush(&mut self, now: Time, sockets: &mut dyn Sockets) {
         for (address, peer) in &mut self.peers {
-            let is_due = std::mem::take(&mut peer.is_wanted) && peer.backoff.is_over(now);
+            let is_wanted = std::mem::take(&mut peer.is_wanted) || peer.problem.is_some();
             let done = match &mut peer.connection {
                 Some(stream) if stream.backlog() > BACKLOG_BYTES => {
                     Err(io::Error::other("the replica doesn't keep up"))
                 }
                 Some(stream) => stream.write(sockets),
-                None if is_due => (sockets.connect(*address))
-                    .map(|id| peer.connection = Some(Outgoing::new(id, now))),
+                None if is_wanted && peer.backoff.is_over(now) => match peer.segment {
+                    None => sockets.connect(*address),
+                    Some(bytes) => sockets.connect_narrow(*address, bytes),
+                }
+                .map(|id| peer.connection = Some(Outgoing::new(id, now))),
                 None => Ok(()),
             };
             if let Err(error) = done {
@@ -419,11 +447,16 @@ impl Streams {
         (stream.map_or(&[], |it| it.bytes(place.clone())), *source)
     }
 
+    /// A replica whose stream has brought bytes since this was last said, and what they belong to.
+    pub fn take_arriving(&mut self) -> Option<(SocketAddr, Arriving)> {
+        let mut streams = self.incoming.iter_mut();
+        streams.find_map(|(source, stream)| Some((*source, stream.arriving.take()?)))
+    }
+
     /// When [`Streams::poll`] is due without an event.
     #[must_use]
     pub fn deadline(&self) -> Option<Time> {
-        let outgoing =
-            (self.peers.values()).filter_map(|peer| peer.connection.as_ref()?.deadline());
+        let outgoing = self.peers.values().filter_map(Peer::deadline);
         let incoming = self.incoming.values().filter_map(Incoming::deadline);
         let pending = self.pending.front().map(|it| it.since.plus(HANDSHAKE));
         let called = self.is_called.then_some(Time(0));

@@ -8,6 +8,7 @@
 
 mod addresses;
 mod ahead;
+mod arriving;
 mod bad_path;
 mod by_client;
 mod checkpoint;
@@ -19,6 +20,7 @@ mod durability;
 mod epochs;
 mod fast_path;
 mod fitness;
+mod follower;
 mod lease;
 mod leaving;
 mod life;
@@ -72,6 +74,7 @@ use crate::state_machine::StateMachine;
 use crate::status::{Role, Snapshot, Status};
 use crate::terms::{DIGESTS, INCARNATIONS, Past};
 
+pub use arriving::Arriving;
 use bad_path::Plainly;
 use checkpoint::Checkpoint;
 use client_table::ClientTable;
@@ -79,6 +82,7 @@ use divergence::Comparison;
 use doubt::Jitter;
 use durability::Disk;
 use fast_path::{Fast, Held};
+use follower::Follower;
 use log::Log;
 use log_clock::LogClock;
 use meeting::Meeting;
@@ -126,6 +130,9 @@ struct Peer {
     bootstrapped: Option<Nonce>,
     /// Whether it showed that it is in this primary's view.
     joined: bool,
+    follower: Follower,
+    /// What its stream has last brought, and until when that counts.
+    arriving: Option<(Arriving, Time)>,
     /// Its latest question for state.
     shown: Option<Shown>,
     /// For how long it gets plain messages beside the kernel's copies.
@@ -213,6 +220,8 @@ pub struct Replica<S: StateMachine> {
     progress: Option<Progress>,
     /// Its log is from a disk or a transfer, and no commit number has shown yet that it is current.
     rejoins: bool,
+    /// A committed op that its log lacks, and when it learned of it.
+    lacks: Option<(OpNumber, Time)>,
     comparison: Comparison,
     outvoted_file: OutvotedFile,
     repairs: Repairs<S::Snapshot>,
@@ -294,6 +303,7 @@ impl<S: StateMachine> Replica<S> {
             obstacle: None,
             progress: None,
             rejoins: false,
+            lacks: None,
             comparison: Comparison::default(),
             outvoted_file: OutvotedFile::default(),
             repairs: Repairs::new(),
@@ -562,7 +572,10 @@ impl<S: StateMachine> Replica<S> {
             peer.compares = Some(terms.has(DIGESTS));
         }
         match message {
-            Message::Recovery(_) => peer.recovering = Some(self.now),
+            Message::Recovery(_) => {
+                peer.recovering = Some(self.now);
+                peer.follower.is_away();
+            }
             Message::Hello(_) | Message::HelloOk(_) => {}
             _ => peer.recovering = None,
         }
@@ -676,7 +689,9 @@ impl<S: StateMachine> Replica<S> {
                 peer.acked = OpNumber(0);
             }
             (peer.joined, peer.echo, peer.unanswered) = (false, LifeSign(0), None);
+            peer.follower = Follower::default();
         }
+        self.lacks = None;
         self.view_change.end(self.members, self.now);
         self.heard_primary();
         self.write_entered();

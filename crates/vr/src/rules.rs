@@ -334,6 +334,18 @@ rules! {
     ShortPreparesFollow,
     /// Writes wait for a peer that fetches the primary's checkpoint.
     WritesWaitForPeer,
+    /// They don't wait for a backup that has fallen behind while it was up.
+    SlowBackupSlowsNoWrites,
+    /// A backup that lacks committed ops gets no new Prepares.
+    LaggingBackupPaused,
+    /// It gets chunks of the log before it asks for them.
+    LogChunksSentAhead,
+    /// It says that it is catching up.
+    LagIsReported,
+    /// No request for state is repeated while bytes of its answer arrive.
+    ArrivingBytesAreProgress,
+    /// A primary that decides ops doesn't resign, however long they queue.
+    ResignsOnlyWithoutProgress,
     /// A client doesn't repeat a request that is on its way on a stream.
     RequestStreamedOnce,
     /// It repeats one that has arrived and gets no answer.

@@ -302,9 +302,12 @@ impl Checks {
             self.require(quorum::RULE, verdict);
         }
         let times = (self.at, self.steady[node]);
-        let verdict = self.lives[node]
-            .resends
-            .check(&now, replica.members(), times, self.resend);
+        let verdict = self.lives[node].resends.check(
+            &now,
+            (replica.members(), &|it| replica.replicates_to(it)),
+            times,
+            self.resend,
+        );
         self.require(resends::RULE, verdict);
         if now.commit > self.lives[node].commit {
             self.committed_more(replica, disk, &now, node);

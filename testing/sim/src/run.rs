@@ -9,6 +9,7 @@ mod failover;
 mod hand_over;
 mod loaded;
 mod loss;
+mod narrow;
 mod returning;
 mod service;
 mod starvation;
@@ -31,6 +32,7 @@ use crate::tcp::TcpFaults;
 use crate::trace::{Kind, diagram};
 use crate::world::World;
 pub use loaded::{run_recovery_under_load, run_stalled_streams, run_stopped_primary};
+pub use narrow::{Narrow, run_narrow_links};
 pub use stepped::Stepped;
 
 const PROGRESS: Rule = Rule {

@@ -8,6 +8,7 @@ use electrode_transport::{Event, Id};
 
 use crate::plan::{MS, Plan, US};
 use crate::random::Random;
+use crate::world::Link;
 
 /// The window for a receiver's acknowledgements, in bytes.
 const ACK_WINDOW: usize = 64 << 10;
@@ -37,6 +38,8 @@ struct Pipe {
     /// Selects the connection's delay: below, within or above that of datagrams.
     pace: usize,
     stalled_until: u64,
+    /// How many of the first segments have crossed a narrow link.
+    crossed: usize,
     /// The segments in flight, each with its earliest arrival.
     segments: VecDeque<(u64, Segment)>,
 }
@@ -79,6 +82,8 @@ pub(crate) struct Tcp {
     sockets: BTreeMap<Id, Socket>,
     /// Pipes whose first segment has no event yet, and when it is due.
     due: Vec<(u64, Id)>,
+    /// Whether links are narrow. Segments are packets then, and windows are large.
+    pub(crate) is_narrow: bool,
     pub(crate) faults: TcpFaults,
 }
 
@@ -100,6 +105,7 @@ impl Tcp {
             pipes: BTreeMap::new(),
             sockets: BTreeMap::new(),
             due: Vec::new(),
+            is_narrow: false,
             faults: TcpFaults::default(),
         }
     }
@@ -155,13 +161,17 @@ impl Tcp {
                 to,
                 pace,
                 stalled_until: 0,
+                crossed: 0,
                 segments: VecDeque::new(),
             };
             self.pipes.insert(id, pipe);
         }
         let socket = Socket {
             node,
-            window: self.random.pick(&[2 << 10, 8 << 10, 64 << 10]),
+            window: match self.is_narrow {
+                true => 1 << 20,
+                false => self.random.pick(&[2 << 10, 8 << 10, 64 << 10]),
+            },
             ..Socket::default()
         };
         self.sockets.insert(id, socket);
@@ -203,6 +213,7 @@ impl Tcp {
         let mut rest = &taken[..];
         while !rest.is_empty() {
             let most = self.random.pick(&[100, 3000, 64 << 10]);
+            let most = if self.is_narrow { 3000 } else { most };
             let (data, later) = rest.split_at(rest.len().min(1 + self.random.index(most)));
             self.send(at, id, Segment::Data(data.to_vec()));
             rest = later;
@@ -240,13 +251,37 @@ impl Tcp {
         (self.pipes[&id].from, self.pipes[&id].to)
     }
 
+    /// Puts a pipe's segments on a narrow link, as far as that has room. Returns when to look again,
+    /// unless the first one has arrived.
+    pub(crate) fn cross(&mut self, at: u64, id: Id, link: &mut Link) -> Option<u64> {
+        let pipe = self.pipe(id);
+        while let Some((arrives, segment)) = pipe.segments.get_mut(pipe.crossed)
+            && link.has_room_for_stream(at)
+        {
+            let bytes = match segment {
+                Segment::Data(data) => data.len(),
+                _ => 0,
+            };
+            *arrives = link.carry(at, bytes).expect("it has room");
+            pipe.crossed += 1;
+        }
+        match pipe.segments.front() {
+            _ if pipe.crossed == 0 => Some(at + MS),
+            Some((arrives, _)) if *arrives > at => Some((*arrives).min(at + 5 * MS)),
+            _ => None,
+        }
+    }
+
     /// A pipe's first segment arrives, or is retransmitted later. Returns the fault that it met.
     pub(crate) fn deliver(&mut self, at: u64, id: Id, is_link_up: bool) -> Option<&'static str> {
         if !is_link_up || !self.calm && at < self.pipes[&id].stalled_until {
             self.due.push((at + MS + self.random.below(10 * MS), id));
             return None;
         }
-        let segments = &mut self.pipe(id).segments;
+        let Pipe {
+            segments, crossed, ..
+        } = self.pipe(id);
+        *crossed = crossed.saturating_sub(1);
         let (_, segment) = segments.pop_front().expect("a segment is due");
         let next = segments.front().map(|(arrives, _)| (*arrives, id));
         self.due.extend(next);

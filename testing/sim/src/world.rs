@@ -8,6 +8,7 @@ mod faults;
 mod forged;
 mod in_parts;
 mod keys;
+mod link;
 mod members;
 mod misfits;
 mod network;
@@ -17,6 +18,8 @@ mod releases;
 mod segments;
 mod service;
 mod stops;
+
+pub(crate) use link::Link;
 
 pub(crate) use network::PACKETS;
 pub(crate) use stops::Addresses;
@@ -207,6 +210,8 @@ pub(crate) struct World {
     misfit: Option<usize>,
     /// The replica whose Prepares are lost.
     prepares_lost: Option<usize>,
+    /// The narrow links, by the replica that they lead to.
+    pub(crate) links: std::collections::BTreeMap<usize, Link>,
     /// When this replica leads again, it first hears the acks of the views that it led before.
     hears_old_acks: Option<usize>,
     /// Old packets, that come again.
@@ -330,6 +335,7 @@ impl World {
             keep_acks: false,
             misfit: None,
             prepares_lost: None,
+            links: std::collections::BTreeMap::new(),
             hears_old_acks: None,
             stale: VecDeque::new(),
             lost_once: BTreeSet::new(),

@@ -55,6 +55,8 @@ pub(super) struct Answers {
     /// Prepares that the kernel had stored and that came again to user space: in parts, after their
     /// slices were answered in vain.
     again: u64,
+    /// Whether a new Prepare has come to user space since the comparison began.
+    is_held_up: bool,
 }
 
 impl Default for Answers {
@@ -68,6 +70,7 @@ impl Default for Answers {
             next_look: Time(0),
             wait: FIRST,
             again: 0,
+            is_held_up: false,
         }
     }
 }
@@ -84,6 +87,12 @@ impl Answers {
     /// A Prepare that the log has came to user space.
     pub(super) fn came_again(&mut self) {
         self.again += 1;
+    }
+
+    /// The kernel couldn't store a Prepare: it is long, or follows a gap. That delays later ones too, so
+    /// retransmissions say nothing about the kernel's answers.
+    pub(super) fn came_past_kernel(&mut self) {
+        self.is_held_up = true;
     }
 
     /// What the kernel and user space ever took.
@@ -104,6 +113,10 @@ impl Answers {
         }
         self.since = taken;
         let missing = again >= LEAST && again >= stored / 2;
+        if std::mem::take(&mut self.is_held_up) && missing {
+            self.missed = 0;
+            return None;
+        }
         if self.missed == 0 {
             self.missed_since = now;
         }
@@ -196,6 +209,16 @@ mod tests {
             Time(0),
         );
         assert_eq!(again, Some(false), "only one Prepare, again and again");
+    }
+
+    #[test]
+    fn retransmissions_behind_long_prepares_are_no_lost_answers() {
+        let mut answers = Answers::default();
+        for count in (10..100).step_by(10) {
+            answers.came_past_kernel();
+            let (stored, again) = (count, count);
+            assert_eq!(answers.judge(Taken { stored, again }, Time(0)), None);
+        }
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use std::mem;
 
 use electrode_fastpath::host::Heard;
-use electrode_vr::{Durability, FastPathEvent, Input, Message, Prepare, StateMachine};
+use electrode_vr::{Durability, FastPathEvent, Input, Message, Prepare, ReplicaId, StateMachine};
 
 use super::{Armed, Driver};
 use crate::{Happened, Received, System};
@@ -57,6 +57,16 @@ impl<S: StateMachine> Driver<S> {
             self.give(system, Input::FastPath(FastPathEvent::Stored(prepare)));
         }
         Ok(any)
+    }
+
+    /// Tells the core on which streams bytes are arriving.
+    pub(super) fn give_arriving<Y: System<S>>(&mut self, system: &mut Y) {
+        while let Some((source, what)) = system.take_arriving() {
+            let mut members = (0..).zip(self.door.addresses());
+            if let Some((from, _)) = members.find(|(_, address)| **address == source) {
+                self.core.hear_stream(self.now, ReplicaId(from), what);
+            }
+        }
     }
 
     /// Gives the core the batch that was received last.
@@ -116,10 +126,12 @@ impl<S: StateMachine> Driver<S> {
         }
         match received {
             Received::Message { from, message } => {
-                if let Message::Prepare(prepare) = &message
-                    && prepare.last() <= self.core.op()
-                {
-                    self.answers.came_again();
+                match &message {
+                    Message::Prepare(it) if it.last() <= self.core.op() => {
+                        self.answers.came_again()
+                    }
+                    Message::Prepare(_) => self.answers.came_past_kernel(),
+                    _ => {}
                 }
                 self.step(system, Input::Message { from, message })
             }

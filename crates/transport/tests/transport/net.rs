@@ -32,6 +32,8 @@ pub(crate) struct Net {
     made: Id,
     callers: VecDeque<(Id, IpAddr)>,
     pub(crate) is_blocked: bool,
+    /// The last limit for segments.
+    pub(crate) segment: Option<u32>,
 }
 
 /// Only host 1 accepts. Connections are made by host `.1`, from the first member's address.
@@ -91,6 +93,11 @@ impl Sockets for Wires {
             true => Err(io::ErrorKind::ConnectionRefused.into()),
             false => Ok(self.call(MEMBERS[0].ip(), self.1)),
         }
+    }
+
+    fn connect_narrow(&mut self, to: SocketAddr, segment: u32) -> io::Result<Id> {
+        self.0.borrow_mut().segment = Some(segment);
+        self.connect(to)
     }
 
     fn accept(&mut self) -> Option<(Id, IpAddr)> {

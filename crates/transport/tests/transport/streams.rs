@@ -196,7 +196,7 @@ fn chunk(op: u64) -> Message {
 }
 
 #[test]
-fn a_stream_carries_one_chunk_of_the_log_at_a_time() {
+fn a_chunk_of_the_log_is_not_repeated_on_its_way() {
     let mut pair = Pair::open();
     for _ in 0..2 {
         assert_eq!(
@@ -208,18 +208,33 @@ fn a_stream_carries_one_chunk_of_the_log_at_a_time() {
 }
 
 #[test]
-fn the_request_for_the_next_chunk_may_overtake_one_acknowledgement() {
+fn later_chunks_and_short_prepares_follow_a_chunk() {
     let mut pair = Pair::open();
     assert_eq!(
         [1, 2, 2, 3].map(|op| pair.send_message(&chunk(op))),
-        [Route::Stream, Route::Stream, Route::Skip, Route::Skip]
+        [Route::Stream, Route::Stream, Route::Skip, Route::Stream]
     );
-    pair.run(2, usize::MAX);
-    // Op 4 is short, and takes a datagram.
+    assert_eq!(pair.send(4, 10), Route::Stream);
+    pair.run(1, 200);
+    let arriving = [(); 2].map(|()| pair.receiver.take_arriving());
     assert_eq!(
-        [3, 5].map(|op| pair.send_message(&chunk(op))),
-        [Route::Stream; 2]
+        arriving,
+        [Some((MEMBERS[0], electrode_vr::Arriving::State)), None]
     );
+    pair.run(3, usize::MAX);
+    assert_eq!(pair.send(5, 10), Route::Datagrams);
+}
+
+#[test]
+fn a_stream_on_which_nothing_arrives_comes_back_by_itself_with_shorter_segments() {
+    let mut pair = Pair::open();
+    for (op, segment) in [(2, 1200), (3, 536)] {
+        assert_eq!(pair.send(op, LONG), Route::Stream);
+        pair.run(800, 0);
+        pair.run(300, usize::MAX);
+        assert_eq!(pair.sender.state(MEMBERS[1]), Some(Ok(())));
+        assert_eq!(pair.wires.0.borrow().segment, Some(segment));
+    }
 }
 
 #[test]

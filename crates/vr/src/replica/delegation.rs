@@ -141,7 +141,7 @@ impl<S: StateMachine> Replica<S> {
                 begun: self.now,
                 first_sent: Some(sent),
                 sent,
-                is_long: false,
+                bytes: 0,
             });
         }
     }

@@ -18,6 +18,9 @@ use crate::status::Status;
 /// `Timing::view_change`, or resigns.
 const UNDECIDED: u64 = 8;
 
+/// It has so many more nanoseconds for each byte of that op: 10 Mbit/s, shared by five backups.
+const NS_PER_BYTE: u64 = 4000;
+
 /// How often that time doubles at most, when resigning was of no use.
 const MAX_DOUBLINGS: u32 = 4;
 
@@ -115,7 +118,13 @@ impl<S: StateMachine> Replica<S> {
             return None;
         }
         let oldest = self.primary.flights.front()?;
-        Some(oldest.begun.plus(self.patience_for_progress()))
+        if !kept(Rule::ResignsOnlyWithoutProgress) {
+            return Some(oldest.begun.plus(self.patience_for_progress()));
+        }
+        // Until the last decision it may have waited behind other Prepares.
+        let since = oldest.begun.max(self.primary.decided_at);
+        let on_the_link = NS_PER_BYTE.saturating_mul(oldest.bytes as u64);
+        Some(since.plus(self.patience_for_progress()).plus(on_the_link))
     }
 
     /// An op was executed. Unless this replica leads and its disk is late, earlier resignations

@@ -38,6 +38,8 @@ impl<S: StateMachine> Replica<S> {
             (peer.recovering, peer.joined, peer.echo) = (None, true, LifeSign(0));
             // This decides only how much state is sent at once, and for how long it is kept.
             (peer.shown, peer.told) = (None, None);
+            // To a paused backup, the Prepares that it doesn't get are lost.
+            (peer.follower, peer.arriving) = Default::default();
             // A message that is sent twice may be delivered twice anyway.
             peer.plainly = Default::default();
         }
@@ -45,7 +47,7 @@ impl<S: StateMachine> Replica<S> {
         self.sent_away = SentAway::default();
         self.pinned = None;
         (self.obstacle, self.progress, self.rejoins) = (None, None, false);
-        self.primary.pace = None;
+        (self.primary.pace, self.lacks, self.primary.decided_at) = (None, None, PRESENT);
         self.comparison = Default::default();
         self.primary.heartbeat_at = soon;
         self.primary.start_view_at = soon;

@@ -28,6 +28,10 @@ const LONG_BYTES: usize = 16 << 10;
 /// that catches up executes megabytes in a step, and each op copies what it shares with the checkpoint.
 const UNFETCHED_BYTES: usize = 32 << 10;
 
+fn op_bytes(entries: &[Entry]) -> usize {
+    entries.iter().map(|it| it.op.len()).sum()
+}
+
 impl<S: StateMachine> Replica<S> {
     /// Begins to lead the view that was just entered: all uncommitted ops are sent again, in
     /// windows (rule 10).
@@ -93,7 +97,7 @@ impl<S: StateMachine> Replica<S> {
                 begun: self.now,
                 first_sent: self.primary.first_sent(first, self.now),
                 sent: self.now,
-                is_long: entries.iter().map(|it| it.op.len()).sum::<usize>() > LONG_BYTES,
+                bytes: op_bytes(&entries),
             });
             if self.support() == 0 {
                 self.advance_commit();
@@ -101,10 +105,9 @@ impl<S: StateMachine> Replica<S> {
             if !self.members.is_alone() {
                 // A Prepare puts off the heartbeat only the first time. One that is sent again may
                 // be long, and come in parts of which some are missing.
-                if !self.is_behind_data() {
+                if self.send_prepare(first, entries) && !self.is_behind_data() {
                     self.primary.heartbeat_at = self.now.plus(self.config.timing.heartbeat);
                 }
-                self.send_prepare(first, entries);
             }
         }
     }
@@ -113,7 +116,7 @@ impl<S: StateMachine> Replica<S> {
     fn is_behind_data(&self) -> bool {
         let flights = &self.primary.flights;
         (flights.front()).is_some_and(|it| it.begun.plus(self.config.timing.heartbeat) <= self.now)
-            && flights.iter().any(|it| it.is_long)
+            && flights.iter().any(|it| it.bytes > LONG_BYTES)
     }
 
     /// The entries to order next, with their time.
@@ -138,7 +141,9 @@ impl<S: StateMachine> Replica<S> {
         Some(batch)
     }
 
-    fn send_prepare(&mut self, first: OpNumber, entries: Vec<Entry>) {
+    /// Returns whether every backup gets it.
+    fn send_prepare(&mut self, first: OpNumber, entries: Vec<Entry>) -> bool {
+        let left_out = self.left_out(op_bytes(&entries) > LONG_BYTES);
         let prepare = Prepare {
             view: self.view,
             // A Prepare that is sent again gets a new number, since it is a sign of life, too.
@@ -147,12 +152,19 @@ impl<S: StateMachine> Replica<S> {
             commit: self.commit,
             entries,
         };
-        self.primary.announced = self.commit;
         if self.fast.armed() {
             let (op, commit) = (prepare.last(), prepare.commit);
             self.out.fast_path(FastPathCommand::OpenSlot { op, commit });
         }
-        self.out.broadcast(prepare);
+        if left_out.is_empty() {
+            self.primary.announced = self.commit;
+            self.out.broadcast(prepare);
+            return true;
+        }
+        for to in self.others().filter(|it| !left_out.contains(*it)) {
+            self.out.send(to, prepare.clone());
+        }
+        false
     }
 
     /// Sends the Prepares again that weren't decided in time, each as it was: the same first and
@@ -317,8 +329,11 @@ impl<S: StateMachine> Replica<S> {
     /// that this log doesn't have, so such a number is ignored.
     pub(super) fn acknowledge(&mut self, from: ReplicaId, op: OpNumber) {
         if op <= self.log.op() {
-            let acked = &mut self.peers[from.index()].acked;
-            *acked = op.max(*acked);
+            let peer = &mut self.peers[from.index()];
+            peer.acked = op.max(peer.acked);
+            if op >= self.commit {
+                peer.follower.is_in_step();
+            }
             if self.primary.pace.is_some() {
                 self.pace_log(from, op, false);
             }
@@ -359,6 +374,7 @@ impl<S: StateMachine> Replica<S> {
             .is_some_and(|flight| flight.last <= self.commit)
         {
             if let Some(decided) = self.primary.flights.pop_front() {
+                self.primary.decided_at = self.now;
                 self.extend_lease(decided.first_sent);
             }
         }
@@ -496,6 +512,7 @@ impl<S: StateMachine> Replica<S> {
         self.rejoins &= commit.max(self.learned_commit) > self.log.op();
         if commit.0 < OpNumber::LIMIT {
             self.learned_commit = self.learned_commit.max(commit);
+            self.note_lag();
             self.execute_what_is_ready();
         }
     }

@@ -126,6 +126,7 @@ impl<S: StateMachine> Replica<S> {
                 Pace { offset, ..pace },
                 earned(offset) - earned(pace.offset),
             ),
+            None if self.peers[peer.index()].follower.is_too_slow() => {}
             None => {
                 let backlog = self.cost_of(op, self.log.op());
                 let pace = Pace {

@@ -4,6 +4,7 @@ use alloc::string::String;
 
 use super::Replica;
 use crate::ids::{OpNumber, Time};
+use crate::rules::{Rule, kept};
 use crate::state_machine::StateMachine;
 use crate::status::Status;
 
@@ -34,6 +35,16 @@ impl<S: StateMachine> Replica<S> {
     pub fn is_catching_up(&self) -> bool {
         let is_backup = self.status == Status::Normal && !self.is_primary();
         is_backup && (self.rejoins || self.fetched_bytes().is_some())
+    }
+
+    /// A backup that has lacked a committed op for `Timing::starved` has fallen behind.
+    pub(super) fn note_lag(&mut self) {
+        let op = self.log.op();
+        self.lacks.take_if(|(lacking, _)| *lacking <= op);
+        if self.learned_commit > op && kept(Rule::LagIsReported) {
+            let (_, since) = self.lacks.get_or_insert((self.learned_commit, self.now));
+            self.rejoins |= since.plus(self.config.timing.starved) <= self.now;
+        }
     }
 
     /// Whether fetching the checkpoint at `op` follows a recent attempt with an earlier one.

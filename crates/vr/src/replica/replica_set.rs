@@ -24,6 +24,10 @@ impl ReplicaSet {
         self.0 & (1 << replica.0) != 0
     }
 
+    pub(super) fn is_empty(self) -> bool {
+        self.0 == 0
+    }
+
     /// How many members.
     pub(super) fn len(self) -> usize {
         self.0.count_ones() as usize

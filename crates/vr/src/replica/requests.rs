@@ -44,8 +44,8 @@ pub(super) struct Flight {
     pub(super) first_sent: Option<Time>,
     /// When it was sent last.
     pub(super) sent: Time,
-    /// Whether it is so long that only a stream carries it, even a stalled one.
-    pub(super) is_long: bool,
+    /// The bytes of its ops.
+    pub(super) bytes: usize,
 }
 
 /// State that only a primary has.
@@ -65,6 +65,8 @@ pub(super) struct Primary {
     pub(super) registering: BTreeSet<Token>,
     /// Undecided Prepares in order; at most `window`.
     pub(super) flights: VecDeque<Flight>,
+    /// When the last one was decided.
+    pub(super) decided_at: Time,
     /// The last op that was put into a Prepare of this view.
     pub(super) sent_to: OpNumber,
     /// When a Commit is due, unless a Prepare goes first.

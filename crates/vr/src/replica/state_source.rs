@@ -53,6 +53,41 @@ pub(super) struct Shown {
     at: Time,
     /// When the peer last asked for more than before.
     advanced: Time,
+    chunks: Chunks,
+}
+
+/// The chunks of the log that were sent to a peer. It asks for each next one, and gets later ones before it does.
+#[derive(Clone, Copy, Debug, Default, Hash)]
+struct Chunks {
+    /// The last op in them, and whether the log ended there.
+    end: OpNumber,
+    is_all: bool,
+    in_flight: usize,
+    /// How many more than one may be in flight: about as many as have arrived in two election timeouts.
+    ahead: usize,
+}
+
+impl Chunks {
+    /// One has arrived, and the peer has the log up to `after`. `recent` of `period` is left since the one before it.
+    fn arrived(self, after: OpNumber, (recent, period): (u64, u64), most: usize) -> Chunks {
+        let kept = (self.ahead as u64)
+            .saturating_mul(recent)
+            .saturating_add(period / 2)
+            / period.max(1);
+        let ahead = (kept as usize + 1).min(most);
+        match after < self.end {
+            true => Chunks {
+                in_flight: self.in_flight.saturating_sub(1).max(1),
+                ahead,
+                ..self
+            },
+            false => Chunks {
+                end: after,
+                ahead,
+                ..Chunks::default()
+            },
+        }
+    }
 }
 
 impl<S: StateMachine> Replica<S> {
@@ -90,6 +125,7 @@ impl<S: StateMachine> Replica<S> {
             bytes,
             at: now,
             advanced,
+            chunks: Chunks::default(),
         });
         Some(bytes)
     }
@@ -175,26 +211,64 @@ impl<S: StateMachine> Replica<S> {
         self.peers[from.index()].joined = true;
         self.on_complaint(from);
         let may_replay = after > OpNumber(0) || self.settings_since() == OpNumber(0);
-        let Some(digest_after) = self.log.digest_at(after).filter(|_| may_replay) else {
+        if self.log.digest_at(after).is_none() || !may_replay {
             self.release_pinned();
             return self.send_checkpoint(from, view, nonce, None);
-        };
+        }
+        let before = self.peers[from.index()].shown;
         let Some(bytes) = self.chunk_bytes(from, nonce, Question::Log(after)) else {
             return self.ignore_duplicate();
         };
         self.pace_log(from, after, true);
+        let went_on = |it: &Shown| {
+            it.nonce == nonce
+                && it.chunks.end <= self.log.op()
+                && matches!(it.question, Question::Log(op) if op < after)
+        };
+        let mut chunks = Chunks {
+            end: after,
+            ..Chunks::default()
+        };
+        if let Some(before) = before.filter(went_on) {
+            let limits = &self.config.limits;
+            // Short ones take datagrams, which may overtake each other.
+            let is_streamed = bytes == limits.chunk_bytes && bytes > limits.batch_bytes;
+            let period = self.config.timing.view_change.saturating_mul(2);
+            let recent = before.at.plus(period).0.saturating_sub(self.now.0);
+            let most = if is_streamed && kept(Rule::LogChunksSentAhead) {
+                limits.chunks_ahead
+            } else {
+                0
+            };
+            chunks = before.chunks.arrived(after, (recent, period), most);
+        }
+        while !chunks.is_all && chunks.in_flight <= chunks.ahead {
+            chunks.end = self.send_log(from, nonce, chunks.end, bytes);
+            (chunks.in_flight, chunks.is_all) = (chunks.in_flight + 1, chunks.end == self.log.op());
+            self.peers[from.index()]
+                .follower
+                .fetches_log(chunks.is_all || after >= self.commit);
+        }
+        if let Some(shown) = &mut self.peers[from.index()].shown {
+            shown.chunks = chunks;
+        }
+    }
+
+    /// Sends the chunk after an op that the log has. Returns its last op.
+    fn send_log(&mut self, to: ReplicaId, nonce: Nonce, op: OpNumber, bytes: usize) -> OpNumber {
+        let digest = self.log.digest_at(op).expect("the log has the op");
+        let entries = self.log.batch(op, bytes, usize::MAX);
+        let last = OpNumber(op.0 + entries.len() as u64);
         let answer = NewState {
-            view,
+            view: self.view,
             nonce,
-            after: LogEnd {
-                op: after,
-                digest: digest_after,
-            },
-            entries: self.log.batch(after, bytes, usize::MAX),
+            after: LogEnd { op, digest },
+            entries,
             log: self.log.end(),
             commit: self.commit,
         };
-        self.out.send(from, answer);
+        self.out.send(to, answer);
+        last
     }
 
     fn shows_state_of(&self, view: View, to: ReplicaId) -> bool {
@@ -239,6 +313,7 @@ impl<S: StateMachine> Replica<S> {
         let Some(bytes) = self.chunk_bytes(to, nonce, question) else {
             return self.ignore_duplicate();
         };
+        self.peers[to.index()].follower.fetches_checkpoint(self.now);
         self.pace_checkpoint(to, checkpoint.op, (offset, checkpoint.length()));
         let piece = if kept(Rule::PieceOfTheAskedOp) {
             checkpoint.content.piece(offset, bytes)

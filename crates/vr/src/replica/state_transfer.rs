@@ -16,10 +16,10 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
 
-use super::Replica;
 use super::checkpoint::{Checkpoint, empty_content};
 use super::fast_path::{AfterFence, Held};
 use super::log::{chain, wire_bytes};
+use super::{Arriving, Replica};
 use crate::effect::Write;
 use crate::ids::{Digest, LifeSign, Nonce, OpNumber, ReplicaId, Time, View};
 use crate::message::{CheckpointChunk, Entry, GetCheckpoint, GetState, LogEnd, NewState, Prepare};
@@ -321,12 +321,24 @@ impl<S: StateMachine> Replica<S> {
     }
 
     pub(super) fn tick_transfer(&mut self) {
-        let Some(transfer) = &mut self.transfer else {
+        let Some(transfer) = &self.transfer else {
             return;
         };
         if self.now < transfer.again_at || self.fast.waits() {
             return;
         }
+        if self.is_arriving(transfer.from, Arriving::State)
+            || transfer.purpose == Purpose::CatchUp
+                && transfer.partial.is_none()
+                && self.next_ops_arrive()
+        {
+            self.postpone_giving_up();
+            self.await_answer();
+            return;
+        }
+        let Some(transfer) = &mut self.transfer else {
+            return;
+        };
         transfer.attempts += 1;
         if transfer.from_backup && transfer.attempts >= BACKUP_ATTEMPTS {
             transfer.from = self.members.primary(transfer.view);
@@ -368,7 +380,8 @@ impl<S: StateMachine> Replica<S> {
     /// A backup that lacks ops asks its primary (rule 9).
     pub(super) fn catch_up_if_behind(&mut self) {
         let backup = self.status == Status::Normal && !self.is_primary();
-        if backup && !self.fast.waits() && self.transfer.is_none() && self.behind() {
+        let is_idle = backup && !self.fast.waits() && self.transfer.is_none();
+        if is_idle && self.behind() && !self.next_ops_arrive() {
             let primary = self.members.primary(self.view);
             self.begin_transfer(Purpose::CatchUp, primary, self.view, None);
         }

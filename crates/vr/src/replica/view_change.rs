@@ -83,7 +83,7 @@ impl ViewChange {
 
     /// Whether this replica has taken part in a vote that isn't over.
     pub(super) fn is_open(&self) -> bool {
-        self.starters.len() > 0 || self.announced || self.chosen
+        !self.starters.is_empty() || self.announced || self.chosen
     }
 
     /// No votes are open any more.

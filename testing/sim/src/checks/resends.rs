@@ -3,7 +3,7 @@
 //! program copies like those of user space. So does a Prepare that is given to a stream, or skipped
 //! since its stream carries it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use electrode_vr::{Members, OpNumber, ReplicaId, Role, Snapshot, Status, View};
 
@@ -38,6 +38,8 @@ pub(super) struct Resends {
     left: BTreeMap<OpNumber, Vec<u64>>,
     /// Whether the primary had a reason to be silent after the step before.
     silent: bool,
+    /// The backups that were paused then.
+    paused: BTreeSet<usize>,
 }
 
 impl Resends {
@@ -57,7 +59,7 @@ impl Resends {
     pub(super) fn check(
         &mut self,
         now: &Snapshot,
-        members: Members,
+        (members, replicates_to): (Members, &dyn Fn(ReplicaId) -> bool),
         (at, steady): (u64, Option<u64>),
         patience: u64,
     ) -> Verdict {
@@ -72,6 +74,15 @@ impl Resends {
         if std::mem::replace(&mut self.silent, now.reason.is_some()) || self.silent {
             self.left.values_mut().for_each(|times| times.fill(at));
         }
+        // A backup that is paused fetches the log. Its timeouts begin when it is resumed.
+        for paused in members.others().filter(|it| !replicates_to(*it)) {
+            self.paused.insert(paused.index());
+        }
+        self.paused.retain(|to| {
+            self.left.values_mut().for_each(|times| times[*to] = at);
+            u8::try_from(*to)
+                .is_ok_and(|to| members.is_other(ReplicaId(to)) && !replicates_to(ReplicaId(to)))
+        });
         let Some(steady) = steady else {
             return Ok(());
         };

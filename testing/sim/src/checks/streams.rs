@@ -47,11 +47,11 @@ pub(super) struct Connection {
     /// Since when it has waited for the receiver.
     since: Time,
     /// Positions: the stream's end, the last acknowledged, and the ends of the last long Prepare
-    /// and of the last two chunks of the log.
+    /// and of the last chunk of the log.
     end: u64,
     acked: u64,
     long_end: u64,
-    log_ends: [u64; 2],
+    log_end: u64,
     /// The last op of the last chunk.
     log_op: u64,
     /// The end of each Prepare that isn't acknowledged.
@@ -120,7 +120,7 @@ impl Connection {
                 self.long_end = self.end;
             }
         } else if let Message::NewState(chunk) = message {
-            self.log_ends = [self.log_ends[1], self.end];
+            self.log_end = self.end;
             self.log_op = chunk.after.op.0 + chunk.entries.len() as u64;
         }
     }
@@ -129,15 +129,15 @@ impl Connection {
     fn judge(&self, route: Route, message: &Message, bytes: usize, now: Time) -> Verdict {
         let (name, waited) = (name_of(message), self.waited(now));
         let is_in_flight = match message {
-            // The request for a chunk may overtake the acknowledgement of its predecessor.
-            Message::NewState(it) if it.after.op.0 >= self.log_op => self.acked < self.log_ends[0],
-            Message::NewState(_) => self.acked < self.log_ends[1],
+            Message::NewState(it) => it.after.op.0 < self.log_op && self.acked < self.log_end,
             _ => name.is_some_and(|name| self.prepares.contains_key(&name)),
         };
         let must_bypass =
-            waited >= STALLED[1] && (name.is_none() || is_in_flight && bytes <= BYPASS_BYTES);
-        let must_follow =
-            name.is_some() && !is_in_flight && self.acked < self.long_end && waited < STALLED[0];
+            waited >= STALLED[1] && (name.is_none() || is_in_flight) && bytes <= BYPASS_BYTES;
+        let must_follow = name.is_some()
+            && !is_in_flight
+            && self.acked < self.long_end.max(self.log_end)
+            && waited < STALLED[0];
         let fault = match route {
             Route::Skip if !is_in_flight => "skips a message that isn't on its way",
             Route::Skip | Route::Stream if must_bypass => "waits for a stalled stream",

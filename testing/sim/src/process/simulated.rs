@@ -183,6 +183,10 @@ impl Network<Ledger> for Simulated<'_, '_> {
         follows
     }
 
+    fn take_arriving(&mut self) -> Option<(SocketAddr, electrode_vr::Arriving)> {
+        self.equipment.streaming.as_mut()?.streams.take_arriving()
+    }
+
     fn reply(&mut self, door: &mut Door, to: SocketAddr, reply: ReplyTo<'_>) {
         door.encode_reply(reply, &mut self.equipment.outbox.composed);
         if !self.streams_reply(to, self.payload()) {

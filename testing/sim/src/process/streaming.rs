@@ -19,7 +19,7 @@ use crate::random::Random;
 use crate::trace::{Kind as Line, summary};
 
 pub(super) struct Streaming {
-    streams: Streams,
+    pub(super) streams: Streams,
     replicas: usize,
     /// State counts as long above so many bytes, at the latest. Few chunks here exceed a packet.
     long_state: usize,

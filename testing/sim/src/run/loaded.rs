@@ -29,7 +29,7 @@ const SERVED: Rule = Rule {
 /// Nanoseconds in which a replica has to be back, or a client served.
 const RECOVERED_IN: u64 = 6000 * MS;
 
-fn plan(seed: u64) -> Plan {
+pub(super) fn plan(seed: u64) -> Plan {
     let mut plan = Plan::for_speed(1_000_000);
     (plan.seed, plan.streams, plan.changes) = (seed, true, 0);
     // These faults are the streams'. The build for mutations has too few quorum slots for such a load.
@@ -38,7 +38,7 @@ fn plan(seed: u64) -> Plan {
     plan
 }
 
-fn begin(world: &mut World, load: u64) -> Result<(), Violation> {
+pub(super) fn begin(world: &mut World, load: u64) -> Result<(), Violation> {
     world.set_calm(true);
     world.tcp.open_firewalls();
     world.run_until(load);

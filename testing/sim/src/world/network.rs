@@ -114,6 +114,14 @@ impl World {
             || !self.calm && self.random.chance(self.plan.loss)
             || self.is_lost_in_parts(from, to, &frame);
         let arrives = self.arrival();
+        let arrives = match (from, to) {
+            (Host::Replica(_), Host::Replica(to)) if !lost => {
+                let link = self.links.get_mut(&to);
+                link.map_or(Some(arrives), |it| it.carry(self.now, frame.len()))
+            }
+            _ => Some(arrives),
+        };
+        let (lost, arrives) = (lost || arrives.is_none(), arrives.unwrap_or(self.now));
         if self.trace.is_on() {
             self.draw(from, to, &frame, arrives, by_kernel, lost);
         }

@@ -20,6 +20,15 @@ impl World {
                 || !self.cut[from][to]
                     && self.clogged[from][to] <= self.now
                     && self.prepares_lost != Some(from));
+        if let Some(link) = self
+            .links
+            .get_mut(&to)
+            .filter(|_| is_link_up && from < replicas)
+            && let Some(at) = self.tcp.cross(self.now, pipe, link)
+        {
+            self.put(at, Happening::Segment { pipe });
+            return;
+        }
         if let Some(fault) = self.tcp.deliver(self.now, pipe, is_link_up) {
             self.fault(None, || {
                 format!("the connection from {from} to {to} {fault}")

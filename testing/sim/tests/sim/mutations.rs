@@ -7,7 +7,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-use electrode_sim::{Acceleration, Failure, Plan, Programs, run};
+use electrode_sim::{Acceleration, Failure, Narrow, Plan, Programs, run, run_narrow_links};
 use electrode_vr::rules::{Rule, take_out};
 
 /// Each rule is noticed within so many seeds of 500 requests. Most take a few. Some need a chain of
@@ -95,6 +95,17 @@ fn run_seed(seed: u64, rule: Option<Rule>, programs: &Rc<Programs>) -> Option<Fa
         }
         Some(Rule::WritesWaitForPeer) => {
             electrode_sim::run_recovery_under_load(seed, programs).err()
+        }
+        Some(Rule::ResignsOnlyWithoutProgress) => {
+            run_narrow_links(seed, Narrow::All, programs).err()
+        }
+        Some(Rule::LaggingBackupPaused) => run_narrow_links(seed, Narrow::Outage, programs).err(),
+        Some(Rule::LogChunksSentAhead) => run_narrow_links(seed, Narrow::Far, programs).err(),
+        Some(Rule::ArrivingBytesAreProgress) => {
+            run_narrow_links(seed, Narrow::Recovery, programs).err()
+        }
+        Some(Rule::LagIsReported | Rule::SlowBackupSlowsNoWrites) => {
+            run_narrow_links(seed, Narrow::Overloaded, programs).err()
         }
         Some(Rule::RequestStreamedOnce | Rule::ArrivedRequestRepeated) => {
             electrode_sim::run_stopped_primary(seed, programs).err()

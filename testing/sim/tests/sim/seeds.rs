@@ -301,6 +301,14 @@ fn under_load_a_recovery_ends_and_stalled_streams_depose_nobody() {
 }
 
 #[test]
+fn narrow_links_slow_writers_or_one_backup_and_depose_nobody() {
+    let programs = programs();
+    for (seed, narrow) in (0..).zip(electrode_sim::Narrow::CASES) {
+        electrode_sim::run_narrow_links(seed, narrow, &programs).unwrap();
+    }
+}
+
+#[test]
 fn clients_with_streams_leave_a_stopped_primary() {
     let programs = programs();
     let run = |seed| electrode_sim::run_stopped_primary(seed, &programs).unwrap();

@@ -1,0 +1,40 @@
+//! Bytes that arrive on a stream are progress, also before their message is whole (protocol.md, rule 44).
+//!
+//! On a narrow link one message takes longer than a timeout. A request that is repeated meanwhile would only add to it.
+
+use super::Replica;
+use crate::ids::{ReplicaId, Time};
+use crate::rules::{Rule, kept};
+use crate::state_machine::StateMachine;
+
+/// What a stream is bringing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Arriving {
+    /// A Prepare.
+    Prepare,
+    /// A chunk of the log or of a checkpoint.
+    State,
+}
+
+impl<S: StateMachine> Replica<S> {
+    /// Bytes have come on the stream from another replica. This only postpones requests, so it has no effects.
+    pub fn hear_stream(&mut self, now: Time, from: ReplicaId, what: Arriving) {
+        if let Some(peer) = self.peers.get_mut(from.index())
+            && kept(Rule::ArrivingBytesAreProgress)
+        {
+            peer.arriving = Some((what, now.plus(self.config.timing.retry)));
+        }
+    }
+
+    /// Whether that replica's stream has lately brought bytes of this kind.
+    pub(super) fn is_arriving(&self, from: ReplicaId, what: Arriving) -> bool {
+        let arriving = self.peers.get(from.index()).and_then(|it| it.arriving);
+        arriving.is_some_and(|(kind, until)| kind == what && self.now < until)
+    }
+
+    /// Whether the next ops are on their way. A heartbeat overtakes them.
+    pub(super) fn next_ops_arrive(&self) -> bool {
+        self.early.is_empty()
+            && self.is_arriving(self.members.primary(self.view), Arriving::Prepare)
+    }
+}
