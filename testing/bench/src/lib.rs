@@ -55,6 +55,7 @@ const FIGURES: &[(&str, Measure)] = &[
     ("follow", store::moving::measure_follow),
     ("growth", store::measure_growth),
     ("limit", store::footprint::measure_limit),
+    ("links", store::links::measure),
     ("loss", loss::measure),
     ("memory", store::memory::measure),
     ("mixed", store::mixed::measure),
@@ -84,6 +85,7 @@ const FIGURES: &[(&str, Measure)] = &[
 /// beside Valkey or Redis; skewed: latency of mixed commands in an open loop; mixed: small writes beside large ones; resync: a replica that lost everything catches up;
 /// follow: a cut-over from Valkey or Redis under load; archive: what one costs; tools: backup, export, import and native puts;
 /// commands: CPU time of every command on values of two sizes, beside Valkey; suite: the same for valkey-benchmark's tests;
+/// links: writes over narrow and long links, and how soon a backup that was away catches up;
 /// limit: peak memory under a limit; expiry: how soon expired keys are gone; amplification: bytes written to disk;
 /// cluster: a primary's death and a move of slots beside Valkey 9, and CPU per command with 8 groups
 #[derive(FromArgs, Debug)]
@@ -108,7 +110,7 @@ pub(crate) struct Options {
     /// limit: in disk mode
     #[argh(switch)]
     on_disk: bool,
-    /// store, paper, zones, memory, limit, resync, follow, archive, cluster, commands, suite: measure only this row, counted from 1; may be repeated
+    /// store, paper, zones, memory, limit, resync, follow, archive, cluster, commands, suite, links: measure only this row, counted from 1; may be repeated
     #[argh(option)]
     row: Vec<usize>,
     /// paper: a file with a line `replica ADDRESS COMMAND` for each host and a line `client COMMAND`, where COMMAND

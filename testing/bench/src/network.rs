@@ -33,6 +33,15 @@ pub(crate) struct Zones {
     pub(crate) loss: u64,
 }
 
+/// How the link to one host differs from the others of a delay line.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Shape {
+    /// Its bandwidth; 0 is unlimited.
+    pub(crate) mbit: u64,
+    pub(crate) delay: Duration,
+    pub(crate) is_down: bool,
+}
+
 /// Fields are dropped in this order.
 pub(crate) struct Network {
     pub(crate) servers: Vec<Host>,
@@ -73,6 +82,13 @@ impl Network {
             _filters: filters,
             lab,
         })
+    }
+
+    /// Changes the link to a server.
+    pub(crate) fn shape(&self, server: usize, shape: Shape) -> Result<()> {
+        let switch = self.switch.as_ref().context("it is no delay line")?;
+        switch.shapes.lock().expect("nothing panics with it")[server] = shape;
+        Ok(())
     }
 
     /// Where the load comes from. Across zones that is the primary's own.

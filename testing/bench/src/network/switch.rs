@@ -6,8 +6,8 @@
 use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{Read as _, Write as _};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
@@ -16,7 +16,7 @@ use electrode_lab::Host;
 use electrode_vr::SplitMix64;
 use rustix::event::{PollFd, PollFlags, poll};
 
-use super::{Zones, tap};
+use super::{Shape, Zones, tap};
 
 /// Room for the longest frame.
 const FRAME_BYTES: usize = 1 << 17;
@@ -27,12 +27,17 @@ const AT_ONCE: usize = 64;
 /// Most frames that are held. Further ones are lost.
 const HELD: usize = 1 << 14;
 
+/// A narrow link's queue holds what it carries in a round trip and this time.
+const QUEUE: Duration = Duration::from_millis(20);
+
 /// After this time the thread looks whether it has to end.
 const IDLE: Duration = Duration::from_millis(100);
 
 /// The thread. Dropping this ends it, and removes the devices.
 pub(super) struct Switch {
     stop: Arc<AtomicBool>,
+    /// The link to each host.
+    pub(super) shapes: Arc<Mutex<Vec<Shape>>>,
     thread: Option<JoinHandle<()>>,
 }
 
@@ -82,8 +87,14 @@ impl Switch {
         let stop = Arc::new(AtomicBool::new(false));
         let stopped = Arc::clone(&stop);
         let thread = thread::Builder::new().name("switch".into());
-        let thread = Some(thread.spawn(move || run(&ports, zones, &stopped))?);
-        Ok(Switch { stop, thread })
+        let shapes = Arc::new(Mutex::new(vec![Shape::default(); ports.len()]));
+        let shared = Arc::clone(&shapes);
+        let thread = Some(thread.spawn(move || run(&ports, (zones, &shared), &stopped))?);
+        Ok(Switch {
+            stop,
+            shapes,
+            thread,
+        })
     }
 }
 
@@ -94,7 +105,26 @@ impl Drop for Switch {
     }
 }
 
-fn run(ports: &[Port], zones: Zones, stop: &AtomicBool) {
+impl Shape {
+    /// When a frame arrives, on a link that is busy until that time. `None`: it is lost.
+    fn arrival(
+        self,
+        bytes: usize,
+        busy_until: &mut Instant,
+        round_trip: Duration,
+    ) -> Option<Instant> {
+        let now = Instant::now();
+        if self.is_down || *busy_until > now + round_trip + QUEUE {
+            return None;
+        }
+        let takes = (bytes as u64 * 8000).checked_div(self.mbit).unwrap_or(0);
+        *busy_until = now.max(*busy_until) + Duration::from_nanos(takes);
+        Some(*busy_until + round_trip / 2 + self.delay)
+    }
+}
+
+fn run(ports: &[Port], (zones, shapes): (Zones, &Mutex<Vec<Shape>>), stop: &AtomicBool) {
+    let mut busy_until = vec![Instant::now(); ports.len()];
     // A link doesn't wait for a processor. Both calls concern this thread alone.
     let _ = nix::sys::prctl::set_timerslack(1);
     let _ = rustix::process::setpriority_process(None, -15);
@@ -141,6 +171,14 @@ fn run(ports: &[Port], zones: Zones, stop: &AtomicBool) {
                 {
                     continue;
                 }
+                let to = ports
+                    .iter()
+                    .position(|it| it.mac == frame[tap::HEADER..][..6])
+                    .unwrap_or(from);
+                let shape = shapes.lock().expect("nothing panics with it")[to];
+                let Some(due) = shape.arrival(length, &mut busy_until[to], zones.round_trip) else {
+                    continue;
+                };
                 // Copying a long frame would cost as much as reading it.
                 let buffer = match length > FRAME_BYTES / 16 {
                     true => std::mem::replace(
@@ -149,13 +187,15 @@ fn run(ports: &[Port], zones: Zones, stop: &AtomicBool) {
                     ),
                     false => frame[..length].to_vec(),
                 };
-                let due = Instant::now() + zones.round_trip / 2;
-                held.push_back(Held {
-                    due,
-                    from,
-                    buffer,
-                    length,
-                });
+                held.insert(
+                    held.partition_point(|it| it.due <= due),
+                    Held {
+                        due,
+                        from,
+                        buffer,
+                        length,
+                    },
+                );
             }
         }
     }

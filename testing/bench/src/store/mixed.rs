@@ -18,18 +18,19 @@ const LARGE: (usize, usize) = (32, 1_000_000);
 /// The large writer's connections. One would wait for each reply, and miss its rate.
 const CONNECTIONS: u32 = 4;
 
-/// The median and the p99 of one small writer, and the rate that the large one reached.
-fn beside(servers: &Servers, work: Work, rate: f64, length: Duration) -> Result<[f64; 3]> {
-    let writers = (0..CONNECTIONS).map(|_| servers.writer(work, LARGE));
-    let writers = writers.collect::<Result<Vec<_>>>()?;
-    let small = servers.load(work, (1, 1), false, KEYS)?;
+/// Lets the writers write at this rate in all, while `goes_on`. Returns the rate that they reached.
+pub(super) fn at_rate(
+    writers: Vec<impl FnMut() -> Result<()> + Send>,
+    rate: f64,
+    goes_on: impl Fn() -> bool + Sync,
+) -> Result<f64> {
     let (begun, started) = (Instant::now(), AtomicU32::new(0));
     std::thread::scope(|scope| {
-        let started = &started;
+        let (started, goes_on) = (&started, &goes_on);
         let threads: Vec<_> = (writers.into_iter())
             .map(|mut write| {
                 scope.spawn(move || {
-                    while begun.elapsed() < length {
+                    while goes_on() {
                         let due = f64::from(started.fetch_add(1, Ordering::Relaxed)) / rate;
                         std::thread::sleep(
                             Duration::from_secs_f64(due).saturating_sub(begun.elapsed()),
@@ -44,8 +45,18 @@ fn beside(servers: &Servers, work: Work, rate: f64, length: Duration) -> Result<
             .into_iter()
             .try_for_each(|it| it.join().expect("a writer doesn't panic"))
     })?;
-    let count = f64::from(started.into_inner());
-    let (reached, replies) = (count / begun.elapsed().as_secs_f64(), small.end()?);
+    Ok(f64::from(started.into_inner()) / begun.elapsed().as_secs_f64())
+}
+
+/// The median and the p99 of one small writer, and the rate that the large one reached.
+fn beside(servers: &Servers, work: Work, rate: f64, length: Duration) -> Result<[f64; 3]> {
+    let writers = (0..CONNECTIONS).map(|_| servers.writer(work, LARGE));
+    let writers = writers.collect::<Result<Vec<_>>>()?;
+    let (small, begun) = (servers.load(work, (1, 1), false, KEYS)?, Instant::now());
+    let (reached, replies) = (
+        at_rate(writers, rate, || begun.elapsed() < length)?,
+        small.end()?,
+    );
     let [half, most] = [500, 990].map(|it| replies.latency(it).as_secs_f64() * 1000.0);
     Ok([half, most, reached])
 }

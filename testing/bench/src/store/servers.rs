@@ -305,13 +305,14 @@ impl Servers {
         }))
     }
 
+    /// Our group.
+    pub(super) fn measured(&self) -> Result<&Measured> {
+        self.processes.downcast_ref().context("it is the peer")
+    }
+
     /// A subcommand for our group, on the clients' host.
     pub(super) fn electrode(&self, words: &[&str]) -> Result<Command> {
-        let group = &self
-            .processes
-            .downcast_ref::<Measured>()
-            .context("it is the peer")?
-            .group;
+        let group = &self.measured()?.group;
         let mut command = self.client.command(&group.launch(0).binary);
         command.args(words).env("ELECTRODE_CONFIG", group.config());
         Ok(command)
