@@ -24,7 +24,8 @@ family! { Set:
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Combination {
     Difference,
-    Intersection,
+    /// Up to so many members.
+    Intersection(usize),
     Union,
 }
 
@@ -49,11 +50,11 @@ fn combine<'s>(
             let alone = |name: &&[u8]| !others.iter().any(|set| has(set, name));
             members(sets[0]).filter(alone).collect()
         }
-        Combination::Intersection => {
+        Combination::Intersection(most) => {
             let smallest = sets.iter().min_by_key(|set| len(set)).copied().flatten();
             spend(call, smallest, sets.len())?;
             let shared = |name: &&[u8]| sets.iter().all(|set| has(set, name));
-            members(smallest).filter(shared).collect()
+            members(smallest).filter(shared).take(most).collect()
         }
         Combination::Union => {
             sets.iter().try_for_each(|set| spend(call, *set, 1))?;
@@ -79,7 +80,7 @@ fn sdiff(space: &Keyspace, call: &mut Call<'_>) -> Done {
 }
 
 fn sinter(space: &Keyspace, call: &mut Call<'_>) -> Done {
-    answer(space, call, Combination::Intersection)
+    answer(space, call, Combination::Intersection(usize::MAX))
 }
 
 fn sunion(space: &Keyspace, call: &mut Call<'_>) -> Done {
@@ -92,8 +93,8 @@ fn sintercard(space: &Keyspace, call: &mut Call<'_>) -> Done {
         _ => Failure::error("ERR Number of keys can't be greater than number of args"),
     })?;
     let limit = limit(call, next)?;
-    let found = combine(space, call, keys, Combination::Intersection)?;
-    call.count(found.len().min(limit))
+    let found = combine(space, call, keys, Combination::Intersection(limit))?;
+    call.count(found.len())
 }
 
 /// The number after LIMIT, which may be the last option.
@@ -137,7 +138,7 @@ fn sdiffstore(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
 }
 
 fn sinterstore(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
-    store(space, call, Combination::Intersection)
+    store(space, call, Combination::Intersection(usize::MAX))
 }
 
 fn sunionstore(space: &mut Keyspace, call: &mut Call<'_>) -> Done {

@@ -3,9 +3,12 @@
 mod estimate;
 mod sketch;
 
+use std::cell::RefCell;
+
 use super::strings::replace;
 use super::{Call, Done, family};
 use crate::data::keyspace::Keyspace;
+use crate::data::value::hash_of;
 use estimate::{REGISTERS, Registers, estimate, register_of};
 use sketch::Sketch;
 
@@ -19,6 +22,14 @@ family! { HyperLogLog:
 
 /// The steps of a pass over all registers.
 const PASS: usize = REGISTERS / 128;
+
+/// The number of estimates that are remembered.
+const REMEMBERED: usize = 64;
+
+thread_local! {
+    /// Sketches that were counted lately, each at a place that follows from its key.
+    static COUNTED: RefCell<[Option<(Sketch, i64)>; REMEMBERED]> = const { RefCell::new([const { None }; REMEMBERED]) };
+}
 
 fn read(space: &Keyspace, call: &mut Call<'_>, key: &[u8]) -> Done<Option<Sketch>> {
     let Some(text) = space.text(key)? else {
@@ -62,13 +73,30 @@ fn union(space: &Keyspace, call: &mut Call<'_>) -> Done<(Box<Registers>, bool)> 
 
 /// This is a read, so it doesn't cache the estimate in the string, as Redis does.
 fn pfcount(space: &Keyspace, call: &mut Call<'_>) -> Done {
-    if let [_, key] = call.words
-        && let Some(cached) = read(space, call, key)?.and_then(|it| it.cached())
-    {
+    let [_, key] = *call.words else {
+        let (registers, _) = union(space, call)?;
+        return call.integer(estimate(&registers));
+    };
+    let Some(sketch) = read(space, call, key)? else {
+        call.spend(PASS)?;
+        return call.integer(0);
+    };
+    if let Some(cached) = sketch.cached() {
         return call.integer(cached);
     }
-    let (registers, _) = union(space, call)?;
-    call.integer(estimate(&registers))
+    let count = COUNTED.with_borrow_mut(|counted| -> Done<i64> {
+        match &mut counted[hash_of(key) as usize % REMEMBERED] {
+            Some((known, count)) if *known == sketch => {
+                // The steps are part of the result, so they don't depend on what is remembered.
+                call.spend(PASS)?;
+                read(space, call, key)?;
+                call.spend(PASS)?;
+                Ok(*count)
+            }
+            place => Ok(place.insert((sketch, estimate(&union(space, call)?.0))).1),
+        }
+    })?;
+    call.integer(count)
 }
 
 fn pfmerge(space: &mut Keyspace, call: &mut Call<'_>) -> Done {

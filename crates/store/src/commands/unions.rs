@@ -1,7 +1,7 @@
 //! What several sorted sets have in common, have together, or one has alone. Plain sets take part as
 //! if each member had the score 1.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 
 use super::algebra::{limit, replace};
 use super::list_moves::counted;
@@ -125,6 +125,8 @@ struct Query<'a> {
     weights: Vec<f64>,
     aggregate: Aggregate,
     with_scores: bool,
+    /// An intersection ends after so many members.
+    most: usize,
 }
 
 impl<'a> Query<'a> {
@@ -142,6 +144,7 @@ impl<'a> Query<'a> {
             weights: vec![1.0; keys.len()],
             aggregate: Aggregate::Sum,
             with_scores: false,
+            most: usize::MAX,
         };
         while at < call.words.len() {
             let weighs = how != Combination::Difference;
@@ -177,7 +180,7 @@ impl<'a> Query<'a> {
     ) -> Done<Vec<(Score, &'s [u8])>> {
         let sources = self.keys.iter().map(|key| Source::read(space, key));
         let sources: Vec<Source<'s>> = sources.collect::<Done<_>>()?;
-        let mut found: BTreeMap<&'s [u8], f64> = BTreeMap::new();
+        let mut found: Vec<(&'s [u8], f64)> = Vec::new();
         match how {
             Combination::Difference => {
                 sources[0].spend(call, sources.len())?;
@@ -189,29 +192,33 @@ impl<'a> Query<'a> {
                 let smallest = sources.iter().min_by_key(|source| source.len());
                 let smallest = smallest.expect("there is at least one key");
                 smallest.spend(call, sources.len())?;
-                for (member, _) in smallest.members() {
+                let shared = smallest.members().filter_map(|(member, _)| {
                     let scores = sources.iter().zip(&self.weights);
-                    let scores =
+                    let mut scores =
                         scores.map(|(it, weight)| Some(number(it.score(member)? * weight)));
-                    let scores: Option<Vec<f64>> = scores.collect();
-                    let join = |left, right| self.aggregate.join(left, right);
-                    let score = scores.and_then(|scores| scores.into_iter().reduce(join));
-                    found.extend(score.map(|score| (member, score)));
-                }
+                    let first = scores.next()??;
+                    let join = |left, right: Option<f64>| Some(self.aggregate.join(left, right?));
+                    Some((member, scores.try_fold(first, join)?))
+                });
+                found.extend(shared.take(self.most));
             }
             Combination::Union => {
                 sources
                     .iter()
                     .try_for_each(|source| source.spend(call, 1))?;
+                let largest = sources.iter().map(|it| it.len()).max().unwrap_or(0);
+                let mut scores = HashMap::with_capacity(largest);
                 for (source, weight) in sources.iter().zip(&self.weights) {
                     for (member, score) in source.members() {
                         let score = number(score * weight);
-                        let known = found.entry(member);
+                        let known = scores.entry(member);
                         known
                             .and_modify(|known| *known = self.aggregate.join(*known, score))
                             .or_insert(score);
                     }
                 }
+                // The order is that of the sort below.
+                found.extend(scores);
             }
         }
         let scored = |(member, score)| (Score::new(score).expect("it is a number"), member);
@@ -294,7 +301,8 @@ fn zintercard(space: &Keyspace, call: &mut Call<'_>) -> Done {
         weights: vec![1.0; keys.len()],
         aggregate: Aggregate::Sum,
         with_scores: false,
+        most: limit,
     };
     let found = query.find(space, call, Combination::Intersection)?;
-    call.count(found.len().min(limit))
+    call.count(found.len())
 }

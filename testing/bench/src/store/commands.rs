@@ -146,7 +146,20 @@ impl Side {
             .arg(0)
             .ignore()
             .exec(&mut self.connection)?;
+        self.settle()?;
         Ok(self.run(&all, 1)? / times as f64)
+    }
+
+    /// Waits until the values that were replaced have been freed in the background.
+    fn settle(&self) -> Result<()> {
+        for _ in 0..100 {
+            let before = cpu_time(&[self.primary])?;
+            std::thread::sleep(std::time::Duration::from_millis(5));
+            if cpu_time(&[self.primary])? - before < 500_000 {
+                break;
+            }
+        }
+        Ok(())
     }
 }
 

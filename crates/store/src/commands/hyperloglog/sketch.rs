@@ -24,6 +24,7 @@ const MAX_VALUE_RUN: usize = 4;
 const CORRUPT: Failure = Failure::error("INVALIDOBJ Corrupted HLL object detected");
 
 /// The string. Its header is valid.
+#[derive(PartialEq, Eq)]
 pub(super) struct Sketch(Vec<u8>);
 
 /// Equal registers of a sparse string.
