@@ -29,8 +29,11 @@ const DEAD: u64 = 700 * MS;
 /// The pause before a claim is sent again.
 const CLAIM_AGAIN: u64 = 50 * MS;
 
-/// Messages in one write, and the latest messages among which a retransmission is looked for.
+/// Messages in one write.
 const AT_ONCE: usize = 64;
+
+/// A retransmission is looked for among so many of the latest messages: a primary's largest window.
+const IN_FLIGHT: usize = 512;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
@@ -144,7 +147,7 @@ impl Outgoing {
 
     /// Whether this message is on its way.
     pub(crate) fn carries(&self, name: Name) -> bool {
-        let mut latest = self.named.iter().rev().take(AT_ONCE);
+        let mut latest = self.named.iter().rev().take(IN_FLIGHT);
         latest.any(|(known, _)| *known == name) && kept(Rule::StreamedOnce)
     }
 

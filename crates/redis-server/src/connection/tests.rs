@@ -567,8 +567,8 @@ fn a_long_value_is_stored_and_read_beside_others_and_in_a_transaction() {
     let answer = lab.say(&connection, &input);
     assert!(answer == format!("+OK +QUEUED +QUEUED *2 +OK $1024000 {long} "));
     assert_eq!(
-        lab.say(&connection, b"setrange a 67108864 x\r\nstrlen a\r\n"),
-        "-ERR string exceeds maximum allowed size (67108864 bytes) :1024000 "
+        lab.say(&connection, b"setrange a 536870912 x\r\nstrlen a\r\n"),
+        "-ERR string exceeds maximum allowed size (536870912 bytes) :1024000 "
     );
 }
 

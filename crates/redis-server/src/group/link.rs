@@ -7,7 +7,7 @@ use electrode_client::session::{Settings, Transmit};
 use electrode_client::unbatched::Unbatched;
 use electrode_client::{RequestError, Session};
 use electrode_driver::Local;
-use electrode_parts::Parts;
+use electrode_parts::{Parts, SMALL};
 use electrode_store::level;
 use electrode_transport::Endpoint;
 use electrode_vr::{MAX_REPLICAS, Members, ReplicaId, Reply, Time, View};
@@ -173,7 +173,15 @@ impl Link {
         let mut wire = Unbatched::new(|to, datagram, refusals| {
             refusals.note(to, datagram, sockets.send_to(to, datagram));
         });
+        let view = replica.view.filter(|_| replica.has_quorum);
+        let primary = view
+            .zip(self.epoch)
+            .map(|(view, (_, members))| members.primary(view));
         let mut send = |transmit: Transmit<'_>| {
+            // A retry goes to all replicas, in search of a new primary. A long one would fill the links for nothing.
+            if transmit.op.len() > SMALL && primary.is_some_and(|it| it != transmit.to) {
+                return;
+            }
             if transmit.to.0 == replica.envelope.sender {
                 let op = transmit
                     .payload

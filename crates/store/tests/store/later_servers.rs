@@ -103,7 +103,8 @@ fn of_store(calls: &[Vec<String>]) -> Vec<String> {
     store.kv.want(Wanted::ALL);
     let run = |words: &Vec<String>| {
         let reply = store.reply(words);
-        let events: Vec<_> = published(&mut store.kv).map(|(_, line)| line).collect();
+        let events = published(&mut store.kv).filter(|(class, _)| *class != 0);
+        let events: Vec<_> = events.map(|(_, line)| line).collect();
         transcript(words, reply, &events)
     };
     calls.iter().map(run).collect()

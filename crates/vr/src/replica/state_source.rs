@@ -75,13 +75,18 @@ impl Chunks {
             .saturating_add(period / 2)
             / period.max(1);
         let ahead = (kept as usize + 1).min(most);
-        match after < self.end {
-            true => Chunks {
-                in_flight: self.in_flight.saturating_sub(1).max(1),
+        match (after < self.end, self.in_flight) {
+            (true, 2..) => Chunks {
+                in_flight: self.in_flight - 1,
                 ahead,
                 ..self
             },
-            false => Chunks {
+            // The last one is lost, or Prepares have overtaken it.
+            (true, _) => Chunks {
+                end: after,
+                ..Chunks::default()
+            },
+            (false, _) => Chunks {
                 end: after,
                 ahead,
                 ..Chunks::default()

@@ -61,11 +61,13 @@ impl Narrow {
     fn plan(self, seed: u64) -> Plan {
         let mut plan = plan(seed);
         (plan.large, plan.think, plan.limits.op_bytes) = (9000, 20 * MS, 256 << 10);
+        // Appends to few keys would exceed the cost of a transaction.
+        plan.keys = 500;
         match self {
             Narrow::All => {
-                (plan.large, plan.clients, plan.pipeline, plan.think) = (60_000, 8, 4, 200 * MS)
+                (plan.large, plan.clients, plan.pipeline, plan.think) = (40_000, 8, 4, 200 * MS)
             }
-            Narrow::Recovery => (plan.large, plan.think) = (60_000, 600 * MS),
+            Narrow::Recovery => (plan.large, plan.think) = (40_000, 600 * MS),
             Narrow::Far => plan.limits.chunk_bytes = 16 << 10,
             // The log is too short for the backup, which then needs checkpoints.
             Narrow::Overloaded if seed % 2 == 1 => {
@@ -153,7 +155,7 @@ pub fn run_narrow_links(
         let rate = world.links[&NARROW].carried / 2;
         match narrow {
             Narrow::All => {
-                const RATE: u64 = 200_000;
+                const RATE: u64 = 140_000;
                 world
                     .links
                     .extend([1, 2].map(|to| (to, Link::new(RATE, 0))));
@@ -173,7 +175,7 @@ pub fn run_narrow_links(
                 watch.until_caught_up(world, 5)?;
             }
             Narrow::Recovery => {
-                world.links.insert(NARROW, Link::new(300_000, 0));
+                world.links.insert(NARROW, Link::new(200_000, 0));
                 world.crash(NARROW, Some(MS));
                 watch.until_caught_up(world, 15)?;
             }

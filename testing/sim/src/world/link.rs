@@ -4,7 +4,7 @@ use crate::plan::MS;
 
 /// The queue holds what the link carries in so many nanoseconds. Streams fill only half of it, as
 /// congestion control would.
-const QUEUE: u64 = 40 * MS;
+const QUEUE: u64 = 60 * MS;
 
 /// The bytes of a packet's headers.
 const HEADERS: usize = 60;
