@@ -9,6 +9,7 @@ mod clocks;
 mod counter;
 mod encryption;
 mod harness;
+mod hooks;
 mod in_parts;
 mod interface;
 mod keys;

@@ -45,7 +45,7 @@ def check(what, interface, verdict, hook):
                 f" echo $! > {state}/{index}.pid)"
             )
 
-        start(1, "ip netns exec far", f"--interface {interface}")
+        start(1, "ip netns exec far", f"--interface {interface} --hook xdp")
         start(2, "ip netns exec far", "--accelerate none")
         said = machine.succeed(f"electrode doctor --json --interface {interface}", timeout=60)
         findings = {finding["subject"]: finding for finding in json.loads(said)["findings"]}
@@ -56,7 +56,7 @@ def check(what, interface, verdict, hook):
         assert json.loads(said)["fast_path"], said
 
     with subtest(f"{what}: both ends are accelerated"):
-        start(0, "", f"--interface {interface}")
+        start(0, "", f"--interface {interface} --hook xdp")
         machine.succeed(f"electrode client --config {config} --deadline 180 put greeting hello", timeout=30)
         wait_loaded(machine, f"--config {config}")
         bench = f"electrode bench --config {config} --clients 4 --requests 200 --deadline 60 --json"

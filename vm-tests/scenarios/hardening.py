@@ -22,7 +22,7 @@ for index in (0, 2):
 
 def options(text):
     machine.succeed(
-        f"printf 'ELECTRODE_INDEX=1\\nELECTRODE_OPTIONS=--interface lo --timeout-factor 10 {text}\\n'"
+        f"printf 'ELECTRODE_INDEX=1\\nELECTRODE_OPTIONS=--interface lo --hook xdp --timeout-factor 10 {text}\\n'"
         " > /etc/default/electrode"
     )
 

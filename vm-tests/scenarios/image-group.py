@@ -92,7 +92,7 @@ with subtest("root logs in by SSH key, and the commands there find the group"):
 
 with subtest("every kernel helps"):
     loaded = wait_loaded(replica0, CONFIG)
-    assert all(report["accelerated"]["xdp"] != "off" for report in loaded), loaded
+    assert all(report["accelerated"]["ingress"] != "off" for report in loaded), loaded
 
 with subtest("after a power cut the machines keep root's key, their settings and the data"):
     power_cycle()

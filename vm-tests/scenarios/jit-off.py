@@ -34,8 +34,7 @@ with subtest("compiled programs run on lo"):
     start()
     machine.succeed(f"{ask} put greeting hello", timeout=30)
     said = accelerated()
-    # The three replicas share the interface, which can have only one XDP program.
-    assert any(answer["xdp"] == "generic" for answer in said), said
+    assert all(answer["ingress"] == "tcx" for answer in said), said
     stop()
 
 machine.succeed("sysctl -w net.core.bpf_jit_enable=0")

@@ -18,7 +18,7 @@ def wait_for_metric(pattern):
 
 
 with subtest("without the card, metrics and log say that nothing is accelerated"):
-    wait_for_metric('xdp="native".* 1')
+    wait_for_metric('tc="[tc].* 1')
     backup.succeed(f"echo {device} > {DRIVER}/unbind")
     wait_for_metric('xdp="off",tc="off". 0')
     backup.wait_until_succeeds("journalctl -u electrode | grep 'interface eth1 is gone'", timeout=10)
@@ -28,7 +28,7 @@ with subtest("with the card back, the same process has its kernel store again"):
     backup.succeed(f"echo {device} > {DRIVER}/bind")
     name = backup.succeed(f"ls {DRIVER}/{device}/net").strip()
     backup.succeed(f"ip addr replace {address} dev {name} && ip link set {name} up")
-    wait_for_metric('xdp="native".* 1')
+    wait_for_metric('tc="[tc].* 1')
     before = wait_for("all agree", agree)[index]
     for number in range(5):
         put("again", number)

@@ -58,6 +58,11 @@ pub(crate) struct Replica {
     #[argh(option)]
     interface: Option<String>,
 
+    /// where the programs take packets: tc (TC ingress), xdp, or auto (default): tc with --accelerate auto from Linux
+    /// 6.6 on, otherwise xdp
+    #[argh(option, default = "electrode::Hook::Auto")]
+    hook: electrode::Hook,
+
     /// auto (default): the whole fast path, or user space with a warning; none; all; or a list of
     /// broadcast, prepare, prepare-ok. With all or a list, any obstacle is an error
     #[argh(option, default = "Accelerate::Auto")]
@@ -432,6 +437,7 @@ fn builder<S: StateMachine>(
     for (name, value) in first.terms() {
         builder = builder.setting(name, value);
     }
+    builder = builder.hook(arguments.hook);
     if let Some(name) = arguments.interface {
         builder = builder.interface(name);
     }

@@ -105,7 +105,7 @@ fn wait(arguments: &WaitNormal) -> anyhow::Result<Option<String>> {
 /// Why this answer isn't that of a normal replica; none if it is.
 fn why_not(answer: &Answer) -> Option<String> {
     match &answer.report {
-        Ok(report) if report.status == "normal" && !report.catching_up => None,
+        Ok(report) if report.is_ready() => None,
         Ok(report) => {
             let reason = report.reason.as_ref();
             let reason = reason

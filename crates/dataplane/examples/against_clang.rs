@@ -182,6 +182,7 @@ fn armed(index: u8, object: &[u8]) -> Result<Dataplane, AttachError> {
             answer: true,
             starved: 1_000_000_000,
             allow_generic: false,
+            hook: electrode_dataplane::IngressHook::Xdp,
             requests: electrode_dataplane::Requests::NONE,
             members: Members::new(REPLICAS.into(), ReplicaId(index)),
             replicas: (0..REPLICAS).map(address).collect(),

@@ -78,7 +78,7 @@ pub enum AttachError {
     Policies(#[source] io::Error),
     /// Another XDP program is attached to the interface.
     #[error(
-        "interface {interface} has another XDP program, {program}; `{removal}` removes it",
+        "interface {interface} has another XDP program, {program}; `{removal}` removes it, and --hook tc runs beside it",
         removal = program.removal(interface)
     )]
     Occupied {
@@ -89,7 +89,7 @@ pub enum AttachError {
     },
     /// The driver has no native XDP.
     #[error(
-        "interface {interface}: its driver has no native XDP ({reason}); allow generic XDP, or go without prepare and prepare_ok"
+        "interface {interface}: its driver has no native XDP ({reason}); use --hook tc, or go without prepare and prepare_ok"
     )]
     NoNativeXdp {
         /// The interface.
@@ -156,6 +156,8 @@ pub(crate) struct Loaded {
     requests: Requests,
     _jumps: Option<ProgramArray<MapData>>,
     _xdp: Option<FdLink>,
+    /// That of `dispatch` at TC ingress.
+    _dispatch: Option<SchedClassifierLink>,
     _tc: Option<SchedClassifierLink>,
     /// That of `order`.
     _ingress: Option<SchedClassifierLink>,
@@ -174,7 +176,9 @@ impl Loaded {
             let map = take(&mut ebpf, "programs")?;
             let mut jumps = ProgramArray::try_from(map).map_err(from_map)?;
             for (at, name) in requests.jumps(programs) {
-                let program: &mut Xdp = xdp(&mut ebpf, name)?;
+                let program = ebpf.program(name);
+                let program =
+                    program.ok_or_else(|| AttachError::Build(format!("no program {name}")))?;
                 let fd = program.fd().map_err(|error| refused(name, &error))?;
                 jumps.set(at as u32, fd, 0).map_err(from_map)?;
             }
@@ -189,6 +193,7 @@ impl Loaded {
             _ingress: None,
             _jumps: jumps,
             _xdp: None,
+            _dispatch: None,
             _tc: None,
         })
     }
@@ -222,17 +227,24 @@ impl Loaded {
         PerCpuArray::try_from(take(&mut self.ebpf, "counters")?).map_err(from_map)
     }
 
-    /// Attaches the XDP programs, if they are loaded, to the interface with this index. The maps
+    /// Attaches `dispatch`, if it is loaded, to the interface with this index. The maps
     /// must be filled before.
-    pub(crate) fn attach_xdp(
+    pub(crate) fn attach_dispatch(
         &mut self,
         index: u32,
         allow_generic: bool,
         attachment: &mut Attachment,
     ) -> Result<(), AttachError> {
-        if self.programs.prepare || self.programs.prepare_ok {
+        if let Some(Program::SchedClassifier(_)) =
+            self.ebpf.program("dispatch").filter(|_| self.dispatches())
+        {
+            (self._dispatch, attachment.ingress) = (None, Hook::Off);
+            let (link, hook) =
+                self.link_tc("dispatch", TcAttachType::Ingress, &attachment.interface)?;
+            (self._dispatch, attachment.ingress) = (Some(link), hook);
+        } else if self.dispatches() {
             let (link, hook) = self.link_xdp(&attachment.interface, index, allow_generic)?;
-            (self._xdp, attachment.xdp) = (Some(link), hook);
+            (self._xdp, attachment.ingress) = (Some(link), hook);
         }
         Ok(())
     }
@@ -254,6 +266,10 @@ impl Loaded {
         Ok(())
     }
 
+    fn dispatches(&self) -> bool {
+        self.programs.prepare || self.programs.prepare_ok
+    }
+
     /// Whether `order` is attached.
     pub(crate) fn orders(&self) -> bool {
         self._ingress.is_some()
@@ -261,14 +277,18 @@ impl Loaded {
 
     /// Detaches all programs. They stay loaded, and keep their memory.
     pub(crate) fn detach(&mut self, attachment: &mut Attachment) {
-        self._ingress = None;
-        (self._xdp, attachment.xdp) = (None, Hook::Off);
+        (self._ingress, self._dispatch) = (None, None);
+        (self._xdp, attachment.ingress) = (None, Hook::Off);
         (self._tc, attachment.tc) = (None, Hook::Off);
     }
 
-    /// The kernel's id of `dispatch`, if it is loaded.
+    /// The kernel's id of `dispatch`, if it is loaded for XDP.
     pub(crate) fn xdp_id(&self) -> Option<u32> {
-        Some(self.ebpf.program("dispatch")?.info().ok()?.id())
+        let program = self
+            .ebpf
+            .program("dispatch")
+            .filter(|it| matches!(it, Program::Xdp(_)))?;
+        Some(program.info().ok()?.id())
     }
 
     /// Runs a program by BPF_PROG_TEST_RUN.
@@ -362,9 +382,12 @@ impl Loaded {
             reason,
         };
         let program = classifier(&mut self.ebpf, name)?;
-        let order = TcAttachOptions::TcxOrder(LinkOrder::default());
+        // Ours pass on all that isn't theirs, and a program in front of them might not.
+        let order = TcAttachOptions::TcxOrder(LinkOrder::first());
         let (id, hook) = match program.attach_with_options(interface, direction, order) {
             Ok(id) => (id, Hook::Tcx),
+            // A filter would outlive this process, and must not acknowledge for it.
+            Err(tcx) if name == "dispatch" => return Err(refused(chain(&tcx))),
             // Kernels before 6.6 don't know TCX links.
             Err(tcx) => {
                 tracing::debug!(error = chain(&tcx), "no TCX link; using clsact");

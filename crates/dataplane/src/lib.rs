@@ -29,10 +29,10 @@ use electrode_vr::{GroupId, Members, OpNumber, ReplicaId, View};
 
 pub use attach::AttachError;
 use attach::Loaded;
-pub use electrode_fastpath::programs::{Programs, Requests};
+pub use electrode_fastpath::programs::{IngressHook, Programs, Requests};
 use ipsec::Policies;
 use link::Link;
-pub use link::{Obstacle, interface_mtu, interface_with};
+pub use link::{Obstacle, interface_mtu, interface_towards, interface_with};
 pub use memory::{Image, Maps};
 use neighbours::{Changed, Neighbours};
 pub use rights::missing_capabilities;
@@ -51,6 +51,8 @@ pub struct Options {
     pub answer: bool,
     /// How long after the process's last turn `alive` still answers for it, in nanoseconds.
     pub starved: u64,
+    /// Where the programs take incoming packets.
+    pub hook: IngressHook,
     /// Whether generic XDP may be used where the driver has no native XDP.
     pub allow_generic: bool,
     /// The group, and this replica's place in it.
@@ -85,8 +87,8 @@ pub struct Attachment {
     pub interface: String,
     /// Its largest IP packet, in bytes.
     pub mtu: u32,
-    /// The XDP programs.
-    pub xdp: Hook,
+    /// `dispatch`.
+    pub ingress: Hook,
     /// The TC program.
     pub tc: Hook,
 }
@@ -176,7 +178,11 @@ impl Dataplane {
     /// # Errors
     /// As [`Dataplane::attach`].
     pub fn load(options: &Options) -> Result<Dataplane, AttachError> {
-        let object = electrode_fastpath::programs::object_for(options.programs, options.requests);
+        let object = electrode_fastpath::programs::object_for(
+            options.programs,
+            options.requests,
+            options.hook,
+        );
         let object = object.map_err(|error| AttachError::Build(error.to_string()))?;
         Dataplane::load_object(options, &object)
     }
@@ -214,7 +220,7 @@ impl Dataplane {
         let attachment = Attachment {
             interface: options.interface.clone(),
             mtu: link.mtu,
-            xdp: Hook::Off,
+            ingress: Hook::Off,
             tc: Hook::Off,
         };
         let mut dataplane = Dataplane {
@@ -254,7 +260,7 @@ impl Dataplane {
         self.ipsec = self.ipsec_obstacle();
         if self.ipsec.is_none() {
             let loaded = Arc::get_mut(&mut self.loaded).expect("attached programs have no runner");
-            loaded.attach_xdp(index, self.allow_generic, &mut self.attachment)?;
+            loaded.attach_dispatch(index, self.allow_generic, &mut self.attachment)?;
             loaded.attach_tc(&mut self.attachment)?;
         }
         self.attaches = true;
@@ -272,6 +278,21 @@ impl Dataplane {
         // `loaded` is shared only with a [`Runner`], and nobody makes one of attached programs.
         match Arc::get_mut(&mut self.loaded).filter(|_| self.ipsec.is_none()) {
             Some(loaded) => loaded.attach_tc(&mut self.attachment),
+            None => Ok(()),
+        }
+    }
+
+    /// Puts `dispatch` in front of the other programs at TC ingress, one of which may accept every packet.
+    ///
+    /// # Errors
+    /// It can't be attached; it is detached then.
+    pub fn attach_dispatch_again(&mut self) -> Result<(), AttachError> {
+        let at_tc = self
+            .link
+            .as_ref()
+            .filter(|_| self.attachment.ingress == Hook::Tcx);
+        match at_tc.zip(Arc::get_mut(&mut self.loaded)) {
+            Some((link, loaded)) => loaded.attach_dispatch(link.index, false, &mut self.attachment),
             None => Ok(()),
         }
     }

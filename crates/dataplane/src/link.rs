@@ -5,10 +5,12 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use netlink_sys::protocols::NETLINK_ROUTE;
 use nix::ifaddrs::getifaddrs;
 
 use crate::neighbours::{Neighbours, interface_index, interface_name};
-use crate::rtnetlink::LinkEntry;
+use crate::netlink::Netlink;
+use crate::rtnetlink::{LinkEntry, Route};
 use crate::{AttachError, Dataplane, Hook};
 
 /// The properties of an interface that matter to attached programs.
@@ -140,7 +142,7 @@ impl Dataplane {
         loaded.detach(attachment);
         self.refused = None;
         if self.ipsec.is_none() {
-            let xdp = loaded.attach_xdp(index, self.allow_generic, attachment);
+            let xdp = loaded.attach_dispatch(index, self.allow_generic, attachment);
             let tc = match &xdp {
                 // Another replica's `broadcast` is there, and both would copy each packet.
                 Err(AttachError::Occupied { program, .. }) if program.is_replica() => Ok(()),
@@ -170,10 +172,11 @@ impl Dataplane {
         };
         let is_new = before.is_none_or(|before| before.index != link.index);
         // With another MTU the driver may have native XDP.
-        let may_be_native = attachment.xdp == Hook::Generic && attachment.mtu != link.mtu;
+        let may_be_native = attachment.ingress == Hook::Generic && attachment.mtu != link.mtu;
         let lacks_xdp = loaded.xdp_id().is_some_and(|ours| link.xdp != Some(ours));
         (attachment.interface, attachment.mtu) = (link.name, link.mtu);
-        if is_new || may_be_native || lacks_xdp {
+        let lacks_tc = self.refused.is_some() && loaded.xdp_id().is_none();
+        if is_new || may_be_native || lacks_xdp || lacks_tc {
             self.attach_again(link.index)?;
         } else if self.refused.is_some() {
             // XDP stays as it is: attaching it resets some links, which would lead here again.
@@ -211,6 +214,15 @@ impl Dataplane {
 /// There is no such interface, or netlink is denied.
 pub fn interface_mtu(name: &str) -> Result<u32, AttachError> {
     Link::named(name).map(|link| link.mtu)
+}
+
+/// The name of the interface through which datagrams from `own` to `peer` leave, by the routes and their rules.
+#[must_use]
+pub fn interface_towards(own: SocketAddr, peer: SocketAddr) -> Option<String> {
+    let netlink = Netlink::open(NETLINK_ROUTE, &[]).ok()?;
+    // The kernel has no route from an address that isn't its own yet.
+    let route = Route::get(&netlink, Some(own), peer).or_else(|| Route::get(&netlink, None, peer));
+    interface_name(route?.interface?)
 }
 
 /// The name of the interface that has this address; `None` if there is none.

@@ -40,6 +40,7 @@ pub(crate) struct LinkEntry {
     pub(crate) operational: bool,
     /// The id of its XDP program, native or generic.
     pub(crate) xdp: Option<u32>,
+    pub(crate) is_xdp_generic: bool,
     /// The type of a virtual device.
     pub(crate) kind: Option<String>,
     /// The index of the device that it is a port of, and that device's type.
@@ -88,6 +89,7 @@ impl LinkEntry {
                 libc::IFLA_OPERSTATE => link.operational = value == [libc::IF_OPER_UP as u8],
                 libc::IFLA_XDP => {
                     let id = nested(IFLA_XDP_DRV_PROG_ID).or(nested(IFLA_XDP_SKB_PROG_ID));
+                    link.is_xdp_generic = nested(IFLA_XDP_DRV_PROG_ID).is_none();
                     link.xdp = id.map(|id| u32_at(id, 0));
                 }
                 libc::IFLA_LINKINFO => {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use electrode_config::Config;
 use electrode_replica::{
-    Accelerate, Front, Log, OnRole, Options, Process, Reload, Requests, type_name,
+    Accelerate, Front, Hook, Log, OnRole, Options, Process, Reload, Requests, type_name,
 };
 use electrode_vr::{Durability, Limits, ReplicaId, Timing};
 use electrode_wire::{Key, Keys};
@@ -28,6 +28,7 @@ pub struct Builder<S> {
     state_dir: Option<PathBuf>,
     durability: Durability,
     accelerate: Accelerate,
+    hook: Hook,
     requests: Requests,
     interface: Option<String>,
     key_file: Option<PathBuf>,
@@ -64,6 +65,7 @@ impl<S: StateMachine> Builder<S> {
             state_dir: None,
             durability: Durability::Memory,
             accelerate: Accelerate::Auto,
+            hook: Hook::Auto,
             requests: Requests::ALL,
             interface: None,
             key_file: None,
@@ -132,6 +134,12 @@ impl<S: StateMachine> Builder<S> {
     /// logs a warning with the reason.
     pub fn accelerate(mut self, accelerate: Accelerate) -> Self {
         self.accelerate = accelerate;
+        self
+    }
+
+    /// Where the fast path's programs take incoming packets. The default is [`Hook::Auto`].
+    pub fn hook(mut self, hook: Hook) -> Self {
+        self.hook = hook;
         self
     }
 
@@ -364,6 +372,7 @@ impl<S: StateMachine> Builder<S> {
             encrypt: config.encrypt,
             app: self.name,
             accelerate: self.accelerate,
+            hook: self.hook,
             interface: self.interface,
             durability: self.durability,
             read_leases: self.read_leases,
@@ -425,6 +434,7 @@ impl<P: Release> Builder<P> {
             state_dir: self.state_dir,
             durability: self.durability,
             accelerate: self.accelerate,
+            hook: self.hook,
             requests: self.requests,
             interface: self.interface,
             key_file: self.key_file,

@@ -78,7 +78,7 @@ pub use client::Client;
 pub use electrode_client::{ClientKey, ConnectError as SocketError, EncryptionError, RequestError};
 pub use electrode_config::{Cluster, Config, ConfigError, Endpoint, Place, ResolveError, Shard};
 pub use electrode_replica::{
-    Accelerate, Accelerated, ClusterReport, DivergenceReport, DriverReport, Log, PeerReport,
+    Accelerate, Accelerated, ClusterReport, DivergenceReport, DriverReport, Hook, Log, PeerReport,
     Programs, Role, RoleChange, ShardReport, StatusReport,
     query::{Answer, Health},
     without_signals,

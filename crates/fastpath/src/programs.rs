@@ -1,6 +1,6 @@
 //! The programs, and the maps that they share.
 //!
-//! `dispatch` is attached to XDP. It continues in `prepare`, `slice`, `prepare_ok`, `alive`, `confirm`
+//! `dispatch` is attached to XDP or to TC ingress. It continues in `prepare`, `slice`, `prepare_ok`, `alive`, `confirm`
 //! or `lookup` through a jump table, so that each can be left out. `broadcast` is attached to TC egress,
 //! and `order` to TC ingress. Their behaviour is specified in docs/internals/fast-path.md, in the same
 //! order of steps as here.
@@ -12,6 +12,7 @@ mod confirm;
 mod dispatch;
 mod frames;
 mod header;
+mod ingress;
 mod lookup;
 mod order;
 mod peer;
@@ -22,11 +23,11 @@ mod siphash;
 mod slice;
 
 use bpf_asm::builder::{
-    Array, BuildError, Field, Function, Kind, ProgArray, Ptr, RingBuf, XDP_PASS,
+    Array, BuildError, Field, Function, Kind, ProgArray, Ptr, RingBuf, Tc, XDP_PASS, Xdp,
 };
 use bpf_asm::insn::{AluOp, Insn, Reg, Source};
 use bpf_asm::object::{Object, ObjectError};
-use bpf_asm::program::Program;
+use bpf_asm::program::{Program, ProgramKind};
 
 use crate::abi::delegation::{Delegated, Scratch};
 use crate::abi::{Heard, PEERS, RING_BYTES, SLOTS, Shared, Target};
@@ -47,9 +48,9 @@ const PROGRAMS: ProgArray = ProgArray::new("programs", TABLE.len() as u32);
 pub struct Programs {
     /// TC egress on the primary: one Prepare in, a copy per backup out.
     pub broadcast: bool,
-    /// XDP on the backups: store a Prepare, whole or in segments, and acknowledge it.
+    /// Ingress on the backups: store a Prepare, whole or in segments, and acknowledge it.
     pub prepare: bool,
-    /// XDP on the primary: count PrepareOks, and answer liveness probes.
+    /// Ingress on the primary: count PrepareOks, and answer liveness probes.
     pub prepare_ok: bool,
 }
 
@@ -148,66 +149,89 @@ pub enum Jump {
 /// A program, as the table has it.
 struct Listed {
     name: &'static str,
-    build: fn() -> Result<Program, BuildError>,
+    /// For XDP, and for TC ingress.
+    build: [fn() -> Result<Program, BuildError>; 2],
     /// Whether it is needed for these parts of the fast path.
     wanted: fn(Programs, Requests) -> bool,
     /// `dispatch` continues in it by this index.
     jump: Option<Jump>,
 }
 
+/// The hook of `dispatch`, and of the programs in which it continues.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum IngressHook {
+    /// XDP.
+    Xdp,
+    /// XDP for an interface whose frames may exceed a page. It needs Linux 5.18.
+    XdpFrags,
+    /// TC ingress.
+    Tc,
+}
+
+impl Listed {
+    fn build_for(&self, hook: IngressHook) -> Result<Program, BuildError> {
+        let mut program = self.build[usize::from(hook == IngressHook::Tc)]()?;
+        if (hook, program.kind) == (IngressHook::XdpFrags, ProgramKind::Xdp) {
+            // A message that the programs take is always in the first fragment.
+            program.kind = ProgramKind::XdpFrags;
+        }
+        Ok(program)
+    }
+}
+
 /// The table of programs.
 const TABLE: [Listed; 9] = [
     Listed {
         name: "dispatch",
-        build: dispatch::build,
+        build: [dispatch::build::<Xdp>, dispatch::build::<Tc>],
         wanted: |of, _| of.prepare || of.prepare_ok,
         jump: None,
     },
     Listed {
         name: "prepare",
-        build: prepare::build,
+        build: [prepare::build::<Xdp>, prepare::build::<Tc>],
         wanted: |of, _| of.prepare,
         jump: Some(Jump::Prepare),
     },
     Listed {
         name: "slice",
-        build: slice::build,
+        build: [slice::build::<Xdp>, slice::build::<Tc>],
         wanted: |of, _| of.prepare,
         jump: Some(Jump::Slice),
     },
     Listed {
         name: "prepare_ok",
-        build: prepare_ok::build,
+        build: [prepare_ok::build::<Xdp>, prepare_ok::build::<Tc>],
         wanted: |of, _| of.prepare_ok,
         jump: Some(Jump::PrepareOk),
     },
     Listed {
         name: "alive",
-        build: alive::build,
+        build: [alive::build::<Xdp>, alive::build::<Tc>],
         wanted: |of, _| of.prepare_ok,
         jump: Some(Jump::Alive),
     },
     Listed {
         name: "broadcast",
-        build: broadcast::build,
+        build: [broadcast::build; 2],
         wanted: |of, _| of.broadcast,
         jump: None,
     },
     Listed {
         name: "order",
-        build: order::build,
+        build: [order::build; 2],
         wanted: |_, of| of.writes,
         jump: None,
     },
     Listed {
         name: "confirm",
-        build: confirm::build,
+        build: [confirm::build::<Xdp>, confirm::build::<Tc>],
         wanted: |_, of| of.writes,
         jump: Some(Jump::Confirm),
     },
     Listed {
         name: "lookup",
-        build: lookup::build,
+        build: [lookup::build::<Xdp>, lookup::build::<Tc>],
         wanted: |_, of| of.reads,
         jump: Some(Jump::Lookup),
     },
@@ -240,8 +264,16 @@ pub enum ProgramsError {
 /// # Errors
 /// See [`ProgramsError`].
 pub fn build(name: &str) -> Option<Result<Program, BuildError>> {
+    build_for(name, IngressHook::Xdp)
+}
+
+/// The same for a hook.
+///
+/// # Errors
+/// See [`ProgramsError`].
+pub fn build_for(name: &str, hook: IngressHook) -> Option<Result<Program, BuildError>> {
     let listed = TABLE.iter().find(|listed| listed.name == name)?;
-    Some((listed.build)())
+    Some(listed.build_for(hook))
 }
 
 /// An object of these programs, with their Rust source lines for listings and verifier logs.
@@ -261,7 +293,9 @@ pub fn object_of(programs: Vec<Program>) -> Result<Vec<u8>, ProgramsError> {
 /// # Errors
 /// See [`ProgramsError`].
 pub fn object() -> Result<Vec<u8>, ProgramsError> {
-    let built = TABLE.iter().map(|listed| (listed.build)());
+    let built = TABLE
+        .iter()
+        .map(|listed| listed.build_for(IngressHook::Xdp));
     object_of(built.collect::<Result<_, _>>()?)
 }
 
@@ -269,10 +303,14 @@ pub fn object() -> Result<Vec<u8>, ProgramsError> {
 ///
 /// # Errors
 /// See [`ProgramsError`].
-pub fn object_for(programs: Programs, requests: Requests) -> Result<Vec<u8>, ProgramsError> {
+pub fn object_for(
+    programs: Programs,
+    requests: Requests,
+    hook: IngressHook,
+) -> Result<Vec<u8>, ProgramsError> {
     // The first six are always built, since the loader expects their maps.
     let needed = requests.beside(programs).listed(Programs::ALL);
-    let built = needed.map(|listed| (listed.build)());
+    let built = needed.map(|listed| listed.build_for(hook));
     object_of(built.collect::<Result<_, _>>()?)
 }
 
@@ -346,6 +384,10 @@ pub const SOURCES: &[(&str, &str)] = &[
         "src/programs/confirm.rs",
         include_str!("programs/confirm.rs"),
     ),
+    (
+        "src/programs/ingress.rs",
+        include_str!("programs/ingress.rs"),
+    ),
     ("src/programs/lookup.rs", include_str!("programs/lookup.rs")),
     ("src/programs/order.rs", include_str!("programs/order.rs")),
     (
@@ -408,10 +450,8 @@ mod tests {
     #[test]
     fn dispatch_claims_the_stack_of_the_deepest_program_that_it_goes_on_in() {
         let depth = |name| {
-            let program = build(name)
-                .expect("a program of this name")
-                .expect("it builds");
-            stack_bytes(&program)
+            let of_hook = |hook| stack_bytes(&build_for(name, hook).unwrap().unwrap());
+            of_hook(IngressHook::Xdp).max(of_hook(IngressHook::Tc))
         };
         let continued = Requests::ALL
             .jumps(Programs::ALL)

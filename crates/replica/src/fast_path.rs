@@ -24,6 +24,9 @@ const LOOK: u64 = 250 * MS;
 /// How often the neighbours' entries are kept fresh, in nanoseconds.
 const NEIGHBOURS: u64 = 1000 * MS;
 
+/// The least time between two attempts to get in front of other programs, in nanoseconds.
+const ATTACH_AGAIN: u64 = 10_000 * MS;
+
 /// The programs take no larger packet, in bytes.
 const FULL_MTU: u32 = 1500;
 
@@ -43,6 +46,8 @@ pub(crate) struct FastPath {
     phase: Phase,
     /// Whether a failure to attach ends the replica.
     required: bool,
+    /// Whether attaching may cost the host its link.
+    may_reset_link: bool,
     pub(crate) dataplane: Option<Dataplane>,
     why_off: Option<String>,
     /// Why the kernel makes no copies just now though its program is attached.
@@ -61,6 +66,7 @@ pub(crate) struct FastPath {
     first_mtu: u32,
     next_look: Time,
     next_neighbours: Time,
+    next_attach: Time,
 }
 
 impl FastPath {
@@ -70,6 +76,7 @@ impl FastPath {
         let mut fast_path = FastPath {
             phase: Phase::Off,
             required: matches!(options.accelerate, Accelerate::Only(_)),
+            may_reset_link: false,
             dataplane: None,
             why_off: Some("--accelerate none".to_owned()),
             no_copies: None,
@@ -82,12 +89,14 @@ impl FastPath {
             payload: payload(FULL_MTU, own),
             next_look: Time(0),
             next_neighbours: Time(0),
+            next_attach: Time(0),
         };
         match Plan::of(options, members) {
             Ok(None) => {}
             Ok(Some(plan)) => {
                 fast_path.first_mtu = plan.mtu.min(FULL_MTU);
                 fast_path.payload = payload(plan.mtu, own);
+                fast_path.may_reset_link = plan.may_reset_link();
                 fast_path.phase = Phase::Planned(plan);
             }
             Err(error) => fast_path.fail(error)?,
@@ -128,6 +137,11 @@ impl FastPath {
     /// Whether the replica can still end for lack of its programs.
     pub(crate) fn may_fail(&self) -> bool {
         self.required && self.loading().is_some()
+    }
+
+    /// Whether the replica will still attach XDP programs, which resets the link of some network cards.
+    pub(crate) fn may_lose_link(&self) -> bool {
+        self.may_reset_link && self.loading().is_some()
     }
 
     /// Takes the result of the load, on the thread that runs the event loop.
@@ -196,7 +210,7 @@ impl FastPath {
             self.next_neighbours = now.plus(NEIGHBOURS);
             dataplane.refresh_neighbours();
         }
-        if dataplane.attachment().xdp == Hook::Off {
+        if dataplane.attachment().ingress == Hook::Off {
             self.ingress = Ingress::default();
         } else if let Ok(counters) = dataplane.counters() {
             let ours = |it: &&Counter| it.program == "dispatch" && it.name != "passed_foreign";
@@ -206,6 +220,12 @@ impl FastPath {
         if self.ingress.is_bypassed() || dataplane.obstacle().is_some() {
             dataplane.follow_interface();
         }
+        if self.ingress.is_bypassed() && now >= self.next_attach {
+            self.next_attach = now.plus(ATTACH_AGAIN);
+            if let Err(error) = dataplane.attach_dispatch_again() {
+                self.why_off = Some(error.to_string());
+            }
+        }
         self.tell_changes();
     }
 
@@ -214,17 +234,22 @@ impl FastPath {
         let dataplane = self.dataplane.as_ref()?;
         let (mut running, obstacle) = (dataplane.attachment().clone(), dataplane.obstacle());
         match obstacle {
-            Some(Obstacle::Down(_)) => (running.xdp, running.tc) = (Hook::Off, Hook::Off),
+            Some(Obstacle::Down(_)) => (running.ingress, running.tc) = (Hook::Off, Hook::Off),
             Some(Obstacle::Elsewhere { .. }) => running.tc = Hook::Off,
             Some(Obstacle::Gone(_) | Obstacle::Refused(_) | Obstacle::Ipsec(_)) | None => {}
         }
         let mut why = obstacle.map(|obstacle| obstacle.to_string());
         let (interface, mtu) = (&running.interface, running.mtu);
         if self.ingress.is_bypassed() {
-            running.xdp = Hook::Off;
-            why.get_or_insert(format!(
-                "the other replicas' messages don't pass the XDP programs on {interface}: they arrive on another interface, or the programs were detached"
-            ));
+            why.get_or_insert(match running.ingress {
+                Hook::Tcx => format!(
+                    "the other replicas' messages don't pass the programs on {interface}: they arrive on another interface, or another program takes them first"
+                ),
+                _ => format!(
+                    "the other replicas' messages don't pass the XDP programs on {interface}: they arrive on another interface, or the programs were detached. If the host redirects them into a container (bpf_redirect_peer), use --hook tc"
+                ),
+            });
+            running.ingress = Hook::Off;
         }
         if mtu < self.first_mtu {
             why.get_or_insert(format!(
@@ -241,8 +266,13 @@ impl FastPath {
             return;
         };
         let Attachment { interface, mtu, .. } = attachment;
-        let (xdp, tc) = (hook(attachment.xdp), hook(attachment.tc));
-        let line = format!("fast path on {interface}: XDP {xdp}, TC {tc}, MTU {mtu}");
+        let (ingress, tc) = (hook(attachment.ingress), hook(attachment.tc));
+        let kind = if attachment.ingress == Hook::Tcx {
+            "ingress"
+        } else {
+            "XDP"
+        };
+        let line = format!("fast path on {interface}: {kind} {ingress}, TC {tc}, MTU {mtu}");
         match why {
             Some(why) => tracing::warn!("{line}: {why}"),
             None => tracing::info!("{line}"),
@@ -295,9 +325,14 @@ impl FastPath {
             return;
         };
         let interface = &dataplane.attachment().interface;
-        let why = format!(
-            "XDP replies of `prepare` on {interface} don't arrive, so user space acknowledges: if {interface} is one end of a veth pair, the other end needs GRO (`ethtool -K NAME gro on`) or an XDP program"
-        );
+        let why = match dataplane.attachment().ingress {
+            Hook::Tcx => format!(
+                "replies of `prepare` on {interface} don't arrive, so user space acknowledges: look for a program or filter at TC egress that drops them (`bpftool net`)"
+            ),
+            _ => format!(
+                "XDP replies of `prepare` on {interface} don't arrive, so user space acknowledges: if {interface} is one end of a veth pair, the other end needs GRO (`ethtool -K NAME gro on`) or an XDP program"
+            ),
+        };
         if self.no_answers.is_none() {
             tracing::warn!("{why}");
         }
@@ -352,7 +387,7 @@ impl FastPath {
         let off = Attachment {
             interface: String::new(),
             mtu: 0,
-            xdp: Hook::Off,
+            ingress: Hook::Off,
             tc: Hook::Off,
         };
         let (attachment, why) = self.running().unwrap_or((off, None));
@@ -362,7 +397,7 @@ impl FastPath {
             Phase::Attached => "attached",
             Phase::Failed => "failed",
         };
-        let runs = attachment.xdp != Hook::Off && !replies_are_lost;
+        let runs = attachment.ingress != Hook::Off && !replies_are_lost;
         let requests = self
             .dataplane
             .as_ref()
@@ -376,7 +411,12 @@ impl FastPath {
             writes: copies && requests.is_some_and(|requests| requests.writes),
             reads: leases && requests.is_some_and(|requests| requests.reads),
             phase: phase.to_owned(),
-            xdp: hook(attachment.xdp).to_owned(),
+            xdp: match attachment.ingress {
+                Hook::Tcx => hook(Hook::Off).to_owned(),
+                other => hook(other).to_owned(),
+            },
+            ingress: hook(attachment.ingress).to_owned(),
+            may_lose_link: self.may_lose_link(),
             tc: match &self.no_copies {
                 None => hook(attachment.tc).to_owned(),
                 Some(_) => hook(Hook::Off).to_owned(),

@@ -1,11 +1,9 @@
-//! Finds the interface through which the other replicas are reached. It asks the routing table in
-//! the portable way: it connects a datagram socket, and looks which interface has the socket's
-//! address.
+//! Finds the interface that carries the traffic between this replica's address and the others.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::net::SocketAddr;
 
-use electrode_dataplane::interface_with;
+use electrode_dataplane::{interface_towards, interface_with, probe};
 
 /// Why no interface was found.
 #[derive(Debug, thiserror::Error)]
@@ -28,9 +26,11 @@ pub enum InterfaceError {
         /// The kernel's error.
         source: io::Error,
     },
-    /// The interfaces can't be listed, or none has the address.
-    #[error("no interface has the address {0}, from which {1} is reached; give --interface")]
-    Unknown(IpAddr, SocketAddr),
+    /// It is loopback, or a tunnel.
+    #[error(
+        "the other replicas are reached through {0}, which is no Ethernet device: the programs read only Ethernet frames"
+    )]
+    NoEthernet(String),
     /// Two peers are reached through two interfaces.
     #[error(
         "some replicas are reached through {0} and some through {1}; the fast path uses one: give --interface"
@@ -47,33 +47,33 @@ pub(crate) fn find(own: usize, replicas: &[SocketAddr]) -> Result<String, Interf
         if index == own || peer.port() == 0 {
             continue;
         }
-        let name = towards(*peer)?;
+        let name = towards(replicas[own], *peer)?;
         match found {
             Some(other) if other != name => return Err(InterfaceError::Several(other, name)),
             _ => found = Some(name),
         }
     }
     match found {
-        Some(name) => Ok(name),
+        Some(name) => ethernet(name),
         None if replicas[own].ip().is_loopback() => Err(InterfaceError::Alone),
-        None => interface_with(replicas[own].ip()).ok_or(InterfaceError::Alone),
+        None => ethernet(interface_with(replicas[own].ip()).ok_or(InterfaceError::Alone)?),
     }
 }
 
-fn towards(peer: SocketAddr) -> Result<String, InterfaceError> {
-    let any: IpAddr = if peer.is_ipv4() {
-        [0, 0, 0, 0].into()
-    } else {
-        [0_u16; 8].into()
-    };
-    let local = UdpSocket::bind((any, 0))
-        .and_then(|socket| socket.connect(peer).and_then(|()| socket.local_addr()))
-        .map_err(|source| InterfaceError::NoRoute { peer, source })?
-        .ip();
+fn towards(own: SocketAddr, peer: SocketAddr) -> Result<String, InterfaceError> {
     if peer.ip().is_loopback() || interface_with(peer.ip()).is_some() {
         return Err(InterfaceError::Local(peer));
     }
-    interface_with(local).ok_or(InterfaceError::Unknown(local, peer))
+    let source = io::ErrorKind::NetworkUnreachable.into();
+    interface_towards(own, peer).ok_or(InterfaceError::NoRoute { peer, source })
+}
+
+/// Refuses loopback, and tunnels whose packets the programs can't read.
+fn ethernet(name: String) -> Result<String, InterfaceError> {
+    match probe::interface(&name) {
+        Ok(Some(found)) if !found.ethernet || name == "lo" => Err(InterfaceError::NoEthernet(name)),
+        _ => Ok(name),
+    }
 }
 
 #[cfg(test)]

@@ -45,7 +45,7 @@ pub use front::Front;
 pub use interface::InterfaceError;
 pub use journal::DiskError;
 pub use log::Log;
-pub use options::{Accelerate, AccelerateError, Options, Reload};
+pub use options::{Accelerate, AccelerateError, Hook, Options, Reload};
 pub use process::{OPEN_PORT, Process, type_name};
 pub use role::{OnRole, Role, RoleChange};
 pub use state::StateError;

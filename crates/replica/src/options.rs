@@ -44,6 +44,8 @@ pub struct Options {
     pub settings: Vec<(String, String)>,
     /// How much of the fast path to use.
     pub accelerate: Accelerate,
+    /// Where its programs take incoming packets.
+    pub hook: Hook,
     /// The whole requests that the fast path may answer.
     pub requests: Requests,
     /// The interface to attach to; `None`: the one that reaches the other replicas.
@@ -99,6 +101,7 @@ impl Options {
             app: None,
             settings: Vec::new(),
             accelerate: Accelerate::Auto,
+            hook: Hook::Auto,
             requests: Requests::ALL,
             interface: None,
             state_dir,
@@ -145,6 +148,32 @@ pub enum Accelerate {
 impl Accelerate {
     /// All programs.
     pub const ALL: Programs = Programs::ALL;
+}
+
+/// Where the fast path's programs take incoming packets.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Hook {
+    /// TC ingress with [`Accelerate::Auto`], if the kernel allows. Otherwise XDP.
+    #[default]
+    Auto,
+    /// XDP. An interface takes one such program, and attaching it resets the link of some network cards.
+    Xdp,
+    /// TC ingress, which needs Linux 6.6. It leaves the link and the offloads alone, and runs beside other programs.
+    Tc,
+}
+
+impl FromStr for Hook {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Hook, String> {
+        match text {
+            "auto" => Ok(Hook::Auto),
+            "xdp" => Ok(Hook::Xdp),
+            "tc" => Ok(Hook::Tc),
+            _ => Err(format!("{text:?} isn't a hook; expected auto, xdp or tc")),
+        }
+    }
 }
 
 /// Text that isn't `auto`, `none`, `all` or a list of programs.

@@ -501,7 +501,7 @@ impl<'m> Process<'m> {
             }
             let supervisor = &mut self.linux.supervisor;
             // A rolling restart proceeds at READY, so a replica that may still fail isn't ready.
-            if self.linux.fast_path.may_fail() {
+            if self.linux.fast_path.may_fail() || self.linux.fast_path.may_lose_link() {
                 self.coming.postpone(now, supervisor);
             } else {
                 let waits = silent || self.driver.core().is_catching_up();

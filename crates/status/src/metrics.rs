@@ -109,9 +109,9 @@ impl Site {
             // The second name is that of release 0.1.0.
             (Some(b"GET"), Some(b"/readyz" | b"/health")) => {
                 let report = self.report().await;
-                let code = match report.status.as_str() {
-                    "normal" if !report.catching_up => "200 OK",
-                    _ => "503 Service Unavailable",
+                let code = match report.is_ready() {
+                    true => "200 OK",
+                    false => "503 Service Unavailable",
                 };
                 let reason = report.reason.map(|reason| format!(": {reason}"));
                 let text = format!("{}{}\n", report.status, reason.unwrap_or_default());

@@ -122,6 +122,15 @@ pub struct StatusReport {
     pub notices: Vec<String>,
 }
 
+impl StatusReport {
+    /// Whether the replica serves: it is in contact with a quorum or its primary, has caught up, and will keep its link.
+    /// `/readyz` and `wait-normal` follow this.
+    #[must_use]
+    pub fn is_ready(&self) -> bool {
+        self.status == "normal" && !self.catching_up && !self.accelerated.may_lose_link
+    }
+}
+
 /// The part of every replica before groups could change their members.
 fn voter() -> String {
     "voter".to_owned()
@@ -138,6 +147,14 @@ pub struct Accelerated {
     pub phase: String,
     /// `native`, `generic` or `off`: how the XDP programs run.
     pub xdp: String,
+    /// `tcx`, `native`, `generic` or `off`: how the programs for incoming packets run, at TC ingress or at XDP. Empty
+    /// from releases before 0.4.0.
+    #[serde(default)]
+    pub ingress: String,
+    /// Whether XDP programs are about to be attached, which resets the link of some network cards. The replica isn't
+    /// ready until then.
+    #[serde(default)]
+    pub may_lose_link: bool,
     /// `tcx`, `clsact` or `off`: how the TC program runs.
     pub tc: String,
     /// The interface.
@@ -156,11 +173,12 @@ pub struct Accelerated {
 }
 
 impl Accelerated {
-    /// In one word: `native`, `generic`, `tc` (broadcast alone) or `off`.
+    /// In one word: `tcx` (TC ingress), `native`, `generic`, `tc` (broadcast alone) or `off`.
     #[must_use]
     pub fn mode(&self) -> &str {
         match (self.xdp.as_str(), self.tc.as_str()) {
             (xdp @ ("native" | "generic"), _) => xdp,
+            _ if self.ingress == "tcx" => "tcx",
             (_, "tcx" | "clsact") => "tc",
             _ => "off",
         }

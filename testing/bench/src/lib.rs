@@ -120,6 +120,9 @@ pub(crate) struct Options {
     /// paper: the directory for paper.svg and paper.csv (default: target)
     #[argh(option, default = "PathBuf::from(\"target\")")]
     output: PathBuf,
+    /// the replicas' --hook: xdp or tc (default: xdp)
+    #[argh(option)]
+    hook: Option<String>,
     /// print JSON instead of a table
     #[argh(switch)]
     json: bool,
@@ -151,7 +154,11 @@ impl Options {
 
     /// Replicas of that binary, with this value of `--accelerate`.
     fn launch(&self, programs: &str) -> Result<Launch> {
-        Ok(Launch::new(self.binary()?).accelerate(programs))
+        let launch = Launch::new(self.binary()?).accelerate(programs);
+        Ok(self
+            .hook
+            .iter()
+            .fold(launch, |launch, hook| launch.with(&["--hook", hook])))
     }
 
     fn check(&self) -> Result<()> {

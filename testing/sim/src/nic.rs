@@ -4,11 +4,11 @@
 use std::net::SocketAddr;
 
 use bpf_asm::builder::{BuildError, XDP_DROP, XDP_PASS, XDP_TX};
-use bpf_asm::builder::{TC_ACT_REDIRECT, TC_ACT_UNSPEC};
+use bpf_asm::builder::{TC_ACT_REDIRECT, TC_ACT_SHOT, TC_ACT_UNSPEC};
 #[cfg(feature = "cli")]
 use bpf_asm::engine::rbpf;
 use bpf_asm::interpreter::{
-    Access, LoadError, Machine, Map, ProgramId, Progress, Run, SkbInput, XdpInput,
+    Access, Input, LoadError, Machine, Map, ProgramId, Progress, Run, SkbInput, XdpInput,
 };
 use bpf_asm::program::{MapType, Program};
 use electrode_driver::NOWHERE;
@@ -18,7 +18,7 @@ use electrode_fastpath::abi::{
 };
 use electrode_fastpath::counters::Counters;
 use electrode_fastpath::host::Word;
-use electrode_fastpath::programs::{NAMES, Programs as Wanted, Requests, build};
+use electrode_fastpath::programs::{IngressHook, NAMES, Programs as Wanted, Requests, build_for};
 use zerocopy::IntoBytes;
 
 use crate::card::CPUS;
@@ -44,7 +44,9 @@ pub enum ProgramsError {
 
 /// The programs as they ship, built once and used by every run.
 #[derive(Debug)]
-pub struct Programs(Vec<(&'static str, Program)>);
+pub struct Programs(Vec<(IngressHook, &'static str, Program)>);
+
+const HOOKS: [IngressHook; 2] = [IngressHook::Xdp, IngressHook::Tc];
 
 /// The programs of a machine, by name.
 type Loaded = Vec<(&'static str, ProgramId)>;
@@ -55,16 +57,22 @@ impl Programs {
     /// # Errors
     /// See [`ProgramsError`].
     pub fn new() -> Result<Programs, ProgramsError> {
-        let one = |name| {
-            let built = build(name).ok_or(ProgramsError::Missing(name))?;
+        let one = |(hook, name)| {
+            let built = build_for(name, hook).ok_or(ProgramsError::Missing(name))?;
             Ok((
+                hook,
                 name,
                 built.map_err(|error| ProgramsError::Build(name, error))?,
             ))
         };
-        let programs = Programs(NAMES.into_iter().map(one).collect::<Result<_, _>>()?);
+        let all = HOOKS
+            .into_iter()
+            .flat_map(|hook| NAMES.map(|name| (hook, name)));
+        let programs = Programs(all.map(one).collect::<Result<_, _>>()?);
         // A program that can't be loaded is reported here, not in the middle of a run.
-        programs.load(4096, Requests::ALL)?;
+        for hook in HOOKS {
+            programs.load(4096, Requests::ALL, hook)?;
+        }
         Ok(programs)
     }
 
@@ -77,13 +85,14 @@ impl Programs {
         &self,
         ring_bytes: u32,
         requests: Requests,
+        hook: IngressHook,
     ) -> Result<(Machine, Loaded), ProgramsError> {
         let cpus = u32::try_from(CPUS).expect("few CPUs");
         // One more CPU, for the frames that user space sends.
         let machine = Machine::with_cpus(cpus + 1);
         let mut ids = Vec::new();
         let is_needed = |name: &str| requests.names(Wanted::ALL).any(|needed| needed == name);
-        for (name, program) in self.0.iter().filter(|(name, _)| is_needed(name)) {
+        for (_, name, program) in self.0.iter().filter(|it| it.0 == hook && is_needed(it.1)) {
             let mut program = program.clone();
             for map in &mut program.maps {
                 if map.map_type == MapType::RingBuf {
@@ -99,8 +108,10 @@ impl Programs {
     /// Programs, maps and targets of one replica that starts.
     pub(crate) fn engine(&self, plan: &Plan, node: usize) -> Engine {
         let requests = plan.requests_of(node);
+        // A group has replicas with both hooks.
+        let hook = HOOKS[(plan.seed % 2 + node as u64) as usize % 2];
         let (machine, ids) = self
-            .load(plan.ring_bytes, requests)
+            .load(plan.ring_bytes, requests, hook)
             .expect("it was loaded before");
         let map = |name: &str| machine.map(name).expect("the programs have this map");
         let id = |name: &str| {
@@ -129,6 +140,7 @@ impl Programs {
             targets,
             delegated: machine.map("delegated").ok(),
             dispatch,
+            hook,
             broadcast,
             order: requests.writes.then(|| id("order")),
             lost_copies: lost.map(|(_, to)| Layout::mac(Host::Replica(to))),
@@ -189,11 +201,11 @@ pub(crate) enum Verdict {
     Fault(String),
 }
 
-fn verdict(action: u64, packet: Vec<u8>) -> Verdict {
-    match u32::try_from(action) {
-        Ok(XDP_PASS) => Verdict::Pass(packet),
-        Ok(XDP_TX) => Verdict::Send(packet),
-        Ok(XDP_DROP) => Verdict::Drop,
+fn verdict(hook: IngressHook, action: u32, packet: Vec<u8>) -> Verdict {
+    match (hook == IngressHook::Tc, action) {
+        (false, XDP_PASS) | (true, TC_ACT_UNSPEC) => Verdict::Pass(packet),
+        (false, XDP_TX) | (true, TC_ACT_REDIRECT) => Verdict::Send(packet),
+        (false, XDP_DROP) | (true, TC_ACT_SHOT) => Verdict::Drop,
         _ => Verdict::Fault(format!(
             "the program ends with {action}, which is no action of its"
         )),
@@ -227,6 +239,7 @@ pub(crate) struct Engine {
     targets: Map,
     delegated: Option<Map>,
     dispatch: ProgramId,
+    hook: IngressHook,
     broadcast: Option<ProgramId>,
     order: Option<ProgramId>,
     /// Copies to this address are lost on their way.
@@ -248,16 +261,26 @@ impl Engine {
     /// A CPU takes a frame. None if its program stopped on its way.
     pub(crate) fn start(&mut self, cpu: usize, frame: Vec<u8>, stop: Stop) -> Option<Verdict> {
         let number = u32::try_from(cpu).expect("few CPUs");
-        let input = XdpInput {
-            packet: frame,
-            ingress_ifindex: INTERFACE,
-            ..XdpInput::default()
+        let input: Input = match self.hook {
+            // Drivers leave all but the headers of a longer frame in pages.
+            IngressHook::Tc if frame.len() > 256 && self.kind != Kind::Rbpf => SkbInput {
+                linear: Some(128),
+                ..skb(frame)
+            }
+            .into(),
+            IngressHook::Tc => skb(frame).into(),
+            _ => XdpInput {
+                packet: frame,
+                ingress_ifindex: INTERFACE,
+                ..XdpInput::default()
+            }
+            .into(),
         };
         #[cfg(feature = "cli")]
         if self.kind == Kind::Rbpf {
             let run = rbpf::run(&self.machine, self.dispatch, input);
             let ended = run.and_then(|run| {
-                match (verdict(u64::from(run.verdict), run.packet), self.order) {
+                match (verdict(self.hook, run.verdict, run.packet), self.order) {
                     (Verdict::Pass(frame), Some(order)) => {
                         rbpf::run(&self.machine, order, skb(frame))
                             .map(|run| ordered(run.verdict, run.packet))
@@ -316,7 +339,7 @@ impl Engine {
         Some(match ended {
             Err(fault) => Verdict::Fault(fault.to_string()),
             Ok(action) if orders => ordered(action as u32, run.packet().to_vec()),
-            Ok(action) => verdict(action, run.packet().to_vec()),
+            Ok(action) => verdict(self.hook, action as u32, run.packet().to_vec()),
         })
     }
 
@@ -506,7 +529,7 @@ mod tests {
     #[test]
     fn the_programs_that_ship_are_the_same_for_every_kernel_since_atomics() {
         let Programs(programs) = Programs::new().unwrap();
-        for (name, program) in programs {
+        for (_, name, program) in programs {
             assert_eq!(Target::common().lower(&program), Ok(program), "{name}");
         }
     }

@@ -108,6 +108,11 @@ impl Group {
         TestGroup::in_namespaces(n, ipv6, HostOptions::default(), &launch).map(Group)
     }
 
+    /// Starts a group that a test has set up.
+    pub(crate) fn of(group: TestGroup) -> Group {
+        Group(group).ready()
+    }
+
     fn ready(mut self) -> Group {
         self.start_all().unwrap();
         // A new group raises its level of operations at once, and that begins an epoch.

@@ -51,6 +51,16 @@ pub(super) fn examine(name: &str) -> Vec<Finding> {
         findings.push(Finding::note("veth", detail).remedy(VETH_REMEDY));
     }
     findings.push(tc(name));
+    findings.push(match probe::tcx(name) {
+        Attachable::Yes => Finding::ok(
+            "hook",
+            "TC ingress by default: it resets no link, and runs beside other programs",
+        ),
+        _ => Finding::note(
+            "hook",
+            "XDP, since TC ingress needs TCX links (Linux 6.6); attaching it resets some links",
+        ),
+    });
     // A VLAN device has taken the tags off itself, and puts them on again.
     if !is_vlan(&interface) {
         let settings = Command::new("ethtool").args(["-k", name]).output();
@@ -252,6 +262,7 @@ mod tests {
             name: name.into(),
             links: links.into(),
             holders: vec!["firewall (12)".into()],
+            is_generic: false,
         };
         let busy =
             |foreign| xdp_finding("eth0", Some(&foreign), &Attachable::Busy, &Attachable::Yes);

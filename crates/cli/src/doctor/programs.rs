@@ -85,6 +85,7 @@ fn load(names: &str, programs: Programs, requests: Requests) -> Finding {
         answer: true,
         starved: 1_000_000_000,
         allow_generic: true,
+        hook: electrode_dataplane::IngressHook::Xdp,
         members: Members::new(3, ReplicaId(0)),
         replicas: (1..=3).map(address).collect(),
         key: [0; 16],

@@ -122,7 +122,11 @@ fn accelerated(accelerated: &Accelerated) -> String {
         let _ = write!(text, ": {why}");
         return text;
     }
-    let hooks = [("XDP", &accelerated.xdp), ("TC", &accelerated.tc)];
+    let ingress = match accelerated.ingress.as_str() {
+        "tcx" => ("ingress", &accelerated.ingress),
+        _ => ("XDP", &accelerated.xdp),
+    };
+    let hooks = [ingress, ("TC", &accelerated.tc)];
     let hooks: Vec<String> = hooks
         .iter()
         .map(|(name, hook)| format!("{name} {hook}"))

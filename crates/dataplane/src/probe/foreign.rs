@@ -17,11 +17,13 @@ pub struct Foreign {
     /// The processes that hold the program or its link, as `name (pid)`. None if the program was
     /// attached by netlink or is pinned, or if this process may not look.
     pub holders: Vec<String>,
+    /// Whether it runs in the stack, and not in the driver.
+    pub is_generic: bool,
 }
 
 impl Foreign {
     /// The program with this id.
-    pub(super) fn of(id: u32) -> Foreign {
+    pub(super) fn of(id: u32, is_generic: bool) -> Foreign {
         let mut programs = loaded_programs().flatten();
         let program = programs.find(|program| program.id() == id);
         let name = program.and_then(|program| program.name_as_str().map(str::to_owned));
@@ -32,6 +34,7 @@ impl Foreign {
             name: name.unwrap_or_else(|| Foreign::unknown().name),
             links: links.map(|link| link.id()).collect(),
             holders: holders(Path::new("/proc"), id),
+            is_generic,
         }
     }
 
@@ -41,6 +44,7 @@ impl Foreign {
             name: "?".into(),
             links: Vec::new(),
             holders: Vec::new(),
+            is_generic: false,
         }
     }
 
@@ -54,6 +58,7 @@ impl Foreign {
     #[must_use]
     pub fn removal(&self, interface: &str) -> String {
         match self.links[..] {
+            [] if self.is_generic => format!("ip link set dev {interface} xdpgeneric off"),
             [] => format!("ip link set dev {interface} xdp off"),
             // The kernel refuses to remove these by netlink.
             [link] => format!("bpftool link detach id {link}"),

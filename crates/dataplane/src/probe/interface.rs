@@ -94,7 +94,7 @@ pub fn interface(name: &str) -> io::Result<Option<Interface>> {
             .controller
             .filter(|_| !addressed)
             .and_then(interface_name),
-        xdp_program: link.xdp.map(Foreign::of),
+        xdp_program: link.xdp.map(|id| Foreign::of(id, link.is_xdp_generic)),
         neighbours: neighbours.collect(),
     }))
 }
@@ -153,6 +153,12 @@ pub fn tcx(interface: &str) -> Attachable {
         Ok(_) => Attachable::Yes,
         Err(error) => refused(&error),
     }
+}
+
+/// Whether the kernel loads XDP programs that accept packets in fragments.
+#[must_use]
+pub fn has_xdp_frags() -> bool {
+    load(ProgramKind::XdpFrags, Vec::new(), |_| {}).is_ok()
 }
 
 fn refused(error: &ProgramError) -> Attachable {

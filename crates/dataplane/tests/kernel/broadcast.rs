@@ -94,6 +94,7 @@ impl Net {
             answer: true,
             starved: 1_000_000_000,
             allow_generic: false,
+            hook: electrode_dataplane::IngressHook::Xdp,
             requests: electrode_dataplane::Requests::NONE,
             members: Members::new(self.addresses.len(), ReplicaId(0)),
             replicas: self.addresses.clone(),
@@ -102,7 +103,7 @@ impl Net {
         })
         .expect("broadcast can be attached");
         assert!([Hook::Tcx, Hook::Clsact].contains(&dataplane.attachment().tc));
-        assert_eq!(dataplane.attachment().xdp, Hook::Off);
+        assert_eq!(dataplane.attachment().ingress, Hook::Off);
         dataplane.set_group(GROUP);
         dataplane.arm(View(VIEW), true, OpNumber(0));
         let began = Instant::now();

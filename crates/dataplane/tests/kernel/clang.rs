@@ -47,6 +47,7 @@ fn load(programs: Programs, object: &[u8]) -> Dataplane {
         answer: true,
         starved: 1_000_000_000,
         allow_generic: false,
+        hook: electrode_dataplane::IngressHook::Xdp,
         requests: electrode_dataplane::Requests::NONE,
         members: Members::new(1, ReplicaId(0)),
         replicas: vec![V4.address(0)],

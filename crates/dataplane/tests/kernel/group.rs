@@ -161,6 +161,7 @@ impl Group {
             answer,
             starved: STARVED,
             allow_generic: false,
+            hook: electrode_dataplane::IngressHook::Xdp,
             members: Members::new(replicas.into(), ReplicaId(me)),
             replicas: (0..replicas).map(|index| net.address(index)).collect(),
             key: KEY.0,

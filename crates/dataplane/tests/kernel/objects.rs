@@ -23,7 +23,7 @@ fn every_program_loads() {
         };
         let mut group = Group::new(V4, 1, 3, programs);
         let attachment = group.dataplane.attachment();
-        assert_eq!((attachment.xdp, attachment.tc), (Hook::Off, Hook::Off));
+        assert_eq!((attachment.ingress, attachment.tc), (Hook::Off, Hook::Off));
         let frame = V4.frame(2, 1, &prepare(VIEW, 1, &[3])).bytes();
         let xdp = programs.prepare || programs.prepare_ok;
         for (name, loaded) in [

@@ -1,8 +1,8 @@
-//! `alive` (XDP, primary): answers for the process, even if that gets no processor at present
+//! `alive` (ingress, primary): answers for the process, even if that gets no processor at present
 //! (docs/internals/protocol.md, rule 22). The program ends with the process. While the process is being torn
 //! down, its owner word tells that it is dying.
 
-use bpf_asm::builder::{BuildError, XDP_DROP, XDP_PASS, XDP_TX, xdp};
+use bpf_asm::builder::{BuildError, program};
 use bpf_asm::field;
 use bpf_asm::program::Program;
 use electrode_vr::rules::{Rule, kept};
@@ -11,6 +11,7 @@ use electrode_wire::header::{HEADER_BYTES, Header, Kind as Message};
 use super::answer::{Frame, answer};
 use super::frames::parse;
 use super::header::{number, set};
+use super::ingress::Ingress;
 use super::peer::{Refused, admit};
 use super::{header, leave, ordered_tail, shared};
 use crate::abi::{Block, FLAG_COUNT, OP_BITS, OWNER_DIED, Shared};
@@ -24,11 +25,11 @@ const REFUSED: Refused = Refused {
     malformed: Counters::alive_malformed,
 };
 
-pub(super) fn build() -> Result<Program, BuildError> {
-    xdp("alive", |f| {
-        let foreign = || leave(f, Counters::dispatch_foreign, XDP_PASS);
-        let malformed = || leave(f, Counters::alive_malformed, XDP_DROP);
-        let fenced = || leave(f, Counters::alive_fenced, XDP_PASS);
+pub(super) fn build<K: Ingress>() -> Result<Program, BuildError> {
+    program(K::HOOK, "alive", |f| {
+        let foreign = || leave(f, Counters::dispatch_foreign, K::PASS);
+        let malformed = || leave(f, Counters::alive_malformed, K::DROP);
+        let fenced = || leave(f, Counters::alive_fenced, K::PASS);
         let packet = f.packet();
         let parsed = parse(f, &packet, foreign);
         let header = header::view(&packet, parsed.udp, foreign);
@@ -48,22 +49,22 @@ pub(super) fn build() -> Result<Program, BuildError> {
         if kept(Rule::AliveOfAskedView) {
             let view = number(header, field!(Header, view));
             f.if_rare(view.ne(current_view), || {
-                leave(f, Counters::alive_view, XDP_DROP)
+                leave(f, Counters::alive_view, K::DROP)
             });
         }
 
         let owner = shared.load(Shared::owner);
         f.if_rare((owner & OWNER_DIED).ne(0), || {
-            leave(f, Counters::alive_dead, XDP_DROP)
+            leave(f, Counters::alive_dead, K::DROP)
         });
         let turn = shared.load(Shared::turn);
-        f.if_rare(turn.eq(0), || leave(f, Counters::alive_silent, XDP_DROP));
+        f.if_rare(turn.eq(0), || leave(f, Counters::alive_silent, K::DROP));
         let since = f.var(f.ktime_ns() - turn);
         // The turn began after this program: it was just now.
         f.if_rare(since.get().cast::<i64>().is_negative(), || since.set(0));
         if kept(Rule::AliveAfterTurn) {
             f.if_rare(since.gt(starved), || {
-                leave(f, Counters::alive_starved, XDP_DROP)
+                leave(f, Counters::alive_starved, K::DROP)
             });
         }
         // If the replica was fenced meanwhile, the program must not answer for it.
@@ -75,7 +76,7 @@ pub(super) fn build() -> Result<Program, BuildError> {
             family: parsed.family,
             key,
         };
-        let failed = || leave(f, Counters::alive_unanswered, XDP_DROP);
+        let failed = || leave(f, Counters::alive_unanswered, K::DROP);
         answer(f, frame, failed, |header| {
             header.store(field!(Header, kind), Message::AliveOk as u8);
             header.store(field!(Header, sender), index.cast::<u8>());
@@ -86,6 +87,6 @@ pub(super) fn build() -> Result<Program, BuildError> {
             // `client` stays: the answer echoes the nonce.
             set(f, header, field!(Header, request), 0u64);
         });
-        leave(f, Counters::alive_answered, XDP_TX);
+        K::send_back(f, Counters::alive_answered, failed);
     })
 }

@@ -1,12 +1,13 @@
-//! Turns a question in a packet into its answer, and sends it back to its source (XDP_TX); for
+//! Turns a question in a packet into its answer, and sends it back to its source; for
 //! `prepare` and `alive`.
 
-use bpf_asm::builder::{Be, Function, Val, View, Xdp};
+use bpf_asm::builder::{Be, Function, Val, View};
 use bpf_asm::field;
 use electrode_wire::header::{HEADER_BYTES, Header};
 
 use super::frames::{Ethernet, IP_MAX, Ipv4, Ipv6, UDP_MAX, Udp, folded};
 use super::header::{self, Words, set};
+use super::ingress::Ingress;
 
 /// The offsets of the packet's headers, and the key for the answer's check.
 #[derive(Clone, Copy)]
@@ -19,9 +20,9 @@ pub(super) struct Frame<'f> {
 
 /// Turns a packet around. `fill` writes our header, with which the message ends; everything else is
 /// done here, the check included. `failed` must end the program, and so must the caller,
-/// afterwards, by XDP_TX.
-pub(super) fn answer<'f>(
-    f: Function<'f, Xdp>,
+/// afterwards, by [`Ingress::send_back`].
+pub(super) fn answer<'f, K: Ingress>(
+    f: Function<'f, K>,
     frame: Frame<'f>,
     failed: impl Fn() + Copy,
     fill: impl FnOnce(View<'_, 'f, Header>),

@@ -1,7 +1,7 @@
-//! `confirm` (XDP, primary): counts an ack as `prepare_ok` does. If that completes the quorum of an op
+//! `confirm` (ingress, primary): counts an ack as `prepare_ok` does. If that completes the quorum of an op
 //! that `order` took, it turns the ack into the client's reply.
 
-use bpf_asm::builder::{BuildError, Function, XDP_DROP, XDP_TX, Xdp};
+use bpf_asm::builder::{BuildError, Function};
 use bpf_asm::field;
 use bpf_asm::program::Program;
 use electrode_vr::rules::{Rule, kept};
@@ -9,6 +9,7 @@ use electrode_wire::header::{HEADER_BYTES, Header, Kind as Message};
 
 use super::frames::{UDP_MAX, Udp, parse};
 use super::header::{self, Words, set};
+use super::ingress::Ingress;
 use super::prepare_ok::{Marked, counting};
 use super::request::{readdress, set_checksum};
 use super::{DELEGATED, leave};
@@ -19,16 +20,16 @@ use crate::abi::delegation::{
 };
 use crate::counters::Counters;
 
-pub(super) fn build() -> Result<Program, BuildError> {
-    counting("confirm", |f, marked| match kept(Rule::ConfirmedByQuorum) {
+pub(super) fn build<K: Ingress>() -> Result<Program, BuildError> {
+    counting::<K>("confirm", |f, marked| match kept(Rule::ConfirmedByQuorum) {
         true => f.if_(marked.is_quorum, || confirm(f, marked)),
         false => confirm(f, marked),
     })
 }
 
 /// Answers the client and ends the program, if the op is the undecided one of an open delegation.
-fn confirm<'f>(f: Function<'f, Xdp>, marked: &Marked<'f>) {
-    let failed = || leave(f, Counters::confirm_unanswered, XDP_DROP);
+fn confirm<'f, K: Ingress>(f: Function<'f, K>, marked: &Marked<'f>) {
+    let failed = || leave(f, Counters::confirm_unanswered, K::DROP);
     let shared = marked.shared;
     let word = shared.fetch_add(Shared::delegation, 0u64);
     let delegated = DELEGATED.lookup(f, 0u32, failed);
@@ -97,7 +98,7 @@ fn confirm<'f>(f: Function<'f, Xdp>, marked: &Marked<'f>) {
                     (0..HEADER_BYTES / 4).map(|at| halves.element(at).read().cast::<u64>());
                 let sum = halves.fold(sums.pseudo + sums.udp, |sum, half| sum + half);
                 set_checksum(f, packet.view_at::<Udp>(parsed.udp, UDP_MAX, failed), sum);
-                leave(f, Counters::confirm_answered, XDP_TX);
+                K::send_back(f, Counters::confirm_answered, failed);
             });
         },
     );

@@ -1,12 +1,13 @@
-//! `dispatch` (XDP): finds our messages for this replica, and continues in the program for their
+//! `dispatch` (ingress): finds our messages for this replica, and continues in the program for their
 //! kind. It passes every other packet unchanged.
 
-use bpf_asm::builder::{BuildError, XDP_PASS, xdp};
+use bpf_asm::builder::{BuildError, program};
 use bpf_asm::field;
 use bpf_asm::program::Program;
 use electrode_wire::header::{FLAG_KERNEL, HEADER_BYTES, Header, Kind as Message};
 
 use super::frames::{is_peer, parse};
+use super::ingress::Ingress;
 use super::{Jump, PROGRAMS, count, header, leave, ordered_tail, shared};
 use crate::abi::delegation::UNDECIDED;
 use crate::abi::{Block, OP_BITS, PEERS, Shared};
@@ -23,10 +24,11 @@ use crate::counters::Counters;
 /// that the setting changes between that check and the next.
 pub(super) const CLAIMED_WORDS: usize = 48;
 
-pub(super) fn build() -> Result<Program, BuildError> {
-    xdp("dispatch", |f| {
+pub(super) fn build<K: Ingress>() -> Result<Program, BuildError> {
+    program(K::HOOK, "dispatch", |f| {
         f.stack::<[u64; CLAIMED_WORDS]>().element(0).write(0);
-        let foreign = || leave(f, Counters::dispatch_foreign, XDP_PASS);
+        K::linearize(f);
+        let foreign = || leave(f, Counters::dispatch_foreign, K::PASS);
         let packet = f.packet();
         let parsed = parse(f, &packet, foreign);
         let header = header::view(&packet, parsed.udp, foreign);
@@ -53,12 +55,12 @@ pub(super) fn build() -> Result<Program, BuildError> {
             count(f, Counters::dispatch_prepare);
             PROGRAMS.tail_call(f, Jump::Prepare as u32);
             // `prepare` isn't loaded on this replica: user space takes the message.
-            f.ret(XDP_PASS);
+            f.ret(K::PASS);
         });
         f.if_(kind.eq(Message::Slice as u8), || {
             count(f, Counters::dispatch_slice);
             PROGRAMS.tail_call(f, Jump::Slice as u32);
-            f.ret(XDP_PASS);
+            f.ret(K::PASS);
         });
         f.if_(kind.eq(Message::PrepareOk as u8), || {
             count(f, Counters::dispatch_prepare_ok);
@@ -66,12 +68,12 @@ pub(super) fn build() -> Result<Program, BuildError> {
                 PROGRAMS.tail_call(f, Jump::Confirm as u32);
             });
             PROGRAMS.tail_call(f, Jump::PrepareOk as u32);
-            f.ret(XDP_PASS);
+            f.ret(K::PASS);
         });
         f.if_rare(kind.eq(Message::Alive as u8), || {
             count(f, Counters::dispatch_alive);
             PROGRAMS.tail_call(f, Jump::Alive as u32);
-            f.ret(XDP_PASS);
+            f.ret(K::PASS);
         });
         count(f, Counters::dispatch_other);
         let flagged = (header.load(field!(Header, flags)) & FLAG_KERNEL).ne(0);
@@ -79,6 +81,6 @@ pub(super) fn build() -> Result<Program, BuildError> {
         f.if_(flagged & request.cast::<i64>().is_negative(), || {
             PROGRAMS.tail_call(f, Jump::Lookup as u32);
         });
-        f.ret(XDP_PASS);
+        f.ret(K::PASS);
     })
 }

@@ -1,7 +1,7 @@
-//! `lookup` (XDP, primary): answers a read with the result that user space gave to the same read, while
+//! `lookup` (ingress, primary): answers a read with the result that user space gave to the same read, while
 //! the lease holds and nothing has been ordered since (docs/internals/fast-path.md, R17).
 
-use bpf_asm::builder::{BuildError, Function, Ptr, Val, XDP_DROP, XDP_PASS, XDP_TX, Xdp, xdp};
+use bpf_asm::builder::{BuildError, Function, Ptr, Val, program};
 use bpf_asm::field;
 use bpf_asm::program::Program;
 use electrode_vr::rules::{Rule, kept};
@@ -9,6 +9,7 @@ use electrode_wire::header::{HEADER_BYTES, Header, Kind as Message};
 
 use super::frames::{Ethernet, UDP_MAX, Udp, parse};
 use super::header::{self, HEADER_MAX, Words};
+use super::ingress::Ingress;
 use super::request::{Draft, HEADER_WORDS, readdress, set_checksum, source_mac};
 use super::{DELEGATED, SCRATCH, leave, shared};
 use crate::abi::delegation::{
@@ -20,9 +21,9 @@ use crate::counters::Counters;
 /// The most words of a message here.
 const WORDS: usize = HEADER_WORDS + REPLY_WORDS;
 
-pub(super) fn build() -> Result<Program, BuildError> {
-    xdp("lookup", |f| {
-        let pass = |counter| move || leave(f, counter, XDP_PASS);
+pub(super) fn build<K: Ingress>() -> Result<Program, BuildError> {
+    program(K::HOOK, "lookup", |f| {
+        let pass = |counter| move || leave(f, counter, K::PASS);
         let (closed, damaged) = (pass(Counters::lookup_closed), pass(Counters::lookup_check));
         let shared = shared(f);
         let word = shared.fetch_add(Shared::delegation, 0u64);
@@ -85,13 +86,13 @@ pub(super) fn build() -> Result<Program, BuildError> {
 }
 
 /// Copies the request into the scratch memory, with zeros after its op. Returns its client.
-fn read_request<'f>(
-    f: Function<'f, Xdp>,
+fn read_request<'f, K: Ingress>(
+    f: Function<'f, K>,
     draft: Draft<'f>,
     delegated: Ptr<'f, Delegated>,
     block: Ptr<'f, Block>,
 ) -> Ptr<'f, Admitted> {
-    let pass = |counter| move || leave(f, counter, XDP_PASS);
+    let pass = |counter| move || leave(f, counter, K::PASS);
     let (damaged, stranger) = (
         pass(Counters::lookup_check),
         pass(Counters::lookup_stranger),
@@ -136,12 +137,12 @@ fn read_request<'f>(
 }
 
 /// The cache's entry for the request's op. A miss ends the program.
-fn find<'f>(
-    f: Function<'f, Xdp>,
+fn find<'f, K: Ingress>(
+    f: Function<'f, K>,
     draft: Draft<'f>,
     delegated: Ptr<'f, Delegated>,
 ) -> Ptr<'f, Cached> {
-    let miss = || leave(f, Counters::lookup_miss, XDP_PASS);
+    let miss = || leave(f, Counters::lookup_miss, K::PASS);
     let word = |at| draft.word(HEADER_WORDS + at).read();
     let mix = |hash: Val<'f, u64>, at| (hash.rotate_left(32) ^ word(at)) * MIXER;
     let index = (0..READ_WORDS).fold(f.value(0u64), mix) >> u64::from(64 - CACHED.ilog2());
@@ -161,8 +162,8 @@ fn find<'f>(
 }
 
 /// Puts the reply into the packet, and sends that back.
-fn send<'f>(f: Function<'f, Xdp>, draft: Draft<'f>, to: Ptr<'f, Peer>) {
-    let failed = || leave(f, Counters::lookup_unanswered, XDP_DROP);
+fn send<'f, K: Ingress>(f: Function<'f, K>, draft: Draft<'f>, to: Ptr<'f, Peer>) {
+    let failed = || leave(f, Counters::lookup_unanswered, K::DROP);
     let sum = draft.sum(f, failed);
     let packet = f.packet();
     let parsed = parse(f, &packet, failed);
@@ -182,35 +183,31 @@ fn send<'f>(f: Function<'f, Xdp>, draft: Draft<'f>, to: Ptr<'f, Peer>) {
         word.write(draft.word_at(at, failed).read());
     });
     let by = start + draft.length() - packet.length();
-    f.if_rare(
-        f.adjust_tail(packet, by.cast::<i64>()).is_negative(),
-        failed,
-    );
-    leave(f, Counters::lookup_answered, XDP_TX);
+    f.if_rare(K::resize(f, packet, by).is_negative(), failed);
+    K::send_back(f, Counters::lookup_answered, failed);
 }
 
 /// Makes the packet longer by so many bytes, after its headers. If it has no room, the program ends.
 ///
 /// Drivers leave about 200 bytes in front of a packet, but a veth leaves almost none behind it.
-fn grow<'f>(f: Function<'f, Xdp>, by: Val<'f, u64>) {
-    let failed = || leave(f, Counters::lookup_unanswered, XDP_DROP);
-    f.if_else(
-        f.adjust_head(f.packet(), (0 - by).cast::<i64>())
-            .is_negative(),
-        || {
-            let moved = f.adjust_tail(f.packet(), by.cast::<i64>());
-            f.if_rare(moved.is_negative(), || {
-                leave(f, Counters::lookup_no_room, XDP_PASS)
-            });
-        },
-        || {
-            type Headers = [u64; HEADER_MAX.div_ceil(8) as usize];
-            let packet = f.packet();
-            let from = packet.view_at::<Headers>(by, 8 * WORDS as u64, failed);
-            let to = packet.view::<Headers>(0, failed);
-            for at in 0..size_of::<Headers>() / 8 {
-                to.element(at).write(from.element(at).read());
-            }
-        },
-    );
+fn grow<'f, K: Ingress>(f: Function<'f, K>, by: Val<'f, u64>) {
+    let failed = || leave(f, Counters::lookup_unanswered, K::DROP);
+    let at_the_end = || {
+        let moved = K::resize(f, f.packet(), by);
+        f.if_rare(moved.is_negative(), || {
+            leave(f, Counters::lookup_no_room, K::PASS)
+        });
+    };
+    let Some(moved) = K::grow_front(f, by) else {
+        return at_the_end();
+    };
+    f.if_else(moved.is_negative(), at_the_end, || {
+        type Headers = [u64; HEADER_MAX.div_ceil(8) as usize];
+        let packet = f.packet();
+        let from = packet.view_at::<Headers>(by, 8 * WORDS as u64, failed);
+        let to = packet.view::<Headers>(0, failed);
+        for at in 0..size_of::<Headers>() / 8 {
+            to.element(at).write(from.element(at).read());
+        }
+    });
 }

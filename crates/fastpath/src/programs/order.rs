@@ -16,6 +16,7 @@ use electrode_wire::header::{
 };
 
 use super::frames::{Ethernet, Udp, folded, is_peer, parse};
+use super::ingress::{NEVER_0, PSEUDO};
 use super::request::{Draft, HEADER_WORDS, readdress, source_mac};
 use super::{DELEGATED, RING, SCRATCH, SHARED, SLOT_WORDS, TARGETS, count, leave};
 use crate::abi::delegation::{
@@ -34,11 +35,6 @@ const REQUEST_AT: usize = ENTRY_HEADER_BYTES / 8;
 
 /// The longest op that fits a Prepare of one packet.
 const OP_BYTES: u64 = (MESSAGE_BYTES - HEADER_BYTES - ENTRY_HEADER_BYTES) as u64;
-
-/// `BPF_F_PSEUDO_HDR`: the sum is the pseudo-header's.
-const PSEUDO: u64 = 1 << 4;
-/// `BPF_F_MARK_MANGLED_0` and `BPF_F_MARK_ENFORCE`: a checksum of 0 is written as all ones.
-const NEVER_0: u64 = 1 << 5 | 1 << 6;
 
 /// The memory that the program works on.
 #[derive(Clone, Copy)]

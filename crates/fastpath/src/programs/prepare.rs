@@ -1,9 +1,9 @@
-//! `prepare` (XDP, backup): stores a Prepare in the ring and answers it. The steps and their order
+//! `prepare` (ingress, backup): stores a Prepare in the ring and answers it. The steps and their order
 //! are in docs/internals/fast-path.md, "One tail word".
 
 use bpf_asm::builder::{
     BPF_RB_AVAIL_DATA, BPF_RB_FORCE_WAKEUP, BPF_RB_NO_WAKEUP, BuildError, Cond, Function, Packet,
-    Ptr, Record, Val, Var, View, XDP_DROP, XDP_PASS, XDP_TX, Xdp, xdp,
+    Ptr, Record, Val, Var, View, program,
 };
 use bpf_asm::field;
 use bpf_asm::program::Program;
@@ -16,6 +16,7 @@ use zerocopy::byteorder::little_endian::U64;
 use super::answer::{Frame, answer};
 use super::frames::{Parsed, UDP_MAX, is_peer, parse};
 use super::header::{CHECK_WORD, HEADER_MAX, Words, number, set};
+use super::ingress::Ingress;
 use super::siphash::SipHash;
 use super::{RING, header, leave, ordered_tail, shared};
 use crate::abi::{
@@ -59,9 +60,9 @@ pub(super) struct Answered<'f> {
     key: [Var<'f, u64>; 2],
 }
 
-pub(super) fn build() -> Result<Program, BuildError> {
-    xdp("prepare", |f| {
-        let foreign = || leave(f, Counters::dispatch_foreign, XDP_PASS);
+pub(super) fn build<K: Ingress>() -> Result<Program, BuildError> {
+    program(K::HOOK, "prepare", |f| {
+        let foreign = || leave(f, Counters::dispatch_foreign, K::PASS);
         let shared = shared(f);
         // The last op that the answer claims.
         let newest = f.var(0u64);
@@ -92,29 +93,33 @@ pub(super) fn build() -> Result<Program, BuildError> {
             f.if_else(
                 parsed.payload.le(SMALL_MESSAGE_BYTES as u64),
                 || {
-                    store::<{ SMALL_MESSAGE_BYTES / 8 }>(
+                    store::<{ SMALL_MESSAGE_BYTES / 8 }, K>(
                         f, &parsed, shared, found.tail, new_tail, stored,
                     )
                 },
-                || store::<{ MESSAGE_BYTES / 8 }>(f, &parsed, shared, found.tail, new_tail, stored),
+                || {
+                    store::<{ MESSAGE_BYTES / 8 }, K>(
+                        f, &parsed, shared, found.tail, new_tail, stored,
+                    )
+                },
             );
             f.if_(stored.ne(0), || {
                 super::count(f, Counters::prepare_stored);
                 // In disk mode a stored Prepare isn't durable yet. The packet itself wakes user
                 // space, which answers.
-                f.if_rare(!found.copied.answers, || f.ret(XDP_PASS));
+                f.if_rare(!found.copied.answers, || f.ret(K::PASS));
                 newest.set(last);
                 done.set(1);
                 retry.break_();
             });
         });
-        f.if_rare(done.eq(0), || leave(f, Counters::prepare_race, XDP_PASS));
+        f.if_rare(done.eq(0), || leave(f, Counters::prepare_race, K::PASS));
         answered.answer(f, newest.get());
     })
 }
 
 impl<'f> Answered<'f> {
-    pub(super) fn new(f: Function<'f, Xdp>) -> Answered<'f> {
+    pub(super) fn new<K: Ingress>(f: Function<'f, K>) -> Answered<'f> {
         Answered {
             udp: f.var(0u64),
             ip: f.var(0u64),
@@ -135,7 +140,7 @@ impl<'f> Answered<'f> {
 
     /// Answers the Prepare in the packet, and ends the program. `newest` is the last op that is
     /// stored.
-    pub(super) fn answer(&self, f: Function<'f, Xdp>, newest: Val<'f, u64>) {
+    pub(super) fn answer<K: Ingress>(&self, f: Function<'f, K>, newest: Val<'f, u64>) {
         let frame = Frame {
             ip: self.ip.get(),
             udp: self.udp.get(),
@@ -147,7 +152,7 @@ impl<'f> Answered<'f> {
 }
 
 /// Reads the tail and the block of its generation; a fenced program ends here.
-pub(super) fn look<'f>(f: Function<'f, Xdp>, shared: Ptr<'f, Shared>) -> Found<'f> {
+pub(super) fn look<'f, K: Ingress>(f: Function<'f, K>, shared: Ptr<'f, Shared>) -> Found<'f> {
     let tail = ordered_tail(shared);
     let generation = tail >> u64::from(OP_BITS);
     let last_op = tail & OP_MASK;
@@ -164,7 +169,7 @@ pub(super) fn look<'f>(f: Function<'f, Xdp>, shared: Ptr<'f, Shared>) -> Found<'
     } else {
         block.load(Block::replicas).eq(0)
     };
-    f.if_rare(fenced, || leave(f, Counters::prepare_fenced, XDP_PASS));
+    f.if_rare(fenced, || leave(f, Counters::prepare_fenced, K::PASS));
     Found {
         tail,
         generation,
@@ -175,38 +180,38 @@ pub(super) fn look<'f>(f: Function<'f, Xdp>, shared: Ptr<'f, Shared>) -> Found<'
 }
 
 /// Refuses messages of other groups, and from addresses that aren't their sender's.
-pub(super) fn refuse_strangers<'f>(
-    f: Function<'f, Xdp>,
+pub(super) fn refuse_strangers<'f, K: Ingress>(
+    f: Function<'f, K>,
     header: View<'_, 'f, Header>,
     parsed: &Parsed<'f>,
     found: &Found<'f>,
 ) {
     let group = found.block.load(Block::group);
     f.if_rare(number(header, field!(Header, group)).ne(group), || {
-        leave(f, Counters::prepare_group, XDP_PASS);
+        leave(f, Counters::prepare_group, K::PASS);
     });
     let sender = header.load(field!(Header, sender)).cast::<u64>();
-    let bad_index = || leave(f, Counters::prepare_index, XDP_DROP);
+    let bad_index = || leave(f, Counters::prepare_index, K::DROP);
     let peer = found.block.at(Block::peers).index(sender, bad_index);
     f.if_rare(!is_peer(peer, parsed.family, parsed.source), || {
-        leave(f, Counters::prepare_source, XDP_DROP);
+        leave(f, Counters::prepare_source, K::DROP);
     });
     // A newer view is user space's business.
     let view = number(header, field!(Header, view));
     if kept(Rule::KernelRefusesNewerView) {
         f.if_rare(view.gt(found.copied.view), || {
-            leave(f, Counters::prepare_newer, XDP_PASS)
+            leave(f, Counters::prepare_newer, K::PASS)
         });
     }
 }
 
 /// The first and the last op, if a Prepare of this size may have them.
-fn ops<'f>(
-    f: Function<'f, Xdp>,
+fn ops<'f, K: Ingress>(
+    f: Function<'f, K>,
     header: View<'_, 'f, Header>,
     parsed: &Parsed<'f>,
 ) -> (Val<'f, u64>, Val<'f, u64>) {
-    let malformed = || leave(f, Counters::prepare_malformed, XDP_DROP);
+    let malformed = || leave(f, Counters::prepare_malformed, K::DROP);
     let first = number(header, field!(Header, first));
     let last = number(header, field!(Header, op));
     let commit = number(header, field!(Header, commit));
@@ -217,15 +222,15 @@ fn ops<'f>(
         | commit.gt(OP_MASK);
     f.if_rare(range, malformed);
     f.if_rare(parsed.payload.gt(MESSAGE_BYTES as u64), || {
-        leave(f, Counters::prepare_large, XDP_PASS);
+        leave(f, Counters::prepare_large, K::PASS);
     });
     f.if_rare((parsed.payload & 7).ne(0), malformed);
     (first, last)
 }
 
 /// Refuses a message whose check is wrong.
-pub(super) fn verify<'f>(
-    f: Function<'f, Xdp>,
+pub(super) fn verify<'f, K: Ingress>(
+    f: Function<'f, K>,
     header: View<'_, 'f, Header>,
     parsed: &Parsed<'f>,
     found: &Found<'f>,
@@ -238,24 +243,24 @@ pub(super) fn verify<'f>(
             f.if_(
                 (found.block.load(Block::flags) & FLAG_OTHER_KEY).ne(0),
                 || {
-                    leave(f, Counters::prepare_other_key, XDP_PASS);
+                    leave(f, Counters::prepare_other_key, K::PASS);
                 },
             );
-            leave(f, Counters::prepare_check, XDP_DROP);
+            leave(f, Counters::prepare_check, K::DROP);
         });
     }
 }
 
 /// Refuses an older view's message, which writes a word and so waits for the check, and those of
 /// any replica but the view's primary.
-pub(super) fn refuse_other_primaries<'f>(
-    f: Function<'f, Xdp>,
+pub(super) fn refuse_other_primaries<'f, K: Ingress>(
+    f: Function<'f, K>,
     parsed: &Parsed<'f>,
     shared: Ptr<'f, Shared>,
     copied: &Copied<'f>,
 ) {
     let packet = f.packet();
-    let malformed = || leave(f, Counters::prepare_malformed, XDP_DROP);
+    let malformed = || leave(f, Counters::prepare_malformed, K::DROP);
     let header = header::view(&packet, parsed.udp, malformed);
     let view = number(header, field!(Header, view));
     if kept(Rule::KernelRefusesOlderView) {
@@ -265,45 +270,57 @@ pub(super) fn refuse_other_primaries<'f>(
     if kept(Rule::KernelRefusesNewerView) && kept(Rule::KernelRefusesOlderView) {
         let sender = header.load(field!(Header, sender)).cast::<u64>();
         f.if_rare(sender.ne(copied.primary), || {
-            leave(f, Counters::prepare_index, XDP_DROP)
+            leave(f, Counters::prepare_index, K::DROP)
         });
     }
 }
 
 /// A duplicate is answered again, if the generation is still the same.
-pub(super) fn duplicate<'f>(f: Function<'f, Xdp>, shared: Ptr<'f, Shared>, found: &Found<'f>) {
+pub(super) fn duplicate<'f, K: Ingress>(
+    f: Function<'f, K>,
+    shared: Ptr<'f, Shared>,
+    found: &Found<'f>,
+) {
     super::count(f, Counters::prepare_duplicate);
     let same = (ordered_tail(shared) >> u64::from(OP_BITS)).eq(found.generation);
     f.if_rare(!(same & found.copied.answers), || {
-        leave(f, Counters::prepare_fenced, XDP_PASS)
+        leave(f, Counters::prepare_fenced, K::PASS)
     });
 }
 
 /// After a gap, user space fetches the missing ops.
-pub(super) fn refuse_gap<'f>(f: Function<'f, Xdp>, first: Val<'f, u64>, last_op: Val<'f, u64>) {
+pub(super) fn refuse_gap<'f, K: Ingress>(
+    f: Function<'f, K>,
+    first: Val<'f, u64>,
+    last_op: Val<'f, u64>,
+) {
     if kept(Rule::KernelRefusesGap) {
         f.if_rare(first.gt(last_op + 1), || {
-            leave(f, Counters::prepare_gap, XDP_PASS)
+            leave(f, Counters::prepare_gap, K::PASS)
         });
     }
 }
 
 /// Drops a message of an older view, but passes one per interval, so that user space tells a
 /// deposed primary.
-fn older_view<'f>(f: Function<'f, Xdp>, shared: Ptr<'f, Shared>) {
+fn older_view<'f, K: Ingress>(f: Function<'f, K>, shared: Ptr<'f, Shared>) {
     let now = f.ktime_ns();
     let passed = shared.load(Shared::stale_passed);
     f.if_((now - passed).gt(STALE_INTERVAL_NS), || {
         shared.store(Shared::stale_passed, now);
-        leave(f, Counters::prepare_older_passed, XDP_PASS);
+        leave(f, Counters::prepare_older_passed, K::PASS);
     });
-    leave(f, Counters::prepare_older, XDP_DROP);
+    leave(f, Counters::prepare_older, K::DROP);
 }
 
 /// Computes the check over the whole message, word by word.
-fn check_of<'f>(f: Function<'f, Xdp>, parsed: &Parsed<'f>, key: [Val<'f, u64>; 2]) -> Val<'f, u64> {
+fn check_of<'f, K: Ingress>(
+    f: Function<'f, K>,
+    parsed: &Parsed<'f>,
+    key: [Val<'f, u64>; 2],
+) -> Val<'f, u64> {
     let packet = f.packet();
-    let short = || leave(f, Counters::prepare_malformed, XDP_DROP);
+    let short = || leave(f, Counters::prepare_malformed, K::DROP);
     let hash = SipHash::new(f, key);
     let words = packet.view_with::<Words>(parsed.udp, UDP_MAX, 8, short);
     for at in (0..HEADER_BYTES / 8).filter(|at| *at != CHECK_WORD) {
@@ -337,9 +354,9 @@ fn body_end<'f>(packet: &Packet<'f>, parsed: &Parsed<'f>, short: impl Fn()) -> V
 
 /// R8: there are as many entries as ops, their lengths add up to the body's, and the padding is
 /// zeros. User space refuses any other message, and it can't refuse one that was acknowledged.
-fn walk_entries<'f>(f: Function<'f, Xdp>, parsed: &Parsed<'f>, entries: Val<'f, u64>) {
+fn walk_entries<'f, K: Ingress>(f: Function<'f, K>, parsed: &Parsed<'f>, entries: Val<'f, u64>) {
     let packet = f.packet();
-    let malformed = || leave(f, Counters::prepare_malformed, XDP_DROP);
+    let malformed = || leave(f, Counters::prepare_malformed, K::DROP);
     let end = body_end(&packet, parsed, malformed);
     let at = f.var(parsed.udp + HEADER_BYTES as u64);
     f.loop_up_to(BATCH_OPS, |entry, lp| {
@@ -365,15 +382,15 @@ fn walk_entries<'f>(f: Function<'f, Xdp>, parsed: &Parsed<'f>, entries: Val<'f, 
 
 /// Reserves a record, copies the message, exchanges the tail, and submits the record. Sets `stored`
 /// if the exchange succeeded; a lost race leaves it 0.
-fn store<'f, const WORDS: usize>(
-    f: Function<'f, Xdp>,
+fn store<'f, const WORDS: usize, K: Ingress>(
+    f: Function<'f, K>,
     parsed: &Parsed<'f>,
     shared: Ptr<'f, Shared>,
     tail: Val<'f, u64>,
     new_tail: Val<'f, u64>,
     stored: Var<'f, u32>,
 ) {
-    let record = record::<WORDS>(f, parsed, tail >> u64::from(OP_BITS), || {
+    let record = record::<WORDS, K>(f, parsed, tail >> u64::from(OP_BITS), || {
         if !kept(Rule::StoredBeforeAck) {
             shared.compare_exchange(Shared::tail, tail, new_tail);
         }
@@ -403,22 +420,22 @@ fn store<'f, const WORDS: usize>(
 
 /// Reserves a record, and copies the message into it. If there is no room, `full` is the last thing
 /// that the program does.
-pub(super) fn record<'f, const WORDS: usize>(
-    f: Function<'f, Xdp>,
+pub(super) fn record<'f, const WORDS: usize, K: Ingress>(
+    f: Function<'f, K>,
     parsed: &Parsed<'f>,
     generation: Val<'f, u64>,
     full: impl FnOnce(),
 ) -> Record<'f, RingRecord<WORDS>> {
     let record: Record<'f, RingRecord<WORDS>> = RING.reserve(f, || {
         full();
-        leave(f, Counters::prepare_full, XDP_PASS);
+        leave(f, Counters::prepare_full, K::PASS);
     });
     let front = record.ptr().at(field!(RingRecord<WORDS>, header));
     front.store(RecordHeader::generation, generation);
     front.store(RecordHeader::length, parsed.payload);
     let short = || {
         record.discard(BPF_RB_NO_WAKEUP);
-        leave(f, Counters::prepare_malformed, XDP_DROP);
+        leave(f, Counters::prepare_malformed, K::DROP);
     };
     let words = record.ptr().at(field!(RingRecord<WORDS>, words));
     let packet = f.packet();
@@ -434,8 +451,8 @@ pub(super) fn record<'f, const WORDS: usize>(
 }
 
 /// Submits a record that counts as stored now, so that no failure may discard it any more.
-pub(super) fn submit<'f, const WORDS: usize>(
-    f: Function<'f, Xdp>,
+pub(super) fn submit<'f, const WORDS: usize, K: Ingress>(
+    f: Function<'f, K>,
     shared: Ptr<'f, Shared>,
     record: Record<'f, RingRecord<WORDS>>,
 ) {
@@ -450,18 +467,18 @@ pub(super) fn submit<'f, const WORDS: usize>(
 
 /// Turns the Prepare in the packet into its PrepareOk, and sends it back. On a failure the packet
 /// is dropped, and the primary sends again.
-fn answer_prepare<'f>(
-    f: Function<'f, Xdp>,
+fn answer_prepare<'f, K: Ingress>(
+    f: Function<'f, K>,
     frame: Frame<'f>,
     index: Val<'f, u32>,
     newest: Val<'f, u64>,
 ) {
-    let failed = || leave(f, Counters::prepare_unanswered, XDP_DROP);
+    let failed = || leave(f, Counters::prepare_unanswered, K::DROP);
     // Cuts the frame at the header's end, which removes the body and any padding.
     let packet = f.packet();
     let end = frame.udp + (8 + HEADER_BYTES) as u64;
     let by = end - packet.length();
-    let moved = f.adjust_tail(packet, by.cast::<i64>());
+    let moved = K::resize(f, packet, by);
     f.if_rare(moved.is_negative(), failed);
 
     answer(f, frame, failed, |header| {
@@ -483,7 +500,7 @@ fn answer_prepare<'f>(
         set(f, header, field!(Header, request), 0u64);
         header.store(field!(Header, length), f.value(0u32).to_le());
     });
-    leave(f, Counters::prepare_acked, XDP_TX);
+    K::send_back(f, Counters::prepare_acked, failed);
 }
 
 const _: () =

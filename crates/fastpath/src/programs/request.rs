@@ -137,7 +137,7 @@ type Number = zerocopy::byteorder::little_endian::U64;
 /// The words of a header.
 pub(super) const HEADER_WORDS: usize = HEADER_BYTES / 8;
 
-fn halves(word: Val<'_, u64>) -> Val<'_, u64> {
+pub(super) fn halves(word: Val<'_, u64>) -> Val<'_, u64> {
     (word & 0xffff_ffff) + (word >> 32)
 }
 
@@ -219,7 +219,7 @@ pub(super) fn readdress<'f, K: Kind>(
     Sums { pseudo, udp }
 }
 
-/// Writes the UDP checksum of a packet in XDP, from the sum of all that it covers.
+/// Writes the UDP checksum of a packet, from the sum of all that it covers.
 pub(super) fn set_checksum<'f, K: Kind>(
     f: Function<'f, K>,
     ports: View<'_, 'f, Udp>,

@@ -1,9 +1,7 @@
-//! `slice` (XDP, backup): stores a slice of a Prepare that is longer than a packet, and answers the
+//! `slice` (ingress, backup): stores a slice of a Prepare that is longer than a packet, and answers the
 //! last one. The steps and their order are in docs/internals/fast-path.md, "Slices".
 
-use bpf_asm::builder::{
-    BPF_RB_NO_WAKEUP, BuildError, Cond, Function, Packet, Val, View, XDP_DROP, XDP_PASS, Xdp, xdp,
-};
+use bpf_asm::builder::{BPF_RB_NO_WAKEUP, BuildError, Cond, Function, Packet, Val, View, program};
 use bpf_asm::field;
 use bpf_asm::program::Program;
 use electrode_vr::rules::{Rule, kept};
@@ -12,6 +10,7 @@ use electrode_wire::slice;
 
 use super::frames::{Parsed, UDP_MAX, parse};
 use super::header::{self, number};
+use super::ingress::Ingress;
 use super::prepare::{
     Answered, Found, duplicate, look, record, refuse_gap, refuse_other_primaries, refuse_strangers,
     submit, verify,
@@ -35,9 +34,9 @@ struct Place<'f> {
     bytes: Val<'f, u64>,
 }
 
-pub(super) fn build() -> Result<Program, BuildError> {
-    xdp("slice", |f| {
-        let foreign = || leave(f, Counters::dispatch_foreign, XDP_PASS);
+pub(super) fn build<K: Ingress>() -> Result<Program, BuildError> {
+    program(K::HOOK, "slice", |f| {
+        let foreign = || leave(f, Counters::dispatch_foreign, K::PASS);
         let shared = shared(f);
         // The last op that the answer claims.
         let newest = f.var(0u64);
@@ -55,7 +54,7 @@ pub(super) fn build() -> Result<Program, BuildError> {
             place.op.le(found.last_op),
             || {
                 f.if_(!place.is_last, || {
-                    leave(f, Counters::prepare_slice_again, XDP_DROP)
+                    leave(f, Counters::prepare_slice_again, K::DROP)
                 });
                 duplicate(f, shared, &found);
                 newest.set(found.last_op);
@@ -65,16 +64,16 @@ pub(super) fn build() -> Result<Program, BuildError> {
                 let before = shared.load(Shared::slice);
                 if kept(Rule::SlicesFollow) {
                     let apart = !place.is_first & before.ne(place.word(&found, place.left));
-                    f.if_rare(apart, || leave(f, Counters::prepare_apart, XDP_PASS));
+                    f.if_rare(apart, || leave(f, Counters::prepare_apart, K::PASS));
                 }
                 let mark = f.choose(place.is_last, 0u64, RECORD_SLICE);
                 let record =
-                    record::<{ MESSAGE_BYTES / 8 }>(f, &parsed, found.generation | mark, || {});
+                    record::<{ MESSAGE_BYTES / 8 }, K>(f, &parsed, found.generation | mark, || {});
                 let next = f.choose(place.is_last, 0u64, place.left - place.bytes);
                 let after = place.word(&found, next);
                 let lost = || {
                     record.discard(BPF_RB_NO_WAKEUP);
-                    leave(f, Counters::prepare_race, XDP_PASS);
+                    leave(f, Counters::prepare_race, K::PASS);
                 };
                 let old = shared.compare_exchange(Shared::slice, before, after);
                 f.if_rare(old.ne(before), lost);
@@ -82,15 +81,15 @@ pub(super) fn build() -> Result<Program, BuildError> {
                     submit(f, shared, record);
                     count(f, Counters::prepare_slice);
                     // User space answers this Prepare, so it needs all of it.
-                    f.if_rare(!found.copied.answers, || f.ret(XDP_PASS));
-                    f.ret(XDP_DROP);
+                    f.if_rare(!found.copied.answers, || f.ret(K::PASS));
+                    f.ret(K::DROP);
                 });
                 let new_tail = (found.generation << u64::from(OP_BITS)) | place.op;
                 let old = shared.compare_exchange(Shared::tail, found.tail, new_tail);
                 f.if_rare(old.ne(found.tail), lost);
                 submit(f, shared, record);
                 count(f, Counters::prepare_stored);
-                f.if_rare(!found.copied.answers, || f.ret(XDP_PASS));
+                f.if_rare(!found.copied.answers, || f.ret(K::PASS));
                 newest.set(place.op);
             },
         );
@@ -101,13 +100,13 @@ pub(super) fn build() -> Result<Program, BuildError> {
 impl<'f> Place<'f> {
     /// Reads the place, and refuses a slice whose numbers contradict each other or its entry's
     /// header. User space can't refuse it when it was acknowledged.
-    fn read(
-        f: Function<'f, Xdp>,
+    fn read<K: Ingress>(
+        f: Function<'f, K>,
         packet: &Packet<'f>,
         header: View<'_, 'f, Header>,
         parsed: &Parsed<'f>,
     ) -> Place<'f> {
-        let malformed = || leave(f, Counters::prepare_malformed, XDP_DROP);
+        let malformed = || leave(f, Counters::prepare_malformed, K::DROP);
         let op = number(header, field!(Header, op));
         let commit = number(header, field!(Header, commit));
         let place = number(header, field!(Header, first));
@@ -123,7 +122,7 @@ impl<'f> Place<'f> {
             | left.gt((slice::LONGEST - HEADER_BYTES) as u64);
         f.if_rare(wrong, malformed);
         f.if_rare(parsed.payload.gt(MESSAGE_BYTES as u64), || {
-            leave(f, Counters::prepare_large, XDP_PASS);
+            leave(f, Counters::prepare_large, K::PASS);
         });
         let body = parsed.udp + HEADER_BYTES as u64;
         f.if_(offset.eq(0), || {

@@ -7,13 +7,19 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 
-use electrode_dataplane::{self as dataplane, AttachError, Dataplane, Hook, Programs, Requests};
+use electrode_dataplane::probe::{self, Attachable};
+use electrode_dataplane::{
+    self as dataplane, AttachError, Dataplane, Hook, IngressHook, Programs, Requests,
+};
 use electrode_vr::{Durability, Members};
 use rustix::event::{EventfdFlags, eventfd};
 
 use crate::error::RunError;
 use crate::interface;
-use crate::options::{Accelerate, Options};
+use crate::options::{self, Accelerate, Options};
+
+/// With a larger MTU a frame may not fit the page that an XDP program without fragments gets.
+const ONE_PAGE_MTU: u32 = 3000;
 
 /// What to attach, and where.
 #[derive(Clone)]
@@ -41,9 +47,19 @@ impl Plan {
             None => interface::find(options.index.index(), &options.replicas)?,
         };
         let mtu = dataplane::interface_mtu(&interface)?;
+        let hook = match options.hook {
+            options::Hook::Tc => IngressHook::Tc,
+            options::Hook::Auto if best_effort && probe::tcx(&interface) == Attachable::Yes => {
+                IngressHook::Tc
+            }
+            _ if mtu > ONE_PAGE_MTU && probe::has_xdp_frags() => IngressHook::XdpFrags,
+            _ => IngressHook::Xdp,
+        };
         if !best_effort {
             Dataplane::check_kernel(programs)?;
-            Dataplane::check_vacant(&interface, programs)?;
+            if hook != IngressHook::Tc {
+                Dataplane::check_vacant(&interface, programs)?;
+            }
         }
         let options = dataplane::Options {
             interface,
@@ -59,6 +75,7 @@ impl Plan {
             },
             answer: options.durability == Durability::Memory,
             starved: options.timing.starved,
+            hook,
             allow_generic: true,
             members,
             replicas: options.replicas.clone(),
@@ -70,6 +87,18 @@ impl Plan {
             best_effort,
             mtu,
         }))
+    }
+
+    /// Whether attaching may reset the link. Virtual network cards keep theirs.
+    pub(super) fn may_reset_link(&self) -> bool {
+        let (options, programs) = (&self.options, self.options.programs);
+        let driver = std::fs::read_link(format!(
+            "/sys/class/net/{}/device/driver",
+            options.interface
+        ));
+        options.hook != IngressHook::Tc
+            && (programs.prepare || programs.prepare_ok)
+            && !driver.is_ok_and(|it| it.ends_with("virtio_net"))
     }
 
     pub(super) fn interface(&self) -> &str {
@@ -194,7 +223,7 @@ impl Shared {
         if let Some(why) = &partial {
             tracing::warn!("{why}");
         }
-        if dataplane.attachment().xdp == Hook::Generic {
+        if dataplane.attachment().ingress == Hook::Generic {
             tracing::warn!(
                 "{0} has only generic XDP, which saves less and turns GRO off for all its traffic; `electrode doctor --interface {0}` shows why",
                 options.interface

@@ -187,7 +187,16 @@ impl Linux {
         of_core: Option<String>,
     ) -> Option<String> {
         let behind = || driver.core().is_catching_up().then(|| "catching up".into());
-        let own = self.waits_for_disk(driver).or(of_core).or_else(behind);
+        let attaches = || {
+            self.fast_path
+                .may_lose_link()
+                .then(|| "about to attach XDP programs".into())
+        };
+        let own = self
+            .waits_for_disk(driver)
+            .or(of_core)
+            .or_else(behind)
+            .or_else(attaches);
         let room = self.journal.as_ref().and_then(|it| it.room()?.reason());
         (room.into_iter().chain(own)).reduce(|room, own| format!("{room}; {own}"))
     }
