@@ -60,9 +60,10 @@ fn what_a_group_has_in_memory_outlives_disks_that_refuse_a_promise_for_a_while()
     });
     // A copy-on-write file system has no room for the promise, either, when it is full. This file
     // system is made to behave like one: the promise's file becomes a hole.
-    let mut fillers = Vec::new();
+    let (mut fillers, mut promises) = (Vec::new(), Vec::new());
     for index in 0..3 {
         let file = group.state_dir(index).join("promise");
+        promises.push(fs::read(&file).unwrap());
         let length = fs::metadata(&file).unwrap().len();
         let file = File::options().write(true).open(file).unwrap();
         let hole = FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_KEEP_SIZE;
@@ -89,6 +90,11 @@ fn what_a_group_has_in_memory_outlives_disks_that_refuse_a_promise_for_a_while()
         fs::remove_file(filler).unwrap();
     }
     client.call(b"after");
+    // The killed replica had no occasion to fill its hole.
+    let file = group.state_dir(primary).join("promise");
+    if fs::read(&file).unwrap().iter().all(|byte| *byte == 0) {
+        fs::write(file, &promises[primary]).unwrap();
+    }
     group.spawn(primary);
     group.wait_equal(2);
 }
