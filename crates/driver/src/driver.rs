@@ -24,8 +24,8 @@ use std::collections::VecDeque;
 use electrode_vr::Nonce;
 use electrode_vr::rules::{Rule, kept};
 use electrode_vr::{
-    Config, Durability, Effect, Input, OpNumber, Replica, ReplicaId, RestoreError, SavedState,
-    Start, StateMachine, Stored, Time,
+    Config, Durability, Effect, Entry, Input, OpNumber, Replica, ReplicaId, RestoreError,
+    SavedState, Start, StateMachine, Stored, Time,
 };
 
 use crate::{Door, Happened, Received, System};
@@ -169,6 +169,19 @@ impl<S: StateMachine> Driver<S> {
     /// # Errors
     /// The state on disk isn't one of this replica.
     pub fn new(setup: Setup<S>, now: Time, entropy: Nonce) -> Result<Driver<S>, RestoreError> {
+        Driver::with_batches(setup, std::iter::empty(), now, entropy)
+    }
+
+    /// The same if the log of a new group's saved state goes on in these batches.
+    ///
+    /// # Errors
+    /// As [`Driver::new`]; or a batch can't be read.
+    pub fn with_batches(
+        setup: Setup<S>,
+        batches: impl Iterator<Item = Result<Vec<Entry>, RestoreError>>,
+        now: Time,
+        entropy: Nonce,
+    ) -> Result<Driver<S>, RestoreError> {
         let Setup {
             mut config,
             start,
@@ -191,7 +204,7 @@ impl<S: StateMachine> Driver<S> {
                 Replica::restore_stopped(config, promise, saved, machine, now, entropy)
             }
             (Start::New | Start::Bootstrap(_), _, Some(saved)) => {
-                Replica::begin_with(config, start, saved, machine, now, entropy)?
+                Replica::begin_with_batches(config, start, (saved, batches), machine, now, entropy)?
             }
             _ => Replica::new(config, start, machine, now, entropy),
         };

@@ -8,11 +8,11 @@
 //! The state of a single replica also has its log. Then record 0 is a `SavedWithLog`, and the
 //! encoded log follows the checkpoint's content in the pieces.
 
+mod batches;
+
 use std::sync::Arc;
 
-use electrode_vr::{
-    GroupId, RestoreError, SavedState, Shown, Source, StoredCheckpoint, Tail, UnixTime,
-};
+use electrode_vr::{GroupId, RestoreError, SavedState, Shown, Source, StoredCheckpoint, UnixTime};
 use serde::{Deserialize, Serialize};
 
 use crate::checkpoint::Front;
@@ -22,6 +22,8 @@ use crate::files::Files;
 use crate::format::FORMAT;
 use crate::pieces::PieceWriter;
 use crate::record::{Kind, decode_any};
+
+pub use batches::Batches;
 
 /// The file number that the records' checks cover.
 const NUMBER: u64 = u64::MAX - 1;
@@ -182,10 +184,33 @@ pub fn open_saved<F: Files>(files: &F, name: &str) -> Result<(About, SavedState)
     open_with_log(files, name).map(|(about, state, _)| (about, state))
 }
 
+/// As [`open_saved`], but the entries of its log stay in the file too. The state's own log is empty.
+///
+/// # Errors
+/// As [`open_saved`].
+pub fn open_in_batches<F: Files>(
+    files: &F,
+    name: &str,
+) -> Result<(About, SavedState, Batches), DiskError> {
+    open_parts(files, name).map(|(about, state, batches, _)| (about, state, batches))
+}
+
 pub(crate) fn open_with_log<F: Files>(
     files: &F,
     name: &str,
 ) -> Result<(About, SavedState, WithLog), DiskError> {
+    let (about, mut state, batches, log) = open_parts(files, name)?;
+    for batch in batches {
+        let batch = batch.map_err(|_| DiskError::NoSavedState(files.path(name)))?;
+        state.tail.entries.extend(batch);
+    }
+    Ok((about, state, log))
+}
+
+fn open_parts<F: Files>(
+    files: &F,
+    name: &str,
+) -> Result<(About, SavedState, Batches, WithLog), DiskError> {
     let bytes = files
         .read_at(name, 0, FIRST)
         .map_err(failed(files, "reading", name))?;
@@ -202,15 +227,14 @@ pub(crate) fn open_with_log<F: Files>(
     let (about, front, log) = read.ok_or_else(|| DiskError::NoSavedState(path.clone()))?;
     let all = front.open(files, name, NUMBER, first.end as u64)?;
     if log.bytes == 0 {
-        return Ok((about, (&all).into(), log));
+        return Ok((about, (&all).into(), Batches::default(), log));
     }
     let length = front.length - log.bytes;
-    let tail = all.content.read(length, usize::MAX).ok();
-    let tail = tail.and_then(|bytes| Tail::decode(&bytes));
-    let tail = tail.ok_or(DiskError::NoSavedState(path))?;
+    let (tail, batches) =
+        Batches::open(all.content.clone(), length).ok_or(DiskError::NoSavedState(path))?;
     let content = Arc::new(Prefix(all.content, length));
     let checkpoint = StoredCheckpoint { content, ..all };
-    Ok((about, SavedState { checkpoint, tail }, log))
+    Ok((about, SavedState { checkpoint, tail }, batches, log))
 }
 
 /// The first bytes of a file's content.

@@ -137,9 +137,14 @@ impl<'m> Process<'m> {
             replicas: kept.replicas,
         };
         let reading = reading::extend_start().map_err(RunError::system("starting a thread"))?;
-        let given = opening::given(&options.state_dir, start, &app)?;
-        let (journal, found) =
-            opening::open_journal(&options, identity, members, start, given.as_ref())?;
+        let (given, batches) = opening::given(&options.state_dir, start, &app)?;
+        let (journal, found) = opening::open_journal(
+            &options,
+            identity,
+            members,
+            start,
+            (given.as_ref(), &batches),
+        )?;
         let keeper = Keeper::new(promises).map_err(RunError::system("creating an eventfd"))?;
         let socket = Socket::bind(address).map_err(|source| RunError::Bind {
             address,
@@ -180,9 +185,11 @@ impl<'m> Process<'m> {
             busy_poll: options.busy_poll,
         };
         let mut driver =
-            Driver::new(setup, now, entropy.next()).map_err(|source| RunError::Restore {
-                path: journal::directory(&options.state_dir),
-                source,
+            Driver::with_batches(setup, batches, now, entropy.next()).map_err(|source| {
+                RunError::Restore {
+                    path: journal::directory(&options.state_dir),
+                    source,
+                }
             })?;
         drop(reading);
         short_packet.inspect(|bytes| driver.set_interface(*bytes));

@@ -13,7 +13,9 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use electrode_client::GroupKey;
 use electrode_client::{MembershipError, StateReader};
 pub use electrode_journal::saved::About;
-use electrode_journal::saved::{SavedWriter, WithLog, open_saved, temporary, write_saved};
+use electrode_journal::saved::{
+    Batches, SavedWriter, WithLog, open_in_batches, open_saved, temporary, write_saved,
+};
 use electrode_journal::{DiskError, promised};
 use electrode_vr::{GroupId, OpNumber, SavedState, UnixTime};
 
@@ -375,6 +377,16 @@ pub(crate) fn given(state_dir: &Path) -> Result<Option<(About, SavedState)>, Dis
         return Ok(None);
     }
     open_saved(&Directory::new(state_dir), SAVED).map(Some)
+}
+
+/// The same without the entries of its log, which follow in batches.
+pub(crate) fn given_in_batches(
+    state_dir: &Path,
+) -> Result<Option<(About, SavedState, Batches)>, DiskError> {
+    let exists = state_dir.join(SAVED).exists();
+    exists
+        .then(|| open_in_batches(&Directory::new(state_dir), SAVED))
+        .transpose()
 }
 
 /// The group has begun, so the file isn't needed any more.

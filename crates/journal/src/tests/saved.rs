@@ -1,10 +1,14 @@
 //! Saved states: read back as they were written, and refused with the place of any damage.
 
-use electrode_vr::{Digest, GroupId, OpNumber, SavedState, Shown, UnixTime};
+use electrode_vr::{
+    ClientId, Digest, Entry, GroupId, OpNumber, RequestNumber, SavedState, Shown, UnixTime,
+};
 
 use crate::DiskError;
 use crate::forgetful::Forgetful;
-use crate::saved::{About, PIECE, SavedWriter, open_saved, temporary};
+use crate::saved::{
+    About, PIECE, SavedWriter, open_in_batches, open_saved, temporary, write_saved,
+};
 
 const NAME: &str = "backup";
 
@@ -80,4 +84,30 @@ fn damage_is_named_with_its_place_and_another_file_as_such() {
         panic!("{later:?}");
     };
     assert!(later.to_string().contains("a later release"), "{later}");
+}
+
+#[test]
+fn a_long_log_is_read_in_short_batches() {
+    let files = Forgetful::default();
+    saved(&files);
+    let (_, mut state) = open_saved(&files, NAME).unwrap();
+    let entry = |length: usize| Entry {
+        client: ClientId(1),
+        request: RequestNumber(length as u64),
+        time: UnixTime(5),
+        op: vec![7; length].into(),
+    };
+    let lengths = [0, PIECE as usize, 3].into_iter().chain(100_000..100_050);
+    state.tail.entries = lengths.map(entry).collect();
+    state.tail.levels = vec![(OpNumber(9), 3)];
+    write_saved(files.clone(), "long", (&about(), 0), &state, |_, _| {}).unwrap();
+    assert!(open_saved(&files, "long").unwrap().1.tail == state.tail);
+
+    let (_, mut read, batches) = open_in_batches(&files, "long").unwrap();
+    assert_eq!((read.tail.entries.len(), batches.entries()), (0, 53));
+    for batch in batches.map(Result::unwrap) {
+        assert!(batch.iter().map(|entry| entry.op.len()).sum::<usize>() < 2 * PIECE as usize);
+        read.tail.entries.extend(batch);
+    }
+    assert!(read.tail == state.tail);
 }

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use electrode_driver::{NOWHERE, Stopped};
+use electrode_journal::saved::Batches;
 use electrode_journal::stopped::{self, STOPPED, open_stopped};
 use electrode_journal::{Opened, Opening, TRUST};
 use electrode_vr::{
@@ -43,22 +44,22 @@ pub(super) fn describe(start: Start) -> String {
 }
 
 /// The saved state that this replica starts with: a backup if it is new, otherwise its own from
-/// the last stop.
+/// the last stop. A backup's log follows in batches.
 pub(super) fn given(
     state_dir: &Path,
     start: Start,
     app: &str,
-) -> Result<Option<SavedState>, RunError> {
+) -> Result<(Option<SavedState>, Batches), RunError> {
     let found = match start {
         Start::Recover(_) => {
             // The group has begun, and this replica ended before it removed the file.
             saved::forget(state_dir);
-            last_stop(state_dir)?
+            last_stop(state_dir)?.map(|(about, state)| (about, state, Batches::default()))
         }
-        Start::New | Start::Bootstrap(_) => saved::given(state_dir)?,
+        Start::New | Start::Bootstrap(_) => saved::given_in_batches(state_dir)?,
     };
-    let Some((about, state)) = found else {
-        return Ok(None);
+    let Some((about, state, batches)) = found else {
+        return Ok((None, Batches::default()));
     };
     if about.app != app && !about.app.is_empty() {
         return Err(RunError::StateOfAnother {
@@ -67,14 +68,14 @@ pub(super) fn given(
             own: app.to_owned(),
         });
     }
-    let (group, op) = (about.group.0, state.op());
+    let (group, op) = (about.group.0, state.op().0 + batches.entries());
     match start {
         Start::Recover(_) => tracing::info!("the state saved at the last stop ends with op {op}"),
         _ => {
             tracing::info!("starts a new group with the saved state of group {group:016x}, op {op}")
         }
     }
-    Ok(Some(state))
+    Ok((Some(state), batches))
 }
 
 fn last_stop(state_dir: &Path) -> Result<Option<(saved::About, SavedState)>, RunError> {
@@ -147,7 +148,7 @@ pub(super) fn open_journal(
     identity: journal::Identity,
     members: Members,
     start: Start,
-    saved: Option<&SavedState>,
+    (saved, batches): (Option<&SavedState>, &Batches),
 ) -> Result<(Option<Journal>, Option<Stored>), RunError> {
     let state_dir = &options.state_dir;
     if options.durability == Durability::Memory {
@@ -155,9 +156,9 @@ pub(super) fn open_journal(
         return Ok((None, None));
     }
     let resumes = saved.is_some() && matches!(start, Start::Recover(_));
-    let begins_at = saved
-        .filter(|_| !resumes)
-        .map_or(OpNumber(0), SavedState::op);
+    let begins_at = saved.filter(|_| !resumes).map_or(OpNumber(0), |saved| {
+        OpNumber(saved.op().0 + batches.entries())
+    });
     let opening = Opening {
         identity,
         // A log that is set aside needs another source, and a stop in memory mode has left one.

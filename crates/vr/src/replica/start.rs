@@ -14,15 +14,18 @@
 //! compare it with their settings.
 
 use alloc::string::String;
+use alloc::vec::Vec;
 
 use super::Replica;
 use super::client_table::ClientTable;
 use super::durability::read_back;
+use super::log::chain;
 use super::replica_set::ReplicaSet;
-use super::saved::SavedState;
+use super::saved::{SavedState, Tail};
 use crate::config::{Config, Start};
 use crate::effect::Write;
 use crate::ids::{Digest, GroupId, Nonce, OpNumber, ReplicaId, Time, View};
+use crate::message::Entry;
 use crate::message::{Bootstrap, Hello, HelloOk, Message};
 use crate::state_machine::{RestoreError, StateMachine};
 use crate::status::Status;
@@ -107,15 +110,48 @@ impl<S: StateMachine> Replica<S> {
         now: Time,
         entropy: Nonce,
     ) -> Result<Replica<S>, RestoreError> {
+        let saved = (saved.into(), core::iter::empty());
+        Replica::begin_with_batches(config, start, saved, machine, now, entropy)
+    }
+
+    /// As [`Replica::begin_with`], for a state whose log goes on in batches of entries. It holds one at a time.
+    ///
+    /// # Errors
+    /// As [`Replica::begin_with`]; or a batch can't be read.
+    ///
+    /// # Panics
+    /// As [`Replica::begin_with`].
+    pub fn begin_with_batches(
+        config: Config,
+        start: Start,
+        (saved, batches): (
+            SavedState,
+            impl Iterator<Item = Result<Vec<Entry>, RestoreError>>,
+        ),
+        machine: S,
+        now: Time,
+        entropy: Nonce,
+    ) -> Result<Replica<S>, RestoreError> {
         assert!(!matches!(start, Start::Recover(_)), "the group is new");
         let mut replica = Replica::new(config, start, machine, now, entropy);
-        let saved: SavedState = saved.into();
-        let name = (saved.op(), saved.digest());
+        let mut name = (saved.op(), saved.digest());
         // Nothing was ever executed in a group at op 0.
         if saved.checkpoint.op > OpNumber(0) {
             replica.restore_checkpoint(read_back(&saved.checkpoint, &replica.machine)?)?;
         }
+        let levels = saved.tail.levels.clone();
         replica.execute_tail(saved.tail)?;
+        for entries in batches {
+            let tail = Tail {
+                entries: entries?,
+                levels: levels.clone(),
+                ..Tail::default()
+            };
+            for entry in &tail.entries {
+                name = (name.0.next(), chain(name.1, name.0.next(), entry));
+            }
+            replica.execute_tail(tail)?;
+        }
         if replica.commit > OpNumber(0) {
             // A client may have gone on in its old group. Its next request wouldn't follow the last one
             // here, so it has to begin a new session.
