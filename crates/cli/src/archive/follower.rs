@@ -75,10 +75,11 @@ pub(super) fn run(
     };
     manifest.retention_ms = settings.retention_ms.or(manifest.retention_ms);
     let retention_ms = manifest.retention_ms.unwrap_or(RETENTION_MS);
+    let oldest = || UnixTime(now().0.saturating_sub(retention_ms));
     let mut follower = Follower {
         access: settings.access,
         retention_ms,
-        writer: Writer::open(directory, manifest)?,
+        writer: Writer::open(directory, manifest, oldest())?,
         replicas,
         checkpoint: None,
         fetched: None,
@@ -95,9 +96,7 @@ pub(super) fn run(
         let is_behind = follower.fetch()?;
         if synced.elapsed() >= SYNC.0 || follower.writer.unsynced >= SYNC.1 {
             follower.writer.sync()?;
-            follower
-                .writer
-                .expire(UnixTime(now().0.saturating_sub(retention_ms)))?;
+            follower.writer.expire(oldest())?;
             metrics.update(&follower.writer.manifest);
             synced = Instant::now();
             if follower.access.reload() {

@@ -3,7 +3,7 @@
 //! Only what the manifest names is part of the archive. A start removes the rest.
 
 use std::fs::{self, DirBuilder, File};
-use std::io::Write as _;
+use std::io::{self, ErrorKind, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
@@ -73,7 +73,12 @@ pub(super) struct Writer {
 }
 
 impl Writer {
-    pub(super) fn open(directory: Directory, manifest: Manifest) -> Result<Writer> {
+    /// Frees room first, since the disk may be full. `oldest` is as in [`Writer::expire`].
+    pub(super) fn open(
+        directory: Directory,
+        manifest: Manifest,
+        oldest: UnixTime,
+    ) -> Result<Writer> {
         let last = *manifest.last();
         let path = directory.path.join(last.name());
         let length = path.metadata().map_or(0, |it| it.len());
@@ -92,8 +97,18 @@ impl Writer {
             durable: last.end,
             unsynced: 0,
         };
-        writer.sync()?;
+        // After a power cut no earlier manifest may return, which could name those files.
+        File::open(&writer.directory.path)?.sync_all()?;
         writer.remove_unlisted(true)?;
+        if length > last.bytes {
+            let cut = File::options()
+                .write(true)
+                .open(&path)
+                .and_then(|file| file.set_len(last.bytes));
+            cut.with_context(|| format!("writing {}", path.display()))?;
+        }
+        writer.expire(oldest)?;
+        writer.sync()?;
         Ok(writer)
     }
 
@@ -135,7 +150,7 @@ impl Writer {
             record.iter().try_for_each(|part| file.write_all(part))?;
             // This starts the write to disk, so the next sync waits less.
             let _ = posix_fadvise(&*file, last.bytes.cast_signed(), 0, POSIX_FADV_DONTNEED);
-            std::io::Result::Ok(())
+            io::Result::Ok(())
         };
         write().with_context(|| format!("writing {}", path.display()))?;
         (last.end, last.digest) = (chunk.end.op, chunk.end.digest);
@@ -220,8 +235,14 @@ impl Writer {
         if checkpoints.drain(..first).len() + segments.drain(..needed.unwrap_or(0)).len() == 0 {
             return Ok(());
         }
-        self.sync()?;
-        self.remove_unlisted(false)
+        match self.sync() {
+            // Only the expired files can make room for the manifest that no longer names them.
+            Err(error) if is_disk_full(&error) && self.unsynced == 0 => {
+                self.remove_unlisted(false)?;
+                self.sync()
+            }
+            synced => synced.and_then(|()| self.remove_unlisted(false)),
+        }
     }
 
     fn remove_unlisted(&self, is_start: bool) -> Result<()> {
@@ -244,4 +265,12 @@ impl Writer {
         }
         Ok(())
     }
+}
+
+fn is_disk_full(error: &anyhow::Error) -> bool {
+    let kind = error.downcast_ref::<io::Error>().map(io::Error::kind);
+    matches!(
+        kind,
+        Some(ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
+    )
 }
