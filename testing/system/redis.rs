@@ -5,6 +5,7 @@ mod archive;
 mod cache;
 mod cluster;
 mod debian;
+mod disks;
 mod failover;
 mod failures;
 mod follow;

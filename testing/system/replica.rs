@@ -5,7 +5,7 @@
 mod disk;
 mod failures;
 mod full_disk;
-mod harness;
+pub(crate) mod harness;
 mod hostility;
 mod kernel;
 mod late_disk;

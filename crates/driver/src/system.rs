@@ -139,6 +139,10 @@ pub trait Storage: Fallible {
     fn disk_is_low(&self) -> bool {
         false
     }
+    /// Whether the log waits for room on its disk.
+    fn disk_is_full(&self) -> bool {
+        false
+    }
 }
 
 /// The kernel's part.

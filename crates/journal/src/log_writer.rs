@@ -45,6 +45,10 @@ pub trait Checkpointer<F> {
     fn by_room(&self, _length: u64) -> Option<bool> {
         None
     }
+    /// How many bytes of log the disk has room for while the started checkpoint is written.
+    fn room_for_log(&self) -> u64 {
+        u64::MAX
+    }
     /// Waits until a checkpoint of so many bytes has room. False: that may never be.
     fn await_room(&mut self, _length: u64) -> bool {
         false
@@ -176,8 +180,11 @@ impl<F: Files, C: Checkpointer<F>> LogWriter<F, C> {
                     self.finish_checkpoints()?;
                 }
                 while let Some(running) = &self.running
-                    && (self.log)
-                        .outruns_checkpoint(self.checkpointer.written(), running.content.length())
+                    && self.log.outruns_checkpoint(
+                        self.checkpointer.written(),
+                        running.content.length(),
+                        self.checkpointer.room_for_log(),
+                    )
                 {
                     let advanced = self.checkpointer.advance();
                     advanced.or_else(|error| self.give_up(error))?;

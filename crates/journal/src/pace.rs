@@ -56,8 +56,9 @@ impl<F: Files> DiskLog<F> {
 
     /// Whether the log has to wait for a checkpoint of `length` bytes, of which so many are written. A
     /// quarter of what may come meanwhile is allowed at once, and the rest as the checkpoint gets on.
-    pub(crate) fn outruns_checkpoint(&self, written: u64, length: u64) -> bool {
-        let usual = (length / 2).max(self.longest.bytes);
+    /// `room` is the most that the disk can spare.
+    pub(crate) fn outruns_checkpoint(&self, written: u64, length: u64, room: u64) -> bool {
+        let usual = (length / 2).max(self.longest.bytes).min(room);
         let most = u128::from(self.bounds.during_checkpoint.unwrap_or(usual).min(usual));
         let earned = 3 * most * u128::from(written.min(length)) / u128::from(length.max(1));
         self.bounds.is_long && u128::from(self.since(self.checkpointed).1) > (most + earned) / 4

@@ -190,12 +190,16 @@ impl StateMachine for Machine {
         batch::marks_of(op).contains(Marks::AT_PRIMARY)
             || batch::has_effects(op)
             || self.refuses(op)
+            || self.store().disks_refuse(op)
     }
 
     fn resolve(&mut self, context: &Context, op: &[u8]) -> Option<Vec<Vec<u8>>> {
         if self.refuses(op) {
             let seed = SplitMix64(context.op.0).next();
             return Some(vec![cluster::Op::Refuse.encode(seed, false)]);
+        }
+        if self.store().disks_refuse(op) {
+            return Some(vec![Kv::refusal_op(SplitMix64(context.op.0).next())]);
         }
         let header = Header::read(op).filter(|_| context.level >= level::BATCHES);
         let Some((header, body)) = header else {

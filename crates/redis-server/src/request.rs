@@ -104,7 +104,7 @@ enum Path {
 pub(crate) struct Request {
     /// Those that haven't been executed yet.
     pub(crate) commands: Commands,
-    /// Those that follow when these reads are answered. The first of them writes.
+    /// Those that follow when these are answered. The first of them writes.
     later: Commands,
     pub(crate) kind: Kind,
     pub(crate) contents: Contents,
@@ -234,16 +234,41 @@ impl Request {
             self.marks |= Marks::LONG;
             return;
         }
-        if reads < self.commands.list().len() {
+        self.postpone_after(reads);
+        self.path = Path::LocalAfterLog;
+    }
+
+    /// Keeps so many commands. The others follow when those are answered, and the first of them must write.
+    pub(crate) fn postpone_after(&mut self, count: usize) {
+        if count < self.commands.list().len() {
             let (mut list, mut words, mut first) =
                 (self.commands.list(), Vec::new(), Commands::default());
-            while first.list().len() < reads && list.next_into(&mut words) {
+            while first.list().len() < count && list.next_into(&mut words) {
                 first.push(&words);
             }
-            self.later = std::mem::replace(&mut self.commands, first);
-            self.later.skip(reads);
+            let mut rest = std::mem::replace(&mut self.commands, first);
+            rest.skip(count);
+            let (mut list, mut words) = (self.later.list(), Vec::new());
+            while list.next_into(&mut words) {
+                rest.push(&words);
+            }
+            self.later = rest;
         }
-        (self.contents, self.path) = (self.contents - Contents::WRITE, Path::LocalAfterLog);
+        if self.leading_reads() == count {
+            self.contents -= Contents::WRITE;
+        }
+    }
+
+    /// For each command, whether it may grow the store. Blocking commands don't count: they move an element.
+    pub(crate) fn growth(&self) -> impl Iterator<Item = bool> {
+        let (mut list, mut words) = (self.commands.list(), Vec::new());
+        std::iter::from_fn(move || {
+            list.next_into(&mut words).then(|| {
+                find(words[0]).is_some_and(|command| {
+                    command.flags & (Flags::DENYOOM | Flags::BLOCKING) == Flags::DENYOOM
+                })
+            })
+        })
     }
 
     /// The number of commands before the first that may write.

@@ -2,6 +2,7 @@
 
 mod acl_against_redis;
 mod determinism;
+mod disks;
 #[cfg(feature = "lua")]
 mod facts;
 mod functions;

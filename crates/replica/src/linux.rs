@@ -290,6 +290,11 @@ impl Storage for Linux {
         let room = self.journal.as_ref().and_then(Journal::room);
         room.is_some_and(|room| room.is_low())
     }
+
+    fn disk_is_full(&self) -> bool {
+        let room = self.journal.as_ref().and_then(Journal::room);
+        room.is_some_and(|room| room.is_full())
+    }
 }
 
 impl Kernel for Linux {

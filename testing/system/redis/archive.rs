@@ -38,7 +38,7 @@ impl Archive {
         process
     }
 
-    fn manifest(&self) -> serde_json::Value {
+    pub(super) fn manifest(&self) -> serde_json::Value {
         serde_json::from_slice(&fs::read(self.path() + "/archive.json").unwrap()).unwrap()
     }
 

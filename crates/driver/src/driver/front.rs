@@ -106,6 +106,7 @@ impl<S: StateMachine> Driver<S> {
             }
             let (status, view) = self.core.status_and_view();
             let disk_is_low = system.disk_is_low();
+            let is_left_behind = self.is_left_behind(system.disk_is_full());
             front.poll(Local {
                 clock: &mut || system.now(),
                 // Behind a closed gate the core is ahead of its disk.
@@ -120,9 +121,11 @@ impl<S: StateMachine> Driver<S> {
                 client_keys: self.door.client_keys(),
                 admin_key: self.door.admin_key(),
                 view: (status == Status::Normal).then_some(view),
-                leads: self.core.is_in_office(),
-                has_quorum: status == Status::Normal && !self.core.has_no_quorum(),
-                is_catching_up: self.core.is_catching_up(),
+                leads: self.core.is_in_office() && !is_left_behind,
+                has_quorum: status == Status::Normal
+                    && !self.core.has_no_quorum()
+                    && !is_left_behind,
+                is_catching_up: self.core.is_catching_up() || is_left_behind,
                 unresponsive: self.core.unresponsive_voters(),
                 commit: self.core.commit(),
                 voters_with: &|op| self.core.voters_with(op),
@@ -149,6 +152,14 @@ impl<S: StateMachine> Driver<S> {
         }
         self.front.follows_log = front.follows_log();
         Ok(())
+    }
+
+    /// Whether the group goes on without this replica because of its disk: the log has no room, or the replica has
+    /// resigned and can't enter the next view. What it knows of the group is then out of date.
+    #[must_use]
+    pub fn is_left_behind(&self, disk_is_full: bool) -> bool {
+        let has_resigned = self.core.is_in_office() && !self.core.in_office();
+        disk_is_full && (self.disk_hangs || self.gate.is_some()) || self.disk_hangs && has_resigned
     }
 
     /// The front has no address, which is how its replies find it.

@@ -64,5 +64,8 @@ fn a_long_log_gets_as_long_as_the_state_and_follows_a_running_checkpoint() {
     ops_until_due(&mut log, &mut author, 4000, 1000);
     assert!(log.checkpoint_is_due(4000) && !log.checkpoint_is_due(4200));
     // It has half of what may come during a checkpoint, of which a quarter is free.
-    assert!(log.outruns_checkpoint(300, 1000) && !log.outruns_checkpoint(400, 1000));
+    let outruns = |written, room| log.outruns_checkpoint(written, 1000, room);
+    assert!(outruns(300, u64::MAX) && !outruns(400, u64::MAX));
+    // A disk with little room allows less.
+    assert!(outruns(400, 6000) && !outruns(700, 6000));
 }

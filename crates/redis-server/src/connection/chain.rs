@@ -240,6 +240,8 @@ impl Connection {
     /// Whether a follower may be sent now.
     pub(crate) fn has_follower_due(&self, service: &Service) -> bool {
         self.chain.due().is_some()
+            // It waits for its turn, so that it can be refused before it takes room in the log.
+            && !service.machine.store().is_disk_full()
             && self.takes_answers()
             && !self.is_killed(service)
             && !self.closes

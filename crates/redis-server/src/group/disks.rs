@@ -1,12 +1,16 @@
-//! Tells the group when this replica's disk is nearly full, and when it has room again.
+//! Tells the group when this replica's disk is nearly full, and when it has room again. While the group's disks
+//! are full, it refuses writes before they take room in the log.
 
 use electrode_driver::Local;
 use electrode_redis_machine::settings::disks::Disks;
+use electrode_store::answer::Answer;
+use electrode_store::batch::Marks;
 use electrode_store::level;
 use electrode_vr::{MAX_REPLICAS, Members, ReplicaId, Time};
 
-use super::MS;
 use super::ops::Context;
+use super::{Front, MS};
+use crate::request::Outcome;
 use crate::service::Service;
 
 /// The pause between two reports, in nanoseconds.
@@ -65,5 +69,47 @@ impl DiskReports {
 
     pub(super) fn deadline(&self) -> Option<Time> {
         self.retry_at
+    }
+}
+
+impl Front {
+    /// Refuses the first commands of a connection's request if the store would for lack of disk space. Otherwise
+    /// it cuts the request before the first such command. True: the request has its outcome.
+    pub(super) fn refuse_for_disks(&mut self, id: u64) -> bool {
+        // A replica that is behind may not know that there is room again.
+        if self.standing.view.is_none() || self.standing.is_catching_up {
+            return false;
+        }
+        let Some(slot) = self.slots.get_mut(&id) else {
+            return false;
+        };
+        let request = &mut slot.connection.request;
+        let refusal = self
+            .service
+            .machine
+            .store()
+            .disk_refusal(request.is_transaction());
+        let is_for_clients = !request.marks.contains(Marks::ADMIN) && request.notice.is_empty();
+        let Some(error) = refusal.filter(|_| is_for_clients) else {
+            return false;
+        };
+        let Some(first) = request.growth().position(|grows| grows) else {
+            return false;
+        };
+        if request.is_transaction() {
+            self.end(id, Outcome::Refused(error));
+            return true;
+        }
+        if first > 0 {
+            request.postpone_after(first);
+            return false;
+        }
+        let (mut commands, mut answers) = (0, Vec::new());
+        for _ in request.growth().take_while(|grows| *grows) {
+            (commands, answers) = (commands + 1, Answer::Error(error).append_to(answers));
+        }
+        let answers = &answers;
+        self.end(id, Outcome::Executed { commands, answers });
+        true
     }
 }

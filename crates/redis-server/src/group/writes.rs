@@ -205,6 +205,10 @@ impl Front {
                 false => self.held.push(id),
             };
         }
+        if request.writes() && self.refuse_for_disks(id) {
+            return;
+        }
+        let request = &self.slots[&id].connection.request;
         let (marks, is_barrier, since) = (request.marks, request.is_barrier(), request.since);
         let (only_reads, changes_users) = (
             request.is_local(),

@@ -29,12 +29,15 @@ pub(crate) struct Lab {
     now: u64,
     /// How many entries were marked as long.
     pub(crate) long_entries: u64,
+    /// The bytes of all entries.
+    pub(crate) log_bytes: usize,
     /// Whether requests are lost.
     pub(crate) is_broken: bool,
     /// What the replica reports to the front. It is replica 0, and executes requests in any view.
     pub(crate) view: Option<View>,
     pub(crate) has_quorum: bool,
     pub(crate) is_catching_up: bool,
+    pub(crate) disk_is_low: bool,
     pub(crate) unresponsive: u16,
     pub(crate) voters_with: u16,
     replies: Vec<(Question, View, Reply)>,
@@ -76,6 +79,7 @@ impl Lab {
             ops: 0,
             entries: 0,
             long_entries: 0,
+            log_bytes: 0,
             sent: Vec::new(),
             executed: Vec::new(),
             now: 1,
@@ -83,6 +87,7 @@ impl Lab {
             view: Some(View(0)),
             has_quorum: true,
             is_catching_up: false,
+            disk_is_low: false,
             unresponsive: 0,
             voters_with: 0,
             replies: Vec::new(),
@@ -116,7 +121,7 @@ impl Lab {
         loop {
             let (now, mut requests) = (Time(self.now * MS), Vec::new());
             let mut replica = Local {
-                disk_is_low: false,
+                disk_is_low: self.disk_is_low,
                 read_leased: &|_, _| None,
                 clock: &mut || now,
                 envelope: Envelope {
@@ -194,6 +199,7 @@ impl Lab {
             }
             result = self.machine.apply(&context, &op);
             self.entries += 1;
+            self.log_bytes += op.len();
             self.long_entries += u64::from(marks_of(&op).contains(Marks::LONG));
             self.executed = op;
         }

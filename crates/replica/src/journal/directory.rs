@@ -16,6 +16,9 @@ use super::room::Room;
 /// Bytes that are allocated ahead of the log.
 const AHEAD: u64 = 1 << 20;
 
+/// The same on a disk that is nearly full, where a checkpoint needs the room.
+const AHEAD_IF_LOW: u64 = 16 << 10;
+
 /// Zeros are written a page at a time. Longer writes get larger folios, of which each sync writes more.
 static ZEROS: [u8; 4096] = [0; 4096];
 
@@ -111,7 +114,7 @@ impl Directory {
         if let Some(room) = room.as_deref().filter(|_| end > open.allocated) {
             let up_to = |end| allocate(&open.file, room, (open.allocated, end)).map(|()| end);
             let exactly = |_| with_room(Some(room).filter(|_| waits), || up_to(end));
-            let ahead = up_to(end + AHEAD);
+            let ahead = up_to(end + if room.is_low() { AHEAD_IF_LOW } else { AHEAD });
             if ahead.is_ok() {
                 // A small disk fills up between two measurements of the thread.
                 room.follow();
@@ -177,6 +180,9 @@ impl Files for Directory {
     }
 
     fn preallocate(&mut self, name: &str, length: u64) -> io::Result<()> {
+        if self.room.as_deref().is_some_and(Room::is_low) {
+            return Ok(());
+        }
         let bytes = length.saturating_sub(self.file(name)?.end);
         let open = match self.file_with_room(name, bytes, false) {
             Err(error) if is_full(&error) => return Ok(()),

@@ -1,7 +1,7 @@
 //! The free space of the log's disk (docs/internals/storage.md, "A full disk").
 //!
 //! A thread watches it, since a file system may take long to answer. It also keeps a reserve file, which the
-//! log gives up when it finds no other room, and closes removed files, which frees their blocks.
+//! log or a checkpoint takes when it finds no other room, and closes removed files, which frees their blocks.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -38,6 +38,8 @@ struct Space {
     used: u64,
     reserve: u64,
     has_reserve: bool,
+    /// The length of the reserve file.
+    held: u64,
 }
 
 impl Space {
@@ -58,14 +60,33 @@ impl Space {
         !self.has_reserve || self.free < near.max(self.used.saturating_sub(state))
     }
 
+    /// The room that a checkpoint needs, with its records' headers and some log.
+    fn needed_for(self, state: u64) -> u64 {
+        state + (state / 4 + self.reserve / 64).min(self.reserve / 4)
+    }
+
+    /// What a checkpoint may take: it frees more than the reserve, which then returns.
+    fn free_with_reserve(self) -> u64 {
+        self.free + self.held
+    }
+
+    /// The bytes of log that may come during a checkpoint. They may add as much to the state, and the next
+    /// checkpoint has to fit too.
+    fn room_for_log(self, state: u64) -> u64 {
+        self.free_with_reserve().saturating_sub(state) / 4
+    }
+
     /// As [`electrode_journal::Checkpointer::by_room`].
     fn verdict(self, state: u64, is_low: bool) -> Option<bool> {
-        let worth = if is_low { 0 } else { state / 4 };
-        if self.free < state + self.reserve / 4 {
+        if self.free_with_reserve() < self.needed_for(state) {
             return Some(false);
         }
-        (self.is_tight(state) && self.used.saturating_sub(state) >= worth.max(self.reserve))
-            .then_some(true)
+        // A log that lives on the reserve has to be freed before it has used that up.
+        let worth = match is_low {
+            true => self.reserve / 2,
+            false => self.reserve.max(state / 4),
+        };
+        (self.is_tight(state) && self.used.saturating_sub(state) >= worth).then_some(true)
     }
 }
 
@@ -134,11 +155,13 @@ impl Room {
         let space = statvfs(&self.log).ok().filter(|it| it.f_blocks > 0)?;
         let bytes = |blocks: u64| blocks.saturating_mul(space.f_frsize);
         let (used, superseded) = self.files();
+        let held = length(&self.reserve);
         Some(Space {
             free: bytes(space.f_bavail).saturating_add(superseded + self.closing.load(Relaxed)),
             used,
             reserve: (bytes(space.f_blocks) / RESERVED.0).clamp(1, RESERVED.1),
-            has_reserve: length(&self.reserve) > 0 || !self.can_reserve.load(Relaxed),
+            has_reserve: held > 0 || !self.can_reserve.load(Relaxed),
+            held,
         })
     }
 
@@ -173,12 +196,17 @@ impl Room {
         let Some(mut space) = self.measure().filter(|_| !self.is_closed.load(Relaxed)) else {
             return;
         };
-        if !space.has_reserve && space.free >= space.reserve + space.margin() {
+        let (state, was_low) = (self.state.load(Relaxed), self.is_low());
+        // The reserve must not take the room of a checkpoint.
+        if !space.has_reserve
+            && space.free >= space.reserve + space.margin().max(space.needed_for(state))
+        {
             space.has_reserve = self.make_reserve(space.reserve);
         }
-        let (state, was_low) = (self.state.load(Relaxed), self.is_low());
         self.free.store(space.free, Relaxed);
-        self.is_tight.store(space.is_tight(state), Relaxed);
+        // Only an offer tells the size of the state, and all of the log since the last one may have added to it.
+        let is_tight = space.is_tight(state) || space.is_tight(space.used);
+        self.is_tight.store(is_tight, Relaxed);
         self.is_low.store(space.is_low(state, was_low), Relaxed);
         match (was_low, self.reason()) {
             (false, Some(reason)) if self.is_low() => tracing::warn!("{reason}"),
@@ -215,6 +243,23 @@ impl Room {
             thread::sleep(PERIOD / 5);
         }
         !self.is_closed.load(Relaxed)
+    }
+
+    /// A checkpoint of so many bytes begins. Frees the reserve if it needs that, and returns the bytes of log that
+    /// may come meanwhile.
+    pub(super) fn begin_checkpoint(&self, state: u64) -> u64 {
+        let _held = self
+            .reserving
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        self.state.store(state, Relaxed);
+        let Some(space) = self.measure() else {
+            return u64::MAX;
+        };
+        if space.free < space.needed_for(state) {
+            let _ = fs::remove_file(&self.reserve);
+        }
+        space.room_for_log(state)
     }
 
     /// The log has found room.
@@ -261,6 +306,11 @@ impl Room {
         self.is_low.load(Relaxed)
     }
 
+    /// Whether the log waits for room.
+    pub(crate) fn is_full(&self) -> bool {
+        self.is_waiting.load(Relaxed)
+    }
+
     /// What is wrong, and the remedy.
     pub(crate) fn reason(&self) -> Option<String> {
         let place = self.log.display();
@@ -290,9 +340,10 @@ mod tests {
             used: 1500,
             reserve: 32,
             has_reserve: true,
+            held: 32,
         };
         let state = 1000;
-        let seen = [2000, 1800, 1100, 1000].map(|free| {
+        let seen = [2000, 1800, 1100, 970].map(|free| {
             let is_low = with(free).is_low(state, false);
             (is_low, with(free).verdict(state, is_low))
         });
@@ -313,5 +364,46 @@ mod tests {
             "it would free nothing"
         );
         assert!(with(1140).is_low(state, true) && !with(1140).is_low(state, false));
+    }
+
+    #[test]
+    fn the_reserve_takes_the_checkpoint_of_a_state_that_has_shrunk() {
+        let full = Space {
+            free: 0,
+            used: 40_000,
+            reserve: 2000,
+            has_reserve: true,
+            held: 2000,
+        };
+        assert_eq!(full.verdict(2000, true), Some(false));
+        assert_eq!(full.verdict(1000, true), Some(true));
+        let rest_of_reserve = Space {
+            free: 200,
+            has_reserve: false,
+            held: 0,
+            ..full
+        };
+        assert_eq!(rest_of_reserve.verdict(10, true), Some(true));
+    }
+
+    #[test]
+    fn the_log_during_a_checkpoint_leaves_room_for_the_next_one() {
+        for (free, state) in [(1100, 1000), (5000, 1000), (5000, 0)] {
+            let space = Space {
+                free,
+                used: state + 100,
+                reserve: 32,
+                has_reserve: true,
+                held: 32,
+            };
+            let log = space.room_for_log(state);
+            let after = Space {
+                free: free + 100 - log,
+                used: state + log,
+                ..space
+            };
+            assert!(log > 0);
+            assert_ne!(after.verdict(state + log, true), Some(false));
+        }
     }
 }

@@ -117,6 +117,8 @@ pub(super) struct CheckpointThread {
     /// How many bytes that thread has written.
     written: Arc<AtomicU64>,
     room: Option<Arc<Room>>,
+    /// As [`Checkpointer::room_for_log`].
+    room_for_log: u64,
 }
 
 type Outcome = Receiver<Result<OpNumber, DiskError>>;
@@ -129,6 +131,7 @@ impl CheckpointThread {
             running: None,
             written: Arc::default(),
             room,
+            room_for_log: u64::MAX,
         }
     }
 
@@ -160,6 +163,9 @@ impl<F: Files> Checkpointer<F> for CheckpointThread {
     ) -> Result<(), DiskError> {
         let failed = failed("starting a thread for", &files.path(""));
         let (commands, cancelled) = (self.commands.clone(), self.cancelled.clone());
+        if let Some(room) = &self.room {
+            self.room_for_log = room.begin_checkpoint(checkpoint.content.length());
+        }
         self.written = Arc::default();
         let progress = self.written.clone();
         let (done, outcome) = sync_channel(1);
@@ -203,6 +209,10 @@ impl<F: Files> Checkpointer<F> for CheckpointThread {
 
     fn by_room(&self, length: u64) -> Option<bool> {
         self.room.as_ref()?.verdict(length)
+    }
+
+    fn room_for_log(&self) -> u64 {
+        self.room_for_log
     }
 
     fn await_room(&mut self, length: u64) -> bool {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use electrode_driver::Encryption;
+use electrode_driver::Storage as _;
 use electrode_driver::{Counts, Driver};
 use electrode_status::report;
 use electrode_vr::{
@@ -131,7 +132,8 @@ impl Linux {
             cluster: self.cluster.clone(),
             status: status.to_owned(),
             reason: self.reason(driver, core.reason),
-            catching_up: driver.core().is_catching_up(),
+            catching_up: driver.core().is_catching_up()
+                || driver.is_left_behind(self.disk_is_full()),
             role: role.to_owned(),
             epoch: epoch.number,
             standing: epoch.member(own).map_or("former", standing).to_owned(),

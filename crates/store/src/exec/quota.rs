@@ -2,7 +2,9 @@
 
 use super::eviction::Policy;
 use crate::Kv;
+use crate::batch::{Header, Kind, Marks, commands::put_bytes};
 use crate::data::keyspace::Keyspace;
+use crate::kv::{KvOp, KvResult, Operation};
 
 /// The errors of a command, and of a transaction, that would grow a full store.
 pub(crate) const NO_MEMORY: [&str; 2] = [
@@ -25,6 +27,13 @@ const BEHIND: u64 = 64;
 
 /// The memory of a replica without data. With a fifth of the limit, it is left for the log and for buffers.
 const EMPTY_REPLICA: u64 = 16 << 20;
+
+/// Clients' buffers get one part in so many of the footprint's limit, and one in so many of what is unused. A long
+/// command or reply is copied up to three times.
+const CLIENTS: (u64, u64) = (8, 4);
+
+/// They get at least so many bytes, which take a page of XREAD.
+const LEAST_FOR_CLIENTS: u64 = 20 << 20;
 
 /// An op that finds the store full sweeps up to so many times more.
 const SWEEPS_FOR_ROOM: usize = 64;
@@ -146,5 +155,48 @@ impl Kv {
     #[must_use]
     pub fn is_disk_full(&self) -> bool {
         self.quota.is_some_and(|quota| quota.is_disk_full)
+    }
+
+    /// The error for a command, or for a whole transaction, that may grow the store while the disks are full.
+    #[must_use]
+    pub fn disk_refusal(&self, is_transaction: bool) -> Option<&'static str> {
+        self.is_disk_full()
+            .then(|| NO_DISK[usize::from(is_transaction)])
+    }
+
+    /// Whether this is a native write of one value, and the disks are full.
+    #[must_use]
+    pub fn disks_refuse(&self, op: &[u8]) -> bool {
+        self.is_disk_full()
+            && Operation::decode(op).is_some_and(|operation| {
+                let stores = matches!(
+                    operation,
+                    Operation::Single(
+                        KvOp::Put { .. } | KvOp::Append { .. } | KvOp::CompareAndSwap { .. }
+                    )
+                );
+                stores && self.refusal_of(&operation, crate::level::LATEST).is_none()
+            })
+    }
+
+    /// A short op that stands in the log for such a write: it changes nothing, and its result is the refusal.
+    #[must_use]
+    pub fn refusal_op(seed: u64) -> Vec<u8> {
+        let header = Header {
+            kind: Kind::Effects,
+            marks: Marks::empty(),
+            seed,
+        };
+        let mut op = header.encode().to_vec();
+        put_bytes(&KvResult::Full.encode(), &mut op);
+        op
+    }
+
+    /// The bytes that the memory limit leaves for clients' long commands and replies. It is the same at all replicas.
+    #[must_use]
+    pub fn bytes_for_clients(&self) -> Option<usize> {
+        let most = self.most_footprint()?;
+        let bytes = most / CLIENTS.0 + most.saturating_sub(self.footprint()) / CLIENTS.1;
+        usize::try_from(bytes.max(LEAST_FOR_CLIENTS)).ok()
     }
 }
