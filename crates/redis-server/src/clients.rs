@@ -3,7 +3,7 @@
 use std::collections::{HashMap, VecDeque};
 use std::net::SocketAddr;
 use std::ops::{Index, IndexMut};
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
 use electrode_vr::Time;
@@ -23,6 +23,8 @@ pub(crate) struct Clients {
     all: HashMap<u64, Box<Client>, FixedState>,
     /// For messages, and for the names that clients listen to.
     pub(crate) room: Arc<Room>,
+    /// The address of the text that was last published, which all its subscribers share, and its room.
+    last_text: Option<(usize, Weak<Lease>)>,
     /// The clients that have got an order or a first message since this was last taken.
     pub(crate) woken: Vec<u64>,
 }
@@ -112,11 +114,28 @@ pub(crate) enum Message {
 
 #[derive(Debug, Default)]
 struct Mail {
-    messages: VecDeque<(Message, Lease)>,
+    messages: VecDeque<(Message, Reservation)>,
     bytes: usize,
 }
 
+/// The room of a message that waits.
+#[derive(Debug)]
+struct Reservation {
+    _own: Lease,
+    _text: Option<Rc<Lease>>,
+}
+
 impl Message {
+    /// A published text that is long enough to be counted once for all subscribers.
+    fn shared_text(&self) -> Option<&Rc<[u8]>> {
+        match self {
+            Message::Published { text, .. } | Message::Sharded { text, .. } => {
+                Some(text).filter(|text| text.len() > size_of::<Message>())
+            }
+            _ => None,
+        }
+    }
+
     fn size(&self) -> usize {
         size_of::<Message>()
             + match self {
@@ -135,6 +154,7 @@ impl Clients {
         Clients {
             all: HashMap::default(),
             room,
+            last_text: None,
             woken: Vec::new(),
         }
     }
@@ -194,20 +214,60 @@ impl Clients {
     /// Gives a client a message. Without room for that it is closed: a subscriber that went on would take
     /// what it hears for everything.
     pub(crate) fn send(&mut self, id: u64, message: Message) {
-        let client = self.all.get_mut(&id);
-        let Some(client) = client.filter(|client| client.order != Some(Order::Close)) else {
-            return;
+        let size = message.size();
+        let reservation = loop {
+            let Some(client) = self
+                .get(id)
+                .filter(|client| client.order != Some(Order::Close))
+            else {
+                return;
+            };
+            if client.mail.bytes > 0 && client.mail.bytes + size > MAIL_BYTES {
+                return self.order(id, Order::Close);
+            }
+            if let Some(reservation) = self.reserve(&message) {
+                break reservation;
+            }
+            // Those that are furthest behind go first.
+            let behind = self.values().filter(|client| client.mail.bytes > 0);
+            let slowest = behind
+                .map(|client| (client.mail.bytes, client.identity.id))
+                .max();
+            self.order(slowest.map_or(id, |(_, id)| id), Order::Close);
         };
-        let (size, mail) = (message.size(), &mut client.mail);
-        let fits = mail.bytes == 0 || mail.bytes + size <= MAIL_BYTES;
-        let Some(lease) = self.room.take(size).filter(|_| fits) else {
-            return self.order(id, Order::Close);
-        };
+        let mail = &mut self.all.get_mut(&id).expect("it was found").mail;
         if mail.bytes == 0 {
             self.woken.push(id);
         }
         mail.bytes += size;
-        mail.messages.push_back((message, lease));
+        mail.messages.push_back((message, reservation));
+    }
+
+    fn reserve(&mut self, message: &Message) -> Option<Reservation> {
+        let text = message.shared_text();
+        let own = (self.room).take(message.size() - text.map_or(0, |text| text.len()))?;
+        let text = match text {
+            Some(text) => Some(self.reserve_text(text)?),
+            None => None,
+        };
+        Some(Reservation {
+            _own: own,
+            _text: text,
+        })
+    }
+
+    fn reserve_text(&mut self, text: &Rc<[u8]>) -> Option<Rc<Lease>> {
+        // While its room is taken, a message holds the text, so no other text has its address.
+        let last = self
+            .last_text
+            .as_ref()
+            .filter(|(address, _)| *address == text.as_ptr().addr());
+        if let Some(lease) = last.and_then(|(_, lease)| lease.upgrade()) {
+            return Some(lease);
+        }
+        let lease = Rc::new(self.room.take(text.len())?);
+        self.last_text = Some((text.as_ptr().addr(), Rc::downgrade(&lease)));
+        Some(lease)
     }
 }
 

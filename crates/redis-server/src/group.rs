@@ -395,6 +395,7 @@ impl Front {
         self.follow_role();
         self.follow_topology(replica, sockets, has_new_primary);
         self.follow_settings();
+        self.service.follow_memory();
         self.follow_cluster(sockets);
     }
 

@@ -4,9 +4,12 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Bytes that are left.
+/// A budget of bytes.
 #[derive(Debug)]
-pub struct Room(AtomicUsize);
+pub struct Room {
+    capacity: AtomicUsize,
+    used: AtomicUsize,
+}
 
 /// Bytes that a long command takes, until all copies of it are gone. They are no part of the command:
 /// any two are equal.
@@ -20,13 +23,46 @@ impl Room {
     /// Room for so many bytes.
     #[must_use]
     pub fn new(bytes: usize) -> Arc<Room> {
-        Arc::new(Room(AtomicUsize::new(bytes)))
+        Arc::new(Room {
+            capacity: AtomicUsize::new(bytes),
+            used: AtomicUsize::new(0),
+        })
+    }
+
+    /// Changes its size. What is taken stays.
+    pub(crate) fn resize(&self, bytes: usize) {
+        self.capacity.store(bytes, Ordering::Relaxed);
     }
 
     /// Takes room for so many bytes; `None` if there isn't enough.
     pub fn take(self: &Arc<Room>, bytes: usize) -> Option<Lease> {
-        let less = |left: usize| left.checked_sub(bytes);
-        let taken = (self.0).try_update(Ordering::Relaxed, Ordering::Relaxed, less);
+        self.take_if(bytes, |_| false)
+    }
+
+    /// The same for bytes that exist already, such as a reply. They may exceed a room that is less than half full.
+    /// Otherwise a value that was stored while there was room couldn't be read.
+    pub(crate) fn take_for_reply(self: &Arc<Room>, bytes: usize) -> Option<Lease> {
+        self.take_if(bytes, |used| {
+            used < self.capacity.load(Ordering::Relaxed) / 2
+        })
+    }
+
+    /// Takes room even if there is none. Nothing else fits until enough has returned.
+    pub(crate) fn take_anyway(self: &Arc<Room>, bytes: usize) -> Option<Lease> {
+        self.take_if(bytes, |_| true)
+    }
+
+    fn take_if(
+        self: &Arc<Room>,
+        bytes: usize,
+        may_exceed: impl Fn(usize) -> bool,
+    ) -> Option<Lease> {
+        let capacity = self.capacity.load(Ordering::Relaxed);
+        let more = |used: usize| {
+            used.checked_add(bytes)
+                .filter(|sum| *sum <= capacity || may_exceed(used))
+        };
+        let taken = (self.used).try_update(Ordering::Relaxed, Ordering::Relaxed, more);
         taken.ok().map(|_| Lease {
             room: Arc::clone(self),
             bytes,
@@ -46,7 +82,7 @@ impl Lease {
 
 impl Drop for Lease {
     fn drop(&mut self) {
-        self.room.0.fetch_add(self.bytes, Ordering::Relaxed);
+        self.room.used.fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }
 

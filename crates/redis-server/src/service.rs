@@ -39,6 +39,12 @@ const INPUT_BYTES: usize = 1 << 30;
 /// Most bytes of the messages that wait for subscribers, with the names that they listen to.
 const MAIL_BYTES: usize = 256 << 20;
 
+/// Under a memory limit, long commands and replies get [`electrode_store::Kv::bytes_for_clients`]. Messages, short
+/// replies that aren't read, and the table of cached keys each get one part in so many of that.
+const MAIL_SHARE: usize = 2;
+const UNREAD_SHARE: usize = 2;
+const TRACKING_SHARE: usize = 8;
+
 /// The files of a replica that concern the group's settings.
 pub trait Files: std::fmt::Debug {
     /// Reads the users file; `None` if the replica has none.
@@ -139,6 +145,8 @@ pub(crate) struct Service {
     pub(crate) hub: Hub,
     /// For input.
     pub(crate) room: Arc<Room>,
+    /// For short replies that a full socket doesn't take.
+    pub(crate) unread: Arc<Room>,
     /// The size of ops with long values that the link carries in time, in bytes.
     pub(crate) bulk_bytes: usize,
     pub(crate) statistics: Statistics,
@@ -175,6 +183,7 @@ impl Service {
             machine,
             hub,
             room: Room::new(INPUT_BYTES),
+            unread: Room::new(usize::MAX),
             statistics: Statistics::default(),
             bulk_bytes: crate::group::GATHERED_BYTES,
             monitors: BTreeSet::new(),
@@ -183,6 +192,15 @@ impl Service {
             started: None,
             transfers: Vec::new(),
         }
+    }
+
+    /// Gives clients' buffers what the memory limit and the data leave for them.
+    pub(crate) fn follow_memory(&mut self) {
+        let bytes = (self.machine.store().bytes_for_clients()).unwrap_or(usize::MAX);
+        self.room.resize(INPUT_BYTES.min(bytes));
+        self.unread.resize(bytes / UNREAD_SHARE);
+        (self.hub.clients.room).resize(MAIL_BYTES.min(bytes / MAIL_SHARE));
+        self.hub.tracking.limit = Some(bytes / TRACKING_SHARE);
     }
 
     /// A connection that begins, with the client's address and this replica's. `None`: there are too

@@ -9,6 +9,7 @@ mod functions;
 pub(crate) mod lab;
 mod lagging;
 mod lookups;
+mod memory;
 mod pipelines;
 mod real_redis;
 mod replies;

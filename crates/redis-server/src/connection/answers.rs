@@ -84,7 +84,7 @@ impl Connection {
             self.say_all(Answers::new(answers));
             return true;
         }
-        let (lease, mut copy) = (service.room.take(answers.len()), Vec::new());
+        let (lease, mut copy) = (service.room.take_for_reply(answers.len()), Vec::new());
         let Some(lease) = lease.filter(|_| copy.try_reserve_exact(answers.len()).is_ok()) else {
             return false;
         };
@@ -100,6 +100,11 @@ impl Connection {
     /// Whether it has so much to send that it stops working.
     pub(crate) fn is_full(&self) -> bool {
         self.output.len() >= FULL || self.string.is_some()
+    }
+
+    /// Whether its output is a part of a long reply, for which it has got room.
+    pub(crate) fn is_in_long_reply(&self) -> bool {
+        self.rest.is_some()
     }
 
     /// The length of all that it has to send.
@@ -154,6 +159,10 @@ impl Connection {
             self.protocol.put(&item, &mut self.output);
         }
         rest.done = rest.answers.len() - answers.as_bytes().len();
+        if rest.done == rest.answers.len() {
+            // The output takes its room.
+            self.rest = None;
+        }
     }
 
     /// The store doesn't know how many clients hear a message.

@@ -166,7 +166,14 @@ impl Front {
             let outcome = batch::Results::decode(&result).and_then(|mut outcomes| outcomes.next());
             self.on_read(id, outcome.expect("the worker wrote one"));
         }
-        while self.reads.jobs.len() < JOBS
+        // The memory limit leaves room for the copies of one long reply.
+        let is_limited = || self.service.machine.store().most_footprint().is_some();
+        let most = if self.reads.long.is_empty() || is_limited() {
+            1
+        } else {
+            JOBS
+        };
+        while self.reads.jobs.len() < most
             && let Some(id) = self.reads.long.pop_front()
         {
             self.start_long_read(id);

@@ -44,6 +44,8 @@ pub(super) struct Slot {
     sent: usize,
     /// The room of a long output that the client doesn't take.
     lease: Option<Lease>,
+    /// The same for a short one.
+    unread: Option<Lease>,
     /// When bytes last moved, or had no need to.
     moved: Time,
 }
@@ -98,6 +100,7 @@ impl Slot {
             backlog_bytes: 0,
             sent: 0,
             lease: None,
+            unread: None,
             moved: Time(0),
         }
     }
@@ -282,12 +285,20 @@ impl Slot {
         }
         if self.sent < length {
             if length > 2 * FULL && self.lease.is_none() {
-                self.lease = Some(service.room.take(length).ok_or(ErrorKind::OutOfMemory)?);
+                let lease = match self.connection.is_in_long_reply() {
+                    true => service.room.take_anyway(length),
+                    false => service.room.take_for_reply(length),
+                };
+                self.lease = Some(lease.ok_or(ErrorKind::OutOfMemory)?);
+            } else if self.lease.is_none() && self.unread.is_none() {
+                // It may grow until the connection stops working.
+                let lease = service.unread.take(length.max(FULL));
+                self.unread = Some(lease.ok_or(ErrorKind::OutOfMemory)?);
             }
             return Ok(false);
         }
         self.connection.clear_output();
-        (self.sent, self.lease) = (0, None);
+        (self.sent, self.lease, self.unread) = (0, None, None);
         Ok(true)
     }
 }

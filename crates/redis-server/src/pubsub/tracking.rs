@@ -30,6 +30,8 @@ pub(crate) struct Tracking {
     /// The clients that have read each key since it last changed. As in Redis, the database doesn't count.
     keys: BTreeMap<Vec<u8>, BTreeSet<u64>>,
     bytes: usize,
+    /// Most bytes of the table under the memory limit.
+    pub(crate) limit: Option<usize>,
 }
 
 impl Tracking {
@@ -48,7 +50,7 @@ impl Tracking {
         self.trackers.remove(&client);
         self.broadcast.remove(&client);
         if self.trackers.is_empty() {
-            *self = Tracking::default();
+            (self.keys, self.bytes) = Default::default();
         }
     }
 
@@ -62,7 +64,7 @@ impl Tracking {
         if !self.trackers.contains_key(&client) {
             return;
         }
-        while self.bytes > TABLE_BYTES
+        while self.bytes > self.limit.unwrap_or(TABLE_BYTES).min(TABLE_BYTES)
             && let Some(first) = self.keys.keys().next().cloned()
         {
             self.invalidate_readers(&first, clients);

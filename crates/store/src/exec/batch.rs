@@ -52,7 +52,9 @@ impl Kv {
             };
             (header, body) = Header::read(&joined).expect("it was checked");
         }
-        let runner = Runner::new(header.seed, context.level, long);
+        let is_limited = long && context.level >= level::CHAINS;
+        let runner = Runner::new(header.seed, context.level, long)
+            .within(is_limited.then(|| self.bytes_for_clients()).flatten());
         let result = match header.kind {
             Kind::Index => self.read_index(context.elapsed).encode(),
             Kind::Effects => self.apply_effects(context, body),
@@ -208,7 +210,8 @@ impl Kv {
             }
         }
         prefetch(&self.space, std::iter::once(*unit), false);
-        let mut runner = Runner::new(seed, level::LATEST, long);
+        let mut runner = Runner::new(seed, level::LATEST, long)
+            .within(long.then(|| self.bytes_for_clients()).flatten());
         runner.is_local = true;
         runner.frequencies = (self.policy().is_lfu()).then(|| self.uses.frequencies.clone());
         (runner.index, runner.answers) = (index, std::mem::take(buffer));

@@ -37,6 +37,10 @@ const PAGE_BYTES: usize = 16 << 20;
 pub(super) const TOO_LARGE: &str = "ERR the command or transaction visits more than 67108864 elements, or its reply is longer \
      than 256 MiB: nothing was changed; use smaller ranges or the SCAN commands";
 
+/// The error for a reply that exceeds what the memory limit leaves for clients.
+const BEYOND_LIMIT: &str = "OOM the memory limit leaves no room for the reply: nothing was changed; use smaller \
+     ranges or the SCAN commands";
+
 const NO_MEMORY: &str = "OOM this replica has no memory for the reply: ask for less at once";
 
 /// The limits of an op, and what it has used of them.
@@ -46,6 +50,8 @@ pub(super) struct Runner {
     pub(super) seed: u64,
     pub(super) level: u32,
     long: bool,
+    /// Most bytes of a long answer.
+    long_bytes: usize,
     /// Whether its writes are executed again, as effects.
     pub(super) is_staged: bool,
     /// Whether it reads for this replica alone.
@@ -68,6 +74,7 @@ impl Runner {
             seed,
             level,
             long,
+            long_bytes: MAX_BYTES,
             is_staged: false,
             is_local: false,
             frequencies: None,
@@ -77,6 +84,12 @@ impl Runner {
             steps: 0,
             steps_before: 0,
         }
+    }
+
+    /// The same with long answers of at most so many bytes.
+    pub(super) fn within(self, bytes: Option<usize>) -> Runner {
+        let long_bytes = bytes.unwrap_or(MAX_BYTES).min(MAX_BYTES);
+        Runner { long_bytes, ..self }
     }
 
     /// Begins commands whose answers belong together. Atomic ones also share their limits.
@@ -125,6 +138,9 @@ impl Runner {
             match self.run(&mut space, &words, quota) {
                 Ok(()) => commands += 1,
                 Err(_) if commands > 0 && !unit.atomic => break,
+                Err(Failure::TooLong) if self.long && self.long_bytes < MAX_BYTES => {
+                    return Outcome::Refused(BEYOND_LIMIT);
+                }
                 Err(_) if self.long => return Outcome::Refused(TOO_LARGE),
                 Err(_) => return Outcome::Long,
             }
@@ -160,7 +176,7 @@ impl Runner {
         quota: Option<Quota>,
     ) -> Done {
         let (mut steps, mut bytes) = match self.long {
-            true => (LONG_STEPS, MAX_BYTES),
+            true => (LONG_STEPS, self.long_bytes),
             false => (MAX_STEPS, MAX_ANSWER_BYTES),
         };
         let length = self.answers.len();

@@ -1,0 +1,110 @@
+//! What clients can make grow stays within the share that the memory limit leaves for them.
+
+use electrode_store::{Kv, level};
+
+use super::lab::{Lab, command};
+use crate::net::memory::Stream;
+use crate::{Machine, Settings, Workers};
+
+const MIB: usize = 1 << 20;
+
+/// Clients get about 70 MiB while the store is empty.
+fn limited(level: u32) -> (Lab, Stream) {
+    let machine = Machine::new(Kv::default(), Workers::Threads);
+    let mut lab = Lab::of(Settings::default(), machine, level);
+    let client = lab.connect();
+    assert_eq!(
+        lab.say(&client, b"config set memory-limit 256mb\r\n"),
+        "+OK "
+    );
+    (lab, client)
+}
+
+/// Clients that send this, and don't read.
+fn stalled(lab: &mut Lab, count: usize, bytes: &[u8]) -> Vec<Stream> {
+    let clients: Vec<_> = (0..count).map(|_| lab.sockets.connect(100)).collect();
+    clients.iter().for_each(|client| client.send(bytes));
+    lab.settle();
+    clients
+}
+
+fn open(clients: &[Stream]) -> usize {
+    clients.iter().filter(|client| !client.is_closed()).count()
+}
+
+#[test]
+fn unread_replies_are_bounded_whether_they_are_long_or_short() {
+    for (length, count, most) in [(4 * MIB, 40, 18), (100_000, 500, 380)] {
+        let (mut lab, client) = limited(level::LATEST);
+        lab.say(&client, &command(&["set", "k", &"v".repeat(length)]));
+        let clients = stalled(&mut lab, count, b"get k\r\n");
+        assert!(
+            (most / 2..=most).contains(&open(&clients)),
+            "{}",
+            open(&clients)
+        );
+        assert_eq!(lab.say(&client, b"strlen k\r\n"), format!(":{length} "));
+    }
+}
+
+#[test]
+fn the_subscriber_that_is_furthest_behind_is_closed_and_a_message_counts_once() {
+    let (mut lab, publisher) = limited(level::LATEST);
+    let (text, reader) = ("m".repeat(MIB / 2), lab.connect());
+    lab.say(&reader, b"subscribe a b\r\n");
+    let first = stalled(&mut lab, 4, b"subscribe a\r\n");
+    let second = stalled(&mut lab, 4, b"subscribe b\r\n");
+    let mut publish = |channel, count| {
+        for _ in 0..count {
+            lab.say(&publisher, &command(&["publish", channel, &text]));
+            assert!(reader.take().len() > text.len());
+        }
+    };
+    publish("a", 56);
+    assert_eq!(open(&first), 4);
+    publish("b", 30);
+    assert_eq!((open(&first), open(&second)), (0, 4));
+}
+
+#[test]
+fn a_reply_beyond_the_limit_is_refused_and_changes_nothing() {
+    let (mut lab, client) = limited(level::LATEST);
+    lab.say(&client, &command(&["set", "k", &"v".repeat(MIB / 2)]));
+    let read = format!("mget{}\r\n", " k".repeat(160));
+    let refusal = "-OOM the memory limit leaves no room for the reply";
+    assert!(lab.say(&client, read.as_bytes()).starts_with(refusal));
+    let transaction = format!("multi\r\n{read}del k\r\nexec\r\n");
+    assert!(lab.say(&client, transaction.as_bytes()).contains(refusal));
+    assert_eq!(lab.say(&client, b"exists k\r\n"), ":1 ");
+}
+
+#[test]
+fn below_level_4_a_transaction_has_the_result_of_earlier_releases() {
+    let (mut lab, client) = limited(level::SETTINGS);
+    lab.say(&client, &command(&["set", "k", &"v".repeat(MIB / 2)]));
+    let transaction = format!("multi\r\nmget{}\r\ndel k\r\nexec\r\n", " k".repeat(160));
+    assert!(lab.say(&client, transaction.as_bytes()).len() > 80 * MIB);
+    assert_eq!(lab.say(&client, b"exists k\r\n"), ":0 ");
+}
+
+#[test]
+fn open_transactions_are_bounded() {
+    let (mut lab, client) = limited(level::LATEST);
+    let set = command(&["set", "k", &"v".repeat(MIB)]);
+    lab.say(&client, b"multi\r\n");
+    let queued = (0..100)
+        .take_while(|_| lab.say(&client, &set) == "+QUEUED ")
+        .count();
+    assert!((40..72).contains(&queued), "{queued}");
+}
+
+#[test]
+fn the_table_of_cached_keys_is_bounded() {
+    let (mut lab, client) = limited(level::LATEST);
+    lab.say(&client, b"hello 3\r\nclient tracking on\r\n");
+    for number in 0..400 {
+        let key = format!("{number}{}", "k".repeat(50_000));
+        lab.say(&client, &command(&["get", &key]));
+    }
+    assert!((100..200).contains(&lab.front.service().hub.tracking.keys()));
+}
