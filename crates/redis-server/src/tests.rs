@@ -2,12 +2,14 @@
 
 mod acl_against_redis;
 mod determinism;
+mod disks;
 #[cfg(feature = "lua")]
 mod facts;
 mod functions;
 pub(crate) mod lab;
 mod lagging;
 mod lookups;
+mod memory;
 mod pipelines;
 mod real_redis;
 mod replies;
