@@ -37,10 +37,11 @@ const CATCHES_UP: Duration = Duration::from_secs(60);
 /// Waits until the backup has what was committed half a second earlier. Returns how long that took.
 fn until_in_step(servers: &Servers, [primary, backup]: [usize; 2]) -> Result<Duration> {
     let (begun, group) = (Instant::now(), &servers.measured()?.group);
+    let status = |index| anyhow::Ok(group.reports(&[index])?.remove(0));
     loop {
-        let (asked, commit) = (begun.elapsed(), group.status(primary).map(|it| it.commit));
+        let (asked, commit) = (begun.elapsed(), status(primary)?.map(|it| it.commit));
         thread::sleep(Duration::from_millis(500));
-        let report = group.status(backup);
+        let report = status(backup)?;
         if report
             .zip(commit)
             .is_some_and(|(it, commit)| it.op >= commit && !it.catching_up)
