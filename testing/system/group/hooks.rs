@@ -108,7 +108,7 @@ fn the_programs_get_in_front_of_others_and_end_with_their_process() {
             .arg("--state-dir")
             .arg(second.with_extension(index.to_string()));
         command.stderr(std::process::Stdio::null());
-        Killed(host.spawn(command).unwrap())
+        host.spawn(command).unwrap()
     };
     let _second: Vec<_> = group.hosts.iter().enumerate().map(start).collect();
     let mut group = Group::of(group);
@@ -131,13 +131,4 @@ fn the_programs_get_in_front_of_others_and_end_with_their_process() {
         !put.status.success(),
         "a dead replica's programs have acknowledged it"
     );
-}
-
-struct Killed(std::process::Child);
-
-impl Drop for Killed {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
 }
