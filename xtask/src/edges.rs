@@ -87,8 +87,14 @@ edges! {
         "electrode-store-api", "electrode-client", "electrode-config", "electrode-replica", "electrode-sim", "electrode-vr",
         "electrode-wire"
     ] never LOADERS;
+    "electrode-archive" may [
+        "electrode-client", "electrode-config", "electrode-replica", "electrode-store", "electrode-vr", "electrode-wire"
+    ] never LOADERS;
+    "electrode-import" may [
+        "electrode", "electrode-redis-machine", "electrode-redis-server", "electrode-replica", "electrode-store", "electrode-vr"
+    ] never LOADERS;
     "electrode-cli" may [
-        "bpf-asm", "electrode", "electrode-store", "electrode-client", "electrode-config", "electrode-dataplane",
+        "bpf-asm", "electrode", "electrode-archive", "electrode-import", "electrode-store", "electrode-client", "electrode-config", "electrode-dataplane",
         "electrode-fastpath", "electrode-load", "electrode-local", "electrode-parts", "electrode-replica",
         "electrode-redis-machine", "electrode-redis-server", "electrode-vr", "electrode-wire"
     ] never &["tokio"];

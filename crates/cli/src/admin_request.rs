@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result};
 use electrode::blocking::Client;
 use electrode::{ClientKey, Config, RequestError};
 use electrode_store::answer::{Answer, Answers};
-use electrode_store::batch::{self, Commands, Header, Kind, Marks, Outcome, Results, Unit};
+use electrode_store::batch::{self, Commands, Marks, Outcome, Results, Unit};
 
 use crate::arguments::{USAGE, client_key, config_path};
 use crate::replica::key::group_keys;
@@ -74,18 +74,14 @@ impl Group<'_> {
 }
 
 fn request(client: &Client, words: &[&[u8]]) -> Result<Vec<String>, Failure> {
-    let (kind, seed) = (Kind::Batch, RandomState::new().hash_one(0));
     let marks = Marks::AT_PRIMARY | Marks::ADMIN | Marks::URGENT;
-    let (mut op, mut commands) = (
-        Header { kind, marks, seed }.encode().to_vec(),
-        Commands::default(),
-    );
+    let mut commands = Commands::default();
     commands.push(words);
-    Unit {
+    let op = Unit {
         commands: commands.list(),
         ..Unit::default()
     }
-    .write(&mut op);
+    .to_op(marks, RandomState::new().hash_one(0));
     let mut result = Vec::new();
     for part in batch::parts(op) {
         result = client.request(part).map_err(|error| match error {

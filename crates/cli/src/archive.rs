@@ -1,17 +1,6 @@
 //! `electrode archive`: checkpoints and the committed log of a running group, as files in a directory
 //! (docs/operating/archive.md).
 
-mod access;
-mod follower;
-mod listing;
-mod manifest;
-mod metrics;
-mod moment;
-mod reader;
-mod record;
-mod replicas;
-mod writer;
-
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -19,17 +8,11 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use argh::FromArgs;
-use electrode_store::level;
-use electrode_vr::SavedState;
+use electrode_archive::{Access, Filter, Metrics, Moment, Reader, Settings};
 
 use crate::arguments::USAGE;
+use crate::member::config_and_keys;
 use crate::signals::StopSignal;
-use access::Access;
-use follower::Settings;
-use listing::Filter;
-use metrics::Metrics;
-pub(crate) use moment::{Moment, Place};
-pub(crate) use reader::Archive as Reader;
 
 /// Keep the past of a running group in a directory, or list its writes.
 #[derive(FromArgs, Debug)]
@@ -90,18 +73,6 @@ pub(crate) struct Archive {
     pattern: Option<String>,
 }
 
-/// Warns before the store executes a log whose results depended on the replicas' flags.
-pub(crate) fn warn_of_quota(state: &SavedState) {
-    let has_settings =
-        |(after, level): &_| *after <= state.checkpoint.op && *level >= level::SETTINGS;
-    if !state.tail.entries.is_empty() && !state.tail.levels.iter().any(has_settings) {
-        eprintln!(
-            "warning: this log is from before the upgrade to 0.3.0, and doesn't record the quota. Writes that the \
-             quota refused take effect here. To avoid that, restore into a group with the old --quota-mib"
-        );
-    }
-}
-
 fn retention(text: &str) -> Result<Duration, String> {
     let time = humantime::parse_duration(text)
         .ok()
@@ -129,11 +100,13 @@ impl Archive {
             self.from.or(self.until).is_none() && self.command.is_empty() && self.pattern.is_none(),
             "--from, --until, --command and --match need --list"
         );
-        let access = Access::read(self.config.clone(), self.group_key_file.clone())?;
-        let retention_ms = self.retention.map(moment::millis);
+        let (config, key) = (self.config.clone(), self.group_key_file.clone());
+        let access = Access::read(Box::new(move || {
+            config_and_keys(config.clone(), key.as_deref())
+        }))?;
         Ok(Some(Settings {
             access,
-            retention_ms,
+            retention: self.retention,
         }))
     }
 
@@ -144,15 +117,18 @@ impl Archive {
                 until: self.until,
                 commands: &self.command,
                 pattern: self.pattern.as_deref(),
+                field: crate::escape::field,
             };
-            return listing::print(&Reader::open(&self.directory)?, &filter);
+            return electrode_archive::list(&Reader::open(&self.directory)?, &filter);
         };
-        let (metrics, stop) = (Metrics::new(), StopSignal::catch_ignoring_hangup()?);
+        let (metrics, stop) = (Metrics::start(), StopSignal::catch_ignoring_hangup()?);
         if let Some(address) = self.http {
             metrics
                 .serve(address)
                 .with_context(|| format!("--http {address}"))?;
         }
-        follower::run(&self.directory, settings, &metrics, &stop)
+        electrode_archive::follow(&self.directory, settings, &metrics, &|| {
+            stop.received().is_some()
+        })
     }
 }

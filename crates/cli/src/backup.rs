@@ -8,6 +8,7 @@ use anyhow::{Context as _, bail, ensure};
 use argh::FromArgs;
 use electrode::{ClientKey, Config};
 use electrode_client::MembershipError;
+use electrode_import::progress;
 use electrode_replica::saved::{self, Saved, SavedError};
 use electrode_vr::OpNumber;
 use indicatif::{BinaryBytes, HumanDuration};
@@ -109,7 +110,7 @@ fn save(arguments: &Backup) -> anyhow::Result<Saved> {
         (None, _, Some(_)) => bail!("--before-op needs --state-dir"),
         _ => {}
     }
-    let bar = crate::progress::bar("saving", 0);
+    let bar = progress::bar("saving", 0);
     let progress = |done, total| {
         bar.set_length(total);
         bar.set_position(done);
@@ -153,10 +154,7 @@ fn save_cluster(arguments: &Backup) -> anyhow::Result<Vec<(PathBuf, Saved)>> {
     let directory = tempfile::TempDir::with_prefix_in(".backup-", parent).with_context(writing)?;
     let mut files = Vec::new();
     for (shard, (config, _)) in &cluster.groups {
-        let (name, bar) = (
-            format!("shard-{shard}.backup"),
-            crate::progress::bar("saving", 0),
-        );
+        let (name, bar) = (format!("shard-{shard}.backup"), progress::bar("saving", 0));
         let progress = |done, total| {
             bar.set_length(total);
             bar.set_position(done);

@@ -9,15 +9,16 @@ use anyhow::{Context as _, ensure};
 use argh::FromArgs;
 use electrode::{ClientKey, Config};
 use electrode_client::GroupKey;
+use electrode_import::progress;
 use electrode_replica::saved::SnapshotReader;
 use electrode_store::rdb;
 use indicatif::HumanCount;
 use tempfile::NamedTempFile;
 
 use crate::arguments::{Time, USAGE, config_path};
+use crate::backup;
 use crate::cluster::{self, Cluster};
 use crate::member::{addresses_and_key, known_addresses};
-use crate::{backup, progress};
 
 /// Write the store of a running group to an RDB file, which Redis 7.0 and later load.
 #[derive(FromArgs, Debug)]

@@ -23,7 +23,6 @@ mod lock;
 mod man;
 mod member;
 mod output;
-mod progress;
 mod replica;
 mod restore;
 mod settings;

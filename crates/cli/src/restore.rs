@@ -6,13 +6,13 @@ use std::process::ExitCode;
 
 use anyhow::{Context as _, Result, ensure};
 use argh::FromArgs;
+use electrode_archive::{self as archive, Moment, Place};
 use electrode_replica::saved::{self, About};
 use electrode_store::Kv;
 use electrode_store::rdb::Selection;
 use electrode_vr::SavedState;
 use indicatif::HumanCount;
 
-use crate::archive::{self, Moment, Place};
 use crate::arguments::USAGE;
 use crate::backup::describe;
 use crate::export::write_whole;

@@ -39,7 +39,7 @@ pub(crate) struct Users {
     /// the file with a client's key, for a group that has client keys and no group key (default:
     /// $ELECTRODE_CLIENT_KEY_FILE)
     #[argh(option)]
-    key_file: Option<PathBuf>,
+    client_key_file: Option<PathBuf>,
 
     /// how long to wait for the group, in seconds or as 200ms (default: 10)
     #[argh(option, default = "Time(Duration::from_secs(10))")]
@@ -54,7 +54,7 @@ pub(crate) fn run(arguments: &Users) -> ExitCode {
     let group = Group {
         config: &arguments.config,
         group_key_file: &arguments.group_key_file,
-        key_file: &arguments.key_file,
+        key_file: &arguments.client_key_file,
         timeout: arguments.timeout.0,
     };
     finish("users", act(&group, &arguments.words))

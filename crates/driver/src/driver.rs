@@ -301,7 +301,7 @@ impl<S: StateMachine> Driver<S> {
         if self.armed != Some(Armed::Primary) {
             return;
         }
-        let office = self.core.in_office() || !kept(Rule::AliveInOffice);
+        let office = self.core.is_serving_primary() || !kept(Rule::AliveInOffice);
         let now = office.then(|| system.programs_clock());
         if let Some(host) = system.host() {
             host.had_turn(now);

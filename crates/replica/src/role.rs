@@ -77,7 +77,7 @@ impl RoleWatch {
             Status::Recovering => Role::Recovering,
             Status::Removed => Role::Removed,
             Status::ViewChange => Role::ViewChange,
-            Status::Normal if core.in_office() => Role::Primary,
+            Status::Normal if core.is_serving_primary() => Role::Primary,
             Status::Normal if members.leads(view) || core.has_no_quorum() => Role::ViewChange,
             Status::Normal if members.votes() => Role::Backup,
             Status::Normal => Role::Learner,

@@ -211,6 +211,15 @@ const CHAINED: u8 = 1 << 7;
 const FOLLOWS: u8 = 1 << 6;
 
 impl<'a> Unit<'a> {
+    /// The op that has this unit alone.
+    #[must_use]
+    pub fn to_op(&self, marks: Marks, seed: u64) -> Vec<u8> {
+        let kind = Kind::Batch;
+        let mut op = Header { kind, marks, seed }.encode().to_vec();
+        self.write(&mut op);
+        op
+    }
+
     /// Appends it to a batch.
     pub fn write(&self, op: &mut Vec<u8>) {
         self.write_front(op);

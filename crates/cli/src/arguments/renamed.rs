@@ -27,9 +27,11 @@ const RENAMED: &[Renamed] = &[
     renamed("backup", "--out", "--output", ""),
     renamed("bench", "--deadline", "--timeout", ""),
     renamed("client", "--deadline", "--timeout", ""),
+    renamed("config", "--key-file", "--client-key-file", ""),
     renamed("demo", "--json", "--output", ""),
     renamed("replica", "--metrics", "--http", ""),
     renamed("status", "--timeout-ms", "--timeout", "ms"),
+    renamed("users", "--key-file", "--client-key-file", ""),
 ];
 
 /// The old spelling that `argument` is, alone or with `=VALUE`.

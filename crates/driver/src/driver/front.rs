@@ -158,7 +158,7 @@ impl<S: StateMachine> Driver<S> {
     /// resigned and can't enter the next view. What it knows of the group is then out of date.
     #[must_use]
     pub fn is_left_behind(&self, disk_is_full: bool) -> bool {
-        let has_resigned = self.core.is_in_office() && !self.core.in_office();
+        let has_resigned = self.core.is_in_office() && !self.core.is_serving_primary();
         disk_is_full && (self.disk_hangs || self.gate.is_some()) || self.disk_hangs && has_resigned
     }
 

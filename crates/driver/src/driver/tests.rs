@@ -121,7 +121,7 @@ fn each_turn_of_a_primary_in_office_is_noted_for_its_kernel() {
         paper.clock = paper.clock.plus(25 * MS);
         turn(&mut driver, &mut paper).unwrap();
     }
-    assert!(!driver.core().in_office());
+    assert!(!driver.core().is_serving_primary());
     assert_eq!(paper.turn_noted(), 0);
 
     let (mut driver, mut paper) = started(0, true);

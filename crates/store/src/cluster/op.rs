@@ -194,16 +194,14 @@ pub fn relay_ops<'a>(
     messages: impl Iterator<Item = (&'a [u8], &'a [u8])>,
     seed: u64,
 ) -> Vec<Vec<u8>> {
-    let (kind, marks, mut commands) = (Kind::Batch, Marks::URGENT, Commands::default());
+    let mut commands = Commands::default();
     messages.for_each(|(channel, text)| commands.push(&[RELAY, channel, text]));
-    let mut op = Header { kind, marks, seed }.encode().to_vec();
     let unit = Unit {
         atomic: true,
         commands: commands.list(),
         ..Unit::default()
     };
-    unit.write(&mut op);
-    batch::parts(op)
+    batch::parts(unit.to_op(Marks::URGENT, seed))
 }
 
 impl Kv {

@@ -176,7 +176,7 @@ impl<S: StateMachine> Replica<S> {
     /// The primary answers for itself when it gets to run. One that is silent on purpose doesn't
     /// answer here, either.
     pub(super) fn on_alive(&mut self, from: ReplicaId, Alive { view, nonce }: Alive) {
-        if view == self.view && self.in_office() {
+        if view == self.view && self.is_serving_primary() {
             let since = 0;
             self.out.send(from, AliveOk { view, nonce, since });
         }
@@ -224,7 +224,7 @@ impl<S: StateMachine> Replica<S> {
     /// Whether this replica is in office: it leads, and has neither stepped down nor resigned. Only
     /// then may its kernel answer for it.
     #[must_use]
-    pub fn in_office(&self) -> bool {
+    pub fn is_serving_primary(&self) -> bool {
         self.status == Status::Normal && self.is_primary() && !self.silent()
     }
 

@@ -173,16 +173,16 @@ fn rule_22_user_space_answers_for_a_primary_in_office_alone() {
     let answer = send(1, alive_ok(0, Nonce(5), 0));
     assert_eq!(bench.hear(1, ask(0)), [answer]);
     assert_eq!(bench.hear(1, ask(3)), [], "another view");
-    assert!(bench.replica.in_office());
+    assert!(bench.replica.is_serving_primary());
     for _ in 0..20 {
         bench.tick_after(25);
     }
-    assert!(!bench.replica.in_office(), "nobody follows it");
+    assert!(!bench.replica.is_serving_primary(), "nobody follows it");
     assert_eq!(bench.hear(1, ask(0)), [], "it has stepped down");
     let mut bench = Bench::normal(config(3, 0));
     bench.hear(1, prepare_ok(0, 0, 0));
     bench.step(Input::HandOver);
-    assert!(!bench.replica.in_office());
+    assert!(!bench.replica.is_serving_primary());
     assert_eq!(bench.hear(1, ask(0)), [], "it has resigned");
 }
 
@@ -268,19 +268,22 @@ fn rule_11_a_primary_that_stood_still_itself_excuses_a_silence_once() {
     bench.hear(1, prepare_ok(0, 0, 0));
     bench.tick_after(25);
     bench.tick_after(1000);
-    assert!(bench.replica.in_office(), "it stood still");
+    assert!(bench.replica.is_serving_primary(), "it stood still");
     for _ in 0..11 {
         bench.tick_after(25);
     }
-    assert!(bench.replica.in_office(), "they have 300 ms");
+    assert!(bench.replica.is_serving_primary(), "they have 300 ms");
     bench.tick_after(25);
-    assert!(!bench.replica.in_office());
+    assert!(!bench.replica.is_serving_primary());
     let mut bench = Bench::normal(config(3, 0));
     bench.hear(1, prepare_ok(0, 0, 0));
     bench.tick_after(25);
     bench.tick_after(1000);
     bench.tick_after(1000);
-    assert!(!bench.replica.in_office(), "always late, and silence");
+    assert!(
+        !bench.replica.is_serving_primary(),
+        "always late, and silence"
+    );
 }
 
 #[test]

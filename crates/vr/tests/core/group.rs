@@ -120,7 +120,8 @@ impl Group {
     }
 
     pub(crate) fn leader(&self) -> Option<u8> {
-        let leads = |it: &(&u8, &Bench)| it.1.replica.in_office() && !self.cut.contains(it.0);
+        let leads =
+            |it: &(&u8, &Bench)| it.1.replica.is_serving_primary() && !self.cut.contains(it.0);
         let leaders = self.up.iter().filter(leads);
         let newest = leaders.max_by_key(|(_, bench)| bench.shows().view);
         newest.map(|(index, _)| *index)

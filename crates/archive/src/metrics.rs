@@ -28,11 +28,14 @@ struct Values {
     bytes: u64,
 }
 
+/// The metrics of an archiver.
 #[derive(Clone)]
-pub(super) struct Metrics(Arc<Mutex<Values>>);
+pub struct Metrics(Arc<Mutex<Values>>);
 
 impl Metrics {
-    pub(super) fn new() -> Metrics {
+    /// Those of a process that starts now.
+    #[must_use]
+    pub fn start() -> Metrics {
         let latest = now();
         Metrics(Arc::new(Mutex::new(Values {
             latest,
@@ -85,7 +88,7 @@ impl Metrics {
     }
 
     /// Serves them at `/metrics`, until the process ends.
-    pub(super) fn serve(&self, address: SocketAddr) -> io::Result<()> {
+    pub fn serve(&self, address: SocketAddr) -> io::Result<()> {
         let listener = TcpListener::bind(address)?;
         for _ in 0..THREADS {
             let (metrics, listener) = (self.clone(), listener.try_clone()?);

@@ -17,7 +17,7 @@ use super::position::{Offset, Position};
 use super::spool::SpoolReader;
 use super::target::{Batch, Moved, Target as _};
 use super::writer::{Mode, Writer};
-use super::{Failure, Import, Source, is_cluster_node, read_file, report};
+use super::{Failure, Options, Source, is_cluster_node, read_file, report};
 
 /// The pause after a failure, and the interval at which an idle importer looks for the cut-over.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -48,7 +48,7 @@ impl From<anyhow::Error> for Stop {
 }
 
 struct Follower<'a> {
-    arguments: &'a Import,
+    arguments: &'a Options<'a>,
     source: &'a Source,
     client: Client,
     /// Whether the group has taken anything from this process.
@@ -56,7 +56,7 @@ struct Follower<'a> {
 }
 
 /// Returns when the group has stopped following.
-pub(super) fn run(arguments: &Import, source: &Source, client: Client) -> Result<(), Failure> {
+pub fn run(arguments: &Options<'_>, source: &Source, client: Client) -> Result<(), Failure> {
     let mut follower = Follower {
         arguments,
         source,
@@ -176,7 +176,7 @@ impl Follower<'_> {
             spool,
             offset.bytes,
             offset.database,
-            &self.arguments.skip_command,
+            self.arguments.skip_command,
         );
         let mut progress = Progress::new();
         loop {

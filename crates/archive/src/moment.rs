@@ -21,8 +21,10 @@ pub(super) fn millis(duration: Duration) -> u64 {
 
 /// A time or an op.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Moment {
+pub enum Moment {
+    /// At this time.
     Time(UnixTime),
+    /// After this op.
     Op(OpNumber),
 }
 
@@ -107,7 +109,7 @@ impl FromStr for Moment {
 
 /// A command in the log: `OP`, or `OP.N` for one that N others precede in its op.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Place {
+pub struct Place {
     pub(super) op: OpNumber,
     pub(super) command: u32,
 }

@@ -100,7 +100,8 @@ fn end(client: &Client, mut position: Position, needs_all: bool) -> Result<Posit
     }
 }
 
-pub(super) fn run(source: &Source, client: &Client) -> Result<(), Failure> {
+/// Pauses the source's writes, waits for the last one, and lets the group take writes.
+pub fn run(source: &Source, client: &Client) -> Result<(), Failure> {
     let name = || source.server.to_string();
     let mut connection = source.open().with_context(name)?;
     if connection.has_sentinels().with_context(name)? {
@@ -142,7 +143,8 @@ pub(super) fn run(source: &Source, client: &Client) -> Result<(), Failure> {
     Ok(())
 }
 
-pub(super) fn stop_following(client: &Client) -> Result<()> {
+/// Lets the group take writes, with what it has.
+pub fn stop_following(client: &Client) -> Result<()> {
     let position = client.position()?;
     ensure!(position != Position::Nowhere, NOT_FOLLOWING);
     match end(client, position, false)? {

@@ -10,12 +10,13 @@ use electrode_store::rdb::{Restore, Summary};
 use electrode_store::slot::slot_of;
 
 use super::writer::{Mode, Writer};
-use crate::cluster::Cluster;
 
 /// Where an import goes.
-pub(super) enum Destination {
+pub enum Destination {
+    /// One group.
     Group(Client),
-    Cluster(Cluster),
+    /// The owners of the slots, and a client of each.
+    Cluster(SlotMap, BTreeMap<Shard, Client>),
 }
 
 pub(super) struct Writers {
@@ -31,9 +32,9 @@ impl Writers {
                 let writers = [(0, Writer::new(client, mode.clone()))].into();
                 return Writers { map: None, writers };
             }
-            Destination::Cluster(Cluster { groups, map }) => (groups, map),
+            Destination::Cluster(map, groups) => (groups, map),
         };
-        let writer = |(shard, (_, client))| {
+        let writer = |(shard, client)| {
             // Each slot has such a tag among the first 110,000.
             let mut tags = (0..1 << 17).map(|number: u32| format!("{{{number}}}"));
             let tag = tags.find(|tag| map.owner(slot_of(tag.as_bytes())) == shard);

@@ -15,7 +15,7 @@ use electrode_vr::{ClientId, Context, OpNumber, StateMachine as _};
 use super::commands::{CutOff, Writes};
 use super::position::Position;
 use super::target::{Batch, Target};
-use super::{Import, read_rdb};
+use super::{Options, read_rdb};
 use crate::progress;
 
 const POSITION: Position = Position::Loading(0);
@@ -44,7 +44,7 @@ impl Local {
     }
 
     /// Executes a file that has an RDB, commands, or both.
-    fn load(&self, path: &Path, arguments: &Import, notes: &mut Summary) -> Result<()> {
+    fn load(&self, path: &Path, arguments: &Options<'_>, notes: &mut Summary) -> Result<()> {
         let file = File::open(path)?;
         let bar = progress::bar("reading", file.metadata()?.len());
         let mut file = BufReader::with_capacity(256 << 10, bar.wrap_read(file));
@@ -71,7 +71,7 @@ impl Local {
             (notes.skipped, notes.is_cluster_node) = (summary.skipped, summary.is_cluster_node);
         }
         let offset = file.stream_position()?;
-        let mut writes = Writes::new(file, offset, 0, &arguments.skip_command);
+        let mut writes = Writes::new(file, offset, 0, arguments.skip_command);
         let mut has_more = true;
         while has_more {
             let mut batch = Batch::default();
@@ -185,7 +185,7 @@ fn manifest_line(line: &str) -> Option<(&str, u64, &str)> {
 }
 
 /// The data at the end of these files, in a temporary RDB file. The summary says what that lacks.
-pub(super) fn to_rdb(files: &[PathBuf], arguments: &Import) -> Result<(File, Summary)> {
+pub(super) fn to_rdb(files: &[PathBuf], arguments: &Options<'_>) -> Result<(File, Summary)> {
     let store = Local(Machine::new(Kv::default(), Workers::Simulated(0)).into());
     store.advance(&Position::Nowhere, &POSITION, &Batch::default())?;
     let mut notes = Summary::default();

@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result, anyhow, bail};
 use electrode::Client;
 use electrode_redis_machine::table::{self, Place};
 use electrode_store::answer::{Answer, Answers};
-use electrode_store::batch::{self, Commands, Header, Kind, Marks, Outcome, Results, Unit};
+use electrode_store::batch::{self, Commands, Marks, Outcome, Results, Unit};
 use electrode_store::follow;
 
 use super::position::Position;
@@ -119,9 +119,10 @@ pub(super) trait Target {
     /// Executes a unit, as a long op if it needs that, and returns the result.
     fn execute(&self, unit: &Unit<'_>, mut marks: Marks) -> Result<Vec<u8>> {
         loop {
-            let (kind, seed) = (Kind::Batch, RandomState::new().hash_one(0));
-            let (mut op, mut result) = (Header { kind, marks, seed }.encode().to_vec(), Vec::new());
-            unit.write(&mut op);
+            let (op, mut result) = (
+                unit.to_op(marks, RandomState::new().hash_one(0)),
+                Vec::new(),
+            );
             if op.len() > batch::MAX_BYTES {
                 bail!(
                     "a transaction is longer than {} MiB",
@@ -147,15 +148,8 @@ pub(super) trait Target {
             ..Unit::default()
         };
         for _ in 0..FIRST_ATTEMPTS.0 {
-            let mut op = (Header {
-                kind: Kind::Batch,
-                marks: Marks::empty(),
-                seed: 0,
-            })
-            .encode()
-            .to_vec();
-            unit.write(&mut op);
-            if let Ok(Outcome::Executed { answers, .. }) = outcome(&self.request(op)?)
+            if let Ok(Outcome::Executed { answers, .. }) =
+                outcome(&self.request(unit.to_op(Marks::empty(), 0))?)
                 && let Some(Answer::Bulk(text)) = Answers::new(answers).next()
             {
                 let position = Position::parse(&String::from_utf8_lossy(text));

@@ -1,7 +1,6 @@
 //! The configuration and the keys of `electrode archive`. Both may change while it runs.
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
 
 use anyhow::Result;
 use electrode_client::GroupKey;
@@ -9,11 +8,20 @@ use electrode_config::Config;
 use electrode_replica::StatusReport;
 use electrode_wire::{Key, Keys};
 
-use crate::member::{config_and_keys, known_addresses};
+/// Reads the configuration and the keys from their files.
+pub type Load = Box<dyn Fn() -> Result<(Config, Keys)>>;
 
-pub(super) struct Access {
-    config_file: Option<PathBuf>,
-    key_file: Option<PathBuf>,
+fn known_addresses(config: &Config) -> Result<Vec<SocketAddr>> {
+    let (addresses, unknown) = config.resolve_known()?;
+    unknown
+        .iter()
+        .for_each(|error| eprintln!("warning: {error}"));
+    Ok(addresses)
+}
+
+/// The configuration and the keys by which an archiver reaches its group.
+pub struct Access {
+    load: Load,
     config: Config,
     keys: Keys,
     pub(super) addresses: Vec<SocketAddr>,
@@ -22,12 +30,12 @@ pub(super) struct Access {
 }
 
 impl Access {
-    pub(super) fn read(config_file: Option<PathBuf>, key_file: Option<PathBuf>) -> Result<Access> {
-        let (config, keys) = config_and_keys(config_file.clone(), key_file.as_deref())?;
+    /// Reads the files for the first time.
+    pub fn read(load: Load) -> Result<Access> {
+        let (config, keys) = load()?;
         Ok(Access {
             addresses: known_addresses(&config)?,
-            config_file,
-            key_file,
+            load,
             config,
             keys,
             error: None,
@@ -46,7 +54,7 @@ impl Access {
     }
 
     fn try_reload(&mut self) -> Result<bool> {
-        let (config, keys) = config_and_keys(self.config_file.clone(), self.key_file.as_deref())?;
+        let (config, keys) = (self.load)()?;
         let old = (&self.config.replicas, self.config.encrypt, self.keys);
         if (&config.replicas, config.encrypt, keys) == old {
             return Ok(false);

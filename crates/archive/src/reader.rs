@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use electrode_replica::saved::{self, About};
-use electrode_store::op_before;
+use electrode_store::{level, op_before};
 use electrode_vr::{Entry, LogEnd, OpNumber, SavedState};
 
 use super::manifest::{self, Checkpoint, Manifest, Segment};
@@ -19,13 +19,15 @@ const REMEDY: &str = "use a copy of the file, or restore an earlier or a later m
 /// Takes an entry, the log's end with it, and the levels at which it executes.
 type Visit<'a> = &'a mut dyn FnMut(LogEnd, Entry, &[(OpNumber, u32)]) -> ControlFlow<()>;
 
-pub(crate) struct Archive {
+/// An archive that is open for reading.
+pub struct Archive {
     directory: PathBuf,
     pub(super) manifest: Manifest,
 }
 
 impl Archive {
-    pub(crate) fn open(directory: &Path) -> Result<Archive> {
+    /// Reads its manifest.
+    pub fn open(directory: &Path) -> Result<Archive> {
         let manifest = Manifest::read(directory)?;
         let manifest = manifest.with_context(|| {
             format!(
@@ -133,7 +135,7 @@ impl Archive {
     }
 
     /// The state at a moment, or the latest one.
-    pub(crate) fn state_at(&self, moment: Option<Moment>) -> Result<(About, SavedState)> {
+    pub fn state_at(&self, moment: Option<Moment>) -> Result<(About, SavedState)> {
         let spans = self.manifest.spans();
         ensure!(
             moment.is_some() || !self.manifest.ends_with_gap(),
@@ -167,7 +169,7 @@ impl Archive {
     }
 
     /// The state before a command.
-    pub(crate) fn state_before(&self, Place { op, command }: Place) -> Result<(About, SavedState)> {
+    pub fn state_before(&self, Place { op, command }: Place) -> Result<(About, SavedState)> {
         let (about, mut state) = self.state_at(Some(Moment::Op(OpNumber(op.0 - 1))))?;
         if command == 0 {
             return Ok((about, state));
@@ -197,7 +199,7 @@ impl Archive {
     }
 
     /// Verifies every file, and describes what can be restored.
-    pub(crate) fn check(&self) -> Result<String> {
+    pub fn check(&self) -> Result<String> {
         for checkpoint in &self.manifest.checkpoints {
             self.checkpoint(*checkpoint)?;
         }
@@ -209,5 +211,17 @@ impl Archive {
             self.manifest.describe()
         );
         Ok(self.manifest.describe())
+    }
+}
+
+/// Warns before the store executes a log whose results depended on the replicas' flags.
+pub fn warn_of_quota(state: &SavedState) {
+    let has_settings =
+        |(after, level): &_| *after <= state.checkpoint.op && *level >= level::SETTINGS;
+    if !state.tail.entries.is_empty() && !state.tail.levels.iter().any(has_settings) {
+        eprintln!(
+            "warning: this log is from before the upgrade to 0.3.0, and doesn't record the quota. Writes that the \
+             quota refused take effect here. To avoid that, restore into a group with the old --quota-mib"
+        );
     }
 }

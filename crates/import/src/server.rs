@@ -11,16 +11,18 @@ use percent_encoding::percent_decode_str;
 
 use super::connection::{Connection, shown};
 
+/// A Redis server, as a URL names it.
 #[derive(Clone, PartialEq, Eq)]
-pub(super) struct Server {
+pub struct Server {
     /// `host:port`
     address: String,
-    pub(super) has_tls: bool,
+    /// Whether it is `rediss://`.
+    pub has_tls: bool,
     /// Empty for the default user.
     user: Vec<u8>,
     password: Option<Vec<u8>>,
     /// The only database that is imported.
-    pub(super) database: Option<u64>,
+    pub database: Option<u64>,
 }
 
 /// Without the credentials.
@@ -33,7 +35,7 @@ impl fmt::Display for Server {
 
 impl Server {
     /// `None` if the source is not a URL. An error never quotes it, since it may have a password.
-    pub(super) fn parse(source: &str) -> anyhow::Result<Option<Server>> {
+    pub fn parse(source: &str) -> anyhow::Result<Option<Server>> {
         let (has_tls, rest) = match source.split_once("://") {
             None => return Ok(None),
             Some(("redis" | "valkey", rest)) => (false, rest),

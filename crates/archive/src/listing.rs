@@ -11,24 +11,29 @@ use electrode_vr::{Context, OpNumber, RestoreError, StateMachine, UnixTime};
 
 use super::moment::{Moment, shown};
 use super::reader::Archive;
-use crate::escape::field;
 
 /// A line has at most so many keys, and so many bytes of each.
 const KEYS: usize = 8;
 const KEY_BYTES: usize = 200;
 
 /// Which writes are listed.
-pub(super) struct Filter<'a> {
-    pub(super) from: Option<Moment>,
-    pub(super) until: Option<Moment>,
-    pub(super) commands: &'a [String],
-    pub(super) pattern: Option<&'a str>,
+pub struct Filter<'a> {
+    /// The first moment.
+    pub from: Option<Moment>,
+    /// The last one.
+    pub until: Option<Moment>,
+    /// The names of the commands; all if there is none.
+    pub commands: &'a [String],
+    /// A glob pattern for a key.
+    pub pattern: Option<&'a str>,
+    /// Makes a name or a key safe to print.
+    pub field: fn(&[u8]) -> String,
 }
 
 impl Filter<'_> {
     /// The line for a write, if it is listed.
     fn line(&self, op: OpNumber, time: UnixTime, write: Write<'_>) -> Option<String> {
-        let name = write.words[0];
+        let (name, field) = (write.words[0], self.field);
         let is_named = |it: &String| it.as_bytes().eq_ignore_ascii_case(name);
         if self.from.is_some_and(|it| it.is_after(op, time))
             || self.until.is_some_and(|it| it.is_before(op, time))
@@ -102,7 +107,8 @@ impl StateMachine for Printing<'_> {
     }
 }
 
-pub(super) fn print(archive: &Archive, filter: &Filter<'_>) -> Result<()> {
+/// Prints the archived writes.
+pub fn print(archive: &Archive, filter: &Filter<'_>) -> Result<()> {
     let manifest = &archive.manifest;
     let output: Output = Ok(BufWriter::new(io::stdout().lock())).into();
     let all = &manifest.checkpoints;

@@ -14,10 +14,9 @@ use electrode_vr::{GroupId, Nonce, OpNumber, UnixTime};
 use super::access::Access;
 use super::manifest::{Checkpoint, Manifest};
 use super::metrics::Metrics;
-use super::moment::shown;
+use super::moment::{millis, shown};
 use super::replicas::{Fetched, Replicas};
 use super::writer::{Directory, FETCHED, Writer};
-use crate::signals::StopSignal;
 
 /// The pause after the archive has caught up. It lets the ops come in large chunks.
 const IDLE: Duration = Duration::from_millis(50);
@@ -40,9 +39,12 @@ const REFUSED: &str = "the replicas answer, but don't give their log: they need 
 const RETENTION_MS: u64 = 24 * 3_600_000;
 
 /// A group, and how long its past is kept.
-pub(super) struct Settings {
-    pub(super) access: Access,
-    pub(super) retention_ms: Option<u64>,
+/// What an archiver is started with.
+pub struct Settings {
+    /// How it reaches the group.
+    pub access: Access,
+    /// `None`: as stored in the archive.
+    pub retention: Option<Duration>,
 }
 
 struct Follower {
@@ -62,18 +64,18 @@ struct Follower {
 }
 
 /// Returns after a signal.
-pub(super) fn run(
+pub fn run(
     path: &Path,
     mut settings: Settings,
     metrics: &Metrics,
-    stop: &StopSignal,
+    is_stopped: &dyn Fn() -> bool,
 ) -> Result<()> {
     let (directory, known) = Directory::lock(path)?;
     known.as_ref().inspect(|it| metrics.update(it));
-    let Some((replicas, mut manifest)) = connect(&mut settings.access, known, stop)? else {
+    let Some((replicas, mut manifest)) = connect(&mut settings.access, known, is_stopped)? else {
         return Ok(());
     };
-    manifest.retention_ms = settings.retention_ms.or(manifest.retention_ms);
+    manifest.retention_ms = settings.retention.map(millis).or(manifest.retention_ms);
     let retention_ms = manifest.retention_ms.unwrap_or(RETENTION_MS);
     let oldest = || UnixTime(now().0.saturating_sub(retention_ms));
     let mut follower = Follower {
@@ -92,7 +94,7 @@ pub(super) fn run(
         follower.replicas.group.0, follower.writer.durable
     );
     let mut synced = Instant::now();
-    while stop.received().is_none() {
+    while !is_stopped() {
         let is_behind = follower.fetch()?;
         if synced.elapsed() >= SYNC.0 || follower.writer.unsynced >= SYNC.1 {
             follower.writer.sync()?;
@@ -116,7 +118,7 @@ pub(super) fn run(
 fn connect(
     access: &mut Access,
     known: Option<Manifest>,
-    stop: &StopSignal,
+    is_stopped: &dyn Fn() -> bool,
 ) -> Result<Option<(Replicas, Manifest)>> {
     let reader = known
         .as_ref()
@@ -124,7 +126,7 @@ fn connect(
     let (group, mut has_warned) = (known.as_ref().map(|it| it.group), false);
     let durable = known.as_ref().map_or(OpNumber(0), |it| it.last().end);
     let mut found = None;
-    while stop.received().is_none() {
+    while !is_stopped() {
         access.reload();
         let Some(mut replicas) = Replicas::find(&access.addresses, access, (group, reader))? else {
             if !std::mem::replace(&mut has_warned, true) {

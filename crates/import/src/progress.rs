@@ -3,7 +3,8 @@
 use indicatif::{ProgressBar, ProgressStyle};
 
 /// A bar for so many bytes, after a word for what is done with them.
-pub(crate) fn bar(action: &'static str, bytes: u64) -> ProgressBar {
+#[must_use]
+pub fn bar(action: &'static str, bytes: u64) -> ProgressBar {
     let template =
         "{msg} {bar:30} {binary_bytes} of {binary_total_bytes}, {binary_bytes_per_sec}, {eta} left";
     let style = ProgressStyle::with_template(template).expect("a template that indicatif reads");
