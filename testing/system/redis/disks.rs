@@ -90,6 +90,10 @@ fn flushall_frees_disks_that_another_program_has_filled() {
     let is_refused = || !is_accepted(&group, 0, redis::cmd("SET").arg("k").arg(1));
     group.poll("a refusal", || is_refused().then_some(()));
     assert!(is_accepted(&group, 1, &redis::cmd("FLUSHALL")));
+    // No further write has to push the log into the reserve.
+    group.poll("room", || {
+        (group.metric(1, "store_disk_full") == Some(0)).then_some(())
+    });
     store(&group, 2, 0..1);
     group.wait_equal();
 }
