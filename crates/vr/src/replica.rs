@@ -213,6 +213,8 @@ pub struct Replica<S: StateMachine> {
     /// The latest sign of life of a primary.
     heard_of: Option<life::Heard>,
     transfer: Option<Transfer<S::Snapshot>>,
+    /// The nanoseconds until the first answer of the last transfer.
+    state_round_trip: u64,
     /// The part of a checkpoint that an earlier transfer fetched.
     fetched: Option<Partial<S::Snapshot>>,
     /// Why fetching state makes no progress.
@@ -299,6 +301,7 @@ impl<S: StateMachine> Replica<S> {
             jitter: Jitter::default(),
             heard_of: None,
             transfer: None,
+            state_round_trip: 0,
             fetched: None,
             obstacle: None,
             progress: None,

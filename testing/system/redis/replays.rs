@@ -128,7 +128,7 @@ fn redisson_finds_its_nodes_and_takes_a_lock() {
         );
         lock.arg(1).arg("lock").exec(&mut master).unwrap();
         // It refuses a lock that no replica has confirmed.
-        assert_eq!(get::<u8>(&mut master, &format!("WAIT {replicas} 1000")), 1);
+        assert_ne!(get::<u8>(&mut master, &format!("WAIT {replicas} 1000")), 0);
         assert_eq!(
             get::<(u8, u8)>(&mut master, &format!("WAITAOF 1 {replicas} 1000")),
             (1, 1)

@@ -1,6 +1,6 @@
-//! Bytes that arrive on a stream are progress, also before their message is whole (protocol.md, rule 44).
+//! When a request for state is repeated (protocol.md, rule 44).
 //!
-//! On a narrow link one message takes longer than a timeout. A request that is repeated meanwhile would only add to it.
+//! On a narrow or long link one message takes longer than a timeout. A request that is repeated meanwhile would only add to it.
 
 use super::Replica;
 use crate::ids::{ReplicaId, Time};
@@ -30,6 +30,21 @@ impl<S: StateMachine> Replica<S> {
     pub(super) fn is_arriving(&self, from: ReplicaId, what: Arriving) -> bool {
         let arriving = self.peers.get(from.index()).and_then(|it| it.arriving);
         arriving.is_some_and(|(kind, until)| kind == what && self.now < until)
+    }
+
+    /// The first answer of a transfer shows the round trip. Later ones may have been sent ahead.
+    pub(super) fn time_first_answer(&mut self) {
+        let opened = self.transfer.as_mut().and_then(|it| it.opened.take());
+        let took = opened.map(|at| self.now.0.saturating_sub(at.0));
+        let longest = self.config.timing.view_change.saturating_mul(2);
+        self.state_round_trip = took
+            .filter(|it| *it <= longest)
+            .unwrap_or(self.state_round_trip);
+    }
+
+    /// After so many nanoseconds a request for state is repeated. Its source takes that for a loss, and sends less.
+    pub(super) fn request_timeout(&self) -> u64 {
+        self.config.timing.retry.max(self.state_round_trip * 3 / 2)
     }
 
     /// Whether the next ops are on their way. A heartbeat overtakes them.

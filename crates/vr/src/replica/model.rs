@@ -69,8 +69,9 @@ impl<S: StateMachine> Replica<S> {
         (change.doubt, self.jitter) = (Doubt::unanswered(), Jitter::default());
         if let Some(transfer) = &mut self.transfer {
             (transfer.again_at, transfer.attempts) = (soon, 0);
-            transfer.steady = (0, 0);
+            (transfer.steady, transfer.opened) = ((0, 0), None);
         }
+        self.state_round_trip = 0;
         self.recovery.again_at = soon;
         (self.recovery.rounds, self.recovery.warned) = (self.recovery.rounds.min(1), false);
         self.first_start.again_at = soon;

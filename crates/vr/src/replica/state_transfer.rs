@@ -120,6 +120,8 @@ pub(super) struct Transfer<P: Pieces> {
     /// The length of the latest chunks, and how many in a row had it without a timeout.
     pub(super) steady: (u64, usize),
     pub(super) again_at: Time,
+    /// When it was opened, until the first answer has come.
+    pub(super) opened: Option<Time>,
 }
 
 /// Says that a replica shows a checkpoint that can't be restored.
@@ -191,7 +193,7 @@ impl<S: StateMachine> Replica<S> {
         view: View,
         target: Option<LogEnd>,
     ) {
-        let retry = self.config.timing.retry;
+        let retry = self.request_timeout();
         let catches_up = purpose == Purpose::CatchUp;
         self.abandon_transfer();
         if !kept(Rule::AskingTruncatesNothing) && !catches_up {
@@ -224,6 +226,7 @@ impl<S: StateMachine> Replica<S> {
             commit: OpNumber(0),
             attempts: 0,
             steady: (0, 0),
+            opened: Some(self.now),
             again_at: self.now.plus(self.jittered(retry)),
         };
         let commit = self.commit;
@@ -312,7 +315,7 @@ impl<S: StateMachine> Replica<S> {
 
     /// The question is asked again if no answer comes from now on. Returns the sign of life for it.
     fn await_answer(&mut self) -> LifeSign {
-        let retry = self.config.timing.retry;
+        let retry = self.request_timeout();
         let again_at = self.now.plus(self.jittered(retry));
         if let Some(transfer) = &mut self.transfer {
             transfer.again_at = again_at;
@@ -456,6 +459,7 @@ impl<S: StateMachine> Replica<S> {
         if !self.answers_transfer(from, view, nonce) || impossible {
             return self.ignore_new_state();
         }
+        self.time_first_answer();
         let primary = self.members.primary(view);
         let Some(transfer) = &mut self.transfer else {
             return;
@@ -596,6 +600,7 @@ impl<S: StateMachine> Replica<S> {
         if !self.answers_transfer(from, view, nonce) || useless || bytes.is_empty() {
             return self.ignore_checkpoint_chunk();
         }
+        self.time_first_answer();
         // Only the primary can slow the writers.
         let needs_primary = self.fetches_again(op);
         let Some(transfer) = &mut self.transfer else {

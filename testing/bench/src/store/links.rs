@@ -32,6 +32,8 @@ const ROWS: [Row; 10] = [
 const KEYS: usize = 50;
 const WARM_UP: Duration = Duration::from_secs(3);
 const OUTAGE: Duration = Duration::from_secs(2);
+/// The most bytes per second that are written meanwhile.
+const BESIDE_OUTAGE: f64 = 1e7;
 const CATCHES_UP: Duration = Duration::from_secs(60);
 
 /// Waits until the backup has what was committed half a second earlier. Returns how long that took.
@@ -73,14 +75,9 @@ fn measure_row(options: &Options, row: Row) -> Result<Vec<Cell>> {
         .network
         .shape(other, shape(other_mbit, further, false))?;
     let views = measured.view_changes();
-    let load = || servers.load_of(connections, false, Work::Set.steps(1, (KEYS, bytes)));
-    run_for(load()?, WARM_UP)?;
-    let written = run_for(load()?, options.seconds(5))?.rate() * bytes as f64;
-    until_in_step(&servers, [primary, other])?;
-
     let writers = (0..connections).map(|_| servers.writer(Work::Set, (2, bytes)));
     let writers = writers.collect::<Result<Vec<_>>>()?;
-    let half = written.min(other_mbit as f64 * 125e3) / 2.0 / bytes as f64;
+    let half = (other_mbit as f64 * 125e3 / 2.0).min(BESIDE_OUTAGE) / bytes as f64;
     let goes_on = AtomicBool::new(true);
     let took = thread::scope(|scope| {
         let writes = scope.spawn(|| at_rate(writers, half, || goes_on.load(Ordering::Relaxed)));
@@ -97,6 +94,9 @@ fn measure_row(options: &Options, row: Row) -> Result<Vec<Cell>> {
         goes_on.store(false, Ordering::Relaxed);
         writes.join().expect("a writer doesn't panic").and(took)
     })?;
+    let load = || servers.load_of(connections, false, Work::Set.steps(1, (KEYS, bytes)));
+    run_for(load()?, WARM_UP)?;
+    let written = run_for(load()?, options.seconds(8))?.rate() * bytes as f64;
     let share = written / (mbit as f64 * 125e3);
     let views = measured.view_changes() - views;
     eprintln!("{row:?}: {share:.2} of the link, {views} view changes, caught up in {took:.1?}");
@@ -117,8 +117,8 @@ pub(crate) fn measure(options: &Options) -> Result<Table> {
     let rows = (1..).zip(ROWS).filter(|(number, _)| is_wanted(number));
     Ok(Table {
         setting: format!(
-            "{REPLICAS} replicas; SET for {} s. Then the other backup's link is down for {} s, under half of that load",
-            options.seconds(5).as_secs(),
+            "{REPLICAS} replicas; SET for {} s. Before that the other backup's link is down for {} s, under writes that fill half of it, up to 10 MB/s",
+            options.seconds(8).as_secs(),
             OUTAGE.as_secs()
         ),
         columns: vec![

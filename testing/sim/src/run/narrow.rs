@@ -63,6 +63,8 @@ impl Narrow {
         (plan.large, plan.think, plan.limits.op_bytes) = (9000, 20 * MS, 256 << 10);
         // Appends to few keys would exceed the cost of a transaction.
         plan.keys = 500;
+        // The log isn't trimmed, so that its length shows what was written.
+        plan.limits.checkpoint_bytes = 1 << 32;
         match self {
             Narrow::All => {
                 (plan.large, plan.clients, plan.pipeline, plan.think) = (40_000, 8, 4, 200 * MS)
@@ -140,7 +142,7 @@ pub fn run_narrow_links(
         let mut watch = Watch(Vec::new());
         let log_bytes = |world: &World| {
             world
-                .process(0)
+                .process(1)
                 .map_or(0, |it| it.core().snapshot().log_bytes as u64)
         };
         world.links.insert(NARROW, Link::new(1 << 30, 0));

@@ -303,9 +303,15 @@ fn under_load_a_recovery_ends_and_stalled_streams_depose_nobody() {
 #[test]
 fn narrow_links_slow_writers_or_one_backup_and_depose_nobody() {
     let programs = programs();
-    for (seed, narrow) in (0..).zip(electrode_sim::Narrow::CASES) {
-        electrode_sim::run_narrow_links(seed, narrow, &programs).unwrap();
-    }
+    let cases = electrode_sim::Narrow::CASES.into_iter();
+    let cases = cases
+        .flat_map(|narrow| (0..electrode_testkit::cases(4).max(2)).map(move |seed| (narrow, seed)));
+    let failed = |(narrow, seed)| {
+        let failure = electrode_sim::run_narrow_links(seed, narrow, &programs).err()?;
+        Some(format!("{narrow:?}: {failure:?}\n"))
+    };
+    let failures: String = cases.filter_map(failed).collect();
+    assert!(failures.is_empty(), "{failures}");
 }
 
 #[test]
