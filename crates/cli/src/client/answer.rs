@@ -40,6 +40,7 @@ impl Answer {
             Ok(KvResult::TooCostly) => {
                 Err("the operation is too costly to be executed at once".to_owned())
             }
+            Ok(KvResult::Omitted) => Err("the key's value is longer than 1 MiB: read it through the Redis port".to_owned()),
             Ok(KvResult::WrongType) => Err("the key holds another type than a string".to_owned()),
             Ok(KvResult::Full) => {
                 Err("the store has reached its quota or memory limit, or its disks are full: delete something first; or `electrode import --follow` hasn't been cut over".to_owned())
@@ -47,7 +48,6 @@ impl Answer {
             // The store gives none of these to a question that this command asks.
             Ok(
                 KvResult::Entries { .. }
-                | KvResult::Omitted
                 | KvResult::Changes { .. }
                 | KvResult::Compacted { .. }
                 | KvResult::BadOperation,

@@ -127,6 +127,8 @@ pub(crate) struct Call<'a> {
     pub(crate) shares_strings: bool,
     /// By how many bytes a long string may grow. It is known only for a command that may grow the store.
     pub(crate) spare: u64,
+    /// The quota that this follows from, if the command is exempt from it otherwise.
+    pub(crate) quota: Option<crate::exec::quota::Quota>,
     /// The level of operations that the group uses.
     level: u32,
     /// Steps that are left to the pipeline.
@@ -153,6 +155,7 @@ impl<'a> Call<'a> {
             frequency: None,
             shares_strings: false,
             spare: u64::MAX,
+            quota: None,
             level,
             steps: 0,
             max_steps: 0,
@@ -285,6 +288,11 @@ impl<'a> Call<'a> {
     /// How many bytes the answer may still have.
     fn room(&self) -> usize {
         self.limit.saturating_sub(self.answers.len())
+    }
+
+    /// Refuses an answer of so many bytes before it is made.
+    pub(crate) fn check_room(&self, bytes: usize) -> Done {
+        (bytes <= self.room()).then_some(()).ok_or(Failure::TooLong)
     }
 
     /// How many bytes of entries a command may choose. With a [`Call::page`] the first entry is chosen

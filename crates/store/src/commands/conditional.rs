@@ -1,6 +1,8 @@
 //! Commands that compare a string before they change its key: with a value, or with a value's digest.
 
-use twox_hash::XxHash3_64;
+use std::hash::Hasher as _;
+
+use twox_hash::xxhash3_64::{RawHasher, SecretBuffer};
 
 use super::{Call, Done, Failure, family};
 use crate::data::keyspace::Keyspace;
@@ -83,10 +85,9 @@ fn is_equal(known: Text<'_>, other: &[u8]) -> bool {
 
 fn digest_of(call: &mut Call<'_>, string: Text<'_>) -> Done<String> {
     call.spend_bytes(string.len())?;
-    Ok(format!(
-        "{:0DIGITS$x}",
-        XxHash3_64::oneshot(&string.bytes())
-    ))
+    let mut hasher = RawHasher::new(SecretBuffer::default());
+    (string.chunks(0..string.len())).for_each(|chunk| hasher.write(chunk));
+    Ok(format!("{:0DIGITS$x}", hasher.finish()))
 }
 
 fn digest(space: &Keyspace, call: &mut Call<'_>) -> Done {

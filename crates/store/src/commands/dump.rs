@@ -34,6 +34,9 @@ fn dump(space: &Keyspace, call: &mut Call<'_>) -> Done {
     };
     call.spend(entry.value.len())?;
     call.spend_bytes(usize::try_from(entry.value.bytes()).unwrap_or(usize::MAX))?;
+    if let Value::Chunked(chunked) = &entry.value {
+        call.check_room(chunked.len())?;
+    }
     let value = visible(&entry.value, call, space.clocks())?;
     call.bulk(&encode(&value, space.clocks()))
 }

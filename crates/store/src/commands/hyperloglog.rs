@@ -36,7 +36,7 @@ fn read(space: &Keyspace, call: &mut Call<'_>, key: &[u8]) -> Done<Option<Sketch
         return Ok(None);
     };
     call.spend_bytes(text.len())?;
-    Sketch::parse(&text.bytes()).map(Some)
+    Sketch::parse(&text.range(0..text.len().min(sketch::TOO_LONG))).map(Some)
 }
 
 fn pfadd(space: &mut Keyspace, call: &mut Call<'_>) -> Done {

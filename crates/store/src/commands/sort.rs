@@ -105,21 +105,26 @@ impl<'a> Pattern<'a> {
         call.spend_bytes(prefix.len() + element.len() + suffix.len() + field.map_or(0, <[u8]>::len))
     }
 
-    fn find<'s>(self, space: &'s Keyspace, element: &'s [u8]) -> Option<&'s [u8]> {
+    fn find<'s>(self, space: &'s Keyspace, element: &'s [u8]) -> Done<Option<&'s [u8]>> {
         let (key, field) = match self {
-            Pattern::Element => return Some(element),
-            Pattern::Nothing => return None,
+            Pattern::Element => return Ok(Some(element)),
+            Pattern::Nothing => return Ok(None),
             Pattern::Key {
                 prefix,
                 suffix,
                 field,
             } => ([prefix, element, suffix].concat(), field),
         };
-        match (space.entry(&key).map(|entry| &entry.value), field) {
+        Ok(match (space.entry(&key).map(|entry| &entry.value), field) {
+            (Some(Value::Chunked(it)), None) if it.len() > crate::kv::MAX_REDIS_VALUE_BYTES => {
+                return Err(Failure::error(
+                    "ERR a pattern of SORT names a string of more than 64 MiB",
+                ));
+            }
             (Some(value), None) => value.string(),
             (Some(Value::Hash(hash)), Some(field)) => hash.value_at(field, space.clocks()),
             _ => None,
-        }
+        })
     }
 }
 
@@ -222,7 +227,7 @@ impl<'a> Query<'a> {
         let mut weighted = Vec::with_capacity(elements.len());
         for element in elements {
             by.spend(call, element)?;
-            let weight = by.find(space, element);
+            let weight = by.find(space, element)?;
             let (number, text) = match (alpha, weight) {
                 (true, _) => (0.0, weight),
                 (false, None) => (0.0, Some(*element)),
@@ -266,9 +271,16 @@ impl<'a> Query<'a> {
         let count = elements.len().saturating_mul(patterns.len());
         call.spend(count)?;
         for element in &elements {
-            patterns.iter().try_for_each(|it| it.spend(call, element))?;
+            for pattern in patterns.iter() {
+                pattern.spend(call, element)?;
+                pattern.find(space, element)?;
+            }
         }
-        let find = move |element| patterns.iter().map(move |it| it.find(space, element));
+        let find = move |element| {
+            patterns
+                .iter()
+                .map(move |it| it.find(space, element).ok().flatten())
+        };
         Ok((count, elements.into_iter().flat_map(find)))
     }
 }

@@ -128,6 +128,7 @@ impl Kv {
             return Outcome::Aborted;
         }
         let mut quota = self.quota;
+        runner.quota = quota;
         if kept(Rule::QuotaBeforeTransaction) {
             if let Some(quota) = quota.filter(|it| it.is_reached(&self.space))
                 && runner::may_grow(unit, runner.level)

@@ -406,6 +406,9 @@ impl Kv {
             KvOp::Delete { key } => then(KvResult::Deleted {
                 existed: self.space.remove(key),
             }),
+            KvOp::CompareAndSwap { key, expected, .. } if matches!(self.stored(key), Some(Value::Chunked(it)) if it.len() > budget.max(expected.map_or(0, <[u8]>::len))) => {
+                then(KvResult::Omitted)
+            }
             KvOp::CompareAndSwap { key, expected, new } => match self.string(key) {
                 Err(_) => then(KvResult::WrongType),
                 Ok(actual) if actual == expected => then(self.put(key, new)),

@@ -2,10 +2,13 @@
 
 use electrode_store::Kv;
 use electrode_store::answer::Answers;
+use electrode_store::batch::{Commands, Marks, Unit};
 use electrode_store::level;
 use electrode_store::rdb::{Export, Import};
 use electrode_test_commands::Random;
-use electrode_vr::{ClientId, Context, OpNumber, Pieces as _, SplitMix64, UnixTime};
+use electrode_vr::{
+    ClientId, Context, OpNumber, Pieces as _, SplitMix64, StateMachine as _, UnixTime,
+};
 
 use crate::real_redis::Redis;
 use crate::support::{Reply, reply};
@@ -217,5 +220,33 @@ fn a_string_that_no_command_can_carry_survives_a_snapshot_an_export_and_an_impor
         copies
             .iter_mut()
             .for_each(|copy| assert_eq!(ask(copy, level::CHAINS, line), expected, "{line}"));
+    }
+}
+
+#[test]
+fn no_transaction_grows_a_string_beyond_the_quota_and_sort_takes_no_string_that_a_list_could_not_hold()
+ {
+    let (mut kv, mut commands) = (Kv::with_quota(8 << 20), Commands::default());
+    commands.push(&["set", "a", "b"].map(str::as_bytes));
+    commands.push(&["setbit", "k", "4000000000", "1"].map(str::as_bytes));
+    let unit = Unit {
+        atomic: true,
+        commands: commands.list(),
+        ..Unit::default()
+    };
+    let context = Context::new(OpNumber(1), ClientId(1), UnixTime(1)).at_level(level::CHAINS);
+    kv.apply(&context, &unit.to_op(Marks::LONG, 0));
+    let lengths = ["strlen a", "strlen k"].map(|line| ask(&mut kv, level::CHAINS, line));
+    assert_eq!(lengths, [1, 0].map(Reply::Integer));
+
+    let mut kv = Kv::default();
+    ask(&mut kv, level::CHAINS, "setrange big 70000000 x");
+    ask(&mut kv, level::CHAINS, "rpush l big");
+    for line in ["sort l by nosort get * store to", "sort l by * alpha"] {
+        let reply = ask(&mut kv, level::CHAINS, line);
+        assert!(
+            matches!(&reply, Reply::Error(it) if it.contains("64 MiB")),
+            "{reply:?}"
+        );
     }
 }

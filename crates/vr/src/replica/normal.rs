@@ -330,6 +330,10 @@ impl<S: StateMachine> Replica<S> {
     pub(super) fn acknowledge(&mut self, from: ReplicaId, op: OpNumber) {
         if op <= self.log.op() {
             let peer = &mut self.peers[from.index()];
+            // A voter that catches up brings the next decision nearer.
+            if peer.acked < op && op <= self.commit && self.members.is_voter(from) {
+                self.primary.decided_at = self.now;
+            }
             peer.acked = op.max(peer.acked);
             if op >= self.commit {
                 peer.follower.is_in_step();

@@ -65,7 +65,7 @@ pub(super) struct Primary {
     pub(super) registering: BTreeSet<Token>,
     /// Undecided Prepares in order; at most `window`.
     pub(super) flights: VecDeque<Flight>,
-    /// When the last one was decided.
+    /// When the last one was decided, or a voter last caught up a little.
     pub(super) decided_at: Time,
     /// The last op that was put into a Prepare of this view.
     pub(super) sent_to: OpNumber,

@@ -94,9 +94,14 @@ fn measure_row(options: &Options, row: Row) -> Result<Vec<Cell>> {
         goes_on.store(false, Ordering::Relaxed);
         writes.join().expect("a writer doesn't panic").and(took)
     })?;
-    let load = || servers.load_of(connections, false, Work::Set.steps(1, (KEYS, bytes)));
-    run_for(load()?, WARM_UP)?;
-    let written = run_for(load()?, options.seconds(8))?.rate() * bytes as f64;
+    let load = servers.load_of(connections, false, Work::Set.steps(1, (KEYS, bytes)))?;
+    let (from, length) = (Instant::now() + WARM_UP, options.seconds(8));
+    let replies = run_for(load, WARM_UP + length)?;
+    let count = replies
+        .times()
+        .filter(|(_, came)| (from..from + length).contains(came))
+        .count();
+    let written = (count * bytes) as f64 / length.as_secs_f64();
     let share = written / (mbit as f64 * 125e3);
     let views = measured.view_changes() - views;
     eprintln!("{row:?}: {share:.2} of the link, {views} view changes, caught up in {took:.1?}");

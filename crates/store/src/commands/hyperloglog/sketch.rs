@@ -21,6 +21,9 @@ const MAX_SPARSE_BYTES: usize = 3000;
 const MAX_SPARSE_VALUE: u8 = 32;
 const MAX_VALUE_RUN: usize = 4;
 
+/// No sketch has so many bytes, so no more of a string needs to be read.
+pub(super) const TOO_LONG: usize = HEADER + 2 * REGISTERS + 1;
+
 const CORRUPT: Failure = Failure::error("INVALIDOBJ Corrupted HLL object detected");
 
 /// The string. Its header is valid.
@@ -87,7 +90,7 @@ impl Sketch {
     pub(super) fn parse(bytes: &[u8]) -> Done<Sketch> {
         match (bytes.strip_prefix(b"HYLL"), bytes.len()) {
             (Some([0, ..]), DENSE_BYTES) => Ok(Sketch(bytes.to_vec())),
-            (Some([1, ..]), length) if length > HEADER + 2 * REGISTERS => Err(CORRUPT),
+            (Some([1, ..]), TOO_LONG..) => Err(CORRUPT),
             (Some([1, ..]), HEADER..) => Ok(Sketch(bytes.to_vec())),
             _ => Err(Failure::error(
                 "WRONGTYPE Key is not a valid HyperLogLog string value.",

@@ -58,6 +58,8 @@ pub(super) struct Runner {
     pub(super) is_local: bool,
     /// That replica's counters, under an LFU policy.
     pub(super) frequencies: Option<Frequencies>,
+    /// It bounds the growth of one value also where a full store refuses nothing: within a transaction or a script.
+    pub(super) quota: Option<Quota>,
     atomic: bool,
     /// The time of a read.
     pub(super) index: ReadIndex,
@@ -78,6 +80,7 @@ impl Runner {
             is_staged: false,
             is_local: false,
             frequencies: None,
+            quota: None,
             atomic: false,
             index: ReadIndex::default(),
             answers: Vec::new(),
@@ -228,6 +231,7 @@ impl Runner {
             _ => self.is_staged.then_some(MAX_BYTES),
         };
         call.begin_after(answers, words, sizing);
+        call.quota = self.quota;
         call.shares_strings = self.is_local && !self.atomic && !self.long;
         (call.read_at, call.read_at_elapsed) = (self.index.wall, self.index.elapsed);
         if let (Some(frequencies), [name, _, key]) = (&self.frequencies, words)

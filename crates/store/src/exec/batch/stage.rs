@@ -59,7 +59,7 @@ impl Kv {
         space.begin(context);
         self.quota.inspect(|quota| quota.make_room(&mut space));
         let mut runner = Runner::new(seed, context.level, long);
-        runner.is_staged = true;
+        (runner.is_staged, runner.quota) = (true, self.quota);
         Stage {
             space,
             created: [self.created.share(), Created::default()],
