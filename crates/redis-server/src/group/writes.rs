@@ -25,9 +25,9 @@ const BULK_BYTES: usize = 256 << 10;
 /// Requests are put together up to so many commands. The store ends an op after about twice as many.
 const OP_COMMANDS: usize = 2048;
 
-/// Such ops get shorter while one has been under way for so long, in nanoseconds. On a slow link a full
-/// window would take so long that the primary resigns.
-const BULK_DELAY: u64 = 80 * MS;
+/// Such ops get shorter while one has been under way for so long, in nanoseconds. On a narrow link
+/// every other write would wait for a full window. It is more than the longest round trip between regions.
+const BULK_DELAY: u64 = 250 * MS;
 
 /// Requests that may share an op.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -34,12 +34,10 @@ impl<S: StateMachine> Replica<S> {
 
     /// The first answer of a transfer shows the round trip. Later ones may have been sent ahead.
     pub(super) fn time_first_answer(&mut self) {
-        let opened = self.transfer.as_mut().and_then(|it| it.opened.take());
-        let took = opened.map(|at| self.now.0.saturating_sub(at.0));
-        let longest = self.config.timing.view_change.saturating_mul(2);
-        self.state_round_trip = took
-            .filter(|it| *it <= longest)
-            .unwrap_or(self.state_round_trip);
+        if let Some(opened) = self.transfer.as_mut().and_then(|it| it.opened.take()) {
+            let longest = self.config.timing.view_change.saturating_mul(2);
+            self.state_round_trip = self.now.0.saturating_sub(opened.0).min(longest);
+        }
     }
 
     /// After so many nanoseconds a request for state is repeated. Its source takes that for a loss, and sends less.
