@@ -216,12 +216,15 @@ fn rule_12_the_primary_is_asked_again_if_the_backup_is_silent() {
     let mut effects = behind.hear(0, sent(&primary.hear(2, asked.unwrap())));
     let asks = |effects: &[Effect], whom: u8| matches!(effects.last(), Some(Effect::Send { to, .. }) if to.0 == whom);
     assert!(asks(&effects, 1));
-    for _ in 0..2 {
-        effects = behind.tick_after(70);
-        assert!(asks(&effects, 1), "{effects:?}");
+    // The first answer was slow, so the questions are further apart now.
+    for whom in [1, 1, 0] {
+        let mut ticks = (0..10).map(|_| {
+            behind.hear(0, commit(0, 50));
+            behind.tick_after(70)
+        });
+        effects = ticks.find(|it| !it.is_empty()).unwrap();
+        assert!(asks(&effects, whom), "{effects:?}");
     }
-    effects = behind.tick_after(70);
-    assert!(asks(&effects, 0), "{effects:?}");
     primary.now = behind.now;
     carry(&mut behind, &mut primary, effects);
     assert_eq!(behind.shows().log_digest, primary.shows().log_digest);

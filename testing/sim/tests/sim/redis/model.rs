@@ -7,6 +7,9 @@ use super::replies::{Reply, tag_text};
 /// The quota in bytes. The store is full exactly while it has the key `ballast`.
 pub(super) const QUOTA: u64 = 12_000;
 
+/// A string grows by less than a mebibyte at a time, which the quota allows, to more than a pipeline may write.
+const LONG_OFFSETS: [usize; 5] = [900_000, 1_800_000, 2_700_000, 3_600_000, 4_500_000];
+
 /// The strings' keys.
 pub(super) const KEYS: [&str; 3] = ["a", "b", "c"];
 
@@ -74,11 +77,8 @@ impl Action {
             Action::Fill(key) => return multi(&[format!("setrange ballast {QUOTA} x"), set(key)]),
             Action::Drain => format!("del ballast {text}"),
             Action::Long(key) => {
-                return multi(&[
-                    "setrange long 4500000 x".into(),
-                    "del long".into(),
-                    set(key),
-                ]);
+                let grow = LONG_OFFSETS.map(|offset| format!("setrange long {offset} x"));
+                return multi(&[&grow[..], &["del long".into(), set(key)]].concat());
             }
             Action::Count => eval(COUNT),
             Action::CountTwice => return multi(&[eval(COUNT), eval(COUNT)]),
@@ -175,7 +175,10 @@ impl Model {
                 set(self, key, vec![Reply::of(QUOTA + 1)])
             }
             Action::Drain => Reply::of(u8::from(std::mem::take(&mut self.is_full))),
-            Action::Long(key) => set(self, key, vec![Reply::of(4_500_001), Reply::of(1)]),
+            Action::Long(key) => {
+                let lengths = LONG_OFFSETS.map(|offset| Reply::of(offset + 1));
+                set(self, key, [&lengths[..], &[Reply::of(1)]].concat())
+            }
             Action::Count => self.count(),
             Action::CountTwice => Reply::Array(vec![self.count(), self.count()]),
             Action::Shuffle | Action::Probe => Reply::of(1),
