@@ -133,6 +133,8 @@ fn when_kernels_answer_in_vain_user_space_answers_and_the_group_is_as_fast_as_be
     during(&mut world, 200 * MS);
     let again = during(&mut world, 400 * MS);
     assert!(again > fast / 2, "{again} of {fast}: {}", world.describe());
+    // A backup that the quorum doesn't need may notice later: it compares nothing while it has a gap.
+    during(&mut world, 1000 * MS);
     for backup in backups {
         let process = world.process(backup).expect("all are up");
         assert!(process.equipment.answers_lost);
