@@ -33,10 +33,15 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// The first answer of a transfer shows the round trip. Later ones may have been sent ahead.
-    pub(super) fn time_first_answer(&mut self) {
-        if let Some(opened) = self.transfer.as_mut().and_then(|it| it.opened.take()) {
+    /// The answer to a repeated question may be late by a loss, so the next question is timed too.
+    pub(super) fn time_answer(&mut self) {
+        let Some(transfer) = &mut self.transfer else {
+            return;
+        };
+        let next = (transfer.attempts > 0).then_some(self.now);
+        if let Some(asked) = core::mem::replace(&mut transfer.timed_since, next) {
             let longest = self.config.timing.view_change.saturating_mul(2);
-            self.state_round_trip = self.now.0.saturating_sub(opened.0).min(longest);
+            self.state_round_trip = self.now.0.saturating_sub(asked.0).min(longest);
         }
     }
 

@@ -69,7 +69,7 @@ impl<S: StateMachine> Replica<S> {
         (change.doubt, self.jitter) = (Doubt::unanswered(), Jitter::default());
         if let Some(transfer) = &mut self.transfer {
             (transfer.again_at, transfer.attempts) = (soon, 0);
-            (transfer.steady, transfer.opened) = ((0, 0), None);
+            (transfer.steady, transfer.timed_since) = ((0, 0), None);
         }
         self.state_round_trip = 0;
         self.recovery.again_at = soon;

@@ -120,8 +120,8 @@ pub(super) struct Transfer<P: Pieces> {
     /// The length of the latest chunks, and how many in a row had it without a timeout.
     pub(super) steady: (u64, usize),
     pub(super) again_at: Time,
-    /// When it was opened, until the first answer has come.
-    pub(super) opened: Option<Time>,
+    /// When the open question was first asked, if its answer is to show the round trip.
+    pub(super) timed_since: Option<Time>,
 }
 
 /// Says that a replica shows a checkpoint that can't be restored.
@@ -226,7 +226,7 @@ impl<S: StateMachine> Replica<S> {
             commit: OpNumber(0),
             attempts: 0,
             steady: (0, 0),
-            opened: Some(self.now),
+            timed_since: Some(self.now),
             again_at: self.now.plus(self.jittered(retry)),
         };
         let commit = self.commit;
@@ -459,7 +459,9 @@ impl<S: StateMachine> Replica<S> {
         if !self.answers_transfer(from, view, nonce) || impossible {
             return self.ignore_new_state();
         }
-        self.time_first_answer();
+        if self.transfer.as_ref().is_some_and(|it| it.end == after.op) {
+            self.time_answer();
+        }
         let primary = self.members.primary(view);
         let Some(transfer) = &mut self.transfer else {
             return;
@@ -537,7 +539,8 @@ impl<S: StateMachine> Replica<S> {
             "divergence: the primary of this view has another log at op {}",
             after.op
         );
-        if known.is_some() && prepare.is_well_formed() {
+        // One that was sent ahead may overtake the one before it.
+        if (known.is_some() || after.op > self.log.op()) && prepare.is_well_formed() {
             self.hold_early(Held {
                 prepare,
                 transferred: true,
@@ -600,7 +603,9 @@ impl<S: StateMachine> Replica<S> {
         if !self.answers_transfer(from, view, nonce) || useless || bytes.is_empty() {
             return self.ignore_checkpoint_chunk();
         }
-        self.time_first_answer();
+        if self.fetched_bytes().is_none_or(|it| it.1 == offset) {
+            self.time_answer();
+        }
         // Only the primary can slow the writers.
         let needs_primary = self.fetches_again(op);
         let Some(transfer) = &mut self.transfer else {
