@@ -261,9 +261,10 @@ impl Engine {
     /// A CPU takes a frame. None if its program stopped on its way.
     pub(crate) fn start(&mut self, cpu: usize, frame: Vec<u8>, stop: Stop) -> Option<Verdict> {
         let number = u32::try_from(cpu).expect("few CPUs");
+        let is_interpreted = matches!(self.kind, Kind::Interpreter | Kind::Whole);
         let input: Input = match self.hook {
             // Drivers leave all but the headers of a longer frame in pages.
-            IngressHook::Tc if frame.len() > 256 && self.kind != Kind::Rbpf => SkbInput {
+            IngressHook::Tc if frame.len() > 256 && is_interpreted => SkbInput {
                 linear: Some(128),
                 ..skb(frame)
             }

@@ -44,12 +44,17 @@ impl Archive {
 
     /// Waits until the group's present op can be restored, and returns it.
     pub(super) fn wait(&self, group: &TestGroup) -> String {
-        let op = group.expect_status(group.primary()).commit.to_string();
-        let check = ["restore", &self.path(), "--check", "--until", &op];
+        let commit = || group.expect_status(group.primary()).commit.to_string();
+        let can_restore = |op: &String| {
+            let check = ["restore", &self.path(), "--check", "--until", op];
+            group.run(&check).status.success()
+        };
+        let op = commit();
+        // A new group orders ops of its own, so the first checkpoint may be of a later op.
         group.poll("the archive", || {
-            group.run(&check).status.success().then_some(())
-        });
-        op
+            let first = Some(op.clone()).filter(can_restore);
+            first.or_else(|| Some(commit()).filter(can_restore))
+        })
     }
 
     /// The lines of a listing, as their fields.
