@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail};
 use argh::FromArgs;
 use electrode_client::GroupKey;
-use electrode_client::membership::{as_config, changed};
+use electrode_client::membership::{as_config, changed, check_addresses};
 use electrode_client::{Membership, MembershipError};
 use electrode_config::{Config, ResolveError, with_own_replicas};
 use electrode_replica::query::ask_group;
@@ -146,7 +146,7 @@ fn act(arguments: &Member) -> anyhow::Result<String> {
     let (key, encrypts) = (keys.own, file.encrypt);
     let addresses = known_addresses(&file)?;
     let mut group = Membership::new(&addresses, GroupKey { key, encrypts })?;
-    let epoch = group.members(ANSWER)?;
+    let epoch = group.settled_members(ANSWER)?;
     let until = Instant::now() + arguments.timeout.0;
     let config = |epoch: &Epoch| config_of(epoch, &file);
     let lacks_cluster = || file.cluster.is_none() && is_in_cluster(&addresses);
@@ -188,6 +188,7 @@ fn act(arguments: &Member) -> anyhow::Result<String> {
 
 /// The file for these members, with the other lines of the present one.
 fn config_of(epoch: &Epoch, file: &Config) -> anyhow::Result<String> {
+    check_addresses(&epoch.members)?;
     let members = as_config(epoch);
     let replicas = Config::parse(&members, "the group's members")?.replicas;
     let cluster = (file.cluster.clone()).map(|it| with_own_replicas(it, &replicas).to_string());

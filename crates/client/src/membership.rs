@@ -22,7 +22,7 @@ use electrode_wire::{CLIENT, Cookie, Envelope, Key, Question, ReplyRef, encode_r
 use crate::datagrams::Datagrams;
 use crate::{EncryptionError, GroupKey};
 
-pub use changes::{as_config, changed};
+pub use changes::{as_config, changed, check_addresses};
 
 /// How long an answer may take before the question is asked again.
 const AGAIN: Duration = Duration::from_millis(100);

@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use electrode_client::membership::changed;
+use electrode_client::membership::{changed, check_addresses};
 use electrode_client::{GroupKey, Membership};
 use electrode_replica::query;
 use electrode_vr::{Epoch, ReplicaId};
@@ -81,7 +81,7 @@ impl Admin {
     /// The group's members.
     ///
     /// # Errors
-    /// No replica replies.
+    /// No replica replies, or one has taken the address of a member that is down.
     pub fn members(&mut self) -> Result<Members, AdminError> {
         let (_, epoch) = self.contact()?;
         self.follow(&epoch)
@@ -162,17 +162,19 @@ impl Admin {
     fn change(&mut self, promote: Option<u8>, remove: Option<u8>) -> Result<Members, AdminError> {
         let (mut group, epoch) = self.contact()?;
         let members = changed(&epoch, promote.map(ReplicaId), remove.map(ReplicaId))?;
+        check_addresses(&members)?;
         self.follow(&group.change(&epoch, &members, self.timeout)?)
     }
 
     /// A new socket, so that no late reply to an earlier call counts, and the present epoch.
     fn contact(&self) -> Result<(Membership, Epoch), AdminError> {
         let mut group = Membership::new(&self.addresses, self.key)?;
-        let epoch = group.members(self.timeout)?;
+        let epoch = group.settled_members(self.timeout)?;
         Ok((group, epoch))
     }
 
     fn follow(&mut self, epoch: &Epoch) -> Result<Members, AdminError> {
+        check_addresses(&epoch.members)?;
         let members = Members::of(epoch, self.key.encrypts, self.cluster.clone())?;
         self.addresses = members.config().resolve()?;
         Ok(members)

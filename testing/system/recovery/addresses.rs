@@ -15,7 +15,9 @@ fn wait_listed(group: &TestGroup) {
     group.wait_ready();
     let config = std::fs::read_to_string(group.config()).unwrap();
     group.poll("the new addresses in the member list", || {
-        (ok(group, &["member", "list", "--as-config"]) == config.trim_end()).then_some(())
+        // It fails while one replica is listed at the old address of another.
+        let listed = group.run(&["member", "list", "--as-config"]).stdout;
+        (String::from_utf8_lossy(&listed).trim_end() == config.trim_end()).then_some(())
     });
 }
 
@@ -34,6 +36,35 @@ fn replicas_that_swap_their_addresses_find_each_other() {
         assert_eq!(get(&group, "k"), "v");
         wait_listed(&group);
     }
+}
+
+#[test]
+fn a_member_whose_address_was_taken_is_named_and_can_be_removed() {
+    let mut group = started(3, DISK);
+    kill_all(&mut group);
+    let mut addresses = group.addresses.clone();
+    addresses.swap(0, 2);
+    let taken = addresses[0].to_string();
+    readdress(&mut group, addresses);
+    group.spawn(0);
+    group.spawn(1);
+    put(&group, "k", "w");
+    group.poll("one address twice", || {
+        (ok(&group, &["member", "list"]).matches(&taken).count() == 2).then_some(())
+    });
+    let new = new_addresses(&group, 1)[0].to_string();
+    for arguments in [["member", "list", "--as-config"], ["member", "add", &new]] {
+        let output = group.run(&arguments);
+        let errors = String::from_utf8_lossy(&output.stderr);
+        let expected = format!("replicas 0 and 2 are both listed at {taken}: start");
+        assert!(
+            !output.status.success() && errors.contains(&expected),
+            "{errors}"
+        );
+    }
+    assert!(!ok(&group, &["member", "remove", "2"]).contains(&new));
+    let config = ok(&group, &["member", "list", "--as-config"]);
+    assert_eq!(config.matches(&taken).count(), 1, "{config}");
 }
 
 #[test]

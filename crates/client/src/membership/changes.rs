@@ -2,13 +2,33 @@
 
 use std::fmt::Write as _;
 use std::net::SocketAddr;
-use std::time::Duration;
+use std::thread;
+use std::time::{Duration, Instant};
 
 use electrode_vr::{Epoch, MAX_REPLICAS, Member, ReplicaId, Standing};
 
-use super::{Membership, MembershipError};
+use super::{AGAIN, Membership, MembershipError};
+
+/// How long replicas that have swapped their addresses get to list the new ones.
+const SETTLE: Duration = Duration::from_secs(3);
 
 impl Membership {
+    /// As [`Membership::members`], but it waits a moment while two members are listed at one address.
+    /// Replicas that have swapped their addresses list the new ones one after the other.
+    ///
+    /// # Errors
+    /// As for [`Membership::members`].
+    pub fn settled_members(&mut self, timeout: Duration) -> Result<Epoch, MembershipError> {
+        let until = Instant::now() + timeout.min(SETTLE);
+        loop {
+            let epoch = self.members(timeout)?;
+            if check_addresses(&epoch.members).is_ok() || Instant::now() >= until {
+                return Ok(epoch);
+            }
+            thread::sleep(AGAIN);
+        }
+    }
+
     /// Adds a learner, unless the group has one at this address. Returns the new epoch and its index.
     ///
     /// # Errors
@@ -23,6 +43,7 @@ impl Membership {
         if address.port() == 0 || address.ip().is_unspecified() {
             return Err(invalid(format!("{address}: expected a host and a port")));
         }
+        check_addresses(&members)?;
         let address = address.to_string();
         if let Some(member) = members.iter().find(|member| member.address == address) {
             let index = member.replica;
@@ -72,6 +93,24 @@ pub fn changed(
         members.remove(place(&members, index)?);
     }
     Ok(members)
+}
+
+/// Checks that a configuration file can list these members.
+///
+/// # Errors
+/// Two of them are listed at one address: a replica has taken that of another, which hasn't returned.
+pub fn check_addresses(members: &[Member]) -> Result<(), MembershipError> {
+    let is_current = |member: &&Member| member.standing != Standing::Former;
+    for (place, first) in members.iter().enumerate().filter(|(_, it)| is_current(it)) {
+        let mut later = members[place + 1..].iter().filter(is_current);
+        if let Some(second) = later.find(|member| member.address == first.address) {
+            return Err(invalid(format!(
+                "replicas {} and {} are both listed at {}: start the one that is down at its new address, or remove it",
+                first.replica, second.replica, first.address
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// The members as a configuration file, each at its index.
