@@ -265,3 +265,20 @@ tests:
             exp_annotations:
               summary: "r0: the group hasn't joined its cluster, or can't reach another group."
               what_to_do: "`electrode status` says which, and why. No slot can move to or from that group."
+
+  - interval: 1m
+    input_series:
+      - series: electrode_cluster_conflict{instance="r0"}
+        values: 0x4 1x4
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: ElectrodeClusterConflict
+      - eval_time: 8m
+        alertname: ElectrodeClusterConflict
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              instance: r0
+            exp_annotations:
+              summary: "r0: groups of the cluster disagree about the owner of a slot."
+              what_to_do: "Clients may miss keys. Run `electrode cluster check`, and see Conflicts in docs/cluster.md."

@@ -164,6 +164,15 @@ groups:
           summary: "{{ $labels.instance }}: the group hasn't joined its cluster, or can't reach another group."
           what_to_do: "`electrode status` says which, and why. No slot can move to or from that group."
 
+      - alert: ElectrodeClusterConflict
+        expr: electrode_cluster_conflict == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }}: groups of the cluster disagree about the owner of a slot."
+          what_to_do: "Clients may miss keys. Run `electrode cluster check`, and see Conflicts in docs/cluster.md."
+
       # These two expect that the job `electrode-archive` scrapes `electrode archive --http ADDRESS`.
       - alert: ElectrodeArchiveOld
         expr: electrode_archive_age_seconds > 300 or up{job="electrode-archive"} == 0

@@ -1,4 +1,4 @@
-//! Sends a change of the store's settings or users to the primary, for `electrode config` and `users`.
+//! Sends a change of the store's settings or users to the primary, for `electrode config`, `users` and `cluster`.
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::path::PathBuf;
@@ -30,7 +30,7 @@ pub(crate) struct Group<'a> {
 
 /// Why a request wasn't executed, or may not have been.
 #[derive(Debug, thiserror::Error)]
-enum Failure {
+pub(crate) enum Failure {
     #[error("{0}")]
     Refused(String),
     #[error("this needs the group's key: give it with --group-key-file")]
@@ -39,9 +39,22 @@ enum Failure {
     Unanswered(RequestError),
 }
 
+impl From<RequestError> for Failure {
+    fn from(error: RequestError) -> Failure {
+        match error {
+            RequestError::Forbidden => Failure::NoKey,
+            error => Failure::Unanswered(error),
+        }
+    }
+}
+
 impl Group<'_> {
-    fn connect(&self) -> Result<Client> {
-        let config = Config::load(config_path(self.config.clone()))?;
+    pub(crate) fn load(&self) -> Result<Config> {
+        Ok(Config::load(config_path(self.config.clone()))?)
+    }
+
+    /// A session with the group of this configuration.
+    pub(crate) fn connect_to(&self, config: &Config) -> Result<Client> {
         let credentials = std::env::var_os("CREDENTIALS_DIRECTORY").map(PathBuf::from);
         let keys = group_keys(self.group_key_file.as_deref(), credentials.as_deref())?;
         let key = match ClientKey::of_group(keys.own) {
@@ -49,31 +62,37 @@ impl Group<'_> {
             key => key,
         };
         let client = match key {
-            Some(key) => Client::connect_with_key(&config, key)?,
-            None => Client::connect(&config)?,
+            Some(key) => Client::connect_with_key(config, key)?,
+            None => Client::connect(config)?,
         };
         Ok(client.with_deadline(self.timeout))
     }
 
     /// Runs a command at the primary. Returns the strings and numbers of its reply.
     pub(crate) fn run(&self, words: &[&[u8]]) -> Result<Vec<String>> {
-        let (client, until) = (self.connect()?, Instant::now() + self.timeout);
-        loop {
-            match request(&client, words) {
-                // A group that has just started takes a moment for its level, and for the replicas' reports.
-                Err(Failure::Refused(why))
-                    if (why == TOO_OLD || why.starts_with("TRYAGAIN"))
-                        && Instant::now() < until =>
-                {
-                    std::thread::sleep(RETRY);
-                }
-                done => return Ok(done?),
+        let strings = run_at(&self.connect_to(&self.load()?)?, self.timeout, words)?;
+        let text = |bytes: &Vec<u8>| String::from_utf8_lossy(bytes).into_owned();
+        Ok(strings.iter().map(text).collect())
+    }
+}
+
+/// As [`Group::run`], in an existing session.
+pub(crate) fn run_at(client: &Client, timeout: Duration, words: &[&[u8]]) -> Result<Vec<Vec<u8>>> {
+    let until = Instant::now() + timeout;
+    loop {
+        match request(client, words) {
+            // A group that has just started takes a moment for its level, and for the replicas' reports.
+            Err(Failure::Refused(why))
+                if (why == TOO_OLD || why.starts_with("TRYAGAIN")) && Instant::now() < until =>
+            {
+                std::thread::sleep(RETRY);
             }
+            done => return Ok(done?),
         }
     }
 }
 
-fn request(client: &Client, words: &[&[u8]]) -> Result<Vec<String>, Failure> {
+fn request(client: &Client, words: &[&[u8]]) -> Result<Vec<Vec<u8>>, Failure> {
     let marks = Marks::AT_PRIMARY | Marks::ADMIN | Marks::URGENT;
     let mut commands = Commands::default();
     commands.push(words);
@@ -84,10 +103,7 @@ fn request(client: &Client, words: &[&[u8]]) -> Result<Vec<String>, Failure> {
     .to_op(marks, RandomState::new().hash_one(0));
     let mut result = Vec::new();
     for part in batch::parts(op) {
-        result = client.request(part).map_err(|error| match error {
-            RequestError::Forbidden => Failure::NoKey,
-            error => Failure::Unanswered(error),
-        })?;
+        result = client.request(part)?;
     }
     let refused = |why: &str| Failure::Refused(why.strip_prefix("ERR ").unwrap_or(why).to_owned());
     match Results::decode(&result).and_then(|mut outcomes| outcomes.next()) {
@@ -95,8 +111,8 @@ fn request(client: &Client, words: &[&[u8]]) -> Result<Vec<String>, Failure> {
             let strings = Answers::new(answers).filter_map(|item| match item {
                 Answer::Error("ERR unknown command") => Some(Err(refused(TOO_OLD))),
                 Answer::Error(why) => Some(Err(refused(why))),
-                Answer::Bulk(text) => Some(Ok(String::from_utf8_lossy(text).into_owned())),
-                Answer::Integer(number) => Some(Ok(number.to_string())),
+                Answer::Bulk(text) => Some(Ok(text.to_vec())),
+                Answer::Integer(number) => Some(Ok(number.to_string().into_bytes())),
                 _ => None,
             });
             strings.collect()

@@ -1,5 +1,12 @@
 //! All groups of a cluster, for the commands that cover it.
 
+mod check;
+pub(crate) mod command;
+mod moving;
+mod plan;
+mod settings;
+mod shards;
+
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 

@@ -53,6 +53,10 @@ pub(crate) struct Demo {
     #[argh(option, default = "3")]
     rounds: u32,
 
+    /// where the programs take incoming packets: xdp, or tc from Linux 6.6 on (default: xdp)
+    #[argh(option, default = "String::from(\"xdp\")")]
+    hook: String,
+
     /// write all runs to this file, as JSON
     #[argh(option)]
     output: Option<String>,
@@ -64,6 +68,7 @@ struct Plan {
     clients: Vec<usize>,
     seconds: f64,
     rounds: u32,
+    hook: String,
 }
 
 pub(crate) fn run(arguments: Demo) -> ExitCode {
@@ -94,6 +99,9 @@ fn plan(arguments: &Demo) -> Result<Plan> {
     if !(1..=1000).contains(&arguments.rounds) {
         bail!("--rounds {}: from 1 to 1000", arguments.rounds);
     }
+    if !["xdp", "tc"].contains(&&*arguments.hook) {
+        bail!("--hook {}: xdp or tc", arguments.hook);
+    }
     let mut clients = Vec::new();
     for word in arguments.clients.split(',') {
         match word.trim().parse() {
@@ -108,6 +116,7 @@ fn plan(arguments: &Demo) -> Result<Plan> {
         clients,
         seconds: arguments.seconds,
         rounds: arguments.rounds,
+        hook: arguments.hook.clone(),
     })
 }
 
@@ -119,7 +128,7 @@ fn demonstrate(plan: &Plan, json: Option<&str>) -> Result<bool> {
     let json = json
         .map(|path| File::create(path).with_context(|| format!("writing {path}")))
         .transpose()?;
-    let testbed = Testbed::new(plan.replicas)?;
+    let testbed = Testbed::new(plan.replicas, &plan.hook)?;
     let others = cpu::used_by_others()?;
     if others > 0.2 {
         eprintln!(

@@ -8,17 +8,20 @@ mod finding;
 mod group;
 mod interface;
 mod machine;
+mod production;
 mod programs;
 
 use std::io::Write;
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use argh::FromArgs;
 
+use crate::admin_request::Group;
 use finding::{Finding, Verdict};
 
-/// Check whether the fast path can run on this machine, and suggest fixes.
+/// Check this machine for the fast path, and a running group for production.
 #[derive(FromArgs, Debug)]
 #[argh(
     subcommand,
@@ -31,10 +34,14 @@ pub(crate) struct Doctor {
     #[argh(option)]
     interface: Option<String>,
 
-    /// configuration of a running group, whose ports are checked too (default: $ELECTRODE_CONFIG, then
+    /// configuration of a running group, which is compared with the production checklist (default: $ELECTRODE_CONFIG, then
     /// ./config.txt if it exists)
     #[argh(option)]
     config: Option<PathBuf>,
+
+    /// the file with that group's secret key, to check its settings and users too
+    #[argh(option)]
+    group_key_file: Option<PathBuf>,
 
     /// print one JSON object
     #[argh(switch)]
@@ -53,7 +60,12 @@ pub(crate) fn run(arguments: Doctor) -> ExitCode {
     }
     let config = crate::arguments::config_path(arguments.config.clone());
     if arguments.config.is_some() || config.exists() {
-        findings.push(group::examine(&config));
+        findings.extend(group::examine(&Group {
+            config: &Some(config),
+            group_key_file: &arguments.group_key_file,
+            key_file: &None,
+            timeout: Duration::from_secs(5),
+        }));
     }
     let able = findings
         .iter()

@@ -17,8 +17,8 @@ use crate::arguments::Time;
     subcommand,
     name = "config",
     example = "{command_name} get\n{command_name} get maxmemory\n{command_name} set maxmemory 4gb maxmemory-policy allkeys-lru",
-    note = "The settings are maxmemory, maxmemory-policy, notify-keyspace-events and read-leases. Several change \
-            together or not at all.",
+    note = "The settings are maxmemory, memory-limit, maxmemory-policy, notify-keyspace-events and read-leases. \
+            Several change together or not at all.",
     error_code(1, "the group refused the request, and nothing has changed"),
     error_code(2, "the command line, a file or the key is wrong"),
     error_code(3, "the group doesn't answer; a change may have been made")

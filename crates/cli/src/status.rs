@@ -1,7 +1,7 @@
 //! `electrode status`: shows the replicas of a group.
 
 mod cluster;
-mod table;
+pub(crate) mod table;
 
 use std::io::{ErrorKind, IsTerminal, Write};
 use std::path::PathBuf;

@@ -1,5 +1,5 @@
 //! Measures how long a replica stands still while it takes a checkpoint, and how long it takes to
-//! put one together from its pieces (docs/operating/maintenance.md, "State size"). A group of one
+//! put one together from its pieces (docs/operating/production.md, "Sizing"). A group of one
 //! fills the key-value store by requests to the core.
 //!
 //! `cargo run --profile dist -p electrode-store --example checkpoint_time -- 100` for 100 MB in values of

@@ -13,6 +13,7 @@ mod membership;
 mod moves;
 mod op;
 mod restore;
+mod survey;
 #[cfg(test)]
 mod tests;
 
@@ -26,6 +27,7 @@ pub(crate) use gate::{Place, Table};
 pub use map::{Ranges, SlotMap};
 pub(crate) use op::RELAY;
 pub use op::{Op, Reply, Seal, Size, Transition, relay_ops};
+pub use survey::Survey;
 
 /// A group's number in its cluster.
 pub type Shard = u16;

@@ -91,6 +91,7 @@ fn a_demo_that_makes_no_sense_is_a_usage_error() {
         ["--replicas", "2"],
         ["--clients", "none"],
         ["--seconds", "-1"],
+        ["--hook", "none"],
     ] {
         let status = Command::new(crate::ELECTRODE)
             .arg("demo")

@@ -2,6 +2,7 @@
 
 mod against_redis;
 mod chaos;
+mod command;
 mod data;
 mod harness;
 mod membership;

@@ -71,6 +71,7 @@ const GATE: &[&str] = &[
     "cli/system::redis::archive::a_gap",
     "cli/system::redis::archive::every_moment",
     "cli/system::redis::cluster::chaos::",
+    "cli/system::redis::cluster::command::",
     "cli/system::redis::cluster::data::",
     "cli/system::redis::cluster::membership::",
     "cli/system::redis::footprint::a_",

@@ -178,6 +178,7 @@ impl Group {
             digests_equal,
             attach: Attach {
                 xdp: after[primary].accelerated.xdp.clone(),
+                ingress: after[primary].accelerated.ingress.clone(),
                 tc: after[primary].accelerated.tc.clone(),
             },
         })

@@ -84,6 +84,8 @@ pub(super) struct Run {
 pub(super) struct Attach {
     /// `native`, `generic` or `off`.
     pub(super) xdp: String,
+    /// The same, or `tcx` for TC ingress.
+    pub(super) ingress: String,
     /// `tcx`, `clsact` or `off`.
     pub(super) tc: String,
 }

@@ -14,10 +14,12 @@ pub(super) struct Testbed {
     pub(super) client: Host,
     /// The path of this binary, which the hosts run.
     binary: PathBuf,
+    /// The `--hook` of accelerated replicas.
+    hook: String,
 }
 
 impl Testbed {
-    pub(super) fn new(replicas: usize) -> Result<Testbed> {
+    pub(super) fn new(replicas: usize, hook: &str) -> Result<Testbed> {
         let lab = if is_root() {
             Lab::new("demo").context("making network namespaces")?
         } else {
@@ -35,6 +37,7 @@ impl Testbed {
             hosts,
             client,
             binary,
+            hook: hook.to_owned(),
         })
     }
 
@@ -52,7 +55,7 @@ impl Testbed {
         arguments: &[&str],
     ) -> Result<Group> {
         let launch = Launch::new(&self.binary).accelerate(accelerate);
-        let launch = launch.with(arguments);
+        let launch = launch.with(arguments).with(&["--hook", &self.hook]);
         let (directory, hosts) = (self.lab.scratch().join(name), &self.hosts[..replicas]);
         Ok(Group::new(&directory, hosts, &self.client, false, &launch)?)
     }

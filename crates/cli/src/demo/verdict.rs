@@ -172,6 +172,7 @@ mod tests {
             clients: vec![1],
             seconds: 1.0,
             rounds: 1,
+            hook: "xdp".into(),
         };
         let floor = Floor::default();
         faults(

@@ -1,31 +1,34 @@
-//! Asks a running group whether its ports are closed.
+//! Asks a running group whether its ports are closed, and whether it is fit for production.
 
-use std::path::Path;
 use std::time::Duration;
 
-use electrode_config::Config;
-use electrode_replica::query::ask_group;
+use electrode_replica::query::{Answer, ask_group};
 
 use super::finding::Finding;
+use super::production;
+use crate::admin_request::Group;
 use crate::member::known_addresses;
 
 const SUBJECT: &str = "native port";
 const TIMEOUT: Duration = Duration::from_millis(500);
 
-pub(super) fn examine(config: &Path) -> Finding {
-    let ask = || {
-        anyhow::Ok(ask_group(
-            &known_addresses(&Config::load(config)?)?,
-            TIMEOUT,
-        )?)
-    };
-    let reports: Vec<_> = match ask() {
-        Ok(answers) => answers
-            .into_iter()
-            .filter_map(|it| it.report.ok())
-            .collect(),
-        Err(error) => return Finding::note(SUBJECT, format!("not checked: {error:#}")),
-    };
+pub(super) fn examine(group: &Group<'_>) -> Vec<Finding> {
+    let ask = || anyhow::Ok(ask_group(&known_addresses(&group.load()?)?, TIMEOUT)?);
+    match ask() {
+        Ok(answers) => [
+            vec![native_port(&answers)],
+            production::examine(&answers, group),
+        ]
+        .concat(),
+        Err(error) => vec![Finding::note(SUBJECT, format!("not checked: {error:#}"))],
+    }
+}
+
+fn native_port(answers: &[Answer]) -> Finding {
+    let reports: Vec<_> = answers
+        .iter()
+        .filter_map(|it| it.report.as_ref().ok())
+        .collect();
     let open = reports.iter().filter(|report| report.bypasses_users);
     let open: Vec<String> = open.map(|report| report.index.to_string()).collect();
     if !open.is_empty() {

@@ -36,7 +36,7 @@ pub(super) fn render(answers: &[Answer], health: &Health) -> String {
 }
 
 /// Rows as lines, with aligned columns.
-pub(super) fn aligned<const COLUMNS: usize>(rows: &[[String; COLUMNS]]) -> String {
+pub(crate) fn aligned<const COLUMNS: usize>(rows: &[[String; COLUMNS]]) -> String {
     let widths: [usize; COLUMNS] = std::array::from_fn(|column| {
         rows.iter()
             .map(|row| row[column].chars().count())

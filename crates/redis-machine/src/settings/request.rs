@@ -8,6 +8,7 @@ use electrode_vr::OpNumber;
 use super::{
     DEFAULT_EVENTS, Given, PASSWORD, SETTINGS, disks, find, ports, refusal, report, users,
 };
+use crate::acl::User;
 
 /// The answer's items, or an error.
 pub(super) type Reply = Result<Vec<u8>, String>;
@@ -79,7 +80,9 @@ pub(crate) fn run(stage: &mut Stage, first: &First, words: &[&[u8]]) -> Vec<u8> 
         [b"config", b"ports", replica, text] => ports::take(&mut state, replica, text),
         [b"config", b"down", voters] => ports::take_down(&mut state, voters),
         [b"config", b"disks", words @ ..] => disks::take(&mut state, words),
-        [b"acl", b"list"] => users::list(&mut state),
+        [b"acl", b"list"] => users::list(&mut state, User::to_string),
+        // With the passwords' hashes, for another group. No Redis port sends this.
+        [b"acl", b"export"] => users::list(&mut state, User::line),
         [b"acl", b"setuser", name, rules @ ..] => users::set(&mut state, name, rules),
         [b"acl", b"deluser", names @ ..] => users::delete(&mut state, names),
         [b"acl", b"load", text] => users::load(&mut state, text),

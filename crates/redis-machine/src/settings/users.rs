@@ -165,13 +165,13 @@ fn put(state: &mut State<'_>, name: &[u8], new: Option<&str>) -> bool {
     old.is_some()
 }
 
-/// ACL LIST: the rules, without passwords.
-pub(super) fn list(state: &mut State<'_>) -> Reply {
+/// A line for each user.
+pub(super) fn list(state: &mut State<'_>, line: fn(&User) -> String) -> Reply {
     let users = base(state)?.unwrap_or_else(|| {
         let lines = state.strings(&[b"hvals", LINES]);
         Users::of_lines(lines.iter().map(String::as_bytes))
     });
-    array(&users.iter().map(User::to_string).collect::<Vec<_>>())
+    array(&users.iter().map(line).collect::<Vec<_>>())
 }
 
 /// ACL SETUSER.

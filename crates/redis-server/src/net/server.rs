@@ -13,6 +13,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
 
 use electrode_driver::Local;
+use electrode_store::cluster::CONFLICT;
 use electrode_vr::Time;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
@@ -114,6 +115,14 @@ impl Server {
     #[must_use]
     pub fn metrics(&self) -> Vec<Metric> {
         let mut metrics = self.front.service().metrics();
+        if self.front.service().is_in_cluster {
+            let help =
+                "1 at a primary that disagrees with another group about the owner of a slot.";
+            let conflict = self
+                .cluster_problem()
+                .is_some_and(|why| why.contains(CONFLICT));
+            metrics.push(("cluster_conflict", help, conflict.into()));
+        }
         if self.addresses.is_some() {
             let help = "When the certificate in use expires, in seconds since 1970; 0 without TLS.";
             let expiry = self.tls.as_ref().map_or(0, |tls| tls.expiry());

@@ -160,7 +160,7 @@ impl StateMachine for Kv {
             Some(Operation::Single(op)) => op.is_read(),
             Some(Operation::Pipeline(pipeline)) => commands::only_reads(&pipeline),
             Some(Operation::Txn(_)) => false,
-            None => is_index(op) || cluster::Op::is_read(op),
+            None => is_index(op) || cluster::Op::is_read(op) || cluster::Survey::is_request(op),
         }
     }
 
@@ -186,6 +186,9 @@ impl StateMachine for Kv {
         }
         if cluster::Op::is_read(op) {
             return Some(self.cluster_report());
+        }
+        if cluster::Survey::is_request(op) {
+            return Some(self.survey());
         }
         self.space.select(0);
         let operation = Operation::decode(op)?;

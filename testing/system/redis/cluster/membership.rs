@@ -180,6 +180,17 @@ fn a_new_group_whose_file_lacks_the_others_gets_no_slot_and_is_reported() {
         "1: conflict: shard 2 and this group have formed separate clusters",
     );
     wait_shown(&cluster[0], "their slot maps CONFLICT");
+    wait_until("the metric of the conflict", || {
+        cluster[0].metric(cluster[0].primary(), "cluster_conflict") == Some(1)
+    });
+    for action in ["check", "rebalance"] {
+        let output = cluster[0].run(&["cluster", action, "--timeout", "3"]);
+        let errors = String::from_utf8_lossy(&output.stderr);
+        assert!(
+            output.status.code() == Some(1) && errors.contains("shard 0: conflict: shard 2"),
+            "{errors}"
+        );
+    }
     let expect_keys = |cluster: &Cluster| {
         let mut client = cluster.client();
         (0..50).for_each(|it| assert_eq!(client.call::<u32>(&format!("get key:{it}")), it));

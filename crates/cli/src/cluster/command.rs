@@ -1,0 +1,107 @@
+//! `electrode cluster`: checks a cluster, and moves its slots (docs/cluster.md).
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use argh::FromArgs;
+use electrode_store::cluster::Shard;
+
+use super::check;
+use super::moving::{self, Options};
+use super::plan::Goal;
+use super::shards::Shards;
+use crate::admin_request::{Group, finish};
+use crate::arguments::Time;
+
+/// Check a cluster, or move slots between its shards.
+#[derive(FromArgs, Debug)]
+#[argh(
+    subcommand,
+    name = "cluster",
+    example = "{command_name} check\n{command_name} add SHARD...\n{command_name} drain SHARD...\n{command_name} rebalance",
+    note = "add gives shards an equal share of the slots, drain takes all of theirs, and rebalance evens out the shards \
+            that have some. Clients are served meanwhile. After an interruption, repeat the command.",
+    error_code(1, "the cluster has a conflict, or a move was refused or has failed"),
+    error_code(2, "the command line, a file or the key is wrong"),
+    error_code(3, "a shard doesn't answer; a move that has begun goes on")
+)]
+pub(crate) struct Command {
+    /// the configuration file of any shard (default: $ELECTRODE_CONFIG, then ./config.txt)
+    #[argh(option)]
+    config: Option<PathBuf>,
+
+    /// the file with the groups' secret key (default: $CREDENTIALS_DIRECTORY/group-key if it exists,
+    /// otherwise none)
+    #[argh(option)]
+    group_key_file: Option<PathBuf>,
+
+    /// the file with a client's key, for groups that have client keys and no group key (default:
+    /// $ELECTRODE_CLIENT_KEY_FILE)
+    #[argh(option)]
+    client_key_file: Option<PathBuf>,
+
+    /// print the moves, and change nothing
+    #[argh(switch)]
+    plan: bool,
+
+    /// move at most so many MiB per second, on average (default: no limit)
+    #[argh(option)]
+    rate_mib: Option<f64>,
+
+    /// leave each shard's users, functions and settings as they are, and move slots even if those differ
+    #[argh(switch)]
+    keep_settings: bool,
+
+    /// how long to wait for a shard, in seconds or as 200ms (default: 10)
+    #[argh(option, default = "Time(Duration::from_secs(10))")]
+    timeout: Time,
+
+    /// the action and its arguments; see the examples
+    #[argh(positional)]
+    words: Vec<String>,
+}
+
+pub(crate) fn run(arguments: &Command) -> ExitCode {
+    finish("cluster", act(arguments))
+}
+
+fn act(arguments: &Command) -> Result<String> {
+    let words: Vec<&str> = arguments.words.iter().map(String::as_str).collect();
+    let goal = match words[..] {
+        ["check"] => None,
+        ["add", ref shards @ ..] if !shards.is_empty() => Some(Goal::Add(numbers(shards)?)),
+        ["drain", ref shards @ ..] if !shards.is_empty() => Some(Goal::Drain(numbers(shards)?)),
+        ["rebalance"] => Some(Goal::Rebalance),
+        _ => bail!("expected check, add SHARD..., drain SHARD... or rebalance"),
+    };
+    ensure!(
+        arguments.rate_mib.is_none_or(|rate| rate >= 0.001),
+        "--rate-mib: expected at least 0.001; leave it out for no limit"
+    );
+    let shards = Shards::connect(&Group {
+        config: &arguments.config,
+        group_key_file: &arguments.group_key_file,
+        key_file: &arguments.client_key_file,
+        timeout: arguments.timeout.0,
+    })?;
+    let Some(goal) = goal else {
+        return check::run(&shards);
+    };
+    let options = Options {
+        only_plans: arguments.plan,
+        keeps_settings: arguments.keep_settings,
+        bytes_per_second: arguments.rate_mib.map(|rate| rate * f64::from(1 << 20)),
+    };
+    moving::run(&shards, &goal, &options)
+}
+
+fn numbers(words: &[&str]) -> Result<BTreeSet<Shard>> {
+    let number = |word: &&str| {
+        let number = word.parse().ok();
+        number.with_context(|| format!("{word}: expected a shard's number, as in its `shard` line"))
+    };
+    words.iter().map(number).collect()
+}

@@ -1,0 +1,242 @@
+//! Carries out a plan, one short move at a time. The groups finish each move by themselves, so the command can be
+//! interrupted at any moment.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::io::Write as _;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, bail};
+use electrode_store::cluster::{Op, Phase, Ranges, Reply, Shard, SlotMap};
+use indicatif::HumanBytes;
+
+use super::RETRY;
+use super::check::{State, refuse};
+use super::plan::{Goal, Transfer, plan, ranges};
+use super::settings::Settings;
+use super::shards::Shards;
+use crate::admin_request::Failure;
+
+/// The most that one move takes, in slots and in estimated bytes.
+const MOVE_SLOTS: usize = 1024;
+const MOVE_BYTES: f64 = (256 << 20) as f64;
+
+/// The pause between two looks at a move.
+const POLL: Duration = Duration::from_millis(20);
+
+pub(super) struct Options {
+    pub(super) only_plans: bool,
+    pub(super) keeps_settings: bool,
+    pub(super) bytes_per_second: Option<f64>,
+}
+
+/// Prints a line. The moves go on if nobody reads it.
+fn report(line: &str) {
+    let _ = writeln!(std::io::stdout(), "{line}");
+}
+
+pub(super) fn run(shards: &Shards, goal: &Goal, options: &Options) -> Result<String> {
+    if let Goal::Add(named) | Goal::Drain(named) = goal {
+        named.iter().try_for_each(|shard| shards.expect(*shard))?;
+    }
+    let state = at_rest(shards)?;
+    let map = state.map().context("no shard has joined")?;
+    let transfers = plan(goal, &map, &shards.numbers().collect())?;
+    // The groups don't count bytes by slot.
+    let slot_bytes =
+        |shard: Shard| state.0[&shard].bytes as f64 / map.slots_of(shard).count() as f64;
+    for Transfer {
+        source,
+        target,
+        slots,
+    } in &transfers
+    {
+        let size = HumanBytes((slot_bytes(*source) * slots.len() as f64) as u64);
+        let (count, slots) = (slots.len(), ranges(slots));
+        report(&format!(
+            "shard {source} to shard {target}: {count} slots, about {size}: {slots}"
+        ));
+    }
+    if !options.keeps_settings {
+        prepare_targets(shards, &map, &transfers, options.only_plans)?;
+    }
+    if options.only_plans && !transfers.is_empty() {
+        return Ok("Nothing was changed.\n".into());
+    }
+
+    let total: usize = transfers.iter().map(|transfer| transfer.slots.len()).sum();
+    let (mut moved, mut due) = (0, Instant::now());
+    let move_bytes = options
+        .bytes_per_second
+        .map_or(MOVE_BYTES, |rate| rate.min(MOVE_BYTES));
+    for Transfer {
+        source,
+        target,
+        slots,
+    } in &transfers
+    {
+        let slot_bytes = slot_bytes(*source);
+        let at_once = ((move_bytes / slot_bytes) as usize).clamp(1, MOVE_SLOTS);
+        // From the end, so that the source keeps adjacent slots.
+        for part in slots.rchunks(at_once) {
+            thread::sleep(due.saturating_duration_since(Instant::now()));
+            let seconds = options
+                .bytes_per_second
+                .map_or(0.0, |rate| slot_bytes * part.len() as f64 / rate);
+            due = Instant::now() + Duration::from_secs_f64(seconds);
+            move_slots(shards, *source, *target, &ranges(part))?;
+            moved += part.len();
+            report(&format!("{moved} of {total} slots have moved"));
+        }
+    }
+    summary(shards, goal, total)
+}
+
+/// The state of a sound cluster in which no slot moves.
+fn at_rest(shards: &Shards) -> Result<State> {
+    let mut waits_for = None;
+    loop {
+        let (state, problems) = State::settled(shards)?;
+        refuse(&problems)?;
+        let busy = state
+            .members()
+            .find(|(_, cluster)| cluster.current_move().is_some());
+        let Some(shard) = busy.map(|(shard, _)| shard) else {
+            return Ok(state);
+        };
+        if waits_for.replace(shard) != Some(shard) {
+            report(&format!(
+                "waiting for the moves that shard {shard} has begun"
+            ));
+        }
+        thread::sleep(RETRY);
+    }
+}
+
+/// Ensures that keys keep their users, functions and settings. A shard without slots takes those of its first source.
+/// Nothing is copied unless all transfers are fine then.
+fn prepare_targets(
+    shards: &Shards,
+    map: &SlotMap,
+    transfers: &[Transfer],
+    only_plans: bool,
+) -> Result<()> {
+    let mut settings = BTreeMap::new();
+    // For each target without slots, the shard whose settings it will have.
+    let mut models = BTreeMap::new();
+    for Transfer { source, target, .. } in transfers {
+        for shard in [*source, *target] {
+            if let Entry::Vacant(entry) = settings.entry(shard) {
+                let found = Settings::of(shards, shard);
+                entry.insert(
+                    found.context("comparing users and functions, which --keep-settings omits")?,
+                );
+            }
+        }
+        let model = match map.slots_of(*target).count() {
+            0 => *models.entry(*target).or_insert(*source),
+            _ => *target,
+        };
+        if let Some(what) = settings[source].difference(&settings[&model]) {
+            bail!(Failure::Refused(format!(
+                "shards {source} and {model} differ in {what}: make them equal, or give --keep-settings. No slot has moved"
+            )));
+        }
+    }
+    for (target, model) in models {
+        if let Some(what) = settings[&model].difference(&settings[&target]) {
+            report(&format!("shard {target} takes from shard {model}: {what}"));
+            if !only_plans {
+                settings[&model].copy(shards, model, target)?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Returns when the target serves the slots.
+fn move_slots(shards: &Shards, source: Shard, target: Shard, slots: &Ranges) -> Result<()> {
+    let failed = |why: &str| {
+        let why = why.trim_start_matches("ERR ").trim_end_matches('.');
+        Failure::Refused(format!(
+            "moving the slots {slots} from shard {source} to shard {target}: {why}"
+        ))
+    };
+    let id = queue(shards, source, target, slots)?.map_err(|why| failed(&why))?;
+    let mut released = None;
+    loop {
+        let moves = shards.survey(source)?.cluster.map(|cluster| cluster.moves);
+        let found = moves
+            .into_iter()
+            .flatten()
+            .find(|one| one.id == id && one.slots == *slots);
+        let found = found.ok_or_else(|| {
+            failed("the source no longer lists the move: run `electrode cluster check`")
+        })?;
+        match found.phase {
+            Phase::Done => return Ok(()),
+            Phase::Failed => bail!(failed(&found.message)),
+            Phase::Cancelled => bail!(failed("the move was cancelled")),
+            // It ends only when the target is back.
+            Phase::Released
+                if released.get_or_insert_with(Instant::now).elapsed() > shards.timeout =>
+            {
+                shards.survey(target)?;
+                released = None;
+            }
+            _ => thread::sleep(POLL),
+        }
+    }
+}
+
+/// The move's number, or why the source refuses it. A source learns a little later than the target that this has joined.
+fn queue(
+    shards: &Shards,
+    source: Shard,
+    target: Shard,
+    slots: &Ranges,
+) -> Result<Result<u64, String>> {
+    let until = Instant::now() + shards.timeout;
+    loop {
+        match shards.send(source, &Op::Migrate(vec![(slots.clone(), target)]))? {
+            Reply::Queued(id) => return Ok(Ok(id)),
+            Reply::Later(why) | Reply::Refused(why) if Instant::now() >= until => {
+                return Ok(Err(why));
+            }
+            Reply::Later(_) | Reply::Refused(_) => thread::sleep(RETRY),
+            other => bail!("shard {source} replies {other:?} to a move"),
+        }
+    }
+}
+
+/// Confirms the result, which another operator's moves may have changed.
+fn summary(shards: &Shards, goal: &Goal, moved: usize) -> Result<String> {
+    let (state, problems) = State::settled(shards)?;
+    refuse(&problems)?;
+    let map = state.map().context("no shard has joined")?;
+    if !plan(goal, &map, &shards.numbers().collect())?.is_empty() {
+        bail!(Failure::Refused(
+            "other slots have moved meanwhile: repeat the command".into()
+        ));
+    }
+    let empty = shards
+        .numbers()
+        .filter(|shard| map.slots_of(*shard).count() == 0);
+    let lines = empty.map(|shard| match goal {
+        Goal::Drain(drained) if drained.contains(&shard) => {
+            format!(
+                "Shard {shard} has no slots. Stop it, and remove its line from the other files.\n"
+            )
+        }
+        _ => {
+            format!("Shard {shard} has no slots: `electrode cluster add {shard}` gives it some.\n")
+        }
+    });
+    let first = if moved == 0 {
+        "No slot has to move.\n"
+    } else {
+        ""
+    };
+    Ok(first.to_owned() + &lines.collect::<String>())
+}

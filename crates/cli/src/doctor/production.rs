@@ -1,0 +1,190 @@
+//! Compares a running group with the checklist of docs/operating/production.md.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+
+use electrode_replica::StatusReport;
+use electrode_replica::query::Answer;
+
+use super::finding::Finding;
+use crate::admin_request::Group;
+
+/// The findings for a group of which some replica answers.
+pub(super) fn examine(answers: &[Answer], group: &Group<'_>) -> Vec<Finding> {
+    let reports: Vec<_> = answers
+        .iter()
+        .filter_map(|answer| answer.report.as_ref().ok())
+        .collect();
+    if reports.is_empty() {
+        return Vec::new();
+    }
+    let mut findings = vec![replicas(answers.len(), &reports)];
+    findings.extend(RULES.iter().map(|rule| rule.examine(&reports)));
+    if reports.iter().all(|report| report.app == "kv") {
+        // A request without the key would count as an attack.
+        let lacks_key =
+            group.group_key_file.is_none() && reports.iter().any(|report| !report.keys.is_empty());
+        let of_store = match lacks_key {
+            true => Err(anyhow::anyhow!(
+                "give the group's key with --group-key-file"
+            )),
+            false => store(group),
+        };
+        findings.extend(of_store.unwrap_or_else(|error| {
+            let unchecked = |subject| Finding::note(subject, format!("not checked: {error:#}"));
+            vec![unchecked(MEMORY), unchecked(USERS)]
+        }));
+    }
+    findings
+}
+
+const MEMORY: &str = "memory limit";
+const USERS: &str = "Redis users";
+
+/// Something that each replica should have.
+struct Rule {
+    subject: &'static str,
+    holds: fn(&StatusReport) -> bool,
+    good: &'static str,
+    bad: &'static str,
+    remedy: &'static str,
+}
+
+const RULES: [Rule; 3] = [
+    Rule {
+        subject: "durability",
+        holds: |report| report.durability == "disk",
+        good: "writes are on disk before they are acknowledged",
+        bad: "writes are only in memory",
+        remedy: "restart with --durability disk, one replica at a time",
+    },
+    Rule {
+        subject: "group key",
+        holds: |report| !report.keys.is_empty(),
+        good: "messages are authenticated",
+        bad: "anyone can change the members or take a backup",
+        remedy: "start all replicas with --group-key-file",
+    },
+    Rule {
+        subject: "encryption",
+        holds: |report| report.encryption == "required",
+        good: "cleartext is refused",
+        bad: "cleartext is accepted",
+        remedy: "add the line `encrypt` to the configuration",
+    },
+];
+
+impl Rule {
+    fn examine(&self, reports: &[&StatusReport]) -> Finding {
+        let departing = reports.iter().filter(|report| !(self.holds)(report));
+        let departing: Vec<_> = departing.map(|report| report.index.to_string()).collect();
+        match departing.is_empty() {
+            true => Finding::ok(self.subject, self.good),
+            false => Finding::note(
+                self.subject,
+                format!("{} at replica {}", self.bad, departing.join(", ")),
+            )
+            .remedy(self.remedy),
+        }
+    }
+}
+
+fn replicas(members: usize, reports: &[&StatusReport]) -> Finding {
+    let note = |detail: String, remedy: &str| Finding::note("replicas", detail).remedy(remedy);
+    let ready = reports.iter().filter(|report| report.is_ready()).count();
+    let voters: Vec<_> = reports
+        .iter()
+        .filter(|report| report.standing == "voter")
+        .collect();
+    let addresses = voters
+        .iter()
+        .filter_map(|report| report.address.parse::<SocketAddr>().ok());
+    let hosts: BTreeSet<_> = addresses.map(|address| address.ip()).collect();
+    let (count, on_loopback) = (voters.len(), hosts.iter().any(|host| host.is_loopback()));
+    if ready < members {
+        note(
+            format!("{ready} of {members} are ready"),
+            "see `electrode status`",
+        )
+    } else if count < 3 {
+        note(
+            format!("a group of {count} survives no failure"),
+            "grow it to three by `electrode member add`",
+        )
+    } else if hosts.len() < count || on_loopback {
+        note(
+            "some share a machine".into(),
+            "move them by `electrode member replace`",
+        )
+    } else if count.is_multiple_of(2) {
+        note(
+            format!("{count} voters survive no more failures than {}", count - 1),
+            "add or remove one",
+        )
+    } else if reports
+        .iter()
+        .any(|report| report.version != reports[0].version)
+    {
+        note("their releases differ".into(), "finish the upgrade")
+    } else {
+        Finding::ok(
+            "replicas",
+            format!("{count} voters are ready, each at an IP address of its own"),
+        )
+    }
+}
+
+fn store(group: &Group<'_>) -> anyhow::Result<Vec<Finding>> {
+    let settings = group.run(&[b"config", b"get"])?;
+    let limit = settings
+        .as_chunks()
+        .0
+        .iter()
+        .find(|[name, _]| name == "memory-limit");
+    let memory = match limit.filter(|[_, bytes]| bytes != "0") {
+        Some([_, bytes]) => Finding::ok(MEMORY, format!("{bytes} bytes")),
+        None => Finding::note(
+            MEMORY,
+            "there is none, so clients can exhaust every replica's memory at once",
+        )
+        .remedy("electrode config set memory-limit SIZE"),
+    };
+    let users = group.run(&[b"acl", b"list"])?;
+    let open = users.iter().filter_map(|line| {
+        let words: Vec<_> = line.split(' ').collect();
+        (words.contains(&"on") && words.contains(&"nopass")).then(|| words.get(1).copied())?
+    });
+    let users = match open.collect::<Vec<_>>().join(", ") {
+        open if open.is_empty() => Finding::ok(USERS, "each has a password"),
+        open => Finding::note(USERS, format!("a Redis port needs no password for {open}"))
+            .remedy("see `electrode users --help`"),
+    };
+    Ok(vec![memory, users])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn voter(host: u8) -> StatusReport {
+        let mut report = StatusReport::default();
+        report.address = format!("10.0.0.{host}:7000");
+        (report.status, report.standing) = ("normal".into(), "voter".into());
+        report
+    }
+
+    #[test]
+    fn a_group_that_survives_less_than_it_seems_is_named() {
+        for (members, hosts, expected) in [
+            (3, &[1, 2, 3][..], "3 voters are ready"),
+            (3, &[1, 2], "2 of 3 are ready"),
+            (2, &[1, 2], "survives no failure"),
+            (3, &[1, 2, 2], "share a machine"),
+            (4, &[1, 2, 3, 4], "no more failures than 3"),
+        ] {
+            let reports: Vec<_> = hosts.iter().copied().map(voter).collect();
+            let finding = replicas(members, &reports.iter().collect::<Vec<_>>());
+            assert!(finding.detail.contains(expected), "{finding:?}");
+        }
+    }
+}

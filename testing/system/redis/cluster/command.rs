@@ -1,0 +1,187 @@
+//! `electrode cluster`.
+
+use std::io::{BufRead as _, BufReader};
+use std::process::Stdio;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use electrode_lab::{patience, wait_for};
+
+use super::ONE_FULL;
+use super::harness::{Cluster, ask, command, configure, connect, error_of, stopped};
+use crate::redis::harness::StopOnDrop;
+
+/// Runs it with these words, and returns all that it prints.
+#[track_caller]
+fn run(cluster: &Cluster, line: &str, code: i32) -> String {
+    let timeout = patience().as_secs().to_string();
+    let mut words: Vec<_> = ["cluster"].into_iter().chain(line.split(' ')).collect();
+    if !words.contains(&"--timeout") {
+        words.extend(["--timeout", &timeout]);
+    }
+    let output = cluster[0].run(&words);
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    assert_eq!(output.status.code(), Some(code), "{line}: {text}");
+    text
+}
+
+#[track_caller]
+fn expect(cluster: &Cluster, line: &str, code: i32, words: &str) {
+    let text = run(cluster, line, code);
+    assert!(text.contains(words), "{line}: {text}");
+}
+
+fn slots(cluster: &Cluster, options: &str) -> Vec<usize> {
+    let text = run(cluster, &format!("check{options}"), 0);
+    let rows = text.lines().skip(1).take(cluster.len());
+    rows.map(|row| row.split_whitespace().nth(1).unwrap().parse().unwrap())
+        .collect()
+}
+
+#[test]
+fn shards_are_added_drained_and_balanced_while_a_client_counts() {
+    let cluster = Cluster::start(&["slots=0-16383", "", ""], &[]);
+    let done = AtomicBool::new(false);
+    let rounds = std::thread::scope(|scope| {
+        let mut client = cluster.client();
+        let done = &done;
+        let counting = scope.spawn(move || {
+            let mut rounds = 0;
+            while !done.load(Ordering::Relaxed) {
+                rounds += 1;
+                (0..20).for_each(|key| {
+                    assert_eq!(client.call::<u64>(&format!("incr key:{key}")), rounds)
+                });
+            }
+            rounds
+        });
+        let stop = StopOnDrop(done);
+        expect(
+            &cluster,
+            "rebalance",
+            0,
+            "No slot has to move.\nShard 1 has no slots",
+        );
+        expect(
+            &cluster,
+            "add 1 --plan",
+            0,
+            "shard 0 to shard 1: 8192 slots",
+        );
+        assert_eq!(slots(&cluster, ""), [16384, 0, 0]);
+        expect(&cluster, "add 1 2", 0, "10922 of 10922 slots have moved");
+        assert_eq!(slots(&cluster, "").iter().min(), Some(&5461));
+        expect(&cluster, "drain 0", 0, "Shard 0 has no slots. Stop it");
+        assert_eq!(slots(&cluster, ""), [0, 8192, 8192]);
+        cluster.expect_move(2, 1, 6000..=6999);
+        expect(&cluster, "rebalance", 0, "1000 of 1000 slots have moved");
+        drop(stop);
+        counting.join().unwrap()
+    });
+    let mut client = cluster.client();
+    (0..20).for_each(|key| assert_eq!(client.call::<u64>(&format!("get key:{key}")), rounds));
+    for (line, words) in [
+        ("drain 7", "the configuration has no shard 7"),
+        ("drain 0 1 2", "no other shard could take the slots"),
+        ("add x", "x: expected a shard's number"),
+        ("add", "expected check, add SHARD"),
+        ("rebalance --rate-mib 0", "leave it out for no limit"),
+    ] {
+        expect(&cluster, line, 2, words);
+    }
+}
+
+#[test]
+fn keys_keep_their_users_functions_and_settings() {
+    let key = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&key, "0123456789abcdef0123456789abcdef").unwrap();
+    let key = key.path().to_str().unwrap();
+    let groups = [(); 2].map(|()| stopped(&["--group-key-file", key]));
+    groups
+        .iter()
+        .for_each(|group| configure(group, "encrypt\n"));
+    let cluster = Cluster::of(groups.into(), &ONE_FULL);
+    let keyed = |line: &str| format!("{line} --group-key-file {key}");
+    let library = "#!lua name=shop\nredis.register_function('answer', function() return 42 end)";
+    let mut load = command("function load");
+    load.arg(library)
+        .exec(&mut connect(&cluster[0], cluster[0].primary()))
+        .unwrap();
+    wait_for("the group's users", || {
+        let mut connection = connect(&cluster[0], cluster[0].primary());
+        command("acl setuser web on >secret ~web:* +@read")
+            .exec(&mut connection)
+            .ok()
+    });
+    ask::<()>(
+        &cluster[0],
+        "config set maxmemory-policy allkeys-lru maxmemory 1gb",
+    );
+
+    let all = "maxmemory-policy, users, functions";
+    expect(
+        &cluster,
+        &keyed("add 1 --plan"),
+        0,
+        &format!("shard 1 takes from shard 0: {all}"),
+    );
+    expect(
+        &cluster,
+        &keyed("check"),
+        0,
+        &format!("shards 0 and 1 differ in {all}"),
+    );
+    run(&cluster, &keyed("add 1"), 0);
+    assert!(!run(&cluster, &keyed("check"), 0).contains("warning"));
+    assert_eq!(ask::<u32>(&cluster[1], "fcall answer 0"), 42);
+    ask::<()>(&cluster[1], "auth web secret");
+    assert_eq!(
+        ask::<(String, u64)>(&cluster[1], "config get maxmemory").1,
+        0
+    );
+
+    assert!(error_of(&cluster[1], "acl export").starts_with("ERR unknown subcommand"));
+    ask::<()>(&cluster[1], "acl setuser web resetpass >other");
+    expect(
+        &cluster,
+        &keyed("drain 0"),
+        1,
+        "differ in users: make them equal, or give --keep-settings",
+    );
+    assert_eq!(slots(&cluster, &keyed("")), [8192, 8192]);
+    run(&cluster, &keyed("drain 0 --keep-settings"), 0);
+    assert_eq!(slots(&cluster, &keyed("")), [0, 16384]);
+}
+
+#[test]
+fn a_command_that_was_refused_or_killed_goes_on_when_it_is_repeated() {
+    let mut cluster = Cluster::start(&ONE_FULL, &[]);
+    let mut client = cluster.client();
+    (0..16).for_each(|key| client.call::<()>(&format!("setrange key:{key} 200000 x")));
+    ask::<()>(&cluster[1], "config set maxmemory 100kb");
+    expect(&cluster, "drain 0", 1, "raise its maxmemory");
+    ask::<()>(&cluster[1], "config set maxmemory 0");
+
+    // At this rate it would take half an hour.
+    let mut slow = cluster[0].electrode("cluster");
+    slow.args(["drain", "0", "--rate-mib", "0.002"])
+        .stdout(Stdio::piped());
+    let mut slow = slow.spawn().unwrap();
+    let mut lines = BufReader::new(slow.stdout.take().unwrap()).lines();
+    let progress = lines.find(|line| line.as_ref().unwrap().ends_with("slots have moved"));
+    slow.kill().unwrap();
+    slow.wait().unwrap();
+    let moved: usize = progress
+        .unwrap()
+        .unwrap()
+        .split(' ')
+        .next()
+        .unwrap()
+        .parse()
+        .unwrap();
+    assert!((1..20).contains(&moved), "{moved}");
+    expect(&cluster, "drain 0", 0, "Shard 0 has no slots");
+    assert_eq!(ask::<u32>(&cluster[1], "dbsize"), 16);
+
+    (0..3).for_each(|replica| cluster.0[1].kill(replica));
+    expect(&cluster, "check --timeout 3", 3, "shard 1: ");
+}
