@@ -150,8 +150,10 @@ pub(crate) fn write_debian(
         let name = path.rsplit('/').next().unwrap_or(path);
         archive.copy(&format!("packages/{name}"), &root().join("nix").join(path))?;
     }
-    let page = root().join("docs/operating/images.md");
-    archive.copy("packages/images.md", &page)?;
+    for name in ["images.md", "production.md"] {
+        let page = root().join("docs/operating").join(name);
+        archive.copy(&format!("packages/{name}"), &page)?;
+    }
     add_modules(&mut archive, kernel)?;
     fs::write(path, archive.finish()?).with_context(|| format!("writing {}", path.display()))
 }

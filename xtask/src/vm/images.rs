@@ -13,7 +13,7 @@ use crate::tools;
 
 /// The packages that scenarios need besides the essential ones.
 const PACKAGES: &str =
-    "systemd,systemd-sysv,udev,dbus,iproute2,kmod,procps,libgcc-s1,ethtool,openssl";
+    "systemd,systemd-sysv,udev,dbus,iproute2,kmod,procps,libgcc-s1,ethtool,openssl,redis-tools";
 
 /// What a cloud's machine has in addition.
 const CLOUD: &str = "cloud-init,openssh-server";
