@@ -404,3 +404,33 @@ fn a_string_that_only_level_4_can_hold_moves_in_chunks_and_only_to_that_level() 
         }
     }
 }
+
+#[test]
+fn no_policy_chooses_a_hidden_key_to_evict() {
+    use crate::Policy::{AllKeysLfu, AllKeysLru, AllKeysRandom};
+    use crate::exec::quota::Quota;
+
+    let (mut source, _) = pair(&many(
+        40,
+        |it| format!("set {{b}}{it} 1;set {{a}}{it} 1"),
+        ";",
+    ));
+    let slots = vec![(slot_of(b"b"), slot_of(b"b"))].try_into().unwrap();
+    source.ask(&Op::Migrate(vec![(slots, 1)]));
+    for step in [
+        Transition::Begin(5),
+        Transition::Freeze,
+        Transition::Release,
+    ] {
+        assert_eq!(source.advance(step), Reply::Done);
+    }
+    for policy in [AllKeysLfu, AllKeysLru, AllKeysRandom] {
+        source.store.quota = Some(Quota {
+            policy,
+            ..Quota::of(1)
+        });
+        let op = source.store.eviction_op(1).unwrap();
+        let names = |tag: &[u8]| op.windows(3).any(|bytes| bytes == tag);
+        assert!(names(b"{a}") && !names(b"{b}"), "{policy:?}");
+    }
+}

@@ -115,7 +115,9 @@ impl Kv {
                 true => database.entries().get(position)?,
                 false => database.stored(database.expiring_key(position)?)?,
             };
-            (!is_lock(db, &entry.key)).then_some((db, entry))
+            // A key of a slot that is arriving has never been used, so it would be every op's victim, and stay.
+            let stays = is_lock(db, &entry.key) || self.space.is_hidden(db, &entry.key);
+            (!stays).then_some((db, entry))
         };
         (0..count).filter_map(draw).collect()
     }
