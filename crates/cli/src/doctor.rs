@@ -43,6 +43,11 @@ pub(crate) struct Doctor {
     #[argh(option)]
     group_key_file: Option<PathBuf>,
 
+    /// the same with a client's key, for a group that has client keys and no group key (default:
+    /// $ELECTRODE_CLIENT_KEY_FILE)
+    #[argh(option)]
+    client_key_file: Option<PathBuf>,
+
     /// print one JSON object
     #[argh(switch)]
     json: bool,
@@ -63,7 +68,7 @@ pub(crate) fn run(arguments: Doctor) -> ExitCode {
         findings.extend(group::examine(&Group {
             config: &Some(config),
             group_key_file: &arguments.group_key_file,
-            key_file: &None,
+            key_file: &arguments.client_key_file,
             timeout: Duration::from_secs(5),
         }));
     }

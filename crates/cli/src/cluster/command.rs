@@ -23,7 +23,7 @@ use crate::arguments::Time;
     name = "cluster",
     example = "{command_name} check\n{command_name} add SHARD...\n{command_name} drain SHARD...\n{command_name} rebalance",
     note = "add gives shards an equal share of the slots, drain takes all of theirs, and rebalance evens out the shards \
-            that have some. Clients are served meanwhile. After an interruption, repeat the command.",
+            that have some. Clients are served meanwhile. Run one command at a time, and repeat it after an interruption.",
     error_code(1, "the cluster has a conflict, or a move was refused or has failed"),
     error_code(2, "the command line, a file or the key is wrong"),
     error_code(3, "a shard doesn't answer; a move that has begun goes on")
@@ -37,11 +37,6 @@ pub(crate) struct Command {
     /// otherwise none)
     #[argh(option)]
     group_key_file: Option<PathBuf>,
-
-    /// the file with a client's key, for groups that have client keys and no group key (default:
-    /// $ELECTRODE_CLIENT_KEY_FILE)
-    #[argh(option)]
-    client_key_file: Option<PathBuf>,
 
     /// print the moves, and change nothing
     #[argh(switch)]
@@ -84,7 +79,7 @@ fn act(arguments: &Command) -> Result<String> {
     let shards = Shards::connect(&Group {
         config: &arguments.config,
         group_key_file: &arguments.group_key_file,
-        key_file: &arguments.client_key_file,
+        key_file: &None,
         timeout: arguments.timeout.0,
     })?;
     let Some(goal) = goal else {

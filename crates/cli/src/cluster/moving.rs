@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
 use electrode_store::cluster::{Op, Phase, Ranges, Reply, Shard, SlotMap};
+use electrode_store::slot::SLOTS;
 use indicatif::HumanBytes;
 
 use super::RETRY;
@@ -65,32 +66,100 @@ pub(super) fn run(shards: &Shards, goal: &Goal, options: &Options) -> Result<Str
         return Ok("Nothing was changed.\n".into());
     }
 
-    let total: usize = transfers.iter().map(|transfer| transfer.slots.len()).sum();
-    let (mut moved, mut due) = (0, Instant::now());
-    let move_bytes = options
-        .bytes_per_second
-        .map_or(MOVE_BYTES, |rate| rate.min(MOVE_BYTES));
-    for Transfer {
-        source,
-        target,
-        slots,
-    } in &transfers
-    {
-        let slot_bytes = slot_bytes(*source);
+    let mut progress = Progress {
+        owners: owners(&map),
+        moved: 0,
+        total: transfers.iter().map(|transfer| transfer.slots.len()).sum(),
+        due: Instant::now(),
+    };
+    for transfer in &transfers {
+        progress.carry_out(
+            shards,
+            transfer,
+            slot_bytes(transfer.source),
+            options.bytes_per_second,
+        )?;
+    }
+    progress.confirm(shards)?;
+    Ok(progress.summary(shards, goal))
+}
+
+/// The owner of each slot.
+fn owners(map: &SlotMap) -> Vec<Shard> {
+    (0..SLOTS).map(|slot| map.owner(slot)).collect()
+}
+
+/// How far a plan has come.
+struct Progress {
+    /// What the map has to be by now.
+    owners: Vec<Shard>,
+    /// Numbers of slots.
+    moved: usize,
+    total: usize,
+    /// When the rate allows the next move.
+    due: Instant,
+}
+
+impl Progress {
+    fn carry_out(
+        &mut self,
+        shards: &Shards,
+        transfer: &Transfer,
+        slot_bytes: f64,
+        rate: Option<f64>,
+    ) -> Result<()> {
+        let move_bytes = rate.map_or(MOVE_BYTES, |rate| rate.min(MOVE_BYTES));
         let at_once = ((move_bytes / slot_bytes) as usize).clamp(1, MOVE_SLOTS);
         // From the end, so that the source keeps adjacent slots.
-        for part in slots.rchunks(at_once) {
-            thread::sleep(due.saturating_duration_since(Instant::now()));
-            let seconds = options
-                .bytes_per_second
-                .map_or(0.0, |rate| slot_bytes * part.len() as f64 / rate);
-            due = Instant::now() + Duration::from_secs_f64(seconds);
-            move_slots(shards, *source, *target, &ranges(part))?;
-            moved += part.len();
-            report(&format!("{moved} of {total} slots have moved"));
+        for part in transfer.slots.rchunks(at_once) {
+            thread::sleep(self.due.saturating_duration_since(Instant::now()));
+            let seconds = rate.map_or(0.0, |rate| slot_bytes * part.len() as f64 / rate);
+            self.due = Instant::now() + Duration::from_secs_f64(seconds);
+            self.confirm(shards)?;
+            move_slots(shards, transfer.source, transfer.target, &ranges(part))?;
+            for slot in part {
+                self.owners[usize::from(*slot)] = transfer.target;
+            }
+            self.moved += part.len();
+            report(&format!(
+                "{} of {} slots have moved",
+                self.moved, self.total
+            ));
         }
+        Ok(())
     }
-    summary(shards, goal, total)
+
+    /// Fails if somebody else has moved slots. The plan could then fill a shard that they have drained.
+    fn confirm(&self, shards: &Shards) -> Result<()> {
+        if at_rest(shards)?
+            .map()
+            .is_none_or(|map| owners(&map) != self.owners)
+        {
+            bail!(Failure::Refused(
+                "another command has moved slots meanwhile: let it end, and then repeat this one"
+                    .into()
+            ));
+        }
+        Ok(())
+    }
+
+    fn summary(&self, shards: &Shards, goal: &Goal) -> String {
+        let empty = shards
+            .numbers()
+            .filter(|shard| !self.owners.contains(shard));
+        let lines = empty.map(|shard| match goal {
+            Goal::Drain(drained) if drained.contains(&shard) => {
+                format!("Shard {shard} has no slots. Stop it, and remove its line from the other files.\n")
+            }
+            _ => format!("Shard {shard} has no slots: `electrode cluster add {shard}` gives it some.\n"),
+        });
+        let first = if self.moved == 0 {
+            "No slot has to move.\n"
+        } else {
+            ""
+        };
+        first.to_owned() + &lines.collect::<String>()
+    }
 }
 
 /// The state of a sound cluster in which no slot moves.
@@ -144,6 +213,14 @@ fn prepare_targets(
             )));
         }
     }
+    for (target, model) in &models {
+        if let Some(what) = settings[target].lost_by_copy(&settings[model]) {
+            bail!(Failure::Refused(format!(
+                "shard {target} has {what} of its own, and shard {model} others: make them equal, or give --keep-settings. \
+                 No slot has moved"
+            )));
+        }
+    }
     for (target, model) in models {
         if let Some(what) = settings[&model].difference(&settings[&target]) {
             report(&format!("shard {target} takes from shard {model}: {what}"));
@@ -164,7 +241,7 @@ fn move_slots(shards: &Shards, source: Shard, target: Shard, slots: &Ranges) -> 
         ))
     };
     let id = queue(shards, source, target, slots)?.map_err(|why| failed(&why))?;
-    let mut released = None;
+    let mut asked_target = Instant::now();
     loop {
         let moves = shards.survey(source)?.cluster.map(|cluster| cluster.moves);
         let found = moves
@@ -178,12 +255,9 @@ fn move_slots(shards: &Shards, source: Shard, target: Shard, slots: &Ranges) -> 
             Phase::Done => return Ok(()),
             Phase::Failed => bail!(failed(&found.message)),
             Phase::Cancelled => bail!(failed("the move was cancelled")),
-            // It ends only when the target is back.
-            Phase::Released
-                if released.get_or_insert_with(Instant::now).elapsed() > shards.timeout =>
-            {
+            _ if asked_target.elapsed() > shards.timeout => {
                 shards.survey(target)?;
-                released = None;
+                asked_target = Instant::now();
             }
             _ => thread::sleep(POLL),
         }
@@ -208,35 +282,4 @@ fn queue(
             other => bail!("shard {source} replies {other:?} to a move"),
         }
     }
-}
-
-/// Confirms the result, which another operator's moves may have changed.
-fn summary(shards: &Shards, goal: &Goal, moved: usize) -> Result<String> {
-    let (state, problems) = State::settled(shards)?;
-    refuse(&problems)?;
-    let map = state.map().context("no shard has joined")?;
-    if !plan(goal, &map, &shards.numbers().collect())?.is_empty() {
-        bail!(Failure::Refused(
-            "other slots have moved meanwhile: repeat the command".into()
-        ));
-    }
-    let empty = shards
-        .numbers()
-        .filter(|shard| map.slots_of(*shard).count() == 0);
-    let lines = empty.map(|shard| match goal {
-        Goal::Drain(drained) if drained.contains(&shard) => {
-            format!(
-                "Shard {shard} has no slots. Stop it, and remove its line from the other files.\n"
-            )
-        }
-        _ => {
-            format!("Shard {shard} has no slots: `electrode cluster add {shard}` gives it some.\n")
-        }
-    });
-    let first = if moved == 0 {
-        "No slot has to move.\n"
-    } else {
-        ""
-    };
-    Ok(first.to_owned() + &lines.collect::<String>())
 }

@@ -53,7 +53,12 @@ impl Shards {
         let survey = match self.clients[&shard].read(Survey::request()) {
             Ok(result) => Survey::decode(&result),
             Err(RequestError::NotRead) => None,
-            Err(error) => return Err(Failure::from(error)).context(format!("shard {shard}")),
+            Err(error) => {
+                let place = format!(
+                    "shard {shard} (if it was drained and stopped, remove its `shard` line)"
+                );
+                return Err(Failure::from(error)).context(place);
+            }
         };
         let survey = survey.ok_or_else(|| Failure::Refused(TOO_OLD.into()));
         survey.with_context(|| format!("shard {shard}"))

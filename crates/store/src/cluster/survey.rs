@@ -24,7 +24,7 @@ pub struct Survey {
 }
 
 impl Survey {
-    /// The read that asks for one. It needs the group's key. Releases before 0.4.0 don't know it.
+    /// The read that asks for one. Releases before 0.4.0 don't know it.
     #[must_use]
     pub fn request() -> Vec<u8> {
         let (kind, marks, seed) = (Kind::Cluster, Marks::ADMIN, 0);

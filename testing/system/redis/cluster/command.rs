@@ -1,7 +1,7 @@
 //! `electrode cluster`.
 
 use std::io::{BufRead as _, BufReader};
-use std::process::Stdio;
+use std::process::{Child, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use electrode_lab::{patience, wait_for};
@@ -117,6 +117,15 @@ fn keys_keep_their_users_functions_and_settings() {
         "config set maxmemory-policy allkeys-lru maxmemory 1gb",
     );
 
+    wait_for("the other group's users", || {
+        let mut connection = connect(&cluster[1], cluster[1].primary());
+        command("acl setuser own on >secret")
+            .exec(&mut connection)
+            .ok()
+    });
+    expect(&cluster, &keyed("add 1"), 1, "shard 1 has users of its own");
+    ask::<()>(&cluster[1], "acl deluser own");
+
     let all = "maxmemory-policy, users, functions";
     expect(
         &cluster,
@@ -152,6 +161,23 @@ fn keys_keep_their_users_functions_and_settings() {
     assert_eq!(slots(&cluster, &keyed("")), [0, 16384]);
 }
 
+/// Starts a drain that would take half an hour. Returns it after its first move, with the number of that one's slots.
+fn drain_slowly(cluster: &Cluster) -> (Child, usize) {
+    let mut slow = cluster[0].electrode("cluster");
+    slow.args(["drain", "0", "--rate-mib", "0.002"]);
+    let mut slow = slow
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut lines = BufReader::new(slow.stdout.take().unwrap())
+        .lines()
+        .map(Result::unwrap);
+    let progress = lines.find(|line| line.ends_with("slots have moved"));
+    let moved = progress.and_then(|line| line.split(' ').next()?.parse().ok());
+    (slow, moved.unwrap_or(0))
+}
+
 #[test]
 fn a_command_that_was_refused_or_killed_goes_on_when_it_is_repeated() {
     let mut cluster = Cluster::start(&ONE_FULL, &[]);
@@ -161,27 +187,32 @@ fn a_command_that_was_refused_or_killed_goes_on_when_it_is_repeated() {
     expect(&cluster, "drain 0", 1, "raise its maxmemory");
     ask::<()>(&cluster[1], "config set maxmemory 0");
 
-    // At this rate it would take half an hour.
-    let mut slow = cluster[0].electrode("cluster");
-    slow.args(["drain", "0", "--rate-mib", "0.002"])
-        .stdout(Stdio::piped());
-    let mut slow = slow.spawn().unwrap();
-    let mut lines = BufReader::new(slow.stdout.take().unwrap()).lines();
-    let progress = lines.find(|line| line.as_ref().unwrap().ends_with("slots have moved"));
+    let (mut slow, moved) = drain_slowly(&cluster);
     slow.kill().unwrap();
     slow.wait().unwrap();
-    let moved: usize = progress
-        .unwrap()
-        .unwrap()
-        .split(' ')
-        .next()
-        .unwrap()
-        .parse()
-        .unwrap();
     assert!((1..20).contains(&moved), "{moved}");
+
+    // Its plan is outdated once another slot has moved.
+    let (slow, _) = drain_slowly(&cluster);
+    let target: String = ask(&cluster[1], "cluster myid");
+    ask::<()>(
+        &cluster[0],
+        &format!("cluster migrateslots slotsrange 0 0 node {target}"),
+    );
+    let output = slow.wait_with_output().unwrap();
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(
+        errors.contains("another command has moved slots"),
+        "{errors}"
+    );
     expect(&cluster, "drain 0", 0, "Shard 0 has no slots");
     assert_eq!(ask::<u32>(&cluster[1], "dbsize"), 16);
 
     (0..3).for_each(|replica| cluster.0[1].kill(replica));
-    expect(&cluster, "check --timeout 3", 3, "shard 1: ");
+    expect(
+        &cluster,
+        "check --timeout 3",
+        3,
+        "shard 1 (if it was drained",
+    );
 }
