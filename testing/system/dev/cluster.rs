@@ -4,6 +4,7 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::process::Command;
 
+use electrode_lab::wait_until;
 use nix::sys::signal::Signal;
 
 use super::{Dev, connect};
@@ -15,11 +16,15 @@ fn stop(mut dev: Dev) {
     dev.expect_nothing_left(&[]);
 }
 
-fn nodes(dev: &Dev) -> String {
-    redis::cmd("cluster")
-        .arg("nodes")
-        .query(&mut dev.redis())
-        .unwrap()
+/// A group may serve before it has listed its backups' ports.
+#[track_caller]
+fn wait_nodes(dev: &Dev, count: usize) {
+    wait_until("all nodes", || {
+        let nodes = redis::cmd("cluster")
+            .arg("nodes")
+            .query::<String>(&mut dev.redis());
+        nodes.unwrap().lines().count() == count
+    });
 }
 
 #[test]
@@ -36,7 +41,8 @@ fn three_groups_share_the_slots_and_the_page_shows_them() {
         .arg(1)
         .exec(&mut connect(owner))
         .unwrap();
-    assert!(dev.output().contains(owner) && nodes(&dev).lines().count() == 9);
+    assert!(dev.output().contains(owner));
+    wait_nodes(&dev, 9);
     let address = dev.line("Status")[2]
         .replace("http://", "")
         .replace('/', "");
@@ -72,7 +78,7 @@ fn a_data_directory_becomes_the_first_group_and_keeps_its_groups() {
                 .unwrap(),
             1
         );
-        assert_eq!(nodes(&dev).lines().count(), 6);
+        wait_nodes(&dev, 6);
         stop(dev);
     }
     let (code, output) = Dev::refused(
