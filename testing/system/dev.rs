@@ -200,7 +200,12 @@ fn try_everything(dev: &mut Dev) -> String {
     let status = wait_for(status, || shell(status));
     shell(kill).unwrap();
     dev.expect("; restarting it", 1);
-    assert_eq!(dev.redis().get("greeting"), Ok("hello".to_owned()));
+    // If the election is slow, a replica closes its connections meanwhile.
+    let greeting = wait_for("a reply", || match dev.redis().get("greeting") {
+        Err(error) if error.is_io_error() => None,
+        reply => Some(reply),
+    });
+    assert_eq!(greeting, Ok("hello".to_owned()));
     assert!(page(&dev.line("Status")[2]).starts_with("HTTP/1.1 200"));
     dev.expect("failover: replica", 1);
     dev.expect("is back", 1);
