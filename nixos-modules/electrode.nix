@@ -139,6 +139,7 @@ let
     ++ flag "--maxmemory-policy" "maxmemoryPolicy" cfg.maxmemoryPolicy;
   switches =
     flag "--read-leases" "readLeases" cfg.readLeases
+    ++ flag "--backup-leases" "backupLeases" cfg.backupLeases
     ++ flag "--require-client-key" "requireClientKey" cfg.requireClientKey
     ++ flag "--resp-roles" "redisRoles" cfg.redisRoles
     ++ flag "--no-kernel-writes" "kernelWrites" (!cfg.kernelWrites)
@@ -290,6 +291,12 @@ in
       type = lib.types.bool;
       default = false;
       description = "Whether the primary serves reads locally while it holds a lease; assumes that no clock runs an eighth faster than another. A changed value applies to the whole group.";
+    };
+
+    backupLeases = lib.mkOption {
+      type = lib.types.bool;
+      default = false;
+      description = "Whether every replica with readers serves them locally, under a lease. Writes then wait for those replicas. It implies `readLeases`, and a changed value applies to the whole group.";
     };
 
     kernelWrites = lib.mkOption {

@@ -14,6 +14,7 @@ mod harness;
 mod hostility;
 mod import;
 mod jobs;
+mod leases;
 mod listeners;
 mod lock;
 mod metrics;

@@ -191,10 +191,15 @@ pub(crate) struct Replica {
     #[argh(option, default = "1")]
     timeout_factor: u8,
 
-    /// as primary, serve reads locally while holding a lease (87 ms from the last op); assumes that no
+    /// as primary, serve reads locally while holding a lease; assumes that no
     /// clock runs an eighth faster than another. With --app kv it is a setting of the whole group
     #[argh(switch)]
     read_leases: bool,
+
+    /// the same at every replica that has readers; writes wait for those. With --app kv it sets
+    /// read-leases to all
+    #[argh(switch)]
+    backup_leases: bool,
 
     /// timeout of systemd's watchdog in seconds, if the unit has one (default: the unit's; at most 10
     /// with --durability disk)
@@ -218,6 +223,7 @@ impl Replica {
     fn other_flags(&self) -> OtherFlags {
         OtherFlags {
             read_leases: self.read_leases,
+            backup_leases: self.backup_leases,
             policy: self.maxmemory_policy,
             memory_limit: u64::from(self.memory_limit_mib.unwrap_or(0)) << 20,
         }
@@ -426,6 +432,7 @@ fn builder<S: StateMachine>(
         .accelerate(arguments.accelerate)
         .durability(arguments.durability)
         .read_leases(arguments.read_leases)
+        .backup_leases(arguments.backup_leases)
         .bootstrap(arguments.bootstrap)
         .require_client_key(arguments.require_client_key)
         .busy_poll(arguments.busy_poll)

@@ -63,6 +63,17 @@ impl Options {
     }
 }
 
+/// The replica that gets a read first. The primary gets those that it can't answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reader {
+    /// The primary.
+    Primary,
+    /// The voter with the shortest round trip.
+    Nearest,
+    /// This voter.
+    Replica(ReplicaId),
+}
+
 /// Why a client can't be created.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -88,6 +99,7 @@ pub enum ConnectError {
 pub struct Client {
     shared: Arc<Shared>,
     deadline: Duration,
+    reader: Reader,
     /// The tasks; dropping one ends it.
     _tasks: Arc<Tasks>,
     _closer: Arc<Closer>,
@@ -221,8 +233,21 @@ impl Client {
             _closer: Arc::new(Closer(shared.clone())),
             shared,
             deadline: options.deadline,
+            reader: Reader::Primary,
             _tasks: tasks,
         })
+    }
+
+    /// The same session, whose reads go to this replica first.
+    #[must_use]
+    pub fn with_reader(self, reader: Reader) -> Client {
+        Client { reader, ..self }
+    }
+
+    /// The replica that gets its reads first.
+    #[must_use]
+    pub fn reader(&self) -> Reader {
+        self.reader
     }
 
     /// Asks the group to execute `op`, and waits for the result until the deadline at most.
@@ -285,7 +310,7 @@ impl Client {
         deadline: Duration,
         wanted: Option<Wanted>,
     ) -> impl Future<Output = Outcome> + Send + use<> {
-        let answer = self.shared.submit(op, deadline, wanted);
+        let answer = self.shared.submit(op, deadline, wanted, self.reader);
         async move { answer?.await.unwrap_or(Err(RequestError::Closed)) }
     }
 
@@ -431,6 +456,7 @@ impl Shared {
         op: Vec<u8>,
         deadline: Duration,
         wanted: Option<Wanted>,
+        reader: Reader,
     ) -> Result<oneshot::Receiver<Outcome>, RequestError> {
         let now = self.now();
         let deadline = now.plus(u64::try_from(deadline.as_nanos()).unwrap_or(u64::MAX));
@@ -440,7 +466,16 @@ impl Shared {
         state.next_token += 1;
         match wanted {
             Some(wanted) => state.session.submit_for(wanted, now, token, op, deadline)?,
-            None => state.session.submit_read(now, token, op, deadline)?,
+            None => {
+                let near = match reader {
+                    Reader::Primary => None,
+                    Reader::Nearest => state.session.nearest(now),
+                    Reader::Replica(replica) => Some(replica),
+                };
+                state
+                    .session
+                    .submit_read_at(near, now, token, op, deadline)?;
+            }
         }
         state.waiting.insert(token, answer);
         let in_flight = state.waiting.len();

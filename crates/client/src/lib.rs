@@ -23,7 +23,7 @@ pub mod train;
 pub mod unbatched;
 
 pub use admin_socket::{AdminReply, AdminSocket};
-pub use client::{Client, ConnectError, Options};
+pub use client::{Client, ConnectError, Options, Reader};
 pub use electrode_wire::ClientKey;
 pub use encryption::{EncryptionError, GroupKey};
 pub use error::RequestError;

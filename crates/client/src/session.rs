@@ -12,6 +12,7 @@
 mod close;
 mod evidence;
 mod members;
+mod nearest;
 mod reads;
 mod registration;
 
@@ -100,6 +101,7 @@ pub struct Session {
     members: Members,
     epoch: u32,
     news: members::News,
+    nearest: nearest::Nearest,
     evidence: Evidence,
     pending: VecDeque<Pending>,
     /// Reads in flight, at most as many as may wait in the queue. They have numbers of their own,
@@ -240,6 +242,8 @@ struct Pending {
     offered: bool,
     /// Whether a reply lacked the number that it wants.
     unnumbered: bool,
+    /// The replica that has this read in the primary's place.
+    near: Option<ReplicaId>,
 }
 
 impl Pending {
@@ -253,6 +257,7 @@ impl Pending {
             due: Due::Primary,
             offered: false,
             unnumbered: false,
+            near: None,
         }
     }
 
@@ -315,6 +320,7 @@ impl Session {
             members: Members::new(count, NO_REPLICA),
             epoch: 0,
             news: members::News::default(),
+            nearest: nearest::Nearest::default(),
             pending: VecDeque::new(),
             reads: VecDeque::new(),
             next_read: RequestNumber::READS,
@@ -419,6 +425,7 @@ impl Session {
             flags: 0,
         };
         self.transmit_news(envelope, &mut send);
+        self.transmit_probe(envelope, &mut send);
         self.transmit_registration(now, envelope, &mut send);
         self.transmit_list(now, envelope, false, &mut send);
         self.transmit_list(now, envelope, true, &mut send);
@@ -503,6 +510,7 @@ impl Session {
             request,
         } = reply.question;
         if client == ClientId::GROUP {
+            self.nearest.on_reply(from, request);
             self.on_news(reply);
             return None;
         }
@@ -528,7 +536,7 @@ impl Session {
             return None;
         }
         if reads {
-            return self.on_read_reply(now, reply);
+            return self.on_read_reply(now, from, reply);
         }
         let mut pending = self.pending.iter();
         let index = pending.position(|pending| pending.number == request)?;
@@ -646,6 +654,7 @@ impl Session {
     /// source address. The question that it didn't read is sent there again with that cookie.
     pub fn on_challenge(&mut self, from: ReplicaId, question: Question, cookie: Cookie) {
         if question.client == ClientId::GROUP {
+            self.nearest.on_reply(from, question.request);
             return self.ask_news_again(from, cookie);
         }
         let list = if question == Question::registration(self.token) {
@@ -724,6 +733,9 @@ impl Session {
                 continue;
             }
             read.retry_if_due(now);
+            if read.retries > 0 && read.near.take().is_some() {
+                self.nearest.avoid(now);
+            }
             self.reads.push_back(read);
         }
         self.retire_if_nobody_waits();

@@ -279,6 +279,7 @@ impl<S: StateMachine> Driver<S> {
             if round == ROUNDS || !(readable || self.ring_left) {
                 self.tick_when_due(system)?;
             }
+            self.exchange_for_leases(system);
             self.step(system, Input::Flush)?;
             let sent = system.flush(&mut self.door) > 0;
             if self.gate.is_some() {
@@ -293,6 +294,17 @@ impl<S: StateMachine> Driver<S> {
         }
         self.note_turn(system);
         Ok(())
+    }
+
+    /// A primary's kernel needs the lease holders, and a backup's reads need the kernel's last op.
+    fn exchange_for_leases<Y: System<S>>(&mut self, system: &mut Y) {
+        match (self.armed, system.host()) {
+            (Some(Armed::Primary), Some(host)) => host.set_holders(self.core.holders()),
+            (Some(Armed::Backup), Some(host)) if self.core.has_waiting_reads() => {
+                self.core.note_accepted(host.accepted());
+            }
+            _ => {}
+        }
     }
 
     /// The kernel may answer for a primary whose turn this was, if it is in office (protocol.md,

@@ -36,6 +36,12 @@ impl Client {
         Client(self.0.with_deadline(deadline))
     }
 
+    /// As [`crate::Client::with_nearest_reads`].
+    #[must_use]
+    pub fn with_nearest_reads(self) -> Client {
+        Client(self.0.with_nearest_reads())
+    }
+
     /// As [`crate::Client::request`].
     ///
     /// # Errors

@@ -35,6 +35,7 @@ pub struct Builder<S> {
     client_keys: Option<PathBuf>,
     require_client_key: bool,
     read_leases: bool,
+    backup_leases: bool,
     bootstrap: bool,
     metrics: Option<SocketAddr>,
     busy_poll: bool,
@@ -72,6 +73,7 @@ impl<S: StateMachine> Builder<S> {
             client_keys: None,
             require_client_key: false,
             read_leases: false,
+            backup_leases: false,
             bootstrap: false,
             metrics: None,
             busy_poll: false,
@@ -188,11 +190,18 @@ impl<S: StateMachine> Builder<S> {
         self
     }
 
-    /// Whether this replica, as a primary, serves reads locally while its lease holds. A lease holds
-    /// for 87 ms after the last op, provided that no clock runs an eighth faster than another. By
-    /// default reads go through the log.
+    /// Whether this replica, as a primary, serves reads locally while its lease holds. That assumes
+    /// that no clock runs an eighth faster than another. By default reads go through the log.
     pub fn read_leases(mut self, read_leases: bool) -> Self {
         self.read_leases = read_leases;
+        self
+    }
+
+    /// Whether backups get leases too, for clients [with nearest reads](crate::Client::with_nearest_reads). Writes
+    /// then wait for every backup that has readers. It implies [`Builder::read_leases`]; give all replicas the same.
+    /// [`StateMachine::keys`] spares reads the wait for writes to other keys.
+    pub fn backup_leases(mut self, backup_leases: bool) -> Self {
+        self.backup_leases = backup_leases;
         self
     }
 
@@ -376,6 +385,7 @@ impl<S: StateMachine> Builder<S> {
             interface: self.interface,
             durability: self.durability,
             read_leases: self.read_leases,
+            backup_leases: self.backup_leases,
             bootstrap: self.bootstrap,
             metrics: self.metrics,
             busy_poll: self.busy_poll,
@@ -441,6 +451,7 @@ impl<P: Release> Builder<P> {
             client_keys: self.client_keys,
             require_client_key: self.require_client_key,
             read_leases: self.read_leases,
+            backup_leases: self.backup_leases,
             bootstrap: self.bootstrap,
             metrics: self.metrics,
             busy_poll: self.busy_poll,

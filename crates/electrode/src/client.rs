@@ -80,6 +80,21 @@ impl Client {
         Client { deadline, ..self }
     }
 
+    /// The same session, but each read goes to the voter with the shortest round trip. Reads stay linearizable. A
+    /// backup answers at once under [`Builder::backup_leases`](crate::Builder::backup_leases), and otherwise asks the
+    /// primary or sends the client there.
+    #[must_use]
+    pub fn with_nearest_reads(mut self) -> Client {
+        self.inner = self.inner.with_reader(electrode_client::Reader::Nearest);
+        self
+    }
+
+    /// The same session, whose reads go where those of `other` do.
+    pub(crate) fn reading_like(mut self, other: &Client) -> Client {
+        self.inner = self.inner.with_reader(other.inner.reader());
+        self
+    }
+
     /// Executes `op` once in the group, and returns the state machine's result. Dropping the future
     /// doesn't cancel the request.
     ///

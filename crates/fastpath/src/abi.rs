@@ -144,7 +144,8 @@ layout! {
         /// Acks that complete a quorum without the primary's own copy: one more in disk mode, where
         /// that copy may be late.
         64 => sufficient: u32,
-        /// The replicas that vote: bit `i` is replica `i`. User space takes the acks of others.
+        /// The replicas that vote: bit `i` is replica `i`. User space takes the acks of others. Bit
+        /// `PEERS + i` is set while replica `i` holds a read lease: commits wait for its acks.
         68 => voters: u32,
         /// How long after user space's last turn `alive` still answers, in nanoseconds.
         72 => starved: u64,

@@ -152,6 +152,8 @@ pub struct Host<M> {
     view: View,
     /// Whether `prepare` answers, if it may ([`Identity::answer`]).
     answers: bool,
+    /// The backups with read leases, as a bit for each index.
+    holders: u16,
     /// The undecided Prepares, by op.
     open: VecDeque<OpenSlot>,
     /// Per replica, the time and op that were last reported from `heard`.
@@ -174,6 +176,7 @@ impl<M: Memory> Host<M> {
             primary: false,
             view: View(0),
             answers: true,
+            holders: 0,
             open: VecDeque::new(),
             reported: [(0, 0); PEERS],
             requests: Requests::NONE,
@@ -289,7 +292,7 @@ impl<M: Memory> Host<M> {
             quorum,
             primary: u32::from(members.primary(view).0),
             sufficient,
-            voters: u32::from(members.voting()),
+            voters: u32::from(members.voting()) | u32::from(self.holders) << PEERS,
             starved: self.identity.starved,
             peers: self.identity.peers,
             other_key: words(self.identity.other_key.unwrap_or_default()),
@@ -397,6 +400,20 @@ impl<M: Memory> Host<M> {
         }
     }
 
+    /// From now on the acks of these backups wake user space, also after a quorum. If a program misses that, the op
+    /// is committed when it is due to be sent again.
+    pub fn set_holders(&mut self, holders: u16) {
+        if std::mem::replace(&mut self.holders, holders) != holders {
+            self.rewrite();
+        }
+    }
+
+    /// The last op that a backup's kernel has accepted. Its record may not be out of the ring yet.
+    #[must_use]
+    pub fn accepted(&self) -> OpNumber {
+        OpNumber(self.memory.load(Word::Tail) & OP_MASK)
+    }
+
     /// From now on this replica signs with `own`, and the others with that or with `other`.
     ///
     /// A program may read half of a key. Then it refuses the packet, as if that had been lost.
@@ -414,7 +431,7 @@ impl<M: Memory> Host<M> {
     }
 
     /// Writes the present generation's block again. While the tail names its generation, nothing in
-    /// it changes but flags, keys and addresses; all other words are written as they are.
+    /// it changes but flags, keys, addresses and holders; all other words are written as they are.
     fn rewrite(&mut self) {
         if self.armed {
             let block = self.block(self.generation, self.flags(), self.view);

@@ -5,7 +5,7 @@ use std::cell::{Cell, Ref, RefCell, RefMut};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use electrode_store::batch::{self, Header, Marks};
+use electrode_store::batch::{self, Header, Marks, ReadIndex, Unit};
 use electrode_store::{Kv, Spool, cluster, level, slot};
 use electrode_vr::rules::{Rule, kept};
 use electrode_vr::state_machine::Step;
@@ -120,6 +120,19 @@ impl Machine {
     /// The same for what isn't state: events, uses and counters.
     pub fn store_mut(&self) -> RefMut<'_, Kv> {
         self.0.store.borrow_mut()
+    }
+
+    /// Whether the group's setting `read-leases` is `all`.
+    #[must_use]
+    pub fn has_backup_leases(&self) -> bool {
+        self.stored_settings().is_some_and(|it| it.backup_leases)
+    }
+
+    /// The result of a unit whose scripts only read, at a read index, a level and a seed. `None`: it has to go through
+    /// the log.
+    #[must_use]
+    pub fn read_by_scripts(&self, unit: &Unit<'_>, at: (ReadIndex, u32, u64)) -> Option<Vec<u8>> {
+        Run::read(&self.store(), unit, at, self.workers())
     }
 
     /// How it does long work.
@@ -304,6 +317,10 @@ impl StateMachine for Machine {
 
     fn is_read(&self, op: &[u8]) -> bool {
         self.store().is_read(op)
+    }
+
+    fn keys(&self, op: &[u8], name: &mut dyn FnMut(&[u8])) -> bool {
+        self.store().keys(op, name)
     }
 
     fn is_within(&self, op: &[u8], prefix: &[u8]) -> bool {

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use electrode_store::Kv;
 use electrode_store::Stage;
 use electrode_store::answer::{Answer, Answers};
-use electrode_store::batch::{Header, Kind, MAX_BYTES, Marks, Outcome, Results, Unit};
+use electrode_store::batch::{Header, Kind, MAX_BYTES, Marks, Outcome, ReadIndex, Results, Unit};
 use electrode_store::slot::{Moved, PAUSED};
 use electrode_store::{follow, level};
 use electrode_vr::Context;
@@ -126,13 +126,41 @@ impl Run {
     ) -> Run {
         let is_admin = header.marks.contains(Marks::ADMIN) && context.level >= level::SETTINGS;
         Run {
-            stage: Some(Box::new(store.stage(context, header.seed, long))),
-            header,
             admin: is_admin.then(|| First {
                 values: settings::first(store, flags),
                 op: context.log_op,
             }),
-            level: context.level,
+            ..Run::on(
+                store.stage(context, header.seed, long),
+                header,
+                long,
+                workers,
+            )
+        }
+    }
+
+    /// The result of a unit whose scripts only read, outside the log. `None`: it has to go through the log, since it
+    /// takes long, brings a new script, needs [`Facts`], or reads a key that is about to expire.
+    pub(crate) fn read(
+        store: &Kv,
+        unit: &Unit<'_>,
+        (index, level, seed): (ReadIndex, u32, u64),
+        workers: Workers,
+    ) -> Option<Vec<u8>> {
+        let (kind, marks, mut body) = (Kind::Batch, Marks::empty(), Vec::new());
+        unit.write(&mut body);
+        let stage = store.stage_for_reads(index, level, seed);
+        let mut run = Run::on(stage, Header { kind, marks, seed }, false, workers);
+        let result = run.run_units(&body).ok()?;
+        run.stage().has_only_read().then_some(result)
+    }
+
+    fn on(stage: Stage, header: Header, long: bool, workers: Workers) -> Run {
+        Run {
+            level: stage.level(),
+            stage: Some(Box::new(stage)),
+            header,
+            admin: None,
             facts: None,
             long,
             simulated: (workers != Workers::Threads).then_some(1 + (header.seed >> 32) % 8),

@@ -81,8 +81,10 @@ pub const SETTINGS: &[Setting] = &[
     Setting {
         name: READ_LEASES,
         flag: Some("--read-leases"),
-        parse: |text| Some(text.to_ascii_lowercase()).filter(|it| it == "yes" || it == "no"),
-        expected: "yes or no",
+        parse: |text| {
+            Some(text.to_ascii_lowercase()).filter(|it| ["yes", "no", "all"].contains(&&**it))
+        },
+        expected: "no, yes (for the primary) or all",
     },
 ];
 
@@ -129,6 +131,8 @@ pub type Given = BTreeMap<String, String>;
 pub struct OtherFlags {
     /// `--read-leases`.
     pub read_leases: bool,
+    /// `--backup-leases`.
+    pub backup_leases: bool,
     /// `--memory-limit-mib` in bytes; 0: there is none.
     pub memory_limit: u64,
     /// `--maxmemory-policy`. A store without a quota has none.
@@ -140,7 +144,11 @@ pub struct OtherFlags {
 pub fn given(quota: Option<u64>, policy: Policy, others: OtherFlags) -> Given {
     // A stored 0 means that there is no quota.
     let quota = quota.map_or(0, |bytes| bytes.max(1));
-    let read_leases = if others.read_leases { "yes" } else { "no" };
+    let read_leases = match (others.backup_leases, others.read_leases) {
+        (true, _) => "all",
+        (false, true) => "yes",
+        (false, false) => "no",
+    };
     Given::from([
         (QUOTA.into(), quota.to_string()),
         (POLICY.into(), policy.to_string()),

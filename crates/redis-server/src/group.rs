@@ -21,6 +21,7 @@ mod disks;
 mod eviction;
 mod freshness;
 mod lagging;
+mod leased;
 mod link;
 mod ops;
 mod outcomes;
@@ -54,6 +55,7 @@ use electrode_redis_machine::Machine;
 use eviction::Evictor;
 use freshness::Freshness;
 use lagging::GroupClock;
+use leased::LeasedReads;
 use link::Link;
 use ops::Ops;
 use presence::Presence;
@@ -154,6 +156,7 @@ pub struct Front {
     /// Requests that wait for this replica to be normal, for the group's level or users, or for eviction.
     held: Vec<u64>,
     reads: Reads,
+    leased: LeasedReads,
     clock: GroupClock,
     own: Own,
     freshness: Freshness,
@@ -214,6 +217,7 @@ impl Front {
             chains: Chains::default(),
             held: Vec::new(),
             reads: Reads::default(),
+            leased: LeasedReads::default(),
             clock: GroupClock::default(),
             events: VecDeque::new(),
             standing: Standing::default(),
@@ -247,7 +251,7 @@ impl Front {
         self.follow(replica, sockets);
         self.take_input(replica, sockets, start.plus(BUDGET));
         self.work(replica, sockets, start.plus(2 * BUDGET));
-        if self.index_by_lease(replica) {
+        if self.index_by_lease(replica) | self.index_by_backup_lease(replica) {
             self.work(replica, sockets, start.plus(2 * BUDGET));
         }
         self.end_waits(replica);
@@ -301,11 +305,11 @@ impl Front {
 
     /// Lets each part send what is due. They go before the clients' writes, which may cause evictions; among
     /// themselves their order doesn't matter.
-    fn poll_parts(&mut self, replica: &Local<'_>, sockets: &mut dyn Transport) {
+    fn poll_parts(&mut self, replica: &mut Local<'_>, sockets: &mut dyn Transport) {
         self.coordinate(replica, sockets);
+        self.ask_for_index(replica);
         let context = &mut context!(self);
         self.sweeps.poll(context);
-        self.reads.poll(context);
         self.freshness.poll(context);
         self.own.poll(context, replica);
         self.presence.poll(context, replica);
@@ -321,6 +325,7 @@ impl Front {
             self.sweeps.deadline(),
             self.waits.deadline(self.now()),
             self.reads.deadline(self.now()),
+            self.leased.deadline(),
             self.freshness.deadline(&self.service),
             self.own.deadline(),
             self.presence.deadline(&self.service),
@@ -337,6 +342,7 @@ impl Front {
             return false;
         }
         self.reads.wait_for_state()
+            || !self.leased.is_empty()
             || self.freshness.waits_for_state()
             // A front that writes has to see when eviction is behind.
             || (self.evictor.is_some() && !(self.ops.flights.is_empty() && self.held.is_empty()))

@@ -1,5 +1,6 @@
 //! What a connection asks of the group, and what becomes of it.
 
+use electrode_redis_machine::table::{self, AtPrimary, Place};
 use electrode_store::SharedString;
 use electrode_store::batch::{Commands, Marks, ReadIndex, Unit};
 use electrode_store::cluster::Op;
@@ -175,6 +176,26 @@ impl Request {
         !self.writes()
             && !self.is_barrier()
             && matches!(self.path, Path::Local | Path::LocalAfterLog)
+    }
+
+    /// Whether it has scripts that may change nothing, and this replica may try to run them on its own store.
+    pub(crate) fn reads_by_scripts(&self) -> bool {
+        let is_plain = self.marks == Marks::AT_PRIMARY
+            && self.writes()
+            && self.path == Path::Local
+            && matches!(self.kind, Kind::Commands)
+            && self.cached.is_empty()
+            && self.notice.is_empty();
+        let only_reads = |name| match table::locate(name) {
+            Some((
+                _,
+                Place::Primary(AtPrimary::Eval { only_reads, .. } | AtPrimary::Call { only_reads }),
+            )) => only_reads,
+            found => found.is_some_and(|(command, _)| command.flags.contains(Flags::READONLY)),
+        };
+        let (mut list, mut words) = (self.commands.list(), Vec::new());
+        is_plain
+            && std::iter::from_fn(|| list.next_into(&mut words).then(|| words[0])).all(only_reads)
     }
 
     /// Makes it go through the log, also if it only reads.

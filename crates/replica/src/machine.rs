@@ -23,6 +23,7 @@ trait DynMachine {
     fn dyn_apply(&mut self, context: &Context, op: &[u8]) -> Vec<u8>;
     fn dyn_is_read(&self, op: &[u8]) -> bool;
     fn dyn_is_within(&self, op: &[u8], prefix: &[u8]) -> bool;
+    fn dyn_keys(&self, op: &[u8], name: &mut dyn FnMut(&[u8])) -> bool;
     fn dyn_read(&self, op: &[u8]) -> Option<Vec<u8>>;
     fn dyn_read_at(&self, elapsed: u64, op: &[u8]) -> Option<Vec<u8>>;
     fn dyn_elapsed_from_level(&self) -> Option<u32>;
@@ -62,6 +63,10 @@ impl<S: StateMachine> DynMachine for S {
 
     fn dyn_is_within(&self, op: &[u8], prefix: &[u8]) -> bool {
         self.is_within(op, prefix)
+    }
+
+    fn dyn_keys(&self, op: &[u8], name: &mut dyn FnMut(&[u8])) -> bool {
+        self.keys(op, name)
     }
 
     fn dyn_read(&self, op: &[u8]) -> Option<Vec<u8>> {
@@ -168,6 +173,10 @@ impl StateMachine for AnyMachine<'_> {
 
     fn is_within(&self, op: &[u8], prefix: &[u8]) -> bool {
         self.0.dyn_is_within(op, prefix)
+    }
+
+    fn keys(&self, op: &[u8], name: &mut dyn FnMut(&[u8])) -> bool {
+        self.0.dyn_keys(op, name)
     }
 
     fn read(&self, op: &[u8]) -> Option<Vec<u8>> {

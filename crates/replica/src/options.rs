@@ -54,6 +54,8 @@ pub struct Options {
     pub state_dir: PathBuf,
     /// Answer reads from the primary's own state while its lease holds.
     pub read_leases: bool,
+    /// The same at backups.
+    pub backup_leases: bool,
     /// Whether the state machine may switch that on later, so that the kernel has to be prepared for it.
     pub may_lease: bool,
     /// Which state survives the process.
@@ -106,6 +108,7 @@ impl Options {
             interface: None,
             state_dir,
             read_leases: false,
+            backup_leases: false,
             may_lease: false,
             durability: Durability::Memory,
             bootstrap: false,

@@ -577,6 +577,7 @@ fn config(options: &Options, epoch: Arc<Epoch>, fast_path: &FastPath, app: &str)
         // It arrives later.
         fast_path: false,
         lease_reads: options.read_leases,
+        backup_leases: options.backup_leases,
         durability: options.durability,
         terms: Some(terms),
     }

@@ -226,6 +226,7 @@ pub(crate) fn render(report: &StatusReport, more: &[Metric]) -> String {
     page.disk(report);
     page.log(report);
     page.divergence(report);
+    page.reads(report);
     page.commit_times(report);
     page.driver(&report.driver);
     page.metric(
@@ -325,6 +326,25 @@ impl Page {
             let index = peer.index.to_string();
             self.sample("peer_acked", &[("peer", &index)], peer.acked);
         }
+    }
+
+    /// Leases, and the reads that they serve.
+    fn reads(&mut self, report: &StatusReport) {
+        let help = "1 while this replica holds a read lease.";
+        self.metric("holds_lease", "gauge", help);
+        self.sample("holds_lease", &[], u64::from(report.holds_lease));
+        let help = "Backups that this primary's writes wait for, since they hold leases.";
+        self.metric("lease_holders", "gauge", help);
+        self.sample("lease_holders", &[], report.lease_holders.len() as u64);
+        self.metric(
+            "reads_total",
+            "counter",
+            "Linearizable reads that this replica took.",
+        );
+        self.sample("reads_total", &[], report.reads);
+        let help = "Reads that it took under its own lease, without asking another replica.";
+        self.metric("local_reads_total", "counter", help);
+        self.sample("local_reads_total", &[], report.local_reads);
     }
 
     /// Whether the replicas have the same state.

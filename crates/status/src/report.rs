@@ -77,6 +77,21 @@ pub struct StatusReport {
     pub refused_by_disk: u64,
     /// Whether it answers reads by its lease when it is primary.
     pub read_leases: bool,
+    /// Whether backups with readers get leases too.
+    #[serde(default)]
+    pub backup_leases: bool,
+    /// Whether it holds a lease now, as the primary or as a backup.
+    #[serde(default)]
+    pub holds_lease: bool,
+    /// At the primary, the backups that writes wait for, since they hold leases.
+    #[serde(default)]
+    pub lease_holders: Vec<u8>,
+    /// Linearizable reads that it has taken since its start.
+    #[serde(default)]
+    pub reads: u64,
+    /// Those of them that it took under its own lease, without asking another replica.
+    #[serde(default)]
+    pub local_reads: u64,
     /// The latest checkpoint's op.
     pub checkpoint: u64,
     /// Entries in the log.

@@ -31,6 +31,7 @@ fn main() {
         limits: Limits::default(),
         fast_path: false,
         lease_reads: false,
+        backup_leases: false,
         durability: Durability::Memory,
         terms: None,
     };

@@ -3,6 +3,7 @@
 pub(crate) mod batch;
 pub(crate) mod cost;
 pub(crate) mod eviction;
+mod keys;
 pub(crate) mod listing;
 pub(crate) mod machine;
 pub(crate) mod migrated;

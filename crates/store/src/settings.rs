@@ -21,7 +21,7 @@ pub const POLICY: &str = "maxmemory-policy";
 pub const MEMORY_LIMIT: &str = "memory-limit";
 /// `yes` while too many disks are nearly full.
 pub const DISK_FULL: &str = "disk full";
-/// Whether the primary answers reads under a lease: `yes` or `no`.
+/// Which replicas answer reads under a lease: `no`, `yes` (the primary) or `all`.
 pub const READ_LEASES: &str = "read-leases";
 /// The op that first stored the settings.
 pub const SINCE: &str = "since";
@@ -76,6 +76,7 @@ impl Settings {
                 since: OpNumber(parsed(space, SINCE)?),
                 replaces: &COMPARED,
                 read_leases: field(space, KEY, READ_LEASES) == Some("yes"),
+                backup_leases: field(space, KEY, READ_LEASES) == Some("all"),
                 memory_limit,
                 level_of_xxh3: crate::level::CHAINS,
             },

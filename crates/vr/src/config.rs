@@ -24,6 +24,8 @@ pub struct Config {
     /// Whether this replica, as a primary, answers reads from its own state while its lease holds
     /// (rule 15).
     pub lease_reads: bool,
+    /// Whether backups get leases too. It implies `lease_reads`.
+    pub backup_leases: bool,
     /// Which state survives the process. In memory mode no [`crate::Effect::Write`] is ever given.
     pub durability: Durability,
     /// Settings that have to be the same at every replica (rule 23). `None`, for models of the core
@@ -63,6 +65,8 @@ pub struct Timing {
     /// The same on all replicas, since the primary's read lease relies on it. More than
     /// `view_change` would delay view changes.
     pub lease: u64,
+    /// A primary that answers reads under its lease renews it so often while no op does; with 0 never.
+    pub renewal: u64,
     /// A session that executed nothing for this long may be evicted for another. The primary's
     /// value counts.
     pub session_idle: u64,
@@ -84,6 +88,7 @@ impl Default for Timing {
             longest_resend: 140 * MS,
             retry: 50 * MS,
             lease: 100 * MS,
+            renewal: 20 * MS,
             session_idle: 600_000 * MS,
             session_unused: 10_000 * MS,
             compare: 1000 * MS,
@@ -92,6 +97,12 @@ impl Default for Timing {
 }
 
 impl Timing {
+    /// The longest lease of a backup.
+    #[must_use]
+    pub fn longest_grant(&self) -> u64 {
+        self.lease / 2
+    }
+
     /// Multiplies each time-out by `factor`, for machines or networks that are that much slower.
     ///
     /// The lease stays as it is: a primary relies on it for as long as its backups are bound, so it
@@ -108,6 +119,7 @@ impl Timing {
             longest_resend: self.longest_resend.saturating_mul(factor),
             retry: self.retry.saturating_mul(factor),
             lease: self.lease,
+            renewal: self.renewal,
             session_idle: self.session_idle,
             session_unused: self.session_unused,
             compare: self.compare,

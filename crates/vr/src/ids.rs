@@ -188,6 +188,10 @@ impl RequestNumber {
     /// has to remember them. The client tells them apart by the lower bits.
     pub const READS: u64 = 1 << 63;
 
+    /// Reads from here on may be answered by a backup (docs/internals/reads.md). Earlier releases take them for
+    /// ordinary reads.
+    pub const NEARBY: u64 = RequestNumber::READS | 1 << 62;
+
     /// A request with this number closes its session. Replicas that can't close sessions take it for
     /// a request whose reply they have forgotten, and change nothing.
     pub const CLOSE: RequestNumber = RequestNumber(0);

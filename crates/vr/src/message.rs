@@ -6,6 +6,7 @@ mod digests;
 mod first_start;
 mod new_epoch;
 mod normal;
+mod reads;
 mod recovery;
 mod state_transfer;
 mod view_change;
@@ -21,6 +22,7 @@ pub use digests::StateDigests;
 pub use first_start::{Bootstrap, Hello, HelloOk};
 pub use new_epoch::NewEpoch;
 pub use normal::{Commit, Prepare, PrepareOk, Resign};
+pub use reads::{GetReadIndex, ReadIndex, Receipt, Renew, RenewOk};
 pub use recovery::{Recovery, RecoveryResponse};
 pub use state_transfer::{CheckpointChunk, GetCheckpoint, GetState, NewState};
 pub use view_change::{
@@ -153,6 +155,7 @@ macro_rules! each_message {
             Hello HelloOk Bootstrap
             NewEpoch
             StateDigests
+            Renew RenewOk GetReadIndex ReadIndex Receipt
         }
     };
 }
@@ -182,6 +185,11 @@ impl Message {
             Message::Recovery(it) => Some(it.promised),
             Message::RecoveryResponse(it) => Some(it.view),
             Message::NewEpoch(it) => Some(it.view),
+            Message::Renew(it) => Some(it.view),
+            Message::RenewOk(it) => Some(it.view),
+            Message::GetReadIndex(it) => Some(it.view),
+            Message::ReadIndex(it) => Some(it.view),
+            Message::Receipt(it) => Some(it.view),
             Message::Hello(_) | Message::HelloOk(_) | Message::Bootstrap(_) => None,
             Message::StateDigests(_) => None,
         }
@@ -198,6 +206,8 @@ impl Message {
             Message::StartView(it) => Some(&mut it.sign),
             Message::GetState(it) => Some(&mut it.sign),
             Message::GetCheckpoint(it) => Some(&mut it.sign),
+            Message::Renew(it) => Some(&mut it.sign),
+            Message::RenewOk(it) => Some(&mut it.sign),
             Message::Alive(_)
             | Message::AliveOk(_)
             | Message::PreVote(_)
@@ -212,6 +222,9 @@ impl Message {
             | Message::HelloOk(_)
             | Message::Bootstrap(_)
             | Message::StateDigests(_)
+            | Message::GetReadIndex(_)
+            | Message::ReadIndex(_)
+            | Message::Receipt(_)
             | Message::NewEpoch(_) => None,
         }
     }

@@ -9,10 +9,12 @@
 mod addresses;
 mod ahead;
 mod arriving;
+mod backup_reads;
 mod bad_path;
 mod by_client;
 mod checkpoint;
 mod client_table;
+mod conflicts;
 pub mod delegation;
 mod divergence;
 mod doubt;
@@ -21,6 +23,8 @@ mod epochs;
 mod fast_path;
 mod fitness;
 mod follower;
+mod grants;
+mod holder;
 mod lease;
 mod leaving;
 mod life;
@@ -36,9 +40,11 @@ mod outvoted;
 mod pacing;
 mod pre_vote;
 mod progress;
+mod read_index;
 mod reader;
 mod recovery;
 mod registrations;
+mod renewal;
 mod repair;
 mod replica_set;
 mod requests;
@@ -72,17 +78,21 @@ use crate::random::SplitMix64;
 use crate::rules::{Rule, kept};
 use crate::state_machine::StateMachine;
 use crate::status::{Role, Snapshot, Status};
-use crate::terms::{DIGESTS, INCARNATIONS, Past};
+use crate::terms::{DIGESTS, INCARNATIONS, LEASES, Past};
 
 pub use arriving::Arriving;
+use backup_reads::BackupReads;
+pub use backup_reads::ReadCounts;
 use bad_path::Plainly;
 use checkpoint::Checkpoint;
 use client_table::ClientTable;
+pub use conflicts::Conflicts;
 use divergence::Comparison;
 use doubt::Jitter;
 use durability::Disk;
 use fast_path::{Fast, Held};
 use follower::Follower;
+pub use holder::Leased;
 use log::Log;
 use log_clock::LogClock;
 use meeting::Meeting;
@@ -148,6 +158,10 @@ struct Peer {
     knows_incarnations: Option<bool>,
     /// Whether its release compares state digests. `None`: it hasn't sent its settings.
     compares: Option<bool>,
+    /// Whether its release knows read indexes and renewals; likewise.
+    knows_leases: Option<bool>,
+    /// The last renewal of this view between it and this replica.
+    renewed: LifeSign,
 }
 
 /// One replica.
@@ -204,6 +218,8 @@ pub struct Replica<S: StateMachine> {
     log_readers: log_readers::LogReaders,
     peers: Vec<Peer>,
     primary: Primary,
+    reads: BackupReads,
+    read_counts: ReadCounts,
     /// Clients that were told to ask elsewhere.
     sent_away: SentAway,
     /// Prepares that wait for the ones before them, by first op; at most `window`.
@@ -295,6 +311,8 @@ impl<S: StateMachine> Replica<S> {
             log_readers: Default::default(),
             peers: members.each(Peer::default()),
             primary: Primary::default(),
+            reads: BackupReads::default(),
+            read_counts: ReadCounts::default(),
             sent_away: SentAway::default(),
             early: BTreeMap::new(),
             view_change: ViewChange::new(members),
@@ -347,6 +365,7 @@ impl<S: StateMachine> Replica<S> {
         self.assert_expected(&input);
         let waited = self.fast.waits();
         self.take(input);
+        self.index_conflicts();
         let timing = &self.config.timing;
         self.registrations.sample(self.now, self.commit, timing);
         assert!(
@@ -374,6 +393,7 @@ impl<S: StateMachine> Replica<S> {
         let regular = self.op_time.told_at.plus(period);
         [own, transfer, self.repairs.deadline(), self.poll_deadline()]
             .into_iter()
+            .chain([self.reads_deadline()])
             .flatten()
             .fold(regular, Time::min)
     }
@@ -573,6 +593,7 @@ impl<S: StateMachine> Replica<S> {
             peer.level = terms.level();
             peer.knows_incarnations = Some(terms.has(INCARNATIONS));
             peer.compares = Some(terms.has(DIGESTS));
+            peer.knows_leases = Some(terms.has(LEASES));
         }
         match message {
             Message::Recovery(_) => {
@@ -606,6 +627,11 @@ impl<S: StateMachine> Replica<S> {
             }
             Message::CheckpointChunk(chunk) => self.on_checkpoint_chunk(from, chunk),
             Message::StateDigests(report) => self.on_state_digests(from, report),
+            Message::Renew(request) => self.on_renew(from, request),
+            Message::RenewOk(reply) => self.on_renew_ok(from, reply),
+            Message::GetReadIndex(request) => self.on_get_read_index(from, request),
+            Message::ReadIndex(reply) => self.on_read_index(from, reply),
+            Message::Receipt(receipt) => self.on_receipt(from, receipt),
             // Taken in any status, or by a recovering replica alone.
             Message::Hello(_) | Message::HelloOk(_) | Message::Bootstrap(_) => {}
             Message::Recovery(_) | Message::RecoveryResponse(_) | Message::NewEpoch(_) => {}
@@ -614,6 +640,7 @@ impl<S: StateMachine> Replica<S> {
 
     fn on_tick(&mut self) {
         self.tick_repair();
+        self.tick_reads();
         match self.status {
             Status::Starting => self.tick_starting(),
             Status::Recovering => self.tick_recovering(),
@@ -642,6 +669,7 @@ impl<S: StateMachine> Replica<S> {
                 }
             }
             Status::Normal => {
+                self.flush_reads();
                 self.flush_repair();
                 self.flush_backup();
             }
@@ -692,7 +720,7 @@ impl<S: StateMachine> Replica<S> {
                 peer.acked = OpNumber(0);
             }
             (peer.joined, peer.echo, peer.unanswered) = (false, LifeSign(0), None);
-            peer.follower = Follower::default();
+            (peer.follower, peer.renewed) = (Follower::default(), LifeSign(0));
         }
         self.lacks = None;
         self.view_change.end(self.members, self.now);

@@ -388,6 +388,38 @@ rules! {
     TimeLeftMoves,
     /// A new group executes no native op before it has begun to join its cluster.
     NewGroupServesNothing,
+    /// A backup that replies to a renewal joins no newer view while the lease holds.
+    RenewalBinds,
+    /// A primary without a lease gives a read index only to a voter that makes a quorum with it.
+    IndexByQuorum,
+    /// A read at a backup takes the index of a request that was sent after it arrived.
+    IndexAfterArrival,
+    /// An op is committed when every lease holder has it.
+    CommitWaitsForHolders,
+    /// The kernel orders no op while a backup holds a lease.
+    KernelOrdersNothingForHolders,
+    /// A receipt counts towards no quorum.
+    ReceiptIsNoAck,
+    /// A backup's lease begins when it was asked for, not when the grant comes.
+    GrantFromRequest,
+    /// A grant ends no later than the primary's own lease.
+    GrantWithinOwnLease,
+    /// A read under a new lease sees the ops that were committed before the grant.
+    LeaseNeedsGrantsOp,
+    /// A read under a backup's lease sees the ops that its kernel has accepted.
+    LeaseReadSeesKernel,
+    /// It waits for the ops that may change its keys.
+    ReadWaitsForConflicts,
+    /// The store names every key that an op changes.
+    ChangedKeysNamed,
+    /// A primary joins no newer view while a backup holds a lease.
+    PrimaryOutwaitsGrants,
+    /// It doesn't resign meanwhile.
+    ResignOutwaitsGrants,
+    /// It commits no change of the members meanwhile.
+    ChangeOutwaitsGrants,
+    /// A holder that stalls writes gets no further lease for a while.
+    LateHolderRefused,
 }
 
 #[cfg(electrode_mutations)]

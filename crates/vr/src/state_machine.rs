@@ -31,6 +31,15 @@ pub trait StateMachine {
         let _ = (op, prefix);
         false
     }
+    /// Calls `name` with each key that a read depends on, or that another op may change, and returns true. The keys
+    /// may be any bytes. A backup with a lease then answers a read without waiting for ops on other keys. By default
+    /// it returns false, and reads wait for all earlier ops.
+    ///
+    /// For an op that is no read, its bytes alone decide. A key that is left out can make a read stale.
+    fn keys(&self, op: &[u8], name: &mut dyn FnMut(&[u8])) -> bool {
+        let _ = (op, name);
+        false
+    }
     /// The result of a read, the same that [`StateMachine::apply`] would give, so it can't depend on
     /// the context. `None` for any other op.
     fn read(&self, op: &[u8]) -> Option<Vec<u8>> {
@@ -189,6 +198,8 @@ pub struct StoredSettings {
     pub replaces: &'static [&'static str],
     /// It replaces [`Config::lease_reads`](crate::Config::lease_reads).
     pub read_leases: bool,
+    /// It replaces [`Config::backup_leases`](crate::Config::backup_leases).
+    pub backup_leases: bool,
     /// The memory of a replica's process, in bytes. The log takes a share of it.
     pub memory_limit: Option<u64>,
     /// The level from which no release before 0.4.0 takes part.

@@ -19,6 +19,9 @@ pub(crate) const INCARNATIONS: &str = "incarnations";
 /// The setting by which a release says that it compares state digests (protocol.md, rule 33).
 pub(crate) const DIGESTS: &str = "digests";
 
+/// The setting by which a release says that it knows the messages of docs/internals/reads.md.
+pub(crate) const LEASES: &str = "leases";
+
 /// The highest level of operations that the state machine knows. Replicas differ in it while a group
 /// is upgraded.
 const LEVEL: &str = "operations";
@@ -47,6 +50,7 @@ impl Terms {
             .with(EPOCHS, "yes")
             .with(INCARNATIONS, "yes")
             .with("lease_ns", timing.lease)
+            .with(LEASES, "yes")
             .with("reply_bytes", limits.reply_bytes)
             .with("session_requests", limits.session_requests)
             .with("sessions", limits.sessions)

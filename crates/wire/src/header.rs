@@ -181,4 +181,9 @@ kinds! {
     NewEpoch = 29,
     StateDigests = 30,
     StreamClaim = 31,
+    Renew = 32,
+    RenewOk = 33,
+    GetReadIndex = 34,
+    ReadIndex = 35,
+    Receipt = 36,
 }

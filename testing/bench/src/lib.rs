@@ -61,6 +61,7 @@ const FIGURES: &[(&str, Measure)] = &[
     ("mixed", store::mixed::measure),
     ("overload", overload::measure),
     ("paper", paper::measure),
+    ("reads", store::reads::measure),
     ("requests", requests::measure),
     ("resync", store::resync::measure),
     ("sizes", sizes::measure),
@@ -85,6 +86,7 @@ const FIGURES: &[(&str, Measure)] = &[
 /// beside Valkey or Redis; skewed: latency of mixed commands in an open loop; mixed: small writes beside large ones; resync: a replica that lost everything catches up;
 /// follow: a cut-over from Valkey or Redis under load; archive: what one costs; tools: backup, export, import and native puts;
 /// commands: CPU time of every command on values of two sizes, beside Valkey; suite: the same for valkey-benchmark's tests;
+/// reads: GET at a backup with a lease, beside a replica of Valkey, and what leases cost writes;
 /// links: writes over narrow and long links, and how soon a backup that was away catches up;
 /// limit: peak memory under a limit; expiry: how soon expired keys are gone; amplification: bytes written to disk;
 /// cluster: a primary's death and a move of slots beside Valkey 9, and CPU per command with 8 groups
@@ -110,7 +112,7 @@ pub(crate) struct Options {
     /// limit: in disk mode
     #[argh(switch)]
     on_disk: bool,
-    /// store, paper, zones, memory, limit, resync, follow, archive, cluster, commands, suite, links: measure only this row, counted from 1; may be repeated
+    /// store, paper, zones, memory, limit, resync, follow, archive, cluster, commands, suite, links, reads: measure only this row, counted from 1; may be repeated
     #[argh(option)]
     row: Vec<usize>,
     /// paper: a file with a line `replica ADDRESS COMMAND` for each host and a line `client COMMAND`, where COMMAND

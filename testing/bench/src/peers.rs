@@ -18,6 +18,7 @@ pub(crate) struct Peers {
     /// Where clients connect.
     pub(crate) addresses: Vec<SocketAddr>,
     pub(crate) client: Host,
+    pub(crate) hosts: Vec<Host>,
     _data: TempDir,
     _network: Network,
 }
@@ -46,6 +47,7 @@ impl Peers {
             _processes: processes.collect::<Result<_, _>>()?,
             addresses: hosts.iter().map(|host| (host.ip(), port).into()).collect(),
             client: network.client_of(0),
+            hosts,
             _data: data,
             _network: network,
         }))

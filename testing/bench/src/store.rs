@@ -11,6 +11,7 @@ pub(crate) mod links;
 pub(crate) mod memory;
 pub(crate) mod mixed;
 pub(crate) mod moving;
+pub(crate) mod reads;
 pub(crate) mod resync;
 mod servers;
 pub(crate) mod skewed;

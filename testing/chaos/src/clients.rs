@@ -7,10 +7,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
-use electrode_client::{Client, Options, RequestError};
+use electrode_client::{Client, Options, Reader, RequestError};
 use electrode_lab::Host;
 use electrode_load::Load;
 use electrode_sim::{Action, Call, Outcome, Random, Step, Workload};
+use electrode_vr::ReplicaId;
 
 use crate::large;
 
@@ -63,6 +64,7 @@ struct Shared {
 #[derive(Debug)]
 pub(crate) struct Clients {
     sessions: Vec<Client>,
+    replicas: usize,
     shared: Arc<Shared>,
     random: Random,
     load: Load,
@@ -91,6 +93,7 @@ impl Clients {
         let tasks = SESSIONS * IN_FLIGHT;
         Ok(Clients {
             sessions,
+            replicas: replicas.len(),
             shared: Arc::new(Shared {
                 started: Instant::now(),
                 history: Mutex::default(),
@@ -130,6 +133,7 @@ impl Clients {
         for task in 0..self.made.len() {
             let mut one = One {
                 task,
+                replicas: self.replicas,
                 client: self.sessions[task % SESSIONS].clone(),
                 deadline: DEADLINES[task % SESSIONS % DEADLINES.len()],
                 shared: Arc::clone(&self.shared),
@@ -233,6 +237,7 @@ struct One {
     client: Client,
     deadline: Duration,
     shared: Arc<Shared>,
+    replicas: usize,
     workload: Workload,
     made: Arc<AtomicU64>,
     random: Random,
@@ -256,7 +261,15 @@ impl One {
         let at = self.shared.ask(action.clone());
         let begun = self.shared.now();
         let answer = if reads && self.random.chance(700) {
-            self.client.read(action.encode()).await
+            // Some reads go to the primary, and the others to any replica.
+            let near = self.random.below(4 * self.replicas as u64 / 3 + 1) as u8;
+            let near = Some(ReplicaId(near)).filter(|it| it.index() < self.replicas);
+            let reader = near.map_or(Reader::Primary, Reader::Replica);
+            self.client
+                .clone()
+                .with_reader(reader)
+                .read(action.encode())
+                .await
         } else if matches!(action, Action::Single(_, Step::Put(_))) {
             // A kernel's acknowledgement has no result.
             let stored = |result: Vec<u8>| {

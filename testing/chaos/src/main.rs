@@ -29,6 +29,9 @@ struct Options {
     /// add two clients that write and read values of 500 bytes to 1 MB
     #[argh(switch)]
     large_values: bool,
+    /// give every group leases for backups (default: the seed decides); not with --other
+    #[argh(switch)]
+    backup_leases: bool,
     /// seconds until a group has to be well again after the last fault (default 60)
     #[argh(option, default = "60")]
     healing: u64,
@@ -109,6 +112,7 @@ fn plan(options: &Options) -> Result<Plan> {
     plan.replicas = options.replicas;
     plan.rate = options.rate;
     plan.large_values = options.large_values;
+    plan.backup_leases = options.backup_leases;
     plan.healing = Duration::from_secs(options.healing);
     plan.trace = options.trace;
     plan.other.clone_from(&options.other);

@@ -32,6 +32,8 @@ pub struct Plan {
     pub rate: u32,
     /// Whether two more clients write and read values of up to 1 MB.
     pub large_values: bool,
+    /// Whether every group has leases for backups. Otherwise the seed decides.
+    pub backup_leases: bool,
     /// The longest time for the group to be well again after the last fault.
     pub healing: Duration,
     /// The `electrode` binary.
@@ -54,6 +56,7 @@ impl Plan {
             replicas: 3,
             rate: 200,
             large_values: false,
+            backup_leases: false,
             healing: Duration::from_secs(60),
             binary,
             other: None,
@@ -120,6 +123,9 @@ impl Plan {
                     },
                     ipv6: number % 4 >= 2,
                     read_leases: random.chance(400),
+                    // Earlier releases don't know the flag.
+                    backup_leases: self.backup_leases
+                        || self.other.is_none() && Random::new(self.seed ^ number).chance(400),
                 },
             })
             .collect()
@@ -149,6 +155,7 @@ pub(crate) struct Kind {
     pub(crate) durability: Durability,
     pub(crate) ipv6: bool,
     pub(crate) read_leases: bool,
+    pub(crate) backup_leases: bool,
 }
 
 /// The life of one group.

@@ -78,6 +78,9 @@ impl Replicas {
         if kind.read_leases {
             launch = launch.with(&["--read-leases"]);
         }
+        if kind.backup_leases {
+            launch = launch.with(&["--backup-leases"]);
+        }
         let group = Group::new(lab.scratch(), hosts, observer, kind.ipv6, &launch)?;
         let bytes = if plan.large_values {
             LARGE_DISK_BYTES

@@ -13,6 +13,7 @@ mod committed;
 pub(crate) mod delegation;
 mod divergence;
 pub(crate) mod durable;
+mod holders;
 mod in_step;
 mod jumps;
 mod kept;
@@ -206,6 +207,7 @@ impl Checks {
             fast_path: false,
             durability: Durability::Memory,
             lease_reads: false,
+            backup_leases: false,
             terms: None,
         };
         let machine = Ledger::default();

@@ -162,7 +162,10 @@ impl Client {
             expires: plan.sessions_expire(),
             next: 1,
             earlier: 0,
-            next_read: RequestNumber::READS,
+            next_read: match plan.nearby_reads {
+                true => RequestNumber::NEARBY,
+                false => RequestNumber::READS,
+            },
             reads: plan.reads,
             left: requests,
             pipeline: if coordinates { 1 } else { plan.pipeline },
@@ -298,7 +301,8 @@ impl Client {
                 };
                 // A read may go to any replica: one that was primary may still believe that it
                 // leads.
-                let astray = number.is_read() && self.random.chance(400);
+                let is_nearby = number.0 >= RequestNumber::NEARBY;
+                let astray = is_nearby || number.is_read() && self.random.chance(400);
                 let to = if astray {
                     self.random.index(self.replicas.len())
                 } else {

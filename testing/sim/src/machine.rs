@@ -320,6 +320,10 @@ impl StateMachine for Ledger {
             .is_some_and(|op| self.store.look(|store| store.is_read(op)))
     }
 
+    fn keys(&self, op: &[u8], name: &mut dyn FnMut(&[u8])) -> bool {
+        self.is_of_front(op) && self.store.look(|store| store.keys(op, name))
+    }
+
     fn read(&self, op: &[u8]) -> Option<Vec<u8>> {
         self.read_at(0, op)
     }

@@ -56,6 +56,9 @@ struct Options {
     /// encrypt between replicas, from the start or from a restart on
     #[argh(switch)]
     encrypt: bool,
+    /// read at every replica, in most seeds under leases
+    #[argh(switch)]
+    read_everywhere: bool,
     /// what runs the programs: interpreter (default), whole (the same, without preemption), or rbpf (whole programs too)
     #[argh(option, default = "Engine::Interpreter", from_str_fn(engine))]
     engine: Engine,
@@ -142,6 +145,10 @@ fn plan_of(options: &Options, seed: u64) -> Plan {
         plan.encrypted()
     } else {
         plan
+    };
+    let plan = match options.read_everywhere {
+        true => plan.reading_everywhere(),
+        false => plan,
     };
     match options.durability {
         Durability::Seeded => plan,
@@ -294,13 +301,18 @@ fn reproduce(options: &Options, seed: u64) -> String {
         Durability::Disk => " --durability disk",
     };
     let encrypt = if options.encrypt { " --encrypt" } else { "" };
+    let reads = if options.read_everywhere {
+        " --read-everywhere"
+    } else {
+        ""
+    };
     let engine = match options.engine {
         Engine::Interpreter => "",
         Engine::Whole => " --engine whole",
         Engine::Rbpf => " --engine rbpf",
     };
     format!(
-        "cargo xtask sim --seed {seed} --requests {}{who}{durability}{encrypt}{engine} --trace",
+        "cargo xtask sim --seed {seed} --requests {}{who}{durability}{encrypt}{reads}{engine} --trace",
         options.requests
     )
 }

@@ -92,6 +92,10 @@ pub struct Plan {
     pub(crate) reads: bool,
     /// Primaries answer those by their lease while it holds.
     pub(crate) lease_reads: bool,
+    /// So do backups.
+    pub(crate) backup_leases: bool,
+    /// Clients let backups answer their reads.
+    pub(crate) nearby_reads: bool,
 
     /// The log is on disk: no acknowledged op may be lost, whichever replicas crash.
     pub(crate) disk: bool,
@@ -297,6 +301,8 @@ impl Plan {
             keys: 2 + random.index(4),
             reads,
             lease_reads,
+            backup_leases: false,
+            nearby_reads: false,
             disk,
             disk_delay: more.pick(&[50 * US, 500 * US, 3 * MS]),
             // From a sequence of its own.
@@ -413,6 +419,7 @@ impl Plan {
             // So there are none where many packets are lost.
             plan.contradictions = if only_loss { 0 } else { parts.pick(&[0, 20]) };
         }
+        plan.timing.renewal = 0;
         plan.streams = plan.large > 0 && Random::new(seed ^ 0x497d_d466).chance(500);
         let adapts = plan.streams && plan.coalescing;
         plan.timing.longest_resend = if adapts { 2 * plan.timing.resend } else { 0 };
@@ -467,6 +474,22 @@ impl Plan {
         self.encrypt_from = Some(random.pick(&[0, 0, 100 * MS, 500 * MS]));
         self.new_keys = random.pick(&[0, 0, 5 * MS, 50 * MS]);
         self.delegation = false;
+        self
+    }
+
+    /// The same with reads at every replica. In most seeds backups get leases, in some only the primary does, and in
+    /// the others nobody.
+    #[must_use]
+    pub fn reading_everywhere(mut self) -> Plan {
+        let mut random = Random::new(self.seed ^ 0x1ea5e);
+        let leases = random.below(10);
+        (self.reads, self.nearby_reads) = (true, true);
+        (self.lease_reads, self.backup_leases) = (leases >= 2, leases >= 3);
+        if self.lease_reads {
+            self.drift = random.pick(&[0, 1000, 60_000]);
+            self.timing.lease = random.pick(&[40 * MS, 100 * MS, 250 * MS, 250 * MS]);
+            self.timing.renewal = self.timing.lease / 5;
+        }
         self
     }
 

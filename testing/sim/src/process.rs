@@ -227,6 +227,7 @@ impl Process {
                 None => Durability::Memory,
             },
             lease_reads: plan.lease_reads,
+            backup_leases: plan.backup_leases,
             terms: Some(Terms::of(&plan.limits, &plan.timing)),
         };
         card.reach(door.addresses());
@@ -237,6 +238,7 @@ impl Process {
                 entropy: entropy.0,
                 has_state: stored.is_some() || saved.is_some(),
                 read_leases: plan.lease_reads,
+                backup_leases: plan.backup_leases,
             })
         });
         let (store, port) = started.unzip();

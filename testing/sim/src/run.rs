@@ -7,6 +7,7 @@ mod disks;
 mod divergence;
 mod failover;
 mod hand_over;
+mod holders;
 mod loaded;
 mod loss;
 mod narrow;
@@ -31,6 +32,7 @@ use crate::plan::{MS, Plan};
 use crate::tcp::TcpFaults;
 use crate::trace::{Kind, diagram};
 use crate::world::World;
+pub use holders::run_failed_holder;
 pub use loaded::{run_recovery_under_load, run_stalled_streams, run_stopped_primary};
 pub use narrow::{Narrow, run_narrow_links};
 pub use stepped::Stepped;
@@ -148,6 +150,8 @@ pub struct Report {
     pub far_views: u64,
     /// Reads that clients were answered.
     pub reads: u64,
+    /// Reads that the backups' last processes took under leases.
+    pub leased_at_backups: u64,
     /// Locks that were granted, keys that were seen to expire, and changes that watches reported.
     pub coordinated: (u64, u64, u64),
     /// Diverged states that were replaced by the majority's.
@@ -748,6 +752,11 @@ fn report(world: &World) -> Report {
             .filter(|programs| programs.any())
             .count(),
         on_disk: world.plan.disk,
+        leased_at_backups: (0..world.plan.replicas)
+            .filter_map(|node| world.process(node).map(|it| it.core()))
+            .filter(|core| !core.is_in_office())
+            .map(|core| core.read_counts().leased)
+            .sum(),
         requests: world.clients.iter().map(|client| client.done).sum(),
         expired: world.clients.iter().map(|client| client.expired).sum(),
         unknown: world.clients.iter().map(|client| client.unknown).sum(),

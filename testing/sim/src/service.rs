@@ -29,6 +29,8 @@ pub struct Started {
     pub has_state: bool,
     /// Whether the seed's clocks allow read leases.
     pub read_leases: bool,
+    /// Whether they allow leases for backups too.
+    pub backup_leases: bool,
 }
 
 /// The fronts of all replicas, and their clients.
@@ -78,6 +80,9 @@ pub fn run_service(
 }
 
 pub(crate) fn plan_for(mut plan: Plan, levels: [u32; 2], service: Rc<dyn Service>) -> Plan {
+    if crate::Random::new(plan.seed ^ 0xba5e).chance(400) {
+        plan = plan.reading_everywhere();
+    }
     // These have workloads and checkers of their own, made for the ledger's clients.
     (plan.coordination, plan.divergence) = (false, false);
     if plan.only_loss {

@@ -858,6 +858,13 @@ impl World {
             let process = machines[index].process.as_ref();
             process.filter(|it| !it.waits_for_disk()).map(Process::seen)
         });
+        if self.plan.backup_leases {
+            self.checks.look_at_holders(|index| {
+                let machine = &machines[index];
+                let now = electrode_vr::Time(machine.clock.at(self.now));
+                Some((machine.process.as_ref()?.seen(), now))
+            });
+        }
     }
 
     /// A replica that begins to lead may hear acks of earlier views.

@@ -164,6 +164,15 @@ fn details(index: usize, report: &StatusReport, text: &mut String) {
     if let Some(reason) = &report.reason {
         let _ = writeln!(text, "  {index}: {}: {reason}", report.status);
     }
+    if report.backup_leases && report.reads > 0 {
+        let holds = if report.holds_lease { "a" } else { "no" };
+        let share = report.local_reads.saturating_mul(100) / report.reads;
+        let _ = writeln!(
+            text,
+            "  {index}: holds {holds} lease; {share} % of its {} reads were local",
+            report.reads
+        );
+    }
     for file in &report.outvoted_files {
         let _ = writeln!(text, "  {index}: an outvoted state is in {file}");
     }

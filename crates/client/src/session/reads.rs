@@ -1,10 +1,10 @@
 //! Reads: they belong to no session, have numbers of their own, and aren't ordered with requests in
 //! flight.
 
-use electrode_vr::{RequestNumber, Time};
+use electrode_vr::{ReplicaId, RequestNumber, Time};
 use electrode_wire::{ReplyRef, ReplyView};
 
-use super::{Done, MS, Pending, Queued, Session, Wanted};
+use super::{Done, Due, MS, Pending, Queued, Session, Wanted};
 use crate::RequestError;
 
 impl Session {
@@ -21,6 +21,21 @@ impl Session {
         op: Vec<u8>,
         deadline: Time,
     ) -> Result<(), RequestError> {
+        self.submit_read_at(None, now, token, op, deadline)
+    }
+
+    /// The same, but the voter `near` gets the read first. It goes to the primary if that one can't answer it.
+    ///
+    /// # Errors
+    /// As [`Session::submit`].
+    pub fn submit_read_at(
+        &mut self,
+        near: Option<ReplicaId>,
+        now: Time,
+        token: u64,
+        op: Vec<u8>,
+        deadline: Time,
+    ) -> Result<(), RequestError> {
         let limit = self.settings.op_bytes;
         if op.len() > limit {
             let length = op.len();
@@ -30,7 +45,7 @@ impl Session {
             let waiting = self.reads.len();
             return Err(RequestError::QueueFull { waiting });
         }
-        let number = RequestNumber(self.next_read);
+        let number = RequestNumber(self.next_read | near.map_or(0, |_| RequestNumber::NEARBY));
         self.next_read = self.next_read.wrapping_add(1) | RequestNumber::READS;
         let asked = Queued {
             token,
@@ -39,13 +54,18 @@ impl Session {
             since: now,
             deadline,
         };
-        self.reads.push_back(Pending::new(number, asked, now));
+        self.reads.push_back(Pending {
+            near,
+            due: near.map_or(Due::Primary, Due::Only),
+            ..Pending::new(number, asked, now)
+        });
         Ok(())
     }
 
     pub(super) fn on_read_reply<'a>(
         &mut self,
         now: Time,
+        from: ReplicaId,
         reply: &ReplyView<'a>,
     ) -> Option<Done<'a>> {
         let number = reply.question.request;
@@ -61,6 +81,13 @@ impl Session {
                     number: None,
                     op: op.into_buffer(),
                 });
+            }
+            ReplyRef::NotPrimary | ReplyRef::Unavailable
+                if self.reads[index].near == Some(from) =>
+            {
+                (self.reads[index].near, self.reads[index].due) = (None, Due::Primary);
+                self.nearest.avoid(now);
+                return None;
             }
             ReplyRef::NotPrimary
             | ReplyRef::NoSession

@@ -1,14 +1,16 @@
 //! A client inside the replica's process, such as the Redis port. Its requests reach the core by a
 //! function call, and it runs between the driver's turns.
 
+use std::cell::RefCell;
 use std::net::SocketAddr;
 
 use electrode_vr::{
-    ClientId, Epoch, OpNumber, Payload, QuotaClass, Reply, StateMachine, Status, Time, Token, View,
+    ClientId, Conflicts, Epoch, Leased, OpNumber, Payload, QuotaClass, ReadCounts, Reply,
+    StateMachine, Status, Time, Token, View,
 };
 use electrode_wire::{ClientKey, ClientKeys, Envelope, Question};
 
-use super::{Driver, Ready};
+use super::{Armed, Driver, Ready};
 use crate::clients::Known;
 use crate::{NOWHERE, Received, System};
 
@@ -37,6 +39,14 @@ pub struct Local<'a> {
     pub clock: &'a mut dyn FnMut() -> Time,
     /// Answers a read that had arrived by this time, if this replica leads under a lease.
     pub read_leased: LeasedRead<'a>,
+    /// The lease for the reads that have arrived, if this replica is a backup and has one.
+    pub backup_lease: &'a dyn Fn() -> Option<Leased>,
+    /// The ops that those reads have to wait for.
+    pub conflicts: &'a Conflicts,
+    /// Whether it is a backup that can answer a read itself, if need be by asking the primary.
+    pub serves_reads: bool,
+    /// The front adds its reads here.
+    pub read_counts: &'a mut ReadCounts,
     /// This replica and its group.
     pub envelope: Envelope,
     /// The members, and the level of operations.
@@ -107,8 +117,23 @@ impl<S: StateMachine> Driver<S> {
             let (status, view) = self.core.status_and_view();
             let disk_is_low = system.disk_is_low();
             let is_left_behind = self.is_left_behind(system.disk_is_full());
+            let (shared, mut read_counts) = (RefCell::new(&mut *system), ReadCounts::default());
+            let backup_lease = || {
+                let system = &mut **shared.borrow_mut();
+                let now = system.now();
+                // A backup without a lease doesn't load the kernel's word.
+                let leased = self.core.backup_lease(now, OpNumber(0));
+                match system.host().filter(|_| self.armed == Some(Armed::Backup)) {
+                    Some(host) if leased.is_some() => self.core.backup_lease(now, host.accepted()),
+                    _ => leased,
+                }
+            };
             front.poll(Local {
-                clock: &mut || system.now(),
+                clock: &mut || shared.borrow_mut().now(),
+                backup_lease: &backup_lease,
+                conflicts: self.core.conflicts(),
+                serves_reads: self.core.serves_reads() && self.gate.is_none(),
+                read_counts: &mut read_counts,
                 // Behind a closed gate the core is ahead of its disk.
                 read_leased: &|now, op| {
                     self.core
@@ -134,6 +159,9 @@ impl<S: StateMachine> Driver<S> {
                 replies: &mut self.front.replies,
                 requests: &mut self.front.requests,
             });
+            if read_counts != ReadCounts::default() {
+                self.core.count_reads(self.now, read_counts);
+            }
             if self.front.requests.is_empty() {
                 break;
             }

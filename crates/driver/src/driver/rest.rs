@@ -46,7 +46,7 @@ impl<S: StateMachine> Driver<S> {
             if backup && flowing {
                 until = until.min(now.plus(EXECUTION_LAG));
             }
-            let wakes = !flowing || self.front.follows_log;
+            let wakes = !flowing || self.front.follows_log || self.core.has_waiting_reads();
             if !self.busy_poll && host.before_sleep(backup && wakes) {
                 restless = true;
                 // The first time there is no need to ask the system. The second time the socket

@@ -159,7 +159,7 @@ impl Store {
             let (shard, owner) = cluster.map_or((0, None), |it| it.owner(slot_of(key)));
             let result = send(
                 owner
-                    .unwrap_or_else(|| self.client.clone())
+                    .map_or_else(|| self.client.clone(), |it| it.reading_like(&self.client))
                     .with_deadline(left),
             )
             .await;

@@ -35,6 +35,12 @@ impl<A: Application> Client<A> {
         Client(self.0.with_deadline(deadline))
     }
 
+    /// As [`crate::Client::with_nearest_reads`].
+    #[must_use]
+    pub fn with_nearest_reads(self) -> Client<A> {
+        Client(self.0.with_nearest_reads())
+    }
+
     /// As [`super::Client::execute`].
     ///
     /// # Errors

@@ -38,6 +38,12 @@ impl<A: Application> Client<A> {
         self.inner.with_deadline(deadline).into()
     }
 
+    /// As [`crate::Client::with_nearest_reads`].
+    #[must_use]
+    pub fn with_nearest_reads(self) -> Client<A> {
+        self.inner.with_nearest_reads().into()
+    }
+
     /// Executes a command exactly once, and returns its output. Commands are executed in the order
     /// of these calls. Dropping the future doesn't cancel the request; dropping the last clone of the
     /// client ends it with an error.

@@ -100,6 +100,7 @@ pub(super) fn counting<K: Ingress>(
         let slot = SLOT_WORDS.lookup(f, (op & u64::from(SLOTS - 1)).cast::<u32>(), no_slot);
         let opened = ((generation << 32) | (op & 0xffff_ffff)) << 16;
         let bit = f.value(1u64) << sender;
+        let holders = voters >> PEERS as u64;
         f.loop_up_to(TRIES, |_, _| {
             let word = slot.read();
             f.if_rare((word & !0xffffu64).ne(opened), no_slot);
@@ -121,8 +122,8 @@ pub(super) fn counting<K: Ingress>(
                     leave(f, Counters::prepare_ok_counted, K::DROP)
                 });
                 // From `quorum` to `sufficient`, each ack may decide the op: only the primary knows
-                // whether its own copy is durable.
-                f.if_(acks.gt(sufficient), || {
+                // whether its own copy is durable. So may any later ack of a lease holder.
+                f.if_(acks.gt(sufficient) & (holders & bit).eq(0), || {
                     leave(f, Counters::prepare_ok_surplus, K::DROP)
                 });
                 completed(f, shared, op);

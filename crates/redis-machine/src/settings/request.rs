@@ -118,6 +118,12 @@ fn set(state: &mut State<'_>, words: &[&[u8]]) -> Reply {
             }
         }
     }
+    let leases = electrode_store::settings::READ_LEASES;
+    if values.contains(&(leases, "all".into())) && state.0.level() < electrode_store::level::CHAINS
+    {
+        let why = "'all' needs every replica to run 0.4.0 or later: finish the upgrade";
+        return Err(refusal(leases.as_bytes(), why));
+    }
     if let Some(rule) = password {
         users::set(
             state,

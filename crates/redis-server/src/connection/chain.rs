@@ -116,6 +116,11 @@ impl Chain {
         (self.next, self.covered) = (None, self.end());
     }
 
+    /// The request's read index holds only for its own keys.
+    pub(crate) fn share_no_index(&mut self) {
+        self.covered = self.first;
+    }
+
     /// Sends no further follower until it begins again.
     pub(crate) fn close(&mut self) {
         self.next = None;

@@ -93,7 +93,7 @@ impl Freshness {
         let (now, tracks) = (context.service.now, context.service.hub.tracking.is_on());
         self.tracks_since = tracks.then(|| self.tracks_since.unwrap_or(now));
         if self.next_probe(context.service).is_some_and(|at| at <= now) {
-            self.token = Some(context.ask_for_index(context.service.span(VALID)));
+            self.token = Some(context.ask_for_index(context.service.span(VALID), None));
             (self.sent, self.is_relied_on) = (Some(now), false);
         }
     }

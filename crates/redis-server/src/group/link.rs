@@ -80,19 +80,21 @@ impl Link {
                 .is_some_and(|(_, members)| members.primary(one) != members.primary(other))
     }
 
-    pub(super) fn submit(
+    pub(super) fn submit(&mut self, now: Time, token: u64, op: Vec<u8>, deadline: Time) {
+        let submitted = self.session.submit_shared(now, token, op.into(), deadline);
+        (self.refused).extend(submitted.err().map(|error| (token, Err(error))));
+    }
+
+    /// Asks the primary, or first the replica `at`.
+    pub(super) fn submit_read(
         &mut self,
         now: Time,
         token: u64,
         op: Vec<u8>,
-        (deadline, is_read): (Time, bool),
+        (deadline, at): (Time, Option<ReplicaId>),
     ) {
-        let submitted = match is_read {
-            true => self.session.submit_read(now, token, op, deadline),
-            false => self.session.submit_shared(now, token, op.into(), deadline),
-        };
-        self.refused
-            .extend(submitted.err().map(|error| (token, Err(error))));
+        let submitted = self.session.submit_read_at(at, now, token, op, deadline);
+        (self.refused).extend(submitted.err().map(|error| (token, Err(error))));
     }
 
     /// The requests that have ended.

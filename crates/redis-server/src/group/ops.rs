@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use electrode_store::batch::{self, Commands, Header, Kind, Marks, Unit};
-use electrode_vr::SplitMix64;
+use electrode_vr::{ReplicaId, SplitMix64};
 
 use super::Standing;
 use super::link::Link;
@@ -65,8 +65,7 @@ impl Ops {
             .plus(if is_long { LONG_TIMEOUT } else { 0 });
         let mut parts = VecDeque::from(parts);
         let first = parts.pop_front().expect("an op has a part");
-        self.link
-            .submit(service.now, seed, first, (deadline, false));
+        self.link.submit(service.now, seed, first, deadline);
         let flight = Flight {
             lane,
             is_pipeline,
@@ -119,15 +118,13 @@ impl Context<'_> {
         seed
     }
 
-    /// Asks the primary for a read index, for so many nanoseconds. Returns the request's token.
-    pub(super) fn ask_for_index(&mut self, timeout: u64) -> u64 {
+    /// Asks for a read index, for so many nanoseconds: the primary, or first this backup. Returns the request's token.
+    pub(super) fn ask_for_index(&mut self, timeout: u64, at: Option<ReplicaId>) -> u64 {
         let mut marks = Marks::empty();
         marks.set(Marks::URGENT, !self.standing.leads);
         let (kind, seed, now) = (Kind::Index, self.ops.seed(), self.service.now);
         let op = Header { kind, marks, seed }.encode().to_vec();
-        self.ops
-            .link
-            .submit(now, seed, op, (now.plus(timeout), true));
+        (self.ops.link).submit_read(now, seed, op, (now.plus(timeout), at));
         seed
     }
 }

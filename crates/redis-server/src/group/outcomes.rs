@@ -81,7 +81,7 @@ impl Front {
         if let Some(part) = flight.parts.pop_front() {
             self.ops
                 .link
-                .submit(self.now(), seed, part, (flight.deadline, false));
+                .submit(self.now(), seed, part, flight.deadline);
             return self.ops.flights.push((seed, flight));
         }
         if self.own.on_report(&context!(self), seed, Some(&result)) {

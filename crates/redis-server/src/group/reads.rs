@@ -1,6 +1,6 @@
 //! Reads, which every replica answers from its own store (docs/internals/protocol.md, rule 39).
 //!
-//! The front asks the primary for a read index, once for all reads that wait, and answers them when
+//! Without a lease the front asks for a read index, once for all reads that wait, and answers them when
 //! its store has got that far. The index is a read of the group like any other, so it is linearizable.
 
 use std::collections::VecDeque;
@@ -12,7 +12,6 @@ use electrode_store::pipeline::MAX_COMMANDS;
 use electrode_vr::Time;
 use electrode_vr::rules::{Rule, kept};
 
-use super::ops::Context;
 use super::{Front, MS};
 use crate::request::Outcome;
 use electrode_redis_machine::Job;
@@ -21,7 +20,7 @@ use electrode_redis_machine::Job;
 const UNDER_WAY: usize = 2;
 
 /// How long reads wait for this replica to catch up, in nanoseconds. Then they go through the log.
-const LAG: u64 = 100 * MS;
+pub(super) const LAG: u64 = 100 * MS;
 
 /// Most long reads that run at a time.
 const JOBS: usize = 2;
@@ -42,6 +41,8 @@ pub(super) struct Reads {
     long: VecDeque<u64>,
     jobs: Vec<(u64, Job<Vec<u8>>)>,
     buffer: Vec<u8>,
+    /// Whether some have come since a lease admitted the last ones. The next poll is due at once.
+    awaits_lease: bool,
 }
 
 impl Reads {
@@ -69,25 +70,48 @@ impl Reads {
         !self.jobs.is_empty() || !self.long.is_empty()
     }
 
-    /// Asks for the index of the reads that have come since the last one was asked for.
-    pub(super) fn poll(&mut self, context: &mut Context<'_>) {
-        if self.waiting.is_empty() || self.asked.len() >= UNDER_WAY {
-            return;
-        }
-        let seed = context.ask_for_index(context.service.settings.timeout_ns());
-        let ids = std::mem::take(&mut self.waiting);
-        self.asked.push((seed, ids));
+    pub(super) fn has_waiting(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
+    pub(super) fn take_waiting(&mut self) -> Vec<u64> {
+        std::mem::take(&mut self.waiting)
     }
 
     pub(super) fn deadline(&self, now: Time) -> Option<Time> {
         let lag = self.indexed.front().map(|(_, until, _)| *until);
         lag.into_iter()
             .chain(self.has_jobs().then(|| now.plus(MS)))
+            .chain(self.awaits_lease.then_some(now))
             .min()
     }
 }
 
 impl Front {
+    /// Asks for the index of the reads that have come since the last one was asked for.
+    pub(super) fn ask_for_index(&mut self, replica: &mut Local<'_>) {
+        self.reads.awaits_lease = self.reads.has_waiting() && (replica.backup_lease)().is_some();
+        let reads = &self.reads;
+        if !reads.has_waiting() || reads.awaits_lease || reads.asked.len() >= UNDER_WAY {
+            return;
+        }
+        let (ids, timeout) = (self.reads.take_waiting(), self.timeout());
+        // A primary counts the request for the index.
+        let counted = u64::from(self.standing.leads);
+        replica.read_counts.others += self.commands_of(&ids).saturating_sub(counted);
+        let at = replica.serves_reads.then_some(self.standing.index);
+        let seed = context!(self).ask_for_index(timeout, at);
+        self.reads.asked.push((seed, ids));
+    }
+
+    /// The number of commands in these connections' requests.
+    pub(super) fn commands_of(&self, ids: &[u64]) -> u64 {
+        let slots = ids.iter().filter_map(|id| self.slots.get(id));
+        slots
+            .map(|slot| slot.connection.request.unanswered() as u64)
+            .sum()
+    }
+
     /// Gives the waiting reads their index at once, if this replica leads under a lease.
     pub(super) fn index_by_lease(&mut self, replica: &mut Local<'_>) -> bool {
         if self.reads.waiting.is_empty() || !self.standing.leads {
@@ -100,7 +124,8 @@ impl Front {
             return false;
         };
         self.clock.learn(index, self.now());
-        let ids = std::mem::take(&mut self.reads.waiting);
+        let ids = self.reads.take_waiting();
+        replica.read_counts.leased += self.commands_of(&ids);
         self.reads
             .indexed
             .push_back((index, self.now().plus(LAG), ids));
@@ -142,18 +167,9 @@ impl Front {
         let is_due =
             |(index, until, _): &mut (ReadIndex, Time, _)| is_reached(index) || *until <= now;
         while let Some((index, _, ids)) = self.reads.indexed.pop_front_if(is_due) {
-            let requests = ids.iter().filter_map(|id| self.slots.get(id));
-            let units = requests.map(|slot| slot.connection.request.unit(&[]));
-            (self.service.machine.store()).prefetch(units.filter(|unit| unit.commands.len() < FEW));
-            for id in ids {
-                match self.slots.get_mut(&id) {
-                    Some(slot) if is_reached(&index) => {
-                        (slot.connection.request.index, slot.is_asking) = (Some(index), false);
-                        slot.connection.recency.is_ahead = false;
-                        self.wake(id);
-                    }
-                    _ => self.read_through_log(id),
-                }
+            match is_reached(&index) {
+                true => self.give_index(index, &ids, true),
+                false => ids.into_iter().for_each(|id| self.read_through_log(id)),
             }
         }
         let done: Vec<_> = self
@@ -180,6 +196,24 @@ impl Front {
         }
     }
 
+    /// Lets these connections' reads go on. Unless the store `is_current`, the index holds only for their keys.
+    pub(super) fn give_index(&mut self, index: ReadIndex, ids: &[u64], is_current: bool) {
+        let requests = ids.iter().filter_map(|id| self.slots.get(id));
+        let units = requests.map(|slot| slot.connection.request.unit(&[]));
+        (self.service.machine.store()).prefetch(units.filter(|unit| unit.commands.len() < FEW));
+        for id in ids {
+            let Some(slot) = self.slots.get_mut(id) else {
+                continue;
+            };
+            (slot.connection.request.index, slot.is_asking) = (Some(index), false);
+            match is_current {
+                true => slot.connection.recency.is_ahead = false,
+                false => slot.connection.chain.share_no_index(),
+            }
+            self.wake(*id);
+        }
+    }
+
     /// Answers the connection's next reads, if they have their index and the client takes answers.
     pub(super) fn read_if_indexed(&mut self, id: u64) {
         // Short followers share a write to the socket.
@@ -200,6 +234,12 @@ impl Front {
         let mut buffer = std::mem::take(&mut self.reads.buffer);
         let store = self.service.machine.store();
         slot.connection.recency.changes = store.changes();
+        if request.writes() {
+            drop(store);
+            self.reads.buffer = buffer;
+            self.read_by_scripts(id, index);
+            return None;
+        }
         let outcome = store.read_unit(
             &request.unit(&[]),
             (index, self.ops.seed(), false),
@@ -222,6 +262,16 @@ impl Front {
             self.note_uses(id);
         }
         is_whole.then_some(count)
+    }
+
+    fn read_by_scripts(&mut self, id: u64, index: ReadIndex) {
+        let at = (index, self.standing.level, self.ops.seed());
+        let unit = self.slots[&id].connection.request.unit(&[]);
+        let result = (self.service.machine.read_by_scripts(&unit, at)).unwrap_or_default();
+        match batch::Results::decode(&result).and_then(|mut outcomes| outcomes.next()) {
+            Some(outcome) => self.on_read(id, outcome),
+            None => self.read_through_log(id),
+        }
     }
 
     fn on_read(&mut self, id: u64, outcome: batch::Outcome<'_>) {
@@ -263,7 +313,7 @@ impl Front {
             .push((id, self.service.machine.workers().start(seed, work)));
     }
 
-    fn read_through_log(&mut self, id: u64) {
+    pub(super) fn read_through_log(&mut self, id: u64) {
         if let Some(slot) = self.slots.get_mut(&id) {
             let request = &mut slot.connection.request;
             request.index = None;

@@ -284,7 +284,7 @@ impl Front {
                 (To::Own, _) => {
                     self.ops
                         .link
-                        .submit(now, call.token, call.op, (now.plus(call.timeout), false))
+                        .submit(now, call.token, call.op, now.plus(call.timeout))
                 }
                 (To::Shard(to), Some(groups)) => {
                     groups.send(to, call.token, call.op, timeout, replica.admin_key)

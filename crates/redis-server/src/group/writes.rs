@@ -205,6 +205,9 @@ impl Front {
                 false => self.held.push(id),
             };
         }
+        if is_normal && request.reads_by_scripts() && self.service.machine.has_backup_leases() {
+            return self.reads.push(id);
+        }
         if request.writes() && self.refuse_for_disks(id) {
             return;
         }

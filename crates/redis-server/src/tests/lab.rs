@@ -123,6 +123,10 @@ impl Lab {
             let mut replica = Local {
                 disk_is_low: self.disk_is_low,
                 read_leased: &|_, _| None,
+                backup_lease: &|| None,
+                conflicts: &Default::default(),
+                serves_reads: false,
+                read_counts: &mut Default::default(),
                 clock: &mut || now,
                 envelope: Envelope {
                     group: GroupId(1),

@@ -70,7 +70,7 @@ impl Plan {
                     && options.durability == Durability::Memory
                     && !options.busy_poll,
                 reads: options.requests.reads
-                    && (options.read_leases || options.may_lease)
+                    && (options.read_leases || options.backup_leases || options.may_lease)
                     && !options.busy_poll,
             },
             answer: options.durability == Durability::Memory,

@@ -98,6 +98,7 @@ impl Linux {
                 stream_error: stream.and_then(Result::err).map(str::to_owned),
             })
         });
+        let (holders, reads) = (driver.core().holders_at(now), driver.core().read_counts());
         let commit_times = self.commit_times.report();
         let (outvoted_files, outvoted_error) = self.outvoted.report();
         let mut accelerated = self.fast_path.report(
@@ -149,6 +150,11 @@ impl Linux {
             }
             .to_owned(),
             read_leases: driver.core().leases_reads(),
+            backup_leases: driver.core().leases_to_backups(),
+            holds_lease: driver.core().holds_lease(now),
+            lease_holders: (0..16).filter(|index| holders & 1 << index != 0).collect(),
+            reads: reads.leased + reads.others,
+            local_reads: reads.leased,
             durable: core.durable.map(|op| op.0),
             disk_hangs: core.disk_hangs,
             refused_by_disk: core.refused_by_disk,

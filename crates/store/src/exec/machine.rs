@@ -164,6 +164,10 @@ impl StateMachine for Kv {
         }
     }
 
+    fn keys(&self, op: &[u8], name: &mut dyn FnMut(&[u8])) -> bool {
+        self.keys_of(op, name)
+    }
+
     fn is_within(&self, op: &[u8], prefix: &[u8]) -> bool {
         match Operation::decode(op) {
             Some(Operation::Single(op)) => op.is_within(prefix),

@@ -77,9 +77,26 @@ fn apply(kv: &mut Kv, context: &Context, ops: &[Vec<u8>], wanted: Wanted) -> Vec
         notices: true,
         ..wanted
     });
+    let (mut named, mut expired) = (std::collections::HashSet::new(), Vec::new());
+    let names_all = ops
+        .iter()
+        .all(|op| kv.keys(op, &mut |key| named.extend([key.to_vec()])));
     let result = ops.iter().fold(Vec::new(), |_, op| kv.apply(context, op));
     let local = kv.take_events().into_iter().find_map(|event| match event {
         Event::Result { bytes, .. } => Some(bytes),
+        // Reads at a backup rely on this (docs/internals/reads.md, invariant 5).
+        Event::Changed { event, key, .. } if names_all && !named.contains(&key) => {
+            // A hash goes with its last field.
+            let is_expiry = event.ends_with("expired") || event == "del" && expired.contains(&key);
+            expired.push(key.clone());
+            assert!(
+                is_expiry,
+                "{event} of {}, which wasn't named",
+                key.escape_ascii()
+            );
+            None
+        }
+        Event::Flushed { .. } if names_all => panic!("a flush names its keys"),
         _ => None,
     });
     local.filter(|_| result == LOCAL_RESULT).unwrap_or(result)

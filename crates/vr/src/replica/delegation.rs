@@ -56,6 +56,8 @@ impl<S: StateMachine> Replica<S> {
             return None;
         }
         let orders = !self.on_disk() || !kept(Rule::KernelOrdersNothingOnDisk);
+        // The kernel confirms an op at its quorum.
+        let orders = orders && (self.holders() == 0 || !kept(Rule::KernelOrdersNothingForHolders));
         let clock = self.op_clock().filter(|_| orders);
         Some(Delegation {
             lease_until: match self.leases_reads() {

@@ -93,12 +93,14 @@ impl<S: StateMachine> Replica<S> {
     /// next heartbeat, which other messages put off for as long as the group is busy.
     pub(super) fn fitness_deadline(&self) -> Option<Time> {
         let both = [self.leaves_for_disk_at(), self.decides_until()];
-        both.into_iter().flatten().min()
+        let first = both.into_iter().flatten().min();
+        first.filter(|_| self.primary.resigns.is_none())
     }
 
     /// Resigns if this primary makes no progress. Returns whether it did.
     pub(super) fn weigh_fitness(&mut self) -> bool {
-        let Some(why) = self.unfit().filter(|_| !self.primary.stepped_down) else {
+        let may = !self.primary.stepped_down && self.primary.resigns.is_none();
+        let Some(why) = self.unfit().filter(|_| may) else {
             return false;
         };
         self.abdications = self.abdications.saturating_add(1);

@@ -39,7 +39,9 @@ impl<S: StateMachine> Replica<S> {
         if !self.machine.is_read(&op) {
             return self.reply(asker, Reply::NotRead);
         }
-        if self.lease_holds() && self.leases_reads() {
+        let is_leased = self.lease_holds() && self.leases_reads();
+        self.count_read(&op, is_leased);
+        if is_leased {
             if self.machine.is_urgent(&op) {
                 self.announce_commit();
             }
@@ -63,12 +65,22 @@ impl<S: StateMachine> Replica<S> {
     #[must_use]
     pub fn read_leased(&self, now: Time, op: &[u8]) -> Option<Vec<u8>> {
         let now = now.max(self.now);
-        let leads = self.is_in_office() && !self.primary.turns_away();
-        let may = leads && self.leases_reads() && self.lease_holds_at(now);
+        let may = self.holds_primary_lease(now);
         may.then(|| self.machine.read_at(self.elapsed_at(now), op))?
     }
 
-    fn lease_holds(&self) -> bool {
+    /// Whether this replica answers reads under a lease at this time, as the primary or as a backup.
+    #[must_use]
+    pub fn holds_lease(&self, now: Time) -> bool {
+        self.holds_primary_lease(now) || self.backup_lease(now, OpNumber(0)).is_some()
+    }
+
+    fn holds_primary_lease(&self, now: Time) -> bool {
+        let leads = self.is_in_office() && !self.primary.turns_away();
+        leads && self.leases_reads() && self.lease_holds_at(now)
+    }
+
+    pub(super) fn lease_holds(&self) -> bool {
         self.lease_holds_at(self.now)
     }
 
@@ -82,6 +94,7 @@ impl<S: StateMachine> Replica<S> {
     pub(super) fn forget_lease(&mut self) {
         self.primary.lease_until = Time(0);
         self.primary.unleased = self.log.op();
+        self.primary.renewals.after = self.primary.sign;
         for flight in &mut self.primary.flights {
             flight.first_sent = None;
         }
@@ -130,6 +143,12 @@ impl<S: StateMachine> Replica<S> {
         self.bound_until = Time(0);
     }
 
-    /// The message that called for a newer view comes again.
-    pub(super) fn ignore_while_bound(&self) {}
+    /// The message that called for a newer view comes again. A primary lets its grants end meanwhile.
+    pub(super) fn ignore_while_bound(&mut self) {
+        let timing = &self.config.timing;
+        if self.holders() != 0 {
+            let pause = timing.lease.saturating_add(timing.view_change);
+            self.primary.grants.pause(self.now.plus(pause));
+        }
+    }
 }

@@ -65,7 +65,12 @@ impl<S: StateMachine> Replica<S> {
         if !leads || self.primary.resigned.is_some() || self.support() == 0 {
             return self.ignore_resignation();
         }
-        self.fence(AfterFence::Resign(why));
+        // Its Resign releases the backups, and a holder may not get it.
+        let waits = self.holders() != 0 && kept(Rule::ResignOutwaitsGrants);
+        self.primary.resigns = waits.then_some(why);
+        if !waits {
+            self.fence(AfterFence::Resign(why));
+        }
     }
 
     /// The kernel's programs are fenced. From here on the primary orders nothing and answers no
@@ -122,7 +127,7 @@ impl<S: StateMachine> Replica<S> {
         if view != self.promised || !self.leads(from, view) || self.log.op() > op {
             return self.ignore_resign();
         }
-        if !self.is_alive(view, sign) {
+        if sign < self.peers[from.index()].renewed || !self.is_alive(view, sign) {
             return self.ignore_resign();
         }
         self.view_change.heard_primary = None;

@@ -54,7 +54,7 @@ impl<S: StateMachine> Replica<S> {
         (self.primary.since, self.primary.numbers_since) = (PRESENT, PRESENT);
         (self.primary.sign, self.primary.excused) = (LifeSign(0), false);
         (self.primary.changed, self.primary.announced) = Default::default();
-        self.heard_of = None;
+        (self.heard_of, self.read_counts) = Default::default();
         self.primary.lease_until = Time(0);
         if let Some(resigned) = &mut self.primary.resigned {
             resigned.until = patience;

@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 use super::Replica;
 use super::client_table::Bounds;
 use super::fast_path::Held;
+use super::grants::Grants;
 use super::log::wire_bytes;
 use super::requests::{Flight, Primary};
 use crate::MAX_REPLICAS;
@@ -42,6 +43,7 @@ impl<S: StateMachine> Replica<S> {
             before.append(&mut self.primary.pending);
             self.primary.pending = before;
         }
+        self.primary.grants = Grants::new(self.config.timing.longest_grant());
         (self.primary.since, self.primary.numbers_since) = (self.now, self.now);
         self.primary.heartbeat_at = self.now.plus(self.config.timing.heartbeat);
         self.primary.start_view_at = self.now.plus(self.config.timing.retry);
@@ -211,6 +213,7 @@ impl<S: StateMachine> Replica<S> {
         let fit = self.fitness_deadline();
         [oldest, start_view, fit, Some(self.primary.heartbeat_at)]
             .into_iter()
+            .chain([self.renewal_deadline(), self.grants_deadline()])
             .flatten()
             .min()
     }
@@ -232,7 +235,7 @@ impl<S: StateMachine> Replica<S> {
         }
         self.excuses_silence_if_late();
         self.weigh_support();
-        if self.weigh_fitness() {
+        if self.tick_grants() || self.weigh_fitness() {
             return;
         }
         if self.primary.stepped_down && self.now >= self.view_change.suspect_at {
@@ -265,6 +268,7 @@ impl<S: StateMachine> Replica<S> {
                 self.out.broadcast(commit);
             }
         }
+        self.renew_if_due();
     }
 
     /// Steps down when f backups haven't been heard for long, and goes on when they are heard
@@ -366,7 +370,12 @@ impl<S: StateMachine> Replica<S> {
         if !kept(Rule::AnyDisksDecide) {
             decided = decided.min(self.durable());
         }
-        if decided == self.log.op() && self.is_closing() && !self.next_group_has_change() {
+        let acked = |holder: ReplicaId| self.peers[holder.index()].acked;
+        decided = self.primary.grants.limit(self.now, decided, acked);
+        let change_waits = || {
+            !self.next_group_has_change() || self.holders() != 0 && kept(Rule::ChangeOutwaitsGrants)
+        };
+        if decided == self.log.op() && self.is_closing() && change_waits() {
             decided = OpNumber(decided.0 - 1);
         }
         self.learned_commit = self.learned_commit.max(decided);
@@ -383,6 +392,7 @@ impl<S: StateMachine> Replica<S> {
             }
         }
         self.primary.sent_to = self.primary.sent_to.max(self.commit);
+        self.announce_to_holders();
     }
 
     /// Executes everything up to the learned commit number that the log has, in order (section 4.1,

@@ -10,10 +10,12 @@ use alloc::vec::Vec;
 
 use super::Replica;
 use super::by_client::ByClient;
-use super::leaving::Resigned;
+use super::grants::Grants;
+use super::leaving::{Leaving, Resigned};
 use super::log::{Log, entry_bytes, wire_bytes};
 use super::op_time::Ordered;
 use super::pacing::Pace;
+use super::renewal::Renewals;
 use super::resolving::needs_resolving;
 use crate::config::Limits;
 use crate::ids::{ClientId, LifeSign, OpNumber, RequestNumber, Time, Token, UnixTime};
@@ -73,6 +75,10 @@ pub(super) struct Primary {
     pub(super) heartbeat_at: Time,
     /// Reads are answered from this replica's own state until then (rule 15).
     pub(super) lease_until: Time,
+    pub(super) renewals: Renewals,
+    pub(super) grants: Grants,
+    /// It resigns when those have ended.
+    pub(super) resigns: Option<Leaving>,
     /// When this replica began to lead.
     pub(super) since: Time,
     /// When the view's numbers of signs of life began.
@@ -284,6 +290,9 @@ impl<S: StateMachine> Replica<S> {
         let limit = self.config.limits.op_bytes;
         if self.status != Status::Normal {
             return self.send_away(asker, Reply::Unavailable);
+        }
+        if request.0 >= RequestNumber::NEARBY && self.serves_reads() {
+            return self.on_read_at_backup(asker, op);
         }
         if !self.is_primary() {
             return self.send_away(asker, Reply::NotPrimary);

@@ -108,6 +108,7 @@ impl SavedState {
             limits: Limits::default(),
             fast_path: false,
             lease_reads: false,
+            backup_leases: false,
             durability: Durability::Memory,
             terms: None,
         };

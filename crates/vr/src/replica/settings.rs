@@ -13,6 +13,14 @@ impl<S: StateMachine> Replica<S> {
     pub fn leases_reads(&self) -> bool {
         let stored = self.machine.stored_settings();
         stored.map_or(self.config.lease_reads, |stored| stored.read_leases)
+            || self.leases_to_backups()
+    }
+
+    /// Whether backups with readers get leases.
+    #[must_use]
+    pub fn leases_to_backups(&self) -> bool {
+        let stored = self.machine.stored_settings();
+        stored.map_or(self.config.backup_leases, |stored| stored.backup_leases)
     }
 
     /// The first op from which the log alone decides; 0 if there are no stored settings.

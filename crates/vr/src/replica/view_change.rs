@@ -198,6 +198,7 @@ impl<S: StateMachine> Replica<S> {
             self.turn_away();
         }
         self.status = Status::ViewChange;
+        self.end_reads();
         self.learned_commit = self.commit;
         self.abandon_transfer();
         self.early.clear();

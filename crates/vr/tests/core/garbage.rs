@@ -3,9 +3,10 @@
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
 use electrode_vr::message::{
-    Alive, AliveOk, Bootstrap, CheckpointChunk, Commit, DoViewChange, GetCheckpoint, GetState,
-    Hello, HelloOk, LogEnd, NewEpoch, NewState, PreVote, PreVoteOk, PrepareOk, Recovery,
-    RecoveryResponse, Resign, StartView, StartViewChange, StateDigests,
+    Alive, AliveOk, Bootstrap, CheckpointChunk, Commit, DoViewChange, GetCheckpoint, GetReadIndex,
+    GetState, Hello, HelloOk, LogEnd, NewEpoch, NewState, PreVote, PreVoteOk, PrepareOk, ReadIndex,
+    Receipt, Recovery, RecoveryResponse, Renew, RenewOk, Resign, StartView, StartViewChange,
+    StateDigests,
 };
 use electrode_vr::{
     ClientId, Digest, Effect, Epoch, FastPathCommand, FastPathEvent, GroupId, Input, LifeSign,
@@ -91,7 +92,7 @@ impl Random<'_> {
                 )
             })
             .collect();
-        match self.next() % 24 {
+        match self.next() % 29 {
             0 | 1 => Message::Prepare(electrode_vr::Prepare {
                 sign: LifeSign(0),
                 view,
@@ -214,6 +215,7 @@ impl Random<'_> {
                 version: (self.next() % 2) as u32,
                 samples: vec![(op, digest); (self.next() % 10) as usize],
             }),
+            23..28 => self.about_reads(view, nonce, op),
             _ => Message::Bootstrap(Bootstrap {
                 nonce,
                 group: GroupId(self.number()),
@@ -224,6 +226,29 @@ impl Random<'_> {
 }
 
 impl Random<'_> {
+    fn about_reads(&mut self, view: View, nonce: Nonce, op: OpNumber) -> Message {
+        let (sign, sent) = (LifeSign(self.number()), electrode_vr::Time(self.number()));
+        match self.next() % 5 {
+            0 => Renew { view, sign }.into(),
+            1 => RenewOk { view, sign }.into(),
+            2 => Receipt { view, nonce, op }.into(),
+            3 => Message::GetReadIndex(GetReadIndex {
+                view,
+                nonce,
+                sent,
+                wants_lease: true,
+            }),
+            _ => Message::ReadIndex(ReadIndex {
+                view,
+                nonce,
+                sent,
+                commit: Some(op),
+                elapsed: self.number(),
+                lease: self.number(),
+            }),
+        }
+    }
+
     fn new_epoch(&mut self, view: View, after: LogEnd) -> NewEpoch {
         let number = (self.next() % 3) as u32;
         let first = View::first_of(number).0;
@@ -303,7 +328,7 @@ fn bombard_until_it_stops(start: Start, fast_path: bool, seed: u64, mut random: 
     settings.fast_path = fast_path;
     settings.limits.checkpoint_ops = 3;
     settings.timing.lease = [0, 40 * MS][(seed / 2 % 2) as usize];
-    settings.lease_reads = true;
+    settings.backup_leases = true;
     if seed % 4 < 2 {
         settings.durability = electrode_vr::Durability::Disk;
     }

@@ -91,6 +91,7 @@ impl StateMachine for Tape {
             since: OpNumber(0),
             replaces: &[],
             read_leases: false,
+            backup_leases: false,
         })
     }
 
@@ -150,6 +151,7 @@ pub(crate) fn config(replicas: usize, index: u8) -> Config {
         },
         fast_path: false,
         lease_reads: false,
+        backup_leases: false,
         durability: electrode_vr::Durability::Memory,
         terms: None,
     }

@@ -4,9 +4,10 @@
 //! [`Form`] here. The compiler demands all three.
 
 use electrode_vr::message::{
-    Alive, AliveOk, Bootstrap, CheckpointChunk, Commit, DoViewChange, GetCheckpoint, GetState,
-    Hello, HelloOk, LogEnd, NewEpoch, NewState, PreVote, PreVoteOk, PrepareOk, Recovery,
-    RecoveryResponse, Resign, StartView, StartViewChange, StateDigests,
+    Alive, AliveOk, Bootstrap, CheckpointChunk, Commit, DoViewChange, GetCheckpoint, GetReadIndex,
+    GetState, Hello, HelloOk, LogEnd, NewEpoch, NewState, PreVote, PreVoteOk, PrepareOk, ReadIndex,
+    Receipt, Recovery, RecoveryResponse, Renew, RenewOk, Resign, StartView, StartViewChange,
+    StateDigests,
 };
 use electrode_vr::{
     Digest, Epoch, LifeSign, Message, Nonce, OpNumber, Past, Prepare, UnixTime, View, each_message,
@@ -463,6 +464,75 @@ impl Form for StateDigests {
     fn read(_: &Fields, body: &[u8]) -> Result<StateDigests, DecodeError> {
         let (version, samples) = whole(body)?;
         Ok(StateDigests { version, samples })
+    }
+}
+
+/// Messages that have a view and a heartbeat number.
+macro_rules! renewals {
+    ($($name:ident)*) => {
+        $(impl Form for $name {
+            fn write<'a>(&self, writer: Writer<'a>) -> Writer<'a> {
+                writer.view(self.view).sign(self.sign)
+            }
+
+            fn read(fields: &Fields, body: &[u8]) -> Result<$name, DecodeError> {
+                let () = whole(body)?;
+                Ok($name { view: fields.view, sign: fields.sign })
+            }
+        })*
+    };
+}
+
+renewals!(Renew RenewOk);
+
+impl Form for GetReadIndex {
+    fn write<'a>(&self, writer: Writer<'a>) -> Writer<'a> {
+        let writer = writer.view(self.view).nonce(self.nonce);
+        writer.body(&(self.sent, self.wants_lease))
+    }
+
+    fn read(fields: &Fields, body: &[u8]) -> Result<GetReadIndex, DecodeError> {
+        let (sent, wants_lease) = whole(body)?;
+        Ok(GetReadIndex {
+            view: fields.view,
+            nonce: fields.nonce,
+            sent,
+            wants_lease,
+        })
+    }
+}
+
+impl Form for ReadIndex {
+    fn write<'a>(&self, writer: Writer<'a>) -> Writer<'a> {
+        let writer = writer.view(self.view).nonce(self.nonce);
+        writer.body(&(self.sent, self.commit, self.elapsed, self.lease))
+    }
+
+    fn read(fields: &Fields, body: &[u8]) -> Result<ReadIndex, DecodeError> {
+        let (sent, commit, elapsed, lease): (_, Option<u64>, _, _) = whole(body)?;
+        Ok(ReadIndex {
+            view: fields.view,
+            nonce: fields.nonce,
+            sent,
+            commit: commit.map(op_number).transpose()?,
+            elapsed,
+            lease,
+        })
+    }
+}
+
+impl Form for Receipt {
+    fn write<'a>(&self, writer: Writer<'a>) -> Writer<'a> {
+        writer.view(self.view).nonce(self.nonce).op(self.op)
+    }
+
+    fn read(fields: &Fields, body: &[u8]) -> Result<Receipt, DecodeError> {
+        let () = whole(body)?;
+        Ok(Receipt {
+            view: fields.view,
+            nonce: fields.nonce,
+            op: fields.op,
+        })
     }
 }
 

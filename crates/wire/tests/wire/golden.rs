@@ -7,9 +7,10 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
 use electrode_vr::message::{
-    Alive, AliveOk, Bootstrap, CheckpointChunk, Commit, DoViewChange, GetCheckpoint, GetState,
-    Hello, HelloOk, LogEnd, NewEpoch, NewState, PreVote, PreVoteOk, PrepareOk, Recovery,
-    RecoveryResponse, Resign, StartView, StartViewChange, StateDigests,
+    Alive, AliveOk, Bootstrap, CheckpointChunk, Commit, DoViewChange, GetCheckpoint, GetReadIndex,
+    GetState, Hello, HelloOk, LogEnd, NewEpoch, NewState, PreVote, PreVoteOk, PrepareOk, ReadIndex,
+    Receipt, Recovery, RecoveryResponse, Renew, RenewOk, Resign, StartView, StartViewChange,
+    StateDigests,
 };
 use electrode_vr::{
     ClientId, Digest, Entry, Epoch, GroupId, LifeSign, Member, Message, Nonce, OpNumber, Past,
@@ -443,6 +444,47 @@ fn packets() -> Vec<(&'static str, Envelope, Packet)> {
                 samples: vec![(op, Digest(0x0123_4567_89ab_cdef))],
             })),
         ),
+        (
+            "renew",
+            message(
+                Renew {
+                    view,
+                    sign: LifeSign(9000),
+                }
+                .into(),
+            ),
+        ),
+        (
+            "renew-ok",
+            message(
+                RenewOk {
+                    view,
+                    sign: LifeSign(9000),
+                }
+                .into(),
+            ),
+        ),
+        (
+            "get-read-index",
+            message(Message::GetReadIndex(GetReadIndex {
+                view,
+                nonce,
+                sent: electrode_vr::Time(9000),
+                wants_lease: true,
+            })),
+        ),
+        (
+            "read-index",
+            message(Message::ReadIndex(ReadIndex {
+                view,
+                nonce,
+                sent: electrode_vr::Time(9000),
+                commit: Some(op),
+                elapsed: 1234,
+                lease: 50_000_000,
+            })),
+        ),
+        ("receipt", message(Receipt { view, nonce, op }.into())),
         (
             "status-reply",
             Packet::StatusReply {

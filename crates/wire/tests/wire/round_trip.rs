@@ -4,9 +4,10 @@
 mod body;
 
 use electrode_vr::message::{
-    Alive, AliveOk, Bootstrap, CheckpointChunk, Commit, DoViewChange, GetCheckpoint, GetState,
-    Hello, HelloOk, LogEnd, NewEpoch, NewState, PreVote, PreVoteOk, PrepareOk, Recovery,
-    RecoveryResponse, Resign, StartView, StartViewChange, StateDigests,
+    Alive, AliveOk, Bootstrap, CheckpointChunk, Commit, DoViewChange, GetCheckpoint, GetReadIndex,
+    GetState, Hello, HelloOk, LogEnd, NewEpoch, NewState, PreVote, PreVoteOk, PrepareOk, ReadIndex,
+    Receipt, Recovery, RecoveryResponse, Renew, RenewOk, Resign, StartView, StartViewChange,
+    StateDigests,
 };
 use electrode_vr::{
     ClientId, Digest, Entry, Epoch, GroupId, LifeSign, Message, Nonce, OpNumber, Past, Prepare,
@@ -41,6 +42,7 @@ fn message() -> impl Strategy<Value = Message> {
     let view = || any::<u64>().prop_map(View);
     let nonce = || any::<u64>().prop_map(Nonce);
     let sign = || any::<u64>().prop_map(LifeSign);
+    let time = || any::<u64>().prop_map(electrode_vr::Time);
     let group = || any::<u64>().prop_map(GroupId);
     let digest = || any::<u64>().prop_map(Digest);
     let op = op_number;
@@ -150,6 +152,13 @@ fn message() -> impl Strategy<Value = Message> {
             }),
         1 => (any::<u32>(), vec((op(), any::<u64>().prop_map(Digest)), 0..9)).prop_map(
             |(version, samples)| Message::StateDigests(StateDigests { version, samples })),
+        1 => (view(), sign()).prop_map(|(view, sign)| Renew { view, sign }.into()),
+        1 => (view(), sign()).prop_map(|(view, sign)| RenewOk { view, sign }.into()),
+        1 => (view(), nonce(), time(), any::<bool>()).prop_map(
+            |(view, nonce, sent, wants_lease)| GetReadIndex { view, nonce, sent, wants_lease }.into()),
+        1 => (view(), nonce(), time(), proptest::option::of(op()), any::<(u64, u64)>()).prop_map(
+            |(view, nonce, sent, commit, (elapsed, lease))| ReadIndex { view, nonce, sent, commit, elapsed, lease }.into()),
+        1 => (view(), nonce(), op()).prop_map(|(view, nonce, op)| Receipt { view, nonce, op }.into()),
     ]
 }
 

@@ -49,6 +49,7 @@ pub(super) enum Setup {
     Ours,
     OursPlain,
     OursWithLeases,
+    OursWithBackupLeases,
     OursOnDisk,
     OursEncrypted,
     Peer,
@@ -209,6 +210,8 @@ pub(super) struct Servers {
     /// Where clients connect, the primary first.
     addresses: Vec<SocketAddr>,
     client: Host,
+    /// The servers' hosts, by index.
+    hosts: Vec<Host>,
     /// The processes of our replicas.
     pids: Vec<u32>,
     processes: Box<dyn Any>,
@@ -232,6 +235,7 @@ impl Servers {
         let (programs, flags): (_, &[&str]) = match setup {
             Setup::OursPlain => ("none", &[]),
             Setup::OursWithLeases => ("all", &["--read-leases"]),
+            Setup::OursWithBackupLeases => ("all", &["--backup-leases"]),
             Setup::OursOnDisk => ("all", &["--durability", "disk"]),
             _ => ("all", &[]),
         };
@@ -258,6 +262,7 @@ impl Servers {
                 .collect::<Result<_>>()?,
             addresses,
             client: measured.network.client_of(primary),
+            hosts: measured.group.hosts.clone(),
             processes: Box::new(measured),
         })
     }
@@ -300,6 +305,7 @@ impl Servers {
             setup,
             addresses: peers.addresses.clone(),
             client: peers.client.clone(),
+            hosts: peers.hosts.clone(),
             pids: Vec::new(),
             processes: Box::new((peers, disk)),
         }))
@@ -343,6 +349,7 @@ impl Servers {
             setup: Setup::Peer,
             addresses: vec![address],
             client: self.client.clone(),
+            hosts: vec![self.client.clone()],
             pids: Vec::new(),
             processes: Box::new((Running(command.spawn()?), directory)),
         };
@@ -396,6 +403,28 @@ impl Servers {
         let stream = self.client.in_namespace(|| TcpStream::connect(address))??;
         stream.set_nodelay(true)?;
         Ok(BufReader::new(stream))
+    }
+
+    /// The index of a server's host and replica.
+    pub(super) fn replica_of(&self, server: usize) -> Result<usize> {
+        let is_its = |host: &Host| host.ip() == self.addresses[server].ip();
+        self.hosts.iter().position(is_its).context("it has no host")
+    }
+
+    /// A connection to a server from its own host.
+    pub(super) fn open_beside(&self, server: usize) -> Result<TcpStream> {
+        let (host, address) = (
+            &self.hosts[self.replica_of(server)?],
+            self.addresses[server],
+        );
+        Ok(host.in_namespace(|| TcpStream::connect(address))??)
+    }
+
+    /// Kills one of our replicas.
+    pub(super) fn kill(&mut self, server: usize) -> Result<()> {
+        let replica = self.replica_of(server)?;
+        let measured = self.processes.downcast_mut::<Measured>();
+        Ok(measured.context("it is the peer")?.group.kill(replica)?)
     }
 
     /// A connection to the primary.

@@ -242,6 +242,11 @@ fn stale(message: &Message) -> Stale {
             unreachable!("the group has begun")
         }
         Message::StateDigests(_) => unreachable!("replicas without settings compare no states"),
+        Message::Renew(_)
+        | Message::RenewOk(_)
+        | Message::GetReadIndex(_)
+        | Message::ReadIndex(_)
+        | Message::Receipt(_) => unreachable!("replicas without settings have no leases"),
     }
 }
 

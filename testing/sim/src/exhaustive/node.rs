@@ -187,6 +187,7 @@ fn config(index: ReplicaId, shape: Shape, epoch: Arc<Epoch>) -> Config {
         },
         fast_path: true,
         lease_reads: false,
+        backup_leases: false,
         durability: if shape.on_disk {
             Durability::Disk
         } else {

@@ -72,6 +72,7 @@ fn first_token(saved: &StoredCheckpoint, wall: UnixTime) -> Option<u64> {
         fast_path: false,
         durability: Durability::Memory,
         lease_reads: false,
+        backup_leases: false,
         terms: None,
     };
     let (machine, now, entropy) = (Ledger::at_level(ELAPSED), Time(1), Nonce(1));

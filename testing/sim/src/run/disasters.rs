@@ -134,6 +134,7 @@ pub(super) fn lose_majority(world: &mut World) -> Result<(), Violation> {
         fast_path: false,
         durability: Durability::Memory,
         lease_reads: false,
+        backup_leases: false,
         terms: None,
     };
     // The log's tail may have the ops of a service's fronts.

@@ -63,7 +63,9 @@ pub(super) fn demand(world: &mut World) -> Result<(), Violation> {
     };
     // Promises of the new view, and the log that it begins with, are written one after the other.
     let written = if plan.disk { HOPS * plan.disk_delay } else { 0 };
-    let patience = HANDED_OVER_IN + HOPS * plan.delay + written + again;
+    // The primary serves until its grants have ended, on a clock that may be slow.
+    let granted = u64::from(plan.backup_leases) * plan.timing.longest_grant() * 9 / 8;
+    let patience = HANDED_OVER_IN + HOPS * plan.delay + written + again + granted;
     world.hand_over(leader);
     while world.now < begun + patience && world.leader() == Some(leader) {
         world.run_until(world.now + MS);

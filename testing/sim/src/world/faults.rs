@@ -143,11 +143,11 @@ impl World {
 
     /// A machine was suspended, or its clock was set. A lease relies on clocks that run about
     /// equally fast. So where leases are used, only the clock of the primary jumps, which is the
-    /// one that believes in a lease.
+    /// one that believes in a lease. Where it also waits for those of backups, no clock does.
     fn jump_clock(&mut self, victim: usize) {
         let jump = self.random.below(300 * MS);
         let jumper = if self.plan.lease_reads {
-            self.leader()
+            self.leader().filter(|_| !self.plan.backup_leases)
         } else {
             Some(victim)
         };

@@ -5,6 +5,8 @@
 mod exhaustive;
 #[cfg(electrode_mutations)]
 mod exhaustive_mutations;
+#[cfg(not(electrode_mutations))]
+mod lease_model;
 #[cfg(electrode_mutations)]
 mod mutations;
 mod redis;

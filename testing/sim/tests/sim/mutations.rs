@@ -36,7 +36,8 @@ fn first() -> u64 {
 }
 
 /// The rules that only the seeds with the Redis port can notice.
-const OF_REDIS: [Rule; 11] = [
+const OF_REDIS: [Rule; 12] = [
+    Rule::ChangedKeysNamed,
     Rule::ResolvedAtTail,
     Rule::ResolvedAtItsTime,
     Rule::IndexAfterRead,
@@ -80,6 +81,24 @@ const OF_CLUSTER: [Rule; 10] = [
     Rule::TimeLeftMoves,
 ];
 
+/// The same for the seeds with reads at every replica.
+const OF_READS: [Rule; 14] = [
+    Rule::RenewalBinds,
+    Rule::IndexByQuorum,
+    Rule::IndexAfterArrival,
+    Rule::CommitWaitsForHolders,
+    Rule::KernelOrdersNothingForHolders,
+    Rule::ReceiptIsNoAck,
+    Rule::GrantFromRequest,
+    Rule::GrantWithinOwnLease,
+    Rule::LeaseNeedsGrantsOp,
+    Rule::LeaseReadSeesKernel,
+    Rule::ReadWaitsForConflicts,
+    Rule::PrimaryOutwaitsGrants,
+    Rule::ResignOutwaitsGrants,
+    Rule::ChangeOutwaitsGrants,
+];
+
 /// Runs a seed with the workload that can notice this rule; without one, with the ledger.
 fn run_seed(seed: u64, rule: Option<Rule>, programs: &Rc<Programs>) -> Option<Failure> {
     match rule {
@@ -93,6 +112,11 @@ fn run_seed(seed: u64, rule: Option<Rule>, programs: &Rc<Programs>) -> Option<Fa
         Some(rule) if OF_CLUSTER.contains(&rule) => {
             crate::redis::cluster::run(seed, programs).err()
         }
+        Some(rule) if OF_READS.contains(&rule) => {
+            let plan = Plan::of(seed, 500, Acceleration::Seeded);
+            run(&plan.reading_everywhere(), programs).err()
+        }
+        Some(Rule::LateHolderRefused) => electrode_sim::run_failed_holder(seed, programs).err(),
         Some(Rule::WritesWaitForPeer) => {
             electrode_sim::run_recovery_under_load(seed, programs).err()
         }

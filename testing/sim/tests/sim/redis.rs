@@ -23,6 +23,7 @@ use electrode_redis_server::net::memory::Sockets;
 use electrode_redis_server::{Front, Machine, Settings, Workers};
 use electrode_sim::{Failure, Port, Programs, Random, Service, Started, Store, run_service};
 use electrode_store::batch::{Header, Kind};
+use electrode_store::watch::{Event, Wanted};
 use electrode_store::{Kv, level};
 use electrode_vr::state_machine::Step;
 use electrode_vr::{Context, RestoreError, StateMachine, StoredSettings, Time, View};
@@ -229,6 +230,26 @@ fn without_replies(op: &[u8]) -> &[u8] {
     &body[digits + length..]
 }
 
+/// Every key that an op changes was named before, or has expired (docs/internals/reads.md, invariant 5).
+fn assert_keys_are_named(store: &Kv, context: &Context, op: &[u8]) {
+    let (mut copy, mut named) = (store.clone(), Vec::new());
+    if !store.keys(op, &mut |key| named.push(key.to_vec())) {
+        return;
+    }
+    copy.want(Wanted::ALL);
+    copy.apply(context, op);
+    for event in copy.take_events() {
+        match event {
+            // A hash then goes with its last field.
+            Event::Changed { event, key, .. } if event.ends_with("expired") => named.push(key),
+            Event::Changed { event, key, .. } => {
+                assert!(named.contains(&key), "{event} of a key that wasn't named");
+            }
+            event => assert!(!matches!(event, Event::Flushed { .. })),
+        }
+    }
+}
+
 /// The methods of a state machine that leave everything to `self.machine`.
 macro_rules! delegate_to_machine {
     () => {
@@ -259,6 +280,10 @@ macro_rules! delegate_to_machine {
 
         fn is_read(&self, op: &[u8]) -> bool {
             self.machine.is_read(op)
+        }
+
+        fn keys(&self, op: &[u8], name: &mut dyn FnMut(&[u8])) -> bool {
+            self.machine.keys(op, name)
         }
 
         fn read_at(&self, elapsed: u64, op: &[u8]) -> Option<Vec<u8>> {
@@ -313,6 +338,9 @@ impl StateMachine for Watched {
                     })
                     .or_insert(place);
             }
+        }
+        if self.machine.has_backup_leases() {
+            assert_keys_are_named(&self.machine.store(), context, op);
         }
         let result = self.machine.apply(context, op);
         if self.machine.stored_settings().is_some() {
@@ -408,6 +436,7 @@ fn run_seeds(seeds: u64, run: fn(u64, &Rc<Programs>) -> Result<Counts, Failure>,
 fn flags_of(started: Started) -> electrode_redis_machine::settings::OtherFlags {
     electrode_redis_machine::settings::OtherFlags {
         read_leases: started.read_leases,
+        backup_leases: started.backup_leases,
         ..Default::default()
     }
 }

@@ -65,6 +65,24 @@ fn seeds() -> u64 {
 }
 
 #[test]
+fn reads_at_every_replica_are_linearizable_with_and_without_leases() {
+    let plan = |seed| Plan::of(seed, 500, Acceleration::Seeded).reading_everywhere();
+    let reports = all_hold(plan, "--read-everywhere ", cases(200));
+    assert!(reports.iter().all(|report| all_ended(report, 500)));
+    let leased = || reports.iter().filter(|report| report.leased_at_backups > 0);
+    assert!(leased().any(|report| report.on_disk));
+    assert!(leased().any(|report| report.stored > 0 && !report.on_disk));
+}
+
+#[test]
+fn a_failed_lease_holder_stalls_writes_once_and_briefly() {
+    let programs = Rc::new(Programs::new().unwrap());
+    for seed in 0..16 {
+        electrode_sim::run_failed_holder(seed, &programs).unwrap();
+    }
+}
+
+#[test]
 fn groups_that_encrypt_use_no_nonce_twice_and_open_what_their_kernels_stored() {
     let plan = |seed| Plan::of(seed, 500, Acceleration::Seeded).encrypted();
     let reports = all_hold(plan, "--encrypt ", cases(100));

@@ -110,6 +110,7 @@ pub(super) fn started(index: u8, fast_path: bool) -> (Driver<Null>, Paper) {
         },
         fast_path,
         lease_reads: false,
+        backup_leases: false,
         durability: Durability::Memory,
         terms: None,
     };

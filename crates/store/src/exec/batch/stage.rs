@@ -11,10 +11,10 @@ use super::{is_unchanged, parts, watched};
 use crate::Kv;
 use crate::answer::Answer;
 use crate::batch::commands::{put_bytes, put_words};
-use crate::batch::{self, Header, Kind, MAX_BYTES, Marks, TRACKED_READ, Unit};
+use crate::batch::{self, Header, Kind, MAX_BYTES, Marks, ReadIndex, TRACKED_READ, Unit};
 use crate::command::{Command, Flags, Group};
 use crate::commands::call::MAX_STEPS;
-use crate::commands::{Access, find};
+use crate::commands::{Access, find, is_due};
 use crate::data::created::{Created, hash_of};
 use crate::data::keyspace::{INTERNAL, Keyspace};
 use crate::exec::quota::Quota;
@@ -44,6 +44,8 @@ pub struct Stage {
     notice: Vec<u8>,
     effects: Vec<u8>,
     write_steps: usize,
+    /// Whether it reads outside the log, and no key that it has read may have expired since the last op.
+    is_current_read: bool,
 }
 
 /// A place in the record of writes.
@@ -58,7 +60,21 @@ impl Kv {
         space.events.begin(Wanted::default());
         space.begin(context);
         self.quota.inspect(|quota| quota.make_room(&mut space));
-        let mut runner = Runner::new(seed, context.level, long);
+        self.stage_of(space, context.level, seed, long)
+    }
+
+    /// A working copy for scripts that only read, outside the log. The store must have reached the index.
+    #[must_use]
+    pub fn stage_for_reads(&self, index: ReadIndex, level: u32, seed: u64) -> Stage {
+        let mut space = self.space.clone();
+        space.events.begin(Wanted::default());
+        let mut stage = self.stage_of(space, level, seed, false);
+        (stage.runner.index, stage.is_current_read) = (index, true);
+        stage
+    }
+
+    fn stage_of(&self, space: Keyspace, level: u32, seed: u64, long: bool) -> Stage {
+        let mut runner = Runner::new(seed, level, long);
         (runner.is_staged, runner.quota) = (true, self.quota);
         Stage {
             space,
@@ -67,12 +83,13 @@ impl Kv {
             is_exempt: false,
             in_transaction: false,
             runner,
-            level: context.level,
+            level,
             long,
             exceeded: false,
             notice: Vec::new(),
             effects: Vec::new(),
             write_steps: 0,
+            is_current_read: false,
         }
     }
 }
@@ -192,6 +209,12 @@ impl Stage {
             true => level::LATEST,
             false => self.level,
         };
+        if self.is_current_read && db != INTERNAL {
+            let index = self.runner.index;
+            let time = self.space.clocks().at(index.wall, index.elapsed);
+            self.is_current_read =
+                !(self.space.any_expires_before(time) && is_due(&self.space, time, words));
+        }
         self.runner.begin(true);
         let done = self
             .runner
@@ -217,6 +240,12 @@ impl Stage {
             self.runner.answers = Answer::Error(Stage::TOO_LARGE).append_to(Vec::new());
         }
         &self.runner.answers
+    }
+
+    /// Whether the replies of a [stage for reads](Kv::stage_for_reads) hold without an op in the log.
+    #[must_use]
+    pub fn has_only_read(&self) -> bool {
+        self.is_current_read && self.effects.is_empty() && !self.exceeded
     }
 
     /// The feature level of its op.

@@ -127,6 +127,7 @@ struct Operated {
     /// From then on replicas start with the later flags.
     rollout_at: u64,
     read_leases: Cell<bool>,
+    backup_leases: Cell<bool>,
     /// When the clients were told to finish.
     finished_at: Cell<Option<u64>>,
     /// Whether the upgrade was complete by then.
@@ -152,6 +153,7 @@ pub(crate) fn run(seed: u64, programs: &Rc<Programs>) -> Result<Counts, Failure>
         random: RefCell::new(random),
         replicas: RefCell::default(),
         read_leases: Cell::default(),
+        backup_leases: Cell::default(),
         finished_at: Cell::default(),
         audits_events: Cell::default(),
         clients: RefCell::new(clients.into()),
@@ -441,6 +443,9 @@ impl Operated {
             ),
             5 if random.chance(500) => setting("memory-limit", random.pick(&["0", "256mb", "1gb"])),
             5 => setting("notify-keyspace-events", random.pick(&["KEA", "Kl"])),
+            6 if self.backup_leases.get() => {
+                setting("read-leases", random.pick(&["all", "all", "yes", "no"]))
+            }
             6 if self.read_leases.get() => setting("read-leases", random.pick(&["yes", "no"])),
             _ => (Asked::Removal, "acl deluser old".into()),
         }
@@ -451,6 +456,7 @@ impl Service for Operated {
     fn start(self: Rc<Self>, started: Started) -> (Store, Box<dyn Port>) {
         let (now, users) = (self.shared.now.get(), Users::parse(USERS).unwrap());
         self.read_leases.set(started.read_leases);
+        self.backup_leases.set(started.backup_leases);
         let mut replicas = self.replicas.borrow_mut();
         let (record, since) = replicas.entry(started.replica).or_default();
         *since = now;

@@ -1,0 +1,217 @@
+//! The leases that a primary has granted to backups (docs/internals/reads.md, "Leases for backups").
+
+use alloc::vec::Vec;
+
+use crate::ids::{Nonce, OpNumber, ReplicaId, Time};
+use crate::rules::{Rule, kept};
+
+/// A holder that has stalled writes gets no lease for so many times the longest grant.
+const BACKOFF: u64 = 20;
+
+/// How often that time doubles at most.
+const MAX_DOUBLINGS: u32 = 5;
+
+/// One backup's lease.
+#[derive(Clone, Copy, Debug, Default, Hash)]
+struct Grant {
+    to: ReplicaId,
+    /// The process that asked.
+    nonce: Nonce,
+    /// Commits wait for it until then. `None`: that time was seen to pass.
+    until: Option<Time>,
+    /// The last op of its receipts.
+    received: OpNumber,
+    /// An op that a quorum has and the holder lacks, and since when.
+    lacks: Option<(OpNumber, Time)>,
+    /// How often in a row it has stalled writes, and until when it is refused for that.
+    stalls: u32,
+    refused_until: Time,
+}
+
+/// The grants of one view.
+#[derive(Clone, Debug, Default, Hash)]
+pub(super) struct Grants {
+    each: Vec<Grant>,
+    /// The longest grant, in nanoseconds.
+    longest: u64,
+    /// Before this time nothing is granted.
+    paused_until: Time,
+}
+
+impl Grant {
+    fn holds(&self, now: Time) -> bool {
+        self.until.is_some_and(|until| now < until)
+    }
+
+    fn has_delayed_for(&self, time: u64, now: Time) -> bool {
+        let is_late = self.lacks.is_some_and(|(_, since)| since.plus(time) <= now);
+        is_late && kept(Rule::LateHolderRefused)
+    }
+
+    fn expire(&mut self, now: Time, longest: u64) {
+        if self.has_delayed_for(longest / 4, now) {
+            let backoff = longest.saturating_mul(BACKOFF);
+            if self.refused_until.plus(backoff.saturating_mul(10)) <= now {
+                self.stalls = 0;
+            }
+            self.refused_until = now.plus(backoff << self.stalls.min(MAX_DOUBLINGS));
+            self.stalls = self.stalls.saturating_add(1);
+        }
+        (self.until, self.lacks) = (None, None);
+    }
+}
+
+impl Grants {
+    /// Grants of at most so many nanoseconds.
+    pub(super) fn new(longest: u64) -> Grants {
+        Grants {
+            longest,
+            ..Grants::default()
+        }
+    }
+
+    /// Grants a lease of at most `lease` nanoseconds. Returns its length, which is 0 if it is refused.
+    pub(super) fn grant(&mut self, to: ReplicaId, nonce: Nonce, now: Time, lease: u64) -> u64 {
+        let at = self.each.iter().position(|grant| grant.to == to);
+        let at = at.unwrap_or_else(|| {
+            self.each.push(Grant {
+                to,
+                ..Grant::default()
+            });
+            self.each.len() - 1
+        });
+        let (grant, longest) = (&mut self.each[at], self.longest);
+        if !grant.holds(now) {
+            grant.expire(now, longest);
+            if grant.nonce != nonce {
+                (grant.nonce, grant.received) = (nonce, OpNumber(0));
+            }
+        }
+        let is_refused = now < self.paused_until.max(grant.refused_until)
+            || grant.nonce != nonce
+            || grant.has_delayed_for(longest / 2, now);
+        if is_refused {
+            return 0;
+        }
+        let lease = lease.min(longest);
+        grant.until = grant.until.max(Some(now.plus(lease)));
+        lease
+    }
+
+    /// Grants nothing before this time.
+    pub(super) fn pause(&mut self, until: Time) {
+        self.paused_until = until;
+    }
+
+    /// Takes a holder's receipt.
+    pub(super) fn on_receipt(&mut self, from: ReplicaId, nonce: Nonce, op: OpNumber) {
+        let mut grants = self.each.iter_mut();
+        if let Some(grant) = grants.find(|grant| (grant.to, grant.nonce) == (from, nonce)) {
+            grant.received = grant.received.max(op);
+        }
+    }
+
+    /// The last op up to `decided` that every holder has.
+    pub(super) fn limit(
+        &mut self,
+        now: Time,
+        decided: OpNumber,
+        acked: impl Fn(ReplicaId) -> OpNumber,
+    ) -> OpNumber {
+        let mut limit = decided;
+        for grant in self.each.iter_mut().filter(|grant| grant.until.is_some()) {
+            let has = grant.received.max(acked(grant.to));
+            grant.lacks.take_if(|(op, _)| *op <= has);
+            if !grant.holds(now) {
+                grant.expire(now, self.longest);
+            } else if has < decided && kept(Rule::CommitWaitsForHolders) {
+                grant.lacks.get_or_insert((decided, now));
+                limit = limit.min(has);
+            }
+        }
+        limit
+    }
+
+    /// The holders, as a bit for each index.
+    pub(super) fn holders(&self, now: Time) -> u16 {
+        let held = self.each.iter().filter(|grant| grant.holds(now));
+        held.fold(0, |bits, grant| bits | 1 << grant.to.0)
+    }
+
+    /// When [`Grants::limit`] has to be called again.
+    pub(super) fn deadline(&self) -> Option<Time> {
+        self.each.iter().filter_map(|grant| grant.until).min()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ONE: ReplicaId = ReplicaId(1);
+    const LONGEST: u64 = 48;
+
+    fn granted_at(now: u64) -> Grants {
+        let mut grants = Grants::new(LONGEST);
+        assert_eq!(grants.grant(ONE, Nonce(1), Time(now), 80), LONGEST);
+        grants
+    }
+
+    /// What may be committed of 9 ops, if the holder has acknowledged so many.
+    fn limit(grants: &mut Grants, now: u64, acked: u64) -> u64 {
+        grants.limit(Time(now), OpNumber(9), |_| OpNumber(acked)).0
+    }
+
+    #[test]
+    fn commits_wait_for_a_holder_until_its_lease_ends() {
+        let mut grants = granted_at(0);
+        assert_eq!(grants.holders(Time(47)), 0b10);
+        assert_eq!(limit(&mut grants, 47, 4), 4);
+        assert_eq!(grants.deadline(), Some(Time(48)));
+        assert_eq!(limit(&mut grants, 48, 4), 9);
+        assert_eq!((grants.holders(Time(48)), grants.deadline()), (0, None));
+    }
+
+    #[test]
+    fn a_shorter_grant_doesnt_end_a_longer_one() {
+        let mut grants = granted_at(0);
+        assert_eq!(grants.grant(ONE, Nonce(1), Time(1), 5), 5);
+        assert_eq!(limit(&mut grants, 40, 4), 4);
+    }
+
+    #[test]
+    fn receipts_count_only_for_the_process_that_holds_the_lease() {
+        let mut grants = granted_at(0);
+        grants.on_receipt(ONE, Nonce(2), OpNumber(8));
+        grants.on_receipt(ONE, Nonce(1), OpNumber(6));
+        assert_eq!(limit(&mut grants, 40, 4), 6);
+        assert_eq!(grants.grant(ONE, Nonce(2), Time(47), 80), 0);
+        assert_eq!(grants.grant(ONE, Nonce(2), Time(48), 80), LONGEST);
+        grants.on_receipt(ONE, Nonce(1), OpNumber(8));
+        assert_eq!(limit(&mut grants, 49, 4), 4);
+    }
+
+    #[test]
+    fn a_holder_that_stalls_writes_is_refused_for_longer_each_time() {
+        let (mut grants, mut now) = (granted_at(0), 0);
+        for doublings in [0, 1, 2, 3, 4, 5, 5] {
+            limit(&mut grants, now, 4);
+            assert_eq!(grants.grant(ONE, Nonce(1), Time(now + 24), 80), 0);
+            assert_eq!(limit(&mut grants, now + LONGEST, 4), 9);
+            now += LONGEST + ((BACKOFF * LONGEST) << doublings);
+            assert_eq!(grants.grant(ONE, Nonce(1), Time(now - 1), 80), 0);
+            assert_eq!(grants.grant(ONE, Nonce(1), Time(now), 80), LONGEST);
+        }
+    }
+
+    #[test]
+    fn a_holder_that_keeps_up_is_renewed_unless_grants_are_paused() {
+        let mut grants = granted_at(0);
+        limit(&mut grants, 0, 4);
+        limit(&mut grants, 20, 9);
+        assert_eq!(grants.grant(ONE, Nonce(1), Time(30), 80), LONGEST);
+        grants.pause(Time(100));
+        assert_eq!(grants.grant(ONE, Nonce(1), Time(99), 80), 0);
+        assert_eq!(grants.grant(ONE, Nonce(1), Time(100), 80), LONGEST);
+    }
+}
