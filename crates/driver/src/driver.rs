@@ -330,6 +330,11 @@ impl<S: StateMachine> Driver<S> {
         Ok(())
     }
 
+    /// As [`Replica::stop_leasing`].
+    pub fn stop_leasing(&mut self, now: Time) -> Time {
+        self.core.stop_leasing(now)
+    }
+
     /// Fences the kernel's part, and returns all that this replica has; `None` if it has no state.
     /// The driver must take no further turn.
     ///

@@ -37,6 +37,9 @@ struct Shared {
     flags: Cell<settings::OtherFlags>,
     /// Whether this replica's configuration lists other groups.
     has_other_groups: Cell<bool>,
+    /// Whether it gives this group all slots, and whether this process has seen keys outside a cluster.
+    claims_all_slots: Cell<bool>,
+    had_keys: Cell<bool>,
     spools: RefCell<Option<Box<dyn Spools>>>,
     /// The scripts that the primary runs in the background.
     resolving: Pending<Result<Vec<Vec<u8>>, Needs>>,
@@ -68,6 +71,8 @@ impl Machine {
             workers,
             flags: Cell::default(),
             has_other_groups: Cell::default(),
+            claims_all_slots: Cell::default(),
+            had_keys: Cell::default(),
             spools: RefCell::default(),
             resolving: RefCell::default(),
             facts: RefCell::default(),
@@ -89,16 +94,31 @@ impl Machine {
         self
     }
 
-    /// Tells it whether this replica's configuration lists other groups of a cluster.
-    pub fn set_other_groups(&self, has_some: bool) {
-        self.0.has_other_groups.set(has_some);
+    /// Tells it whether this replica's configuration lists other groups of a cluster, and gives this one all slots.
+    pub fn set_cluster_plan(&self, has_other_groups: bool, claims_all_slots: bool) {
+        self.0.has_other_groups.set(has_other_groups);
+        self.0.claims_all_slots.set(claims_all_slots);
+    }
+
+    /// Whether the group has served outside a cluster, and hasn't begun to join one. It serves all keys until it can
+    /// join, also if its clients remove the last one meanwhile.
+    #[must_use]
+    pub fn is_converting(&self) -> bool {
+        let (store, had_keys) = (self.store(), self.0.had_keys.get());
+        store.cluster().is_none()
+            && (had_keys && self.0.claims_all_slots.get() || !store.is_empty())
+    }
+
+    fn note_keys(&self) {
+        let (store, had_keys) = (self.store(), &self.0.had_keys);
+        had_keys.set(store.cluster().is_none() && (had_keys.get() || !store.is_empty()));
     }
 
     /// Whether the group is new and hasn't begun to join its cluster. Its state doesn't show that, and other groups
     /// may own any slot, so the primary keeps native ops out of the log.
     fn is_about_to_join(&self) -> bool {
-        let is_new = |store: &Kv| store.cluster().is_none() && store.is_empty();
-        self.0.has_other_groups.get() && is_new(&self.store()) && kept(Rule::NewGroupServesNothing)
+        let is_new = || self.store().cluster().is_none() && !self.is_converting();
+        self.0.has_other_groups.get() && is_new() && kept(Rule::NewGroupServesNothing)
     }
 
     fn refuses(&self, op: &[u8]) -> bool {
@@ -190,11 +210,15 @@ impl StateMachine for Machine {
         let applying = self.0.applying.take();
         self.0.resolving.take();
         self.forget_facts();
-        let Some((_, job)) = applying.filter(|((known, _), _)| known == context) else {
-            return self.store_mut().apply(context, op);
+        let result = match applying.filter(|((known, _), _)| known == context) {
+            None => self.store_mut().apply(context, op),
+            Some((_, job)) => {
+                let (fork, result) = job.join();
+                self.store_mut().adopt(fork);
+                result
+            }
         };
-        let (fork, result) = job.join();
-        self.store_mut().adopt(fork);
+        self.note_keys();
         result
     }
 
@@ -385,6 +409,8 @@ impl StateMachine for Machine {
 
     fn restore(&mut self, snapshot: Kv) -> Result<(), RestoreError> {
         self.abandon_jobs();
-        self.store_mut().restore(snapshot)
+        self.store_mut().restore(snapshot)?;
+        self.note_keys();
+        Ok(())
     }
 }

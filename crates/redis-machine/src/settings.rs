@@ -80,7 +80,7 @@ pub const SETTINGS: &[Setting] = &[
     },
     Setting {
         name: READ_LEASES,
-        flag: Some("--read-leases"),
+        flag: Some("--read-leases or --backup-leases"),
         parse: |text| {
             Some(text.to_ascii_lowercase()).filter(|it| ["yes", "no", "all"].contains(&&**it))
         },
@@ -93,6 +93,12 @@ pub const SETTINGS: &[Setting] = &[
 pub fn find(name: &[u8]) -> Option<&'static Setting> {
     let named = |setting: &&Setting| setting.name.as_bytes().eq_ignore_ascii_case(name);
     SETTINGS.iter().find(named)
+}
+
+/// Whether every release that may take part at this level knows a setting's value.
+#[must_use]
+pub fn is_known_at(level: u32, name: &str, value: &str) -> bool {
+    level >= electrode_store::level::CHAINS || (name, value) != (READ_LEASES, "all")
 }
 
 /// The error of CONFIG SET, in Redis's words.

@@ -14,7 +14,7 @@ mod transfer;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use electrode_redis_machine::Workers;
+use electrode_redis_machine::{Machine, Workers};
 use electrode_store::Kv;
 use electrode_store::cluster::{Cluster, Node, Op, Phase, Shard, SlotMap};
 use electrode_vr::Time;
@@ -37,6 +37,15 @@ pub struct Plan {
     pub map: SlotMap,
     /// The other groups.
     pub others: BTreeSet<Shard>,
+}
+
+impl Plan {
+    /// Tells a machine what it needs of a plan.
+    pub(crate) fn give(plan: Option<&Plan>, machine: &Machine) {
+        let claims_all = |plan: &Plan| plan.map == SlotMap::first(|_| plan.shard);
+        let has_others = plan.is_some_and(|plan| !plan.others.is_empty());
+        machine.set_cluster_plan(has_others, plan.is_some_and(claims_all));
+    }
 }
 
 impl From<&electrode_config::Cluster> for Plan {
@@ -121,6 +130,8 @@ pub(crate) struct Turn<'a> {
     pub(crate) store: &'a Kv,
     pub(crate) calls: &'a mut Calls,
     pub(crate) workers: Workers,
+    /// [`Machine::is_converting`].
+    pub(crate) is_converting: bool,
     /// The size of a batch of keys, in bytes.
     pub(crate) batch_bytes: usize,
 }

@@ -169,7 +169,7 @@ impl Service {
         if settings.has_port {
             machine.store_mut().want(hub.wanted());
         }
-        machine.set_other_groups(settings.cluster.iter().any(|it| !it.others.is_empty()));
+        crate::cluster::Plan::give(settings.cluster.as_ref(), &machine);
         Service {
             users: settings.users.clone(),
             sentinel_users: settings.sentinel_users.clone(),

@@ -85,6 +85,8 @@ pub struct Process<'m> {
     was_normal: bool,
     /// Set when it was told to stop.
     leaving: Option<Leaving>,
+    /// A replica that leaves stays until then, since writes may wait for it as a lease holder.
+    leased_until: Time,
     stop: Option<Stop>,
     front: Option<Box<dyn Front + 'm>>,
 }
@@ -240,6 +242,7 @@ impl<'m> Process<'m> {
             state_dir: options.state_dir,
             was_normal: false,
             leaving: None,
+            leased_until: Time(0),
             stop: options.stop,
             front: None,
         })
@@ -381,6 +384,7 @@ impl<'m> Process<'m> {
         let now = clock::now();
         self.linux.supervisor.stopping(now);
         self.linux.fast_path.cancel_loading();
+        self.leased_until = self.driver.stop_leasing(now);
         let door = self.driver.door();
         // A learner keeps no state that a replica could recover from.
         let others = door.members().voters();
@@ -401,7 +405,10 @@ impl<'m> Process<'m> {
     /// Whether this replica was told to stop, and the group can do without it, or has had time
     /// enough. If so, returns whether the others have the state.
     fn may_leave(&self) -> Option<bool> {
-        let leaving = self.leaving.as_ref()?;
+        let leaving = self
+            .leaving
+            .as_ref()
+            .filter(|_| self.leased_until <= clock::now())?;
         match leaving.verdict(clock::now(), &self.driver.core().snapshot()) {
             Verdict::Stay => None,
             Verdict::Go => {

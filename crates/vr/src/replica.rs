@@ -220,6 +220,8 @@ pub struct Replica<S: StateMachine> {
     primary: Primary,
     reads: BackupReads,
     read_counts: ReadCounts,
+    /// Whether its process is about to end.
+    is_stopping: bool,
     /// Clients that were told to ask elsewhere.
     sent_away: SentAway,
     /// Prepares that wait for the ones before them, by first op; at most `window`.
@@ -313,6 +315,7 @@ impl<S: StateMachine> Replica<S> {
             primary: Primary::default(),
             reads: BackupReads::default(),
             read_counts: ReadCounts::default(),
+            is_stopping: false,
             sent_away: SentAway::default(),
             early: BTreeMap::new(),
             view_change: ViewChange::new(members),

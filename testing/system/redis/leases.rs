@@ -94,6 +94,9 @@ fn a_native_client_reads_at_its_nearest_replica_and_survives_its_death() {
         assert_eq!(read.as_deref(), Some(&value.to_le_bytes()[..]));
     };
     (0..100).for_each(write_and_read);
+    group.poll("the setting", || {
+        group.status(0)?.backup_leases.then_some(())
+    });
     let busiest = (0..3).max_by_key(|index| metric(&group, *index, "reads_total"));
     let busiest = busiest.unwrap();
     until_local(&group, busiest, || write_and_read(100));

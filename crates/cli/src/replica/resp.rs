@@ -171,7 +171,7 @@ impl Front {
             {
                 tracing::info!(
                     "{flag} has changed since the last start. The log is executed as it was written; the group gets the \
-                     new value afterwards, once every replica runs 0.3.0 or later"
+                     new value afterwards, once every replica runs a release that knows it"
                 );
             }
         }

@@ -99,7 +99,7 @@ int prepare_ok(struct xdp_md *ctx) {
             acks = (left + (left >> 8)) & 0x1f;
             if (acks < quorum)
                 return leave(prepare_ok_counted, XDP_DROP);
-            if (acks > sufficient)
+            if (acks > sufficient && !(voters >> 16 & bit))
                 return leave(prepare_ok_surplus, XDP_DROP);
             return completed(shared, op);
         }

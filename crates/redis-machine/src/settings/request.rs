@@ -68,6 +68,9 @@ pub(crate) fn run(stage: &mut Stage, first: &First, words: &[&[u8]]) -> Vec<u8> 
     let mut state = State(stage);
     if state.get(SINCE).is_none() {
         for (name, value) in &first.values {
+            // Only the primary has a lease then.
+            let is_known = super::is_known_at(state.0.level(), name, value);
+            let value = if is_known { value } else { "yes" };
             state.set(name, value);
             state.set(&last_given(name), value);
         }
@@ -118,11 +121,14 @@ fn set(state: &mut State<'_>, words: &[&[u8]]) -> Reply {
             }
         }
     }
-    let leases = electrode_store::settings::READ_LEASES;
-    if values.contains(&(leases, "all".into())) && state.0.level() < electrode_store::level::CHAINS
+    let level = state.0.level();
+    if let Some((name, value)) = values
+        .iter()
+        .find(|(name, value)| !super::is_known_at(level, name, value))
     {
-        let why = "'all' needs every replica to run 0.4.0 or later: finish the upgrade";
-        return Err(refusal(leases.as_bytes(), why));
+        let why =
+            format!("'{value}' needs every replica to run 0.4.0 or later: finish the upgrade");
+        return Err(refusal(name.as_bytes(), &why));
     }
     if let Some(rule) = password {
         users::set(

@@ -42,7 +42,7 @@ fn check_proposals(others: &[&Report], map: &SlotMap) -> Result<(), Waiting> {
 fn proposal(turn: &mut Turn<'_>, plan: &Plan, reports: &Reports) -> Result<Op<'static>, Waiting> {
     let mut map = plan.map.clone();
     // A group with data goes on serving it until nothing can keep it from joining, or others serve the slots.
-    if turn.store.cluster().is_none() && !turn.store.is_empty() {
+    if turn.is_converting {
         let others = all_reports(plan, reports)?;
         if others
             .iter()

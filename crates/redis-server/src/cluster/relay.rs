@@ -10,6 +10,9 @@ use super::{Ticket, To, Turn};
 /// Most bytes that wait for one group, besides the first message.
 const QUEUED_BYTES: usize = 32 << 20;
 
+/// From so many on the primary's publishers wait. The rest is room for the ops that are under way.
+const BEHIND_BYTES: usize = 4 << 20;
+
 /// What a message costs besides its bytes, so that an op has few enough.
 const MESSAGE_BYTES: usize = 256;
 
@@ -57,6 +60,12 @@ impl Relay {
             queue.bytes += size_of(&message);
             queue.messages.push_back(Rc::clone(&message));
         }
+    }
+
+    /// Whether publishers have to wait for a group that is up.
+    pub(crate) fn is_behind(&self, cluster: &Cluster) -> bool {
+        let is_up = |shard| cluster.peers.get(shard).is_some_and(|peer| !peer.is_silent);
+        (self.0.iter()).any(|(shard, queue)| queue.bytes >= BEHIND_BYTES && is_up(shard))
     }
 
     pub(super) fn poll(&mut self, turn: &mut Turn<'_>) {

@@ -226,6 +226,12 @@ impl Connection {
             && !self.closes
     }
 
+    /// Whether its reads wait for all earlier ops: invalidations precede later replies, and the next reads after
+    /// READONLY need no index.
+    pub(crate) fn needs_current_state(&self) -> bool {
+        self.recency.allows_lag || !self.caching.is_off()
+    }
+
     /// Whether the request, which goes into the log now, begins a chain.
     pub(crate) fn begin_chain(&mut self) -> bool {
         let is_wanted = mem::take(&mut self.chain.is_expected) || !self.chain.is_empty();

@@ -19,7 +19,7 @@ impl Connection {
         words: &[&[u8]],
     ) -> Result<Option<u16>, String> {
         let (store, mut found) = (service.machine.store(), None);
-        if store.cluster().is_none() && !store.is_empty() {
+        if service.machine.is_converting() {
             return Ok(None);
         }
         command.try_each_routed(words, |key| {

@@ -70,8 +70,10 @@ impl Front {
     /// Adds a connection's followers to an op. False: the op is full.
     pub(super) fn add_followers(&mut self, op: &mut Op, id: u64) -> bool {
         // Otherwise each waits for its turn, and is then held like any request.
-        let may_send =
-            self.may_forward() && self.standing.view.is_some() && !self.is_eviction_behind();
+        let may_send = self.may_forward()
+            && self.standing.view.is_some()
+            && !self.is_eviction_behind()
+            && !self.is_relay_behind();
         let chain = (self.slots.get(&id)).and_then(|slot| self.chain_of(slot.membership, true));
         while let Some(slot) = self.slots.get_mut(&id)
             && may_send

@@ -9,7 +9,7 @@ use electrode_vr::Time;
 use super::ops::Context;
 use super::{Front, MS};
 use crate::protocol::parser::number;
-use crate::request::Request;
+use crate::request::{Contents, Request};
 use crate::service::Service;
 use electrode_redis_machine::table;
 
@@ -141,14 +141,13 @@ impl Front {
         self.evictor.as_ref().is_some_and(|it| it.is_behind)
     }
 
-    /// Whether this connection's request has to let eviction catch up first.
-    pub(super) fn waits_for_eviction(&self, id: u64) -> bool {
-        self.is_eviction_behind() && {
-            let request = &self.slots[&id].connection.request;
-            // A change of the settings may be what ends the eviction.
-            request.writes()
-                && !request.marks.contains(Marks::ADMIN)
-                && self.now() < request.since.plus(self.timeout() / LONGEST_DELAY)
-        }
+    /// Whether this connection's request has to let eviction, or the relay of messages, catch up first.
+    pub(super) fn is_throttled(&self, id: u64) -> bool {
+        let request = &self.slots[&id].connection.request;
+        // A change of the settings may be what ends the eviction.
+        let grows = || request.writes() && !request.marks.contains(Marks::ADMIN);
+        let publishes = request.contents.contains(Contents::PUBLISH);
+        (self.is_eviction_behind() && grows() || publishes && self.is_relay_behind())
+            && self.now() < request.since.plus(self.timeout() / LONGEST_DELAY)
     }
 }

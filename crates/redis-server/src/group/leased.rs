@@ -11,8 +11,18 @@ use super::reads::LAG;
 pub(super) struct LeasedReads {
     /// Those for which ops are still in the kernel's ring.
     admitted: Vec<(Leased, Time, Vec<u64>)>,
-    /// Those that wait for an op to be executed.
-    blocked: Vec<(Leased, Time, u64)>,
+    blocked: Vec<Blocked>,
+}
+
+/// A connection's reads that wait for an op to be executed.
+#[derive(Debug)]
+struct Blocked {
+    id: u64,
+    op: OpNumber,
+    /// From this op on the store is current for all keys.
+    current_at: OpNumber,
+    elapsed: u64,
+    until: Time,
 }
 
 impl LeasedReads {
@@ -23,7 +33,7 @@ impl LeasedReads {
     pub(super) fn deadline(&self) -> Option<Time> {
         let admitted = self.admitted.iter().map(|(_, until, _)| *until);
         admitted
-            .chain(self.blocked.iter().map(|(_, until, _)| *until))
+            .chain(self.blocked.iter().map(|read| read.until))
             .min()
     }
 }
@@ -35,7 +45,7 @@ impl Front {
             && let Some(leased) = (replica.backup_lease)()
         {
             let (ids, until) = (self.reads.take_waiting(), self.now().plus(LAG));
-            replica.read_counts.leased += self.commands_of(&ids);
+            self.note_leased(&ids);
             self.leased.admitted.push((leased, until, ids));
         }
         if self.leased.is_empty() {
@@ -47,48 +57,51 @@ impl Front {
             .extract_if(.., |(leased, until, _)| is_known(leased) || *until <= now);
         for (leased, until, ids) in admitted.collect::<Vec<_>>() {
             let elapsed = leased.elapsed.max(conflicts.elapsed());
+            let current_at = match is_known(&leased) {
+                true => conflicts.last_write().min(leased.last_op),
+                false => leased.last_op,
+            };
             for id in ids {
-                let last_op = match is_known(&leased) {
-                    true => self.conflict_of(id, replica).min(leased.last_op),
-                    false => leased.last_op,
-                };
-                (self.leased.blocked).push((Leased { last_op, elapsed }, until, id));
+                let is_by_keys = is_known(&leased) && current_at > replica.commit;
+                let op = is_by_keys.then(|| self.conflict_of(id, replica)).flatten();
+                self.leased.blocked.push(Blocked {
+                    id,
+                    op: op.map_or(current_at, |op| op.min(current_at)),
+                    current_at,
+                    elapsed,
+                    until,
+                });
             }
         }
         self.release_leased(replica)
     }
 
-    /// The last op that may change the replies to a connection's reads.
-    fn conflict_of(&self, id: u64, replica: &Local<'_>) -> OpNumber {
-        let slot = self.slots.get(&id);
-        let slot = slot.filter(|_| replica.conflicts.last_write() > replica.commit);
-        slot.map_or(OpNumber(0), |slot| {
-            let unit = slot.connection.request.unit(&[]);
-            replica.conflicts.last_for(|name| unit.keys_read(name))
-        })
+    /// The last op that may change the replies to a connection's reads, unless it needs all ops.
+    fn conflict_of(&self, id: u64, replica: &Local<'_>) -> Option<OpNumber> {
+        let connection = &self.slots.get(&id)?.connection;
+        let unit = connection.request.unit(&[]);
+        (!connection.needs_current_state())
+            .then(|| replica.conflicts.last_for(|name| unit.keys_read(name)))
     }
 
     fn release_leased(&mut self, replica: &Local<'_>) -> bool {
         let (now, mut elapsed) = (self.now(), 0);
-        let (mut free, mut late) = (Vec::new(), Vec::new());
-        self.leased.blocked.retain(|(leased, until, id)| {
-            if leased.last_op <= replica.commit {
-                elapsed = elapsed.max(leased.elapsed);
-                free.push(*id);
-            } else if *until <= now {
-                late.push(*id);
-            } else {
-                return true;
-            }
+        let (mut current, mut by_keys, mut late) = (Vec::new(), Vec::new(), Vec::new());
+        self.leased.blocked.retain(|read| {
+            let ids = match () {
+                () if read.current_at <= replica.commit => &mut current,
+                () if read.op <= replica.commit => &mut by_keys,
+                () if read.until <= now => &mut late,
+                () => return true,
+            };
+            ids.push(read.id);
+            elapsed = elapsed.max(read.elapsed);
             false
         });
         late.into_iter().for_each(|id| self.read_through_log(id));
         let index = self.service.machine.store().read_index(elapsed);
-        self.give_index(
-            index,
-            &free,
-            replica.conflicts.last_write() <= replica.commit,
-        );
-        !free.is_empty()
+        self.give_index(index, &current, true);
+        self.give_index(index, &by_keys, false);
+        !(current.is_empty() && by_keys.is_empty())
     }
 }

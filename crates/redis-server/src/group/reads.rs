@@ -9,8 +9,8 @@ use electrode_client::RequestError;
 use electrode_driver::Local;
 use electrode_store::batch::{self, Header, Kind, Marks, ReadIndex};
 use electrode_store::pipeline::MAX_COMMANDS;
-use electrode_vr::Time;
 use electrode_vr::rules::{Rule, kept};
+use electrode_vr::{ReadCounts, Time};
 
 use super::{Front, MS};
 use crate::request::Outcome;
@@ -41,6 +41,8 @@ pub(super) struct Reads {
     long: VecDeque<u64>,
     jobs: Vec<(u64, Job<Vec<u8>>)>,
     buffer: Vec<u8>,
+    /// Those under a lease that have ended since the last poll.
+    counts: ReadCounts,
     /// Whether some have come since a lease admitted the last ones. The next poll is due at once.
     awaits_lease: bool,
 }
@@ -90,6 +92,7 @@ impl Reads {
 impl Front {
     /// Asks for the index of the reads that have come since the last one was asked for.
     pub(super) fn ask_for_index(&mut self, replica: &mut Local<'_>) {
+        *replica.read_counts = std::mem::take(&mut self.reads.counts);
         self.reads.awaits_lease = self.reads.has_waiting() && (replica.backup_lease)().is_some();
         let reads = &self.reads;
         if !reads.has_waiting() || reads.awaits_lease || reads.asked.len() >= UNDER_WAY {
@@ -104,8 +107,21 @@ impl Front {
         self.reads.asked.push((seed, ids));
     }
 
+    /// A lease has admitted these connections' reads. They are counted when it is known whether they need the log.
+    pub(super) fn note_leased(&mut self, ids: &[u64]) {
+        for id in ids {
+            if let Some(slot) = self.slots.get_mut(id) {
+                slot.leased_reads = slot.connection.request.unanswered() as u64;
+            }
+        }
+    }
+
+    fn take_leased_reads(&mut self, id: u64) -> u64 {
+        (self.slots.get_mut(&id)).map_or(0, |slot| std::mem::take(&mut slot.leased_reads))
+    }
+
     /// The number of commands in these connections' requests.
-    pub(super) fn commands_of(&self, ids: &[u64]) -> u64 {
+    fn commands_of(&self, ids: &[u64]) -> u64 {
         let slots = ids.iter().filter_map(|id| self.slots.get(id));
         slots
             .map(|slot| slot.connection.request.unanswered() as u64)
@@ -125,7 +141,7 @@ impl Front {
         };
         self.clock.learn(index, self.now());
         let ids = self.reads.take_waiting();
-        replica.read_counts.leased += self.commands_of(&ids);
+        self.note_leased(&ids);
         self.reads
             .indexed
             .push_back((index, self.now().plus(LAG), ids));
@@ -249,6 +265,7 @@ impl Front {
             (outcome == batch::Outcome::Long).then(|| store.shared_string(&request.unit(&[])));
         drop(store);
         if let Some(Some(string)) = string {
+            self.reads.counts.leased += self.take_leased_reads(id);
             self.end(id, Outcome::String(&string));
             return None;
         }
@@ -275,6 +292,9 @@ impl Front {
     }
 
     fn on_read(&mut self, id: u64, outcome: batch::Outcome<'_>) {
+        if let batch::Outcome::Executed { .. } = outcome {
+            self.reads.counts.leased += self.take_leased_reads(id);
+        }
         match outcome {
             batch::Outcome::Executed { commands, answers } => {
                 self.end(id, Outcome::Executed { commands, answers })
@@ -314,6 +334,7 @@ impl Front {
     }
 
     pub(super) fn read_through_log(&mut self, id: u64) {
+        self.reads.counts.others += self.take_leased_reads(id);
         if let Some(slot) = self.slots.get_mut(&id) {
             let request = &mut slot.connection.request;
             request.index = None;

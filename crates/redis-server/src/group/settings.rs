@@ -88,11 +88,14 @@ impl Own {
             .members
             .iter()
             .filter(|it| it.standing == Standing::Voter);
+        // A value that the group can't take yet stays a request.
+        let mut given = self.given.clone();
+        given.retain(|name, value| settings::is_known_at(context.standing.level, name, value));
         let report = Report {
             replica: context.standing.index.0,
             voters: voters.map(|member| member.replica.0).collect(),
             users: context.service.settings.has_port.then_some(&self.users),
-            changed: self.changed(),
+            changed: self.changed(&given),
         };
         let store = context.service.machine.store();
         let is_first = store.settings_version().is_none();
@@ -113,7 +116,7 @@ impl Own {
             commands.push(&[b"config", b"set", EVENTS.as_bytes(), events.as_bytes()]);
         }
         drop(store);
-        self.sent = Some((context.send_admin(&commands), self.given.clone()));
+        self.sent = Some((context.send_admin(&commands), given));
     }
 
     /// Takes the result of an op, or that it has none. False: it is not the report.
@@ -207,9 +210,8 @@ impl Own {
         self.retry_at
     }
 
-    fn changed(&self) -> Vec<(&str, &str)> {
-        let changed =
-            (self.given.iter()).filter(|(name, value)| self.settled.get(*name) != Some(value));
+    fn changed<'a>(&self, given: &'a Given) -> Vec<(&'a str, &'a str)> {
+        let changed = (given.iter()).filter(|(name, value)| self.settled.get(*name) != Some(value));
         changed.map(|(name, value)| (&**name, &**value)).collect()
     }
 }

@@ -131,8 +131,7 @@ impl Front {
                 self.sharding.calls.on_result(token, result);
             }
             if let Some(plan) = groups.changed_plan() {
-                (self.service.machine)
-                    .set_other_groups(plan.iter().any(|it| !it.others.is_empty()));
+                crate::cluster::Plan::give(plan.as_ref(), &self.service.machine);
                 self.service.plan = plan;
             }
         }
@@ -177,6 +176,17 @@ impl Front {
                 self.wake(id);
             }
         }
+    }
+
+    /// Whether a group that is up lacks so many messages that publishers have to wait.
+    pub(super) fn is_relay_behind(&self) -> bool {
+        self.sharding
+            .coordinator
+            .as_ref()
+            .is_some_and(|coordinator| {
+                let store = self.service.machine.store();
+                (store.cluster()).is_some_and(|cluster| coordinator.relay.is_behind(cluster))
+            })
     }
 
     pub(super) fn relay(&mut self, event: &Event) {
@@ -273,6 +283,7 @@ impl Front {
                 store: &service.machine.store(),
                 calls: &mut self.sharding.calls,
                 workers: service.machine.workers(),
+                is_converting: service.machine.is_converting(),
                 batch_bytes: service.settings.batch_bytes,
             };
             let coordinator = self.sharding.coordinator.as_mut().expect("it was checked");

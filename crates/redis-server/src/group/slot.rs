@@ -32,6 +32,8 @@ pub(super) struct Slot {
     pub(super) is_ready: bool,
     /// Whether the front has taken its request.
     pub(super) is_asking: bool,
+    /// The commands of that request that a lease has admitted, until they are counted.
+    pub(super) leased_reads: u64,
     pub(super) membership: Membership,
     /// When it has to take a step at the latest.
     pub(super) timer: Option<Time>,
@@ -93,6 +95,7 @@ impl Slot {
             connection,
             is_ready: false,
             is_asking: false,
+            leased_reads: 0,
             membership: Membership::default(),
             timer: None,
             socket: Socket::default(),

@@ -293,7 +293,7 @@ impl Front {
             };
             let is_gone = slot.connection.is_killed(&self.service)
                 || (slot.connection.is_waiting() && !slot.is_there());
-            if !is_gone && self.waits_for_eviction(id) {
+            if !is_gone && self.is_throttled(id) {
                 self.held.push(id);
                 continue;
             }

@@ -126,8 +126,19 @@ impl<S: StateMachine> Replica<S> {
     pub fn count_reads(&mut self, now: Time, counts: ReadCounts) {
         self.read_counts.leased += counts.leased;
         self.read_counts.others += counts.others;
-        if self.leases_to_backups() && self.serves_reads() {
+        if self.leases_to_backups() && self.serves_reads() && !self.is_stopping {
             self.reads.holder.want(now, self.config.timing.lease);
+        }
+    }
+
+    /// The process is about to end, so it asks for no further lease. Returns until when writes may wait for it.
+    pub fn stop_leasing(&mut self, now: Time) -> Time {
+        let (holder, timing) = (&mut self.reads.holder, &self.config.timing);
+        self.is_stopping = true;
+        match holder.give_up(now, timing.lease) {
+            // A request may still be on its way.
+            true => now.plus(timing.longest_grant() * 3 / 2),
+            false => now,
         }
     }
 
@@ -176,6 +187,11 @@ impl<S: StateMachine> Replica<S> {
             true => conflicts.last_for(|name| self.machine.keys(read, name)),
             false => leased.last_op,
         };
+        // The state decides which keys a read names, such as none for a key that expires, and that op may change this.
+        let last = match last > self.commit {
+            true => last.max(conflicts.last_write()),
+            false => last,
+        };
         Awaits::Op(last, leased.elapsed.max(conflicts.elapsed()))
     }
 
@@ -209,9 +225,10 @@ impl<S: StateMachine> Replica<S> {
     }
 
     pub(super) fn on_read_index(&mut self, from: ReplicaId, reply: ReadIndex) {
-        let is_possible = reply.lease <= self.config.timing.lease;
+        let longest = self.config.timing.longest_grant();
+        let is_possible = reply.lease <= longest;
         let is_primarys = self.follows_view(reply.view) && self.leads(from, reply.view);
-        if !(is_possible && is_primarys && self.reads.holder.on_reply(self.now, &reply)) {
+        if !(is_possible && is_primarys && self.reads.holder.on_reply(self.now, &reply, longest)) {
             return;
         }
         let is_covered = |read: &Read| match read.awaits {

@@ -26,6 +26,8 @@ struct Grant {
     /// How often in a row it has stalled writes, and until when it is refused for that.
     stalls: u32,
     refused_until: Time,
+    /// The last stall doesn't count if it has this op by this time. Then the primary itself stood still.
+    excuse: Option<(OpNumber, Time)>,
 }
 
 /// The grants of one view.
@@ -56,6 +58,7 @@ impl Grant {
             }
             self.refused_until = now.plus(backoff << self.stalls.min(MAX_DOUBLINGS));
             self.stalls = self.stalls.saturating_add(1);
+            self.excuse = self.lacks.map(|(op, _)| (op, now.plus(longest / 8)));
         }
         (self.until, self.lacks) = (None, None);
     }
@@ -98,6 +101,13 @@ impl Grants {
         lease
     }
 
+    /// For how many more nanoseconds this backup is refused because it has stalled writes. It is returned once.
+    pub(super) fn take_refusal(&mut self, of: ReplicaId, now: Time) -> Option<u64> {
+        let grant = self.each.iter_mut().find(|grant| grant.to == of)?;
+        grant.excuse.take_if(|(_, by)| *by < now)?;
+        grant.refused_until.0.checked_sub(now.0)
+    }
+
     /// Grants nothing before this time.
     pub(super) fn pause(&mut self, until: Time) {
         self.paused_until = until;
@@ -119,8 +129,14 @@ impl Grants {
         acked: impl Fn(ReplicaId) -> OpNumber,
     ) -> OpNumber {
         let mut limit = decided;
-        for grant in self.each.iter_mut().filter(|grant| grant.until.is_some()) {
+        for grant in &mut self.each {
             let has = grant.received.max(acked(grant.to));
+            if (grant.excuse)
+                .take_if(|(op, by)| *op <= has && now <= *by)
+                .is_some()
+            {
+                (grant.refused_until, grant.stalls) = (now, grant.stalls - 1);
+            }
             grant.lacks.take_if(|(op, _)| *op <= has);
             if !grant.holds(now) {
                 grant.expire(now, self.longest);
@@ -201,6 +217,20 @@ mod tests {
             now += LONGEST + ((BACKOFF * LONGEST) << doublings);
             assert_eq!(grants.grant(ONE, Nonce(1), Time(now - 1), 80), 0);
             assert_eq!(grants.grant(ONE, Nonce(1), Time(now), 80), LONGEST);
+        }
+    }
+
+    #[test]
+    fn an_acknowledgement_that_has_waited_at_the_primary_excuses_a_stall() {
+        for (read_at, refusal) in [(106, None), (107, Some(950))] {
+            let mut grants = granted_at(0);
+            limit(&mut grants, 0, 4);
+            assert_eq!(grants.grant(ONE, Nonce(1), Time(100), 80), 0);
+            limit(&mut grants, read_at, 9);
+            assert_eq!(grants.take_refusal(ONE, Time(110)), refusal);
+            assert_eq!(grants.take_refusal(ONE, Time(110)), None);
+            let lease = grants.grant(ONE, Nonce(1), Time(110), 80);
+            assert_eq!(lease == 0, refusal.is_some());
         }
     }
 

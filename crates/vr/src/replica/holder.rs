@@ -11,6 +11,10 @@ const WANTED: u64 = 20;
 /// It asks so often within `Timing::lease`, so that one request may be lost.
 const REQUESTS: u64 = 7;
 
+/// It asks for none after so many replies in a row took more than half of the longest grant. A lease would hardly
+/// outlast its journey, and writes would wait for this replica for nothing.
+const SLOW_REPLIES: u8 = 8;
+
 const MS: u64 = 1_000_000;
 
 /// What a read under a backup's lease has to see.
@@ -30,6 +34,7 @@ pub(super) struct Holder {
     /// The time of the last request.
     sent: Time,
     wanted_until: Time,
+    slow_replies: u8,
     /// The lease holds until then. Ops up to `op` were committed without waiting for this replica.
     until: Time,
     op: OpNumber,
@@ -43,9 +48,19 @@ impl Holder {
         self.wanted_until = now.plus(lease.saturating_mul(WANTED));
     }
 
+    /// Asks for no further lease. Returns whether the primary may still wait for this replica.
+    pub(super) fn give_up(&mut self, now: Time, lease: u64) -> bool {
+        self.wanted_until = self.wanted_until.min(now);
+        self.is_active(now, lease)
+    }
+
     /// When the next request for a lease is due.
     pub(super) fn deadline(&self, lease: u64) -> Option<Time> {
-        Some(self.sent.plus(lease / REQUESTS)).filter(|at| *at < self.wanted_until)
+        Some(self.sent.plus(lease / REQUESTS)).filter(|at| self.wants_lease(*at))
+    }
+
+    fn wants_lease(&self, now: Time) -> bool {
+        now < self.wanted_until && self.slow_replies < SLOW_REPLIES
     }
 
     pub(super) fn request(&mut self, view: View, nonce: Nonce, now: Time) -> GetReadIndex {
@@ -54,15 +69,19 @@ impl Holder {
             view,
             nonce,
             sent: self.sent,
-            wants_lease: now < self.wanted_until,
+            wants_lease: self.wants_lease(now),
         }
     }
 
     /// Takes a reply. False: this process hasn't asked for it.
-    pub(super) fn on_reply(&mut self, now: Time, reply: &ReadIndex) -> bool {
+    pub(super) fn on_reply(&mut self, now: Time, reply: &ReadIndex, longest: u64) -> bool {
         if self.nonce != Some(reply.nonce) || reply.sent > self.sent {
             return false;
         }
+        self.slow_replies = match reply.sent.plus(longest / 2) < now {
+            true => self.slow_replies.saturating_add(1),
+            false => 0,
+        };
         let begun = match kept(Rule::GrantFromRequest) {
             true => reply.sent,
             false => now,
@@ -122,7 +141,7 @@ mod tests {
         let (mut holder, reply) = asked();
         assert_eq!(last_op(&holder, 1001, 6), None);
         for arrives in [1030, 1060, 2000] {
-            assert!(holder.on_reply(Time(arrives), &reply));
+            assert!(holder.on_reply(Time(arrives), &reply, 80));
             assert_eq!(last_op(&holder, 1069, 6), Some(6));
             assert_eq!(last_op(&holder, 1070, 6), None);
         }
@@ -133,9 +152,25 @@ mod tests {
     fn a_grant_for_another_process_gives_no_lease() {
         let (mut holder, reply) = asked();
         let (nonce, sent) = (Nonce(8), Time(1001));
-        assert!(!holder.on_reply(Time(1002), &ReadIndex { nonce, ..reply }));
-        assert!(!holder.on_reply(Time(1002), &ReadIndex { sent, ..reply }));
+        assert!(!holder.on_reply(Time(1002), &ReadIndex { nonce, ..reply }, 80));
+        assert!(!holder.on_reply(Time(1002), &ReadIndex { sent, ..reply }, 80));
         assert_eq!(last_op(&holder, 1003, 6), None);
+    }
+
+    #[test]
+    fn a_far_backup_asks_for_no_lease_until_a_reply_is_quick() {
+        let (mut holder, reply) = asked();
+        for _ in 0..SLOW_REPLIES {
+            assert!(holder.deadline(140).is_some());
+            holder.on_reply(Time(1041), &reply, 80);
+        }
+        assert_eq!(holder.deadline(140), None);
+        let GetReadIndex {
+            sent, wants_lease, ..
+        } = holder.request(View(1), Nonce(7), Time(1100));
+        assert!(!wants_lease);
+        holder.on_reply(Time(1140), &ReadIndex { sent, ..reply }, 80);
+        assert!(holder.deadline(140).is_some());
     }
 
     #[test]

@@ -45,13 +45,17 @@ impl<S: StateMachine> Replica<S> {
 
     /// Returns the lease's length, which is 0 if it is refused.
     fn grant(&mut self, to: ReplicaId, request: &GetReadIndex) -> u64 {
+        if let Some(refusal) = self.primary.grants.take_refusal(to, self.now) {
+            let ms = refusal / 1_000_000;
+            self.out.warn(alloc::format!(
+                "replica {to} has delayed writes while it held a read lease, and gets none for {ms} ms; check its link and CPU"
+            ));
+        }
         let longest = self.config.timing.longest_grant();
         let rest = match kept(Rule::GrantWithinOwnLease) {
             true => self.primary.lease_until.0.saturating_sub(self.now.0),
             false => longest,
         };
-        // A lease that is over when it arrives would only delay writes.
-        let is_useful = self.round_trip_to(to).saturating_mul(2) < rest.min(longest);
         let timeout = longest.saturating_add(self.config.timing.heartbeat);
         let keeps_up = self.replicates_to(to) && self.follows(to, timeout);
         // Ops that are decided and not yet executed don't wait for a new holder.
@@ -59,7 +63,7 @@ impl<S: StateMachine> Replica<S> {
             && self.members.is_voter(to)
             && self.learned_commit <= self.commit
             && self.primary.resigns.is_none();
-        if !(may && is_useful && keeps_up && self.is_ready(to).is_ok()) {
+        if !(may && rest > 0 && keeps_up && self.is_ready(to).is_ok()) {
             return 0;
         }
         let lease = self.primary.grants.grant(to, request.nonce, self.now, rest);

@@ -25,10 +25,6 @@ impl RoundTrip {
 }
 
 impl<S: StateMachine> Replica<S> {
-    pub(super) fn round_trip_to(&self, backup: crate::ids::ReplicaId) -> u64 {
-        self.peers[backup.index()].round_trip.0
-    }
-
     /// After how many nanoseconds an undecided Prepare is sent again.
     pub(super) fn resend_after(&self) -> u64 {
         let mut round_trips = [u64::MAX; MAX_REPLICAS];

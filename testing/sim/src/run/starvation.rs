@@ -102,9 +102,16 @@ fn stands_still(world: &mut World, nodes: &[usize], time: u64) -> Result<(), Vio
 }
 
 fn is_replaced(world: &mut World, leader: usize, patience: u64) -> Result<(), Violation> {
-    let end = world.now + patience;
+    let (end, before) = (world.now + patience, view(world));
     while world.leader().is_none_or(|now| now == leader) {
-        if world.now >= end {
+        // Another one may have led between two looks, until a view change that had waited for a lease.
+        let is_others = |view: &View| {
+            let members = world.process(leader).map(|it| it.core().members());
+            Some(*view) > before && members.is_some_and(|it| !it.leads(*view))
+        };
+        if world.now >= end && world.checks.views.iter().any(is_others) {
+            break;
+        } else if world.now >= end {
             let state = world.describe();
             let text = format!("replica {leader} leads after {} ms: {state}", patience / MS);
             return Err(super::broken(REPLACED, text));

@@ -229,3 +229,20 @@ fn the_file_for_a_new_member_has_the_cluster_with_that_member_in_its_shard() {
     configure(&cluster[1], "");
     expect(&cluster[1], &list, 2, "add the `cluster` and `shard` lines");
 }
+
+#[test]
+fn a_group_that_waits_to_join_serves_on_when_its_last_key_is_removed() {
+    let mut first = Group::start();
+    ask::<()>(&first, "rpush jobs one");
+    let second = stopped(&[]);
+    let both = lines("test", [(&*first, "slots=0-16383"), (&second, "")]);
+    configure(&first, &both);
+    restart(&mut first);
+    assert_eq!(ask::<String>(&first, "lpop jobs"), "one");
+    wait_shown(&first, "the group can't join yet");
+    assert_eq!(ask::<u8>(&first, "rpush jobs two"), 1);
+    configure(&second, &both);
+    let cluster = Cluster(vec![first, Group::serve(second)]);
+    cluster.wait_agreed();
+    assert_eq!(ask::<String>(&cluster[0], "lpop jobs"), "two");
+}
