@@ -416,8 +416,6 @@ rules! {
     PrimaryOutwaitsGrants,
     /// It doesn't resign meanwhile.
     ResignOutwaitsGrants,
-    /// It commits no change of the members meanwhile.
-    ChangeOutwaitsGrants,
     /// A holder that stalls writes gets no further lease for a while.
     LateHolderRefused,
 }

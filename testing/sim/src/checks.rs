@@ -155,6 +155,8 @@ pub(crate) struct Checks {
     states: states::States,
     primaries: primaries::Primaries,
     once: once::Once,
+    /// The requests for read indexes that were sent after a newer view had begun.
+    outdated_requests: HashSet<(Nonce, Time)>,
     pub(crate) nonces: nonces::Nonces,
     pub(crate) delegated: delegation::Delegated,
     checkpoints: checkpoints::Checkpoints,
@@ -498,6 +500,7 @@ impl Checks {
     pub(crate) fn sent(&mut self, process: Seen<'_>, disk: &Disk, message: &Message) {
         let node = process.id();
         leases::note(&mut self.lives[node], message);
+        self.look_at_read_index(message);
         let verdict = promises::sent(message, disk.promise, node);
         self.require(promises::RULE, verdict);
         if self.on_disk {

@@ -372,10 +372,7 @@ impl<S: StateMachine> Replica<S> {
         }
         let acked = |holder: ReplicaId| self.peers[holder.index()].acked;
         decided = self.primary.grants.limit(self.now, decided, acked);
-        let change_waits = || {
-            !self.next_group_has_change() || self.holders() != 0 && kept(Rule::ChangeOutwaitsGrants)
-        };
-        if decided == self.log.op() && self.is_closing() && change_waits() {
+        if decided == self.log.op() && self.is_closing() && !self.next_group_has_change() {
             decided = OpNumber(decided.0 - 1);
         }
         self.learned_commit = self.learned_commit.max(decided);

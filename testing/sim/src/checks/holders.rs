@@ -3,7 +3,7 @@
 use electrode_driver::Armed;
 use electrode_fastpath::abi::OP_MASK;
 use electrode_fastpath::host::Word;
-use electrode_vr::{OpNumber, Time};
+use electrode_vr::{Message, OpNumber, Time};
 
 use super::{Checks, Rule, Verdict};
 use crate::process::Seen;
@@ -23,11 +23,30 @@ const ONE_VIEW: Rule = Rule {
     source: "docs/internals/reads.md, invariant 3",
 };
 
+const INDEX: Rule = Rule {
+    name: "no read index answers a request that was sent after a newer view began",
+    source: "docs/internals/reads.md, \"The read index\"",
+};
+
 fn unless(holds: bool, text: impl FnOnce() -> String) -> Verdict {
     if holds { Ok(()) } else { Err(text()) }
 }
 
 impl Checks {
+    /// A message leaves user space.
+    pub(super) fn look_at_read_index(&mut self, message: &Message) {
+        match message {
+            Message::GetReadIndex(request) if self.views.last() > Some(&request.view) => {
+                self.outdated_requests.insert((request.nonce, request.sent));
+            }
+            Message::ReadIndex(reply) if reply.commit.is_some() => {
+                let is_outdated = self.outdated_requests.contains(&(reply.nonce, reply.sent));
+                self.require(INDEX, unless(!is_outdated, || format!("{reply:?}")));
+            }
+            _ => {}
+        }
+    }
+
     /// `processes` gives each running replica, and the present time on its clock.
     pub(crate) fn look_at_holders<'a>(
         &mut self,

@@ -82,21 +82,16 @@ const OF_CLUSTER: [Rule; 10] = [
 ];
 
 /// The same for the seeds with reads at every replica.
-const OF_READS: [Rule; 14] = [
-    Rule::RenewalBinds,
+const OF_READS: [Rule; 9] = [
     Rule::IndexByQuorum,
     Rule::IndexAfterArrival,
     Rule::CommitWaitsForHolders,
     Rule::KernelOrdersNothingForHolders,
     Rule::ReceiptIsNoAck,
     Rule::GrantFromRequest,
-    Rule::GrantWithinOwnLease,
     Rule::LeaseNeedsGrantsOp,
     Rule::LeaseReadSeesKernel,
     Rule::ReadWaitsForConflicts,
-    Rule::PrimaryOutwaitsGrants,
-    Rule::ResignOutwaitsGrants,
-    Rule::ChangeOutwaitsGrants,
 ];
 
 /// Runs a seed with the workload that can notice this rule; without one, with the ledger.
@@ -116,6 +111,12 @@ fn run_seed(seed: u64, rule: Option<Rule>, programs: &Rc<Programs>) -> Option<Fa
             let plan = Plan::of(seed, 500, Acceleration::Seeded);
             run(&plan.reading_everywhere(), programs).err()
         }
+        Some(
+            Rule::RenewalBinds
+            | Rule::GrantWithinOwnLease
+            | Rule::PrimaryOutwaitsGrants
+            | Rule::ResignOutwaitsGrants,
+        ) => electrode_sim::run_cut_off_holder(seed, programs).err(),
         Some(Rule::LateHolderRefused) => electrode_sim::run_failed_holder(seed, programs).err(),
         Some(Rule::WritesWaitForPeer) => {
             electrode_sim::run_recovery_under_load(seed, programs).err()

@@ -83,6 +83,14 @@ fn a_failed_lease_holder_stalls_writes_once_and_briefly() {
 }
 
 #[test]
+fn no_view_begins_while_a_holder_that_is_cut_off_may_read() {
+    let programs = Rc::new(Programs::new().unwrap());
+    for seed in 0..6 {
+        electrode_sim::run_cut_off_holder(seed, &programs).unwrap();
+    }
+}
+
+#[test]
 fn groups_that_encrypt_use_no_nonce_twice_and_open_what_their_kernels_stored() {
     let plan = |seed| Plan::of(seed, 500, Acceleration::Seeded).encrypted();
     let reports = all_hold(plan, "--encrypt ", cases(100));
