@@ -46,7 +46,7 @@ pub use random::Random;
 pub use run::{Failure, Report, Traced, caught, run, run_traced};
 #[doc(hidden)]
 pub use run::{
-    Narrow, Stepped, run_cut_off_holder, run_failed_holder, run_narrow_links,
+    Narrow, Stepped, run_cut_off_holder, run_cut_off_pair, run_failed_holder, run_narrow_links,
     run_recovery_under_load, run_stalled_streams, run_stopped_primary,
 };
 #[doc(hidden)]

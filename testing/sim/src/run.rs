@@ -32,7 +32,7 @@ use crate::plan::{MS, Plan};
 use crate::tcp::TcpFaults;
 use crate::trace::{Kind, diagram};
 use crate::world::World;
-pub use holders::{run_cut_off_holder, run_failed_holder};
+pub use holders::{run_cut_off_holder, run_cut_off_pair, run_failed_holder};
 pub use loaded::{run_recovery_under_load, run_stalled_streams, run_stopped_primary};
 pub use narrow::{Narrow, run_narrow_links};
 pub use stepped::Stepped;

@@ -47,6 +47,16 @@ pub fn run_cut_off_holder(seed: u64, programs: &Rc<Programs>) -> Result<(), Fail
     run(plan, programs, cut_off_holder)
 }
 
+/// The primary and one backup of five are cut off from the others, while clients read at all of them without leases.
+///
+/// # Errors
+/// Those two answered a read after the next view had begun.
+pub fn run_cut_off_pair(seed: u64, programs: &Rc<Programs>) -> Result<(), Failure> {
+    let mut plan = plan_of(seed, 4000, 5, false);
+    (plan.lease_reads, plan.backup_leases) = (false, false);
+    run(plan, programs, |world, _| cut_off_holder(world, 0))
+}
+
 fn plan_of(seed: u64, requests: u64, replicas: usize, is_accelerated: bool) -> Plan {
     let mut plan = Plan::for_speed(requests);
     let programs = match is_accelerated {
@@ -70,7 +80,7 @@ fn run(
     world.set_calm(true);
     world.run_until(600 * MS + Random::new(seed).below(50 * MS));
     let outcome = match world.process(0).map_or(0, |it| it.core().holders()) {
-        holders if holders & 1 << HOLDER == 0 => {
+        holders if world.plan.backup_leases && holders & 1 << HOLDER == 0 => {
             Err(broken(BOUNDED, format!("the holders are {holders:#b}")))
         }
         _ => scenario(&mut world, seed as usize),

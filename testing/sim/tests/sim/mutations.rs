@@ -82,8 +82,7 @@ const OF_CLUSTER: [Rule; 10] = [
 ];
 
 /// The same for the seeds with reads at every replica.
-const OF_READS: [Rule; 9] = [
-    Rule::IndexByQuorum,
+const OF_READS: [Rule; 8] = [
     Rule::IndexAfterArrival,
     Rule::CommitWaitsForHolders,
     Rule::KernelOrdersNothingForHolders,
@@ -117,6 +116,7 @@ fn run_seed(seed: u64, rule: Option<Rule>, programs: &Rc<Programs>) -> Option<Fa
             | Rule::PrimaryOutwaitsGrants
             | Rule::ResignOutwaitsGrants,
         ) => electrode_sim::run_cut_off_holder(seed, programs).err(),
+        Some(Rule::IndexByQuorum) => electrode_sim::run_cut_off_pair(seed, programs).err(),
         Some(Rule::LateHolderRefused) => electrode_sim::run_failed_holder(seed, programs).err(),
         Some(Rule::WritesWaitForPeer) => {
             electrode_sim::run_recovery_under_load(seed, programs).err()

@@ -88,6 +88,7 @@ fn no_view_begins_while_a_holder_that_is_cut_off_may_read() {
     for seed in 0..6 {
         electrode_sim::run_cut_off_holder(seed, &programs).unwrap();
     }
+    electrode_sim::run_cut_off_pair(0, &programs).unwrap();
 }
 
 #[test]
