@@ -253,6 +253,11 @@ impl Limits {
         self.executed_ops().saturating_add(uncommitted + RING_OPS)
     }
 
+    /// How many Prepares and chunks of the log may wait at a backup: all that can be in flight.
+    pub(crate) fn early_chunks(&self) -> usize {
+        self.window.max(self.chunks_ahead.saturating_add(1))
+    }
+
     /// How many bytes a peer's log can have at most. Entries from a kernel's ring fit the ring, so
     /// they count with its size.
     pub(crate) fn log_bytes(&self) -> usize {

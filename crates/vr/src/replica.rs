@@ -224,7 +224,7 @@ pub struct Replica<S: StateMachine> {
     is_stopping: bool,
     /// Clients that were told to ask elsewhere.
     sent_away: SentAway,
-    /// Prepares that wait for the ones before them, by first op; at most `window`.
+    /// Prepares that wait for the ones before them, by first op; at most `Limits::early_chunks`.
     early: BTreeMap<OpNumber, Held>,
     view_change: ViewChange,
     jitter: Jitter,
@@ -866,7 +866,10 @@ impl<S: StateMachine> Replica<S> {
             "a group of one committed what its disk hasn't"
         );
         assert!(self.primary.within(limits), "a queue is beyond its limit");
-        assert!(self.early.len() <= limits.window, "too many early Prepares");
+        assert!(
+            self.early.len() <= limits.early_chunks(),
+            "too many early Prepares"
+        );
         assert!(self.table.len() <= limits.sessions, "too many sessions");
         let executed = commit.0 - self.log.base().0;
         assert!(

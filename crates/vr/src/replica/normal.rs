@@ -538,7 +538,12 @@ impl<S: StateMachine> Replica<S> {
         if held.prepare.entries.len() >= known {
             self.early.insert(held.prepare.first, held);
         }
-        while self.early.len() > self.config.limits.window {
+        // The source doesn't send a chunk again, so one that is dropped costs a retry timeout.
+        let most = match self.early.values().any(|it| it.transferred) {
+            true => self.config.limits.early_chunks(),
+            false => self.config.limits.window,
+        };
+        while self.early.len() > most {
             self.early.pop_last();
         }
     }

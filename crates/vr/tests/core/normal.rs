@@ -306,6 +306,25 @@ fn a_commit_number_beyond_the_log_is_a_gap_too() {
 }
 
 #[test]
+fn all_chunks_in_flight_are_used_in_whatever_order_they_arrive() {
+    for (window, ahead) in [(1, 1), (1, 2), (4, 3), (4, 4), (8, 16)] {
+        let mut settings = config(3, 1);
+        (settings.limits.window, settings.limits.chunks_ahead) = (window, ahead);
+        let mut bench = Bench::normal(settings);
+        let (log, last) = (entries(&vec!["x"; ahead + 1]), ahead as u64 + 1);
+        let (nonce, _) = asked_state(&bench.hear(0, commit(0, last)));
+        for op in (1..=last).rev() {
+            let Message::NewState(mut chunk) = new_state(0, nonce, op - 1, &log, last) else {
+                unreachable!()
+            };
+            chunk.entries.truncate(1);
+            bench.hear(0, Message::NewState(chunk));
+        }
+        assert_eq!(bench.shows().op, OpNumber(last), "{window} {ahead}");
+    }
+}
+
+#[test]
 fn no_more_early_prepares_are_kept_than_the_window_has() {
     let mut bench = Bench::normal(config(3, 1));
     for first in [40, 30, 20, 10, 50] {
