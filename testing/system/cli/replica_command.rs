@@ -205,8 +205,11 @@ fn the_service_managers_line_says_what_is_and_no_longer_what_was() {
     let mut buffer = [0; 4096];
     let mut heard = |what: &str, wanted: &dyn Fn(&str) -> bool| {
         loop {
-            let length = manager.recv(&mut buffer);
-            let length = length.unwrap_or_else(|error| panic!("waiting for {what}: {error}"));
+            let length = match manager.recv(&mut buffer) {
+                // A socket with a timeout doesn't restart the call after a child's signal.
+                Err(error) if error.kind() == std::io::ErrorKind::Interrupted => continue,
+                other => other.unwrap_or_else(|error| panic!("waiting for {what}: {error}")),
+            };
             let text = String::from_utf8_lossy(&buffer[..length]).into_owned();
             let line = text.lines().find_map(|line| line.strip_prefix("STATUS="));
             if line.is_some_and(wanted) {
