@@ -133,12 +133,19 @@ fn when_kernels_answer_in_vain_user_space_answers_and_the_group_is_as_fast_as_be
     during(&mut world, 200 * MS);
     let again = during(&mut world, 400 * MS);
     assert!(again > fast / 2, "{again} of {fast}: {}", world.describe());
-    // A backup that the quorum doesn't need may notice later: it compares nothing while it has a gap.
-    during(&mut world, 1000 * MS);
-    for backup in backups {
-        let process = world.process(backup).expect("all are up");
-        assert!(process.equipment.answers_lost);
+    // A backup compares nothing while it has a gap. It has none once the quorum needs it.
+    let noticed = |world: &World| -> Vec<usize> {
+        let has_noticed =
+            |node: &usize| (world.process(*node)).is_some_and(|it| it.equipment.answers_lost);
+        backups.clone().filter(has_noticed).collect()
+    };
+    let (first, needed) = (noticed(&world), world.plan.replicas / 2);
+    assert!(first.len() >= needed, "{first:?}");
+    for backup in &first[..needed] {
+        world.crash(*backup, None);
     }
+    during(&mut world, 1000 * MS);
+    assert_eq!(noticed(&world).len(), needed, "all that are left");
     assert_eq!(world.checks.views.len(), 1);
 }
 
