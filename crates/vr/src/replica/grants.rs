@@ -26,7 +26,7 @@ struct Grant {
     /// How often in a row it has stalled writes, and until when it is refused for that.
     stalls: u32,
     refused_until: Time,
-    /// The last stall doesn't count if it has this op by this time. Then the primary itself stood still.
+    /// The last stall doesn't count if it has this op by this time. Then the primary itself was paused.
     excuse: Option<(OpNumber, Time)>,
 }
 

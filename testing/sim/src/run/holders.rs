@@ -18,8 +18,8 @@ const BOUNDED: Rule = Rule {
 
 const HOLDER: usize = 2;
 
-/// A holder dies, stands still, or its link fails in one direction. With the fast path in memory mode one that stands
-/// still delays no write.
+/// A holder dies, is paused, or its link fails in one direction. With the fast path in memory mode a paused one
+/// delays no write.
 ///
 /// # Errors
 /// Writes waited for too long or too often, or another rule was broken.
