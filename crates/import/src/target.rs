@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result, anyhow, bail};
 use electrode::Client;
 use electrode_redis_machine::table::{self, Place};
 use electrode_store::answer::{Answer, Answers};
-use electrode_store::batch::{self, Commands, Marks, Outcome, Results, Unit};
+use electrode_store::batch::{self, Commands, Marks, Outcome, Results, Unit, Words};
 use electrode_store::follow;
 
 use super::position::Position;
@@ -63,7 +63,7 @@ impl Batch {
             Err(error) if error.is::<Refused>() && self.ends.len() > 1 => {}
             sent => return sent,
         }
-        let (mut list, mut words, mut database) = (self.commands.list(), Vec::new(), 0);
+        let (mut list, mut words, mut database) = (self.commands.list(), Words::new(), 0);
         for (count, end) in &self.ends {
             let mut single = Batch::default();
             while self.commands.list().len() - list.len() < *count && list.next_into(&mut words) {
@@ -84,7 +84,7 @@ impl Batch {
 
     /// The error for the command at a place.
     pub(super) fn refusal(&self, place: usize, error: &str) -> anyhow::Error {
-        let (mut list, mut words, mut database) = (self.commands.list(), Vec::new(), &b"0"[..]);
+        let (mut list, mut words, mut database) = (self.commands.list(), Words::new(), &b"0"[..]);
         for _ in 0..=place {
             if list.next_into(&mut words) && words[0] == b"select" {
                 database = words[1];
@@ -167,7 +167,7 @@ pub(super) trait Target {
     fn advance(&self, expected: &Position, next: &Position, batch: &Batch) -> Result<()> {
         let [expected, next] = [expected, next].map(Position::to_string);
         let (mut commands, mut list, mut words) =
-            (Commands::default(), batch.commands.list(), Vec::new());
+            (Commands::default(), batch.commands.list(), Words::new());
         commands.push(&[follow::COMMAND, expected.as_bytes(), next.as_bytes()]);
         while list.next_into(&mut words) {
             commands.push(&words);

@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result, bail};
 use electrode::Client;
 use electrode_replica::saved::now;
 use electrode_store::answer::{Answer, Answers};
-use electrode_store::batch::{Outcome, Unit};
+use electrode_store::batch::{Outcome, Unit, Words};
 use electrode_store::rdb::{Restore, libraries};
 
 use super::position::Position;
@@ -188,7 +188,7 @@ fn execute(
     batch: &Batch,
     mut is_expected: impl FnMut(&[u8], Answer<'_>) -> bool,
 ) -> Result<()> {
-    let (mut commands, mut words) = (batch.commands.list(), Vec::new());
+    let (mut commands, mut words) = (batch.commands.list(), Words::new());
     let (mut db, mut place) = (0, 0);
     while !commands.is_empty() {
         let unit = Unit {

@@ -250,7 +250,7 @@ impl Run {
     fn run_unit(&mut self, unit: &Unit<'_>) -> (u32, Option<Stopped>) {
         self.answers.clear();
         let (user, is_import) = (User::of_rules(unit.user), unit.is_import(self.level));
-        let (mut list, mut words) = (unit.commands, Vec::new());
+        let (mut list, mut words) = (unit.commands, Default::default());
         let (mut mark, mut commands) = (self.stage().mark(), 0);
         while list.next_into(&mut words) {
             let length = self.answers.len();

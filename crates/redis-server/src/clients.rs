@@ -1,14 +1,14 @@
 //! A connection as the rest of the front sees it: its description, and its mail.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::ops::{Index, IndexMut};
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
 use electrode_vr::Time;
-use foldhash::fast::FixedState;
 
+use crate::by_id::ById;
 use crate::protocol::encode::Protocol;
 use crate::room::{Lease, Room};
 
@@ -20,7 +20,7 @@ const SECOND: u64 = 1_000_000_000;
 /// All clients of a replica, by their numbers. Indexing panics for a client that has gone.
 #[derive(Debug)]
 pub(crate) struct Clients {
-    all: HashMap<u64, Box<Client>, FixedState>,
+    all: ById<Box<Client>>,
     /// For messages, and for the names that clients listen to.
     pub(crate) room: Arc<Room>,
     /// The address of the text that was last published, which all its subscribers share, and its room.
@@ -152,7 +152,7 @@ impl Message {
 impl Clients {
     pub(crate) fn new(room: Arc<Room>) -> Clients {
         Clients {
-            all: HashMap::default(),
+            all: ById::default(),
             room,
             last_text: None,
             woken: Vec::new(),

@@ -31,7 +31,7 @@ use std::sync::Arc;
 use electrode_redis_machine::MAX_COMMAND_BYTES as MAX_BYTES;
 use electrode_store::SharedString;
 use electrode_store::answer::{Answer, Answers};
-use electrode_store::batch::Marks;
+use electrode_store::batch::{Marks, Words};
 use electrode_store::command::{Command, Flags};
 use electrode_store::level;
 use electrode_store::pipeline::MAX_COMMANDS;
@@ -567,7 +567,7 @@ impl Connection {
             return;
         }
         let statistics = &mut service.statistics;
-        let (mut list, mut words) = (self.request.commands.list(), Vec::new());
+        let (mut list, mut words) = (self.request.commands.list(), Words::new());
         let mut answers = Answers::new(answers);
         while let Some(mut answer) = answers.next_command()
             && list.next_into(&mut words)
@@ -587,7 +587,7 @@ impl Connection {
             .command
             .unwrap_or_default();
         let statistics = &mut service.statistics;
-        let mut words = Vec::new();
+        let mut words = Words::new();
         if statistics.time(last, time) && self.request.commands.list().next_into(&mut words) {
             statistics.log_slow(&service.hub.clients[self.client.id], &words, time);
         }
@@ -608,7 +608,11 @@ impl Connection {
     }
 
     /// Passes the error replies on to the statistics.
+    #[inline]
     pub(crate) fn count_errors(&mut self, service: &mut Service) {
+        if self.uncounted_errors.is_empty() {
+            return;
+        }
         for code in self.uncounted_errors.drain(..) {
             service.statistics.count_error(code);
         }

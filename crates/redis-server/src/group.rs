@@ -36,7 +36,7 @@ mod tests;
 mod waits;
 mod writes;
 
-use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::net::SocketAddr;
 
@@ -44,8 +44,8 @@ use electrode_driver::Local;
 use electrode_store::level;
 use electrode_store::watch::Event;
 use electrode_vr::{ReplicaId, SplitMix64, Time, View};
-use foldhash::fast::FixedState;
 
+use crate::by_id::ById;
 use crate::cluster::{Groups, Times};
 use crate::connection::Step;
 use crate::service::{Service, Settings};
@@ -145,7 +145,7 @@ pub enum Readiness {
 #[derive(Debug)]
 pub struct Front {
     service: Service,
-    slots: HashMap<u64, Box<Slot>, FixedState>,
+    slots: ById<Box<Slot>>,
     /// The connections that have something to do.
     ready: VecDeque<u64>,
     timers: BTreeSet<(Time, u64)>,
@@ -209,7 +209,7 @@ impl Front {
             sharding: Sharding::new(!entropy[0]),
             is_idle: false,
             service: Service::new(settings, machine, random.next()),
-            slots: HashMap::default(),
+            slots: ById::default(),
             ready: VecDeque::new(),
             timers: BTreeSet::new(),
             ops: Ops::new(Link::new(entropy[1], entropy[2]), random),
@@ -300,7 +300,7 @@ impl Front {
             self.service.hub.deadline(),
             self.deadline_of_parts(),
         ];
-        deadlines.into_iter().flatten().min()
+        Time::earliest(&deadlines)
     }
 
     /// Lets each part send what is due. They go before the clients' writes, which may cause evictions; among
@@ -332,7 +332,7 @@ impl Front {
             self.disks.deadline(),
             self.evictor.as_deref().and_then(Evictor::deadline),
         ];
-        deadlines.into_iter().flatten().min()
+        Time::earliest(&deadlines)
     }
 
     /// As [`electrode_driver::Front::follows_log`].

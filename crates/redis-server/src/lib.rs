@@ -14,6 +14,7 @@
 
 #![forbid(unsafe_code)]
 
+mod by_id;
 mod clients;
 pub mod cluster;
 mod connection;

@@ -2,7 +2,7 @@
 
 use electrode_redis_machine::table::{self, AtPrimary, Place};
 use electrode_store::SharedString;
-use electrode_store::batch::{Commands, Marks, ReadIndex, Unit};
+use electrode_store::batch::{Commands, Marks, ReadIndex, Unit, Words};
 use electrode_store::cluster::Op;
 use electrode_store::command::{Command, Flags, Group};
 use electrode_store::commands::find;
@@ -23,9 +23,9 @@ impl Call {
     }
 
     pub(crate) fn words(&self) -> Vec<&[u8]> {
-        let mut words = Vec::new();
+        let mut words = Words::new();
         self.0.list().next_into(&mut words);
-        words
+        words.into_vec()
     }
 }
 
@@ -193,7 +193,7 @@ impl Request {
             )) => only_reads,
             found => found.is_some_and(|(command, _)| command.flags.contains(Flags::READONLY)),
         };
-        let (mut list, mut words) = (self.commands.list(), Vec::new());
+        let (mut list, mut words) = (self.commands.list(), Words::new());
         is_plain
             && std::iter::from_fn(|| list.next_into(&mut words).then(|| words[0])).all(only_reads)
     }
@@ -262,17 +262,19 @@ impl Request {
     /// Keeps so many commands. The others follow when those are answered, and the first of them must write.
     pub(crate) fn postpone_after(&mut self, count: usize) {
         if count < self.commands.list().len() {
-            let (mut list, mut words, mut first) =
-                (self.commands.list(), Vec::new(), Commands::default());
+            let (mut list, mut words) = (self.commands.list(), Words::new());
+            let mut first = Commands::default();
             while first.list().len() < count && list.next_into(&mut words) {
                 first.push(&words);
             }
+            drop(words);
             let mut rest = std::mem::replace(&mut self.commands, first);
             rest.skip(count);
-            let (mut list, mut words) = (self.later.list(), Vec::new());
+            let (mut list, mut words) = (self.later.list(), Words::new());
             while list.next_into(&mut words) {
                 rest.push(&words);
             }
+            drop(words);
             self.later = rest;
         }
         if self.leading_reads() == count {
@@ -282,7 +284,7 @@ impl Request {
 
     /// For each command, whether it may grow the store. Blocking commands don't count: they move an element.
     pub(crate) fn growth(&self) -> impl Iterator<Item = bool> {
-        let (mut list, mut words) = (self.commands.list(), Vec::new());
+        let (mut list, mut words) = (self.commands.list(), Words::new());
         std::iter::from_fn(move || {
             list.next_into(&mut words).then(|| {
                 find(words[0]).is_some_and(|command| {
@@ -294,7 +296,7 @@ impl Request {
 
     /// The number of commands before the first that may write.
     fn leading_reads(&self) -> usize {
-        let (mut list, mut words, mut count) = (self.commands.list(), Vec::new(), 0);
+        let (mut list, mut words, mut count) = (self.commands.list(), Words::new(), 0);
         while list.next_into(&mut words)
             && find(words[0]).is_some_and(|it| it.flags.contains(Flags::READONLY))
         {

@@ -8,6 +8,7 @@ mod facts;
 mod functions;
 pub(crate) mod lab;
 mod lagging;
+mod leases;
 mod lookups;
 mod memory;
 mod pipelines;

@@ -9,6 +9,7 @@ mod coming;
 mod leaving;
 mod moving;
 mod opening;
+mod polling;
 mod reading;
 mod resolving;
 mod saving;
@@ -57,6 +58,7 @@ use access::read_client_keys;
 use coming::Coming;
 use leaving::{Leaving, Verdict};
 use moving::Moving;
+use polling::{POLL, Polling};
 use resolving::Resolving;
 
 /// One replica, started and not yet running: [`crate::run`] in two steps, for callers that need to
@@ -65,6 +67,7 @@ pub struct Process<'m> {
     driver: Driver<AnyMachine<'m>>,
     linux: Linux,
     reactor: Reactor,
+    polling: Polling,
     background: Background,
     questions: Receiver<metrics::Ask>,
     // Watched by the reactor as long as it lives.
@@ -227,6 +230,7 @@ impl<'m> Process<'m> {
             driver,
             linux,
             reactor,
+            polling: Polling::default(),
             background,
             questions,
             signals,
@@ -443,16 +447,30 @@ impl<'m> Process<'m> {
                     self.coming.deadline(),
                     self.front.as_ref().and_then(|front| front.deadline()),
                 ];
-                let first = deadlines.into_iter().flatten().min();
-                first.map(|first| first.0.saturating_sub(now.0))
+                Time::earliest(&deadlines).map(|first| first.0.saturating_sub(now.0))
             }
         };
-        let ready = self
-            .reactor
-            .wait(timeout)
-            .map_err(RunError::system("waiting in epoll"))?;
+        let ready = self.wait(now, timeout);
+        let ready = ready.map_err(RunError::system("waiting in epoll"))?;
         self.driver.woke(&mut self.linux);
         Ok(ready)
+    }
+
+    /// Returns the readable sources, at most so many nanoseconds after `now`.
+    fn wait(&mut self, now: Time, timeout: Option<u64>) -> std::io::Result<Ready> {
+        let reads = self.driver.core().read_counts().leased;
+        if timeout.is_some_and(|it| it <= POLL) || !self.polling.is_due(reads) {
+            return self.reactor.wait(timeout);
+        }
+        let mut ready = Ready::default();
+        while ready == Ready::default() && clock::now() < now.plus(POLL) {
+            ready = self.reactor.wait(Some(0))?;
+        }
+        self.polling.on_polled(ready != Ready::default());
+        match ready == Ready::default() {
+            true => self.reactor.wait(timeout.map(|it| it - POLL)),
+            false => Ok(ready),
+        }
     }
 
     fn turn(&mut self, ready: Ready) -> Result<(), RunError> {

@@ -106,7 +106,7 @@ impl Supervisor {
     pub(crate) fn deadline(&self) -> Option<Time> {
         let fed = self.watchdog.map(|(_, next)| next);
         let line = self.address.is_some().then_some(self.line.1);
-        [fed, self.again, line].into_iter().flatten().min()
+        Time::earliest(&[fed, self.again, line])
     }
 
     /// Feeds the watchdog when it is time, and sends messages again that weren't taken.

@@ -19,7 +19,7 @@ pub(crate) mod commands;
 
 use crate::pipeline::{put, take};
 
-pub use commands::{CommandList, Commands};
+pub use commands::{CommandList, Commands, Words};
 use commands::{put_bytes, take_bytes};
 
 /// The longest op, in bytes. One that doesn't fit a log entry is sent in [`parts`].
@@ -246,7 +246,7 @@ impl<'a> Unit<'a> {
     /// Whether it is an importer's ([`crate::follow`]) at this level. Its commands then have no answers.
     #[must_use]
     pub fn is_import(&self, level: u32) -> bool {
-        let (mut list, mut words) = (self.commands, Vec::new());
+        let (mut list, mut words) = (self.commands, Words::new());
         self.atomic
             && level >= crate::level::SETTINGS
             && list.next_into(&mut words)

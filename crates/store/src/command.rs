@@ -370,6 +370,18 @@ impl Command {
         keys
     }
 
+    /// Visits the same keys, and returns whether there is one. A single key needs no allocation.
+    pub fn each_key(&self, words: &[&[u8]], mut each: impl FnMut(&[u8])) -> bool {
+        match (self.keys.first, self.keys.last, self.keys.by) {
+            (1, 1, None) => words.get(1).map(|key| each(key)).is_some(),
+            _ => {
+                let keys = self.keys(words);
+                keys.iter().for_each(|key| each(key));
+                !keys.is_empty()
+            }
+        }
+    }
+
     /// Visits the words by whose slots a cluster routes a call: its keys, or its shard channels.
     ///
     /// # Errors

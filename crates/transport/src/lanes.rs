@@ -268,6 +268,6 @@ impl Lanes {
 
     pub(crate) fn deadline(&self) -> Option<Time> {
         let deadlines = [self.requests.deadline(), self.replies.deadline()];
-        deadlines.into_iter().flatten().min()
+        Time::earliest(&deadlines)
     }
 }

@@ -460,11 +460,8 @@ impl Streams {
         let incoming = self.incoming.values().filter_map(Incoming::deadline);
         let pending = self.pending.front().map(|it| it.since.plus(HANDSHAKE));
         let called = self.is_called.then_some(Time(0));
-        let others = [pending, called, self.clients.deadline()];
-        outgoing
-            .chain(incoming)
-            .chain(others.into_iter().flatten())
-            .min()
+        let clients = self.clients.deadline();
+        Time::earliest(&[outgoing.min(), incoming.min(), pending, called, clients])
     }
 
     /// Whether the stream to a replica is open, or why not. `None`: none was needed yet, or the first

@@ -394,11 +394,9 @@ impl<S: StateMachine> Replica<S> {
         // Traffic puts the other timers off, for ever if all goes well.
         let period = TICK_PERIOD * if kept(Rule::TickEverySecond) { 1 } else { 3600 };
         let regular = self.op_time.told_at.plus(period);
-        [own, transfer, self.repairs.deadline(), self.poll_deadline()]
-            .into_iter()
-            .chain([self.reads_deadline()])
-            .flatten()
-            .fold(regular, Time::min)
+        let (repairs, poll) = (self.repairs.deadline(), self.poll_deadline());
+        let first = Time::earliest(&[own, transfer, repairs, poll, self.reads_deadline()]);
+        first.map_or(regular, |first| first.min(regular))
     }
 
     /// The replica's state for people.

@@ -6,6 +6,7 @@ use electrode_redis_machine::acl::{User, category};
 use electrode_redis_machine::settings::Removals;
 use electrode_redis_machine::table;
 use electrode_store::answer::Answer;
+use electrode_store::batch::Words;
 use electrode_store::command::Categories;
 use electrode_vr::Time;
 
@@ -122,7 +123,7 @@ pub(super) fn allows(user: &User, words: &[&[u8]]) -> bool {
 
 /// The same for the commands of a request.
 pub(super) fn allows_all(user: &User, request: &Request) -> bool {
-    let (mut list, mut words) = (request.commands.list(), Vec::new());
+    let (mut list, mut words) = (request.commands.list(), Words::new());
     while list.next_into(&mut words) {
         if !allows(user, &words) {
             return false;

@@ -2,6 +2,7 @@
 
 use electrode_store::SharedString;
 use electrode_store::answer::{Answer, Answers};
+use electrode_store::batch::Words;
 
 use super::listen::publishes_in;
 use super::{Connection, FULL, Purpose};
@@ -112,6 +113,11 @@ impl Connection {
         self.output.len() + self.string.as_ref().map_or(0, |(_, string)| string.bytes())
     }
 
+    /// Those bytes, if no long string is among them.
+    pub(crate) fn plain_output(&self) -> Option<&[u8]> {
+        self.string.is_none().then_some(&self.output)
+    }
+
     /// Those bytes, from an offset on.
     pub(crate) fn output_from(&self, offset: usize) -> impl Iterator<Item = &[u8]> {
         let (place, string) = match &self.string {
@@ -168,7 +174,7 @@ impl Connection {
     /// The store doesn't know how many clients hear a message.
     fn say_with_audiences(&mut self, service: &Service, answers: &[u8]) {
         let commands = std::mem::take(&mut self.request.commands);
-        let (mut list, mut words) = (commands.list(), Vec::new());
+        let (mut list, mut words) = (commands.list(), Words::new());
         let mut answers = Answers::new(answers);
         while let Some(answer) = answers.next_command()
             && list.next_into(&mut words)
@@ -178,6 +184,7 @@ impl Connection {
                 None => self.say_all(answer),
             }
         }
+        drop(words);
         self.request.commands = commands;
     }
 

@@ -373,7 +373,15 @@ impl Connection {
     }
 
     /// Replies to the followers whose turn it is. The first that has to be sent becomes the request.
+    #[inline]
     pub(super) fn take_followers(&mut self, service: &mut Service) {
+        if !self.chain.is_empty() || !self.chain.output.is_empty() {
+            self.end_followers(service);
+        }
+    }
+
+    #[inline(never)]
+    fn end_followers(&mut self, service: &mut Service) {
         while self.purpose.is_none() && self.rest.is_none() {
             if self.chain.is_empty() {
                 if !self.chain.output.is_empty() && !self.closes {

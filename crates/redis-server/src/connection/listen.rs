@@ -214,6 +214,7 @@ impl Connection {
     }
 
     /// Passes on messages until there are so many bytes to send.
+    #[inline]
     pub(super) fn deliver(&mut self, service: &mut Service, enough: usize) {
         while self.output.len() < enough
             && let Some(message) = service.hub.clients[self.client.id].next_message()
@@ -222,6 +223,7 @@ impl Connection {
         }
     }
 
+    #[inline(never)]
     fn pass_on(&mut self, message: &Message) {
         let start: &[&[u8]] = match message {
             Message::Published {

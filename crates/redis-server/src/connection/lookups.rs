@@ -1,7 +1,7 @@
 //! Hits and misses: whether the keys of a client's reads exist. The replica that got a read counts it.
 
 use electrode_store::answer::{Answer, Answers};
-use electrode_store::batch::DATABASES;
+use electrode_store::batch::{DATABASES, Words};
 use electrode_store::command::Flags;
 use electrode_store::commands::find;
 use electrode_store::level;
@@ -51,7 +51,7 @@ impl Connection {
         } else {
             &[]
         });
-        let (mut list, mut words, mut db) = (request.commands.list(), Vec::new(), request.db);
+        let (mut list, mut words, mut db) = (request.commands.list(), Words::new(), request.db);
         for _ in 0..commands {
             if !list.next_into(&mut words) {
                 break;

@@ -5,7 +5,7 @@ use std::mem;
 use std::sync::Arc;
 
 use electrode_store::answer::{Answer, Answers};
-use electrode_store::batch::Marks;
+use electrode_store::batch::{Marks, Words};
 use electrode_store::command::Command;
 use electrode_store::level;
 
@@ -310,9 +310,9 @@ impl Connection {
             Answer::Integer(version) => Some(version),
             _ => None,
         });
-        let mut words = Vec::new();
+        let mut words = Words::new();
         self.request.commands.list().next_into(&mut words);
-        for (key, version) in words[1..].iter().zip(versions) {
+        for (key, version) in words.into_iter().skip(1).zip(versions) {
             // The first version counts: the client may have read the value since.
             self.watched
                 .versions

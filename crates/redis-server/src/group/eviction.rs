@@ -2,7 +2,7 @@
 //! while eviction is behind.
 
 use electrode_store::Kv;
-use electrode_store::batch::{DATABASES, Marks};
+use electrode_store::batch::{DATABASES, Marks, Words};
 use electrode_store::command::Flags;
 use electrode_vr::Time;
 
@@ -51,7 +51,7 @@ impl Evictor {
         if !store.policy().is_lru() && !is_lfu {
             return;
         }
-        let (mut list, mut words, mut db) = (request.commands.list(), Vec::new(), request.db);
+        let (mut list, mut words, mut db) = (request.commands.list(), Words::new(), request.db);
         while list.next_into(&mut words) {
             if let [b"select", selected] = words[..] {
                 let selected = number(selected).and_then(|it| u8::try_from(it).ok());

@@ -101,10 +101,7 @@ impl Freshness {
     pub(super) fn deadline(&self, service: &Service) -> Option<Time> {
         let waits = self.waiting.first();
         let waits = waits.map(|(_, since)| since.plus(service.span(WAIT)));
-        [waits, self.next_probe(service), self.caches_expire(service)]
-            .into_iter()
-            .flatten()
-            .min()
+        Time::earliest(&[waits, self.next_probe(service), self.caches_expire(service)])
     }
 }
 

@@ -217,10 +217,7 @@ impl Link {
 
     pub(super) fn deadline(&self) -> Option<Time> {
         let refused = (!self.refused.is_empty()).then_some(Time(0));
-        [refused, self.session.deadline(), self.endpoint.deadline()]
-            .into_iter()
-            .flatten()
-            .min()
+        Time::earliest(&[refused, self.session.deadline(), self.endpoint.deadline()])
     }
 }
 

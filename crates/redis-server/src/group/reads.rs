@@ -214,9 +214,11 @@ impl Front {
 
     /// Lets these connections' reads go on. Unless the store `is_current`, the index holds only for their keys.
     pub(super) fn give_index(&mut self, index: ReadIndex, ids: &[u64], is_current: bool) {
-        let requests = ids.iter().filter_map(|id| self.slots.get(id));
-        let units = requests.map(|slot| slot.connection.request.unit(&[]));
-        (self.service.machine.store()).prefetch(units.filter(|unit| unit.commands.len() < FEW));
+        if ids.len() > 1 {
+            let requests = ids.iter().filter_map(|id| self.slots.get(id));
+            let units = requests.map(|slot| slot.connection.request.unit(&[]));
+            (self.service.machine.store()).prefetch(units.filter(|unit| unit.commands.len() < FEW));
+        }
         for id in ids {
             let Some(slot) = self.slots.get_mut(id) else {
                 continue;

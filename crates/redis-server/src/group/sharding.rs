@@ -81,10 +81,7 @@ impl Sharding {
         let commands = (!self.commands.is_empty()).then(|| now.plus(times.retry()));
         let coordinator = self.coordinator.as_ref().map(|it| it.deadline);
         let at_once = self.calls.has_news.then_some(now);
-        [commands, coordinator, self.resume_at, at_once]
-            .into_iter()
-            .flatten()
-            .min()
+        Time::earliest(&[commands, coordinator, self.resume_at, at_once])
     }
 }
 

@@ -275,7 +275,11 @@ impl Slot {
     fn write(&mut self, service: &mut Service, sockets: &mut dyn Transport) -> io::Result<bool> {
         let length = self.connection.output_bytes();
         while self.sent < length && !self.socket.is_full {
-            match write_some(sockets, self.id, self.connection.output_from(self.sent)) {
+            let written = match self.connection.plain_output() {
+                Some(bytes) => sockets.write(self.id, &bytes[self.sent..]),
+                None => write_some(sockets, self.id, self.connection.output_from(self.sent)),
+            };
+            match written {
                 Ok(0) => return Err(ErrorKind::WriteZero.into()),
                 Ok(sent) => {
                     self.sent += sent;

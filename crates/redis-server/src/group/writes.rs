@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use electrode_store::batch::{self, Chain, Header, Marks, Unit};
+use electrode_store::batch::{self, Chain, Header, Marks, Unit, Words};
 use electrode_store::command::{Flags, Group};
 use electrode_store::commands::find;
 use electrode_store::level;
@@ -441,7 +441,7 @@ impl Front {
             return;
         }
         let request = &self.slots[&id].connection.request;
-        let (mut list, mut words, mut first) = (request.commands.list(), Vec::new(), Vec::new());
+        let (mut list, mut words, mut first) = (request.commands.list(), Words::new(), Vec::new());
         while list.next_into(&mut words) {
             let pushes = find(words[0]).filter(|it| {
                 let grows = (it.flags & (Flags::DENYOOM | Flags::BLOCKING)) == Flags::DENYOOM;
@@ -453,6 +453,7 @@ impl Front {
                     .filter_map(|key| hub.waiters.first_local(request.db, key)),
             );
         }
+        drop(words);
         for id in first {
             if let Some(slot) = self.slots.get_mut(&id)
                 && slot.is_there()
@@ -534,7 +535,7 @@ impl Front {
 }
 
 fn pipeline_of(request: &Request, asker: Asker) -> Option<Pipeline> {
-    let (mut list, mut words, mut watched) = (request.watched.list(), Vec::new(), Vec::new());
+    let (mut list, mut words, mut watched) = (request.watched.list(), Words::new(), Vec::new());
     while list.next_into(&mut words) {
         let version = i64::from_le_bytes(words[2].try_into().ok()?);
         watched.push((words[1], version.max(0).cast_unsigned()));

@@ -264,6 +264,13 @@ impl Parser {
     pub fn advance(&mut self) -> Result<Found, ProtocolError> {
         if self.progress == Progress::Between {
             self.forget_command();
+            if self.at == self.input.len() {
+                return Ok(Found::Nothing);
+            }
+            if self.whole_command().is_some() {
+                return Ok(Found::Command);
+            }
+            self.arguments.clear();
         }
         loop {
             let next = match self.progress {
@@ -285,6 +292,23 @@ impl Parser {
                 }
             }
         }
+    }
+
+    /// Takes a short array that has arrived whole, as most commands do. `None`: it is anything else.
+    fn whole_command(&mut self) -> Option<()> {
+        let input = &self.input[..self.buffered()];
+        let (count, mut at) = short_head(input, self.at, b'*')?;
+        if count == 0 || count > self.limits.arguments.min(FREE_ARGUMENTS) {
+            return None;
+        }
+        let mut bytes = 0;
+        for _ in 0..count {
+            let (length, start) = short_head(input, at, b'$')?;
+            self.arguments.push(start..start + length);
+            (bytes, at) = (bytes + length, start + length + 2);
+        }
+        let is_short = bytes <= self.limits.short.min(self.limits.bytes);
+        (is_short && at <= input.len()).then(|| (self.bytes, self.at) = (bytes, at))
     }
 
     fn found(&self) -> Found {
@@ -556,6 +580,21 @@ pub(crate) fn number(digits: &[u8]) -> Option<i64> {
         .filter(|_| plain)?
         .parse()
         .ok()
+}
+
+/// The number of up to five digits in a line of this kind, and where the next line starts.
+#[inline]
+fn short_head(input: &[u8], at: usize, kind: u8) -> Option<(usize, usize)> {
+    let digits = input.get(at..)?.strip_prefix(&[kind])?;
+    let mut number = 0;
+    for count in 1..=5 {
+        let digit = digits.get(count - 1).filter(|it| it.is_ascii_digit())?;
+        number = number * 10 + usize::from(digit - b'0');
+        if digits[count..].starts_with(b"\r\n") {
+            return Some((number, at + count + 3));
+        }
+    }
+    None
 }
 
 #[cfg(test)]

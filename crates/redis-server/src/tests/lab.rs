@@ -4,7 +4,8 @@ use electrode_driver::Local;
 use electrode_store::batch::{Marks, marks_of};
 use electrode_store::{Kv, level};
 use electrode_vr::{
-    ClientId, Context, Epoch, GroupId, OpNumber, Reply, StateMachine, Time, UnixTime, View,
+    ClientId, Conflicts, Context, Epoch, GroupId, Leased, OpNumber, Reply, StateMachine, Time,
+    UnixTime, View,
 };
 use electrode_wire::{Envelope, Question};
 
@@ -40,6 +41,9 @@ pub(crate) struct Lab {
     pub(crate) disk_is_low: bool,
     pub(crate) unresponsive: u16,
     pub(crate) voters_with: u16,
+    pub(crate) lease: Option<Leased>,
+    pub(crate) conflicts: Conflicts,
+    pub(crate) commit: OpNumber,
     replies: Vec<(Question, View, Reply)>,
 }
 
@@ -90,6 +94,9 @@ impl Lab {
             disk_is_low: false,
             unresponsive: 0,
             voters_with: 0,
+            lease: None,
+            conflicts: Conflicts::default(),
+            commit: OpNumber(0),
             replies: Vec::new(),
         };
         // The front reports its flags.
@@ -123,8 +130,8 @@ impl Lab {
             let mut replica = Local {
                 disk_is_low: self.disk_is_low,
                 read_leased: &|_, _| None,
-                backup_lease: &|| None,
-                conflicts: &Default::default(),
+                backup_lease: &|| self.lease,
+                conflicts: &self.conflicts,
                 serves_reads: false,
                 read_counts: &mut Default::default(),
                 clock: &mut || now,
@@ -143,7 +150,7 @@ impl Lab {
                 has_quorum: self.has_quorum,
                 is_catching_up: self.is_catching_up,
                 unresponsive: self.unresponsive,
-                commit: electrode_vr::OpNumber(0),
+                commit: self.commit,
                 voters_with: &|_| self.voters_with,
                 kept_state: true,
                 replies: &mut self.replies,

@@ -1,5 +1,8 @@
 //! Commands as bytes: for each the number of its words, then each word with its length.
 
+/// A command's words. Those of most commands need no allocation.
+pub type Words<'a> = smallvec::SmallVec<[&'a [u8]; 8]>;
+
 /// A list of commands that grows at its end and shrinks at its start.
 #[derive(Clone, Debug, Default)]
 pub struct Commands {
@@ -57,9 +60,9 @@ impl Commands {
         if count >= self.count {
             return self.clear();
         }
-        let (mut rest, mut words) = (self.list(), Vec::new());
+        let mut rest = self.list();
         for _ in 0..count {
-            rest.next_into(&mut words);
+            rest.next_into(&mut Words::new());
         }
         (self.start, self.count) = (self.bytes.len() - rest.bytes.len(), rest.count);
     }
@@ -109,7 +112,7 @@ impl<'a> CommandList<'a> {
 
     /// Takes the next command, and puts its words in place of those in `words`. False after the last
     /// one, and for a malformed one.
-    pub fn next_into(&mut self, words: &mut Vec<&'a [u8]>) -> bool {
+    pub fn next_into(&mut self, words: &mut Words<'a>) -> bool {
         let found = self.count > 0 && take_words(&mut self.bytes, words).is_some();
         self.count = if found { self.count - 1 } else { 0 };
         found
@@ -178,7 +181,7 @@ pub(crate) fn put_words(words: &[&[u8]], out: &mut Vec<u8>) {
 }
 
 /// A command has at least one word. Each takes at least a byte, so the memory is bounded.
-pub(crate) fn take_words<'a>(rest: &mut &'a [u8], words: &mut Vec<&'a [u8]>) -> Option<()> {
+pub(crate) fn take_words<'a>(rest: &mut &'a [u8], words: &mut Words<'a>) -> Option<()> {
     words.clear();
     for _ in 0..take_length(rest)? {
         words.push(take_bytes(rest)?);
@@ -197,7 +200,7 @@ mod tests {
         let mut commands = Commands::default();
         all.iter().for_each(|words| commands.push(words));
         commands.skip(1);
-        let (mut list, mut words) = (commands.list(), Vec::new());
+        let (mut list, mut words) = (commands.list(), Words::new());
         for expected in &all[1..] {
             assert!(list.next_into(&mut words) && words == *expected);
         }

@@ -7,7 +7,7 @@ use electrode_vr::rules::{Rule, kept};
 
 use super::{Cluster, Phase};
 use crate::Kv;
-use crate::batch::Unit;
+use crate::batch::{Unit, Words};
 use crate::command::Flags;
 use crate::commands::{find, integer, patterns};
 use crate::data::keyspace::Keyspace;
@@ -108,7 +108,7 @@ impl Table {
 
     /// The same for all of a transaction.
     pub(crate) fn admit_unit(&self, unit: &Unit<'_>, level: u32) -> Verdict {
-        let (mut watched, mut commands, mut words) = (unit.watched, unit.commands, Vec::new());
+        let (mut watched, mut commands, mut words) = (unit.watched, unit.commands, Words::new());
         while watched.next_into(&mut words) {
             words.get(1).map_or(Ok(()), |key| self.admit_key(key))?;
         }

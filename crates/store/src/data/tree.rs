@@ -37,6 +37,8 @@ pub(crate) trait Item: Clone + Debug {
     fn key(&self) -> &Self::Key;
     /// How many bytes it has in a snapshot.
     fn bytes(&self) -> u64;
+    /// Starts to load what it points to besides its key into the processor's cache.
+    fn prefetch(&self) {}
 }
 
 /// The tree. All methods except iteration take logarithmic time.

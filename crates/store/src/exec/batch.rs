@@ -16,7 +16,7 @@ use crate::answer::{Answer, Answers};
 use crate::batch::commands::{take_bytes, take_words};
 use crate::batch::{
     Header, Kind, LOCAL_RESULT, MAX_REPLY_BYTES, Marks, Outcome, ReadIndex, Results, TRACKED_READ,
-    Unit,
+    Unit, Words,
 };
 use crate::commands::{Access, is_due};
 use crate::data::keyspace::{INTERNAL, Keyspace};
@@ -155,7 +155,7 @@ impl Kv {
     fn apply_effects(&mut self, context: &Context, mut body: &[u8]) -> Vec<u8> {
         let result = take_bytes(&mut body).unwrap_or_default();
         let quota = self.quota.filter(|_| !kept(Rule::QuotaSparesEffects));
-        let (mut runner, mut words) = (Runner::new(0, context.level, true), Vec::new());
+        let (mut runner, mut words) = (Runner::new(0, context.level, true), Words::new());
         while let Some(([seed @ .., db], rest)) = body.split_first_chunk::<9>() {
             body = rest;
             if take_words(&mut body, &mut words).is_none() {
@@ -203,14 +203,16 @@ impl Kv {
         let time = self.space.clocks().at(index.wall, index.elapsed);
         self.space.select(unit.db);
         if self.space.any_expires_before(time) && kept(Rule::ExpiryByIndex) {
-            let (mut commands, mut words) = (unit.commands, Vec::new());
+            let (mut commands, mut words) = (unit.commands, Words::new());
             while commands.next_into(&mut words) {
                 if is_due(&self.space, time, &words) {
                     return Outcome::Overdue;
                 }
             }
         }
-        prefetch(&self.space, std::iter::once(*unit), false);
+        if prefetch::may_have_many_keys(unit) {
+            prefetch(&self.space, std::iter::once(*unit), false);
+        }
         let mut runner = Runner::new(seed, level::LATEST, long)
             .within(long.then(|| self.bytes_for_clients()).flatten());
         runner.is_local = true;
@@ -249,7 +251,7 @@ impl Kv {
 }
 
 fn watched<'a>(unit: &Unit<'a>) -> impl Iterator<Item = (u8, &'a [u8], i64)> {
-    let (mut list, mut words) = (unit.watched, Vec::new());
+    let (mut list, mut words) = (unit.watched, Words::new());
     std::iter::from_fn(move || {
         list.next_into(&mut words).then_some(())?;
         let [&[db], key, version] = words[..] else {
@@ -275,7 +277,7 @@ pub fn finds_nothing(unit: &Unit<'_>, answers: &[u8]) -> bool {
         Some(Answer::Null | Answer::NullArray) => true,
         // XREAD gives a table. In place of one it says where to go on.
         Some(Answer::Array(_)) => {
-            let (mut commands, mut words) = (unit.commands, Vec::new());
+            let (mut commands, mut words) = (unit.commands, Words::new());
             commands.next_into(&mut words) && words[0].eq_ignore_ascii_case(b"xread")
         }
         _ => false,

@@ -14,6 +14,7 @@ use std::str::FromStr;
 
 use super::quota::{Quota, frees_by_expiry};
 use crate::Kv;
+use crate::batch::Words;
 use crate::batch::commands::take_words;
 use crate::data::keyspace::{INTERNAL, Keyspace};
 
@@ -196,7 +197,7 @@ impl Kv {
             footprint = quota.footprint.saturating_sub(quota.margin());
             takes_all = quota.policy.takes_all_keys();
         }
-        let mut words = Vec::new();
+        let mut words = Words::new();
         while (self.used_bytes() > target || self.space.footprint() > footprint)
             && !frees_by_expiry(&self.space)
             && !self.space.is_following

@@ -6,7 +6,7 @@ use electrode_vr::rules::{Rule, kept};
 
 use crate::Kv;
 use crate::batch::commands::{take_bytes, take_words};
-use crate::batch::{Header, Kind, Marks, TRACKED_READ, Unit};
+use crate::batch::{Header, Kind, Marks, TRACKED_READ, Unit, Words};
 use crate::command::{Flags, Group};
 use crate::commands::{find, pattern_option};
 use crate::data::keyspace::INTERNAL;
@@ -21,14 +21,12 @@ impl Unit<'_> {
         self.watched.is_empty()
             && self.all_commands(|words| {
                 let command = find(words[0]).filter(|it| pattern_option(it, words).is_none());
-                let keys = command.map_or(Vec::new(), |command| command.keys(words));
-                keys.iter().for_each(|key| name(key));
-                !keys.is_empty()
+                command.is_some_and(|command| command.each_key(words, &mut *name))
             })
     }
 
     fn all_commands(&self, mut holds: impl FnMut(&[&[u8]]) -> bool) -> bool {
-        let (mut list, mut words) = (self.commands, Vec::new());
+        let (mut list, mut words) = (self.commands, Words::new());
         std::iter::from_fn(|| list.next_into(&mut words).then(|| holds(&words))).all(|it| it)
     }
 }
@@ -85,13 +83,11 @@ fn of_command(words: &[&[u8]], name: Name<'_>) -> bool {
     if command.flags.contains(Flags::READONLY) || command.group == Group::PubSub {
         return true;
     }
-    let keys = command.keys(words);
-    keys.iter().for_each(|key| name(key));
-    !keys.is_empty()
+    command.each_key(words, name)
 }
 
 fn of_effects(mut body: &[u8], name: Name<'_>) -> bool {
-    let (_result, mut words) = (take_bytes(&mut body), Vec::new());
+    let (_result, mut words) = (take_bytes(&mut body), Words::new());
     while let Some(([.., db], rest)) = body.split_first_chunk::<9>() {
         body = rest;
         if take_words(&mut body, &mut words).is_none() {
@@ -106,7 +102,7 @@ fn of_effects(mut body: &[u8], name: Name<'_>) -> bool {
 }
 
 fn of_evictions(mut body: &[u8], name: Name<'_>) -> bool {
-    let mut words = Vec::new();
+    let mut words = Words::new();
     while take_words(&mut body, &mut words).is_some() {
         words.get(1).inspect(|key| name(key));
     }

@@ -6,7 +6,7 @@ use super::batch::parts;
 use crate::Kv;
 use crate::answer::{Answer, Answers};
 use crate::batch::commands::{take_bytes, take_words};
-use crate::batch::{Commands, Header, Kind, Outcome, Results, Unit, read_part};
+use crate::batch::{Commands, Header, Kind, Outcome, Results, Unit, Words, read_part};
 use crate::command::{Flags, Group};
 use crate::commands::{find, integer};
 use crate::data::keyspace::INTERNAL;
@@ -43,7 +43,7 @@ fn has_failed(answers: &mut Answers<'_>) -> bool {
 }
 
 fn of_units(body: &[u8], result: &[u8], each: Each<'_>) {
-    let (mut outcomes, mut first, mut words) = (Results::decode(result), 0, Vec::new());
+    let (mut outcomes, mut first, mut words) = (Results::decode(result), 0, Words::new());
     for unit in Unit::all(body) {
         let count = u32::try_from(unit.commands.len()).unwrap_or(u32::MAX);
         let (executed, answers) = match outcomes.as_mut().map(Iterator::next) {
@@ -71,7 +71,7 @@ fn of_units(body: &[u8], result: &[u8], each: Each<'_>) {
 }
 
 fn of_effects(mut body: &[u8], each: Each<'_>) {
-    let (_result, mut words) = (take_bytes(&mut body), Vec::new());
+    let (_result, mut words) = (take_bytes(&mut body), Words::new());
     while let Some(([_seed @ .., db], rest)) = body.split_first_chunk::<9>() {
         body = rest;
         match take_words(&mut body, &mut words) {
@@ -178,7 +178,7 @@ pub fn op_before(op: &[u8], place: u32) -> Option<Vec<u8>> {
             left = rest;
             continue;
         }
-        let (mut list, mut words, mut first) = (unit.commands, Vec::new(), Commands::default());
+        let (mut list, mut words, mut first) = (unit.commands, Words::new(), Commands::default());
         while first.list().len() < left && list.next_into(&mut words) {
             first.push(&words);
         }

@@ -1,7 +1,7 @@
 //! A long string for a reply. It is sent from the store's memory, while the store goes on.
 
 use crate::Kv;
-use crate::batch::Unit;
+use crate::batch::{Unit, Words};
 use crate::data::value::Value;
 
 /// A local GET of so many bytes ends with [`Outcome::Long`](crate::batch::Outcome::Long).
@@ -33,7 +33,7 @@ impl Kv {
     /// The reply to a unit's first command, if that is GET, and [`Kv::read_unit`] has just found it too long.
     #[must_use]
     pub fn shared_string(&self, unit: &Unit<'_>) -> Option<SharedString> {
-        let (mut list, mut words) = (unit.commands, Vec::new());
+        let (mut list, mut words) = (unit.commands, Words::new());
         list.next_into(&mut words);
         let [name, key] = words[..] else {
             return None;

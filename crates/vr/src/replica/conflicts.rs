@@ -49,11 +49,22 @@ impl Conflicts {
             if entry.is_registration() || entry.is_read() && !entry.is_clock() {
                 continue;
             }
-            self.last_write = op;
-            let add = &mut |key: &[u8]| self.add(key, op, commit);
-            if !(is_request(entry) && machine.keys(&entry.op, add)) {
-                self.last_unnamed = op;
-            }
+            self.push(op, commit, |name| {
+                is_request(entry) && machine.keys(&entry.op, name)
+            });
+        }
+    }
+
+    /// Takes the next op that may change anything. `keys` names its keys, as [`StateMachine::keys`] does.
+    pub fn push(
+        &mut self,
+        op: OpNumber,
+        commit: OpNumber,
+        keys: impl FnOnce(&mut dyn FnMut(&[u8])) -> bool,
+    ) {
+        (self.indexed, self.last_write) = (op, op);
+        if !keys(&mut |key| self.add(key, op, commit)) {
+            self.last_unnamed = op;
         }
     }
 

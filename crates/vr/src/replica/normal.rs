@@ -211,11 +211,9 @@ impl<S: StateMachine> Replica<S> {
             .min();
         let start_view = (!self.all_joined()).then_some(self.primary.start_view_at);
         let fit = self.fitness_deadline();
-        [oldest, start_view, fit, Some(self.primary.heartbeat_at)]
-            .into_iter()
-            .chain([self.renewal_deadline(), self.grants_deadline()])
-            .flatten()
-            .min()
+        let (renewal, grants) = (self.renewal_deadline(), self.grants_deadline());
+        let heartbeat = Some(self.primary.heartbeat_at);
+        Time::earliest(&[oldest, start_view, fit, heartbeat, renewal, grants])
     }
 
     /// The level of operations with which this op is executed.

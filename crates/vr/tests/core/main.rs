@@ -10,6 +10,7 @@ mod fast_path;
 mod fitness;
 mod garbage;
 mod group;
+mod holder;
 mod lease;
 mod leaving;
 mod levels;

@@ -18,6 +18,9 @@ pub(crate) const GROUP: GroupId = GroupId(7);
 /// Sessions that exist from the beginning, named 1 and up.
 pub(crate) const SESSIONS: u64 = 20;
 
+/// The key that reads name. Any other op names itself.
+pub(crate) const READ_KEY: &str = "read";
+
 /// An op that came with level 1.
 pub(crate) const LATER: &[u8] = b"later";
 
@@ -70,6 +73,15 @@ impl StateMachine for Tape {
 
     fn is_read(&self, op: &[u8]) -> bool {
         op == b"?"
+    }
+
+    fn keys(&self, op: &[u8], name: &mut dyn FnMut(&[u8])) -> bool {
+        name(if self.is_read(op) {
+            READ_KEY.as_bytes()
+        } else {
+            op
+        });
+        true
     }
 
     fn read(&self, op: &[u8]) -> Option<Vec<u8>> {

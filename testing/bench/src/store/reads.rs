@@ -9,6 +9,9 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail, ensure};
 use electrode_load::{Load, Replies, median};
 use electrode_vr::SplitMix64;
+use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
+use nix::unistd::Pid;
+use rustix::process::setpriority_process;
 
 use super::connections::{Connections, Steps};
 use super::servers::{self, KEYS, MANY_KEYS, Servers, Setup, VALUE_BYTES, Work, command, key};
@@ -88,17 +91,25 @@ fn while_repeating<T>(
     })
 }
 
-/// GETs per second at a backup. With `writes`, the primary gets its share of SETs in a pipeline every millisecond.
+/// GETs at a backup per second, and per second of its CPU time. With `writes`, the primary gets its share of SETs in a
+/// pipeline every millisecond.
 fn read_rate(
     servers: &Servers,
     (count, gets): (usize, &Steps),
     writes: Option<Keys>,
     length: Duration,
-) -> Result<f64> {
+) -> Result<[f64; 2]> {
     let mut writer = BufReader::new(servers.open_primary()?);
+    let backup = [servers.process_ids()?[1]];
+    let before = servers::cpu_time(&backup)?;
     let (load, reads) = load_at(servers, 1, count, gets.clone())?;
+    let measure = || {
+        let rate = run_for(load, length)?.rate();
+        let seconds = (servers::cpu_time(&backup)? - before) as f64 / 1e9;
+        Ok([rate, reads.load(Ordering::Relaxed) as f64 / seconds])
+    };
     let Some(keys) = writes else {
-        return Ok(run_for(load, length)?.rate());
+        return measure();
     };
     let (mut random, mut written, value) = (SplitMix64(2), 0, "v".repeat(VALUE_BYTES));
     let (mut requests, replies) = (writer.get_ref().try_clone()?, &mut writer);
@@ -117,7 +128,7 @@ fn read_rate(
         }
         Ok(())
     };
-    while_repeating(write, || Ok(run_for(load, length)?.rate()))
+    while_repeating(write, measure)
 }
 
 /// Does `work` while both backups have a reader, and so a lease.
@@ -186,12 +197,46 @@ fn reads(link: Link, options: &Options) -> Result<Vec<Row>> {
             Some(Keys::Skewed),
         ),
     ];
-    let row = |(name, gets, writes)| {
-        let rate = |side: usize| read_rate(&sides[side], gets, writes, options.seconds(2));
-        let [ours, peer] = medians(options.rounds(3), || Ok([rate(0)?, rate(1)?]))?;
-        Ok((format!("{name}: per second, beside Valkey"), ours, peer))
+    let mut rows = Vec::new();
+    // Each round has all loads, so that they can be compared with each other too.
+    let figures = medians(options.rounds(5), || {
+        let mut figures = [0.0; 16];
+        let runs = loads
+            .iter()
+            .flat_map(|load| sides.each_ref().map(|side| (load, side)));
+        for (figures, ((_, gets, writes), side)) in figures.as_chunks_mut().0.iter_mut().zip(runs) {
+            *figures = read_rate(side, *gets, *writes, options.seconds(1))?;
+        }
+        Ok(figures)
+    })?;
+    for ((name, ..), &[ours, our_cpu, peer, peer_cpu]) in loads.iter().zip(figures.as_chunks().0) {
+        rows.push((format!("{name}: per second, beside Valkey"), ours, peer));
+        rows.push(("per second of the backup's CPU".into(), our_cpu, peer_cpu));
+    }
+    Ok(rows)
+}
+
+/// Does `work` beside a busy loop on one CPU. A victim's main thread gets only that CPU, and the lowest priority.
+fn starving<T>(victim: Option<u32>, work: impl FnOnce() -> Result<T>) -> Result<T> {
+    let (own, mut one) = (Pid::from_raw(0), CpuSet::new());
+    let all = sched_getaffinity(own)?;
+    let first = (0..CpuSet::count()).find(|cpu| all.is_set(*cpu) == Ok(true));
+    one.set(first.context("no CPU is allowed")?)?;
+    let place = |cpus: &CpuSet, priority| {
+        victim
+            .map(u32::cast_signed)
+            .into_iter()
+            .try_for_each(|pid| {
+                sched_setaffinity(Pid::from_raw(pid), cpus)?;
+                anyhow::Ok(setpriority_process(
+                    rustix::process::Pid::from_raw(pid),
+                    priority,
+                )?)
+            })
     };
-    loads.into_iter().map(row).collect()
+    place(&one, 19)?;
+    let result = while_repeating(|| Ok(sched_setaffinity(own, &one)?), work);
+    place(&all, 0).and(result)
 }
 
 fn writes(link: Link, options: &Options) -> Result<Vec<Row>> {
@@ -211,12 +256,16 @@ fn writes(link: Link, options: &Options) -> Result<Vec<Row>> {
         })?;
         anyhow::Ok(replies.latency(500).as_secs_f64() * 1e6)
     };
-    let [none, healthy, stopped] = medians(options.rounds(3), || {
+    let victim = servers.process_ids()?[2];
+    let [none, busy, healthy, stopped, starved] = medians(options.rounds(3), || {
         // The leases of the last round end.
         thread::sleep(Duration::from_millis(2200));
         let none = latency(&mut servers, false)?;
+        let busy = starving(None, || latency(&mut servers, false))?;
         with_holders(&mut servers, |it| {
-            Ok([none, latency(it, false)?, latency(it, true)?])
+            let (healthy, stopped) = (latency(it, false)?, latency(it, true)?);
+            let starved = starving(Some(victim), || latency(it, false))?;
+            Ok([none, busy, healthy, stopped, starved])
         })
     })?;
     Ok(vec![
@@ -229,6 +278,11 @@ fn writes(link: Link, options: &Options) -> Result<Vec<Row>> {
             "the same while one is stopped for 20 ms in 25".into(),
             stopped,
             none,
+        ),
+        (
+            "the same while a busy loop starves one".into(),
+            starved,
+            busy,
         ),
     ])
 }
@@ -307,7 +361,8 @@ pub(crate) fn measure(options: &Options) -> Result<Table> {
     }
     Ok(Table {
         setting: format!(
-            "3 replicas with --backup-leases; readers on a backup's host, with {MANY_KEYS} keys; medians of {} rounds, in turn",
+            "3 replicas with --backup-leases; readers on a backup's host, with {MANY_KEYS} keys; medians of {} rounds for reads and {} for the rest, in turn",
+            options.rounds(5),
             options.rounds(3)
         ),
         columns: vec!["figure", "link", "Electrode", "other", "ratio"],

@@ -1,6 +1,6 @@
 //! The front's sockets. Connections are edge-triggered, so one that waits costs nothing.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -8,13 +8,13 @@ use std::sync::Arc;
 
 use electrode_client::datagrams::never_fragment;
 use electrode_client::tcp::Tcp;
-use foldhash::fast::FixedState;
 use rustix::event::epoll::{self, CreateFlags, Event, EventData, EventFlags};
 use rustix::net::sockopt;
 use rustix::time::Timespec;
 
 use super::groups::Sessions;
 use super::handshakes::Handshakes;
+use crate::by_id::ById;
 use crate::cluster::Groups;
 use crate::group::{Readiness, Transport};
 use crate::net::tls::{Session, Tls};
@@ -49,7 +49,7 @@ pub(super) struct Sockets {
     listener: Option<Listener>,
     sentinel: Option<Listener>,
     /// With the session, if the connection is encrypted.
-    streams: HashMap<u64, (TcpStream, Option<Session>), FixedState>,
+    streams: ById<(TcpStream, Option<Session>)>,
     last_id: u64,
     ready: VecDeque<(u64, Readiness)>,
     datagrams: UdpSocket,
@@ -115,7 +115,7 @@ impl Sockets {
             events: Events(Vec::with_capacity(EVENTS)),
             listener,
             sentinel,
-            streams: HashMap::default(),
+            streams: ById::default(),
             last_id: 0,
             ready: VecDeque::new(),
             datagrams,

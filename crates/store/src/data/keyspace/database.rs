@@ -73,6 +73,11 @@ impl Item for Entry {
     fn bytes(&self) -> u64 {
         crate::exec::snapshot::entry_bytes(self)
     }
+
+    #[inline]
+    fn prefetch(&self) {
+        self.value.prefetch();
+    }
 }
 
 impl Entry {
@@ -215,7 +220,7 @@ impl Database {
 
     /// Loads these keys and the start of their values into the processor's cache, for commands that `write` or not.
     pub(crate) fn prefetch(&self, keys: &[SortKey<'_>], writes: bool) {
-        (self.entries).prefetch(keys, writes, |entry| entry.value.prefetch());
+        self.entries.prefetch(keys, writes);
     }
 
     /// The keys from one on, in the order of their bytes.

@@ -2,6 +2,8 @@
 
 use std::cmp::Ordering;
 
+use prefetch_index::prefetch_index;
+
 use super::index::{Key as _, SortKey};
 use super::node::{Inner, Leaf, Node};
 use super::{Item, LEVELS, Tree, TreePath, index, prefetch, prefetch_bytes};
@@ -37,7 +39,9 @@ impl<T: Item> Leaf<T> {
         let mut candidates = self.tags.matching(key.tag(), self.items.len());
         for _ in 0..TRIED {
             let at = candidates.trailing_zeros() as usize;
-            if self.items.get(at)?.key().sort_key() == key {
+            let item = self.items.get(at)?;
+            item.prefetch();
+            if item.key().sort_key() == key {
                 return Some(at);
             }
             candidates &= candidates - 1;
@@ -70,6 +74,13 @@ impl<T: Item> Leaf<T> {
             _ => Err(at),
         }
     }
+}
+
+/// A leaf's items aren't aligned to cache lines.
+#[inline]
+fn prefetch_ends<T>(item: &T) {
+    prefetch(item);
+    prefetch_index(std::slice::from_ref(item), 1);
 }
 
 #[inline]
@@ -144,7 +155,10 @@ impl<T: Item> Tree<T> {
         loop {
             match node {
                 Node::Leaf(leaf) => return leaf.position(key).map(|at| &leaf.items[at]),
-                Node::Inner(inner) => node = &inner.children[inner.child_for(key)].node,
+                Node::Inner(inner) => {
+                    inner.heads.prefetch();
+                    node = &inner.children[inner.child_for(key)].node;
+                }
             }
         }
     }
@@ -176,9 +190,9 @@ impl<T: Item> Tree<T> {
         })
     }
 
-    /// Loads into the processor's cache what searches for up to [`TOGETHER`] keys will read, level by level. `found`
-    /// gets the item that each key probably has. With `inserts`, it also loads what finds a missing key's place.
-    pub(crate) fn prefetch(&self, keys: &[SortKey<'_>], inserts: bool, found: impl Fn(&T)) {
+    /// Loads into the processor's cache what searches for up to [`TOGETHER`] keys will read, level by level.
+    /// With `inserts`, it also loads what finds a missing key's place.
+    pub(crate) fn prefetch(&self, keys: &[SortKey<'_>], inserts: bool) {
         let (leaves, mut missing) = (self.leaves_of(keys), 0_u64);
         let all = || keys.iter().zip(leaves.iter().flatten()).enumerate();
         let mut items = [None; TOGETHER];
@@ -186,7 +200,7 @@ impl<T: Item> Tree<T> {
             let candidates = leaf.tags.matching(key.tag(), leaf.items.len());
             items[at] = leaf.items.get(candidates.trailing_zeros() as usize);
             match items[at] {
-                Some(item) => prefetch(item),
+                Some(item) => prefetch_ends(item),
                 None if inserts => {
                     missing |= 1 << at;
                     leaf.ends().for_each(prefetch);
@@ -196,7 +210,7 @@ impl<T: Item> Tree<T> {
         }
         for item in items.iter().flatten() {
             prefetch_key(*item);
-            found(item);
+            item.prefetch();
         }
         if missing != 0 {
             let absent = || {

@@ -307,7 +307,7 @@ fn keys_of_every_shape_are_found_while_they_come_and_go() {
             check_order(&tree.root);
             for keys in all.chunks(TOGETHER) {
                 let sought: Vec<_> = keys.iter().map(Key::sort_key).collect();
-                tree.prefetch(&sought, true, |_| {});
+                tree.prefetch(&sought, true);
                 for key in keys {
                     let position = |place| tree.position(&place);
                     let by_order = tree.find_by(|known| known.cmp(key));

@@ -2,7 +2,7 @@
 //! waiting for memory, and many keys can wait together. No result depends on this.
 
 use crate::Kv;
-use crate::batch::Unit;
+use crate::batch::{Unit, Words};
 use crate::commands::find;
 use crate::data::keyspace::Keyspace;
 use crate::data::tree::{SortKey, TOGETHER};
@@ -16,6 +16,13 @@ const MOST_KEYS: usize = 1024;
 /// A command with more words may have many keys. Of the others only the first argument is loaded.
 const FEW_WORDS: usize = 5;
 
+/// Whether [`prefetch`] may find more than one key in a unit.
+pub(super) fn may_have_many_keys(unit: &Unit<'_>) -> bool {
+    // A command starts with the number of its words.
+    let words = unit.commands.as_bytes().first();
+    unit.commands.len() > 1 || words.is_some_and(|words| usize::from(*words) > FEW_WORDS)
+}
+
 /// Loads the keys of the first units, until there are enough to wait together. Returns the number of those units.
 pub(super) fn prefetch<'a>(
     space: &Keyspace,
@@ -23,7 +30,7 @@ pub(super) fn prefetch<'a>(
     writes: bool,
 ) -> usize {
     let (mut keys, mut count, mut db) = ([SortKey::default(); TOGETHER], 0, 0);
-    let (mut words, mut taken, mut all) = (Vec::new(), 0, 0);
+    let (mut words, mut taken, mut all) = (Words::new(), 0, 0);
     let load = |db, keys: &[SortKey<'_>]| {
         if keys.len() > 1 {
             space.database(db).prefetch(keys, writes);

@@ -1,7 +1,7 @@
 //! Runs the commands of units within the limits of an op.
 
 use crate::answer::{Answer, Answers};
-use crate::batch::{DATABASES, MAX_BYTES, Outcome, ReadIndex, Unit};
+use crate::batch::{DATABASES, MAX_BYTES, Outcome, ReadIndex, Unit, Words};
 use crate::command::Flags;
 use crate::commands::call::{Call, Done, Failure, MAX_STEPS, Sizing};
 use crate::commands::numbers::integer;
@@ -108,7 +108,7 @@ impl Runner {
 
     /// Whether an atomic unit may fail after it has begun.
     pub(super) fn may_stop(&self, unit: &Unit<'_>) -> bool {
-        let (mut list, mut words) = (unit.commands, Vec::new());
+        let (mut list, mut words) = (unit.commands, Words::new());
         let mut may_stop = list.len() > BOUNDED_COMMANDS || list.bytes() > MAX_PIPELINE_BYTES / 2;
         while !may_stop && list.next_into(&mut words) {
             may_stop = !find(words[0]).is_some_and(|it| it.is_bounded(&words, self.level));
@@ -126,7 +126,7 @@ impl Runner {
     ) -> Outcome<'_> {
         self.begin(unit.atomic);
         space.look().select(unit.db);
-        let (mut list, mut words) = (unit.commands, Vec::new());
+        let (mut list, mut words) = (unit.commands, Words::new());
         let (mut commands, is_import) = (0, unit.is_import(self.level));
         while list.next_into(&mut words) {
             match space
@@ -328,7 +328,7 @@ fn watch(space: &Keyspace, call: &mut Call<'_>) -> Done {
 
 /// Whether a command of the unit may make the store larger at this level.
 pub(super) fn may_grow(unit: &Unit<'_>, level: u32) -> bool {
-    let (mut list, mut words) = (unit.commands, Vec::new());
+    let (mut list, mut words) = (unit.commands, Words::new());
     while list.next_into(&mut words) {
         let known = find(words[0]).filter(|command| command.level <= level);
         if known.is_some_and(|command| command.flags.contains(Flags::DENYOOM)) {
