@@ -134,10 +134,10 @@ pub use loops::Loop;
 pub use maps::{
     Array, ArrayOfMaps, BPF_ANY, BPF_EXIST, BPF_F_CURRENT_CPU, BPF_F_INGRESS,
     BPF_LOCAL_STORAGE_GET_F_CREATE, BPF_NOEXIST, BPF_RB_AVAIL_DATA, BPF_RB_FORCE_WAKEUP,
-    BPF_RB_NO_WAKEUP, Bloom, CgrpStorage, Constant, CpuMap, DevMap, Global, Hash, HashOfMaps,
-    InnerMap, InodeStorage, Locked, LpmKey, LpmTrie, Nestable, PerfEventArray, ProgArray, Queue,
-    Record, RecordBytes, Redirects, ReuseportSockets, RingBuf, SkStorage, SockHash, SockMap, Stack,
-    StackTraces, TaskStorage, Timed, XskMap,
+    BPF_RB_NO_WAKEUP, Bloom, CgroupArray, CgrpStorage, Constant, CpuMap, DevMap, Global, Hash,
+    HashOfMaps, InnerMap, InodeStorage, Locked, LpmKey, LpmTrie, Nestable, PerfEventArray,
+    ProgArray, Queue, Record, RecordBytes, Redirects, ReuseportSockets, RingBuf, SkStorage,
+    SockHash, SockMap, Stack, StackTraces, TaskStorage, Timed, XskMap,
 };
 pub use matching::Match;
 pub use memory::{Ptr, Struct};

@@ -16,7 +16,7 @@
 //! least recently used entry; a bloom filter has no false positives; the unwritten bytes of a
 //! reserved record keep their old content.
 
-mod arithmetic;
+pub(crate) mod arithmetic;
 mod context;
 mod cpu;
 mod event;

@@ -37,9 +37,11 @@
 //! | `#[bound(64)]` | the most iterations of a loop; one more is a panic |
 //! | `builder!(\|a: u32\| -> u32 { .. })` | code for the [builder](crate::builder), with handles of the named variables |
 
-pub use bpf_asm_macros::{Data, Kernel, function, program};
+pub use bpf_asm_macros::{Data, Kernel, Typed, function, program};
 
 pub use crate::builder::lang::callee::{Bpf, Code};
+pub use crate::builder::lang::flow::{black_box, cold_path, exit};
+pub use crate::builder::lang::globals::{Global, Variable};
 pub use crate::builder::lang::helpers::{
     Atomic, address, atomic_add, atomic_compare_exchange, atomic_exchange, atomic_fetch_add, cpu,
     current_cgroup, current_group, current_name, current_process, current_task, current_thread,
@@ -49,15 +51,18 @@ pub use crate::builder::lang::helpers::{
 pub use crate::builder::lang::hooks::{Ctx, Verdict};
 pub use crate::builder::lang::maps::Events;
 pub use crate::builder::lang::open::{AccessError, EventReader, Maps, Prefixes, Table};
+pub use crate::builder::lang::parts::{part, part_mut};
+pub use crate::builder::lang::records::{discard, submit};
 pub use crate::builder::lang::types::{Be16, Be32, Be64, Data, Int, Kernel, Typed};
 #[doc(no_inline)]
 pub use crate::builder::{
-    Array, CgroupDevice, CgroupSkb, CgroupSock, CgroupSockAddr, CgroupSockopt, CgroupSysctl,
-    Constant, Fentry, Fexit, FlowDissector, Global, Hash, Iter, Kprobe, Kretprobe, Kretsyscall,
-    Ksyscall, LpmTrie, Lsm, NF_ACCEPT, NF_DROP, Netfilter, PerfEvent, RawTracepoint, SK_DROP,
-    SK_PASS, SkLookup, SkMsg, SkReuseport, SkSkb, SleepableUprobe, SleepableUretprobe, SockOps,
-    SocketFilter, TC_ACT_OK, TC_ACT_REDIRECT, TC_ACT_SHOT, TC_ACT_UNSPEC, Tc, TpBtf, Tracepoint,
-    Uprobe, Uretprobe, XDP_ABORTED, XDP_DROP, XDP_PASS, XDP_REDIRECT, XDP_TX, Xdp,
+    Array, CgroupArray, CgroupDevice, CgroupSkb, CgroupSock, CgroupSockAddr, CgroupSockopt,
+    CgroupSysctl, Constant, Fentry, Fexit, FlowDissector, Hash, Iter, Kprobe, Kretprobe,
+    Kretsyscall, Ksyscall, LpmTrie, Lsm, NF_ACCEPT, NF_DROP, Netfilter, PerfEvent, RawTracepoint,
+    RingBuf, SK_DROP, SK_PASS, SkLookup, SkMsg, SkReuseport, SkSkb, SleepableUprobe,
+    SleepableUretprobe, SockOps, SocketFilter, TC_ACT_OK, TC_ACT_REDIRECT, TC_ACT_SHOT,
+    TC_ACT_UNSPEC, Tc, TpBtf, Tracepoint, Uprobe, Uretprobe, XDP_ABORTED, XDP_DROP, XDP_PASS,
+    XDP_REDIRECT, XDP_TX, Xdp,
 };
 
 /// For the code that the attributes generate. It may change in any release.

@@ -51,7 +51,7 @@ pub enum ObjectError {
     #[error("`{0:?}` is no licence")]
     License(String),
     /// A name that is no C identifier, or a map's name that is too long for the kernel.
-    #[error("`{0}` can't be a symbol: C identifiers only, and for maps at most 15 bytes")]
+    #[error("`{0}` can't be a symbol: C identifiers only")]
     Name(String),
     /// Two programs, subprograms or maps with the same name. Only maps and subprograms may be
     /// shared between programs.

@@ -93,6 +93,7 @@ map_types! {
     PerCpuHash 5 "percpu_hash" 4 . 6;
     PerCpuArray 6 "percpu_array" 4 . 6;
     StackTrace 7 "stack_trace" 4 . 6;
+    CgroupArray 8 "cgroup_array" 4 . 8;
     LruHash 9 "lru_hash" 4 . 10;
     LruPerCpuHash 10 "lru_percpu_hash" 4 . 10;
     LpmTrie 11 "lpm_trie" 4 . 11;
@@ -119,7 +120,7 @@ map_types! {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct MapDef {
-    /// The ELF symbol; at most 15 bytes (the kernel's BPF_OBJ_NAME_LEN).
+    /// The ELF symbol. The kernel shows its first 15 bytes.
     pub name: String,
     /// The type.
     pub map_type: MapType,
@@ -166,6 +167,12 @@ pub const RODATA: &str = ".rodata";
 pub const DATA: &str = ".data";
 /// The section of variables that start as zeros.
 pub const BSS: &str = ".bss";
+
+/// Whether a section is one of those three, or that of a single variable: `.data.NAME`.
+#[must_use]
+pub fn has_globals(section: &str) -> bool {
+    [RODATA, DATA, BSS].contains(&section) || section.starts_with(".data.")
+}
 
 /// The name by which the kernel finds a spin lock in a value.
 pub(crate) const LOCK: &str = "bpf_spin_lock";

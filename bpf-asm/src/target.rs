@@ -170,6 +170,8 @@ pub struct Target {
     maps: BTreeMap<MapType, bool>,
     /// Whether plain loads and stores may replace atomics, because only one program runs at a time.
     alone: bool,
+    /// Whether building estimates the work of the verifier of Linux 6.1.
+    pub(crate) checks_paths: bool,
 }
 
 /// Helper numbers are below 256. The kernel adds new functions as kfuncs, so this is enough.
@@ -212,6 +214,7 @@ impl Target {
             hooks: BTreeMap::new(),
             maps: BTreeMap::new(),
             alone: false,
+            checks_paths: true,
         }
     }
 
@@ -255,6 +258,16 @@ impl Target {
     pub fn without(self, feature: Feature) -> Target {
         Target {
             features: self.features & !feature.bit(),
+            ..self
+        }
+    }
+
+    /// The same, but building doesn't estimate whether Linux 6.1 can follow all paths through the loops. That is
+    /// quicker, and right for a program that needs only later kernels.
+    #[must_use]
+    pub fn without_path_check(self) -> Target {
+        Target {
+            checks_paths: false,
             ..self
         }
     }

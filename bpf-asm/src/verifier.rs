@@ -17,7 +17,9 @@
 //! ```
 
 mod advice;
+mod cost;
 mod log;
+mod range;
 #[cfg(test)]
 mod tests;
 
@@ -25,6 +27,8 @@ use std::fmt;
 
 use crate::object::{Linked, Sources};
 use crate::program::Line;
+
+pub use cost::{Cost, MOST_INSTRUCTIONS, cost};
 
 /// The number of instructions before the complaint that are shown.
 pub const MAX_STEPS: usize = 12;

@@ -6,6 +6,8 @@ mod errors;
 pub(crate) mod kernel;
 mod maps;
 mod meaning;
+mod paths;
+mod structs;
 mod tools;
 
 use aya::programs::{TestRun, TestRunOptions, Xdp};

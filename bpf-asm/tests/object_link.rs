@@ -148,9 +148,6 @@ fn what_makes_no_object_is_refused_with_a_reason() {
         };
         assert_eq!(refused(main, vec![]), ObjectError::Name(name.to_owned()));
     }
-    let long = "sixteen_letters_";
-    let error = ObjectError::Name(long.to_owned());
-    assert_eq!(refused(exit(), vec![map(long, 1)]), error);
 
     let main = Function {
         lines: vec![],

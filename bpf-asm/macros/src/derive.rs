@@ -1,4 +1,4 @@
-//! `#[derive(Data)]` and `#[derive(Kernel)]`.
+//! `#[derive(Data)]`, `#[derive(Typed)]` and `#[derive(Kernel)]`.
 
 use proc_macro2::{Span, TokenStream};
 use quote::{quote, quote_spanned};
@@ -47,7 +47,10 @@ pub(crate) fn data(item: TokenStream) -> Result<TokenStream> {
     let item = parse(item)?;
     let mut reprs = item.attrs.iter().filter(|it| it.path().is_ident("repr"));
     let is_c = |it: &syn::Attribute| it.parse_args::<Ident>().is_ok_and(|it| it == "C");
-    if !reprs.next().is_some_and(is_c) || reprs.next().is_some() {
+    let is_align = |it: &syn::Attribute| {
+        (it.parse_args::<syn::MetaList>()).is_ok_and(|it| it.path.is_ident("align"))
+    };
+    if !reprs.next().is_some_and(is_c) || !reprs.all(is_align) {
         return refuse(
             &item.ident,
             "a shared struct needs exactly `#[repr(C)]`; for a field without alignment use `Be16`, `Be32`, `Be64` or bytes",
@@ -111,6 +114,27 @@ pub(crate) fn data(item: TokenStream) -> Result<TokenStream> {
                     ::bpf_asm::builder::Field::new(#offsets, |whole: #ident| whole.#fields);
             )*
         }
+    })
+}
+
+pub(crate) fn typed(item: TokenStream) -> Result<TokenStream> {
+    let item = parse(item)?;
+    let (internal, (fields, names, types)) = (internal(Span::call_site()), fields(&item));
+    let (ident, no_deref) = (&item.ident, no_deref(&item.ident));
+    let typed = quote!(::bpf_asm::lang::Typed);
+    Ok(quote! {
+        impl #typed for #ident {
+            type Static = Self;
+            const TY: #internal::Ty =
+                #internal::Ty::Tuple(&[#(<#types as #typed>::TY,)* #internal::Ty::Names(&[#(#names),*])]);
+
+            fn value(&self) -> #internal::Value {
+                let names = #internal::Value::Names(&[#(#names),*]);
+                #internal::Value::Tuple(::std::vec![#(#typed::value(&self.#fields),)* names])
+            }
+        }
+
+        #no_deref
     })
 }
 

@@ -347,7 +347,7 @@ impl Translator {
         };
         let ((slot, ty), path) = (self.type_slot(span), &expr.path);
         both(
-            quote_spanned!(generated(span)=> #slot.data(#path { #(#members: #shadows,)* #rest })),
+            quote_spanned!(generated(span)=> #slot.structure(#path { #(#members: #shadows,)* #rest })),
             quote!(E::Struct(#ty, &[#((#names, #trees)),*], #base)),
         )
     }

@@ -84,6 +84,10 @@ fn check_attributes(tokens: TokenStream) -> Result<()> {
 
 fn result_type(function: &ItemFn) -> TokenStream {
     match &function.sig.output {
+        ReturnType::Type(_, result) if matches!(**result, Type::Never(_)) => {
+            let internal = internal(result.span());
+            quote!(#internal::Never)
+        }
         ReturnType::Type(_, result) => quote!(#result),
         ReturnType::Default => quote_spanned!(function.sig.ident.span()=> ()),
     }

@@ -45,6 +45,13 @@ pub fn data(item: TokenStream) -> TokenStream {
     finish(derive::data(item.into()))
 }
 
+/// Lets programs use a struct of their own, whose fields may be references, `bool`s, tuples and options. Like a
+/// tuple it lies in registers, so no map can hold it.
+#[proc_macro_derive(Typed)]
+pub fn typed(item: TokenStream) -> TokenStream {
+    finish(derive::typed(item.into()))
+}
+
 /// Declares the fields that programs read of the kernel's struct of the same name.
 #[proc_macro_derive(Kernel)]
 pub fn kernel(item: TokenStream) -> TokenStream {

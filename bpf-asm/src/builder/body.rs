@@ -91,8 +91,8 @@ pub(super) struct State {
     /// The number of open loops and matches around the current closure, which can't end them.
     pub(super) enclosing: usize,
     current: Option<BlockId>,
-    depth: u32,
-    cold: u32,
+    pub(super) depth: u32,
+    pub(super) cold: u32,
 }
 
 /// A bounds check that has passed: `bytes` from `start` lie before `end`.
@@ -125,6 +125,10 @@ pub(super) struct Session {
     pub(super) error: Option<BuildError>,
     pub(super) warnings: Vec<BuildError>,
     pub(super) on_warning: OnWarning,
+    /// The lines at which loops begin.
+    pub(super) loops: Vec<crate::program::Line>,
+    /// Whether it is a `#[program]`.
+    pub(super) is_in_rust: bool,
 }
 
 /// The things that have a name in a program.

@@ -24,7 +24,7 @@ pub(super) use records::targets;
 
 use super::body::{Body, Costs};
 use super::error::{BuildError, BuildErrorKind};
-use super::names::is_name;
+use super::names::is_identifier;
 use crate::insn::{Insn, Reg};
 use crate::program::Function;
 
@@ -46,7 +46,7 @@ pub(super) fn compile(body: &Body, name: &str) -> Result<(Function, Costs), Buil
     let blocks = std::mem::take(&mut body.state.borrow_mut().blocks);
     let begun = std::mem::take(&mut body.state.borrow_mut().order);
     let first = body.at;
-    if !is_name(name) {
+    if !is_identifier(name) {
         body.fail_at(
             BuildErrorKind::Name {
                 name: name.to_owned(),

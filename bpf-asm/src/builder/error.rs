@@ -26,10 +26,8 @@ pub enum BuildErrorKind {
         /// Bytes needed.
         bytes: u32,
     },
-    /// The kernel keeps 15 bytes of a name, and object files require a C identifier.
-    #[error(
-        "`{name}` is not a name: use 1 to 15 ASCII letters, digits and underscores, not a digit first"
-    )]
+    /// Object files require a C identifier.
+    #[error("`{name}` is not a name: use ASCII letters, digits and underscores, not a digit first")]
     Name {
         /// The name as given.
         name: String,
@@ -350,4 +348,11 @@ pub enum BuildErrorKind {
         /// The instructions of its body, with those of inner loops, times the bound.
         instructions: u64,
     },
+    /// There are more paths through the loops than Linux 6.1 follows. For the builder it is a warning.
+    #[error(
+        "the verifier of Linux 6.1 would give up in this loop, since it follows the code again for each value of an offset \
+         or a length: pass those that this or an earlier loop changes or tests through `black_box`, or lower the bounds; \
+         for later kernels alone build with `Target::without_path_check`"
+    )]
+    LoopPaths,
 }

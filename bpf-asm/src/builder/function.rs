@@ -170,7 +170,7 @@ fn build<K: Kind>(
     drop(body);
     let session = std::mem::take(&mut *session.borrow_mut());
     let program = Program {
-        warnings: warnings::report(&session)?,
+        warnings: warnings::report(&session, &main)?,
         attach: (!attach.is_empty()).then(|| [K::ATTACH_PREFIX, attach].concat()),
         checked_alone: session.checked_alone,
         ..Program::new(kind, main)

@@ -92,6 +92,7 @@ impl<'f, K: Kind> Function<'f, K> {
             });
             return;
         }
+        body.session.borrow_mut().loops.push(at.into());
         let counter = self.var(0u64);
         let exit = body.block();
         let (start, next) = body.in_loop(|| (body.block(), body.block()));

@@ -6,6 +6,7 @@
 
 mod array;
 mod bytes;
+mod cgroups;
 mod definition;
 mod each;
 mod events;
@@ -24,6 +25,7 @@ mod timer;
 
 pub use array::Array;
 pub use bytes::RecordBytes;
+pub use cgroups::CgroupArray;
 pub use events::{BPF_F_CURRENT_CPU, PerfEventArray, StackTraces};
 pub use globals::{Constant, Global};
 pub use hash::{Hash, LpmKey, LpmTrie};

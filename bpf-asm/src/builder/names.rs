@@ -139,7 +139,7 @@ impl Body {
     /// The number of a map in the program. The first use declares the map.
     #[track_caller]
     pub(super) fn map(&self, def: MapDef) -> usize {
-        if !is_name(&def.name) {
+        if !is_identifier(&def.name) {
             self.fail(BuildErrorKind::Name {
                 name: def.name.clone(),
             });
@@ -177,12 +177,7 @@ impl Body {
     }
 }
 
-/// Whether object files and the kernel accept it as a name.
-pub(super) fn is_name(name: &str) -> bool {
-    name.len() <= 15 && is_identifier(name)
-}
-
-/// Whether it is a valid symbol.
+/// Whether it is a valid symbol. Loaders cut it to the 15 bytes that the kernel keeps.
 pub(super) fn is_identifier(name: &str) -> bool {
     !name.is_empty()
         && name

@@ -16,7 +16,7 @@ use super::function::Function;
 use super::hooks::Kind;
 use super::ir::{Arg, Base, Callee, Op, Operand, Reg, Terminator};
 use super::memory::Ptr;
-use super::names::is_name;
+use super::names::is_identifier;
 use super::scalar::{Scalar, Sealed};
 use super::value::{IntoVal, Val, mask};
 use crate::program::Parameter;
@@ -209,7 +209,7 @@ pub(super) fn new_subprogram(
     returned: Returned,
     write: impl for<'g> FnOnce(&'g Body),
 ) -> usize {
-    if !is_name(name) {
+    if !is_identifier(name) {
         caller.fail(BuildErrorKind::Name {
             name: name.to_owned(),
         });

@@ -589,3 +589,19 @@ impl<'f, T: Ordered> Val<'f, T> {
         self.retyped()
     }
 }
+
+impl<'f> Val<'f, u64> {
+    /// The same number, of which the verifier knows nothing. It then follows the code after this once, and not once
+    /// for each value. That costs four instructions.
+    #[track_caller]
+    #[must_use]
+    pub fn black_box(self) -> Val<'f, u64> {
+        use super::ir::Base;
+        use crate::insn::Size;
+        let (body, slot) = (self.body, Base::Stack(self.body.key_buffer(8, false)));
+        body.store(Size::DW, slot, 0, self.used());
+        // The verifier forgets the content of a slot that is written in part.
+        body.store(Size::W, slot, 4, (self >> 32u64).used());
+        Val::new(body, Operand::Reg(body.load(Size::DW, slot, 0)))
+    }
+}

@@ -9,7 +9,8 @@ use super::error::{BuildError, BuildErrorKind};
 use super::function::Function;
 use super::hooks::Kind;
 use super::ir::At;
-use crate::program::{Line, Warning};
+use crate::program::{Function as Code, Line, Warning};
+use crate::verifier::{MOST_INSTRUCTIONS, cost};
 
 /// What happens to the warnings of a program: see [`Function::on_warning`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -60,17 +61,39 @@ impl Body {
     }
 }
 
+/// The first function's loop in which the verifier of Linux 6.1 would give up.
+fn too_many_paths(session: &Session, main: &Code) -> Option<BuildError> {
+    let functions = std::iter::once(main).chain(&session.subprograms);
+    let checked = functions.filter(|_| session.target.checks_paths);
+    let mut costs = checked.filter_map(|it| Some((it, cost(it)?)));
+    let (function, cost) = costs.find(|(_, cost)| cost.instructions > MOST_INSTRUCTIONS)?;
+    let lines = function.lines.iter().zip(cost.visits);
+    let (&line, _) = lines
+        .max_by_key(|(line, visits)| (*visits > 0 && session.loops.contains(line), *visits))?;
+    let kind = BuildErrorKind::LoopPaths;
+    Some(BuildError { kind, line })
+}
+
 /// Handles the warnings of a finished program as its author chose.
-pub(super) fn report(session: &Session) -> Result<Vec<Warning>, BuildError> {
+pub(super) fn report(session: &Session, main: &Code) -> Result<Vec<Warning>, BuildError> {
     /// At most one entry for each pair of places in the source.
     static PRINTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
     if let (OnWarning::Refuse, Some(first)) = (session.on_warning, session.warnings.first()) {
         return Err(first.clone());
     }
-    let warnings = session.warnings.iter().map(|warning| Warning {
-        line: warning.line,
-        message: warning.kind.to_string(),
-    });
+    // Programs of the builder that later kernels accept keep building.
+    let paths = too_many_paths(session, main);
+    if let Some(error) = paths.as_ref().filter(|_| session.is_in_rust) {
+        return Err(error.clone());
+    }
+    let warnings = session
+        .warnings
+        .iter()
+        .chain(&paths)
+        .map(|warning| Warning {
+            line: warning.line,
+            message: warning.kind.to_string(),
+        });
     let warnings: Vec<Warning> = warnings.collect();
     if session.on_warning == OnWarning::Print {
         let mut printed = PRINTED.lock().unwrap_or_else(PoisonError::into_inner);

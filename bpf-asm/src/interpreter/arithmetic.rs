@@ -4,7 +4,7 @@ use crate::insn::{AluOp, AtomicOp, EndianKind, JumpOp, Size};
 
 /// `a op b` on 64 bits.
 #[inline]
-pub(super) fn alu64(op: AluOp, a: u64, b: u64) -> u64 {
+pub(crate) fn alu64(op: AluOp, a: u64, b: u64) -> u64 {
     let (signed_a, signed_b) = (a.cast_signed(), b.cast_signed());
     match op {
         AluOp::Add => a.wrapping_add(b),
@@ -28,7 +28,7 @@ pub(super) fn alu64(op: AluOp, a: u64, b: u64) -> u64 {
 
 /// `a op b` on 32 bits.
 #[inline]
-pub(super) fn alu32(op: AluOp, a: u32, b: u32) -> u32 {
+pub(crate) fn alu32(op: AluOp, a: u32, b: u32) -> u32 {
     let (signed_a, signed_b) = (a.cast_signed(), b.cast_signed());
     match op {
         AluOp::Add => a.wrapping_add(b),
@@ -70,7 +70,7 @@ pub(super) fn endian(kind: EndianKind, bits: u8, value: u64) -> u64 {
 
 /// Whether the comparison of 64 bits holds.
 #[inline]
-pub(super) fn holds64(op: JumpOp, a: u64, b: u64) -> bool {
+pub(crate) fn holds64(op: JumpOp, a: u64, b: u64) -> bool {
     let (signed_a, signed_b) = (a.cast_signed(), b.cast_signed());
     match op {
         JumpOp::Eq => a == b,
@@ -89,7 +89,7 @@ pub(super) fn holds64(op: JumpOp, a: u64, b: u64) -> bool {
 
 /// Whether the comparison of the lower halves holds.
 #[inline]
-pub(super) fn holds32(op: JumpOp, a: u32, b: u32) -> bool {
+pub(crate) fn holds32(op: JumpOp, a: u32, b: u32) -> bool {
     let extended = |value: u32| match op {
         JumpOp::SGt | JumpOp::SGe | JumpOp::SLt | JumpOp::SLe => {
             sign_extended(32, u64::from(value))

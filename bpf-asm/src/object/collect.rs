@@ -12,7 +12,6 @@ use crate::program::{
 };
 
 const MAX_ARGUMENTS: usize = 5;
-const MAX_MAP_NAME_BYTES: usize = 15;
 const MAX_MAPS: usize = 65535;
 
 /// An object's contents, in the order of the file.
@@ -122,9 +121,6 @@ fn merge_maps(programs: &[Program]) -> Result<Vec<&MapDef>, ObjectError> {
                 }
             }
             Contents::Empty => check_name(&map.name)?,
-        }
-        if map.name.len() > MAX_MAP_NAME_BYTES {
-            return Err(ObjectError::Name(map.name.clone()));
         }
         match by_name.insert(&map.name, map) {
             Some(other) if other != map => {

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use super::ObjectError;
 use super::collect::check_name;
 use crate::insn::{Imm64, Insn};
-use crate::program::{BSS, Contents, DATA, Function, Global, MapDef, Program, RODATA, Target};
+use crate::program::{BSS, Contents, Function, Global, MapDef, Program, Target};
 
 /// The alignment of variables.
 const ALIGN: u32 = 8;
@@ -107,7 +107,7 @@ fn move_offsets(
 
 /// Checks that loaders know the section, and that its variables don't overlap.
 pub(super) fn check(map: &MapDef, globals: &[Global]) -> Result<(), ObjectError> {
-    if ![RODATA, DATA, BSS].contains(&map.name.as_str()) {
+    if !crate::program::has_globals(&map.name) {
         return Err(ObjectError::Name(map.name.clone()));
     }
     let mut end = 0;

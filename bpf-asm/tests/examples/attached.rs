@@ -86,17 +86,11 @@ fn connections_reports_who_connects_to_what() {
     if !require_root() {
         return;
     }
-    let mounts = std::fs::read_to_string("/proc/mounts").unwrap();
-    let groups = mounts.lines().find_map(|line| {
-        let mut parts = line.split(' ');
-        (parts.next() == Some("cgroup2")).then(|| parts.next())?
-    });
-    let Some(groups) = groups else {
-        skip("no control groups of version 2");
+    let Some(groups) = cgroups() else {
         return;
     };
     let name = format!("bpf-asm-{}", std::process::id());
-    let group = Group(PathBuf::from(groups).join(name));
+    let group = Group(groups.join(name));
     std::fs::create_dir(&group.0).unwrap();
 
     let Some(mut ebpf) = loaded(connections::program().unwrap()) else {
@@ -426,4 +420,17 @@ fn replies_guards_both_ways_of_an_interface() {
         );
         assert!(arrives(&one, &other), "and this like one to the second");
     });
+}
+
+/// The root of the control groups of version 2. Without one the test is reported as skipped.
+pub(crate) fn cgroups() -> Option<PathBuf> {
+    let mounts = std::fs::read_to_string("/proc/mounts").unwrap();
+    let root = mounts.lines().find_map(|line| {
+        let mut parts = line.split(' ');
+        (parts.next() == Some("cgroup2")).then(|| parts.next())?
+    });
+    if root.is_none() {
+        skip("no control groups of version 2");
+    }
+    root.map(PathBuf::from)
 }

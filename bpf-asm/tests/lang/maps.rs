@@ -171,3 +171,114 @@ fn atomic_operations_change_globals_and_give_the_old_number() {
     }
     assert_eq!(verdicts(it().unwrap(), [&[], &[]]), [10_853, 3113]);
 }
+
+#[test]
+fn user_space_reads_and_writes_globals_and_sets_constants() {
+    const RUNS: Global<u64> = Global::new("a_name_of_more_than_15_bytes", 40);
+    const NEXT: Global<Key> = Global::zeroed("next");
+    const STEP: Constant<u64> = Constant::new("step", 1);
+    #[program(Xdp)]
+    fn it() -> u32 {
+        *RUNS.get_mut() += *STEP.get_ref();
+        NEXT.get_mut().kind.into()
+    }
+    fn check<M: Maps>(mut maps: M, step: u64, run: impl Fn(&mut M) -> u32) {
+        let (runs, mut next) = (RUNS.open(&maps).unwrap(), NEXT.open(&maps).unwrap());
+        assert_eq!(run(&mut maps), 0);
+        next.set(&Key {
+            kind: 2,
+            ..Key::zeroed()
+        })
+        .unwrap();
+        assert_eq!((run(&mut maps), runs.get().unwrap()), (2, 40 + 2 * step));
+        let error = Global::<u32>::zeroed("next").open(&maps).unwrap_err();
+        assert!(error.to_string().contains("another type"), "{error}");
+    }
+    let run = |harness: &mut Harness| harness.xdp("it", [0; 60]).unwrap().verdict;
+    check(Harness::new([it().unwrap()]).unwrap(), 1, run);
+    if require_root() {
+        let object = bpf_asm::object::Object::new("GPL").program(it().unwrap());
+        let mut loader = aya::EbpfLoader::new();
+        STEP.set_in(loader.btf(None), &5);
+        let mut ebpf = loader.load(&object.to_elf().unwrap()).unwrap();
+        let program: &mut aya::programs::Xdp = ebpf.program_mut("it").unwrap().try_into().unwrap();
+        program.load().unwrap();
+        check(ebpf, 5, |ebpf| in_kernel(ebpf, "it", &[0; 60]).0);
+    }
+}
+
+#[test]
+fn a_record_is_written_in_place_and_each_path_has_to_close_it() {
+    const RING: RingBuf = RingBuf::new("ring", 4096);
+    #[program(Xdp, otherwise = XDP_ABORTED)]
+    fn it(ctx: &Ctx<Xdp>, forgets: bool) -> u32 {
+        let byte = *ctx.packet::<u8>(0)?;
+        let record = RING.record::<[u8; 2]>()?;
+        *record = [byte, 7];
+        if byte > 0 {
+            submit(record, 0);
+        } else if !forgets {
+            discard(record, 0);
+        }
+        byte.into()
+    }
+    assert_eq!(verdicts(it(false).unwrap(), [&[0], &[2]]), [0, 2]);
+    let harness = Harness::new([it(false).unwrap()]).unwrap();
+    let mut records = Events::<[u8; 2]>::new("ring", 4096).open(&harness).unwrap();
+    for byte in [0, 2] {
+        harness.xdp("it", [byte; 60]).unwrap();
+    }
+    assert_eq!(
+        [(); 2].map(|()| records.receive().unwrap()),
+        [Some([2, 7]), None]
+    );
+    assert_eq!(
+        it(true).unwrap_err().kind,
+        bpf_asm::builder::BuildErrorKind::RecordLeftOpen
+    );
+}
+
+#[test]
+fn a_program_finds_its_thread_in_an_array_of_cgroups() {
+    const WATCHED: CgroupArray = CgroupArray::new("watched", 2);
+    #[program(RawTracepoint("sched_switch"))]
+    fn it(ctx: &Ctx<RawTracepoint>) -> u32 {
+        let by_builder =
+            builder!(|ctx: &Ctx<RawTracepoint>| -> bool { WATCHED.has_current(ctx, 1) });
+        u32::from(WATCHED.contains_current(0))
+            + 2 * u32::from(WATCHED.contains_current(1))
+            + 4 * u32::from(by_builder)
+    }
+    let program = it().unwrap();
+    let Some(root) = require_root()
+        .then(crate::examples::attached::cgroups)
+        .flatten()
+    else {
+        return;
+    };
+    let mut ebpf = crate::hooks::load::load(&program).unwrap();
+    let mut watched = aya::maps::CgroupArray::try_from(ebpf.map_mut("watched").unwrap()).unwrap();
+    watched
+        .set(1, std::fs::File::open(root).unwrap(), 0)
+        .unwrap();
+    let loaded: &mut aya::programs::RawTracePoint =
+        ebpf.program_mut("it").unwrap().try_into().unwrap();
+    let ran = aya::programs::TestRun::test_run(loaded, Default::default());
+    assert_eq!(ran.unwrap().return_value, 6);
+}
+
+#[test]
+fn names_may_differ_only_behind_the_15_bytes_that_the_kernel_keeps() {
+    const FIRST: Array<u32> = Array::new("packets_by_protocol_in", 1);
+    const SECOND: Array<u32> = Array::new("packets_by_protocol_out", 1);
+    #[program(Xdp, otherwise = 0)]
+    fn a_program_with_a_long_name() -> u32 {
+        *FIRST.get_mut(0)? += 10;
+        *SECOND.get_mut(0)? += 1;
+        *FIRST.get(0)? + *SECOND.get(0)?
+    }
+    assert_eq!(
+        verdicts(a_program_with_a_long_name().unwrap(), [&[], &[]]),
+        [11, 22]
+    );
+}

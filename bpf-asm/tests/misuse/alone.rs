@@ -372,8 +372,8 @@ fn maps_that_the_kernel_would_refuse_are_named() {
                     .lookup(f, 1u32, || f.ret(1u32));
             },
         ),
-        (row!("a name that is too long"), "is not a name", |f| {
-            Array::<u64>::new("sixteen_letters_", 1).lookup(f, 0u32, || f.ret(1u32));
+        (row!("a name with a space"), "is not a name", |f| {
+            Array::<u64>::new("two words", 1).lookup(f, 0u32, || f.ret(1u32));
         }),
     ]);
 }

@@ -1,5 +1,5 @@
-//! The memory that the programs and user space share, declared once: user space maps it, the
-//! programs access it by `field!`.
+//! The memory that the programs and user space share, declared once: user space maps it, and the
+//! programs look it up.
 //!
 //! ```text
 //! shared (array, mmapable, 1 entry)            slots (array, mmapable, SLOTS entries)
@@ -20,7 +20,7 @@ pub mod delegation;
 
 use std::net::SocketAddr;
 
-use bpf_asm::layout;
+use bpf_asm::lang::Data;
 use zerocopy::{Immutable, IntoBytes};
 
 /// Bits of the tail word that hold the op.
@@ -69,17 +69,16 @@ pub const WAKE_ON_STORE: u64 = 2;
 /// [`Shared::owner`]: the thread is dead (`FUTEX_OWNER_DIED`).
 pub const OWNER_DIED: u64 = 1 << 30;
 
-layout! {
-    /// A replica's address as the programs compare it.
-    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, IntoBytes, Immutable)]
-    pub struct Peer: 24 bytes {
-        /// The address's bytes as they are on the wire, IPv4 in the first four.
-        0 => address: [u64; 2],
-        /// The UDP port as it is on the wire (network order in the low 16 bits).
-        16 => port: u32,
-        /// 4 or 6.
-        20 => family: u32,
-    }
+/// A replica's address as the programs compare it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, IntoBytes, Immutable, Data)]
+#[repr(C)]
+pub struct Peer {
+    /// The address's bytes as they are on the wire, IPv4 in the first four.
+    pub address: [u64; 2],
+    /// The UDP port as it is on the wire (network order in the low 16 bits).
+    pub port: u32,
+    /// 4 or 6.
+    pub family: u32,
 }
 
 /// Zeros for an address without a port: no replica has it.
@@ -118,105 +117,106 @@ pub fn peers(addresses: &[SocketAddr]) -> [Peer; PEERS] {
     peers
 }
 
-layout! {
-    /// The settings of one generation. A block is written whole before the tail names its
-    /// generation, and never while it does.
-    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, IntoBytes, Immutable)]
-    pub struct Block: 480 bytes {
-        /// The generation it belongs to.
-        0 => generation: u64,
-        /// `FLAG_*`; 0 when fenced.
-        8 => flags: u64,
-        /// The view.
-        16 => view: u64,
-        /// The group.
-        24 => group: u64,
-        /// The authenticator's key, as two little-endian words.
-        32 => key: [u64; 2],
-        /// This replica's index.
-        48 => index: u32,
-        /// One more than the highest index of a replica.
-        52 => replicas: u32,
-        /// Acks that complete a quorum with the primary's own copy.
-        56 => quorum: u32,
-        /// The view's primary.
-        60 => primary: u32,
-        /// Acks that complete a quorum without the primary's own copy: one more in disk mode, where
-        /// that copy may be late.
-        64 => sufficient: u32,
-        /// The replicas that vote: bit `i` is replica `i`. User space takes the acks of others. Bit
-        /// `PEERS + i` is set while replica `i` holds a read lease: commits wait for its acks.
-        68 => voters: u32,
-        /// How long after user space's last turn `alive` still answers, in nanoseconds.
-        72 => starved: u64,
-        /// The replicas' addresses; zeros where there is no replica.
-        80 => peers: [Peer; PEERS],
-        /// Another key that the others may sign with.
-        464 => other_key: [u64; 2],
-    }
+/// The settings of one generation. A block is written whole before the tail names its
+/// generation, and never while it does.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, IntoBytes, Immutable, Data)]
+#[repr(C)]
+pub struct Block {
+    /// The generation it belongs to.
+    pub generation: u64,
+    /// `FLAG_*`; 0 when fenced.
+    pub flags: u64,
+    /// The view.
+    pub view: u64,
+    /// The group.
+    pub group: u64,
+    /// The authenticator's key, as two little-endian words.
+    pub key: [u64; 2],
+    /// This replica's index.
+    pub index: u32,
+    /// One more than the highest index of a replica.
+    pub replicas: u32,
+    /// Acks that complete a quorum with the primary's own copy.
+    pub quorum: u32,
+    /// The view's primary.
+    pub primary: u32,
+    /// Acks that complete a quorum without the primary's own copy: one more in disk mode, where
+    /// that copy may be late.
+    pub sufficient: u32,
+    /// The replicas that vote: bit `i` is replica `i`. User space takes the acks of others. Bit
+    /// `PEERS + i` is set while replica `i` holds a read lease: commits wait for its acks.
+    pub voters: u32,
+    /// How long after user space's last turn `alive` still answers, in nanoseconds.
+    pub starved: u64,
+    /// The replicas' addresses; zeros where there is no replica.
+    pub peers: [Peer; PEERS],
+    /// Another key that the others may sign with.
+    pub other_key: [u64; 2],
+}
 
-    /// The shared words and blocks.
-    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-    #[repr(align(64))]
-    pub struct Shared: 1024 bytes {
-        /// generation (16 bits) | last op (48 bits).
-        0 => tail: u64,
-        /// `WAKE_*`, 0 while user space is awake.
-        8 => wake: u64,
-        /// Time when a message of an older view was last passed (ktime, nanoseconds).
-        16 => stale_passed: u64,
-        /// Time of user space's last turn as the primary (ktime, nanoseconds); 0: `alive` must not
-        /// answer for it.
-        24 => turn: u64,
-        /// A robust futex in the low half (set_robust_list(2)): the number of the thread that takes
-        /// turns. The kernel sets [`OWNER_DIED`] when that thread dies, before it tears the process
-        /// down.
-        32 => owner: u64,
-        /// The slice of a Prepare that follows the last one stored: generation (16 bits) | low bits
-        /// of the op (24) | bytes from there to the op's end (24). Only `slice` uses it.
-        40 => slice: u64,
-        /// The state of the [`delegation`].
-        48 => delegation: u64,
-        /// Keeps the blocks off the tail's cache line.
-        56 => padding: u64,
-        /// The control blocks; generation mod 2 chooses.
-        64 => blocks: [Block; 2],
-    }
+/// The shared words and blocks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Data)]
+#[repr(C)]
+#[repr(align(64))]
+pub struct Shared {
+    /// generation (16 bits) | last op (48 bits).
+    pub tail: u64,
+    /// `WAKE_*`, 0 while user space is awake.
+    pub wake: u64,
+    /// Time when a message of an older view was last passed (ktime, nanoseconds).
+    pub stale_passed: u64,
+    /// Time of user space's last turn as the primary (ktime, nanoseconds); 0: `alive` must not
+    /// answer for it.
+    pub turn: u64,
+    /// A robust futex in the low half (set_robust_list(2)): the number of the thread that takes
+    /// turns. The kernel sets [`OWNER_DIED`] when that thread dies, before it tears the process
+    /// down.
+    pub owner: u64,
+    /// The slice of a Prepare that follows the last one stored: generation (16 bits) | low bits
+    /// of the op (24) | bytes from there to the op's end (24). Only `slice` uses it.
+    pub slice: u64,
+    /// The state of the [`delegation`].
+    pub delegation: u64,
+    /// Keeps the blocks off the tail's cache line.
+    pub padding: u64,
+    /// The control blocks; generation mod 2 chooses.
+    pub blocks: [Block; 2],
+}
 
-    /// The destination of a copy of a Prepare.
-    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, IntoBytes, Immutable)]
-    pub struct Target: 32 bytes {
-        /// The next hop's MAC: wire bytes in the low 48 bits, [`TARGET_RESOLVED`] if it is known.
-        /// It is one word, so that it never tears.
-        0 => mac: u64,
-        /// The replica's address.
-        8 => peer: Peer,
-    }
+/// The destination of a copy of a Prepare.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, IntoBytes, Immutable, Data)]
+#[repr(C)]
+pub struct Target {
+    /// The next hop's MAC: wire bytes in the low 48 bits, [`TARGET_RESOLVED`] if it is known.
+    /// It is one word, so that it never tears.
+    pub mac: u64,
+    /// The replica's address.
+    pub peer: Peer,
 }
 
 /// [`Target::mac`]: the MAC is known.
 pub const TARGET_RESOLVED: u64 = 1 << 63;
 
-layout! {
-    /// The life signs and the progress of one backup, from acks that the kernel kept (rule R9).
-    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-    pub struct Heard: 24 bytes {
-        /// `bpf_ktime_get_ns` (CLOCK_MONOTONIC) of the last valid ack that echoed a new life sign.
-        0 => at: u64,
-        /// generation (16) | highest op (48) that the backup acknowledged.
-        8 => op: u64,
-        /// The highest life sign that it echoed in that generation.
-        16 => sign: u64,
-    }
+/// The life signs and the progress of one backup, from acks that the kernel kept (rule R9).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Data)]
+#[repr(C)]
+pub struct Heard {
+    /// `bpf_ktime_get_ns` (CLOCK_MONOTONIC) of the last valid ack that echoed a new life sign.
+    pub at: u64,
+    /// generation (16) | highest op (48) that the backup acknowledged.
+    pub op: u64,
+    /// The highest life sign that it echoed in that generation.
+    pub sign: u64,
+}
 
-    /// The front of a ring record; the message follows.
-    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-    pub struct RecordHeader: 16 bytes {
-        /// The generation in which it was stored; [`RECORD_NOTICE`] for a quorum notice.
-        0 => generation: u64,
-        /// Bytes of the message that follows.
-        8 => length: u64,
-    }
+/// The front of a ring record; the message follows.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Data)]
+#[repr(C)]
+pub struct RecordHeader {
+    /// The generation in which it was stored; [`RECORD_NOTICE`] for a quorum notice.
+    pub generation: u64,
+    /// Bytes of the message that follows.
+    pub length: u64,
 }
 
 /// [`RecordHeader::generation`] of a notice: a quorum is complete, and `length` is its op. User
@@ -254,3 +254,13 @@ pub const fn slot(generation: u16, op: u64) -> u64 {
 const _: () =
     assert!(size_of::<Shared>().is_multiple_of(64) && core::mem::offset_of!(Shared, blocks) == 64);
 const _: () = assert!(SLOTS.is_power_of_two());
+
+// The C twins of the programs in `tests/clang` have these sizes too.
+const _: () = {
+    assert!(size_of::<Peer>() == 24);
+    assert!(size_of::<Block>() == 480);
+    assert!(size_of::<Shared>() == 1024);
+    assert!(size_of::<Target>() == 32);
+    assert!(size_of::<Heard>() == 24);
+    assert!(size_of::<RecordHeader>() == 16);
+};

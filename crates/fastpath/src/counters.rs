@@ -1,25 +1,16 @@
 //! The programs' counters. Every way out of a program has a counter of its own, so that a fast path
 //! that isn't taken is noticed.
 
-use bpf_asm::builder::Field;
-use bpf_asm::field;
+use bpf_asm::lang::Data;
 
 /// The counters of one CPU, in the order of [`Counters::NAMES`].
 macro_rules! counters {
     ($($(#[$doc:meta])* $program:literal $field:ident: $name:literal,)*) => {
         /// One CPU's counters.
-        #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+        #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Data)]
         #[repr(C)]
         pub struct Counters {
             $($(#[$doc])* pub $field: u64,)*
-        }
-
-        bpf_asm::shape! { Counters { $($field),* } }
-
-        /// The fields for the programs.
-        #[allow(non_upper_case_globals, missing_docs)]
-        impl Counters {
-            $(pub(crate) const $field: Field<Counters, u64> = field!(Counters, $field);)*
         }
 
         impl Counters {

@@ -8,12 +8,15 @@
 mod alive;
 mod answer;
 mod broadcast;
+mod checksum;
 mod confirm;
 mod dispatch;
 mod frames;
 mod header;
+mod helpers;
 mod ingress;
 mod lookup;
+mod maps;
 mod order;
 mod peer;
 mod prepare;
@@ -22,26 +25,11 @@ mod request;
 mod siphash;
 mod slice;
 
-use bpf_asm::builder::{
-    Array, BuildError, Field, Function, Kind, ProgArray, Ptr, RingBuf, Tc, XDP_PASS, Xdp,
-};
+use bpf_asm::builder::{BuildError, Tc, Xdp};
 use bpf_asm::insn::{AluOp, Insn, Reg, Source};
 use bpf_asm::object::{Object, ObjectError};
 use bpf_asm::program::{Program, ProgramKind};
-
-use crate::abi::delegation::{Delegated, Scratch};
-use crate::abi::{Heard, PEERS, RING_BYTES, SLOTS, Shared, Target};
-use crate::counters::Counters;
-
-const SHARED: Array<Shared> = Array::new("shared", 1).mmapable();
-const SLOT_WORDS: Array<u64> = Array::new("slots", SLOTS).mmapable();
-const HEARD: Array<Heard> = Array::new("heard", PEERS as u32).mmapable();
-const TARGETS: Array<Target> = Array::new("targets", PEERS as u32).mmapable();
-const DELEGATED: Array<Delegated> = Array::new("delegated", 1).mmapable();
-const SCRATCH: Array<Scratch> = Array::per_cpu("scratch", 1);
-const COUNTERS: Array<Counters> = Array::per_cpu("counters", 1);
-const RING: RingBuf = RingBuf::new("ring", RING_BYTES);
-const PROGRAMS: ProgArray = ProgArray::new("programs", TABLE.len() as u32);
+use bpf_asm::target::Target;
 
 /// The parts of the fast path that may be left out. Programs of one part are loaded together.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -179,59 +167,64 @@ impl Listed {
     }
 }
 
+/// A replica starts without the estimate of the verifier's work, which a test makes.
+fn target() -> Target {
+    Target::common().without_path_check()
+}
+
 /// The table of programs.
 const TABLE: [Listed; 9] = [
     Listed {
         name: "dispatch",
-        build: [dispatch::build::<Xdp>, dispatch::build::<Tc>],
+        build: [dispatch::dispatch::<Xdp>, dispatch::dispatch::<Tc>],
         wanted: |of, _| of.prepare || of.prepare_ok,
         jump: None,
     },
     Listed {
         name: "prepare",
-        build: [prepare::build::<Xdp>, prepare::build::<Tc>],
+        build: [prepare::prepare::<Xdp>, prepare::prepare::<Tc>],
         wanted: |of, _| of.prepare,
         jump: Some(Jump::Prepare),
     },
     Listed {
         name: "slice",
-        build: [slice::build::<Xdp>, slice::build::<Tc>],
+        build: [slice::slice::<Xdp>, slice::slice::<Tc>],
         wanted: |of, _| of.prepare,
         jump: Some(Jump::Slice),
     },
     Listed {
         name: "prepare_ok",
-        build: [prepare_ok::build::<Xdp>, prepare_ok::build::<Tc>],
+        build: [prepare_ok::prepare_ok::<Xdp>, prepare_ok::prepare_ok::<Tc>],
         wanted: |of, _| of.prepare_ok,
         jump: Some(Jump::PrepareOk),
     },
     Listed {
         name: "alive",
-        build: [alive::build::<Xdp>, alive::build::<Tc>],
+        build: [alive::alive::<Xdp>, alive::alive::<Tc>],
         wanted: |of, _| of.prepare_ok,
         jump: Some(Jump::Alive),
     },
     Listed {
         name: "broadcast",
-        build: [broadcast::build; 2],
+        build: [broadcast::broadcast; 2],
         wanted: |of, _| of.broadcast,
         jump: None,
     },
     Listed {
         name: "order",
-        build: [order::build; 2],
+        build: [order::order; 2],
         wanted: |_, of| of.writes,
         jump: None,
     },
     Listed {
         name: "confirm",
-        build: [confirm::build::<Xdp>, confirm::build::<Tc>],
+        build: [confirm::confirm::<Xdp>, confirm::confirm::<Tc>],
         wanted: |_, of| of.writes,
         jump: Some(Jump::Confirm),
     },
     Listed {
         name: "lookup",
-        build: [lookup::build::<Xdp>, lookup::build::<Tc>],
+        build: [lookup::lookup::<Xdp>, lookup::lookup::<Tc>],
         wanted: |_, of| of.reads,
         jump: Some(Jump::Lookup),
     },
@@ -366,81 +359,17 @@ fn lowest(insns: &[Insn]) -> i32 {
 
 /// The source texts that the object's line numbers refer to. Their names begin in the crate's
 /// folder, since the name of that folder has a version if the crate is from a registry.
-pub const SOURCES: &[(&str, &str)] = &[
-    ("src/programs.rs", include_str!("programs.rs")),
-    ("src/programs/alive.rs", include_str!("programs/alive.rs")),
-    ("src/programs/answer.rs", include_str!("programs/answer.rs")),
-    (
-        "src/programs/broadcast.rs",
-        include_str!("programs/broadcast.rs"),
-    ),
-    (
-        "src/programs/dispatch.rs",
-        include_str!("programs/dispatch.rs"),
-    ),
-    ("src/programs/frames.rs", include_str!("programs/frames.rs")),
-    ("src/programs/header.rs", include_str!("programs/header.rs")),
-    (
-        "src/programs/confirm.rs",
-        include_str!("programs/confirm.rs"),
-    ),
-    (
-        "src/programs/ingress.rs",
-        include_str!("programs/ingress.rs"),
-    ),
-    ("src/programs/lookup.rs", include_str!("programs/lookup.rs")),
-    ("src/programs/order.rs", include_str!("programs/order.rs")),
-    (
-        "src/programs/request.rs",
-        include_str!("programs/request.rs"),
-    ),
-    ("src/programs/peer.rs", include_str!("programs/peer.rs")),
-    (
-        "src/programs/prepare.rs",
-        include_str!("programs/prepare.rs"),
-    ),
-    (
-        "src/programs/prepare_ok.rs",
-        include_str!("programs/prepare_ok.rs"),
-    ),
-    (
-        "src/programs/siphash.rs",
-        include_str!("programs/siphash.rs"),
-    ),
-    ("src/programs/slice.rs", include_str!("programs/slice.rs")),
-];
-
-/// Counts one on this CPU.
-#[track_caller]
-fn count<'f, K: Kind>(f: Function<'f, K>, field: Field<Counters, u64>) {
-    add(f, field, 1);
-}
-
-#[track_caller]
-fn add<'f, K: Kind>(f: Function<'f, K>, field: Field<Counters, u64>, n: u64) {
-    // The one entry always exists, but the verifier requires the test.
-    let counters = COUNTERS.lookup(f, 0u32, || f.ret(XDP_PASS));
-    counters.store(field, counters.load(field) + n);
-}
-
-/// Counts and ends the program.
-#[track_caller]
-fn leave<'f, K: Kind>(f: Function<'f, K>, field: Field<Counters, u64>, action: u32) {
-    count(f, field);
-    f.ret(action);
-}
-
-/// The words that the programs share with user space.
-#[track_caller]
-fn shared<'f, K: Kind>(f: Function<'f, K>) -> Ptr<'f, Shared> {
-    SHARED.lookup(f, 0u32, || f.ret(XDP_PASS))
-}
-
-/// The tail, read by a fully ordered atomic.
-#[track_caller]
-fn ordered_tail<'f>(shared: Ptr<'f, Shared>) -> bpf_asm::builder::Val<'f, u64> {
-    shared.fetch_add(Shared::tail, 0u64)
-}
+pub const SOURCES: &[(&str, &str)] = {
+    macro_rules! files {
+        ($($name:literal)*) => {
+            &[$((concat!("src/programs", $name, ".rs"), include_str!(concat!("programs", $name, ".rs")))),*]
+        };
+    }
+    files!(
+        "" "/alive" "/answer" "/broadcast" "/checksum" "/confirm" "/dispatch" "/frames" "/header" "/helpers"
+        "/ingress" "/lookup" "/maps" "/order" "/peer" "/prepare" "/prepare_ok" "/request" "/siphash" "/slice"
+    )
+};
 
 #[cfg(test)]
 mod tests {
@@ -464,6 +393,23 @@ mod tests {
             dispatch >= deepest.next_multiple_of(32),
             "dispatch {dispatch}, deepest {deepest}"
         );
+    }
+
+    #[test]
+    fn the_verifier_of_linux_6_1_can_follow_all_paths() {
+        for hook in [IngressHook::Xdp, IngressHook::Tc] {
+            let programs = NAMES.map(|name| build_for(name, hook).unwrap().unwrap());
+            let costs = programs
+                .iter()
+                .filter_map(|it| Some((&it.main.name, bpf_asm::verifier::cost(&it.main)?)));
+            for (name, cost) in costs {
+                println!("{hook:?} {name}: {}", cost.instructions);
+                assert!(
+                    cost.instructions < bpf_asm::verifier::MOST_INSTRUCTIONS,
+                    "{name}"
+                );
+            }
+        }
     }
 
     #[test]

@@ -31,7 +31,9 @@ pub(crate) fn text(file: &ElfFile64<'_>) -> Result<String, String> {
             "there are maps, and no `.BTF` that says what they are".into()
         ));
     }
-    for name in [RODATA, DATA, BSS] {
+    let single = file.sections().filter_map(|section| section.name().ok());
+    let single = single.filter(|name| name.starts_with(".data."));
+    for name in [RODATA, DATA, BSS].into_iter().chain(single) {
         if let Some(section) = file.section_by_name(name).filter(|s| s.size() > 0) {
             put(variables(file, &section, name));
         }

@@ -2,7 +2,7 @@
 
 use bpf_asm::disasm::listing;
 use bpf_asm::insn::{Imm64, Insn};
-use bpf_asm::program::{BSS, DATA, Function, RODATA, Relocation, Target};
+use bpf_asm::program::{Function, Relocation, Target, has_globals};
 use object::read::elf::ElfFile64;
 use object::{Object, ObjectSection, ObjectSymbol, RelocationTarget, SectionKind, SymbolKind};
 
@@ -183,7 +183,7 @@ fn variables_of<'d>(
     };
     let section = file.section_by_index(index)?;
     let name = section.name()?;
-    Ok([RODATA, DATA, BSS].contains(&name).then(|| name.to_owned()))
+    Ok(has_globals(name).then(|| name.to_owned()))
 }
 
 /// The name of the function that begins at this address, in the symbol's section.

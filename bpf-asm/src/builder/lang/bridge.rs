@@ -21,7 +21,7 @@ pub trait Lower {
 /// A result of the builder that stands for a `T`.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is no `{T}` of a program",
-    note = "`builder!` gives a `Val` as an integer, a `Cond` as a `bool`, or `()`"
+    note = "`builder!` gives a `Val` as an integer, a `Cond` as a `bool`, a `Ptr` as a reference, or `()`"
 )]
 pub trait Lift<'f, T> {
     fn lift(self, writer: &mut Writer<'f>) -> Option<Ways>;
@@ -71,6 +71,23 @@ impl<'f> Lift<'f, bool> for Cond<'f> {
 impl<'f> Lift<'f, ()> for () {
     fn lift(self, writer: &mut Writer<'f>) -> Option<Ways> {
         Some(writer.way(Value::UNIT))
+    }
+}
+
+impl<'f, T: Data> Lift<'f, &mut T> for Ptr<'f, T> {
+    fn lift(self, writer: &mut Writer<'f>) -> Option<Ways> {
+        writer.body.owns(self.body).then_some(())?;
+        let memory = Memory {
+            align: matches!(self.base, Base::Stack(_)).then_some(8),
+            ..Memory::new(T::TY, self.base, self.offset)
+        };
+        Some(writer.way(Value::reference(Place::Memory(memory))))
+    }
+}
+
+impl<'f, T: Data> Lift<'f, &T> for Ptr<'f, T> {
+    fn lift(self, writer: &mut Writer<'f>) -> Option<Ways> {
+        Lift::<&mut T>::lift(self, writer)
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::callee::Item;
 use super::chunks;
-use super::tree::{Cmp, Expr, Op};
+use super::tree::{Cmp, Expr, Op, Pattern};
 use super::value::{Int, Memory, Place, Ty, Value};
 use super::writer::{Frame, Jumps, NESTED, Ways, Writer};
 use crate::builder::ir::{Base, BlockId};
@@ -116,7 +116,7 @@ impl Writer<'_> {
             Expr::Block(statements, value) => self.scoped(|writer| {
                 for statement in statements {
                     let ways = writer.ways(frame, statement);
-                    writer.join_blocks(ways.iter().map(|way| way.block))?;
+                    writer.go_on(&ways)?;
                 }
                 Some(writer.ways(frame, value))
             }),
@@ -125,6 +125,13 @@ impl Writer<'_> {
                 let mut ways = self.ways(frame, inner);
                 ways.append(&mut frame.jumps[label].breaks);
                 ways
+            }
+            Expr::Let(pattern @ Pattern::Bind(_, _, _, Pattern::Any), value, None)
+                if value.is_plain_place() =>
+            {
+                let place = self.place(frame, value)?;
+                self.bind_copy(frame, pattern, &place)?;
+                self.way(Value::UNIT)
             }
             Expr::Let(pattern, value, otherwise) => {
                 let ways = self.ways(frame, value);
@@ -207,8 +214,9 @@ impl Writer<'_> {
         blocks: Vec<BlockId>,
         expr: &Expr,
     ) -> Ways {
-        self.join_blocks(blocks)
-            .map_or_else(Vec::new, |()| self.ways(frame, expr))
+        self.join_blocks(blocks).map_or_else(Vec::new, |()| {
+            self.branch(|writer| writer.ways(frame, expr))
+        })
     }
 
     /// The blocks in which a condition holds, and those in which it doesn't.
@@ -420,8 +428,33 @@ impl Writer<'_> {
                     }
                 }
             }
-            _ => unreachable!("rustc gave the expression this type"),
+            (Expr::Struct(_, fields, rest), Ty::Tuple([.., Ty::Names(names)])) => {
+                return self.named_tuple(frame, names, fields, *rest);
+            }
+            _ => return self.fail("a program can't make a struct of the kernel: read its fields"),
         }
         Some(Value::Data(ty, all))
+    }
+
+    /// A struct with `#[derive(Typed)]`.
+    fn named_tuple(
+        &mut self,
+        frame: &mut Frame<'_>,
+        names: &'static [&'static str],
+        fields: &[(&str, Expr)],
+        rest: Option<&Expr>,
+    ) -> Option<Value> {
+        let given = fields.iter().map(|(_, expr)| self.value(frame, expr));
+        let given = given.collect::<Option<Vec<_>>>()?;
+        let rest = rest.map(|rest| self.place(frame, rest));
+        let values = names.iter().map(|name| {
+            if let Some(number) = fields.iter().position(|field| field.0 == *name) {
+                return Some(given[number].clone());
+            }
+            let place = self.field(rest.clone()??, name)?;
+            self.read(&place)
+        });
+        let all = values.chain([Some(Value::Names(names))]);
+        all.collect::<Option<_>>().map(Value::Tuple)
     }
 }

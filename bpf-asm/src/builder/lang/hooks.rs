@@ -63,12 +63,14 @@ pub fn build<K: Kind, R: Verdict<K>>(
     };
     program_for(target, hook, name, |f| {
         let body = f.body;
+        body.session.borrow_mut().is_in_rust = true;
         let mut writer = Writer::new(body, written, otherwise.map(|it| verdict(&it.value())));
         let context = Value::reference(Place::Fixed(Value::Unusable));
         for way in body.pinned(written.lines.first().copied(), || {
             writer.inline(written, vec![context])
         }) {
-            body.resume(Some(way.block));
+            // Equal blocks are merged, so each return gets one.
+            writer.join_blocks([way.block]);
             body.pinned(Some(way.at), || {
                 f.ret(Val::<u32>::new(body, verdict(&way.value)))
             });

@@ -7,9 +7,8 @@ use crate::builder::arithmetic::covering;
 use crate::builder::error::BuildErrorKind;
 use crate::builder::ir::{self, BlockId, Operand};
 use crate::builder::tracked::Tracked;
+use crate::verifier::MOST_INSTRUCTIONS;
 
-/// The instructions that the verifier follows before it gives up (BPF_COMPLEXITY_LIMIT_INSNS).
-const MOST_VERIFIED: u64 = 1_000_000;
 /// A range that may be longer has no visible bound: its end is just any number of its type.
 const MOST_VISIBLE: i128 = 1 << 15;
 
@@ -247,6 +246,8 @@ impl Writer<'_> {
     ) -> Ways {
         let (body, before, mut exits) = (self.body, self.repeated, Vec::new());
         frame.jumps.resize_with(label + 1, Jumps::default);
+        let line = body.here().into();
+        body.session.borrow_mut().loops.push(line);
         let (start, repeats) = body.in_loop(|| {
             let start = body.block();
             body.jump(start);
@@ -266,7 +267,7 @@ impl Writer<'_> {
             self.repeated = self
                 .repeated
                 .saturating_add(instructions.saturating_sub(once));
-            if instructions > MOST_VERIFIED {
+            if instructions > MOST_INSTRUCTIONS {
                 body.fail(BuildErrorKind::LoopCost {
                     iterations: times,
                     instructions,

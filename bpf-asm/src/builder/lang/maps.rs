@@ -1,7 +1,8 @@
-//! The methods that maps and global variables have in programs.
+//! The methods that maps have in programs.
 
 use std::rc::Rc;
 
+use super::bridge::{Lift, Lower};
 use super::callee::{Bpf, Code, native};
 use super::chunks;
 use super::types::{Data, Typed};
@@ -11,10 +12,10 @@ use crate::builder::checks::{branch_if_null, non_null};
 use crate::builder::ir::{Arg, Base, Operand};
 use crate::builder::maps::lookup::{delete, update};
 use crate::builder::{
-    Array, BPF_ANY, BPF_NOEXIST, Constant, Global, Hash, LpmKey, LpmTrie, RingBuf, Val,
+    Array, BPF_ANY, BPF_NOEXIST, CgroupArray, Hash, LpmKey, LpmTrie, RingBuf, Val,
 };
 use crate::helper;
-use crate::program::{BSS, DATA, MapDef, RODATA};
+use crate::program::MapDef;
 
 /// A ring buffer whose records are `T`s: `BPF_MAP_TYPE_RINGBUF`.
 #[derive(Clone, Copy, Debug)]
@@ -65,7 +66,7 @@ macro_rules! maps {
         }
     )*};
 }
-maps! { Hash<K, V> Array<V> LpmTrie<D, V> Events<T> }
+maps! { Hash<K, V> Array<V> LpmTrie<D, V> Events<T> CgroupArray<> RingBuf<> }
 
 impl<K: Data, V: Data> Hash<K, V> {
     /// In a program: the value of a key.
@@ -150,50 +151,22 @@ impl<D: Data, V: Data> LpmTrie<D, V> {
     }
 }
 
-impl<T: Data> Typed for Constant<T> {
-    type Static = Self;
-    const TY: Ty = Ty::Opaque;
-
-    fn value(&self) -> Value {
-        Value::Global(
-            RODATA,
-            self.name,
-            self.value.to_bytes(),
-            <T as crate::builder::Shaped>::SHAPE,
-        )
-    }
-}
-
-impl<T: Data> Constant<T> {
-    /// In a program: its value.
-    pub fn get_ref(&self) -> Bpf<&'static T, impl Code + use<T>> {
-        native!(|writer, constant| writer.variable_of(constant, T::TY))
-    }
-}
-
-impl<T: Data> Typed for Global<T> {
-    type Static = Self;
-    const TY: Ty = Ty::Opaque;
-
-    fn value(&self) -> Value {
-        let (section, bytes) = match &self.value {
-            Some(value) => (DATA, value.to_bytes()),
-            None => (BSS, vec![0; size_of::<T>()]),
-        };
-        Value::Global(
-            section,
-            self.name,
-            bytes,
-            <T as crate::builder::Shaped>::SHAPE,
-        )
-    }
-}
-
-impl<T: Data> Global<T> {
-    /// In a program: the variable. Other CPUs may change it too: see
-    /// [`atomic_add`](crate::lang::atomic_add).
-    pub fn get_mut(&self) -> Bpf<&'static mut T, impl Code + use<T>> {
-        native!(|writer, global| writer.variable_of(global, T::TY))
+impl CgroupArray {
+    /// In a program: whether the current thread is in the cgroup at an index, or below it.
+    pub fn contains_current(&self, _index: u32) -> Bpf<bool, impl Code + use<>> {
+        native!(|writer, map, index| {
+            let arguments = vec![
+                writer.map(map)?,
+                Arg::Value(u32::lower(writer, index).used()),
+            ];
+            let result = writer
+                .body
+                .helper(helper::CURRENT_TASK_UNDER_CGROUP, arguments);
+            Lift::<bool>::lift(
+                Val::<u64>::new(writer.body, Operand::Reg(result)).eq(1),
+                writer,
+            )
+        })
     }
 }
 
@@ -212,22 +185,11 @@ fn temporary(value: Value) -> Value {
 }
 
 impl Writer<'_> {
-    fn map(&mut self, map: &Value) -> Option<Arg> {
+    pub(super) fn map(&mut self, map: &Value) -> Option<Arg> {
         match self.referent(Place::Fixed(map.clone()))? {
             Place::Fixed(Value::Map(map)) => Some(Arg::Map(self.body.map(MapDef::clone(&map)))),
             _ => unreachable!("rustc calls this on maps only"),
         }
-    }
-
-    fn variable_of(&mut self, global: &Value, ty: Ty) -> Option<Ways> {
-        let Place::Fixed(Value::Global(section, name, bytes, shape)) =
-            self.referent(Place::Fixed(global.clone()))?
-        else {
-            unreachable!("rustc calls this on global variables only")
-        };
-        Some(self.way(Value::reference(Place::Memory(
-            self.global(ty, section, name, &bytes, shape),
-        ))))
     }
 
     fn look_up(&mut self, map: &Value, key: &Value, ty: Ty) -> Option<Ways> {

@@ -172,10 +172,9 @@ impl Writer<'_> {
                 } else {
                     [back, b]
                 };
-                let (high, low) = (
-                    self.compute(Op::Shl, x, left),
-                    self.compute(Op::Shr, x, right),
-                );
+                // In this order the result can stay in the operand's register.
+                let low = self.compute(Op::Shr, x, right);
+                let high = self.compute(Op::Shl, x, left);
                 self.cast(self.compute(Op::Or, high, low), ty)
             }
             Method::ToBeBytes | Method::ToLeBytes => {

@@ -119,7 +119,7 @@ impl<V: Data> Array<V> {
 }
 
 impl<K: Data, V: Data> Table<K, V> {
-    fn new(maps: &impl Maps, def: MapDef) -> Result<Table<K, V>, AccessError> {
+    pub(super) fn new(maps: &impl Maps, def: MapDef) -> Result<Table<K, V>, AccessError> {
         Ok(Table {
             backend: open(maps, &def)?,
             def,

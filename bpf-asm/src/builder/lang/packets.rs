@@ -65,6 +65,10 @@ impl<'f> Writer<'f> {
     /// Nor may it enter a loop, whose later calls aren't written yet.
     fn are_at_hand(&self, ends: Ends, here: BlockId) -> bool {
         let blocks = &self.body.state.borrow().blocks;
+        let mut sources = vec![Vec::new(); blocks.len()];
+        for (from, block) in blocks.iter().enumerate() {
+            targets(block).for_each(|to| sources[to].push(from));
+        }
         let (mut seen, mut next) = (HashSet::from([here]), vec![here]);
         while let Some(number) = next.pop() {
             let (block, is_source) = (&blocks[number], number == ends.block);
@@ -73,9 +77,7 @@ impl<'f> Writer<'f> {
             if calls || block.depth != blocks[ends.block].depth || (number == 0 && !is_source) {
                 return false;
             }
-            let before = (0..blocks.len()).filter(|it| {
-                !is_source && targets(&blocks[*it]).into_iter().any(|to| to == number)
-            });
+            let before = sources[number].iter().copied().filter(|_| !is_source);
             next.extend(before.filter(|it| seen.insert(*it)));
         }
         true

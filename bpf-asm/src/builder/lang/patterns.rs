@@ -243,6 +243,30 @@ impl Writer<'_> {
         Some(())
     }
 
+    /// Binds a single variable to the content of a place. Large data goes from memory to memory.
+    pub(super) fn bind_copy(
+        &mut self,
+        frame: &mut Frame<'_>,
+        pattern: &Pattern,
+        place: &Place,
+    ) -> Option<()> {
+        match (pattern, place) {
+            (Pattern::Bind(number, ..), Place::Memory(from))
+                if from.ty.bytes() > MOST_REGISTER_BYTES =>
+            {
+                self.check_size(from.ty)?;
+                let to = self.scoped_buffer(from.ty);
+                super::chunks::copy(self.body, to, *from);
+                frame.variables[*number] = Place::Memory(to);
+                Some(())
+            }
+            _ => {
+                let value = self.read(place)?;
+                self.destructure(frame, pattern, value)
+            }
+        }
+    }
+
     /// Binds a pattern that matches every value.
     pub(super) fn destructure(
         &mut self,
@@ -274,7 +298,7 @@ impl Writer<'_> {
             }
             all.append(&mut self.scoped(|writer| {
                 writer.bind(frame, pattern, matched)?;
-                Some(writer.ways(frame, body))
+                Some(writer.branch(|writer| writer.ways(frame, body)))
             }));
             open = self.gathered(open);
         }

@@ -79,7 +79,7 @@ impl Writer<'_> {
         })
     }
 
-    fn check_size(&self, ty: Ty) -> Option<()> {
+    pub(super) fn check_size(&self, ty: Ty) -> Option<()> {
         let bytes = ty.bytes() as u64;
         if bytes > MOST_BYTES {
             self.body.fail(BuildErrorKind::TooLarge { bytes });
@@ -247,6 +247,7 @@ impl Writer<'_> {
                 Place::Pointer(target.ty()?, body.fresh_variable(true, u64::MAX))
             }
             (_, Some(value)) => Place::Fixed(value.clone()),
+            (Some(Ty::Names(names)), None) => Place::Fixed(Value::Names(names)),
             (_, None) => {
                 return self.fail(
                     "this variable's type isn't known here: declare it by `let mut` with its value",
@@ -377,9 +378,18 @@ impl Writer<'_> {
             }
             _ => None,
         };
-        Some(match (place, member, name.parse::<usize>()) {
-            (Place::Tuple(mut places), _, Ok(number)) => places.swap_remove(number),
-            (Place::Fixed(Value::Tuple(mut values)), _, Ok(number)) => {
+        let names = match &place {
+            Place::Tuple(places) if let Some(Place::Fixed(last)) = places.last() => Some(last),
+            Place::Fixed(Value::Tuple(values)) => values.last(),
+            _ => None,
+        };
+        let number = match names {
+            Some(Value::Names(names)) => names.iter().position(|it| *it == name),
+            _ => name.parse().ok(),
+        };
+        Some(match (place, member, number) {
+            (Place::Tuple(mut places), _, Some(number)) => places.swap_remove(number),
+            (Place::Fixed(Value::Tuple(mut values)), _, Some(number)) => {
                 Place::Fixed(values.swap_remove(number))
             }
             (Place::Fixed(Value::Data(_, all)), Some(it), _) => {

@@ -107,6 +107,17 @@ pub fn none<T: Optional>() -> T {
     any()
 }
 
+/// The type `!`, which stable Rust names only as a function's result.
+pub type Never = <fn() -> ! as Returns>::Result;
+
+pub trait Returns {
+    type Result;
+}
+
+impl<R> Returns for fn() -> R {
+    type Result = R;
+}
+
 pub fn any<T>() -> T {
     panic()
 }
@@ -209,6 +220,13 @@ impl<T> Slot<T> {
     pub fn data(self, value: T) -> T
     where
         T: Data,
+    {
+        value
+    }
+
+    pub fn structure(self, value: T) -> T
+    where
+        T: Typed,
     {
         value
     }

@@ -18,7 +18,7 @@ pub type Be32 = U32<BigEndian>;
 /// 64 bits in network byte order, without alignment. It has `new`, `get`, `set` and `==`.
 pub type Be64 = U64<BigEndian>;
 
-/// A type that programs can use. Derive [`Data`] or [`Kernel`] to get it for a struct.
+/// A type that programs can use. Derive it, [`Data`] or [`Kernel`] to get it for a struct.
 #[diagnostic::on_unimplemented(
     message = "programs can't use `{Self}`",
     note = "they have integers of up to 64 bits, `bool`, tuples, `Option`, references, arrays, and structs with `#[derive(Data)]`",

@@ -110,6 +110,8 @@ pub enum Ty {
         name: &'static str,
         members: &'static [Member],
     },
+    /// The last element of a tuple that stands for a struct with `#[derive(Typed)]`: the names of the others.
+    Names(&'static [&'static str]),
     /// A map or the context: it has no value at run time.
     Opaque,
 }
@@ -129,7 +131,7 @@ impl Ty {
             Ty::Ref(_) => 8,
             Ty::Array(element, len) => element.bytes() * len,
             Ty::Struct { bytes, .. } => bytes,
-            Ty::Tuple(_) | Ty::Option(_) | Ty::Kernel { .. } | Ty::Opaque => 0,
+            Ty::Tuple(_) | Ty::Option(_) | Ty::Kernel { .. } | Ty::Names(_) | Ty::Opaque => 0,
         }
     }
 
@@ -192,7 +194,9 @@ pub enum Value {
     Ref(Box<Place>),
     Map(Rc<MapDef>),
     /// A global variable: its section, name, initial bytes and shape.
-    Global(&'static str, &'static str, Vec<u8>, Shape),
+    Global(String, &'static str, Vec<u8>, Shape),
+    /// See [`Ty::Names`].
+    Names(&'static [&'static str]),
     /// The context, or a kernel struct that was made at build time.
     Unusable,
 }

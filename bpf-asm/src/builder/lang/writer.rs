@@ -206,17 +206,37 @@ impl<'f> Writer<'f> {
         Some(())
     }
 
+    /// The same without a new block, if there is one way and it ends in the newest block.
+    pub(super) fn go_on(&self, ways: &[Way]) -> Option<()> {
+        let is_newest = |block: BlockId| {
+            let state = self.body.state.borrow();
+            let (depth, cold) = (state.blocks[block].depth, state.blocks[block].cold);
+            state.order.last() == Some(&block) && (depth, cold) == (state.depth, state.cold > 0)
+        };
+        match ways {
+            [way] if is_newest(way.block) => self.body.resume(Some(way.block)),
+            _ => self.join_blocks(ways.iter().map(|way| way.block))?,
+        }
+        Some(())
+    }
+
+    /// Writes a branch, to whose end a `cold_path()` in it applies.
+    pub(super) fn branch(&mut self, write: impl FnOnce(&mut Self) -> Ways) -> Ways {
+        let cold = self.body.state.borrow().cold;
+        let ways = write(self);
+        self.body.state.borrow_mut().cold = cold;
+        ways
+    }
+
     /// Goes on after all ways, with the value of the one that was taken.
     pub(super) fn join(&mut self, ways: Ways) -> Option<Value> {
         if ways.is_empty() {
             return None;
         }
         let blocks: Vec<BlockId> = ways.iter().map(|way| way.block).collect();
-        let value = self.merge(
-            &blocks,
-            ways.into_iter().map(|way| Some(way.value)).collect(),
-        )?;
-        self.join_blocks(blocks)?;
+        let values = ways.iter().map(|way| Some(way.value.clone()));
+        let value = self.merge(&blocks, values.collect())?;
+        self.go_on(&ways)?;
         Some(value)
     }
 
@@ -313,7 +333,7 @@ impl<'f> Writer<'f> {
                 }
                 Some(Value::reference(place))
             }
-            Value::Map(_) | Value::Global(..) | Value::Unusable => {
+            Value::Map(_) | Value::Global(..) | Value::Names(_) | Value::Unusable => {
                 self.fail("a map can't be chosen at run time: use each map in its own branch")
             }
         }
@@ -404,7 +424,7 @@ fn is_symbolic(value: &Value) -> bool {
             _ => false,
         },
         Value::Tuple(values) => values.iter().all(is_symbolic),
-        Value::Map(_) | Value::Global(..) | Value::Unusable => true,
+        Value::Map(_) | Value::Global(..) | Value::Names(_) | Value::Unusable => true,
         Value::Option(..) | Value::Data(..) => false,
     }
 }

@@ -25,8 +25,8 @@ pub struct Constant<T> {
 /// zeros).
 #[derive(Clone, Copy, Debug)]
 pub struct Global<T> {
-    pub(in crate::builder) name: &'static str,
-    pub(in crate::builder) value: Option<T>,
+    name: &'static str,
+    value: Option<T>,
     of: PhantomData<fn() -> T>,
 }
 

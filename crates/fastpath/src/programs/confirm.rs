@@ -1,105 +1,69 @@
 //! `confirm` (ingress, primary): counts an ack as `prepare_ok` does. If that completes the quorum of an op
 //! that `order` took, it turns the ack into the client's reply.
 
-use bpf_asm::builder::{BuildError, Function};
-use bpf_asm::field;
-use bpf_asm::program::Program;
+use bpf_asm::lang::*;
 use electrode_vr::rules::{Rule, kept};
-use electrode_wire::header::{HEADER_BYTES, Header, Kind as Message};
+use electrode_wire::header::HEADER_BYTES;
 
-use super::frames::{UDP_MAX, Udp, parse};
-use super::header::{self, Words, set};
+use super::checksum::{sum_of, udp_checksum};
+use super::frames::Udp;
+use super::header::{REPLY, message};
 use super::ingress::Ingress;
-use super::prepare_ok::{Marked, counting};
-use super::request::{readdress, set_checksum};
-use super::{DELEGATED, leave};
+use super::maps::{delegated, ordered, refuse};
+use super::order::ordered_ops;
+use super::prepare_ok::{Marked, count_ack, tell_user_space};
+use super::request::readdress;
+use super::siphash::key_of;
 use crate::abi::Shared;
-use crate::abi::delegation::{
-    Admitted, Delegated, Grant, LastOrdered, OPEN, ORDERED_MASK, ORDERED_SHIFT, STATE_MASK,
-    UNDECIDED,
-};
+use crate::abi::delegation::{Admitted, CLIENTS, OPEN, STATE_MASK, UNDECIDED};
 use crate::counters::Counters;
 
-pub(super) fn build<K: Ingress>() -> Result<Program, BuildError> {
-    counting::<K>("confirm", |f, marked| match kept(Rule::ConfirmedByQuorum) {
-        true => f.if_(marked.is_quorum, || confirm(f, marked)),
-        false => confirm(f, marked),
-    })
+#[program(K::HOOK, otherwise = K::PASS, target = &super::target())]
+pub(super) fn confirm<K: Ingress>(ctx: &mut Ctx<K>) -> u32 {
+    let (shared, marked) = count_ack(ctx);
+    if marked.acks == marked.quorum || !build_time!(kept(Rule::ConfirmedByQuorum)) {
+        decide(ctx, shared, marked);
+    }
+    tell_user_space(ctx, shared, marked)
 }
 
 /// Answers the client and ends the program, if the op is the undecided one of an open delegation.
-fn confirm<'f, K: Ingress>(f: Function<'f, K>, marked: &Marked<'f>) {
-    let failed = || leave(f, Counters::confirm_unanswered, K::DROP);
-    let shared = marked.shared;
-    let word = shared.fetch_add(Shared::delegation, 0u64);
-    let delegated = DELEGATED.lookup(f, 0u32, failed);
-    let (grant, last) = (
-        delegated.at(Delegated::grant),
-        delegated.at(Delegated::last),
-    );
-    let op = grant.load(Grant::last_op) + ((word >> ORDERED_SHIFT) & ORDERED_MASK);
-    f.if_(
-        (word & STATE_MASK).eq(OPEN | UNDECIDED) & op.eq(marked.op),
-        || {
-            // After the exchange the next op may overwrite all of this.
-            let client = f.stack::<Admitted>();
-            let clients = delegated.at(Delegated::clients);
-            client.write(clients.index_masked(last.load(LastOrdered::client)));
-            let mac = last.load(LastOrdered::mac);
-            let number = op + grant.load(Grant::shift);
-            let old = shared.compare_exchange(Shared::delegation, word, word - UNDECIDED);
-            f.if_(old.eq(word), || {
-                let packet = f.packet();
-                let parsed = parse(f, &packet, failed);
-                let header = header::view(&packet, parsed.udp, failed);
-                header.store(field!(Header, kind), Message::Reply as u8);
-                header.store(field!(Header, sender), marked.index.cast::<u8>());
-                header.store(field!(Header, flags), 0);
-                set(f, header, field!(Header, op), number);
-                set(
-                    f,
-                    header,
-                    field!(Header, first),
-                    client.load(Admitted::token),
-                );
-                set(f, header, field!(Header, commit), 0u64);
-                set(
-                    f,
-                    header,
-                    field!(Header, client),
-                    client.load(Admitted::client),
-                );
-                set(
-                    f,
-                    header,
-                    field!(Header, request),
-                    client.load(Admitted::next) - 1,
-                );
-                let words = header.reinterpret::<Words>();
-                let key = [0, 1].map(|at| client.at(Admitted::key).element(at).read());
-                set(
-                    f,
-                    header,
-                    field!(Header, check),
-                    header::check(f, words, key),
-                );
+#[function]
+fn decide<K: Ingress>(ctx: &mut Ctx<K>, shared: &mut Shared, marked: Marked) {
+    let word = ordered(&mut shared.delegation);
+    let delegated = delegated();
+    if word & STATE_MASK != OPEN | UNDECIDED
+        || marked.op != delegated.grant.last_op + ordered_ops(word)
+    {
+        return;
+    }
+    // After the exchange the next op may overwrite all of this.
+    let entry = &delegated.clients[delegated.last.client as usize & (CLIENTS - 1)];
+    let client = *entry;
+    let (mac, number) = (delegated.last.mac, marked.op + delegated.grant.shift);
+    if atomic_compare_exchange(&mut shared.delegation, word, word - UNDECIDED) == word {
+        reply(ctx, marked.index, &client, mac, number);
+        refuse(Counters::confirm_unanswered, K::DROP);
+    }
+}
 
-                let to = (mac, client.at(Admitted::peer));
-                let sums = readdress(
-                    f,
-                    &packet,
-                    &parsed,
-                    to,
-                    f.value(HEADER_BYTES as u64),
-                    failed,
-                );
-                let halves = header.reinterpret::<[u32; HEADER_BYTES / 4]>();
-                let halves =
-                    (0..HEADER_BYTES / 4).map(|at| halves.element(at).read().cast::<u64>());
-                let sum = halves.fold(sums.pseudo + sums.udp, |sum, half| sum + half);
-                set_checksum(f, packet.view_at::<Udp>(parsed.udp, UDP_MAX, failed), sum);
-                K::send_back(f, Counters::confirm_answered, failed);
-            });
-        },
-    );
+/// Sends the op's number to the client, and ends the program. It returns only if that fails.
+#[function]
+fn reply<K: Ingress>(
+    ctx: &mut Ctx<K>,
+    index: u32,
+    client: &Admitted,
+    mac: u64,
+    number: u64,
+) -> Option<()> {
+    let (parsed, header) = message(ctx)?;
+    header.turn_into(REPLY, index);
+    (header.op, header.first, header.commit) = (number, client.token, 0);
+    (header.client, header.request) = (client.client, client.next - 1);
+    header.check = header.check_by(key_of(&client.key));
+    let sums = readdress(ctx, parsed.frame, mac, &client.peer, HEADER_BYTES)?;
+    let sum =
+        sums.pseudo_header + sums.udp_header + sum_of::<{ HEADER_BYTES / 4 }>(part(header, 0));
+    ctx.packet::<Udp>(parsed.frame.udp)?.checksum = udp_checksum(sum);
+    K::send_back(ctx, Counters::confirm_answered)
 }

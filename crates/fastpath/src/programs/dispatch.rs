@@ -1,16 +1,15 @@
 //! `dispatch` (ingress): finds our messages for this replica, and continues in the program for their
 //! kind. It passes every other packet unchanged.
 
-use bpf_asm::builder::{BuildError, program};
-use bpf_asm::field;
-use bpf_asm::program::Program;
-use electrode_wire::header::{FLAG_KERNEL, HEADER_BYTES, Header, Kind as Message};
+use bpf_asm::lang::*;
+use electrode_wire::header::FLAG_KERNEL;
 
-use super::frames::{is_peer, parse};
+use super::Jump;
+use super::header::{ALIVE, PREPARE, PREPARE_OK, SLICE, message};
+use super::helpers::continue_in;
 use super::ingress::Ingress;
-use super::{Jump, PROGRAMS, count, header, leave, ordered_tail, shared};
+use super::maps::{count, refuse, shared};
 use crate::abi::delegation::UNDECIDED;
-use crate::abi::{Block, OP_BITS, PEERS, Shared};
 use crate::counters::Counters;
 
 /// Words of stack that `dispatch` claims for the programs that it calls: at least as much as the
@@ -22,65 +21,54 @@ use crate::counters::Counters;
 /// every program with tail calls all 512 bytes. Our programs never run uncompiled, since
 /// `Dataplane` refuses them. This constant is for the case
 /// that the setting changes between that check and the next.
-pub(super) const CLAIMED_WORDS: usize = 48;
+const CLAIMED_WORDS: usize = 48;
 
-pub(super) fn build<K: Ingress>() -> Result<Program, BuildError> {
-    program(K::HOOK, "dispatch", |f| {
-        f.stack::<[u64; CLAIMED_WORDS]>().element(0).write(0);
-        K::linearize(f);
-        let foreign = || leave(f, Counters::dispatch_foreign, K::PASS);
-        let packet = f.packet();
-        let parsed = parse(f, &packet, foreign);
-        let header = header::view(&packet, parsed.udp, foreign);
-        f.require(header::is_ours(header), foreign);
-        let length = header
-            .load(field!(Header, length))
-            .to_native()
-            .cast::<u64>();
-        f.require(parsed.payload.eq(length + HEADER_BYTES as u64), foreign);
-
-        let shared = shared(f);
-        let generation = ordered_tail(shared) >> u64::from(OP_BITS);
-        let block = shared.at(Shared::blocks).index_masked(generation);
-        // The own address never changes, so it is right even in a torn block or one of another
-        // generation.
-        let index = block.load(Block::index).cast::<u64>();
-        let own = block
-            .at(Block::peers)
-            .index(index & (PEERS as u64 - 1), foreign);
-        f.require(is_peer(own, parsed.family, parsed.destination), foreign);
-
-        let kind = header.load(field!(Header, kind));
-        f.if_(kind.eq(Message::Prepare as u8), || {
-            count(f, Counters::dispatch_prepare);
-            PROGRAMS.tail_call(f, Jump::Prepare as u32);
-            // `prepare` isn't loaded on this replica: user space takes the message.
-            f.ret(K::PASS);
-        });
-        f.if_(kind.eq(Message::Slice as u8), || {
-            count(f, Counters::dispatch_slice);
-            PROGRAMS.tail_call(f, Jump::Slice as u32);
-            f.ret(K::PASS);
-        });
-        f.if_(kind.eq(Message::PrepareOk as u8), || {
-            count(f, Counters::dispatch_prepare_ok);
-            f.if_((shared.load(Shared::delegation) & UNDECIDED).ne(0), || {
-                PROGRAMS.tail_call(f, Jump::Confirm as u32);
-            });
-            PROGRAMS.tail_call(f, Jump::PrepareOk as u32);
-            f.ret(K::PASS);
-        });
-        f.if_rare(kind.eq(Message::Alive as u8), || {
-            count(f, Counters::dispatch_alive);
-            PROGRAMS.tail_call(f, Jump::Alive as u32);
-            f.ret(K::PASS);
-        });
-        count(f, Counters::dispatch_other);
-        let flagged = (header.load(field!(Header, flags)) & FLAG_KERNEL).ne(0);
-        let request = header::number(header, field!(Header, request));
-        f.if_(flagged & request.cast::<i64>().is_negative(), || {
-            PROGRAMS.tail_call(f, Jump::Lookup as u32);
-        });
-        f.ret(K::PASS);
-    })
+#[program(K::HOOK, otherwise = K::PASS, target = &super::target())]
+pub(super) fn dispatch<K: Ingress>(ctx: &mut Ctx<K>) -> u32 {
+    builder!(|ctx: &Ctx<K>| ctx.stack::<[u64; CLAIMED_WORDS]>().element(0).write(0));
+    K::linearize(ctx);
+    let Some((parsed, header)) = message(ctx) else {
+        refuse(Counters::dispatch_foreign, K::PASS)
+    };
+    if !header.is_ours() || parsed.payload != header.message_bytes() {
+        refuse(Counters::dispatch_foreign, K::PASS);
+    }
+    let shared = shared();
+    let generation = shared.present_generation();
+    if !parsed
+        .destination
+        .is(shared.block_of(generation).own_address())
+    {
+        refuse(Counters::dispatch_foreign, K::PASS);
+    }
+    match header.kind {
+        PREPARE => {
+            count(Counters::dispatch_prepare);
+            continue_in(ctx, build_time!(Jump::Prepare as u32));
+        }
+        SLICE => {
+            count(Counters::dispatch_slice);
+            continue_in(ctx, build_time!(Jump::Slice as u32));
+        }
+        PREPARE_OK => {
+            count(Counters::dispatch_prepare_ok);
+            if shared.delegation & UNDECIDED != 0 {
+                continue_in(ctx, build_time!(Jump::Confirm as u32));
+            }
+            continue_in(ctx, build_time!(Jump::PrepareOk as u32));
+        }
+        ALIVE => {
+            cold_path();
+            count(Counters::dispatch_alive);
+            continue_in(ctx, build_time!(Jump::Alive as u32));
+        }
+        _ => {
+            count(Counters::dispatch_other);
+            if header.flags & FLAG_KERNEL != 0 && (header.request as i64) < 0 {
+                continue_in(ctx, build_time!(Jump::Lookup as u32));
+            }
+        }
+    }
+    // No program is loaded for it: user space takes the message.
+    K::PASS
 }

@@ -1,199 +1,188 @@
 //! The headers before our messages: Ethernet, VLAN tags, IPv4 or IPv6, UDP (IEEE 802.3, 802.1Q; RFC
-//! 791, 8200, 768).
+//! 791, 8200, 768). Addresses, ports and checksums are words as they lie in memory.
 
-use bpf_asm::builder::{Be, Function, Kind, Packet, Val, Var};
-use bpf_asm::layout;
-use zerocopy::byteorder::big_endian::U16;
+use bpf_asm::builder::Packets;
+use bpf_asm::lang::*;
 
-use crate::abi::{PEERS, Peer};
+use crate::abi::Peer;
 
-layout! {
-    /// An Ethernet header; each address is in two parts that one instruction can load.
-    pub(super) struct Ethernet: 14 bytes {
-        0 => destination_high: [u8; 4],
-        4 => destination_low: [u8; 2],
-        6 => source_high: [u8; 4],
-        10 => source_low: [u8; 2],
-        12 => ethertype: U16,
-    }
-
-    /// A VLAN tag, without the EtherType before it.
-    pub(super) struct Vlan: 4 bytes {
-        0 => tci: U16,
-        2 => ethertype: U16,
-    }
-
-    /// An IPv4 header without options. The addresses are words as they are in memory.
-    pub(super) struct Ipv4: 20 bytes {
-        0 => version_length: u8,
-        1 => tos: u8,
-        2 => length: U16,
-        4 => identification: u16,
-        6 => fragment: U16,
-        8 => ttl: u8,
-        9 => protocol: u8,
-        10 => checksum: u16,
-        12 => source: Wide32,
-        16 => destination: Wide32,
-    }
-
-    /// An IPv6 header.
-    pub(super) struct Ipv6: 40 bytes {
-        0 => version: u8,
-        1 => class_flow: [u8; 3],
-        4 => length: U16,
-        6 => next_header: u8,
-        7 => hop_limit: u8,
-        8 => source: [Wide64; 2],
-        24 => destination: [Wide64; 2],
-    }
-
-    /// A UDP header.
-    pub(super) struct Udp: 8 bytes {
-        0 => source: RawPort,
-        2 => destination: RawPort,
-        4 => length: U16,
-        6 => checksum: u16,
-    }
+#[derive(Clone, Copy, Data)]
+#[repr(C)]
+pub(super) struct Ethernet {
+    pub(super) destination: [u8; 6],
+    pub(super) source: [u8; 6],
+    ethertype: Be16,
 }
 
-/// Four bytes of an address as they are in the packet, perhaps unaligned. The programs only compare
-/// and copy them.
-pub(super) type Wide32 = u32;
-/// As [`Wide32`], 8 bytes.
-pub(super) type Wide64 = u64;
-/// A port as it lies in memory.
-pub(super) type RawPort = u16;
+/// A VLAN tag, without the EtherType before it.
+#[derive(Clone, Copy, Data)]
+#[repr(C)]
+struct Vlan {
+    tci: Be16,
+    ethertype: Be16,
+}
 
-const ETH_P_IP: u16 = 0x0800;
-const ETH_P_IPV6: u16 = 0x86dd;
-const ETH_P_8021Q: u16 = 0x8100;
-const ETH_P_8021AD: u16 = 0x88a8;
+/// An IPv4 header without options.
+#[derive(Clone, Copy, Data)]
+#[repr(C)]
+pub(super) struct Ipv4 {
+    version_length: u8,
+    pub(super) tos: u8,
+    pub(super) length: Be16,
+    identification: u16,
+    pub(super) fragment: u16,
+    pub(super) ttl: u8,
+    protocol: u8,
+    pub(super) checksum: u16,
+    pub(super) source: u32,
+    pub(super) destination: u32,
+}
+
+#[derive(Clone, Copy, Data)]
+#[repr(C)]
+pub(super) struct Ipv6 {
+    version: u8,
+    class_flow: [u8; 3],
+    pub(super) length: Be16,
+    next_header: u8,
+    pub(super) hop_limit: u8,
+    pub(super) source: [u64; 2],
+    pub(super) destination: [u64; 2],
+}
+
+#[derive(Clone, Copy, Data)]
+#[repr(C)]
+pub(super) struct Udp {
+    pub(super) source: u16,
+    pub(super) destination: u16,
+    pub(super) length: Be16,
+    pub(super) checksum: u16,
+}
+
+const ETH_P_IP: Be16 = Be16::new(0x0800);
+const ETH_P_IPV6: Be16 = Be16::new(0x86dd);
+const ETH_P_8021Q: Be16 = Be16::new(0x8100);
+const ETH_P_8021AD: Be16 = Be16::new(0x88a8);
 const IPPROTO_UDP: u8 = 17;
 
-/// The largest offset of an IP header: after two tags.
-pub(super) const IP_MAX: u64 = 14 + 2 * 4;
-/// The largest offset of a UDP header.
-pub(super) const UDP_MAX: u64 = IP_MAX + 40;
+/// In IPv4's field of flags and offset: "more fragments" with the offset, and "don't fragment".
+const FRAGMENT: u16 = 0x3fff_u16.to_be();
+pub(super) const DONT_FRAGMENT: u16 = 0x4000_u16.to_be();
 
-/// The parsed headers of a UDP datagram over IP, without options or fragments.
-#[derive(Clone, Copy)]
-pub(super) struct Parsed<'f> {
-    /// Offset of the IP header, at most [`IP_MAX`].
-    pub(super) ip: Val<'f, u64>,
-    /// Offset of the UDP header, at most [`UDP_MAX`].
-    pub(super) udp: Val<'f, u64>,
+/// The largest offset of a UDP payload: after two tags and IPv6.
+pub(super) const PAYLOAD_MAX: usize = 14 + 2 * 4 + 40 + 8;
+
+/// Where the headers of a UDP datagram lie.
+#[derive(Clone, Copy, Typed)]
+pub(super) struct Frame {
+    pub(super) ip: usize,
+    pub(super) udp: usize,
     /// 4 or 6.
-    pub(super) family: Val<'f, u32>,
+    pub(super) family: u32,
+}
+
+/// A UDP datagram over IP, without options or fragments.
+#[derive(Clone, Copy, Typed)]
+pub(super) struct Parsed {
+    pub(super) frame: Frame,
     /// Bytes of the UDP payload; the lengths in UDP and IP agree on it.
-    pub(super) payload: Val<'f, u64>,
-    /// Source address and port.
-    pub(super) source: Address<'f>,
-    /// Destination address and port.
-    pub(super) destination: Address<'f>,
+    pub(super) payload: usize,
+    pub(super) source: Address,
+    pub(super) destination: Address,
 }
 
 /// An address and a port as [`Peer`] has them.
-#[derive(Clone, Copy)]
-pub(super) struct Address<'f> {
-    pub(super) words: [Var<'f, u64>; 2],
-    pub(super) port: Val<'f, u32>,
+#[derive(Clone, Copy, Typed)]
+pub(super) struct Address {
+    pub(super) words: (u64, u64),
+    pub(super) port: u32,
+    pub(super) family: u32,
 }
 
-/// Parses the headers up to UDP. `foreign` is called for every packet that isn't plain UDP over IP,
-/// and must end the program.
-pub(super) fn parse<'f, K: Kind>(
-    f: Function<'f, K>,
-    packet: &Packet<'f>,
-    foreign: impl Fn() + Copy,
-) -> Parsed<'f> {
-    let ethernet = packet.view::<Ethernet>(0, foreign);
-    let ethertype = f.var(ethernet.load(Ethernet::ethertype));
-    let ip = f.var(14u64);
-    for tag in 0..2u64 {
-        let is_tag = ethertype.eq(Be::new(ETH_P_8021Q)) | ethertype.eq(Be::new(ETH_P_8021AD));
-        f.if_rare(is_tag, || {
-            let vlan = packet.view_at::<Vlan>(ip.get(), 14 + 4 * tag, foreign);
-            ethertype.set(vlan.load(Vlan::ethertype));
-            ip.set(ip + 4);
-        });
+impl Address {
+    #[function]
+    pub(super) fn is(self, peer: &Peer) -> bool {
+        self.words.0 == peer.address[0]
+            && self.port == peer.port
+            && self.words.1 == peer.address[1]
+            && self.family == peer.family
     }
-    let udp = f.var(0u64);
-    let family = f.var(0u32);
-    // Bytes after the IP header, according to IP.
-    let carried = f.var(0u64);
-    let (source, destination) = ([f.var(0u64), f.var(0u64)], [f.var(0u64), f.var(0u64)]);
-    let v4 = ethertype.eq(Be::new(ETH_P_IP));
-    f.if_else(
-        v4,
-        || {
-            let header = packet.view_at::<Ipv4>(ip.get(), IP_MAX, foreign);
-            f.require(header.load(Ipv4::version_length).eq(0x45), foreign);
-            f.require(header.load(Ipv4::protocol).eq(IPPROTO_UDP), foreign);
-            // Neither "more fragments" nor a fragment offset.
-            f.require(
-                (header.load(Ipv4::fragment) & Be::new(0x3fffu16)).eq(Be::new(0u16)),
-                foreign,
-            );
-            source[0].set(header.load(Ipv4::source).cast::<u64>());
-            destination[0].set(header.load(Ipv4::destination).cast::<u64>());
-            carried.set(header.load(Ipv4::length).to_native().cast::<u64>() - 20);
-            udp.set(ip.get() + 20);
-            family.set(4);
-        },
-        || {
-            f.require(ethertype.eq(Be::new(ETH_P_IPV6)), foreign);
-            let header = packet.view_at::<Ipv6>(ip.get(), IP_MAX, foreign);
-            f.require((header.load(Ipv6::version) & 0xf0).eq(0x60), foreign);
-            f.require(header.load(Ipv6::next_header).eq(IPPROTO_UDP), foreign);
-            for (at, (from, to)) in source.into_iter().zip(destination).enumerate() {
-                from.set(header.at(Ipv6::source).element(at).read());
-                to.set(header.at(Ipv6::destination).element(at).read());
-            }
-            carried.set(header.load(Ipv6::length).to_native().cast::<u64>());
-            udp.set(ip.get() + 40);
-            family.set(6);
-        },
-    );
-    let header = packet.view_at::<Udp>(udp.get(), UDP_MAX, foreign);
-    let length = header.load(Udp::length).to_native().cast::<u64>();
-    f.require(length.eq(carried.get()), foreign);
-    Parsed {
-        ip: ip.get(),
-        udp: udp.get(),
-        family: family.get(),
+}
+
+/// Parses the headers up to UDP.
+#[function]
+pub(super) fn parse<K: Packets>(ctx: &Ctx<K>) -> Option<Parsed> {
+    let (ip, ethertype) = after_tag(ctx, 14, ctx.packet::<Ethernet>(0)?.ethertype)?;
+    let (ip, ethertype) = after_tag(ctx, ip, ethertype)?;
+    let (udp, family, carried, source, destination) = if ethertype == ETH_P_IP {
+        let v4 = ctx.packet::<Ipv4>(ip)?;
+        if v4.version_length != 0x45 || v4.protocol != IPPROTO_UDP || v4.fragment & FRAGMENT != 0 {
+            return None;
+        }
+        let (source, destination) = ((v4.source.into(), 0), (v4.destination.into(), 0));
+        (
+            ip + 20,
+            4,
+            usize::from(v4.length.get()) - 20,
+            source,
+            destination,
+        )
+    } else if ethertype == ETH_P_IPV6 {
+        let v6 = ctx.packet::<Ipv6>(ip)?;
+        if v6.version & 0xf0 != 0x60 || v6.next_header != IPPROTO_UDP {
+            return None;
+        }
+        let source = (v6.source[0], v6.source[1]);
+        let destination = (v6.destination[0], v6.destination[1]);
+        (
+            ip + 40,
+            6,
+            usize::from(v6.length.get()),
+            source,
+            destination,
+        )
+    } else {
+        return None;
+    };
+    let ports = ctx.packet::<Udp>(udp)?;
+    let length = usize::from(ports.length.get());
+    if length != carried {
+        return None;
+    }
+    Some(Parsed {
+        frame: Frame { ip, udp, family },
         payload: length - 8,
         source: Address {
             words: source,
-            port: header.load(Udp::source).cast(),
+            port: ports.source.into(),
+            family,
         },
         destination: Address {
             words: destination,
-            port: header.load(Udp::destination).cast(),
+            port: ports.destination.into(),
+            family,
         },
+    })
+}
+
+/// The offset and the type of what follows, behind a VLAN tag if there is one.
+#[function]
+fn after_tag<K: Packets>(ctx: &Ctx<K>, at: usize, ethertype: Be16) -> Option<(usize, Be16)> {
+    if ethertype == ETH_P_8021Q || ethertype == ETH_P_8021AD {
+        cold_path();
+        return Some((at + 4, ctx.packet::<Vlan>(at)?.ethertype));
     }
+    Some((at, ethertype))
 }
 
-/// Whether an address is a peer's.
-pub(super) fn is_peer<'f>(
-    peer: bpf_asm::builder::Ptr<'f, Peer>,
-    family: Val<'f, u32>,
-    address: Address<'f>,
-) -> bpf_asm::builder::Cond<'f> {
-    let words = peer.at(Peer::address);
-    address.words[0].eq(words.element(0).read())
-        & address.port.eq(peer.load(Peer::port))
-        & address.words[1].eq(words.element(1).read())
-        & family.eq(peer.load(Peer::family))
+/// A MAC in the low 48 bits of a word.
+#[function]
+pub(super) fn mac_of(bytes: &[u8; 6]) -> u64 {
+    u64::from(*part::<u32, _>(bytes, 0)) | u64::from(*part::<u16, _>(bytes, 4)) << 32
 }
 
-/// Folds a sum of 32-bit words into 16 bits, for the Internet checksum (RFC 1071).
-pub(super) fn folded<'f>(sum: Val<'f, u64>) -> Val<'f, u64> {
-    let mut sum = (sum & 0xffff_ffff) + (sum >> 32);
-    for _ in 0..3 {
-        sum = (sum & 0xffff) + (sum >> 16);
-    }
-    sum
+#[function]
+pub(super) fn set_mac(bytes: &mut [u8; 6], mac: u64) {
+    *part_mut(bytes, 0) = mac as u32;
+    *part_mut(bytes, 4) = (mac >> 32) as u16;
 }
-
-const _: () = assert!(PEERS == 16);

@@ -1,20 +1,16 @@
 //! What differs between the two hooks at which the programs take incoming packets: XDP and TC ingress.
 
-use bpf_asm::builder::{
-    Field, Function, Packet, Packets, TC_ACT_SHOT, TC_ACT_UNSPEC, Tc, Val, XDP_DROP, XDP_PASS,
-    XDP_TX, Xdp,
-};
+#![allow(refining_impl_trait, reason = "`#[function]` writes the signatures")]
 
-use super::frames::{UDP_MAX, Udp, folded, is_peer, parse};
-use super::request::halves;
-use super::{count, leave, ordered_tail, shared};
-use crate::abi::{Block, MESSAGE_BYTES, OP_BITS, PEERS, Shared};
+use bpf_asm::builder::Packets;
+use bpf_asm::lang::*;
+
+use super::checksum::{folded, halves, length_and_protocol};
+use super::frames::{Udp, parse};
+use super::helpers::{NEVER_0, PSEUDO, redirect_out, update_checksum, whole_length};
+use super::maps::{Counter, count, leave, refuse, shared};
+use crate::abi::MESSAGE_BYTES;
 use crate::counters::Counters;
-
-/// `BPF_F_PSEUDO_HDR`: the sum is the pseudo-header's.
-pub(super) const PSEUDO: u64 = 1 << 4;
-/// `BPF_F_MARK_MANGLED_0` and `BPF_F_MARK_ENFORCE`: a checksum of 0 is written as all ones.
-pub(super) const NEVER_0: u64 = 1 << 5 | 1 << 6;
 
 /// A hook for incoming packets.
 pub(super) trait Ingress: Packets {
@@ -24,18 +20,17 @@ pub(super) trait Ingress: Packets {
     const DROP: u32;
 
     /// Makes all of a message for this replica readable.
-    fn linearize(_f: Function<'_, Self>) {}
+    fn linearize(ctx: &mut Ctx<Self>) -> Bpf<(), impl Code + use<Self>>;
 
-    /// Adds so many bytes at the packet's end, or removes them. Returns 0 or a negative error.
-    fn resize<'f>(f: Function<'f, Self>, packet: Packet<'f>, by: Val<'f, u64>) -> Val<'f, i64>;
+    /// Adds so many bytes at the packet's end, or removes them. Gives whether it could.
+    fn resize(ctx: &mut Ctx<Self>, by: i64) -> Bpf<bool, impl Code + use<Self>>;
 
-    /// The same at its start, if the hook has room there.
-    fn grow_front<'f>(_f: Function<'f, Self>, _by: Val<'f, u64>) -> Option<Val<'f, i64>> {
-        None
-    }
+    /// Adds so many at its start, if the hook has room there.
+    fn grow_front(ctx: &mut Ctx<Self>, by: i64) -> Bpf<bool, impl Code + use<Self>>;
 
-    /// Counts, and ends the program: the packet leaves where it came in. Its checksums are complete.
-    fn send_back(f: Function<'_, Self>, counter: Field<Counters, u64>, failed: impl Fn() + Copy);
+    /// Counts, and ends the program: the packet leaves where it came in. Its checksums are complete. The function
+    /// returns only if that fails.
+    fn send_back(ctx: &mut Ctx<Self>, counter: Counter) -> Bpf<Option<()>, impl Code + use<Self>>;
 }
 
 impl Ingress for Xdp {
@@ -43,16 +38,22 @@ impl Ingress for Xdp {
     const PASS: u32 = XDP_PASS;
     const DROP: u32 = XDP_DROP;
 
-    fn resize<'f>(f: Function<'f, Xdp>, packet: Packet<'f>, by: Val<'f, u64>) -> Val<'f, i64> {
-        f.adjust_tail(packet, by.cast::<i64>())
+    #[function]
+    fn linearize(_: &mut Ctx<Xdp>) {}
+
+    #[function]
+    fn resize(ctx: &mut Ctx<Xdp>, by: i64) -> bool {
+        ctx.adjust_tail(by)
     }
 
-    fn grow_front<'f>(f: Function<'f, Xdp>, by: Val<'f, u64>) -> Option<Val<'f, i64>> {
-        Some(f.adjust_head(f.packet(), (0 - by).cast::<i64>()))
+    #[function]
+    fn grow_front(ctx: &mut Ctx<Xdp>, by: i64) -> bool {
+        ctx.adjust_head(-by)
     }
 
-    fn send_back(f: Function<'_, Xdp>, counter: Field<Counters, u64>, _: impl Fn() + Copy) {
-        leave(f, counter, XDP_TX);
+    #[function]
+    fn send_back(_: &mut Ctx<Xdp>, counter: Counter) -> Option<()> {
+        leave(counter, XDP_TX)
     }
 }
 
@@ -62,53 +63,65 @@ impl Ingress for Tc {
     const DROP: u32 = TC_ACT_SHOT;
 
     /// Drivers leave all but the headers in pages. Other traffic is never copied.
-    fn linearize(f: Function<'_, Tc>) {
-        let foreign = || leave(f, Counters::dispatch_foreign, TC_ACT_UNSPEC);
-        let length = f.len().cast::<u64>();
-        f.if_(f.packet().length().lt(length), || {
-            let parsed = parse(f, &f.packet(), foreign);
-            let shared = shared(f);
-            let block = (shared.at(Shared::blocks))
-                .index_masked(ordered_tail(shared) >> u64::from(OP_BITS));
-            let index = block.load(Block::index).cast::<u64>() & (PEERS as u64 - 1);
-            let own = block.at(Block::peers).index(index, foreign);
-            f.require(is_peer(own, parsed.family, parsed.destination), foreign);
-            let too_long = || leave(f, Counters::dispatch_other, TC_ACT_UNSPEC);
-            f.require(parsed.payload.le(MESSAGE_BYTES as u64), too_long);
-            f.if_rare(f.pull_data(f.packet(), f.len()).is_negative(), too_long);
-        });
+    #[function]
+    fn linearize(ctx: &mut Ctx<Tc>) {
+        if ctx.packet_len() >= whole_length(ctx) as usize {
+            return;
+        }
+        let Some(parsed) = parse(ctx) else {
+            refuse(Counters::dispatch_foreign, TC_ACT_UNSPEC)
+        };
+        let shared = shared();
+        let generation = shared.present_generation();
+        if !parsed
+            .destination
+            .is(shared.block_of(generation).own_address())
+        {
+            refuse(Counters::dispatch_foreign, TC_ACT_UNSPEC);
+        }
+        let length = whole_length(ctx);
+        if parsed.payload > MESSAGE_BYTES || !ctx.pull_data(length) {
+            refuse(Counters::dispatch_other, TC_ACT_UNSPEC);
+        }
     }
 
-    fn resize<'f>(f: Function<'f, Tc>, packet: Packet<'f>, by: Val<'f, u64>) -> Val<'f, i64> {
-        let length = packet.length() + by;
-        f.change_tail(packet, length.cast::<u32>())
+    #[function]
+    fn resize(ctx: &mut Ctx<Tc>, by: i64) -> bool {
+        let length = ctx.packet_len() + by as usize;
+        ctx.change_tail(length as u32)
+    }
+
+    #[function]
+    fn grow_front(_: &mut Ctx<Tc>, _: i64) -> bool {
+        false
     }
 
     /// A packet from a virtual device may still be marked for checksum offload. The device then expects the
     /// pseudo-header's sum alone. Only the helper knows, so the checksum is written again through it.
-    fn send_back(f: Function<'_, Tc>, counter: Field<Counters, u64>, failed: impl Fn() + Copy) {
-        let packet = f.packet();
-        let parsed = parse(f, &packet, failed);
-        let ports = packet.view_at::<Udp>(parsed.udp, UDP_MAX, failed);
-        let lengths = ports.load(Udp::length).raw().cast::<u64>() + u64::from(17_u16.to_be());
-        let words = parsed
-            .source
-            .words
-            .into_iter()
-            .chain(parsed.destination.words);
-        let pseudo = folded(words.fold(lengths, |sum, word| sum + halves(word.get())));
-        let checksum = ports.load(Udp::checksum).cast::<u64>();
-        let rest = folded((checksum ^ 0xffffu64) + (pseudo ^ 0xffffu64));
-        ports.store(Udp::checksum, 0);
-        let at = parsed.udp + core::mem::offset_of!(Udp, checksum) as u64;
-        let add = |sum, flags| {
-            let added = f.l4_csum_replace(f.packet(), at, f.value(0u64), sum, flags);
-            f.if_rare(added.is_negative(), failed);
-        };
-        add(pseudo, PSEUDO);
-        // IPv4 allows 0, for a datagram without a checksum.
-        f.if_else(checksum.eq(0), || add(rest, 0), || add(rest, NEVER_0));
-        count(f, counter);
-        f.ret(f.redirect(f.ifindex(), 0));
+    #[function]
+    fn send_back(ctx: &mut Ctx<Tc>, counter: Counter) -> Option<()> {
+        let parsed = parse(ctx)?;
+        let (udp, from, to) = (
+            parsed.frame.udp,
+            parsed.source.words,
+            parsed.destination.words,
+        );
+        let ports = ctx.packet::<Udp>(udp)?;
+        let addresses = halves(from.0) + halves(from.1) + halves(to.0) + halves(to.1);
+        let pseudo = folded(length_and_protocol(&ports.length) + addresses);
+        let checksum = u64::from(ports.checksum);
+        let rest = folded((checksum ^ 0xffff) + (pseudo ^ 0xffff));
+        ports.checksum = 0;
+        let is_written = update_checksum::<PSEUDO>(ctx, udp, 0, pseudo)
+            // IPv4 allows 0, for a datagram without a checksum.
+            && match checksum {
+                0 => update_checksum::<0>(ctx, udp, 0, rest),
+                _ => update_checksum::<NEVER_0>(ctx, udp, 0, rest),
+            };
+        if !is_written {
+            return None;
+        }
+        count(counter);
+        exit(redirect_out(ctx))
     }
 }

@@ -4,305 +4,216 @@
 //! It is no XDP program because XDP can't clone a packet, and its frames don't pass TC egress. The steps
 //! are in docs/internals/fast-path.md, "Whole requests".
 
-use bpf_asm::builder::{
-    BPF_RB_NO_WAKEUP, BuildError, Function, Ptr, TC_ACT_SHOT, TC_ACT_UNSPEC, Tc, Val, classifier,
-};
-use bpf_asm::field;
-use bpf_asm::program::Program;
+use bpf_asm::builder::BPF_RB_NO_WAKEUP;
+use bpf_asm::lang::*;
 use electrode_vr::rules::{Rule, kept};
-use electrode_wire::header::{
-    ENTRY_HEADER_BYTES, EntryHeader, FLAG_BROADCAST, HEADER_BYTES, Header, Kind as Message, MAGIC,
-    VERSION,
-};
+use electrode_wire::header::{ENTRY_HEADER_BYTES, FLAG_BROADCAST, HEADER_BYTES, MAGIC, VERSION};
 
-use super::frames::{Ethernet, Udp, folded, is_peer, parse};
-use super::ingress::{NEVER_0, PSEUDO};
-use super::request::{Draft, HEADER_WORDS, readdress, source_mac};
-use super::{DELEGATED, RING, SCRATCH, SHARED, SLOT_WORDS, TARGETS, count, leave};
+use super::checksum::folded;
+use super::frames::{Ethernet, Parsed, mac_of, parse};
+use super::header::{EntryHeader, HEADER_WORDS, PREPARE, padded};
+use super::helpers::{
+    NEVER_0, PSEUDO, had_tag, load_prefix, output, redirect_out, store_prefix, update_checksum,
+};
+use super::maps::{
+    TARGETS, count, delegated, opened_slot, ordered, refuse, scratch, shared, slot_of,
+};
+use super::request::{Draft, readdress};
 use crate::abi::delegation::{
-    Admitted, BUSY, Delegated, Grant, LastOrdered, OPEN, ORDERED_MASK, ORDERED_SHIFT, STATE_MASK,
-    Scratch, UNDECIDED,
+    Admitted, BUSY, Grant, LastOrdered, OPEN, ORDERED_MASK, ORDERED_SHIFT, STATE_MASK, Scratch,
+    UNDECIDED,
 };
 use crate::abi::{
-    Block, MESSAGE_BYTES, OP_BITS, OWNER_DIED, PEERS, RecordHeader, SLOTS, Shared, TARGET_RESOLVED,
-    Target,
+    Block, MESSAGE_BYTES, OP_BITS, OWNER_DIED, Peer, RecordHeader, Shared, TARGET_RESOLVED,
 };
 use crate::counters::Counters;
 
-/// The request lies so many words after the start of its Prepare. The end of its header is then the
+/// The request lies a few words after the start of its Prepare. The end of its header is then the
 /// entry's header, and its op is in place.
-const REQUEST_AT: usize = ENTRY_HEADER_BYTES / 8;
+const REQUEST: Draft = Draft {
+    first: ENTRY_HEADER_BYTES / 8,
+    words: (MESSAGE_BYTES - ENTRY_HEADER_BYTES) / 8,
+};
+const MESSAGE: Draft = Draft {
+    first: 0,
+    words: MESSAGE_BYTES / 8,
+};
 
 /// The longest op that fits a Prepare of one packet.
-const OP_BYTES: u64 = (MESSAGE_BYTES - HEADER_BYTES - ENTRY_HEADER_BYTES) as u64;
+const OP_BYTES: usize = MESSAGE_BYTES - HEADER_BYTES - ENTRY_HEADER_BYTES;
 
-/// The memory that the program works on.
-#[derive(Clone, Copy)]
-struct Maps<'f> {
-    shared: Ptr<'f, Shared>,
-    delegated: Ptr<'f, Delegated>,
-    request: Draft<'f>,
-    prepare: Draft<'f>,
-}
+/// Leaves a packet to later programs and the stack.
+const NEXT: u32 = TC_ACT_UNSPEC;
 
-/// What the program has read before it decides.
-struct Found<'f> {
-    /// The word of the delegation.
-    word: Val<'f, u64>,
-    generation: Val<'f, u64>,
-    block: Ptr<'f, Block>,
-    index: Val<'f, u64>,
-    client: Ptr<'f, Admitted>,
-    mac: Val<'f, u64>,
-}
-
-pub(super) fn build() -> Result<Program, BuildError> {
-    classifier("order", |f| {
-        let next = || f.ret(TC_ACT_UNSPEC);
-        let scratch = SCRATCH.lookup(f, 0u32, next);
-        let draft = |first| Draft {
-            scratch,
-            first,
-            words: MESSAGE_BYTES / 8 - first,
-        };
-        let maps = Maps {
-            shared: SHARED.lookup(f, 0u32, next),
-            delegated: DELEGATED.lookup(f, 0u32, next),
-            request: draft(REQUEST_AT),
-            prepare: draft(0),
-        };
-        let found = read_request(f, maps);
-        verify(f, maps, &found);
-        let grant = maps.delegated.at(Delegated::grant);
-        let no_route = || leave(f, Counters::order_no_route, TC_ACT_UNSPEC);
-        let target = TARGETS.lookup(f, grant.load(Grant::carrier).cast::<u32>(), no_route);
-        let mac = target.load(Target::mac);
-        f.if_rare(
-            (mac & TARGET_RESOLVED).eq(0) | f.vlan_present().ne(0),
-            no_route,
-        );
-        let now = write_prepare(f, maps, &found);
-        decide(f, maps, &found, now);
-        send(f, maps.prepare, mac, target);
-    })
-}
-
-/// Copies the request into the scratch memory. Any packet that isn't to be ordered ends the program.
-fn read_request<'f>(f: Function<'f, Tc>, maps: Maps<'f>) -> Found<'f> {
-    let Maps {
-        shared,
-        delegated,
-        request,
-        ..
-    } = maps;
-    let next = || f.ret(TC_ACT_UNSPEC);
-    let pass = |counter| move || leave(f, counter, TC_ACT_UNSPEC);
-    let packet = f.packet();
-    let parsed = parse(f, &packet, next);
-    let mac = source_mac(packet.view::<Ethernet>(0, next));
-    // The own address and the group are the same in both blocks, or the exchange of the word fails.
-    let generation = shared.load(Shared::tail) >> u64::from(OP_BITS);
-    let block = shared.at(Shared::blocks).index_masked(generation);
-    let index = block.load(Block::index).cast::<u64>() & (PEERS as u64 - 1);
-    let own = block.at(Block::peers).index(index, next);
-    f.require(is_peer(own, parsed.family, parsed.destination), next);
-    let at = (parsed.udp + 8).cast::<u32>();
-    let header = request.header();
-    f.if_(f.load_bytes(at, header).is_negative(), next);
-    let op_bytes = header
-        .load(field!(Header, length))
-        .to_native()
-        .cast::<u64>();
-    let ours = header.load(field!(Header, magic)).to_native().eq(MAGIC)
-        & header.load(field!(Header, version)).eq(VERSION)
-        & parsed.payload.eq(op_bytes + HEADER_BYTES as u64);
-    f.require(ours & request.is_request(block.load(Block::group)), next);
-    let number = request.number(field!(Header, request));
-    f.if_(number.cast::<i64>().is_negative(), next);
-
-    let word = shared.fetch_add(Shared::delegation, 0u64);
-    let decided = if kept(Rule::KernelOrdersOneAtATime) {
-        STATE_MASK
-    } else {
-        OPEN | BUSY
+#[program(Tc, otherwise = NEXT, target = &super::target())]
+pub(super) fn order(ctx: &mut Ctx<Tc>) -> u32 {
+    let (scratch, shared, delegated) = (scratch(), shared(), delegated());
+    let (parsed, mac) = read_header(ctx, scratch, shared)?;
+    let word = ordered(&mut shared.delegation);
+    let decided = match build_time!(kept(Rule::KernelOrdersOneAtATime)) {
+        true => STATE_MASK,
+        false => OPEN | BUSY,
     };
-    f.require((word & decided).eq(OPEN), pass(Counters::order_closed));
+    if word & decided != OPEN {
+        refuse(Counters::order_closed, NEXT);
+    }
     // A fence lies between two delegations, so this generation is the delegation's.
-    let generation = shared.load(Shared::tail) >> u64::from(OP_BITS);
-    let block = shared.at(Shared::blocks).index_masked(generation);
-    let (index, client) = request.client(f, delegated, &parsed, pass(Counters::order_stranger));
-    if kept(Rule::KernelOrdersNextRequest) {
-        f.require(
-            client.load(Admitted::next).eq(number),
-            pass(Counters::order_number),
-        );
+    let generation = shared.tail >> OP_BITS;
+    let (block, grant) = (shared.block_of(generation), &delegated.grant);
+    let request = REQUEST.header(scratch);
+    let index = request.client_index();
+    let client = &mut delegated.clients[index];
+    if !client.has_sent(request, parsed.source) {
+        refuse(Counters::order_stranger, NEXT);
     }
-    let no_credit = pass(Counters::order_credit);
-    let grant = delegated.at(Delegated::grant);
-    f.require(op_bytes.le(grant.load(Grant::op_bytes)), no_credit);
-    if kept(Rule::KernelKeepsCredit) {
-        f.require(ordered(word).lt(grant.load(Grant::ops)), no_credit);
+    if client.next != request.request && build_time!(kept(Rule::KernelOrdersNextRequest)) {
+        refuse(Counters::order_number, NEXT);
     }
-    let op = request.part::<[u8; OP_BYTES as usize]>(HEADER_WORDS);
-    let op = op.prefix(op_bytes, no_credit);
-    request
-        .word_at((op_bytes >> 3) + HEADER_WORDS as u64, no_credit)
-        .write(0);
-    let loaded = f.load_bytes(at + HEADER_BYTES as u32, op);
-    f.if_rare(loaded.is_negative(), pass(Counters::order_check));
-    request.set_length(parsed.payload);
-    Found {
-        word,
-        generation,
-        block,
-        index,
-        client,
+    if ordered_ops(word) >= grant.ops && build_time!(kept(Rule::KernelKeepsCredit)) {
+        refuse(Counters::order_credit, NEXT);
+    }
+    read_op(ctx, parsed, scratch, grant, client);
+    let Some(target) = TARGETS.get(grant.carrier as u32) else {
+        refuse(Counters::order_no_route, NEXT)
+    };
+    let next_hop = target.mac;
+    if next_hop & TARGET_RESOLVED == 0 || had_tag(ctx) {
+        refuse(Counters::order_no_route, NEXT);
+    }
+    let now = ktime_boot_ns();
+    if shared.owner & OWNER_DIED != 0
+        || now >= grant.until && build_time!(kept(Rule::DelegationEnds))
+    {
+        refuse(Counters::order_stalled, NEXT);
+    }
+    let op = grant.last_op + ordered_ops(word) + 1;
+    write_prepare(scratch, block, grant, op, time_at(grant, now));
+    scratch.header.generation = generation;
+
+    // R12: all shared memory is written while the word is busy, and a recall waits for that to end.
+    let (slot, bytes) = (slot_of(op), scratch.length() + size_of::<RecordHeader>());
+    if bytes - 1 >= size_of::<Scratch>()
+        || atomic_compare_exchange(&mut shared.delegation, word, word | BUSY) != word
+    {
+        refuse(Counters::order_race, NEXT);
+    }
+    if !output(ctx, scratch, bytes, BPF_RB_NO_WAKEUP) {
+        cold_path();
+        atomic_fetch_add(&mut shared.delegation, BUSY.wrapping_neg());
+        refuse(Counters::order_full, NEXT);
+    }
+    client.next += 1;
+    delegated.last = LastOrdered {
+        client: index as u64,
         mac,
-    }
-}
-
-/// How many ops the delegation has ordered.
-fn ordered(word: Val<'_, u64>) -> Val<'_, u64> {
-    (word >> ORDERED_SHIFT) & ORDERED_MASK
-}
-
-/// Passes a request with a wrong check, or an op for which the state machine gives no credit (R14).
-fn verify<'f>(f: Function<'f, Tc>, maps: Maps<'f>, found: &Found<'f>) {
-    let damaged = || leave(f, Counters::order_check, TC_ACT_UNSPEC);
-    let request = maps.request;
-    let check = request.check(f, found.client.at(Admitted::key), damaged);
-    f.require(check.eq(request.number(field!(Header, check))), damaged);
-    if kept(Rule::KernelKeepsPattern) {
-        let grant = maps.delegated.at(Delegated::grant);
-        let start = request.word(HEADER_WORDS).read() & grant.load(Grant::mask);
-        f.require(start.eq(grant.load(Grant::pattern)), || {
-            leave(f, Counters::order_credit, TC_ACT_UNSPEC);
-        });
-    }
-}
-
-/// Makes the Prepare of the request, in the scratch memory. Returns the present moment.
-fn write_prepare<'f>(f: Function<'f, Tc>, maps: Maps<'f>, found: &Found<'f>) -> Val<'f, u64> {
-    let Maps {
-        shared,
-        delegated,
-        prepare,
-        ..
-    } = maps;
-    let stalled = || leave(f, Counters::order_stalled, TC_ACT_UNSPEC);
-    let grant = delegated.at(Delegated::grant);
-    let now = f.ktime_boot_ns();
-    f.if_rare((shared.load(Shared::owner) & OWNER_DIED).ne(0), stalled);
-    if kept(Rule::DelegationEnds) {
-        f.if_rare(now.ge(grant.load(Grant::until)), stalled);
-    }
-    let passed = (now - grant.load(Grant::clock_at)).cast::<i64>();
-    let passed = f.choose(passed.is_negative(), 0u64, passed.cast::<u64>());
-    let time = f.var(grant.load(Grant::clock_ms) + passed / 1_000_000u64);
-    if kept(Rule::KernelTimeNeverFalls) {
-        let least = grant.load(Grant::least_ms);
-        f.if_(time.lt(least), || time.set(least));
-    }
-    let entry = prepare.part::<EntryHeader>(HEADER_WORDS);
-    entry.store(field!(EntryHeader, time), time.get().cast::<u32>().to_le());
-    let op_bytes = entry
-        .load(field!(EntryHeader, length))
-        .to_native()
-        .cast::<u64>();
-    let body = ((op_bytes + 7) & !7u64) + ENTRY_HEADER_BYTES as u64;
-    let op = grant.load(Grant::last_op) + ordered(found.word) + 1;
-
-    let header = prepare.header();
-    header.store(field!(Header, magic), f.value(MAGIC).to_le());
-    header.store(field!(Header, version), VERSION);
-    header.store(field!(Header, kind), Message::Prepare as u8);
-    header.store(
-        field!(Header, sender),
-        found.block.load(Block::index).cast::<u8>(),
-    );
-    header.store(field!(Header, flags), FLAG_BROADCAST);
-    prepare.set(field!(Header, group), found.block.load(Block::group));
-    prepare.set(field!(Header, view), found.block.load(Block::view));
-    prepare.set(field!(Header, op), op);
-    prepare.set(field!(Header, first), op);
-    prepare.set(field!(Header, commit), op - 1);
-    prepare.set(field!(Header, client), grant.load(Grant::sign));
-    prepare.set(field!(Header, request), time.get());
-    header.store(field!(Header, length), body.cast::<u32>().to_le());
-    header.store(
-        field!(Header, epoch),
-        grant.load(Grant::epoch).cast::<u32>().to_le(),
-    );
-    let length = body + HEADER_BYTES as u64;
-    prepare.word_at(length >> 3, stalled).write(0);
-    prepare.set_length(length);
-    let check = prepare.check(f, found.block.at(Block::key), stalled);
-    prepare.set(field!(Header, check), check);
-    let front = prepare.scratch.at(Scratch::header);
-    front.store(RecordHeader::generation, found.generation);
-    now
-}
-
-/// Orders the op, unless the word has changed since it was read. All shared memory is written while the
-/// word is busy, and a recall waits for that to end (R12).
-fn decide<'f>(f: Function<'f, Tc>, maps: Maps<'f>, found: &Found<'f>, now: Val<'f, u64>) {
-    let Maps {
-        shared,
-        delegated,
-        prepare,
-        ..
-    } = maps;
-    let lost = || leave(f, Counters::order_race, TC_ACT_UNSPEC);
-    let op = prepare.number(field!(Header, op));
-    let slot = SLOT_WORDS.lookup(f, (op & u64::from(SLOTS - 1)).cast::<u32>(), lost);
-    let record =
-        (prepare.scratch).prefix(prepare.length() + size_of::<RecordHeader>() as u64, lost);
-    let word = found.word;
-    f.require(
-        shared
-            .compare_exchange(Shared::delegation, word, word | BUSY)
-            .eq(word),
-        lost,
-    );
-    f.if_rare(
-        RING.output(f, record, BPF_RB_NO_WAKEUP).is_negative(),
-        || {
-            shared.fetch_add(Shared::delegation, BUSY.wrapping_neg());
-            leave(f, Counters::order_full, TC_ACT_UNSPEC);
-        },
-    );
-    found.client.at(Admitted::next).update(|next| next + 1);
-    let last = delegated.at(Delegated::last);
-    last.store(LastOrdered::client, found.index);
-    last.store(LastOrdered::mac, found.mac);
-    last.store(LastOrdered::sent, now);
-    slot.write(((found.generation << 32) | (op & 0xffff_ffff)) << 16);
-    shared.fetch_add(Shared::tail, 1u64);
+        sent: now,
+    };
+    *slot = opened_slot(generation, op);
+    atomic_fetch_add(&mut shared.tail, 1);
     let done = (UNDECIDED + (1 << ORDERED_SHIFT) - BUSY) - (word & UNDECIDED);
-    shared.fetch_add(Shared::delegation, done);
-    count(f, Counters::order_ordered);
+    atomic_fetch_add(&mut shared.delegation, done);
+    count(Counters::order_ordered);
+
+    send(ctx, scratch, next_hop, &target.peer);
+    refuse(Counters::order_unsent, TC_ACT_SHOT)
 }
 
-/// Puts the Prepare into the packet, and sends that to a backup.
-fn send<'f>(f: Function<'f, Tc>, prepare: Draft<'f>, mac: Val<'f, u64>, target: Ptr<'f, Target>) {
-    let failed = || leave(f, Counters::order_unsent, TC_ACT_SHOT);
-    let sum = prepare.sum(f, failed);
-    let packet = f.packet();
-    let parsed = parse(f, &packet, failed);
-    let (udp, length) = (parsed.udp, prepare.length());
-    let to = (mac, target.at(Target::peer));
-    let sums = readdress(f, &packet, &parsed, to, length, failed);
-    let moved = f.change_tail(packet, (udp + 8 + length).cast::<u32>());
-    f.if_rare(moved.is_negative(), failed);
-    let message = prepare.scratch.at(Scratch::words).prefix(length, failed);
-    let stored = f.store_bytes(f.packet(), (udp + 8).cast::<u32>(), message, 0);
-    f.if_rare(stored.is_negative(), failed);
+/// How many ops the delegation with this word has ordered.
+#[function]
+pub(super) fn ordered_ops(word: u64) -> u64 {
+    word >> ORDERED_SHIFT & ORDERED_MASK
+}
+
+/// Copies the header of a write for this replica into the scratch memory. Also returns the MAC from which it came.
+#[function]
+fn read_header(ctx: &Ctx<Tc>, scratch: &mut Scratch, shared: &Shared) -> Option<(Parsed, u64)> {
+    let parsed = parse(ctx)?;
+    let mac = mac_of(&ctx.packet::<Ethernet>(0)?.source);
+    // The own address and the group are the same in both blocks, or the exchange of the word fails.
+    let block = shared.block_of(shared.tail >> OP_BITS);
+    let header = REQUEST.header(scratch);
+    if parsed.destination.is(block.own_address())
+        && ctx.load_bytes(parsed.frame.udp as u32 + 8, header)
+        && header.is_ours()
+        && parsed.payload == header.message_bytes()
+        && header.is_request(block.group)
+        && header.request as i64 >= 0
+    {
+        return Some((parsed, mac));
+    }
+    None
+}
+
+/// Copies the op there too. It passes one with a wrong check, or for which the state machine gives no credit (R14).
+#[function]
+fn read_op(ctx: &Ctx<Tc>, parsed: Parsed, scratch: &mut Scratch, grant: &Grant, client: &Admitted) {
+    let bytes = parsed.payload - HEADER_BYTES;
+    if bytes as u64 > grant.op_bytes || bytes - 1 >= OP_BYTES {
+        refuse(Counters::order_credit, NEXT);
+    }
+    *REQUEST.word(scratch, HEADER_WORDS + (bytes >> 3)) = 0;
+    let at = (parsed.frame.udp + (8 + HEADER_BYTES)) as u32;
+    if !load_prefix(
+        ctx,
+        at,
+        REQUEST.at::<[u8; OP_BYTES]>(scratch, HEADER_WORDS),
+        bytes,
+    ) {
+        refuse(Counters::order_check, NEXT);
+    }
+    scratch.header.length = parsed.payload as u64;
+    if REQUEST.check(scratch, &client.key) != REQUEST.header(scratch).check {
+        refuse(Counters::order_check, NEXT);
+    }
+    if *REQUEST.word(scratch, HEADER_WORDS) & grant.mask != grant.pattern
+        && build_time!(kept(Rule::KernelKeepsPattern))
+    {
+        refuse(Counters::order_credit, NEXT);
+    }
+}
+
+/// The time of an op that is ordered at this moment, in milliseconds.
+#[function]
+fn time_at(grant: &Grant, now: u64) -> u64 {
+    let time = grant.clock_ms + ((now - grant.clock_at) as i64).max(0) as u64 / 1_000_000;
+    match build_time!(kept(Rule::KernelTimeNeverFalls)) {
+        true => time.max(grant.least_ms),
+        false => time,
+    }
+}
+
+/// Makes the Prepare of the request, in the scratch memory.
+#[function]
+fn write_prepare(scratch: &mut Scratch, block: &Block, grant: &Grant, op: u64, time: u64) {
+    let entry = MESSAGE.at::<EntryHeader>(scratch, HEADER_WORDS);
+    entry.time = time as u32;
+    let body = ENTRY_HEADER_BYTES + padded(entry.length as usize);
+    let header = MESSAGE.header(scratch);
+    (header.magic, header.version, header.kind) = (MAGIC, VERSION, PREPARE);
+    (header.sender, header.flags) = (block.index as u8, FLAG_BROADCAST);
+    (header.group, header.view) = (block.group, block.view);
+    (header.op, header.first, header.commit) = (op, op, op - 1);
+    (header.client, header.request) = (grant.sign, time);
+    (header.length, header.epoch) = (body as u32, grant.epoch as u32);
+    *MESSAGE.word(scratch, HEADER_WORDS + (body >> 3)) = 0;
+    scratch.header.length = (HEADER_BYTES + body) as u64;
+    MESSAGE.header(scratch).check = MESSAGE.check(scratch, &block.key);
+}
+
+/// Puts the Prepare into the packet, sends that to a backup, and ends the program. It returns only if that fails.
+#[function]
+fn send(ctx: &mut Ctx<Tc>, scratch: &mut Scratch, mac: u64, to: &Peer) -> Option<()> {
+    let sum = MESSAGE.sum(scratch);
+    let (frame, length) = (parse(ctx)?.frame, scratch.length());
+    let sums = readdress(ctx, frame, mac, to, length)?;
     // A packet from a virtual device may still be marked for checksum offload. The helper then adds
     // the pseudo-header alone.
-    let at = udp + core::mem::offset_of!(Udp, checksum) as u64;
-    for (sum, flags) in [(sums.pseudo, PSEUDO), (sums.udp + sum, NEVER_0)] {
-        let added = f.l4_csum_replace(f.packet(), at, f.value(0u64), folded(sum), flags);
-        f.if_rare(added.is_negative(), failed);
+    if ctx.change_tail((frame.udp + 8 + length) as u32)
+        && store_prefix(ctx, frame.udp as u32 + 8, &scratch.words, length)
+        && update_checksum::<PSEUDO>(ctx, frame.udp, 0, folded(sums.pseudo_header))
+        && update_checksum::<NEVER_0>(ctx, frame.udp, 0, folded(sums.udp_header + sum))
+    {
+        exit(redirect_out(ctx));
     }
-    f.ret(f.redirect(f.ifindex(), 0));
+    None
 }

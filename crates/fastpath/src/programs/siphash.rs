@@ -1,62 +1,68 @@
 //! SipHash-2-4 over 64-bit words, as the authenticator computes it (`electrode_wire::check`;
 //! Aumasson & Bernstein, 2012).
 
-use bpf_asm::builder::{Function, IntoVal, Kind, Val, Var};
+use bpf_asm::lang::*;
 
-/// The state of one hash: four words in registers.
-pub(super) struct SipHash<'f> {
-    v: [Var<'f, u64>; 4],
+/// A key in registers.
+pub(super) type Key = (u64, u64);
+
+/// Copies a key from memory that user space may change.
+#[function]
+pub(super) fn key_of(words: &[u64; 2]) -> Key {
+    (words[0], words[1])
 }
 
-impl<'f> SipHash<'f> {
-    /// Starts a hash with a key.
-    pub(super) fn new<K: Kind>(f: Function<'f, K>, key: [Val<'f, u64>; 2]) -> SipHash<'f> {
+/// The state of one hash.
+#[derive(Typed)]
+pub(super) struct SipHash {
+    v0: u64,
+    v1: u64,
+    v2: u64,
+    v3: u64,
+}
+
+impl SipHash {
+    #[function]
+    pub(super) fn new(key: Key) -> SipHash {
         SipHash {
-            v: [
-                f.var(key[0] ^ 0x736f_6d65_7073_6575u64),
-                f.var(key[1] ^ 0x646f_7261_6e64_6f6du64),
-                f.var(key[0] ^ 0x6c79_6765_6e65_7261u64),
-                f.var(key[1] ^ 0x7465_6462_7974_6573u64),
-            ],
+            v0: key.0 ^ 0x736f_6d65_7073_6575,
+            v1: key.1 ^ 0x646f_7261_6e64_6f6d,
+            v2: key.0 ^ 0x6c79_6765_6e65_7261,
+            v3: key.1 ^ 0x7465_6462_7974_6573,
         }
     }
 
     /// Adds one word.
-    pub(super) fn word(&self, word: impl IntoVal<'f, u64> + Copy) {
-        let [v0, _, _, v3] = self.v;
-        v3.set(v3.get() ^ word);
+    #[function]
+    pub(super) fn word(&mut self, word: u64) {
+        self.v3 ^= word;
         self.round();
         self.round();
-        v0.set(v0.get() ^ word);
+        self.v0 ^= word;
     }
 
-    /// Ends the hash of `bytes` bytes, a multiple of 8.
-    pub(super) fn finish(&self, bytes: Val<'f, u64>) -> Val<'f, u64> {
-        self.finish_by(bytes << 56)
-    }
-
-    /// Ends the hash. `last` has the bytes after the last whole word, and the length in its highest.
-    pub(super) fn finish_by(&self, last: Val<'f, u64>) -> Val<'f, u64> {
-        self.word(last);
-        let [v0, v1, v2, v3] = self.v;
-        v2.set(v2.get() ^ 0xffu64);
-        for _ in 0..4 {
+    /// Ends the hash of so many bytes. `rest` has those after the last whole word.
+    #[function]
+    pub(super) fn finish(&mut self, rest: u64, bytes: u64) -> u64 {
+        self.word(rest | bytes << 56);
+        self.v2 ^= 0xff;
+        for _ in build_time!(0..4) {
             self.round();
         }
-        v0.get() ^ v1.get() ^ v2.get() ^ v3.get()
+        self.v0 ^ self.v1 ^ self.v2 ^ self.v3
     }
 
-    fn round(&self) {
-        let [v0, v1, v2, v3] = self.v;
-        v0.set(v0.get() + v1.get());
-        v1.set(v1.get().rotate_left(13) ^ v0.get());
-        v0.set(v0.get().rotate_left(32));
-        v2.set(v2.get() + v3.get());
-        v3.set(v3.get().rotate_left(16) ^ v2.get());
-        v0.set(v0.get() + v3.get());
-        v3.set(v3.get().rotate_left(21) ^ v0.get());
-        v2.set(v2.get() + v1.get());
-        v1.set(v1.get().rotate_left(17) ^ v2.get());
-        v2.set(v2.get().rotate_left(32));
+    #[function]
+    fn round(&mut self) {
+        self.v0 += self.v1;
+        self.v1 = self.v1.rotate_left(13) ^ self.v0;
+        self.v0 = self.v0.rotate_left(32);
+        self.v2 += self.v3;
+        self.v3 = self.v3.rotate_left(16) ^ self.v2;
+        self.v0 += self.v3;
+        self.v3 = self.v3.rotate_left(21) ^ self.v0;
+        self.v2 += self.v1;
+        self.v1 = self.v1.rotate_left(17) ^ self.v2;
+        self.v2 = self.v2.rotate_left(32);
     }
 }

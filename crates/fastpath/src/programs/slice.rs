@@ -1,21 +1,17 @@
 //! `slice` (ingress, backup): stores a slice of a Prepare that is longer than a packet, and answers the
 //! last one. The steps and their order are in docs/internals/fast-path.md, "Slices".
 
-use bpf_asm::builder::{BPF_RB_NO_WAKEUP, BuildError, Cond, Function, Packet, Val, View, program};
-use bpf_asm::field;
-use bpf_asm::program::Program;
+use bpf_asm::builder::BPF_RB_NO_WAKEUP;
+use bpf_asm::lang::*;
 use electrode_vr::rules::{Rule, kept};
-use electrode_wire::header::{ENTRY_HEADER_BYTES, EntryHeader, HEADER_BYTES, Header};
-use electrode_wire::slice;
+use electrode_wire::header::{ENTRY_HEADER_BYTES, HEADER_BYTES};
+use electrode_wire::slice::{LONGEST, SLICE_BYTES};
 
-use super::frames::{Parsed, UDP_MAX, parse};
-use super::header::{self, number};
+use super::frames::Parsed;
+use super::header::{EntryHeader, Header, is_padded, message, padded};
 use super::ingress::Ingress;
-use super::prepare::{
-    Answered, Found, duplicate, look, record, refuse_gap, refuse_other_primaries, refuse_strangers,
-    submit, verify,
-};
-use super::{count, leave, shared};
+use super::maps::{leave, refuse, shared};
+use super::prepare::{LARGE_RECORD, Log, acknowledge, publish, record_of};
 use crate::abi::{MESSAGE_BYTES, OP_BITS, OP_MASK, RECORD_SLICE, Shared};
 use crate::counters::Counters;
 
@@ -23,144 +19,126 @@ use crate::counters::Counters;
 const FIELD_BITS: u32 = 24;
 const FIELD_MASK: u64 = (1 << FIELD_BITS) - 1;
 
-/// The place of a slice.
-struct Place<'f> {
-    op: Val<'f, u64>,
-    is_first: Cond<'f>,
-    is_last: Cond<'f>,
-    /// Bytes from its begin to the op's end.
-    left: Val<'f, u64>,
-    /// Its own bytes.
-    bytes: Val<'f, u64>,
+#[program(K::HOOK, otherwise = K::PASS, target = &super::target())]
+pub(super) fn slice<K: Ingress>(ctx: &mut Ctx<K>) -> u32 {
+    let shared = shared();
+    let Some((parsed, header)) = message(ctx) else {
+        refuse(Counters::dispatch_foreign, K::PASS)
+    };
+    let log = Log::find::<K>(shared);
+    log.refuse_strangers::<K>(header, parsed);
+    let Some(place) = Place::read(ctx, header, parsed) else {
+        refuse(Counters::prepare_malformed, K::DROP)
+    };
+    log.verify(ctx, header, parsed);
+    log.refuse_other_primaries(ctx, parsed.frame, shared);
+    let newest = if place.op > log.last_op {
+        append(ctx, parsed, shared, log, place);
+        place.op
+    } else if place.is_last() {
+        log.note_duplicate::<K>(shared);
+        log.last_op
+    } else {
+        leave(Counters::prepare_slice_again, K::DROP)
+    };
+    acknowledge(ctx, parsed.frame, log.index, log.key, newest)
 }
 
-pub(super) fn build<K: Ingress>() -> Result<Program, BuildError> {
-    program(K::HOOK, "slice", |f| {
-        let foreign = || leave(f, Counters::dispatch_foreign, K::PASS);
-        let shared = shared(f);
-        // The last op that the answer claims.
-        let newest = f.var(0u64);
-        let answered = Answered::new(f);
-        let packet = f.packet();
-        let parsed = parse(f, &packet, foreign);
-        let header = header::view(&packet, parsed.udp, foreign);
-        let found = look(f, shared);
-        refuse_strangers(f, header, &parsed, &found);
-        let place = Place::read(f, &packet, header, &parsed);
-        verify(f, header, &parsed, &found);
-        refuse_other_primaries(f, &parsed, shared, &found.copied);
-        answered.keep(&parsed, &found.copied);
-        f.if_else(
-            place.op.le(found.last_op),
-            || {
-                f.if_(!place.is_last, || {
-                    leave(f, Counters::prepare_slice_again, K::DROP)
-                });
-                duplicate(f, shared, &found);
-                newest.set(found.last_op);
-            },
-            || {
-                refuse_gap(f, place.op, found.last_op);
-                let before = shared.load(Shared::slice);
-                if kept(Rule::SlicesFollow) {
-                    let apart = !place.is_first & before.ne(place.word(&found, place.left));
-                    f.if_rare(apart, || leave(f, Counters::prepare_apart, K::PASS));
-                }
-                let mark = f.choose(place.is_last, 0u64, RECORD_SLICE);
-                let record =
-                    record::<{ MESSAGE_BYTES / 8 }, K>(f, &parsed, found.generation | mark, || {});
-                let next = f.choose(place.is_last, 0u64, place.left - place.bytes);
-                let after = place.word(&found, next);
-                let lost = || {
-                    record.discard(BPF_RB_NO_WAKEUP);
-                    leave(f, Counters::prepare_race, K::PASS);
-                };
-                let old = shared.compare_exchange(Shared::slice, before, after);
-                f.if_rare(old.ne(before), lost);
-                f.if_(!place.is_last, || {
-                    submit(f, shared, record);
-                    count(f, Counters::prepare_slice);
-                    // User space answers this Prepare, so it needs all of it.
-                    f.if_rare(!found.copied.answers, || f.ret(K::PASS));
-                    f.ret(K::DROP);
-                });
-                let new_tail = (found.generation << u64::from(OP_BITS)) | place.op;
-                let old = shared.compare_exchange(Shared::tail, found.tail, new_tail);
-                f.if_rare(old.ne(found.tail), lost);
-                submit(f, shared, record);
-                count(f, Counters::prepare_stored);
-                f.if_rare(!found.copied.answers, || f.ret(K::PASS));
-                newest.set(place.op);
-            },
-        );
-        answered.answer(f, newest.get());
-    })
-}
-
-impl<'f> Place<'f> {
-    /// Reads the place, and refuses a slice whose numbers contradict each other or its entry's
-    /// header. User space can't refuse it when it was acknowledged.
-    fn read<K: Ingress>(
-        f: Function<'f, K>,
-        packet: &Packet<'f>,
-        header: View<'_, 'f, Header>,
-        parsed: &Parsed<'f>,
-    ) -> Place<'f> {
-        let malformed = || leave(f, Counters::prepare_malformed, K::DROP);
-        let op = number(header, field!(Header, op));
-        let commit = number(header, field!(Header, commit));
-        let place = number(header, field!(Header, first));
-        let (offset, left) = (place >> 32, place & 0xffff_ffffu64);
-        let bytes = parsed.payload - HEADER_BYTES as u64;
-        let padded = (left + 7) & !7u64;
-        let wrong = op.eq(0)
-            | op.gt(OP_MASK)
-            | commit.gt(OP_MASK)
-            | bytes.eq(0)
-            | (bytes & 7).ne(0)
-            | bytes.gt(padded)
-            | left.gt((slice::LONGEST - HEADER_BYTES) as u64);
-        f.if_rare(wrong, malformed);
-        f.if_rare(parsed.payload.gt(MESSAGE_BYTES as u64), || {
-            leave(f, Counters::prepare_large, K::PASS);
-        });
-        let body = parsed.udp + HEADER_BYTES as u64;
-        f.if_(offset.eq(0), || {
-            let entry = packet.view_with::<EntryHeader>(
-                body,
-                UDP_MAX + 8 + HEADER_BYTES as u64,
-                8,
-                malformed,
-            );
-            let length = entry
-                .load(field!(EntryHeader, length))
-                .to_native()
-                .cast::<u64>();
-            f.require(left.eq(length + ENTRY_HEADER_BYTES as u64), malformed);
-        });
-        let is_last = bytes.eq(padded);
-        f.if_(is_last, || {
-            // 1 to 8 bytes of the last word are the op's; the others are padding.
-            let last = body + bytes - 8;
-            let word = packet.view_with::<u64>(last, UDP_MAX + MESSAGE_BYTES as u64, 8, malformed);
-            let but_one = ((left - 1) & 7) << 3;
-            f.require(((word.read() >> but_one) >> 8).eq(0), malformed);
-        });
-        Place {
-            op,
-            is_first: offset.eq(0),
-            is_last,
-            left,
-            bytes,
+/// Stores the slice. Unless it is the last one, the program ends.
+#[function]
+fn append<K: Ingress>(ctx: &Ctx<K>, parsed: Parsed, shared: &mut Shared, log: Log, place: Place) {
+    log.refuse_gap::<K>(place.op);
+    let before = shared.slice;
+    if place.offset != 0
+        && before != place.word(log, place.left)
+        && build_time!(kept(Rule::SlicesFollow))
+    {
+        refuse(Counters::prepare_apart, K::PASS);
+    }
+    let (mark, next) = match place.is_last() {
+        true => (0, 0),
+        false => (RECORD_SLICE, place.left - place.bytes),
+    };
+    let Some(record) = record_of::<K, LARGE_RECORD>(ctx, parsed, log.generation | mark) else {
+        refuse(Counters::prepare_full, K::PASS)
+    };
+    if atomic_compare_exchange(&mut shared.slice, before, place.word(log, next)) == before {
+        if !place.is_last() {
+            publish(ctx, shared, record);
+            log.note_stored::<K>(Counters::prepare_slice);
+            exit(K::DROP);
         }
+        let new_tail = log.generation << OP_BITS | place.op;
+        if atomic_compare_exchange(&mut shared.tail, log.tail, new_tail) == log.tail {
+            publish(ctx, shared, record);
+            return log.note_stored::<K>(Counters::prepare_stored);
+        }
+    }
+    discard(record, BPF_RB_NO_WAKEUP);
+    refuse(Counters::prepare_race, K::PASS);
+}
+
+/// The place of a slice.
+#[derive(Clone, Copy, Typed)]
+struct Place {
+    op: u64,
+    /// Bytes of the op before it, its own, and those from its start to the op's end.
+    offset: usize,
+    bytes: usize,
+    left: usize,
+}
+
+impl Place {
+    /// `None`: the slice's numbers contradict each other or its entry's header. User space can't refuse it when it was
+    /// acknowledged.
+    #[function]
+    fn read<K: Ingress>(ctx: &Ctx<K>, header: &Header, parsed: Parsed) -> Option<Place> {
+        let (op, numbers) = (header.op, header.first as usize);
+        let (offset, left, bytes) = (
+            numbers >> 32,
+            numbers & 0xffff_ffff,
+            parsed.payload - HEADER_BYTES,
+        );
+        if op == 0 || op > OP_MASK || header.commit > OP_MASK {
+            return None;
+        }
+        if bytes == 0 || bytes & 7 != 0 || bytes > padded(left) || left > LONGEST - HEADER_BYTES {
+            return None;
+        }
+        if parsed.payload > MESSAGE_BYTES {
+            refuse(Counters::prepare_large, K::PASS);
+        }
+        let (place, body) = (
+            Place {
+                op,
+                offset,
+                bytes,
+                left,
+            },
+            parsed.frame.udp + (8 + HEADER_BYTES),
+        );
+        if offset == 0
+            && left != ctx.packet::<EntryHeader>(body)?.length as usize + ENTRY_HEADER_BYTES
+        {
+            return None;
+        }
+        if place.is_last() && !is_padded(*ctx.packet(body + bytes - 8)?, left) {
+            return None;
+        }
+        Some(place)
+    }
+
+    #[function]
+    fn is_last(self) -> bool {
+        self.bytes == padded(self.left)
     }
 
     /// [`Shared::slice`] when so many bytes of this op are left.
-    fn word(&self, found: &Found<'f>, left: Val<'f, u64>) -> Val<'f, u64> {
-        let generation = found.generation << u64::from(2 * FIELD_BITS);
-        generation | ((self.op & FIELD_MASK) << u64::from(FIELD_BITS)) | left
+    #[function]
+    fn word(self, log: Log, left: usize) -> u64 {
+        log.generation << (2 * FIELD_BITS) | (self.op & FIELD_MASK) << FIELD_BITS | left as u64
     }
 }
 
-const _: () = assert!(slice::LONGEST < 1 << FIELD_BITS && 2 * FIELD_BITS + 16 == 64);
-const _: () = assert!(slice::SLICE_BYTES + HEADER_BYTES <= MESSAGE_BYTES);
+const _: () = assert!(LONGEST < 1 << FIELD_BITS && 2 * FIELD_BITS + 16 == 64);
+const _: () = assert!(SLICE_BYTES + HEADER_BYTES <= MESSAGE_BYTES);

@@ -1,0 +1,56 @@
+//! Records that a program writes in place in a ring buffer.
+
+use super::bridge::Lower;
+use super::callee::{Bpf, Code, native};
+use super::types::Data;
+use super::value::{Memory, Place, Value};
+use super::writer::{Ways, Writer};
+use crate::builder::RingBuf;
+use crate::builder::checks::non_null;
+use crate::builder::ir::{Arg, Base, Op, Operand};
+use crate::helper;
+
+impl RingBuf {
+    /// In a program: a new record with undefined content, or `None` if there is no room. Every path has to
+    /// [`submit`] or [`discard`] it, which building checks.
+    pub fn record<T: Data>(&self) -> Bpf<Option<&'static mut T>, impl Code + use<T>> {
+        native!(|writer, ring| {
+            let (ring, body, none) = (writer.map(ring)?, writer.body, writer.body.block());
+            let [bytes, flags] =
+                [size_of::<T>() as u64, 0].map(|it| Arg::Value(Operand::Const(it)));
+            let record = body.pointer_helper(helper::RINGBUF_RESERVE, vec![ring, bytes, flags]);
+            non_null(body, record, || body.jump(none));
+            let (at, number) = (body.here(), body.state.borrow().records.len());
+            body.state.borrow_mut().records.push((at, record));
+            body.emit(Op::OpenRecord(number));
+            let memory = Memory::new(T::TY, Base::Reg(record), 0);
+            Some(writer.found(Some(Value::reference(Place::Memory(memory))), none))
+        })
+    }
+}
+
+/// Gives a record to user space. `flags` is 0, `BPF_RB_NO_WAKEUP` or `BPF_RB_FORCE_WAKEUP`.
+pub fn submit<T: Data>(_record: &mut T, _flags: u64) -> Bpf<(), impl Code + use<T>> {
+    native!(|writer, record, flags| writer.close(helper::RINGBUF_SUBMIT, record, flags))
+}
+
+/// Drops a record. The flags are those of [`submit`].
+pub fn discard<T: Data>(_record: &mut T, _flags: u64) -> Bpf<(), impl Code + use<T>> {
+    native!(|writer, record, flags| writer.close(helper::RINGBUF_DISCARD, record, flags))
+}
+
+impl Writer<'_> {
+    fn close(&mut self, helper: u32, record: &Value, flags: &Value) -> Option<Ways> {
+        let (body, flags) = (self.body, u64::lower(self, flags).used());
+        let place = self.referent(Place::Fixed(record.clone()))?;
+        let is_meant = |register| matches!(place, Place::Memory(it) if (it.base, it.offset) == (Base::Reg(register), 0));
+        let records = body.state.borrow().records.clone();
+        let Some(number) = records.iter().position(|(_, it)| is_meant(*it)) else {
+            return self.fail("this is no record of a ring buffer, or one that is chosen at run time: pass the result of one call of `record`");
+        };
+        let record = Operand::Reg(records[number].1);
+        body.helper(helper, vec![Arg::Value(record), Arg::Value(flags)]);
+        body.emit(Op::CloseRecord(number));
+        Some(self.way(Value::UNIT))
+    }
+}

@@ -1,0 +1,163 @@
+//! Loops with more paths than the verifier of Linux 6.1 follows. Virtual machines run this on each kernel.
+
+use bpf_asm::builder::{BuildError, BuildErrorKind, OnWarning, program_for};
+use bpf_asm::lang::*;
+use bpf_asm::program::Program;
+use bpf_asm::target::Target;
+use bpf_asm::verifier::cost;
+
+const BUFFER: Array<[u8; 4096]> = Array::per_cpu("buffer", 1);
+const RING: RingBuf = RingBuf::new("ring", 1 << 16);
+
+/// A program for a target and a loop's bound, with or without the remedy.
+type Shape = fn(&Target, usize, bool) -> Result<Program, BuildError>;
+
+/// The second loop starts where the first one ended.
+#[program(Xdp, otherwise = 0, target = target)]
+fn host_header(ctx: &Ctx<Xdp>, target: &Target, bound: usize, hides: bool) -> u32 {
+    let found = 'search: {
+        for at in 0..bound {
+            if *ctx.packet::<[u8; 6]>(at)? == *b"Host: " {
+                break 'search at + 6;
+            }
+        }
+        return 0;
+    };
+    let found = if hides {
+        black_box(found as u64).min(1024) as usize
+    } else {
+        found
+    };
+    let name = BUFFER.get_mut(0)?;
+    for at in 0..253 {
+        name[at] = *ctx.packet(found + at)?;
+        if name[at] == b'\r' {
+            return at as u32;
+        }
+    }
+    1
+}
+
+/// The first loop shows the verifier the exact length, which the second one uses.
+#[program(Xdp, otherwise = 0, target = target)]
+fn two_passes(ctx: &Ctx<Xdp>, target: &Target, bound: usize, hides: bool) -> u32 {
+    let (length, buffer) = (u64::from(*ctx.packet::<u16>(0)?), BUFFER.get_mut(0)?);
+    let mut sum = 0;
+    for at in 0..(length as usize).min(bound) {
+        sum ^= buffer[at];
+    }
+    let length = if hides { black_box(length) } else { length };
+    for at in 0..bound {
+        if at >= length as usize {
+            break;
+        }
+        buffer[at] += sum;
+    }
+    1
+}
+
+/// Each iteration moves an offset in one of several ways.
+#[program(Xdp, otherwise = 0, target = target)]
+fn options(ctx: &Ctx<Xdp>, target: &Target, bound: usize, hides: bool) -> u32 {
+    let mut at = 0_u64;
+    for _ in 0..bound {
+        match *ctx.packet::<u8>(at as usize)? {
+            0 => break,
+            1 => at += 1,
+            2 => at += 4,
+            8 => at += 10,
+            _ => at += 23,
+        }
+        if hides {
+            at = black_box(at);
+        }
+    }
+    1
+}
+
+/// Joins buffers of any length, with the builder. Its warning counts as an error here.
+fn iovecs(target: &Target, bound: usize, hides: bool) -> Result<Program, BuildError> {
+    let program = program_for(target, RawTracepoint("sched_switch"), "iovecs", |f| {
+        f.on_warning(OnWarning::Refuse);
+        let (buffer, end) = (BUFFER.lookup(f, 0, || f.ret(0)), f.var(0u64));
+        let count = f.random_u32().widen::<u64>();
+        f.loop_up_to(bound as u64, |at, lp| {
+            f.if_(at.ge(count), || lp.break_());
+            let length = f.random_u32().widen::<u64>();
+            let to = buffer.at_offset::<[u8; 2048]>(end.get(), || lp.break_());
+            let to = to.prefix(f.choose(length.lt(2048), length, 2048u64), || {
+                lp.continue_()
+            });
+            f.user::<u8>(f.argument(0)).copy_bytes(to);
+            let sum = end + to.length();
+            end.set(if hides { sum.black_box() } else { sum });
+        });
+        RING.output(f, buffer.prefix(end.get(), || f.ret(0)), 0);
+        f.ret(0);
+    })?;
+    let kind = BuildErrorKind::LoopPaths;
+    match program
+        .warnings
+        .iter()
+        .find(|it| it.message == kind.to_string())
+    {
+        Some(warning) => Err(BuildError {
+            kind,
+            line: warning.line,
+        }),
+        None => Ok(program),
+    }
+}
+
+/// Each with a bound that Linux 6.1 accepts, and one that it accepts only with the remedy.
+const SHAPES: [(Shape, [usize; 2]); 4] = [
+    (host_header, [64, 507]),
+    (two_passes, [100, 1000]),
+    (options, [20, 200]),
+    (iovecs, [8, 256]),
+];
+
+#[test]
+fn a_loop_with_too_many_paths_is_named_and_a_black_box_is_the_remedy() {
+    for (number, (shape, [few, many])) in SHAPES.into_iter().enumerate() {
+        let error = shape(&Target::common(), many, false).expect_err(&format!("shape {number}"));
+        let line = include_str!("paths.rs")
+            .lines()
+            .nth(error.line.line as usize - 1)
+            .unwrap();
+        assert_eq!(error.kind, BuildErrorKind::LoopPaths);
+        assert!(
+            line.contains("for ") || line.contains("loop_up_to"),
+            "{line}"
+        );
+        shape(&Target::common(), few, false).unwrap();
+        shape(&Target::common(), many, true).unwrap();
+    }
+}
+
+#[test]
+fn what_builds_loads_and_linux_6_1_refuses_the_rest() {
+    if !electrode_testkit::require_root() {
+        return;
+    }
+    let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap();
+    let unchecked = Target::common().without_path_check();
+    for (shape, [few, many]) in SHAPES {
+        for (bound, hides) in [(few, false), (many, true), (many, false)] {
+            let builds = shape(&Target::common(), bound, hides).is_ok();
+            if builds || release.starts_with("6.1.") {
+                let program = shape(&unchecked, bound, hides).unwrap();
+                let (name, loaded) = (&program.main.name, crate::hooks::load::load(&program));
+                let verified = loaded.as_ref().ok().and_then(|ebpf| {
+                    ebpf.program(name)?
+                        .info()
+                        .ok()?
+                        .verified_instruction_count()
+                });
+                let estimated = cost(&program.main).unwrap().instructions;
+                println!("{name}, {bound}, {hides}: estimated {estimated}, verified {verified:?}");
+                assert_eq!(loaded.is_ok(), builds, "{name}");
+            }
+        }
+    }
+}

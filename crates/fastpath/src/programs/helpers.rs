@@ -1,0 +1,106 @@
+//! The kernel's helpers and context fields that only the builder has. Those that give a `bool` tell whether they worked.
+
+use bpf_asm::builder::{BPF_RB_AVAIL_DATA, Kind};
+use bpf_asm::lang::*;
+
+use super::frames::Udp;
+use super::maps::{PROGRAMS, RING};
+
+/// `BPF_F_PSEUDO_HDR`: the change is in the pseudo-header too.
+pub(super) const PSEUDO: u64 = 1 << 4;
+/// `BPF_F_MARK_MANGLED_0`: a UDP checksum of 0 means "none" and stays.
+pub(super) const MANGLED_0: u64 = 1 << 5;
+/// With `BPF_F_MARK_ENFORCE`: a checksum of 0 is written as all ones.
+pub(super) const NEVER_0: u64 = MANGLED_0 | 1 << 6;
+
+/// Continues in another program, if that is loaded.
+#[function]
+pub(super) fn continue_in<K: Kind>(ctx: &Ctx<K>, index: u32) {
+    builder!(|ctx: &Ctx<K>, index: u32| PROGRAMS.tail_call(ctx, index));
+}
+
+/// Updates the checksum of the UDP header at this offset, for a change from one number to another.
+#[function]
+pub(super) fn update_checksum<const FLAGS: u64>(
+    ctx: &mut Ctx<Tc>,
+    udp: usize,
+    from: u64,
+    to: u64,
+) -> bool {
+    let at = udp + build_time!(core::mem::offset_of!(Udp, checksum));
+    builder!(|ctx: &Ctx<Tc>, at: usize, from: u64, to: u64| -> bool {
+        ctx.l4_csum_replace(ctx.packet(), at, from, to, FLAGS).ge(0)
+    })
+}
+
+/// The action that sends the packet out of its interface.
+#[function]
+pub(super) fn redirect_out(ctx: &Ctx<Tc>) -> u32 {
+    builder!(|ctx: &Ctx<Tc>| -> u32 { ctx.redirect(ctx.ifindex(), 0) })
+}
+
+/// Sends a copy of the packet out of its interface.
+#[function]
+pub(super) fn clone_out(ctx: &mut Ctx<Tc>) -> bool {
+    builder!(|ctx: &Ctx<Tc>| -> bool { ctx.clone_redirect(ctx.packet(), ctx.ifindex(), 0).ge(0) })
+}
+
+/// The packet's length, with its pages.
+#[function]
+pub(super) fn whole_length(ctx: &Ctx<Tc>) -> u32 {
+    builder!(|ctx: &Ctx<Tc>| -> u32 { ctx.len() })
+}
+
+/// Whether the device will cut the packet into several.
+#[function]
+pub(super) fn has_segments(ctx: &Ctx<Tc>) -> bool {
+    builder!(|ctx: &Ctx<Tc>| -> bool { ctx.gso_segs().gt(1) })
+}
+
+/// Whether a VLAN tag was taken out of the packet.
+#[function]
+pub(super) fn had_tag(ctx: &Ctx<Tc>) -> bool {
+    builder!(|ctx: &Ctx<Tc>| -> bool { ctx.vlan_present().ne(0) })
+}
+
+/// Copies so many bytes of the packet. There is at least one, and `into` has room for all.
+#[function]
+pub(super) fn load_prefix<T: Data>(ctx: &Ctx<Tc>, at: u32, into: &mut T, bytes: usize) -> bool {
+    builder!(
+        |ctx: &Ctx<Tc>, at: u32, into: &mut T, bytes: usize| -> bool {
+            ctx.load_bytes(at, into.prefix(bytes, || ctx.ret(TC_ACT_UNSPEC)))
+                .ge(0)
+        }
+    )
+}
+
+/// Copies the first bytes of `from` into the packet, on the same terms.
+#[function]
+pub(super) fn store_prefix<T: Data>(ctx: &mut Ctx<Tc>, at: u32, from: &T, bytes: usize) -> bool {
+    builder!(|ctx: &Ctx<Tc>, at: u32, from: &T, bytes: usize| -> bool {
+        ctx.store_bytes(
+            ctx.packet(),
+            at,
+            from.prefix(bytes, || ctx.ret(TC_ACT_SHOT)),
+            0,
+        )
+        .ge(0)
+    })
+}
+
+/// Copies the first bytes of a record into the ring, on the same terms.
+#[function]
+pub(super) fn output<K: Kind, T: Data>(ctx: &Ctx<K>, record: &T, bytes: usize, flags: u64) -> bool {
+    builder!(
+        |ctx: &Ctx<K>, record: &T, bytes: usize, flags: u64| -> bool {
+            RING.output(ctx, record.prefix(bytes, || ctx.ret(TC_ACT_UNSPEC)), flags)
+                .ge(0)
+        }
+    )
+}
+
+/// The ring's bytes that user space hasn't read.
+#[function]
+pub(super) fn unread_bytes<K: Kind>(ctx: &Ctx<K>) -> u64 {
+    builder!(|ctx: &Ctx<K>| -> u64 { RING.query(ctx, BPF_RB_AVAIL_DATA) })
+}
