@@ -18,13 +18,13 @@
   # In one command, so that the dependencies have one set of features and are built once.
   buildPhase = ''
     runHook preBuild
-    cargo test --profile ci --offline --no-run -p bpf-asm --test bpf_asm \
+    cargo test --profile ci --offline --no-run -p bpf-asm --test bpf_asm -p electrode-bpf-oracle --test oracle \
       -p electrode-dataplane --test kernel -p electrode-cli --test system
   '';
   installPhase = ''
     runHook preInstall
     mkdir -p $out/bin
-    for pair in bpf_asm:bpf-asm-tests \
+    for pair in bpf_asm:bpf-asm-tests oracle:oracle-tests \
       kernel:dataplane-kernel-tests system:system-tests; do
       built=$(find target -type f -executable -path "*/deps/''${pair%%:*}-*" | head -n 1)
       install -D "$built" "$out/bin/''${pair##*:}"

@@ -21,7 +21,7 @@ pub enum OnWarning {
     Print,
     /// They are only kept, in [`Program::warnings`](crate::program::Program::warnings).
     Keep,
-    /// The first one is a [`BuildError`].
+    /// The first one is a [`BuildError`], unless it is [`BuildErrorKind::LoopPaths`].
     Refuse,
 }
 

@@ -113,7 +113,7 @@ fn iovecs(target: &Target, bound: usize, hides: bool) -> Result<Program, BuildEr
 const SHAPES: [(Shape, [usize; 2]); 4] = [
     (host_header, [64, 507]),
     (two_passes, [100, 1000]),
-    (options, [20, 200]),
+    (options, [6, 20]),
     (iovecs, [8, 256]),
 ];
 

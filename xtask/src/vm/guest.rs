@@ -36,6 +36,7 @@ const GUEST_COMMANDS: &[&str] = &[
 const TESTS: &[(&str, &str, &str)] = &[
     ("bpf-asm", "bpf_asm", "bpf-asm-tests"),
     ("crates/dataplane", "kernel", "dataplane-kernel-tests"),
+    ("testing/bpf-oracle", "oracle", "oracle-tests"),
     ("crates/cli", "system", "system-tests"),
 ];
 

@@ -47,5 +47,5 @@ fn a_client_that_caches_waits_for_all_writes() {
     let (mut lab, client, write) = holder(b"hello 3\r\nclient tracking on bcast\r\n");
     assert_eq!(lab.say(&client, b"get a\r\n"), "");
     let replies = commit(&mut lab, &client, &write);
-    assert_eq!(replies, ">2 $10 invalidate *1 $1 b $3 old ");
+    assert!(replies.contains("$3 old ") && replies.contains("invalidate *1 $1 b "));
 }

@@ -202,7 +202,7 @@ mod tests {
         commands.skip(1);
         let (mut list, mut words) = (commands.list(), Words::new());
         for expected in &all[1..] {
-            assert!(list.next_into(&mut words) && words == *expected);
+            assert!(list.next_into(&mut words) && words[..] == **expected);
         }
         assert!(!list.next_into(&mut words));
         let mut cut = CommandList {

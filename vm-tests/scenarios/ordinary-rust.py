@@ -1,0 +1,14 @@
+# Loads programs that are written in ordinary Rust: the tests of the language, the ten tools, and random functions,
+# whose results have to be rustc's. Linux 6.1 has to refuse the loops that building refuses.
+start_all()
+machine.wait_for_unit("multi-user.target")
+for kind, place in [("cgroup2", "/sys/fs/cgroup"), ("tracefs", "/sys/kernel/tracing")]:
+    machine.succeed(f"grep -q ' {place} ' /proc/mounts || mount -t {kind} {kind} {place}")
+
+for command in ["bpf-asm-tests lang:: --skip too_many_paths --skip against_clang", "oracle-tests in_the_kernel"]:
+    with subtest(command):
+        said = machine.succeed(f"{command} --nocapture --test-threads=1 2>&1", timeout=900)
+        assert "test result: ok" in said and " 0 passed" not in said, said
+        skipped = [line for line in said.splitlines() if "SKIPPED" in line]
+        assert all(": this kernel " in line for line in skipped), said
+        machine.log(said)
