@@ -36,6 +36,14 @@
 //! | `build_time!(expression)` | any Rust, evaluated while the program is built; after `for .. in`, the loop unrolls |
 //! | `#[bound(64)]` | the most iterations of a loop; one more is a panic |
 //! | `builder!(\|a: u32\| -> u32 { .. })` | code for the [builder](crate::builder), with handles of the named variables |
+//!
+//! Programs run no destructors, so a struct with one is refused:
+//!
+//! ```compile_fail,E0119
+//! #[derive(bpf_asm::lang::Typed)]
+//! struct Guard { count: u32 }
+//! impl Drop for Guard { fn drop(&mut self) {} }
+//! ```
 
 pub use bpf_asm_macros::{Data, Kernel, Typed, function, program};
 

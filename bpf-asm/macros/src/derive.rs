@@ -9,17 +9,22 @@ use syn::{Fields, Ident, ItemStruct, Result, Type};
 use crate::translator::{generated, internal, refuse};
 
 fn parse(item: TokenStream) -> Result<ItemStruct> {
-    let message =
-        "only a struct with named fields can be shared: use integer constants instead of an enum";
-    let item: ItemStruct = syn::parse2(item).map_err(|it| syn::Error::new(it.span(), message))?;
-    if !matches!(item.fields, Fields::Named(_)) {
-        return refuse(&item.ident, "give the fields of this struct names");
-    }
+    let item = with_named_fields(item)?;
     if !item.generics.params.is_empty() {
         return refuse(
             &item.generics,
             "a shared struct has no parameters: declare one for each type",
         );
+    }
+    Ok(item)
+}
+
+fn with_named_fields(item: TokenStream) -> Result<ItemStruct> {
+    let message =
+        "only a struct with named fields can be shared: use integer constants instead of an enum";
+    let item: ItemStruct = syn::parse2(item).map_err(|it| syn::Error::new(it.span(), message))?;
+    if !matches!(item.fields, Fields::Named(_)) {
+        return refuse(&item.ident, "give the fields of this struct names");
     }
     Ok(item)
 }
@@ -118,13 +123,33 @@ pub(crate) fn data(item: TokenStream) -> Result<TokenStream> {
 }
 
 pub(crate) fn typed(item: TokenStream) -> Result<TokenStream> {
-    let item = parse(item)?;
+    let item = with_named_fields(item)?;
+    let (ident, generics) = (&item.ident, &item.generics);
+    if generics.lifetimes().count() < generics.params.len() {
+        return refuse(
+            generics,
+            "a struct of a program has only lifetimes as parameters: declare one for each type",
+        );
+    }
     let (internal, (fields, names, types)) = (internal(Span::call_site()), fields(&item));
-    let (ident, no_deref) = (&item.ident, no_deref(&item.ident));
+    let (parameters, arguments, clause) = generics.split_for_impl();
+    let statics = generics.lifetimes().map(|_| quote!('static));
+    let lasting = quote!(#ident<#(#statics),*>);
+    let refusals = quote_spanned! {generated(ident.span())=>
+        #[allow(dead_code, drop_bounds)]
+        const _: () = {
+            trait ProgramsCannotFollowDeref {}
+            impl<T: ::core::ops::Deref> ProgramsCannotFollowDeref for T {}
+            impl ProgramsCannotFollowDeref for #lasting {}
+            trait ProgramsRunNoDestructors {}
+            impl<T: ::core::ops::Drop> ProgramsRunNoDestructors for T {}
+            impl ProgramsRunNoDestructors for #lasting {}
+        };
+    };
     let typed = quote!(::bpf_asm::lang::Typed);
     Ok(quote! {
-        impl #typed for #ident {
-            type Static = Self;
+        impl #parameters #typed for #ident #arguments #clause {
+            type Static = #lasting;
             const TY: #internal::Ty =
                 #internal::Ty::Tuple(&[#(<#types as #typed>::TY,)* #internal::Ty::Names(&[#(#names),*])]);
 
@@ -134,7 +159,7 @@ pub(crate) fn typed(item: TokenStream) -> Result<TokenStream> {
             }
         }
 
-        #no_deref
+        #refusals
     })
 }
 

@@ -46,7 +46,7 @@ pub fn data(item: TokenStream) -> TokenStream {
 }
 
 /// Lets programs use a struct of their own, whose fields may be references, `bool`s, tuples and options. Like a
-/// tuple it lies in registers, so no map can hold it.
+/// tuple it lies in registers, so no map can hold it. It can't implement `Drop`.
 #[proc_macro_derive(Typed)]
 pub fn typed(item: TokenStream) -> TokenStream {
     finish(derive::typed(item.into()))

@@ -23,11 +23,7 @@ fn host_header(ctx: &Ctx<Xdp>, target: &Target, bound: usize, hides: bool) -> u3
         }
         return 0;
     };
-    let found = if hides {
-        black_box(found as u64).min(1024) as usize
-    } else {
-        found
-    };
+    let found = if hides { black_box(found) } else { found };
     let name = BUFFER.get_mut(0)?;
     for at in 0..253 {
         name[at] = *ctx.packet(found + at)?;
@@ -59,9 +55,9 @@ fn two_passes(ctx: &Ctx<Xdp>, target: &Target, bound: usize, hides: bool) -> u32
 /// Each iteration moves an offset in one of several ways.
 #[program(Xdp, otherwise = 0, target = target)]
 fn options(ctx: &Ctx<Xdp>, target: &Target, bound: usize, hides: bool) -> u32 {
-    let mut at = 0_u64;
+    let mut at = 0;
     for _ in 0..bound {
-        match *ctx.packet::<u8>(at as usize)? {
+        match *ctx.packet::<u8>(at)? {
             0 => break,
             1 => at += 1,
             2 => at += 4,

@@ -109,3 +109,26 @@ fn a_black_box_keeps_the_value_of_every_width() {
         [1, 1]
     );
 }
+
+#[test]
+fn a_struct_holds_references_into_the_packet() {
+    #[derive(Typed)]
+    struct Ends<'a> {
+        first: &'a u8,
+        last: &'a mut u8,
+    }
+    #[function]
+    fn ends(ctx: &Ctx<Xdp>) -> Option<Ends<'_>> {
+        Some(Ends {
+            first: ctx.packet(0)?,
+            last: ctx.packet(15)?,
+        })
+    }
+    #[program(Xdp, otherwise = 9)]
+    fn it(ctx: &Ctx<Xdp>) -> u32 {
+        let ends = ends(ctx)?;
+        *ends.last += *ends.first;
+        (*ctx.packet::<u8>(15)?).into()
+    }
+    assert_eq!(verdicts(it().unwrap(), [&[3; 16], &[1]]), [6, 1]);
+}

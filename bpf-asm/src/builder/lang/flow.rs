@@ -2,8 +2,7 @@
 
 use super::bridge::Lower;
 use super::callee::{Bpf, Code, native};
-use super::shadow::Never;
-use super::types::Int;
+use super::shadow::{Never, Number};
 use super::value::Value;
 use crate::builder::Val;
 
@@ -27,7 +26,7 @@ pub fn cold_path() -> Bpf<(), impl Code> {
 }
 
 /// The same number, of which the verifier knows nothing: see [`Val::black_box`].
-pub fn black_box<T: Int>(_number: T) -> Bpf<T, impl Code + use<T>> {
+pub fn black_box<T: Number>(_number: T) -> Bpf<T, impl Code + use<T>> {
     native!(|writer, number| {
         let number = writer.int(number.clone())?;
         let hidden = Val::<u64>::new(writer.body, number.operand).black_box();

@@ -224,10 +224,7 @@ impl<T> Slot<T> {
         value
     }
 
-    pub fn structure(self, value: T) -> T
-    where
-        T: Typed,
-    {
+    pub fn structure<V: Typed<Static = T>>(self, value: V) -> V {
         value
     }
 
