@@ -95,7 +95,7 @@ fn result_type(function: &ItemFn) -> TokenStream {
 
 /// The lints that the shadow's form would raise.
 fn allowed() -> TokenStream {
-    quote!(#[allow(unused_parens, unused_braces, clippy::redundant_pattern, clippy::double_parens)])
+    quote!(#[allow(unused_parens, unused_braces, clippy::redundant_pattern, clippy::double_parens, clippy::diverging_sub_expression)])
 }
 
 fn is_context(ty: &Type) -> bool {

@@ -15,6 +15,7 @@ use bpf_asm::interpreter::XdpInput;
 use bpf_asm::object::Object;
 use bpf_asm::program::Program;
 use bpf_asm::target::Target;
+use bpf_asm::verifier::{MOST_INSTRUCTIONS, cost};
 
 /// A seed, its native function, its program, and their text.
 type Case = (
@@ -103,7 +104,7 @@ mod generated {
 
     macro_rules! entry {
         ($top:ident) => {
-            #[program(Xdp, otherwise = XDP_ABORTED)]
+            #[program(Xdp, otherwise = XDP_ABORTED, target = &crate::Target::common().without_path_check())]
             pub fn entry(ctx: &Ctx<Xdp>) -> u32 {
                 let words = ctx.packet::<[u64; 4]>(0)?;
                 words[3] = $top(words[0], words[1], words[2]);
@@ -244,11 +245,24 @@ fn random_functions_load_and_agree_with_rustc_in_the_kernel() {
     let mut loader = EbpfLoader::new();
     loader.btf(None);
     for (case @ (seed, .., text), program) in programs() {
+        // Building refuses these few, unless it is told not to check.
+        let has_too_many_paths =
+            cost(&program.main).is_some_and(|it| it.instructions > MOST_INSTRUCTIONS);
         let mut ebpf = loader
             .load(&Object::new("GPL").program(program).to_elf().unwrap())
             .unwrap();
         let loaded: &mut Xdp = ebpf.program_mut("entry").unwrap().try_into().unwrap();
-        if let Err(error) = loaded.load() {
+        let loading = loaded.load();
+        if has_too_many_paths {
+            println!(
+                "seed {seed} has too many paths for Linux 6.1; loaded here: {}",
+                loading.is_ok()
+            );
+        }
+        if let Err(error) = loading {
+            if has_too_many_paths {
+                continue;
+            }
             let complaint = bpf_asm::verifier::complaint(&error.to_string());
             panic!(
                 "ORACLE_SEEDS={seed}..{}: the verifier refuses it: {complaint:?}\n{text}",

@@ -45,7 +45,7 @@ impl<T: Data> Global<T> {
     /// No loaded program uses a variable with this name and size.
     pub fn open(&self, maps: &impl Maps) -> Result<Variable<T>, AccessError> {
         let def = MapDef::new(
-            &self.section(),
+            self.section(),
             MapType::Array,
             [4, size_of::<T>() as u32],
             1,

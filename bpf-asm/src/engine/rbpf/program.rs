@@ -38,7 +38,7 @@ const TAIL_CALL: u32 = 12;
 const SKB_STORE_BYTES: u32 = 9;
 const SKB_LOAD_BYTES: u32 = 26;
 const EFAULT: i64 = 14;
-/// The lowest stack offset that programs may use. Lowered atomics use the slot below it.
+/// The lowest stack offset that programs with atomics may use. Lowered atomics use the slot below it.
 const LOWEST: i16 = -504;
 
 /// The result of a program.
@@ -472,6 +472,7 @@ fn lowered(image: &Image) -> Result<Vec<u8>, EngineError> {
             "rbpf has the contexts of XDP and TC only: use the interpreter".into(),
         ));
     }
+    let has_atomics = (image.insns().iter()).any(|it| matches!(it, Insn::Atomic { .. }));
     let mut insns = Vec::with_capacity(image.insns().len());
     for (at, insn) in image.insns().iter().enumerate() {
         let stack = match insn {
@@ -480,7 +481,7 @@ fn lowered(image: &Image) -> Result<Vec<u8>, EngineError> {
             | Insn::Atomic { base, offset, .. } => (*base == Reg::R10).then_some(*offset),
             _ => None,
         };
-        if stack.is_some_and(|offset| offset < LOWEST) {
+        if has_atomics && stack.is_some_and(|offset| offset < LOWEST) {
             return Err(refused(
                 "the stack's lowest word is needed for atomics".into(),
             ));
