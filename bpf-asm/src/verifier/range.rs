@@ -88,6 +88,10 @@ impl Range {
             };
             return same.filter(|_| outcome == holds);
         }
+        // Later kernels also learn from two ranges.
+        if self.constant().or(other.constant()).is_none() {
+            return same;
+        }
         let Some(op) = (if holds { Some(op) } else { op.inverse() }) else {
             return same;
         };

@@ -157,3 +157,19 @@ fn what_builds_loads_and_linux_6_1_refuses_the_rest() {
         }
     }
 }
+
+#[test]
+fn a_range_between_two_variables_ends_for_linux_6_1() {
+    #[program(Xdp, otherwise = 99)]
+    fn it(ctx: &Ctx<Xdp>) -> u32 {
+        let (ends, mut sum) = (ctx.packet::<[u8; 2]>(0)?, 0);
+        for number in ends[0] % 4..=ends[1] % 8 {
+            sum += u32::from(number) + 1;
+        }
+        sum
+    }
+    assert_eq!(
+        super::verdicts(it().unwrap(), [&[0, 7], &[3, 4], &[2, 1]]),
+        [36, 9, 0]
+    );
+}

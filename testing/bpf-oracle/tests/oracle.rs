@@ -243,31 +243,35 @@ fn random_functions_load_and_agree_with_rustc_in_the_kernel() {
         return;
     }
     let mut loader = EbpfLoader::new();
-    loader.btf(None);
-    for (case @ (seed, .., text), program) in programs() {
+    // A full log of a million instructions would take minutes in an emulator.
+    loader
+        .btf(None)
+        .verifier_log_level(aya::VerifierLogLevel::STATS);
+    let mut refused = Vec::new();
+    for (case @ (seed, ..), program) in programs() {
         // Building refuses these few, unless it is told not to check.
-        let has_too_many_paths =
-            cost(&program.main).is_some_and(|it| it.instructions > MOST_INSTRUCTIONS);
+        let estimated = cost(&program.main).map_or(0, |it| it.instructions);
+        let has_too_many_paths = estimated > MOST_INSTRUCTIONS;
         let mut ebpf = loader
             .load(&Object::new("GPL").program(program).to_elf().unwrap())
             .unwrap();
         let loaded: &mut Xdp = ebpf.program_mut("entry").unwrap().try_into().unwrap();
         let loading = loaded.load();
-        if has_too_many_paths {
-            println!(
-                "seed {seed} has too many paths for Linux 6.1; loaded here: {}",
-                loading.is_ok()
-            );
+        let verified = loaded
+            .info()
+            .ok()
+            .and_then(|it| it.verified_instruction_count());
+        if loading.is_err() || estimated.max(verified.unwrap_or(0).into()) > MOST_INSTRUCTIONS / 50
+        {
+            println!("seed {seed}: estimated {estimated} instructions, verified {verified:?}");
         }
         if let Err(error) = loading {
-            if has_too_many_paths {
-                continue;
-            }
             let complaint = bpf_asm::verifier::complaint(&error.to_string());
-            panic!(
-                "ORACLE_SEEDS={seed}..{}: the verifier refuses it: {complaint:?}\n{text}",
-                seed + 1
+            refused.extend(
+                (!has_too_many_paths)
+                    .then(|| format!("ORACLE_SEEDS={seed}..{}: {complaint:?}", seed + 1)),
             );
+            continue;
         }
         for (packet, expected) in runs(case) {
             let mut out = vec![0; packet.len()];
@@ -285,4 +289,5 @@ fn random_functions_load_and_agree_with_rustc_in_the_kernel() {
             );
         }
     }
+    assert!(refused.is_empty(), "the verifier refuses {refused:#?}");
 }

@@ -188,10 +188,13 @@ impl Writer<'_> {
             ty.mask()
         };
         let times = limit.unwrap_or(iterations.try_into().unwrap_or(u64::MAX));
+        // Linux 6.1 decides a comparison only if one side is a constant to it. So it needs a counter that starts at one.
+        let guard = (limit.is_none() && start.constant().is_none()).then(|| self.limit(times));
         let limit = limit.map(|bound| self.limit(bound));
         ways.append(
             &mut self.repeat(frame, each.label, times, |writer, frame, exits| {
                 limit.map_or(Some(()), |limit| writer.count(limit))?;
+                guard.map_or(Some(()), |guard| writer.count_or(guard, exits))?;
                 let number = writer.snapshot(ty, counter, max);
                 if let (true, Operand::Reg(register)) = (is_constant, number.operand) {
                     // The verifier knows the number in each iteration.
@@ -303,18 +306,22 @@ impl Writer<'_> {
     }
 
     /// Begins an iteration, unless the loop has had its last one.
-    fn count(&self, Limit { done, bound }: Limit) -> Option<()> {
-        let (number, mut exceeded) = (IntTy::U64.with(Operand::Reg(done)), Vec::new());
-        let goes_on = self.require(Cmp::Lt, number, IntTy::U64.of(bound.into()), &mut exceeded);
+    fn count(&self, limit: Limit) -> Option<()> {
+        let mut exceeded = Vec::new();
+        let goes_on = self.count_or(limit, &mut exceeded);
         self.panic_in(
             exceeded,
             "this loop may exceed its bound, and the program has no result for that: add `otherwise = ..` to `#[program]`",
         );
-        goes_on?;
-        self.body.copy(
-            done,
-            self.compute(Op::Add, number, IntTy::U64.of(1)).operand,
-        );
+        goes_on
+    }
+
+    /// The same without a panic: it adds the block after the last iteration to `exceeded`.
+    fn count_or(&self, Limit { done, bound }: Limit, exceeded: &mut Vec<BlockId>) -> Option<()> {
+        let number = IntTy::U64.with(Operand::Reg(done));
+        self.require(Cmp::Lt, number, IntTy::U64.of(bound.into()), exceeded)?;
+        let next = self.compute(Op::Add, number, IntTy::U64.of(1));
+        self.body.copy(done, next.operand);
         Some(())
     }
 }
