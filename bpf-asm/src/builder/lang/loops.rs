@@ -146,7 +146,7 @@ impl Writer<'_> {
         &mut self,
         frame: &mut Frame<'_>,
         each: For<'_>,
-        [start, mut end]: [Int; 2],
+        [start, end]: [Int; 2],
         is_inclusive: bool,
         element: impl Fn(&mut Self, Int) -> Option<Value>,
     ) -> Option<Ways> {
@@ -165,9 +165,6 @@ impl Writer<'_> {
         let limit = each.bound.filter(|bound| i128::from(*bound) < iterations);
         if each.bound.is_none() && !is_constant && iterations > MOST_VISIBLE {
             return self.fail("the verifier needs a bound for this loop: end the range with `n.min(64)` of an unsigned `n`, or write `#[bound(64)]` before it");
-        }
-        if let (None, Some(max)) = (limit, natural(end)) {
-            end.operand = body.provably_at_most(end.operand, max as u64);
         }
         let mut skipped = Vec::new();
         let enters = self.require(
@@ -188,7 +185,8 @@ impl Writer<'_> {
             ty.mask()
         };
         let times = limit.unwrap_or(iterations.try_into().unwrap_or(u64::MAX));
-        // Linux 6.1 decides a comparison only if one side is a constant to it. So it needs a counter that starts at one.
+        // Linux 6.1 sees a loop end only if a counter with a constant start is compared with a constant.
+        let is_open = limit.is_none() && start.constant().is_some() && !is_constant;
         let guard = (limit.is_none() && start.constant().is_none()).then(|| self.limit(times));
         let limit = limit.map(|bound| self.limit(bound));
         ways.append(
@@ -208,6 +206,9 @@ impl Writer<'_> {
                 }
                 let value = element(writer, number)?;
                 writer.iteration(frame, each, value)?;
+                if is_open {
+                    writer.require(Cmp::Lt, number, ty.of(last), exits)?;
+                }
                 if is_inclusive {
                     writer.require(Cmp::Lt, number, end, exits)?;
                 }
