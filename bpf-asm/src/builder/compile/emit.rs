@@ -100,6 +100,31 @@ fn drop_unreachable(blocks: &[CodeBlock], order: &mut Vec<BlockId>) {
     order.retain(|&block| reached[block]);
 }
 
+/// By block: whether it ends with an unconditional back edge of the verifier's depth-first search. Linux 6.1 takes such
+/// an edge only from a jump, also if that goes to the next instruction.
+fn closing_loops(blocks: &[CodeBlock], order: &[BlockId]) -> Vec<bool> {
+    let mut following = vec![None; blocks.len()];
+    (order.windows(2)).for_each(|pair| following[pair[0]] = Some(pair[1]));
+    let [mut closes, mut is_seen, mut is_open] = [(); 3].map(|()| vec![false; blocks.len()]);
+    let mut stack = Vec::from_iter(order.first().copied());
+    while let Some(&block) = stack.last() {
+        (is_seen[block], is_open[block]) = (true, true);
+        let end = blocks[block].end.0;
+        // The search takes the way without a jump first.
+        let mut targets: Vec<BlockId> = end.targets().collect();
+        if !matches!(end, End::Branch { op, then, .. } if following[block] == Some(then) && inverse(op).is_some())
+        {
+            targets.reverse();
+        }
+        closes[block] = matches!(end, End::Jump(to) if is_open[to]);
+        match targets.into_iter().find(|to| !is_seen[*to]) {
+            Some(to) => stack.push(to),
+            None => is_open[stack.pop().unwrap_or(block)] = false,
+        }
+    }
+    closes
+}
+
 /// The distance of each frame object from r10, and the size of the frame. Objects are 8-byte
 /// aligned.
 pub(super) fn frame(sizes: impl Iterator<Item = u32>) -> (Vec<i32>, u32) {
@@ -144,14 +169,17 @@ pub(super) fn emit(
         slots: 0,
         open,
     };
-    let mut starts = vec![0; blocks.len()];
+    let (mut starts, closes_loop) = (vec![0; blocks.len()], closing_loops(blocks, order));
     for (place, &number) in order.iter().enumerate() {
         starts[number] = emitter.slots;
         let block = &blocks[number];
         for (code, at) in &block.code {
             emitter.code(code, at);
         }
-        let next = order.get(place + 1).copied();
+        let next = order
+            .get(place + 1)
+            .copied()
+            .filter(|_| !closes_loop[number]);
         emitter.end(block.end.0, next, block.end.1);
     }
     emitter.close(&starts);
