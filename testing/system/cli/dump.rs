@@ -120,14 +120,14 @@ fn assembly_is_assembled_to_the_same_functions_and_maps() {
 /// Above the instructions stands the line of Rust that made them, exactly as in the source.
 #[test]
 fn a_listing_quotes_the_rust_lines() {
-    let source = include_str!("../../../crates/fastpath/src/programs/broadcast.rs");
+    let source = include_str!("../../../crates/fastpath/src/programs/helpers.rs");
     let (at, line) = source
         .lines()
         .enumerate()
-        .find(|(_, line)| line.contains("f.clone_redirect("))
+        .find(|(_, line)| line.contains("ctx.clone_redirect("))
         .expect("broadcast clones");
     let listing = text(&["--program=broadcast", "--format=listing"]);
-    let quoted = format!("broadcast.rs:{}  {}\n", at + 1, line.trim());
+    let quoted = format!("helpers.rs:{}  {}\n", at + 1, line.trim());
     let below = listing.split_once(&quoted).map(|(_, below)| below);
     let below = below.unwrap_or_else(|| panic!("no `{quoted}` in:\n{listing}"));
     let (group, _) = below.split_once(".rs:").unwrap();
