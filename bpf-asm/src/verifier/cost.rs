@@ -71,7 +71,7 @@ struct Checkpoint {
     precise: u128,
     /// The paths from here that haven't ended.
     open: u32,
-    /// It is dropped after so many more comparisons in vain.
+    /// It is dropped after so many more failed comparisons.
     credit: i64,
 }
 

@@ -255,7 +255,6 @@ const _: () =
     assert!(size_of::<Shared>().is_multiple_of(64) && core::mem::offset_of!(Shared, blocks) == 64);
 const _: () = assert!(SLOTS.is_power_of_two());
 
-// The C twins of the programs in `tests/clang` have these sizes too.
 const _: () = {
     assert!(size_of::<Peer>() == 24);
     assert!(size_of::<Block>() == 480);

@@ -3,7 +3,7 @@
 /// How long it polls, in nanoseconds: a client on the same host sends its next read within that time.
 pub(super) const POLL: u64 = 40_000;
 
-/// Most sleeps that follow a poll in vain.
+/// Most sleeps that follow an empty poll.
 const LONGEST_PAUSE: u32 = 1024;
 
 /// Polling follows reads under a lease, which cost less than waking the thread does.
@@ -11,7 +11,7 @@ const LONGEST_PAUSE: u32 = 1024;
 pub(super) struct Polling {
     /// The number of such reads at the last sleep.
     reads: u64,
-    /// So many sleeps follow the next poll in vain, and so many are left after the last one.
+    /// So many sleeps follow the next empty poll, and so many are left after the last one.
     pause: u32,
     left: u32,
 }
