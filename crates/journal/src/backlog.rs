@@ -13,6 +13,7 @@ use electrode_vr::rules::{Rule, kept};
 use electrode_vr::{Backlog, Digest, Entry, OpNumber, RestoreError, StoredCheckpoint, Write};
 use serde::{Deserialize, Serialize};
 
+use crate::ahead::read_ahead;
 use crate::disk_log::{DiskLog, failed, log_name};
 use crate::error::DiskError;
 use crate::files::Files;
@@ -70,32 +71,28 @@ impl<F: Files> fmt::Debug for OnDisk<F> {
     }
 }
 
-impl<F: Files> OnDisk<F> {
-    /// Gives the writes of a file to `take`, until that returns false. Returns whether it never did.
-    fn writes(
-        &self,
-        number: u64,
-        mut take: impl FnMut(Place, Write) -> bool,
-    ) -> Result<bool, DiskError> {
-        let (name, mut start, mut window) = (log_name(number), 0, WINDOW);
-        loop {
-            let bytes = self.files.read_at(&name, start, window);
-            let bytes = bytes.map_err(failed(&self.files, "reading", &name))?;
-            let mut at = 0;
-            while let Some(record) = decode_at(&bytes[at..], number, start + at as u64) {
-                if let Some((write, _)) = read_write(&record)
-                    && !take((number, start + at as u64), write)
-                {
-                    return Ok(false);
-                }
-                at += record.end;
-            }
-            if bytes.len() < window {
-                return Ok(true);
-            }
-            (start, window) = (start + at as u64, if at == 0 { 2 * window } else { WINDOW });
+/// The writes in some bytes of a file.
+type Window = Result<Vec<(Place, Write)>, DiskError>;
+
+/// The writes of these files, in order. Nothing after an error counts.
+fn windows<F: Files>(files: F, mut numbers: RangeInclusive<u64>) -> impl Iterator<Item = Window> {
+    let mut next = None;
+    std::iter::from_fn(move || {
+        let (number, start, window) = next.take().or_else(|| Some((numbers.next()?, 0, WINDOW)))?;
+        let (name, mut at, mut writes) = (log_name(number), 0, Vec::new());
+        let bytes = match files.read_at(&name, start, window) {
+            Ok(bytes) => bytes,
+            Err(error) => return Some(Err(failed(&files, "reading", &name)(error))),
+        };
+        while let Some(record) = decode_at(&bytes[at..], number, start + at as u64) {
+            writes
+                .extend(read_write(&record).map(|(write, _)| ((number, start + at as u64), write)));
+            at += record.end;
         }
-    }
+        let following = if at == 0 { 2 * window } else { WINDOW };
+        next = (bytes.len() == window).then_some((number, start + at as u64, following));
+        Some(Ok(writes))
+    })
 }
 
 impl<F: Files> Backlog for OnDisk<F> {
@@ -129,9 +126,19 @@ impl<F: Files> Backlog for OnDisk<F> {
             }
             done < last
         };
-        for number in self.numbers.clone() {
-            let goes_on = self.writes(number, &mut take_write);
-            if !goes_on.map_err(|error| RestoreError(error.to_string()))? {
+        let numbers = self.numbers.clone();
+        let ahead = read_ahead(&self.files, 1, move |files, give| {
+            windows(files, numbers).all(give);
+        });
+        let all: Box<dyn Iterator<Item = Window>> = match ahead {
+            Some(ahead) => Box::new(ahead.into_iter()),
+            None => Box::new(windows(self.files.another(), self.numbers.clone())),
+        };
+        for window in all {
+            let mut writes = window
+                .map_err(|error| RestoreError(error.to_string()))?
+                .into_iter();
+            if !writes.all(|(place, write)| take_write(place, write)) {
                 return Ok(());
             }
         }

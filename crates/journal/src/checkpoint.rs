@@ -154,6 +154,7 @@ impl Front {
             begin,
             length: self.length,
             piece: self.piece,
+            ahead: std::sync::Mutex::default(),
         };
         content.verify()?;
         Ok(StoredCheckpoint {

@@ -26,6 +26,10 @@ pub trait Files: Send + Sync + 'static {
     /// # Errors
     /// As the file system says.
     fn read_at(&self, name: &str, offset: u64, length: usize) -> io::Result<Vec<u8>>;
+    /// Whether a start may read long files on other threads.
+    fn reads_ahead(&self) -> bool {
+        false
+    }
     /// Makes an empty file, or empties an existing one.
     ///
     /// # Errors

@@ -235,6 +235,10 @@ impl Files for Forgetful {
         Ok(file[start..end].to_vec())
     }
 
+    fn reads_ahead(&self) -> bool {
+        cfg!(test)
+    }
+
     fn create(&mut self, name: &str) -> io::Result<()> {
         let mut disk = self.disk();
         disk.spend()?;

@@ -7,6 +7,7 @@
 
 #![forbid(unsafe_code)]
 
+mod ahead;
 pub mod author;
 mod backlog;
 mod checkpoint;

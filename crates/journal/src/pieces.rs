@@ -6,10 +6,13 @@
 
 use std::fmt;
 use std::ops::Range;
+use std::sync::mpsc::Receiver;
+use std::sync::{Mutex, PoisonError};
 
 use electrode_vr::{RestoreError, Source};
 use serde::Serialize;
 
+use crate::ahead::read_ahead;
 use crate::disk_log::failed;
 use crate::error::DiskError;
 use crate::files::Files;
@@ -17,6 +20,15 @@ use crate::record::{FRONT_BYTES, Kind, decode_at, encode_bytes, encode_in, padde
 
 /// Bytes that are written before they are synced. More would make the log's next sync wait longer.
 const SYNCED_AT_ONCE: u64 = 4 << 20;
+
+/// A file of so many pieces is read ahead.
+const MANY_PIECES: u64 = 16;
+
+/// The threads that verify such a file. A disk is faster with several requests at a time.
+const VERIFIERS: u64 = 3;
+
+/// A record, and the place of its content from some byte on.
+type Verified = Result<(Vec<u8>, Range<usize>), DiskError>;
 
 /// A file that is being written.
 #[derive(Debug)]
@@ -129,6 +141,8 @@ pub(crate) struct Content<F> {
     pub(crate) length: u64,
     /// Bytes of the content in each record but the last.
     pub(crate) piece: u32,
+    /// While all of it is read in order: the offset of the next piece, and the pieces from there on.
+    pub(crate) ahead: Mutex<Option<(u64, Receiver<Verified>)>>,
 }
 
 impl<F: Files> fmt::Debug for Content<F> {
@@ -140,7 +154,7 @@ impl<F: Files> fmt::Debug for Content<F> {
 
 impl<F: Files> Content<F> {
     /// The record that has the byte at `offset`, and the place of its content from that byte on.
-    fn record(&self, offset: u64) -> Result<(Vec<u8>, Range<usize>), DiskError> {
+    fn record(&self, offset: u64) -> Verified {
         let piece = u64::from(self.piece);
         let (index, skip) = (offset / piece, offset % piece);
         let content = piece.min(self.length - index * piece);
@@ -168,14 +182,70 @@ impl<F: Files> Content<F> {
         }
     }
 
+    /// Runs `work` on another thread, if the file is long.
+    fn beside<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(Content<F>, &dyn Fn(T) -> bool) + Send + 'static,
+    ) -> Option<Receiver<T>> {
+        let Content {
+            number,
+            begin,
+            length,
+            piece,
+            ..
+        } = *self;
+        let name = (self.pieces() >= MANY_PIECES).then(|| self.name.clone())?;
+        read_ahead(&self.files, 2, move |files, give| {
+            let content = Content {
+                files,
+                name,
+                number,
+                begin,
+                length,
+                piece,
+                ahead: Mutex::default(),
+            };
+            work(content, give);
+        })
+    }
+
+    fn pieces(&self) -> u64 {
+        self.length.div_ceil(self.piece.into())
+    }
+
     /// Looks at every piece.
     pub(crate) fn verify(&self) -> Result<(), DiskError> {
-        let mut offset = 0;
-        while offset < self.length {
-            let (_, piece) = self.record(offset)?;
-            offset += piece.len() as u64;
+        let share = self.pieces().div_ceil(VERIFIERS);
+        let verify_part = move |content: &Content<F>, part: u64| {
+            let mut pieces = part * share..content.pieces().min((part + 1) * share);
+            pieces.try_for_each(|it| content.record(it * u64::from(content.piece)).map(drop))
+        };
+        let start = |part| self.beside(move |content, give| _ = give(verify_part(&content, part)));
+        let threads: Vec<_> = (0..VERIFIERS).map(start).collect();
+        (0..).zip(threads).try_for_each(|(part, thread)| {
+            let result = thread.and_then(|it| it.recv().ok());
+            result.unwrap_or_else(|| verify_part(self, part))
+        })
+    }
+
+    /// As [`Content::record`], for a reader that wants so many bytes. One that starts with a whole piece is
+    /// expected to want them all.
+    fn next_record(&self, offset: u64, wanted: usize) -> Verified {
+        let piece = u64::from(self.piece);
+        let mut ahead = self.ahead.lock().unwrap_or_else(PoisonError::into_inner);
+        if offset == 0 && wanted as u64 >= piece {
+            let records = self.beside(move |content, give| {
+                (0..content.pieces()).all(|it| give(content.record(it * piece)));
+            });
+            *ahead = records.map(|records| (0, records));
         }
-        Ok(())
+        let records = ahead.take().filter(|(next, _)| *next == offset);
+        let record = records
+            .as_ref()
+            .and_then(|(_, records)| records.recv().ok());
+        *ahead = records.map(|(_, records)| (offset + piece, records));
+        drop(ahead);
+        record.unwrap_or_else(|| self.record(offset))
     }
 }
 
@@ -188,7 +258,7 @@ impl<F: Files> Source for Content<F> {
         let mut bytes = Vec::new();
         while bytes.len() < count && offset + (bytes.len() as u64) < self.length {
             let (record, content) = self
-                .record(offset + bytes.len() as u64)
+                .next_record(offset + bytes.len() as u64, count - bytes.len())
                 .map_err(|error| RestoreError(error.to_string()))?;
             let rest = &record[content];
             bytes.extend_from_slice(&rest[..rest.len().min(count - bytes.len())]);

@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex};
 use electrode_vr::rules::{Rule, kept};
 use electrode_vr::{GroupId, OpNumber, Stored, Write};
 
+use crate::ahead::read_ahead;
 use crate::backlog::{Committed, OnDisk, Place, read_write};
 use crate::checkpoint::{TEMPORARY, open_checkpoint};
 use crate::disk_log::{
@@ -23,6 +24,9 @@ use crate::mark::{MARK, Slots};
 use crate::migration::{migrate, remove_old};
 use crate::pace::FileStart;
 use crate::record::{ALIGNMENT, Kind, Record, decode};
+
+/// A log of so many files is read ahead. That holds two files in memory, and the state isn't there yet.
+const MANY_FILES: usize = 5;
 
 /// A log that was found on disk.
 #[derive(Debug)]
@@ -108,9 +112,18 @@ impl<F: Files> DiskLog<F> {
             ..Replayed::default()
         };
         let mut torn_bytes = 0;
+        let ahead = (numbers.len() >= MANY_FILES).then(|| numbers.clone());
+        let ahead = ahead.and_then(|numbers| {
+            read_ahead(&log.files, 0, move |mut files, give| {
+                numbers.iter().all(|it| give(files.read(&log_name(*it))));
+            })
+        });
         for (at, number) in numbers.iter().enumerate() {
-            let last = at + 1 == numbers.len();
-            torn_bytes = log.replay(*number, last, &mut replayed)?;
+            let (name, last) = (log_name(*number), at + 1 == numbers.len());
+            let bytes = ahead.as_ref().and_then(|it| it.recv().ok());
+            let bytes = bytes.unwrap_or_else(|| log.files.read(&name));
+            let bytes = bytes.map_err(failed(&log.files, "reading", &name))?;
+            torn_bytes = log.replay(*number, bytes, last, &mut replayed)?;
         }
         let found = replayed.stored.filter(|_| log.now.entered);
         let Some(mut stored) = found else {
@@ -169,15 +182,12 @@ impl<F: Files> DiskLog<F> {
     fn replay(
         &mut self,
         number: u64,
+        bytes: Vec<u8>,
         last: bool,
         replayed: &mut Replayed,
     ) -> Result<u64, DiskError> {
         let stored = &mut replayed.stored;
         let name = log_name(number);
-        let bytes = self
-            .files
-            .read(&name)
-            .map_err(failed(&self.files, "reading", &name))?;
         same_version(&self.files, &name, &bytes, number)?;
         let path = self.files.path(&name);
         let damaged = |offset: usize, what: String| DiskError::Damaged {

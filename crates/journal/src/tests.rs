@@ -1,6 +1,7 @@
 //! The log on a file system that forgets unsynced bytes: durable ops are never missing, no op is
 //! ever made up, and damage is never taken for a torn write.
 
+mod ahead;
 mod damage;
 mod golden;
 mod migration;

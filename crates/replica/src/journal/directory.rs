@@ -164,6 +164,10 @@ impl Files for Directory {
         Ok(bytes)
     }
 
+    fn reads_ahead(&self) -> bool {
+        true
+    }
+
     fn create(&mut self, name: &str) -> io::Result<()> {
         self.open = None;
         // Logs, checkpoints and backups hold users' data.
