@@ -383,12 +383,8 @@ impl Connection {
         }
         match route {
             Route::Batch => {
-                if self.request.commands.list().len() == 1 {
-                    // A pipeline would be copied each time that its buffer doubles.
-                    let coming =
-                        self.parser.unparsed() + words.iter().map(|word| word.len()).sum::<usize>();
-                    self.request.commands.reserve(coming.min(BATCH_BYTES));
-                }
+                let bytes = self.bytes_to_reserve(service, words);
+                self.request.commands.reserve(bytes);
                 if self.parser.is_encoded() && !self.is_gathering() {
                     self.request.note(command, words);
                     self.request.commands = self.parser.take_encoded();

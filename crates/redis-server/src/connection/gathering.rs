@@ -26,6 +26,24 @@ impl Connection {
         self.request.commands.list().bytes() < BATCH_BYTES && !self.parser.holds_room()
     }
 
+    /// By how much the request's buffer grows for the next command. A pipeline would be copied each time that it doubles.
+    pub(super) fn bytes_to_reserve(&self, service: &Service, words: &[&[u8]]) -> usize {
+        let (commands, own) = (&self.request.commands, || {
+            words.iter().map(|word| word.len()).sum::<usize>()
+        });
+        let gathered = commands.list();
+        if gathered.len() == 1 {
+            return (self.parser.unparsed() + own()).min(BATCH_BYTES);
+        }
+        match gathered.bytes() >= BATCH_BYTES && commands.unused() < own() {
+            true => (self
+                .long_batch_bytes(service)
+                .saturating_sub(gathered.bytes()))
+            .min(3 * gathered.bytes()),
+            false => 0,
+        }
+    }
+
     /// The room for it otherwise, of that which all connections share. `None`: it begins the next request.
     pub(super) fn room_for(&self, service: &Service, words: &[&[u8]]) -> Option<Lease> {
         let gathered = self.request.commands.list().bytes();

@@ -55,6 +55,12 @@ impl Commands {
         self.bytes.reserve(bytes);
     }
 
+    /// The bytes that it has room for.
+    #[must_use]
+    pub fn unused(&self) -> usize {
+        self.bytes.capacity() - self.bytes.len()
+    }
+
     /// Drops the first commands.
     pub fn skip(&mut self, count: usize) {
         if count >= self.count {

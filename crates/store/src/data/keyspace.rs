@@ -22,7 +22,7 @@ use crate::commands::Failure;
 use crate::watch::Events;
 
 use database::forget;
-pub(crate) use database::{BulkAfter, Database, Entry};
+pub(crate) use database::{BulkAfter, Database, Entry, Purpose};
 use databases::Databases;
 use expiry::Added;
 pub(crate) use fields::FIELDS_EXPIRED;

@@ -64,6 +64,16 @@ impl Schedule {
         due.map(|due| &due.name)
     }
 
+    /// The names that have expired by this time.
+    pub(crate) fn passed(&self, time: Clocks) -> impl Iterator<Item = &ShortBytes> {
+        let has_passed = move |due: &&Due| time.has_passed(due.expires);
+        let all = self
+            .0
+            .iter()
+            .flat_map(move |tree| tree.iter().take_while(has_passed));
+        all.map(|due| &due.name)
+    }
+
     /// How many names have expired by this time.
     pub(crate) fn count_passed(&self, time: Clocks) -> usize {
         let count = |tree: &Tree<Due>| {

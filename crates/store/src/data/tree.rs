@@ -17,9 +17,10 @@ use std::slice;
 use prefetch_index::prefetch_index;
 use triomphe::Arc;
 
+pub(crate) use capacity::{fit, insert_at};
 pub(crate) use index::{Key, SortKey};
 use node::{Child, Inner, Node};
-pub(crate) use search::TOGETHER;
+pub(crate) use search::{TOGETHER, Together};
 
 /// Most items or children of a node.
 const MOST: usize = 32;
@@ -300,6 +301,18 @@ pub(crate) fn prefetch_bytes(bytes: &[u8]) {
     }
 }
 
+/// The same for all of a slice that has a few kilobytes at most.
+#[inline]
+pub(crate) fn prefetch_all<T>(items: &[T]) {
+    const LINE: usize = 64;
+    let step = (LINE / size_of::<T>()).max(1);
+    items
+        .iter()
+        .step_by(step)
+        .chain(items.last())
+        .for_each(prefetch);
+}
+
 impl<T: Item> FromIterator<T> for Tree<T> {
     fn from_iter<I: IntoIterator<Item = T>>(items: I) -> Tree<T> {
         let mut tree = Tree::default();
@@ -335,6 +348,16 @@ impl<T: Item> Default for Range<'_, T> {
     fn default() -> Self {
         let (path, items) = Default::default();
         Range { path, items }
+    }
+}
+
+impl<T: Item> Range<'_, T> {
+    /// Skips [`TOGETHER`] items, and starts to load them and what they point to into the processor's cache.
+    pub(crate) fn prefetch_next(&mut self) {
+        let items: Together<_> = self.take(TOGETHER).collect();
+        items.iter().copied().for_each(prefetch);
+        items.iter().copied().for_each(search::prefetch_key);
+        items.iter().copied().for_each(Item::prefetch);
     }
 }
 

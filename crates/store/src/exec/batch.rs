@@ -2,7 +2,7 @@
 
 mod chains;
 pub(super) mod parts;
-mod prefetch;
+pub(super) mod prefetch;
 mod runner;
 mod stage;
 #[cfg(test)]
@@ -19,7 +19,7 @@ use crate::batch::{
     Unit, Words,
 };
 use crate::commands::{Access, is_due};
-use crate::data::keyspace::{INTERNAL, Keyspace};
+use crate::data::keyspace::{INTERNAL, Keyspace, Purpose};
 use crate::level;
 use prefetch::prefetch;
 use runner::Runner;
@@ -90,7 +90,11 @@ impl Kv {
         let (mut units, mut prefetched) = (Unit::all(body).take_while(is_known), 0);
         while let Some(unit) = units.next() {
             if prefetched == 0 {
-                prefetched = prefetch(&self.space, [unit].into_iter().chain(units.clone()), true);
+                prefetched = prefetch(
+                    &self.space,
+                    [unit].into_iter().chain(units.clone()),
+                    Purpose::Write,
+                );
             }
             prefetched -= 1;
             let outcome = match (chains::admit(&mut self.space, &unit), unit.atomic) {
@@ -211,7 +215,7 @@ impl Kv {
             }
         }
         if prefetch::may_have_many_keys(unit) {
-            prefetch(&self.space, std::iter::once(*unit), false);
+            prefetch(&self.space, std::iter::once(*unit), Purpose::Read);
         }
         let mut runner = Runner::new(seed, level::LATEST, long)
             .within(long.then(|| self.bytes_for_clients()).flatten());

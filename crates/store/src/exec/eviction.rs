@@ -12,11 +12,13 @@ mod victims;
 use std::fmt;
 use std::str::FromStr;
 
+use super::batch::prefetch::prefetch_victims;
 use super::quota::{Quota, frees_by_expiry};
 use crate::Kv;
 use crate::batch::Words;
 use crate::batch::commands::take_words;
 use crate::data::keyspace::{INTERNAL, Keyspace};
+use crate::data::tree::TOGETHER;
 
 pub(crate) use frequencies::Frequencies;
 pub(crate) use uses::Uses;
@@ -197,7 +199,8 @@ impl Kv {
             footprint = quota.footprint.saturating_sub(quota.margin());
             takes_all = quota.policy.takes_all_keys();
         }
-        let mut words = Words::new();
+        let (mut words, mut taken) = (Words::new(), 0);
+        prefetch_victims(&self.space, body);
         while (self.used_bytes() > target || self.space.footprint() > footprint)
             && !frees_by_expiry(&self.space)
             && !self.space.is_following
@@ -210,6 +213,10 @@ impl Kv {
             if !is_lock(db, key) && !is_spared && self.space.evict(key, version) {
                 self.uses.evicted += 1;
                 self.uses.frequencies.forget(db, key);
+            }
+            taken += 1;
+            if taken % TOGETHER == 0 {
+                prefetch_victims(&self.space, body);
             }
         }
     }

@@ -25,7 +25,7 @@ use super::spool::Spooled;
 use crate::Kv;
 use crate::data::clocks::Clocks;
 use crate::data::keyspace::{BulkAfter, Entry, INTERNAL};
-use crate::data::tree::Item;
+use crate::data::tree::{Item, SortKey, TOGETHER, Together};
 use crate::data::value::{
     CHUNK, Chunked, Deadline, End, Hash, LENGTH, List, Part as StreamPart, Rank, Row, Rows, Score,
     Set, Sorted, Stream, Text, Value, hash_of,
@@ -101,8 +101,12 @@ impl Pieces for Kv {
                 continue;
             }
             let (entries, skip) = database.entries().range_from_byte(offset);
+            let (mut ahead, _) = database.entries().range_from_byte(offset);
             offset = 0;
-            for entry in entries {
+            for (at, entry) in entries.enumerate() {
+                if at % TOGETHER == 0 {
+                    ahead.prefetch_next();
+                }
                 match &mut piece {
                     None => piece = Some(begin(db, entry, skip, count)),
                     Some(piece) if piece.is_full() => break,
@@ -118,12 +122,16 @@ impl Pieces for Kv {
             spooled.write(piece)?;
         }
         let mut records = std::mem::take(&mut self.arriving.records);
+        let (mut whole, error) = (Vec::new(), |problem: &str| RestoreError(problem.to_owned()));
         let added = records.add(piece, |record| {
-            self.take_record(record)
-                .map_err(|problem| RestoreError(problem.to_owned()))
+            whole.extend(self.take_record(record).map_err(error)?);
+            match whole.len() {
+                TOGETHER => self.add_entries(&mut whole).map_err(error),
+                _ => Ok(()),
+            }
         });
         self.arriving.records = records;
-        added
+        added.and(self.add_entries(&mut whole).map_err(error))
     }
 
     fn digest(&self) -> Digest {
@@ -168,7 +176,18 @@ impl Kv {
         self.arriving.records.unfinished() > 0 || self.arriving.growing.is_some()
     }
 
-    fn take_record(&mut self, record: &[u8]) -> Result<(), &'static str> {
+    /// Moves up to [`TOGETHER`] entries into their databases.
+    fn add_entries(&mut self, entries: &mut Vec<(u8, Entry)>) -> Result<(), &'static str> {
+        if let Some((db, _)) = entries.first() {
+            let keys: Together<_> = entries.iter().map(|it| SortKey::of(&it.1.key)).collect();
+            self.space.database(*db).prefetch_ascending(&keys);
+        }
+        let are_new = (entries.drain(..)).all(|(db, entry)| self.space.add(db, entry));
+        are_new.then_some(()).ok_or("a key comes twice")
+    }
+
+    /// Returns an entry that is whole now, with its database.
+    fn take_record(&mut self, record: &[u8]) -> Result<Option<(u8, Entry)>, &'static str> {
         if self.is_untouched() {
             let (changes, rest) = number(record).ok_or("the clocks are cut off")?;
             let (wall, rest) = number(rest).ok_or("the clocks are cut off")?;
@@ -185,7 +204,7 @@ impl Kv {
             self.space.order_by_slots(in_cluster.is_some());
             let rest = in_cluster.unwrap_or(rest);
             return match rest {
-                [] if !self.is_untouched() => Ok(()),
+                [] if !self.is_untouched() => Ok(None),
                 _ => Err("these are no clocks"),
             };
         }
@@ -207,19 +226,16 @@ impl Kv {
         };
         if missing > 0 {
             self.arriving.growing = Some((db, entry, missing));
-            return Ok(());
+            return Ok(None);
         }
         if std::mem::take(&mut self.arriving.has_deadlines) && entry.value.deadlines().is_none() {
             return Err("the deadlines of a hash are missing");
         }
         if let Some(spooled) = &mut self.arriving.spooled {
             spooled.count(db, entry.digest(self.space.bulk));
-            return Ok(());
+            return Ok(None);
         }
-        match self.space.add(db, entry) {
-            true => Ok(()),
-            false => Err("a key comes twice"),
-        }
+        Ok(Some((db, entry)))
     }
 }
 

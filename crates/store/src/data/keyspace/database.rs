@@ -12,13 +12,24 @@ use super::names::Names;
 use crate::data::clocks::{Clocks, clock_of};
 use crate::data::footprint::footprint;
 use crate::data::schedule::Schedule;
-use crate::data::tree::{Item, Range, SortKey, Tree, TreePath};
+use crate::data::tree::{Item, Range, SortKey, TOGETHER, Together, Tree, TreePath, prefetch_bytes};
 use crate::data::value::{ShortBytes, Value};
 
 /// A value with more elements than this is freed by another thread, and so is a database with
 /// more bytes: that takes seconds for each gigabyte, and this thread may be a replica's.
 const LARGE_VALUE: usize = 10_000;
 const LARGE_DATABASE: u64 = 1 << 20;
+
+/// A database with fewer keys is in the processor's cache anyway.
+const CACHED_KEYS: usize = 4096;
+
+/// What is about to happen to keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    Read,
+    Write,
+    Remove,
+}
 
 /// The version after which an entry's digest is XXH3; `None` below feature level 3. Older entries keep
 /// SipHash, so reaching that level hashes nothing again.
@@ -218,9 +229,38 @@ impl Database {
         self.entries.lookup(SortKey::of(key))
     }
 
-    /// Loads these keys and the start of their values into the processor's cache, for commands that `write` or not.
-    pub(crate) fn prefetch(&self, keys: &[SortKey<'_>], writes: bool) {
-        self.entries.prefetch(keys, writes);
+    /// Loads up to [`TOGETHER`] keys and the start of their values into the processor's cache, and what else
+    /// they are about to need.
+    pub(crate) fn prefetch(&self, keys: &[SortKey<'_>], purpose: Purpose) {
+        if keys.len() < 2 || self.is_cached() {
+            return;
+        }
+        let missing = self.entries.prefetch(keys, purpose == Purpose::Write);
+        match purpose {
+            Purpose::Remove => self.names.prefetch(keys, true),
+            _ if missing.is_empty() => {}
+            _ => self.names.prefetch(&missing, false),
+        }
+    }
+
+    /// Whether it is so small that it is in the processor's cache anyway.
+    pub(crate) fn is_cached(&self) -> bool {
+        self.entries.len() < CACHED_KEYS
+    }
+
+    /// Prepares for the removal of the keys that expire first: of [`TOGETHER`] at most, and of no more than `most`.
+    pub(super) fn prefetch_due(&self, time: Clocks, most: usize) {
+        if !self.is_cached() {
+            let keys = self.due.passed(time).take(most.min(TOGETHER));
+            let keys: Together<_> = keys.map(|key| SortKey::of(key)).collect();
+            keys.iter().for_each(|key| prefetch_bytes(key.bytes));
+            self.prefetch(&keys, Purpose::Remove);
+        }
+    }
+
+    /// Prepares for [`TOGETHER`] new keys that come in order. Only their names go to places far apart.
+    pub(crate) fn prefetch_ascending(&self, keys: &[SortKey<'_>]) {
+        self.names.prefetch(keys, false);
     }
 
     /// The keys from one on, in the order of their bytes.

@@ -3,6 +3,7 @@
 
 use super::Keyspace;
 use super::fields::{PER_HASH, SWEPT_FIELDS};
+use crate::data::tree::TOGETHER;
 
 /// The keys that each op removes at its start.
 const SWEPT_KEYS: usize = 32;
@@ -53,9 +54,12 @@ impl Keyspace {
     }
 
     fn sweep_keys(&mut self, most: usize) {
-        for _ in 0..most {
+        for done in 0..most {
             let due = self.databases().find_map(|(db, database)| {
                 let key = database.due().first_passed(self.clocks)?;
+                if done % TOGETHER == 0 {
+                    database.prefetch_due(self.clocks, most - done);
+                }
                 Some((db, database.place(key).expect("a deadline has its key")))
             });
             let Some((db, place)) = due else {

@@ -6,6 +6,8 @@ use std::ops::Range;
 
 use triomphe::{Arc, UniqueArc};
 
+use crate::data::tree::prefetch_all;
+
 /// The longest key.
 pub(super) const LONGEST: usize = 22;
 
@@ -90,11 +92,17 @@ impl FrontCoded {
         self.0.as_deref().unwrap_or(&[0])
     }
 
+    /// Starts to load it into the processor's cache.
+    pub(super) fn prefetch(&self) {
+        prefetch_all(self.0.as_deref().unwrap_or_default());
+    }
+
     pub(super) fn len(&self) -> usize {
         self.bytes()[0].into()
     }
 
     /// The shared length and the rest of the key at an offset.
+    #[inline]
     fn at(&self, offset: usize) -> Option<(usize, &[u8])> {
         let (both, after) = self.bytes()[offset..].split_first()?;
         let both = usize::from(*both);

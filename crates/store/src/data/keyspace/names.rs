@@ -10,8 +10,11 @@ use std::cmp::Ordering;
 use triomphe::Arc;
 
 use super::front_coded::{FrontCoded, ShortKey};
-use crate::data::tree::{Item, Key as _, Tree, TreePath};
-use crate::data::value::{ShortBytes, hash_of};
+use crate::data::tree::{
+    Item, Key as _, SortKey, Together, Tree, TreePath, fit, insert_at, prefetch, prefetch_all,
+    prefetch_bytes,
+};
+use crate::data::value::{SharedBytes, ShortBytes, hash_of};
 use crate::slot::{SLOTS, slot_of};
 
 /// A bucket with more keys is split.
@@ -63,7 +66,7 @@ struct Bucket {
     /// Copies of keys that entries store in place.
     short: FrontCoded,
     /// The others, shared with their entries.
-    long: Option<Arc<Vec<ShortBytes>>>,
+    long: Option<Arc<Vec<SharedBytes>>>,
 }
 
 impl Item for Bucket {
@@ -80,15 +83,14 @@ impl Item for Bucket {
 }
 
 impl Bucket {
-    fn long(&self) -> &[ShortBytes] {
+    fn long(&self) -> &[SharedBytes] {
         self.long.as_deref().map_or(&[], |long| long)
     }
 
     fn add(&mut self, key: &ShortBytes) {
         if !self.short.add(key) {
             let long = Arc::make_mut(self.long.get_or_insert_default());
-            long.reserve_exact(1);
-            long.push(key.clone());
+            insert_at(long, long.len(), key.into());
         }
     }
 
@@ -114,36 +116,29 @@ impl Bucket {
 
     /// Splits off the upper half of its keys, if their hashes differ from the others'.
     fn split(&mut self, by_slots: bool) -> Option<Bucket> {
-        let short: Vec<_> = self
-            .short
-            .iter()
-            .map(|it| (order_of(by_slots, it.as_ref()), it))
-            .collect();
-        let long: Vec<_> = self
-            .long()
-            .iter()
-            .map(|it| (order_of(by_slots, it), it))
-            .collect();
-        let mut hashes: Vec<u64> = short.iter().map(|it| it.0).collect();
-        hashes.extend(long.iter().map(|it| it.0));
-        hashes.sort_unstable();
-        let middle = hashes[hashes.len() / 2];
-        if hashes[0] == middle {
+        self.long().iter().for_each(|key| prefetch_bytes(key));
+        let short: Vec<_> = self.short.iter().collect();
+        let keys = (short.iter().map(AsRef::as_ref)).chain(self.long().iter().map(|key| &**key));
+        let hashes: Vec<u64> = keys.map(|key| order_of(by_slots, key)).collect();
+        let middle = *hashes.clone().select_nth_unstable(hashes.len() / 2).1;
+        if hashes.iter().all(|hash| *hash >= middle) {
             return None;
         }
-        let half = |low, is_upper: bool| {
-            let short = short.iter().filter(|it| (it.0 >= middle) == is_upper);
-            let long = long.iter().filter(|it| (it.0 >= middle) == is_upper);
-            let long: Vec<_> = long.map(|it| it.1.clone()).collect();
+        let mut are_upper = hashes.iter().map(|hash| *hash >= middle);
+        let mut is_upper = || are_upper.next() == Some(true);
+        let short: (Vec<_>, _) = short.into_iter().partition(|_| is_upper());
+        let long = self.long.take().map_or(Vec::new(), Arc::unwrap_or_clone);
+        let long: (Vec<_>, _) = long.into_iter().partition(|_| is_upper());
+        let half = |low, short: &[ShortKey], mut long: Vec<SharedBytes>| {
+            fit(&mut long);
             Bucket {
                 low,
-                short: FrontCoded::of(&short.map(|it| it.1).collect::<Vec<_>>()),
-                long: (!long.is_empty()).then(|| Arc::new(long[..].to_vec())),
+                short: FrontCoded::of(short),
+                long: (!long.is_empty()).then(|| Arc::new(long)),
             }
         };
-        let (lower, upper) = (half(self.low, false), half(middle, true));
-        *self = lower;
-        Some(upper)
+        *self = half(self.low, &short.1, long.1);
+        Some(half(middle, &short.0, long.0))
     }
 }
 
@@ -177,6 +172,20 @@ impl Names {
 
     fn place_for(&self, key: &[u8]) -> Option<TreePath> {
         self.0.floor(self.order_of(key).sort_key())
+    }
+
+    /// Loads into the processor's cache what it takes to add up to `TOGETHER` keys, or to remove them.
+    pub(super) fn prefetch(&self, keys: &[SortKey<'_>], removes: bool) {
+        let hashes = keys.iter().map(|key| self.order_of(key.bytes));
+        let hashes: Together<_> = hashes.map(|hash| SortKey::new(hash, &[])).collect();
+        let buckets = self.0.prefetch_floors(&hashes);
+        let long = buckets.iter().filter_map(|it| it.long.as_deref());
+        long.clone().for_each(prefetch);
+        buckets.iter().for_each(|it| it.short.prefetch());
+        match removes {
+            true => long.for_each(|it| prefetch_all(it)),
+            false => long.filter_map(|it| it.last()).for_each(prefetch),
+        }
     }
 
     /// Adds a key that is new.

@@ -13,7 +13,7 @@ fn capacity_for<I>(items: usize) -> usize {
     bytes.next_multiple_of((bytes.next_power_of_two() / 8).max(16)) / size_of::<I>()
 }
 
-pub(super) fn insert_at<I>(items: &mut Vec<I>, at: usize, item: I) {
+pub(crate) fn insert_at<I>(items: &mut Vec<I>, at: usize, item: I) {
     if items.len() == items.capacity() {
         items.reserve_exact(capacity_for::<I>(items.len() + 1) - items.len());
     }
@@ -21,7 +21,7 @@ pub(super) fn insert_at<I>(items: &mut Vec<I>, at: usize, item: I) {
 }
 
 /// Moves the items to the smallest class. An allocator that is asked to shrink a block may keep it.
-pub(super) fn fit<I>(items: &mut Vec<I>) {
+pub(crate) fn fit<I>(items: &mut Vec<I>) {
     let mut smaller = Vec::with_capacity(capacity_for::<I>(items.len()));
     smaller.append(items);
     *items = smaller;
@@ -53,6 +53,10 @@ pub(super) fn insert_by_shifting<T: Item>(
     let (mut at, mut within) = (usize::from(path[0]), usize::from(path[1]));
     let child = &children[at];
     if !matches!(child.node, Node::Leaf(_)) || child.count < LEAST || room(child) > 0 {
+        return Some(item);
+    }
+    // Each leaf on the way gets another separator, which would have to be loaded.
+    if !item.key().is_in_place() {
         return Some(item);
     }
     let roomiest = |distance: usize| {

@@ -7,7 +7,7 @@ use std::hash::BuildHasher as _;
 
 use foldhash::fast::FixedState;
 
-use super::{MOST, prefetch};
+use super::{MOST, prefetch, prefetch_bytes};
 
 /// The place of a key in a sorted tree: by its number, and then by its bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,6 +40,11 @@ impl<'a> SortKey<'a> {
 /// What a tree is sorted by.
 pub(crate) trait Key: Clone + Debug {
     fn sort_key(&self) -> SortKey<'_>;
+
+    /// Whether it can be read and cloned without other memory.
+    fn is_in_place(&self) -> bool {
+        true
+    }
 }
 
 /// For items that have an order of their own.
@@ -77,10 +82,14 @@ impl Tags {
 }
 
 /// The longest prefix that is stored in the node.
-const IN_PLACE: usize = 48;
+const IN_PLACE: usize = 56;
 
 /// The separators of an inner node, abbreviated. The first child has none.
+///
+/// A search in a large tree is bound by the cache lines that it loads. So the fields are in the order of their use,
+/// and the lower halves of the heads are read only after a tie.
 #[derive(Clone, Debug)]
+#[repr(C)]
 pub(super) struct Heads {
     /// The number that all separators have. Without one, the heads are their numbers.
     number: Option<u64>,
@@ -88,8 +97,41 @@ pub(super) struct Heads {
     length: usize,
     short: [u8; IN_PLACE],
     long: Box<[u8]>,
-    /// By the child's position; the highest number behind the last child.
-    heads: [u64; MOST],
+    /// By the child's position; the highest number behind the last child, and for the first one.
+    upper: [i32; MOST],
+    lower: [u32; MOST],
+}
+
+/// Eight bytes from an offset, padded with zeros, as a number that has their order.
+#[inline]
+fn word_at(bytes: &[u8], offset: usize) -> u64 {
+    let rest = bytes.get(offset..).unwrap_or_default();
+    match (rest.first_chunk(), bytes.last_chunk()) {
+        (Some(word), _) => u64::from_be_bytes(*word),
+        _ if rest.is_empty() => 0,
+        (None, Some(word)) => u64::from_be_bytes(*word) << (8 * (8 - rest.len())),
+        (None, None) => {
+            let word = (rest.iter()).fold(0, |word, byte| word << 8 | u64::from(*byte));
+            word << (8 * (8 - rest.len()))
+        }
+    }
+}
+
+/// Whether two strings of the same length are equal. For short ones a call would cost more than the comparison.
+#[inline]
+fn is_same(one: &[u8], other: &[u8]) -> bool {
+    let (Some(end), Some(other_end)) = (one.last_chunk::<8>(), other.last_chunk()) else {
+        return one.iter().zip(other).all(|(one, other)| one == other);
+    };
+    let mut words = one.as_chunks::<8>().0.iter().zip(other.as_chunks().0);
+    end == other_end && words.all(|(one, other)| one == other)
+}
+
+/// The upper one is signed, since every processor with vectors can compare those.
+#[inline]
+fn halves(head: u64) -> (i32, u32) {
+    let [a, b, c, d, lower @ ..] = (head ^ 1 << 63).to_be_bytes();
+    (i32::from_be_bytes([a, b, c, d]), u32::from_be_bytes(lower))
 }
 
 impl Heads {
@@ -100,11 +142,13 @@ impl Heads {
             length: 0,
             short: [0; IN_PLACE],
             long: Box::default(),
-            heads: [u64::MAX; MOST],
+            upper: [i32::MAX; MOST],
+            lower: [u32::MAX; MOST],
         };
         if count < 2 {
             return heads;
         }
+        (1..count).for_each(|at| prefetch_bytes(separator(at).bytes));
         let (low, high) = (separator(1), separator(count - 1));
         if low.number == high.number {
             let pairs = low.bytes.iter().zip(high.bytes);
@@ -117,7 +161,7 @@ impl Heads {
             }
         }
         for at in 1..count {
-            heads.heads[at] = heads.head_of(separator(at));
+            (heads.upper[at], heads.lower[at]) = halves(heads.head_of(separator(at)));
         }
         heads
     }
@@ -129,70 +173,64 @@ impl Heads {
             return Ordering::Equal;
         };
         let prefix = self.short.get(..self.length).unwrap_or(&self.long);
-        let start = key.bytes.get(..self.length).unwrap_or(key.bytes);
-        key.number.cmp(&number).then_with(|| start.cmp(prefix))
+        match key.bytes.get(..self.length) {
+            Some(start) if key.number == number && is_same(start, prefix) => Ordering::Equal,
+            _ => (key.number, key.bytes).cmp(&(number, prefix)),
+        }
     }
 
     /// Of a key with the prefix. A higher head means a higher key.
     #[inline]
     fn head_of(&self, key: SortKey<'_>) -> u64 {
-        if self.number.is_none() {
-            return key.number;
-        }
-        let rest = key.bytes.get(self.length..).unwrap_or_default();
-        match (rest.first_chunk(), key.bytes.last_chunk()) {
-            (Some(word), _) => u64::from_be_bytes(*word),
-            _ if rest.is_empty() => 0,
-            (None, Some(word)) => u64::from_be_bytes(*word) << (8 * (8 - rest.len())),
-            (None, None) => {
-                let mut word = [0; 8];
-                word[..rest.len()].copy_from_slice(rest);
-                u64::from_be_bytes(word)
-            }
+        match self.number {
+            None => key.number,
+            Some(_) => word_at(key.bytes, self.length),
         }
     }
 
     /// A child has another separator. False: that lacks the prefix, so the heads have to be made again.
     pub(super) fn set(&mut self, at: usize, separator: SortKey<'_>) -> bool {
         let fits = self.order_to_prefix(separator).is_eq();
-        if fits {
-            self.heads[at] = self.head_of(separator);
+        if fits && at > 0 {
+            (self.upper[at], self.lower[at]) = halves(self.head_of(separator));
         }
         fits || at == 0
     }
 
+    /// There is a new child, behind the first one. The last place must have been free. The result is that of `set`.
+    pub(super) fn insert(&mut self, at: usize, separator: SortKey<'_>) -> bool {
+        self.upper.copy_within(at..MOST - 1, at + 1);
+        self.lower.copy_within(at..MOST - 1, at + 1);
+        self.set(at, separator)
+    }
+
     /// The first and the last of so many children below which a key may be. Only the separators themselves can
     /// tell those apart.
-    #[inline]
+    #[inline(always)]
     pub(super) fn candidates(&self, key: SortKey<'_>, count: usize) -> (usize, usize) {
-        let head = match self.order_to_prefix(key) {
+        let (upper, lower) = match self.order_to_prefix(key) {
             Ordering::Less => return (0, 0),
             Ordering::Greater => return (count - 1, count - 1),
-            Ordering::Equal => self.head_of(key),
+            Ordering::Equal => halves(self.head_of(key)),
         };
-        let (mut last, mut step) = (0, MOST / 2);
-        while step > 0 {
-            last =
-                std::hint::select_unpredictable(self.heads[last + step] <= head, last + step, last);
-            step /= 2;
+        let lower_ones: u32 = self.upper.iter().map(|it| u32::from(*it < upper)).sum();
+        let before = lower_ones as usize;
+        if self.upper.get(before + 1) != Some(&upper) {
+            return (before, before);
         }
-        let last = last.min(count - 1);
-        match last > 0 && self.heads[last] == head {
-            true => (
-                self.heads[1..last].partition_point(|known| *known < head),
-                last,
-            ),
-            false => (last, last),
-        }
+        let last = before + self.upper[before + 1..count].partition_point(|it| *it == upper);
+        let tied = &self.lower[before + 1..=last];
+        (
+            before + tied.partition_point(|known| *known < lower),
+            before + tied.partition_point(|known| *known <= lower),
+        )
     }
 
     /// Starts to load them into the processor's cache.
     #[inline]
     pub(super) fn prefetch(&self) {
-        prefetch(&self.number);
         prefetch(&self.short[IN_PLACE / 2]);
-        for at in [1, 8, 16, 24, MOST - 1] {
-            prefetch(&self.heads[at]);
-        }
+        prefetch(&self.upper[MOST / 4]);
+        prefetch(&self.upper[MOST * 3 / 4]);
     }
 }

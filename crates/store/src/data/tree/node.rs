@@ -20,6 +20,7 @@ pub(super) struct Leaf<T> {
 }
 
 #[derive(Clone, Debug)]
+#[repr(C)]
 pub(super) struct Inner<T: Item> {
     pub(super) children: Vec<Child<T>>,
     pub(super) heads: Heads,
@@ -260,9 +261,18 @@ impl<T: Item> Node<T> {
                     }
                     return None;
                 };
-                *child = Child::of(child.node.clone());
+                child.count = child.count + 1 - right.count;
+                child.bytes = child.bytes + bytes - right.bytes;
+                let has_its_bound = first.map(|first| child.first = first).is_none();
+                let has_heads = has_its_bound
+                    && (2..MOST).contains(&inner.children.len())
+                    && inner.heads.insert(at + 1, right.first.sort_key());
                 insert_at(&mut inner.children, at + 1, right);
-                inner.settle(is_last)
+                if has_heads {
+                    None
+                } else {
+                    inner.settle(is_last)
+                }
             }
         }
     }

@@ -1,34 +1,40 @@
 //! Searches in a sorted tree: for one key, and for many together, so that their waits for memory overlap.
+//!
+//! A prefetch of a page that isn't in the TLB holds up the instructions behind it until the page is found. Only
+//! prefetches that are close together look for their pages at the same time. So each step has a loop that does nothing else.
 
 use std::cmp::Ordering;
+use std::hint::select_unpredictable;
 
-use prefetch_index::prefetch_index;
+use smallvec::SmallVec;
 
 use super::index::{Key as _, SortKey};
 use super::node::{Inner, Leaf, Node};
-use super::{Item, LEVELS, Tree, TreePath, index, prefetch, prefetch_bytes};
+use super::{Item, LEVELS, Tree, TreePath, index, prefetch, prefetch_all, prefetch_bytes};
 
 /// Most keys that descend together.
 pub(crate) const TOGETHER: usize = 32;
 
-/// A leaf is rarely in the cache, and each step of a binary search would wait for memory. So a search by order
-/// takes two steps: to a run of so many items, and within it. The loads of one step don't depend on each other.
-const STRIDE: usize = 6;
+/// Something for each of these keys.
+pub(crate) type Together<T> = SmallVec<[T; TOGETHER]>;
 
 /// Most items that are tried for their tag. Keys that are chosen to have the same are searched by order.
 const TRIED: usize = 3;
 
 impl<T: Item> Inner<T> {
     /// The child below which a key is, or would be.
-    #[inline]
+    #[inline(always)]
     fn child_for(&self, key: SortKey<'_>) -> usize {
         match self.heads.candidates(key, self.children.len()) {
             (first, last) if first == last => first,
-            (first, last) => {
-                let others = &self.children[first + 1..=last];
-                first + others.partition_point(|child| child.first.sort_key() <= key)
-            }
+            (first, last) => self.child_among(first, last, key),
         }
+    }
+
+    #[cold]
+    fn child_among(&self, first: usize, last: usize, key: SortKey<'_>) -> usize {
+        let others = &self.children[first + 1..=last];
+        first + others.partition_point(|child| child.first.sort_key() <= key)
     }
 }
 
@@ -49,42 +55,65 @@ impl<T: Item> Leaf<T> {
         self.search(&|known| known.sort_key().cmp(&key)).ok()
     }
 
-    /// The last item of each run.
-    fn ends(&self) -> impl Iterator<Item = &T> {
-        self.items.chunks_exact(STRIDE).map(|run| &run[STRIDE - 1])
-    }
-
-    /// The start of the run in which a key is or would be, and its items but the last.
-    #[inline]
-    fn run(&self, order: &impl Fn(&T::Key) -> Ordering) -> (usize, &[T]) {
-        let before = self.ends().filter(|item| order(item.key()).is_lt());
-        let start = STRIDE * before.count();
-        let end = self.items.len().min(start + STRIDE - 1);
-        (start, &self.items[start..end])
-    }
-
     /// Finds a key by order, or the position where it would be.
     fn search(&self, order: &impl Fn(&T::Key) -> Ordering) -> Result<usize, usize> {
-        self.ends().for_each(prefetch_key);
-        let (start, run) = self.run(order);
-        run.iter().for_each(prefetch_key);
-        let at = start + run.iter().filter(|item| order(item.key()).is_lt()).count();
-        match self.items.get(at).map(|item| order(item.key())) {
-            Some(Ordering::Equal) => Ok(at),
-            _ => Err(at),
+        let mut search = Bisection::of(&self.items);
+        while let Some(item) = search.next() {
+            match order(item.key()) {
+                Ordering::Equal => return Ok(search.middle()),
+                order => search.narrow(order.is_lt()),
+            }
+        }
+        Err(search.low)
+    }
+}
+
+/// A binary search that can stop after each step.
+struct Bisection<'a, T> {
+    items: &'a [T],
+    low: usize,
+    high: usize,
+}
+
+impl<'a, T> Bisection<'a, T> {
+    fn of(items: &'a [T]) -> Bisection<'a, T> {
+        let (low, high) = (0, items.len());
+        Bisection { items, low, high }
+    }
+
+    fn middle(&self) -> usize {
+        self.low.midpoint(self.high)
+    }
+
+    /// The item to compare with.
+    fn next(&self) -> Option<&'a T> {
+        self.items[..self.high].get(self.middle())
+    }
+
+    /// That item is lower than what is sought, or it isn't.
+    fn narrow(&mut self, is_lower: bool) {
+        let middle = self.middle();
+        self.low = select_unpredictable(is_lower, middle + 1, self.low);
+        self.high = select_unpredictable(is_lower, self.high, middle);
+    }
+}
+
+/// Searches for each key among its items, all in step. Each ends behind the last item that isn't higher.
+fn bisect<T: Item>(searches: &mut [Bisection<'_, T>], keys: &[SortKey<'_>]) {
+    while searches.iter().any(|it| it.low < it.high) {
+        let items: Together<_> = searches.iter().filter_map(Bisection::next).collect();
+        items.iter().copied().for_each(prefetch);
+        items.iter().copied().for_each(prefetch_key);
+        for (search, key) in searches.iter_mut().zip(keys) {
+            if let Some(item) = search.next() {
+                search.narrow(item.key().sort_key() <= *key);
+            }
         }
     }
 }
 
-/// A leaf's items aren't aligned to cache lines.
 #[inline]
-fn prefetch_ends<T>(item: &T) {
-    prefetch(item);
-    prefetch_index(std::slice::from_ref(item), 1);
-}
-
-#[inline]
-fn prefetch_key<T: Item>(item: &T) {
+pub(super) fn prefetch_key<T: Item>(item: &T) {
     prefetch_bytes(item.key().sort_key().bytes);
 }
 
@@ -164,16 +193,16 @@ impl<T: Item> Tree<T> {
     }
 
     /// The leaves of up to [`TOGETHER`] keys, each on its way into the cache.
-    fn leaves_of(&self, keys: &[SortKey<'_>]) -> [Option<&Leaf<T>>; TOGETHER] {
+    fn leaves_of(&self, keys: &[SortKey<'_>]) -> Together<&Leaf<T>> {
         let mut all = [&self.root; TOGETHER];
         let nodes = &mut all[..keys.len()];
         while let Some(Node::Inner(_)) = nodes.first() {
             for (node, key) in nodes.iter_mut().zip(keys) {
                 if let Node::Inner(inner) = *node {
                     *node = &inner.children[inner.child_for(*key)].node;
-                    prefetch(*node);
                 }
             }
+            nodes.iter().copied().for_each(prefetch);
             for node in &*nodes {
                 match node {
                     Node::Leaf(leaf) => prefetch(&leaf.tags),
@@ -184,47 +213,50 @@ impl<T: Item> Tree<T> {
                 }
             }
         }
-        all.map(|node| match node {
-            Node::Leaf(leaf) => Some(&**leaf),
-            Node::Inner(_) => None,
-        })
+        let leaves = nodes.iter().map(|node| match node {
+            Node::Leaf(leaf) => &**leaf,
+            Node::Inner(_) => unreachable!("leaves are equally deep"),
+        });
+        leaves.collect()
     }
 
     /// Loads into the processor's cache what searches for up to [`TOGETHER`] keys will read, level by level.
-    /// With `inserts`, it also loads what finds a missing key's place.
-    pub(crate) fn prefetch(&self, keys: &[SortKey<'_>], inserts: bool) {
-        let (leaves, mut missing) = (self.leaves_of(keys), 0_u64);
-        let all = || keys.iter().zip(leaves.iter().flatten()).enumerate();
-        let mut items = [None; TOGETHER];
-        for (at, (key, leaf)) in all() {
+    /// With `inserts`, it also loads what inserting the missing keys takes, and returns those keys.
+    pub(crate) fn prefetch<'k>(
+        &self,
+        keys: &[SortKey<'k>],
+        inserts: bool,
+    ) -> Together<SortKey<'k>> {
+        let (leaves, mut items) = (self.leaves_of(keys), [None; TOGETHER]);
+        for ((key, leaf), item) in keys.iter().zip(&leaves).zip(&mut items) {
             let candidates = leaf.tags.matching(key.tag(), leaf.items.len());
-            items[at] = leaf.items.get(candidates.trailing_zeros() as usize);
-            match items[at] {
-                Some(item) => prefetch_ends(item),
-                None if inserts => {
-                    missing |= 1 << at;
-                    leaf.ends().for_each(prefetch);
+            *item = leaf.items.get(candidates.trailing_zeros() as usize);
+        }
+        let found = || items[..keys.len()].iter().flatten().copied();
+        found().for_each(prefetch);
+        found().for_each(prefetch_key);
+        found().for_each(Item::prefetch);
+        let (mut missing, mut searches) = (Together::new(), Together::new());
+        // A tag that matches by chance is worth a comparison only among other new keys.
+        if inserts && items[..keys.len()].iter().any(Option::is_none) {
+            for ((key, leaf), item) in keys.iter().zip(&leaves).zip(items) {
+                if item.is_none_or(|item| item.key().sort_key() != *key) {
+                    missing.push(*key);
+                    searches.push(Bisection::of(&leaf.items));
                 }
-                None => {}
             }
+            bisect(&mut searches, &missing);
+            (searches.iter()).for_each(|it| prefetch_all(&it.items[it.low..]));
         }
-        for item in items.iter().flatten() {
-            prefetch_key(*item);
-            item.prefetch();
-        }
-        if missing != 0 {
-            let absent = || {
-                all()
-                    .filter(|(at, _)| missing >> at & 1 == 1)
-                    .map(|(_, both)| both)
-            };
-            absent().for_each(|(_, leaf)| leaf.ends().for_each(prefetch_key));
-            let mut runs = [&[][..]; TOGETHER];
-            for (run, (key, leaf)) in runs.iter_mut().zip(absent()) {
-                *run = leaf.run(&|known| known.sort_key().cmp(key)).1;
-                leaf.items.iter().for_each(prefetch);
-            }
-            runs.into_iter().flatten().for_each(prefetch_key);
-        }
+        missing
+    }
+
+    /// Loads what [`Tree::floor`] will read for up to [`TOGETHER`] keys. Returns most of the items that it will find.
+    pub(crate) fn prefetch_floors(&self, keys: &[SortKey<'_>]) -> Together<&T> {
+        let leaves = self.leaves_of(keys).into_iter();
+        let mut searches: Together<_> = leaves.map(|leaf| Bisection::of(&leaf.items)).collect();
+        bisect(&mut searches, keys);
+        let floors = searches.iter();
+        (floors.filter_map(|it| it.items.get(it.low.checked_sub(1)?))).collect()
     }
 }

@@ -50,10 +50,45 @@ impl ShortBytes {
     }
 }
 
+/// A clone of a string that is mostly not stored in place. It is a third smaller than [`ShortBytes`].
+#[derive(Clone, Debug)]
+pub(crate) enum SharedBytes {
+    Elsewhere(Arc<[u8]>),
+    Other(Box<ShortBytes>),
+}
+
+const _: () = assert!(size_of::<SharedBytes>() == 16, "every long key has one");
+
+impl From<&ShortBytes> for SharedBytes {
+    fn from(from: &ShortBytes) -> SharedBytes {
+        match &from.0 {
+            Form::Elsewhere(bytes) => SharedBytes::Elsewhere(bytes.clone()),
+            _ => SharedBytes::Other(Box::new(from.clone())),
+        }
+    }
+}
+
+impl Deref for SharedBytes {
+    type Target = [u8];
+
+    #[inline]
+    fn deref(&self) -> &[u8] {
+        match self {
+            SharedBytes::Elsewhere(bytes) => bytes,
+            SharedBytes::Other(bytes) => bytes,
+        }
+    }
+}
+
 impl Key for ShortBytes {
     #[inline]
     fn sort_key(&self) -> SortKey<'_> {
         SortKey::of(self)
+    }
+
+    #[inline]
+    fn is_in_place(&self) -> bool {
+        matches!(self.0, Form::Here { .. })
     }
 }
 
