@@ -7,6 +7,7 @@
 
 mod capacity;
 mod compare;
+mod hints;
 mod index;
 mod node;
 mod search;

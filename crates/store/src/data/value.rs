@@ -164,7 +164,14 @@ impl Value {
     pub(crate) fn prefetch(&self) {
         match self {
             Value::String(bytes) => prefetch_bytes(bytes),
-            Value::Chunked(_) => {}
+            collection => collection.prefetch_collection(),
+        }
+    }
+
+    #[inline(never)]
+    fn prefetch_collection(&self) {
+        match self {
+            Value::String(_) | Value::Chunked(_) => {}
             Value::List(list) => list.0.prefetch(),
             Value::Hash(hash) => hash.0.prefetch(),
             Value::Set(set) => set.0.prefetch(),

@@ -85,7 +85,7 @@ impl Item for Entry {
         crate::exec::snapshot::entry_bytes(self)
     }
 
-    #[inline]
+    #[inline(always)]
     fn prefetch(&self) {
         self.value.prefetch();
     }

@@ -28,13 +28,22 @@ impl<'a> SortKey<'a> {
         SortKey { number: 0, bytes }
     }
 
-    /// A byte of its hash. It is no part of the state.
+    /// Its hash. That is no part of the state.
+    #[inline]
+    pub(super) fn hashed(self) -> u64 {
+        FixedState::with_seed(self.number).hash_one(self.bytes)
+    }
+
     #[inline]
     pub(super) fn tag(self) -> u8 {
-        FixedState::with_seed(self.number)
-            .hash_one(self.bytes)
-            .to_be_bytes()[0]
+        tag_of(self.hashed())
     }
+}
+
+/// The byte of a key's hash that its leaf stores.
+#[inline]
+pub(super) fn tag_of(hash: u64) -> u8 {
+    hash.to_be_bytes()[0]
 }
 
 /// What a tree is sorted by.

@@ -8,7 +8,8 @@ use std::hint::select_unpredictable;
 
 use smallvec::SmallVec;
 
-use super::index::{Key as _, SortKey};
+use super::hints::Hint;
+use super::index::{Key as _, SortKey, tag_of};
 use super::node::{Inner, Leaf, Node};
 use super::{Item, LEVELS, Tree, TreePath, index, prefetch, prefetch_all, prefetch_bytes};
 
@@ -41,8 +42,8 @@ impl<T: Item> Inner<T> {
 impl<T: Item> Leaf<T> {
     /// The position of a key.
     #[inline]
-    fn position(&self, key: SortKey<'_>) -> Option<usize> {
-        let mut candidates = self.tags.matching(key.tag(), self.items.len());
+    fn position(&self, key: SortKey<'_>, hash: u64) -> Option<usize> {
+        let mut candidates = self.tags.matching(tag_of(hash), self.items.len());
         for _ in 0..TRIED {
             let at = candidates.trailing_zeros() as usize;
             let item = self.items.get(at)?;
@@ -142,9 +143,35 @@ impl<T: Item> Tree<T> {
         }
     }
 
+    /// The item with a key, if it is where its hint says. `step` gets the index in each node.
+    #[inline]
+    fn by_hint(&self, key: SortKey<'_>, hash: u64, mut step: impl FnMut(usize)) -> Option<&T> {
+        let (mut hint, mut node) = (Hint::recall(hash)?, &self.root);
+        loop {
+            let at = hint.pop();
+            step(at);
+            match node {
+                Node::Leaf(leaf) => {
+                    return leaf.items.get(at).filter(|it| it.key().sort_key() == key);
+                }
+                Node::Inner(inner) => node = &inner.children.get(at)?.node,
+            }
+        }
+    }
+
     /// Finds an item. If there is none, the error is the place where it would be.
     pub(crate) fn find(&self, key: SortKey<'_>) -> Result<TreePath, TreePath> {
-        let within = |leaf: &Leaf<T>| match leaf.position(key) {
+        let (hash, mut path) = (key.hashed(), [0; LEVELS]);
+        let mut steps = path.iter_mut();
+        if self
+            .by_hint(key, hash, |at| {
+                steps.next().into_iter().for_each(|it| *it = index(at))
+            })
+            .is_some()
+        {
+            return Ok(TreePath(path));
+        }
+        let within = |leaf: &Leaf<T>| match leaf.position(key, hash) {
             Some(at) => Ok(at),
             None => leaf.search(&|known| known.sort_key().cmp(&key)),
         };
@@ -180,10 +207,13 @@ impl<T: Item> Tree<T> {
     /// The item that [`Tree::find`] would find.
     #[inline]
     pub(crate) fn lookup(&self, key: SortKey<'_>) -> Option<&T> {
-        let mut node = &self.root;
+        let (hash, mut node) = (key.hashed(), &self.root);
+        if let Some(item) = self.by_hint(key, hash, drop) {
+            return Some(item);
+        }
         loop {
             match node {
-                Node::Leaf(leaf) => return leaf.position(key).map(|at| &leaf.items[at]),
+                Node::Leaf(leaf) => return leaf.position(key, hash).map(|at| &leaf.items[at]),
                 Node::Inner(inner) => {
                     inner.heads.prefetch();
                     node = &inner.children[inner.child_for(key)].node;
@@ -192,16 +222,20 @@ impl<T: Item> Tree<T> {
         }
     }
 
-    /// The leaves of up to [`TOGETHER`] keys, each on its way into the cache.
-    fn leaves_of(&self, keys: &[SortKey<'_>]) -> Together<&Leaf<T>> {
-        let mut all = [&self.root; TOGETHER];
+    /// The leaves of up to [`TOGETHER`] keys, each on its way into the cache. Also the paths to them, and their level.
+    fn leaves_of(&self, keys: &[SortKey<'_>]) -> (Together<&Leaf<T>>, [Hint; TOGETHER], u32) {
+        let (mut all, mut hints, mut level) =
+            ([&self.root; TOGETHER], [Hint::default(); TOGETHER], 0);
         let nodes = &mut all[..keys.len()];
         while let Some(Node::Inner(_)) = nodes.first() {
-            for (node, key) in nodes.iter_mut().zip(keys) {
+            for ((node, key), hint) in nodes.iter_mut().zip(keys).zip(&mut hints) {
                 if let Node::Inner(inner) = *node {
-                    *node = &inner.children[inner.child_for(*key)].node;
+                    let at = inner.child_for(*key);
+                    hint.push(level, at);
+                    *node = &inner.children[at].node;
                 }
             }
+            level += 1;
             nodes.iter().copied().for_each(prefetch);
             for node in &*nodes {
                 match node {
@@ -217,7 +251,7 @@ impl<T: Item> Tree<T> {
             Node::Leaf(leaf) => &**leaf,
             Node::Inner(_) => unreachable!("leaves are equally deep"),
         });
-        leaves.collect()
+        (leaves.collect(), hints, level)
     }
 
     /// Loads into the processor's cache what searches for up to [`TOGETHER`] keys will read, level by level.
@@ -227,10 +261,18 @@ impl<T: Item> Tree<T> {
         keys: &[SortKey<'k>],
         inserts: bool,
     ) -> Together<SortKey<'k>> {
-        let (leaves, mut items) = (self.leaves_of(keys), [None; TOGETHER]);
-        for ((key, leaf), item) in keys.iter().zip(&leaves).zip(&mut items) {
-            let candidates = leaf.tags.matching(key.tag(), leaf.items.len());
-            *item = leaf.items.get(candidates.trailing_zeros() as usize);
+        let ((leaves, hints, level), mut items) = (self.leaves_of(keys), [None; TOGETHER]);
+        for (((key, leaf), mut hint), item) in keys.iter().zip(&leaves).zip(hints).zip(&mut items) {
+            let hash = key.hashed();
+            let at = leaf
+                .tags
+                .matching(tag_of(hash), leaf.items.len())
+                .trailing_zeros() as usize;
+            *item = leaf.items.get(at);
+            if item.is_some() {
+                hint.push(level, at);
+                hint.remember(hash);
+            }
         }
         let found = || items[..keys.len()].iter().flatten().copied();
         found().for_each(prefetch);
@@ -253,7 +295,7 @@ impl<T: Item> Tree<T> {
 
     /// Loads what [`Tree::floor`] will read for up to [`TOGETHER`] keys. Returns most of the items that it will find.
     pub(crate) fn prefetch_floors(&self, keys: &[SortKey<'_>]) -> Together<&T> {
-        let leaves = self.leaves_of(keys).into_iter();
+        let leaves = self.leaves_of(keys).0.into_iter();
         let mut searches: Together<_> = leaves.map(|leaf| Bisection::of(&leaf.items)).collect();
         bisect(&mut searches, keys);
         let floors = searches.iter();

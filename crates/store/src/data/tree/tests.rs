@@ -64,6 +64,12 @@ fn check_order(node: &Node<(Vec<u8>, u32)>) {
         return;
     };
     let children = &inner.children;
+    for (at, child) in children.iter().enumerate().skip(1) {
+        let (first, last) = inner
+            .heads
+            .candidates(child.first.sort_key(), children.len());
+        assert!((first..=last).contains(&at));
+    }
     for (at, child) in children.iter().enumerate() {
         let (root, count, bytes) = (child.node.clone(), child.count, child.bytes);
         let end = children.get(at + 1).map(|next| &next.first);
@@ -294,7 +300,11 @@ fn keys_of_every_shape_are_found_while_they_come_and_go() {
             .collect();
         let (mut tree, mut model) = (Map::default(), BTreeMap::new());
         for percent in [95, 10, 60, 0] {
-            let snapshot = (percent == 60).then(|| tree.clone());
+            let before = if percent == 10 {
+                Map::default()
+            } else {
+                tree.clone()
+            };
             for _ in 0..6000 {
                 let key = &all[random.next() as usize % all.len()];
                 match random.next() % 100 < percent {
@@ -302,12 +312,17 @@ fn keys_of_every_shape_are_found_while_they_come_and_go() {
                     false => assert_eq!(take(&mut tree, key), model.remove(key)),
                 }
             }
-            drop(snapshot);
             check(&tree.root, true);
             check_order(&tree.root);
             for keys in all.chunks(TOGETHER) {
                 let sought: Vec<_> = keys.iter().map(Key::sort_key).collect();
-                tree.prefetch(&sought, true);
+                // Hints of the tree before its changes are mostly wrong.
+                if random.next() % 2 == 0 {
+                    before.prefetch(&sought, true);
+                } else {
+                    tree.prefetch(&sought, true);
+                    tree.prefetch_floors(&sought);
+                }
                 for key in keys {
                     let position = |place| tree.position(&place);
                     let by_order = tree.find_by(|known| known.cmp(key));
