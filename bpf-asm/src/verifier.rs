@@ -17,9 +17,11 @@
 //! ```
 
 mod advice;
+mod bits;
 mod cost;
 mod log;
 mod range;
+mod state;
 #[cfg(test)]
 mod tests;
 

@@ -4,13 +4,20 @@ use crate::program::{Line, MapType};
 use crate::target::{Feature, LowerErrorKind};
 
 /// Why a program can't be built, and the Rust line with the error.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{}:{}: {kind}", line.file, line.line)]
 pub struct BuildError {
     /// The broken rule.
     pub kind: BuildErrorKind,
     /// The line that breaks it.
     pub line: Line,
+}
+
+/// `main` and `unwrap` print this form, so it has the remedy too.
+impl std::fmt::Debug for BuildError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{self} ({:?})", self.kind)
+    }
 }
 
 /// The rules that can be checked only while a program is built.
@@ -348,9 +355,9 @@ pub enum BuildErrorKind {
         /// The instructions of its body, with those of inner loops, times the bound.
         instructions: u64,
     },
-    /// There are more paths through the loops than Linux 6.1 follows. For the builder it is a warning.
+    /// There are more paths through the loops than Linux 6.1 or 6.12 follows. For the builder it is a warning.
     #[error(
-        "the verifier of Linux 6.1 would give up in this loop, since it follows the code again for each value of an offset \
+        "the verifier of Linux 6.1 or 6.12 may give up in this loop, since it follows the code again for each value of an offset \
          or a length: pass those that this or an earlier loop changes or tests through `black_box`, or lower the bounds; \
          for later kernels alone build with `Target::without_path_check`"
     )]

@@ -61,12 +61,12 @@ impl Body {
     }
 }
 
-/// The first function's loop in which the verifier of Linux 6.1 would give up.
+/// The first function's loop in which the verifier of Linux 6.1 or 6.12 may give up.
 fn too_many_paths(session: &Session, main: &Code) -> Option<BuildError> {
     let functions = std::iter::once(main).chain(&session.subprograms);
     let checked = functions.filter(|_| session.target.checks_paths);
     let mut costs = checked.filter_map(|it| Some((it, cost(it)?)));
-    let (function, cost) = costs.find(|(_, cost)| cost.instructions > MOST_INSTRUCTIONS)?;
+    let (function, cost) = costs.find(|(_, cost)| cost.at_worst > MOST_INSTRUCTIONS)?;
     let lines = function.lines.iter().zip(cost.visits);
     let (&line, _) = lines
         .max_by_key(|(line, visits)| (*visits > 0 && session.loops.contains(line), *visits))?;

@@ -1,74 +1,72 @@
-//! A model of the verifier of Linux 6.1 that counts the instructions which it would follow.
+//! A model of the verifiers of Linux 6.1 and 6.12 that counts the instructions which they would follow.
 //!
-//! That verifier walks every path, and every iteration of a loop. It ends a path early only where an earlier one had
+//! A verifier walks every path, and every iteration of a loop. It ends a path early only where an earlier one had
 //! wider ranges in all registers and stack slots that mattered later: for an address, a size, or a branch that it could
-//! decide. The model does the same with less knowledge, so its count is an estimate.
+//! decide. And the slots that were read later must have been written in the same way. The model does the same with less knowledge, so its count is an estimate.
 
-use super::range::Range;
+use super::range::{Linux, Range};
+use super::state::{Needs, State, Value};
 use crate::helper as id;
-use crate::insn::{AluOp, Imm64, Insn, Reg, Size, Source, Width};
+use crate::insn::{AtomicOp, Imm64, Insn, Reg, Source};
 use crate::program::Function;
 
 /// The instructions that the verifier follows before it gives up (`BPF_COMPLEXITY_LIMIT_INSNS`).
 pub const MOST_INSTRUCTIONS: u64 = 1_000_000;
 
-const REGISTERS: usize = 11;
+/// In nested loops real kernels follow up to so many times the instructions that the model does.
+const MARGIN: u64 = 4;
 
 /// What verifying a function costs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Cost {
-    /// The instructions that are followed. The count ends just above [`MOST_INSTRUCTIONS`].
+    /// The instructions that are followed. The count ends once `at_worst` is above [`MOST_INSTRUCTIONS`].
     pub instructions: u64,
+    /// The same with a margin for the model's errors, if the function has nested loops.
+    pub at_worst: u64,
     /// How often each of the function's instructions is among them.
     pub visits: Vec<u64>,
 }
 
-/// Estimates the work of Linux 6.1 for a function, without its callees. `None`: it has no loop, or needs a later kernel.
+/// Estimates the work for a function, without its callees: that of Linux 6.1 or 6.12, whichever is more.
+/// `None`: it has no loop, or needs a later kernel than 6.1.
 #[must_use]
 pub fn cost(function: &Function) -> Option<Cost> {
-    let mut walk = Walk::of(&function.insns)?;
-    walk.all_paths();
-    Some(Cost {
-        instructions: walk.instructions,
-        visits: walk.visits,
-    })
-}
-
-/// The content of a register or a stack slot.
-#[derive(Clone, Copy)]
-struct Value {
-    range: Range,
-    /// Copies of a number have the same name, unless it is 0.
-    name: u64,
-    /// The places at the last checkpoint from which it was computed, as bits.
-    sources: u128,
-}
-
-impl Value {
-    fn new(range: Range) -> Value {
-        let (name, sources) = (0, 0);
-        Value {
-            range,
-            name,
-            sources,
-        }
+    let cost_for = |linux| {
+        let mut walk = Walk::of(&function.insns, linux)?;
+        walk.all_paths();
+        Some(Cost {
+            instructions: walk.instructions,
+            at_worst: walk.at_worst(),
+            visits: walk.visits,
+        })
+    };
+    let old = cost_for(Linux::V6_1)?;
+    if old.at_worst > MOST_INSTRUCTIONS {
+        return Some(old);
     }
+    let new = cost_for(Linux::V6_12)?;
+    Some(if new.at_worst > old.at_worst {
+        new
+    } else {
+        old
+    })
 }
 
 #[derive(Clone)]
 struct Path {
     at: usize,
-    /// The registers, and then the slots.
-    values: Vec<Value>,
+    /// Its instructions so far.
+    length: u64,
+    state: State,
     checkpoint: Option<usize>,
 }
 
 /// A state that later paths are compared with.
 struct Checkpoint {
     path: Path,
-    /// The places whose ranges mattered after it.
-    precise: u128,
+    /// What mattered after it.
+    needs: Needs,
     /// The paths from here that haven't ended.
     open: u32,
     /// It is dropped after so many more failed comparisons.
@@ -78,6 +76,7 @@ struct Checkpoint {
 #[derive(Default)]
 struct Walk<'i> {
     insns: &'i [Insn],
+    linux: Linux,
     /// By instruction: where it jumps to, its checkpoints if it may have some, and how often it was followed.
     targets: Vec<usize>,
     known: Vec<Option<Vec<usize>>>,
@@ -88,16 +87,9 @@ struct Walk<'i> {
     instructions: u64,
     jumps: u64,
     last: (u64, u64),
-}
-
-fn place(register: Reg) -> usize {
-    register.number().into()
-}
-
-/// The place of the stack slot at an address.
-fn slot(base: Reg, offset: i16) -> Option<usize> {
-    (base == Reg::R10 && (-512..0).contains(&offset))
-        .then(|| REGISTERS + (-1 - offset) as usize / 8)
+    /// The length of the longest path. The margin is for the others, which may end earlier or later than here.
+    longest: u64,
+    margin: u64,
 }
 
 /// The register in which a helper takes the size of the memory in the register before it.
@@ -119,7 +111,7 @@ fn size_argument(helper: u32) -> Option<usize> {
 }
 
 impl<'i> Walk<'i> {
-    fn of(insns: &'i [Insn]) -> Option<Walk<'i>> {
+    fn of(insns: &'i [Insn], linux: Linux) -> Option<Walk<'i>> {
         // Jumps count slots, of which a wide load takes two.
         let mut starts = vec![0_i64];
         for insn in insns {
@@ -140,10 +132,14 @@ impl<'i> Walk<'i> {
             }
             targets.push(target);
         }
-        let has_loop = targets.iter().enumerate().any(|(at, to)| *to <= at);
+        let jumps = targets.iter().copied().enumerate();
+        let loops: Vec<_> = jumps.filter(|(at, to)| to <= at).collect();
+        let is_nested = (loops.iter()).any(|a| loops.iter().any(|b| a.1 < b.1 && b.0 < a.0));
         let visits = vec![0; insns.len() + 1];
-        has_loop.then(|| Walk {
+        (!loops.is_empty()).then(|| Walk {
+            margin: if is_nested { MARGIN } else { 1 },
             insns,
+            linux,
             targets,
             known,
             visits,
@@ -151,21 +147,26 @@ impl<'i> Walk<'i> {
         })
     }
 
+    fn at_worst(&self) -> u64 {
+        self.longest + self.margin * (self.instructions - self.longest)
+    }
+
     fn all_paths(&mut self) {
-        let slots = self.insns.iter().filter_map(|insn| match *insn {
-            Insn::Store { base, offset, .. } => slot(base, offset),
-            _ => None,
+        let offsets = self.insns.iter().map(|insn| match *insn {
+            Insn::Store { offset, .. } => offset,
+            _ => 0,
         });
-        let values = vec![Value::new(Range::ANY); slots.max().map_or(REGISTERS, |last| last + 1)];
         self.waiting.push(Path {
             at: 0,
-            values,
+            length: 0,
+            state: State::new(offsets.min().unwrap_or(0)),
             checkpoint: None,
         });
         while let Some(mut path) = self.waiting.pop() {
             loop {
-                self.instructions += 1;
-                if self.instructions > MOST_INSTRUCTIONS {
+                (self.instructions, path.length) = (self.instructions + 1, path.length + 1);
+                self.longest = self.longest.max(path.length);
+                if self.at_worst() > MOST_INSTRUCTIONS {
                     return;
                 }
                 if self.is_covered(&mut path) || !self.step(&mut path) {
@@ -188,137 +189,58 @@ impl<'i> Walk<'i> {
         let (mut is_due, mut cover) = (jumps >= 2 && instructions >= 8, None);
         for number in known.iter().rev() {
             let old = &mut self.checkpoints[*number];
-            let mut pairs = old.path.values.iter().zip(&path.values).enumerate();
             if old.open > 0 {
                 is_due &= jumps >= 20 || instructions >= 100;
-            } else if pairs
-                .all(|(at, (was, is))| old.precise >> at & 1 == 0 || was.range.contains(is.range))
-            {
+            } else if old.path.state.covers(&path.state, old.needs) {
                 old.credit += 3;
-                cover = Some(old.precise);
+                cover = Some(old.needs);
                 break;
             }
             old.credit -= i64::from(is_due);
         }
-        known.retain(|number| self.checkpoints[*number].credit >= 0);
-        if let Some(precise) = cover {
-            self.need(path.checkpoint, sources(&path.values, precise));
+        known.retain(|number| {
+            let old = &mut self.checkpoints[*number];
+            if old.credit < 0 && old.open == 0 {
+                old.path.state = State::default();
+            }
+            old.credit >= 0
+        });
+        if let Some(needs) = cover {
+            self.need(path.checkpoint, path.state.earlier(needs));
         } else if is_due {
             let (number, old) = (self.checkpoints.len(), path.clone());
             self.checkpoints.push(Checkpoint {
                 path: old,
-                precise: 0,
+                needs: Needs::default(),
                 open: 1,
                 credit: 3,
             });
             known.push(number);
             (path.checkpoint, self.last) = (Some(number), (self.instructions, self.jumps));
-            (path.values.iter_mut().enumerate()).for_each(|(at, value)| value.sources = 1 << at);
+            path.state.restart();
         }
         self.known[path.at] = Some(known);
         cover.is_some()
     }
 
-    /// These places of a checkpoint matter, and so do their sources in the earlier ones.
-    fn need(&mut self, mut checkpoint: Option<usize>, mut places: u128) {
+    /// This matters at a checkpoint, and so do its sources in the earlier ones.
+    fn need(&mut self, mut checkpoint: Option<usize>, mut needs: Needs) {
         while let Some(it) = checkpoint.map(|it| &mut self.checkpoints[it])
-            && places & !it.precise != 0
+            && (needs.precise & !it.needs.precise) | (needs.read & !it.needs.read) != 0
         {
-            it.precise |= places;
-            (checkpoint, places) = (it.path.checkpoint, sources(&it.path.values, places));
+            it.needs.precise |= needs.precise;
+            it.needs.read |= needs.read;
+            (checkpoint, needs) = (it.path.checkpoint, it.path.state.earlier(needs));
         }
     }
 
     /// Follows one instruction. False: the path has ended.
     fn step(&mut self, path: &mut Path) -> bool {
-        let (at, values) = (path.at, &mut path.values);
-        let mut needed = 0;
+        let at = path.at;
         path.at += 1;
         self.visits[at] += 1;
         match self.insns.get(at).copied().unwrap_or(Insn::Exit) {
             Insn::Exit => return false,
-            Insn::Alu {
-                width,
-                op: AluOp::Mov,
-                dst,
-                src,
-            } => {
-                if let Source::Reg(src) = src
-                    && values[place(src)].name == 0
-                {
-                    values[place(src)].name = self.instructions;
-                }
-                values[place(dst)] = cut(
-                    operand(values, src),
-                    if width == Width::W32 { 32 } else { 64 },
-                );
-            }
-            Insn::Alu {
-                width,
-                op,
-                dst,
-                src,
-            } => {
-                let (a, b) = (values[place(dst)], operand(values, src));
-                let sources = a.sources | b.sources;
-                values[place(dst)] = Value {
-                    sources,
-                    ..Value::new(a.range.compute(width, op, b.range))
-                };
-            }
-            Insn::Neg { dst, .. }
-            | Insn::MovSx { dst, .. }
-            | Insn::CastAddressSpace { dst, .. } => {
-                values[place(dst)] = Value::new(Range::ANY);
-            }
-            Insn::Endian { bits, dst, .. } => {
-                values[place(dst)] = Value::new(Range::of_bits(bits.into()))
-            }
-            Insn::LoadImm64 {
-                dst,
-                value: Imm64::Value(number),
-            } => values[place(dst)] = Value::new(Range::exactly(number)),
-            Insn::LoadImm64 { dst, .. } => values[place(dst)] = Value::new(Range::ANY),
-            Insn::Load {
-                size,
-                signed,
-                dst,
-                base,
-                offset,
-            } => {
-                needed = values[place(base)].sources;
-                let bits = if signed {
-                    64
-                } else {
-                    8 * u32::from(size.bytes())
-                };
-                let spilled = slot(base, offset).and_then(|at| values.get(at).copied());
-                values[place(dst)] = spilled
-                    .filter(|_| size == Size::DW)
-                    .unwrap_or(Value::new(Range::of_bits(bits)));
-            }
-            Insn::Store {
-                size,
-                base,
-                offset,
-                src,
-            } => {
-                needed = values[place(base)].sources;
-                if let Some(at) = slot(base, offset) {
-                    values[at] = if size == Size::DW {
-                        operand(values, src)
-                    } else {
-                        Value::new(Range::ANY)
-                    };
-                }
-            }
-            Insn::Atomic { op, src, .. } => {
-                use crate::insn::AtomicOp::{Add, And, CompareExchange, Or, Xor};
-                if !matches!(op, Add | And | Or | Xor) {
-                    values[if op == CompareExchange { 0 } else { place(src) }] =
-                        Value::new(Range::ANY);
-                }
-            }
             Insn::Goto { .. } => self.jump(path, at),
             Insn::Jump {
                 width,
@@ -327,21 +249,80 @@ impl<'i> Walk<'i> {
                 src,
                 ..
             } => {
-                let (a, b) = (values[place(dst)], operand(values, src));
-                let ways = [true, false].map(|holds| a.range.assume(width, op, b.range, holds));
-                return self.branch(path, (dst, src), ways);
+                let operands = [Source::Reg(dst), src];
+                let [a, b] = operands.map(|it| path.state.get(it).range);
+                let ways = [true, false].map(|holds| a.assume((width, op, holds), b, self.linux));
+                return self.branch(path, operands, ways);
             }
-            call => {
-                if let Insn::Call { helper } = call {
-                    needed =
-                        size_argument(helper).map_or(0, |size| sources(values, 3 << (size - 1)));
-                }
-                self.jumps += 1;
-                values[..=5].fill(Value::new(Range::ANY));
+            insn => {
+                let needs = self.execute(&mut path.state, insn);
+                self.need(path.checkpoint, needs);
             }
         }
-        self.need(path.checkpoint, needed);
         true
+    }
+
+    /// Follows an instruction that is no jump. Returns what it needs of the last checkpoint.
+    fn execute(&mut self, state: &mut State, insn: Insn) -> Needs {
+        match insn {
+            Insn::Alu {
+                width,
+                op,
+                dst,
+                src,
+            } => state.compute(width, op, dst, src, self.instructions),
+            Insn::Endian { bits, dst, .. } => {
+                state.set(dst, Value::new(Range::of_bits(bits.into())))
+            }
+            Insn::LoadImm64 {
+                dst,
+                value: Imm64::Value(number),
+            } => state.set(dst, Value::new(Range::exactly(number))),
+            Insn::Neg { dst, .. }
+            | Insn::MovSx { dst, .. }
+            | Insn::CastAddressSpace { dst, .. }
+            | Insn::LoadImm64 { dst, .. }
+            | Insn::Load {
+                dst, signed: true, ..
+            } => state.set(dst, Value::ANY),
+            Insn::Load {
+                size,
+                dst,
+                base,
+                offset,
+                ..
+            } => return state.load(dst, base, offset, size.bytes()),
+            Insn::Store {
+                size,
+                base,
+                offset,
+                src,
+            } => {
+                return state.store(
+                    (base, offset, size.bytes()),
+                    src,
+                    self.linux,
+                    self.instructions,
+                );
+            }
+            Insn::Atomic { op, src, .. } => match op {
+                AtomicOp::Add | AtomicOp::And | AtomicOp::Or | AtomicOp::Xor => {}
+                AtomicOp::CompareExchange => state.set(Reg::R0, Value::ANY),
+                _ => state.set(src, Value::ANY),
+            },
+            call => {
+                let size = match call {
+                    Insn::Call { helper } => size_argument(helper),
+                    _ => None,
+                };
+                let precise = size.map_or(0, |size| 3 << (size - 1));
+                let needs = state.earlier(Needs { precise, read: 0 });
+                self.jumps += 1;
+                state.clobber();
+                return needs;
+            }
+        }
+        Needs::default()
     }
 
     fn jump(&mut self, path: &mut Path, from: usize) {
@@ -352,43 +333,24 @@ impl<'i> Walk<'i> {
     fn branch(
         &mut self,
         path: &mut Path,
-        (dst, src): (Reg, Source),
+        operands: [Source; 2],
         ways: [Option<[Range; 2]>; 2],
     ) -> bool {
-        let (at, operands) = (
-            path.at - 1,
-            [path.values[place(dst)], operand(&path.values, src)],
-        );
-        let learn = |path: &mut Path, ranges: [Range; 2]| {
-            let places = [
-                Some(dst),
-                if let Source::Reg(src) = src {
-                    Some(src)
-                } else {
-                    None
-                },
-            ];
-            for ((register, old), range) in places.into_iter().zip(operands).zip(ranges) {
-                let copies = path.values.iter_mut().enumerate();
-                let is_copy =
-                    |at, name| register.map(place) == Some(at) || name != 0 && name == old.name;
-                copies
-                    .filter(|(at, it)| is_copy(*at, it.name))
-                    .for_each(|(_, it)| it.range = range);
-            }
-        };
+        let at = path.at - 1;
+        path.state.compare(operands);
         match ways {
             [Some(taken), Some(other)] => {
                 let mut later = path.clone();
-                learn(&mut later, taken);
+                later.state.learn(operands, taken);
                 self.jump(&mut later, at);
                 self.waiting.push(later);
                 path.checkpoint
                     .inspect(|it| self.checkpoints[*it].open += 1);
-                learn(path, other);
+                path.state.learn(operands, other);
             }
             [taken, other] => {
-                self.need(path.checkpoint, operands[0].sources | operands[1].sources);
+                let precise = path.state.get(operands[0]).sources;
+                self.need(path.checkpoint, Needs { precise, read: 0 });
                 match taken {
                     Some(_) => self.jump(path, at),
                     None => self.jumps += 1,
@@ -398,32 +360,4 @@ impl<'i> Walk<'i> {
         }
         true
     }
-}
-
-fn operand(values: &[Value], source: Source) -> Value {
-    match source {
-        Source::Reg(register) => values[place(register)],
-        Source::Imm(number) => Value::new(Range::exactly(i64::from(number).cast_unsigned())),
-    }
-}
-
-/// The lowest bits of a value. It is no copy any more if that changes it.
-fn cut(value: Value, bits: u32) -> Value {
-    match value.range.cut(bits) {
-        range if range == value.range => value,
-        range => Value {
-            range,
-            name: 0,
-            ..value
-        },
-    }
-}
-
-/// The sources of the values at these places.
-fn sources(values: &[Value], places: u128) -> u128 {
-    let chosen = values
-        .iter()
-        .enumerate()
-        .filter(|(at, _)| places >> at & 1 == 1);
-    chosen.fold(0, |all, (_, value)| all | value.sources)
 }

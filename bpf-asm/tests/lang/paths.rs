@@ -150,8 +150,11 @@ fn what_builds_loads_and_linux_6_1_refuses_the_rest() {
                         .ok()?
                         .verified_instruction_count()
                 });
-                let estimated = cost(&program.main).unwrap().instructions;
-                println!("{name}, {bound}, {hides}: estimated {estimated}, verified {verified:?}");
+                let cost = cost(&program.main).unwrap();
+                let (estimated, at_worst) = (cost.instructions, cost.at_worst);
+                println!(
+                    "{name}, {bound}, {hides}: estimated {estimated}, at worst {at_worst}, verified {verified:?}"
+                );
                 assert_eq!(loaded.is_ok(), builds, "{name}");
             }
         }

@@ -238,6 +238,14 @@ fn random_functions_agree_with_rustc_on_the_interpreter_and_on_rbpf() {
 }
 
 #[test]
+fn few_random_functions_have_too_many_paths() {
+    let costs = programs().into_iter().filter_map(|it| cost(&it.1.main));
+    let refused = costs.filter(|it| it.at_worst > MOST_INSTRUCTIONS).count();
+    println!("{refused} have too many paths");
+    assert!(refused <= generated::CASES.len().div_ceil(20));
+}
+
+#[test]
 fn random_functions_load_and_agree_with_rustc_in_the_kernel() {
     if !electrode_testkit::require_root() {
         return;
@@ -249,9 +257,7 @@ fn random_functions_load_and_agree_with_rustc_in_the_kernel() {
         .verifier_log_level(aya::VerifierLogLevel::STATS);
     let mut refused = Vec::new();
     for (case @ (seed, ..), program) in programs() {
-        // Building refuses these few, unless it is told not to check.
-        let estimated = cost(&program.main).map_or(0, |it| it.instructions);
-        let has_too_many_paths = estimated > MOST_INSTRUCTIONS;
+        let main = program.main.clone();
         let mut ebpf = loader
             .load(&Object::new("GPL").program(program).to_elf().unwrap())
             .unwrap();
@@ -261,10 +267,14 @@ fn random_functions_load_and_agree_with_rustc_in_the_kernel() {
             .info()
             .ok()
             .and_then(|it| it.verified_instruction_count());
-        if loading.is_err() || estimated.max(verified.unwrap_or(0).into()) > MOST_INSTRUCTIONS / 50
-        {
+        let is_costly =
+            loading.is_err() || u64::from(verified.unwrap_or(0)) > MOST_INSTRUCTIONS / 20;
+        let cost = is_costly.then(|| cost(&main)).flatten();
+        if let Some(estimated) = cost.as_ref().map(|it| it.instructions) {
             println!("seed {seed}: estimated {estimated} instructions, verified {verified:?}");
         }
+        // Building refuses these few, unless it is told not to check.
+        let has_too_many_paths = cost.is_some_and(|it| it.at_worst > MOST_INSTRUCTIONS);
         if let Err(error) = loading {
             let complaint = bpf_asm::verifier::complaint(&error.to_string());
             refused.extend(

@@ -474,3 +474,30 @@ impl Emitter<'_> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::insn::JumpOp;
+
+    /// The search enters the loop at its end, so the edge that closes it leads to the next block.
+    #[test]
+    fn a_back_edge_to_the_next_block_gets_a_jump() {
+        let branch = |then, otherwise| End::Branch {
+            width: Width::W64,
+            op: JumpOp::Eq,
+            a: 1,
+            b: Src::Imm(0),
+            then,
+            otherwise,
+        };
+        let blocks = [End::Jump(2), End::Jump(2), branch(1, 3), End::Exit].map(|end| CodeBlock {
+            code: Vec::new(),
+            end: (end, std::panic::Location::caller()),
+            weight: 1.0,
+            checks_bounds: false,
+        });
+        let closing = closing_loops(&blocks, &[0, 1, 2, 3]);
+        assert_eq!(closing, [false, true, false, false]);
+    }
+}
