@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 
 use super::clocks::{Clocks, clock_of};
-use super::tree::{Item, Key, SortKey, Tree};
+use super::tree::{Item, Key, SortKey, Together, Tree};
 use super::value::ShortBytes;
 
 /// A tree for each clock. Clones share them.
@@ -21,6 +21,10 @@ impl Key for Due {
     #[inline]
     fn sort_key(&self) -> SortKey<'_> {
         SortKey::new(self.expires, &self.name)
+    }
+
+    fn is_in_place(&self) -> bool {
+        self.name.is_in_place()
     }
 }
 
@@ -84,6 +88,16 @@ impl Schedule {
             tree.position(&place)
         };
         self.0.iter().map(count).sum()
+    }
+
+    /// Loads into the processor's cache what it takes to change these deadlines, `TOGETHER` at most.
+    pub(crate) fn prefetch<'a>(&self, all: impl Iterator<Item = SortKey<'a>> + Clone) {
+        for (clock, tree) in self.0.iter().enumerate().filter(|it| !it.1.is_cached()) {
+            let own = all
+                .clone()
+                .filter(|it| it.number != 0 && clock_of(it.number) == clock);
+            tree.prefetch_removals(&own.collect::<Together<_>>());
+        }
     }
 
     /// Changes a name's deadline; 0 is none.

@@ -17,7 +17,7 @@ use std::hash::Hasher;
 
 use siphasher::sip::SipHasher13;
 
-use super::tree::{Item, Key, SortKey, prefetch, prefetch_bytes};
+use super::tree::{Item, Key, SortKey, TOGETHER, Together, prefetch, prefetch_bytes};
 
 use packed::Cells;
 
@@ -180,6 +180,20 @@ impl Value {
         }
     }
 
+    /// Loads up to `TOGETHER` fields or members of a large collection, for commands that `write` or not.
+    pub(crate) fn prefetch_elements<'a>(
+        &self,
+        names: impl Iterator<Item = &'a [u8]>,
+        writes: bool,
+    ) {
+        match self {
+            Value::Hash(hash) => _ = prefetch_names(hash.fields(), names, writes),
+            Value::Set(set) => _ = prefetch_names(set.members(), names, writes),
+            Value::Sorted(sorted) => sorted.prefetch_members(names, writes),
+            _ => {}
+        }
+    }
+
     /// The digest of its content.
     pub(crate) fn digest(&self) -> u64 {
         match self {
@@ -192,6 +206,20 @@ impl Value {
             Value::Stream(stream) => stream.digest(),
         }
     }
+}
+
+/// Prefetches in rows that are sorted by [`Name`], if they are many. Returns the rows that it has seen.
+fn prefetch_names<'r, 'a, T: Row<Key = Name>>(
+    rows: Rows<'r, T>,
+    names: impl Iterator<Item = &'a [u8]>,
+    inserts: bool,
+) -> Option<[Option<&'r T>; TOGETHER]> {
+    let tree = match rows {
+        Rows::Tree(tree) if !tree.is_cached() => tree,
+        _ => return None,
+    };
+    let keys: Together<_> = names.map(|it| SortKey::new(hash_of(it), it)).collect();
+    Some(tree.prefetch(&keys, inserts).items)
 }
 
 /// A name with its hash: a field of a hash, or a member of a set. Trees that are sorted by

@@ -20,8 +20,8 @@ use crate::data::value::{ShortBytes, Value};
 const LARGE_VALUE: usize = 10_000;
 const LARGE_DATABASE: u64 = 1 << 20;
 
-/// A database with fewer keys is in the processor's cache anyway.
-const CACHED_KEYS: usize = 4096;
+/// A database with few keys and fewer bytes has no large collection.
+const CACHED_BYTES: u64 = 256 << 10;
 
 /// What is about to happen to keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -230,22 +230,35 @@ impl Database {
     }
 
     /// Loads up to [`TOGETHER`] keys and the start of their values into the processor's cache, and what else
-    /// they are about to need.
-    pub(crate) fn prefetch(&self, keys: &[SortKey<'_>], purpose: Purpose) {
+    /// they are about to need. Returns the entries, of which a few may be those of other keys.
+    pub(crate) fn prefetch(
+        &self,
+        keys: &[SortKey<'_>],
+        purpose: Purpose,
+    ) -> [Option<&Entry>; TOGETHER] {
         if keys.len() < 2 || self.is_cached() {
-            return;
+            return [None; TOGETHER];
         }
-        let missing = self.entries.prefetch(keys, purpose == Purpose::Write);
+        let seen = self.entries.prefetch(keys, purpose == Purpose::Write);
         match purpose {
             Purpose::Remove => self.names.prefetch(keys, true),
-            _ if missing.is_empty() => {}
-            _ => self.names.prefetch(&missing, false),
+            _ if seen.missing.is_empty() => {}
+            _ => self.names.prefetch(&seen.missing, false),
         }
+        if purpose == Purpose::Remove {
+            self.prefetch_deadlines(seen.items.iter().flatten().copied());
+        }
+        seen.items
+    }
+
+    /// Prepares for a change of the deadlines of up to [`TOGETHER`] entries.
+    pub(crate) fn prefetch_deadlines<'a>(&self, entries: impl Iterator<Item = &'a Entry> + Clone) {
+        (self.due).prefetch(entries.map(|it| SortKey::new(it.expires, &it.key)));
     }
 
     /// Whether it is so small that it is in the processor's cache anyway.
     pub(crate) fn is_cached(&self) -> bool {
-        self.entries.len() < CACHED_KEYS
+        self.entries.is_cached() && self.entries.bytes() < CACHED_BYTES
     }
 
     /// Prepares for the removal of the keys that expire first: of [`TOGETHER`] at most, and of no more than `most`.

@@ -1,7 +1,6 @@
-//! What lets a search skip the keys, which are mostly elsewhere in memory. An inner node stores the common
-//! prefix of its separators and the next eight bytes of each. A leaf stores a byte of each key's hash.
+//! What lets a search skip the keys, which are mostly elsewhere in memory. An inner node stores what its
+//! separators have in common, and the next 64 bits of each. A leaf stores a byte of each key's hash.
 
-use std::cmp::Ordering;
 use std::fmt::Debug;
 use std::hash::BuildHasher as _;
 
@@ -93,6 +92,9 @@ impl Tags {
 /// The longest prefix that is stored in the node.
 const IN_PLACE: usize = 56;
 
+/// Numbers that are so many bits apart are rarely equal, so their bytes are left out.
+const SPARSE: u32 = 40;
+
 /// The separators of an inner node, abbreviated. The first child has none.
 ///
 /// A search in a large tree is bound by the cache lines that it loads. So the fields are in the order of their use,
@@ -100,8 +102,10 @@ const IN_PLACE: usize = 56;
 #[derive(Clone, Debug)]
 #[repr(C)]
 pub(super) struct Heads {
-    /// The number that all separators have. Without one, the heads are their numbers.
-    number: Option<u64>,
+    /// A head has its number's distance from this one in so many of its highest bits. The others are those of
+    /// the bytes behind the prefix.
+    base: u64,
+    number_bits: u32,
     /// The bytes that all of them start with: in `short` if they fit.
     length: usize,
     short: [u8; IN_PLACE],
@@ -147,7 +151,8 @@ impl Heads {
     /// From the number of children, and the separator of each.
     pub(super) fn new<'a>(count: usize, separator: impl Fn(usize) -> SortKey<'a>) -> Heads {
         let mut heads = Heads {
-            number: None,
+            base: 0,
+            number_bits: u64::BITS,
             length: 0,
             short: [0; IN_PLACE],
             long: Box::default(),
@@ -157,53 +162,58 @@ impl Heads {
         if count < 2 {
             return heads;
         }
-        (1..count).for_each(|at| prefetch_bytes(separator(at).bytes));
-        let (low, high) = (separator(1), separator(count - 1));
-        if low.number == high.number {
-            let pairs = low.bytes.iter().zip(high.bytes);
-            heads.length = pairs.take_while(|(low, high)| low == high).count();
-            heads.number = Some(low.number);
-            let prefix = &low.bytes[..heads.length];
+        heads.base = separator(1).number;
+        let distance = separator(count - 1).number.wrapping_sub(heads.base);
+        heads.number_bits = u64::BITS - distance.leading_zeros();
+        if heads.number_bits < SPARSE {
+            (1..count).for_each(|at| prefetch_bytes(separator(at).bytes));
+            // Separators with the same number are in the order of their bytes.
+            let others = if heads.number_bits == 0 { count - 1 } else { 2 }..count;
+            let prefix = others.fold(separator(1).bytes, |prefix, at| {
+                let pairs = prefix.iter().zip(separator(at).bytes);
+                &prefix[..pairs.take_while(|(one, other)| one == other).count()]
+            });
+            heads.length = prefix.len();
             match heads.short.get_mut(..prefix.len()) {
                 Some(short) => short.copy_from_slice(prefix),
                 None => heads.long = prefix.into(),
             }
         }
         for at in 1..count {
-            (heads.upper[at], heads.lower[at]) = halves(heads.head_of(separator(at)));
+            heads.set(at, separator(at));
         }
         heads
     }
 
-    /// Where a key is beside all keys with the prefix.
+    /// A higher head means a higher key. The error is a head too, but one that all keys share which are as far outside
+    /// of the separators' numbers or prefix.
     #[inline]
-    fn order_to_prefix(&self, key: SortKey<'_>) -> Ordering {
-        let Some(number) = self.number else {
-            return Ordering::Equal;
+    fn head_of(&self, key: SortKey<'_>) -> Result<u64, u64> {
+        let distance = key.number.checked_sub(self.base).ok_or(0_u64)?;
+        if distance.unbounded_shr(self.number_bits) != 0 {
+            return Err(u64::MAX);
+        }
+        let head = |word: u64| {
+            distance.unbounded_shl(u64::BITS - self.number_bits)
+                | word.unbounded_shr(self.number_bits)
         };
+        if self.number_bits >= SPARSE {
+            return Ok(head(0));
+        }
         let prefix = self.short.get(..self.length).unwrap_or(&self.long);
         match key.bytes.get(..self.length) {
-            Some(start) if key.number == number && is_same(start, prefix) => Ordering::Equal,
-            _ => (key.number, key.bytes).cmp(&(number, prefix)),
+            Some(start) if is_same(start, prefix) => Ok(head(word_at(key.bytes, self.length))),
+            _ => Err(head(if key.bytes < prefix { 0 } else { u64::MAX })),
         }
     }
 
-    /// Of a key with the prefix. A higher head means a higher key.
-    #[inline]
-    fn head_of(&self, key: SortKey<'_>) -> u64 {
-        match self.number {
-            None => key.number,
-            Some(_) => word_at(key.bytes, self.length),
-        }
-    }
-
-    /// A child has another separator. False: that lacks the prefix, so the heads have to be made again.
+    /// A child has another separator. False: that is outside of the others, so the heads have to be made again.
     pub(super) fn set(&mut self, at: usize, separator: SortKey<'_>) -> bool {
-        let fits = self.order_to_prefix(separator).is_eq();
-        if fits && at > 0 {
-            (self.upper[at], self.lower[at]) = halves(self.head_of(separator));
+        let head = self.head_of(separator).ok();
+        if let (Some(head), 1..) = (head, at) {
+            (self.upper[at], self.lower[at]) = halves(head);
         }
-        fits || at == 0
+        head.is_some() || at == 0
     }
 
     /// There is a new child, behind the first one. The last place must have been free. The result is that of `set`.
@@ -217,11 +227,8 @@ impl Heads {
     /// tell those apart.
     #[inline(always)]
     pub(super) fn candidates(&self, key: SortKey<'_>, count: usize) -> (usize, usize) {
-        let (upper, lower) = match self.order_to_prefix(key) {
-            Ordering::Less => return (0, 0),
-            Ordering::Greater => return (count - 1, count - 1),
-            Ordering::Equal => halves(self.head_of(key)),
-        };
+        let (Ok(head) | Err(head)) = self.head_of(key);
+        let (upper, lower) = halves(head);
         let lower_ones: u32 = self.upper.iter().map(|it| u32::from(*it < upper)).sum();
         let before = lower_ones as usize;
         if self.upper.get(before + 1) != Some(&upper) {

@@ -16,8 +16,18 @@ use super::{Item, LEVELS, Tree, TreePath, index, prefetch, prefetch_all, prefetc
 /// Most keys that descend together.
 pub(crate) const TOGETHER: usize = 32;
 
+const CACHED_ITEMS: usize = 4096;
+
 /// Something for each of these keys.
 pub(crate) type Together<T> = SmallVec<[T; TOGETHER]>;
+
+/// What a prefetch has seen. It may be wrong about a key.
+pub(crate) struct Prefetched<'t, 'k, T> {
+    /// The item of each key.
+    pub(crate) items: [Option<&'t T>; TOGETHER],
+    /// The keys without one, if they are to be inserted.
+    pub(crate) missing: Together<SortKey<'k>>,
+}
 
 /// Most items that are tried for their tag. Keys that are chosen to have the same are searched by order.
 const TRIED: usize = 3;
@@ -255,12 +265,12 @@ impl<T: Item> Tree<T> {
     }
 
     /// Loads into the processor's cache what searches for up to [`TOGETHER`] keys will read, level by level.
-    /// With `inserts`, it also loads what inserting the missing keys takes, and returns those keys.
+    /// With `inserts`, it also loads what inserting the missing keys takes.
     pub(crate) fn prefetch<'k>(
         &self,
         keys: &[SortKey<'k>],
         inserts: bool,
-    ) -> Together<SortKey<'k>> {
+    ) -> Prefetched<'_, 'k, T> {
         let ((leaves, hints, level), mut items) = (self.leaves_of(keys), [None; TOGETHER]);
         for (((key, leaf), mut hint), item) in keys.iter().zip(&leaves).zip(hints).zip(&mut items) {
             let hash = key.hashed();
@@ -290,7 +300,21 @@ impl<T: Item> Tree<T> {
             bisect(&mut searches, &missing);
             (searches.iter()).for_each(|it| prefetch_all(&it.items[it.low..]));
         }
-        missing
+        Prefetched { items, missing }
+    }
+
+    /// Loads what it takes to remove the items of up to [`TOGETHER`] keys.
+    pub(crate) fn prefetch_removals(&self, keys: &[SortKey<'_>]) {
+        if keys.len() > 1 && !self.is_cached() {
+            let leaves = self.leaves_of(keys).0;
+            self.prefetch(keys, false);
+            leaves.iter().for_each(|leaf| prefetch_all(&leaf.items));
+        }
+    }
+
+    /// Whether it is so small that it is in the processor's cache anyway.
+    pub(crate) fn is_cached(&self) -> bool {
+        self.count < CACHED_ITEMS
     }
 
     /// Loads what [`Tree::floor`] will read for up to [`TOGETHER`] keys. Returns most of the items that it will find.

@@ -280,13 +280,24 @@ fn leaves_have_little_unused_memory_in_any_order_of_insertion() {
 #[test]
 fn keys_of_every_shape_are_found_while_they_come_and_go() {
     let mut random = electrode_vr::SplitMix64(1);
-    let shapes: [fn(u64) -> Vec<u8>; 7] = [
+    let shapes: [fn(u64) -> Vec<u8>; 8] = [
         |number| format!("shop:session:{number:024}").into(),
         |number| format!("{}{number}", "p".repeat(40 + number as usize % 3 * 8)).into(),
         |number| format!("{}:{}:{}", number % 7, "middle".repeat(3), number / 7).into(),
         |number| vec![0; number as usize % 700],
         |number| [vec![255; number as usize % 12], vec![(number / 12) as u8]].concat(),
         |number| [&[200 + (number % 3) as u8][..], &number.to_be_bytes()].concat(),
+        |number| {
+            [
+                &[200 + (number % 50) as u8][..],
+                format!(
+                    "{}{number}",
+                    ["job:", "job:x", "k"][(number % 97 / 48) as usize]
+                )
+                .as_bytes(),
+            ]
+            .concat()
+        },
         // All of these have the same tag.
         |number| {
             let keys = (0..).map(|suffix| format!("{number}-{suffix}").into_bytes());

@@ -3,7 +3,7 @@
 use super::packed::{Cells, Form, Packed, Row, Rows};
 use super::{Bytes, Deadlines, LENGTH, Name, hash_of, hash_pair};
 use crate::data::clocks::Clocks;
-use crate::data::tree::{Item, SortKey, Tree};
+use crate::data::tree::{Item, SortKey, Tree, prefetch_bytes};
 use crate::level;
 
 /// A hash. Its digest is a sum with a term for each field, and one for each deadline.
@@ -48,6 +48,11 @@ impl Item for Field {
 
     fn bytes(&self) -> u64 {
         (2 * LENGTH + self.name.bytes.len() + self.value.len()) as u64
+    }
+
+    #[inline]
+    fn prefetch(&self) {
+        prefetch_bytes(&self.value);
     }
 }
 

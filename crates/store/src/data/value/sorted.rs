@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use super::packed::{Cells, Form, MOST_REORDERED, Packed, Row, Rows};
 use super::{LENGTH, Name, ShortBytes, hash_of, hash_pair};
-use crate::data::tree::{Item, Key, SortKey, Tree};
+use crate::data::tree::{Item, Key, SortKey, Together, Tree};
 
 /// A sorted set. Its digest is a sum with a term for each member. The packed form has the members
 /// by rank.
@@ -211,6 +211,23 @@ impl Sorted {
                     .lookup(SortKey::new(hash_of(member), member));
                 found.map(|member| member.score)
             }
+        }
+    }
+
+    /// As [`Value::prefetch_elements`](super::Value::prefetch_elements). A write takes a member from its rank.
+    pub(super) fn prefetch_members<'a>(&self, names: impl Iterator<Item = &'a [u8]>, writes: bool) {
+        if let Form::Trees(trees) = &self.0
+            && let Some(members) = super::prefetch_names(self.members(), names, writes)
+            && writes
+        {
+            let ranks = members
+                .iter()
+                .flatten()
+                .map(|it| by_rank(it.score, &it.name.bytes));
+            trees
+                .0
+                .ranks
+                .prefetch_removals(&ranks.collect::<Together<_>>());
         }
     }
 

@@ -7,6 +7,7 @@ use crate::batch::{Unit, Words};
 use crate::commands::find;
 use crate::data::keyspace::{INTERNAL, Keyspace, Purpose};
 use crate::data::tree::{SortKey, TOGETHER, Together};
+use crate::data::value::Value;
 
 /// Most keys that are loaded for a unit. Further ones would displace the first.
 const MOST_KEYS: usize = 1024;
@@ -14,7 +15,22 @@ const MOST_KEYS: usize = 1024;
 /// A command with more words may have many keys. Of the others only the first argument is loaded.
 const FEW_WORDS: usize = 5;
 
-const REMOVING: [&[u8]; 3] = [b"del", b"unlink", b"getdel"];
+/// The common commands that remove a key, and those that replace its deadline.
+const REMOVING: [&str; 3] = ["del", "unlink", "getdel"];
+const EXPIRING: [&str; 8] = [
+    "set",
+    "setex",
+    "psetex",
+    "expire",
+    "pexpire",
+    "expireat",
+    "pexpireat",
+    "getex",
+];
+
+fn is_among(name: &[u8], names: &[&str]) -> bool {
+    (names.iter()).any(|it| it.as_bytes().eq_ignore_ascii_case(name))
+}
 
 /// Whether [`prefetch`] may find more than one key in a unit.
 pub(super) fn may_have_many_keys(unit: &Unit<'_>) -> bool {
@@ -23,42 +39,84 @@ pub(super) fn may_have_many_keys(unit: &Unit<'_>) -> bool {
     unit.commands.len() > 1 || words.is_some_and(|words| usize::from(*words) > FEW_WORDS)
 }
 
+/// Keys of one database that are loaded together.
+struct Batch<'s, 'a> {
+    space: &'s Keyspace,
+    db: u8,
+    purpose: Purpose,
+    keys: Together<SortKey<'a>>,
+    /// For each key the argument behind it, and the last one. Most commands name a field or a member there.
+    elements: Together<[&'a [u8]; 2]>,
+    /// And its command's name.
+    names: Together<&'a [u8]>,
+}
+
+impl Batch<'_, '_> {
+    fn load(&mut self) {
+        let database = self.space.database(self.db);
+        let entries = database.prefetch(&self.keys, self.purpose);
+        let entries = &entries[..self.keys.len()];
+        if self.purpose == Purpose::Write {
+            let all = entries.iter().zip(&self.names);
+            let expiring = all.filter(|(_, name)| is_among(name, &EXPIRING));
+            database.prefetch_deadlines(expiring.filter_map(|it| *it.0));
+        }
+        let mut elements = &self.elements[..];
+        for run in entries.chunk_by(|a, b| a.zip(*b).is_some_and(|(a, b)| std::ptr::eq(a, b))) {
+            let own = elements.split_off(..run.len()).unwrap_or_default();
+            if let [Some(entry), _, ..] = run {
+                let at = usize::from(matches!(entry.value, Value::Sorted(_)));
+                let writes = self.purpose != Purpose::Read;
+                (entry.value).prefetch_elements(own.iter().map(|it| it[at]), writes);
+            }
+        }
+        self.keys.clear();
+        self.elements.clear();
+        self.names.clear();
+    }
+}
+
 /// Loads the keys of the first units, until there are enough to wait together. Returns the number of those units.
 pub(super) fn prefetch<'a>(
     space: &Keyspace,
     units: impl Iterator<Item = Unit<'a>>,
-    mut purpose: Purpose,
+    purpose: Purpose,
 ) -> usize {
-    let (mut keys, mut count, mut db) = ([SortKey::default(); TOGETHER], 0, 0);
+    let mut batch = Batch {
+        space,
+        db: 0,
+        purpose,
+        keys: Together::new(),
+        elements: Together::new(),
+        names: Together::new(),
+    };
     let (mut words, mut taken, mut all) = (Words::new(), 0, 0);
-    let load = |db, keys: &[SortKey<'_>], purpose| space.database(db).prefetch(keys, purpose);
     for unit in units {
         taken += 1;
         if space.database(unit.db).is_cached() {
             break;
         }
-        if unit.db != db {
-            load(db, &keys[..count], purpose);
-            (db, count) = (unit.db, 0);
+        if unit.db != batch.db {
+            batch.load();
+            batch.db = unit.db;
         }
         let mut list = unit.commands;
         while all < MOST_KEYS && list.next_into(&mut words) {
             // The first key decides for those that are loaded with it.
-            if count == 0 && purpose != Purpose::Read {
-                let removes = REMOVING.iter().any(|it| it.eq_ignore_ascii_case(words[0]));
-                purpose = if removes {
-                    Purpose::Remove
-                } else {
-                    Purpose::Write
-                };
+            if batch.keys.is_empty() && purpose != Purpose::Read {
+                let removes = is_among(words[0], &REMOVING);
+                batch.purpose = if removes { Purpose::Remove } else { purpose };
             }
             let many = (words.len() > FEW_WORDS).then(|| Some(find(words[0])?.keys(&words)));
             let own = many.as_ref().and_then(Option::as_deref).or(words.get(1..2));
+            let elements = [words.get(2), words.last()].map(|it| it.copied().unwrap_or_default());
             for key in own.unwrap_or_default().iter().take(MOST_KEYS) {
-                keys[count] = SortKey::of(key);
-                (count, all) = ((count + 1) % TOGETHER, all + 1);
-                if count == 0 {
-                    load(db, &keys, purpose);
+                batch.keys.push(SortKey::of(key));
+                batch.elements.push(elements);
+                batch.names.push(words[0]);
+                all += 1;
+                if batch.keys.len() == TOGETHER {
+                    batch.load();
                 }
             }
         }
@@ -66,7 +124,7 @@ pub(super) fn prefetch<'a>(
             break;
         }
     }
-    load(db, &keys[..count], purpose);
+    batch.load();
     taken
 }
 
