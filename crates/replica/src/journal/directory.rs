@@ -1,7 +1,7 @@
 //! The file system that a replica's log is on.
 
 use std::fs::{self, File};
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Read as _, Seek as _, SeekFrom};
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -18,6 +18,9 @@ const AHEAD: u64 = 1 << 20;
 
 /// The same on a disk that is nearly full, where a checkpoint needs the room.
 const AHEAD_IF_LOW: u64 = 16 << 10;
+
+/// Most bytes of one read. Longer ones of a file that isn't cached take up to twice the time.
+const READ_AT_ONCE: usize = 2 << 20;
 
 /// Zeros are written a page at a time. Longer writes get larger folios, of which each sync writes more.
 static ZEROS: [u8; 4096] = [0; 4096];
@@ -143,25 +146,22 @@ impl Files for Directory {
     }
 
     fn read(&mut self, name: &str) -> io::Result<Vec<u8>> {
-        READS.fetch_add(1, Ordering::Relaxed);
-        fs::read(self.path.join(name))
+        self.read_at(name, 0, usize::MAX)
     }
 
     fn read_at(&self, name: &str, offset: u64, length: usize) -> io::Result<Vec<u8>> {
         READS.fetch_add(1, Ordering::Relaxed);
-        let file = File::open(self.path.join(name))?;
-        let mut bytes = vec![0; length];
-        let mut here = 0;
-        while here < length {
-            match file.read_at(&mut bytes[here..], offset + here as u64) {
-                Ok(0) => break,
-                Ok(count) => here += count,
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(error),
+        let mut file = File::open(self.path.join(name))?;
+        let left = file.metadata()?.len().saturating_sub(offset);
+        let mut bytes = Vec::new();
+        bytes.try_reserve_exact(usize::try_from(left).map_or(length, |left| left.min(length)))?;
+        file.seek(SeekFrom::Start(offset))?;
+        loop {
+            let step = (length - bytes.len()).min(READ_AT_ONCE);
+            if step == 0 || (&file).take(step as u64).read_to_end(&mut bytes)? < step {
+                return Ok(bytes);
             }
         }
-        bytes.truncate(here);
-        Ok(bytes)
     }
 
     fn reads_ahead(&self) -> bool {
