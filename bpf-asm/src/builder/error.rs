@@ -358,7 +358,8 @@ pub enum BuildErrorKind {
     /// There are more paths through the loops than Linux 6.1 or 6.12 follows. For the builder it is a warning.
     #[error(
         "the verifier of Linux 6.1 or 6.12 may give up in this loop, since it follows the code again for each value of an offset \
-         or a length: pass those that this or an earlier loop changes or tests through `black_box`, or lower the bounds; \
+         or a length: pass those that this or an earlier loop changes or tests through `black_box`, or lower the bounds, \
+         which also helps if a path takes more than 8,192 branches; \
          for later kernels alone build with `Target::without_path_check`"
     )]
     LoopPaths,

@@ -13,6 +13,9 @@ use crate::program::Function;
 /// The instructions that the verifier follows before it gives up (`BPF_COMPLEXITY_LIMIT_INSNS`).
 pub const MOST_INSTRUCTIONS: u64 = 1_000_000;
 
+/// The branches that it can come back to (`BPF_COMPLEXITY_LIMIT_JMP_SEQ`).
+const MOST_WAITING: usize = 8192;
+
 /// In nested loops real kernels follow up to so many times the instructions that the model does.
 const MARGIN: u64 = 4;
 
@@ -20,7 +23,8 @@ const MARGIN: u64 = 4;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Cost {
-    /// The instructions that are followed. The count ends once `at_worst` is above [`MOST_INSTRUCTIONS`].
+    /// The instructions that are followed. The count ends just above [`MOST_INSTRUCTIONS`]. Too many
+    /// unfinished branches count as that too.
     pub instructions: u64,
     /// The same with a margin for the model's errors, if the function has nested loops.
     pub at_worst: u64,
@@ -42,7 +46,7 @@ pub fn cost(function: &Function) -> Option<Cost> {
         })
     };
     let old = cost_for(Linux::V6_1)?;
-    if old.at_worst > MOST_INSTRUCTIONS {
+    if old.instructions > MOST_INSTRUCTIONS {
         return Some(old);
     }
     let new = cost_for(Linux::V6_12)?;
@@ -166,7 +170,10 @@ impl<'i> Walk<'i> {
             loop {
                 (self.instructions, path.length) = (self.instructions + 1, path.length + 1);
                 self.longest = self.longest.max(path.length);
-                if self.at_worst() > MOST_INSTRUCTIONS {
+                if self.waiting.len() > MOST_WAITING {
+                    self.instructions = MOST_INSTRUCTIONS + 1;
+                }
+                if self.instructions > MOST_INSTRUCTIONS {
                     return;
                 }
                 if self.is_covered(&mut path) || !self.step(&mut path) {
@@ -272,7 +279,7 @@ impl<'i> Walk<'i> {
                 src,
             } => state.compute(width, op, dst, src, self.instructions),
             Insn::Endian { bits, dst, .. } => {
-                state.set(dst, Value::new(Range::of_bits(bits.into())))
+                state.set(dst, Value::new(Range::of_bits(bits.clamp(16, 64).into())))
             }
             Insn::LoadImm64 {
                 dst,

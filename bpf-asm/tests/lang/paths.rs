@@ -176,3 +176,19 @@ fn a_range_between_two_variables_ends_for_linux_6_1() {
         [36, 9, 0]
     );
 }
+
+#[test]
+fn a_loop_that_leaves_too_many_branches_unfinished_is_named() {
+    #[program(Xdp, otherwise = 0)]
+    fn it(_ctx: &Ctx<Xdp>, bound: usize) -> u32 {
+        let buffer = BUFFER.get_mut(0)?;
+        for _ in 0..bound {
+            if buffer[0] == 7 {
+                buffer[1] += 1;
+            }
+        }
+        1
+    }
+    it(8000).unwrap();
+    assert_eq!(it(8300).unwrap_err().kind, BuildErrorKind::LoopPaths);
+}
