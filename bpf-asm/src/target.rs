@@ -170,7 +170,7 @@ pub struct Target {
     maps: BTreeMap<MapType, bool>,
     /// Whether plain loads and stores may replace atomics, because only one program runs at a time.
     alone: bool,
-    /// Whether building estimates the work of the verifier of Linux 6.1.
+    /// Whether building estimates the work of the verifiers of Linux 6.1 and 6.12.
     pub(crate) checks_paths: bool,
 }
 
@@ -262,8 +262,8 @@ impl Target {
         }
     }
 
-    /// The same, but building doesn't estimate whether Linux 6.1 can follow all paths through the loops. That is
-    /// quicker, and right for a program that needs only later kernels.
+    /// The same, but building doesn't estimate whether Linux 6.1 and 6.12 can follow all paths through the loops.
+    /// That is quicker, and right for a program that is known to load on its kernels.
     #[must_use]
     pub fn without_path_check(self) -> Target {
         Target {

@@ -360,7 +360,7 @@ pub enum BuildErrorKind {
         "the verifier of Linux 6.1 or 6.12 may give up in this loop, since it follows the code again for each value of an offset \
          or a length: pass those that this or an earlier loop changes or tests through `black_box`, or lower the bounds, \
          which also helps if a path takes more than 8,192 branches; \
-         for later kernels alone build with `Target::without_path_check`"
+         if it is known to load, build with `Target::without_path_check`"
     )]
     LoopPaths,
 }
