@@ -328,7 +328,7 @@ fn keys_of_every_shape_are_found_while_they_come_and_go() {
             for keys in all.chunks(TOGETHER) {
                 let sought: Vec<_> = keys.iter().map(Key::sort_key).collect();
                 // Hints of the tree before its changes are mostly wrong.
-                if random.next() % 2 == 0 {
+                if random.next().is_multiple_of(2) {
                     before.prefetch(&sought, true);
                 } else {
                     tree.prefetch(&sought, true);
