@@ -77,6 +77,25 @@ impl<T: Item> Leaf<T> {
         }
         Err(search.low)
     }
+
+    /// The same in two steps: to a run of items, and within it. Level 1 searches a sorted set by its members even if
+    /// they aren't in order, so these comparisons are part of its results.
+    fn search_by_runs(&self, order: &impl Fn(&T::Key) -> Ordering) -> Result<usize, usize> {
+        const RUN: usize = 6;
+        let is_before = |item: &&T| order(item.key()).is_lt();
+        let ends = self.items.iter().skip(RUN - 1).step_by(RUN);
+        let start = RUN * ends.filter(is_before).count();
+        let at = start
+            + self.items[start..]
+                .iter()
+                .take(RUN - 1)
+                .filter(is_before)
+                .count();
+        match self.items.get(at).map(|item| order(item.key())) {
+            Some(Ordering::Equal) => Ok(at),
+            _ => Err(at),
+        }
+    }
 }
 
 /// A binary search that can stop after each step.
@@ -199,7 +218,7 @@ impl<T: Item> Tree<T> {
                 .partition_point(|child| order(&child.first).is_le());
             after.saturating_sub(1)
         };
-        self.descend(child_for, |leaf| leaf.search(&order))
+        self.descend(child_for, |leaf| leaf.search_by_runs(&order))
     }
 
     /// The place of the last item that isn't higher than a key.

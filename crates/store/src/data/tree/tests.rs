@@ -353,3 +353,25 @@ fn keys_of_every_shape_are_found_while_they_come_and_go() {
         }
     }
 }
+
+/// Ops of level 1 have such conditions. The places are those of the search in 0.3.0.
+#[test]
+fn a_condition_that_is_out_of_order_gives_the_place_that_it_always_gave() {
+    let tree: Map = (0..20_u8).map(|number| (vec![number], 0)).collect();
+    let place = |lower: &[u8]| {
+        let found = tree.find_by(|key| match lower.contains(&key[0]) {
+            true => std::cmp::Ordering::Less,
+            false => std::cmp::Ordering::Greater,
+        });
+        tree.position(&found.unwrap_err())
+    };
+    assert_eq!(
+        [
+            place(&[3]),
+            place(&[10]),
+            place(&[17, 8]),
+            place(&[5, 11, 17, 19])
+        ],
+        [1, 0, 7, 19]
+    );
+}
