@@ -197,6 +197,13 @@ impl Sockets for Tcp {
         Ok(written)
     }
 
+    fn enlarge(&mut self, id: Id, bytes: usize) {
+        if let Some((stream, _)) = self.connections.get(&id) {
+            // Without CAP_NET_ADMIN the kernel goes on sizing the buffer, up to `net.ipv4.tcp_wmem`.
+            let _ = net::sockopt::set_socket_send_buffer_size_force(stream, bytes);
+        }
+    }
+
     fn close(&mut self, id: Id) {
         // A child process may hold the descriptor for a moment, and it would stay in the epoll.
         if let Some((stream, _)) = self.connections.remove(&id) {

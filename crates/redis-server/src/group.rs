@@ -67,7 +67,7 @@ use sweeps::Sweeps;
 use waits::Waits;
 use writes::Lane;
 
-pub(crate) use writes::GATHERED_BYTES;
+pub(crate) use writes::{BULK_BYTES, GATHERED_BYTES};
 
 const MS: u64 = 1_000_000;
 

@@ -10,9 +10,9 @@ use electrode_vr::Time;
 use electrode_wire::{Kind, peek};
 
 use crate::MS;
-use crate::cargo::{BYPASS_BYTES, Cargo, question};
+use crate::cargo::{Cargo, question};
 use crate::incoming::Incoming;
-use crate::outgoing::{BACKLOG_BYTES, Frame, Outgoing};
+use crate::outgoing::{Frame, Outgoing};
 use crate::sockets::{Event, Id, Sockets};
 use crate::streams::Counts;
 
@@ -96,10 +96,14 @@ impl Clients {
         };
         let (name, bytes) = (question(header), reply.len() as u64);
         let is_repeated = stream.carries(name);
-        if is_repeated && stream.is_stalled(now) && reply.len() <= BYPASS_BYTES {
+        let takes_datagrams = match is_repeated {
+            true => stream.is_bypassed(now, reply.len()),
+            false => stream.is_avoided(now, reply.len()),
+        };
+        if takes_datagrams {
             counts.bypassed += 1;
             false
-        } else if is_repeated || stream.backlog() + bytes > BACKLOG_BYTES {
+        } else if is_repeated || stream.backlog() + bytes > CLIENT_BACKLOG_BYTES / 2 {
             // Fragments would only compete with the stream. The client asks again.
             counts.skipped += 1;
             true

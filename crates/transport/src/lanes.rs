@@ -12,7 +12,7 @@ use electrode_wire::claim::ClientClaim;
 use electrode_wire::{Cookie, Kind};
 
 use crate::backoff::Backoff;
-use crate::cargo::{BYPASS_BYTES, Cargo, Name};
+use crate::cargo::{Cargo, Name};
 use crate::incoming::Incoming;
 use crate::outgoing::Outgoing;
 use crate::sockets::{Event, Id, Sockets};
@@ -140,7 +140,7 @@ impl Lanes {
         let request = self.unanswered.iter().rfind(|it| it.name == name);
         let request = request.filter(|_| kept(Rule::RequestStreamedOnce));
         request.is_some_and(|request| match request.arrived {
-            None => !stream.is_stalled(now) || (to == self.replica && bytes > BYPASS_BYTES),
+            None => !stream.is_stalled(now) || (to == self.replica && !stream.is_bypassed(now, bytes)),
             Some(_) if !kept(Rule::ArrivedRequestRepeated) => true,
             Some(at) => now < at.max(self.last_answer).plus(stream.stall_timeout()),
         })
@@ -155,7 +155,7 @@ impl Lanes {
                 return false;
             }
         };
-        if stream.backlog() > BACKLOG_BYTES {
+        if stream.backlog() > BACKLOG_BYTES || stream.is_avoided(now, request.len()) {
             return false;
         }
         let cargo = Cargo::of_client(name, request.len());

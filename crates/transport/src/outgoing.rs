@@ -7,7 +7,8 @@ use std::sync::Arc;
 use electrode_vr::rules::{Rule, kept};
 use electrode_vr::{OpNumber, Payload, Time};
 
-use crate::cargo::{Cargo, Name};
+use crate::backoff::Backoff;
+use crate::cargo::{BYPASS_BYTES, Cargo, Name};
 use crate::sockets::{self, Id, Sockets};
 use crate::{GREETING, HANDSHAKE, MS, TAKES_GMAC};
 
@@ -16,7 +17,7 @@ pub type Frame = Arc<Vec<u8>>;
 
 /// Most bytes that a stream's receiver may lack. Beyond it the stream is closed, and the receiver
 /// catches up by state transfer.
-pub const BACKLOG_BYTES: u64 = 32 << 20;
+pub const BACKLOG_BYTES: u64 = 48 << 20;
 
 /// Without an acknowledgement for so long, and for the time of the connect, a stream is stalled. It is
 /// well below the election timeout.
@@ -25,6 +26,19 @@ const STALLED: u64 = 50 * MS;
 /// A stream that has been stalled for so long is closed. TCP has then retransmitted twice, and a primary
 /// still has time to commit by datagrams before it would resign.
 const DEAD: u64 = 700 * MS;
+
+/// While a quick link loses packets, messages of up to so many bytes take datagrams. Those are repaired within
+/// milliseconds, and TCP waits 200 ms for the last packets of a burst.
+const LOSSY_BYTES: usize = 64 << 10;
+
+/// A link is quick if it has carried a byte in so many nanoseconds: 64 Mbit/s, the round trip included.
+const QUICK_NS_PER_BYTE: u64 = 125;
+
+/// For so long that is remembered, and so is a loss.
+const LATELY: u64 = 1000 * MS;
+
+/// From this time for its handshake on, a link may hold more than the system's send buffer.
+const FAR: u64 = 20 * MS;
 
 /// The pause before a claim is sent again.
 const CLAIM_AGAIN: u64 = 50 * MS;
@@ -45,6 +59,7 @@ enum Phase {
 }
 
 #[derive(Debug)]
+#[allow(clippy::struct_excessive_bools, reason = "they are independent")]
 pub(crate) struct Outgoing {
     pub(crate) id: Id,
     phase: Phase,
@@ -52,12 +67,18 @@ pub(crate) struct Outgoing {
     since: Time,
     /// How long it may wait for one before it is stalled.
     stall_timeout: u64,
+    /// Whether it was idle until `since`, and when such a stream last proved its link quick.
+    was_idle: bool,
+    quick_at: Option<Time>,
+    /// For how long messages avoid it after a loss.
+    avoided: Backoff,
     /// The bytes of an incomplete word from the receiver.
     word: Vec<u8>,
     /// What isn't written yet, and how much of the first message is.
     queue: VecDeque<Payload>,
     offset: usize,
     pub(crate) is_full: bool,
+    is_enlarged: bool,
     /// Whether the receiver has said that it verifies GMAC.
     pub(crate) takes_gmac: bool,
     /// Positions in the stream: its end, what is written, what has arrived, and the ends of the last long Prepare and of
@@ -84,10 +105,14 @@ impl Outgoing {
             phase: Phase::Connecting,
             since: now,
             stall_timeout: STALLED,
+            was_idle: false,
+            quick_at: None,
+            avoided: Backoff::default(),
             word: Vec::new(),
             queue: VecDeque::new(),
             offset: 0,
             is_full: false,
+            is_enlarged: false,
             takes_gmac: false,
             end: 0,
             written: 0,
@@ -140,6 +165,35 @@ impl Outgoing {
         self.arrived < self.end && now >= self.since.plus(self.stall_timeout)
     }
 
+    /// Whether it is stalled with too few bytes to congest its link.
+    fn is_stalled_by_loss(&self, now: Time) -> bool {
+        self.is_stalled(now)
+            && self.backlog() <= 4 * LOSSY_BYTES as u64
+            && self.quick_at.is_some_and(|at| self.since <= at.plus(LATELY))
+    }
+
+    /// Whether a message of so many bytes is faster in datagrams, since the link loses packets.
+    pub(crate) fn is_avoided(&self, now: Time, bytes: usize) -> bool {
+        bytes <= LOSSY_BYTES && (!self.avoided.is_over(now) || self.is_stalled_by_loss(now))
+    }
+
+    /// Whether a message that waits in this stream is also sent in datagrams.
+    pub(crate) fn is_bypassed(&self, now: Time, bytes: usize) -> bool {
+        self.is_stalled(now) && (bytes <= BYPASS_BYTES || self.is_avoided(now, bytes))
+    }
+
+    /// The receiver has the stream up to this position.
+    fn time_link(&mut self, now: Time, position: u64) {
+        if self.is_stalled_by_loss(now) {
+            let is_first = self.avoided.end().plus(LATELY) <= self.since;
+            self.avoided.fail(now, is_first);
+        }
+        let quick = (position - self.arrived).saturating_mul(QUICK_NS_PER_BYTE);
+        if std::mem::take(&mut self.was_idle) && now <= self.since.plus(quick) {
+            self.quick_at = Some(now);
+        }
+    }
+
     /// Whether a long Prepare is on its way, and getting there.
     pub(crate) fn leads(&self, now: Time) -> bool {
         self.arrived < self.long_end && !self.is_stalled(now) && kept(Rule::ShortPreparesFollow)
@@ -174,7 +228,7 @@ impl Outgoing {
     /// Takes a message in segments, of which none is empty.
     pub(crate) fn push_segments(&mut self, now: Time, cargo: Cargo, segments: &[Payload]) {
         if self.arrived == self.end {
-            self.since = now;
+            (self.since, self.was_idle) = (now, true);
         }
         self.end += segments.iter().map(|it| it.len() as u64).sum::<u64>();
         if let Some((_, last)) = cargo.log {
@@ -198,6 +252,12 @@ impl Outgoing {
             let offered: usize = slices.iter().map(|slice| slice.len()).sum();
             let written = sockets.write(self.id, &slices)?;
             self.is_full = written < offered;
+            if self.is_full
+                && self.stall_timeout >= STALLED + FAR
+                && !std::mem::replace(&mut self.is_enlarged, true)
+            {
+                sockets.enlarge(self.id, BACKLOG_BYTES as usize / 2);
+            }
             self.offset += written;
             self.written += written as u64;
             while let Some(frame) = self.queue.pop_front_if(|frame| frame.len() <= self.offset) {
@@ -246,6 +306,7 @@ impl Outgoing {
             Phase::Claiming(..) if word == 0 => self.phase = Phase::Open,
             Phase::Open if word == TAKES_GMAC => self.takes_gmac = true,
             Phase::Open if self.arrived < word && word <= self.written => {
+                self.time_link(now, word);
                 (self.arrived, self.since) = (word, now);
                 while self
                     .named

@@ -43,6 +43,8 @@ pub trait Sockets {
     /// # Errors
     /// As the system says.
     fn write(&mut self, id: Id, slices: &[IoSlice<'_>]) -> io::Result<usize>;
+    /// Lets a connection have so many bytes in flight, if this process may exceed the system's limit.
+    fn enlarge(&mut self, _id: Id, _bytes: usize) {}
     /// Resets the connection.
     fn close(&mut self, id: Id);
 }

@@ -11,7 +11,7 @@ use electrode_wire::claim::ClientClaim;
 use electrode_wire::{Key, check};
 
 use crate::backoff::Backoff;
-use crate::cargo::{BYPASS_BYTES, Cargo, KINDS};
+use crate::cargo::{Cargo, KINDS};
 use crate::clients::Clients;
 use crate::incoming::Incoming;
 use crate::outgoing::{BACKLOG_BYTES, Frame, Outgoing};
@@ -45,7 +45,7 @@ pub struct Counts {
     pub received: u64,
     /// Retransmissions that were left out.
     pub skipped: u64,
-    /// Messages that went in datagrams because a stream was stalled.
+    /// Messages that went in datagrams because a stream was stalled, or its link loses packets.
     pub bypassed: u64,
     /// Connections to other replicas that failed or broke.
     pub failed: u64,
@@ -190,7 +190,11 @@ impl Streams {
         let is_held_up = cargo
             .log
             .is_some_and(|(after, _)| stream.carries_log(after));
-        let is_stalled = stream.is_stalled(now) && kept(Rule::StalledStreamBypassed);
+        let is_bypassed = stream.is_bypassed(now, cargo.bytes) && kept(Rule::StalledStreamBypassed);
+        let is_avoided = cargo.name.is_some()
+            && stream.is_avoided(now, cargo.bytes)
+            && !stream.leads(now)
+            && !stream.leads_with_log(now);
         let follows_log = stream.leads_with_log(now)
             && (cargo.name.is_some() || cargo.log.is_some() && !is_held_up);
         let follows_prepare = || {
@@ -199,7 +203,7 @@ impl Streams {
                 .filter_map(Peer::open)
                 .any(|it| it.leads(now))
         };
-        if is_stalled && (is_repeated || is_long_state) && cargo.bytes <= BYPASS_BYTES {
+        if is_bypassed && (is_repeated || is_long_state) || is_avoided && !is_repeated {
             self.counts.bypassed += 1;
             Route::Datagrams
         } else if is_repeated || is_long_state && is_held_up {

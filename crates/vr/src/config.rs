@@ -85,7 +85,7 @@ impl Default for Timing {
             view_change: 150 * MS,
             starved: 1000 * MS,
             resend: 10 * MS,
-            longest_resend: 140 * MS,
+            longest_resend: 200 * MS,
             retry: 50 * MS,
             lease: 100 * MS,
             renewal: 20 * MS,
@@ -139,6 +139,9 @@ const PINNED_BYTES: usize = 4;
 const RING_OPS: u64 = 1 << 16;
 const RING_BYTES: usize = 4 << 20;
 
+/// The most bytes in flight on a long link: more than 1 Gbit/s carries in 150 ms.
+pub(crate) const WINDOW_BYTES: usize = 24 << 20;
+
 /// The most bytes that an entry has besides its op, padding included.
 const LONGEST_HEADER: usize = 32;
 
@@ -151,7 +154,7 @@ pub struct Limits {
     pub batch_bytes: usize,
     /// A Prepare has at most this many entries.
     pub batch_ops: usize,
-    /// Prepares in flight.
+    /// Prepares in flight. A long or narrow link gets more, up to so many times `batch_ops` ops.
     pub window: usize,
     /// Requests that wait for the window, and as many that wait for a predecessor. Beyond it
     /// clients hear `Busy`.
@@ -253,7 +256,12 @@ impl Limits {
         self.executed_ops().saturating_add(uncommitted + RING_OPS)
     }
 
-    /// How many Prepares and chunks of the log may wait at a backup: all that can be in flight.
+    /// The most Prepares in flight, on any link.
+    pub(crate) fn widest_window(&self) -> usize {
+        self.window.saturating_mul(self.batch_ops)
+    }
+
+    /// How many short Prepares and chunks of the log may wait at a backup: all that can be in flight.
     pub(crate) fn early_chunks(&self) -> usize {
         self.window.max(self.chunks_ahead.saturating_add(1))
     }

@@ -48,6 +48,7 @@ pub use replica::retention::LogBounds;
 pub use replica::saved::{SavedState, Tail};
 pub use replica::sent_away::SENT_AWAY;
 pub use replica::stored::{Backlog, Source, Stored, StoredCheckpoint, StoredError};
+pub use replica::window::Window;
 pub use replica::{Arriving, Conflicts, Leased, ReadCounts, Replica};
 pub use state_machine::{Context, Credit, RestoreError, StateMachine, StoredSettings};
 pub use status::{Divergence, Refused, Role, Snapshot, Status};

@@ -59,6 +59,7 @@ mod state_source;
 mod state_transfer;
 pub mod stored;
 mod view_change;
+pub(crate) mod window;
 
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
@@ -224,7 +225,7 @@ pub struct Replica<S: StateMachine> {
     is_stopping: bool,
     /// Clients that were told to ask elsewhere.
     sent_away: SentAway,
-    /// Prepares that wait for the ones before them, by first op; at most `Limits::early_chunks`.
+    /// Prepares that wait for the ones before them, by first op; at most all that can be in flight.
     early: BTreeMap<OpNumber, Held>,
     view_change: ViewChange,
     jitter: Jitter,
@@ -865,7 +866,7 @@ impl<S: StateMachine> Replica<S> {
         );
         assert!(self.primary.within(limits), "a queue is beyond its limit");
         assert!(
-            self.early.len() <= limits.early_chunks(),
+            self.early.len() <= limits.early_chunks().max(limits.widest_window()),
             "too many early Prepares"
         );
         assert!(self.table.len() <= limits.sessions, "too many sessions");

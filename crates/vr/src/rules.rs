@@ -418,6 +418,8 @@ rules! {
     ResignOutwaitsGrants,
     /// A holder that stalls writes gets no further lease for a while.
     LateHolderRefused,
+    /// On a long link the primary has more Prepares in flight.
+    WindowFollowsLink,
 }
 
 #[cfg(electrode_mutations)]

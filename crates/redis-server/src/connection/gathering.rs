@@ -11,7 +11,7 @@ impl Connection {
     /// Commands with long values go together up to this size, in bytes: 448 KiB, which still fits one op,
     /// or less on a slow link.
     fn long_batch_bytes(&self, service: &Service) -> usize {
-        BATCH_BYTES.max(service.bulk_bytes / 4 * 7)
+        BATCH_BYTES.max(service.bulk_bytes.min(crate::group::BULK_BYTES) / 4 * 7)
     }
 
     /// Whether more input could make the request longer.

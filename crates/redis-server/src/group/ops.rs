@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use electrode_store::batch::{self, Commands, Header, Kind, Marks, Unit};
-use electrode_vr::{ReplicaId, SplitMix64};
+use electrode_vr::{ReplicaId, SplitMix64, Window};
 
 use super::Standing;
 use super::link::Link;
@@ -19,6 +19,7 @@ pub(super) struct Ops {
     pub(super) link: Link,
     /// The ops under way, by their seeds.
     pub(super) flights: Vec<(u64, Flight)>,
+    pub(super) window: Window,
     random: SplitMix64,
 }
 
@@ -35,6 +36,7 @@ impl Ops {
         Ops {
             link,
             flights: Vec::new(),
+            window: Window::default(),
             random,
         }
     }
@@ -65,6 +67,7 @@ impl Ops {
             .plus(if is_long { LONG_TIMEOUT } else { 0 });
         let mut parts = VecDeque::from(parts);
         let first = parts.pop_front().expect("an op has a part");
+        let bytes = first.len();
         self.link.submit(service.now, seed, first, deadline);
         let flight = Flight {
             lane,
@@ -75,6 +78,8 @@ impl Ops {
             result: None,
             has_gap: false,
             deadline,
+            bytes,
+            sent: service.now,
         };
         self.flights.push((seed, flight));
     }

@@ -78,7 +78,10 @@ impl Front {
                 return self.fail(&flight, unknown, &error.to_string());
             }
         };
+        let now = self.now();
+        (self.ops.window).acknowledged(now, flight.bytes, flight.sent);
         if let Some(part) = flight.parts.pop_front() {
+            (flight.bytes, flight.sent) = (part.len(), now);
             self.ops
                 .link
                 .submit(self.now(), seed, part, flight.deadline);

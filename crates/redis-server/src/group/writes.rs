@@ -20,14 +20,22 @@ use crate::request::{self, Contents, Outcome, Request};
 pub(crate) const GATHERED_BYTES: usize = 10_000;
 
 /// The same at the primary, for long values and for pipelines: such an op travels on a stream.
-const BULK_BYTES: usize = 256 << 10;
+pub(crate) const BULK_BYTES: usize = 256 << 10;
+
+/// On a link with this latency, in nanoseconds, ops may be twice as long, and exceed their lanes' windows.
+const SLOW: u64 = 10 * MS;
+
+/// They do so up to this number of ops, which leaves room in the session's window for the other lanes, and up to this
+/// part of the memory for clients.
+const MOST_OPS: usize = 52;
+const OF_MEMORY: usize = 4;
 
 /// Requests are put together up to so many commands. The store ends an op after about twice as many.
 const OP_COMMANDS: usize = 2048;
 
 /// Such ops get shorter while one has been under way for so long, in nanoseconds. On a narrow link
-/// every other write would wait for a full window. It is more than the longest round trip between regions.
-const BULK_DELAY: u64 = 250 * MS;
+/// every other write would wait for a full window. It is more than an op takes in a window that fills its link.
+const BULK_DELAY: u64 = 400 * MS;
 
 /// Requests that may share an op.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,6 +79,9 @@ pub(super) struct Flight {
     /// Whether this replica has skipped a part of the log meanwhile.
     pub(super) has_gap: bool,
     pub(super) deadline: Time,
+    /// The bytes of the part that is under way, and when that was sent.
+    pub(super) bytes: usize,
+    pub(super) sent: Time,
 }
 
 /// A unit of an op.
@@ -266,14 +277,34 @@ impl Front {
                     || front.chains.has_due() || !front.service.hub.peers.outbox.is_empty();
                 !front.lanes[lane as usize].is_empty() || (lane == Lane::Plain && has_more())
             };
-            while has_work(self) && self.under_way(lane) < lane.window(self.standing.has_batches())
-            {
+            while has_work(self) && self.has_room(lane) {
                 match self.standing.has_batches() {
                     true => self.send_batch(lane),
                     false => self.send_pipeline(),
                 }
             }
         }
+    }
+
+    fn is_link_slow(&self) -> bool {
+        self.ops.window.is_slower_than(SLOW)
+    }
+
+    /// Whether one more op may be under way.
+    fn has_room(&self, lane: Lane) -> bool {
+        let (has_batches, flights) = (self.standing.has_batches(), &self.ops.flights);
+        let fills_link = || {
+            let unanswered = flights.iter().filter(|(_, it)| !it.is_answered);
+            let bytes: usize = unanswered.clone().map(|(_, it)| it.bytes).sum();
+            let for_clients = self.service.machine.store().bytes_for_clients();
+            bytes < self.ops.window.bytes(self.now())
+                && for_clients.is_none_or(|most| bytes < most / OF_MEMORY)
+                && unanswered.clone().count() < MOST_OPS
+                // The store would hold the parts of many ops.
+                && unanswered.clone().all(|(_, it)| it.parts.is_empty())
+        };
+        self.under_way(lane) < lane.window(has_batches)
+            || has_batches && lane != Lane::AtPrimary && self.is_link_slow() && fills_link()
     }
 
     fn under_way(&self, lane: Lane) -> usize {
@@ -327,7 +358,11 @@ impl Front {
                 op.header.marks |= Marks::URGENT;
             }
         }
-        let is_bulk = lane == Lane::Plain && self.standing.leads;
+        let is_bulk = lane == Lane::Plain && (self.standing.leads || self.is_link_slow());
+        // Otherwise the requests that are left would wait for a round trip.
+        if is_bulk && (self.is_link_slow() || self.under_way(lane) + 1 >= lane.window(true)) {
+            op.most = self.service.bulk_bytes;
+        }
         while let Some(id) = self.next_of(lane) {
             let request = &self.slots[&id].connection.request;
             let (bytes, count) = (
@@ -383,7 +418,8 @@ impl Front {
         } else {
             bytes + bytes / 8
         };
-        self.service.bulk_bytes = bytes.clamp(GATHERED_BYTES, BULK_BYTES);
+        let most = BULK_BYTES << u8::from(self.is_link_slow());
+        self.service.bulk_bytes = bytes.clamp(GATHERED_BYTES, most);
     }
 
     fn notice(&self, items: Vec<Item>) -> Vec<u8> {

@@ -11,6 +11,7 @@ use super::grants::Grants;
 use super::log::wire_bytes;
 use super::requests::{Flight, Primary};
 use crate::MAX_REPLICAS;
+use crate::config::WINDOW_BYTES;
 use crate::effect::FastPathCommand;
 use crate::ids::{OpNumber, ReplicaId, Time, View};
 use crate::message::{Commit, Entry, Prepare, PrepareOk, Reply};
@@ -58,12 +59,9 @@ impl<S: StateMachine> Replica<S> {
 
     /// Fills the window: first with inherited ops, then from the queue.
     pub(super) fn send_prepares(&mut self) {
-        let more = if kept(Rule::SlotOpenUntilDecided) {
-            1
-        } else {
-            8
-        };
-        while self.primary.flights.len() < more * self.config.limits.window && !self.silent() {
+        while let Some(bytes) = self.room_in_window()
+            && !self.silent()
+        {
             if self.paused {
                 return;
             }
@@ -71,7 +69,7 @@ impl<S: StateMachine> Replica<S> {
                 if self.disk_is_full() || self.is_closing() {
                     return;
                 }
-                let Some(batch) = self.next_entries() else {
+                let Some(batch) = self.next_entries(bytes) else {
                     return;
                 };
                 // Releases before 0.3.0 don't know the flag. None takes part once settings are stored.
@@ -83,10 +81,8 @@ impl<S: StateMachine> Replica<S> {
                     entry.with_bulk(is_bulk)
                 }));
             }
-            let limits = &self.config.limits;
-            let entries =
-                self.log
-                    .batch(self.primary.sent_to, limits.batch_bytes, limits.batch_ops);
+            let ops = self.config.limits.batch_ops;
+            let entries = self.log.batch(self.primary.sent_to, bytes, ops);
             if entries.is_empty() {
                 return;
             }
@@ -122,7 +118,7 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// The entries to order next, with their time.
-    fn next_entries(&mut self) -> Option<Vec<Entry>> {
+    fn next_entries(&mut self, bytes: usize) -> Option<Vec<Entry>> {
         if self.primary.resolving.is_some() {
             return self.resolve_next();
         }
@@ -131,7 +127,7 @@ impl<S: StateMachine> Replica<S> {
             Some(entry) => alloc::vec![entry],
             None if waits => self.reads_past_pace()?,
             None if self.primary.has_queued() => {
-                self.primary.next_batch(&self.config.limits, &self.machine)
+                self.primary.next_batch(bytes, &self.config.limits, &self.machine)
             }
             None => return None,
         };
@@ -383,6 +379,7 @@ impl<S: StateMachine> Replica<S> {
         {
             if let Some(decided) = self.primary.flights.pop_front() {
                 self.primary.decided_at = self.now;
+                (self.primary.window).acknowledged(self.now, decided.bytes, decided.begun);
                 self.extend_lease(decided.first_sent);
             }
         }
@@ -541,9 +538,18 @@ impl<S: StateMachine> Replica<S> {
             true => self.config.limits.early_chunks(),
             false => self.config.limits.window,
         };
-        while self.early.len() > most {
+        while self.early.len() > most && !self.holds_one_wide_window(most) {
             self.early.pop_last();
         }
+    }
+
+    /// Whether the held Prepares may be those of a long link, with no more than so many short ones.
+    fn holds_one_wide_window(&self, most: usize) -> bool {
+        let limits = &self.config.limits;
+        let lengths = || self.early.values().map(|it| op_bytes(&it.prepare.entries));
+        self.early.len() <= limits.widest_window()
+            && lengths().filter(|it| *it <= limits.batch_bytes).count() <= most
+            && lengths().sum::<usize>() <= WINDOW_BYTES.min(self.retained_bytes().0)
     }
 
     /// Appends the held Prepares that have no gap before them, and asks for the missing ops.

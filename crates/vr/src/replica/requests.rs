@@ -17,6 +17,7 @@ use super::op_time::Ordered;
 use super::pacing::Pace;
 use super::renewal::Renewals;
 use super::resolving::needs_resolving;
+use super::window::Window;
 use crate::config::Limits;
 use crate::ids::{ClientId, LifeSign, OpNumber, RequestNumber, Time, Token, UnixTime};
 use crate::message::{Entry, Reply};
@@ -65,8 +66,9 @@ pub(super) struct Primary {
     pub(super) pending: ByClient<RequestNumber>,
     /// Tokens of the registrations there.
     pub(super) registering: BTreeSet<Token>,
-    /// Undecided Prepares in order; at most `window`.
+    /// Undecided Prepares in order, and how many bytes they may have beyond `Limits::window`.
     pub(super) flights: VecDeque<Flight>,
+    pub(super) window: Window,
     /// When the last one was decided, or a voter last caught up a little.
     pub(super) decided_at: Time,
     /// The last op that was put into a Prepare of this view.
@@ -159,7 +161,7 @@ impl Primary {
         self.queue.len() <= limits.queue
             && self.queue_bytes <= limits.queue_bytes.saturating_add(limits.largest(1))
             && self.held_within(limits)
-            && (self.flights.len() <= limits.window || !kept(Rule::SlotOpenUntilDecided))
+            && (self.flights.len() <= limits.widest_window() || !kept(Rule::SlotOpenUntilDecided))
     }
 
     fn held_within(&self, limits: &Limits) -> bool {
@@ -176,6 +178,11 @@ impl Primary {
     /// Whether a request waits for the window.
     pub(super) fn has_queued(&self) -> bool {
         !self.queue.is_empty()
+    }
+
+    /// The requests that wait for the window, and their bytes.
+    pub(super) fn queued(&self) -> (usize, usize) {
+        (self.queue.len(), self.queue_bytes)
     }
 
     /// Whether a request of this session waits for its predecessor.
@@ -225,14 +232,14 @@ impl Primary {
         reads
     }
 
-    /// Takes from the queue what fits into one Prepare, up to a request that has to be resolved.
+    /// Takes from the queue what fits into a Prepare of so many bytes, up to a request that has to be resolved.
     pub(super) fn next_batch(
         &mut self,
+        mut left: usize,
         limits: &Limits,
         machine: &impl StateMachine,
     ) -> Vec<Entry> {
         let mut batch: Vec<Entry> = Vec::with_capacity(self.queue.len().min(limits.batch_ops));
-        let mut left = limits.batch_bytes;
         while let Some(entry) = self.queue.front() {
             let size = wire_bytes(entry);
             let is_full = !batch.is_empty() && (size > left || batch.len() >= limits.batch_ops);

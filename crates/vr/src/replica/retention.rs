@@ -78,8 +78,8 @@ impl<S: StateMachine> Replica<S> {
             .then(|| self.checkpoint_of_now().stored())
     }
 
-    /// The op after which the primary may have to send a Prepare again. A Prepare has one op, or no more than
-    /// `Limits::batch_bytes`.
+    /// The op after which the primary may have to send a Prepare again. A Prepare of a later view has one op, or no
+    /// more than `Limits::batch_bytes`.
     pub(super) fn may_be_resent_after(&self) -> OpNumber {
         let limits = &self.config.limits;
         let (mut after, mut bytes) = (self.commit, 0);
@@ -89,7 +89,8 @@ impl<S: StateMachine> Replica<S> {
         {
             (after, bytes) = (OpNumber(after.0 - 1), bytes + wire_bytes(entry));
         }
-        after
+        let oldest = self.primary.flights.front();
+        oldest.map_or(after, |it| after.min(OpNumber(it.first.0 - 1)))
     }
 
     /// Drops early what the next checkpoint would drop for its bytes, unless a peer may need it. New

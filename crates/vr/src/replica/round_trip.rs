@@ -13,6 +13,10 @@ use crate::state_machine::StateMachine;
 pub(super) struct RoundTrip(u64);
 
 impl RoundTrip {
+    pub(super) fn nanoseconds(self) -> u64 {
+        self.0
+    }
+
     /// It falls at once and rises slowly, so a stall doesn't delay the next repair.
     pub(super) fn sample(&mut self, took: u64, most: u64) {
         let risen = if self.0 == 0 {

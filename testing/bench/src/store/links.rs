@@ -16,7 +16,7 @@ use crate::table::{Cell, Table};
 /// The round trip in ms, the Mbit/s to the better backup, the other's Mbit/s and further ms, a value's bytes, and connections.
 type Row = (u64, u64, (u64, u64), usize, usize);
 
-const ROWS: [Row; 10] = [
+const ROWS: [Row; 14] = [
     (1, 10, (10, 0), 20_000, 16),
     (150, 10, (10, 0), 20_000, 50),
     (1, 50, (50, 0), 1_000_000, 10),
@@ -27,6 +27,10 @@ const ROWS: [Row; 10] = [
     (150, 1000, (1000, 0), 1_000_000, 50),
     (1, 1000, (10, 0), 100_000, 32),
     (1, 1000, (1000, 150), 100_000, 32),
+    (1, 10, (10, 0), 1_000, 200),
+    (150, 10, (10, 0), 1_000, 400),
+    (150, 1000, (1000, 0), 100_000, 300),
+    (150, 1000, (10, 0), 1_000_000, 50),
 ];
 
 const KEYS: usize = 50;
