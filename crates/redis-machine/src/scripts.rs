@@ -47,6 +47,9 @@ const ENOUGH_BYTES: usize = 256 << 10;
 /// The error of a script that ran for too long.
 pub const TOO_LONG: &str = "BUSY the script ran for more than 2 s: it changed nothing";
 
+/// The error for replies beyond half of the clients' budget. The log copies them.
+const LONG_REPLY: &str = "OOM the memory limit leaves no room for so long a value";
+
 /// The error of a command that the group's level doesn't have yet.
 const TOO_EARLY: &str =
     "ERR the command needs every replica to run 0.3.0 or later: finish the upgrade";
@@ -89,6 +92,17 @@ struct Limits {
     /// Whether they are those of a worker.
     long: bool,
     deadline: Instant,
+    /// The bytes that the memory limit leaves for clients.
+    budget: usize,
+}
+
+/// Under a memory limit the script cache gets one part in so many of the data's bytes, and so do the libraries.
+const CODE_SHARE: u64 = 16;
+
+/// So many bytes of code, or fewer under a memory limit.
+fn code_bytes(stage: &Stage, most: usize) -> usize {
+    let share = stage.most_footprint().map(|bytes| bytes / CODE_SHARE);
+    share.and_then(|it| usize::try_from(it).ok()).unwrap_or(most).min(most)
 }
 
 /// A command has reached a limit, so its writes don't count. This is the error to answer.
@@ -107,6 +121,8 @@ pub(crate) struct Run {
     level: u32,
     facts: Option<Arc<Facts>>,
     long: bool,
+    /// As in [`Limits`].
+    budget: usize,
     /// In the simulator, the number of commands after which it begins no further one.
     simulated: Option<u64>,
     started: Instant,
@@ -158,6 +174,7 @@ impl Run {
     fn on(stage: Stage, header: Header, long: bool, workers: Workers) -> Run {
         Run {
             level: stage.level(),
+            budget: stage.bytes_for_clients().unwrap_or(usize::MAX),
             stage: Some(Box::new(stage)),
             header,
             admin: None,
@@ -299,6 +316,7 @@ impl Run {
         Limits {
             long: self.long,
             deadline: self.deadline(),
+            budget: self.budget,
         }
     }
 
@@ -348,7 +366,10 @@ impl Run {
         };
         self.answers.extend(answer);
         if self.stage().is_exceeded() || self.answers.len() > MAX_BYTES / 4 + ENOUGH_BYTES {
-            return Err(Stopped(Stage::TOO_LARGE.into()));
+            return Err(Stopped(self.stage().excess().into()));
+        }
+        if self.answers.len() > self.budget / 2 + ENOUGH_BYTES {
+            return Err(Stopped(LONG_REPLY.into()));
         }
         match unit.atomic && Instant::now() > self.deadline() {
             true => Err(Stopped(TOO_LONG.into())),

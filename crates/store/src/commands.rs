@@ -363,7 +363,8 @@ pub(crate) fn run(space: &mut Access<'_>, call: &mut Call<'_>, quota: Option<Quo
     {
         return Err(Failure::error(quota.refusal(false)));
     }
-    if let Some(quota) = quota.or(call.quota)
+    call.quota = quota.or(call.quota);
+    if let Some(quota) = call.quota
         && command.flags.contains(Flags::DENYOOM)
         && !command.is_bounded(words, call.level())
     {

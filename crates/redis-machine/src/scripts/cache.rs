@@ -5,7 +5,7 @@ use electrode_store::Stage;
 use electrode_store::answer::{Answer, Answers};
 use sha1::{Digest as _, Sha1};
 
-use super::{check, error};
+use super::{check, code_bytes, error};
 
 /// Most scripts that are kept.
 const KEPT: i64 = 10_000;
@@ -75,7 +75,8 @@ pub(super) fn keep(
         stage,
         &[b"incrby", BYTES, text.len().to_string().as_bytes()],
     );
-    while bytes > KEPT_BYTES || integer(stage, &[b"hlen", TEXTS]) >= KEPT {
+    let most = code_bytes(stage, KEPT_BYTES as usize) as i64;
+    while bytes > most || integer(stage, &[b"hlen", TEXTS]) >= KEPT {
         let Some(oldest) = ORDERS
             .into_iter()
             .find_map(|order| bulk(stage, &[b"lpop", order]))

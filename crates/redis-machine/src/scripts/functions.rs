@@ -10,7 +10,7 @@ use electrode_store::commands::matches;
 use electrode_store::rdb::libraries::{self, KEY as CODES};
 
 use super::cache::{SCRIPT_BYTES, bulk, digest, integer};
-use super::{Limits, Stopped, error, header, lua};
+use super::{Limits, Stopped, code_bytes, error, header, lua};
 
 /// A hash with a record of each function, by its name in lower case.
 const FUNCTIONS: &[u8] = b"functions";
@@ -171,8 +171,8 @@ fn examine(code: &[u8], limits: Limits) -> Result<(String, Vec<Function>), Refus
     }
 }
 
-fn too_many() -> Refusal {
-    let mib = MOST_BYTES >> 20;
+fn too_many(bytes: usize) -> Refusal {
+    let mib = bytes >> 20;
     format!("ERR the libraries would exceed {MOST_FUNCTIONS} functions or {mib} MiB").into()
 }
 
@@ -190,7 +190,7 @@ fn load(
             return Ok(vec![name]);
         }
     }
-    let old = all_functions(stage);
+    let (old, most) = (all_functions(stage), code_bytes(stage, MOST_BYTES));
     let mut staying: BTreeSet<&str> = old.iter().map(|it| &*it.library).collect();
     if existing == Existing::Go {
         staying.clear();
@@ -201,8 +201,8 @@ fn load(
         // A few lines of code may register thousands of functions.
         count += functions.len();
         record_bytes += functions.iter().map(|it| it.encode().len()).sum::<usize>();
-        if count > MOST_FUNCTIONS || record_bytes > MOST_BYTES {
-            return Err(too_many());
+        if count > MOST_FUNCTIONS || record_bytes > most {
+            return Err(too_many(most));
         }
         if staying.remove(&*name) && existing == Existing::Stay || new.contains_key(&name) {
             return Err(format!("ERR Library '{name}' already exists").into());
@@ -219,9 +219,9 @@ fn load(
     let length = |name: &&str| integer(stage, &[b"hstrlen", CODES, name.as_bytes()]);
     let kept_bytes = usize::try_from(staying.iter().map(length).sum::<i64>()).unwrap_or(0);
     if names.len() > MOST_FUNCTIONS
-        || kept_bytes + codes.iter().map(|it| it.len()).sum::<usize>() > MOST_BYTES
+        || kept_bytes + codes.iter().map(|it| it.len()).sum::<usize>() > most
     {
-        return Err(too_many());
+        return Err(too_many(most));
     }
     if existing == Existing::Go {
         stage.call_internal(&[b"del", CODES, FUNCTIONS]);
@@ -238,6 +238,7 @@ fn load(
 
 /// Whether a library certainly conflicts with no other, and exceeds no limit. This doesn't read the others.
 fn is_new_and_fits(stage: &mut Stage, name: &str, code: &[u8], functions: &[Function]) -> bool {
+    let most = code_bytes(stage, MOST_BYTES);
     let mut number = |words: &[&[u8]]| usize::try_from(integer(stage, words)).unwrap_or(0);
     let keys: BTreeSet<String> = functions.iter().map(Function::key).collect();
     let records: usize = functions
@@ -245,9 +246,9 @@ fn is_new_and_fits(stage: &mut Stage, name: &str, code: &[u8], functions: &[Func
         .map(|function| function.encode().len())
         .sum();
     keys.len() == functions.len()
-        && records <= MOST_BYTES
+        && records <= most
         && number(&[b"hlen", FUNCTIONS]) + keys.len() <= MOST_FUNCTIONS
-        && number(&[b"memory", b"usage", CODES]) + code.len() <= MOST_BYTES
+        && number(&[b"memory", b"usage", CODES]) + code.len() <= most
         && number(&[b"hexists", CODES, name.as_bytes()]) == 0
         && keys
             .iter()

@@ -84,7 +84,7 @@ pub(super) fn play(
     script: Script<'_>,
     stage: Box<Stage>,
 ) -> (Box<Stage>, Result<Vec<u8>, Stopped>) {
-    Deadline::start(script.limits.deadline, script.limits.long);
+    Deadline::start(script.limits);
     RUNNING.set(Some(Running {
         stage,
         user: script.user.clone(),
@@ -105,7 +105,7 @@ pub(super) fn play(
     let answer = match limit_reached(played.as_ref().err()) {
         _ if lacks_facts => Err(Stopped(LACKS_FACTS.into())),
         _ if is_paused => Err(Stopped(electrode_store::slot::PAUSED.into())),
-        _ if stage.is_exceeded() => Err(Stopped(Stage::TOO_LARGE.into())),
+        _ if stage.is_exceeded() => Err(Stopped(stage.excess().into())),
         Some(stopped) => Err(stopped),
         None => Ok(played.unwrap_or_else(|failure| error(&text_of(&failure)))),
     };
@@ -118,7 +118,7 @@ fn limit_reached(failure: Option<&mlua::Error>) -> Option<Stopped> {
         return Some(Stopped(TOO_LONG.into()));
     }
     failure.is_some_and(lacks_memory).then(|| {
-        let mib = MEMORY >> 20;
+        let mib = limits::memory() >> 20;
         Stopped(format!(
             "ERR {NO_MEMORY}: the script needs more than {mib} MiB, and changed nothing"
         ))
@@ -140,7 +140,7 @@ impl Interpreters {
             self.bytes += interpreter.bytes;
             self.kept.insert(key, interpreter);
         }
-        while self.bytes > ALL_KEPT_BYTES {
+        while self.bytes > ALL_KEPT_BYTES.min(script.limits.budget / 4) {
             let oldest = self.kept.values().map(|kept| kept.used).min();
             let dropped = self.kept.extract_if(|_, kept| Some(kept.used) == oldest);
             self.bytes -= dropped.map(|(_, kept)| kept.bytes).sum::<usize>();
@@ -164,7 +164,7 @@ fn sandbox(limits: Limits) -> mlua::Result<(Lua, Function)> {
 }
 
 fn memory(limits: Limits) -> usize {
-    if limits.long { MEMORY } else { SHORT_MEMORY }
+    if limits.long { limits::memory() } else { SHORT_MEMORY }
 }
 
 impl Interpreter {
@@ -180,7 +180,7 @@ impl Interpreter {
             Code::Library(register::load(&lua, &run, &source)?)
         } else {
             let header = header::read(&source).map_err(|text| reply(&text))?;
-            lua.set_memory_limit(MEMORY)?;
+            lua.set_memory_limit(limits::memory())?;
             Code::Script(text(&lua, &source[header.end..]).into_function()?, header)
         };
         Ok(Interpreter {
@@ -232,7 +232,7 @@ impl Interpreter {
 
 /// Runs a library's code, and returns what it registers.
 pub(super) fn declared(code: &[u8], limits: Limits) -> Result<Vec<Declared>, Refusal> {
-    Deadline::start(limits.deadline, limits.long);
+    Deadline::start(limits);
     // A payload may have many libraries that are each too short for the hook.
     let loaded = Deadline.check().and_then(|()| sandbox(limits));
     let loaded = loaded.and_then(|(lua, run)| register::load(&lua, &run, code));

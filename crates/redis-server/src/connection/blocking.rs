@@ -12,12 +12,20 @@ use super::{Connection, Purpose, Step};
 use crate::clients::Order;
 use crate::pubsub::{Item, Needs, Who};
 use crate::request::{Cached, Call, Outcome};
+use crate::room::Lease;
 use crate::service::Service;
 
 const MS: u64 = 1_000_000;
 
 /// How long a client without a place waits before it tries again, in nanoseconds.
 const POLL: u64 = 100 * MS;
+
+/// The bytes of a waiting command that need no room. Every replica holds so many copies of the rest.
+const FREE_BYTES: usize = 512;
+const COPIES: usize = 6;
+
+/// What a key takes in the queues, besides its bytes.
+const KEY_BYTES: usize = 24;
 
 /// A command that waits.
 #[derive(Debug)]
@@ -32,6 +40,7 @@ pub(super) struct Blocked {
     end: Option<Time>,
     /// When it last found nothing.
     tried: Option<Time>,
+    _room: Lease,
 }
 
 /// Whether a command waits for an element if it finds none.
@@ -74,6 +83,17 @@ impl Connection {
         cached: Option<Cached>,
     ) {
         let words = call.words();
+        let bytes: usize = words.iter().map(|word| word.len() + KEY_BYTES).sum();
+        let room = &service.hub.clients.room;
+        let room = match bytes.checked_sub(FREE_BYTES) {
+            Some(more) => room.take(COPIES * more),
+            None => room.take_anyway(0),
+        };
+        let Some(_room) = room else {
+            return self.say(&Answer::Error(
+                "OOM there is no room for another blocked command with so many or so long keys",
+            ));
+        };
         let mut keys: Vec<_> = command
             .keys(&words)
             .into_iter()
@@ -99,6 +119,7 @@ impl Connection {
             needs,
             end,
             tried: None,
+            _room,
         }));
         self.try_blocked(service);
     }

@@ -4,6 +4,7 @@ use super::list_moves::counted;
 use super::{Call, Done, Failure, family};
 use crate::answer::Answer;
 use crate::command::counted_keys;
+use crate::data::footprint::{OF_SET, of_elements};
 use crate::data::keyspace::Keyspace;
 use crate::data::value::{Kind, Set, hash_of};
 use crate::level;
@@ -116,6 +117,8 @@ fn store(space: &mut Keyspace, call: &mut Call<'_>, how: Combination) -> Done {
     let found = combine(space, call, &call.words[2..], how)?;
     call.spend(found.len())?;
     call.spend_bytes(found.iter().map(|name| name.len()).sum())?;
+    let lengths = found.iter().map(|name| name.len());
+    call.check_headroom(space, of_elements(OF_SET, lengths))?;
     for name in found {
         set.add(name);
     }

@@ -10,8 +10,9 @@ use super::chosen::{Chosen, draw};
 use super::numbers::{float, integer, long_float};
 use crate::answer::Answer;
 use crate::command::Command;
+use crate::data::keyspace::{INTERNAL, Keyspace};
 use crate::data::value::{Row, Rows, Text, Value};
-use crate::exec::quota::NO_MEMORY;
+use crate::exec::quota::{BEYOND_CEILING, NO_MEMORY, Quota};
 use crate::kv::{
     MAX_ANSWER_BYTES, MAX_GROWN_STRING_BYTES, MAX_KEY_BYTES, MAX_REDIS_KEY_BYTES,
     MAX_REDIS_VALUE_BYTES, MAX_RESULT_BYTES, MAX_VALUE_BYTES,
@@ -127,8 +128,8 @@ pub(crate) struct Call<'a> {
     pub(crate) shares_strings: bool,
     /// By how many bytes a long string may grow. It is known only for a command that may grow the store.
     pub(crate) spare: u64,
-    /// The quota that this follows from, if the command is exempt from it otherwise.
-    pub(crate) quota: Option<crate::exec::quota::Quota>,
+    /// The quota that this and the ceiling follow from, even if the command is exempt from it otherwise.
+    pub(crate) quota: Option<Quota>,
     /// The level of operations that the group uses.
     level: u32,
     /// Steps that are left to the pipeline.
@@ -232,6 +233,22 @@ impl<'a> Call<'a> {
             && self.level >= level::CHAINS
         {
             true => Err(Failure::error(NO_MEMORY[0])),
+            false => Ok(()),
+        }
+    }
+
+    /// The bytes that the store may gain below its ceiling.
+    pub(crate) fn headroom(&self, space: &Keyspace) -> u64 {
+        match Quota::ceiling(self.quota, self.level) {
+            ceiling if ceiling == u64::MAX || space.selected() == INTERNAL => u64::MAX,
+            ceiling => ceiling.saturating_sub(space.weight()),
+        }
+    }
+
+    /// Refuses a command that would add more. Its words don't bound that, or a full store allows it.
+    pub(crate) fn check_headroom(&self, space: &Keyspace, bytes: u64) -> Done {
+        match bytes > 0 && bytes > self.headroom(space) {
+            true => Err(Failure::error(BEYOND_CEILING)),
             false => Ok(()),
         }
     }

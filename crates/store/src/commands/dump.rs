@@ -3,6 +3,7 @@
 use super::hashes::unexpired;
 use super::{Call, Done, Failure, family};
 use crate::answer::Answer;
+use crate::data::footprint::{OF_LIST, of_elements};
 use crate::data::clocks::Clocks;
 use crate::data::keyspace::Keyspace;
 use crate::data::value::Value;
@@ -88,7 +89,7 @@ impl Options {
 }
 
 /// The payload's value, after the elements of `known`. `None`: all of its fields have expired.
-fn decode(call: &mut Call<'_>, known: Option<Value>, now: Clocks) -> Done<Option<Value>> {
+fn decode(space: &Keyspace, call: &mut Call<'_>, known: Option<Value>) -> Done<Option<Value>> {
     const BAD: Failure = Failure::error("ERR Bad data format");
     let bytes = call.words[3];
     call.spend_bytes(bytes.len())?;
@@ -96,7 +97,12 @@ fn decode(call: &mut Call<'_>, known: Option<Value>, now: Clocks) -> Done<Option
         "ERR DUMP payload version or checksum are wrong",
     ))?;
     let (mut builder, mut has_skipped) = (Builder { value: known }, false);
+    let (now, headroom, mut added) = (space.clocks(), call.headroom(space), 0);
     let read = payload.read(&mut |item| {
+        added += of_elements(OF_LIST, [item.bytes()].into_iter());
+        if added > headroom {
+            return Err(Problem::Stopped);
+        }
         let spent = call
             .spend(ADD)
             .and_then(|()| call.spend_bytes(item.bytes()));
@@ -113,6 +119,7 @@ fn decode(call: &mut Call<'_>, known: Option<Value>, now: Clocks) -> Done<Option
             _ => builder.add(item),
         }
     });
+    call.check_headroom(space, added)?;
     match read {
         Ok(()) if builder.value.is_some() || has_skipped => Ok(builder.value),
         Err(Problem::Stopped) => Err(Failure::TooCostly),
@@ -137,7 +144,7 @@ fn restore(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     };
     let ttl = u64::try_from(call.number(2)?);
     let ttl = ttl.map_err(|_| Failure::error("ERR Invalid TTL value, must be >= 0"))?;
-    let value = decode(call, known, space.clocks())?;
+    let value = decode(space, call, known)?;
     call.ok()?;
     let Some(value) = value else {
         space.remove(key);

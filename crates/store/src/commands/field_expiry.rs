@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use super::expiry::{Conditions, Span, invalid, rounded};
 use super::{Call, Done, Failure, family};
 use crate::answer::Answer;
+use crate::data::footprint::of_deadlines;
 use crate::data::clocks::Clocks;
 use crate::data::keyspace::{FIELDS_EXPIRED, Keyspace};
 use crate::data::value::Hash;
@@ -66,6 +67,14 @@ impl Change {
 
     fn removes(self) -> bool {
         matches!(self, Change::ExpireNow | Change::Delete)
+    }
+
+    /// Refuses first deadlines for which the store has no room.
+    fn check(self, space: &Keyspace, call: &Call<'_>, fields: &BTreeSet<&[u8]>) -> Done {
+        let hash = space.read::<Hash>(call.words[1])?;
+        let hash = hash.filter(|_| matches!(self, Change::ExpireAt(_)));
+        let first = hash.map_or(0, |it| fields.iter().filter(|field| it.deadline(field) == 0).count());
+        call.check_headroom(space, of_deadlines(first))
     }
 
     /// Changes fields that exist, with one event.
@@ -141,6 +150,7 @@ fn expire(space: &mut Keyspace, call: &mut Call<'_>, span: Span) -> Done {
             }
         })?;
     }
+    change.check(space, call, &changed)?;
     change.apply(space, key, &changed)
 }
 
@@ -222,7 +232,10 @@ fn get(space: &mut Keyspace, call: &mut Call<'_>, at: usize, change: Option<Chan
             changed.insert(*field);
         }
     }
-    change.map_or(Ok(()), |change| change.apply(space, key, &changed))
+    change.map_or(Ok(()), |change| {
+        change.check(space, call, &changed)?;
+        change.apply(space, key, &changed)
+    })
 }
 
 fn hgetdel(space: &mut Keyspace, call: &mut Call<'_>) -> Done {

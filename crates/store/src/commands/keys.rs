@@ -3,6 +3,7 @@
 use super::glob;
 use super::{Call, Done, Failure, family};
 use crate::answer::Answer;
+use crate::data::footprint::{footprint, of_groups};
 use crate::data::keyspace::{INTERNAL, Keyspace};
 use crate::level;
 
@@ -71,6 +72,7 @@ fn move_to(space: &mut Keyspace, call: &mut Call<'_>, overwrites: bool) -> Done<
         return Ok(false);
     }
     if from != to {
+        call.check_headroom(space, to.len().saturating_sub(from.len()) as u64)?;
         call.spend_string(&entry.value)?;
         space.quietly(|space| {
             space.remove(from);
@@ -162,6 +164,8 @@ fn copy(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     if !replaces && space.database(db).entry(to, space.clocks()).is_some() {
         return call.flag(false);
     }
+    // The copy shares its memory only until a restart.
+    call.check_headroom(space, footprint(&entry) + of_groups(&entry))?;
     call.spend_string(&entry.value)?;
     space.within(db, |space| {
         space.quietly(|space| space.put(to, entry.value, entry.expires));

@@ -6,6 +6,7 @@ use super::algebra::replace;
 use super::numbers::span;
 use super::{Call, Done, Failure, family};
 use crate::answer::Answer;
+use crate::data::footprint::{OF_SORTED, of_elements};
 use crate::data::keyspace::Keyspace;
 use crate::data::value::{Rank, Score, Sorted};
 use crate::level;
@@ -300,6 +301,8 @@ fn zrangestore(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     if let Some(sorted) = space.read::<Sorted>(call.words[2])? {
         let ranks = query.ranks(sorted);
         spend(call, sorted, &ranks)?;
+        let lengths = members(sorted, &ranks).map(|rank| rank.member.len());
+        call.check_headroom(space, of_elements(OF_SORTED, lengths))?;
         for rank in members(sorted, &ranks) {
             part.set(rank.member, rank.score);
         }

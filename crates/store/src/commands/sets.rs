@@ -3,6 +3,7 @@
 use super::numbers::integer;
 use super::{Call, Done, Failure, family};
 use crate::answer::Answer;
+use crate::data::footprint::{OF_SET, of_elements};
 use crate::data::keyspace::Keyspace;
 use crate::data::value::{Bytes, Set};
 use crate::level;
@@ -95,8 +96,11 @@ fn smove(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
         return call.flag(false);
     };
     let found = set.contains(member);
-    space.read::<Set>(target)?;
+    let is_new = space.read::<Set>(target)?.is_none();
     if found && source != target {
+        if is_new {
+            call.check_headroom(space, of_elements(OF_SET, [target.len()].into_iter()))?;
+        }
         space.events.begin_command("srem");
         space.change(source, |set: &mut Set| set.remove(member))?;
         space.events.begin_command("sadd");

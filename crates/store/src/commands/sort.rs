@@ -8,6 +8,7 @@ use super::{Call, Done, Failure, family};
 use crate::answer::Answer;
 use crate::batch::MAX_BYTES;
 use crate::command::{Categories, Command, Flags};
+use crate::data::footprint::{OF_LIST, of_elements};
 use crate::data::keyspace::Keyspace;
 use crate::data::value::{End, List, Value};
 use crate::level;
@@ -326,6 +327,8 @@ fn sort(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
             ));
         }
     }
+    let lengths = found.clone().map(|it| it.map_or(0, <[u8]>::len));
+    call.check_headroom(space, of_elements(OF_LIST, lengths))?;
     let mut list = List::default();
     found.for_each(|element| list.push(End::Right, element.unwrap_or_default()));
     call.count(count)?;

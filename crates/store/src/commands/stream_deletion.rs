@@ -5,6 +5,7 @@ use super::stream_groups::{GIVEN, group_of};
 use super::streams::id;
 use super::{Call, Done, Failure, family};
 use crate::answer::Answer;
+use crate::data::footprint::of_pending;
 use crate::data::keyspace::Keyspace;
 use crate::data::value::{Id, Pending, Stream};
 
@@ -178,6 +179,9 @@ fn xnack(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     let words = words.ok_or(Failure::error("ERR syntax error, expected IDS keyword"))?;
     let ids: Vec<Id> = words.iter().map(|word| id(word, 0)).collect::<Done<_>>()?;
     call.spend(ids.len() * GIVEN)?;
+    if forces {
+        call.check_headroom(space, of_pending(ids.len(), group, &[]))?;
+    }
     let released = space.change(key, |stream: &mut Stream| {
         let release = |id: &&Id| {
             let known = stream.given(group, **id).map(|given| given.count);

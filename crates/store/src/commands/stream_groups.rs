@@ -10,6 +10,7 @@ use super::numbers::integer;
 use super::streams::{Reading, answer_entry, ends, id, stream_keys};
 use super::{Call, Done, Failure, family};
 use crate::answer::Answer;
+use crate::data::footprint::of_pending;
 use crate::data::keyspace::Keyspace;
 use crate::data::value::{Consumer, Group, Id, Pending, Stream, read};
 use crate::kv::MAX_KEY_BYTES;
@@ -305,6 +306,9 @@ fn xreadgroup(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
             given.push(Given { key, entries, new });
         }
     }
+    let pending = given.iter().filter(|it| it.new && !reading.acknowledged);
+    let pending = pending.map(|it| it.entries.len()).sum();
+    check_room(space, call, reading.keys, pending)?;
     answer_given(space, call, &given)?;
     for key in reading.keys {
         add_consumer(space, key, name, consumer)?;
@@ -314,6 +318,15 @@ fn xreadgroup(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
         give(space, call, given, pends)?;
     }
     (reading.keys.iter()).try_for_each(|key| note_request(space, call, key, name, consumer))
+}
+
+/// Refuses so many more pending entries for the call's consumer, and its joining, if the store has no room.
+fn check_room(space: &Keyspace, call: &Call<'_>, keys: &[&[u8]], pending: usize) -> Done {
+    let (group, consumer) = (call.words[2], call.words[3]);
+    let lacks = |stream: &Stream| stream.consumer(group, consumer).is_none();
+    let streams = keys.iter().filter_map(|key| space.read::<Stream>(key).ok()?);
+    let joins = streams.filter(|stream| lacks(stream)).count();
+    call.check_headroom(space, of_pending(pending + joins, group, consumer))
 }
 
 fn answer_given(space: &Keyspace, call: &mut Call<'_>, given: &[Given<'_>]) -> Done {
@@ -546,6 +559,17 @@ impl Claim<'_> {
         Ok(())
     }
 
+    /// How many of these entries take more room with this consumer.
+    fn growing(&self, stream: &Stream, ids: &[Id]) -> usize {
+        // Names differ by a few bytes, and a full store must let workers take over.
+        const LONGER: usize = 64;
+        let grows = |id: &&Id| {
+            let given = stream.given(self.group, **id);
+            given.is_none_or(|it| self.consumer.len() > it.consumer.len() + LONGER)
+        };
+        ids.iter().filter(grows).count()
+    }
+
     /// Gives it the entries. Those that are gone from the stream wait for nobody any more.
     fn take(&self, stream: &mut Stream, now: u64, ids: &[Id], gone: &[Id]) {
         if !ids.is_empty() {
@@ -645,6 +669,7 @@ fn xclaim(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
             _ => {}
         }
     }
+    check_room(space, call, &[key], claim.growing(stream, &taken))?;
     claim.answer(stream, call, &taken)?;
     if call.level() >= level::BATCHES {
         add_consumer(space, key, name, consumer)?;
@@ -718,6 +743,7 @@ fn xautoclaim(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
         count: None,
         only_ids,
     };
+    check_room(space, call, &[key], claim.growing(stream, &taken))?;
     claim.answer(stream, call, &taken)?;
     call.items(Answer::Array, gone.len())?;
     for id in &gone {

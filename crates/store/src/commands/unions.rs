@@ -8,6 +8,7 @@ use super::list_moves::counted;
 use super::{Call, Done, Failure, family};
 use crate::answer::Answer;
 use crate::command::counted_keys;
+use crate::data::footprint::{OF_SORTED, of_elements};
 use crate::data::keyspace::Keyspace;
 use crate::data::value::{Score, Set, Sorted, Value};
 use crate::level;
@@ -254,6 +255,8 @@ fn store(space: &mut Keyspace, call: &mut Call<'_>, how: Combination) -> Done {
     let found = query.find(space, call, how)?;
     call.spend(2 * found.len())?;
     call.spend_bytes(found.iter().map(|(_, member)| member.len()).sum())?;
+    let lengths = found.iter().map(|(_, member)| member.len());
+    call.check_headroom(space, of_elements(OF_SORTED, lengths))?;
     let mut sorted = Sorted::default();
     for (score, member) in found {
         sorted.set(member, score);

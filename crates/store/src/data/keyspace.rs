@@ -170,6 +170,12 @@ impl Keyspace {
         public.map(|(_, database)| database.footprint()).sum()
     }
 
+    /// The bytes that count for the ceiling: the footprint, and the consumer groups.
+    pub(crate) fn weight(&self) -> u64 {
+        let public = self.databases().filter(|(db, _)| *db != INTERNAL);
+        public.map(|(_, database)| database.weight()).sum()
+    }
+
     /// The last op's time, in milliseconds since 1970.
     pub(crate) fn now(&self) -> u64 {
         self.clocks.wall

@@ -144,6 +144,9 @@ impl Kv {
         // What earlier units did is reported now, so that a rollback needn't tell it apart.
         self.end_op();
         let before = runner.may_stop(unit).then(|| self.space.savepoint());
+        if before.is_some() {
+            runner.bound_growth(&self.space);
+        }
         let outcome = runner.run_unit(Access::Write(&mut self.space), unit, quota);
         match (before, outcome) {
             (None, Outcome::Executed { .. }) => {}

@@ -11,6 +11,8 @@ pub(crate) const NO_MEMORY: [&str; 2] = [
     "OOM command not allowed when used memory > 'maxmemory'.",
     "EXECABORT Transaction discarded because of: OOM command not allowed when used memory > 'maxmemory'.",
 ];
+pub(crate) const BEYOND_CEILING: &str = "OOM the data would exceed the memory limit: nothing was changed; store less at \
+     once, delete keys, or acknowledge pending entries";
 const NO_DISK: [&str; 2] = [
     "MISCONF the group's disks are nearly full: free or add space, or delete keys; `electrode status` names the replicas",
     "EXECABORT Transaction discarded because of: MISCONF the group's disks are nearly full: free or add space, or delete keys",
@@ -21,6 +23,9 @@ const OVERDRAFT: u64 = 256 << 20;
 
 /// The same for the memory limit: one part in so many, and at least so many bytes.
 const FOOTPRINT_OVERDRAFT: (u64, u64) = (32, 16 << 20);
+
+/// From level 4 on no op takes the data further beyond the footprint's limit than one part in so many, or so many bytes.
+const CEILING: (u64, u64) = (8, 20 << 20);
 
 /// Eviction is behind while a limit is exceeded by one part in so many.
 const BEHIND: u64 = 64;
@@ -115,6 +120,15 @@ impl Quota {
             false => (self.bytes.saturating_sub(space.used_bytes()))
                 .min(self.footprint.saturating_sub(space.footprint())),
         }
+    }
+
+    /// The most that [`Keyspace::weight`] may become. It holds where a full store refuses nothing: for a command that has
+    /// begun, one that Redis allows then, and the rest of a transaction or script.
+    pub(crate) fn ceiling(quota: Option<Quota>, level: u32) -> u64 {
+        let limit = quota.filter(|_| level >= crate::level::CHAINS);
+        limit.map_or(u64::MAX, |it| {
+            (it.footprint).saturating_add((it.footprint / CEILING.0).max(CEILING.1))
+        })
     }
 
     /// The error for a command, or for a whole transaction, when it is reached.

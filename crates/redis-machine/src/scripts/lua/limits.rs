@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::time::Instant;
 
 use super::reply;
-use crate::scripts::TOO_LONG;
+use crate::scripts::{LONG_REPLY, Limits, TOO_LONG};
 
 /// Most bytes of its values, on a worker and in the event loop.
 pub(super) const MEMORY: usize = 256 << 20;
@@ -25,8 +25,15 @@ const SHORT_STACK: usize = 512 << 10;
 thread_local! {
     /// Where the stack was when the running script started.
     static STACK_START: Cell<usize> = const { Cell::new(0) };
+    /// As in [`Limits`].
+    static BUDGET: Cell<usize> = const { Cell::new(usize::MAX) };
     /// The end of the running script's time, unless it is over, and whether it runs on a worker.
     static LIMITS: Cell<(Option<Instant>, bool)> = const { Cell::new((None, true)) };
+}
+
+/// Most bytes of the running script's values on a worker.
+pub(super) fn memory() -> usize {
+    MEMORY.min(BUDGET.get())
 }
 
 /// The end of the running script's time.
@@ -34,8 +41,9 @@ thread_local! {
 pub(super) struct Deadline;
 
 impl Deadline {
-    pub(super) fn start(end: Instant, long: bool) {
-        LIMITS.set((Some(end), long));
+    pub(super) fn start(limits: Limits) {
+        LIMITS.set((Some(limits.deadline), limits.long));
+        BUDGET.set(limits.budget);
         STACK_START.set(stack_position());
     }
 
@@ -87,6 +95,9 @@ pub(super) fn has_stack() -> mlua::Result<()> {
 
 /// Refuses an encoded value of this length if it is too long.
 pub(super) fn has_room(length: usize) -> mlua::Result<()> {
+    if length > BUDGET.get() / 2 && BUDGET.get() / 2 < LONGEST && LIMITS.get().1 {
+        return Err(reply(LONG_REPLY));
+    }
     if length
         <= if LIMITS.get().1 {
             LONGEST

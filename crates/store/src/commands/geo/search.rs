@@ -6,6 +6,7 @@ use crate::answer::Answer;
 use crate::commands::algebra::replace;
 use crate::commands::numbers::float;
 use crate::commands::{Call, Done, Failure};
+use crate::data::footprint::{OF_SORTED, of_elements};
 use crate::data::keyspace::Keyspace;
 use crate::data::value::{Score, Sorted};
 
@@ -263,6 +264,8 @@ fn write(space: &mut Keyspace, call: &mut Call<'_>, form: Form) -> Done {
     let Some(key) = query.store else {
         return query.answer(call, &found);
     };
+    let lengths = found.iter().map(|it| it.member.len());
+    call.check_headroom(space, of_elements(OF_SORTED, lengths))?;
     let mut stored = Sorted::default();
     for found in found {
         call.spend(2)?;

@@ -10,7 +10,7 @@ use twox_hash::XxHash3_64;
 
 use super::names::Names;
 use crate::data::clocks::{Clocks, clock_of};
-use crate::data::footprint::footprint;
+use crate::data::footprint::{footprint, of_groups};
 use crate::data::schedule::Schedule;
 use crate::data::tree::{Item, Range, SortKey, TOGETHER, Together, Tree, TreePath, prefetch_bytes};
 use crate::data::value::{ShortBytes, Value};
@@ -49,8 +49,9 @@ pub(crate) struct Database {
     hashes_due: Schedule,
     /// The sum of the entries' digests.
     digest: u64,
-    /// The sum of their footprints.
+    /// The sum of their footprints, and of what those leave out.
     footprint: u64,
+    of_groups: u64,
 }
 
 /// The names are left out: their buckets depend on the order of the changes.
@@ -180,6 +181,10 @@ impl Database {
         self.digest
     }
 
+    pub(super) fn weight(&self) -> u64 {
+        self.footprint + self.of_groups
+    }
+
     pub(super) fn footprint(&self) -> u64 {
         self.footprint
     }
@@ -291,6 +296,7 @@ impl Database {
     pub(super) fn insert(&mut self, place: &TreePath, bulk: BulkAfter, entry: Entry) {
         self.digest = self.digest.wrapping_add(entry.digest(bulk));
         self.footprint += footprint(&entry);
+        self.of_groups += of_groups(&entry);
         self.due.change(&entry.key, 0, entry.expires);
         self.schedule_fields(&entry.key, [0; 2], entry.first_of_fields());
         self.names.add(&entry.key);
@@ -309,9 +315,11 @@ impl Database {
             let old = (entry.expires, entry.first_of_fields());
             self.digest = self.digest.wrapping_sub(entry.digest(bulk));
             self.footprint -= footprint(entry);
+            self.of_groups -= of_groups(entry);
             let result = change(entry);
             self.digest = self.digest.wrapping_add(entry.digest(bulk));
             self.footprint += footprint(entry);
+            self.of_groups += of_groups(entry);
             let new = (entry.expires, entry.first_of_fields());
             if new != old {
                 moved = Some((entry.key.clone(), old, new));
@@ -332,6 +340,7 @@ impl Database {
         self.schedule_fields(&entry.key, entry.first_of_fields(), [0; 2]);
         self.digest = self.digest.wrapping_sub(entry.digest(bulk));
         self.footprint -= footprint(&entry);
+        self.of_groups -= of_groups(&entry);
         entry
     }
 

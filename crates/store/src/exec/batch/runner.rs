@@ -8,7 +8,7 @@ use crate::commands::numbers::integer;
 use crate::commands::{Access, SMALL_ANSWER, find, run};
 use crate::data::keyspace::Keyspace;
 use crate::exec::eviction::Frequencies;
-use crate::exec::quota::Quota;
+use crate::exec::quota::{BEYOND_CEILING, Quota};
 use crate::kv::MAX_ANSWER_BYTES;
 use crate::pipeline::MAX_PIPELINE_BYTES;
 use crate::{cluster, follow, level};
@@ -38,7 +38,7 @@ pub(super) const TOO_LARGE: &str = "ERR the command or transaction visits more t
      than 256 MiB: nothing was changed; use smaller ranges or the SCAN commands";
 
 /// The error for a reply that exceeds what the memory limit leaves for clients.
-const BEYOND_LIMIT: &str = "OOM the memory limit leaves no room for the reply: nothing was changed; use smaller \
+pub(super) const BEYOND_LIMIT: &str = "OOM the memory limit leaves no room for the reply: nothing was changed; use smaller \
      ranges or the SCAN commands";
 
 const NO_MEMORY: &str = "OOM this replica has no memory for the reply: ask for less at once";
@@ -60,6 +60,8 @@ pub(super) struct Runner {
     pub(super) frequencies: Option<Frequencies>,
     /// It bounds the growth of one value also where a full store refuses nothing: within a transaction or a script.
     pub(super) quota: Option<Quota>,
+    /// The weight beyond which the present unit is stopped. Its caller can undo it.
+    pub(super) ceiling: Option<u64>,
     atomic: bool,
     /// The time of a read.
     pub(super) index: ReadIndex,
@@ -81,6 +83,7 @@ impl Runner {
             is_local: false,
             frequencies: None,
             quota: None,
+            ceiling: None,
             atomic: false,
             index: ReadIndex::default(),
             answers: Vec::new(),
@@ -93,6 +96,12 @@ impl Runner {
     pub(super) fn within(self, bytes: Option<usize>) -> Runner {
         let long_bytes = bytes.unwrap_or(MAX_BYTES).min(MAX_BYTES);
         Runner { long_bytes, ..self }
+    }
+
+    /// Stops the next unit, or what a stage runs, when it raises the data beyond the ceiling.
+    pub(super) fn bound_growth(&mut self, space: &Keyspace) {
+        let ceiling = Some(Quota::ceiling(self.quota, self.level)).filter(|it| *it != u64::MAX);
+        self.ceiling = ceiling.map(|it| it.max(space.weight()));
     }
 
     /// Begins commands whose answers belong together. Atomic ones also share their limits.
@@ -128,6 +137,7 @@ impl Runner {
         space.look().select(unit.db);
         let (mut list, mut words) = (unit.commands, Words::new());
         let (mut commands, is_import) = (0, unit.is_import(self.level));
+        let ceiling = self.ceiling.take();
         while list.next_into(&mut words) {
             match space
                 .look()
@@ -139,6 +149,9 @@ impl Runner {
                 _ => {}
             }
             match self.run(&mut space, &words, quota) {
+                Ok(()) if ceiling.is_some_and(|it| space.look().weight() > it) => {
+                    return Outcome::Refused(BEYOND_CEILING);
+                }
                 Ok(()) => commands += 1,
                 Err(_) if commands > 0 && !unit.atomic => break,
                 Err(Failure::TooLong) if self.long && self.long_bytes < MAX_BYTES => {

@@ -13,17 +13,20 @@ use crate::answer::Answer;
 use crate::batch::commands::{put_bytes, put_words};
 use crate::batch::{self, Header, Kind, MAX_BYTES, Marks, ReadIndex, TRACKED_READ, Unit};
 use crate::command::{Command, Flags, Group};
-use crate::commands::call::MAX_STEPS;
+use crate::commands::call::{Failure, MAX_STEPS};
 use crate::commands::{Access, find, is_due};
 use crate::data::created::{Created, hash_of};
 use crate::data::keyspace::{INTERNAL, Keyspace};
-use crate::exec::quota::Quota;
+use crate::exec::quota::{BEYOND_CEILING, Quota};
 use crate::level;
 use crate::settings::{self, Settings};
 use crate::watch::Wanted;
 
 /// Most bytes of the writes of one op. The rest of an op is for its result.
 const MAX_EFFECT_BYTES: usize = MAX_BYTES / 2;
+
+/// The error for writes beyond the clients' budget.
+const MANY_WRITES: &str = "OOM the memory limit leaves no room for so many writes at once: nothing was changed";
 
 /// A copy of the store, and the writes that were made to it.
 #[derive(Debug)]
@@ -39,7 +42,10 @@ pub struct Stage {
     runner: Runner,
     level: u32,
     long: bool,
-    exceeded: bool,
+    /// The error of the limit that a command has exceeded.
+    exceeded: Option<&'static str>,
+    /// What the memory limit leaves for clients.
+    budget: Option<usize>,
     /// The unit's notice, if the keys that it reads are to be reported with it.
     notice: Vec<u8>,
     effects: Vec<u8>,
@@ -74,8 +80,10 @@ impl Kv {
     }
 
     fn stage_of(&self, space: Keyspace, level: u32, seed: u64, long: bool) -> Stage {
-        let mut runner = Runner::new(seed, level, long);
+        let budget = self.bytes_for_clients();
+        let mut runner = Runner::new(seed, level, long).within(budget);
         (runner.is_staged, runner.quota) = (true, self.quota);
+        runner.bound_growth(&space);
         Stage {
             space,
             created: [self.created.share(), Created::default()],
@@ -85,7 +93,8 @@ impl Kv {
             runner,
             level,
             long,
-            exceeded: false,
+            exceeded: None,
+            budget,
             notice: Vec::new(),
             effects: Vec::new(),
             write_steps: 0,
@@ -235,9 +244,18 @@ impl Stage {
                 flags.contains(Flags::WRITE) && !(was_full && flags.contains(Flags::DENYOOM));
         }
         let is_slow = !self.long && self.runner.steps > 2 * MAX_STEPS;
-        if done.is_err() || is_slow || self.effects.len() > MAX_EFFECT_BYTES {
-            self.exceeded = true;
-            self.runner.answers = Answer::Error(Stage::TOO_LARGE).append_to(Vec::new());
+        let (budget, written) = (self.budget.unwrap_or(usize::MAX), self.effects.len());
+        let has_grown = |ceiling| self.space.changes() != changes && self.space.weight() > ceiling;
+        let exceeded = match done {
+            Err(Failure::TooLong) if budget < MAX_BYTES => Some(runner::BEYOND_LIMIT),
+            _ if done.is_err() || is_slow || written > MAX_EFFECT_BYTES => Some(Stage::TOO_LARGE),
+            // The op and the log copy them.
+            _ if written > budget / 2 => Some(MANY_WRITES),
+            _ => self.runner.ceiling.is_some_and(has_grown).then_some(BEYOND_CEILING),
+        };
+        if let Some(error) = exceeded {
+            self.exceeded.get_or_insert(error);
+            self.runner.answers = Answer::Error(error).append_to(Vec::new());
         }
         &self.runner.answers
     }
@@ -245,7 +263,7 @@ impl Stage {
     /// Whether the replies of a [stage for reads](Kv::stage_for_reads) hold without an op in the log.
     #[must_use]
     pub fn has_only_read(&self) -> bool {
-        self.is_current_read && self.effects.is_empty() && !self.exceeded
+        self.is_current_read && self.effects.is_empty() && self.exceeded.is_none()
     }
 
     /// The feature level of its op.
@@ -314,7 +332,25 @@ impl Stage {
     /// Whether a command has exceeded the stage's limits.
     #[must_use]
     pub fn is_exceeded(&self) -> bool {
-        self.exceeded
+        self.exceeded.is_some()
+    }
+
+    /// The error to answer then.
+    #[must_use]
+    pub fn excess(&self) -> &'static str {
+        self.exceeded.unwrap_or(Stage::TOO_LARGE)
+    }
+
+    /// As [`Kv::bytes_for_clients`].
+    #[must_use]
+    pub fn bytes_for_clients(&self) -> Option<usize> {
+        self.budget
+    }
+
+    /// As [`Kv::most_footprint`].
+    #[must_use]
+    pub fn most_footprint(&self) -> Option<u64> {
+        (self.quota.map(|it| it.footprint)).filter(|it| *it != u64::MAX)
     }
 
     /// The present place in the record of writes.
