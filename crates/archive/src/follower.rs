@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use electrode_client::GroupKey;
+use electrode_journal::sources::{DEPOSED_MS, Fetched};
 use electrode_replica::saved::{self, now};
 use electrode_vr::{GroupId, Nonce, OpNumber, UnixTime};
 
@@ -15,7 +16,7 @@ use super::access::Access;
 use super::manifest::{Checkpoint, Manifest};
 use super::metrics::Metrics;
 use super::moment::{millis, shown};
-use super::replicas::{Fetched, Replicas};
+use super::replicas::Replicas;
 use super::writer::{Directory, FETCHED, Writer};
 
 /// The pause after the archive has caught up. It lets the ops come in large chunks.
@@ -23,9 +24,6 @@ const IDLE: Duration = Duration::from_millis(50);
 
 /// The log is made durable at this interval, and after so many bytes.
 const SYNC: (Duration, u64) = (Duration::from_secs(1), 16 << 20);
-
-/// A primary may have been replaced for so many milliseconds before it notices.
-const DEPOSED_MS: u64 = 1000;
 
 /// How long replicas may take to reply, or to start a checkpoint. It is also the pause after a checkpoint has failed.
 const TIMEOUT: Duration = Duration::from_secs(10);

@@ -13,6 +13,7 @@ mod delegation;
 mod effects;
 mod front;
 mod gate;
+mod health;
 mod intake;
 mod model;
 mod rest;
@@ -33,6 +34,7 @@ use crate::{Door, Happened, Received, System};
 pub use answers::Taken;
 pub use front::{Front, Local};
 pub use gate::{Gate, HELD, HELD_BYTES, HELD_FOR};
+pub use health::Health;
 pub use rest::Rest;
 
 /// Nanoseconds in a millisecond.

@@ -37,7 +37,7 @@ mod system;
 pub use door::{Door, Encryption, NOWHERE, Received, Secret};
 pub use driver::{
     Armed, BATCH, Counts, DISK_HANGS, DISK_RESEND, Driver, Front, Gate, HELD, HELD_BYTES, HELD_FOR,
-    Local, Ready, Rest, Setup, Taken,
+    Health, Local, Ready, Rest, Setup, Taken,
 };
 pub use stopped::Stopped;
 pub use system::{

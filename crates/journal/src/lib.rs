@@ -29,6 +29,10 @@ mod read_only;
 mod record;
 mod replay;
 pub mod saved;
+#[doc(hidden)]
+pub mod sources;
+#[doc(hidden)]
+pub mod space;
 pub mod stopped;
 #[cfg(test)]
 mod tests;

@@ -102,7 +102,10 @@ const CODE_SHARE: u64 = 16;
 /// So many bytes of code, or fewer under a memory limit.
 fn code_bytes(stage: &Stage, most: usize) -> usize {
     let share = stage.most_footprint().map(|bytes| bytes / CODE_SHARE);
-    share.and_then(|it| usize::try_from(it).ok()).unwrap_or(most).min(most)
+    share
+        .and_then(|it| usize::try_from(it).ok())
+        .unwrap_or(most)
+        .min(most)
 }
 
 /// A command has reached a limit, so its writes don't count. This is the error to answer.

@@ -395,7 +395,7 @@ impl Front {
             view: replica.view,
             last_view: replica.view.or(last_view),
             leads: replica.leads,
-            is_catching_up: replica.is_catching_up,
+            is_catching_up: replica.health.lags(),
             level: replica.epoch.level(),
         };
         self.follow_role();

@@ -306,6 +306,9 @@ fn run_all<'a>(
         let length = length.unwrap_or(call.answers.len());
         match done {
             Ok(()) => {}
+            Err(failure @ Failure::NoRoom) if pipeline.atomic => {
+                return result(Outcome::Refused(failure.text()));
+            }
             Err(Failure::TooLong | Failure::TooCostly) if pipeline.atomic && commands > 0 => {
                 return result(Outcome::Refused(
                     "ERR the transaction is too large to be executed in one step",

@@ -140,7 +140,9 @@ impl Lanes {
         let request = self.unanswered.iter().rfind(|it| it.name == name);
         let request = request.filter(|_| kept(Rule::RequestStreamedOnce));
         request.is_some_and(|request| match request.arrived {
-            None => !stream.is_stalled(now) || (to == self.replica && !stream.is_bypassed(now, bytes)),
+            None => {
+                !stream.is_stalled(now) || (to == self.replica && !stream.is_bypassed(now, bytes))
+            }
             Some(_) if !kept(Rule::ArrivedRequestRepeated) => true,
             Some(at) => now < at.max(self.last_answer).plus(stream.stall_timeout()),
         })

@@ -169,7 +169,9 @@ impl Outgoing {
     fn is_stalled_by_loss(&self, now: Time) -> bool {
         self.is_stalled(now)
             && self.backlog() <= 4 * LOSSY_BYTES as u64
-            && self.quick_at.is_some_and(|at| self.since <= at.plus(LATELY))
+            && self
+                .quick_at
+                .is_some_and(|at| self.since <= at.plus(LATELY))
     }
 
     /// Whether a message of so many bytes is faster in datagrams, since the link loses packets.

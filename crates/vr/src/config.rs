@@ -67,6 +67,8 @@ pub struct Timing {
     pub lease: u64,
     /// A primary that answers reads under its lease renews it so often while no op does; with 0 never.
     pub renewal: u64,
+    /// A backup checks so often that its messages reach its primary; with 0 never.
+    pub probe: u64,
     /// A session that executed nothing for this long may be evicted for another. The primary's
     /// value counts.
     pub session_idle: u64,
@@ -89,6 +91,7 @@ impl Default for Timing {
             retry: 50 * MS,
             lease: 100 * MS,
             renewal: 20 * MS,
+            probe: 250 * MS,
             session_idle: 600_000 * MS,
             session_unused: 10_000 * MS,
             compare: 1000 * MS,
@@ -120,6 +123,7 @@ impl Timing {
             retry: self.retry.saturating_mul(factor),
             lease: self.lease,
             renewal: self.renewal,
+            probe: self.probe.saturating_mul(factor),
             session_idle: self.session_idle,
             session_unused: self.session_unused,
             compare: self.compare,

@@ -15,6 +15,7 @@ mod by_client;
 mod checkpoint;
 mod client_table;
 mod conflicts;
+mod contact;
 pub mod delegation;
 mod divergence;
 mod doubt;
@@ -229,6 +230,7 @@ pub struct Replica<S: StateMachine> {
     early: BTreeMap<OpNumber, Held>,
     view_change: ViewChange,
     jitter: Jitter,
+    contact: contact::Contact,
     /// The latest sign of life of a primary.
     heard_of: Option<life::Heard>,
     transfer: Option<Transfer<S::Snapshot>>,
@@ -321,6 +323,7 @@ impl<S: StateMachine> Replica<S> {
             early: BTreeMap::new(),
             view_change: ViewChange::new(members),
             jitter: Jitter::default(),
+            contact: contact::Contact::default(),
             heard_of: None,
             transfer: None,
             state_round_trip: 0,
@@ -396,7 +399,14 @@ impl<S: StateMachine> Replica<S> {
         let period = TICK_PERIOD * if kept(Rule::TickEverySecond) { 1 } else { 3600 };
         let regular = self.op_time.told_at.plus(period);
         let (repairs, poll) = (self.repairs.deadline(), self.poll_deadline());
-        let first = Time::earliest(&[own, transfer, repairs, poll, self.reads_deadline()]);
+        let first = Time::earliest(&[
+            own,
+            transfer,
+            repairs,
+            poll,
+            self.reads_deadline(),
+            self.probe_deadline(),
+        ]);
         first.map_or(regular, |first| first.min(regular))
     }
 
@@ -605,6 +615,9 @@ impl<S: StateMachine> Replica<S> {
             Message::Hello(_) | Message::HelloOk(_) => {}
             _ => peer.recovering = None,
         }
+        if let Message::HelloOk(_) | Message::Bootstrap(_) = message {
+            self.on_probe_answered(from);
+        }
     }
 
     /// The messages that only a replica with a state takes part in (rule 5).
@@ -651,6 +664,7 @@ impl<S: StateMachine> Replica<S> {
             Status::Normal => self.tick_backup(),
             Status::Removed => self.tick_removed(),
         }
+        self.tick_contact();
         self.tick_transfer();
         self.release_checkpoints();
         self.trim_old();
@@ -725,6 +739,7 @@ impl<S: StateMachine> Replica<S> {
             (peer.follower, peer.renewed) = (Follower::default(), LifeSign(0));
         }
         self.lacks = None;
+        self.renew_contact();
         self.view_change.end(self.members, self.now);
         self.heard_primary();
         self.write_entered();
@@ -802,9 +817,10 @@ impl<S: StateMachine> Replica<S> {
     fn status_reason(&self) -> Option<alloc::string::String> {
         match self.status {
             Status::Normal if self.primary.resigned.is_some() => Some(self.resigned_reason()),
-            Status::Normal if !self.is_primary() => {
-                self.has_no_quorum().then(|| self.no_primary_reason())
-            }
+            Status::Normal if !self.is_primary() => match self.hears_no_primary() {
+                true => Some(self.no_primary_reason()),
+                false => self.is_unheard().then(|| self.unheard_reason()),
+            },
             Status::Normal => self
                 .primary
                 .stepped_down

@@ -420,6 +420,10 @@ rules! {
     LateHolderRefused,
     /// On a long link the primary has more Prepares in flight.
     WindowFollowsLink,
+    /// A backup that is far away counts as ready for a change of the epoch.
+    FarBackupIsReady,
+    /// A backup whose messages don't reach its primary says that it doesn't serve.
+    ContactInBothDirections,
 }
 
 #[cfg(electrode_mutations)]

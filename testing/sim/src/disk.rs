@@ -6,6 +6,7 @@
 //! with wrong bytes.
 
 mod damage;
+mod volume;
 
 use electrode_journal::PROMISE;
 use electrode_journal::forgetful::Forgetful;
@@ -13,6 +14,7 @@ use electrode_vr::{Digest, OpNumber, Promise, Stored, View, Write};
 
 use crate::random::Random;
 pub(crate) use damage::{Damage, Notice};
+pub(crate) use volume::Volume;
 
 /// The file that says how much is durable, as `electrode-journal` names it.
 const MARK: &str = "durable";
@@ -56,6 +58,7 @@ pub(crate) struct Disk {
     /// The disk finishes nothing until then, in simulated nanoseconds.
     pub(crate) hangs_until: u64,
     pub(crate) files: Forgetful,
+    pub(crate) volume: Volume,
     pub(crate) book: Book,
     /// Operations have failed since the process started, or will. So it may stop because of its disk,
     /// even when the disk works again.

@@ -8,6 +8,7 @@
 
 #![forbid(unsafe_code)]
 
+mod archiver;
 mod backup;
 mod card;
 mod checks;

@@ -59,6 +59,9 @@ struct Options {
     /// read at every replica, in most seeds under leases
     #[argh(switch)]
     read_everywhere: bool,
+    /// run an archiver, and check each replica's health against the truth
+    #[argh(switch)]
+    observe: bool,
     /// what runs the programs: interpreter (default), whole (the same, without preemption), or rbpf (whole programs too)
     #[argh(option, default = "Engine::Interpreter", from_str_fn(engine))]
     engine: Engine,
@@ -149,6 +152,11 @@ fn plan_of(options: &Options, seed: u64) -> Plan {
     let plan = match options.read_everywhere {
         true => plan.reading_everywhere(),
         false => plan,
+    };
+    let plan = if options.observe {
+        plan.observed()
+    } else {
+        plan
     };
     match options.durability {
         Durability::Seeded => plan,
@@ -306,13 +314,14 @@ fn reproduce(options: &Options, seed: u64) -> String {
     } else {
         ""
     };
+    let observe = if options.observe { " --observe" } else { "" };
     let engine = match options.engine {
         Engine::Interpreter => "",
         Engine::Whole => " --engine whole",
         Engine::Rbpf => " --engine rbpf",
     };
     format!(
-        "cargo xtask sim --seed {seed} --requests {}{who}{durability}{encrypt}{reads}{engine} --trace",
+        "cargo xtask sim --seed {seed} --requests {}{who}{durability}{encrypt}{reads}{observe}{engine} --trace",
         options.requests
     )
 }

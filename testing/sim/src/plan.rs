@@ -183,6 +183,8 @@ pub struct Plan {
     pub(crate) coordination: bool,
     /// The state machine isn't deterministic: now and then one replica's state gets a flaw.
     pub(crate) divergence: bool,
+    /// An archiver follows the group.
+    pub(crate) archives: bool,
     /// The highest level of operations that this replica knows.
     pub(crate) level: u32,
     /// Nanoseconds: the longest pause between two wishes of an operator who changes the group's
@@ -366,6 +368,7 @@ impl Plan {
             upgrade: Random::new(seed ^ 0x1e7e).chance(200),
             coordination: false,
             divergence: false,
+            archives: false,
             level: 0,
             changes: changes(seed, replicas, only_loss),
         };
@@ -419,7 +422,7 @@ impl Plan {
             // So there are none where many packets are lost.
             plan.contradictions = if only_loss { 0 } else { parts.pick(&[0, 20]) };
         }
-        plan.timing.renewal = 0;
+        (plan.timing.renewal, plan.timing.probe) = (0, 0);
         plan.streams = plan.large > 0 && Random::new(seed ^ 0x497d_d466).chance(500);
         let adapts = plan.streams && plan.coalescing;
         plan.timing.longest_resend = if adapts { 2 * plan.timing.resend } else { 0 };
@@ -490,6 +493,14 @@ impl Plan {
             self.timing.lease = random.pick(&[40 * MS, 100 * MS, 250 * MS, 250 * MS]);
             self.timing.renewal = self.timing.lease / 5;
         }
+        self
+    }
+
+    /// The same with an archiver, and with checks of what the replicas say about their health.
+    #[must_use]
+    pub fn observed(mut self) -> Plan {
+        self.archives = true;
+        self.timing.probe = self.timing.starved / 4;
         self
     }
 

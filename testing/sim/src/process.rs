@@ -6,6 +6,7 @@
 
 mod journal;
 mod keeper;
+mod room;
 mod simulated;
 mod streaming;
 
@@ -304,6 +305,12 @@ impl Process {
 
     pub(crate) fn core(&self) -> &Replica<Ledger> {
         self.driver.core()
+    }
+
+    pub(crate) fn health(&self) -> electrode_driver::Health {
+        let journal = self.equipment.journal.as_ref();
+        self.driver
+            .health(journal.is_some_and(Journal::waits_for_room))
     }
 
     pub(crate) fn armed(&self) -> Option<Armed> {

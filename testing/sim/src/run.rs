@@ -11,6 +11,7 @@ mod holders;
 mod loaded;
 mod loss;
 mod narrow;
+mod observed;
 mod returning;
 mod service;
 mod starvation;
@@ -132,6 +133,8 @@ pub struct Report {
     pub changes: u64,
     /// Backups that an operator read to their end.
     pub backups: u64,
+    /// Ops that an archiver took, and the gaps in its archive.
+    pub archived: (u64, u64),
     /// Replicas that stopped in good order.
     pub stops: u64,
     /// Times at which all replicas came back at new addresses.
@@ -355,6 +358,7 @@ fn live(world: &mut World) -> Result<Report, Violation> {
         disks::demand_decisions(world)?;
         disks::demand(world)?;
         returning::demand(world)?;
+        observed::demand_health(world)?;
         disasters::demand(world)?;
     }
     let mut caught_up = CaughtUp(vec![None; world.plan.replicas]);
@@ -364,6 +368,7 @@ fn live(world: &mut World) -> Result<Report, Violation> {
     divergence::settle(world)?;
     coordination::demand(world)?;
     service::settle(world)?;
+    observed::demand_archive(world)?;
     judge(world)?;
     caught_up.demand_stores(world)?;
     let report = Report {
@@ -782,6 +787,7 @@ fn report(world: &World) -> Report {
             .process(0)
             .map_or(0, |it| it.core().epoch().number.into()),
         backups: world.counts.backups,
+        archived: (world.archiver.as_ref()).map_or((0, 0), |it| (it.ops, it.gaps.len() as u64)),
         stops: world.counts.stops,
         moves: world.counts.moves,
         keys_changed: world.counts.keys_changed,

@@ -1,6 +1,7 @@
 //! Machines, clients, time, and a network with its faults. One seed decides everything that happens
 //! here.
 
+mod archive;
 mod clock;
 mod coalescing;
 mod disks;
@@ -33,6 +34,7 @@ use electrode_driver::{Armed, Ready, Rest};
 use electrode_vr::{Epoch, Nonce, OpNumber, Start, Status, Time, UnixTime, View};
 use electrode_wire::{Key, Keys};
 
+use crate::archiver::Archiver;
 use crate::card::{Card, Interleaving};
 use crate::checks::{Checks, Rule, Violation};
 use crate::client::{Client, Known};
@@ -165,6 +167,7 @@ enum Happening {
     Flood,
     /// An operator looks after the group's members.
     Operator,
+    Archiver,
     /// A replica gets other keys.
     Keys,
     /// The clients of the fronts act.
@@ -184,6 +187,7 @@ pub(crate) struct World {
     pub(crate) known: Known,
     flood: Flood,
     pub(crate) operator: Operator,
+    pub(crate) archiver: Option<Archiver>,
     /// How often replicas got other keys.
     keys_changed: usize,
     /// `cut[a][b]`: nothing gets from a to b.
@@ -321,6 +325,7 @@ impl World {
             known: Known::default(),
             flood: Flood::new(n, plan.delegation, Random::new(plan.seed ^ 0xf100d)),
             operator: Operator::new(&plan),
+            archiver: plan.archives.then(|| Archiver::new(&plan)),
             keys_changed: 0,
             cut: vec![vec![false; n]; n],
             clogged: vec![vec![0; n]; n],
@@ -362,6 +367,7 @@ impl World {
             world.put(0, Happening::Flood);
         }
         world.tick_service();
+        world.tick_archiver();
         world
     }
 
@@ -476,6 +482,7 @@ impl World {
             Happening::Segment { pipe } => self.deliver_segment(pipe),
             Happening::Flood => self.flood(),
             Happening::Operator => self.operate(),
+            Happening::Archiver => self.tick_archiver(),
             Happening::Keys => self.change_keys(),
             Happening::Service => self.tick_service(),
             Happening::Client { index, number } => {

@@ -10,7 +10,7 @@ use electrode_vr::{
 };
 use electrode_wire::{ClientKey, ClientKeys, Envelope, Question};
 
-use super::{Armed, Driver, Ready};
+use super::{Armed, Driver, Health, Ready};
 use crate::clients::Known;
 use crate::{NOWHERE, Received, System};
 
@@ -61,12 +61,12 @@ pub struct Local<'a> {
     pub view: Option<View>,
     /// Whether it is the primary of that view.
     pub leads: bool,
-    /// Whether it is normal, and in contact with a quorum.
-    pub has_quorum: bool,
-    /// Whether it is a normal backup that may lack many committed ops.
-    pub is_catching_up: bool,
+    /// Whether it serves.
+    pub health: Health,
     /// At the primary, the voters that don't respond, as a bit for each index.
     pub unresponsive: u16,
+    /// Those that lag, in the same form.
+    pub lagging: u16,
     /// Its commit number.
     pub commit: OpNumber,
     /// At the primary, the other voters that have an op, in the same form.
@@ -116,7 +116,7 @@ impl<S: StateMachine> Driver<S> {
             }
             let (status, view) = self.core.status_and_view();
             let disk_is_low = system.disk_is_low();
-            let is_left_behind = self.is_left_behind(system.disk_is_full());
+            let health = self.health(system.disk_is_full());
             let (shared, mut read_counts) = (RefCell::new(&mut *system), ReadCounts::default());
             let backup_lease = || {
                 let system = &mut **shared.borrow_mut();
@@ -146,11 +146,9 @@ impl<S: StateMachine> Driver<S> {
                 client_keys: self.door.client_keys(),
                 admin_key: self.door.admin_key(),
                 view: (status == Status::Normal).then_some(view),
-                leads: self.core.is_in_office() && !is_left_behind,
-                has_quorum: status == Status::Normal
-                    && !self.core.has_no_quorum()
-                    && !is_left_behind,
-                is_catching_up: self.core.is_catching_up() || is_left_behind,
+                leads: self.core.is_in_office() && health != Health::LeftBehind,
+                health,
+                lagging: self.core.lagging_voters(),
                 unresponsive: self.core.unresponsive_voters(),
                 commit: self.core.commit(),
                 voters_with: &|op| self.core.voters_with(op),
@@ -180,14 +178,6 @@ impl<S: StateMachine> Driver<S> {
         }
         self.front.follows_log = front.follows_log();
         Ok(())
-    }
-
-    /// Whether the group goes on without this replica because of its disk: the log has no room, or the replica has
-    /// resigned and can't enter the next view. What it knows of the group is then out of date.
-    #[must_use]
-    pub fn is_left_behind(&self, disk_is_full: bool) -> bool {
-        let has_resigned = self.core.is_in_office() && !self.core.is_serving_primary();
-        disk_is_full && (self.disk_hangs || self.gate.is_some()) || self.disk_hangs && has_resigned
     }
 
     /// The front has no address, which is how its replies find it.

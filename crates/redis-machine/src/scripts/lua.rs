@@ -164,7 +164,11 @@ fn sandbox(limits: Limits) -> mlua::Result<(Lua, Function)> {
 }
 
 fn memory(limits: Limits) -> usize {
-    if limits.long { limits::memory() } else { SHORT_MEMORY }
+    if limits.long {
+        limits::memory()
+    } else {
+        SHORT_MEMORY
+    }
 }
 
 impl Interpreter {

@@ -45,7 +45,7 @@ impl DiskReports {
         self.retry_at.take_if(|at| *at <= now);
         if self.is_reported(context.service, replica)
             || self.retry_at.is_some()
-            || !replica.has_quorum
+            || !replica.health.has_quorum()
         {
             return;
         }

@@ -175,7 +175,7 @@ impl Link {
         let mut wire = Unbatched::new(|to, datagram, refusals| {
             refusals.note(to, datagram, sockets.send_to(to, datagram));
         });
-        let view = replica.view.filter(|_| replica.has_quorum);
+        let view = replica.view.filter(|_| replica.health.has_quorum());
         let primary = view
             .zip(self.epoch)
             .map(|(view, (_, members))| members.primary(view));

@@ -2,7 +2,7 @@
 //! and what it announces (docs/internals/redis-port.md, "Roles").
 
 use electrode_client::RequestError;
-use electrode_driver::Local;
+use electrode_driver::{Health, Local};
 use electrode_redis_machine::settings::ports::{self, Ports};
 use electrode_store::batch::Commands;
 use electrode_store::level;
@@ -15,7 +15,7 @@ use crate::clients::Order;
 use crate::service::{Service, Topology};
 
 /// These times are so many twentieths of a command's timeout, which is 5 s by default: for which a replica
-/// without a quorum stays in service; for which the same voters must be unresponsive before the primary
+/// stays in service without being healthy; for which the same voters must be unresponsive or lag before the primary
 /// reports them; and between two attempts to announce something.
 const GRACE: u64 = 4;
 const STEADY: u64 = 2;
@@ -28,8 +28,8 @@ type Sources = (bool, Option<View>, u32, Option<u64>);
 #[derive(Debug)]
 pub(super) struct Presence {
     sources: Option<Sources>,
-    /// Since when the replica is in service without a quorum.
-    lacks_quorum_since: Option<Time>,
+    /// Since when the replica is in service without a quorum, or while it lags.
+    unhealthy_since: Option<Time>,
     /// Whether the state has this replica's ports as they are.
     is_announced: bool,
     /// At the primary: the unresponsive voters and since when, if the state has others.
@@ -45,7 +45,7 @@ impl Presence {
     pub(super) fn new(secret: u64) -> Presence {
         Presence {
             sources: None,
-            lacks_quorum_since: None,
+            unhealthy_since: None,
             is_announced: true,
             unreported: None,
             sent: 0,
@@ -58,11 +58,11 @@ impl Presence {
     pub(super) fn poll(&mut self, context: &mut Context<'_>, replica: &Local<'_>) {
         let now = context.service.now;
         self.retry_at.take_if(|at| *at <= now);
-        let may_send = replica.has_quorum
+        let may_send = replica.health.has_quorum()
             && context.standing.level >= level::SETTINGS
             && self.sources.is_some_and(|it| it.3.is_some());
         let (down, own) = (
-            replica.unresponsive,
+            replica.unresponsive | replica.lagging,
             context.service.settings.ports.as_ref(),
         );
         let is_news = may_send
@@ -86,7 +86,7 @@ impl Presence {
     }
 
     pub(super) fn deadline(&self, service: &Service) -> Option<Time> {
-        let grace = (self.lacks_quorum_since).map(|since| since.plus(service.span(GRACE)));
+        let grace = (self.unhealthy_since).map(|since| since.plus(service.span(GRACE)));
         let steady = (self.unreported).map(|(_, since)| since.plus(service.span(STEADY)));
         grace.into_iter().chain(self.retry_at.or(steady)).min()
     }
@@ -101,11 +101,11 @@ impl Front {
         has_new_primary: bool,
     ) {
         let (now, was_serving) = (self.now(), !self.service.is_out_of_service());
-        let since = (was_serving && !replica.has_quorum)
-            .then(|| self.presence.lacks_quorum_since.unwrap_or(now));
-        self.presence.lacks_quorum_since =
-            since.filter(|it| now < it.plus(self.service.span(GRACE)));
-        let serves = replica.has_quorum || self.presence.lacks_quorum_since.is_some();
+        let is_healthy = replica.health == Health::Serving;
+        let since =
+            (was_serving && !is_healthy).then(|| self.presence.unhealthy_since.unwrap_or(now));
+        self.presence.unhealthy_since = since.filter(|it| now < it.plus(self.service.span(GRACE)));
+        let serves = is_healthy || self.presence.unhealthy_since.is_some();
         let version = self.service.machine.store().settings_version();
         let sources = (serves, replica.view, replica.epoch.number, version);
         if self.presence.sources.replace(sources) != Some(sources) {
@@ -150,7 +150,7 @@ impl Front {
     fn close_all(&mut self, sockets: &mut dyn Transport) {
         let clients = self.service.hub.clients.ids();
         tracing::warn!(
-            "this replica has no quorum, so it names no master, and closes {} Redis connections",
+            "this replica has no quorum or lags, so it names no master, and closes {} Redis connections",
             clients.len()
         );
         for id in clients {

@@ -126,7 +126,7 @@ impl Topology {
 }
 
 impl Service {
-    /// Whether this replica has had no quorum for a while, or never had one.
+    /// Whether this replica hasn't been healthy for a while, or never was.
     pub(crate) fn is_out_of_service(&self) -> bool {
         self.topology.primary.is_none()
     }

@@ -133,8 +133,7 @@ impl Linux {
             cluster: self.cluster.clone(),
             status: status.to_owned(),
             reason: self.reason(driver, core.reason),
-            catching_up: driver.core().is_catching_up()
-                || driver.is_left_behind(self.disk_is_full()),
+            catching_up: driver.health(self.disk_is_full()).lags(),
             role: role.to_owned(),
             epoch: epoch.number,
             standing: epoch.member(own).map_or("former", standing).to_owned(),

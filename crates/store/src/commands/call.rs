@@ -36,6 +36,8 @@ pub(crate) enum Failure {
     TooLong,
     /// It would take more steps than its call has, with those before it.
     TooCostly,
+    /// It would take the data beyond the ceiling. A transaction or script is undone.
+    NoRoom,
 }
 
 pub(crate) type Done<T = ()> = Result<T, Failure>;
@@ -58,6 +60,7 @@ impl Failure {
     pub(crate) fn text(&self) -> &str {
         match self {
             Failure::Error(text) => text,
+            Failure::NoRoom => BEYOND_CEILING,
             Failure::TooLong => {
                 "ERR the answer is longer than 1 MiB: ask for a part of it, or use the SCAN commands"
             }
@@ -248,7 +251,7 @@ impl<'a> Call<'a> {
     /// Refuses a command that would add more. Its words don't bound that, or a full store allows it.
     pub(crate) fn check_headroom(&self, space: &Keyspace, bytes: u64) -> Done {
         match bytes > 0 && bytes > self.headroom(space) {
-            true => Err(Failure::error(BEYOND_CEILING)),
+            true => Err(Failure::NoRoom),
             false => Ok(()),
         }
     }

@@ -3,8 +3,8 @@
 use super::hashes::unexpired;
 use super::{Call, Done, Failure, family};
 use crate::answer::Answer;
-use crate::data::footprint::{OF_LIST, of_elements};
 use crate::data::clocks::Clocks;
+use crate::data::footprint::{OF_LIST, of_elements};
 use crate::data::keyspace::Keyspace;
 use crate::data::value::Value;
 use crate::level;

@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 use super::expiry::{Conditions, Span, invalid, rounded};
 use super::{Call, Done, Failure, family};
 use crate::answer::Answer;
-use crate::data::footprint::of_deadlines;
 use crate::data::clocks::Clocks;
+use crate::data::footprint::of_deadlines;
 use crate::data::keyspace::{FIELDS_EXPIRED, Keyspace};
 use crate::data::value::Hash;
 
@@ -73,7 +73,12 @@ impl Change {
     fn check(self, space: &Keyspace, call: &Call<'_>, fields: &BTreeSet<&[u8]>) -> Done {
         let hash = space.read::<Hash>(call.words[1])?;
         let hash = hash.filter(|_| matches!(self, Change::ExpireAt(_)));
-        let first = hash.map_or(0, |it| fields.iter().filter(|field| it.deadline(field) == 0).count());
+        let first = hash.map_or(0, |it| {
+            fields
+                .iter()
+                .filter(|field| it.deadline(field) == 0)
+                .count()
+        });
         call.check_headroom(space, of_deadlines(first))
     }
 

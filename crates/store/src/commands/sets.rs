@@ -18,7 +18,7 @@ family! { Set:
     "smembers" 2 Read(smembers) [] (1 1 1) "1.0.0" "Returns all members.";
     "smismember" -3 Read(smismember) [FAST] (1 1 1) "6.2.0" "Returns whether a set has each of several members.";
     "smove" 4 Write(smove) [FAST] (1 2 1) "1.0.0" "Moves a member to another set."
-        .needs_first(Both, Write).bounded();
+        .needs_first(Both, Write);
     "spop" -2 Write(spop) [FAST] (1 1 1) "1.0.0" "Removes and returns random members.";
     "srandmember" -2 Read(srandmember) [] (1 1 1) "1.0.0" "Returns random members.";
     "srem" -3 Write(srem) [FAST] (1 1 1) "1.0.0" "Removes members, and returns how many there were."

@@ -324,7 +324,9 @@ fn xreadgroup(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
 fn check_room(space: &Keyspace, call: &Call<'_>, keys: &[&[u8]], pending: usize) -> Done {
     let (group, consumer) = (call.words[2], call.words[3]);
     let lacks = |stream: &Stream| stream.consumer(group, consumer).is_none();
-    let streams = keys.iter().filter_map(|key| space.read::<Stream>(key).ok()?);
+    let streams = keys
+        .iter()
+        .filter_map(|key| space.read::<Stream>(key).ok()?);
     let joins = streams.filter(|stream| lacks(stream)).count();
     call.check_headroom(space, of_pending(pending + joins, group, consumer))
 }

@@ -207,7 +207,11 @@ impl<S: StateMachine> Replica<S> {
                 "replica {replica} is behind: it has op {has} of {commit}"
             ));
         }
-        if !self.follows(replica, self.config.timing.view_change) {
+        let round_trip = peer.round_trip.nanoseconds() * u64::from(kept(Rule::FarBackupIsReady));
+        if !self.follows(
+            replica,
+            self.config.timing.view_change.saturating_add(round_trip),
+        ) {
             return Err(alloc::format!("replica {replica} doesn't answer"));
         }
         Ok(())

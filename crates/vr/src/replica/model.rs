@@ -48,7 +48,7 @@ impl<S: StateMachine> Replica<S> {
         self.pinned = None;
         (self.obstacle, self.progress, self.rejoins) = (None, None, false);
         (self.primary.pace, self.lacks, self.primary.decided_at) = (None, None, PRESENT);
-        (self.comparison, self.primary.window) = Default::default();
+        (self.comparison, self.primary.window, self.contact) = Default::default();
         self.primary.heartbeat_at = soon;
         self.primary.start_view_at = soon;
         (self.primary.since, self.primary.numbers_since) = (PRESENT, PRESENT);

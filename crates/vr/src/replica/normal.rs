@@ -127,7 +127,8 @@ impl<S: StateMachine> Replica<S> {
             Some(entry) => alloc::vec![entry],
             None if waits => self.reads_past_pace()?,
             None if self.primary.has_queued() => {
-                self.primary.next_batch(bytes, &self.config.limits, &self.machine)
+                self.primary
+                    .next_batch(bytes, &self.config.limits, &self.machine)
             }
             None => return None,
         };

@@ -104,6 +104,10 @@ impl<S: StateMachine> Replica<S> {
         if self.is_primary() {
             return self.primary.stepped_down;
         }
+        self.hears_no_primary() || self.is_unheard()
+    }
+
+    pub(super) fn hears_no_primary(&self) -> bool {
         let change = &self.view_change;
         let timeout = self.patience().saturating_mul(2);
         match change.heard_primary {
@@ -124,6 +128,15 @@ impl<S: StateMachine> Replica<S> {
         let timeout = self.patience().saturating_mul(2);
         let silent = (self.members.voters()).filter(|voter| !self.follows(*voter, timeout));
         silent.fold(0, |set, voter| set | 1 << voter.0)
+    }
+
+    /// The voters that this primary has paused since they lag, in the same form.
+    #[must_use]
+    pub fn lagging_voters(&self) -> u16 {
+        let lags = |voter: &ReplicaId| {
+            self.is_in_office() && self.members.is_other(*voter) && !self.replicates_to(*voter)
+        };
+        (self.members.voters().filter(lags)).fold(0, |set, voter| set | 1 << voter.0)
     }
 
     /// The other voters that have acknowledged this op to this primary, in the same form.

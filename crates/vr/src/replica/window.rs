@@ -63,7 +63,9 @@ impl<S: StateMachine> Replica<S> {
             return Some(limits.batch_bytes);
         }
         let (queued, queued_bytes) = primary.queued();
-        let is_wanted = primary.window.is_slower_than(self.config.timing.resend / SLOW)
+        let is_wanted = primary
+            .window
+            .is_slower_than(self.config.timing.resend / SLOW)
             && (queued >= limits.batch_ops || queued_bytes > BACKLOG * limits.batch_bytes)
             && kept(Rule::WindowFollowsLink);
         // Backups of every release take so many ops.

@@ -5,10 +5,13 @@ use std::collections::VecDeque;
 
 use electrode_driver::DISK_HANGS;
 use electrode_journal::forgetful::Forgetful;
-use electrode_journal::{CheckpointWriter, Checkpointer, DiskError, DiskLog, LogWriter, Written};
+use electrode_journal::{
+    CheckpointWriter, Checkpointer, DiskError, DiskLog, Files as _, LogWriter, TEMPORARY, Written,
+};
 use electrode_vr::{LogBounds, LogEnd, OpNumber, StoredCheckpoint, View, Write};
 
-use crate::disk::Book;
+use super::room::Room;
+use crate::disk::{Book, Volume};
 use crate::plan::US;
 use crate::random::Random;
 
@@ -22,6 +25,12 @@ const PIECE: u32 = 300;
 /// After so many writes the log asks for a checkpoint, as on a disk that is short of room.
 const WANTS_CHECKPOINT: u32 = 23;
 
+/// The most bytes of a record's or an entry's header.
+const HEADER: u64 = 64;
+
+/// On a disk of limited size: the nanoseconds between two offers of a checkpoint, and between two looks for room.
+const OFFERS: u64 = 10_000 * US;
+
 /// The thread's next step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
@@ -32,8 +41,11 @@ enum Stage {
 }
 
 /// The thread that writes a checkpoint.
-#[derive(Default)]
 struct Pieces {
+    room: Room,
+    room_for_log: u64,
+    /// Why the checkpoint has failed, until the log writer has seen it.
+    failed: Option<DiskError>,
     writer: Option<CheckpointWriter<Forgetful>>,
     /// The checkpoint that is durable, until the log writer has seen it.
     finished: Option<OpNumber>,
@@ -45,6 +57,15 @@ impl Pieces {
     /// Writes one piece more.
     fn go_on(&mut self) -> Result<(), DiskError> {
         let writer = self.writer.as_mut().expect("a checkpoint was started");
+        if self.room.volume.available(&self.room.files) < u64::from(PIECE) + HEADER {
+            self.failed = Some(DiskError::Io {
+                what: "writing",
+                path: self.room.files.path(TEMPORARY),
+                source: std::io::ErrorKind::StorageFull.into(),
+            });
+            self.writer = None;
+            return Ok(());
+        }
         if !writer.go_on()? {
             (self.finished, self.durable) = (Some(writer.op()), writer.op());
             self.writer = None;
@@ -61,17 +82,18 @@ impl Checkpointer<Forgetful> for Pieces {
         version: u16,
     ) -> Result<(), DiskError> {
         assert!(self.writer.is_none(), "one checkpoint at a time");
+        self.room_for_log = self.room.begin_checkpoint(checkpoint.content.length());
         self.writer = Some(CheckpointWriter::begin(files, checkpoint, PIECE, version)?);
         Ok(())
     }
 
     fn poll(&mut self) -> Result<Option<OpNumber>, DiskError> {
-        Ok(self.finished.take())
+        self.failed.take().map_or(Ok(self.finished.take()), Err)
     }
 
     fn wait(&mut self) -> Result<OpNumber, DiskError> {
         loop {
-            match self.finished.take() {
+            match self.poll()? {
                 Some(op) => return Ok(op),
                 None => self.go_on()?,
             }
@@ -87,6 +109,37 @@ impl Checkpointer<Forgetful> for Pieces {
             Some(_) => self.go_on(),
             None => Ok(()),
         }
+    }
+
+    fn by_room(&self, length: u64) -> Option<bool> {
+        self.room.verdict(length)
+    }
+
+    fn room_for_log(&self) -> u64 {
+        self.room_for_log
+    }
+
+    fn await_room(&mut self, length: u64) -> bool {
+        let Room { volume, files, .. } = &self.room;
+        if volume.is_limited() {
+            volume.set_reserve(0);
+            volume.provide(files, length + length / 4 + 8 * HEADER);
+        }
+        volume.is_limited()
+    }
+}
+
+/// The most bytes that a write adds to the log.
+fn record_bytes(write: &Write) -> u64 {
+    match write {
+        Write::Append { entries, .. } | Write::Enter { entries, .. } => {
+            HEADER
+                + entries
+                    .iter()
+                    .map(|it| HEADER + it.op.len() as u64)
+                    .sum::<u64>()
+        }
+        Write::Checkpoint(_) | Write::Installed(_) | Write::Required(_) => 2 * HEADER,
     }
 }
 
@@ -111,12 +164,29 @@ pub(crate) struct Journal {
     unanswered: Option<u64>,
     /// The writes since it last asked for a checkpoint.
     writes: u32,
+    offer_at: u64,
+    /// As the last measurement had it.
+    is_low: bool,
+    waits_for_room: bool,
 }
 
 impl Journal {
-    pub(crate) fn new(log: DiskLog<Forgetful>, delay: u64, slowness: u64) -> Journal {
+    pub(crate) fn new(
+        log: DiskLog<Forgetful>,
+        volume: Volume,
+        delay: u64,
+        slowness: u64,
+    ) -> Journal {
+        let pieces = Pieces {
+            room: Room::new(volume, log.files().clone()),
+            room_for_log: u64::MAX,
+            failed: None,
+            writer: None,
+            finished: None,
+            durable: OpNumber(0),
+        };
         Journal {
-            writer: LogWriter::new(log, Pieces::default()),
+            writer: LogWriter::new(log, pieces),
             queue: VecDeque::new(),
             stage: Stage::Write,
             fetched: None,
@@ -128,6 +198,9 @@ impl Journal {
             awaited: false,
             unanswered: None,
             writes: 0,
+            offer_at: 0,
+            is_low: false,
+            waits_for_room: false,
         }
     }
 
@@ -135,7 +208,24 @@ impl Journal {
         self.writer.set_bounds(bounds);
     }
 
-    pub(super) fn wants_checkpoint(&mut self) -> bool {
+    pub(crate) fn is_low(&self) -> bool {
+        self.is_low
+    }
+
+    pub(crate) fn waits_for_room(&self) -> bool {
+        self.waits_for_room
+    }
+
+    pub(super) fn wants_checkpoint(&mut self, at: u64) -> bool {
+        let room = &mut self.writer.checkpointer().room;
+        if room.volume.is_limited() {
+            room.follow();
+            self.is_low = room.is_low;
+            let is_prompt = self.unanswered.is_none_or(|since| at < since + OFFERS);
+            let wants = room.is_tight && at >= self.offer_at && is_prompt && self.failed.is_none();
+            self.offer_at = if wants { at + OFFERS } else { self.offer_at };
+            return wants;
+        }
         let wants = self.writes >= WANTS_CHECKPOINT && self.failed.is_none();
         self.writes %= WANTS_CHECKPOINT;
         wants
@@ -225,6 +315,10 @@ impl Journal {
             self.persisted = None;
             return;
         }
+        if self.waits_for_room {
+            self.due = Some(now + OFFERS);
+            return;
+        }
         let waits = !self.queue.is_empty() || self.stage == Stage::Sync;
         self.unanswered = waits.then_some(now);
         let unfinished = self.writer.is_checkpointing() || !self.writer.log().marked();
@@ -251,11 +345,21 @@ impl Journal {
                     0 => self.queue.len(),
                     _ => 1 + random.index(self.queue.len()),
                 };
-                for (write, committed) in self
-                    .queue
-                    .drain(..group.min(self.queue.len()))
-                    .collect::<Vec<_>>()
-                {
+                for taken in 0..group {
+                    let room = &mut self.writer.checkpointer().room;
+                    let Some((write, committed)) = self
+                        .queue
+                        .pop_front_if(|it| room.takes(record_bytes(&it.0)))
+                    else {
+                        self.waits_for_room = taken == 0;
+                        self.stage = if taken == 0 {
+                            Stage::Write
+                        } else {
+                            Stage::Sync
+                        };
+                        return Ok(());
+                    };
+                    self.waits_for_room = false;
                     self.take(&write, book)?;
                     if let Some(end) = committed {
                         self.writer.set_committed(end);

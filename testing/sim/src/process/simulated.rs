@@ -326,7 +326,18 @@ impl Storage for Simulated<'_, '_> {
 
     fn wants_checkpoint(&mut self, _now: Time) -> bool {
         let journal = self.equipment.journal.as_mut();
-        journal.is_some_and(|journal| journal.wants_checkpoint())
+        journal.is_some_and(|journal| journal.wants_checkpoint(self.around.at))
+    }
+
+    fn disk_is_low(&self) -> bool {
+        self.equipment.journal.as_ref().is_some_and(Journal::is_low)
+    }
+
+    fn disk_is_full(&self) -> bool {
+        self.equipment
+            .journal
+            .as_ref()
+            .is_some_and(Journal::waits_for_room)
     }
 }
 

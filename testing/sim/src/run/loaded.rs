@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use electrode_fastpath::programs::Programs as FastPath;
-use electrode_vr::{Limits, Timing};
+use electrode_vr::Limits;
 
 use super::{Failure, Report, broken, checked, guarded_by, report};
 use crate::checks::{Rule, Violation};
@@ -34,7 +34,7 @@ pub(super) fn plan(seed: u64) -> Plan {
     (plan.seed, plan.streams, plan.changes) = (seed, true, 0);
     // These faults are the streams'. The build for mutations has too few quorum slots for such a load.
     plan.programs.fill(FastPath::default());
-    (plan.timing, plan.late_attach, plan.upgrade) = (Timing::default(), false, false);
+    (plan.late_attach, plan.upgrade) = (false, false);
     plan
 }
 

@@ -22,6 +22,10 @@ const CATCHES_UP: Rule = Rule {
     name: "a backup whose link has room for the writes catches up",
     source: SOURCE,
 };
+const RISES: Rule = Rule {
+    name: "a group raises its level however far its backups are",
+    source: SOURCE,
+};
 const SAYS_SO: Rule = Rule {
     name: "a backup that lags says so",
     source: SOURCE,
@@ -46,16 +50,19 @@ pub enum Narrow {
     Recovery,
     /// Clients write three times as much as one backup's link carries.
     Overloaded,
+    /// Both backups are 160 ms away, and clients write more than their links carry.
+    Long,
 }
 
 impl Narrow {
     /// All of them.
-    pub const CASES: [Narrow; 5] = [
+    pub const CASES: [Narrow; 6] = [
         Narrow::All,
         Narrow::Outage,
         Narrow::Far,
         Narrow::Recovery,
         Narrow::Overloaded,
+        Narrow::Long,
     ];
 
     fn plan(self, seed: u64) -> Plan {
@@ -68,6 +75,10 @@ impl Narrow {
         match self {
             Narrow::All => {
                 (plan.large, plan.clients, plan.pipeline, plan.think) = (40_000, 8, 4, 200 * MS)
+            }
+            Narrow::Long => {
+                (plan.large, plan.clients, plan.pipeline, plan.think) = (3000, 8, 32, MS);
+                plan.level = electrode_store::level::FIRST;
             }
             Narrow::Recovery => (plan.large, plan.think) = (40_000, 600 * MS),
             Narrow::Far => plan.limits.chunk_bytes = 16 << 10,
@@ -127,6 +138,39 @@ fn require_share(got: u64, possible: u64) -> Result<(), Violation> {
     }
 }
 
+/// The links are long from the start, so the group has to raise its level over them.
+fn fill_long_links(world: &mut World) -> Result<Report, Violation> {
+    const RATE: u64 = 400_000;
+    world
+        .links
+        .extend([1, 2].map(|to| (to, Link::new(RATE, 160 * MS))));
+    begin(world, 3000 * MS)?;
+    let primary = |world: &World| {
+        world
+            .leader()
+            .and_then(|it| world.process(it))
+            .map(|it| it.core().snapshot())
+    };
+    let level = world.process(0).map(|it| it.core().epoch().level());
+    if level != Some(world.plan.level) {
+        return Err(broken(RISES, world.describe()));
+    }
+    let (before, views) = (
+        primary(world).map_or(0, |it| it.log_bytes),
+        world.checks.views.len(),
+    );
+    world.run_until(world.now + 3000 * MS);
+    checked(world)?;
+    if world.checks.views.len() > views {
+        return Err(broken(STAYS, world.describe()));
+    }
+    require_share(
+        (primary(world).map_or(0, |it| it.log_bytes) - before) as u64,
+        3 * RATE,
+    )?;
+    Ok(report(world))
+}
+
 /// Runs a group without other faults.
 ///
 /// # Errors
@@ -138,6 +182,9 @@ pub fn run_narrow_links(
 ) -> Result<Report, Failure> {
     guarded_by(&narrow.plan(seed), programs, false, &mut None, |world| {
         world.tcp.is_narrow = true;
+        if narrow == Narrow::Long {
+            return fill_long_links(world);
+        }
         begin(world, 500 * MS)?;
         let mut watch = Watch(Vec::new());
         let log_bytes = |world: &World| {
@@ -176,6 +223,7 @@ pub fn run_narrow_links(
                 world.join_network();
                 watch.until_caught_up(world, 5)?;
             }
+            Narrow::Long => unreachable!("it has a run of its own"),
             Narrow::Recovery => {
                 world.links.insert(NARROW, Link::new(200_000, 0));
                 world.crash(NARROW, Some(MS));
@@ -188,7 +236,7 @@ pub fn run_narrow_links(
                     watch.run(world, 1)?;
                     let says_so = world
                         .process(NARROW)
-                        .is_some_and(|it| it.core().is_catching_up());
+                        .is_some_and(|it| it.health() != electrode_driver::Health::Serving);
                     if watch.lags(world, 2 * SECOND) && !says_so {
                         return Err(broken(SAYS_SO, world.describe()));
                     }

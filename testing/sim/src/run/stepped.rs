@@ -2,11 +2,13 @@
 
 use std::rc::Rc;
 
+use electrode_driver::Health;
 use electrode_store::level;
 
 use super::{Failure, caught, checked};
 use crate::nic::Programs;
 use crate::plan::{Acceleration, Plan};
+use crate::process::Journal;
 use crate::service::{Service, plan_for};
 use crate::world::World;
 
@@ -42,7 +44,87 @@ impl Stepped {
         programs: &Rc<Programs>,
         is_traced: bool,
     ) -> Stepped {
-        let mut plan = plan_for(Plan::of(seed, 0, acceleration), [level::LATEST; 2], service);
+        Stepped::of(
+            Plan::of(seed, 0, acceleration),
+            service,
+            programs,
+            is_traced,
+        )
+    }
+
+    /// The same in disk mode, on file systems of so many bytes. The members stay.
+    #[must_use]
+    pub fn on_small_disks(
+        seed: u64,
+        bytes: u64,
+        service: Rc<dyn Service>,
+        programs: &Rc<Programs>,
+        is_traced: bool,
+    ) -> Stepped {
+        let mut plan = Plan::of(seed, 0, Acceleration::Seeded).on_disk();
+        plan.changes = 0;
+        let mut group = Stepped::of(plan, service, programs, is_traced);
+        (0..group.replicas()).for_each(|node| group.enlarge_disk(node, bytes));
+        group
+    }
+
+    /// The number of its replicas.
+    #[must_use]
+    pub fn replicas(&self) -> usize {
+        self.world.plan.replicas
+    }
+
+    /// An operator adds space to a replica's disk.
+    pub fn enlarge_disk(&mut self, node: usize, bytes: u64) {
+        self.world
+            .fault(Some(node), || format!("its disk gains {bytes} bytes"));
+        self.world.disk(node).volume.enlarge(bytes);
+    }
+
+    /// Another program takes all but so many bytes of it.
+    pub fn fill_disk(&mut self, node: usize, left: u64) {
+        self.world.fault(Some(node), || {
+            format!("its disk is filled up to {left} bytes")
+        });
+        let disk = self.world.disk(node);
+        disk.volume.fill(&disk.files, left);
+    }
+
+    /// That program gives them back.
+    pub fn empty_disk(&mut self, node: usize) {
+        self.world
+            .fault(Some(node), || "its disk is emptied".to_owned());
+        self.world.disk(node).volume.empty();
+    }
+
+    fn journals(&self) -> impl Iterator<Item = &Journal> {
+        (0..self.replicas()).filter_map(|node| self.world.process(node)?.equipment.journal.as_ref())
+    }
+
+    /// Whether some replica's log waits for room.
+    #[must_use]
+    pub fn waits_for_room(&self) -> bool {
+        self.journals().any(Journal::waits_for_room)
+    }
+
+    /// Whether every replica serves, and has room on its disk.
+    #[must_use]
+    pub fn all_serve(&self) -> bool {
+        let serves = |node| {
+            self.world
+                .process(node)
+                .is_some_and(|it| it.health() == Health::Serving)
+        };
+        (0..self.replicas()).all(serves) && !self.journals().any(Journal::is_low)
+    }
+
+    fn of(
+        plan: Plan,
+        service: Rc<dyn Service>,
+        programs: &Rc<Programs>,
+        is_traced: bool,
+    ) -> Stepped {
+        let mut plan = plan_for(plan, [level::LATEST; 2], service);
         // Each front has a second session, for the other groups' requests.
         plan.limits.sessions += plan.replicas;
         plan.flood = 0;

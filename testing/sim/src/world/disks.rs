@@ -52,7 +52,6 @@ impl World {
         }
     }
 
-    #[cfg(test)]
     pub(crate) fn disk(&mut self, node: usize) -> &mut crate::disk::Disk {
         &mut self.machines[node].disk
     }
@@ -109,7 +108,12 @@ impl World {
         };
         let disk = &mut self.machines[node].disk;
         let log = log.within(&self.plan.limits);
-        let mut journal = Journal::new(log, self.plan.disk_delay, disk.slowness);
+        let mut journal = Journal::new(
+            log,
+            disk.volume.clone(),
+            self.plan.disk_delay,
+            disk.slowness,
+        );
         let verdict = disk.book.found(stored.as_ref());
         let verdict = verdict.and_then(|()| disk.log_survives_power_cut());
         self.checks.read_back(node, verdict);

@@ -167,7 +167,11 @@ impl World {
             Host::Replica(node) => node < self.machines.len(),
             // After the clients come the strangers, the host whose address they use, and the
             // operator.
-            Host::Client(index) => index <= self.clients.len() + OPERATOR || self.is_front(index),
+            Host::Client(index) => {
+                index <= self.clients.len() + OPERATOR
+                    || self.is_front(index)
+                    || self.is_archiver(index)
+            }
         };
         self.plan.layout.host(address).filter(there)
     }
@@ -407,6 +411,9 @@ impl World {
         {
             if self.is_front(index) {
                 return self.arrive_at_front(index, datagram.source, datagram.payload);
+            }
+            if self.is_archiver(index) {
+                return self.arrive_at_archiver(datagram.source, datagram.payload);
             }
             self.receive_at_client(index, datagram.source, datagram.payload);
         }

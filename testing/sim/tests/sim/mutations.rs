@@ -125,6 +125,14 @@ fn run_seed(seed: u64, rule: Option<Rule>, programs: &Rc<Programs>) -> Option<Fa
             run_narrow_links(seed, Narrow::All, programs).err()
         }
         Some(Rule::LaggingBackupPaused) => run_narrow_links(seed, Narrow::Outage, programs).err(),
+        Some(Rule::WindowFollowsLink | Rule::FarBackupIsReady) => {
+            run_narrow_links(seed, Narrow::Long, programs).err()
+        }
+        Some(Rule::ContactInBothDirections) => run(
+            &Plan::of(seed, 500, Acceleration::Seeded).observed(),
+            programs,
+        )
+        .err(),
         Some(Rule::LogChunksSentAhead) => run_narrow_links(seed, Narrow::Far, programs).err(),
         Some(Rule::ArrivingBytesAreProgress) => {
             run_narrow_links(seed, Narrow::Recovery, programs).err()

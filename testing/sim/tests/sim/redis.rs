@@ -6,6 +6,8 @@
 
 mod clients;
 pub(crate) mod cluster;
+#[cfg(not(electrode_mutations))]
+mod disks;
 mod history;
 mod model;
 pub(crate) mod operated;
@@ -389,6 +391,12 @@ fn slots_move_through_faults_on_both_sides_and_keep_their_history() {
 #[test]
 fn pipelined_requests_keep_their_order_through_faults_and_limits() {
     run_seeds(30, pipelines::run, &pipelines::KINDS);
+}
+
+#[cfg(not(electrode_mutations))]
+#[test]
+fn full_disks_lose_nothing_and_always_leave_a_way_back() {
+    run_seeds(30, disks::run, &disks::KINDS);
 }
 
 /// How many commands of each kind were answered.

@@ -75,6 +75,14 @@ fn reads_at_every_replica_are_linearizable_with_and_without_leases() {
 }
 
 #[test]
+fn health_tells_the_truth_and_an_archive_gets_the_committed_log() {
+    let plan = |seed| Plan::of(seed, 500, Acceleration::Seeded).observed();
+    let reports = all_hold(plan, "--observe ", cases(100));
+    let whole = |report: &&Report| report.archived.0 > 300 && report.archived.1 == 0;
+    assert!(reports.iter().filter(whole).count() > reports.len() / 2);
+}
+
+#[test]
 fn a_failed_lease_holder_stalls_writes_once_and_briefly() {
     let programs = Rc::new(Programs::new().unwrap());
     for seed in 0..16 {

@@ -154,6 +154,7 @@ impl Runner {
                 }
                 Ok(()) => commands += 1,
                 Err(_) if commands > 0 && !unit.atomic => break,
+                Err(Failure::NoRoom) => return Outcome::Refused(BEYOND_CEILING),
                 Err(Failure::TooLong) if self.long && self.long_bytes < MAX_BYTES => {
                     return Outcome::Refused(BEYOND_LIMIT);
                 }
@@ -219,11 +220,11 @@ impl Runner {
             return Ok(());
         };
         self.answers.truncate(length);
-        let Failure::Error(text) = failure else {
+        if !matches!(failure, Failure::Error(_)) && (self.atomic || failure != Failure::NoRoom) {
             self.steps += steps;
             return Err(failure);
-        };
-        self.answers = Answer::Error(&text).append_to(std::mem::take(&mut self.answers));
+        }
+        self.answers = Answer::Error(failure.text()).append_to(std::mem::take(&mut self.answers));
         Ok(())
     }
 

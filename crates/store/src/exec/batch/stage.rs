@@ -26,7 +26,8 @@ use crate::watch::Wanted;
 const MAX_EFFECT_BYTES: usize = MAX_BYTES / 2;
 
 /// The error for writes beyond the clients' budget.
-const MANY_WRITES: &str = "OOM the memory limit leaves no room for so many writes at once: nothing was changed";
+const MANY_WRITES: &str =
+    "OOM the memory limit leaves no room for so many writes at once: nothing was changed";
 
 /// A copy of the store, and the writes that were made to it.
 #[derive(Debug)]
@@ -247,11 +248,16 @@ impl Stage {
         let (budget, written) = (self.budget.unwrap_or(usize::MAX), self.effects.len());
         let has_grown = |ceiling| self.space.changes() != changes && self.space.weight() > ceiling;
         let exceeded = match done {
+            Err(Failure::NoRoom) => Some(BEYOND_CEILING),
             Err(Failure::TooLong) if budget < MAX_BYTES => Some(runner::BEYOND_LIMIT),
             _ if done.is_err() || is_slow || written > MAX_EFFECT_BYTES => Some(Stage::TOO_LARGE),
             // The op and the log copy them.
             _ if written > budget / 2 => Some(MANY_WRITES),
-            _ => self.runner.ceiling.is_some_and(has_grown).then_some(BEYOND_CEILING),
+            _ => self
+                .runner
+                .ceiling
+                .is_some_and(has_grown)
+                .then_some(BEYOND_CEILING),
         };
         if let Some(error) = exceeded {
             self.exceeded.get_or_insert(error);
