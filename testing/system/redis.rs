@@ -17,6 +17,7 @@ mod jobs;
 mod leases;
 mod listeners;
 mod lock;
+mod memory;
 mod metrics;
 mod native_port;
 mod page;

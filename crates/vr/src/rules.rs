@@ -424,6 +424,10 @@ rules! {
     FarBackupIsReady,
     /// A backup whose messages don't reach its primary says that it doesn't serve.
     ContactInBothDirections,
+    /// A write that is refused for the disks doesn't enter the log.
+    RefusalTakesNoRoom,
+    /// A disk that is short of room gets a checkpoint, which frees the log.
+    CheckpointFreesRoom,
 }
 
 #[cfg(electrode_mutations)]

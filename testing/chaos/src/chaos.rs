@@ -10,7 +10,7 @@ use electrode_lab::{Host, Watch};
 
 use crate::deck::{Card, Deck};
 use crate::flood::Flood;
-use crate::network::{Network, draw_faults};
+use crate::network::{Narrow, Network, draw_faults};
 use crate::plan::Segment;
 use crate::replicas::{Replicas, Start};
 use troubles::Trouble;
@@ -34,6 +34,7 @@ enum Later {
     Pause(usize, u32),
     Join,
     LetGo(usize),
+    Widen,
 }
 
 /// The faults that one group suffers.
@@ -50,6 +51,7 @@ pub(crate) struct Chaos<'a> {
     /// The host that floods come from.
     stranger: &'a Host,
     troubles: Vec<(usize, Trouble)>,
+    narrow: Vec<Narrow>,
     floods: Vec<Flood>,
     later: Vec<(Instant, Later)>,
     next: Instant,
@@ -78,6 +80,7 @@ impl<'a> Chaos<'a> {
             clients,
             stranger,
             troubles: Vec::new(),
+            narrow: Vec::new(),
             floods: Vec::new(),
             later: Vec::new(),
             next: now + Duration::from_millis(500),
@@ -129,6 +132,7 @@ impl<'a> Chaos<'a> {
         self.network.heal()?;
         self.later.clear();
         self.troubles.clear();
+        self.narrow.clear();
         self.floods.drain(..).try_for_each(Flood::end)?;
         for index in 0..self.group.size() {
             self.group.resume(index)?;
@@ -161,6 +165,7 @@ impl<'a> Chaos<'a> {
             }
             Later::Pause(..) => {}
             Later::LetGo(index) => self.let_go(index),
+            Later::Widen => self.narrow.clear(),
             Later::Join => {
                 self.network.join()?;
                 self.is_cut = false;
@@ -208,6 +213,8 @@ impl<'a> Chaos<'a> {
             | Card::CutClients => self.trouble_links(card),
             Card::HungDisk => self.hang_disk(),
             Card::FullDisks => self.kill_over_full_disks(),
+            Card::FilledDisks => self.fill_disks(),
+            Card::NarrowLinks => self.narrow_links(),
             Card::Bypass => self.bypass(),
             Card::Flood => self.flood(),
         }

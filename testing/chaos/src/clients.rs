@@ -11,6 +11,7 @@ use electrode_client::{Client, Options, Reader, RequestError};
 use electrode_lab::Host;
 use electrode_load::Load;
 use electrode_sim::{Action, Call, Outcome, Random, Step, Workload};
+use electrode_store_api::kv::KvResult;
 use electrode_vr::ReplicaId;
 
 use crate::large;
@@ -367,6 +368,11 @@ impl Shared {
                 return None;
             }
         };
+        if bytes == KvResult::Full.encode() {
+            self.refused.fetch_add(1, Ordering::Relaxed);
+            lock(&self.history)[at].refused = true;
+            return None;
+        }
         let Some(outcome) = action.outcome(&bytes) else {
             self.violated(format!("{action:?} was answered by {bytes:?}"));
             return None;

@@ -42,6 +42,10 @@ pub(crate) enum Card {
     /// In memory mode: the primary is killed while the other replicas' disks have room only for
     /// their promises.
     FullDisks,
+    /// In disk mode: another program fills the file system of one replica, or of all.
+    FilledDisks,
+    /// One replica, or each, sends through a link of 10 to 50 Mbit/s.
+    NarrowLinks,
     /// A filter before the replica's own program passes packets that the program would copy.
     Bypass,
     /// A client registers many sessions and uses none.
@@ -49,7 +53,9 @@ pub(crate) enum Card {
 }
 
 impl Card {
-    const ALL: [Card; 21] = [
+    const ALL: [Card; 23] = [
+        Card::FilledDisks,
+        Card::NarrowLinks,
         Card::HungDisk,
         Card::Bypass,
         Card::FullDisks,
@@ -74,11 +80,10 @@ impl Card {
     ];
 
     /// Whether it can happen to a group of this kind. In memory mode a group wouldn't survive a
-    /// power cut, and nothing waits for a disk. In disk mode a replica ends by itself when there is
-    /// no room for its log.
+    /// power cut, and nothing waits for a disk. In disk mode no view begins without room for its log.
     pub(crate) fn fits(self, durability: Durability) -> bool {
         match self {
-            Card::PowerCut | Card::HungDisk => durability == Durability::Disk,
+            Card::PowerCut | Card::HungDisk | Card::FilledDisks => durability == Durability::Disk,
             Card::FullDisks => durability == Durability::Memory,
             _ => true,
         }
@@ -106,6 +111,8 @@ impl Card {
             Card::CutClients => "clients cut off from some",
             Card::HungDisk => "disk hung",
             Card::FullDisks => "primary killed over full disks",
+            Card::FilledDisks => "disks filled under load",
+            Card::NarrowLinks => "links narrowed",
             Card::Bypass => "program bypassed",
             Card::Flood => "flood of sessions",
         }

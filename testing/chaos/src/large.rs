@@ -68,6 +68,7 @@ impl Writer {
             Ok(result) if KvResult::decode(&result) == Ok(KvResult::Stored) => {
                 self.acknowledged = Some(write)
             }
+            Ok(result) if KvResult::decode(&result) == Ok(KvResult::Full) => {}
             Ok(result) => {
                 return Err(format!(
                     "a write of {} was answered by {result:?}",

@@ -1,6 +1,6 @@
 //! The links between the hosts: their faults, and which ones are cut.
 
-use anyhow::Result;
+use anyhow::{Context as _, Result, ensure};
 use electrode_lab::{FaultCounts, Faults, Host, HostFaults, Link};
 use electrode_sim::Random;
 
@@ -25,6 +25,38 @@ pub(crate) fn draw_faults(random: &mut Random) -> Faults {
         _ => return all,
     }
     some
+}
+
+/// A host's link, which is narrow until this is dropped.
+pub(crate) struct Narrow(Host);
+
+impl Narrow {
+    pub(crate) fn new(host: &Host, mbit: u32) -> Result<Narrow> {
+        let narrow = Narrow(host.clone());
+        narrow.tc(&format!(
+            "qdisc replace dev eth0 root tbf rate {mbit}mbit burst 32k latency 50ms"
+        ))?;
+        Ok(narrow)
+    }
+
+    fn tc(&self, line: &str) -> Result<()> {
+        let output = self.0.command("tc").args(line.split(' ')).output();
+        let output = output.context("starting tc (Debian package iproute2)")?;
+        let said = output.stderr.escape_ascii();
+        ensure!(
+            output.status.success(),
+            "tc {line}: {said}; the kernel needs sch_tbf"
+        );
+        Ok(())
+    }
+}
+
+impl Drop for Narrow {
+    fn drop(&mut self) {
+        if let Err(error) = self.tc("qdisc delete dev eth0 root") {
+            eprintln!("{error:#}");
+        }
+    }
 }
 
 /// The links of one lab.

@@ -97,29 +97,39 @@ fn a_start_executes_a_log_that_is_longer_than_peers_would_take() {
 
 #[test]
 fn full_disks_refuse_writes_lose_none_and_take_them_again() {
+    fill_disks(100 << 20);
+}
+
+#[test]
+fn large_disks_do_the_same() {
+    fill_disks(2 << 30);
+}
+
+fn fill_disks(bytes: u64) {
     if !root_or_skip("file systems of their own") {
         return;
     }
     let launch = launch(timeout_factor()).with(&["--durability=disk"]);
     let replicas = TestGroup::on_loopback(3, false, &launch);
-    let disks = [0, 1, 2].map(|index| Disk::new(&replicas.state_dir(index), 64 << 20).unwrap());
+    let disks = [0, 1, 2].map(|index| Disk::new(&replicas.state_dir(index), bytes).unwrap());
+    let values = u32::try_from(bytes / VALUE_BYTES as u64).unwrap();
     let mut group = Group::serve(replicas);
     let set = |connection: &mut Connection, number| -> RedisResult<()> {
         connection.set(number, value(number))
     };
     let until_refused = |connection: &mut Connection, from: u32| {
-        let failed = (from..from + 1000).find_map(|it| Some((it, set(connection, it).err()?)));
+        let failed = (from..from + values).find_map(|it| Some((it, set(connection, it).err()?)));
         let (number, error) = failed.expect("no write was refused");
         assert_eq!(error.code(), Some("MISCONF"), "{error}");
         number
     };
     let mut connection = connect(&group, 1);
     // Overwrites never fill a disk, though they are more than it takes.
-    (0..1000).for_each(|it| set(&mut connection, it % 20).unwrap());
+    (0..values * 3 / 2).for_each(|it| set(&mut connection, it % 20).unwrap());
 
     // The data outgrows the disks.
     let end = until_refused(&mut connection, 0);
-    assert!(end > 150, "only {end} values");
+    assert!(end > values / 5, "only {end} values");
     assert!((0..3).any(|it| {
         group
             .expect_status(it)
@@ -134,7 +144,18 @@ fn full_disks_refuse_writes_lose_none_and_take_them_again() {
     group.poll("room", || (0..3).all(has_room).then_some(()));
     group.poll("a write", || set(&mut connection, 0).ok());
 
-    // Another program fills them.
+    // Another program fills one. The others take the writes.
+    let (filled, healthy) = (group.primary(), group.backups()[0]);
+    let (full, mut other) = (disks[filled].fill().unwrap(), connect(&group, healthy));
+    for number in 0..values / 8 {
+        group.poll("a write", || set(&mut other, number % 20).ok());
+    }
+    assert!(!group.expect_status(filled).reason.unwrap().is_empty());
+    drop(full);
+    group.wait_equal();
+    let mut connection = connect(&group, 1);
+
+    // It fills all.
     let full = disks.each_ref().map(|disk| disk.fill().unwrap());
     group.poll("the refusal", || {
         (group.metric(1, "store_disk_full") == Some(1)).then_some(())

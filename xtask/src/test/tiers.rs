@@ -33,6 +33,7 @@ const SCALED: &[&str] = &[
     "sim/sim::redis::",
     "sim/sim::seeds::a_thousand",
     "sim/sim::seeds::groups_",
+    "sim/sim::seeds::health_",
     "store/memory::",
     "store/store::twin::",
 ];
@@ -40,6 +41,8 @@ const SCALED: &[&str] = &[
 const ALL: &[&str] = &[
     // These run the benchmarks, which no user's program depends on.
     "cli/system::bench::",
+    // It writes 20 GiB.
+    "cli/system::redis::footprint::large_disks_",
     // These need Valkey 9 and Redis 8.8 in PATH.
     "cli/system::redis::aof::later::",
     "cli/system::redis::cluster::against_redis::later::",
@@ -75,6 +78,7 @@ const GATE: &[&str] = &[
     "cli/system::redis::cluster::data::",
     "cli/system::redis::cluster::membership::",
     "cli/system::redis::footprint::a_",
+    "cli/system::redis::memory::",
     "dataplane/kernel::mutation::",
     "redis-server/lib::tests::scripts::a_script_has_limits",
     "sim/lib::exhaustive::",

@@ -6,6 +6,7 @@ use electrode_redis_machine::settings::disks::Disks;
 use electrode_store::answer::Answer;
 use electrode_store::batch::Marks;
 use electrode_store::level;
+use electrode_vr::rules::{Rule, kept};
 use electrode_vr::{MAX_REPLICAS, Members, ReplicaId, Time};
 
 use super::ops::Context;
@@ -77,7 +78,10 @@ impl Front {
     /// it cuts the request before the first such command. True: the request has its outcome.
     pub(super) fn refuse_for_disks(&mut self, id: u64) -> bool {
         // A replica that is behind may not know that there is room again.
-        if self.standing.view.is_none() || self.standing.is_catching_up {
+        if self.standing.view.is_none()
+            || self.standing.is_catching_up
+            || !kept(Rule::RefusalTakesNoRoom)
+        {
             return false;
         }
         let Some(slot) = self.slots.get_mut(&id) else {

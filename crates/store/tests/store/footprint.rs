@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use electrode_store::batch::{Commands, Header, Kind, Marks, Unit};
 use electrode_store::{Kv, Spool, level, settings};
+use electrode_test_commands::{Workload, all_shapes};
 use electrode_vr::{ClientId, Context, OpNumber, Pieces as _, StateMachine as _, UnixTime};
 
 use crate::support::{Reply, Store};
@@ -19,7 +20,13 @@ fn store_with(fields: &[(&str, &str)]) -> Store {
         time: 1000,
         ..Store::default()
     };
-    let context = Context::new(OpNumber(1), ClientId(1), UnixTime(1000)).at_level(level::LATEST);
+    configure(&mut store, fields);
+    store
+}
+
+fn configure(store: &mut Store, fields: &[(&str, &str)]) {
+    let (op, time) = (OpNumber(store.op + 1), UnixTime(store.time));
+    let context = Context::new(op, ClientId(1), time).at_level(level::LATEST);
     let mut stage = store.kv.stage(&context, 0, false);
     let usual = [
         (settings::QUOTA, "0"),
@@ -30,7 +37,6 @@ fn store_with(fields: &[(&str, &str)]) -> Store {
         stage.call_internal(&[b"hset", settings::KEY, name.as_bytes(), value.as_bytes()]);
     }
     store.apply(&stage.into_ops(HEADER, b"")[0]);
-    store
 }
 
 /// Executes the lines as one op. Returns whether none was refused for lack of memory.
@@ -170,4 +176,51 @@ fn a_snapshot_in_a_file_is_the_same_and_holds_no_keys() {
     assert_eq!(snapshot.digest(), store.kv.digest());
     old.kv.restore(snapshot).unwrap();
     assert_eq!(old.kv, store.kv);
+}
+
+/// Executes a call as a long op, alone or in a transaction.
+fn run_long(store: &mut Store, words: &[String], atomic: bool) {
+    let header = Header {
+        marks: Marks::LONG,
+        ..HEADER
+    };
+    let (mut commands, mut op) = (Commands::default(), header.encode().to_vec());
+    commands.push(&words.iter().map(String::as_bytes).collect::<Vec<_>>());
+    let commands = commands.list();
+    Unit {
+        atomic,
+        commands,
+        ..Unit::default()
+    }
+    .write(&mut op);
+    store.apply(&op);
+}
+
+#[test]
+fn beyond_the_ceiling_no_command_adds_more_than_a_deadline() {
+    const DEADLINE: u64 = 54;
+    for seed in 0..6 {
+        let (mut store, mut workload) = (store_with(&[]), Workload::new(seed, 200));
+        (0..1500).for_each(|_| run_long(&mut store, &workload.call(), false));
+        run_long(
+            &mut store,
+            &["setrange", "ballast", "26000000", "x"].map(String::from),
+            false,
+        );
+        configure(&mut store, &[(settings::MEMORY_LIMIT, "25000000")]);
+        for (turn, shape) in all_shapes().flat_map(|it| [it; 4]).enumerate() {
+            let (kv, words) = (store.kv.clone(), workload.call_of(shape));
+            let mut copy = Store {
+                kv,
+                op: store.op,
+                time: store.time,
+                ..Store::default()
+            };
+            run_long(&mut copy, &words, turn % 2 == 1);
+            assert!(
+                copy.kv.footprint() <= store.kv.footprint() + DEADLINE,
+                "seed {seed}: {words:?}"
+            );
+        }
+    }
 }

@@ -386,3 +386,23 @@ fn a_receiver_takes_gmac_only_from_a_sender_that_offers_it() {
     }
     assert_eq!(pair.arrived, [2, 3, 4]);
 }
+
+#[test]
+fn after_a_loss_on_a_quick_link_medium_messages_take_datagrams_for_a_while() {
+    const MEDIUM: usize = 40_000;
+    for (bytes_per_ms, is_quick) in [(usize::MAX, true), (2000, false)] {
+        let mut pair = Pair::open();
+        assert_eq!(pair.send(2, MEDIUM), Route::Stream);
+        pair.run(30, bytes_per_ms);
+        assert_eq!(pair.send(3, MEDIUM), Route::Stream);
+        pair.run(60, 0);
+        let routes =
+            [Route::Skip, Route::Stream].map(|it| if is_quick { Route::Datagrams } else { it });
+        assert_eq!(pair.send(3, MEDIUM), routes[0]);
+        pair.run(5, usize::MAX);
+        assert_eq!(pair.send(4, MEDIUM), routes[1]);
+        assert_eq!(pair.send(5, 100_000), Route::Stream);
+        pair.run(110, usize::MAX);
+        assert_eq!(pair.send(6, MEDIUM), Route::Stream);
+    }
+}

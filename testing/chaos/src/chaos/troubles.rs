@@ -6,6 +6,7 @@ use electrode_lab::{Frozen, Full, Loaded};
 
 use super::{Chaos, Later};
 use crate::flood::Flood;
+use crate::network::Narrow;
 
 /// A fault that lasts until it is dropped.
 pub(super) enum Trouble {
@@ -40,6 +41,47 @@ impl Chaos<'_> {
             self.trouble(index, Trouble::Full { _disk })?;
         }
         self.kill(primary, self.group.how_started(primary))
+    }
+
+    /// One running replica, or in a third of the cases all.
+    fn one_or_all(&mut self) -> Vec<usize> {
+        let (is_all, primary) = (self.deck.random.chance(333), self.deck.random.chance(500));
+        match is_all {
+            true => (0..self.group.size())
+                .filter(|it| self.group.runs(*it))
+                .collect(),
+            false => self.find(primary).into_iter().collect(),
+        }
+    }
+
+    pub(super) fn fill_disks(&mut self) -> Result<Option<String>> {
+        let chosen = self.one_or_all();
+        if chosen.is_empty() || !self.troubles.is_empty() {
+            return Ok(None);
+        }
+        let length = self.between(1000, 8000);
+        for index in &chosen {
+            let _disk = self.group.disks[*index].fill()?;
+            self.troubles.push((*index, Trouble::Full { _disk }));
+            self.after(length, Later::LetGo(*index));
+        }
+        Ok(Some(format!("replicas {chosen:?}, for {length:?}")))
+    }
+
+    pub(super) fn narrow_links(&mut self) -> Result<Option<String>> {
+        let (chosen, mbit) = (self.one_or_all(), self.deck.random.pick(&[10, 20, 50]));
+        if chosen.is_empty() || !self.narrow.is_empty() {
+            return Ok(None);
+        }
+        for index in &chosen {
+            self.narrow
+                .push(Narrow::new(&self.group.hosts[*index], mbit)?);
+        }
+        let length = self.between(3000, 15_000);
+        self.after(length, Later::Widen);
+        Ok(Some(format!(
+            "from replicas {chosen:?}, {mbit} Mbit/s for {length:?}"
+        )))
     }
 
     /// Attaches a filter before a replica's own program, so that packets pass that `broadcast`

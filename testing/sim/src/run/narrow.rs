@@ -77,7 +77,7 @@ impl Narrow {
                 (plan.large, plan.clients, plan.pipeline, plan.think) = (40_000, 8, 4, 200 * MS)
             }
             Narrow::Long => {
-                (plan.large, plan.clients, plan.pipeline, plan.think) = (3000, 8, 32, MS);
+                (plan.large, plan.clients, plan.pipeline, plan.think) = (9000, 16, 8, MS);
                 plan.level = electrode_store::level::FIRST;
             }
             Narrow::Recovery => (plan.large, plan.think) = (40_000, 600 * MS),

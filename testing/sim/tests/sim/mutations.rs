@@ -133,6 +133,9 @@ fn run_seed(seed: u64, rule: Option<Rule>, programs: &Rc<Programs>) -> Option<Fa
             programs,
         )
         .err(),
+        Some(Rule::RefusalTakesNoRoom | Rule::CheckpointFreesRoom) => {
+            crate::redis::disks::run(seed, programs).err()
+        }
         Some(Rule::LogChunksSentAhead) => run_narrow_links(seed, Narrow::Far, programs).err(),
         Some(Rule::ArrivingBytesAreProgress) => {
             run_narrow_links(seed, Narrow::Recovery, programs).err()

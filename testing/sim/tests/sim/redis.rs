@@ -6,8 +6,7 @@
 
 mod clients;
 pub(crate) mod cluster;
-#[cfg(not(electrode_mutations))]
-mod disks;
+pub(crate) mod disks;
 mod history;
 mod model;
 pub(crate) mod operated;

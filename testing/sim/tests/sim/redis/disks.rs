@@ -14,6 +14,7 @@ use super::replies::Reply;
 use super::{Counts, MS, Shared};
 
 /// What a test of many seeds has to have seen.
+#[cfg(not(electrode_mutations))]
 pub(super) const KINDS: [&str; 6] = [
     "added space",
     "deleted keys",

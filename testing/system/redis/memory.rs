@@ -1,0 +1,143 @@
+//! Clients make everything grow that they can, at a full store. Each replica has a cgroup of 1.25 times its memory limit.
+
+use std::io::Write as _;
+use std::net::TcpStream;
+
+use electrode_lab::{MemoryLimit, root_or_skip};
+use redis::{Commands as _, Connection, RedisResult, Value};
+
+use super::harness::Group;
+
+const LIMIT: u64 = 256 << 20;
+
+fn eval(connection: &mut Connection, script: &str) -> RedisResult<Value> {
+    redis::cmd("EVAL").arg(script).arg(0).query(connection)
+}
+
+#[track_caller]
+fn assert_no_room<T: std::fmt::Debug>(result: RedisResult<T>) {
+    let text = result.unwrap_err().to_string();
+    assert!(
+        text.contains("OOM") || text.contains("not enough memory"),
+        "{text}"
+    );
+}
+
+/// Clients that send this command, and read nothing.
+fn stalled(group: &Group, count: usize, command: impl Fn(usize) -> redis::Cmd) -> Vec<TcpStream> {
+    let connect = |number| {
+        let mut stream = TcpStream::connect(group.addresses.0[number % 3]).unwrap();
+        // A client that exceeds its share is closed.
+        let _ = stream.write_all(&command(number).get_packed_command());
+        stream
+    };
+    (0..count).map(connect).collect()
+}
+
+fn command(words: &[&str]) -> redis::Cmd {
+    redis::cmd(words[0]).arg(&words[1..]).clone()
+}
+
+fn fill(connection: &mut Connection) {
+    let () = connection.set("long", vec![1_u8; 8 << 20]).unwrap();
+    for round in 0..50 {
+        let (mut pipeline, numbers) = (redis::pipe(), round * 2000..(round + 1) * 2000);
+        numbers
+            .clone()
+            .for_each(|_| _ = pipeline.cmd("XADD").arg(&["stream", "*", "a", "b"]));
+        pipeline.sadd(
+            "set",
+            numbers.map(|it| format!("{it:030}")).collect::<Vec<_>>(),
+        );
+        pipeline.exec(connection).unwrap();
+    }
+    for group in 0..20 {
+        command(&["XGROUP", "CREATE", "stream", &group.to_string(), "0"])
+            .exec(connection)
+            .unwrap();
+    }
+    let set = |number: u32| {
+        connection
+            .set::<_, _, ()>(number, vec![2_u8; 100_000])
+            .err()
+    };
+    assert_no_room::<()>(Err((0..3000)
+        .find_map(set)
+        .expect("the store is never full")));
+}
+
+#[test]
+fn nothing_that_clients_make_grow_gets_a_replica_killed() {
+    if !root_or_skip("memory cgroups") {
+        return;
+    }
+    let group = Group::start_with(&["--memory-limit-mib=256"]);
+    let _cgroups =
+        [0, 1, 2].map(|it| MemoryLimit::new(group.pid(it).unwrap(), LIMIT / 4 * 5).unwrap());
+    let client = redis::Client::open(group.addresses.url(group.primary())).unwrap();
+    let connection = &mut client.get_connection().unwrap();
+    fill(connection);
+
+    drop(stalled(&group, 60, |_| command(&["GET", "long"])));
+    let keys = |number| (0..8).map(move |key| format!("{number}:{key:030000}"));
+    let blocked = stalled(&group, 450, |it| {
+        redis::cmd("BLPOP")
+            .arg(keys(it).collect::<Vec<_>>())
+            .arg(0)
+            .clone()
+    });
+    group.wait_equal();
+    drop(blocked);
+    let subscribers = stalled(&group, 12, |_| command(&["SUBSCRIBE", "news"]));
+    (0..1500).for_each(|_| connection.publish("news", vec![3_u8; 100_000]).unwrap());
+    drop(subscribers);
+
+    for script in [
+        "local t = {} for i = 1, 1000 do t[i] = string.rep('x', 1e6) .. i end",
+        "local t = {} for i = 1, 3000 do t[i] = '1' end return #redis.call('mget', unpack(t))",
+        "local t = {} for i = 1, 30 do t[i] = string.rep('x', 1e6) end return t",
+        "redis.call('del', '0') for i = 1, 1200 do redis.call('set', 'k' .. i, string.rep('x', 1e5)) end",
+        "redis.call('del', '0') for i = 1, 20 do redis.call('sunionstore', 'k' .. i, 'set') end",
+    ] {
+        assert_no_room(eval(connection, script));
+    }
+    for number in 0..40 {
+        let script = format!(
+            "string.kept = string.rep('x', 8e5) return {number} --{}",
+            "x".repeat(1 << 20)
+        );
+        eval(connection, &script).unwrap();
+    }
+
+    let () = connection.del((0..20).collect::<Vec<_>>()).unwrap();
+    let mut transaction = redis::pipe();
+    (0..20).for_each(|it| _ = transaction.atomic().sunionstore(format!("k{it}"), "set"));
+    assert_no_room(transaction.exec(connection));
+    assert!(
+        !connection.exists::<_, bool>("k0").unwrap(),
+        "the transaction was executed in part"
+    );
+
+    let read = |turn: u32| {
+        let words = [
+            "XREADGROUP",
+            "GROUP",
+            &(turn / 10).to_string(),
+            "c",
+            "COUNT",
+            "10000",
+            "STREAMS",
+            "stream",
+            ">",
+        ];
+        command(&words).exec(connection).err()
+    };
+    assert_no_room::<()>(Err((0..200)
+        .find_map(read)
+        .expect("all entries are pending")));
+
+    command(&["FLUSHALL"]).exec(connection).unwrap();
+    let () = connection.set("k", 1).unwrap();
+    group.wait_equal();
+    group.check_running().unwrap();
+}
