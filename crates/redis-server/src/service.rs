@@ -147,6 +147,8 @@ pub(crate) struct Service {
     pub(crate) room: Arc<Room>,
     /// For short replies that a full socket doesn't take.
     pub(crate) unread: Arc<Room>,
+    /// For the keys of blocked commands. It is as large.
+    pub(crate) blocked: Arc<Room>,
     /// The size of ops with long values that the link carries in time, in bytes.
     pub(crate) bulk_bytes: usize,
     pub(crate) statistics: Statistics,
@@ -184,6 +186,7 @@ impl Service {
             hub,
             room: Room::new(INPUT_BYTES),
             unread: Room::new(usize::MAX),
+            blocked: Room::new(usize::MAX),
             statistics: Statistics::default(),
             bulk_bytes: crate::group::GATHERED_BYTES,
             monitors: BTreeSet::new(),
@@ -199,6 +202,7 @@ impl Service {
         let bytes = (self.machine.store().bytes_for_clients()).unwrap_or(usize::MAX);
         self.room.resize(INPUT_BYTES.min(bytes));
         self.unread.resize(bytes / UNREAD_SHARE);
+        self.blocked.resize(bytes / UNREAD_SHARE);
         (self.hub.clients.room).resize(MAIL_BYTES.min(bytes / MAIL_SHARE));
         self.hub.tracking.limit = Some(bytes / TRACKING_SHARE);
     }

@@ -190,7 +190,10 @@ fn load(
             return Ok(vec![name]);
         }
     }
-    let (old, most) = (all_functions(stage), code_bytes(stage, MOST_BYTES));
+    // Libraries from before a lower limit can still be replaced.
+    let present = usize::try_from(integer(stage, &[b"memory", b"usage", CODES])).unwrap_or(0);
+    let most = code_bytes(stage, MOST_BYTES).max(present).min(MOST_BYTES);
+    let old = all_functions(stage);
     let mut staying: BTreeSet<&str> = old.iter().map(|it| &*it.library).collect();
     if existing == Existing::Go {
         staying.clear();

@@ -84,7 +84,7 @@ impl Connection {
     ) {
         let words = call.words();
         let bytes: usize = words.iter().map(|word| word.len() + KEY_BYTES).sum();
-        let room = &service.hub.clients.room;
+        let room = &service.blocked;
         let room = match bytes.checked_sub(FREE_BYTES) {
             Some(more) => room.take(COPIES * more),
             None => room.take_anyway(0),

@@ -108,3 +108,15 @@ fn the_table_of_cached_keys_is_bounded() {
     }
     assert!((100..200).contains(&lab.front.service().hub.tracking.keys()));
 }
+
+#[test]
+fn blocked_commands_are_bounded_and_take_no_room_from_subscribers() {
+    let (mut lab, client) = limited(level::LATEST);
+    let reader = lab.connect();
+    lab.say(&reader, b"subscribe a\r\n");
+    let waits = command(&["blpop", &"k".repeat(60_000), "0"]);
+    let _blocked = stalled(&mut lab, 120, &waits);
+    assert!(lab.say(&client, &waits).starts_with("-OOM"));
+    lab.say(&client, &command(&["publish", "a", &"m".repeat(MIB / 2)]));
+    assert!(reader.take().len() > MIB / 2);
+}

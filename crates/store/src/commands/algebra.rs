@@ -118,7 +118,7 @@ fn store(space: &mut Keyspace, call: &mut Call<'_>, how: Combination) -> Done {
     call.spend(found.len())?;
     call.spend_bytes(found.iter().map(|name| name.len()).sum())?;
     let lengths = found.iter().map(|name| name.len());
-    call.check_headroom(space, of_elements(OF_SET, lengths))?;
+    call.check_replacing(space, call.words[1], of_elements(OF_SET, lengths))?;
     for name in found {
         set.add(name);
     }

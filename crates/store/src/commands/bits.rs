@@ -267,7 +267,7 @@ fn bitop(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     }
     let length = values.iter().map(|value| value.len()).max().unwrap_or(0);
     call.check_growth(0, length)?;
-    call.check_headroom(space, length as u64)?;
+    call.check_replacing(space, target, length as u64)?;
     call.spend_bytes(length * values.len())?;
     let is_and = name == b"and";
     let combined = |range: Range<usize>| {

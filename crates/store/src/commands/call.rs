@@ -244,7 +244,7 @@ impl<'a> Call<'a> {
     pub(crate) fn headroom(&self, space: &Keyspace) -> u64 {
         match Quota::ceiling(self.quota, self.level) {
             ceiling if ceiling == u64::MAX || space.selected() == INTERNAL => u64::MAX,
-            ceiling => ceiling.saturating_sub(space.weight()),
+            ceiling => ceiling.saturating_sub(space.footprint()),
         }
     }
 
@@ -254,6 +254,14 @@ impl<'a> Call<'a> {
             true => Err(Failure::NoRoom),
             false => Ok(()),
         }
+    }
+
+    /// The same for a value that replaces this key's. Both exist for a moment, so the old one makes up for half at most.
+    pub(crate) fn check_replacing(&self, space: &Keyspace, key: &[u8], bytes: u64) -> Done {
+        let old = space
+            .entry(key)
+            .map_or(0, crate::data::footprint::footprint);
+        self.check_headroom(space, bytes - old.min(bytes / 2))
     }
 
     /// Refuses a command with a key or another word that is too long. One that is larger than a

@@ -302,7 +302,7 @@ fn zrangestore(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
         let ranks = query.ranks(sorted);
         spend(call, sorted, &ranks)?;
         let lengths = members(sorted, &ranks).map(|rank| rank.member.len());
-        call.check_headroom(space, of_elements(OF_SORTED, lengths))?;
+        call.check_replacing(space, call.words[1], of_elements(OF_SORTED, lengths))?;
         for rank in members(sorted, &ranks) {
             part.set(rank.member, rank.score);
         }

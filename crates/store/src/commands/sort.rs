@@ -328,7 +328,7 @@ fn sort(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
         }
     }
     let lengths = found.clone().map(|it| it.map_or(0, <[u8]>::len));
-    call.check_headroom(space, of_elements(OF_LIST, lengths))?;
+    call.check_replacing(space, key, of_elements(OF_LIST, lengths))?;
     let mut list = List::default();
     found.for_each(|element| list.push(End::Right, element.unwrap_or_default()));
     call.count(count)?;

@@ -320,10 +320,18 @@ fn xreadgroup(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     (reading.keys.iter()).try_for_each(|key| note_request(space, call, key, name, consumer))
 }
 
+/// However full the store is, a group takes so many consumers, with names of up to so many bytes.
+const FREE_CONSUMERS: usize = 1024;
+const FREE_NAME: usize = 128;
+
 /// Refuses so many more pending entries for the call's consumer, and its joining, if the store has no room.
 fn check_room(space: &Keyspace, call: &Call<'_>, keys: &[&[u8]], pending: usize) -> Done {
     let (group, consumer) = (call.words[2], call.words[3]);
-    let lacks = |stream: &Stream| stream.consumer(group, consumer).is_none();
+    // Workers that start under new names must be able to drain a full store.
+    let is_free = |stream: &Stream| {
+        consumer.len() <= FREE_NAME && stream.consumers(group).len() < FREE_CONSUMERS
+    };
+    let lacks = |stream: &Stream| stream.consumer(group, consumer).is_none() && !is_free(stream);
     let streams = keys
         .iter()
         .filter_map(|key| space.read::<Stream>(key).ok()?);
@@ -563,11 +571,9 @@ impl Claim<'_> {
 
     /// How many of these entries take more room with this consumer.
     fn growing(&self, stream: &Stream, ids: &[Id]) -> usize {
-        // Names differ by a few bytes, and a full store must let workers take over.
-        const LONGER: usize = 64;
         let grows = |id: &&Id| {
             let given = stream.given(self.group, **id);
-            given.is_none_or(|it| self.consumer.len() > it.consumer.len() + LONGER)
+            given.is_none_or(|it| self.consumer.len() > it.consumer.len().max(FREE_NAME))
         };
         ids.iter().filter(grows).count()
     }

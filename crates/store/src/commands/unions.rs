@@ -256,7 +256,7 @@ fn store(space: &mut Keyspace, call: &mut Call<'_>, how: Combination) -> Done {
     call.spend(2 * found.len())?;
     call.spend_bytes(found.iter().map(|(_, member)| member.len()).sum())?;
     let lengths = found.iter().map(|(_, member)| member.len());
-    call.check_headroom(space, of_elements(OF_SORTED, lengths))?;
+    call.check_replacing(space, call.words[1], of_elements(OF_SORTED, lengths))?;
     let mut sorted = Sorted::default();
     for (score, member) in found {
         sorted.set(member, score);

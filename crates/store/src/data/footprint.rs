@@ -26,7 +26,7 @@ pub(crate) const OF_SET: u64 = 56;
 const OF_HASH: u64 = 96;
 pub(crate) const OF_SORTED: u64 = 120;
 
-/// A consumer, or one of the two parts of a pending entry, without its bytes. Only the ceiling counts it.
+/// A consumer, or one of the two parts of a pending entry, without its bytes. It counts from level 4 on.
 const OF_GROUP: u64 = 56;
 
 /// The memory for so many bytes behind a header, with four size classes for each power of two.

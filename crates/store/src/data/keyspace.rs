@@ -45,6 +45,7 @@ pub(crate) struct Keyspace {
     clocks: Clocks,
     pub(crate) bulk: BulkAfter,
     added: Added,
+    counts_groups: CountsGroups,
     /// Whether the internal database has an importer's position.
     pub(crate) is_following: bool,
     slots: Slots,
@@ -66,6 +67,16 @@ impl Clone for Selected {
 
 impl PartialEq for Selected {
     fn eq(&self, _: &Selected) -> bool {
+        true
+    }
+}
+
+/// Whether the footprint includes consumer groups, as from level 4 on. Each op sets it, so any two are equal.
+#[derive(Clone, Copy, Debug, Default)]
+struct CountsGroups(bool);
+
+impl PartialEq for CountsGroups {
+    fn eq(&self, _: &CountsGroups) -> bool {
         true
     }
 }
@@ -108,6 +119,7 @@ impl Keyspace {
             self.bulk.0.get_or_insert(self.changes);
         }
         self.added = Added::default();
+        self.counts_groups = CountsGroups(context.level >= crate::level::CHAINS);
         if context.floor != 0 && self.table().is_some() {
             self.check_restored(context.floor);
         }
@@ -167,13 +179,9 @@ impl Keyspace {
     /// The bytes that count for the memory limit.
     pub(crate) fn footprint(&self) -> u64 {
         let public = self.databases().filter(|(db, _)| *db != INTERNAL);
-        public.map(|(_, database)| database.footprint()).sum()
-    }
-
-    /// The bytes that count for the ceiling: the footprint, and the consumer groups.
-    pub(crate) fn weight(&self) -> u64 {
-        let public = self.databases().filter(|(db, _)| *db != INTERNAL);
-        public.map(|(_, database)| database.weight()).sum()
+        public
+            .map(|(_, database)| database.footprint(self.counts_groups.0))
+            .sum()
     }
 
     /// The last op's time, in milliseconds since 1970.

@@ -122,7 +122,7 @@ impl Quota {
         }
     }
 
-    /// The most that [`Keyspace::weight`] may become. It holds where a full store refuses nothing: for a command that has
+    /// The most that [`Keyspace::footprint`] may become. It holds where a full store refuses nothing: for a command that has
     /// begun, one that Redis allows then, and the rest of a transaction or script.
     pub(crate) fn ceiling(quota: Option<Quota>, level: u32) -> u64 {
         let limit = quota.filter(|_| level >= crate::level::CHAINS);

@@ -197,8 +197,9 @@ fn run_long(store: &mut Store, words: &[String], atomic: bool) {
 }
 
 #[test]
-fn beyond_the_ceiling_no_command_adds_more_than_a_deadline() {
+fn beyond_the_ceiling_no_command_adds_more_than_a_deadline_or_a_consumer() {
     const DEADLINE: u64 = 54;
+    const CONSUMERS: u64 = 500;
     for seed in 0..6 {
         let (mut store, mut workload) = (store_with(&[]), Workload::new(seed, 200));
         (0..1500).for_each(|_| run_long(&mut store, &workload.call(), false));
@@ -218,9 +219,40 @@ fn beyond_the_ceiling_no_command_adds_more_than_a_deadline() {
             };
             run_long(&mut copy, &words, turn % 2 == 1);
             assert!(
-                copy.kv.footprint() <= store.kv.footprint() + DEADLINE,
+                copy.kv.footprint()
+                    <= store.kv.footprint()
+                        + if shape.starts_with('x') {
+                            CONSUMERS
+                        } else {
+                            DEADLINE
+                        },
                 "seed {seed}: {words:?}"
             );
         }
     }
+}
+
+#[test]
+fn pending_entries_count_for_the_limit_and_a_new_worker_can_take_them_over() {
+    let mut store = store_with(&[]);
+    batch(&mut store, (0..1000).map(|_| "xadd s * a b".to_owned()));
+    batch(&mut store, ["xgroup create s g 0".to_owned()].into_iter());
+    let before = store.kv.footprint();
+    assert!(batch(
+        &mut store,
+        ["xreadgroup group g old count 900 streams s >".to_owned()].into_iter()
+    ));
+    assert!(store.kv.footprint() - before > 900 * 190);
+    run_long(
+        &mut store,
+        &["setrange", "ballast", "26000000", "x"].map(String::from),
+        false,
+    );
+    configure(&mut store, &[(settings::MEMORY_LIMIT, "25000000")]);
+    let mut is_taken = |line: &str| batch(&mut store, [line.to_owned()].into_iter());
+    assert!(!is_taken("xreadgroup group g new count 1 streams s >"));
+    assert!(is_taken("xautoclaim s g a-longer-name 0 0"));
+    assert!(is_taken(
+        "xreadgroup group g third noack count 1 streams s >"
+    ));
 }

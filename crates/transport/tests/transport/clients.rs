@@ -303,7 +303,7 @@ fn clients_that_never_read_cost_bounded_memory_and_time() {
         for number in 1..50 {
             world.stream_reply(client, &Arc::new(reply(number, 1 << 20)));
         }
-        let most = CLIENT_BACKLOG_BYTES.min((client as u64 + 1) * BACKLOG_BYTES);
+        let most = CLIENT_BACKLOG_BYTES.min((client as u64 + 1) * (CLIENT_BACKLOG_BYTES / 2));
         assert!((most - (4 << 20)..=most).contains(&(world.replica.counts().replies << 20)));
     }
     world.run(1000, ALL);

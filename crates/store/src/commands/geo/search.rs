@@ -265,7 +265,7 @@ fn write(space: &mut Keyspace, call: &mut Call<'_>, form: Form) -> Done {
         return query.answer(call, &found);
     };
     let lengths = found.iter().map(|it| it.member.len());
-    call.check_headroom(space, of_elements(OF_SORTED, lengths))?;
+    call.check_replacing(space, key, of_elements(OF_SORTED, lengths))?;
     let mut stored = Sorted::default();
     for found in found {
         call.spend(2)?;

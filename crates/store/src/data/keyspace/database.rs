@@ -181,12 +181,8 @@ impl Database {
         self.digest
     }
 
-    pub(super) fn weight(&self) -> u64 {
-        self.footprint + self.of_groups
-    }
-
-    pub(super) fn footprint(&self) -> u64 {
-        self.footprint
+    pub(super) fn footprint(&self, with_groups: bool) -> u64 {
+        self.footprint + if with_groups { self.of_groups } else { 0 }
     }
 
     /// Number of keys with a deadline.

@@ -24,6 +24,7 @@ impl Keyspace {
             changes,
             clocks,
             bulk: _,
+            counts_groups: _,
             added,
             is_following,
             slots,

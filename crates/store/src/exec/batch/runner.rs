@@ -60,7 +60,7 @@ pub(super) struct Runner {
     pub(super) frequencies: Option<Frequencies>,
     /// It bounds the growth of one value also where a full store refuses nothing: within a transaction or a script.
     pub(super) quota: Option<Quota>,
-    /// The weight beyond which the present unit is stopped. Its caller can undo it.
+    /// The footprint beyond which the present unit is stopped. Its caller can undo it.
     pub(super) ceiling: Option<u64>,
     atomic: bool,
     /// The time of a read.
@@ -101,7 +101,7 @@ impl Runner {
     /// Stops the next unit, or what a stage runs, when it raises the data beyond the ceiling.
     pub(super) fn bound_growth(&mut self, space: &Keyspace) {
         let ceiling = Some(Quota::ceiling(self.quota, self.level)).filter(|it| *it != u64::MAX);
-        self.ceiling = ceiling.map(|it| it.max(space.weight()));
+        self.ceiling = ceiling.map(|it| it.max(space.footprint()));
     }
 
     /// Begins commands whose answers belong together. Atomic ones also share their limits.
@@ -149,7 +149,7 @@ impl Runner {
                 _ => {}
             }
             match self.run(&mut space, &words, quota) {
-                Ok(()) if ceiling.is_some_and(|it| space.look().weight() > it) => {
+                Ok(()) if ceiling.is_some_and(|it| space.look().footprint() > it) => {
                     return Outcome::Refused(BEYOND_CEILING);
                 }
                 Ok(()) => commands += 1,

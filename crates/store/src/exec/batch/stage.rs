@@ -45,7 +45,7 @@ pub struct Stage {
     long: bool,
     /// The error of the limit that a command has exceeded.
     exceeded: Option<&'static str>,
-    /// What the memory limit leaves for clients.
+    /// What the memory limit leaves for clients, from level 4 on.
     budget: Option<usize>,
     /// The unit's notice, if the keys that it reads are to be reported with it.
     notice: Vec<u8>,
@@ -81,7 +81,7 @@ impl Kv {
     }
 
     fn stage_of(&self, space: Keyspace, level: u32, seed: u64, long: bool) -> Stage {
-        let budget = self.bytes_for_clients();
+        let budget = self.bytes_for_clients().filter(|_| level >= level::CHAINS);
         let mut runner = Runner::new(seed, level, long).within(budget);
         (runner.is_staged, runner.quota) = (true, self.quota);
         runner.bound_growth(&space);
@@ -246,7 +246,8 @@ impl Stage {
         }
         let is_slow = !self.long && self.runner.steps > 2 * MAX_STEPS;
         let (budget, written) = (self.budget.unwrap_or(usize::MAX), self.effects.len());
-        let has_grown = |ceiling| self.space.changes() != changes && self.space.weight() > ceiling;
+        let has_grown =
+            |ceiling| self.space.changes() != changes && self.space.footprint() > ceiling;
         let exceeded = match done {
             Err(Failure::NoRoom) => Some(BEYOND_CEILING),
             Err(Failure::TooLong) if budget < MAX_BYTES => Some(runner::BEYOND_LIMIT),
@@ -347,16 +348,17 @@ impl Stage {
         self.exceeded.unwrap_or(Stage::TOO_LARGE)
     }
 
-    /// As [`Kv::bytes_for_clients`].
+    /// As [`Kv::bytes_for_clients`], from level 4 on.
     #[must_use]
     pub fn bytes_for_clients(&self) -> Option<usize> {
         self.budget
     }
 
-    /// As [`Kv::most_footprint`].
+    /// As [`Kv::most_footprint`], from level 4 on.
     #[must_use]
     pub fn most_footprint(&self) -> Option<u64> {
-        (self.quota.map(|it| it.footprint)).filter(|it| *it != u64::MAX)
+        (self.quota.map(|it| it.footprint))
+            .filter(|it| *it != u64::MAX && self.level >= level::CHAINS)
     }
 
     /// The present place in the record of writes.
