@@ -16,8 +16,13 @@ pub(crate) struct Backoff {
 impl Backoff {
     /// A connection has ended. If it `has_worked`, earlier failures are forgotten.
     pub(crate) fn fail(&mut self, now: Time, has_worked: bool) {
+        self.fail_for(now, has_worked, PAUSE[0]);
+    }
+
+    /// The same with another first pause.
+    pub(crate) fn fail_for(&mut self, now: Time, has_worked: bool, first: u64) {
         let last = if has_worked { 0 } else { self.pause };
-        self.pause = (2 * last).clamp(PAUSE[0], PAUSE[1]);
+        self.pause = (2 * last).clamp(first, PAUSE[1]);
         self.retry_at = now.plus(self.pause);
     }
 

@@ -34,7 +34,7 @@ const LOSSY_BYTES: usize = 64 << 10;
 /// A link is quick if it has carried a byte in so many nanoseconds: 64 Mbit/s, the round trip included.
 const QUICK_NS_PER_BYTE: u64 = 125;
 
-/// For so long that is remembered, and so is a loss.
+/// For so long that is remembered, and so is a loss. The stream is first avoided for as long.
 const LATELY: u64 = 1000 * MS;
 
 /// From this time for its handshake on, a link may hold more than the system's send buffer.
@@ -188,11 +188,13 @@ impl Outgoing {
     fn time_link(&mut self, now: Time, position: u64) {
         if self.is_stalled_by_loss(now) {
             let is_first = self.avoided.end().plus(LATELY) <= self.since;
-            self.avoided.fail(now, is_first);
+            self.avoided.fail_for(now, is_first, LATELY);
+            // It can't prove its link quick meanwhile.
+            self.quick_at = Some(self.avoided.end());
         }
         let quick = (position - self.arrived).saturating_mul(QUICK_NS_PER_BYTE);
         if std::mem::take(&mut self.was_idle) && now <= self.since.plus(quick) {
-            self.quick_at = Some(now);
+            self.quick_at = self.quick_at.max(Some(now));
         }
     }
 

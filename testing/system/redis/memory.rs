@@ -111,8 +111,10 @@ fn nothing_that_clients_make_grow_gets_a_replica_killed() {
 
     let () = connection.del((0..20).collect::<Vec<_>>()).unwrap();
     let mut transaction = redis::pipe();
-    (0..20).for_each(|it| _ = transaction.atomic().sunionstore(format!("k{it}"), "set"));
-    assert_no_room(transaction.exec(connection));
+    transaction.cmd("MULTI");
+    (0..20).for_each(|it| _ = transaction.sunionstore(format!("k{it}"), "set"));
+    transaction.exec(connection).unwrap();
+    assert_no_room(command(&["EXEC"]).exec(connection));
     assert!(
         !connection.exists::<_, bool>("k0").unwrap(),
         "the transaction was executed in part"

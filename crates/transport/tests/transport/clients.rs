@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use electrode_parts::Parts;
 use electrode_transport::{
-    BACKLOG_BYTES, CLIENT_BACKLOG_BYTES, CLIENT_STREAMS, Endpoint, Sockets, Streams, TooLong, Wire,
+    CLIENT_BACKLOG_BYTES, CLIENT_STREAMS, Endpoint, Sockets, Streams, TooLong, Wire,
 };
 use electrode_vr::{ClientId, GroupId, Reply, RequestNumber, SplitMix64, Time, Token, View};
 use electrode_wire::claim::ClientClaim;

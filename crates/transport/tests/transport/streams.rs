@@ -402,7 +402,7 @@ fn after_a_loss_on_a_quick_link_medium_messages_take_datagrams_for_a_while() {
         pair.run(5, usize::MAX);
         assert_eq!(pair.send(4, MEDIUM), routes[1]);
         assert_eq!(pair.send(5, 100_000), Route::Stream);
-        pair.run(110, usize::MAX);
+        pair.run(1010, usize::MAX);
         assert_eq!(pair.send(6, MEDIUM), Route::Stream);
     }
 }
