@@ -3,8 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use electrode_vr::rules::{Rule, kept};
-
 use crate::TEMPORARY;
 
 /// The reserve is one part in so many of the file system, up to so many bytes.
@@ -140,8 +138,7 @@ impl Space {
             true => self.reserve / 2,
             false => self.reserve.max(state / 4),
         };
-        let frees = self.used.saturating_sub(state) >= worth && kept(Rule::CheckpointFreesRoom);
-        (self.is_tight(state) && frees).then_some(true)
+        (self.is_tight(state) && self.used.saturating_sub(state) >= worth).then_some(true)
     }
 }
 

@@ -62,6 +62,7 @@ pub(crate) struct Linux {
     pub(crate) refusals: Refusals,
     /// Whether the front has users, while this replica's own port is open to anyone.
     pub(crate) bypasses_users: bool,
+    pub(crate) is_stopping: bool,
     /// The front's cluster.
     pub(crate) cluster: Option<crate::ClusterReport>,
     /// Status requests answered in the second that began at `.0`.

@@ -215,6 +215,7 @@ impl<'m> Process<'m> {
             entropy,
             refusals: Refusals::default(),
             bypasses_users: false,
+            is_stopping: false,
             cluster: None,
             status: (Time(0), 0),
             record: Vec::new(),
@@ -386,6 +387,7 @@ impl<'m> Process<'m> {
         }
         tracing::info!("shutting down; a second signal exits at once");
         let now = clock::now();
+        self.linux.is_stopping = true;
         self.linux.supervisor.stopping(now);
         self.linux.fast_path.cancel_loading();
         self.leased_until = self.driver.stop_leasing(now);

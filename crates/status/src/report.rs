@@ -42,6 +42,9 @@ pub struct StatusReport {
     /// Whether it is normal, but may still lack committed ops. It isn't ready then.
     #[serde(default)]
     pub catching_up: bool,
+    /// Whether it has got a stop signal.
+    #[serde(default)]
+    pub stopping: bool,
     /// `primary` or `backup`: its role in the view.
     pub role: String,
     /// The epoch. It rises when the members or the level change.

@@ -420,14 +420,12 @@ rules! {
     LateHolderRefused,
     /// On a long link the primary has more Prepares in flight.
     WindowFollowsLink,
-    /// A backup that is far away counts as ready for a change of the epoch.
-    FarBackupIsReady,
+    /// A primary's timeouts for a backup begin after the round trip to it.
+    TimeoutsAllowForDistance,
     /// A backup whose messages don't reach its primary says that it doesn't serve.
     ContactInBothDirections,
     /// A write that is refused for the disks doesn't enter the log.
     RefusalTakesNoRoom,
-    /// A disk that is short of room gets a checkpoint, which frees the log.
-    CheckpointFreesRoom,
 }
 
 #[cfg(electrode_mutations)]

@@ -134,6 +134,7 @@ impl Linux {
             status: status.to_owned(),
             reason: self.reason(driver, core.reason),
             catching_up: driver.health(self.disk_is_full()).lags(),
+            stopping: self.is_stopping,
             role: role.to_owned(),
             epoch: epoch.number,
             standing: epoch.member(own).map_or("former", standing).to_owned(),

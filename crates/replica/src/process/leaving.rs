@@ -9,12 +9,13 @@ use std::time::Duration;
 
 use electrode_vr::{Durability, Members, Role, Snapshot, Status, Time};
 
+use crate::StatusReport;
 use crate::clock::MS;
 use crate::query;
 
 /// How long the replica waits for the others at most.
 const PATIENCE: u64 = 20_000 * MS;
-/// The same if too few others answer for any to recover: all may be stopping. This leaves time for the
+/// The same if no other recovers from it. This leaves time for the
 /// save within the ten seconds that container runtimes allow.
 const WITHOUT_QUORUM: u64 = 5_000 * MS;
 /// How long the replica waits at most until another one leads.
@@ -34,6 +35,7 @@ pub(super) struct Leaving {
     all: usize,
     needed: usize,
     others: Option<Arc<Others>>,
+    is_in_memory: bool,
 }
 
 /// The others' status, which a thread asks them for.
@@ -42,6 +44,8 @@ struct Others {
     normal: AtomicUsize,
     /// Whether some other replica is recovering, and enough are normal for that.
     recovers: AtomicBool,
+    /// Whether those that answer and don't stop are no quorum with this replica. Waiting helps nobody then.
+    are_too_few: AtomicBool,
     stop: AtomicBool,
 }
 
@@ -63,24 +67,27 @@ impl Leaving {
         others: Vec<SocketAddr>,
         group: u64,
     ) -> Leaving {
-        // State on disk comes back with this replica, and a group of one has no others that could
-        // keep the state.
-        let asks = durability == Durability::Memory && !others.is_empty();
+        let asks = !others.is_empty();
         let needed = members.faults() + 1;
         Leaving {
             since: now,
             all: others.len(),
             needed,
+            is_in_memory: durability == Durability::Memory,
             others: (asks && members.votes()).then(|| Others::watch(others, group, needed)),
         }
     }
 
+    /// How many others are normal. `None`: that doesn't matter. State on disk comes back with this replica, and a group
+    /// of one has no others that could keep the state.
+    fn normal(&self) -> Option<usize> {
+        let others = self.others.as_ref().filter(|_| self.is_in_memory);
+        others.map(|it| it.normal.load(Ordering::Relaxed))
+    }
+
     /// Whether enough others have the state for this replica to recover it.
     pub(super) fn has_keepers(&self) -> bool {
-        let normal = self
-            .others
-            .as_ref()
-            .map(|it| it.normal.load(Ordering::Relaxed));
+        let normal = self.normal();
         normal.map_or(self.all > 0, |normal| {
             normal != UNKNOWN && normal >= self.needed
         })
@@ -92,16 +99,14 @@ impl Leaving {
 
     /// Whether the replica may go now.
     pub(super) fn verdict(&self, now: Time, core: &Snapshot) -> Verdict {
-        let normal = self
-            .others
-            .as_ref()
-            .map(|others| others.normal.load(Ordering::Relaxed));
+        let normal = self.normal();
         let replicas = self.all + 1;
         let waited = now.0.saturating_sub(self.since.0);
         let others = self.others.as_ref();
         let recovers = others.is_some_and(|others| others.recovers.load(Ordering::Relaxed));
+        let are_too_few = others.is_some_and(|others| others.are_too_few.load(Ordering::Relaxed));
         verdict(
-            if recovers || waited < WITHOUT_QUORUM {
+            if recovers || waited < WITHOUT_QUORUM && !are_too_few {
                 waited
             } else {
                 PATIENCE
@@ -151,6 +156,7 @@ impl Others {
         let others = Arc::new(Others {
             normal: AtomicUsize::new(UNKNOWN),
             recovers: AtomicBool::new(false),
+            are_too_few: AtomicBool::new(false),
             stop: AtomicBool::new(false),
         });
         let theirs = others.clone();
@@ -164,10 +170,16 @@ impl Others {
                             .iter()
                             .filter_map(|answer| answer.report.as_ref().ok());
                         let normal = reports.clone().filter(|report| {
-                            report.status == "normal" && report.group.as_ref() == Some(&group)
+                            report.status == "normal"
+                                && !report.stopping
+                                && report.group.as_ref() == Some(&group)
                         });
                         let normal = normal.count();
-                        let recovers = reports.count() > normal && normal + 1 >= needed;
+                        let staying = reports.filter(|report| !report.stopping);
+                        let are_too_few = staying.clone().count() + 1 < needed;
+                        let lacks_state = |report: &StatusReport| report.status != "normal";
+                        let recovers = staying.clone().any(lacks_state) && normal + 1 >= needed;
+                        theirs.are_too_few.store(are_too_few, Ordering::Relaxed);
                         theirs.recovers.store(recovers, Ordering::Relaxed);
                         theirs.normal.store(normal, Ordering::Relaxed);
                     }

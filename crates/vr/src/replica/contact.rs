@@ -5,6 +5,7 @@
 use alloc::string::String;
 
 use super::Replica;
+use super::round_trip::RoundTrip;
 use crate::ids::{ReplicaId, Time};
 use crate::rules::{Rule, kept};
 use crate::state_machine::StateMachine;
@@ -19,6 +20,10 @@ pub(super) struct Contact {
     next_at: Time,
     /// They are counted and not timed, since this process may be the one that stood still.
     unanswered: u64,
+    /// When the first of them left.
+    since: Time,
+    /// A new primary assumes it for the backups that haven't answered yet.
+    pub(super) round_trip: RoundTrip,
 }
 
 impl<S: StateMachine> Replica<S> {
@@ -27,12 +32,15 @@ impl<S: StateMachine> Replica<S> {
         self.contact = Contact {
             next_at: self.now.plus(self.config.timing.probe),
             unanswered: 0,
+            ..self.contact
         };
     }
 
     /// A replica has answered a Hello.
     pub(super) fn on_probe_answered(&mut self, from: ReplicaId) {
-        if self.leads(from, self.view) {
+        if self.leads(from, self.view) && self.contact.unanswered > 0 {
+            let took = self.now.0.saturating_sub(self.contact.since.0);
+            (self.contact.round_trip).sample(took, self.config.timing.longest_resend);
             self.renew_contact();
         }
     }
@@ -47,6 +55,9 @@ impl<S: StateMachine> Replica<S> {
     pub(super) fn tick_contact(&mut self) {
         if self.probe_deadline().is_some_and(|at| at <= self.now) {
             self.contact.next_at = self.now.plus(self.config.timing.retry);
+            if self.contact.unanswered == 0 {
+                self.contact.since = self.now;
+            }
             self.contact.unanswered += 1;
             let hello = self.hello();
             self.out.send(self.members.primary(self.view), hello);

@@ -207,11 +207,7 @@ impl<S: StateMachine> Replica<S> {
                 "replica {replica} is behind: it has op {has} of {commit}"
             ));
         }
-        let round_trip = peer.round_trip.nanoseconds() * u64::from(kept(Rule::FarBackupIsReady));
-        if !self.follows(
-            replica,
-            self.config.timing.view_change.saturating_add(round_trip),
-        ) {
+        if !self.follows(replica, self.config.timing.view_change) {
             return Err(alloc::format!("replica {replica} doesn't answer"));
         }
         Ok(())

@@ -52,6 +52,10 @@ impl<S: StateMachine> Replica<S> {
             if kept(Rule::HeardAgainInOffice) {
                 self.view_change.resigned = None;
             }
+            // The next commit number shows whether it has missed anything meanwhile.
+            let (heard, away) = (self.view_change.heard_primary, self.config.timing.starved);
+            self.rejoins |=
+                heard.is_some_and(|at| at.plus(away) <= self.now) && kept(Rule::LagIsReported);
             self.heard_primary();
         }
     }
@@ -123,9 +127,16 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
+    /// As [`Replica::answers_within`], with the backup's round trip on top.
+    pub(super) fn follows(&self, backup: ReplicaId, timeout: u64) -> bool {
+        let round_trip = self.peers[backup.index()].round_trip.nanoseconds();
+        let round_trip = round_trip * u64::from(kept(Rule::TimeoutsAllowForDistance));
+        self.answers_within(backup, timeout.saturating_add(round_trip))
+    }
+
     /// Whether a backup has left no sign unanswered for as long as `patience`. A primary that was
     /// silent itself can't expect an answer, so only its signs count.
-    pub(super) fn follows(&self, backup: ReplicaId, patience: u64) -> bool {
+    pub(super) fn answers_within(&self, backup: ReplicaId, patience: u64) -> bool {
         let unanswered = self.peers[backup.index()].unanswered;
         unanswered.is_none_or(|first| first.plus(patience) > self.now)
     }

@@ -57,7 +57,7 @@ impl<S: StateMachine> Replica<S> {
             false => longest,
         };
         let timeout = longest.saturating_add(self.config.timing.heartbeat);
-        let keeps_up = self.replicates_to(to) && self.follows(to, timeout);
+        let keeps_up = self.replicates_to(to) && self.answers_within(to, timeout);
         // Ops that are decided and not yet executed don't wait for a new holder.
         let may = self.leases_to_backups()
             && self.members.is_voter(to)

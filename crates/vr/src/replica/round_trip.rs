@@ -34,8 +34,11 @@ impl<S: StateMachine> Replica<S> {
         let mut round_trips = [u64::MAX; MAX_REPLICAS];
         let voters = self.others().filter(|it| self.members.is_voter(*it));
         for (place, voter) in round_trips.iter_mut().zip(voters) {
-            let measured = self.peers[voter.index()].round_trip.0;
-            *place = if measured == 0 { u64::MAX } else { measured };
+            let known = [
+                self.peers[voter.index()].round_trip,
+                self.contact.round_trip,
+            ];
+            *place = known.iter().find(|it| it.0 > 0).map_or(u64::MAX, |it| it.0);
         }
         round_trips.sort_unstable();
         let timing = &self.config.timing;

@@ -78,7 +78,7 @@ impl Narrow {
             }
             Narrow::Long => {
                 (plan.large, plan.clients, plan.pipeline, plan.think) = (9000, 16, 8, MS);
-                plan.level = electrode_store::level::FIRST;
+                plan.level = crate::machine::ELAPSED;
             }
             Narrow::Recovery => (plan.large, plan.think) = (40_000, 600 * MS),
             Narrow::Far => plan.limits.chunk_bytes = 16 << 10,
@@ -144,7 +144,7 @@ fn fill_long_links(world: &mut World) -> Result<Report, Violation> {
     world
         .links
         .extend([1, 2].map(|to| (to, Link::new(RATE, 160 * MS))));
-    begin(world, 3000 * MS)?;
+    begin(world, 4000 * MS)?;
     let primary = |world: &World| {
         world
             .leader()

@@ -125,7 +125,7 @@ fn run_seed(seed: u64, rule: Option<Rule>, programs: &Rc<Programs>) -> Option<Fa
             run_narrow_links(seed, Narrow::All, programs).err()
         }
         Some(Rule::LaggingBackupPaused) => run_narrow_links(seed, Narrow::Outage, programs).err(),
-        Some(Rule::WindowFollowsLink | Rule::FarBackupIsReady) => {
+        Some(Rule::WindowFollowsLink | Rule::TimeoutsAllowForDistance) => {
             run_narrow_links(seed, Narrow::Long, programs).err()
         }
         Some(Rule::ContactInBothDirections) => run(
@@ -133,9 +133,7 @@ fn run_seed(seed: u64, rule: Option<Rule>, programs: &Rc<Programs>) -> Option<Fa
             programs,
         )
         .err(),
-        Some(Rule::RefusalTakesNoRoom | Rule::CheckpointFreesRoom) => {
-            crate::redis::disks::run(seed, programs).err()
-        }
+        Some(Rule::RefusalTakesNoRoom) => crate::redis::disks::run(seed, programs).err(),
         Some(Rule::LogChunksSentAhead) => run_narrow_links(seed, Narrow::Far, programs).err(),
         Some(Rule::ArrivingBytesAreProgress) => {
             run_narrow_links(seed, Narrow::Recovery, programs).err()
