@@ -11,7 +11,7 @@ use electrode_client::{Client, Options, Reader, RequestError};
 use electrode_lab::Host;
 use electrode_load::Load;
 use electrode_sim::{Action, Call, Outcome, Random, Step, Workload};
-use electrode_store_api::kv::KvResult;
+use electrode_store_api::kv::{KvResult, TxnResult};
 use electrode_vr::ReplicaId;
 
 use crate::large;
@@ -368,7 +368,7 @@ impl Shared {
                 return None;
             }
         };
-        if bytes == KvResult::Full.encode() {
+        if is_refused_for_disks(&bytes) {
             self.refused.fetch_add(1, Ordering::Relaxed);
             lock(&self.history)[at].refused = true;
             return None;
@@ -393,6 +393,17 @@ impl Shared {
     fn violated(&self, what: String) {
         lock(&self.violations).push(what);
     }
+}
+
+/// Whether full disks have refused every write of a request.
+fn is_refused_for_disks(bytes: &[u8]) -> bool {
+    let results = match TxnResult::decode(bytes) {
+        Ok(transaction) => transaction.results,
+        Err(_) => KvResult::decode(bytes).into_iter().collect(),
+    };
+    let has_written =
+        |it: &KvResult<'_>| matches!(it, KvResult::Stored | KvResult::Appended { .. });
+    results.contains(&KvResult::Full) && !results.iter().any(has_written)
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -12,12 +12,15 @@ use serde::{Deserialize, Serialize};
 use super::Replica;
 use super::log::chain;
 use crate::epoch::GroupReply;
-use crate::ids::{Nonce, OpNumber, Time};
+use crate::ids::{Nonce, OpNumber, ReplicaId, Time};
 use crate::message::{Entry, LogEnd, at_once};
 use crate::state_machine::StateMachine;
 
 /// For how long the log is kept for a silent reader, in nanoseconds.
 const TIMEOUT: u64 = 60_000_000_000;
+
+/// A primary vouches for the end of the log for so many nanoseconds after a heartbeat. An archive allows for a second.
+const LATELY: u64 = 800_000_000;
 
 /// The log is kept for so many readers.
 const MOST_READERS: usize = 8;
@@ -102,7 +105,7 @@ impl<S: StateMachine> Replica<S> {
         }
         let digest = self.log.digest_at(self.commit);
         let digest = digest.expect("the commit number is in the log");
-        let leads = self.is_in_office() && !self.has_no_quorum();
+        let leads = self.is_serving_primary() && self.led_lately();
         GroupReply::Log(LogReply {
             epoch: self.epoch.number,
             base: self.log.base(),
@@ -113,6 +116,17 @@ impl<S: StateMachine> Replica<S> {
             primary_op: leads.then(|| self.log.op()),
             chunk: after.and_then(|after| self.committed_after(after)),
         })
+    }
+
+    /// Whether a quorum has echoed a recent heartbeat, so that no later view had begun when that was sent.
+    fn led_lately(&self) -> bool {
+        let lately = LATELY.max(self.config.timing.heartbeat.saturating_mul(4));
+        let has_echoed = |voter: &ReplicaId| {
+            let echo = self.peers[voter.index()].echo;
+            echo.0 > 0 && self.primary.numbers_since.plus(echo.0).plus(lately) > self.now
+        };
+        let others = self.others().filter(|it| self.members.is_voter(*it));
+        others.filter(has_echoed).count() >= self.support()
     }
 
     fn committed_after(&self, after: OpNumber) -> Option<LogChunk> {

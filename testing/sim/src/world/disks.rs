@@ -150,6 +150,11 @@ impl World {
             return;
         }
         let name = &names[self.random.index(names.len())];
+        // A start removes a superseded checkpoint without reading it.
+        let is_later = |other: &String| other.starts_with("checkpoint-") && other > name;
+        if name.starts_with("checkpoint-") && names.iter().any(is_later) {
+            return;
+        }
         let mut bytes = files.disk().seen[name].clone();
         if !written_by_another(name, &mut bytes, FORMAT + 1) {
             return;
