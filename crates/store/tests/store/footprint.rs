@@ -215,7 +215,6 @@ fn beyond_the_ceiling_no_command_adds_more_than_a_deadline_or_a_consumer() {
                 kv,
                 op: store.op,
                 time: store.time,
-                ..Store::default()
             };
             run_long(&mut copy, &words, turn % 2 == 1);
             assert!(
