@@ -77,11 +77,8 @@ impl Front {
     /// Refuses the first commands of a connection's request if the store would for lack of disk space. Otherwise
     /// it cuts the request before the first such command. True: the request has its outcome.
     pub(super) fn refuse_for_disks(&mut self, id: u64) -> bool {
-        // A replica that is behind may not know that there is room again.
-        if self.standing.view.is_none()
-            || self.standing.is_catching_up
-            || !kept(Rule::RefusalTakesNoRoom)
-        {
+        // A replica that is behind refuses too, though there may be room again: its values would use up the margin.
+        if self.standing.view.is_none() || !kept(Rule::RefusalTakesNoRoom) {
             return false;
         }
         let Some(slot) = self.slots.get_mut(&id) else {

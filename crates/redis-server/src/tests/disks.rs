@@ -59,6 +59,17 @@ fn refused_commands_stay_out_of_the_log_and_the_others_keep_their_order() {
 }
 
 #[test]
+fn a_replica_that_is_behind_keeps_refused_values_out_of_the_log_too() {
+    let mut lab = full();
+    lab.is_catching_up = true;
+    lab.wait(1);
+    let (client, before) = (lab.connect(), lab.log_bytes);
+    let reply = lab.say(&client, &command(&["set", "a", &"v".repeat(2000)]));
+    assert!(reply.starts_with("-MISCONF"), "{reply}");
+    assert!(lab.log_bytes - before < 1000);
+}
+
+#[test]
 fn a_refused_native_write_leaves_only_its_result_in_the_log() {
     let (mut lab, key, value) = (full(), &b"a"[..], &[7; 10_000][..]);
     for op in [KvOp::Put { key, value }, KvOp::Append { key, value }] {
