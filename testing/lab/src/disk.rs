@@ -57,11 +57,9 @@ impl Disk {
     pub fn fill(&self) -> Result<Full, LabError> {
         let path = self.place.join("full");
         let doing = format!("filling {}", path.display());
-        let mut file = std::fs::File::create(&path).map_err(LabError::io(doing))?;
+        std::fs::File::create(&path).map_err(LabError::io(doing))?;
         let full = Full(path);
-        let zeros = vec![0; 1 << 20];
-        // Writes until the first error, which means that the disk is full.
-        while file.write_all(&zeros).is_ok() {}
+        full.top_up();
         Ok(full)
     }
 
@@ -122,6 +120,17 @@ impl Drop for Frozen {
 /// A disk without room until this is dropped.
 #[derive(Debug)]
 pub struct Full(PathBuf);
+
+impl Full {
+    /// Takes the room that has become free since.
+    pub fn top_up(&self) {
+        let zeros = vec![0; 1 << 20];
+        if let Ok(mut file) = std::fs::File::options().append(true).open(&self.0) {
+            // Writes until the first error, which means that the disk is full.
+            while file.write_all(&zeros).is_ok() {}
+        }
+    }
+}
 
 impl Drop for Full {
     fn drop(&mut self) {

@@ -150,7 +150,12 @@ fn fill_disks(bytes: u64) {
     for number in 0..values / 8 {
         group.poll("a write", || set(&mut other, number % 20).ok());
     }
-    assert!(!group.expect_status(filled).reason.unwrap().is_empty());
+    // A checkpoint may have made room meanwhile.
+    group.poll("the warning", || {
+        full.top_up();
+        let reason = group.expect_status(filled).reason;
+        reason.filter(|it| it.contains("the disk of"))
+    });
     drop(full);
     group.wait_equal();
     let mut connection = connect(&group, 1);
@@ -158,9 +163,14 @@ fn fill_disks(bytes: u64) {
     // It fills all.
     let full = disks.each_ref().map(|disk| disk.fill().unwrap());
     group.poll("the refusal", || {
-        (group.metric(1, "store_disk_full") == Some(1)).then_some(())
+        for disk in &full {
+            disk.top_up();
+        }
+        (group.metric(1, "store_disk_full") == Some(1)).then_some(())?;
+        let error = set(&mut connection, 20).err()?;
+        assert_eq!(error.code(), Some("MISCONF"), "{error}");
+        Some(())
     });
-    assert_eq!(until_refused(&mut connection, 20), 20);
     assert!(connection.get::<_, Vec<u8>>(19).unwrap() == value(19));
     group.poll("no temporary file", || {
         (0..3)

@@ -347,7 +347,8 @@ fn messages_of_all_lengths_arrive_whole_and_in_order_through_stalls_and_resets()
         let (mut world, mut random) = (World::new(1, false), SplitMix64(seed));
         let mut below = |bound: u64| random.next() % bound;
         let mut lengths = vec![0];
-        for number in 1..150 {
+        // After a stall the shorter ones take datagrams for a while.
+        for number in 1..500 {
             let most = [100, 3000, 70_000, 1 << 20][below(4) as usize];
             lengths.push(1400 + below(most - 1400.min(most - 1)) as usize);
             let length = lengths[number as usize];
