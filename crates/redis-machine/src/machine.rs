@@ -9,7 +9,9 @@ use electrode_store::batch::{self, Header, Marks, ReadIndex, Unit};
 use electrode_store::{Kv, Spool, cluster, level, slot};
 use electrode_vr::rules::{Rule, kept};
 use electrode_vr::state_machine::Step;
-use electrode_vr::{Context, Credit, RestoreError, SplitMix64, StateMachine, StoredSettings};
+use electrode_vr::{
+    Context, Credit, Payload, RestoreError, SplitMix64, StateMachine, StoredSettings,
+};
 
 use crate::job::{Job, Workers};
 use crate::scripts::facts::Facts;
@@ -195,6 +197,23 @@ impl Machine {
         resolved.ok()
     }
 
+    /// Takes the result of the job that has executed an op, or else lets `apply` execute it.
+    fn apply_by(&self, context: &Context, apply: impl FnOnce(&mut Kv) -> Vec<u8>) -> Vec<u8> {
+        let applying = self.0.applying.take();
+        self.0.resolving.take();
+        self.forget_facts();
+        let result = match applying.filter(|((known, _), _)| known == context) {
+            None => apply(&mut self.store_mut()),
+            Some((_, job)) => {
+                let (fork, result) = job.join();
+                self.store_mut().adopt(fork);
+                result
+            }
+        };
+        self.note_keys();
+        result
+    }
+
     /// A job that is for another state must not be used.
     fn abandon_jobs(&self) {
         self.forget_facts();
@@ -207,19 +226,11 @@ impl StateMachine for Machine {
     type Snapshot = Kv;
 
     fn apply(&mut self, context: &Context, op: &[u8]) -> Vec<u8> {
-        let applying = self.0.applying.take();
-        self.0.resolving.take();
-        self.forget_facts();
-        let result = match applying.filter(|((known, _), _)| known == context) {
-            None => self.store_mut().apply(context, op),
-            Some((_, job)) => {
-                let (fork, result) = job.join();
-                self.store_mut().adopt(fork);
-                result
-            }
-        };
-        self.note_keys();
-        result
+        self.apply_by(context, |store| store.apply(context, op))
+    }
+
+    fn apply_shared(&mut self, context: &Context, op: &Payload) -> Vec<u8> {
+        self.apply_by(context, |store| store.apply_shared(context, op))
     }
 
     fn needs_resolving(&self, op: &[u8]) -> bool {

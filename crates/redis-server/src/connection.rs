@@ -216,12 +216,9 @@ impl Connection {
         service.hub.clients[self.client.id].details.active = service.now;
     }
 
-    /// As [`Parser::read_in_place`].
-    pub(crate) fn read_in_place<E>(
-        &mut self,
-        read: impl FnOnce(&mut [u8]) -> Result<usize, E>,
-    ) -> Result<Option<usize>, E> {
-        self.parser.read_in_place(read)
+    /// As [`Parser::place_to_read`].
+    pub(crate) fn place_to_read(&mut self) -> Option<&mut Vec<u8>> {
+        self.parser.place_to_read()
     }
 
     /// Whether a long command is on its way, and keeps room from others.

@@ -90,6 +90,13 @@ pub trait Transport {
     /// # Errors
     /// [`io::ErrorKind::WouldBlock`], or the connection is broken.
     fn read(&mut self, id: u64, buffer: &mut [u8]) -> io::Result<(usize, bool)>;
+    /// The same into the spare capacity of a vector.
+    ///
+    /// # Errors
+    /// As [`Transport::read`].
+    fn append(&mut self, id: u64, input: &mut Vec<u8>) -> io::Result<(usize, bool)> {
+        append_by(input, |buffer| self.read(id, buffer))
+    }
     /// Writes the first bytes, and returns their number.
     ///
     /// # Errors
@@ -121,6 +128,18 @@ pub trait Transport {
     fn groups(&mut self) -> Option<&mut dyn Groups> {
         None
     }
+}
+
+/// [`Transport::append`] by a function that needs initialised memory.
+pub(crate) fn append_by(
+    input: &mut Vec<u8>,
+    read: impl FnOnce(&mut [u8]) -> io::Result<(usize, bool)>,
+) -> io::Result<(usize, bool)> {
+    let filled = input.len();
+    input.resize(input.capacity().min(filled + READ_BYTES), 0);
+    let read = read(&mut input[filled..]);
+    input.truncate(filled + read.as_ref().map_or(0, |(length, _)| *length));
+    read
 }
 
 /// What has happened to a connection. It is reported once.

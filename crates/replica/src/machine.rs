@@ -7,7 +7,9 @@ use std::fmt::Debug;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
 use electrode_vr::state_machine::Step;
-use electrode_vr::{Context, Credit, Digest, Pieces, RestoreError, StateMachine, StoredSettings};
+use electrode_vr::{
+    Context, Credit, Digest, Payload, Pieces, RestoreError, StateMachine, StoredSettings,
+};
 
 /// A state machine of any type.
 pub(crate) struct AnyMachine<'m>(Box<dyn DynMachine + 'm>);
@@ -21,6 +23,7 @@ impl<'m> AnyMachine<'m> {
 /// [`StateMachine`] without its associated type.
 trait DynMachine {
     fn dyn_apply(&mut self, context: &Context, op: &[u8]) -> Vec<u8>;
+    fn dyn_apply_shared(&mut self, context: &Context, op: &Payload) -> Vec<u8>;
     fn dyn_is_read(&self, op: &[u8]) -> bool;
     fn dyn_is_within(&self, op: &[u8], prefix: &[u8]) -> bool;
     fn dyn_keys(&self, op: &[u8], name: &mut dyn FnMut(&[u8])) -> bool;
@@ -55,6 +58,10 @@ trait DynMachine {
 impl<S: StateMachine> DynMachine for S {
     fn dyn_apply(&mut self, context: &Context, op: &[u8]) -> Vec<u8> {
         self.apply(context, op)
+    }
+
+    fn dyn_apply_shared(&mut self, context: &Context, op: &Payload) -> Vec<u8> {
+        self.apply_shared(context, op)
     }
 
     fn dyn_is_read(&self, op: &[u8]) -> bool {
@@ -164,6 +171,11 @@ impl StateMachine for AnyMachine<'_> {
 
     fn apply(&mut self, context: &Context, op: &[u8]) -> Vec<u8> {
         let applied = catch_unwind(AssertUnwindSafe(|| self.0.dyn_apply(context, op)));
+        applied.unwrap_or_else(|panic| panic_in(context, panic))
+    }
+
+    fn apply_shared(&mut self, context: &Context, op: &Payload) -> Vec<u8> {
+        let applied = catch_unwind(AssertUnwindSafe(|| self.0.dyn_apply_shared(context, op)));
         applied.unwrap_or_else(|panic| panic_in(context, panic))
     }
 

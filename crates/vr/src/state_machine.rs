@@ -19,6 +19,11 @@ pub trait StateMachine {
     /// Executes one op. Clients can send any bytes: return an error for those that don't decode, and
     /// never panic. This also receives reads that a client sends as ordinary ops.
     fn apply(&mut self, context: &Context, op: &[u8]) -> Vec<u8>;
+    /// The same for a state machine that keeps the op's bytes without a copy.
+    #[doc(hidden)]
+    fn apply_shared(&mut self, context: &Context, op: &crate::Payload) -> Vec<u8> {
+        self.apply(context, op)
+    }
     /// Whether an op changes nothing. Such an op is a read. Its bytes alone decide that, without
     /// running it.
     fn is_read(&self, op: &[u8]) -> bool {

@@ -63,17 +63,12 @@ struct Socket {
 
 impl Socket {
     /// Reads what has come, which may be nothing.
-    fn read(
-        &mut self,
-        sockets: &mut dyn Transport,
-        id: u64,
-        buffer: &mut [u8],
-    ) -> io::Result<usize> {
+    fn read(&mut self, read: impl FnOnce() -> io::Result<(usize, bool)>) -> io::Result<usize> {
         if self.is_drained || self.at_end {
             self.is_drained = true;
             return Ok(0);
         }
-        let (length, has_more) = match sockets.read(id, buffer) {
+        let (length, has_more) = match read() {
             Err(error) if error.kind() == ErrorKind::WouldBlock => {
                 self.is_drained = true;
                 return Ok(0);
@@ -225,7 +220,7 @@ impl Slot {
     ) -> io::Result<Step> {
         let has_room = self.backlog_bytes < BACKLOG_BYTES && self.connection.is_known();
         if has_room && service.room.take(buffer.len()).is_some() {
-            let length = self.socket.read(sockets, self.id, buffer)?;
+            let length = self.socket.read(|| sockets.read(self.id, buffer))?;
             self.count_input(service, length);
             if length > 0 {
                 let lease = service.room.take(length + size_of::<(Vec<u8>, Lease)>());
@@ -252,13 +247,14 @@ impl Slot {
             self.connection.receive(service, &bytes);
             return Ok(true);
         }
-        let (id, socket) = (self.id, &mut self.socket);
-        let in_place = self
-            .connection
-            .read_in_place(|place| socket.read(sockets, id, place))?;
-        let length = in_place.map_or_else(|| socket.read(sockets, id, buffer), Ok)?;
+        let place = self.connection.place_to_read();
+        let is_in_place = place.is_some();
+        let length = self.socket.read(|| match place {
+            Some(input) => sockets.append(self.id, input),
+            None => sockets.read(self.id, buffer),
+        })?;
         self.count_input(service, length);
-        if length > 0 && in_place.is_none() {
+        if length > 0 && !is_in_place {
             self.connection.receive(service, &buffer[..length]);
         }
         Ok(length > 0)

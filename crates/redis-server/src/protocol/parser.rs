@@ -86,8 +86,6 @@ pub struct Parser {
     limits: Limits,
     /// The bytes from the present command's first on.
     input: Vec<u8>,
-    /// So many bytes at its end haven't arrived: see [`Parser::read_in_place`].
-    unfilled: usize,
     /// The argument up to which `input` has the encoding of [`Commands`].
     encoded: Option<usize>,
     /// The first byte that isn't parsed yet.
@@ -128,7 +126,6 @@ impl Parser {
         Parser {
             limits,
             input: Vec::new(),
-            unfilled: 0,
             encoded: None,
             at: 0,
             arguments: Vec::new(),
@@ -166,37 +163,19 @@ impl Parser {
 
     /// Appends bytes that have arrived.
     pub fn receive(&mut self, bytes: &[u8]) {
-        self.input.truncate(self.buffered());
-        self.unfilled = 0;
         self.input.extend_from_slice(bytes);
     }
 
-    /// Lets `read` put the next bytes of a long argument in their place, and returns its result. `None`: there is no
-    /// such argument.
-    ///
-    /// # Errors
-    /// Those of `read`.
-    pub fn read_in_place<E>(
-        &mut self,
-        read: impl FnOnce(&mut [u8]) -> Result<usize, E>,
-    ) -> Result<Option<usize>, E> {
+    /// The buffer whose spare capacity is the place for the next bytes of a long argument, if there is one.
+    pub fn place_to_read(&mut self) -> Option<&mut Vec<u8>> {
         let Progress::Argument { bytes, .. } = self.progress else {
-            return Ok(None);
+            return None;
         };
-        let (filled, here) = (self.buffered(), self.buffered() - self.at);
-        if self.unfilled == 0 {
-            let wanted = (bytes + 2).saturating_sub(here).min(AHEAD * here);
-            if wanted < IN_PLACE_BYTES {
-                return Ok(None);
-            }
-            // The arguments that follow are mostly short.
-            self.input.reserve_exact(wanted + KEPT_BYTES);
-            self.input.resize(filled + wanted, 0);
-            self.unfilled = wanted;
-        }
-        let length = read(&mut self.input[filled..])?;
-        self.unfilled -= length;
-        Ok(Some(length))
+        let missing = (bytes + 2).checked_sub(self.unparsed())?;
+        // What follows the argument has no room yet.
+        let spare = self.input.capacity() - self.input.len();
+        (bytes >= IN_PLACE_BYTES && (1..=missing + IN_PLACE_BYTES).contains(&spare))
+            .then_some(&mut self.input)
     }
 
     /// Whether the command that [`Parser::advance`] found last can be taken without a copy.
@@ -243,7 +222,7 @@ impl Parser {
     /// The bytes that are kept.
     #[must_use]
     pub fn buffered(&self) -> usize {
-        self.input.len() - self.unfilled
+        self.input.len()
     }
 
     /// The bytes behind the command that [`Parser::advance`] found last.
@@ -296,7 +275,7 @@ impl Parser {
 
     /// Takes a short array that has arrived whole, as most commands do. `None`: it is anything else.
     fn whole_command(&mut self) -> Option<()> {
-        let input = &self.input[..self.buffered()];
+        let input = &self.input[..];
         let (count, mut at) = short_head(input, self.at, b'*')?;
         if count == 0 || count > self.limits.arguments.min(FREE_ARGUMENTS) {
             return None;
@@ -427,12 +406,11 @@ impl Parser {
     }
 
     fn argument(&mut self, bytes: usize, missing: usize) -> Option<Step> {
-        let here = self.buffered() - self.at;
+        let here = self.unparsed();
         if here < bytes + 2 {
             // Doubling would copy a long argument once more.
             let missing = bytes + 2 - here;
-            self.input
-                .reserve(missing.min(AHEAD * here).saturating_sub(self.unfilled));
+            self.input.reserve(missing.min(AHEAD * here));
             return None;
         }
         self.arguments.push(self.at..self.at + bytes);

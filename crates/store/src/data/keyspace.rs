@@ -17,7 +17,7 @@ use electrode_vr::Context;
 use super::clocks::Clocks;
 use super::history::Recent;
 use super::tree::{Tree, TreePath};
-use super::value::{Bytes, Chunked, Kind, Text, Value, hash_pair};
+use super::value::{Bytes, Chunked, Kind, SharedOp, Text, Value, hash_pair};
 use crate::commands::Failure;
 use crate::watch::Events;
 
@@ -53,6 +53,7 @@ pub(crate) struct Keyspace {
     pub(crate) events: Events,
     /// What it has changed in database 0, for those who ask later.
     pub(crate) recent: Recent,
+    pub(crate) op: SharedOp,
 }
 
 /// The number of the selected database. It is no part of the state: any two are equal.
@@ -334,6 +335,9 @@ impl Keyspace {
 
     /// The same for a string. Freeing an old one would wait for memory, so it is overwritten if it can be.
     pub(crate) fn put_string(&mut self, key: &[u8], bytes: &[u8], expires: u64) {
+        if let Some(shared) = self.op.share(bytes) {
+            return self.put(key, Value::String(shared), expires);
+        }
         let set = |own: &mut Value| match own {
             Value::String(own) => own.assign(bytes),
             _ => forget(std::mem::replace(own, Value::String(bytes.into()))),

@@ -27,7 +27,7 @@ pub(crate) use hash::Hash;
 pub(crate) use list::{End, List};
 pub(crate) use packed::{Row, Rows};
 pub(crate) use set::Set;
-pub(crate) use short::{SharedBytes, ShortBytes};
+pub(crate) use short::{SharedBytes, SharedOp, ShortBytes};
 pub(crate) use sorted::{Rank, Score, Sorted};
 pub(crate) use stream::{Consumer, Group, Head, Id, Part, Pending, Stream, read};
 

@@ -1,6 +1,8 @@
 //! The state machine of the key-value store.
 
-use electrode_vr::{ClientId, Context, Credit, RestoreError, StateMachine, StoredSettings};
+use electrode_vr::{
+    ClientId, Context, Credit, Payload, RestoreError, StateMachine, StoredSettings,
+};
 
 use super::cost;
 use super::eviction::Uses;
@@ -13,6 +15,7 @@ use crate::commands::Failure;
 use crate::data::created::Created;
 use crate::data::history::History;
 use crate::data::keyspace::{INTERNAL, Keyspace};
+use crate::data::value::SharedOp;
 use crate::data::value::{Text, Value};
 use crate::kv::{
     Compare, KvOp, KvResult, KvTxn, MAX_ANSWER_BYTES, MAX_COST, MAX_KEY_BYTES, MAX_RESULT_BYTES,
@@ -77,6 +80,13 @@ impl StateMachine for Kv {
             self.space.sweep_for_added();
         }
         self.end_op();
+        result
+    }
+
+    fn apply_shared(&mut self, context: &Context, op: &Payload) -> Vec<u8> {
+        self.space.op = SharedOp::of(op);
+        let result = self.apply(context, op);
+        self.space.op = SharedOp::default();
         result
     }
 

@@ -23,6 +23,7 @@ use core::hash::{Hash, Hasher};
 use super::by_client::ByClient;
 use crate::ids::{ClientId, OpNumber, QuotaClass, RequestNumber, Token};
 use crate::message::{Entry, Reply};
+use crate::payload::Payload;
 use crate::registration::Registration;
 use crate::rules::{Rule, kept};
 
@@ -236,7 +237,7 @@ impl ClientTable {
         entry: &Entry,
         bounds: Bounds,
         answers: bool,
-        apply: impl FnOnce(&[u8]) -> Vec<u8>,
+        apply: impl FnOnce(&Payload) -> Vec<u8>,
     ) -> Reply {
         if entry.request == RequestNumber::CLOSE {
             self.evict(entry.client);

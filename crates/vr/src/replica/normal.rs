@@ -448,7 +448,7 @@ impl<S: StateMachine> Replica<S> {
                 }
                 Reply::NoSession
             } else {
-                let apply = |bytes: &[u8]| self.machine.apply(&context, bytes);
+                let apply = |op: &_| self.machine.apply_shared(&context, op);
                 self.table.execute(op, entry, bounds, answers, apply)
             };
             self.commit = op;

@@ -19,7 +19,7 @@ type Shape = (&'static str, usize, fn(usize) -> String);
 const SHORT_KEY: fn(usize) -> String = |n| format!("SET key:{n:012} {n:016}");
 const SMALL_HASH: fn(usize) -> String = |n| format!("HSET user:{n} name n{n} age 42 city Berlin");
 
-const SHAPES: [Shape; 7] = [
+const SHAPES: [Shape; 8] = [
     ("keys, 16-byte key and value", 1_000_000, SHORT_KEY),
     ("keys, 16-byte key and value", 10_000_000, SHORT_KEY),
     ("fields of one hash", 100_000, |n| {
@@ -31,6 +31,9 @@ const SHAPES: [Shape; 7] = [
     ("hashes of 3 fields", 50_000, SMALL_HASH),
     ("hashes of 3 fields", 1_000_000, SMALL_HASH),
     ("hashes of 3 fields", 10_000_000, SMALL_HASH),
+    ("keys of 37 bytes, 16-byte value", 2_000_000, |n| {
+        format!("SET shop:session:{n:024} {n:016}")
+    }),
 ];
 
 /// A row for each shape, on servers of its own.

@@ -16,7 +16,7 @@ use super::groups::Sessions;
 use super::handshakes::Handshakes;
 use crate::by_id::ById;
 use crate::cluster::Groups;
-use crate::group::{Readiness, Transport};
+use crate::group::{Readiness, Transport, append_by};
 use crate::net::tls::{Session, Tls};
 
 /// Most connections that are accepted at a time.
@@ -235,6 +235,14 @@ impl Transport for Sockets {
                 .read(buffer)
                 .map(|length| (length, length == buffer.len())),
         }
+    }
+
+    fn append(&mut self, id: u64, input: &mut Vec<u8>) -> io::Result<(usize, bool)> {
+        let (stream, None) = self.stream(id)? else {
+            return append_by(input, |buffer| self.read(id, buffer));
+        };
+        let length = rustix::io::read(stream, rustix::buffer::spare_capacity(input))?;
+        Ok((length, input.len() == input.capacity()))
     }
 
     fn write(&mut self, id: u64, bytes: &[u8]) -> io::Result<usize> {

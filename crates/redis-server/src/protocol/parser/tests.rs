@@ -191,11 +191,12 @@ fn long_arguments_that_are_read_in_place_give_the_commands_that_were_sent() {
                 }
                 let step = [9, 70_000, 70_000, 900_000][below(4)];
                 let count = bytes.len().min(1 + below(step));
-                let read = |place: &mut [u8]| {
-                    std::io::Read::read(&mut std::io::Read::take(&mut *bytes, count as u64), place)
-                };
-                if below(9) == 0 || parser.read_in_place(read).unwrap().is_none() {
-                    parser.receive(bytes.split_off(..count).unwrap());
+                match parser.place_to_read().filter(|_| below(9) > 0) {
+                    Some(input) => {
+                        let count = count.min(input.capacity() - input.len());
+                        input.extend_from_slice(bytes.split_off(..count).unwrap());
+                    }
+                    None => parser.receive(bytes.split_off(..count).unwrap()),
                 }
             };
             assert_eq!(

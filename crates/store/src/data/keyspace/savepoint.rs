@@ -30,6 +30,7 @@ impl Keyspace {
             slots,
             events,
             recent: _,
+            op: _,
         } = self;
         databases.begin_undo(*changes);
         Savepoint {

@@ -2,8 +2,9 @@
 
 use std::cmp::Ordering;
 use std::fmt;
-use std::ops::Deref;
+use std::ops::{Deref, Range};
 
+use electrode_vr::Payload;
 use triomphe::{Arc, HeaderSlice};
 use twox_hash::XxHash3_64;
 
@@ -15,6 +16,10 @@ const MOST: usize = 22;
 /// From this length on a string is stored behind its checksum.
 const LONG: usize = 256;
 
+/// An op of so many bytes may become a string's memory, if the rest of it is at most this part of the string.
+const SHARED_OP: usize = 8 << 10;
+const OF_STRING: usize = 64;
+
 /// A byte string that is stored in place if it is short, and shared by its clones otherwise.
 #[derive(Clone)]
 pub(crate) struct ShortBytes(Form);
@@ -24,20 +29,75 @@ enum Form {
     Here { length: u8, bytes: [u8; MOST] },
     Elsewhere(Arc<[u8]>),
     Long(Arc<HeaderSlice<u64, [u8]>>),
+    InOp(Arc<InOp>),
+}
+
+/// A string in the op that has set it.
+struct InOp {
+    checksum: u64,
+    op: Payload,
+    place: Range<usize>,
+}
+
+impl InOp {
+    #[cold]
+    fn bytes(&self) -> &[u8] {
+        &self.op[self.place.clone()]
+    }
+}
+
+/// The op that is being executed, if it is long. It is no part of the state: any two are equal.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct SharedOp(Option<Payload>);
+
+impl PartialEq for SharedOp {
+    fn eq(&self, _: &SharedOp) -> bool {
+        true
+    }
+}
+
+impl SharedOp {
+    #[inline]
+    pub(crate) fn of(op: &Payload) -> SharedOp {
+        SharedOp((op.len() >= SHARED_OP).then(|| op.clone()))
+    }
+
+    /// These bytes without a copy, if they are nearly all of the op. A smaller part would keep the rest in memory.
+    #[inline]
+    pub(crate) fn share(&self, bytes: &[u8]) -> Option<ShortBytes> {
+        let op = self.0.as_ref()?;
+        if op.len() > bytes.len() + bytes.len() / OF_STRING {
+            return None;
+        }
+        let start = bytes.as_ptr().addr().checked_sub(op.as_ptr().addr())?;
+        let place = Some(start..start + bytes.len()).filter(|it| it.end <= op.len())?;
+        Some(ShortBytes(Form::InOp(Arc::new(InOp {
+            checksum: XxHash3_64::oneshot(bytes),
+            op: op.clone(),
+            place,
+        }))))
+    }
 }
 
 impl ShortBytes {
     /// Takes other bytes. It keeps its allocation if they are as long, and no clone shares it.
     #[inline]
     pub(crate) fn assign(&mut self, bytes: &[u8]) {
-        let own = match &mut self.0 {
-            Form::Elsewhere(own) if own.len() == bytes.len() => Arc::get_mut(own),
-            _ => None,
-        };
-        match own {
-            Some(own) => own.copy_from_slice(bytes),
-            None => *self = bytes.into(),
+        match &mut self.0 {
+            Form::Elsewhere(own) if own.len() == bytes.len() => {
+                if let Some(own) = Arc::get_mut(own) {
+                    return own.copy_from_slice(bytes);
+                }
+            }
+            Form::Long(own) if own.slice.len() == bytes.len() => {
+                if let Some(own) = Arc::get_mut(own) {
+                    own.header = XxHash3_64::oneshot(bytes);
+                    return own.slice.copy_from_slice(bytes);
+                }
+            }
+            _ => {}
         }
+        *self = bytes.into();
     }
 
     /// Its XXH3, in time that doesn't grow with it.
@@ -45,6 +105,7 @@ impl ShortBytes {
     pub(crate) fn checksum(&self) -> u64 {
         match &self.0 {
             Form::Long(long) => long.header,
+            Form::InOp(long) => long.checksum,
             _ => XxHash3_64::oneshot(self),
         }
     }
@@ -113,6 +174,7 @@ impl Deref for ShortBytes {
             Form::Here { length, bytes } => &bytes[..usize::from(*length)],
             Form::Elsewhere(bytes) => bytes,
             Form::Long(long) => &long.slice,
+            Form::InOp(long) => long.bytes(),
         }
     }
 }
@@ -169,6 +231,22 @@ impl Ord for ShortBytes {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_string_shares_only_an_op_of_which_it_is_nearly_all() {
+        let op: Payload = (0..2 * SHARED_OP).map(|at| at as u8).collect();
+        let (shared, most) = (SharedOp::of(&op), &op[100..]);
+        let mut string = shared.share(most).unwrap();
+        assert_eq!(
+            (string.as_ptr(), string.len(), string.checksum()),
+            (most.as_ptr(), most.len(), XxHash3_64::oneshot(most))
+        );
+        string.assign(&op[..most.len()]);
+        assert!(*string == op[..most.len()] && op[100] == 100);
+        let (elsewhere, short) = (most.to_vec(), Payload::from(&op[..SHARED_OP - 1]));
+        assert!(shared.share(&op[1000..]).is_none() && shared.share(&elsewhere).is_none());
+        assert!(SharedOp::of(&short).share(&short).is_none());
+    }
 
     #[test]
     fn strings_of_every_length_are_what_they_were_made_of_and_in_order() {
