@@ -25,6 +25,9 @@ const EVERY: u64 = 20 * MS;
 /// How long the others have for an answer, and how long after it they are asked again.
 const ANSWER: Duration = Duration::from_millis(300);
 
+/// How long they have once one of them was silent. It may only be far away.
+const FAR_ANSWER: Duration = Duration::from_millis(1200);
+
 /// No replica has answered yet.
 const UNKNOWN: usize = usize::MAX;
 
@@ -163,8 +166,9 @@ impl Others {
         let thread = thread::Builder::new().name("leaving".into());
         let started = thread.spawn(move || {
             let group = format!("{group:016x}");
+            let mut timeout = ANSWER;
             while !theirs.stop.load(Ordering::Relaxed) {
-                match query::ask(&addresses, ANSWER) {
+                match query::ask(&addresses, timeout) {
                     Ok(answers) => {
                         let reports = answers
                             .iter()
@@ -175,13 +179,19 @@ impl Others {
                                 && report.group.as_ref() == Some(&group)
                         });
                         let normal = normal.count();
+                        let silent = answers.len() - reports.clone().count();
                         let staying = reports.filter(|report| !report.stopping);
-                        let are_too_few = staying.clone().count() + 1 < needed;
+                        let maybe_far = if timeout == ANSWER { silent } else { 0 };
+                        let are_too_few = staying.clone().count() + maybe_far + 1 < needed;
                         let lacks_state = |report: &StatusReport| report.status != "normal";
                         let recovers = staying.clone().any(lacks_state) && normal + 1 >= needed;
                         theirs.are_too_few.store(are_too_few, Ordering::Relaxed);
                         theirs.recovers.store(recovers, Ordering::Relaxed);
                         theirs.normal.store(normal, Ordering::Relaxed);
+                        if maybe_far > 0 {
+                            timeout = FAR_ANSWER;
+                            continue;
+                        }
                     }
                     Err(error) => {
                         tracing::warn!("can't request the other replicas' status: {error}")
@@ -200,6 +210,20 @@ impl Others {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn silent_replicas_count_as_down_only_after_the_longer_timeout() {
+        let silent = [(); 2].map(|()| std::net::UdpSocket::bind("127.0.0.1:0").unwrap());
+        let addresses = silent.iter().map(|it| it.local_addr().unwrap());
+        let begun = std::time::Instant::now();
+        let others = Others::watch(addresses.collect(), 1, 2);
+        while !others.are_too_few.load(Ordering::Relaxed) {
+            assert!(begun.elapsed() < Duration::from_secs(60), "they never do");
+            thread::sleep(Duration::from_millis(10));
+        }
+        others.stop.store(true, Ordering::Relaxed);
+        assert!(begun.elapsed() >= FAR_ANSWER);
+    }
 
     #[test]
     fn a_primary_waits_for_its_successor_and_not_for_ever() {
