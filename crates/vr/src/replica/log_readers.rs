@@ -120,10 +120,9 @@ impl<S: StateMachine> Replica<S> {
 
     /// Whether a quorum has echoed a recent heartbeat, so that no later view had begun when that was sent.
     fn led_lately(&self) -> bool {
-        let lately = LATELY.max(self.config.timing.heartbeat.saturating_mul(4));
         let has_echoed = |voter: &ReplicaId| {
             let echo = self.peers[voter.index()].echo;
-            echo.0 > 0 && self.primary.numbers_since.plus(echo.0).plus(lately) > self.now
+            echo.0 > 0 && self.primary.numbers_since.plus(echo.0).plus(LATELY) > self.now
         };
         let others = self.others().filter(|it| self.members.is_voter(*it));
         others.filter(has_echoed).count() >= self.support()
