@@ -37,6 +37,9 @@ const QUICK_NS_PER_BYTE: u64 = 125;
 /// For so long that is remembered, and so is a loss. The stream is first avoided for as long.
 const LATELY: u64 = 1000 * MS;
 
+/// A stream that is avoided can't prove its link quick. Its last proof then counts for so long.
+const PROOF: u64 = 30_000 * MS;
+
 /// From this time for its handshake on, a link may hold more than the system's send buffer.
 const FAR: u64 = 20 * MS;
 
@@ -67,8 +70,9 @@ pub(crate) struct Outgoing {
     since: Time,
     /// How long it may wait for one before it is stalled.
     stall_timeout: u64,
-    /// Whether it was idle until `since`, and when such a stream last proved its link quick.
+    /// Whether it was idle until `since`, when such a stream last proved its link quick, and until when that counts.
     was_idle: bool,
+    proved_at: Time,
     quick_at: Option<Time>,
     /// For how long messages avoid it after a loss.
     avoided: Backoff,
@@ -106,6 +110,7 @@ impl Outgoing {
             since: now,
             stall_timeout: STALLED,
             was_idle: false,
+            proved_at: now,
             quick_at: None,
             avoided: Backoff::default(),
             word: Vec::new(),
@@ -189,12 +194,11 @@ impl Outgoing {
         if self.is_stalled_by_loss(now) {
             let is_first = self.avoided.end().plus(LATELY) <= self.since;
             self.avoided.fail_for(now, is_first, LATELY);
-            // It can't prove its link quick meanwhile.
-            self.quick_at = Some(self.avoided.end());
+            self.quick_at = Some(self.avoided.end().min(self.proved_at.plus(PROOF)));
         }
         let quick = (position - self.arrived).saturating_mul(QUICK_NS_PER_BYTE);
         if std::mem::take(&mut self.was_idle) && now <= self.since.plus(quick) {
-            self.quick_at = self.quick_at.max(Some(now));
+            (self.proved_at, self.quick_at) = (now, self.quick_at.max(Some(now)));
         }
     }
 

@@ -406,3 +406,16 @@ fn after_a_loss_on_a_quick_link_medium_messages_take_datagrams_for_a_while() {
         assert_eq!(pair.send(6, MEDIUM), Route::Stream);
     }
 }
+
+#[test]
+fn a_link_that_has_become_narrow_does_not_count_as_quick_for_ever() {
+    let mut pair = Pair::open();
+    assert_eq!(pair.send(2, 40_000), Route::Stream);
+    pair.run(30, usize::MAX);
+    for op in 3..300 {
+        assert_eq!(pair.send(op, 70_000), Route::Stream);
+        pair.run(100, 0);
+        pair.run(100, 2000);
+    }
+    assert_eq!(pair.send(300, 40_000), Route::Stream);
+}
