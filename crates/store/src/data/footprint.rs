@@ -30,7 +30,7 @@ pub(crate) const OF_SORTED: u64 = 120;
 const OF_GROUP: u64 = 56;
 
 /// The memory for so many bytes behind a header, with four size classes for each power of two.
-fn allocation(bytes: u64) -> u64 {
+pub(super) fn allocation(bytes: u64) -> u64 {
     const HEADER: u64 = 24;
     let size = bytes + HEADER;
     size.next_multiple_of((size.next_power_of_two() / 8).clamp(16, 64 << 10))

@@ -8,6 +8,7 @@ use electrode_vr::Payload;
 use triomphe::{Arc, HeaderSlice};
 use twox_hash::XxHash3_64;
 
+use crate::data::footprint::allocation;
 use crate::data::tree::{Key, SortKey};
 
 /// The longest string that is stored in place.
@@ -62,11 +63,14 @@ impl SharedOp {
         SharedOp((op.len() >= SHARED_OP).then(|| op.clone()))
     }
 
-    /// These bytes without a copy, if they are nearly all of the op. A smaller part would keep the rest in memory.
+    /// These bytes without a copy, if they are nearly all of the op. A smaller part would keep the rest in memory,
+    /// and so would a larger size class than the memory limit counts.
     #[inline]
     pub(crate) fn share(&self, bytes: &[u8]) -> Option<ShortBytes> {
         let op = self.0.as_ref()?;
-        if op.len() > bytes.len() + bytes.len() / OF_STRING {
+        if op.len() > bytes.len() + bytes.len() / OF_STRING
+            || allocation(op.len() as u64) > allocation(bytes.len() as u64)
+        {
             return None;
         }
         let start = bytes.as_ptr().addr().checked_sub(op.as_ptr().addr())?;
@@ -234,7 +238,7 @@ mod tests {
 
     #[test]
     fn a_string_shares_only_an_op_of_which_it_is_nearly_all() {
-        let op: Payload = (0..2 * SHARED_OP).map(|at| at as u8).collect();
+        let op: Payload = (0..2 * SHARED_OP + 150).map(|at| at as u8).collect();
         let (shared, most) = (SharedOp::of(&op), &op[100..]);
         let mut string = shared.share(most).unwrap();
         assert_eq!(
@@ -245,6 +249,7 @@ mod tests {
         assert!(*string == op[..most.len()] && op[100] == 100);
         let (elsewhere, short) = (most.to_vec(), Payload::from(&op[..SHARED_OP - 1]));
         assert!(shared.share(&op[1000..]).is_none() && shared.share(&elsewhere).is_none());
+        assert!(shared.share(&op[200..]).is_none(), "a smaller size class");
         assert!(SharedOp::of(&short).share(&short).is_none());
     }
 
