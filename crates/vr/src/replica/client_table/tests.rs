@@ -168,7 +168,7 @@ fn replies_keep_to_their_bytes_and_go_alike_by_log_and_by_checkpoint() {
             time: UnixTime::default(),
             op: crate::Payload::from(&b"x"[..]),
         };
-        let apply = |_: &[u8]| alloc::vec![7; length];
+        let apply = |_: &Payload| alloc::vec![7; length];
         let reply = by_log.execute(OpNumber(op), &entry, bounds, true, apply);
         assert!(matches!(reply, Reply::Done(_)), "nobody lost its place");
         assert_eq!(
