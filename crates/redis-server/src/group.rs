@@ -136,7 +136,8 @@ pub(crate) fn append_by(
     read: impl FnOnce(&mut [u8]) -> io::Result<(usize, bool)>,
 ) -> io::Result<(usize, bool)> {
     let filled = input.len();
-    input.resize(input.capacity().min(filled + READ_BYTES), 0);
+    // Each call clears this much, however little has arrived.
+    input.resize(input.capacity().min(filled + 4 * READ_BYTES), 0);
     let read = read(&mut input[filled..]);
     input.truncate(filled + read.as_ref().map_or(0, |(length, _)| *length));
     read
