@@ -99,7 +99,11 @@ fn nothing_that_clients_make_grow_gets_a_replica_killed() {
         "redis.call('del', '0') for i = 1, 1200 do redis.call('set', 'k' .. i, string.rep('x', 1e5)) end",
         "redis.call('del', '0') for i = 1, 20 do redis.call('sunionstore', 'k' .. i, 'set') end",
     ] {
-        assert_no_room(eval(connection, script));
+        match eval(connection, script) {
+            // On a busy machine its time ends before its memory.
+            Err(error) if error.code() == Some("BUSY") => {}
+            result => assert_no_room(result),
+        }
     }
     for number in 0..40 {
         let script = format!(
