@@ -187,8 +187,13 @@ impl Primary {
 
     /// Whether a request of this session waits for its predecessor.
     pub(super) fn holds_for(&self, client: ClientId) -> bool {
+        self.last_held(client).is_some()
+    }
+
+    fn last_held(&self, client: ClientId) -> Option<RequestNumber> {
         let all = (client, RequestNumber(0))..=(client, RequestNumber(u64::MAX));
-        self.held.range(all).next().is_some()
+        let (&(_, request), _) = self.held.range(all).next_back()?;
+        Some(request)
     }
 
     /// Puts a request at the end of the queue, which has room for it.
@@ -407,15 +412,17 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Holds a request whose predecessor is missing. When too many wait, some predecessor never
-    /// came, and one of the clients is told to ask again.
+    /// came, and the oldest session is told to ask again: for its last request, so that the others
+    /// can follow their predecessor at once.
     fn hold(&mut self, client: ClientId, request: RequestNumber, op: Payload) {
         self.primary.take_held(client, request);
         self.primary.held_bytes += entry_bytes(&op);
         self.primary.held.insert((client, request), op);
         while !self.primary.held_within(&self.config.limits)
-            && let Some(((client, request), op)) = self.primary.held.pop_first()
+            && let Some(&(client, _)) = self.primary.held.keys().next()
+            && let Some(request) = self.primary.last_held(client)
         {
-            self.primary.held_bytes -= entry_bytes(&op);
+            self.primary.take_held(client, request);
             self.reply_busy(self.asker(client, request));
         }
     }

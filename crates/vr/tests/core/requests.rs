@@ -69,6 +69,19 @@ fn early_numbers_wait_for_their_predecessor() {
 }
 
 #[test]
+fn when_too_many_wait_a_session_keeps_its_earliest_requests() {
+    let mut bench = Bench::normal(config(3, 0));
+    let early = (1..=3).flat_map(|client| (2..=4).map(move |number| (client, number)));
+    let told: Vec<_> = early
+        .flat_map(|(client, number)| bench.request(client, number, "x"))
+        .collect();
+    assert_eq!(told, [answer(1, 4, 0, Reply::Busy { retry_after_ms: 10 })]);
+    bench.request(1, 1, "x");
+    bench.flush();
+    assert_eq!(bench.shows().op, OpNumber(3));
+}
+
+#[test]
 fn a_full_queue_makes_clients_come_again() {
     let mut bench = Bench::normal(config(3, 0));
     for client in 1..=8 {

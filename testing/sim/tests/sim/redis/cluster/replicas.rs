@@ -75,12 +75,9 @@ impl Service for Group {
         };
         let (mut random, process) = (Random::new(started.entropy), Rc::<Process>::default());
         (shared.processes.borrow_mut()).insert((shard, started.replica), Rc::clone(&process));
-        // Simulated groups have short queues. Beyond them a session gets one request through for each retry.
-        let mut relay = SessionSettings::new(MAX_REPLICAS);
-        relay.window = 8;
         let attached = Attached {
             front: Front::new(settings, machine.clone(), [(); 3].map(|()| random.next())),
-            session: Session::new(relay, random.next()),
+            session: Session::new(SessionSettings::new(MAX_REPLICAS), random.next()),
             epoch: None,
             process,
         };
