@@ -128,14 +128,14 @@ fn fill_disks(bytes: u64) {
     (0..values * 3 / 2).for_each(|it| set(&mut connection, it % 20).unwrap());
 
     // The data outgrows the disks.
-    let end = until_refused(&mut connection, 0);
+    let mut end = 0;
+    // The first refusals may end with the checkpoint that is under way, and their warning with them.
+    group.poll("the warning", || {
+        end = until_refused(&mut connection, end);
+        let mut reasons = (0..3).filter_map(|it| group.expect_status(it).reason);
+        reasons.find(|it| it.contains("nearly full"))
+    });
     assert!(end > values / 5, "only {end} values");
-    assert!((0..3).any(|it| {
-        group
-            .expect_status(it)
-            .reason
-            .is_some_and(|it| it.contains("nearly full"))
-    }));
     crash(&mut group);
     let mut connection = connect(&group, 1);
     assert!((0..end).all(|it| connection.get::<_, Vec<u8>>(it).unwrap() == value(it)));
