@@ -55,10 +55,8 @@ pub(super) fn insert_by_shifting<T: Item>(
     if !matches!(child.node, Node::Leaf(_)) || child.count < LEAST || room(child) > 0 {
         return Some(item);
     }
-    // Each leaf on the way gets another separator, which would have to be loaded.
-    if !item.key().is_in_place() {
-        return Some(item);
-    }
+    // Each leaf on the way gets another separator, and a long key has to be loaded for that.
+    let reach = if item.key().is_in_place() { REACH } else { 1 };
     let roomiest = |distance: usize| {
         let both = [at.wrapping_sub(distance), at + distance].into_iter();
         let rooms = both.filter_map(|at| Some((room(children.get(at)?), at)));
@@ -68,7 +66,7 @@ pub(super) fn insert_by_shifting<T: Item>(
     let is_cheap = |end: &usize| {
         (at.min(*end)..=at.max(*end)).all(|it| it == at || children[it].node.is_unique())
     };
-    let Some(end) = (1..=REACH).find_map(roomiest).filter(is_cheap) else {
+    let Some(end) = (1..=reach).find_map(roomiest).filter(is_cheap) else {
         return Some(item);
     };
     let (mut tag, changed) = (item.key().sort_key().tag(), at.min(end)..=at.max(end));
