@@ -91,6 +91,9 @@ fn windows<F: Files>(files: F, mut numbers: RangeInclusive<u64>) -> impl Iterato
         }
         let following = if at == 0 { 2 * window } else { WINDOW };
         next = (bytes.len() == window).then_some((number, start + at as u64, following));
+        if next.is_none() {
+            files.uncache(&name, start + at as u64);
+        }
         Some(Ok(writes))
     })
 }

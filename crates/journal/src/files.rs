@@ -30,6 +30,8 @@ pub trait Files: Send + Sync + 'static {
     fn reads_ahead(&self) -> bool {
         false
     }
+    /// Says that the first bytes of a file won't be read again soon, so the page cache can keep others.
+    fn uncache(&self, _name: &str, _length: u64) {}
     /// Makes an empty file, or empties an existing one.
     ///
     /// # Errors

@@ -235,7 +235,13 @@ impl<F: Files> Content<F> {
         let mut ahead = self.ahead.lock().unwrap_or_else(PoisonError::into_inner);
         if offset == 0 && wanted as u64 >= piece {
             let records = self.beside(move |content, give| {
-                (0..content.pieces()).all(|it| give(content.record(it * piece)));
+                (0..content.pieces()).all(|it| {
+                    // The state that is built from it would push the log out of the cache.
+                    if it % MANY_PIECES == MANY_PIECES - 1 {
+                        content.files.uncache(&content.name, it * piece);
+                    }
+                    give(content.record(it * piece))
+                });
             });
             *ahead = records.map(|records| (0, records));
         }

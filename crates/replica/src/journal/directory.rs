@@ -2,13 +2,14 @@
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read as _, Seek as _, SeekFrom};
+use std::num::NonZeroU64;
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use electrode_journal::Files;
-use rustix::fs::{FallocateFlags, fallocate};
+use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate};
 use rustix::io::Errno;
 
 use super::room::Room;
@@ -166,6 +167,12 @@ impl Files for Directory {
 
     fn reads_ahead(&self) -> bool {
         true
+    }
+
+    fn uncache(&self, name: &str, length: u64) {
+        if let Ok(file) = File::open(self.path.join(name)) {
+            let _ = fadvise(file, 0, NonZeroU64::new(length), Advice::DontNeed);
+        }
     }
 
     fn create(&mut self, name: &str) -> io::Result<()> {
