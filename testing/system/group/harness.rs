@@ -249,8 +249,17 @@ impl Group {
     /// Commits this many small ops one after the other, and checks that the kernel did the work:
     /// every live backup stored nearly all, and the primary's program counted acks. There may be
     /// other load at the same time.
+    ///
+    /// A backup that has just started or was stalled catches up in user space, so one of a few rounds has to hold.
     #[track_caller]
     pub(crate) fn expect_kernel_commits(&self, ops: u64) {
+        let misses: Vec<String> = (0..5).map_while(|_| self.kernel_miss(ops)).collect();
+        assert!(misses.len() < 5, "{misses:#?}\n{}", self.describe());
+    }
+
+    /// One round of that. Returns which replica's kernel did too little.
+    #[track_caller]
+    fn kernel_miss(&self, ops: u64) -> Option<String> {
         let client = self.connect();
         let (before, after) = self.poll("ops without a view change", || {
             let before = self.wait_ready();
@@ -267,7 +276,7 @@ impl Group {
             let view = |reports: &[StatusReport]| (reports[0].epoch, reports[0].view);
             (view(&before) == view(&after)).then_some((before, after))
         });
-        for (before, after) in before.iter().zip(after) {
+        before.iter().zip(after).find_map(|(before, after)| {
             let rose =
                 |program, name| kernel(&after, program, name) - kernel(before, program, name);
             let did = match after.role.as_str() {
@@ -277,14 +286,11 @@ impl Group {
                     .sum(),
                 _ => rose("prepare", "stored"),
             };
-            assert!(
-                did >= ops * 9 / 10,
-                "of {ops} ops, replica {} ({}) handled {did} in the kernel\n{}",
-                after.index,
-                after.role,
-                self.describe()
-            );
-        }
+            let (index, role) = (after.index, &after.role);
+            (did < ops * 9 / 10).then(|| {
+                format!("of {ops} ops, replica {index} ({role}) handled {did} in the kernel")
+            })
+        })
     }
 }
 
