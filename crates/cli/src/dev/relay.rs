@@ -7,13 +7,17 @@
 
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::TcpStream;
+use std::sync::LazyLock;
 
 use super::forward::splice;
 
 /// Commands that leave state in the connection, block, or close it.
-const BOUND: &str = "auth blmove blmpop blpop brpop brpoplpush bzmpop bzpopmax bzpopmin client hello \
-                     monitor multi psubscribe punsubscribe quit select ssubscribe subscribe \
-                     sunsubscribe unsubscribe watch xread xreadgroup";
+static BOUND: LazyLock<Vec<&str>> = LazyLock::new(|| {
+    let names = "auth blmove blmpop blpop brpop brpoplpush bzmpop bzpopmax bzpopmin client hello \
+                 monitor multi psubscribe punsubscribe quit select ssubscribe subscribe \
+                 sunsubscribe unsubscribe watch xread xreadgroup";
+    names.split(' ').collect()
+});
 
 /// The reply to a command whose replica died.
 const UNKNOWN: &[u8] =
@@ -22,12 +26,17 @@ const UNKNOWN: &[u8] =
 /// The relay gives up on a command that is longer.
 const MAX_COMMAND_BYTES: usize = 2 << 20;
 
+/// The fewest and the most bytes that one read asks for. What a read gets is answered before the next, so
+/// a long pipeline needs long reads.
+const LEAST_READ: usize = 16 << 10;
+const MOST_READ: usize = 4 << 20;
+
 /// Serves a client until it disconnects. `connect` connects to a running replica.
 pub(super) fn serve(
     mut client: &TcpStream,
     connect: impl Fn() -> io::Result<TcpStream>,
 ) -> io::Result<()> {
-    let (mut input, mut buffer) = (Vec::new(), [0; 16 << 10]);
+    let (mut input, mut buffer) = (Vec::new(), vec![0; LEAST_READ]);
     let mut connection: Option<BufReader<TcpStream>> = None;
     loop {
         let length = client.read(&mut buffer)?;
@@ -35,6 +44,9 @@ pub(super) fn serve(
             return Ok(());
         }
         input.extend_from_slice(&buffer[..length]);
+        if length == buffer.len() {
+            buffer.resize(MOST_READ.min(4 * length), 0);
+        }
         let mut replica = match connection.take() {
             Some(replica) if is_open(replica.get_ref())? => replica,
             _ => BufReader::new(connect()?),
@@ -52,7 +64,7 @@ pub(super) fn serve(
             };
             output.extend(reply);
             commands -= 1;
-            if output.len() > buffer.len() {
+            if output.len() > LEAST_READ {
                 client.write_all(&std::mem::take(&mut output))?;
             }
         }
@@ -82,7 +94,7 @@ fn movable_commands(input: &[u8]) -> Option<(usize, usize)> {
             }
             Err(_) => return None,
         };
-        let mut bound = BOUND.split(' ');
+        let mut bound = BOUND.iter();
         if bound.any(|bound| name.eq_ignore_ascii_case(bound.as_bytes())) {
             return None;
         }
@@ -96,7 +108,9 @@ fn read_command<'a>(input: &mut &'a [u8]) -> io::Result<&'a [u8]> {
         if input.first().is_some_and(|first| *first != kind) {
             return Err(ErrorKind::InvalidData.into());
         }
-        let (_, number) = read_header(input, &mut Vec::new())?;
+        let line = *input;
+        let length = input.skip_until(b'\n')?;
+        let (_, number) = header(&line[..length])?;
         number.ok_or(ErrorKind::InvalidData.into())
     };
     let mut name = None;
@@ -132,7 +146,11 @@ fn read_reply(input: &mut impl BufRead) -> io::Result<Vec<u8>> {
 fn read_header(input: &mut impl BufRead, output: &mut Vec<u8>) -> io::Result<(u8, Option<usize>)> {
     let start = output.len();
     input.read_until(b'\n', output)?;
-    match &output[start..] {
+    header(&output[start..])
+}
+
+fn header(line: &[u8]) -> io::Result<(u8, Option<usize>)> {
+    match line {
         [kind, text @ .., b'\r', b'\n'] => {
             let length = str::from_utf8(text).ok().and_then(|text| text.parse().ok());
             Ok((*kind, length))
@@ -181,6 +199,29 @@ mod tests {
             let input = format!("{reply}+NEXT\r\n").into_bytes();
             assert_eq!(read_reply(&mut &input[..]).unwrap(), reply.as_bytes());
             assert!(read_reply(&mut &input[..reply.len() - 1]).is_err());
+        }
+    }
+
+    #[test]
+    fn a_long_pipeline_reaches_the_replica_in_rounds_that_grow() {
+        let [front, back] = [0; 2].map(|_| TcpListener::bind("127.0.0.1:0").unwrap());
+        let mut client = TcpStream::connect(front.local_addr().unwrap()).unwrap();
+        let (accepted, replicas) = (front.accept().unwrap().0, back.local_addr().unwrap());
+        let first = LEAST_READ / GET.len();
+        client.write_all(&GET.repeat(3 * first)).unwrap();
+        while accepted.peek(&mut vec![0; MOST_READ]).unwrap() < 3 * first * GET.len() {}
+        std::thread::spawn(move || serve(&accepted, || TcpStream::connect(replicas)));
+        let mut replica = back.accept().unwrap().0;
+        let patience = std::time::Duration::from_secs(30);
+        replica.set_read_timeout(Some(patience)).unwrap();
+        for commands in [first, 2 * first] {
+            let (mut input, replies) = (vec![0; commands * GET.len()], b":1\r\n".repeat(commands));
+            replica.read_exact(&mut input).unwrap();
+            assert_eq!(input, GET.repeat(commands));
+            replica.write_all(&replies).unwrap();
+            let mut output = vec![0; replies.len()];
+            client.read_exact(&mut output).unwrap();
+            assert_eq!(output, replies);
         }
     }
 
