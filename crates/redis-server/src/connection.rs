@@ -53,7 +53,7 @@ pub(crate) use gathering::LONG_COMMAND;
 use listen::Subscriptions;
 use sync::Transfer;
 use tracking::Caching;
-use transaction::{Queued, Transaction, Watched};
+use transaction::{Queue, Transaction, Watched};
 
 /// Commands that arrive together go together up to this size, in bytes.
 const BATCH_BYTES: usize = 32 << 10;
@@ -99,10 +99,10 @@ pub(crate) struct Connection {
     /// When it became that user.
     logged_in: Time,
     /// The commands since MULTI.
-    transaction: Option<Box<Transaction>>,
+    transaction: Option<Transaction>,
     watched: Watched,
     /// The request that is being gathered, or is under way.
-    pub(crate) request: Request,
+    pub(crate) request: Box<Request>,
     /// What its outcome is for, while it is under way.
     purpose: Option<Purpose>,
     /// The requests behind it.
@@ -143,7 +143,7 @@ enum Purpose {
     /// Its answers are versions of keys to watch.
     Versions,
     /// Its answers are those of a transaction with these commands.
-    Transaction(Vec<Queued>),
+    Transaction(Queue),
     /// This command of the connection runs at its place in the log.
     Barrier(&'static Command, Call),
     /// It is an admin request for this change.
@@ -186,7 +186,7 @@ impl Connection {
             logged_in: Time(0),
             transaction: None,
             watched: Watched::default(),
-            request: Request::default(),
+            request: Box::default(),
             purpose: None,
             chain: Chain::default(),
             has_new_replies: false,
@@ -466,6 +466,11 @@ impl Connection {
             self.track_after(service, &cached);
         }
         self.request.clear();
+    }
+
+    /// Puts another request in the place of its own, which is empty.
+    fn replace_request(&mut self, service: &mut Service, request: Box<Request>) {
+        (service.requests).give(std::mem::replace(&mut self.request, request));
     }
 
     fn ask(&mut self, service: &mut Service, purpose: Purpose) {

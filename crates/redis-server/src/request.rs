@@ -329,6 +329,30 @@ impl Request {
     }
 }
 
+/// Empty requests with their buffers. A pipeline of transactions needs one for each, and the allocator's memory
+/// is rarely in the processor's cache.
+#[derive(Debug, Default)]
+#[expect(clippy::vec_box, reason = "the boxes are what it keeps")]
+pub(crate) struct RequestPool(Vec<Box<Request>>);
+
+impl RequestPool {
+    /// Most requests, and most bytes of each one's buffer.
+    const REQUESTS: usize = 1024;
+    const BYTES: usize = 256;
+
+    #[expect(clippy::unnecessary_box_returns, reason = "a request is long to move")]
+    pub(crate) fn take(&mut self) -> Box<Request> {
+        self.0.pop().unwrap_or_default()
+    }
+
+    pub(crate) fn give(&mut self, mut request: Box<Request>) {
+        request.clear();
+        if self.0.len() < Self::REQUESTS && request.commands.unused() <= Self::BYTES {
+            self.0.push(request);
+        }
+    }
+}
+
 /// What became of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Outcome<'a> {

@@ -22,6 +22,7 @@ use crate::clients::{Clients, Identity};
 use crate::cluster::Plan;
 use crate::connection::Connection;
 use crate::pubsub::Hub;
+use crate::request::RequestPool;
 use crate::room::Room;
 use electrode_redis_machine::Machine;
 use electrode_redis_machine::acl::Users;
@@ -152,6 +153,7 @@ pub(crate) struct Service {
     /// The size of ops with long values that the link carries in time, in bytes.
     pub(crate) bulk_bytes: usize,
     pub(crate) statistics: Statistics,
+    pub(crate) requests: RequestPool,
     /// The clients that have sent MONITOR.
     pub(crate) monitors: BTreeSet<u64>,
     /// The time of the event loop.
@@ -188,6 +190,7 @@ impl Service {
             unread: Room::new(usize::MAX),
             blocked: Room::new(usize::MAX),
             statistics: Statistics::default(),
+            requests: RequestPool::default(),
             bulk_bytes: crate::group::GATHERED_BYTES,
             monitors: BTreeSet::new(),
             now: Time(0),

@@ -13,7 +13,6 @@ use electrode_store::pipeline::{MAX_COMMANDS, MAX_PIPELINE_BYTES};
 use electrode_vr::rules::{Rule, kept};
 
 use super::acl::allows_all;
-use super::transaction::Queued;
 use super::{BATCH_BYTES, Connection, FULL, Purpose, Route};
 use crate::protocol::parser::Found;
 use crate::request::{Outcome, Request};
@@ -23,6 +22,9 @@ use crate::service::Service;
 /// Most followers, and the bytes from which on no further one is parsed.
 const FOLLOWERS: usize = 1024;
 const FOLLOWER_BYTES: usize = 2 << 20;
+
+/// A chain without followers keeps buffers of so many bytes.
+const KEPT_BYTES: usize = 256;
 
 /// The followers of a connection. Each has a ticket: its number among all that the connection has had.
 #[derive(Debug)]
@@ -42,7 +44,8 @@ pub(crate) struct Chain {
     /// How many followers aren't [`State::Unsent`], and how many may be. It shrinks when they are skipped.
     sent: usize,
     window: usize,
-    /// The replies behind the last follower, such as QUEUED.
+    /// The replies that need no group, such as QUEUED: those that come before a follower's own, and those behind the last.
+    replies: VecDeque<u8>,
     output: Vec<u8>,
     /// The memory of the followers, and the part of it that is reserved.
     bytes: usize,
@@ -55,10 +58,10 @@ pub(crate) struct Chain {
 
 #[derive(Debug)]
 struct Follower {
-    request: Request,
+    request: Box<Request>,
     purpose: Purpose,
-    /// The replies that come before its own.
-    output: Vec<u8>,
+    /// So many bytes of [`Chain::replies`] come before its own.
+    replies: usize,
     bytes: usize,
     state: State,
 }
@@ -88,6 +91,7 @@ impl Default for Chain {
             reads_from: 0,
             sent: 0,
             window: FOLLOWERS,
+            replies: VecDeque::new(),
             output: Vec::new(),
             bytes: 0,
             reserved: (0, None),
@@ -148,8 +152,10 @@ impl Chain {
         (self.next, self.sent) = (Some(ticket + 1), self.sent + 1);
     }
 
-    fn push(&mut self, request: Request, purpose: Purpose, output: Vec<u8>) {
-        let bytes = size_of::<Follower>() + request.commands.list().bytes() + output.len();
+    fn push(&mut self, request: Box<Request>, purpose: Purpose, replies: &[u8]) {
+        let own = size_of::<Follower>() + size_of::<Request>();
+        let bytes = own + request.commands.list().bytes() + replies.len();
+        self.replies.extend(replies);
         if request.writes() {
             self.reads_from = self.end() + 1;
         }
@@ -158,16 +164,16 @@ impl Chain {
         self.followers.push_back(Follower {
             request,
             purpose,
-            output,
+            replies: replies.len(),
             bytes,
             state,
         });
     }
 
-    /// Takes the first follower, unless it is in flight.
-    fn pop(&mut self) -> Option<Follower> {
-        let follower =
-            (self.followers).pop_front_if(|first| !matches!(first.state, State::InFlight))?;
+    /// Takes the first follower, and puts out the replies before its own.
+    fn pop(&mut self, output: &mut Vec<u8>) -> Follower {
+        let follower = self.followers.pop_front().expect("it has one");
+        output.extend(self.replies.drain(..follower.replies));
         (self.first, self.bytes) = (self.first + 1, self.bytes - follower.bytes);
         match follower.state {
             State::Unsent => self.close(),
@@ -175,9 +181,10 @@ impl Chain {
         }
         if self.followers.is_empty() {
             self.followers.shrink_to(16);
+            self.replies.shrink_to(KEPT_BYTES);
             self.reserved = (0, None);
         }
-        Some(follower)
+        follower
     }
 
     /// Whether a user may run the followers that may yet have to be sent.
@@ -193,6 +200,8 @@ impl Chain {
             self.followers.iter().map(|it| it.bytes).sum::<usize>(),
             self.bytes
         );
+        let replies = self.followers.iter().map(|it| it.replies);
+        assert_eq!(replies.sum::<usize>(), self.replies.len());
         assert!(self.followers.len() <= FOLLOWERS && self.reads_from <= self.end());
         if let Some(next) = self.next.filter(|_| kept(Rule::ChainBeginsEmpty)) {
             let sent = self.followers.iter().take_while(is_sent).count();
@@ -216,7 +225,7 @@ impl Connection {
     fn takes_followers(&self) -> bool {
         let is_plain = match &self.purpose {
             None | Some(Purpose::Answers) => true,
-            Some(Purpose::Transaction(queued)) => queued.iter().all(Queued::is_plain),
+            Some(Purpose::Transaction(queued)) => queued.is_plain(),
             Some(_) => false,
         };
         is_plain
@@ -271,21 +280,22 @@ impl Connection {
             return;
         }
         self.held = Some(found);
-        let under_way = (mem::take(&mut self.request), self.purpose.take());
+        let under_way = mem::replace(&mut self.request, service.requests.take());
+        let its_purpose = self.purpose.take();
         mem::swap(&mut self.output, &mut self.chain.output);
         while self.has_room_for_follower(service) {
             self.gather_follower(service);
             let Some(purpose) = self.purpose.take() else {
                 break;
             };
-            (self.chain).push(
-                mem::take(&mut self.request),
-                purpose,
-                mem::take(&mut self.output),
-            );
+            let request = mem::replace(&mut self.request, service.requests.take());
+            self.chain.push(request, purpose, &self.output);
+            self.output.clear();
         }
+        self.output.shrink_to(KEPT_BYTES);
         mem::swap(&mut self.output, &mut self.chain.output);
-        (self.request, self.purpose) = under_way;
+        self.replace_request(service, under_way);
+        self.purpose = its_purpose;
     }
 
     fn gather_follower(&mut self, service: &mut Service) {
@@ -333,6 +343,16 @@ impl Connection {
         outcome: Option<Outcome<'_>>,
     ) {
         let chain = &mut self.chain;
+        let is_turn = ticket == chain.first && self.purpose.is_none() && self.rest.is_none();
+        if let Some(outcome @ Outcome::Executed { .. }) = outcome
+            && is_turn
+            && !chain.is_empty()
+        {
+            // Its answers need no copy.
+            self.begin_follower(service);
+            self.finish(service, outcome);
+            return self.take_followers(service);
+        }
         let Some(follower) = chain
             .position(ticket)
             .and_then(|at| chain.followers.get_mut(at))
@@ -380,30 +400,26 @@ impl Connection {
         }
     }
 
+    /// Makes the first follower the request. Returns its state.
+    fn begin_follower(&mut self, service: &mut Service) -> State {
+        let follower = self.chain.pop(&mut self.output);
+        self.replace_request(service, follower.request);
+        self.purpose = Some(follower.purpose);
+        follower.state
+    }
+
     #[inline(never)]
     fn end_followers(&mut self, service: &mut Service) {
         while self.purpose.is_none() && self.rest.is_none() {
-            if self.chain.is_empty() {
-                if !self.chain.output.is_empty() && !self.closes {
-                    self.output.extend(mem::take(&mut self.chain.output));
-                }
-                return;
+            match self.chain.followers.front().map(|first| &first.state) {
+                None if self.closes => return,
+                None => return self.output.extend(mem::take(&mut self.chain.output)),
+                Some(State::InFlight) => return,
+                Some(_) => {}
             }
             let is_covered =
                 self.chain.first < self.chain.covered || !kept(Rule::IndexCoversFollower);
-            let Some(Follower {
-                request,
-                purpose,
-                output,
-                state,
-                ..
-            }) = self.chain.pop()
-            else {
-                return;
-            };
-            self.output.extend(output);
-            (self.request, self.purpose) = (request, Some(purpose));
-            match state {
+            match self.begin_follower(service) {
                 State::Executed(commands, answers) => self.finish(
                     service,
                     Outcome::Executed {

@@ -30,8 +30,8 @@ const LINE_BYTES: usize = 64;
 #[derive(Debug, Default)]
 pub(super) struct Transaction {
     /// Those that the group executes.
-    request: Request,
-    queued: Vec<Queued>,
+    request: Box<Request>,
+    queued: Queue,
     bytes: usize,
     /// Whether a command was refused, so that EXEC will be, too.
     failed: bool,
@@ -41,7 +41,7 @@ pub(super) struct Transaction {
 
 /// A command that waits for EXEC.
 #[derive(Debug)]
-pub(super) enum Queued {
+enum Queued {
     /// The group executes it.
     Group,
     /// The same for a message to this channel.
@@ -56,10 +56,33 @@ pub(super) enum Queued {
     Refused(String),
 }
 
-impl Queued {
-    /// Whether it leaves the connection as it is.
+/// The commands that wait for EXEC. Most transactions have only [`Queued::Group`], and need no allocation.
+#[derive(Debug, Default)]
+pub(super) struct Queue {
+    /// So many of that kind come first.
+    leading: usize,
+    rest: Vec<Queued>,
+}
+
+impl Queue {
+    fn len(&self) -> usize {
+        self.leading + self.rest.len()
+    }
+
+    fn push(&mut self, queued: Queued) {
+        match queued {
+            Queued::Group if self.rest.is_empty() => self.leading += 1,
+            _ => self.rest.push(queued),
+        }
+    }
+
+    fn iter(&self) -> impl Iterator<Item = &Queued> {
+        std::iter::repeat_n(&Queued::Group, self.leading).chain(&self.rest)
+    }
+
+    /// Whether they leave the connection as it is.
     pub(super) fn is_plain(&self) -> bool {
-        matches!(self, Queued::Group | Queued::Publish(..))
+        (self.rest.iter()).all(|it| matches!(it, Queued::Group | Queued::Publish(..)))
     }
 }
 
@@ -179,7 +202,13 @@ impl Connection {
         if self.transaction.is_some() {
             return self.say(&Answer::Error("ERR MULTI calls can not be nested"));
         }
-        self.transaction = Some(Box::default());
+        self.transaction = Some(Transaction {
+            request: service.requests.take(),
+            queued: Queue::default(),
+            bytes: 0,
+            failed: false,
+            slots: None,
+        });
         service.hub.clients[self.client.id].details.queued = Some(0);
         self.say(&Answer::Status("OK"));
     }
@@ -188,7 +217,7 @@ impl Connection {
     pub(super) fn take_transaction(
         &mut self,
         service: &mut Service,
-    ) -> Option<(Box<Transaction>, Watched)> {
+    ) -> Option<(Transaction, Watched)> {
         let transaction = self.transaction.take()?;
         service.hub.clients[self.client.id].details.queued = None;
         self.caching.end_command();
@@ -215,7 +244,7 @@ impl Connection {
             failed,
             slots,
             ..
-        } = *transaction;
+        } = transaction;
         if failed {
             let error = "EXECABORT Transaction discarded because of previous errors.";
             return self.say(&Answer::Error(error));
@@ -238,14 +267,14 @@ impl Connection {
                 request.marks |= Marks::AT_PRIMARY;
             }
         }
-        self.request = request;
+        self.replace_request(service, request);
         self.ask(service, Purpose::Transaction(queued));
     }
 
     pub(super) fn on_transaction(
         &mut self,
         service: &mut Service,
-        queued: &[Queued],
+        queued: &Queue,
         outcome: Outcome<'_>,
     ) {
         match outcome {
@@ -255,14 +284,14 @@ impl Connection {
         }
     }
 
-    fn answer_transaction(&mut self, service: &mut Service, queued: &[Queued], answers: &[u8]) {
+    fn answer_transaction(&mut self, service: &mut Service, queued: &Queue, answers: &[u8]) {
         self.say_array(queued.len());
-        if queued.iter().all(|queued| matches!(queued, Queued::Group)) {
+        if queued.rest.is_empty() {
             return self.say_answers(service, answers);
         }
         let mut answers = Answers::new(answers);
         let mut next = || answers.next_command().unwrap_or(Answers::new(&[]));
-        for queued in queued {
+        for queued in queued.iter() {
             match queued {
                 Queued::Group => self.say_all(next()),
                 Queued::Publish(kind, channel) => {
