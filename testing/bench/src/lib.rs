@@ -54,6 +54,7 @@ const FIGURES: &[(&str, Measure)] = &[
     ("failover", failover::measure),
     ("follow", store::moving::measure_follow),
     ("growth", store::measure_growth),
+    ("keys", store::zones::measure_keys),
     ("limit", store::footprint::measure_limit),
     ("links", store::links::measure),
     ("loss", loss::measure),
@@ -86,6 +87,7 @@ const FIGURES: &[(&str, Measure)] = &[
 /// beside Valkey or Redis; skewed: latency of mixed commands in an open loop; mixed: small writes beside large ones; resync: a replica that lost everything catches up;
 /// follow: a cut-over from Valkey or Redis under load; archive: what one costs; tools: backup, export, import and native puts;
 /// commands: CPU time of every command on values of two sizes, beside Valkey; suite: the same for valkey-benchmark's tests;
+/// keys: CPU time per command with 2 and 20 million keys, beside Valkey; it needs 18 GiB;
 /// reads: GET at a backup with a lease, beside a replica of Valkey, and what leases cost writes;
 /// links: writes over narrow and long links, and how soon a backup that was away catches up;
 /// limit: peak memory under a limit; expiry: how soon expired keys are gone; amplification: bytes written to disk;
@@ -106,7 +108,7 @@ pub(crate) struct Options {
     /// failover: mebibytes that each replica has besides, in its second half (default 1024; 0: no second half)
     #[argh(option, default = "1024")]
     ballast_mib: u32,
-    /// state, resync, tools, amplification, cluster: mebibytes of values; limit: the limit; expiry: 1,024 keys for each (default 1024)
+    /// state, resync, tools, amplification, cluster: mebibytes of values; limit: the limit; expiry: 1,024 keys for each; keys: 2,000 and 20,000 (default 1024)
     #[argh(option, default = "1024")]
     state_mib: u32,
     /// limit: in disk mode

@@ -211,6 +211,16 @@ fn the_figure_of_a_skewed_load_has_latencies_of_both_sides() {
 }
 
 #[test]
+fn the_figure_of_many_keys_has_a_growth_for_each_side_and_command() {
+    if !root_or_skip("the figure `keys`") || !require_tool("redis-check-rdb") {
+        return;
+    }
+    let rows = rows("keys", &["--state-mib", "1"]);
+    assert_eq!(column(&rows, "command"), ["GET", "SET", "GET", "SET"]);
+    assert!(rows.iter().all(|row| row["growth"].as_f64() > Some(0.0)));
+}
+
+#[test]
 fn the_figures_of_moving_data_have_rates() {
     if !root_or_skip("the figures `follow`, `archive` and `tools`")
         || !require_tool("redis-check-rdb")

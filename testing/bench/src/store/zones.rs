@@ -84,7 +84,6 @@ fn rows() -> Vec<Row> {
         row(Setup::Ours, Work::Transaction, (50, 16, 16), near),
         (Setup::Ours, Work::Transaction, (1, 32, 16), near, KEYS),
         (Setup::Ours, Work::Set, (1, 2000, 64), near, KEYS),
-        (Setup::Ours, Work::Set, (50, 16, 64), near, 10 * MANY_KEYS),
     ]
 }
 
@@ -107,15 +106,14 @@ fn link_of_peer((_, _, (_, _, bytes), link, _): Row) -> (Link, String) {
     }
 }
 
-/// The medians of each side's commands per second, and of its primary's CPU time for each, in microseconds.
+/// A side has servers, their work, and a number of keys. Returns the medians of each one's commands per second, and of its primary's CPU time for each, in microseconds.
 fn measure_sides(
-    sides: &[(Servers, Work)],
-    row: Row,
+    sides: &[(&Servers, Work, usize)],
+    (connections, pipeline, bytes): Shape,
     rounds: usize,
     length: Duration,
 ) -> Result<Vec<[f64; 2]>> {
-    let (_, _, (connections, pipeline, bytes), _, keys) = row;
-    let prepare = |(servers, work): &(Servers, Work)| {
+    let prepare = |&(servers, work, keys): &(&Servers, Work, usize)| {
         anyhow::Ok((
             servers.process_ids()?[0],
             work.steps(pipeline, (keys, bytes)),
@@ -125,7 +123,7 @@ fn measure_sides(
     let mut all = sides.iter().map(prepare).collect::<Result<Vec<_>>>()?;
     // The first round fills the memory, and isn't counted.
     for round in 0..=rounds {
-        for ((servers, _), (primary, steps, samples)) in sides.iter().zip(&mut all) {
+        for ((servers, ..), (primary, steps, samples)) in sides.iter().zip(&mut all) {
             let before = cpu_time(&[*primary])?;
             let replies = run_for(servers.load_of(connections, false, steps.clone())?, length)?;
             let micros = cpu_time(&[*primary])?.saturating_sub(before) as f64 / 1000.0;
@@ -147,10 +145,7 @@ pub(crate) fn measure(options: &Options) -> Result<Table> {
     if let Some(row) = options.row.iter().find(|it| !(1..=all.len()).contains(it)) {
         bail!("--row {row}: from 1 to {}", all.len());
     }
-    // The last row takes half of the memory of a small machine, so it has to be asked for.
-    let last = all.len();
-    let is_wanted =
-        |number: &usize| options.row.contains(number) || (options.row.is_empty() && *number < last);
+    let is_wanted = |number: &usize| options.row.is_empty() || options.row.contains(number);
     let (peer_version, mut table) = (
         format!("The peer is {}.", servers::peer_version()),
         Vec::new(),
@@ -175,7 +170,8 @@ pub(crate) fn measure(options: &Options) -> Result<Table> {
             let cleartext = Servers::ours_on(link, options, Setup::Ours)?;
             sides.push((cleartext.filled_with(filled, &value)?, work));
         }
-        let figures = measure_sides(&sides, row, rounds, seconds)?;
+        let sides: Vec<_> = sides.iter().map(|it| (&it.0, it.1, keys)).collect();
+        let figures = measure_sides(&sides, (connections, pipeline, bytes), rounds, seconds)?;
         let ([ours, our_cpu], [other, other_cpu]) = (figures[0], figures[1]);
         let name = match setup {
             Setup::OursPlain => format!("{}, plain", work.name()),
@@ -224,5 +220,42 @@ pub(crate) fn measure(options: &Options) -> Result<Table> {
         ],
         rows: table,
         notes: vec![peer_version],
+    })
+}
+
+/// The primary's CPU time with some keys and with ten times as many. The two products take turns in the memory.
+pub(crate) fn measure_keys(options: &Options) -> Result<Table> {
+    const SHAPE: Shape = (50, 16, VALUE_BYTES);
+    let (rounds, seconds) = (options.rounds(7), options.seconds(1));
+    let few = 2000 * options.state_mib as usize;
+    let (peer_version, mut rows) = (servers::peer_version(), Vec::new());
+    for (name, is_peer) in [("Electrode", false), ("peer", true)] {
+        let start = |keys| {
+            let servers = match is_peer {
+                true => Servers::peer_on(NEAR, Setup::Peer)?.context(peer_version.clone())?,
+                false => Servers::ours_on(NEAR, options, Setup::OursWithLeases)?,
+            };
+            servers.filled_with(keys, &Work::Set.first_value(VALUE_BYTES))
+        };
+        let (large, small) = (start(10 * few)?, start(few)?);
+        for work in [Work::Get, Work::Set] {
+            let work = if is_peer { work.and_wait() } else { work };
+            let sides = [(&small, work, few), (&large, work, 10 * few)];
+            let figures = measure_sides(&sides, SHAPE, rounds, seconds)?;
+            let [before, after] = [figures[0][1], figures[1][1]];
+            let mut cells = vec![Cell::text(name), Cell::text(work.name())];
+            cells.extend([before, after, after / before].map(|it| Cell::Number(it, 2)));
+            rows.push(cells);
+        }
+    }
+    Ok(Table {
+        setting: format!(
+            "the primary's CPU time for a command in µs, with {few} keys and with ten times as many; 50 connections with pipelines of 16, \
+             over 1 ms; medians of {rounds} rounds of {} s, in turn",
+            seconds.as_secs()
+        ),
+        columns: vec!["side", "command", "few keys", "many keys", "growth"],
+        rows,
+        notes: vec![format!("The peer is {peer_version}.")],
     })
 }
