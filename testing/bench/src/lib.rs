@@ -53,6 +53,7 @@ const FIGURES: &[(&str, Measure)] = &[
     ("expiry", store::footprint::measure_expiry),
     ("failover", failover::measure),
     ("follow", store::moving::measure_follow),
+    ("gain", store::gain::measure),
     ("growth", store::measure_growth),
     ("keys", store::zones::measure_keys),
     ("limit", store::footprint::measure_limit),
@@ -87,6 +88,7 @@ const FIGURES: &[(&str, Measure)] = &[
 /// beside Valkey or Redis; skewed: latency of mixed commands in an open loop; mixed: small writes beside large ones; resync: a replica that lost everything catches up;
 /// follow: a cut-over from Valkey or Redis under load; archive: what one costs; tools: backup, export, import and native puts;
 /// commands: CPU time of every command on values of two sizes, beside Valkey; suite: the same for valkey-benchmark's tests;
+/// gain: rates and the primary's own CPU time, accelerated against plain, with 3 to 7 replicas;
 /// keys: CPU time per command with 2 and 20 million keys, beside Valkey; it needs 18 GiB;
 /// reads: GET at a backup with a lease, beside a replica of Valkey, and what leases cost writes;
 /// links: writes over narrow and long links, and how soon a backup that was away catches up;
@@ -114,7 +116,7 @@ pub(crate) struct Options {
     /// limit: in disk mode
     #[argh(switch)]
     on_disk: bool,
-    /// store, paper, zones, memory, limit, resync, follow, archive, cluster, commands, suite, links, reads: measure only this row, counted from 1; may be repeated
+    /// store, paper, zones, memory, limit, resync, follow, archive, cluster, commands, suite, links, reads, gain: measure only this row, counted from 1; may be repeated
     #[argh(option)]
     row: Vec<usize>,
     /// paper: a file with a line `replica ADDRESS COMMAND` for each host and a line `client COMMAND`, where COMMAND

@@ -50,26 +50,30 @@ impl Measured {
 
     /// The same over other links.
     pub(crate) fn on(link: Link, launch: &Launch) -> Result<Measured> {
-        Measured::with_disks(link, launch, 0, false)
+        Measured::within(Network::new(link)?, launch, false)
     }
 
-    /// The same with a group key and encryption.
-    pub(crate) fn encrypted(link: Link, launch: &Launch) -> Result<Measured> {
-        Measured::with_disks(link, launch, 0, true)
+    /// The same with a replica on each server, and perhaps with a group key and encryption.
+    pub(crate) fn within(network: Network, launch: &Launch, encrypts: bool) -> Result<Measured> {
+        Measured::with_disks(network, launch, 0, encrypts)
     }
 
     /// The same in disk mode, with a file system of its own for each replica.
     pub(crate) fn on_own_disks(launch: Launch) -> Result<Measured> {
         Measured::with_disks(
-            Link::Lan,
+            Network::new(Link::Lan)?,
             &launch.with(&["--durability", "disk"]),
             REPLICAS,
             false,
         )
     }
 
-    fn with_disks(link: Link, launch: &Launch, disks: usize, encrypts: bool) -> Result<Measured> {
-        let network = Network::new(link)?;
+    fn with_disks(
+        network: Network,
+        launch: &Launch,
+        disks: usize,
+        encrypts: bool,
+    ) -> Result<Measured> {
         let mut group = Group::new(
             network.lab.scratch(),
             &network.servers,
@@ -84,7 +88,7 @@ impl Measured {
                 group.config(),
                 fs::read_to_string(group.config())? + "encrypt\n",
             )?;
-            for index in 0..REPLICAS {
+            for index in 0..network.servers.len() {
                 let flag = ["--group-key-file".to_owned(), key.display().to_string()];
                 group.launch_mut(index).arguments.extend(flag);
             }

@@ -54,12 +54,17 @@ pub(crate) struct Network {
 
 impl Network {
     pub(crate) fn new(link: Link) -> Result<Network> {
+        Network::of(link, REPLICAS)
+    }
+
+    /// The same with so many servers.
+    pub(crate) fn of(link: Link, servers: usize) -> Result<Network> {
         let lab = Lab::new("bench").context("making network namespaces")?;
         let options = HostOptions {
             xdp_tx: matches!(link, Link::Lan | Link::Filtered),
             ..HostOptions::default()
         };
-        let servers = (0..REPLICAS).map(|index| lab.host_with(&format!("r{index}"), options));
+        let servers = (0..servers).map(|index| lab.host_with(&format!("r{index}"), options));
         let servers: Vec<Host> = servers.collect::<Result<_, _>>()?;
         let client = lab.host_with("client", options)?;
         let observer = lab.host_with("observer", options)?;

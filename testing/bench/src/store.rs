@@ -7,6 +7,7 @@ pub(crate) mod cluster;
 pub(crate) mod commands;
 mod connections;
 pub(crate) mod footprint;
+pub(crate) mod gain;
 pub(crate) mod links;
 pub(crate) mod memory;
 pub(crate) mod mixed;

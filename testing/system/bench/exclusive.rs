@@ -211,6 +211,16 @@ fn the_figure_of_a_skewed_load_has_latencies_of_both_sides() {
 }
 
 #[test]
+fn the_figure_of_the_fast_paths_gain_has_ratios_for_sets_and_echoes() {
+    if !root_or_skip("the figure `gain`") {
+        return;
+    }
+    let rows = rows("gain", &["--hook", "tc", "--row", "3", "--row", "11"]);
+    assert_eq!(column(&rows, "replicas"), [5.0, 3.0]);
+    assert!(rows.iter().all(|it| it["rate, veth"].as_f64() > Some(0.0)));
+}
+
+#[test]
 fn the_figure_of_many_keys_has_a_growth_for_each_side_and_command() {
     if !root_or_skip("the figure `keys`") || !require_tool("redis-check-rdb") {
         return;

@@ -21,7 +21,7 @@ use super::connections::{Connections, Steps};
 use super::moving::Running;
 use crate::Options;
 use crate::measured::{Measured, until_started};
-use crate::network::Link;
+use crate::network::{Link, Network};
 use crate::peers::Peers;
 use crate::state::resident_kib;
 
@@ -232,6 +232,10 @@ impl Servers {
     }
 
     pub(super) fn ours_on(link: Link, options: &Options, setup: Setup) -> Result<Servers> {
+        Servers::ours_in(Network::new(link)?, options, setup)
+    }
+
+    pub(super) fn ours_in(network: Network, options: &Options, setup: Setup) -> Result<Servers> {
         let (programs, flags): (_, &[&str]) = match setup {
             Setup::OursPlain => ("none", &[]),
             Setup::OursWithLeases => ("all", &["--read-leases"]),
@@ -242,10 +246,7 @@ impl Servers {
         // Each replica has a namespace of its own.
         let resp = ["--resp", &format!("0.0.0.0:{PORT}")];
         let launch = options.launch(programs)?.with(&resp).with(flags);
-        let measured = match setup {
-            Setup::OursEncrypted => Measured::encrypted(link, &launch)?,
-            _ => Measured::on(link, &launch)?,
-        };
+        let measured = Measured::within(network, &launch, setup == Setup::OursEncrypted)?;
         let hosts = measured.group.hosts.iter();
         // A veth device drops what exceeds its 256 packets. Thousands of connections then retry at the
         // same moments, and some would give up.

@@ -12,7 +12,7 @@ use crate::network::{Link, Zones};
 use crate::table::{Cell, Table};
 
 /// Long values get fewer keys, so that all have at most so many bytes.
-const DATA_BYTES: usize = 100_000_000;
+pub(super) const DATA_BYTES: usize = 100_000_000;
 
 const KIB: usize = 1 << 10;
 
@@ -107,7 +107,7 @@ fn link_of_peer((_, _, (_, _, bytes), link, _): Row) -> (Link, String) {
 }
 
 /// A side has servers, their work, and a number of keys. Returns the medians of each one's commands per second, and of its primary's CPU time for each, in microseconds.
-fn measure_sides(
+pub(super) fn measure_sides(
     sides: &[(&Servers, Work, usize)],
     (connections, pipeline, bytes): Shape,
     rounds: usize,
