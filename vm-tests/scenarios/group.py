@@ -4,7 +4,7 @@ replicas = start_group()
 
 with subtest("every kernel takes part, in its driver"):
     for report in reports():
-        assert report["accelerated"]["ingress"] in ("native", "tcx"), report
+        assert report["accelerated"]["ingress"] in ("native", "tcx", "clsact"), report
         assert report["accelerated"]["tc"] in ("tcx", "clsact"), report
 
 with subtest("what was written is read"):

@@ -56,7 +56,7 @@ with subtest("the replica starts with its credentials, and its kernel helps"):
     machine.fail(f"electrode client {CONFIG} --deadline 5 get greeting 2>&1", timeout=30)
     said = wait_loaded(machine)
     accelerated = said[0]["accelerated"]
-    assert accelerated["interface"] == "eth0" and accelerated["ingress"] in ("native", "tcx"), said
+    assert accelerated["interface"] == "eth0" and accelerated["ingress"] in ("native", "tcx", "clsact"), said
     assert accelerated["tc"] in ("tcx", "clsact"), said
 
 with subtest("it serves metrics, and Redis's protocol to its users, encrypted"):

@@ -53,7 +53,7 @@ pub(crate) struct Demo {
     #[argh(option, default = "3")]
     rounds: u32,
 
-    /// where the programs take incoming packets: xdp, or tc from Linux 6.6 on (default: xdp)
+    /// where the programs take incoming packets: xdp or tc (default: xdp)
     #[argh(option, default = "String::from(\"xdp\")")]
     hook: String,
 

@@ -58,8 +58,8 @@ pub(crate) struct Replica {
     #[argh(option)]
     interface: Option<String>,
 
-    /// where the programs take packets: tc (TC ingress), xdp, or auto (default): tc with --accelerate auto from Linux
-    /// 6.6 on, otherwise xdp
+    /// where the programs take packets: tc (TC ingress), xdp, or auto (default): tc with --accelerate auto,
+    /// otherwise xdp
     #[argh(option, default = "electrode::Hook::Auto")]
     hook: electrode::Hook,
 

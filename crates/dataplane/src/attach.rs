@@ -2,34 +2,27 @@
 //! error says what to do.
 
 use std::io;
+use std::net::SocketAddr;
 use std::sync::{LazyLock, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
 use aya::maps::{Map, MapData, PerCpuArray, ProgramArray, RingBuf};
-use aya::programs::links::{FdLink, Link};
-use aya::programs::tc::{
-    NlOptions, SchedClassifierLink, SchedClassifierLinkId, TcAttachOptions, TcHandle,
-};
+use aya::programs::links::FdLink;
+use aya::programs::tc::{SchedClassifierLink, TcAttachOptions};
 use aya::programs::{
     LinkOrder, Program, ProgramError, ProgramInfo, SchedClassifier, TcAttachType, TestRun,
-    TestRunOptions, Xdp, XdpMode, tc,
+    TestRunOptions, Xdp, XdpMode,
 };
 use aya::{Ebpf, EbpfError, EbpfLoader};
 use bpf_asm::{object, verifier};
 use electrode_fastpath::counters::Counters;
 use electrode_fastpath::programs;
-use nix::errno::Errno;
 
+use crate::filter::{Filter, Place};
 use crate::memory::Maps;
 use crate::probe::{self, Foreign};
 use crate::{Attachment, Hook, Programs, Ran, Requests, Size, missing_capabilities, uninterrupted};
-
-/// The priority of our clsact filter, so that one left behind by a killed process is found again.
-const TC_PRIORITY: u16 = 0xe1ec;
-
-/// The handle of that filter.
-const TC_HANDLE: TcHandle = TcHandle::new(0, 1);
 
 /// Why the fast path can't be used here; each message says what to do.
 #[derive(Debug, thiserror::Error)]
@@ -149,18 +142,25 @@ pub(crate) fn check_vacant(interface: &str) -> Result<(), AttachError> {
     Err(occupied(interface.to_owned()))
 }
 
+/// What attaches a TC program. Dropping it detaches the program.
+enum TcLink {
+    Tcx { _link: SchedClassifierLink },
+    Clsact { _filter: Filter },
+}
+
 /// The loaded object and its links. Dropping it detaches the programs.
 pub(crate) struct Loaded {
     ebpf: Ebpf,
     programs: Programs,
     requests: Requests,
+    pub(crate) place: Place,
     _jumps: Option<ProgramArray<MapData>>,
     _xdp: Option<FdLink>,
     /// That of `dispatch` at TC ingress.
-    _dispatch: Option<SchedClassifierLink>,
-    _tc: Option<SchedClassifierLink>,
+    _dispatch: Option<TcLink>,
+    _tc: Option<TcLink>,
     /// That of `order`.
-    _ingress: Option<SchedClassifierLink>,
+    _ingress: Option<TcLink>,
 }
 
 impl Loaded {
@@ -169,6 +169,7 @@ impl Loaded {
         programs: Programs,
         requests: Requests,
         object: &[u8],
+        address: SocketAddr,
     ) -> Result<Loaded, AttachError> {
         let mut ebpf = with_maps(object).map_err(from_ebpf)?;
         load_together(&mut ebpf, requests.names(programs).collect())?;
@@ -190,6 +191,10 @@ impl Loaded {
             ebpf,
             programs,
             requests,
+            place: Place {
+                address,
+                was_hidden: false,
+            },
             _ingress: None,
             _jumps: jumps,
             _xdp: None,
@@ -376,67 +381,29 @@ impl Loaded {
         name: &'static str,
         direction: TcAttachType,
         interface: &str,
-    ) -> Result<(SchedClassifierLink, Hook), AttachError> {
-        let refused = |reason: String| AttachError::Tc {
-            interface: interface.to_owned(),
-            reason,
-        };
+    ) -> Result<(TcLink, Hook), AttachError> {
         let program = classifier(&mut self.ebpf, name)?;
         // Ours pass on all that isn't theirs, and a program in front of them might not.
         let order = TcAttachOptions::TcxOrder(LinkOrder::first());
-        let (id, hook) = match program.attach_with_options(interface, direction, order) {
-            Ok(id) => (id, Hook::Tcx),
-            // A filter would outlive this process, and must not acknowledge for it.
-            Err(tcx) if name == "dispatch" => return Err(refused(chain(&tcx))),
+        let id = program.attach_with_options(interface, direction, order);
+        match id.and_then(|id| program.take_link(id)) {
+            Ok(link) => Ok((TcLink::Tcx { _link: link }, Hook::Tcx)),
             // Kernels before 6.6 don't know TCX links.
             Err(tcx) => {
                 tracing::debug!(error = chain(&tcx), "no TCX link; using clsact");
-                let id = attach_clsact(program, direction, interface).map_err(refused)?;
-                (id, Hook::Clsact)
+                let program = program.fd().map_err(|error| refused(name, &error))?;
+                let filter = Filter::attach((name, program), (interface, direction), self.place)?;
+                Ok((TcLink::Clsact { _filter: filter }, Hook::Clsact))
             }
-        };
-        let link = program
-            .take_link(id)
-            .map_err(|error| refused(chain(&error)))?;
-        Ok((link, hook))
+        }
     }
-}
-
-/// Attaches by netlink. Such an attachment has no owner, so it outlives a process that is killed.
-fn attach_clsact(
-    program: &mut SchedClassifier,
-    direction: TcAttachType,
-    interface: &str,
-) -> Result<SchedClassifierLinkId, String> {
-    match tc::qdisc_add_clsact(interface) {
-        Ok(()) => {}
-        // An earlier process or other software has added the clsact qdisc; all filters share it.
-        Err(tc::TcError::NetlinkError(error))
-            if error.raw_os_error() == Some(Errno::EEXIST as i32) => {}
-        Err(error) => return Err(chain(&error)),
-    }
-    // A filter that a killed process left would still make copies, and has our place. It is found
-    // by its priority and handle.
-    let left = SchedClassifierLink::attached(interface, direction, TC_PRIORITY, TC_HANDLE, None);
-    if let Err(error) = left.map_err(ProgramError::IOError).and_then(Link::detach) {
-        // Usually there is none. If one stays, attaching fails, since its place is taken.
-        tracing::debug!(error = chain(&error), "no filter of an earlier process");
-    }
-    let options = TcAttachOptions::Netlink(NlOptions {
-        priority: TC_PRIORITY,
-        handle: TC_HANDLE,
-        ..NlOptions::default()
-    });
-    program
-        .attach_with_options(interface, direction, options)
-        .map_err(|error| chain(&error))
 }
 
 fn no_program(name: &str) -> io::Error {
     io::Error::new(io::ErrorKind::NotFound, format!("no program {name}"))
 }
 
-fn take(ebpf: &mut Ebpf, name: &str) -> Result<Map, AttachError> {
+pub(crate) fn take(ebpf: &mut Ebpf, name: &str) -> Result<Map, AttachError> {
     ebpf.take_map(name)
         .ok_or_else(|| AttachError::Maps(format!("no map {name}")))
 }
@@ -448,7 +415,7 @@ fn xdp<'e>(ebpf: &'e mut Ebpf, name: &'static str) -> Result<&'e mut Xdp, Attach
     program.try_into().map_err(|error| refused(name, &error))
 }
 
-fn classifier<'e>(
+pub(crate) fn classifier<'e>(
     ebpf: &'e mut Ebpf,
     name: &'static str,
 ) -> Result<&'e mut SchedClassifier, AttachError> {
@@ -481,7 +448,7 @@ fn load_together(ebpf: &mut Ebpf, wanted: Vec<&'static str>) -> Result<(), Attac
     })
 }
 
-fn load(name: &'static str, program: &mut Program) -> Result<(), AttachError> {
+pub(crate) fn load(name: &'static str, program: &mut Program) -> Result<(), AttachError> {
     let loaded = uninterrupted::load(|| match program {
         Program::Xdp(program) => program.load(),
         Program::SchedClassifier(program) => program.load(),
@@ -572,7 +539,7 @@ fn is(error: &(dyn std::error::Error + 'static), code: nix::errno::Errno) -> boo
     false
 }
 
-fn from_ebpf(error: EbpfError) -> AttachError {
+pub(crate) fn from_ebpf(error: EbpfError) -> AttachError {
     let text = chain(&error);
     if text.contains("Operation not permitted") || text.contains("Permission denied") {
         forbidden(text, missing_capabilities())
@@ -589,7 +556,7 @@ fn forbidden(reason: String, missing: Option<Vec<&str>>) -> AttachError {
     }
 }
 
-fn from_map(error: aya::maps::MapError) -> AttachError {
+pub(crate) fn from_map(error: aya::maps::MapError) -> AttachError {
     AttachError::Maps(chain(&error))
 }
 
@@ -610,12 +577,6 @@ pub(crate) fn chain(error: &dyn std::error::Error) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::process::Stdio;
-
-    use bpf_asm::builder::{self, TC_ACT_OK};
-    use electrode_lab::Lab;
-    use electrode_testkit::require_root;
-
     use super::*;
 
     #[test]
@@ -636,38 +597,5 @@ mod tests {
         for missing in [Some(vec!["CAP_BPF"]), None] {
             assert!(said(missing).contains("needs CAP_BPF"));
         }
-    }
-
-    /// Kernels before Linux 6.6 have no TCX links, only clsact.
-    #[test]
-    fn a_filter_that_a_killed_process_left_is_replaced() {
-        if !require_root() {
-            return;
-        }
-        let lab = Lab::new("clsact").unwrap();
-        let host = lab.host("a").unwrap();
-        let program = builder::classifier("broadcast", |f| f.ret(TC_ACT_OK)).unwrap();
-        let elf = object::Object::new("GPL")
-            .program(program)
-            .to_elf()
-            .unwrap();
-        host.in_namespace(|| {
-            for _ in 0..3 {
-                let mut ebpf = Ebpf::load(&elf).unwrap();
-                let program = classifier(&mut ebpf, "broadcast").unwrap();
-                program.load().unwrap();
-                let id = attach_clsact(program, TcAttachType::Egress, host.interface()).unwrap();
-                // The filter stays attached, as after a kill.
-                std::mem::forget(program.take_link(id).unwrap());
-            }
-        })
-        .unwrap();
-        let mut command = host.command("tc");
-        command
-            .args(["filter", "show", "dev", host.interface(), "egress"])
-            .stdout(Stdio::piped());
-        let output = host.spawn(command).unwrap().wait_with_output().unwrap();
-        let text = String::from_utf8(output.stdout).unwrap();
-        assert_eq!(text.matches("handle 0x1").count(), 1, "{text}");
     }
 }

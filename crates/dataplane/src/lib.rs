@@ -4,6 +4,7 @@
 //! real memory.
 
 mod attach;
+mod filter;
 mod ipsec;
 mod link;
 #[allow(unsafe_code, reason = "maps the programs' memory")]
@@ -78,6 +79,14 @@ pub enum Hook {
     Clsact,
     /// Not attached.
     Off,
+}
+
+impl Hook {
+    /// Whether it is one of TC.
+    #[must_use]
+    pub fn is_tc(self) -> bool {
+        matches!(self, Hook::Tcx | Hook::Clsact)
+    }
 }
 
 /// How the programs are attached.
@@ -194,7 +203,9 @@ impl Dataplane {
     /// As [`Dataplane::attach`], and for an object without these programs and maps.
     pub fn load_object(options: &Options, object: &[u8]) -> Result<Dataplane, AttachError> {
         let requests = options.requests.beside(options.programs);
-        let mut loaded = Loaded::load(options.programs, requests, object)?;
+        let own = options.replicas.get(options.members.own().index());
+        let address = own.copied().unwrap_or(SocketAddr::from(([0; 4], 0)));
+        let mut loaded = Loaded::load(options.programs, requests, object, address)?;
         // After the load, during which the interface may have changed.
         let link = Link::named(&options.interface)?;
         let maps = loaded.maps()?;
@@ -209,7 +220,6 @@ impl Dataplane {
             count: options.programs.prepare_ok,
             starved: options.starved,
         };
-        let own = options.replicas.get(options.members.own().index());
         let mut neighbours = Neighbours::new(link.index).map_err(AttachError::Neighbours)?;
         let followed = neighbours.set_peers(own.copied(), &options.replicas);
         followed.map_err(AttachError::Neighbours)?;
@@ -277,7 +287,10 @@ impl Dataplane {
     pub fn attach_broadcast_again(&mut self) -> Result<(), AttachError> {
         // `loaded` is shared only with a [`Runner`], and nobody makes one of attached programs.
         match Arc::get_mut(&mut self.loaded).filter(|_| self.ipsec.is_none()) {
-            Some(loaded) => loaded.attach_tc(&mut self.attachment),
+            Some(loaded) => {
+                loaded.place.was_hidden = true;
+                loaded.attach_tc(&mut self.attachment)
+            }
             None => Ok(()),
         }
     }
@@ -290,9 +303,12 @@ impl Dataplane {
         let at_tc = self
             .link
             .as_ref()
-            .filter(|_| self.attachment.ingress == Hook::Tcx);
+            .filter(|_| self.attachment.ingress.is_tc());
         match at_tc.zip(Arc::get_mut(&mut self.loaded)) {
-            Some((link, loaded)) => loaded.attach_dispatch(link.index, false, &mut self.attachment),
+            Some((link, loaded)) => {
+                loaded.place.was_hidden = true;
+                loaded.attach_dispatch(link.index, false, &mut self.attachment)
+            }
             None => Ok(()),
         }
     }

@@ -87,9 +87,15 @@ impl Loaded {
                 let program = classifier(&mut self.ebpf, &self.name)?;
                 // It comes before existing programs, as another software's filter might.
                 let first = TcAttachOptions::TcxOrder(LinkOrder::first());
+                let filter = TcAttachOptions::Netlink(aya::programs::tc::NlOptions {
+                    priority: 1,
+                    ..Default::default()
+                });
                 program
                     .attach_with_options(interface, TcAttachType::Egress, first)
-                    .or_else(|_| program.attach(interface, TcAttachType::Egress))
+                    .or_else(|_| {
+                        program.attach_with_options(interface, TcAttachType::Egress, filter)
+                    })
                     .map(drop)
                     .map_err(refused(&attaching))
             }

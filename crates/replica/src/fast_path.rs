@@ -242,7 +242,7 @@ impl FastPath {
         let (interface, mtu) = (&running.interface, running.mtu);
         if self.ingress.is_bypassed() {
             why.get_or_insert(match running.ingress {
-                Hook::Tcx => format!(
+                Hook::Tcx | Hook::Clsact => format!(
                     "the other replicas' messages don't pass the programs on {interface}: they arrive on another interface, or another program takes them first"
                 ),
                 _ => format!(
@@ -267,7 +267,7 @@ impl FastPath {
         };
         let Attachment { interface, mtu, .. } = attachment;
         let (ingress, tc) = (hook(attachment.ingress), hook(attachment.tc));
-        let kind = if attachment.ingress == Hook::Tcx {
+        let kind = if attachment.ingress.is_tc() {
             "ingress"
         } else {
             "XDP"
@@ -326,7 +326,7 @@ impl FastPath {
         };
         let interface = &dataplane.attachment().interface;
         let why = match dataplane.attachment().ingress {
-            Hook::Tcx => format!(
+            Hook::Tcx | Hook::Clsact => format!(
                 "replies of `prepare` on {interface} don't arrive, so user space acknowledges: look for a program or filter at TC egress that drops them (`bpftool net`)"
             ),
             _ => format!(
@@ -412,7 +412,7 @@ impl FastPath {
             reads: leases && requests.is_some_and(|requests| requests.reads),
             phase: phase.to_owned(),
             xdp: match attachment.ingress {
-                Hook::Tcx => hook(Hook::Off).to_owned(),
+                Hook::Tcx | Hook::Clsact => hook(Hook::Off).to_owned(),
                 other => hook(other).to_owned(),
             },
             ingress: hook(attachment.ingress).to_owned(),

@@ -157,12 +157,12 @@ impl Accelerate {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Hook {
-    /// TC ingress with [`Accelerate::Auto`], if the kernel allows. Otherwise XDP.
+    /// TC ingress with [`Accelerate::Auto`]. Otherwise XDP.
     #[default]
     Auto,
     /// XDP. An interface takes one such program, and attaching it resets the link of some network cards.
     Xdp,
-    /// TC ingress, which needs Linux 6.6. It leaves the link and the offloads alone, and runs beside other programs.
+    /// TC ingress. It leaves the link and the offloads alone, and runs beside other programs.
     Tc,
 }
 

@@ -165,7 +165,7 @@ pub struct Accelerated {
     pub phase: String,
     /// `native`, `generic` or `off`: how the XDP programs run.
     pub xdp: String,
-    /// `tcx`, `native`, `generic` or `off`: how the programs for incoming packets run, at TC ingress or at XDP. Empty
+    /// `tcx`, `clsact`, `native`, `generic` or `off`: how the programs for incoming packets run, at TC ingress or at XDP. Empty
     /// from releases before 0.4.0.
     #[serde(default)]
     pub ingress: String,
@@ -191,12 +191,12 @@ pub struct Accelerated {
 }
 
 impl Accelerated {
-    /// In one word: `tcx` (TC ingress), `native`, `generic`, `tc` (broadcast alone) or `off`.
+    /// In one word: `tcx` or `clsact` (TC ingress), `native`, `generic`, `tc` (broadcast alone) or `off`.
     #[must_use]
     pub fn mode(&self) -> &str {
         match (self.xdp.as_str(), self.tc.as_str()) {
             (xdp @ ("native" | "generic"), _) => xdp,
-            _ if self.ingress == "tcx" => "tcx",
+            _ if matches!(&*self.ingress, "tcx" | "clsact") => &self.ingress,
             (_, "tcx" | "clsact") => "tc",
             _ => "off",
         }

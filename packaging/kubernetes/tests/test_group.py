@@ -152,7 +152,7 @@ def test(directory, binary):
 
     def are_accelerated():
         replicas = json.loads(node.pods[0].execute("status", "--json"))["replicas"]
-        return all(each.get("accelerated", {}).get("ingress") in ("tcx", "native", "generic") for each in replicas)
+        return all(each.get("accelerated", {}).get("ingress") in ("tcx", "clsact") for each in replicas)
 
     node.wait("the fast path", are_accelerated)
     load.check("the accelerated overlay")

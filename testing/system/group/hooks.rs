@@ -1,8 +1,7 @@
 //! With default options the programs run at TC ingress. They leave the interface as it is, and share it.
 
-use electrode_dataplane::probe::{self, Attachable};
 use electrode_lab::{Host, HostOptions, TestGroup};
-use electrode_testkit::{require, require_tool};
+use electrode_testkit::require_tool;
 
 use super::harness::{Group, kernel};
 use crate::{launch, timeout_factor};
@@ -20,16 +19,15 @@ fn in_containers(ipv6: bool) -> Option<TestGroup> {
         ..HostOptions::default()
     };
     let launch = launch(timeout_factor()).accelerate("auto");
-    let group = TestGroup::in_namespaces(3, ipv6, options, &launch)?;
-    let tcx = group.hosts[0].in_namespace(|| probe::tcx("eth0")).unwrap();
-    require(tcx == Attachable::Yes, "this kernel has no TCX links").then_some(group)
+    TestGroup::in_namespaces(3, ipv6, options, &launch)
 }
 
 fn expect_all_at_tc(group: &Group) {
     group.expect_kernel_commits(100);
     for report in group.wait_ready() {
         let said = &report.accelerated;
-        assert_eq!((said.mode(), &*said.xdp), ("tcx", "off"), "{said:?}");
+        assert!(["tcx", "clsact"].contains(&said.mode()), "{said:?}");
+        assert_eq!((&*said.xdp, &said.tc), ("off", &said.ingress));
     }
 }
 
@@ -119,7 +117,8 @@ fn the_programs_get_in_front_of_others_and_end_with_their_process() {
     );
     group.poll("the second group's programs", || {
         let status = output_of(&group.client, &format!("{ask} || true"));
-        (status.matches("ingress tcx, TC tcx").count() == 3).then_some(())
+        let hooks = ["ingress tcx, TC tcx", "ingress clsact, TC clsact"];
+        (hooks.map(|it| status.matches(it).count()).contains(&3)).then_some(())
     });
     expect_all_at_tc(&group);
 

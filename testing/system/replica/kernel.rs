@@ -251,7 +251,7 @@ fn a_filter_before_broadcast_is_noticed_and_said_and_costs_nobody_an_op() {
         }
         group.wait_equal(50);
         let before = group.expect_status(0);
-        let mut filter = Some(group.hosts[0].filter_egress().unwrap());
+        let _filter = group.hosts[0].filter_egress().unwrap();
         let broadcast = |group: &Group| {
             let report = group.expect_status(0);
             (report.accelerated.tc, report.accelerated.why, report.driver)
@@ -266,8 +266,7 @@ fn a_filter_before_broadcast_is_noticed_and_said_and_costs_nobody_an_op() {
         // All replicas have all ops, the last backup too.
         group.wait_equal(100);
         assert!(broadcast(group).2.broadcasts_plain > before.driver.broadcasts_plain);
-        // A TCX link gets in front of the filter by itself.
-        filter.take_if(|_| before.accelerated.tc != "tcx");
+        // It gets in front of the filter by itself.
         wait_until("it makes its copies again", || broadcast(group).0 != "off");
         for _ in 0..50 {
             client.call(b"copied again");
@@ -280,9 +279,9 @@ fn a_filter_before_broadcast_is_noticed_and_said_and_costs_nobody_an_op() {
     });
 }
 
-/// A firewall has the primary's XDP. Before Linux 6.6 only `broadcast` runs there.
+/// A firewall has the primary's XDP.
 #[test]
-fn beside_a_foreign_xdp_program_the_programs_run_at_tc_or_status_says_whose_it_is() {
+fn beside_a_foreign_xdp_program_the_programs_run_at_tc() {
     let Some(group) = Group::on_hosts(3, false, HostOptions::default(), "auto") else {
         return;
     };
@@ -294,18 +293,8 @@ fn beside_a_foreign_xdp_program_the_programs_run_at_tc_or_status_says_whose_it_i
         }
         group.wait_equal(100);
         let primary = group.expect_status(0);
-        if primary.accelerated.tc == "tcx" {
-            assert_eq!(
-                (primary.accelerated.mode(), &*primary.accelerated.xdp),
-                ("tcx", "off")
-            );
-            assert!(primary.counters["dispatch"]["prepare_ok"] >= 90);
-        } else {
-            assert_eq!(primary.accelerated.mode(), "tc");
-            let why = primary.accelerated.why.unwrap();
-            assert!(why.contains("`lab_pass` of "), "{why}");
-            assert!(why.contains(&format!("({})", std::process::id())), "{why}");
-        }
+        assert!(["tcx", "clsact"].contains(&primary.accelerated.mode()));
+        assert!(primary.counters["dispatch"]["prepare_ok"] >= 90);
         assert!(primary.counters["broadcast"]["cloned"] >= 90);
         assert!(stored(group) >= 2 * 90);
     });

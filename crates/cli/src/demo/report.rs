@@ -84,7 +84,7 @@ pub(super) struct Run {
 pub(super) struct Attach {
     /// `native`, `generic` or `off`.
     pub(super) xdp: String,
-    /// The same, or `tcx` for TC ingress.
+    /// The same, or `tcx` or `clsact` for TC ingress.
     pub(super) ingress: String,
     /// `tcx`, `clsact` or `off`.
     pub(super) tc: String,

@@ -51,16 +51,10 @@ pub(super) fn examine(name: &str) -> Vec<Finding> {
         findings.push(Finding::note("veth", detail).remedy(VETH_REMEDY));
     }
     findings.push(tc(name));
-    findings.push(match probe::tcx(name) {
-        Attachable::Yes => Finding::ok(
-            "hook",
-            "TC ingress by default: it resets no link, and runs beside other programs",
-        ),
-        _ => Finding::note(
-            "hook",
-            "XDP, since TC ingress needs TCX links (Linux 6.6); attaching it resets some links",
-        ),
-    });
+    findings.push(Finding::ok(
+        "hook",
+        "TC ingress by default: it resets no link, and runs beside other programs",
+    ));
     // A VLAN device has taken the tags off itself, and puts them on again.
     if !is_vlan(&interface) {
         let settings = Command::new("ethtool").args(["-k", name]).output();
@@ -150,7 +144,7 @@ fn xdp_finding(
             ),
             Some(program) => Finding::note(
                 "XDP",
-                format!("another XDP program is attached ({program}), so only `broadcast` can run"),
+                format!("another XDP program is attached ({program}), so with --hook xdp only `broadcast` can run"),
             )
             .remedy(program.removal(name)),
             None => Finding::note("XDP", "another XDP program was attached during the check")
@@ -182,7 +176,7 @@ fn tc(name: &str) -> Finding {
         }
         Attachable::Busy | Attachable::No(_) => Finding::note(
             "TC egress",
-            "no TCX link (Linux 6.6 has them), so the program will be a filter on a clsact qdisc",
+            "no TCX link (Linux 6.6 has them), so the programs will be filters on a clsact qdisc",
         ),
     }
 }

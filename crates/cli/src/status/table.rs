@@ -123,7 +123,7 @@ fn accelerated(accelerated: &Accelerated) -> String {
         return text;
     }
     let ingress = match accelerated.ingress.as_str() {
-        "tcx" => ("ingress", &accelerated.ingress),
+        "tcx" | "clsact" => ("ingress", &accelerated.ingress),
         _ => ("XDP", &accelerated.xdp),
     };
     let hooks = [ingress, ("TC", &accelerated.tc)];

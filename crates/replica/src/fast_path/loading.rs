@@ -7,9 +7,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 
-use electrode_dataplane::probe::{self, Attachable};
 use electrode_dataplane::{
-    self as dataplane, AttachError, Dataplane, Hook, IngressHook, Programs, Requests,
+    self as dataplane, AttachError, Dataplane, Hook, IngressHook, Programs, Requests, probe,
 };
 use electrode_vr::{Durability, Members};
 use rustix::event::{EventfdFlags, eventfd};
@@ -49,9 +48,7 @@ impl Plan {
         let mtu = dataplane::interface_mtu(&interface)?;
         let hook = match options.hook {
             options::Hook::Tc => IngressHook::Tc,
-            options::Hook::Auto if best_effort && probe::tcx(&interface) == Attachable::Yes => {
-                IngressHook::Tc
-            }
+            options::Hook::Auto if best_effort => IngressHook::Tc,
             _ if mtu > ONE_PAGE_MTU && probe::has_xdp_frags() => IngressHook::XdpFrags,
             _ => IngressHook::Xdp,
         };
