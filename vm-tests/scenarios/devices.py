@@ -2,8 +2,9 @@
 # link, and both others share the other end, in a network namespace.
 start_all()
 machine.wait_for_unit("multi-user.target")
+# NixOS has no such list, and loads a module when it is needed.
 machine.succeed(
-    "if [ -e /modules/bonding.ko ]; then insmod /modules/bonding.ko; fi",
+    "for module in $(cat /modules/cards); do [ -e /sys/module/$module ] || insmod /modules/$module.ko; done",
     "ip netns add far && ip -n far link set lo up",
     "printf 'replica 10.0.0.1:7700\\nreplica 10.0.0.2:7700\\nreplica 10.0.0.2:7701\\n' > /tmp/config.txt",
 )
