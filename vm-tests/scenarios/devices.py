@@ -34,9 +34,11 @@ def check(what: str, interface: str) -> None:
             f"ip -n far addr add 10.0.0.2/24 dev {interface}",
         )
         machine.wait_until_succeeds("ping -c 1 -W 1 10.0.0.2", timeout=10)
-        for index, where in enumerate(["", "ip netns exec far", "ip netns exec far"]):
+        # A replica chooses no interface by itself if another one has its address.
+        far = ("ip netns exec far", f"--interface {interface}")
+        for index, (where, flag) in enumerate([("", ""), far, far]):
             machine.succeed(
-                f"({where} electrode replica {GROUP} --index {index} --state-dir /tmp/group/{index}"
+                f"({where} electrode replica {GROUP} --index {index} {flag} --state-dir /tmp/group/{index}"
                 f" --timeout-factor 10 > /tmp/group/{index}.log 2>&1 < /dev/null & echo $! > /tmp/group/{index}.pid)"
             )
         machine.succeed(f"electrode client {GROUP} --deadline 180 put greeting hello", timeout=30)
