@@ -168,7 +168,7 @@ fn refuse(mut client: TcpStream, service: Service) -> io::Result<()> {
 }
 
 /// Copies bytes in both directions until the replica closes its connection.
-pub(super) fn splice(mut client: &TcpStream, mut replica: &TcpStream) -> io::Result<()> {
+fn splice(mut client: &TcpStream, mut replica: &TcpStream) -> io::Result<()> {
     thread::scope(|scope| {
         thread::Builder::new().spawn_scoped(scope, move || {
             let _ = io::copy(&mut client, &mut replica);

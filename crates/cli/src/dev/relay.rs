@@ -5,11 +5,15 @@
 //! connects to another replica if its own is gone. It never repeats a command. From the first other
 //! command on it only copies bytes, and the connection ends with its replica.
 
-use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
-use std::net::TcpStream;
+use std::io::{self, BufRead, BufReader, BufWriter, ErrorKind, Read, Write};
+use std::net::{Shutdown, TcpStream};
 use std::sync::LazyLock;
+use std::sync::mpsc::{self, Receiver};
+use std::thread;
+use std::time::Duration;
 
-use super::forward::splice;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::io::retry_on_intr;
 
 /// Commands that leave state in the connection, block, or close it.
 static BOUND: LazyLock<Vec<&str>> = LazyLock::new(|| {
@@ -26,60 +30,112 @@ const UNKNOWN: &[u8] =
 /// The relay gives up on a command that is longer.
 const MAX_COMMAND_BYTES: usize = 2 << 20;
 
-/// The fewest and the most bytes that one read asks for. What a read gets is answered before the next, so
-/// a long pipeline needs long reads.
-const LEAST_READ: usize = 16 << 10;
-const MOST_READ: usize = 4 << 20;
+/// The most bytes of one read, and of replies that are gathered.
+const BUFFER_BYTES: usize = 16 << 10;
+
+/// A client that takes no reply for so long is closed. Its replica would close soon after, and seem to have died.
+const STALL: Duration = Duration::from_secs(55);
+
+/// What the client is to get next.
+enum Due {
+    /// The replies come from this connection.
+    From(TcpStream),
+    Replies(usize),
+    /// All that the replica sends.
+    Rest,
+}
 
 /// Serves a client until it disconnects. `connect` connects to a running replica.
+///
+/// Commands don't wait for earlier replies: a client may write a long pipeline before it reads.
 pub(super) fn serve(
-    mut client: &TcpStream,
+    client: &TcpStream,
     connect: impl Fn() -> io::Result<TcpStream>,
 ) -> io::Result<()> {
-    let (mut input, mut buffer) = (Vec::new(), vec![0; LEAST_READ]);
-    let mut connection: Option<BufReader<TcpStream>> = None;
+    client.set_write_timeout(Some(STALL))?;
+    let (sender, receiver) = mpsc::channel();
+    thread::scope(|scope| {
+        thread::Builder::new().spawn_scoped(scope, move || {
+            let mut replica = None;
+            let _ = pass_replies(client, &receiver, &mut replica);
+            // The other thread may be waiting for either.
+            close(replica);
+            client.shutdown(Shutdown::Both)
+        })?;
+        let announce = move |due| sender.send(due).map_err(|_| ErrorKind::BrokenPipe.into());
+        pass_commands(client, connect, announce)
+    })
+}
+
+fn pass_commands(
+    mut client: &TcpStream,
+    connect: impl Fn() -> io::Result<TcpStream>,
+    announce: impl Fn(Due) -> io::Result<()>,
+) -> io::Result<()> {
+    let (mut input, mut buffer) = (Vec::new(), [0; BUFFER_BYTES]);
+    let mut connection: Option<TcpStream> = None;
     loop {
         let length = client.read(&mut buffer)?;
         if length == 0 {
             return Ok(());
         }
         input.extend_from_slice(&buffer[..length]);
-        if length == buffer.len() {
-            buffer.resize(MOST_READ.min(4 * length), 0);
-        }
         let mut replica = match connection.take() {
-            Some(replica) if is_open(replica.get_ref())? => replica,
-            _ => BufReader::new(connect()?),
-        };
-        let Some((mut commands, length)) = movable_commands(&input) else {
-            replica.get_mut().write_all(&input)?;
-            return splice(client, replica.get_ref());
-        };
-        let sent = replica.get_mut().write_all(&input[..length]).is_ok();
-        input.drain(..length);
-        let mut output = Vec::new();
-        while sent && commands > 0 {
-            let Ok(reply) = read_reply(&mut replica) else {
-                break;
-            };
-            output.extend(reply);
-            commands -= 1;
-            if output.len() > LEAST_READ {
-                client.write_all(&std::mem::take(&mut output))?;
+            Some(replica) if is_open(&replica)? => replica,
+            _ => {
+                let replica = connect()?;
+                announce(Due::From(replica.try_clone()?))?;
+                replica
             }
-        }
-        output.extend(UNKNOWN.repeat(commands));
-        client.write_all(&output)?;
-        connection = (commands == 0).then_some(replica);
+        };
+        let Some((commands, length)) = movable_commands(&input) else {
+            announce(Due::Rest)?;
+            let _ = io::copy(&mut input.chain(client), &mut replica);
+            return replica.shutdown(Shutdown::Write);
+        };
+        announce(Due::Replies(commands))?;
+        connection = replica.write_all(&input[..length]).ok().map(|()| replica);
+        input.drain(..length);
     }
 }
 
-/// Whether an idle connection is still open.
+fn pass_replies(
+    mut client: &TcpStream,
+    all: &Receiver<Due>,
+    connection: &mut Option<BufReader<TcpStream>>,
+) -> io::Result<()> {
+    for due in all {
+        match due {
+            Due::From(replica) => *connection = Some(BufReader::new(replica)),
+            Due::Replies(count) => {
+                let mut output = BufWriter::with_capacity(BUFFER_BYTES, client);
+                for _ in 0..count {
+                    let reply = connection.as_mut().and_then(|it| read_reply(it).ok());
+                    if reply.is_none() {
+                        close(connection.take());
+                    }
+                    output.write_all(reply.as_deref().unwrap_or(UNKNOWN))?;
+                }
+                output.flush()?;
+            }
+            Due::Rest => {
+                let copied = connection.as_mut().map(|it| io::copy(it, &mut client));
+                return copied.transpose().map(drop);
+            }
+        }
+    }
+    Ok(())
+}
+
+fn close(connection: Option<BufReader<TcpStream>>) {
+    let _ = connection.map(|it| it.get_ref().shutdown(Shutdown::Both));
+}
+
+/// Whether the replica hasn't closed the connection.
 fn is_open(replica: &TcpStream) -> io::Result<bool> {
-    replica.set_nonblocking(true)?;
-    let peeked = replica.peek(&mut [0]);
-    replica.set_nonblocking(false)?;
-    Ok(peeked.is_err_and(|error| error.kind() == ErrorKind::WouldBlock))
+    let mut closed = [PollFd::new(replica, PollFlags::RDHUP)];
+    let poll = || poll(&mut closed, Some(&Timespec::default()));
+    Ok(retry_on_intr(poll)? == 0)
 }
 
 /// The number of complete commands at the start of the input, and their length. None if one of them
@@ -203,25 +259,30 @@ mod tests {
     }
 
     #[test]
-    fn a_long_pipeline_reaches_the_replica_in_rounds_that_grow() {
-        let [front, back] = [0; 2].map(|_| TcpListener::bind("127.0.0.1:0").unwrap());
-        let mut client = TcpStream::connect(front.local_addr().unwrap()).unwrap();
-        let (accepted, replicas) = (front.accept().unwrap().0, back.local_addr().unwrap());
-        let first = LEAST_READ / GET.len();
-        client.write_all(&GET.repeat(3 * first)).unwrap();
-        while accepted.peek(&mut vec![0; MOST_READ]).unwrap() < 3 * first * GET.len() {}
-        std::thread::spawn(move || serve(&accepted, || TcpStream::connect(replicas)));
-        let mut replica = back.accept().unwrap().0;
-        let patience = std::time::Duration::from_secs(30);
-        replica.set_read_timeout(Some(patience)).unwrap();
-        for commands in [first, 2 * first] {
-            let (mut input, replies) = (vec![0; commands * GET.len()], b":1\r\n".repeat(commands));
-            replica.read_exact(&mut input).unwrap();
-            assert_eq!(input, GET.repeat(commands));
-            replica.write_all(&replies).unwrap();
-            let mut output = vec![0; replies.len()];
-            client.read_exact(&mut output).unwrap();
-            assert_eq!(output, replies);
+    fn a_long_pipeline_reaches_the_replica_before_any_reply_is_read() {
+        const COUNT: usize = 50_000;
+        for end in [&b""[..], b"*1\r\n$5\r\nMULTI\r\n"] {
+            let [front, back] = [0; 2].map(|_| TcpListener::bind("127.0.0.1:0").unwrap());
+            let mut client = TcpStream::connect(front.local_addr().unwrap()).unwrap();
+            let (accepted, replicas) = (front.accept().unwrap().0, back.local_addr().unwrap());
+            thread::spawn(move || serve(&accepted, || TcpStream::connect(replicas)));
+            let commands = [&GET.repeat(COUNT), end].concat();
+            let numbers = 0..COUNT + usize::from(!end.is_empty());
+            let replies: Vec<_> = numbers.map(|number| format!(":{number}\r\n")).collect();
+            let (replies, mut came) = (replies.concat(), String::new());
+            thread::scope(|scope| {
+                scope.spawn(|| {
+                    let (mut replica, mut input) = (back.accept().unwrap().0, commands.clone());
+                    replica.set_read_timeout(Some(STALL)).unwrap();
+                    replica.read_exact(&mut input).unwrap();
+                    assert_eq!(input, commands);
+                    replica.write_all(replies.as_bytes()).unwrap();
+                });
+                client.write_all(&commands).unwrap();
+                client.shutdown(Shutdown::Write).unwrap();
+                client.read_to_string(&mut came).unwrap();
+            });
+            assert!(came == replies);
         }
     }
 
