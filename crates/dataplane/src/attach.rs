@@ -19,7 +19,7 @@ use bpf_asm::{object, verifier};
 use electrode_fastpath::counters::Counters;
 use electrode_fastpath::programs;
 
-use crate::filter::{Filter, Place};
+use crate::filter::Filter;
 use crate::memory::Maps;
 use crate::probe::{self, Foreign};
 use crate::{Attachment, Hook, Programs, Ran, Requests, Size, missing_capabilities, uninterrupted};
@@ -153,7 +153,8 @@ pub(crate) struct Loaded {
     ebpf: Ebpf,
     programs: Programs,
     requests: Requests,
-    pub(crate) place: Place,
+    /// The replica's own.
+    address: SocketAddr,
     _jumps: Option<ProgramArray<MapData>>,
     _xdp: Option<FdLink>,
     /// That of `dispatch` at TC ingress.
@@ -191,10 +192,7 @@ impl Loaded {
             ebpf,
             programs,
             requests,
-            place: Place {
-                address,
-                was_hidden: false,
-            },
+            address,
             _ingress: None,
             _jumps: jumps,
             _xdp: None,
@@ -392,7 +390,7 @@ impl Loaded {
             Err(tcx) => {
                 tracing::debug!(error = chain(&tcx), "no TCX link; using clsact");
                 let program = program.fd().map_err(|error| refused(name, &error))?;
-                let filter = Filter::attach((name, program), (interface, direction), self.place)?;
+                let filter = Filter::attach((name, program), (interface, direction), self.address)?;
                 Ok((TcLink::Clsact { _filter: filter }, Hook::Clsact))
             }
         }

@@ -3,6 +3,7 @@
 //! A filter on the clsact qdisc has no owner, so it outlives a process that is killed. Ours therefore only makes a
 //! tail call through an array that isn't pinned. The kernel empties that array when the process ends.
 
+use std::io;
 use std::net::{IpAddr, SocketAddr};
 
 use aya::maps::{MapData, ProgramArray};
@@ -12,45 +13,51 @@ use aya::programs::{ProgramFd, TcAttachType};
 use bpf_asm::builder::{self, ProgArray, TC_ACT_UNSPEC};
 use bpf_asm::object::Object;
 use electrode_vr::SplitMix64;
+use netlink_sys::protocols::NETLINK_ROUTE;
 use nix::errno::Errno;
+use nix::libc;
 
 use crate::attach::{self, AttachError, chain};
+use crate::link::Link;
+use crate::netlink::{DUMP, Netlink, u32_at};
 
 /// The name that `tc filter show` prints.
 const NAME: &str = "electrode";
 
 const NEXT: &str = "next";
 
-/// It is before those that the kernel chooses. All filters of a priority must be of one kind, so it is an unusual one.
+/// Ours, unless another filter is before it. It is before those that the kernel chooses.
+/// All filters of a priority must be of one kind, so it is an unusual one.
 const PRIORITY: u16 = 0xe1;
-
-/// The priority for a filter that another has hidden. Among equals the newest runs first.
-const FIRST: u16 = 1;
 
 /// The priority and the handle of every filter of 0.3.0 and earlier.
 const EARLIER: (u16, u32) = (0xe1ec, 1);
 
-/// Where a replica's filters go.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Place {
-    /// The handles derive from it. So a replica finds what it left when it was killed, and no other's filters.
-    pub(crate) address: SocketAddr,
-    /// Whether another filter has taken packets before ours.
-    pub(crate) was_hidden: bool,
+/// The handle of a replica's filter. So it finds what it left when it was killed, and no other replica's filters.
+fn handle_of(address: SocketAddr, program: &str) -> u32 {
+    let ip = match address.ip() {
+        IpAddr::V4(v4) => v4.to_ipv6_mapped(),
+        IpAddr::V6(v6) => v6,
+    };
+    let port = address.port().to_be_bytes();
+    let bytes = ip.octets().into_iter().chain(port).chain(program.bytes());
+    let hash = bytes.fold(0, |hash, byte| SplitMix64(hash ^ u64::from(byte)).next());
+    // With 0 the kernel would choose one.
+    (hash as u32).max(1)
 }
 
-impl Place {
-    fn handle(self, program: &str) -> u32 {
-        let ip = match self.address.ip() {
-            IpAddr::V4(v4) => v4.to_ipv6_mapped(),
-            IpAddr::V6(v6) => v6,
-        };
-        let port = self.address.port().to_be_bytes();
-        let bytes = ip.octets().into_iter().chain(port).chain(program.bytes());
-        let hash = bytes.fold(0, |hash, byte| SplitMix64(hash ^ u64::from(byte)).next());
-        // With 0 the kernel would choose one.
-        (hash as u32).max(1)
-    }
+/// The priority and the handle of each filter. The layout is that of `struct tcmsg`.
+fn filters(interface: u32, direction: TcAttachType) -> io::Result<Vec<(u16, u32)>> {
+    let parent: u32 = match direction {
+        TcAttachType::Ingress => 0xffff_fff2,
+        _ => 0xffff_fff3,
+    };
+    let body = [0, interface, 0, parent, 0].map(u32::to_ne_bytes);
+    let netlink = Netlink::open(NETLINK_ROUTE, &[])?;
+    let replies = netlink.request(libc::RTM_GETTFILTER, DUMP, body.as_flattened())?;
+    let place = |reply: &Vec<u8>| ((u32_at(reply, 16) >> 16) as u16, u32_at(reply, 8));
+    // The priority's own entry has no handle.
+    Ok(replies.iter().map(place).filter(|it| it.1 != 0).collect())
 }
 
 /// A filter that continues in a program. Dropping it detaches it.
@@ -63,7 +70,7 @@ impl Filter {
     pub(crate) fn attach(
         (name, program): (&'static str, &ProgramFd),
         (interface, direction): (&str, TcAttachType),
-        place: Place,
+        address: SocketAddr,
     ) -> Result<Filter, AttachError> {
         let refused = |error: &dyn std::error::Error| AttachError::Tc {
             interface: interface.to_owned(),
@@ -81,13 +88,16 @@ impl Filter {
                 if error.raw_os_error() == Some(Errno::EEXIST as i32) => {}
             Err(error) => return Err(refused(&error)),
         }
-        let handle = place.handle(name);
-        for (priority, handle) in [(PRIORITY, handle), (FIRST, handle), EARLIER] {
-            let handle = TcHandle::from(handle);
-            // Usually there is none. If one stays, attaching fails, since its place is taken.
-            if let Ok(left) =
-                SchedClassifierLink::attached(interface, direction, priority, handle, None)
+        let (handle, index) = (handle_of(address, name), Link::named(interface)?.index);
+        let mut first = PRIORITY;
+        for other in filters(index, direction).map_err(|error| refused(&error))? {
+            let (priority, its_handle) = (other.0, TcHandle::from(other.1));
+            if other.1 != handle && other != EARLIER {
+                first = first.min(priority);
+            } else if let Ok(left) =
+                SchedClassifierLink::attached(interface, direction, priority, its_handle, None)
             {
+                // If it stays, it is harmless, or attaching fails.
                 let _ = left.detach();
             }
         }
@@ -100,10 +110,10 @@ impl Filter {
             };
             filter.attach_with_options(interface, direction, TcAttachOptions::Netlink(options))
         };
-        let id = match place.was_hidden {
-            true => attach_at(FIRST).or_else(|_| attach_at(PRIORITY)),
-            false => attach_at(PRIORITY),
-        };
+        // Of one priority the newest runs first, but the filters there may be of another kind.
+        let id = attach_at(first)
+            .or_else(|_| attach_at(first.saturating_sub(1).max(1)))
+            .or_else(|_| attach_at(PRIORITY));
         let link = id.and_then(|id| filter.take_link(id));
         Ok(Filter {
             _link: link.map_err(|error| refused(&error))?,
@@ -129,7 +139,7 @@ mod tests {
 
     use aya::Ebpf;
     use bpf_asm::builder::{TC_ACT_OK, TC_ACT_SHOT};
-    use electrode_lab::{Host, Lab, wait_until};
+    use electrode_lab::{Lab, wait_until};
     use electrode_testkit::require_root;
 
     use super::*;
@@ -144,14 +154,11 @@ mod tests {
     }
 
     /// A filter of the replica with this port. It drops all that comes in on loopback.
-    fn dropping(port: u16, was_hidden: bool) -> Filter {
+    fn dropping(port: u16) -> Filter {
         let (ebpf, address) = (with_verdict(TC_ACT_SHOT), ([10, 0, 0, 1], port).into());
         let program = ebpf.program("test").unwrap().fd().unwrap();
-        let place = Place {
-            address,
-            was_hidden,
-        };
-        Filter::attach(("dispatch", program), ("lo", TcAttachType::Ingress), place).unwrap()
+        let hook = ("lo", TcAttachType::Ingress);
+        Filter::attach(("dispatch", program), hook, address).unwrap()
     }
 
     /// Leaves a filter that accepts every packet.
@@ -180,11 +187,9 @@ mod tests {
         socket.recv(&mut [0]).is_ok()
     }
 
-    fn filters(host: &Host) -> usize {
-        let mut command = host.command("tc");
-        let output = command.args(["filter", "show", "dev", "lo", "ingress"]);
-        let output = String::from_utf8(output.output().unwrap().stdout).unwrap();
-        output.matches(" handle ").count()
+    fn priorities() -> Vec<u16> {
+        let all = filters(1, TcAttachType::Ingress).unwrap();
+        all.iter().map(|filter| filter.0).collect()
     }
 
     #[test]
@@ -195,38 +200,44 @@ mod tests {
         let lab = Lab::new("clsact").unwrap();
         let host = lab.host("a").unwrap();
         host.in_namespace(|| {
-            for was_hidden in [false, true, false] {
-                let filter = dropping(1, was_hidden);
+            for _ in 0..3 {
+                let filter = dropping(1);
                 assert!(!passes());
                 kill(filter);
                 wait_until("the filter passes all", passes);
             }
+            assert_eq!(priorities(), [PRIORITY]);
             accept(EARLIER.0, EARLIER.1);
-            let other = dropping(2, false);
-            drop(dropping(1, false));
+            let _other = dropping(2);
+            drop(dropping(1));
             assert!(!passes());
-            kill(other);
+            assert_eq!(priorities(), [PRIORITY]);
         })
         .unwrap();
-        assert_eq!(filters(&host), 1);
     }
 
     #[test]
-    fn a_hidden_filter_gets_in_front() {
+    fn a_filter_gets_in_front_of_others_of_any_kind() {
         if !require_root() {
             return;
         }
-        let lab = Lab::new("hidden").unwrap();
+        let lab = Lab::new("front").unwrap();
         let host = lab.host("a").unwrap();
+        // The kernel keeps protocols apart as it does kinds.
+        let line = "tc qdisc add dev lo clsact; \
+                    tc filter add dev lo ingress pref 9 protocol ip bpf da bytecode '1,6 0 0 0'";
+        let added = host.command("sh").args(["-ec", line]).status();
+        assert!(added.unwrap().success());
         host.in_namespace(|| {
-            drop(dropping(1, false));
-            accept(FIRST, 1);
-            for was_hidden in [false, true] {
-                let _filter = dropping(1, was_hidden);
-                wait_until("the right one is first", || passes() != was_hidden);
-            }
+            kill(dropping(1));
+            assert_eq!(priorities(), [8, 9]);
+            accept(1, 1);
+            let filter = dropping(1);
+            assert!(!passes());
+            assert_eq!(priorities(), [1, 1, 9]);
+            drop(filter);
+            wait_until("the others stay", || passes() && priorities() == [1, 9]);
         })
         .unwrap();
-        assert_eq!(filters(&host), 1, "the other filter stays");
     }
 }

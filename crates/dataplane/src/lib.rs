@@ -287,10 +287,7 @@ impl Dataplane {
     pub fn attach_broadcast_again(&mut self) -> Result<(), AttachError> {
         // `loaded` is shared only with a [`Runner`], and nobody makes one of attached programs.
         match Arc::get_mut(&mut self.loaded).filter(|_| self.ipsec.is_none()) {
-            Some(loaded) => {
-                loaded.place.was_hidden = true;
-                loaded.attach_tc(&mut self.attachment)
-            }
+            Some(loaded) => loaded.attach_tc(&mut self.attachment),
             None => Ok(()),
         }
     }
@@ -305,10 +302,7 @@ impl Dataplane {
             .as_ref()
             .filter(|_| self.attachment.ingress.is_tc());
         match at_tc.zip(Arc::get_mut(&mut self.loaded)) {
-            Some((link, loaded)) => {
-                loaded.place.was_hidden = true;
-                loaded.attach_dispatch(link.index, false, &mut self.attachment)
-            }
+            Some((link, loaded)) => loaded.attach_dispatch(link.index, false, &mut self.attachment),
             None => Ok(()),
         }
     }
