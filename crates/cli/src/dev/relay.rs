@@ -10,7 +10,6 @@ use std::net::{Shutdown, TcpStream};
 use std::sync::LazyLock;
 use std::sync::mpsc::{self, Receiver};
 use std::thread;
-use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::retry_on_intr;
@@ -23,18 +22,15 @@ static BOUND: LazyLock<Vec<&str>> = LazyLock::new(|| {
     names.split(' ').collect()
 });
 
-/// The reply to a command whose replica died.
+/// The reply to a command whose connection has ended.
 const UNKNOWN: &[u8] =
-    b"-ERR the replica died before it replied; the command may or may not have been executed\r\n";
+    b"-ERR the replica died before it replied, or closed a client that read nothing for a minute; the command may or may not have been executed\r\n";
 
 /// The relay gives up on a command that is longer.
 const MAX_COMMAND_BYTES: usize = 2 << 20;
 
 /// The most bytes of one read, and of replies that are gathered.
 const BUFFER_BYTES: usize = 16 << 10;
-
-/// A client that takes no reply for so long is closed. Its replica would close soon after, and seem to have died.
-const STALL: Duration = Duration::from_secs(55);
 
 /// What the client is to get next.
 enum Due {
@@ -52,7 +48,6 @@ pub(super) fn serve(
     client: &TcpStream,
     connect: impl Fn() -> io::Result<TcpStream>,
 ) -> io::Result<()> {
-    client.set_write_timeout(Some(STALL))?;
     let (sender, receiver) = mpsc::channel();
     thread::scope(|scope| {
         thread::Builder::new().spawn_scoped(scope, move || {
@@ -273,7 +268,8 @@ mod tests {
             thread::scope(|scope| {
                 scope.spawn(|| {
                     let (mut replica, mut input) = (back.accept().unwrap().0, commands.clone());
-                    replica.set_read_timeout(Some(STALL)).unwrap();
+                    let patience = std::time::Duration::from_secs(30);
+                    replica.set_read_timeout(Some(patience)).unwrap();
                     replica.read_exact(&mut input).unwrap();
                     assert_eq!(input, commands);
                     replica.write_all(replies.as_bytes()).unwrap();
