@@ -340,7 +340,6 @@ impl RequestPool {
     const REQUESTS: usize = 1024;
     const BYTES: usize = 256;
 
-    #[expect(clippy::unnecessary_box_returns, reason = "a request is long to move")]
     pub(crate) fn take(&mut self) -> Box<Request> {
         self.0.pop().unwrap_or_default()
     }
