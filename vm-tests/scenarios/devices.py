@@ -48,7 +48,7 @@ def check(what: str, interface: str) -> None:
             before = wait_loaded(machine, GROUP)
             machine.succeed(f"electrode bench {GROUP} --read-share 0 --requests {OPS} --deadline 60", timeout=60)
             after = wait_loaded(machine, GROUP)
-            rounds.append([handled(new) - handled(old) for old, new in zip(before, after)])
+            rounds.append([handled(new) - handled(old) for old, new in zip(before, after, strict=True)])
             if min(rounds[-1]) >= 0.95 * OPS:
                 break
         machine.log(f"{what}: of {OPS} ops the kernels handled {rounds}")
