@@ -268,8 +268,8 @@ mod tests {
             thread::scope(|scope| {
                 scope.spawn(|| {
                     let (mut replica, mut input) = (back.accept().unwrap().0, commands.clone());
-                    let patience = std::time::Duration::from_secs(30);
-                    replica.set_read_timeout(Some(patience)).unwrap();
+                    let timeout = std::time::Duration::from_secs(30);
+                    replica.set_read_timeout(Some(timeout)).unwrap();
                     replica.read_exact(&mut input).unwrap();
                     assert_eq!(input, commands);
                     replica.write_all(replies.as_bytes()).unwrap();

@@ -51,10 +51,16 @@ pub(super) fn examine(name: &str) -> Vec<Finding> {
         findings.push(Finding::note("veth", detail).remedy(VETH_REMEDY));
     }
     findings.push(tc(name));
-    findings.push(Finding::ok(
-        "hook",
-        "TC ingress by default: it resets no link, and runs beside other programs",
-    ));
+    findings.push(match probe::tcx(name) {
+        Attachable::Yes => Finding::ok(
+            "hook",
+            "TC ingress by default: it resets no link, and runs beside other programs",
+        ),
+        _ => Finding::note(
+            "hook",
+            "TC ingress by default, but not tried: without TCX links it needs the modules sch_ingress and cls_bpf",
+        ),
+    });
     // A VLAN device has taken the tags off itself, and puts them on again.
     if !is_vlan(&interface) {
         let settings = Command::new("ethtool").args(["-k", name]).output();

@@ -44,8 +44,9 @@ pub(crate) struct Chain {
     /// How many followers aren't [`State::Unsent`], and how many may be. It shrinks when they are skipped.
     sent: usize,
     window: usize,
-    /// The replies that need no group, such as QUEUED: those that come before a follower's own, and those behind the last.
+    /// The replies that come before the followers' own, such as QUEUED.
     replies: VecDeque<u8>,
+    /// Those behind the last follower.
     output: Vec<u8>,
     /// The memory of the followers, and the part of it that is reserved.
     bytes: usize,
