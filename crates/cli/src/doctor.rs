@@ -3,7 +3,7 @@
 //! It asks the kernel itself, by loading small programs and then the real ones, instead of relying
 //! on version numbers. It makes no lasting changes.
 
-mod cloud;
+mod drivers;
 mod finding;
 mod group;
 mod interface;
@@ -29,8 +29,8 @@ use finding::{Finding, Verdict};
     error_code(1, "replicas can run here only in user space")
 )]
 pub(crate) struct Doctor {
-    /// network interface to check; a program that passes everything is attached to it for a moment,
-    /// which interrupts the link on some drivers
+    /// network interface to check; a program that passes everything is attached to it for a moment.
+    /// XDP is left out where it is known to reset the link
     #[argh(option)]
     interface: Option<String>,
 

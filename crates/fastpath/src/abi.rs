@@ -45,8 +45,9 @@ pub const SMALL_MESSAGE_BYTES: usize = 256;
 pub const RING_BYTES: u32 = 1 << 20;
 /// Entries of the per-replica arrays.
 pub const PEERS: usize = 16;
-/// The skb mark of a copy that `broadcast` made ("ELCT").
-pub const CLONE_MARK: u32 = 0x454c_4354;
+/// The skb mark of a copy that `broadcast` made. It avoids the bits of Calico (`0xffff0000`), Cilium (`0xf00`) and
+/// kube-proxy (`0xc000`).
+pub const CLONE_MARK: u32 = 0x2045;
 /// A message of an older view is passed at most once in this many nanoseconds, so that user space
 /// tells a deposed primary.
 pub const STALE_INTERVAL_NS: u64 = 50_000_000;

@@ -92,6 +92,9 @@ pub(crate) fn measure(options: &Options) -> Result<Table> {
         Some(file) => Hosts::of_file(file, options.binary.as_deref())?,
         None => Hosts::in_lab(&options.binary()?)?,
     };
+    if let Some(hook) = &options.hook {
+        hosts.hook.clone_from(hook);
+    }
     let all = settings(hosts.count());
     if let Some(row) = options.row.iter().find(|it| !(1..=all.len()).contains(it)) {
         bail!("--row {row}: from 1 to {}", all.len());

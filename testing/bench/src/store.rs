@@ -122,15 +122,10 @@ pub(crate) fn measure(options: &Options) -> Result<Table> {
     );
     let mut running: Vec<Servers> = Vec::new();
     let mut add = |name: &str, connections, pipeline, [ours, other]: [Vec<f64>; 2]| {
+        let ratio = Cell::ratio(&ours, &other);
         let (ours, other) = (median(ours), median(other));
-        eprintln!(
-            "{name}, {connections} x {pipeline}: {ours:.0} / {other:.0} = {:.2}",
-            ours / other
-        );
-        let (rates, ratio) = (
-            [ours, other].map(Cell::whole),
-            Cell::Number(ours / other, 2),
-        );
+        eprintln!("{name}, {connections} x {pipeline}: {ours:.0} / {other:.0} = {ratio}");
+        let rates = [ours, other].map(Cell::whole);
         let start = [
             Cell::text(name),
             Cell::count(connections),

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use electrode_load::median;
 use serde::{Serialize, Serializer};
 
 /// One cell of a table.
@@ -11,13 +12,17 @@ pub(crate) enum Cell {
     Text(String),
     /// A number, and its decimal places in the table.
     Number(f64, usize),
+    /// The lowest, the median and the highest of some rounds, and their decimal places. JSON has the median.
+    Range([f64; 3], usize),
 }
 
 impl Serialize for Cell {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self {
             Cell::Text(text) => serializer.serialize_str(text),
-            Cell::Number(number, _) => serializer.serialize_f64(*number),
+            Cell::Number(number, _) | Cell::Range([_, number, _], _) => {
+                serializer.serialize_f64(*number)
+            }
         }
     }
 }
@@ -35,6 +40,18 @@ impl Cell {
         Cell::Number(number as f64, 0)
     }
 
+    pub(crate) fn range(rounds: impl IntoIterator<Item = f64>, digits: usize) -> Cell {
+        let rounds: Vec<f64> = rounds.into_iter().collect();
+        let middle = median(rounds.iter().copied());
+        let end = |choose: fn(f64, f64) -> f64| rounds.iter().copied().fold(middle, choose);
+        Cell::Range([end(f64::min), middle, end(f64::max)], digits)
+    }
+
+    /// The ratios of two sides, round by round.
+    pub(crate) fn ratio(ours: &[f64], other: &[f64]) -> Cell {
+        Cell::range(ours.iter().zip(other).map(|(ours, other)| ours / other), 2)
+    }
+
     /// Milliseconds.
     pub(crate) fn ms(time: std::time::Duration) -> Cell {
         Cell::Number(time.as_secs_f64() * 1000.0, 0)
@@ -46,6 +63,9 @@ impl fmt::Display for Cell {
         match self {
             Cell::Text(text) => f.write_str(text),
             Cell::Number(number, digits) => write!(f, "{number:.digits$}"),
+            Cell::Range([low, middle, high], digits) => {
+                write!(f, "{middle:.digits$} ({low:.digits$}–{high:.digits$})")
+            }
         }
     }
 }
@@ -89,7 +109,7 @@ impl fmt::Display for Table {
         writeln!(f, "{}\n\n| {} |", self.setting, self.columns.join(" | "))?;
         let numbers = |column: usize| {
             let mut cells = self.rows.iter().filter_map(|row| row.get(column));
-            cells.all(|cell| matches!(cell, Cell::Number(..)))
+            cells.all(|cell| !matches!(cell, Cell::Text(_)))
         };
         let rule = (0..self.columns.len()).map(|column| match numbers(column) {
             true => " ---: |",
@@ -110,6 +130,13 @@ impl fmt::Display for Table {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_ratio_is_the_median_of_the_rounds_with_their_range() {
+        let cell = Cell::ratio(&[3.0, 4.0, 9.0], &[1.0, 4.0, 6.0]);
+        assert_eq!(cell.to_string(), "1.50 (1.00–3.00)");
+        assert_eq!(serde_json::to_string(&cell).unwrap(), "1.5");
+    }
 
     #[test]
     fn a_table_is_the_same_for_people_and_as_json() {

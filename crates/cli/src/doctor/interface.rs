@@ -5,7 +5,7 @@ use std::process::Command;
 
 use electrode_dataplane::probe::{self, Attachable, Foreign, Interface};
 
-use super::cloud;
+use super::drivers;
 use super::finding::Finding;
 
 /// The largest IP packet that the fast path handles: 1472 bytes of message after the IPv4 and UDP
@@ -44,22 +44,22 @@ pub(super) fn examine(name: &str) -> Vec<Finding> {
         );
     }
     findings.push(mtu(name, &interface));
-    findings.push(xdp(name, &interface));
-    findings.extend(cloud::driver(name).and_then(|driver| cloud::note(&driver)));
+    let resetting = drivers::resetting(name);
+    findings.push(match &resetting {
+        Some(driver) => untried_xdp(name, &interface, driver),
+        None => xdp(name, &interface),
+    });
     if interface.kind.as_deref() == Some("veth") {
         let detail = "one end of a pair; what XDP_TX sends is lost unless the other end has GRO, or an XDP program";
         findings.push(Finding::note("veth", detail).remedy(VETH_REMEDY));
     }
     findings.push(tc(name));
+    let why = drivers::why_tc(interface.kind.as_deref(), resetting.as_deref());
+    let hook = format!("TC ingress by default: {why}");
     findings.push(match probe::tcx(name) {
-        Attachable::Yes => Finding::ok(
-            "hook",
-            "TC ingress by default: it resets no link, and runs beside other programs",
-        ),
-        _ => Finding::note(
-            "hook",
-            "TC ingress by default, but not tried: without TCX links it needs the modules sch_ingress and cls_bpf",
-        ),
+        Attachable::Yes => Finding::ok("hook", hook),
+        _ => Finding::note("hook", hook)
+            .remedy("not tried; without TCX links it needs the modules sch_ingress and cls_bpf"),
     });
     // A VLAN device has taken the tags off itself, and puts them on again.
     if !is_vlan(&interface) {
@@ -100,6 +100,16 @@ fn mtu(name: &str, interface: &Interface) -> Finding {
     ))
 }
 
+fn untried_xdp(name: &str, interface: &Interface, driver: &str) -> Finding {
+    let detail =
+        format!("not tried, since {driver} resets the link for it; only --hook xdp needs it");
+    let finding = Finding::note("XDP", detail);
+    match drivers::remedy(driver, name, interface.mtu) {
+        Some(remedy) => finding.remedy(remedy),
+        None => finding,
+    }
+}
+
 fn xdp(name: &str, interface: &Interface) -> Finding {
     let native = probe::xdp(interface.index, true);
     let generic = match native {
@@ -118,7 +128,8 @@ fn why_not_native(name: &str, interface: &Interface) -> Option<String> {
     if is_vlan(interface) {
         return Some("VLAN devices have none".into());
     }
-    if let Some(remedy) = cloud::driver(name).and_then(|it| cloud::remedy(&it, name, interface.mtu))
+    if let Some(remedy) =
+        drivers::driver(name).and_then(|it| drivers::remedy(&it, name, interface.mtu))
     {
         return Some(remedy);
     }

@@ -31,6 +31,8 @@ pub(super) struct Hosts {
     client: Shell,
     /// The `electrode` command, as a word of a script.
     electrode: String,
+    /// The replicas' `--hook`.
+    pub(super) hook: String,
     _lab: Option<Lab>,
 }
 
@@ -79,6 +81,7 @@ impl Hosts {
             replicas: replicas.collect::<Result<_>>()?,
             client: start(client)?,
             electrode,
+            hook: "xdp".into(),
             _lab: lab,
         })
     }
@@ -119,10 +122,11 @@ impl Hosts {
         let configure = format!(r#"printf %s {} >"$dir/config.txt""#, quoted(&config));
         self.client.run(&configure)?;
         let replica = format!(
-            r#"{} replica --config "$dir/config.txt" --state-dir "$dir/state" --app {} --accelerate {} {}"#,
+            r#"{} replica --config "$dir/config.txt" --state-dir "$dir/state" --app {} --accelerate {} --hook {} {}"#,
             self.electrode,
             if setting.op == "echo" { "null" } else { "kv" },
             PROGRAMS[setting.programs].1,
+            quoted(&self.hook),
             if setting.batching {
                 ""
             } else {

@@ -7,10 +7,9 @@ use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 use electrode_load::bench::BenchReport;
-use electrode_load::median;
 
 use super::servers::{KEYS, Servers, Setup, Work, cpu_time};
-use super::zones::{DATA_BYTES, measure_sides};
+use super::zones::{DATA_BYTES, Rounds, measure_sides};
 use crate::Options;
 use crate::measured::Measured;
 use crate::network::{Link, Network, Zones};
@@ -29,10 +28,18 @@ enum Load {
     Set(usize, usize, usize),
     /// So many native clients of one process.
     Echo(usize),
+    /// Long values, with no fast path on either side. It shows how much equal groups differ.
+    Control,
 }
 
+/// The control's load.
+const LONG: (usize, usize, usize) = (50, 1, 16_384);
+
+/// The default length of a round. Many short ones follow the machine's drift better than a few long ones.
+const ROUND: Duration = Duration::from_millis(400);
+
 /// Loads, and numbers of replicas.
-const ROWS: [(Load, usize); 14] = [
+const ROWS: [(Load, usize); 16] = [
     (Load::Set(1, 1, 64), 3),
     (Load::Set(50, 1, 64), 3),
     (Load::Set(50, 1, 64), 5),
@@ -47,34 +54,46 @@ const ROWS: [(Load, usize); 14] = [
     (Load::Echo(32), 5),
     (Load::Echo(32), 7),
     (Load::Echo(256), 3),
+    (Load::Set(8, 1, 1_000_000), 3),
+    (Load::Control, 3),
 ];
 
-/// The rate and the primary's CPU time in microseconds, without the fast path and with it.
-type Figures = Vec<[f64; 2]>;
+/// A network, and whether its group has the fast path.
+type Side = (Network, bool);
+
+fn length(options: &Options) -> Duration {
+    options.seconds.map_or(ROUND, Duration::from_secs)
+}
 
 fn of_sets(
     options: &Options,
-    networks: [Network; 2],
+    sides: [Side; 2],
     shape: (usize, usize, usize),
-) -> Result<Figures> {
+) -> Result<Vec<Rounds>> {
     let keys = KEYS.min(DATA_BYTES / shape.2);
-    let start = |(network, setup)| Servers::ours_in(network, options, setup)?.filled(KEYS);
-    let setups = networks.into_iter().zip([Setup::OursPlain, Setup::Ours]);
-    let all: Vec<Servers> = setups.map(start).collect::<Result<_>>()?;
+    let start = |(network, is_accelerated): Side| {
+        let setup = [Setup::OursPlain, Setup::Ours][usize::from(is_accelerated)];
+        Servers::ours_in(network, options, setup)?.filled(KEYS)
+    };
+    let all: Vec<Servers> = sides.into_iter().map(start).collect::<Result<_>>()?;
     let sides: Vec<_> = all.iter().map(|it| (it, Work::Set, keys)).collect();
-    measure_sides(&sides, shape, options.rounds(7), options.seconds(1))
+    measure_sides(&sides, shape, options.rounds(4), length(options))
 }
 
-fn of_echoes(options: &Options, networks: [Network; 2], clients: usize) -> Result<Figures> {
-    let mut sides = Vec::new();
-    for (network, programs) in networks.into_iter().zip(["none", "all"]) {
+fn of_echoes(options: &Options, sides: [Side; 2], clients: usize) -> Result<Vec<Rounds>> {
+    let mut groups = Vec::new();
+    for (network, is_accelerated) in sides {
+        let programs = if is_accelerated { "all" } else { "none" };
         let launch = options.launch(programs)?.with(&["--app", "null"]);
-        sides.push((Measured::within(network, &launch, false)?, Vec::new()));
+        groups.push((
+            Measured::within(network, &launch, false)?,
+            Rounds::default(),
+        ));
     }
-    let seconds = options.seconds(1).as_secs();
-    let words = format!("bench --op echo --json --clients {clients} --seconds {seconds}");
-    for _ in 0..options.rounds(7) {
-        for (measured, samples) in &mut sides {
+    let ms = length(options).as_millis();
+    let words = format!("bench --op echo --json --clients {clients} --seconds {ms}ms");
+    for _ in 0..options.rounds(4) {
+        for (measured, rounds) in &mut groups {
             let (group, pid) = (&measured.group, measured.pid(measured.wait()?)?);
             let mut command = group.client.command(&group.launch(0).binary);
             command.args(words.split(' '));
@@ -84,11 +103,47 @@ fn of_echoes(options: &Options, networks: [Network; 2], clients: usize) -> Resul
             let said = output.stderr.escape_ascii();
             ensure!(output.status.success(), "electrode {words}: {said}");
             let report: BenchReport = serde_json::from_slice(&output.stdout)?;
-            samples.push([report.requests_per_s, micros / report.requests as f64]);
+            rounds.rates.push(report.requests_per_s);
+            rounds.cpu.push(micros / report.requests as f64);
         }
     }
-    let medians = |samples: &[[f64; 2]]| [0, 1].map(|at| median(samples.iter().map(|it| it[at])));
-    Ok(sides.iter().map(|side| medians(&side.1)).collect())
+    Ok(groups.into_iter().map(|(_, rounds)| rounds).collect())
+}
+
+/// The ratios of the rates and of the CPU times, over the links of the plain and of the accelerated group. A group
+/// keeps its luck with memory and CPUs while it runs, so a second pair starts in the other order.
+fn ratios(
+    options: &Options,
+    (load, replicas): (Load, usize),
+    links: [Link; 2],
+) -> Result<[Cell; 2]> {
+    let mut all = [Rounds::default(), Rounds::default()];
+    for order in [[0, 1], [1, 0]] {
+        let side = |at: usize| {
+            let is_accelerated = at == 1 && !matches!(load, Load::Control);
+            anyhow::Ok((
+                Network::of(links[usize::from(is_accelerated)], replicas)?,
+                is_accelerated,
+            ))
+        };
+        let sides = [side(order[0])?, side(order[1])?];
+        let figures = match load {
+            Load::Set(connections, pipeline, bytes) => {
+                of_sets(options, sides, (connections, pipeline, bytes))?
+            }
+            Load::Echo(clients) => of_echoes(options, sides, clients)?,
+            Load::Control => of_sets(options, sides, LONG)?,
+        };
+        for (at, rounds) in order.into_iter().zip(figures) {
+            all[at].rates.extend(rounds.rates);
+            all[at].cpu.extend(rounds.cpu);
+        }
+    }
+    let [plain, accelerated] = all;
+    Ok([
+        Cell::ratio(&accelerated.rates, &plain.rates),
+        Cell::ratio(&accelerated.cpu, &plain.cpu),
+    ])
 }
 
 /// A row for each load.
@@ -109,31 +164,19 @@ pub(crate) fn measure(options: &Options) -> Result<Table> {
                 format!("SET, {connections} x {pipeline}, {bytes} bytes")
             }
             Load::Echo(clients) => format!("echo, {clients} clients"),
+            Load::Control => "16384 bytes, plain against plain".to_owned(),
         };
-        let ratios = |plain, accelerated| {
-            let networks = [
-                Network::of(plain, replicas)?,
-                Network::of(accelerated, replicas)?,
-            ];
-            let figures = match load {
-                Load::Set(connections, pipeline, bytes) => {
-                    of_sets(options, networks, (connections, pipeline, bytes))?
-                }
-                Load::Echo(clients) => of_echoes(options, networks, clients)?,
-            };
-            anyhow::Ok([0, 1].map(|at| figures[1][at] / figures[0][at]))
-        };
-        let ([on_veth, _], [rate, cpu]) = (ratios(Link::Veth, veth)?, ratios(RACKS, RACKS)?);
-        eprintln!("{name}, {replicas} replicas: {on_veth:.2}, {rate:.2}, {cpu:.2}");
-        let mut cells = vec![Cell::text(name), Cell::count(replicas)];
-        cells.extend([on_veth, rate, cpu].map(|ratio| Cell::Number(ratio, 2)));
+        let [on_veth, _] = ratios(options, (load, replicas), [Link::Veth, veth])?;
+        let [rate, cpu] = ratios(options, (load, replicas), [RACKS; 2])?;
+        eprintln!("{name}, {replicas} replicas: {on_veth}, {rate}, {cpu}");
+        let cells = vec![Cell::text(name), Cell::count(replicas), on_veth, rate, cpu];
         rows.push(cells);
     }
     Ok(Table {
         setting: format!(
-            "accelerated divided by plain; medians of {} rounds of {} s, in turn",
-            options.rounds(7),
-            options.seconds(1).as_secs()
+            "accelerated divided by plain; medians of {} rounds of {:?}, in turn, with two pairs of groups",
+            2 * options.rounds(4),
+            length(options)
         ),
         columns: vec![
             "load",

@@ -106,18 +106,27 @@ fn link_of_peer((_, _, (_, _, bytes), link, _): Row) -> (Link, String) {
     }
 }
 
-/// A side has servers, their work, and a number of keys. Returns the medians of each one's commands per second, and of its primary's CPU time for each, in microseconds.
+/// A side's figures in each round.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Rounds {
+    /// Commands per second.
+    pub(super) rates: Vec<f64>,
+    /// The primary's CPU time for a command, in microseconds.
+    pub(super) cpu: Vec<f64>,
+}
+
+/// A side has servers, their work, and a number of keys. Returns the rounds of each.
 pub(super) fn measure_sides(
     sides: &[(&Servers, Work, usize)],
     (connections, pipeline, bytes): Shape,
     rounds: usize,
     length: Duration,
-) -> Result<Vec<[f64; 2]>> {
+) -> Result<Vec<Rounds>> {
     let prepare = |&(servers, work, keys): &(&Servers, Work, usize)| {
         anyhow::Ok((
             servers.process_ids()?[0],
             work.steps(pipeline, (keys, bytes)),
-            Vec::new(),
+            Rounds::default(),
         ))
     };
     let mut all = sides.iter().map(prepare).collect::<Result<Vec<_>>>()?;
@@ -127,16 +136,13 @@ pub(super) fn measure_sides(
             let before = cpu_time(&[*primary])?;
             let replies = run_for(servers.load_of(connections, false, steps.clone())?, length)?;
             let micros = cpu_time(&[*primary])?.saturating_sub(before) as f64 / 1000.0;
-            let sample = [
-                replies.rate() * pipeline as f64,
-                micros / (replies.count() * pipeline) as f64,
-            ];
-            samples.extend((round > 0).then_some(sample));
+            if round > 0 {
+                samples.rates.push(replies.rate() * pipeline as f64);
+                (samples.cpu).push(micros / (replies.count() * pipeline) as f64);
+            }
         }
     }
-    let medians =
-        |samples: &[[f64; 2]]| [0, 1].map(|at| median(samples.iter().map(|sample| sample[at])));
-    Ok(all.iter().map(|(_, _, samples)| medians(samples)).collect())
+    Ok(all.into_iter().map(|(_, _, samples)| samples).collect())
 }
 
 /// Measures both sides of each row in turn.
@@ -172,20 +178,21 @@ pub(crate) fn measure(options: &Options) -> Result<Table> {
         }
         let sides: Vec<_> = sides.iter().map(|it| (&it.0, it.1, keys)).collect();
         let figures = measure_sides(&sides, (connections, pipeline, bytes), rounds, seconds)?;
-        let ([ours, our_cpu], [other, other_cpu]) = (figures[0], figures[1]);
+        let [(ours, our_cpu), (other, other_cpu)] = [&figures[0], &figures[1]]
+            .map(|side| (median(side.rates.clone()), median(side.cpu.clone())));
+        let ratio = Cell::ratio(&figures[0].rates, &figures[1].rates);
         let name = match setup {
             Setup::OursPlain => format!("{}, plain", work.name()),
             Setup::OursWithLeases => format!("{} with read leases", work.name()),
             Setup::OursEncrypted => format!(
                 "{}, encrypted ({:.2} of cleartext)",
                 work.name(),
-                ours / figures[2][0]
+                ours / median(figures[2].rates.clone())
             ),
             _ => work.name().to_owned(),
         };
         eprintln!(
-            "{name}, {connections} x {pipeline} x {bytes}, {link_name}: {ours:.0} / {other:.0} = {:.2}; CPU {our_cpu:.2} / {other_cpu:.2} µs",
-            ours / other
+            "{name}, {connections} x {pipeline} x {bytes}, {link_name}: {ours:.0} / {other:.0} = {ratio}; CPU {our_cpu:.2} / {other_cpu:.2} µs"
         );
         let mut cells = vec![Cell::text(name)];
         cells.extend([connections, pipeline, bytes].map(Cell::count));
@@ -193,7 +200,7 @@ pub(crate) fn measure(options: &Options) -> Result<Table> {
             Cell::text(link_name),
             Cell::whole(ours),
             Cell::whole(other),
-            Cell::Number(ours / other, 2),
+            ratio,
             Cell::count(keys),
             Cell::Number(our_cpu, 2),
             Cell::Number(other_cpu, 2),
@@ -242,7 +249,7 @@ pub(crate) fn measure_keys(options: &Options) -> Result<Table> {
             let work = if is_peer { work.and_wait() } else { work };
             let sides = [(&small, work, few), (&large, work, 10 * few)];
             let figures = measure_sides(&sides, SHAPE, rounds, seconds)?;
-            let [before, after] = [figures[0][1], figures[1][1]];
+            let [before, after] = [&figures[0], &figures[1]].map(|side| median(side.cpu.clone()));
             let mut cells = vec![Cell::text(name), Cell::text(work.name())];
             cells.extend([before, after, after / before].map(|it| Cell::Number(it, 2)));
             rows.push(cells);
