@@ -184,6 +184,16 @@ in
         shards."1".replicas = [ { address = "fd00::4"; } ];
       }
     );
+    shardsPerMachine = service (
+      good
+      // {
+        redis = "0.0.0.0:6379";
+        cluster = "shop";
+        shardsPerMachine = 3;
+        openFirewall = true;
+        redisOpenFirewall = true;
+      }
+    );
     # "A lost machine" of docs/operating/recovery.md.
     replaced = service {
       autoStart = false;
@@ -375,6 +385,10 @@ in
     };
     clusterWithoutRedis.cluster = "shop";
     shardsWithoutCluster.shards."0".replicas = [ { address = "a b"; } ];
+    shardsTwice = {
+      shardsPerMachine = 2;
+      shards."0".replicas = [ { address = "a"; } ];
+    };
     encryptionWithoutKey = {
       encrypt = true;
       requireClientKey = true;

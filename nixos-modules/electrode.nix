@@ -13,7 +13,10 @@ let
   present = builtins.filter (replica: replica != null);
   members = builtins.length (present cfg.replicas);
   own = if cfg.index < count then builtins.elemAt cfg.replicas cfg.index else null;
-  ownPort = lib.optional (cfg.openFirewall && own != null) own.port;
+  # Each further shard of this machine has the next port.
+  shardCount = if cfg.shardsPerMachine == null then 1 else cfg.shardsPerMachine;
+  ofShards = builtins.concatMap (port: builtins.genList (shard: port + shard) shardCount);
+  ownPort = ofShards (lib.optional (cfg.openFirewall && own != null) own.port);
   host = address: if lib.hasInfix ":" address then "[${address}]" else address;
   endpoint =
     replica: if replica == null then "none" else "${host replica.address}:${toString replica.port}";
@@ -22,6 +25,7 @@ let
     + lib.concatMapStrings (replica: "replica ${endpoint replica}\n") cfg.replicas
     + (if cfg.encrypt then "encrypt\n" else "")
     + (if cfg.cluster == null then "" else "cluster ${cfg.cluster}\n")
+    + (if cfg.shardsPerMachine == null then "" else "shards ${toString shardCount}\n")
     + lib.concatMapStrings shardLine (builtins.attrNames cfg.shards);
   shardLine =
     number:
@@ -244,6 +248,13 @@ in
       );
       default = { };
       description = "All groups of the cluster, this one included, by numbers from 0 to 999; the same on all machines. Empty: this group alone.";
+    };
+
+    shardsPerMachine = lib.mkOption {
+      type = lib.types.nullOr (lib.types.ints.between 1 256);
+      default = null;
+      example = 8;
+      description = "The number of the cluster's shards, if each machine of `replicas` has a replica of all of them. A shard adds its number to every port, and the limits of memory apply to each. null: see `shards`.";
     };
 
     index = lib.mkOption {
@@ -536,6 +547,11 @@ in
         assertion = cfg.shards == { } || cfg.cluster != null;
         message = "services.electrode.shards: needs cluster; set that, or remove the option.";
       }
+      {
+        assertion = cfg.shards == { } || cfg.shardsPerMachine == null;
+        message = "services.electrode.shardsPerMachine: shards lists the groups already; remove one of the two.";
+      }
+      (needs "cluster" "shardsPerMachine")
       (needs "redis" "cluster")
       (needs "redis" "redisOpenFirewall")
       (needs "metrics" "metricsOpenFirewall")
@@ -595,8 +611,10 @@ in
     networking.firewall.allowedUDPPorts = ownPort;
     networking.firewall.allowedTCPPorts =
       ownPort
-      ++ lib.optionals cfg.redisOpenFirewall (command.port cfg.redis ++ command.port cfg.redisSentinel)
-      ++ lib.optionals cfg.metricsOpenFirewall (command.port cfg.metrics);
+      ++ ofShards (
+        lib.optionals cfg.redisOpenFirewall (command.port cfg.redis ++ command.port cfg.redisSentinel)
+        ++ lib.optionals cfg.metricsOpenFirewall (command.port cfg.metrics)
+      );
 
     systemd.services.electrode = import ./unit.nix {
       inherit lib accelerated;

@@ -268,6 +268,23 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: electrode_cluster_lost_slots{instance="r0"}
+        values: 0x4 8192x4
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: ElectrodeClusterLostKeys
+      - eval_time: 8m
+        alertname: ElectrodeClusterLostKeys
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              instance: r0
+            exp_annotations:
+              summary: "r0: the group has taken slots without their keys."
+              what_to_do: "Restore it from a later backup, or run `electrode cluster accept-loss`."
+
+  - interval: 1m
+    input_series:
       - series: electrode_cluster_conflict{instance="r0"}
         values: 0x4 1x4
     alert_rule_test:

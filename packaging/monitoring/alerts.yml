@@ -173,6 +173,14 @@ groups:
           summary: "{{ $labels.instance }}: groups of the cluster disagree about the owner of a slot."
           what_to_do: "Clients may miss keys. Run `electrode cluster check`, and see Conflicts in docs/cluster.md."
 
+      - alert: ElectrodeClusterLostKeys
+        expr: electrode_cluster_lost_slots > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }}: the group has taken slots without their keys."
+          what_to_do: "Restore it from a later backup, or run `electrode cluster accept-loss`."
+
       # These two expect that the job `electrode-archive` scrapes `electrode archive --http ADDRESS`.
       - alert: ElectrodeArchiveOld
         expr: electrode_archive_age_seconds > 300 or up{job="electrode-archive"} == 0

@@ -13,9 +13,7 @@ pub type Load = Box<dyn Fn() -> Result<(Config, Keys)>>;
 
 fn known_addresses(config: &Config) -> Result<Vec<SocketAddr>> {
     let (addresses, unknown) = config.resolve_known()?;
-    unknown
-        .iter()
-        .for_each(|error| eprintln!("warning: {error}"));
+    unknown.iter().for_each(|error| log!("warning: {error}"));
     Ok(addresses)
 }
 
@@ -47,7 +45,7 @@ impl Access {
         let reloaded = self.try_reload().map_err(|error| format!("{error:#}"));
         let error = reloaded.clone().err();
         if let Some(error) = error.as_ref().filter(|_| error != self.error) {
-            eprintln!("warning: {error}; the earlier configuration and keys stay in use");
+            log!("warning: {error}; the earlier configuration and keys stay in use");
         }
         self.error = error;
         reloaded == Ok(true)
@@ -60,7 +58,7 @@ impl Access {
             return Ok(false);
         }
         (self.addresses, self.config, self.keys) = (known_addresses(&config)?, config, keys);
-        eprintln!("reloaded the configuration and the keys");
+        log!("reloaded the configuration and the keys");
         Ok(true)
     }
 

@@ -34,7 +34,7 @@ const REMINDER: Duration = Duration::from_secs(60);
 const REFUSED: &str = "the replicas answer, but don't give their log: they need 0.3.0 or later, and the key of --group-key-file";
 
 /// The retention of an archive that was never given one.
-const RETENTION_MS: u64 = 24 * 3_600_000;
+pub(super) const RETENTION_MS: u64 = 24 * 3_600_000;
 
 /// A group, and how long its past is kept.
 /// What an archiver is started with.
@@ -64,13 +64,25 @@ struct Follower {
 /// Returns after a signal.
 pub fn run(
     path: &Path,
+    settings: Settings,
+    metrics: &Metrics,
+    is_stopped: &dyn Fn() -> bool,
+) -> Result<()> {
+    run_for(path, None, settings, metrics, is_stopped)
+}
+
+/// The same, but a new archive takes no other group than this one.
+pub(super) fn run_for(
+    path: &Path,
+    group: Option<GroupId>,
     mut settings: Settings,
     metrics: &Metrics,
     is_stopped: &dyn Fn() -> bool,
 ) -> Result<()> {
     let (directory, known) = Directory::lock(path)?;
     known.as_ref().inspect(|it| metrics.update(it));
-    let Some((replicas, mut manifest)) = connect(&mut settings.access, known, is_stopped)? else {
+    let Some((replicas, mut manifest)) = connect(&mut settings.access, (known, group), is_stopped)?
+    else {
         return Ok(());
     };
     manifest.retention_ms = settings.retention.map(millis).or(manifest.retention_ms);
@@ -87,9 +99,10 @@ pub fn run(
         progress: (Default::default(), Instant::now()),
         warned: None,
     };
-    eprintln!(
+    log!(
         "archiving group {:016x} after op {}",
-        follower.replicas.group.0, follower.writer.durable
+        follower.replicas.group.0,
+        follower.writer.durable
     );
     let mut synced = Instant::now();
     while !is_stopped() {
@@ -115,20 +128,20 @@ pub fn run(
 /// Waits for the group. A new archive starts at its commit number. `None`: a signal came first.
 fn connect(
     access: &mut Access,
-    known: Option<Manifest>,
+    (known, group): (Option<Manifest>, Option<GroupId>),
     is_stopped: &dyn Fn() -> bool,
 ) -> Result<Option<(Replicas, Manifest)>> {
     let reader = known
         .as_ref()
         .map_or_else(|| Nonce(RandomState::new().hash_one(0)), |it| it.reader);
-    let (group, mut has_warned) = (known.as_ref().map(|it| it.group), false);
+    let (group, mut has_warned) = (known.as_ref().map(|it| it.group).or(group), false);
     let durable = known.as_ref().map_or(OpNumber(0), |it| it.last().end);
     let mut found = None;
     while !is_stopped() {
         access.reload();
         let Some(mut replicas) = Replicas::find(&access.addresses, access, (group, reader))? else {
             if !std::mem::replace(&mut has_warned, true) {
-                eprintln!("no replica answers with its state; waiting for the group");
+                log!("no replica answers with its state; waiting for the group");
             }
             found = None;
             access.resolve_again();
@@ -174,7 +187,7 @@ impl Follower {
             }
             Fetched::Gap(next) => {
                 self.writer.skip_to(next)?;
-                eprintln!(
+                log!(
                     "warning: the archive has a gap: no replica has ops {} to {} any more. No moment from then \
                      until the next checkpoint can be restored",
                     end.op.next(),
@@ -216,7 +229,7 @@ impl Follower {
         if reached != self.progress.0 {
             self.progress = (reached, Instant::now());
             if self.warned.take().is_some() {
-                eprintln!("the archive continues, at op {op}");
+                log!("the archive continues, at op {op}");
             }
         }
         let waited = self.progress.1.elapsed();
@@ -227,7 +240,7 @@ impl Follower {
         ensure!(is_answered || self.replicas.is_key_known, REFUSED);
         if self.warned.is_none_or(|it| it.elapsed() >= REMINDER) {
             self.warned = Some(Instant::now());
-            eprintln!(
+            log!(
                 "warning: the archive has stood at op {op} for {} s: no primary or no log can be reached; see `electrode status`",
                 waited.as_secs()
             );
@@ -243,14 +256,14 @@ impl Follower {
             {
                 Ok(checkpoint) => self.fetched = Some(checkpoint),
                 Err(error) => {
-                    eprintln!("warning: no checkpoint was saved: {error:#}");
+                    log!("warning: no checkpoint was saved: {error:#}");
                     self.checkpoint_at = Instant::now() + TIMEOUT;
                 }
             }
         }
         if let Some(checkpoint) = self.fetched.take_if(|it| it.op <= self.writer.end().op) {
             self.writer.add(checkpoint)?;
-            eprintln!(
+            log!(
                 "saved a checkpoint of op {}, at {}",
                 checkpoint.op,
                 shown(checkpoint.time)

@@ -17,6 +17,7 @@ const KEYS: usize = 8;
 const KEY_BYTES: usize = 200;
 
 /// Which writes are listed.
+#[derive(Clone, Copy)]
 pub struct Filter<'a> {
     /// The first moment.
     pub from: Option<Moment>,
@@ -28,6 +29,8 @@ pub struct Filter<'a> {
     pub pattern: Option<&'a str>,
     /// Makes a name or a key safe to print.
     pub field: fn(&[u8]) -> String,
+    /// The text before each place.
+    pub prefix: &'a str,
 }
 
 impl Filter<'_> {
@@ -49,8 +52,9 @@ impl Filter<'_> {
         }
         let name = field(&name.to_ascii_uppercase());
         let mut line = format!(
-            "{}\t{op}.{}\t{}\t{name}",
+            "{}\t{}{op}.{}\t{}\t{name}",
             shown(time),
+            self.prefix,
             write.place,
             write.db
         );

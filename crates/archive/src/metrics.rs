@@ -1,8 +1,9 @@
 //! The metrics of `electrode archive`, as Prometheus text.
 
+use std::collections::BTreeMap;
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
 
@@ -28,24 +29,49 @@ struct Values {
     bytes: u64,
 }
 
-/// The metrics of an archiver.
+/// The metrics of an archiver: of its group, or of each shard of its cluster.
 #[derive(Clone)]
-pub struct Metrics(Arc<Mutex<Values>>);
+pub struct Metrics {
+    all: Arc<Mutex<BTreeMap<Option<u16>, Values>>>,
+    /// The shard that this handle updates.
+    shard: Option<u16>,
+}
 
 impl Metrics {
     /// Those of a process that starts now.
     #[must_use]
     pub fn start() -> Metrics {
+        let (all, shard) = (Arc::default(), None);
+        Metrics { all, shard }.of(None)
+    }
+
+    fn all(&self) -> MutexGuard<'_, BTreeMap<Option<u16>, Values>> {
+        self.all.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The handle for a shard, which has metrics from now on.
+    pub(super) fn of(&self, shard: Option<u16>) -> Metrics {
         let latest = now();
-        Metrics(Arc::new(Mutex::new(Values {
+        self.all().entry(shard).or_insert(Values {
             latest,
             ..Values::default()
-        })))
+        });
+        Metrics {
+            shard,
+            ..self.clone()
+        }
+    }
+
+    pub(super) fn remove(&self) {
+        self.all().remove(&self.shard);
     }
 
     /// Takes a manifest that is durable.
     pub(super) fn update(&self, manifest: &Manifest) {
-        let mut values = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.all();
+        let Some(values) = all.get_mut(&self.shard) else {
+            return;
+        };
         if let Some(span) = manifest.spans().last() {
             values.latest = span.until;
             values.span_seconds = span.until.0.saturating_sub(span.first.time.0) / 1000;
@@ -59,32 +85,30 @@ impl Metrics {
     }
 
     fn text(&self) -> String {
-        let values = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let age = now().0.saturating_sub(values.latest.0) / 1000;
-        let metrics = [
-            (
+        let all = self.all().clone();
+        let family = |name: &str, help: &str, value: fn(&Values) -> u64| {
+            let name = format!("electrode_archive_{name}");
+            let lines = all.iter().map(|(shard, values)| match shard {
+                Some(shard) => format!("{name}{{shard=\"{shard}\"}} {}\n", value(values)),
+                None => format!("{name} {}\n", value(values)),
+            });
+            format!(
+                "# HELP {name} {help}\n# TYPE {name} gauge\n{}",
+                lines.collect::<String>()
+            )
+        };
+        [
+            family(
                 "age_seconds",
                 "The age of the latest moment that can be restored; before there is one, of this process.",
-                age,
+                |it| now().0.saturating_sub(it.latest.0) / 1000,
             ),
-            (
-                "span_seconds",
-                "How far a restore can go back from there, without a gap.",
-                values.span_seconds,
-            ),
-            ("op", "The last durable op.", values.op),
-            ("gaps", "The gaps in the archived log.", values.gaps),
-            (
-                "bytes",
-                "The size of the log and the checkpoints.",
-                values.bytes,
-            ),
-        ];
-        let lines = metrics.map(|(name, help, value)| {
-            let name = format!("electrode_archive_{name}");
-            format!("# HELP {name} {help}\n# TYPE {name} gauge\n{name} {value}\n")
-        });
-        lines.concat()
+            family("span_seconds", "How far a restore can go back from there, without a gap.", |it| it.span_seconds),
+            family("op", "The last durable op.", |it| it.op),
+            family("gaps", "The gaps in the archived log.", |it| it.gaps),
+            family("bytes", "The size of the log and the checkpoints.", |it| it.bytes),
+        ]
+        .concat()
     }
 
     /// Serves them at `/metrics`, until the process ends.

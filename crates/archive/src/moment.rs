@@ -45,7 +45,9 @@ impl Moment {
         }
     }
 
-    pub(super) fn describe(self) -> String {
+    /// In words.
+    #[must_use]
+    pub fn describe(self) -> String {
         match self {
             Moment::Time(time) => shown(time),
             Moment::Op(op) => format!("op {op}"),

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail};
 use electrode_client::{AdminReply, AdminSocket, GroupKey};
 use electrode_journal::sources::{Fetched, Sources};
 use electrode_replica::query::ask_group;
@@ -13,6 +13,12 @@ use electrode_vr::{
 };
 
 use super::access::Access;
+
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the archive is of group {0:016x}, and group {1:016x} answers. A new or restored group needs a new directory"
+)]
+pub(super) struct OtherGroup(pub(super) u64, pub(super) u64);
 
 struct Replica {
     address: SocketAddr,
@@ -53,12 +59,9 @@ impl Replicas {
         let Some((group, epoch)) = groups.max_by_key(|it| (Some(it.0) == expected, it.1)) else {
             return Ok(None);
         };
-        ensure!(
-            expected.is_none_or(|it| it == group),
-            "the archive is of group {:016x}, and group {:016x} answers. A new or restored group needs a new directory",
-            expected.unwrap_or(group).0,
-            group.0
-        );
+        if let Some(expected) = expected.filter(|it| *it != group) {
+            bail!(OtherGroup(expected.0, group.0));
+        }
         let addresses = answers.iter().filter_map(|it| it.address.parse().ok());
         let all = addresses.map(|address| Replica {
             address,

@@ -30,8 +30,8 @@ pub(super) struct Directory {
 }
 
 impl Directory {
-    /// Locks it, and returns its manifest if it has one.
-    pub(super) fn lock(path: &Path) -> Result<(Directory, Option<Manifest>)> {
+    /// Creates and locks it.
+    pub(super) fn take(path: &Path) -> Result<Directory> {
         let name = path.display();
         let created = DirBuilder::new().recursive(true).mode(0o700).create(path);
         let lock = created
@@ -41,10 +41,19 @@ impl Directory {
             lock.try_lock().is_ok(),
             "{name}: another `electrode archive` writes it"
         );
-        let directory = Directory {
+        Ok(Directory {
             path: path.to_owned(),
             _lock: lock,
-        };
+        })
+    }
+
+    /// The same for the archive of a group. Also returns its manifest if it has one.
+    pub(super) fn lock(path: &Path) -> Result<(Directory, Option<Manifest>)> {
+        let (directory, name) = (Directory::take(path)?, path.display());
+        ensure!(
+            !super::is_of_cluster(path),
+            "{name} is the archive of a cluster: give --cluster"
+        );
         let manifest = Manifest::read(path)?;
         let is_harmless = |it: &String| it == manifest::NEW_NAME || it == "lost+found";
         ensure!(
@@ -55,7 +64,7 @@ impl Directory {
         Ok((directory, manifest))
     }
 
-    fn names(&self) -> Result<Vec<String>> {
+    pub(super) fn names(&self) -> Result<Vec<String>> {
         let names =
             fs::read_dir(&self.path)?.map(|it| Ok(it?.file_name().to_string_lossy().into()));
         names.collect()

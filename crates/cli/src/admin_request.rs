@@ -53,15 +53,18 @@ impl Group<'_> {
         Ok(Config::load(config_path(self.config.clone()))?)
     }
 
-    /// A session with the group of this configuration.
-    pub(crate) fn connect_to(&self, config: &Config) -> Result<Client> {
+    pub(crate) fn key(&self) -> Result<Option<ClientKey>> {
         let credentials = std::env::var_os("CREDENTIALS_DIRECTORY").map(PathBuf::from);
         let keys = group_keys(self.group_key_file.as_deref(), credentials.as_deref())?;
-        let key = match ClientKey::of_group(keys.own) {
-            None => client_key(self.key_file.clone())?,
-            key => key,
-        };
-        let client = match key {
+        match ClientKey::of_group(keys.own) {
+            None => client_key(self.key_file.clone()),
+            key => Ok(key),
+        }
+    }
+
+    /// A session with the group of this configuration.
+    pub(crate) fn connect_to(&self, config: &Config) -> Result<Client> {
+        let client = match self.key()? {
             Some(key) => Client::connect_with_key(config, key)?,
             None => Client::connect(config)?,
         };

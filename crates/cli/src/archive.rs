@@ -1,16 +1,21 @@
 //! `electrode archive`: checkpoints and the committed log of a running group, as files in a directory
 //! (docs/operating/archive.md).
 
+use std::cell::Cell;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use argh::FromArgs;
-use electrode_archive::{Access, Filter, Metrics, Moment, Reader, Settings};
+use electrode::{ClientKey, Config};
+use electrode_archive::{Access, ClusterSettings, Filter, Metrics, Moment, Reader, Settings};
+use electrode_wire::Keys;
 
 use crate::arguments::USAGE;
+use crate::cluster::{Lister, shares_machines};
 use crate::member::config_and_keys;
 use crate::signals::StopSignal;
 
@@ -43,6 +48,10 @@ pub(crate) struct Archive {
     /// otherwise none)
     #[argh(option)]
     group_key_file: Option<PathBuf>,
+
+    /// archive all shards of the configuration's cluster, also those that join later (default with a line `shards`)
+    #[argh(switch)]
+    cluster: bool,
 
     /// how far back a restore can go, such as 12h or 7days (default: the stored setting, or 24h)
     #[argh(option, from_str_fn(retention))]
@@ -90,9 +99,16 @@ pub(crate) fn run(arguments: &Archive) -> ExitCode {
     ExitCode::from(code)
 }
 
+/// What is archived.
+enum Job {
+    /// With whether its file has got a line `shards` since.
+    Group(Box<Settings>, Rc<Cell<bool>>),
+    Cluster,
+}
+
 impl Archive {
     /// `None` for a listing.
-    fn settings(&self) -> Result<Option<Settings>> {
+    fn settings(&self) -> Result<Option<Job>> {
         if self.list {
             return Ok(None);
         }
@@ -101,24 +117,45 @@ impl Archive {
             "--from, --until, --command and --match need --list"
         );
         let (config, key) = (self.config.clone(), self.group_key_file.clone());
+        let file = config_and_keys(config.clone(), key.as_deref())?.0;
+        ensure!(
+            !self.cluster || file.cluster.is_some(),
+            "--cluster needs a `cluster` line in the configuration"
+        );
+        if self.cluster || shares_machines(&file) {
+            return Ok(Some(Job::Cluster));
+        }
+        let has_shards = Rc::<Cell<bool>>::default();
+        let noted = Rc::clone(&has_shards);
         let access = Access::read(Box::new(move || {
             config_and_keys(config.clone(), key.as_deref())
+                .inspect(|it| noted.set(shares_machines(&it.0)))
         }))?;
-        Ok(Some(Settings {
-            access,
-            retention: self.retention,
-        }))
+        let retention = self.retention;
+        Ok(Some(Job::Group(
+            Box::new(Settings { access, retention }),
+            has_shards,
+        )))
     }
 
-    fn run(&self, settings: Option<Settings>) -> Result<()> {
-        let Some(settings) = settings else {
+    fn run(&self, job: Option<Job>) -> Result<()> {
+        let Some(job) = job else {
             let filter = Filter {
                 from: self.from,
                 until: self.until,
                 commands: &self.command,
                 pattern: self.pattern.as_deref(),
                 field: crate::escape::field,
+                prefix: "",
             };
+            if electrode_archive::is_of_cluster(&self.directory) {
+                let is_op = |it: Option<Moment>| matches!(it, Some(Moment::Op(_)));
+                ensure!(
+                    !is_op(self.from) && !is_op(self.until),
+                    "each shard counts its own ops: give times"
+                );
+                return electrode_archive::list_cluster(&self.directory, &filter);
+            }
             return electrode_archive::list(&Reader::open(&self.directory)?, &filter);
         };
         let (metrics, stop) = (Metrics::start(), StopSignal::catch_ignoring_hangup()?);
@@ -127,8 +164,35 @@ impl Archive {
                 .serve(address)
                 .with_context(|| format!("--http {address}"))?;
         }
-        electrode_archive::follow(&self.directory, settings, &metrics, &|| {
-            stop.received().is_some()
-        })
+        let is_stopped = || stop.received().is_some();
+        if let Job::Group(settings, has_shards) = job {
+            electrode_archive::follow(&self.directory, *settings, &metrics, &|| {
+                is_stopped() || has_shards.get()
+            })?;
+            ensure!(
+                !has_shards.get(),
+                "the configuration has a line `shards` now, and this archive has only the first: start one in a new directory"
+            );
+            return Ok(());
+        }
+        let mut known: Option<(Config, Keys, Lister)> = None;
+        let load = &mut || {
+            let (config, keys) =
+                config_and_keys(self.config.clone(), self.group_key_file.as_deref())?;
+            let lister = match known.take().filter(|it| (&it.0, it.1) == (&config, keys)) {
+                Some((.., lister)) => lister,
+                None => Lister::new(&config, ClientKey::of_group(keys.own).as_ref())?,
+            };
+            let (whole, present) = lister.list();
+            known = Some((config, keys, lister));
+            Ok((whole, keys, present))
+        };
+        let retention = self.retention;
+        electrode_archive::follow_cluster(
+            &self.directory,
+            ClusterSettings { load, retention },
+            &metrics,
+            &is_stopped,
+        )
     }
 }

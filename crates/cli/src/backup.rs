@@ -1,6 +1,6 @@
 //! `electrode backup`: the state of a running group in a file (docs/operating/maintenance.md, "Backups").
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -47,6 +47,7 @@ pub(crate) struct Backup {
     group_key_file: Option<PathBuf>,
 
     /// save every group of the configuration's cluster, as shard-N.backup; each file is of a moment of its own
+    /// (default with a line `shards`)
     #[argh(switch)]
     cluster: bool,
 
@@ -68,7 +69,12 @@ pub(crate) struct Backup {
 }
 
 pub(crate) fn back_up(arguments: &Backup) -> ExitCode {
-    let saved = match arguments.cluster {
+    let has_shards = || {
+        Config::load(config_path(arguments.config.clone()))
+            .is_ok_and(|it| cluster::shares_machines(&it))
+    };
+    let is_whole = arguments.cluster || arguments.state_dir.is_none() && has_shards();
+    let saved = match is_whole {
         true => save_cluster(arguments),
         false => save(arguments).map(|saved| vec![(arguments.out.clone(), saved)]),
     };
@@ -85,7 +91,7 @@ pub(crate) fn back_up(arguments: &Backup) -> ExitCode {
                 error
                     .is::<std::io::Error>()
                     .then_some(ExitCode::FAILURE)
-                    .filter(|_| arguments.cluster)
+                    .filter(|_| is_whole)
             };
             (code.or_else(|| cluster::exit_code(&error)).or_else(of_file))
                 .unwrap_or(ExitCode::from(USAGE))
@@ -133,50 +139,62 @@ fn save_cluster(arguments: &Backup) -> anyhow::Result<Vec<(PathBuf, Saved)>> {
     let (out, timeout) = (&arguments.out, arguments.timeout.0);
     if arguments.state_dir.is_some() || arguments.replica.is_some() || arguments.before_op.is_some()
     {
-        bail!("--cluster takes neither --replica nor --state-dir");
+        bail!(
+            "--cluster takes neither --replica nor --state-dir; `electrode cluster config SHARD` prints the file of one shard"
+        );
     }
-    ensure!(
-        !out.exists(),
-        "{} exists: name a new directory",
-        out.display()
-    );
     let (_, key) = addresses_and_key(
         arguments.config.clone(),
         arguments.group_key_file.as_deref(),
     )?;
     let config = Config::load(config_path(arguments.config.clone()))?;
     let cluster = Cluster::connect(&config, ClientKey::of_group(key.key).as_ref(), timeout)?;
+    write_directory(out, |directory| {
+        let mut files = Vec::new();
+        for (shard, (config, _)) in &cluster.groups {
+            let (name, bar) = (format!("shard-{shard}.backup"), progress::bar("saving", 0));
+            let progress = |done, total| {
+                bar.set_length(total);
+                bar.set_position(done);
+            };
+            let saved = saved::save(
+                &known_addresses(config)?,
+                key,
+                None,
+                &directory.join(&name),
+                timeout,
+                progress,
+            );
+            bar.finish_and_clear();
+            files.push((
+                out.join(name),
+                saved.with_context(|| format!("shard {shard}"))?,
+            ));
+        }
+        cluster.confirm().map(|()| files)
+    })
+}
+
+/// Has `write` fill a new directory, which gets its name only when it is whole.
+pub(crate) fn write_directory<T>(
+    out: &Path,
+    write: impl FnOnce(&Path) -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
+    ensure!(
+        !out.exists(),
+        "{} exists: name a new directory",
+        out.display()
+    );
     let parent = out
         .parent()
         .filter(|it| !it.as_os_str().is_empty())
         .unwrap_or(".".as_ref());
     let writing = || format!("writing {}", out.display());
     let directory = tempfile::TempDir::with_prefix_in(".backup-", parent).with_context(writing)?;
-    let mut files = Vec::new();
-    for (shard, (config, _)) in &cluster.groups {
-        let (name, bar) = (format!("shard-{shard}.backup"), progress::bar("saving", 0));
-        let progress = |done, total| {
-            bar.set_length(total);
-            bar.set_position(done);
-        };
-        let saved = saved::save(
-            &known_addresses(config)?,
-            key,
-            None,
-            &directory.path().join(&name),
-            timeout,
-            progress,
-        );
-        bar.finish_and_clear();
-        files.push((
-            out.join(name),
-            saved.with_context(|| format!("shard {shard}"))?,
-        ));
-    }
-    cluster.confirm()?;
+    let written = write(directory.path())?;
     let renamed = std::fs::rename(directory.path(), out);
     (renamed.and_then(|()| std::fs::File::open(parent)?.sync_all())).with_context(writing)?;
-    Ok(files)
+    Ok(written)
 }
 
 pub(crate) fn describe(saved: &Saved) -> String {

@@ -48,9 +48,10 @@ pub(crate) fn run(arguments: Check) -> ExitCode {
     }
     if let Some(cluster) = &config.cluster {
         let (own, name, count) = (cluster.own, &cluster.name, cluster.shards.len());
-        text.push_str(&format!(
-            "It is shard {own} of the cluster {name}. Shards in all: {count}.\n"
-        ));
+        text.push_str(&match cluster.shares_machines {
+            true => format!("Each machine has {count} shards of the cluster {name}, at {count} ports from its own on.\n"),
+            false => format!("It is shard {own} of the cluster {name}. Shards in all: {count}.\n"),
+        });
     }
     // A reader that has closed the pipe is no error.
     let _ = std::io::stdout().write_all(text.as_bytes());

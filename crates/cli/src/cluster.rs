@@ -1,5 +1,6 @@
 //! All groups of a cluster, for the commands that cover it.
 
+mod amend;
 mod check;
 pub(crate) mod command;
 mod moving;
@@ -11,6 +12,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
+use electrode::store::Store;
 use electrode::{Client, ClientKey, Config};
 use electrode_store::cluster::{Op, Reply, Shard, SlotMap};
 
@@ -28,6 +30,72 @@ pub(crate) struct Cluster {
     pub(crate) map: SlotMap,
 }
 
+/// Whether the configuration has a line `shards`. Commands then cover all of them.
+pub(crate) fn shares_machines(config: &Config) -> bool {
+    config.cluster.as_ref().is_some_and(|it| it.shares_machines)
+}
+
+/// The groups that a command for one group covers, each with the start of a message about it.
+pub(crate) fn covered(config: &Config) -> Vec<(String, Config)> {
+    match config.cluster.as_ref().filter(|it| it.shares_machines) {
+        Some(cluster) => (cluster.shards.keys())
+            .filter_map(|shard| Some((format!("shard {shard}: "), config.of_shard(*shard)?)))
+            .collect(),
+        None => vec![(String::new(), config.clone())],
+    }
+}
+
+/// The same for a change. It fails if the cluster has a shard that the line `shards` lacks.
+pub(crate) fn all_covered(
+    config: &Config,
+    key: Option<&ClientKey>,
+) -> Result<Vec<(String, Config)>> {
+    if shares_machines(config) {
+        let lacking = Lister::new(config, key)?
+            .list()
+            .1
+            .into_iter()
+            .rfind(|it| config.of_shard(*it).is_none());
+        if let Some(shard) = lacking {
+            bail!(
+                "the cluster has a shard {shard}, which the line `shards` lacks: raise its number"
+            );
+        }
+    }
+    Ok(covered(config))
+}
+
+fn client(config: &Config, key: Option<&ClientKey>) -> Result<Client> {
+    Ok(match key {
+        Some(key) => Client::connect_with_key(config, key.clone())?,
+        None => Client::connect(config)?,
+    })
+}
+
+/// Asks a cluster for its shards.
+pub(crate) struct Lister(Store);
+
+impl Lister {
+    pub(crate) fn new(config: &Config, key: Option<&ClientKey>) -> Result<Lister> {
+        ensure!(
+            config.cluster.is_some(),
+            "the configuration has no `cluster` line"
+        );
+        Ok(Lister(Store::new(client(config, key)?)))
+    }
+
+    /// The configuration with all shards that the cluster has ever named, and those that it names now, if it replies.
+    pub(crate) fn list(&self) -> (Config, Vec<Shard>) {
+        smol::block_on(self.0.whole_config()).expect("it has a cluster")
+    }
+}
+
+/// The configuration of each shard in it.
+fn all_of(config: &Config) -> impl Iterator<Item = (Shard, Config)> {
+    let shards = config.cluster.iter().flat_map(|it| it.shards.keys());
+    shards.filter_map(|it| Some((*it, config.of_shard(*it)?)))
+}
+
 impl Cluster {
     /// Asks all groups of the configuration's cluster, which it has to have.
     pub(crate) fn connect(
@@ -35,21 +103,10 @@ impl Cluster {
         key: Option<&ClientKey>,
         timeout: Duration,
     ) -> Result<Cluster> {
-        let configured = config
-            .cluster
-            .as_ref()
-            .context("the configuration has no `cluster` line")?;
         let mut groups = BTreeMap::new();
-        for (shard, config) in configured
-            .shards
-            .keys()
-            .filter_map(|it| Some((*it, config.of_shard(*it)?)))
-        {
-            let client = match key {
-                Some(key) => Client::connect_with_key(&config, key.clone())?,
-                None => Client::connect(&config)?,
-            };
-            groups.insert(shard, (config, client.with_deadline(timeout)));
+        for (shard, config) in all_of(&Lister::new(config, key)?.list().0) {
+            let client = client(&config, key)?.with_deadline(timeout);
+            groups.insert(shard, (config, client));
         }
         let until = Instant::now() + timeout;
         loop {

@@ -56,7 +56,7 @@ pub(crate) struct Import {
     #[argh(switch)]
     only_missing: bool,
 
-    /// the URL is a node of a Redis Cluster: import the keys of all its masters
+    /// the URL is a node of a Redis Cluster: import, follow or cut over all its masters
     #[argh(switch)]
     cluster: bool,
 
@@ -154,9 +154,15 @@ impl Import {
             drop_field_ttls: self.drop_field_ttls,
         };
         match source {
-            _ if self.stop_following => Ok(electrode_import::stop_following(&connect()?)?),
-            Some(source) if self.cut_over => electrode_import::cut_over(&source, &connect()?),
-            Some(source) if self.follow => electrode_import::follow(&options, &source, connect()?),
+            _ if self.stop_following => Ok(electrode_import::stop_following(
+                &self.destination(connect)?,
+            )?),
+            Some(source) if self.cut_over => {
+                electrode_import::cut_over(&source, self.cluster, self.destination(connect)?)
+            }
+            Some(source) if self.follow => {
+                electrode_import::follow(&options, &source, self.destination(connect)?)
+            }
             source => options.copy(
                 source,
                 (!self.check)
@@ -211,8 +217,8 @@ impl Import {
             "--follow and --cut-over take all databases of a server: expected redis[s]://[user:password@]host[:port]"
         );
         ensure!(
-            !self.cluster || server.is_some() && !replicates,
-            "--cluster takes the URL of a node, and copies one moment of each master: it can't follow"
+            !self.cluster || server.is_some() || self.stop_following,
+            "--cluster takes the URL of a node"
         );
         let has_tls = server.as_ref().is_some_and(|it| it.has_tls);
         ensure!(

@@ -1,5 +1,7 @@
 //! `electrode member`: shows the members of a group, and changes them (docs/operating/maintenance.md, "Changing the members").
 
+mod groups;
+
 use std::fmt::Write as _;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -8,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use argh::FromArgs;
+use electrode::ClientKey;
 use electrode_client::GroupKey;
 use electrode_client::membership::{as_config, changed, check_addresses};
 use electrode_client::{Membership, MembershipError};
@@ -17,7 +20,9 @@ use electrode_vr::{Epoch, MAX_REPLICAS, ReplicaId, Standing};
 use electrode_wire::{Key, Keys};
 
 use crate::arguments::{Time, USAGE, config_path};
+use crate::cluster::all_covered;
 use crate::replica::key::group_keys;
+use groups::Groups;
 
 /// How long the replicas have to say who the members are.
 const ANSWER: Duration = Duration::from_secs(3);
@@ -31,7 +36,8 @@ const NO_CLUSTER_LINES: &str = "the group is a shard of a cluster: add the `clus
     name = "member",
     example = "{command_name} list\n{command_name} add HOST:PORT\n{command_name} promote INDEX\n\
                {command_name} remove INDEX\n{command_name} replace INDEX HOST:PORT",
-    note = "A new member starts as a learner: it replicates, but doesn't vote. Promote it when it has caught up.",
+    note = "A new member starts as a learner: it replicates, but doesn't vote. Promote it when it has caught up. With a \
+            line `shards` a member is a machine, and all shards change.",
     error_code(1, "the change was refused, or timed out"),
     error_code(2, "the command line, the configuration or the key is wrong"),
     error_code(3, "the group doesn't answer")
@@ -145,45 +151,49 @@ fn act(arguments: &Member) -> anyhow::Result<String> {
     )?;
     let (key, encrypts) = (keys.own, file.encrypt);
     let addresses = known_addresses(&file)?;
-    let mut group = Membership::new(&addresses, GroupKey { key, encrypts })?;
-    let epoch = group.settled_members(ANSWER)?;
-    let until = Instant::now() + arguments.timeout.0;
-    let config = |epoch: &Epoch| config_of(epoch, &file);
+    let mut groups = Vec::new();
+    for (name, config) in all_covered(&file, ClientKey::of_group(key).as_ref())? {
+        let addresses = if name.is_empty() {
+            addresses.clone()
+        } else {
+            known_addresses(&config)?
+        };
+        let mut group = Membership::new(&addresses, GroupKey { key, encrypts })?;
+        let epoch = group
+            .settled_members(ANSWER)
+            .inspect_err(|_| eprint!("{name}"))?;
+        groups.push((name, group, epoch));
+    }
+    let (mut groups, until) = (Groups(groups), Instant::now() + arguments.timeout.0);
+    let config = |groups: &Groups| config_of(groups.first(), &file);
     let lacks_cluster = || file.cluster.is_none() && is_in_cluster(&addresses);
     if matches!(wish, Wish::Add(_) | Wish::Replace(..)) && lacks_cluster() {
         eprintln!("warning: {NO_CLUSTER_LINES}, and to the new replica's");
     }
-    let epoch = match wish {
+    match wish {
         Wish::List if arguments.as_config && lacks_cluster() => bail!(NO_CLUSTER_LINES),
-        Wish::List if arguments.as_config => return config(&epoch),
-        Wish::List => return Ok(table(&epoch)),
+        Wish::List if arguments.as_config => return config(&groups),
+        Wish::List => {}
         Wish::Add(address) => {
-            let (epoch, index) = group.add_learner(&epoch, address, ANSWER)?;
-            let (table, start) = (table(&epoch), how_to_start(&config(&epoch)?, index));
+            let index = groups.add_learner(address)?;
+            let (table, start) = (groups.table(), how_to_start(&config(&groups)?, index));
             return Ok(format!(
                 "{table}{start}When it has caught up, give it a vote: electrode member promote {index}\n"
             ));
         }
-        Wish::Promote(index) => {
-            let members = changed(&epoch, Some(index), None)?;
-            group.change(&epoch, &members, left(until))?
-        }
-        Wish::Remove(index) => {
-            let members = changed(&epoch, None, Some(index))?;
-            group.change(&epoch, &members, left(until))?
-        }
+        Wish::Promote(index) => groups.change(Some(index), None, until)?,
+        Wish::Remove(index) => groups.change(None, Some(index), until)?,
         Wish::Replace(index, address) => {
-            changed(&epoch, None, Some(index))?;
-            let (epoch, new) = group.add_learner(&epoch, address, ANSWER)?;
-            eprint!("{}", how_to_start(&config(&epoch)?, new));
+            changed(groups.last(), None, Some(index))?;
+            let new = groups.add_learner(address)?;
+            eprint!("{}", how_to_start(&config(&groups)?, new));
             eprintln!(
                 "Replica {index} is removed when the new one has caught up; this command waits for that and promotes it."
             );
-            let members = changed(&epoch, Some(new), Some(index))?;
-            group.change(&epoch, &members, left(until))?
+            groups.change(Some(new), Some(index), until)?;
         }
-    };
-    Ok(table(&epoch))
+    }
+    Ok(groups.table())
 }
 
 /// The file for these members, with the other lines of the present one.

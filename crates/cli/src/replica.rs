@@ -10,8 +10,11 @@ mod log;
 mod reload;
 mod resp;
 mod sentinel;
+pub(crate) mod shards;
 mod signals;
 mod spool;
+mod spreading;
+mod supervisor;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -53,6 +56,15 @@ pub(crate) struct Replica {
     /// this replica's position among the configuration's `replica` lines, from 0
     #[argh(option)]
     index: u8,
+
+    /// with a line `shards`: run only this shard (default: a process for each). A shard adds its number to every port,
+    /// and has its state in shard-NUMBER below --state-dir
+    #[argh(option)]
+    shard: Option<u16>,
+
+    /// with a line `shards`: leave the primaries where they are (default: they spread over the machines)
+    #[argh(switch)]
+    no_spreading: bool,
 
     /// network interface for the fast path (default: the one that the other replicas are reached through)
     #[argh(option)]
@@ -238,17 +250,25 @@ impl Replica {
     }
 }
 
-pub(crate) fn run(arguments: Replica) -> ExitCode {
+pub(crate) fn run(mut arguments: Replica) -> ExitCode {
     let of_unit = || Some(directory("CONFIGURATION_DIRECTORY")?.join("log-level"));
     let level_file = arguments.log_level_file.clone().or_else(of_unit);
-    let words = match log::start(arguments.log, level_file) {
+    let words = match log::start(arguments.log, level_file, arguments.shard) {
         Ok(words) => words,
         Err(error) => {
             eprintln!("electrode replica: starting the log: {error}");
             return ExitCode::FAILURE;
         }
     };
-    if let Err(error) = signals::start() {
+    match shards::prepare(&mut arguments) {
+        Ok(None) => {}
+        Ok(Some(count)) => return supervisor::run(&arguments, count, &words),
+        Err(error) => {
+            words.last(&format!("{error:#}"));
+            return ExitCode::from(USAGE);
+        }
+    }
+    if let Err(error) = signals::start().and_then(|()| spreading::start(&arguments)) {
         words.last(&format!("handling signals: {error}"));
         return ExitCode::FAILURE;
     }
@@ -350,7 +370,10 @@ struct Checked {
 
 impl Checked {
     fn new(arguments: &Replica) -> anyhow::Result<Checked> {
-        let config = Config::load(config_path(arguments.config.clone()))?;
+        let config = shards::of_shard(
+            Config::load(config_path(arguments.config.clone()))?,
+            arguments.shard,
+        )?;
         let index = arguments.index;
         match config.replicas.get(usize::from(index)) {
             Some(endpoint) if !endpoint.is_none() => {}

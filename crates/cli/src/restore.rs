@@ -1,13 +1,15 @@
 //! `electrode restore`: the state in a backup file, or at a moment of an archive, for a new group or as a
 //! file (docs/operating/maintenance.md, "Backups"; docs/operating/archive.md).
 
+mod cluster;
+
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context as _, Result, ensure};
 use argh::FromArgs;
 use electrode_archive::{self as archive, Moment, Place};
-use electrode_replica::saved::{self, About};
+use electrode_replica::saved::{self, About, Saved};
 use electrode_store::Kv;
 use electrode_store::rdb::Selection;
 use electrode_vr::SavedState;
@@ -33,15 +35,15 @@ use crate::export::write_whole;
     error_code(2, "the command line is wrong")
 )]
 pub(crate) struct Restore {
-    /// a backup file, or the directory of an archive
+    /// a backup file, or the directory of an archive or of a cluster's backup
     #[argh(positional)]
     file: PathBuf,
 
-    /// restore into the state directory of a new replica
+    /// restore into the state directory of a new replica; a cluster into shard-NUMBER below it
     #[argh(option)]
     state_dir: Option<PathBuf>,
 
-    /// write a backup file instead
+    /// write a backup file instead; for a cluster, a new directory
     #[argh(option)]
     output: Option<PathBuf>,
 
@@ -85,6 +87,16 @@ pub(crate) fn run(arguments: &Restore) -> ExitCode {
     ExitCode::from(code)
 }
 
+const COUNTERS: &str = "Fencing tokens continue above the old group's. Sequences and counters are \
+                        values: raise them past the last number that was used.";
+
+fn give((about, state): &(About, SavedState), state_dir: &Path) -> Result<Saved> {
+    let directory = tempfile::tempdir().context("creating a directory in $TMPDIR")?;
+    let file = directory.path().join("backup");
+    saved::save_state(about, state, &file, |_, _| {})?;
+    Ok(saved::restore(&file, state_dir)?)
+}
+
 impl Restore {
     fn has_moment(&self) -> bool {
         self.until.is_some() || self.before.is_some()
@@ -126,6 +138,9 @@ impl Restore {
 
     fn run(&self) -> Result<()> {
         let (name, is_archive) = (self.file.display(), self.file.is_dir());
+        if archive::is_of_cluster(&self.file) {
+            return cluster::run(self);
+        }
         if let Some(path) = &self.rdb {
             return self.write_rdb(path);
         }
@@ -147,11 +162,7 @@ impl Restore {
 
     fn give_to(&self, state_dir: &Path) -> Result<()> {
         let saved = if self.file.is_dir() {
-            let (about, state) = self.state()?;
-            let directory = tempfile::tempdir().context("creating a directory in $TMPDIR")?;
-            let file = directory.path().join("backup");
-            saved::save_state(&about, &state, &file, |_, _| {})?;
-            saved::restore(&file, state_dir)?
+            give(&self.state()?, state_dir)?
         } else {
             saved::restore(&self.file, state_dir)?
         };
@@ -160,10 +171,7 @@ impl Restore {
             "The replica of {} starts a new group from it, once all other replicas have it too.",
             state_dir.display()
         );
-        println!(
-            "Fencing tokens continue above the old group's. Sequences and counters are \
-             values: raise them past the last number that was used."
-        );
+        println!("{COUNTERS}");
         Ok(())
     }
 
@@ -177,6 +185,12 @@ impl Restore {
         );
         archive::warn_of_quota(&state);
         let (op, store) = (state.op(), state.execute(Kv::default())?);
+        if let Some(cluster) = store.cluster().filter(|it| !it.peers.is_empty()) {
+            eprintln!(
+                "warning: this is shard {} of a cluster, and lacks the keys of the others",
+                cluster.shard
+            );
+        }
         let selection = Selection {
             pattern: self.pattern.as_ref().map(String::as_bytes),
             for_valkey: self.valkey,

@@ -4,9 +4,12 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use anyhow::ensure;
 use argh::FromArgs;
+use electrode::Config;
 
-use crate::arguments::Time;
+use crate::arguments::{Time, config_path};
+use crate::cluster::shares_machines;
 use crate::member::{exit_code, group, replica};
 
 /// Move the leadership to another replica, for example before maintenance.
@@ -53,6 +56,11 @@ pub(crate) fn run(arguments: &TransferPrimary) -> ExitCode {
 
 fn transfer(arguments: &TransferPrimary) -> anyhow::Result<String> {
     let to = arguments.to.as_deref().map(replica).transpose()?;
+    ensure!(
+        !shares_machines(&Config::load(config_path(arguments.config.clone()))?),
+        "the configuration has a line `shards`, whose primaries spread by themselves, and leave a replica that stops. \
+         For one shard use the file of `electrode cluster config SHARD`, and start the replicas with --no-spreading"
+    );
     let mut group = group(
         arguments.config.clone(),
         arguments.group_key_file.as_deref(),

@@ -61,7 +61,6 @@ pub(crate) fn run(arguments: WaitNormal) -> ExitCode {
 /// Waits. After the time limit, returns the replicas that aren't normal, with the reasons.
 fn wait(arguments: &WaitNormal) -> anyhow::Result<Option<String>> {
     let config = Config::load(config_path(arguments.config.clone()))?;
-    let addresses = crate::member::known_addresses(&config)?;
     let wanted = match (arguments.index, arguments.all) {
         (Some(index), false) => Some(index),
         (None, true) => None,
@@ -74,6 +73,20 @@ fn wait(arguments: &WaitNormal) -> anyhow::Result<Option<String>> {
         );
     }
     let until = Instant::now() + Duration::from_secs(arguments.timeout);
+    for (shard, config) in crate::cluster::covered(&config) {
+        if let Some(missing) = wait_for(&config, wanted, until)? {
+            return Ok(Some(shard + &missing));
+        }
+    }
+    Ok(None)
+}
+
+fn wait_for(
+    config: &Config,
+    wanted: Option<usize>,
+    until: Instant,
+) -> anyhow::Result<Option<String>> {
+    let addresses = crate::member::known_addresses(config)?;
     loop {
         let mut answers = query::ask_group(&addresses, ANSWER).context("a socket")?;
         if let Some(index) = wanted {

@@ -4,12 +4,15 @@ use std::io::Write as _;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use anyhow::ensure;
 use argh::FromArgs;
+use electrode::Config;
 use electrode::store::{Change, Store, StoreError, Value, block_on};
 use serde_json::json;
 
-use crate::arguments::USAGE;
+use crate::arguments::{USAGE, config_path};
 use crate::client::Printer;
+use crate::cluster::shares_machines;
 use crate::connect::connect;
 use crate::escape;
 
@@ -48,6 +51,11 @@ pub(crate) struct Watch {
     #[argh(option)]
     after: Option<u64>,
 
+    /// watch all groups of the configuration's cluster, also while slots move; it can't be resumed (default with a
+    /// line `shards`)
+    #[argh(switch)]
+    cluster: bool,
+
     /// exit after this many changes (default: never)
     #[argh(option)]
     limit: Option<u64>,
@@ -68,18 +76,30 @@ pub(crate) struct Watch {
 pub(crate) fn run(arguments: &Watch) -> ExitCode {
     let complain =
         |error: &dyn std::fmt::Display| eprintln!("electrode watch: {}", escape::message(error));
-    let client = connect(
-        arguments.config.as_ref(),
-        arguments.client_key_file.as_ref(),
-    );
-    let store = match client {
-        Ok(client) => Store::new(client),
+    let connected = Config::load(config_path(arguments.config.clone()))
+        .map_err(anyhow::Error::from)
+        .and_then(|config| {
+            let is_whole = arguments.cluster || shares_machines(&config);
+            ensure!(
+                !is_whole || arguments.after.is_none(),
+                "--after counts the changes of one group, and can't resume a watch of a cluster"
+            );
+            Ok((
+                connect(
+                    arguments.config.as_ref(),
+                    arguments.client_key_file.as_ref(),
+                )?,
+                is_whole,
+            ))
+        });
+    let (store, is_whole) = match connected {
+        Ok((client, is_whole)) => (Store::new(client), is_whole),
         Err(error) => {
             complain(&format!("{error:#}"));
             return ExitCode::from(USAGE);
         }
     };
-    match block_on(follow(&store, arguments)) {
+    match block_on(follow(&store, arguments, is_whole)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             complain(&error);
@@ -92,23 +112,31 @@ pub(crate) fn run(arguments: &Watch) -> ExitCode {
 }
 
 /// Prints changes until there were enough, or nobody reads them any more.
-async fn follow(store: &Store, arguments: &Watch) -> Result<(), StoreError> {
-    let printer = Printer {
-        json: arguments.json,
-        hex: arguments.hex,
-    };
+async fn follow(store: &Store, arguments: &Watch, is_whole: bool) -> Result<(), StoreError> {
     let prefix = arguments.prefix.as_deref().unwrap_or_default();
+    if is_whole {
+        let mut watch = store.watch_cluster(prefix).await?;
+        return print_all(arguments, async || watch.next().await).await;
+    }
     let mut watch = match arguments.after {
         Some(number) => store.watch_after(prefix, number),
         None => store.watch(prefix).await?,
     };
-    let mut left = arguments.limit.unwrap_or(u64::MAX);
-    while left > 0 {
-        let change = watch.next().await?;
-        if print(printer, &change).is_err() {
+    print_all(arguments, async || watch.next().await).await
+}
+
+async fn print_all(
+    arguments: &Watch,
+    mut next: impl AsyncFnMut() -> Result<Change, StoreError>,
+) -> Result<(), StoreError> {
+    let printer = Printer {
+        json: arguments.json,
+        hex: arguments.hex,
+    };
+    for _ in 0..arguments.limit.unwrap_or(u64::MAX) {
+        if print(printer, &next().await?).is_err() {
             break;
         }
-        left -= 1;
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! The lines `cluster` and `shard`, which are the same in the files of all groups of a cluster.
+//! The lines `cluster`, `shard` and `shards`, which are the same in the files of all groups of a cluster.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,6 +18,9 @@ const NAME_BYTES: usize = 64;
 /// The highest number of a shard.
 const LAST_SHARD: u16 = 999;
 
+/// The most that `shards` gives.
+const MOST_PER_MACHINE: u16 = 256;
+
 /// The cluster that a group belongs to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -28,6 +31,9 @@ pub struct Cluster {
     pub own: u16,
     /// All groups, by their numbers.
     pub shards: BTreeMap<u16, Shard>,
+    /// Whether the line `shards` gives them: each machine of the `replica` lines has a replica of every shard, at its
+    /// port plus the shard's number.
+    pub shares_machines: bool,
 }
 
 /// A group of a cluster.
@@ -39,6 +45,15 @@ pub struct Shard {
     /// Its replicas, in order.
     pub replicas: Vec<Endpoint>,
     line: usize,
+}
+
+impl Shard {
+    /// Its replicas, separated by spaces.
+    #[must_use]
+    pub fn addresses(&self) -> String {
+        let words: Vec<_> = self.replicas.iter().map(Endpoint::to_string).collect();
+        words.join(" ")
+    }
 }
 
 impl Cluster {
@@ -63,6 +78,9 @@ pub fn with_own_replicas(mut cluster: Cluster, replicas: &[Endpoint]) -> Cluster
 impl fmt::Display for Cluster {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "cluster {}", self.name)?;
+        if self.shares_machines && self.own == 0 {
+            return writeln!(f, "shards {}", self.shards.len());
+        }
         for (number, shard) in &self.shards {
             write!(f, "shard {number}")?;
             for (at, range) in shard.slots.iter().enumerate() {
@@ -77,6 +95,40 @@ impl fmt::Display for Cluster {
 }
 
 impl Config {
+    /// The group with these replicas, which spaces separate.
+    ///
+    /// # Errors
+    /// There is none, or one is no `host:port`.
+    pub fn of_addresses(addresses: &str) -> Result<Config, ConfigError> {
+        let lines = addresses
+            .split_whitespace()
+            .map(|word| format!("replica {word}\n"));
+        Config::parse(&lines.collect::<String>(), "the cluster's list of shards")
+    }
+
+    /// Adds the shards of these `shard` lines that its cluster lacks. Other lines are ignored.
+    pub fn add_shards(&mut self, lines: &str) {
+        let Some(cluster) = &mut self.cluster else {
+            return;
+        };
+        let listed = lines.lines().filter_map(|line| {
+            let (number, addresses) = line.strip_prefix("shard ")?.split_once(' ')?;
+            Some((
+                number.parse().ok()?,
+                Config::of_addresses(addresses).ok()?.replicas,
+            ))
+        });
+        for (number, replicas) in listed {
+            cluster.shares_machines &= cluster.shards.contains_key(&number);
+            let (slots, line) = (Vec::new(), 0);
+            cluster.shards.entry(number).or_insert(Shard {
+                slots,
+                replicas,
+                line,
+            });
+        }
+    }
+
     /// The configuration of a group of this cluster; `None` if the file has no such shard.
     #[must_use]
     pub fn of_shard(&self, number: u16) -> Option<Config> {
@@ -114,9 +166,65 @@ fn wrong<T>(place: &Place, expected: &str, found: String) -> Result<T, ConfigErr
 pub(crate) struct Lines {
     name: Option<(String, Place)>,
     shards: BTreeMap<u16, (Shard, Place)>,
+    /// The number of the line `shards`.
+    count: Option<(u16, Place)>,
 }
 
 impl Lines {
+    pub(crate) fn take_count(
+        &mut self,
+        line: Line<'_>,
+        at: usize,
+        word: &str,
+    ) -> Result<(), ConfigError> {
+        if let Some((_, first)) = &self.count {
+            let expected = format!("one `shards` line only (the first is line {})", first.line);
+            return Err(line.unexpected(at, &expected, word));
+        }
+        let count = number_below(word, MOST_PER_MACHINE + 1).filter(|it| *it > 0);
+        let expected = format!("a number from 1 to {MOST_PER_MACHINE}");
+        self.count = Some((
+            count.ok_or_else(|| line.unexpected(at, &expected, word))?,
+            line.place(at),
+        ));
+        Ok(())
+    }
+
+    /// Adds the shards of the line `shards`.
+    fn expand(&mut self, replicas: &[Endpoint]) -> Result<(), ConfigError> {
+        let Some((count, place)) = self.count.clone() else {
+            return Ok(());
+        };
+        if !self.shards.is_empty() {
+            return wrong(&place, "either `shards` or `shard` lines", "both".into());
+        }
+        for number in 0..count {
+            let (slots, line) = (Vec::new(), place.line);
+            let mut shard = Shard {
+                slots,
+                replicas: Vec::new(),
+                line,
+            };
+            for replica in replicas {
+                let port = replica
+                    .port
+                    .checked_add(if replica.is_none() { 0 } else { number });
+                let endpoint = port.map(|port| Endpoint {
+                    port,
+                    ..replica.clone()
+                });
+                if endpoint.is_none_or(|it| self.add_replica(&mut shard, it).is_err()) {
+                    let expected = format!(
+                        "{count} ports from that of each replica on, which no other replica has"
+                    );
+                    return wrong(&place, &expected, format!("fewer for {replica}"));
+                }
+            }
+            self.shards.insert(number, (shard, place.clone()));
+        }
+        Ok(())
+    }
+
     pub(crate) fn take_name(
         &mut self,
         line: Line<'_>,
@@ -219,6 +327,7 @@ impl Lines {
 
     /// The cluster of the group with these replicas.
     pub(crate) fn finish(mut self, replicas: &[Endpoint]) -> Result<Option<Cluster>, ConfigError> {
+        self.expand(replicas)?;
         let first = self
             .shards
             .values()
@@ -259,7 +368,13 @@ impl Lines {
             (shards.values_mut().enumerate())
                 .for_each(|(at, it)| it.slots.push(start(at)..=start(at + 1) - 1));
         }
-        let cluster = Cluster { name, own, shards };
+        let shares_machines = self.count.is_some();
+        let cluster = Cluster {
+            name,
+            own,
+            shards,
+            shares_machines,
+        };
         let has_owner = |slot: &u16| {
             cluster.shards[&cluster.first_owner(*slot)]
                 .slots
@@ -343,9 +458,39 @@ mod tests {
     }
 
     #[test]
+    fn each_machine_has_a_port_for_every_shard() {
+        let mut config = parse("replica none\nreplica c:7\ncluster c\nshards 3").unwrap();
+        assert!(config.to_string().ends_with("cluster c\nshards 3\n"));
+        let last = Config::parse(&config.of_shard(2).unwrap().to_string(), "f").unwrap();
+        let cluster = last.cluster.unwrap();
+        assert_eq!((cluster.own, cluster.first_owner(16383)), (2, 2));
+        assert_eq!(cluster.shards[&2].addresses(), "b:3 none c:9");
+        config.add_shards("shard 1 x:1\nshard 7 y:1 z:1\nother");
+        let addresses = |shard| config.cluster.as_ref().unwrap().shards[&shard].addresses();
+        assert_eq!([addresses(1), addresses(7)], ["b:2 none c:8", "y:1 z:1"]);
+    }
+
+    #[test]
     fn a_mistake_is_named_with_its_place() {
         for (lines, error) in [
             ("shard 0 b:1", "f:2:7: expected a line `cluster NAME` too"),
+            ("shards 2", "f:2:8: expected a line `cluster NAME` too"),
+            (
+                "cluster c\nshards 0",
+                "f:3:8: expected a number from 1 to 256",
+            ),
+            (
+                "cluster c\nshards 2\nshard 0 b:1",
+                "expected either `shards` or `shard` lines",
+            ),
+            (
+                "replica b:3\ncluster c\nshards 3",
+                "f:4:8: expected 3 ports from that of each replica on",
+            ),
+            (
+                "replica c:65535\ncluster c\nshards 2",
+                "found fewer for c:65535",
+            ),
             ("cluster a/b", "f:2:9: expected a name of up to 64"),
             (
                 "cluster a\ncluster a",

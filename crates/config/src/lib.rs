@@ -9,8 +9,8 @@
 //! ```
 //! `f` is the number of failures that the group survives. It may be left out, and the group may then
 //! have any size from 1 on. After a change of the members, `replica none` keeps the place of one that
-//! was removed. A line `encrypt` has replicas and clients encrypt their messages. The lines `cluster` and `shard`
-//! describe a [`Cluster`].
+//! was removed. A line `encrypt` has replicas and clients encrypt their messages. The lines `cluster`, `shard`
+//! and `shards` describe a [`Cluster`].
 //!
 //! Parsing uses neither the network nor a resolver; only [`Config::resolve`] does.
 

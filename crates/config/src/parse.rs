@@ -128,6 +128,7 @@ impl Group {
             "f" => "a number, the failures to tolerate",
             "replica" => "host:port",
             "cluster" => "the cluster's name",
+            "shards" => "the number of shards on each machine",
             "shard" => return self.cluster.take_shard(line),
             "encrypt" => {
                 self.encrypt = true;
@@ -155,6 +156,8 @@ impl Group {
             self.take_f(line, at, value_at, value)
         } else if keyword.eq_ignore_ascii_case("cluster") {
             self.cluster.take_name(line, value_at, value)
+        } else if keyword.eq_ignore_ascii_case("shards") {
+            self.cluster.take_count(line, value_at, value)
         } else {
             self.take_replica(line, value_at, value)
         }

@@ -1,7 +1,8 @@
 //! A client of the built-in key-value store: keys, locks, leader election, sequences and watches.
 //!
 //! The group runs `electrode replica --app kv`. Redis clients see the same keys. If the configuration has a
-//! cluster, each key goes to the group that owns it; a watch covers only the configuration's own group.
+//! cluster, each key goes to the group that owns it; [`Store::watch`] covers only the configuration's own
+//! group, and [`Store::watch_cluster`] all.
 //!
 //! ```no_run
 //! use electrode::store::{LockOptions, Store, block_on};
@@ -21,6 +22,7 @@
 //! ```
 
 mod boot_clock;
+mod cluster_watch;
 mod lock;
 pub(crate) mod routing;
 mod watch;
@@ -36,6 +38,7 @@ use electrode_store_api::pipeline::{Asker, Pipeline, PipelineResult};
 
 use crate::{Client, RequestError};
 
+pub use cluster_watch::ClusterWatch;
 pub use lock::{Lock, LockOptions};
 pub use watch::{Change, Value, Watch};
 

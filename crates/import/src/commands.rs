@@ -9,7 +9,7 @@ use electrode_redis_machine::table::{self, Place};
 use electrode_store::batch::DATABASES;
 
 use super::connection::SENTINELS;
-use super::target::Batch;
+use super::target::{Batch, End};
 
 /// The longest line with a length or an annotation, in bytes.
 const LINE_BYTES: u64 = 256;
@@ -18,6 +18,31 @@ const LINE_BYTES: u64 = 256;
 #[derive(Debug, thiserror::Error)]
 #[error("the last command or transaction is cut off")]
 pub(super) struct CutOff;
+
+/// Takes writes.
+pub(super) trait Sink {
+    fn take(&mut self, database: u8, words: &[Vec<u8>]) -> Result<()>;
+    /// A command or a transaction ends here.
+    fn end(&mut self, end: End);
+}
+
+impl Sink for Batch {
+    fn take(&mut self, database: u8, words: &[Vec<u8>]) -> Result<()> {
+        self.push(database, words);
+        Ok(())
+    }
+
+    fn end(&mut self, end: End) {
+        Batch::end(self, end);
+    }
+}
+
+/// The stream has something that only a new copy of all data can follow.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}, so all data is copied again")]
+pub(super) struct Outdated(pub(super) &'static str);
+
+pub(super) const SLOTS_MOVED: Outdated = Outdated("slots of the source have moved");
 
 /// A reader of commands.
 pub(super) struct Writes<'a, R> {
@@ -46,7 +71,7 @@ impl<'a, R: BufRead> Writes<'a, R> {
 
     /// Reads the next command, or a whole transaction, and adds its writes to the batch. False: there is
     /// no more. After an error the batch is of no use.
-    pub(super) fn read_into(&mut self, batch: &mut Batch) -> Result<bool> {
+    pub(super) fn read_into(&mut self, batch: &mut impl Sink) -> Result<bool> {
         let (start, mut in_transaction) = (self.offset, false);
         let mut read = || loop {
             let Some(words) = self.command()? else {
@@ -60,6 +85,12 @@ impl<'a, R: BufRead> Writes<'a, R> {
                 ("SELECT", [number]) => self.database = number_of(number)?,
                 ("PING" | "REPLCONF", _) => {}
                 ("PUBLISH", [channel, _]) if channel == SENTINELS => {}
+                ("CLUSTER", _) if !self.skips.iter().any(|it| it.eq_ignore_ascii_case(&name)) => {
+                    bail!(SLOTS_MOVED)
+                }
+                ("RESTORE-ASKING", rest) => {
+                    self.add(name, &[&[b"restore".to_vec()], rest].concat(), batch)?
+                }
                 ("XADD" | "XTRIM", _) => self.add(name, &without_stream_options(words), batch)?,
                 _ => self.add(name, &words, batch)?,
             }
@@ -71,7 +102,7 @@ impl<'a, R: BufRead> Writes<'a, R> {
         read().with_context(|| format!("offset {start}"))
     }
 
-    fn add(&mut self, name: String, words: &[Vec<u8>], batch: &mut Batch) -> Result<()> {
+    fn add(&mut self, name: String, words: &[Vec<u8>], batch: &mut impl Sink) -> Result<()> {
         if self.skips.iter().any(|it| it.eq_ignore_ascii_case(&name)) {
             if !self.skipped.contains_key(&name) {
                 eprintln!(
@@ -96,7 +127,7 @@ impl<'a, R: BufRead> Writes<'a, R> {
                 self.database
             );
         };
-        batch.push(database, words);
+        batch.take(database, words)?;
         self.count += 1;
         Ok(())
     }

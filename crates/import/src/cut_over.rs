@@ -7,9 +7,11 @@ use anyhow::{Context as _, Result, bail, ensure};
 use electrode::Client;
 
 use super::connection::{Connection, shown};
-use super::position::{Offset, Position};
+use super::nodes::{self, Node};
+use super::position::{Offset, Offsets, Position};
+use super::routes::layout;
 use super::target::{Batch, Moved, Target as _};
-use super::{Failure, Source};
+use super::{Destination, Failure, Source};
 
 /// The source is paused when the group has caught up within this time, or has caught up so often.
 const CLOSE: (Duration, u32) = (Duration::from_millis(100), 10);
@@ -21,6 +23,10 @@ const LAST_WRITE: Duration = Duration::from_secs(5);
 const FOR_GOOD: Duration = Duration::from_hours(24 * 365);
 
 const POLL: Duration = Duration::from_millis(5);
+
+const INTERRUPTED: &str = "a cut-over or --stop-following was interrupted after some shards had stopped following. Finish it \
+    with --stop-following. After a cut-over they have every write, unless the source has taken more since: then empty them, and \
+    follow again";
 
 const NOT_FOLLOWING: &str = "the group follows no server; `electrode import --follow` starts that";
 
@@ -44,29 +50,70 @@ fn end_of(source: &mut Connection) -> Result<Offset> {
     })
 }
 
-/// Waits until the group has all that the source has now.
-fn catch_up(client: &Client, source: &mut Connection, timeout: Duration) -> Result<Position> {
-    let (until, mut end) = (Instant::now() + timeout, end_of(source)?);
+/// The followed servers.
+struct Masters(Vec<(Node, Connection)>);
+
+impl Masters {
+    fn each<T>(&mut self, act: impl Fn(&mut Connection) -> Result<T>) -> Result<Vec<T>> {
+        (self.0.iter_mut())
+            .map(|(node, connection)| act(connection).with_context(|| node.name()))
+            .collect()
+    }
+}
+
+/// What a group lacks of these ends, if anything.
+fn lack(position: &Position, ends: &Offsets) -> Option<String> {
+    let at = match position {
+        Position::At(at) if at.layout == ends.layout => at,
+        Position::At(_) => return Some("the group follows other masters or slots (--cluster is needed for both commands or neither)".into()),
+        Position::Loading(_) => return Some("the group is still loading the snapshot".into()),
+        Position::Ending => return Some("another cut-over is under way".into()),
+        Position::Nowhere => return Some("the group follows no server, and takes writes".into()),
+    };
+    at.each
+        .iter()
+        .zip(&ends.each)
+        .find_map(|(at, end)| match at.id == end.id {
+            true => (at.bytes < end.bytes)
+                .then(|| format!("the group is {} bytes behind", end.bytes - at.bytes)),
+            false => Some(format!(
+                "the group follows the replication ID {}, and this server has {}",
+                at.id, end.id
+            )),
+        })
+}
+
+/// Waits until the groups have all that the servers have now.
+fn catch_up(
+    destination: &Destination,
+    masters: &mut Masters,
+    timeout: Duration,
+) -> Result<Vec<Position>> {
+    let nodes: Vec<_> = masters.0.iter().map(|it| it.0.clone()).collect();
+    let (until, layout) = (Instant::now() + timeout, layout(&nodes, destination));
+    let mut ends = Offsets {
+        layout,
+        each: masters.each(end_of)?,
+    };
     loop {
-        let position = client.position()?;
-        let why = match &position {
-            Position::At(at) if at.id != end.id => {
-                // A server gets a new ID when its first replica connects.
-                end = end_of(source)?;
-                format!(
-                    "the group follows the replication ID {}, and this server has {}",
-                    at.id, end.id
-                )
-            }
-            Position::At(at) if at.bytes >= end.bytes => return Ok(position),
-            Position::At(at) => format!("the group is {} bytes behind", end.bytes - at.bytes),
-            Position::Loading(_) => "the group is still loading the snapshot".into(),
-            Position::Nowhere => "the group follows no server, and takes writes".into(),
+        let positions = destination.positions()?;
+        let Some(why) = positions.iter().find_map(|it| lack(it, &ends)) else {
+            return Ok(positions);
         };
         ensure!(
             Instant::now() < until,
-            "after {timeout:?} {why}; a cut-over needs a running `electrode import --follow`"
+            "{}: after {timeout:?} {why}; a cut-over needs a running `electrode import --follow`",
+            nodes[0].name()
         );
+        // A server gets a new ID when its first replica connects.
+        if positions[0].offsets().is_some_and(|at| {
+            at.each
+                .iter()
+                .zip(&ends.each)
+                .any(|(at, end)| at.id != end.id)
+        }) {
+            ends.each = masters.each(end_of)?;
+        }
         thread::sleep(POLL);
     }
 }
@@ -83,79 +130,145 @@ fn pause(source: &mut Connection, time: Duration) -> Result<()> {
     Ok(())
 }
 
-/// Ends the following at this position or a later one, and returns that. With `needs_all` it doesn't end
-/// during a snapshot.
-fn end(client: &Client, mut position: Position, needs_all: bool) -> Result<Position> {
-    loop {
-        match client.advance(&position, &Position::Nowhere, &Batch::default()) {
+/// Takes a group from this position or a later one to the next, and returns that. With `needs_all` it fails during a
+/// snapshot.
+fn leave(
+    client: &Client,
+    mut position: Position,
+    next: &Position,
+    needs_all: bool,
+) -> Result<Position> {
+    while position != *next && position != Position::Nowhere {
+        match client.advance(&position, next, &Batch::default()) {
             Err(error) if error.is::<Moved>() => match client.position()? {
-                Position::Nowhere => return Ok(position),
                 Position::Loading(_) if needs_all => {
                     bail!("the importer is copying all data again")
                 }
+                later if later == *next || later == Position::Nowhere => break,
                 later => position = later,
             },
             done => return done.map(|()| position),
         }
     }
+    Ok(position)
 }
 
-/// Pauses the source's writes, waits for the last one, and lets the group take writes.
-pub fn run(source: &Source, client: &Client) -> Result<(), Failure> {
-    let name = || source.server.to_string();
-    let mut connection = source.open().with_context(name)?;
-    if connection.has_sentinels().with_context(name)? {
+/// Ends the following, and returns the last positions. Several groups first note that, so an importer doesn't start over.
+fn end(
+    destination: &Destination,
+    positions: Vec<Position>,
+    needs_all: bool,
+) -> Result<Vec<Position>> {
+    let clients = destination.clients();
+    let next = if clients.len() == 1 {
+        Position::Nowhere
+    } else {
+        Position::Ending
+    };
+    let last = (clients.iter().zip(positions))
+        .map(|(client, position)| leave(client, position, &next, needs_all));
+    let last = last.collect::<Result<_>>()?;
+    (clients.iter())
+        .try_for_each(|client| leave(client, next.clone(), &Position::Nowhere, false).map(drop))?;
+    Ok(last)
+}
+
+/// Pauses the servers' writes for good, and returns when the groups have the last one.
+fn drain(
+    source: &Source,
+    is_cluster: bool,
+    destination: &Destination,
+) -> Result<(Vec<Position>, Instant), Failure> {
+    let nodes = nodes::find(source, is_cluster).with_context(|| source.server.to_string())?;
+    let open = |node: &Node| {
+        Ok((
+            node.clone(),
+            node.source.open().with_context(|| node.name())?,
+        ))
+    };
+    let mut masters = Masters(nodes.iter().map(open).collect::<Result<_>>()?);
+    masters.each(|connection| {
         let why = "Sentinels watch it. They would take the pause for a failure, and promote a replica that takes writes. Stop them first";
-        return Err(anyhow::Error::msg(why).context(name()).into());
-    }
+        ensure!(!connection.has_sentinels()?, why);
+        Ok(())
+    })?;
     for _ in 0..CLOSE.1 {
         let began = Instant::now();
-        catch_up(client, &mut connection, source.timeout).with_context(name)?;
+        catch_up(destination, &mut masters, source.timeout)?;
         if began.elapsed() < CLOSE.0 {
             break;
         }
     }
     let paused = Instant::now();
-    pause(&mut connection, 2 * LAST_WRITE).with_context(name)?;
-    // The second wait covers writes after a first pause that ran out.
-    let drained = catch_up(client, &mut connection, LAST_WRITE)
-        .and_then(|_| pause(&mut connection, FOR_GOOD))
-        .and_then(|()| catch_up(client, &mut connection, LAST_WRITE));
-    let position = match drained.with_context(name) {
-        Ok(position) => position,
-        Err(error) => {
-            let resumed = source
-                .open()
-                .and_then(|mut it| it.call(&[b"CLIENT", b"UNPAUSE"]));
-            return Err(match resumed {
-                Ok(reply) if reply == "+OK" => error.into(),
-                _ => Failure::Paused(error),
-            });
-        }
+    pause(&mut masters.0[0].1, 2 * LAST_WRITE).with_context(|| nodes[0].name())?;
+    let mut drain = || {
+        masters.each(|it| pause(it, 2 * LAST_WRITE))?;
+        catch_up(destination, &mut masters, LAST_WRITE)?;
+        masters.each(|it| pause(it, FOR_GOOD))?;
+        ensure!(
+            nodes::find(source, is_cluster)? == nodes,
+            "its masters or slots have changed: repeat the cut-over"
+        );
+        // The second wait covers writes after a first pause that ran out.
+        catch_up(destination, &mut masters, LAST_WRITE)
     };
-    end(client, position, true).map_err(Failure::Paused)?;
+    drain()
+        .map(|positions| (positions, paused))
+        .map_err(|error| {
+            let resume = |node: &Node| {
+                node.source
+                    .open()
+                    .and_then(|mut it| it.call(&[b"CLIENT", b"UNPAUSE"]))
+            };
+            match nodes
+                .iter()
+                .filter(|node| !resume(node).is_ok_and(|reply| reply == "+OK"))
+                .count()
+            {
+                0 => error.into(),
+                _ => Failure::Paused(error),
+            }
+        })
+}
+
+/// Pauses the source's writes, waits for the last one, and lets the groups take writes.
+pub fn run(source: &Source, is_cluster: bool, destination: Destination) -> Result<(), Failure> {
+    let destination = destination.owners_only();
+    if destination.positions()?.contains(&Position::Ending) {
+        return Err(Failure::Refused(anyhow::Error::msg(INTERRUPTED)));
+    }
+    let (positions, paused) = drain(source, is_cluster, &destination)?;
+    end(&destination, positions, true).map_err(Failure::Paused)?;
     println!(
         "Switch the clients now: the group has every write, and takes new ones. Writes paused for {} ms.\n\
-         {} stays paused, so that no write is lost there. Shut it down when its clients have left.",
+         {}{} stays paused, so that no write is lost there. Shut it down when its clients have left.",
         paused.elapsed().as_millis(),
+        if is_cluster { "The cluster of " } else { "" },
         source.server
     );
     Ok(())
 }
 
-/// Lets the group take writes, with what it has.
-pub fn stop_following(client: &Client) -> Result<()> {
-    let position = client.position()?;
-    ensure!(position != Position::Nowhere, NOT_FOLLOWING);
-    match end(client, position, false)? {
-        Position::At(at) => println!(
-            "the group has the source's writes up to offset {}, and takes new ones",
-            at.bytes
-        ),
-        Position::Loading(_) => {
-            println!("the group has only a part of the source's keys, and takes writes")
+/// Lets the groups take writes, with what they have.
+pub fn stop_following(destination: &Destination) -> Result<()> {
+    let positions = destination.positions()?;
+    ensure!(
+        positions.iter().any(|it| *it != Position::Nowhere),
+        NOT_FOLLOWING
+    );
+    let last = end(destination, positions, false)?;
+    let offsets = last
+        .iter()
+        .filter_map(|it| Some(it.offsets()?.each.iter().map(|it| it.bytes).sum::<u64>()));
+    match (
+        last.iter().any(|it| matches!(it, Position::Loading(_))),
+        offsets.min(),
+    ) {
+        (true, _) => println!("the group has only a part of the source's keys, and takes writes"),
+        (_, Some(offset)) => {
+            println!("the group has the source's writes up to offset {offset}, and takes new ones")
         }
-        Position::Nowhere => bail!(NOT_FOLLOWING),
+        (_, None) => println!("the group takes writes"),
     }
     Ok(())
 }

@@ -1,79 +1,67 @@
-//! `electrode import --follow`: replicates from a running server until the cut-over.
+//! `electrode import --follow`: replicates from a running server, or from all masters of a cluster, until the cut-over.
 
 use std::hash::{BuildHasher as _, RandomState};
-use std::io::{IsTerminal as _, stderr};
 use std::thread;
-use std::time::{Duration, Instant};
 
-use anyhow::{Result, anyhow};
-use electrode::{Client, RequestError};
-use electrode_store::rdb;
-use indicatif::{BinaryBytes, HumanCount, ProgressBar};
+use anyhow::{Context as _, Result, anyhow, ensure};
+use electrode_store::rdb::{Restore, Summary};
+use electrode_store::slot::slot_of;
 
-use super::commands::{CutOff, Writes};
+use super::commands::{Outdated, SLOTS_MOVED, Writes};
 use super::connection::{Connection, Start};
 use super::link::Link;
-use super::position::{Offset, Position};
+use super::nodes::{self, Node};
+use super::position::{Offset, Offsets, Position};
+use super::routes::layout;
 use super::spool::SpoolReader;
-use super::target::{Batch, Moved, Target as _};
-use super::writer::{Mode, Writer};
+use super::stream::{self, PAUSE, Stop, Stream, commit};
+use super::target::{Batch, Moved};
+use super::writer::Mode;
+use super::writers::{Destination, Writers};
 use super::{Failure, Options, Source, is_cluster_node, read_file, report};
-
-/// The pause after a failure, and the interval at which an idle importer looks for the cut-over.
-const PAUSE: Duration = Duration::from_millis(500);
-
-/// Progress is printed at this interval if there is no terminal.
-const LINE: Duration = Duration::from_secs(10);
-
-/// Why an attempt has ended.
-enum Stop {
-    /// Another one may succeed.
-    Retry(anyhow::Error),
-    Fatal(anyhow::Error),
-}
-
-impl From<anyhow::Error> for Stop {
-    fn from(error: anyhow::Error) -> Stop {
-        let passes = |it: &RequestError| {
-            !matches!(
-                it,
-                RequestError::Forbidden | RequestError::WrongGroup { .. }
-            )
-        };
-        match error.is::<Moved>() || error.downcast_ref().is_some_and(passes) {
-            true => Stop::Retry(error),
-            false => Stop::Fatal(error),
-        }
-    }
-}
 
 struct Follower<'a> {
     arguments: &'a Options<'a>,
     source: &'a Source,
-    client: Client,
-    /// Whether the group has taken anything from this process.
+    /// The masters of the last attempt.
+    nodes: Vec<Node>,
+    destination: Destination,
+    /// Whether a group has taken anything from this process.
     has_begun: bool,
+    /// Whether the groups' positions are of no use.
+    is_outdated: bool,
 }
 
-/// Returns when the group has stopped following.
-pub fn run(arguments: &Options<'_>, source: &Source, client: Client) -> Result<(), Failure> {
+/// A stream from an offset on.
+type Started = (Link, SpoolReader, Offset);
+
+/// Returns when the groups have stopped following.
+pub fn run(
+    arguments: &Options<'_>,
+    source: &Source,
+    destination: Destination,
+) -> Result<(), Failure> {
     let mut follower = Follower {
         arguments,
         source,
-        client,
+        nodes: Vec::new(),
+        destination: destination.owners_only(),
         has_begun: false,
+        is_outdated: false,
     };
-    if source.open().is_ok_and(|mut it| is_cluster_node(&mut it)) {
+    if !arguments.cluster && source.open().is_ok_and(|mut it| is_cluster_node(&mut it)) {
         eprintln!(
             "electrode import: warning: {} is one node of a Redis Cluster, and only its keys are followed; \
-             to copy all, stop the writers and import with --cluster",
+             --cluster follows all",
             source.server
         );
     }
     loop {
         match (follower.attempt(), follower.has_begun) {
             (Ok(()), _) => break,
+            (Err(Stop::Retry(error)), true) if error.is::<Moved>() && follower.has_ended() => break,
             (Err(Stop::Retry(error)), true) => {
+                follower.is_outdated |= error.is::<Outdated>();
                 eprintln!("electrode import: {error:#}; trying again")
             }
             (Err(Stop::Fatal(error)), true) => return Err(Failure::Following(error)),
@@ -85,223 +73,280 @@ pub fn run(arguments: &Options<'_>, source: &Source, client: Client) -> Result<(
     Ok(())
 }
 
+fn psync(node: &Node, known: Option<&Offset>) -> Result<(Start, Connection), Stop> {
+    let started = node
+        .source
+        .open()
+        .and_then(|mut it| Ok((it.psync(known)?, it)));
+    match (
+        started.with_context(|| node.name()).map_err(Stop::Retry)?,
+        known,
+    ) {
+        ((Start::Full(offset), _), Some(known)) if offset.id != known.id => {
+            Err(Stop::Fatal(anyhow!(
+                "{}: its replication ID is {}, and the group has followed {}: it is another server, or has \
+             restarted. To copy it again, run `electrode import --stop-following`, and empty the group",
+                node.name(),
+                offset.id,
+                known.id
+            )))
+        }
+        (started, _) => Ok(started),
+    }
+}
+
+/// Receives a snapshot, and spools the stream after it.
+fn download(
+    node: &Node,
+    started: Option<(Start, Connection)>,
+) -> Result<(std::fs::File, Started), Stop> {
+    let (offset, mut connection) = match started {
+        Some((Start::Full(offset), connection)) => (offset, connection),
+        _ => return download(node, Some(psync(node, None)?)),
+    };
+    let file = connection
+        .snapshot()
+        .with_context(|| node.name())
+        .map_err(Stop::Retry)?;
+    let (link, spool) = Link::start(connection, 0)?;
+    Ok((file, (link, spool, offset)))
+}
+
 impl Follower<'_> {
-    fn of_source(&self, error: anyhow::Error) -> anyhow::Error {
-        error.context(self.source.server.to_string())
+    fn has_ended(&self) -> bool {
+        (self.destination.positions())
+            .is_ok_and(|all| all.iter().all(|it| *it == Position::Nowhere))
+    }
+
+    /// The node of the command line may have failed.
+    fn find_nodes(&self) -> Result<Vec<Node>> {
+        let find = |source| nodes::find(source, self.arguments.cluster);
+        find(self.source).or_else(|error| {
+            let found = self.nodes.iter().find_map(|it| find(&it.source).ok());
+            found.ok_or(error.context(self.source.server.to_string()))
+        })
     }
 
     fn attempt(&mut self) -> Result<(), Stop> {
-        let position = self.client.position()?;
-        if position == Position::Nowhere && self.has_begun {
+        let positions = self.destination.positions()?;
+        if self.has_begun && positions.iter().all(|it| *it == Position::Nowhere) {
             return Ok(());
         }
-        let known = match &position {
-            Position::At(offset) => Some(offset),
-            _ => None,
-        };
-        let started = (self.source.open()).and_then(|mut it| Ok((it.psync(known)?, it)));
-        let (start, connection) = started.map_err(|error| Stop::Retry(self.of_source(error)))?;
-        let (link, spool, offset) = match (start, known) {
-            (Start::Partial(id), Some(known)) => {
-                let (link, spool) = Link::start(connection, known.bytes)?;
-                let offset = Offset {
-                    id,
-                    ..known.clone()
-                };
-                self.has_begun = true;
-                self.commit(&position, &Position::At(offset.clone()), &Batch::default())?;
-                (link, spool, offset)
+        if positions.contains(&Position::Ending) {
+            return Err(Stop::Retry(anyhow!(
+                "a cut-over is under way; if its command has ended, finish it with --stop-following"
+            )));
+        }
+        self.nodes = self.find_nodes().map_err(Stop::Retry)?;
+        let layout = layout(&self.nodes, &self.destination);
+        let known: Option<Vec<_>> = positions.iter().map(|it| it.offsets().cloned()).collect();
+        if known.as_ref().is_some_and(|all| all[0].each.len() > 1) && !self.arguments.cluster {
+            return Err(Stop::Fatal(anyhow!(
+                "the group follows all masters of a Redis Cluster: give --cluster"
+            )));
+        }
+        let known =
+            known.filter(|all| !self.is_outdated && all.iter().all(|it| it.layout == layout));
+        let mut starts = Vec::new();
+        for (at, node) in self.nodes.iter().enumerate() {
+            let least = known
+                .iter()
+                .flatten()
+                .map(|it| &it.each[at])
+                .min_by_key(|it| it.bytes);
+            starts.push(least.map(|least| psync(node, Some(least))).transpose()?);
+        }
+        let (started, applied) = match known {
+            Some(known)
+                if starts
+                    .iter()
+                    .flatten()
+                    .all(|it| matches!(it.0, Start::Partial(_))) =>
+            {
+                self.resume(starts.into_iter().flatten(), known)?
             }
-            (Start::Full(offset), Some(known)) if offset.id != known.id => {
-                return Err(Stop::Fatal(self.of_source(anyhow!(
-                    "its replication ID is {}, and the group has followed {}: it is another server, or has \
-                     restarted. To copy it again, run `electrode import --stop-following`, and empty the group",
-                    offset.id,
-                    known.id
-                ))));
-            }
-            (Start::Full(offset), _) => self.load(connection, &position, offset)?,
-            (Start::Partial(_), None) => unreachable!("it wasn't asked for"),
+            _ => self.load(starts, &positions, layout)?,
         };
-        println!(
-            "following {} from offset {}",
-            self.source.server, offset.bytes
-        );
-        self.stream(link, spool, offset)
+        let stream = |(node, (link, spool, offset)): (&Node, Started)| {
+            println!("following {} from offset {}", node.name(), offset.bytes);
+            let writes = Writes::new(
+                spool,
+                offset.bytes,
+                offset.database,
+                self.arguments.skip_command,
+            );
+            Stream {
+                node: node.clone(),
+                link,
+                writes,
+            }
+        };
+        // A master that is new has writes that no stream shows.
+        let look = || {
+            let nodes = self
+                .arguments
+                .cluster
+                .then(|| self.find_nodes().ok())
+                .flatten()
+                .unwrap_or(self.nodes.clone());
+            ensure!(
+                self::layout(&nodes, &self.destination) == layout,
+                SLOTS_MOVED
+            );
+            Ok(())
+        };
+        match stream::run(
+            self.nodes.iter().zip(started).map(stream).collect(),
+            &self.destination,
+            applied,
+            &look,
+        )? {}
     }
 
-    /// Replaces the group's data with a snapshot, while the stream after it is spooled.
+    /// Goes on at the least offset of each stream. A server's replication ID changes at a failover.
+    fn resume(
+        &mut self,
+        starts: impl Iterator<Item = (Start, Connection)>,
+        known: Vec<Offsets>,
+    ) -> Result<(Vec<Started>, Vec<Offsets>)> {
+        let (mut started, mut next) = (Vec::new(), known.clone());
+        for (at, (start, connection)) in starts.enumerate() {
+            if let Start::Partial(id) = start {
+                next.iter_mut()
+                    .for_each(|it| it.each[at].id.clone_from(&id));
+            }
+            let least = next
+                .iter()
+                .map(|it| &it.each[at])
+                .min_by_key(|it| it.bytes)
+                .expect("there is a group");
+            let (link, spool) = Link::start(connection, least.bytes)?;
+            started.push((link, spool, least.clone()));
+        }
+        self.has_begun = true;
+        for (client, (known, next)) in self
+            .destination
+            .clients()
+            .into_iter()
+            .zip(known.into_iter().zip(&next))
+        {
+            commit(
+                client,
+                &Position::At(known),
+                &Position::At(next.clone()),
+                &Batch::default(),
+            )?;
+        }
+        Ok((started, next))
+    }
+
+    /// Replaces the groups' data with snapshots.
     fn load(
         &mut self,
-        mut connection: Connection,
-        position: &Position,
-        mut offset: Offset,
-    ) -> Result<(Link, SpoolReader, Offset), Stop> {
-        if *position != Position::Nowhere {
+        starts: Vec<Option<(Start, Connection)>>,
+        positions: &[Position],
+        layout: u64,
+    ) -> Result<(Vec<Started>, Vec<Offsets>), Stop> {
+        if positions.iter().any(|it| *it != Position::Nowhere) {
             eprintln!(
                 "electrode import: the group's position can't be resumed, so all data is copied again"
             );
         }
-        let file = connection
-            .snapshot()
-            .map_err(|error| Stop::Retry(self.of_source(error)))?;
-        let (link, spool) = Link::start(connection, 0)?;
-        let import: rdb::Import<'_> = self.arguments.unexpired();
-        let checked = read_file(import, &file, "checking", |_| Ok(()));
-        let summary = checked.map_err(|error| self.of_source(error))?;
-        let (loading, mut empty) = (
-            Position::Loading(RandomState::new().hash_one(0)),
-            Batch::default(),
-        );
-        if *position != Position::Nowhere {
-            empty.push(0, &["FLUSHALL"]);
-            empty.push(0, &["FUNCTION", "FLUSH"]);
+        // A server gives up on a replica that keeps it waiting.
+        let downloads = thread::scope(|scope| {
+            let all = self.nodes.iter().zip(starts);
+            let threads: Vec<_> = all
+                .map(|(node, start)| scope.spawn(move || download(node, start)))
+                .collect();
+            let ended = threads.into_iter().map(|it| {
+                it.join()
+                    .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+            });
+            ended.collect::<Result<Vec<_>, Stop>>()
+        });
+        let (files, mut started): (Vec<_>, Vec<_>) = downloads?.into_iter().unzip();
+        let followed: Vec<_> = positions
+            .iter()
+            .filter_map(Position::offsets)
+            .flat_map(|it| &it.each)
+            .collect();
+        if !followed.is_empty()
+            && !followed
+                .iter()
+                .any(|known| started.iter().any(|it| it.2.id == known.id))
+        {
+            return Err(Stop::Fatal(anyhow!(
+                "{}: the group has followed none of its replication IDs: it is another source, or has restarted. To copy it \
+                 again, run `electrode import --stop-following`, and empty the group",
+                self.source.server
+            )));
         }
-        self.commit(position, &loading, &empty)?;
-        self.has_begun = true;
-        let mut writer = Writer::new(self.client.clone(), Mode::Follow(loading.clone()));
-        writer.load(&summary.libraries)?;
-        read_file(import, &file, "importing", |restore| writer.add(&restore))?;
-        writer.finish()?;
-        offset.database = summary.stream_database;
-        self.commit(&loading, &Position::At(offset.clone()), &Batch::default())?;
-        link.acknowledge(offset.bytes);
-        report(&summary, "imported");
-        Ok((link, spool, offset))
-    }
-
-    /// Applies the stream until it breaks, or the group's position isn't this one's.
-    fn stream(&self, link: Link, spool: SpoolReader, mut offset: Offset) -> Result<(), Stop> {
-        let mut writes = Writes::new(
-            spool,
-            offset.bytes,
-            offset.database,
-            self.arguments.skip_command,
-        );
-        let mut progress = Progress::new();
-        loop {
-            let (position, mut batch) = (Position::At(offset.clone()), Batch::default());
-            let mut wait = PAUSE;
-            while !batch.is_full()
-                && writes
-                    .input
-                    .is_ready_within(wait)
-                    .map_err(anyhow::Error::from)?
-            {
-                match writes.read_into(&mut batch) {
-                    Ok(true) => wait = Duration::ZERO,
-                    Ok(false) if wait.is_zero() => break,
-                    Err(error) if !error.is::<CutOff>() => {
-                        return Err(self.of_source(error).into());
-                    }
-                    _ => return Err(Stop::Retry(self.of_source(link.failure()))),
-                }
-            }
-            let committed = match wait.is_zero() {
-                true => batch.send_with(|batch, (bytes, database)| {
-                    let next = Offset {
-                        bytes,
-                        database,
-                        ..offset.clone()
-                    };
-                    self.commit(
-                        &Position::At(offset.clone()),
-                        &Position::At(next.clone()),
-                        batch,
-                    )?;
-                    offset = next;
+        let (import, mut summary) = (self.arguments.unexpired(), Summary::default());
+        for ((node, file), (.., offset)) in self.nodes.iter().zip(&files).zip(&mut started) {
+            let own =
+                read_file(import, file, "checking", |_| Ok(())).with_context(|| node.name())?;
+            offset.database = own.stream_database;
+            summary.add(own);
+        }
+        summary.is_cluster_node &= !self.arguments.cluster;
+        let loading = Position::Loading(RandomState::new().hash_one(0));
+        let mut writers = Writers::new(self.destination.clone(), &Mode::Follow(loading.clone()));
+        writers.check(&summary)?;
+        self.empty_all(positions, &loading)?;
+        (self.has_begun, self.is_outdated) = (true, false);
+        writers.load(&summary.libraries)?;
+        for (node, file) in self.nodes.iter().zip(&files) {
+            let is_own = |key: &[u8]| {
+                node.slots
+                    .as_ref()
+                    .is_none_or(|it| it.contains(slot_of(key)))
+            };
+            let write = |restore: Restore<'_>| {
+                if is_own(restore.key) {
+                    writers.add(&restore)
+                } else {
                     Ok(())
-                }),
-                // The link outlives an outage of the group.
-                false if self.client.position().is_ok_and(|it| it != position) => Err(Moved.into()),
-                false => Ok(()),
-            };
-            match committed {
-                Err(error)
-                    if error.is::<Moved>() && self.client.position()? == Position::Nowhere =>
-                {
-                    return Ok(());
                 }
-                committed => committed?,
-            }
-            link.acknowledge(offset.bytes);
-            progress.show(&writes);
-        }
-    }
-
-    /// Advances the group, through any outage of it. A repeated batch has no effect, since its position is old.
-    fn commit(&self, expected: &Position, next: &Position, batch: &Batch) -> Result<()> {
-        let mut is_repeated = false;
-        loop {
-            let done = match self.client.advance(expected, next, batch) {
-                Err(error) if error.is::<Moved>() && is_repeated => (self.client.position())
-                    .and_then(|position| (position == *next).then_some(()).ok_or(error)),
-                done => done,
             };
-            match done.map_err(Stop::from) {
-                Ok(()) => return Ok(()),
-                Err(Stop::Retry(error)) if !error.is::<Moved>() => {
-                    eprintln!("electrode import: {error:#}; trying again");
-                    is_repeated = true;
-                    thread::sleep(PAUSE);
-                }
-                Err(Stop::Retry(error) | Stop::Fatal(error)) => return Err(error),
+            read_file(import, file, "importing", write)?;
+        }
+        writers.finish()?;
+        let offsets = Offsets {
+            layout,
+            each: started.iter().map(|it| it.2.clone()).collect(),
+        };
+        for client in self.destination.clients() {
+            commit(
+                client,
+                &loading,
+                &Position::At(offsets.clone()),
+                &Batch::default(),
+            )?;
+        }
+        started
+            .iter()
+            .for_each(|(link, _, offset)| link.acknowledge(offset.bytes));
+        report(&summary, "imported");
+        Ok((started, vec![offsets; positions.len()]))
+    }
+
+    /// A group that follows nothing has to be empty. If one isn't, no group changes.
+    fn empty_all(&self, positions: &[Position], loading: &Position) -> Result<()> {
+        let groups = self.destination.clients().into_iter().zip(positions);
+        let (new, following): (Vec<_>, Vec<_>) = groups.partition(|it| *it.1 == Position::Nowhere);
+        for (at, (client, nowhere)) in new.iter().enumerate() {
+            if let Err(error) = commit(client, nowhere, loading, &Batch::default()) {
+                (new[..at].iter()).try_for_each(|(client, _)| {
+                    commit(client, loading, nowhere, &Batch::default())
+                })?;
+                return Err(error);
             }
         }
-    }
-}
-
-/// Shows the rate and the lag.
-struct Progress {
-    /// `None` without a terminal.
-    bar: Option<ProgressBar>,
-    /// The time of the last line, and the writes by then.
-    shown: (Instant, u64),
-    /// An offset that had arrived at a time, and how long the last such one took to be applied.
-    probe: (u64, Instant),
-    lag: Duration,
-}
-
-impl Progress {
-    fn new() -> Progress {
-        Progress {
-            bar: stderr().is_terminal().then(ProgressBar::new_spinner),
-            shown: (Instant::now(), 0),
-            probe: (0, Instant::now()),
-            lag: Duration::ZERO,
-        }
-    }
-
-    fn show(&mut self, writes: &Writes<'_, SpoolReader>) {
-        let waiting = writes.input.waiting() as u64;
-        self.lag = self.lag.max(self.probe.1.elapsed());
-        if writes.offset >= self.probe.0 {
-            self.lag = if waiting == 0 {
-                Duration::ZERO
-            } else {
-                self.probe.1.elapsed()
-            };
-            self.probe = (writes.offset + waiting, Instant::now());
-        }
-        let elapsed = self.shown.0.elapsed();
-        if elapsed < self.bar.as_ref().map_or(LINE, |_| PAUSE) {
-            return;
-        }
-        let rate = u128::from(writes.count - self.shown.1) * 1000 / elapsed.as_millis();
-        let skipped =
-            (writes.skipped.iter()).map(|(name, count)| format!(", skipped {count} {name}"));
-        let line = format!(
-            "offset {}, {} writes/s, lag {} and {} ms{}",
-            writes.offset,
-            HumanCount(u64::try_from(rate).unwrap_or(u64::MAX)),
-            BinaryBytes(waiting),
-            self.lag.as_millis(),
-            skipped.collect::<String>()
-        );
-        match &self.bar {
-            Some(bar) => bar.set_message(line),
-            None => eprintln!("{line}"),
-        }
-        self.shown = (Instant::now(), writes.count);
+        let mut empty = Batch::default();
+        empty.push(0, &["FLUSHALL"]);
+        empty.push(0, &["FUNCTION", "FLUSH"]);
+        following
+            .iter()
+            .try_for_each(|(client, position)| commit(client, position, loading, &empty))
     }
 }

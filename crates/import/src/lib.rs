@@ -11,8 +11,10 @@ mod link;
 mod nodes;
 mod position;
 pub mod progress;
+mod routes;
 mod server;
 mod spool;
+mod stream;
 mod target;
 mod writer;
 mod writers;
@@ -82,6 +84,7 @@ impl From<anyhow::Error> for Failure {
 type Part = (String, File, Option<Ranges>);
 
 /// A server, and how it is reached.
+#[derive(Clone)]
 pub struct Source {
     /// Its address and its user.
     pub server: Server,

@@ -11,7 +11,6 @@ use super::Source;
 /// A master with slots.
 #[derive(Debug, PartialEq, Eq)]
 struct Master {
-    id: String,
     /// Empty if the node doesn't know its own.
     host: String,
     port: u16,
@@ -46,7 +45,6 @@ fn master_in(line: &str, prefers_name: bool) -> Result<Option<Master>> {
     };
     let ranges: Option<Vec<(u16, u16)>> = slots.iter().map(range).collect();
     let master = Master {
-        id: id.to_owned(),
         host: name.unwrap_or(ip).to_owned(),
         port: port.parse().with_context(malformed)?,
         slots: ranges
@@ -65,7 +63,7 @@ fn masters(source: &Source) -> Result<Vec<Master>> {
     let masters =
         lines.filter_map(|it| master_in(it.trim_end(), source.server.has_tls).transpose());
     let mut masters = masters.collect::<Result<Vec<_>>>()?;
-    masters.sort_by(|one, other| one.id.cmp(&other.id));
+    masters.sort_by_key(|it| it.slots.slots().next());
     let covered: usize = masters.iter().map(|it| it.slots.count()).sum();
     ensure!(
         covered == usize::from(SLOTS),
@@ -74,22 +72,57 @@ fn masters(source: &Source) -> Result<Vec<Master>> {
     Ok(masters)
 }
 
+/// A server with a part of the data.
+#[derive(Clone)]
+pub(super) struct Node {
+    pub(super) source: Source,
+    /// `None`: it is the only one.
+    pub(super) slots: Option<Ranges>,
+}
+
+impl PartialEq for Node {
+    fn eq(&self, other: &Node) -> bool {
+        (&self.source.server, &self.slots) == (&other.source.server, &other.slots)
+    }
+}
+
+impl Node {
+    pub(super) fn name(&self) -> String {
+        self.source.server.to_string()
+    }
+}
+
+/// The server itself, or the masters of its cluster in the order of their slots.
+pub(super) fn find(source: &Source, is_cluster: bool) -> Result<Vec<Node>> {
+    if !is_cluster {
+        return Ok(vec![Node {
+            source: source.clone(),
+            slots: None,
+        }]);
+    }
+    let node = |Master { host, port, slots }| Node {
+        source: Source {
+            server: source.server.at(&host, port),
+            ..source.clone()
+        },
+        slots: Some(slots),
+    };
+    Ok(masters(source)?.into_iter().map(node).collect())
+}
+
 /// Each master's name, snapshot and slots.
 pub(super) fn download(source: &Source) -> Result<Vec<(String, File, Option<Ranges>)>> {
-    let (before, mut files) = (masters(source)?, Vec::new());
-    for master in &before {
-        let server = source.server.at(&master.host, master.port);
-        let file = server
-            .open(source.tls.as_ref(), source.timeout)
-            .and_then(|mut it| it.download());
+    let (before, mut files) = (find(source, true)?, Vec::new());
+    for node in &before {
+        let file = node.source.open().and_then(|mut it| it.download());
         files.push((
-            server.to_string(),
-            file.with_context(|| server.to_string())?,
-            Some(master.slots.clone()),
+            node.name(),
+            file.with_context(|| node.name())?,
+            node.slots.clone(),
         ));
     }
     ensure!(
-        masters(source)? == before,
+        find(source, true)? == before,
         "slots have moved, or a master has failed, during the download: repeat the import"
     );
     Ok(files)

@@ -13,27 +13,55 @@ pub(super) struct Offset {
     pub(super) database: u64,
 }
 
+/// The places in the streams of all followed servers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Offsets {
+    /// A hash of the slots' owners on both sides; 0: neither is a cluster.
+    pub(super) layout: u64,
+    /// In the order of the servers' first slots.
+    pub(super) each: Vec<Offset>,
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Position {
     /// The group follows nothing.
     Nowhere,
     /// An importer loads a snapshot. Each attempt has another number.
     Loading(u64),
-    At(Offset),
+    At(Offsets),
+    /// The groups of a cluster stop following. None takes writes before all have this position.
+    Ending,
 }
 
 impl Position {
     pub(super) fn parse(text: &str) -> Option<Position> {
-        Some(match text.split_whitespace().collect::<Vec<_>>()[..] {
-            [] => Position::Nowhere,
-            ["loading", attempt] => Position::Loading(attempt.parse().ok()?),
-            [id, bytes, database] => Position::At(Offset {
-                id: id.to_owned(),
+        let words: Vec<_> = text.split_whitespace().collect();
+        let (layout, words) = match words[..] {
+            [] => return Some(Position::Nowhere),
+            ["ending"] => return Some(Position::Ending),
+            ["loading", attempt] => return attempt.parse().ok().map(Position::Loading),
+            ["layout", layout, ref rest @ ..] => (layout.parse().ok()?, rest),
+            ref all => (0, all),
+        };
+        let offset = |[id, bytes, database]: &[&str; 3]| {
+            Some(Offset {
+                id: (*id).to_owned(),
                 bytes: bytes.parse().ok()?,
                 database: database.parse().ok()?,
-            }),
-            _ => return None,
-        })
+            })
+        };
+        let (offsets @ [_, ..], []) = words.as_chunks() else {
+            return None;
+        };
+        let each = offsets.iter().map(offset).collect::<Option<_>>()?;
+        Some(Position::At(Offsets { layout, each }))
+    }
+
+    pub(super) fn offsets(&self) -> Option<&Offsets> {
+        match self {
+            Position::At(offsets) => Some(offsets),
+            _ => None,
+        }
     }
 }
 
@@ -41,8 +69,15 @@ impl fmt::Display for Position {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Position::Nowhere => Ok(()),
+            Position::Ending => f.write_str("ending"),
             Position::Loading(attempt) => write!(f, "loading {attempt}"),
-            Position::At(it) => write!(f, "{} {} {}", it.id, it.bytes, it.database),
+            Position::At(Offsets { layout, each }) => {
+                let layout = (*layout != 0).then(|| format!("layout {layout}"));
+                let each = each
+                    .iter()
+                    .map(|it| format!("{} {} {}", it.id, it.bytes, it.database));
+                f.write_str(&layout.into_iter().chain(each).collect::<Vec<_>>().join(" "))
+            }
         }
     }
 }

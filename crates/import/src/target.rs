@@ -185,7 +185,7 @@ pub(super) trait Target {
                 Some((0, follow::NOT_EMPTY)) => anyhow!(
                     "the group has keys or functions, and only an empty one can follow; FLUSHALL and FUNCTION FLUSH empty it"
                 ),
-                Some((0, error @ follow::IN_CLUSTER)) => {
+                Some((0, error @ (follow::IN_CLUSTER | follow::MOVING))) => {
                     anyhow!("{}", error.trim_start_matches("ERR "))
                 }
                 Some((place @ 1.., error)) => batch.refusal(place - 1, error),

@@ -9,14 +9,38 @@ use electrode_store::cluster::{Shard, SlotMap};
 use electrode_store::rdb::{Restore, Summary};
 use electrode_store::slot::slot_of;
 
+use super::position::Position;
+use super::target::Target;
 use super::writer::{Mode, Writer};
 
 /// Where an import goes.
+#[derive(Clone)]
 pub enum Destination {
     /// One group.
     Group(Client),
     /// The owners of the slots, and a client of each.
     Cluster(SlotMap, BTreeMap<Shard, Client>),
+}
+
+impl Destination {
+    /// The same without the groups that have no slots.
+    pub(super) fn owners_only(mut self) -> Destination {
+        if let Destination::Cluster(map, groups) = &mut self {
+            groups.retain(|shard, _| map.slots_of(*shard).count() > 0);
+        }
+        self
+    }
+
+    pub(super) fn clients(&self) -> Vec<&Client> {
+        match self {
+            Destination::Group(client) => vec![client],
+            Destination::Cluster(_, groups) => groups.values().collect(),
+        }
+    }
+
+    pub(super) fn positions(&self) -> Result<Vec<Position>> {
+        self.clients().into_iter().map(Target::position).collect()
+    }
 }
 
 pub(super) struct Writers {

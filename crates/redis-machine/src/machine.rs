@@ -16,7 +16,7 @@ use electrode_vr::{
 use crate::job::{Job, Workers};
 use crate::scripts::facts::Facts;
 use crate::scripts::{Needs, Run};
-use crate::settings::{self, Given};
+use crate::settings::{self, Given, shared};
 
 /// A fetched state goes to a file if the old one takes more than one part in so many of the memory limit.
 const SPOOLS_FROM: u64 = 16;
@@ -351,7 +351,7 @@ impl StateMachine for Machine {
     }
 
     fn is_read(&self, op: &[u8]) -> bool {
-        self.store().is_read(op)
+        self.store().is_read(op) || shared::is_request(op)
     }
 
     fn keys(&self, op: &[u8], name: &mut dyn FnMut(&[u8])) -> bool {
@@ -370,7 +370,14 @@ impl StateMachine for Machine {
         if self.refuses(op) && self.is_read(op) {
             return Some(slot::refusal(slot::PAUSED));
         }
-        self.store().read_at(elapsed, op)
+        let store = self.store();
+        match store.read_at(elapsed, op) {
+            None => shared::read(&store, op),
+            Some(report) if cluster::Op::is_read(op) && op != slot::SHARDS_REQUEST => {
+                Some(shared::with_digests(report, &store))
+            }
+            result => result,
+        }
     }
 
     fn elapsed_from_level(&self) -> Option<u32> {

@@ -29,7 +29,7 @@ use functions::Function;
 
 use crate::acl::User;
 use crate::job::Workers;
-use crate::settings::{self, First};
+use crate::settings::{self, First, shared};
 use crate::table::{self, AtPrimary, Here, Place};
 use electrode_store::commands::integer;
 
@@ -110,7 +110,7 @@ fn code_bytes(stage: &Stage, most: usize) -> usize {
 
 /// A command has reached a limit, so its writes don't count. This is the error to answer.
 #[derive(Debug)]
-struct Stopped(String);
+pub(crate) struct Stopped(String);
 
 /// One attempt to resolve an op.
 #[derive(Debug)]
@@ -343,8 +343,10 @@ impl Run {
                 error(follow::READ_ONLY)
             }
             Some((_, Place::Primary(AtPrimary::Function))) => {
-                let limits = self.limits();
-                functions::command(self.stage(), words, limits)?
+                let (limits, before) = (self.limits(), shared::before(self.stage()));
+                let answer = functions::command(self.stage(), words, limits)?;
+                shared::stamp(self.stage(), before, words);
+                answer
             }
             Some((_, Place::Primary(AtPrimary::Call { only_reads }))) => {
                 self.call(only_reads, (unit.user, user.cloned()), words)?
@@ -357,13 +359,23 @@ impl Run {
                     only_reads,
                 }),
             )) => self.evaluate((by_digest, only_reads), (unit.user, user.cloned()), words)?,
+            Some(_) if self.admin.is_some() && words.starts_with(&shared::MERGE) => {
+                let limits = self.limits();
+                let change = |stage: &mut Stage, gone: &[&[u8]], codes: &[&[u8]]| {
+                    functions::replace(stage, gone, codes, limits)
+                };
+                shared::merge(self.stage(), &words[shared::MERGE.len()..], change)?
+            }
             Some((_, Place::Here(Here::Acl | Here::Config))) if self.admin.is_some() => {
                 let (stage, first) = self
                     .stage
                     .as_mut()
                     .zip(self.admin.as_ref())
                     .expect("no script runs");
-                settings::run(stage, first, words)
+                let before = shared::before(stage);
+                let answer = settings::run(stage, first, words);
+                shared::stamp(stage, before, words);
+                answer
             }
             _ => self.stage().call(words).to_vec(),
         };

@@ -7,6 +7,7 @@ pub mod disks;
 pub mod ports;
 mod report;
 mod request;
+pub mod shared;
 mod users;
 
 use std::collections::BTreeMap;

@@ -5,26 +5,29 @@
 //! starts from nothing, and a deposed one does no harm.
 
 mod calls;
+mod exchange;
 mod joining;
 mod mover;
 mod relay;
 mod reports;
+mod settings;
 mod transfer;
 
-use std::collections::BTreeSet;
-use std::time::Duration;
+use std::collections::BTreeMap;
 
 use electrode_redis_machine::{Machine, Workers};
-use electrode_store::Kv;
-use electrode_store::cluster::{Cluster, Node, Op, Phase, Shard, SlotMap};
+use electrode_store::cluster::{Amendment, CONFLICT, Cluster, Node, Op, Phase, Shard, SlotMap};
+use electrode_store::{Kv, level};
 use electrode_vr::Time;
 use electrode_wire::ClientKey;
 
-pub(crate) use calls::{Calls, Ticket, To};
+pub(crate) use calls::Ticket;
+pub use calls::{Calls, Outgoing, To};
 use joining::Joining;
 use mover::Mover;
 use relay::Relay;
 use reports::Reports;
+use settings::Settings;
 
 /// The cluster as a replica's configuration file describes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,13 +38,15 @@ pub struct Plan {
     pub shard: Shard,
     /// The owners of the slots when the cluster is created.
     pub map: SlotMap,
-    /// The other groups.
-    pub others: BTreeSet<Shard>,
+    /// This group's replicas, as in a `shard` line.
+    pub addresses: String,
+    /// Those of the other groups.
+    pub others: BTreeMap<Shard, String>,
 }
 
 impl Plan {
     /// Tells a machine what it needs of a plan.
-    pub(crate) fn give(plan: Option<&Plan>, machine: &Machine) {
+    pub fn give(plan: Option<&Plan>, machine: &Machine) {
         let claims_all = |plan: &Plan| plan.map == SlotMap::first(|_| plan.shard);
         let has_others = plan.is_some_and(|plan| !plan.others.is_empty());
         machine.set_cluster_plan(has_others, plan.is_some_and(claims_all));
@@ -50,36 +55,40 @@ impl Plan {
 
 impl From<&electrode_config::Cluster> for Plan {
     fn from(cluster: &electrode_config::Cluster) -> Plan {
-        let all = cluster.shards.keys().copied();
+        let all = cluster
+            .shards
+            .iter()
+            .map(|(number, shard)| (*number, shard.addresses()));
+        let mut others: BTreeMap<_, _> = all.collect();
         Plan {
             name: cluster.name.clone(),
             shard: cluster.own,
             map: SlotMap::first(|slot| cluster.first_owner(slot)),
-            others: all.filter(|it| *it != cluster.own).collect(),
+            addresses: others.remove(&cluster.own).unwrap_or_default(),
+            others,
         }
     }
 }
 
-/// Sessions with the other groups, at their configured addresses. No method waits.
+/// Whether an op for another group is a read.
+#[must_use]
+pub fn is_read(op: &[u8]) -> bool {
+    Op::is_read(op) || electrode_redis_machine::settings::shared::is_request(op)
+}
+
+/// Sessions with the other groups. No method waits.
 pub trait Groups {
     /// The configuration, if it has changed since the last call.
     fn changed_plan(&mut self) -> Option<Option<Plan>>;
     /// Sends an op, signed with this key. Ops for one group are executed in order, unless one fails.
-    fn send(
-        &mut self,
-        to: Shard,
-        token: u64,
-        op: Vec<u8>,
-        timeout: Duration,
-        key: Option<&ClientKey>,
-    );
+    fn send(&mut self, call: Outgoing, key: Option<&ClientKey>);
     /// The token of the next op that has ended, with its result or why there is none.
     fn next_result(&mut self) -> Option<(u64, Result<Vec<u8>, String>)>;
 }
 
 /// Durations in nanoseconds. They are shares of a command's timeout, which is 5 s by default.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Times(pub(crate) u64);
+pub struct Times(pub u64);
 
 impl Times {
     /// Pauses don't grow with `--timeout-factor`.
@@ -124,19 +133,37 @@ impl Times {
 }
 
 /// What one poll works with.
-pub(crate) struct Turn<'a> {
-    pub(crate) now: Time,
-    pub(crate) times: Times,
-    pub(crate) store: &'a Kv,
-    pub(crate) calls: &'a mut Calls,
-    pub(crate) workers: Workers,
+#[derive(Debug)]
+pub struct Turn<'a> {
+    /// The time.
+    pub now: Time,
+    /// The timeouts.
+    pub times: Times,
+    /// The group's committed state.
+    pub store: &'a Kv,
+    /// Its feature level.
+    pub level: u32,
+    /// It takes the requests.
+    pub calls: &'a mut Calls,
+    /// They measure slots.
+    pub workers: Workers,
     /// [`Machine::is_converting`].
-    pub(crate) is_converting: bool,
+    pub is_converting: bool,
     /// The size of a batch of keys, in bytes.
-    pub(crate) batch_bytes: usize,
+    pub batch_bytes: usize,
 }
 
 impl Turn<'_> {
+    /// Whether the group takes amendments.
+    fn has_details(&self) -> bool {
+        self.level >= level::CHAINS
+    }
+
+    fn amend(&mut self, to: To, amendment: &Amendment) -> Ticket {
+        let op = amendment.encode(self.calls.random());
+        self.calls.send(to, op, self.now, self.times.0)
+    }
+
     fn ask_own(&mut self, op: &Op<'_>) -> Ticket {
         self.ask(To::Own, op)
     }
@@ -156,23 +183,27 @@ impl Turn<'_> {
 
 /// It lasts while a replica leads.
 #[derive(Debug, Default)]
-pub(crate) struct Coordinator {
+pub struct Coordinator {
     reports: Reports,
     joining: Joining,
     mover: Mover,
+    settings: Settings,
     pub(crate) relay: Relay,
-    /// The op that describes the replicas, and the one that removes keys.
+    /// The ops that describe the replicas, change the details, and remove keys.
     describing: Option<Ticket>,
+    amending: Option<Ticket>,
     purging: Option<Ticket>,
     /// What keeps the group from joining, or from reaching another.
-    pub(crate) problem: Option<String>,
+    pub problem: Option<String>,
+    /// How its users, functions or settings differ from another group's.
+    pub difference: Option<String>,
     /// When it has to be polled, if no reply comes and the state stays.
     pub(crate) deadline: Time,
 }
 
 impl Coordinator {
     /// `nodes` are the group's replicas, this one first.
-    pub(crate) fn poll(&mut self, turn: &mut Turn<'_>, plan: Option<&Plan>, nodes: &[Node]) {
+    pub fn poll(&mut self, turn: &mut Turn<'_>, plan: Option<&Plan>, nodes: &[Node]) {
         let (now, cluster) = (turn.now, turn.store.cluster());
         let problem = match (plan, cluster.filter(|it| it.is_member())) {
             (None, _) => Some(
@@ -182,10 +213,7 @@ impl Coordinator {
                 "the group is shard {} of the cluster {}, but its configuration says shard {} of {}: correct that",
                 it.shard, it.name, plan.shard, plan.name
             )),
-            (Some(plan), _) => {
-                self.reports.poll(turn, plan);
-                (self.joining.poll(turn, plan, &self.reports)).or_else(|| self.reports.problem(turn, plan))
-            }
+            (Some(plan), _) => self.take_part(turn, plan),
         };
         if let Some(problem) = problem.as_ref().filter(|_| problem != self.problem) {
             tracing::warn!("cluster: {problem}");
@@ -204,6 +232,48 @@ impl Coordinator {
         if cluster.current_move().is_some() {
             self.deadline = now.plus(turn.times.step());
         }
+    }
+
+    /// Exchanges reports and settings, and joins. Returns the problem.
+    fn take_part(&mut self, turn: &mut Turn<'_>, plan: &Plan) -> Option<String> {
+        self.reports.poll(turn, plan);
+        let joining = self.joining.poll(turn, plan, &self.reports, &self.settings);
+        let cluster = turn
+            .store
+            .cluster()
+            .filter(|it| turn.has_details() && it.own.incarnation != 0);
+        let Some(cluster) = cluster else {
+            return joining.or_else(|| self.reports.problem(turn));
+        };
+        if Ticket::is_free(&mut self.amending, turn.now) {
+            let shard = cluster.shard;
+            let is_stored = cluster.details.addresses.get(&shard) == Some(&plan.addresses);
+            let own = (!is_stored).then(|| Amendment::Addresses {
+                shard,
+                incarnation: cluster.own.incarnation,
+                addresses: plan.addresses.clone(),
+            });
+            let others = || {
+                cluster
+                    .is_member()
+                    .then(|| self.reports.amendment(cluster))?
+            };
+            self.amending = own.or_else(others).map(|it| turn.amend(To::Own, &it));
+        }
+        self.settings
+            .poll(turn, cluster, &self.reports, &self.joining.sources);
+        self.difference = (self.settings.difference(turn, cluster, &self.reports))
+            .filter(|_| cluster.is_member());
+        let superseded = cluster.details.is_superseded.then(|| {
+            format!(
+                "{CONFLICT}the others have accepted another group as shard {}, so this one serves nothing. It keeps its \
+                 keys: see \"Conflicts\" in docs/cluster.md",
+                cluster.shard
+            )
+        });
+        superseded
+            .or(joining)
+            .or_else(|| self.reports.problem(turn))
     }
 
     fn purge(&mut self, turn: &mut Turn<'_>, cluster: &Cluster) {

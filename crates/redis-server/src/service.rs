@@ -90,6 +90,8 @@ pub struct Settings {
     pub cluster: Option<Plan>,
     /// The configuration file. In a cluster it has the other groups' addresses, and is read again when it changes.
     pub config_file: Option<PathBuf>,
+    /// The group's number, if that file has a line `shards`.
+    pub shard_of_file: Option<u16>,
     /// The size of the batches in which keys move to another group, in bytes.
     pub batch_bytes: usize,
 }
@@ -119,6 +121,7 @@ impl Default for Settings {
             sentinel_users: Users::default(),
             cluster: None,
             config_file: None,
+            shard_of_file: None,
             batch_bytes: 256 << 10,
         }
     }

@@ -50,7 +50,7 @@ pub use process::{OPEN_PORT, Process, type_name};
 pub use role::{OnRole, Role, RoleChange};
 pub use state::StateError;
 pub use stop::Stop;
-pub use supervisor::{feed_watchdog, without_signals};
+pub use supervisor::{feed_watchdog, notify_manager, without_signals};
 
 use electrode_vr::StateMachine;
 

@@ -371,6 +371,12 @@ pub fn restore(path: &Path, state_dir: &Path) -> Result<Saved, SavedError> {
     Ok(saved)
 }
 
+/// Whether a replica has run in this directory, or a backup was restored into it.
+#[must_use]
+pub fn has_state(state_dir: &Path) -> bool {
+    state_dir.join(SAVED).exists() || crate::inspect::promises(state_dir).is_some()
+}
+
 /// The state with which this replica begins its group, if it was given one.
 pub(crate) fn given(state_dir: &Path) -> Result<Option<(About, SavedState)>, DiskError> {
     if !state_dir.join(SAVED).exists() {

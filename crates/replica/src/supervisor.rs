@@ -37,6 +37,13 @@ pub fn feed_watchdog() {
     Supervisor::from_environment(Time(0), Durability::Memory, None).feed(Time(0));
 }
 
+/// Sends lines to the service manager, if there is one and it takes them now: for a process that runs no replica.
+pub fn notify_manager(lines: &str) {
+    if let Some(address) = env::var_os("NOTIFY_SOCKET").and_then(|name| address(&name)) {
+        let _ = connected(&address).and_then(|socket| socket.send(lines.as_bytes()));
+    }
+}
+
 /// The connection to a service manager, when there is one.
 #[derive(Debug)]
 pub(crate) struct Supervisor {

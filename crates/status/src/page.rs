@@ -82,7 +82,7 @@ fn groups(cluster: &ClusterReport, answers: &[Answer], page: &mut String) {
         .iter()
         .filter_map(|it| it.report.as_ref().ok()?.cluster.as_ref());
     let _ = writeln!(page, "<h2>Cluster {}</h2>", escaped(&cluster.name));
-    for problem in reports.filter_map(|it| it.problem.as_ref()) {
+    for problem in reports.flat_map(|it| it.problem.iter().chain(&it.difference)) {
         let _ = writeln!(page, "<p class=bad>{}</p>", escaped(problem));
     }
     page.push_str(

@@ -230,6 +230,12 @@ pub struct ClusterReport {
     pub moving: Option<String>,
     /// At the primary: what keeps the group from joining, or from reaching another.
     pub problem: Option<String>,
+    /// At the primary: how its users, functions or settings differ from those of another group.
+    #[serde(default)]
+    pub difference: Option<String>,
+    /// The `shard` lines of the groups that the replica's file lacked at its start.
+    #[serde(default)]
+    pub unlisted: Vec<String>,
     /// All groups. A reply to `electrode status` lacks them if they are too many.
     pub shards: Vec<ShardReport>,
 }
@@ -345,9 +351,10 @@ impl StatusReport {
     #[doc(hidden)]
     #[must_use]
     pub fn into_datagram(mut self) -> Vec<u8> {
-        let shorter: [fn(&mut StatusReport); 5] = [
+        let shorter: [fn(&mut StatusReport); 6] = [
             |_| {},
             |report| report.cluster.iter_mut().for_each(|it| it.shards.clear()),
+            |report| report.cluster.iter_mut().for_each(|it| it.unlisted.clear()),
             |report| report.notices.clear(),
             |report| report.counters.clear(),
             |report| {

@@ -12,6 +12,16 @@ pub const SLOTS: u16 = 16384;
 /// The refusal of a key whose slot is changing its owner. Nothing was executed.
 pub const PAUSED: &str = "TRYAGAIN the slot is changing its owner: the command was not executed";
 
+/// A read for any client. From 0.4.0 on a group of a cluster replies with a line for each shard that it knows.
+pub const SHARDS_REQUEST: [u8; 11] = [15, 0, 2, 0, 0, 0, 0, 0, 0, 0, 0];
+
+/// The start of each of those lines. They are those of a configuration file.
+pub const SHARDS: &str = "shard ";
+
+/// In the number of [`KvOp::Changes`](crate::KvOp::Changes), from 0.4.0 on: the client watches all groups, so a move
+/// of slots is no gap for it.
+pub const ACROSS_MOVES: u64 = 1 << 63;
+
 /// A key's slot. If the key has a hash tag, `{...}`, only that counts.
 #[must_use]
 #[inline]

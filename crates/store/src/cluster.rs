@@ -6,12 +6,14 @@
 
 mod conflicts;
 mod copy;
+mod details;
 mod gate;
 mod import;
 mod map;
 mod membership;
 mod moves;
 mod op;
+mod patch;
 mod restore;
 mod survey;
 #[cfg(test)]
@@ -23,10 +25,12 @@ use serde::{Deserialize, Serialize};
 
 pub use conflicts::CONFLICT;
 pub use copy::Copier;
+pub use details::{Amendment, Details, Supplement};
 pub(crate) use gate::{Place, Table};
 pub use map::{Ranges, SlotMap};
 pub(crate) use op::RELAY;
 pub use op::{Op, Reply, Seal, Size, Transition, relay_ops};
+pub use restore::Holding;
 pub use survey::Survey;
 
 /// A group's number in its cluster.
@@ -186,6 +190,9 @@ pub struct Cluster {
     /// a move at level 4 sets this. The format byte stores it.
     #[serde(skip)]
     pub(crate) keeps_copies: bool,
+    /// What level 4 adds. It is stored behind the other fields.
+    #[serde(skip)]
+    pub details: Details,
 }
 
 impl Cluster {

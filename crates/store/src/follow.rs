@@ -10,6 +10,7 @@ use crate::commands::Access;
 use crate::commands::call::{Call, Done, Failure};
 use crate::data::keyspace::{INTERNAL, Keyspace};
 use crate::data::value::Value;
+use crate::level;
 use crate::rdb::libraries;
 
 /// The command. Without arguments it returns the position.
@@ -24,8 +25,11 @@ pub const NOT_EMPTY: &str = "ERR the group has keys or functions";
 /// The error for other clients' writes.
 pub const READ_ONLY: &str = "READONLY the group follows another server: finish with `electrode import --cut-over`, or `--stop-following`";
 
-/// The error if a group of a cluster is to start following.
+/// The error if a group of a cluster is to start following below level 4.
 pub const IN_CLUSTER: &str = "ERR a cluster can't follow a server: follow with one group, and make that a cluster afterwards";
+
+/// The error if slots are moving to or from it.
+pub const MOVING: &str = "ERR slots are moving: repeat the command when that has ended";
 
 const KEY: &[u8] = b"import";
 
@@ -60,8 +64,12 @@ pub(crate) fn run(space: &mut Access<'_>, call: &mut Call<'_>) -> Done {
         (Access::Write(space), [_, expected, next]) => (space, *expected, *next),
         _ => return Err(Failure::SYNTAX),
     };
-    if space.table().is_some() {
-        return Err(Failure::error(IN_CLUSTER));
+    match space.cluster() {
+        Some(_) if call.level() < level::CHAINS => return Err(Failure::error(IN_CLUSTER)),
+        Some(it) if it.current_move().is_some() || it.import.is_some() => {
+            return Err(Failure::error(MOVING));
+        }
+        _ => {}
     }
     if position(space) != expected {
         return Err(Failure::error(MOVED));
@@ -80,6 +88,12 @@ pub(crate) fn run(space: &mut Access<'_>, call: &mut Call<'_>) -> Done {
 }
 
 impl Kv {
+    /// Whether it follows another server.
+    #[must_use]
+    pub fn is_following(&self) -> bool {
+        self.space.is_following
+    }
+
     /// Takes from the state whether the store follows another server.
     pub(crate) fn note_following(&mut self) {
         self.space.is_following = !position(&self.space).is_empty();

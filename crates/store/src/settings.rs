@@ -115,11 +115,23 @@ impl Kv {
 
     /// The values of a hash in the internal database.
     pub fn internal_values(&self, key: &[u8]) -> impl Iterator<Item = &[u8]> {
+        self.internal_fields(key).map(|(_, value)| value)
+    }
+
+    /// The same with their fields.
+    pub fn internal_fields(&self, key: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
         let entry = self.space.database(INTERNAL).stored(key);
         let hash = entry.and_then(|entry| match &entry.value {
             Value::Hash(hash) => Some(hash.fields().iter()),
             _ => None,
         });
-        hash.into_iter().flatten().map(|(_, value)| value)
+        hash.into_iter().flatten()
+    }
+
+    /// The digest of such a hash; 0 if it doesn't exist.
+    #[must_use]
+    pub fn internal_digest(&self, key: &[u8]) -> u64 {
+        let entry = self.space.database(INTERNAL).stored(key);
+        entry.map_or(0, |entry| entry.value.digest())
     }
 }

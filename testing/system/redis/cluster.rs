@@ -1,10 +1,12 @@
 //! Several groups as a Redis Cluster.
 
 mod against_redis;
+mod archive;
 mod chaos;
 mod command;
 mod data;
 mod harness;
+mod machines;
 mod membership;
 mod programs;
 
@@ -203,6 +205,50 @@ fn native_clients_follow_their_keys_and_a_lock_is_kept_through_a_move() {
             .trim_ascii(),
         b"499"
     );
+}
+
+#[test]
+fn watches_go_on_through_moves_and_the_loss_of_another_shard() {
+    let mut cluster = Cluster::start(&["slots=0-16383", "", ""], &[]);
+    // The client's file has only its own group.
+    let text = std::fs::read_to_string(cluster[0].config()).unwrap();
+    let config = electrode::Config::parse(text.split("shard 1").next().unwrap(), "").unwrap();
+    let store = Store::new(
+        electrode::Client::connect(&config)
+            .unwrap()
+            .with_deadline(electrode_lab::patience()),
+    );
+    let mut whole = block_on(store.watch_cluster("")).unwrap();
+    let [mut stays, mut leaves] = ["b", "a"].map(|prefix| block_on(store.watch(prefix)).unwrap());
+    let put = |key: &str, value: usize| block_on(store.put(key, value.to_string())).unwrap();
+    put("b", 0);
+    put("a", 0);
+    assert_eq!(
+        [&mut stays, &mut leaves].map(|it| block_on(it.next()).unwrap().key),
+        [b"b", b"a"]
+    );
+    for (round, (from, to)) in [(0, 1), (1, 2), (2, 0), (0, 1)].into_iter().enumerate() {
+        cluster.expect_move(from, to, 15_000..=16_000);
+        put("a", round + 1);
+    }
+    let mut changes: Vec<_> = (0..6).map(|_| block_on(whole.next()).unwrap()).collect();
+    (0..3).for_each(|replica| cluster.0[2].kill(replica));
+    put("a", 5);
+    put("b", 1);
+    assert_eq!(
+        block_on(stays.next()).unwrap().value,
+        electrode::store::Value::String("1".into())
+    );
+    assert!(matches!(
+        block_on(leaves.next()),
+        Err(StoreError::Compacted(_))
+    ));
+    changes.extend((0..2).map(|_| block_on(whole.next()).unwrap()));
+    let of_a = changes
+        .into_iter()
+        .filter(|it| it.key == b"a")
+        .map(|it| it.value);
+    assert!(of_a.eq((0..6).map(|it| electrode::store::Value::String(it.to_string().into()))));
 }
 
 #[test]

@@ -30,7 +30,8 @@ impl State {
                 .map(|shard| Ok((shard, shards.survey(shard)?)));
             let state = State(surveys.collect::<Result<_>>()?);
             let problems = state.problems(&shards.name);
-            if problems.is_empty() || Instant::now() >= until {
+            let has_lost = state.members().any(|(_, cluster)| cluster.loss().is_some());
+            if problems.is_empty() || has_lost || Instant::now() >= until {
                 return Ok((state, problems));
             }
             thread::sleep(RETRY);
@@ -42,6 +43,11 @@ impl State {
         let all = self.0.iter();
         all.filter_map(|(shard, survey)| Some((*shard, survey.cluster.as_ref()?)))
             .filter(|(_, cluster)| cluster.is_member())
+    }
+
+    /// Whether users, functions and settings belong to the whole cluster.
+    pub(super) fn shares(&self) -> bool {
+        self.members().any(|(_, cluster)| cluster.details.shares)
     }
 
     /// The latest claims of those.
@@ -56,7 +62,10 @@ impl State {
                 "the addresses of shard {shard} are those of shard {} of the cluster {}: correct the `shard` line",
                 it.shard, it.name
             )),
-            Some(cluster) if cluster.is_member() => None,
+            Some(cluster) if cluster.details.is_superseded => Some(format!(
+                "{CONFLICT}the others have accepted another group as shard {shard}: see \"Conflicts\" in docs/cluster.md"
+            )),
+            Some(cluster) if cluster.is_member() => cluster.loss(),
             _ => Some(format!(
                 "shard {shard} hasn't joined the cluster: `electrode status` says why"
             )),
@@ -142,7 +151,7 @@ pub(super) fn run(shards: &Shards) -> Result<String> {
     refuse(&problems)?;
     let mut text = String::from("\n");
     match differences(shards) {
-        Ok(lines) => text.extend(lines),
+        Ok(lines) => text.extend(lines.iter().map(|line| format!("warning: {line}\n"))),
         Err(error) => {
             eprintln!("warning: users, functions and settings weren't compared: {error:#}")
         }
@@ -155,7 +164,8 @@ pub(super) fn run(shards: &Shards) -> Result<String> {
     Ok(text)
 }
 
-fn differences(shards: &Shards) -> Result<Vec<String>> {
+/// How the shards' users, functions and settings differ from those of the first.
+pub(super) fn differences(shards: &Shards) -> Result<Vec<String>> {
     let all = shards
         .numbers()
         .map(|shard| Ok((shard, Settings::of(shards, shard)?)));
@@ -163,9 +173,7 @@ fn differences(shards: &Shards) -> Result<Vec<String>> {
     let (first, reference) = &all[0];
     let lines = all.iter().filter_map(|(shard, settings)| {
         let what = settings.difference(reference)?;
-        Some(format!(
-            "warning: shards {first} and {shard} differ in {what}\n"
-        ))
+        Some(format!("shards {first} and {shard} differ in {what}"))
     });
     Ok(lines.collect())
 }

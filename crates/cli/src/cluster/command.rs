@@ -9,10 +9,10 @@ use anyhow::{Context as _, Result, bail, ensure};
 use argh::FromArgs;
 use electrode_store::cluster::Shard;
 
-use super::check;
 use super::moving::{self, Options};
 use super::plan::Goal;
 use super::shards::Shards;
+use super::{amend, check};
 use crate::admin_request::{Group, finish};
 use crate::arguments::Time;
 
@@ -21,9 +21,12 @@ use crate::arguments::Time;
 #[argh(
     subcommand,
     name = "cluster",
-    example = "{command_name} check\n{command_name} add SHARD...\n{command_name} drain SHARD...\n{command_name} rebalance",
+    example = "{command_name} check\n{command_name} add SHARD...\n{command_name} drain SHARD...\n{command_name} rebalance\n\
+               {command_name} share [SHARD]\n{command_name} accept-loss SHARD\n{command_name} config SHARD",
     note = "add gives shards an equal share of the slots, drain takes all of theirs, and rebalance evens out the shards \
-            that have some. Clients are served meanwhile. Run one command at a time, and repeat it after an interruption.",
+            that have some. Clients are served meanwhile. Run one command at a time, and repeat it after an interruption. \
+            share makes users, functions and settings those of the whole cluster, starting with SHARD's. accept-loss ends \
+            a shard's report of lost keys. config prints the file of one shard, for the commands that cover one group.",
     error_code(1, "the cluster has a conflict, or a move was refused or has failed"),
     error_code(2, "the command line, a file or the key is wrong"),
     error_code(3, "a shard doesn't answer; a move that has begun goes on")
@@ -38,7 +41,7 @@ pub(crate) struct Command {
     #[argh(option)]
     group_key_file: Option<PathBuf>,
 
-    /// print the moves, and change nothing
+    /// print what would change, and change nothing
     #[argh(switch)]
     plan: bool,
 
@@ -65,38 +68,56 @@ pub(crate) fn run(arguments: &Command) -> ExitCode {
 
 fn act(arguments: &Command) -> Result<String> {
     let words: Vec<&str> = arguments.words.iter().map(String::as_str).collect();
-    let goal = match words[..] {
-        ["check"] => None,
-        ["add", ref shards @ ..] if !shards.is_empty() => Some(Goal::Add(numbers(shards)?)),
-        ["drain", ref shards @ ..] if !shards.is_empty() => Some(Goal::Drain(numbers(shards)?)),
-        ["rebalance"] => Some(Goal::Rebalance),
-        _ => bail!("expected check, add SHARD..., drain SHARD... or rebalance"),
-    };
     ensure!(
         arguments.rate_mib.is_none_or(|rate| rate >= 0.001),
         "--rate-mib: expected at least 0.001; leave it out for no limit"
     );
-    let shards = Shards::connect(&Group {
-        config: &arguments.config,
-        group_key_file: &arguments.group_key_file,
-        key_file: &None,
-        timeout: arguments.timeout.0,
-    })?;
-    let Some(goal) = goal else {
-        return check::run(&shards);
+    let connect = || {
+        Shards::connect(&Group {
+            config: &arguments.config,
+            group_key_file: &arguments.group_key_file,
+            key_file: &None,
+            timeout: arguments.timeout.0,
+        })
+    };
+    let goal = match words[..] {
+        ["check"] => return check::run(&connect()?),
+        ["add", ref shards @ ..] if !shards.is_empty() => Goal::Add(numbers(shards)?),
+        ["drain", ref shards @ ..] if !shards.is_empty() => Goal::Drain(numbers(shards)?),
+        ["rebalance"] => Goal::Rebalance,
+        ["share"] => return amend::share(&connect()?, None, arguments.plan),
+        ["share", shard] => return amend::share(&connect()?, Some(number(shard)?), arguments.plan),
+        ["accept-loss", shard] => {
+            return amend::accept_loss(&connect()?, number(shard)?, arguments.plan);
+        }
+        ["config", shard] => return file_of(&connect()?, number(shard)?),
+        _ => bail!(
+            "expected check, add SHARD..., drain SHARD..., rebalance, share [SHARD], accept-loss SHARD or config SHARD"
+        ),
     };
     let options = Options {
         only_plans: arguments.plan,
         keeps_settings: arguments.keep_settings,
         bytes_per_second: arguments.rate_mib.map(|rate| rate * f64::from(1 << 20)),
     };
-    moving::run(&shards, &goal, &options)
+    moving::run(&connect()?, &goal, &options)
+}
+
+fn file_of(shards: &Shards, shard: Shard) -> Result<String> {
+    shards.expect(shard)?;
+    let mut config = shards.config.of_shard(shard).expect("it is listed");
+    config
+        .cluster
+        .iter_mut()
+        .for_each(|it| it.shares_machines = false);
+    Ok(config.to_string())
+}
+
+fn number(word: &str) -> Result<Shard> {
+    let number = word.parse().ok();
+    number.with_context(|| format!("{word}: expected a shard's number, as in its `shard` line"))
 }
 
 fn numbers(words: &[&str]) -> Result<BTreeSet<Shard>> {
-    let number = |word: &&str| {
-        let number = word.parse().ok();
-        number.with_context(|| format!("{word}: expected a shard's number, as in its `shard` line"))
-    };
-    words.iter().map(number).collect()
+    words.iter().copied().map(number).collect()
 }

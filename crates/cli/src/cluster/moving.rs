@@ -12,11 +12,11 @@ use electrode_store::cluster::{Op, Phase, Ranges, Reply, Shard, SlotMap};
 use electrode_store::slot::SLOTS;
 use indicatif::HumanBytes;
 
-use super::RETRY;
 use super::check::{State, refuse};
 use super::plan::{Goal, Transfer, plan, ranges};
 use super::settings::Settings;
 use super::shards::Shards;
+use super::{RETRY, amend};
 use crate::admin_request::Failure;
 
 /// The most that one move takes, in slots and in estimated bytes.
@@ -41,7 +41,11 @@ pub(super) fn run(shards: &Shards, goal: &Goal, options: &Options) -> Result<Str
     if let Goal::Add(named) | Goal::Drain(named) = goal {
         named.iter().try_for_each(|shard| shards.expect(*shard))?;
     }
-    let state = at_rest(shards)?;
+    let new = match goal {
+        Goal::Add(named) => amend::introduce(shards, named, options.only_plans)?,
+        _ => Vec::new(),
+    };
+    let state = at_rest(&shards.without(if options.only_plans { &new } else { &[] }))?;
     let map = state.map().context("no shard has joined")?;
     let transfers = plan(goal, &map, &shards.numbers().collect())?;
     // The groups don't count bytes by slot.
@@ -59,8 +63,10 @@ pub(super) fn run(shards: &Shards, goal: &Goal, options: &Options) -> Result<Str
             "shard {source} to shard {target}: {count} slots, about {size}: {slots}"
         ));
     }
-    if !options.keeps_settings {
-        prepare_targets(shards, &map, &transfers, options.only_plans)?;
+    match (options.keeps_settings, state.shares()) {
+        (false, false) => prepare_targets(shards, &map, &transfers, options.only_plans)?,
+        (false, true) if !options.only_plans => amend::wait_shared(shards)?,
+        _ => {}
     }
     if options.only_plans && !transfers.is_empty() {
         return Ok("Nothing was changed.\n".into());
@@ -149,7 +155,7 @@ impl Progress {
             .filter(|shard| !self.owners.contains(shard));
         let lines = empty.map(|shard| match goal {
             Goal::Drain(drained) if drained.contains(&shard) => {
-                format!("Shard {shard} has no slots. Stop it, and remove its line from the other files.\n")
+                format!("Shard {shard} has no slots. Stop it, and remove its line from the files that have one.\n")
             }
             _ => format!("Shard {shard} has no slots: `electrode cluster add {shard}` gives it some.\n"),
         });
@@ -273,7 +279,10 @@ fn queue(
 ) -> Result<Result<u64, String>> {
     let until = Instant::now() + shards.timeout;
     loop {
-        match shards.send(source, &Op::Migrate(vec![(slots.clone(), target)]))? {
+        match shards.send(
+            source,
+            Op::Migrate(vec![(slots.clone(), target)]).encode(0, false),
+        )? {
             Reply::Queued(id) => return Ok(Ok(id)),
             Reply::Later(why) | Reply::Refused(why) if Instant::now() >= until => {
                 return Ok(Err(why));

@@ -2,12 +2,10 @@
 
 use anyhow::Result;
 use electrode_redis_machine::acl::Users;
+use electrode_redis_machine::settings::shared::SETTINGS;
 use electrode_store::cluster::Shard;
 
 use super::shards::Shards;
-
-/// The limits belong to a shard's machines, and leases to its clocks.
-const SHARED: [&str; 2] = ["maxmemory-policy", "notify-keyspace-events"];
 
 /// A group's users, functions and settings.
 pub(super) struct Settings {
@@ -30,7 +28,7 @@ impl Settings {
             .as_chunks()
             .0
             .to_vec();
-        values.retain(|[name, _]| SHARED.iter().any(|shared| shared.as_bytes() == name));
+        values.retain(|[name, _]| SETTINGS.iter().any(|(shared, _)| shared.as_bytes() == name));
         Ok(Settings {
             users: shards.run(shard, &[b"acl", b"export"])?,
             libraries,

@@ -4,37 +4,46 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use electrode::RequestError;
 use electrode::blocking::Client;
-use electrode_store::cluster::{Op, Reply, Shard, Survey};
+use electrode::{Config, RequestError};
+use electrode_store::cluster::{Reply, Shard, Survey};
 
+use super::{Lister, all_of};
 use crate::admin_request::{self, Failure, Group};
 
 const TOO_OLD: &str = "its primary doesn't run the store of 0.4.0 or later";
 
+#[derive(Clone)]
 pub(super) struct Shards {
     /// The cluster's name.
     pub(super) name: String,
     pub(super) timeout: Duration,
+    /// The file's, with the shards that the cluster names.
+    pub(super) config: Config,
     clients: BTreeMap<Shard, Client>,
 }
 
 impl Shards {
     pub(super) fn connect(options: &Group<'_>) -> Result<Shards> {
-        let config = options.load()?;
-        let cluster = config.cluster.as_ref();
-        let cluster = cluster.context("the configuration has no `cluster` line")?;
+        let (config, _) = Lister::new(&options.load()?, options.key()?.as_ref())?.list();
         let mut clients = BTreeMap::new();
-        for shard in cluster.shards.keys().copied() {
-            let config = config.of_shard(shard).expect("it is listed");
+        for (shard, config) in all_of(&config) {
             let client = options.connect_to(&config);
             clients.insert(shard, client.with_context(|| format!("shard {shard}"))?);
         }
         Ok(Shards {
-            name: cluster.name.clone(),
+            name: config.cluster.iter().map(|it| &*it.name).collect(),
             timeout: options.timeout,
+            config,
             clients,
         })
+    }
+
+    /// The same without these shards.
+    pub(super) fn without(&self, shards: &[Shard]) -> Shards {
+        let mut others = self.clone();
+        others.clients.retain(|shard, _| !shards.contains(shard));
+        others
     }
 
     pub(super) fn numbers(&self) -> impl Iterator<Item = Shard> {
@@ -44,7 +53,9 @@ impl Shards {
     /// Fails unless the configuration has this shard.
     pub(super) fn expect(&self, shard: Shard) -> Result<()> {
         if !self.clients.contains_key(&shard) {
-            bail!("the configuration has no shard {shard}: add its `shard` line to all files");
+            bail!(
+                "the configuration has no shard {shard}, nor has the cluster: give a file with its `shard` line"
+            );
         }
         Ok(())
     }
@@ -64,9 +75,8 @@ impl Shards {
         survey.with_context(|| format!("shard {shard}"))
     }
 
-    pub(super) fn send(&self, shard: Shard, op: &Op<'_>) -> Result<Reply> {
-        let result = self.clients[&shard].request(op.encode(0, false));
-        let result = result.map_err(Failure::from);
+    pub(super) fn send(&self, shard: Shard, op: Vec<u8>) -> Result<Reply> {
+        let result = self.clients[&shard].request(op).map_err(Failure::from);
         Ok(Reply::decode(
             &result.with_context(|| format!("shard {shard}"))?,
         ))

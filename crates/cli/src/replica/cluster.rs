@@ -1,14 +1,16 @@
 //! A replica's cluster, for its status.
 
+use std::collections::BTreeSet;
+
 use electrode_redis_machine::settings::ports::Address;
 use electrode_replica::{ClusterReport, ShardReport};
 use electrode_store::cluster::{Cluster, Phase, Ranges, Shard, Standing};
 
-/// The report of a group with this state, or else with this name and number in its configuration.
+/// The report of a group with this state, or else with the name and the number in its configuration.
 pub(super) fn report(
     state: Option<&Cluster>,
-    configured: Option<&(String, Shard)>,
-    problem: Option<&str>,
+    (configured, listed): (Option<&(String, Shard)>, &BTreeSet<Shard>),
+    [problem, difference]: [Option<&str>; 2],
 ) -> Option<ClusterReport> {
     let mut report = ClusterReport::default();
     (report.name, report.shard) = state
@@ -18,7 +20,13 @@ pub(super) fn report(
     let Some(cluster) = state else {
         return Some(report);
     };
-    report.joined = cluster.is_member();
+    report.joined = cluster.is_member() && !cluster.details.is_superseded;
+    report.difference = difference.map(str::to_owned);
+    let unlisted = (cluster.details.addresses.iter())
+        .filter(|(it, _)| !listed.contains(it) && cluster.peers.contains_key(it));
+    report.unlisted = unlisted
+        .map(|(shard, addresses)| format!("shard {shard} {addresses}"))
+        .collect();
     let slots_of = |shard| {
         if report.joined {
             cluster.map.slots_of(shard).count()

@@ -13,8 +13,9 @@ use electrode::Log;
 use electrode_config::text::{self, Comments};
 use nix::sys::stat::fstat;
 use tracing::{Event, Level, Subscriber};
+use tracing_subscriber::field::RecordFields;
 use tracing_subscriber::filter::LevelFilter;
-use tracing_subscriber::fmt::format::Writer;
+use tracing_subscriber::fmt::format::{DefaultFields, Writer};
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::prelude::*;
 use tracing_subscriber::registry::LookupSpan;
@@ -28,12 +29,20 @@ const LAST_WORDS: Duration = Duration::from_secs(1);
 pub(super) struct Words {
     log: Log,
     journal: bool,
+    prefix: String,
     reload: Option<Reload>,
 }
 
 /// Starts the log, and makes `tracing` and panics write to it. A level in `file` counts instead of
-/// `level`.
-pub(super) fn start(level: LevelFilter, file: Option<PathBuf>) -> io::Result<Words> {
+/// `level`. Each line names the shard, if several write to the same log.
+pub(super) fn start(
+    level: LevelFilter,
+    file: Option<PathBuf>,
+    shard: Option<u16>,
+) -> io::Result<Words> {
+    let prefix = shard
+        .map(|shard| format!("shard {shard}: "))
+        .unwrap_or_default();
     // This is a separate descriptor, because the standard library's has a lock, which a blocked
     // write would hold.
     let stderr = File::from(io::stderr().as_fd().try_clone_to_owned()?);
@@ -47,6 +56,7 @@ pub(super) fn start(level: LevelFilter, file: Option<PathBuf>) -> io::Result<Wor
     let writer = log.clone();
     let subscriber = tracing_subscriber::fmt()
         .with_max_level(LevelFilter::TRACE)
+        .fmt_fields(Prefixed(prefix.clone()))
         .with_writer(move || writer.clone())
         .with_ansi(io::stderr().is_terminal())
         .with_target(false);
@@ -66,6 +76,7 @@ pub(super) fn start(level: LevelFilter, file: Option<PathBuf>) -> io::Result<Wor
     let words = Words {
         log,
         journal,
+        prefix,
         reload,
     };
     let last = words.clone();
@@ -121,7 +132,7 @@ impl Words {
 
     /// Logs why the process ends, and waits a moment until the line is written.
     pub(super) fn last(&self, text: &str) {
-        let text = format!("electrode replica: {}", text.trim_end());
+        let text = format!("electrode replica: {}{}", self.prefix, text.trim_end());
         let lines = if self.journal {
             prioritised(Level::ERROR, &text)
         } else {
@@ -149,6 +160,16 @@ fn is_journal(stderr: &File) -> bool {
         return false;
     };
     said == format!("{}:{}", found.st_dev, found.st_ino)
+}
+
+/// Puts a text before each message.
+struct Prefixed(String);
+
+impl<'writer> FormatFields<'writer> for Prefixed {
+    fn format_fields<R: RecordFields>(&self, mut out: Writer<'writer>, fields: R) -> fmt::Result {
+        out.write_str(&self.0)?;
+        DefaultFields::new().format_fields(out, fields)
+    }
 }
 
 /// Formats lines for the journal: with the priority in front, and without a time, because the

@@ -1,5 +1,6 @@
 //! `--resp`: Redis's protocol in the replica's event loop.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::path::PathBuf;
@@ -153,6 +154,7 @@ impl Front {
         file: PathBuf,
     ) -> Front {
         (self.settings.cluster, self.settings.config_file) = (cluster.map(Into::into), Some(file));
+        self.settings.shard_of_file = cluster.filter(|it| it.shares_machines).map(|it| it.own);
         (self.addresses.iter_mut()).for_each(|it| it.has_roles |= cluster.is_some());
         self
     }
@@ -183,6 +185,9 @@ impl Front {
         let reported = Reported {
             machine: machine.clone(),
             configured: (self.settings.cluster.as_ref()).map(|it| (it.name.clone(), it.shard)),
+            listed: (self.settings.cluster.iter())
+                .flat_map(|it| it.others.keys().copied())
+                .collect(),
             version: None,
         };
         let server = without_signals(|| {
@@ -206,6 +211,8 @@ struct Reported {
     machine: Machine,
     /// The name and the number in the configuration, until the state has some.
     configured: Option<(String, Shard)>,
+    /// The other shards in it.
+    listed: BTreeSet<Shard>,
     version: Option<u64>,
 }
 
@@ -254,16 +261,20 @@ impl electrode_replica::Front for Port {
         let Reported {
             machine,
             configured,
+            listed,
             version,
         } = &mut self.2;
-        let (store, problem) = (machine.store(), self.0.cluster_problem());
+        let (store, notes) = (
+            machine.store(),
+            [self.0.cluster_problem(), self.0.cluster_difference()],
+        );
         if version.replace(store.cluster_version()) != *version
             || report
                 .as_ref()
-                .is_some_and(|it| it.problem.as_deref() != problem)
+                .is_some_and(|it| [&it.problem, &it.difference].map(Option::as_deref) != notes)
         {
             configured.take_if(|_| store.cluster().is_some());
-            *report = super::cluster::report(store.cluster(), configured.as_ref(), problem);
+            *report = super::cluster::report(store.cluster(), (configured.as_ref(), listed), notes);
         }
     }
 

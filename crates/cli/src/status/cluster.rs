@@ -47,6 +47,11 @@ fn has_conflict(groups: &[Group]) -> bool {
 
 /// Asks the other groups at once. `own` are the answers of the configuration's group.
 pub(super) fn ask(config: &Config, own: &[Answer], timeout: Duration) -> Vec<Group> {
+    let mut config = config.clone();
+    let reports = own
+        .iter()
+        .filter_map(|it| it.report.as_ref().ok()?.cluster.as_ref());
+    (reports.flat_map(|it| &it.unlisted)).for_each(|line| config.add_shards(line));
     let ask = |shard: u16| {
         let other = config.of_shard(shard).expect("it is listed");
         let addresses = crate::member::known_addresses(&other).map_err(anyhow::Error::from);
@@ -101,7 +106,13 @@ pub(super) fn render(name: &str, groups: &[Group]) -> String {
                 .then(|| format!("it is shard {} of the cluster {}", it.shard, it.name));
             let joining =
                 (!it.joined && it.problem.is_none()).then(|| "it hasn't joined yet".to_owned());
-            [other, joining, it.problem.clone(), it.moving.clone()]
+            [
+                other,
+                joining,
+                it.problem.clone(),
+                it.difference.clone(),
+                it.moving.clone(),
+            ]
         });
         for note in notes.flatten() {
             let _ = writeln!(details, "  {shard}: {note}");
@@ -128,6 +139,7 @@ pub(super) fn as_json(name: &str, groups: &[Group]) -> Value {
             "summary": it.summary,
             "slots": report.filter(|it| it.joined).map(|it| it.slots),
             "moving": report.and_then(|it| it.moving.as_ref()),
+            "difference": report.and_then(|it| it.difference.as_ref()),
             "problem": report.and_then(|it| it.problem.as_ref()),
         })
     };

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use electrode_store_api::slot::{Moved, PAUSED, refusal_in, slot_of};
+use electrode_store_api::slot::{Moved, PAUSED, SHARDS, SHARDS_REQUEST, refusal_in, slot_of};
 use electrode_store_api::{KvOp, KvResult};
 use smol::Timer;
 
@@ -23,7 +23,9 @@ const PROBE: Duration = Duration::from_millis(250);
 /// The other groups of a client's cluster.
 #[derive(Debug)]
 pub(crate) struct Cluster {
-    config: Config,
+    /// The file's, with the shards that the cluster has named since.
+    config: Mutex<Config>,
+    own: u16,
     key: Option<ClientKey>,
     known: Mutex<Known>,
 }
@@ -40,8 +42,9 @@ struct Known {
 impl Cluster {
     /// `None` if the configuration has no cluster.
     pub(crate) fn of(config: &Config, key: Option<&ClientKey>) -> Option<Cluster> {
-        config.cluster.is_some().then(|| Cluster {
-            config: config.clone(),
+        config.cluster.as_ref().map(|cluster| Cluster {
+            config: config.clone().into(),
+            own: cluster.own,
             key: key.cloned(),
             known: Mutex::default(),
         })
@@ -51,33 +54,78 @@ impl Cluster {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    pub(crate) fn config(&self) -> MutexGuard<'_, Config> {
+        self.config.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn shards(&self) -> Vec<u16> {
+        self.config()
+            .cluster
+            .iter()
+            .flat_map(|it| it.shards.keys().copied())
+            .collect()
+    }
+
+    /// Asks a group for the cluster's shards, and returns their numbers. Before 0.4.0 it names none.
+    async fn ask_for_shards(&self, client: &Client) -> Result<Vec<u16>, RequestError> {
+        let lines = match client.read(SHARDS_REQUEST).await {
+            Err(RequestError::NotRead) => Vec::new(),
+            result => result?,
+        };
+        let lines = String::from_utf8_lossy(&lines);
+        self.config().add_shards(&lines);
+        let number = |line: &str| line.strip_prefix(SHARDS)?.split(' ').next()?.parse().ok();
+        Ok(lines.lines().filter_map(number).collect())
+    }
+
+    /// The same with all known groups, the own one first, until one names the shards.
+    pub(crate) async fn discover(&self, own: &Client) -> Result<Vec<u16>, RequestError> {
+        let (deadline, mut found) = (own.deadline.min(FRESH), Ok(Vec::new()));
+        let others = self.shards().into_iter().filter(|it| *it != self.own);
+        for shard in [self.own].into_iter().chain(others) {
+            if let Ok(client) = self.client_of(shard).await {
+                match self.ask_for_shards(&client.with_deadline(deadline)).await {
+                    Ok(shards) if !shards.is_empty() => return Ok(shards),
+                    answer if shard == self.own => found = answer,
+                    _ => {}
+                }
+            }
+        }
+        found
+    }
+
     /// The group that is taken to own a slot, and its client unless that is the own one.
     fn owner(&self, slot: u16) -> (u16, Option<Client>) {
         let known = self.known();
         let shard = known.owners.get(&slot);
         let client = shard.and_then(|it| known.clients.get(it)).cloned();
-        let own = self.config.cluster.as_ref().map_or(0, |it| it.own);
-        (*shard.filter(|_| client.is_some()).unwrap_or(&own), client)
+        (
+            *shard.filter(|_| client.is_some()).unwrap_or(&self.own),
+            client,
+        )
     }
 
-    async fn client(&self, moved: Moved) -> Result<Client, StoreError> {
-        if let Some(client) = self.known().clients.get(&moved.shard) {
+    pub(super) async fn client_of(&self, shard: u16) -> Result<Client, String> {
+        if let Some(client) = self.known().clients.get(&shard) {
             return Ok(client.clone());
         }
         let (config, key) = (
-            self.config
-                .of_shard(moved.shard)
-                .ok_or_else(|| unreachable_owner(moved, LACKS))?,
+            self.config().of_shard(shard).ok_or(LACKS)?,
             self.key.clone(),
         );
         let connected = smol::unblock(move || Client::of_group(&config, key)).await;
-        let client = connected.map_err(|error| unreachable_owner(moved, &error.to_string()))?;
-        self.known().clients.insert(moved.shard, client.clone());
+        let client = connected.map_err(|error| error.to_string())?;
+        self.known().clients.insert(shard, client.clone());
         Ok(client)
     }
 
-    async fn learn(&self, moved: Moved) -> Result<(), StoreError> {
-        self.client(moved).await?;
+    /// Takes the refusal of a group, which also knows where the owner is.
+    async fn learn(&self, moved: Moved, refuser: &Client) -> Result<(), StoreError> {
+        if !self.shards().contains(&moved.shard) {
+            // The op wasn't executed, whatever becomes of this read.
+            let _ = self.ask_for_shards(refuser).await;
+        }
+        (self.client_of(moved.shard).await).map_err(|why| unreachable_owner(moved, &why))?;
         self.known().owners.insert(moved.slot, moved.shard);
         Ok(())
     }
@@ -88,9 +136,15 @@ impl Cluster {
         let slot = slot_of(key);
         let (presumed, client) = self.owner(slot);
         let replied = self.known().replied.get(&presumed).copied();
-        let all = self.config.cluster.iter().flat_map(|it| it.shards.keys());
-        let others: Vec<u16> = all.copied().filter(|it| *it != presumed).collect();
-        if others.is_empty() || replied.is_some_and(|it| it.elapsed() < FRESH) {
+        if replied.is_some_and(|it| it.elapsed() < FRESH) {
+            return;
+        }
+        let others: Vec<u16> = self
+            .shards()
+            .into_iter()
+            .filter(|it| *it != presumed)
+            .collect();
+        if others.is_empty() {
             return;
         }
         let probe = |client: Client| {
@@ -102,10 +156,10 @@ impl Cluster {
         }
         for shard in others.into_iter().take_while(|_| Instant::now() < until) {
             let asked = Moved { slot, shard };
-            let Ok(client) = self.client(asked).await else {
+            let Ok(client) = self.client_of(shard).await else {
                 continue;
             };
-            let owner = match probe(client).await {
+            let owner = match probe(client.clone()).await {
                 Ok(result) if result != KvResult::BadOperation.encode() => {
                     refusal_in(&result).map_or(Some(asked), Moved::parse)
                 }
@@ -114,7 +168,7 @@ impl Cluster {
             if let Some(owner) = owner {
                 // Otherwise the op goes to the presumed owner, and fails there.
                 if owner.shard != presumed {
-                    let _ = self.learn(owner).await;
+                    let _ = self.learn(owner, &client.with_deadline(PROBE)).await;
                 }
                 return;
             }
@@ -157,12 +211,10 @@ impl Store {
         let (mut has_moved, mut early) = (false, EARLY_TRIES);
         loop {
             let (shard, owner) = cluster.map_or((0, None), |it| it.owner(slot_of(key)));
-            let result = send(
-                owner
-                    .map_or_else(|| self.client.clone(), |it| it.reading_like(&self.client))
-                    .with_deadline(left),
-            )
-            .await;
+            let owner =
+                owner.map_or_else(|| self.client.clone(), |it| it.reading_like(&self.client));
+            let owner = owner.with_deadline(left);
+            let result = send(owner.clone()).await;
             let result = result.inspect_err(|error| {
                 cluster.iter().for_each(|it| it.forget(slot_of(key), error))
             })?;
@@ -174,7 +226,7 @@ impl Store {
                 (Some((PAUSED, _)), _) => true,
                 (Some((_, Some(moved))), None) => return Err(unreachable_owner(moved, LACKS)),
                 (Some((_, Some(moved))), Some(cluster)) => {
-                    cluster.learn(moved).await?;
+                    cluster.learn(moved, &owner).await?;
                     std::mem::replace(&mut has_moved, true)
                 }
                 (None, Some(_)) if early > 0 && result == KvResult::BadOperation.encode() => {
@@ -191,6 +243,14 @@ impl Store {
                 return Err(StoreError::Refused(PAUSED.to_owned()));
             }
         }
+    }
+
+    /// The configuration with all shards that the cluster names; `None` outside one. For the command `electrode`.
+    #[doc(hidden)]
+    pub async fn whole_config(&self) -> Option<(Config, Vec<u16>)> {
+        let cluster = self.client.cluster.as_deref()?;
+        let named = cluster.discover(&self.client).await.unwrap_or_default();
+        Some((cluster.config().clone(), named))
     }
 
     /// Executes an op for this key at its group, and returns the result. For the command `electrode client`.

@@ -9,7 +9,7 @@ use smol::Timer;
 use super::{Store, StoreError, of_read};
 
 /// The pause between two questions when nothing has changed.
-const PAUSE: Duration = Duration::from_millis(50);
+pub(super) const PAUSE: Duration = Duration::from_millis(50);
 
 /// A key that has changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,7 +41,9 @@ pub struct Watch {
     prefix: Vec<u8>,
     /// The last change that the answers so far covered.
     after: u64,
-    waiting: VecDeque<Change>,
+    pub(super) waiting: VecDeque<Change>,
+    /// It is set in that number when the watch asks.
+    pub(super) flag: u64,
 }
 
 impl Store {
@@ -64,6 +66,7 @@ impl Store {
             prefix: prefix.as_ref().to_vec(),
             after: number,
             waiting: VecDeque::new(),
+            flag: 0,
         }
     }
 }
@@ -94,9 +97,18 @@ impl Watch {
         (self.waiting.front()).map_or(self.after, |change| change.number - 1)
     }
 
+    /// Asks until it has all changes so far.
+    pub(super) async fn catch_up(&mut self) -> Result<(), StoreError> {
+        let present = self.ask(Some(self.after)).await?;
+        while self.after < present {
+            self.ask(Some(self.after)).await?;
+        }
+        Ok(())
+    }
+
     /// Asks for changes, and returns the number of the store's last one.
     async fn ask(&mut self, after: Option<u64>) -> Result<u64, StoreError> {
-        let prefix = &self.prefix;
+        let (prefix, after) = (&self.prefix, after.map(|number| number | self.flag));
         let answer = self
             .store
             .client

@@ -11,6 +11,7 @@ use electrode_store::rdb::libraries::{self, KEY as CODES};
 
 use super::cache::{SCRIPT_BYTES, bulk, digest, integer};
 use super::{Limits, Stopped, code_bytes, error, header, lua};
+use crate::settings::shared;
 
 /// A hash with a record of each function, by its name in lower case.
 const FUNCTIONS: &[u8] = b"functions";
@@ -207,7 +208,12 @@ fn load(
         if count > MOST_FUNCTIONS || record_bytes > most {
             return Err(too_many(most));
         }
-        if staying.remove(&*name) && existing == Existing::Stay || new.contains_key(&name) {
+        // Clients load a library at every primary, and it may have come from another one by then.
+        let is_repeated = stage.shares_settings()
+            && bulk(stage, &[b"hget", CODES, name.as_bytes()]).as_deref() == Some(*code);
+        if staying.remove(&*name) && existing == Existing::Stay && !is_repeated
+            || new.contains_key(&name)
+        {
             return Err(format!("ERR Library '{name}' already exists").into());
         }
         new.insert(name, (code, functions));
@@ -237,6 +243,25 @@ fn load(
         add(stage, name, code, functions);
     }
     Ok(new.into_keys().collect())
+}
+
+/// Removes some libraries, and then loads others in place of those of their names. The inner error says why
+/// it has loaded none.
+pub(super) fn replace(
+    stage: &mut Stage,
+    gone: &[&[u8]],
+    codes: &[&[u8]],
+    limits: Limits,
+) -> Result<Result<(), String>, Stopped> {
+    let functions = all_functions(stage);
+    for name in gone {
+        remove(stage, name, &functions);
+    }
+    match load(stage, codes, Existing::Yield, limits) {
+        Ok(_) => Ok(Ok(())),
+        Err(Refusal::Error(text)) => Ok(Err(text)),
+        Err(Refusal::Stopped(stopped)) => Err(stopped),
+    }
 }
 
 /// Whether a library certainly conflicts with no other, and exceeds no limit. This doesn't read the others.
@@ -413,7 +438,7 @@ fn answer(stage: &mut Stage, words: &[&[u8]], limits: Limits) -> Result<Vec<u8>,
         }
         (b"delete", [name]) => {
             let functions = all_functions(stage);
-            remove(stage, name, &functions)
+            (remove(stage, name, &functions) || shared::was_just_deleted(stage, name))
                 .then_some(())
                 .ok_or("ERR Library not found")?;
         }

@@ -60,6 +60,18 @@ pub struct Announced {
 }
 
 impl Announced {
+    /// The same with its port raised by so much, if it has one. `None`: there is no such port.
+    #[must_use]
+    pub fn raised(&self, by: u16) -> Option<Announced> {
+        let port = self
+            .port
+            .map_or(Some(None), |port| port.checked_add(by).map(Some))?;
+        Some(Announced {
+            port,
+            ..self.clone()
+        })
+    }
+
     /// The address, with this port if it has none.
     #[must_use]
     pub fn or_port(&self, port: u16) -> Address {

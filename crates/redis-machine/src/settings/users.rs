@@ -11,7 +11,7 @@ use super::request::{Reply, State, array, last_given, ok};
 use crate::acl::{DEFAULT_USER, User, Users, digest_of};
 
 /// The hash, in the internal database.
-const LINES: &[u8] = b"users";
+pub(super) const LINES: &[u8] = b"users";
 
 /// The field with the digests of the users that commands have loaded since a replica last gave its file,
 /// the latest first, and how many it keeps.
@@ -71,7 +71,7 @@ fn parse(text: &[u8]) -> Result<Users, String> {
 }
 
 /// The users that a change starts from, if the state has none yet: those that all replicas have.
-fn base(state: &mut State<'_>) -> Result<Option<Users>, String> {
+pub(super) fn base(state: &mut State<'_>) -> Result<Option<Users>, String> {
     if state.get(USERS).is_some() {
         return Ok(None);
     }
@@ -123,7 +123,7 @@ fn note_removed(state: &mut State<'_>, name: &[u8]) {
     state.strings(&[b"hset", REMOVED, slot.as_bytes(), &value]);
 }
 
-fn install(state: &mut State<'_>, users: &Users) {
+pub(super) fn install(state: &mut State<'_>, users: &Users) {
     for name in state.strings(&[b"hkeys", LINES]) {
         if users.get(name.as_bytes()).is_none() {
             note_removed(state, name.as_bytes());
@@ -147,7 +147,7 @@ fn line(state: &mut State<'_>, name: &[u8]) -> Option<String> {
 }
 
 /// Sets or removes a user's line. Returns whether there was one.
-fn put(state: &mut State<'_>, name: &[u8], new: Option<&str>) -> bool {
+pub(super) fn put(state: &mut State<'_>, name: &[u8], new: Option<&str>) -> bool {
     let old = line(state, name);
     match new {
         Some(new) => state.strings(&[b"hset", LINES, name, new.as_bytes()]),

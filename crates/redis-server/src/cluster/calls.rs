@@ -3,25 +3,33 @@
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
+use std::sync::Arc;
 
 use electrode_store::cluster::{Reply, Shard};
 use electrode_vr::{SplitMix64, Time};
 
 /// The group that gets a request.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum To {
+pub enum To {
+    /// This one.
     Own,
+    /// Another.
     Shard(Shard),
 }
 
 /// A request that hasn't left yet.
 #[derive(Debug)]
-pub(crate) struct Outgoing {
-    pub(crate) to: To,
-    pub(crate) token: u64,
-    pub(crate) op: Vec<u8>,
+pub struct Outgoing {
+    /// Its receiver.
+    pub to: To,
+    /// That one's replicas, as in a `shard` line; empty if they are unknown.
+    pub addresses: Arc<str>,
+    /// It names the result.
+    pub token: u64,
+    /// The op.
+    pub op: Vec<u8>,
     /// In nanoseconds.
-    pub(crate) timeout: u64,
+    pub timeout: u64,
 }
 
 type Mailbox = Cell<Option<Result<Vec<u8>, String>>>;
@@ -60,9 +68,13 @@ impl Ticket {
     }
 }
 
+/// A primary's requests.
 #[derive(Debug)]
-pub(crate) struct Calls {
-    pub(crate) outgoing: Vec<Outgoing>,
+pub struct Calls {
+    /// Those that have to be sent.
+    pub outgoing: Vec<Outgoing>,
+    /// Where each other group is taken to be.
+    pub(super) addresses: BTreeMap<Shard, Arc<str>>,
     waiting: BTreeMap<u64, Weak<Mailbox>>,
     /// Whether a reply has come since this was last taken.
     pub(crate) has_news: bool,
@@ -70,9 +82,12 @@ pub(crate) struct Calls {
 }
 
 impl Calls {
-    pub(crate) fn new(entropy: u64) -> Calls {
+    /// None is under way.
+    #[must_use]
+    pub fn new(entropy: u64) -> Calls {
         Calls {
             outgoing: Vec::new(),
+            addresses: BTreeMap::new(),
             waiting: BTreeMap::new(),
             has_news: false,
             random: SplitMix64(entropy),
@@ -88,8 +103,13 @@ impl Calls {
         let (token, mailbox) = (self.random(), Rc::default());
         self.waiting.retain(|_, it| it.strong_count() > 0);
         self.waiting.insert(token, Rc::downgrade(&mailbox));
+        let addresses = match to {
+            To::Own => None,
+            To::Shard(shard) => self.addresses.get(&shard).cloned(),
+        };
         self.outgoing.push(Outgoing {
             to,
+            addresses: addresses.unwrap_or_default(),
             token,
             op,
             timeout,
@@ -103,7 +123,8 @@ impl Calls {
         self.waiting.contains_key(&token)
     }
 
-    pub(crate) fn on_result(&mut self, token: u64, result: Result<Vec<u8>, String>) {
+    /// Takes the result of a request, or why there is none.
+    pub fn on_result(&mut self, token: u64, result: Result<Vec<u8>, String>) {
         if let Some(mailbox) = self.waiting.remove(&token).and_then(|it| it.upgrade()) {
             mailbox.set(Some(result));
             self.has_news = true;

@@ -54,7 +54,7 @@ impl Mover {
                     .all(|(shard, _)| reports.is_informed(*shard, cluster))
                     .then_some(Transition::Finish)
             }
-            None => self.go_on(turn, cluster, current),
+            None => self.go_on(turn, cluster, current, reports),
         };
         if let Some(transition) = transition {
             let (slots, target) = (&current.slots, current.target);
@@ -90,6 +90,7 @@ impl Mover {
         turn: &mut Turn<'_>,
         cluster: &Cluster,
         current: &Move,
+        reports: &Reports,
     ) -> Option<Transition> {
         let (now, elapsed) = (turn.now, self.elapsed(turn));
         let fail = |why: &str| Some(Transition::Fail(format!("shard {}: {why}", current.target)));
@@ -108,6 +109,14 @@ impl Mover {
                         unreachable!("it was matched");
                     };
                     Stage::Opening(job.join(), now, None)
+                }
+                // The target's report tells whether it takes patches.
+                Stage::Opening(..)
+                    if reports
+                        .all()
+                        .any(|(shard, it)| shard == current.target && it.is_none()) =>
+                {
+                    return None;
                 }
                 Stage::Opening(size, _, ticket @ None) => {
                     let (report, slots, size) = (cluster.report(), current.slots.clone(), *size);
@@ -134,6 +143,13 @@ impl Mover {
                             *number,
                             turn.batch_bytes,
                         );
+                        let target = reports
+                            .fetched()
+                            .find(|it| it.report.shard == current.target);
+                        let copier = match target.is_some_and(|it| it.supplement.is_some()) {
+                            true => copier.patching(),
+                            false => copier,
+                        };
                         Stage::Sending(Box::new(Transfer::new(copier, current.target, now)))
                     }
                 },

@@ -1,9 +1,8 @@
 //! The Redis server's part in a cluster: it runs the [`Coordinator`] at the primary, holds requests for paused
 //! slots, and sends clients' CLUSTER commands to the group.
 
-use std::time::Duration;
-
 use electrode_driver::Local;
+use electrode_redis_machine::settings::shared;
 use electrode_store::cluster::{Cluster, Node, Op, Phase, Ranges, Reply};
 use electrode_store::level;
 use electrode_store::slot::{Moved, PAUSED};
@@ -23,6 +22,8 @@ pub(super) struct Sharding {
     /// The version of the cluster's state at the last poll, and the slots that the group owned.
     version: u64,
     owned: Option<Ranges>,
+    /// The same for the shared settings.
+    settings_version: u64,
     /// The connections whose requests wait for paused slots, and when they are sent again at the latest.
     paused: Vec<u64>,
     resume_at: Option<Time>,
@@ -46,6 +47,7 @@ impl Sharding {
             coordinator: None,
             version: 0,
             owned: None,
+            settings_version: 0,
             paused: Vec::new(),
             resume_at: None,
             commands: Vec::new(),
@@ -116,6 +118,12 @@ impl Front {
         self.sharding.coordinator.as_ref()?.problem.as_deref()
     }
 
+    /// At the primary: how the group's users, functions or settings differ from another one's.
+    #[must_use]
+    pub fn cluster_difference(&self) -> Option<&str> {
+        self.sharding.coordinator.as_ref()?.difference.as_deref()
+    }
+
     /// Follows the configuration and the state, before the connections work.
     pub(super) fn follow_cluster(&mut self, sockets: &mut dyn Transport) {
         let version = self.service.machine.store().cluster_version();
@@ -132,6 +140,9 @@ impl Front {
                 self.service.plan = plan;
             }
         }
+        let settings = shared::version(&self.service.machine.store());
+        self.sharding.calls.has_news |=
+            std::mem::replace(&mut self.sharding.settings_version, settings) != settings;
         self.service.is_in_cluster = version != 0 || self.service.plan.is_some();
         if has_changed {
             self.sharding.calls.has_news = true;
@@ -278,6 +289,7 @@ impl Front {
                 now,
                 times: Times(self.timeout()),
                 store: &service.machine.store(),
+                level: self.standing.level,
                 calls: &mut self.sharding.calls,
                 workers: service.machine.workers(),
                 is_converting: service.machine.is_converting(),
@@ -287,16 +299,13 @@ impl Front {
             coordinator.poll(&mut turn, service.plan.as_ref(), &nodes);
         }
         for call in std::mem::take(&mut self.sharding.calls.outgoing) {
-            let timeout = Duration::from_nanos(call.timeout);
             match (call.to, sockets.groups()) {
                 (To::Own, _) => {
                     self.ops
                         .link
                         .submit(now, call.token, call.op, now.plus(call.timeout))
                 }
-                (To::Shard(to), Some(groups)) => {
-                    groups.send(to, call.token, call.op, timeout, replica.admin_key)
-                }
+                (To::Shard(_), Some(groups)) => groups.send(call, replica.admin_key),
                 (To::Shard(_), None) => {
                     let why = "this replica was started without a `cluster` line: restart it";
                     self.sharding.calls.on_result(call.token, Err(why.into()));

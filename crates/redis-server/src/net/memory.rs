@@ -5,12 +5,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::rc::Rc;
-use std::time::Duration;
 
 use electrode_store::cluster::Shard;
 use electrode_wire::ClientKey;
 
-use crate::cluster::{Groups, Plan};
+use crate::cluster::{Groups, Outgoing, Plan, To};
 use crate::group::{Readiness, Transport};
 
 /// A front's sockets. Clones are handles to the same ones.
@@ -236,8 +235,13 @@ impl Groups for Sockets {
         None
     }
 
-    fn send(&mut self, to: Shard, token: u64, op: Vec<u8>, _: Duration, _: Option<&ClientKey>) {
-        self.0.borrow_mut().for_groups.push((to, token, op));
+    fn send(&mut self, call: Outgoing, _: Option<&ClientKey>) {
+        if let To::Shard(to) = call.to {
+            self.0
+                .borrow_mut()
+                .for_groups
+                .push((to, call.token, call.op));
+        }
     }
 
     fn next_result(&mut self) -> Option<(u64, Result<Vec<u8>, String>)> {

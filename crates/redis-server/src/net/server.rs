@@ -94,7 +94,8 @@ impl Server {
             .clone()
             .filter(|_| settings.cluster.is_some())
         {
-            let added = groups::Sessions::start(file).and_then(|it| sockets.add_groups(it));
+            let added = groups::Sessions::start(file, settings.shard_of_file)
+                .and_then(|it| sockets.add_groups(it));
             added.map_err(failed)?;
         }
         Ok(Server {
@@ -141,6 +142,12 @@ impl Server {
     #[must_use]
     pub fn has_users(&self) -> bool {
         self.front.has_users()
+    }
+
+    /// As [`Front::cluster_difference`].
+    #[must_use]
+    pub fn cluster_difference(&self) -> Option<&str> {
+        self.front.cluster_difference()
     }
 
     /// As [`Front::cluster_problem`].

@@ -63,7 +63,7 @@ impl Service {
         metrics
     }
 
-    fn cluster_metrics(&self) -> [Metric; 4] {
+    fn cluster_metrics(&self) -> [Metric; 5] {
         let store = self.machine.store();
         let of = |count: fn(&Cluster) -> usize| store.cluster().map_or(0, count) as u64;
         [
@@ -76,6 +76,11 @@ impl Service {
                 "cluster_slots",
                 "The slots that the group owns.",
                 of(|it| it.map.slots_of(it.shard).count()),
+            ),
+            (
+                "cluster_lost_slots",
+                "Slots that the group has taken without their keys, until an operator accepts that.",
+                of(|it| it.details.lost.count()),
             ),
             (
                 "cluster_moves",

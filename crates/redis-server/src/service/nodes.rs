@@ -32,7 +32,7 @@ impl Service {
         self.machine
             .store()
             .cluster()
-            .is_some_and(Cluster::is_member)
+            .is_some_and(|it| it.is_member() && !it.details.is_superseded)
     }
 
     /// The cluster's name and this group's number.

@@ -26,6 +26,14 @@ impl Cluster {
             return None;
         }
         let stored = self.peers.get(&shard).map(|it| &it.profile);
+        if stored.is_some_and(|it| {
+            it.standing == Standing::Member && it.incarnation != profile.incarnation
+        }) {
+            return Some(format!(
+                "{CONFLICT}the group that replies as shard {shard} has been replaced, or is of another cluster: correct \
+                 its `shard` line"
+            ));
+        }
         let stored = stored.filter(|it| it.incarnation == profile.incarnation);
         let knows_this = (report.known.get(&self.shard)).map(|it| *it == self.own.incarnation);
         if stored.is_some_and(|it| it.standing == Standing::Member || knows_this == Some(true)) {

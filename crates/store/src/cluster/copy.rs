@@ -4,15 +4,16 @@
 //! store, and are sent again. So no old snapshot holds memory, and no write has to report itself.
 //!
 //! ```text
-//! batch: chunks, each: key | whether it starts the key (1) | the key's deadline (8) | records of a snapshot
+//! batch: chunks, each: key | its form (1) | the key's deadline (8) | records of a snapshot, or edits
 //! ```
 //!
-//! A chunk without records removes its key. Only the last chunk of a key has its deadline.
+//! A first chunk without records removes its key. Only the last chunk of a key has its deadline.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use electrode_vr::rules::{Rule, kept};
 
+use super::patch::Patch;
 use super::{Op, Ranges, Seal, Size};
 use crate::Kv;
 use crate::batch::commands::{put_bytes, take_bytes};
@@ -30,11 +31,19 @@ const STRIDE: usize = 256;
 /// Most entries that one comparison visits: some tens of milliseconds.
 const COMPARED: usize = 1 << 20;
 
+/// The target's copy of a key may have expired if its deadline is within so many milliseconds.
+const MARGIN: u64 = 10_000;
+
+/// The forms of a chunk. Below level 4 all but 0 start a key.
+pub(super) const LATER: u8 = 0;
+const FIRST: u8 = 1;
+pub(super) const PATCH: u8 = 2;
+
 /// A part of a key.
 #[derive(Debug)]
 pub(super) struct Chunk<'a> {
     pub(super) key: &'a [u8],
-    pub(super) is_first: bool,
+    pub(super) form: u8,
     pub(super) expires: u64,
     pub(super) records: &'a [u8],
 }
@@ -42,7 +51,7 @@ pub(super) struct Chunk<'a> {
 impl Chunk<'_> {
     fn write(&self, out: &mut Vec<u8>) {
         put_bytes(self.key, out);
-        out.push(self.is_first.into());
+        out.push(self.form);
         out.extend(self.expires.to_le_bytes());
         put_bytes(self.records, out);
     }
@@ -50,11 +59,11 @@ impl Chunk<'_> {
 
 pub(super) fn take_chunk<'a>(bytes: &mut &'a [u8]) -> Option<Chunk<'a>> {
     let key = take_bytes(bytes)?;
-    let ([is_first, expires @ ..], rest) = bytes.split_first_chunk::<9>()?;
+    let ([form, expires @ ..], rest) = bytes.split_first_chunk::<9>()?;
     *bytes = rest;
     Some(Chunk {
         key,
-        is_first: *is_first != 0,
+        form: *form,
         expires: u64::from_le_bytes(*expires),
         records: take_bytes(bytes)?,
     })
@@ -77,6 +86,10 @@ pub struct Copier {
     changed: BTreeSet<ShortBytes>,
     /// A key of which so many bytes were sent.
     open: Option<(Entry, u64)>,
+    /// The same for a key whose changes are sent.
+    patched: Option<(Entry, Patch)>,
+    /// The large keys as the target has them; `None`: it takes no patches.
+    sent: Option<BTreeMap<ShortBytes, Entry>>,
     /// A batch with a very long string or element, of which so many bytes were sent.
     long: Option<(Vec<u8>, usize)>,
     has_deadlines: bool,
@@ -134,9 +147,18 @@ impl Copier {
             round: VecDeque::new(),
             changed: BTreeSet::new(),
             open: None,
+            patched: None,
+            sent: None,
             long: None,
             has_deadlines: false,
         }
+    }
+
+    /// The same for a target at level 4, which gets only the changed elements of a large value.
+    #[must_use]
+    pub fn patching(self) -> Copier {
+        let sent = Some(BTreeMap::new());
+        Copier { sent, ..self }
     }
 
     /// Notes the keys that have changed since the last call. False: they are too many, so the copy has to
@@ -159,7 +181,8 @@ impl Copier {
     /// Whether this round has sent all of its keys.
     #[must_use]
     pub fn is_round_over(&self) -> bool {
-        self.cursor.is_none() && self.round.is_empty() && self.open.is_none() && self.long.is_none()
+        let is_within_key = self.open.is_some() || self.patched.is_some() || self.long.is_some();
+        self.cursor.is_none() && self.round.is_empty() && !is_within_key
     }
 
     /// Adds the keys that have changed to the round. `is_last`: the slots are frozen.
@@ -199,6 +222,13 @@ impl Copier {
                 self.put_chunk(entry, sent, &mut out);
                 continue;
             }
+            if let Some((entry, patch)) = self.patched.take() {
+                // A batch is also a limit of the time for comparing.
+                match self.put_edits(entry, patch, &mut out) {
+                    true => continue,
+                    false => break,
+                }
+            }
             let Some(key) = self.round.pop_front().or_else(|| self.advance()) else {
                 break;
             };
@@ -206,13 +236,14 @@ impl Copier {
             let stored = space.database(0).stored(&key);
             self.has_deadlines |=
                 stored.is_some_and(|it| it.expires != 0 || it.value.deadlines().is_some());
+            let known = self.sent.as_mut().and_then(|sent| sent.remove(&key));
             match stored.filter(|it| !it.has_expired(space.clocks())) {
-                Some(entry) => self.open = Some((as_sent(entry), 0)),
+                Some(entry) => self.begin_key(entry.clone(), known),
                 None => {
-                    let (key, is_first, expires, records) = (&key, true, 0, &[]);
+                    let (key, form, expires, records) = (&key, FIRST, 0, &[]);
                     Chunk {
                         key,
-                        is_first,
+                        form,
                         expires,
                         records,
                     }
@@ -223,13 +254,45 @@ impl Copier {
         out
     }
 
+    /// `known` is the key as the target has got it.
+    fn begin_key(&mut self, entry: Entry, known: Option<Entry>) {
+        let Some(sent) = &mut self.sent else {
+            self.open = Some((as_sent(&entry), 0));
+            return;
+        };
+        if !matches!(entry.value, Value::String(_)) && entry.bytes() > self.batch_bytes as u64 / 8 {
+            sent.insert(entry.key.clone(), entry.clone());
+        }
+        let now = self.seen.space.clocks();
+        let soon = now.at(now.wall + MARGIN, self.seen.elapsed() + MARGIN);
+        let known = known.filter(|it| !it.has_expired(soon));
+        match known.and_then(|it| Patch::between(it.value, &entry.value)) {
+            Some(patch) => self.patched = Some((entry, patch)),
+            None => self.open = Some((entry, 0)),
+        }
+    }
+
+    /// Returns whether those were the key's last.
+    fn put_edits(&mut self, entry: Entry, mut patch: Patch, out: &mut Vec<u8>) -> bool {
+        let (records, is_last) = patch.next(&entry.value, self.batch_bytes / 2);
+        let chunk = Chunk {
+            key: &entry.key,
+            form: PATCH,
+            expires: if is_last { entry.expires } else { 0 },
+            records: &records,
+        };
+        chunk.write(out);
+        self.patched = (!is_last).then_some((entry, patch));
+        is_last
+    }
+
     fn put_chunk(&mut self, entry: Entry, sent: u64, out: &mut Vec<u8>) {
         let records = snapshot::whole_records(&entry, sent, self.batch_bytes / 2);
         let end = sent + records.len() as u64;
         let is_last = end == entry.bytes();
         let chunk = Chunk {
             key: &entry.key,
-            is_first: sent == 0,
+            form: if sent == 0 { FIRST } else { LATER },
             expires: if is_last { entry.expires } else { 0 },
             records: &records,
         };

@@ -58,7 +58,7 @@ impl Table {
         let paused = [frozen.map(|it| &it.slots), sealed.map(|it| &it.slots)];
         (paused.iter().flatten()).for_each(|slots| mark(slots, Place::PAUSED));
         (cluster.import.iter()).for_each(|it| mark(&it.slots, Place::ARRIVING));
-        if !cluster.is_member() {
+        if !cluster.is_member() || cluster.details.is_superseded {
             places.iter_mut().for_each(|it| *it |= Place::PAUSED);
         }
         let has_paused = paused.iter().any(Option::is_some);

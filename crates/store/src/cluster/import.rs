@@ -188,18 +188,23 @@ fn store_chunk(
     space: &mut Keyspace,
 ) -> Result<(), &'static str> {
     let (known, clocks) = (space.take_hidden(chunk.key), space.clocks());
-    if chunk.records.is_empty() {
+    let is_patch = chunk.form == copy::PATCH && batch.level >= crate::level::CHAINS;
+    if chunk.records.is_empty() && !is_patch {
         return Ok(());
     }
     let deadline = |deadline| match kept(Rule::TimeLeftMoves) {
         true => clocks.adopt(deadline, batch.source.1),
         false => deadline,
     };
-    let known = match (chunk.is_first, known) {
-        (true, _) => None,
-        (false, known) => Some(known.ok_or("the start of a key is missing")?),
+    let known = match is_patch || chunk.form == copy::LATER {
+        true => Some(known.ok_or("the start of a key is missing")?),
+        false => None,
     };
-    let value = snapshot::read_value(known, chunk.records, batch.level, deadline)?;
+    let value = match known {
+        Some(known) if is_patch => super::patch::apply(known, chunk.records, deadline)
+            .ok_or("a patch doesn't fit its key")?,
+        known => snapshot::read_value(known, chunk.records, batch.level, deadline)?,
+    };
     space.put_hidden(chunk.key, value, deadline(chunk.expires));
     Ok(())
 }

@@ -47,6 +47,21 @@ impl fmt::Display for Ranges {
 }
 
 impl Ranges {
+    /// Those of these slots, which ascend.
+    ///
+    /// # Panics
+    /// They don't, or one is no slot.
+    pub fn of(slots: impl IntoIterator<Item = u16>) -> Ranges {
+        let mut ranges: Vec<(u16, u16)> = Vec::new();
+        for slot in slots {
+            match ranges.last_mut() {
+                Some((_, last)) if *last + 1 == slot => *last = slot,
+                _ => ranges.push((slot, slot)),
+            }
+        }
+        ranges.try_into().expect("the slots ascend")
+    }
+
     /// The ranges.
     pub fn iter(&self) -> impl Iterator<Item = RangeInclusive<u16>> {
         self.0.iter().map(|(first, last)| *first..=*last)

@@ -40,6 +40,11 @@ impl Keyspace {
         let known = self.cluster();
         let import = known.and_then(|it| it.import.clone());
         let keeps_copies = known.is_some_and(|it| it.keeps_copies);
+        let mut details = known.map(|it| it.details.clone()).unwrap_or_default();
+        // The file of a restored group may have other addresses.
+        details.addresses.clear();
+        details.founders.clear();
+        details.is_superseded = false;
         self.set_cluster(Some(Cluster {
             name,
             shard,
@@ -58,6 +63,7 @@ impl Keyspace {
             import,
             floor,
             keeps_copies,
+            details,
         }));
         Ok(())
     }
@@ -235,6 +241,7 @@ impl Cluster {
             return Err(Reply::refused("it has slots"));
         }
         self.peers.remove(&shard);
+        self.details.addresses.remove(&shard);
         Ok(())
     }
 }

@@ -3,6 +3,7 @@
 use electrode_vr::Context;
 use serde::{Deserialize, Serialize};
 
+use super::details::AMENDMENT;
 use super::{Cluster, Node, Ranges, Report, Shard, SlotMap};
 use crate::Kv;
 use crate::answer::as_bytes;
@@ -16,6 +17,8 @@ const REPLY: u8 = 16;
 
 /// The command that publishes a message from another group: `relay CHANNEL MESSAGE`.
 pub(crate) const RELAY: &[u8] = b"relay";
+
+const FOLLOWS: &str = "ERR the cluster follows another server: cut over first";
 
 /// An admin request. Each may be repeated or arrive late.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -218,16 +221,34 @@ impl Kv {
     }
 
     pub(crate) fn cluster_report(&self) -> Vec<u8> {
-        Reply::Report(self.cluster().map(|it| Box::new(it.report()))).encode()
+        let report = Reply::Report(self.cluster().map(|it| Box::new(it.report()))).encode();
+        match self.cluster().and_then(Cluster::supplement) {
+            Some(supplement) => put(&supplement, report),
+            None => report,
+        }
     }
 
     pub(crate) fn apply_cluster(&mut self, context: &Context, body: &[u8]) -> Vec<u8> {
-        let done = match take(body) {
-            Some((Op::Report, [])) => return self.cluster_report(),
-            Some((Op::Refuse, [])) => return slot::refusal(slot::PAUSED),
-            Some((op, [])) => self.change_cluster(context, op),
+        let owned = |store: &Kv| store.cluster().map(|it| it.map.slots_of(it.shard));
+        let amendment = body.strip_prefix(&[AMENDMENT]).and_then(take);
+        let before = owned(self);
+        let done = match (take(body), amendment) {
+            (Some((Op::Report, [])), _) => return self.cluster_report(),
+            (Some((Op::Refuse, [])), _) => return slot::refusal(slot::PAUSED),
+            (Some((op, [])), _) => self.change_cluster(context, op),
+            (_, Some((amendment, []))) if context.level >= level::CHAINS => {
+                (self.space.edit(|it, space| it.amend(amendment, space))).map(|()| Reply::Done)
+            }
             _ => Err(Reply::refused("ERR this release doesn't know the request")),
         };
+        if let Some((before, after)) = before.zip(owned(self)).filter(|it| it.0 != it.1) {
+            let has_moved = |slot| before.contains(slot) != after.contains(slot);
+            (self.history.prefixes).on_move(
+                self.space.changes(),
+                self.space.database(0),
+                has_moved,
+            );
+        }
         done.unwrap_or_else(|reply| reply).encode()
     }
 
@@ -236,6 +257,9 @@ impl Kv {
         let (level, is_chains) = (context.level, context.level >= level::CHAINS);
         match op {
             Op::Report | Op::Refuse => {}
+            Op::Migrate(_) | Op::Import { .. } if space.is_following => {
+                return Err(Reply::refused(FOLLOWS));
+            }
             Op::Propose {
                 name,
                 shard,

@@ -4,7 +4,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::Cluster;
+use super::{Cluster, Details};
 use crate::Kv;
 use crate::batch::{Header, Kind, Marks};
 use crate::pipeline::{put, take};
@@ -39,7 +39,12 @@ impl Survey {
     /// Decodes the result of that read.
     #[must_use]
     pub fn decode(result: &[u8]) -> Option<Survey> {
-        Some(take(result.strip_prefix(&[SURVEY])?)?.0)
+        let ((mut survey, details), _): ((Survey, Option<Details>), _) =
+            take(result.strip_prefix(&[SURVEY])?)?;
+        if let Some((cluster, details)) = survey.cluster.as_mut().zip(details) {
+            cluster.details = details;
+        }
+        Some(survey)
     }
 }
 
@@ -50,7 +55,10 @@ impl Kv {
             keys: self.len() as u64,
             bytes: self.used_bytes(),
         };
-        put(&survey, vec![SURVEY])
+        put(
+            &(survey, self.cluster().map(|it| &it.details)),
+            vec![SURVEY],
+        )
     }
 }
 
@@ -64,7 +72,7 @@ mod tests {
     #[test]
     fn it_is_a_read_and_no_op() {
         let (store, request) = (Kv::default(), Survey::request());
-        assert!(store.is_read(&request));
+        assert!(store.is_read(&request) && Op::is_read(&crate::slot::SHARDS_REQUEST));
         let survey = Survey::decode(&store.read(&request).unwrap()).unwrap();
         assert_eq!((survey.cluster, survey.keys), (None, 0));
         assert_eq!(take::<Op<'_>>(Header::read(&request).unwrap().1), None);

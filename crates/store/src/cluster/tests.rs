@@ -1,6 +1,7 @@
 //! Two stores and the ops between them, step by step. The simulator adds replication, faults and real timing.
 
 mod mistakes;
+mod patches;
 
 use electrode_vr::{ClientId, Context, OpNumber, Pieces as _, StateMachine as _, UnixTime};
 

@@ -3,6 +3,8 @@
 //! Each replica remembers changes by itself. They are no part of the state: a snapshot has none, and
 //! after one the memory begins anew.
 
+mod prefixes;
+
 use std::collections::VecDeque;
 
 use electrode_vr::rules::{Rule, kept};
@@ -10,6 +12,7 @@ use electrode_vr::rules::{Rule, kept};
 use super::value::Value;
 use crate::answer::write_varint;
 use crate::kv::{Changed, KvResult, MAX_ANSWER_BYTES, MAX_RESULT_BYTES, NewValue};
+use crate::slot::ACROSS_MOVES;
 
 /// Changes that are remembered, besides the rest of their first block.
 const CHANGES: usize = 1 << 16;
@@ -116,6 +119,7 @@ pub(crate) struct History {
     blocks: VecDeque<Block>,
     count: usize,
     bytes: usize,
+    pub(crate) prefixes: prefixes::Prefixes,
 }
 
 /// Changes, one after the other: number, length of the key, kind or length of the value, key, value.
@@ -312,7 +316,12 @@ impl History {
     /// The changes after one, of keys with a prefix, as many as fit into an answer. `present` is the
     /// number of the store's last change.
     pub(crate) fn after(&self, after: u64, prefix: &[u8], present: u64) -> KvResult<'_> {
-        if after < self.since && kept(Rule::WatchReportsGaps) || after > present {
+        let moved = match after & ACROSS_MOVES {
+            0 => self.prefixes.last_move(prefix),
+            _ => 0,
+        };
+        let after = after & !ACROSS_MOVES;
+        if after < self.since.max(moved) && kept(Rule::WatchReportsGaps) || after > present {
             return KvResult::Compacted { present };
         }
         let block = self.blocks.partition_point(|block| block.last <= after);

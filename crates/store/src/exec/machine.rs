@@ -24,6 +24,7 @@ use crate::kv::{
 use crate::level;
 use crate::pipeline::put;
 use crate::settings::Settings;
+use crate::slot::SHARDS_REQUEST;
 use crate::watch::{Event, Wanted, Watched};
 
 /// The key-value store.
@@ -183,7 +184,7 @@ impl StateMachine for Kv {
             Some(Operation::Single(op)) => op.is_within(prefix),
             Some(Operation::Txn(txn)) => txn.is_within(prefix),
             Some(Operation::Pipeline(pipeline)) => commands::are_within(&pipeline, prefix),
-            None => false,
+            None => op == SHARDS_REQUEST,
         }
     }
 
@@ -197,6 +198,10 @@ impl StateMachine for Kv {
     fn read_at(&self, elapsed: u64, op: &[u8]) -> Option<Vec<u8>> {
         if is_index(op) {
             return Some(self.read_index(elapsed).encode());
+        }
+        if op == SHARDS_REQUEST {
+            let lines = self.cluster().map(cluster::Cluster::shard_lines);
+            return Some(lines.unwrap_or_default().into());
         }
         if cluster::Op::is_read(op) {
             return Some(self.cluster_report());

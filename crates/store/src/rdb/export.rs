@@ -168,6 +168,23 @@ pub struct Export<'a> {
     arrived: Kv,
 }
 
+impl Export<'_> {
+    /// Adds the keys that a group of a cluster has in these slots, and that match a glob pattern. Without a pattern
+    /// it adds the group's functions too.
+    ///
+    /// # Errors
+    /// Those of the output.
+    pub fn add_store(
+        &mut self,
+        store: &Kv,
+        slots: Ranges,
+        pattern: Option<&[u8]>,
+    ) -> io::Result<()> {
+        self.file.slots = Some(slots);
+        self.file.entries(&store.space, pattern)
+    }
+}
+
 impl fmt::Debug for Export<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Export").finish_non_exhaustive()

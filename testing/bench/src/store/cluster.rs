@@ -17,6 +17,7 @@ use electrode_vr::SplitMix64;
 use super::servers::{cpu_time, peer_version};
 use crate::Options;
 use crate::measured::{STARTS, until_started};
+use crate::network::{Link, Zones};
 use crate::table::{Cell, Table};
 use nodes::{Nodes, Side, connect};
 
@@ -66,14 +67,29 @@ fn exchange(connection: &mut redis::Connection, commands: &[u8], pairs: usize) -
     (0..pairs).map(pair).collect()
 }
 
-/// Sends pipelines of `SET` with 1 KiB and `INCR` to whichever of these servers takes them, until it is stopped.
-fn write(key: &str, pairs: usize, servers: &[SocketAddr], stop: &AtomicBool) -> Written {
+/// What a writer sends before each `INCR`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Load {
+    /// `SET` with 1 KiB.
+    Values,
+    /// `SPOP` of the set that has its hash tag as its name.
+    Members,
+}
+
+/// Sends pipelines of that and `INCR` to whichever of these servers takes them, until it is stopped.
+fn write(
+    key: &str,
+    (pairs, load): (usize, Load),
+    servers: &[SocketAddr],
+    stop: &AtomicBool,
+) -> Written {
     let (mut written, mut pipeline) = (Written::default(), redis::pipe());
     for _ in 0..pairs {
-        pipeline
-            .set(format!("{key}:value"), "v".repeat(1024))
-            .ignore()
-            .incr(key, 1);
+        match load {
+            Load::Values => pipeline.set(format!("{key}:value"), "v".repeat(1024)),
+            Load::Members => pipeline.spop(tag(&(0..100))),
+        };
+        pipeline.ignore().incr(key, 1);
     }
     let commands = pipeline.get_packed_pipeline();
     let timeout = if pairs == 1 { STARTS } else { TIMEOUT };
@@ -101,7 +117,7 @@ fn write(key: &str, pairs: usize, servers: &[SocketAddr], stop: &AtomicBool) -> 
 /// Runs `event` beside writers. Returns the writes that were lost, and the longest time without a reply, in ms.
 fn beside_writers(
     nodes: &mut Nodes,
-    (count, pairs): (usize, usize),
+    (count, pairs, load): (usize, usize, Load),
     servers: &[SocketAddr],
     event: impl FnOnce(&mut Nodes) -> Result<()>,
 ) -> Result<[f64; 2]> {
@@ -109,7 +125,7 @@ fn beside_writers(
     let all = thread::scope(|scope| {
         let writer = |number: usize| {
             let (key, client, stop) = (format!("{tag}{number}"), &client, &stop);
-            scope.spawn(move || client.in_namespace(|| write(&key, pairs, servers, stop)))
+            scope.spawn(move || client.in_namespace(|| write(&key, (pairs, load), servers, stop)))
         };
         let writers: Vec<_> = (0..count).map(writer).collect();
         thread::sleep(Duration::from_secs(1));
@@ -148,19 +164,24 @@ fn death(options: &Options, side: Side, after_partition: bool) -> Result<Vec<f64
     let mut nodes = Nodes::start(options, side, &shares(3))?;
     let (primary, mut servers) = (nodes.primary(0)?, nodes.addresses(0));
     servers.rotate_left(primary);
-    let figures = beside_writers(&mut nodes, (8, PIPELINE / 2), &servers, |nodes| {
-        if after_partition {
-            nodes.isolate(primary)?;
-            thread::sleep(Duration::from_secs(1));
-        }
-        nodes.cut_power(primary)?;
-        let set = format!("set {} 1", tag(&(0..100)));
-        until_started("a new primary", || {
-            nodes
-                .ask(servers[1], &set)
-                .or_else(|_| nodes.ask(servers[2], &set))
-        })
-    });
+    let figures = beside_writers(
+        &mut nodes,
+        (8, PIPELINE / 2, Load::Values),
+        &servers,
+        |nodes| {
+            if after_partition {
+                nodes.isolate(primary)?;
+                thread::sleep(Duration::from_secs(1));
+            }
+            nodes.cut_power(primary)?;
+            let set = format!("set {} 1", tag(&(0..100)));
+            until_started("a new primary", || {
+                nodes
+                    .ask(servers[1], &set)
+                    .or_else(|_| nodes.ask(servers[2], &set))
+            })
+        },
+    );
     Ok(figures?.into())
 }
 
@@ -180,14 +201,41 @@ fn fill(nodes: &Nodes, mib: u32, bytes: usize) -> Result<()> {
     Ok(redis::cmd("wait").arg(&[2, 0]).exec(&mut connection)?)
 }
 
-fn migration(options: &Options, side: Side, bytes: usize) -> Result<Vec<f64>> {
-    let mut nodes = Nodes::start(options, side, &[0..SLOTS, 0..0])?;
-    fill(&nodes, options.state_mib, bytes)?;
+/// Stores a set of a million members.
+fn fill_set(nodes: &Nodes) -> Result<()> {
+    let (mut connection, key) = (nodes.connect(nodes.primary_address(0)?)?, tag(&(0..100)));
+    for part in 0..100 {
+        let members: Vec<_> = (0..10_000)
+            .map(|it| format!("member:{part}:{it}"))
+            .collect();
+        redis::cmd("sadd")
+            .arg(&key)
+            .arg(members)
+            .exec(&mut connection)?;
+    }
+    Ok(redis::cmd("wait").arg(&[2, 0]).exec(&mut connection)?)
+}
+
+/// Moves values of so many bytes, or else a set that keeps changing, over 1 ms.
+fn migration(options: &Options, side: Side, bytes: Option<usize>) -> Result<Vec<f64>> {
+    let zones = Link::Zones(Zones {
+        round_trip: Duration::from_millis(1),
+        mtu: 1500,
+        loss: 0,
+    });
+    let (link, writers) = bytes.map_or((zones, (8, 1, Load::Members)), |_| {
+        (Link::Lan, (1, 1, Load::Values))
+    });
+    let mut nodes = Nodes::start_over(link, options, side, &[0..SLOTS, 0..0])?;
+    bytes.map_or_else(
+        || fill_set(&nodes),
+        |bytes| fill(&nodes, options.state_mib, bytes),
+    )?;
     let (servers, mut took) = (
         [nodes.primary_address(0)?, nodes.primary_address(1)?],
         Duration::ZERO,
     );
-    let [lost, gap] = beside_writers(&mut nodes, (1, 1), &servers, |nodes| {
+    let [lost, gap] = beside_writers(&mut nodes, writers, &servers, |nodes| {
         let (id, begun): (String, _) = (nodes.ask(servers[1], "cluster myid")?, Instant::now());
         nodes.ask::<()>(
             servers[0],
@@ -265,7 +313,7 @@ type Run<'a> = Box<dyn Fn() -> Result<Vec<f64>> + 'a>;
 /// The names of an experiment's figures, and its sides.
 type Experiment<'a> = (&'static [&'static str], Vec<(&'static str, Run<'a>)>);
 
-fn experiments(options: &Options) -> [Experiment<'_>; 5] {
+fn experiments(options: &Options) -> [Experiment<'_>; 6] {
     let deaths = |after_partition| {
         let side = |(name, side)| {
             (
@@ -316,14 +364,14 @@ fn experiments(options: &Options) -> [Experiment<'_>; 5] {
                 "a move, values of 1 KiB: time, ms",
                 "a move, values of 1 KiB: gap, ms",
             ],
-            moves(1 << 10),
+            moves(Some(1 << 10)),
         ),
         (
             &[
                 "a move, values of 16 KiB: time, ms",
                 "a move, values of 16 KiB: gap, ms",
             ],
-            moves(16 << 10),
+            moves(Some(16 << 10)),
         ),
         (
             &["replicas' CPU per SET, ns"],
@@ -332,6 +380,13 @@ fn experiments(options: &Options) -> [Experiment<'_>; 5] {
                 cost("1 group", Side::Ours, 1),
                 cost("8 groups", Side::Ours, 8),
             ],
+        ),
+        (
+            &[
+                "a move of a changing set, over 1 ms: time, ms",
+                "a move of a changing set, over 1 ms: gap, ms",
+            ],
+            moves(None),
         ),
     ]
 }
@@ -358,7 +413,14 @@ pub(crate) fn measure(options: &Options) -> Result<Table> {
                     Cell::whole(median(values())),
                     Cell::whole(values().fold(0.0, f64::max)),
                 );
-                rows.push(vec![Cell::text(*figure), Cell::text(*name), median, most]);
+                let least = Cell::whole(values().fold(f64::MAX, f64::min));
+                rows.push(vec![
+                    Cell::text(*figure),
+                    Cell::text(*name),
+                    median,
+                    least,
+                    most,
+                ]);
             }
         }
     }
@@ -367,7 +429,7 @@ pub(crate) fn measure(options: &Options) -> Result<Table> {
             "3 servers for each shard; a move takes a third of {} MiB; {rounds} rounds, in turn",
             options.state_mib
         ),
-        columns: vec!["figure", "side", "median", "highest"],
+        columns: vec!["figure", "side", "median", "lowest", "highest"],
         rows,
         notes: vec![format!("The peer is {}.", peer_version())],
     })

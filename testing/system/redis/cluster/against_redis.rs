@@ -4,9 +4,11 @@ use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 
 use electrode_lab::{patience, wait_until};
+use electrode_store::slot::slot_of;
+use redis::Value;
 
-use super::harness::{Cluster, ask, command};
-use crate::redis::source::{Background, DEBIAN, Source, expect};
+use super::harness::{Client, Cluster, ask, command, error_of};
+use crate::redis::source::{Background, DEBIAN, LIBRARY, Source, expect};
 
 /// Two masters with the slots of [`Cluster::start`].
 fn real(cluster: &Cluster, program: &'static str) -> Option<[Source; 2]> {
@@ -124,6 +126,182 @@ fn has_the_same_replies(program: &'static str, more: &str) {
         ["{a}list", "{b}list"].map(|key| ask::<u8>(&cluster[0], &format!("llen {key}"))),
         [2, 2]
     );
+}
+
+/// The content of some keys of each kind.
+fn content(mut call: impl FnMut(&str) -> Value) -> Vec<Value> {
+    let keys = (0..40).flat_map(|it| {
+        [
+            format!("get count:{it}"),
+            format!("lrange list:{it} 0 -1"),
+            format!("get pair:{it}"),
+        ]
+    });
+    keys.map(|line| call(&line)).collect()
+}
+
+#[test]
+fn a_real_cluster_is_followed_through_a_restart_and_a_migration() {
+    let cluster = Cluster::start(&["slots=0-999,9000-16383", "slots=1000-8999", ""], &[]);
+    let Some(nodes) = real(&cluster, DEBIAN) else {
+        return;
+    };
+    let (mut source, url) = (
+        Client::of(nodes.iter().map(Source::url).collect()),
+        nodes[1].url(),
+    );
+    let mut write = |round: usize| {
+        for key in 0..40 {
+            source.call::<()>(&format!("incr count:{key}"));
+            source.call::<()>(&format!("rpush list:{key} {round}"));
+        }
+        content(|line| source.call(line))
+    };
+    write(0);
+    command("function load")
+        .arg(LIBRARY)
+        .exec(&mut nodes[0].connect())
+        .unwrap();
+    let follow = ["import", "--follow", "--cluster", &url, "--timeout", "120"];
+    let mut importer = Background::start(&cluster[0], &follow);
+    importer.wait_printed("following", 2);
+    write(1);
+    assert!(error_of(&cluster[0], "set a 1").starts_with("READONLY"));
+    expect(
+        &cluster[0],
+        &["cluster", "add", "2", "--timeout", "3"],
+        1,
+        "cut over first",
+    );
+    drop(importer);
+    write(2);
+    let mut importer = Background::start(&cluster[0], &follow);
+    importer.wait_printed("following", 2);
+    assert!(
+        !importer.output().contains("copied again"),
+        "{}",
+        importer.output()
+    );
+
+    let (slot, target) = (slot_of(b"count:0"), usize::from(slot_of(b"count:0") < 8192));
+    let id = |node: usize| {
+        command("cluster myid")
+            .query::<String>(&mut nodes[node].connect())
+            .unwrap()
+    };
+    let (host, port) = (nodes[target].address.ip(), nodes[target].address.port());
+    for (node, line) in [
+        (
+            target,
+            format!("cluster setslot {slot} importing {}", id(1 - target)),
+        ),
+        (
+            1 - target,
+            format!("cluster setslot {slot} migrating {}", id(target)),
+        ),
+        (
+            1 - target,
+            format!("migrate {host} {port} count:0 0 60000 auth secret"),
+        ),
+        (
+            target,
+            format!("cluster setslot {slot} node {}", id(target)),
+        ),
+        (
+            1 - target,
+            format!("cluster setslot {slot} node {}", id(target)),
+        ),
+    ] {
+        command(&line).exec(&mut nodes[node].connect()).unwrap();
+    }
+    let expected = write(3);
+    expect(
+        &cluster[0],
+        &["import", "--cut-over", &url, "--timeout", "1"],
+        1,
+        "a cut-over needs",
+    );
+    expect(
+        &cluster[0],
+        &[
+            "import",
+            "--cut-over",
+            "--cluster",
+            &url,
+            "--timeout",
+            "120",
+        ],
+        0,
+        "Switch the clients",
+    );
+    importer.expect_end(0, "slots of the source have moved");
+    let mut client = cluster.client();
+    assert_eq!(content(|line| client.call(line)), expected);
+    assert_eq!(client.call::<u8>("incr count:0"), 5);
+    assert_eq!(ask::<u8>(&cluster[1], "fcall_ro seven 0"), 7);
+}
+
+#[test]
+fn one_server_is_followed_by_all_shards() {
+    let cluster = Cluster::start(&["", ""], &[]);
+    let Some(server) = Source::start(&cluster[0], DEBIAN, 0, &[]) else {
+        return;
+    };
+    let (mut source, url) = (Client::of(vec![server.url()]), server.url());
+    let follow = ["import", "--follow", &url, "--timeout", "120"];
+    // One group has a key, and the other stays as it was.
+    ask::<()>(&cluster[1], "set a 1");
+    Background::start(&cluster[0], &follow).expect_end(1, "only an empty one can follow");
+    ask::<()>(&cluster[0], "del b");
+    ask::<()>(&cluster[1], "del a");
+    let mut importer = Background::start(&cluster[0], &follow);
+    importer.wait_printed("following", 1);
+    let pairs: Vec<_> = (0..40).map(|it| format!("pair:{it} {it}")).collect();
+    for line in [
+        "mset count:1 1 count:2 2",
+        "flushall sync",
+        &format!("mset {}", pairs.join(" ")),
+        "del pair:1 pair:2 pair:3 pair:4",
+    ] {
+        source.call::<()>(line);
+    }
+    let expected = content(|line| source.call(line));
+    expect(
+        &cluster[0],
+        &["import", "--cut-over", &url, "--timeout", "120"],
+        0,
+        "Switch the clients",
+    );
+    importer.expect_end(0, "takes writes");
+    let mut client = cluster.client();
+    assert_eq!(content(|line| client.call(line)), expected);
+
+    cluster
+        .iter()
+        .for_each(|group| ask::<()>(group, "flushall"));
+    command("client unpause")
+        .exec(&mut server.connect())
+        .unwrap();
+    let mut importer = Background::start(&cluster[0], &follow);
+    importer.wait_printed("following", 1);
+    source.call::<()>("set a 1");
+    source.call::<()>("rename a b");
+    importer.expect_end(4, "RENAME has the keys \"a\" and \"b\" of different shards");
+    drop(server);
+    if let Some(other) = real(&cluster, DEBIAN) {
+        Background::start(
+            &cluster[0],
+            &["import", "--follow", "--cluster", &other[0].url()],
+        )
+        .expect_end(1, "it is another source");
+    }
+    expect(
+        &cluster[1],
+        &["import", "--stop-following"],
+        0,
+        "takes new ones",
+    );
+    ask::<()>(&cluster[0], "set b 1");
 }
 
 #[test]

@@ -7,8 +7,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use electrode_lab::{patience, wait_for};
 
 use super::ONE_FULL;
-use super::harness::{Cluster, ask, command, configure, connect, error_of, stopped};
-use crate::redis::harness::StopOnDrop;
+use super::harness::{
+    Cluster, ask, command, configure, connect, error_of, lines, stopped, wait_shown,
+};
+use crate::redis::harness::{Group, StopOnDrop};
 
 /// Runs it with these words, and returns all that it prints.
 #[track_caller]
@@ -102,63 +104,102 @@ fn keys_keep_their_users_functions_and_settings() {
     let cluster = Cluster::of(groups.into(), &ONE_FULL);
     let keyed = |line: &str| format!("{line} --group-key-file {key}");
     let library = "#!lua name=shop\nredis.register_function('answer', function() return 42 end)";
-    let mut load = command("function load");
-    load.arg(library)
-        .exec(&mut connect(&cluster[0], cluster[0].primary()))
-        .unwrap();
-    wait_for("the group's users", || {
-        let mut connection = connect(&cluster[0], cluster[0].primary());
-        command("acl setuser web on >secret ~web:* +@read")
-            .exec(&mut connection)
-            .ok()
-    });
+    // As a client does, at every primary.
+    for group in cluster.iter() {
+        command("function load")
+            .arg(library)
+            .exec(&mut connect(group, group.primary()))
+            .unwrap();
+    }
+    for (shard, line) in [
+        (0, "acl setuser web on >secret ~web:* +@read"),
+        (1, "acl setuser own on >secret"),
+    ] {
+        wait_for("the group's users", || {
+            command(line).exec(&mut connect(&cluster[shard], 0)).ok()
+        });
+    }
     ask::<()>(
         &cluster[0],
         "config set maxmemory-policy allkeys-lru maxmemory 1gb",
     );
-
-    wait_for("the other group's users", || {
-        let mut connection = connect(&cluster[1], cluster[1].primary());
-        command("acl setuser own on >secret")
-            .exec(&mut connection)
-            .ok()
-    });
-    expect(&cluster, &keyed("add 1"), 1, "shard 1 has users of its own");
-    ask::<()>(&cluster[1], "acl deluser own");
-
-    let all = "maxmemory-policy, users, functions";
-    expect(
-        &cluster,
-        &keyed("add 1 --plan"),
-        0,
-        &format!("shard 1 takes from shard 0: {all}"),
-    );
-    expect(
-        &cluster,
-        &keyed("check"),
-        0,
-        &format!("shards 0 and 1 differ in {all}"),
-    );
     run(&cluster, &keyed("add 1"), 0);
     assert!(!run(&cluster, &keyed("check"), 0).contains("warning"));
-    assert_eq!(ask::<u32>(&cluster[1], "fcall answer 0"), 42);
     ask::<()>(&cluster[1], "auth web secret");
+    ask::<()>(&cluster[0], "auth own secret");
+    assert_eq!(
+        ask::<(String, String)>(&cluster[1], "config get maxmemory-policy").1,
+        "allkeys-lru"
+    );
     assert_eq!(
         ask::<(String, u64)>(&cluster[1], "config get maxmemory").1,
         0
     );
-
     assert!(error_of(&cluster[1], "acl export").starts_with("ERR unknown subcommand"));
-    ask::<()>(&cluster[1], "acl setuser web resetpass >other");
+
+    // Only the new group's file names it, and that lacks shard 1.
+    let new = stopped(&["--group-key-file", key]);
+    let all = lines(
+        "test",
+        [
+            (&*cluster[0], "slots=0-16383"),
+            (&cluster[1], ""),
+            (&new, ""),
+        ],
+    );
+    let seeds: Vec<_> = all
+        .lines()
+        .filter(|line| !line.starts_with("shard 1"))
+        .collect();
+    configure(&new, &format!("encrypt\n{}\n", seeds.join("\n")));
+    ask::<()>(&cluster[1], "acl deluser own");
+    let mut cluster = cluster;
+    cluster.0.insert(0, Group::serve(new));
+    expect(&cluster, &keyed("add 2 --plan"), 0, "shard 1 to shard 2");
+    run(&cluster, &keyed("add 2"), 0);
+    assert_eq!(ask::<u32>(&cluster[0], "fcall answer 0"), 42);
+    assert_eq!(
+        ask::<Vec<String>>(&cluster[0], "acl users"),
+        ["default", "web"]
+    );
+    cluster.0.rotate_left(1);
+    wait_shown(&cluster[0], "3 of 3 shards serve\n");
+    run(&cluster, &keyed("drain 0"), 0);
+    assert_eq!(slots(&cluster, &keyed("")), [0, 8192, 8192]);
     expect(
         &cluster,
-        &keyed("drain 0"),
-        1,
-        "differ in users: make them equal, or give --keep-settings",
+        &keyed("config 2"),
+        0,
+        &format!("replica {}\n", cluster[2].hosts[0].ip()).replace('\n', ":"),
     );
-    assert_eq!(slots(&cluster, &keyed("")), [8192, 8192]);
-    run(&cluster, &keyed("drain 0 --keep-settings"), 0);
-    assert_eq!(slots(&cluster, &keyed("")), [0, 16384]);
+}
+
+#[test]
+fn a_shard_that_was_wiped_reports_its_loss_until_that_is_accepted() {
+    let mut cluster = Cluster::start(&["", ""], &[]);
+    for replica in 0..3 {
+        cluster.0[1].kill(replica);
+        std::fs::remove_dir_all(cluster[1].state_dir(replica)).unwrap();
+    }
+    cluster.0[1].start_all().unwrap();
+    let words = "shard 1 has lost the keys of 8192 slots";
+    wait_shown(&cluster[0], words);
+    assert_eq!(
+        cluster[1].metric(cluster[1].primary(), "cluster_lost_slots"),
+        Some(8192)
+    );
+    expect(&cluster, "check", 1, words);
+    expect(&cluster, "drain 1", 1, words);
+    expect(&cluster, "accept-loss 0", 0, "reports no loss");
+    expect(&cluster, "accept-loss 1", 0, "the slots 8192-16383");
+    run(&cluster, "check", 0);
+    expect(
+        &cluster,
+        "share",
+        0,
+        "the same users, functions and settings",
+    );
+    expect(&cluster, "share 7", 2, "no shard 7");
 }
 
 /// Starts a drain that would take half an hour. Returns it after its first move, with the number of that one's slots.

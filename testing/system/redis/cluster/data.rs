@@ -11,9 +11,9 @@ use crate::redis::harness::Group;
 use crate::redis::jobs::succeeds;
 use crate::redis::source::{LIBRARY, expect};
 
-const KEYS: u32 = 300;
+pub(super) const KEYS: u32 = 300;
 
-fn expect_keys(cluster: &Cluster) {
+pub(super) fn expect_keys(cluster: &Cluster) {
     let mut client = cluster.client();
     (0..KEYS).for_each(|it| assert_eq!(client.call::<u32>(&format!("get key:{it}")), it));
     assert_eq!(
@@ -25,7 +25,7 @@ fn expect_keys(cluster: &Cluster) {
     );
 }
 
-fn restore(group: &TestGroup, file: &Path) {
+pub(super) fn restore(group: &TestGroup, file: &Path) {
     for replica in 0..3 {
         let directory = group.state_dir(replica);
         expect(

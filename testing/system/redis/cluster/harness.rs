@@ -134,11 +134,7 @@ impl Cluster {
     }
 
     pub(super) fn client(&self) -> Client {
-        Client {
-            urls: self.urls(),
-            owners: BTreeMap::new(),
-            connections: BTreeMap::new(),
-        }
+        Client::of(self.urls())
     }
 
     /// Moves slots, and returns the state and the message with which that ends.
@@ -179,6 +175,16 @@ pub(super) struct Client {
 }
 
 impl Client {
+    /// All nodes have the credentials of the first.
+    pub(super) fn of(urls: Vec<String>) -> Client {
+        let (owners, connections) = Default::default();
+        Client {
+            urls,
+            owners,
+            connections,
+        }
+    }
+
     /// Sends a command whose second word is its key.
     #[track_caller]
     pub(super) fn call<T: FromRedisValue>(&mut self, line: &str) -> T {
@@ -200,8 +206,10 @@ impl Client {
                 Ok(reply) => return reply,
                 Err(error) if error.code() == Some("CLUSTERDOWN") => {}
                 Err(error) => {
+                    let start = self.urls[0].rfind(['@', '/']).unwrap();
                     *url = format!(
-                        "redis://{}",
+                        "{}{}",
+                        &self.urls[0][..=start],
                         error
                             .redirect_node()
                             .unwrap_or_else(|| panic!("{key}: {error}"))

@@ -11,11 +11,11 @@ use std::time::{Duration, Instant};
 
 use electrode_client::{Client, Options, RequestError};
 use electrode_config::Config;
-use electrode_store::cluster::{Op, Shard};
+use electrode_store::cluster::Shard;
 use electrode_wire::ClientKey;
 use rustix::event::{EventfdFlags, eventfd};
 
-use crate::cluster::{Groups, Plan};
+use crate::cluster::{Groups, Outgoing, Plan, is_read};
 
 /// How often the configuration is read.
 const READ_EVERY: Duration = Duration::from_secs(1);
@@ -24,7 +24,8 @@ type Ended = (u64, Result<Vec<u8>, String>);
 
 #[derive(Debug)]
 struct Request {
-    to: Shard,
+    /// The addresses of a group.
+    to: Arc<str>,
     token: u64,
     op: Vec<u8>,
     timeout: Duration,
@@ -36,7 +37,7 @@ type Session = Arc<(Client, Option<(u32, bool)>)>;
 
 #[derive(Debug, Default)]
 struct State {
-    sessions: BTreeMap<Shard, Session>,
+    sessions: BTreeMap<Arc<str>, Session>,
     ended: Vec<Ended>,
     plan: Option<Option<Plan>>,
 }
@@ -87,7 +88,7 @@ impl Shared {
             timeout,
             ..
         } = request;
-        let reply: smol::future::Boxed<_> = match Op::is_read(&op) {
+        let reply: smol::future::Boxed<_> = match is_read(&op) {
             true => Box::pin(session.0.read_within(op, timeout)),
             false => Box::pin(session.0.request_within(op, timeout)),
         };
@@ -110,9 +111,10 @@ impl Shared {
         smol::spawn(wait).detach();
     }
 
-    fn connect(&self, config: Option<&Config>, request: &Request) -> Result<Session, String> {
-        let config = config.and_then(|it| it.of_shard(request.to));
-        let config = config.ok_or("the primary's configuration has no `shard` line for it")?;
+    fn connect(&self, request: &Request) -> Result<Session, String> {
+        let config = Config::of_addresses(&request.to);
+        let config =
+            config.map_err(|_| "the primary's configuration has no `shard` line for it")?;
         let (addresses, _) = config.resolve_known().map_err(|it| it.to_string())?;
         let options = Options {
             key: request.key.clone(),
@@ -122,19 +124,21 @@ impl Shared {
         let session = Arc::new((client, request.key_id()));
         self.state()
             .sessions
-            .insert(request.to, Arc::clone(&session));
+            .insert(Arc::clone(&request.to), Arc::clone(&session));
         Ok(session)
     }
 
     /// Runs until the server is dropped.
-    fn work(self: &Arc<Shared>, file: &Path, requests: &Receiver<Request>) {
+    fn work(self: &Arc<Shared>, (file, own): (&Path, Option<Shard>), requests: &Receiver<Request>) {
         let (mut config, mut error, mut read_at) = (None, None, Instant::now());
         loop {
             if read_at <= Instant::now() {
                 read_at = Instant::now() + READ_EVERY;
                 match Config::load(file) {
                     Ok(new) if config.as_ref() != Some(&new) => {
-                        let plan = Some(new.cluster.as_ref().map(Plan::from));
+                        let shard = own.and_then(|own| new.of_shard(own));
+                        let cluster = own.map_or(new.cluster.clone(), |_| shard?.cluster);
+                        let plan = Some(cluster.as_ref().map(Plan::from));
                         self.tell(|state| (state.plan, state.sessions) = (plan, BTreeMap::new()));
                         config = Some(new);
                     }
@@ -149,7 +153,7 @@ impl Shared {
             match requests.recv_timeout(READ_EVERY) {
                 Ok(request) => match self
                     .session_for(&request)
-                    .map_or_else(|| self.connect(config.as_ref(), &request), Ok)
+                    .map_or_else(|| self.connect(&request), Ok)
                 {
                     Ok(session) => self.submit(session, request),
                     Err(why) => self.tell(|state| state.ended.push((request.token, Err(why)))),
@@ -173,14 +177,15 @@ fn explained(error: RequestError) -> String {
 }
 
 impl Sessions {
-    pub(super) fn start(file: PathBuf) -> io::Result<Sessions> {
+    /// `shard` is the group's number, if the file is that of all shards of a machine.
+    pub(super) fn start(file: PathBuf, shard: Option<Shard>) -> io::Result<Sessions> {
         let shared = Arc::new(Shared {
             state: Mutex::default(),
             bell: eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?,
         });
         let ((connecting, requests), own) = (channel(), Arc::clone(&shared));
         let thread = std::thread::Builder::new().name("cluster".into());
-        thread.spawn(move || own.work(&file, &requests))?;
+        thread.spawn(move || own.work((&file, shard), &requests))?;
         Ok(Sessions {
             shared,
             connecting,
@@ -209,21 +214,13 @@ impl Groups for Sessions {
         self.plan.take()
     }
 
-    fn send(
-        &mut self,
-        to: Shard,
-        token: u64,
-        op: Vec<u8>,
-        timeout: Duration,
-        key: Option<&ClientKey>,
-    ) {
-        let key = key.cloned();
+    fn send(&mut self, call: Outgoing, key: Option<&ClientKey>) {
         let request = Request {
-            to,
-            token,
-            op,
-            timeout,
-            key,
+            to: call.addresses,
+            token: call.token,
+            op: call.op,
+            timeout: Duration::from_nanos(call.timeout),
+            key: key.cloned(),
         };
         match self.shared.session_for(&request) {
             Some(session) => self.shared.submit(session, request),

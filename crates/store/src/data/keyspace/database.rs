@@ -278,7 +278,7 @@ impl Database {
     }
 
     /// The keys from one on, in the order of their bytes.
-    pub(super) fn range(&self, start: &[u8], inclusive: bool) -> Range<'_, Entry> {
+    pub(crate) fn range(&self, start: &[u8], inclusive: bool) -> Range<'_, Entry> {
         let before = self.entries.find_by(|known| match (**known).cmp(start) {
             Ordering::Equal if inclusive => Ordering::Greater,
             Ordering::Equal => Ordering::Less,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::names::{Key, first_of_slot};
 use super::{Entry, INTERNAL, Keyspace, expiring_fields, forget};
-use crate::cluster::{Cluster, Place, Ranges, Table};
+use crate::cluster::{Cluster, Details, Place, Ranges, Table};
 use crate::data::value::{End, List, Value};
 use crate::pipeline::{put, take};
 use crate::slot::{SLOTS, slot_of};
@@ -17,6 +17,9 @@ const FRAGMENTS: &[u8] = b"cluster fragments";
 
 /// The first byte of that state; one more with [`Cluster::keeps_copies`].
 const FORMAT: u8 = 1;
+
+/// The same if that flag and [`Cluster::details`] follow the other fields.
+const WITH_DETAILS: u8 = 3;
 
 /// The keys that one op purges.
 const PURGED: usize = 2048;
@@ -35,6 +38,27 @@ impl PartialEq for Slots {
     fn eq(&self, _: &Slots) -> bool {
         true
     }
+}
+
+fn encode(cluster: &Cluster) -> Vec<u8> {
+    match cluster.details == Details::default() {
+        true => put(cluster, vec![FORMAT + u8::from(cluster.keeps_copies)]),
+        false => put(
+            &(cluster, cluster.keeps_copies, &cluster.details),
+            vec![WITH_DETAILS],
+        ),
+    }
+}
+
+fn decode(bytes: &[u8]) -> Option<Cluster> {
+    let (format, fields) = bytes.split_first()?;
+    let (mut cluster, rest): (Cluster, _) = take(fields)?;
+    match *format {
+        WITH_DETAILS => (cluster.keeps_copies, cluster.details) = take(rest)?.0,
+        FORMAT..WITH_DETAILS => cluster.keeps_copies = *format > FORMAT,
+        _ => return None,
+    }
+    Some(cluster)
 }
 
 impl Keyspace {
@@ -56,25 +80,13 @@ impl Keyspace {
     pub(crate) fn set_cluster(&mut self, cluster: Option<Cluster>) {
         self.within(INTERNAL, |space| {
             match &cluster {
-                Some(it) => {
-                    let format = FORMAT + u8::from(it.keeps_copies);
-                    space.put(STATE, Value::String(put(it, vec![format]).into()), 0)
-                }
+                Some(it) => space.put(STATE, Value::String(encode(it).into()), 0),
                 None => drop(space.remove(STATE)),
             }
             if cluster.as_ref().is_none_or(|it| it.import.is_none()) {
                 space.remove(FRAGMENTS);
             }
         });
-        let owned = |it: &Cluster| it.map.slots_of(it.shard);
-        if self
-            .cluster()
-            .zip(cluster.as_ref())
-            .is_some_and(|(old, new)| owned(old) != owned(new))
-        {
-            // Keys have come or gone without a change of their own.
-            self.recent.cleared(self.changes);
-        }
         self.order_by_slots(cluster.is_some());
         self.follow_cluster(cluster);
     }
@@ -85,13 +97,7 @@ impl Keyspace {
     /// It is of a later release.
     pub(crate) fn load_cluster(&mut self) -> Result<(), &'static str> {
         let read = |value: &Value| match value {
-            Value::String(bytes) => {
-                let later = bytes.strip_prefix(&[FORMAT + 1]);
-                let (mut cluster, _): (Cluster, _) =
-                    take(later.or(bytes.strip_prefix(&[FORMAT]))?)?;
-                cluster.keeps_copies = later.is_some();
-                Some(cluster)
-            }
+            Value::String(bytes) => decode(bytes),
             _ => None,
         };
         let stored = self.database(INTERNAL).stored(STATE);

@@ -1,6 +1,8 @@
 //! The differences between a sorted tree and a changed clone of it. The nodes that they share are skipped.
 
 use std::cmp::Ordering;
+use std::collections::HashMap;
+use std::ops::Range;
 
 use super::{Item, Node, Tree};
 
@@ -13,9 +15,71 @@ enum Part<'a, T: Item> {
     Item(&'a T),
 }
 
+impl<'a, T: Item> Part<'a, T> {
+    fn count(&self) -> usize {
+        match self {
+            Part::Node(_, count) => *count,
+            Part::Item(_) => 1,
+        }
+    }
+
+    fn item(&self) -> Option<&'a T> {
+        match self {
+            Part::Node(..) => None,
+            Part::Item(item) => Some(item),
+        }
+    }
+}
+
+impl<T: Item> Tree<T> {
+    /// The address of each leaf, with the positions of its items.
+    fn leaves(&self) -> impl Iterator<Item = (*const T, Range<usize>)> {
+        let (mut rest, mut end) = (Rest::of(self, 0), 0);
+        std::iter::from_fn(move || {
+            while let Part::Node(Node::Inner(_), _) = rest.0.last()? {
+                rest.open();
+            }
+            let Part::Node(Node::Leaf(leaf), count) = rest.0.pop()? else {
+                unreachable!("no leaf was opened");
+            };
+            end += count;
+            Some((leaf.items.as_ptr(), end - count..end))
+        })
+    }
+
+    /// The runs of items that it shares with a changed clone, by their positions here and there.
+    pub(crate) fn shared_runs(&self, other: &Tree<T>) -> Vec<[Range<usize>; 2]> {
+        let mut own: HashMap<_, _> = self.leaves().collect();
+        let mut runs: Vec<[Range<usize>; 2]> = Vec::new();
+        for (address, there) in other
+            .leaves()
+            .filter(|(_, positions)| !positions.is_empty())
+        {
+            match (own.remove(&address), runs.last_mut()) {
+                (None, _) => {}
+                (Some(here), Some([old, new]))
+                    if (old.end, new.end) == (here.start, there.start) =>
+                {
+                    (old.end, new.end) = (here.end, there.end);
+                }
+                (Some(here), _) => runs.push([here, there]),
+            }
+        }
+        runs
+    }
+}
+
 impl<'a, T: Item> Rest<'a, T> {
-    fn of(tree: &'a Tree<T>) -> Rest<'a, T> {
-        Rest(vec![Part::Node(&tree.root, tree.len())])
+    /// The items from a position on.
+    fn of(tree: &'a Tree<T>, mut position: usize) -> Rest<'a, T> {
+        let mut rest = Rest(vec![Part::Node(&tree.root, tree.len())]);
+        while position > 0 {
+            match rest.0.last() {
+                Some(Part::Node(_, count)) if *count > position => rest.open(),
+                _ => position -= rest.0.pop().expect("the tree has that position").count(),
+            }
+        }
+        rest
     }
 
     /// Replaces the next part, a node, by what it contains.
@@ -44,7 +108,21 @@ impl<T: Item<Key: Ord>> Tree<T> {
         is_same: impl Fn(&T, &T) -> bool,
         mut differs: impl FnMut(&T),
     ) -> bool {
-        let (mut old, mut new) = (Rest::of(self), Rest::of(other));
+        self.compare_from(other, (&mut [0; 2], steps), is_same, |old, new| {
+            new.or(old).inspect(|item| differs(item)).is_some()
+        })
+    }
+
+    /// The same from these positions on, which advance. `differs` gets the item of each tree that has the key, and
+    /// returns whether to go on.
+    pub(crate) fn compare_from<'a>(
+        &'a self,
+        other: &'a Tree<T>,
+        (at, steps): (&mut [usize; 2], usize),
+        is_same: impl Fn(&T, &T) -> bool,
+        mut differs: impl FnMut(Option<&'a T>, Option<&'a T>) -> bool,
+    ) -> bool {
+        let (mut old, mut new) = (Rest::of(self, at[0]), Rest::of(other, at[1]));
         for _ in 0..steps {
             let order = match (old.0.last(), new.0.last()) {
                 (None, None) => return true,
@@ -61,13 +139,7 @@ impl<T: Item<Key: Ord>> Tree<T> {
                     }
                     continue;
                 }
-                (Some(Part::Item(one)), Some(Part::Item(other))) => {
-                    let order = one.key().cmp(other.key());
-                    if order.is_eq() && !is_same(one, other) {
-                        differs(other);
-                    }
-                    order
-                }
+                (Some(Part::Item(one)), Some(Part::Item(other))) => one.key().cmp(other.key()),
                 // A node stays closed while the other tree's items come before it: it may be shared.
                 (Some(Part::Item(item)), Some(Part::Node(node, 1..)))
                     if item.key() < node.first() =>
@@ -90,14 +162,20 @@ impl<T: Item<Key: Ord>> Tree<T> {
                 (Some(_), None) => Ordering::Less,
                 (None, Some(_)) => Ordering::Greater,
             };
-            let taken = (
-                order.is_le().then(|| old.0.pop()),
-                order.is_ge().then(|| new.0.pop()),
-            );
-            if let (Some(Some(Part::Item(item))), None) | (None, Some(Some(Part::Item(item)))) =
-                taken
-            {
-                differs(item);
+            let taken = [
+                order.is_le().then(|| old.0.pop()).flatten(),
+                order.is_ge().then(|| new.0.pop()).flatten(),
+            ];
+            for (at, part) in at.iter_mut().zip(&taken) {
+                *at += part.as_ref().map_or(0, Part::count);
+            }
+            let goes_on = match taken.map(|part| part?.item()) {
+                [None, None] => true,
+                [Some(one), Some(other)] if is_same(one, other) => true,
+                [one, other] => differs(one, other),
+            };
+            if !goes_on {
+                return false;
             }
         }
         false

@@ -281,7 +281,7 @@ impl Stream {
         }
     }
 
-    fn remove(&mut self, key: &[u8]) -> bool {
+    pub(crate) fn remove(&mut self, key: &[u8]) -> bool {
         let Ok(place) = self.find(key) else {
             return false;
         };

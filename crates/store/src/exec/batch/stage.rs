@@ -156,6 +156,18 @@ impl Stage {
         self.space.table().is_some()
     }
 
+    /// Whether the group's users, functions and settings are those of a whole cluster.
+    #[must_use]
+    pub fn shares_settings(&self) -> bool {
+        self.space.cluster().is_some_and(|it| it.details.shares)
+    }
+
+    /// The time of its op, in milliseconds since 1970.
+    #[must_use]
+    pub fn now(&self) -> u64 {
+        self.space.now()
+    }
+
     /// In a cluster: the error if a key isn't served here now.
     #[must_use]
     pub fn refusal_of_key(&self, key: &[u8]) -> Option<Cow<'static, str>> {

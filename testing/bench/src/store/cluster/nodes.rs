@@ -7,11 +7,12 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use electrode_lab::{Child, Group, Host, HostFaults as _, HostOptions, Lab, Link};
+use electrode_lab::{Child, Group, Host, HostFaults as _, Link};
 use redis::{Connection, FromRedisValue};
 
 use crate::Options;
 use crate::measured::{DEADLINE, REPLICAS, until_started};
+use crate::network::Network;
 
 const PORT: u16 = 6379;
 
@@ -34,7 +35,7 @@ pub(super) struct Nodes {
     peers: Vec<Child>,
     shards: Vec<Vec<Host>>,
     pub(super) client: Host,
-    lab: Lab,
+    network: Network,
 }
 
 pub(super) fn connect(address: SocketAddr, timeout: Duration) -> Result<Connection> {
@@ -48,22 +49,27 @@ pub(super) fn connect(address: SocketAddr, timeout: Duration) -> Result<Connecti
 impl Nodes {
     /// Starts a shard for each range of slots, and waits until all serve.
     pub(super) fn start(options: &Options, side: Side, slots: &[Range<u16>]) -> Result<Nodes> {
-        let lab = Lab::new("bench").context("making network namespaces")?;
-        let xdp_tx = HostOptions {
-            xdp_tx: true,
-            ..HostOptions::default()
-        };
-        let hosts = |shard| {
-            (0..REPLICAS)
-                .map(|it| lab.host_with(&format!("s{shard}r{it}"), xdp_tx))
-                .collect()
-        };
+        Nodes::start_over(crate::network::Link::Lan, options, side, slots)
+    }
+
+    /// The same with another link between all hosts.
+    pub(super) fn start_over(
+        link: crate::network::Link,
+        options: &Options,
+        side: Side,
+        slots: &[Range<u16>],
+    ) -> Result<Nodes> {
+        let network = Network::of(link, REPLICAS * slots.len())?;
         let mut nodes = Nodes {
             groups: Vec::new(),
             peers: Vec::new(),
-            shards: (0..slots.len()).map(hosts).collect::<Result<_, _>>()?,
-            client: lab.host_with("client", xdp_tx)?,
-            lab,
+            shards: network
+                .servers
+                .chunks(REPLICAS)
+                .map(<[Host]>::to_vec)
+                .collect(),
+            client: network.client.clone(),
+            network,
         };
         match side {
             Side::Peer(timeout) => nodes.start_peers(slots, timeout)?,
@@ -98,7 +104,7 @@ impl Nodes {
             .with(&["--resp", &format!("0.0.0.0:{PORT}")]);
         let mut lines = "cluster bench\n".to_owned();
         for (shard, (hosts, slots)) in self.shards.iter().zip(slots).enumerate() {
-            let directory = self.lab.scratch().join(shard.to_string());
+            let directory = self.network.lab.scratch().join(shard.to_string());
             let group = Group::new(&directory, hosts, &self.client, false, &launch)?;
             let slots =
                 (!slots.is_empty()).then(|| format!("slots={}-{}", slots.start, slots.end - 1));
@@ -120,8 +126,10 @@ impl Nodes {
 
     fn start_peers(&mut self, slots: &[Range<u16>], timeout: u32) -> Result<()> {
         for host in self.shards.iter().flatten() {
-            let (mut command, directory) =
-                (host.command(PEER), self.lab.scratch().join(host.name()));
+            let (mut command, directory) = (
+                host.command(PEER),
+                self.network.lab.scratch().join(host.name()),
+            );
             fs::create_dir_all(&directory)?;
             let flags = format!(
                 "--port {PORT} --bind {} --protected-mode no --cluster-enabled yes --cluster-node-timeout {timeout} \

@@ -164,7 +164,11 @@ pub(crate) fn run(seed: u64, programs: &Rc<Programs>) -> Result<Counts, Failure>
             name: NAME.into(),
             shard,
             map: SlotMap::first(|slot| Shard::from(slot >= boundary)),
-            others: (0..count).filter(|it| *it != shard).collect(),
+            addresses: format!("host:{shard}"),
+            others: (0..count)
+                .filter(|it| *it != shard)
+                .map(|it| (it, format!("host:{it}")))
+                .collect(),
         };
         let shared = Rc::clone(&shared);
         Stepped::new(

@@ -8,7 +8,7 @@ use std::rc::Rc;
 use electrode_client::session::{Session, Settings as SessionSettings};
 use electrode_driver::Local;
 use electrode_redis_machine::settings::ports::{Address, Ports};
-use electrode_redis_server::cluster::Plan;
+use electrode_redis_server::cluster::{Plan, is_read};
 use electrode_redis_server::net::memory::Sockets;
 use electrode_redis_server::{Front, Machine, Settings, Workers};
 use electrode_sim::{Port, Random, Service, Started, Store};
@@ -146,7 +146,7 @@ impl Attached {
                 .extend(done.map(|it| (it.token, it.result.to_vec())));
         }
         for (number, op) in self.process.inbox.take() {
-            let _ = match Op::is_read(&op) {
+            let _ = match is_read(&op) {
                 true => session.submit_read(now, number, op, now.plus(TIMEOUT / 5)),
                 false => session.submit(now, number, op, now.plus(TIMEOUT / 5)),
             };

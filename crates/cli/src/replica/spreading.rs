@@ -1,0 +1,98 @@
+//! Spreads the primaries of a line `shards` over the machines: shard K belongs to voter K modulo their number, and that
+//! replica asks for the lead whenever it is fit.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::Result;
+use electrode_client::{GroupKey, Membership};
+use electrode_replica::query::ask_group;
+use electrode_vr::{ReplicaId, Standing};
+
+use super::Replica;
+use super::shards::of_shard;
+use crate::member::config_and_keys;
+
+/// The pause between two looks at the group. It doubles with each request for the lead, up to the second value, so
+/// that a replica which keeps losing it does little harm.
+const PAUSES: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(512)];
+
+/// How long the group may take to reply.
+const PATIENCE: Duration = Duration::from_secs(1);
+
+pub(super) fn start(arguments: &Replica) -> io::Result<()> {
+    let Some(shard) = arguments.shard.filter(|_| !arguments.no_spreading) else {
+        return Ok(());
+    };
+    let (config, key_file) = (arguments.config.clone(), arguments.group_key_file.clone());
+    let own = ReplicaId(arguments.index);
+    let work = move || {
+        let (mut pause, mut asked) = (PAUSES[0], Instant::now());
+        loop {
+            thread::sleep(pause);
+            match take_lead((config.clone(), key_file.as_deref()), shard, own) {
+                Ok(true) => (pause, asked) = (PAUSES[1].min(2 * pause), Instant::now()),
+                Ok(false) if asked.elapsed() > 4 * pause => pause = PAUSES[0].max(pause / 2),
+                Ok(false) => {}
+                Err(error) => tracing::debug!("spreading the primaries: {error:#}"),
+            }
+        }
+    };
+    thread::Builder::new()
+        .name("spreading".into())
+        .spawn(work)
+        .map(drop)
+}
+
+/// Returns whether this replica has asked for the lead.
+fn take_lead(
+    (config, key_file): (Option<PathBuf>, Option<&Path>),
+    shard: u16,
+    own: ReplicaId,
+) -> Result<bool> {
+    let (config, keys) = config_and_keys(config, key_file)?;
+    let config = of_shard(config, Some(shard))?;
+    let (addresses, _) = config.resolve_known()?;
+    let mut group = Membership::new(
+        &addresses,
+        GroupKey {
+            key: keys.own,
+            encrypts: config.encrypt,
+        },
+    )?;
+    let epoch = group.members(PATIENCE)?;
+    let voters: Vec<_> = epoch
+        .members
+        .iter()
+        .filter(|it| it.standing == Standing::Voter)
+        .collect();
+    if voters
+        .iter()
+        .cycle()
+        .nth(shard.into())
+        .is_none_or(|it| it.replica != own)
+    {
+        return Ok(false);
+    }
+    let answers = ask_group(&addresses, PATIENCE)?;
+    let report = answers
+        .iter()
+        .filter_map(|it| it.report.as_ref().ok())
+        .find(|it| it.index == own.0);
+    if !report
+        .is_some_and(|it| it.is_ready() && it.role != "primary" && !it.stopping && !it.disk_hangs)
+    {
+        return Ok(false);
+    }
+    match group.hand_over(Some(own), PATIENCE) {
+        Ok(_) => {
+            tracing::info!("this replica has taken the lead, so that the primaries are spread")
+        }
+        Err(error) => {
+            tracing::info!("this replica should lead, so that the primaries are spread: {error}")
+        }
+    }
+    Ok(true)
+}

@@ -1,0 +1,307 @@
+//! Runs a process for each shard of a line `shards`. To each it is what systemd is to one replica: it restarts it, and
+//! has a watchdog for it. To systemd it is one service. So a shard that fails leaves the others running.
+
+use std::env;
+use std::io;
+use std::os::unix::net::UnixDatagram;
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, ExitCode, ExitStatus};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, ensure};
+use electrode::Config;
+use electrode_replica::notify_manager;
+use nix::sys::prctl::set_pdeathsig;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::{Pid, getppid};
+use tempfile::TempDir;
+
+use super::log::Words;
+use super::{Replica, shards};
+use crate::arguments::{USAGE, config_path};
+use crate::signals::effects::{self, Effect, Receiver};
+
+/// The pause between two looks at the processes.
+const TICK: Duration = Duration::from_millis(100);
+
+/// The pause before a process is started again.
+const RESTART: Duration = Duration::from_secs(1);
+
+/// The variable with the supervisor's process ID.
+const PARENT: &str = "ELECTRODE_SUPERVISOR";
+
+/// Makes a shard's process end with its supervisor, if it has one. The next supervisor needs its ports at once.
+pub(super) fn end_with_it() -> Result<()> {
+    if let Ok(parent) = env::var(PARENT) {
+        set_pdeathsig(Signal::SIGKILL)?;
+        ensure!(
+            getppid().to_string() == parent,
+            "the process that has started this one has ended"
+        );
+    }
+    Ok(())
+}
+
+/// A process, and what it has told.
+struct Process {
+    child: Child,
+    is_ready: bool,
+    is_stopping: bool,
+    status: String,
+    /// The timeout of its watchdog, and when that was last fed.
+    watchdog: Option<Duration>,
+    fed: Instant,
+}
+
+struct Shard {
+    number: u16,
+    socket: (UnixDatagram, PathBuf),
+    process: Option<Process>,
+    /// When it is started; `None`: another start won't help.
+    due: Option<Instant>,
+}
+
+fn microseconds(text: &str) -> Option<Duration> {
+    Some(Duration::from_micros(
+        text.parse().ok().filter(|it| *it > 0)?,
+    ))
+}
+
+impl Process {
+    fn signal(&self, signal: Signal) {
+        // It exists until it is waited for.
+        let _ = kill(Pid::from_raw(self.child.id().cast_signed()), signal);
+    }
+
+    fn take(&mut self, line: &str) {
+        match line.split_once('=') {
+            Some(("READY", _)) => (self.is_ready, self.fed) = (true, Instant::now()),
+            Some(("STOPPING", _)) => self.is_stopping = true,
+            Some(("STATUS", status)) => status.clone_into(&mut self.status),
+            Some(("WATCHDOG", _)) => self.fed = Instant::now(),
+            Some(("WATCHDOG_USEC", time)) => self.watchdog = microseconds(time),
+            Some(("EXTEND_TIMEOUT_USEC", _)) => notify_manager(line),
+            _ => {}
+        }
+    }
+}
+
+impl Shard {
+    fn new(number: u16, directory: &Path) -> io::Result<Shard> {
+        let path = directory.join(number.to_string());
+        let socket = UnixDatagram::bind(&path)?;
+        socket.set_nonblocking(true)?;
+        Ok(Shard {
+            number,
+            socket: (socket, path),
+            process: None,
+            due: Some(Instant::now()),
+        })
+    }
+
+    fn start(&mut self, program: &Path) {
+        let mut command = Command::new(program);
+        command
+            .args(env::args_os().skip(1))
+            .args(["--shard", &self.number.to_string()]);
+        command
+            .env(PARENT, std::process::id().to_string())
+            .env("NOTIFY_SOCKET", &self.socket.1);
+        // So a terminal's signals reach it only through the supervisor.
+        match command.env_remove("WATCHDOG_PID").process_group(0).spawn() {
+            Ok(child) => {
+                self.process = Some(Process {
+                    child,
+                    is_ready: false,
+                    is_stopping: false,
+                    status: "starting".into(),
+                    watchdog: env::var("WATCHDOG_USEC")
+                        .ok()
+                        .as_deref()
+                        .and_then(microseconds),
+                    fed: Instant::now(),
+                });
+            }
+            Err(error) => {
+                tracing::error!(
+                    "shard {}: starting {}: {error}",
+                    self.number,
+                    program.display()
+                );
+                self.due = Some(Instant::now() + RESTART);
+            }
+        }
+    }
+
+    /// Reads what the process has told. Returns its exit status once.
+    fn poll(&mut self) -> io::Result<Option<ExitStatus>> {
+        let (Some(process), mut message) = (&mut self.process, [0; 4096]) else {
+            return Ok(None);
+        };
+        let status = process.child.try_wait()?;
+        while let Ok(length) = self.socket.0.recv(&mut message) {
+            String::from_utf8_lossy(&message[..length])
+                .lines()
+                .for_each(|line| process.take(line));
+        }
+        let is_watched = status.is_none() && process.is_ready && !process.is_stopping;
+        if let Some(timeout) = process
+            .watchdog
+            .take_if(|it| is_watched && process.fed.elapsed() > *it)
+        {
+            tracing::error!("shard {} has hung for {timeout:?}: ending it", self.number);
+            process.signal(Signal::SIGABRT);
+            process.signal(Signal::SIGCONT);
+        }
+        self.process.take_if(|_| status.is_some());
+        Ok(status)
+    }
+
+    fn on_exit(&mut self, status: ExitStatus) {
+        self.due = (status.code() != Some(USAGE.into())).then(|| Instant::now() + RESTART);
+        match self.due {
+            Some(_) => tracing::warn!(
+                "shard {} has ended ({status}): starting it again",
+                self.number
+            ),
+            None => tracing::error!(
+                "shard {} can't start: correct the cause, and send SIGHUP",
+                self.number
+            ),
+        }
+    }
+
+    /// Why it doesn't serve.
+    fn trouble(&self) -> Option<&str> {
+        match (&self.process, self.due) {
+            (Some(process), _) => (!process.is_ready).then_some(&*process.status),
+            (None, Some(_)) => Some("starting"),
+            (None, None) => Some("it can't start: see the log"),
+        }
+    }
+}
+
+struct Supervisor<'a> {
+    arguments: &'a Replica,
+    shards: Vec<Shard>,
+    /// It has their sockets.
+    directory: TempDir,
+    signals: Receiver,
+}
+
+pub(super) fn run(arguments: &Replica, count: u16, words: &Words) -> ExitCode {
+    let ended = Supervisor::new(arguments, count).and_then(|it| it.run(words));
+    let code = ended.unwrap_or_else(|error| {
+        words.last(&format!("{error:#}"));
+        ExitCode::FAILURE
+    });
+    words.end();
+    code
+}
+
+impl Supervisor<'_> {
+    fn new(arguments: &Replica, count: u16) -> Result<Supervisor<'_>> {
+        let mut supervisor = Supervisor {
+            arguments,
+            shards: Vec::new(),
+            directory: tempfile::tempdir().context("creating a directory in $TMPDIR")?,
+            signals: Receiver::polling(&effects::blocked())?,
+        };
+        supervisor.grow(count).map(|()| supervisor)
+    }
+
+    fn grow(&mut self, count: u16) -> Result<()> {
+        for number in (0..count).skip(self.shards.len()) {
+            self.shards.push(
+                Shard::new(number, self.directory.path())
+                    .context("creating a socket in $TMPDIR")?,
+            );
+        }
+        Ok(())
+    }
+
+    fn processes(&self) -> impl Iterator<Item = &Process> {
+        self.shards.iter().filter_map(|it| it.process.as_ref())
+    }
+
+    fn run(mut self, words: &Words) -> Result<ExitCode> {
+        let program = env::current_exe().context("finding this program")?;
+        while self.shards.iter().any(|it| it.due.is_some()) {
+            while let Some(signal) = self.signals.receive()? {
+                match signal.effect() {
+                    Effect::Stop => return self.stop(),
+                    Effect::Reload => self.reload(words),
+                    Effect::Ignore => tracing::warn!("ignored {signal}"),
+                }
+            }
+            for shard in &mut self.shards {
+                if let Some(status) = shard.poll()? {
+                    shard.on_exit(status);
+                }
+                if shard.process.is_none() && shard.due.is_some_and(|it| it <= Instant::now()) {
+                    shard.start(&program);
+                }
+            }
+            self.report();
+            thread::sleep(TICK);
+        }
+        Ok(ExitCode::from(USAGE))
+    }
+
+    /// The service is ready without the shards that can't start. A failed start would stop the others.
+    fn report(&self) {
+        let troubles: Vec<_> = self
+            .shards
+            .iter()
+            .filter_map(|it| Some((it, it.trouble()?)))
+            .collect();
+        let (all, ready) = (self.shards.len(), self.shards.len() - troubles.len());
+        let first = troubles
+            .first()
+            .map(|(shard, why)| format!("; shard {}: {why}", shard.number));
+        let is_ready = ready > 0 && troubles.iter().all(|(shard, _)| shard.due.is_none());
+        notify_manager(&format!(
+            "WATCHDOG=1\nSTATUS={ready} of {all} shards are ready{}\n{}",
+            first.unwrap_or_default(),
+            if is_ready { "READY=1\n" } else { "" }
+        ));
+    }
+
+    fn reload(&mut self, words: &Words) {
+        words.reload().inspect(|reload| reload());
+        self.processes().for_each(|it| it.signal(Signal::SIGHUP));
+        self.shards
+            .iter_mut()
+            .for_each(|it| it.due = it.due.or(Some(Instant::now())));
+        let config =
+            Config::load(config_path(self.arguments.config.clone())).map_err(anyhow::Error::from);
+        let count = config.and_then(|it| shards::count(self.arguments, &it));
+        if let Err(error) = count.and_then(|it| self.grow(it.unwrap_or(0))) {
+            tracing::error!("{error:#}; no shard is added");
+        }
+    }
+
+    /// systemd signals all processes itself, and a second signal would cut a replica's stop short.
+    fn stop(mut self) -> Result<ExitCode> {
+        notify_manager("STOPPING=1");
+        let (mut has_failed, mut is_first) = (false, true);
+        while self.processes().next().is_some() {
+            thread::sleep(TICK);
+            for shard in &mut self.shards {
+                has_failed |= shard.poll()?.is_some_and(|it| !it.success());
+            }
+            let is_repeated = self
+                .signals
+                .receive()?
+                .is_some_and(|it| it.effect() == Effect::Stop);
+            let due = self
+                .processes()
+                .filter(|it| is_repeated || is_first && !it.is_stopping);
+            due.for_each(|it| it.signal(Signal::SIGTERM));
+            is_first = false;
+        }
+        Ok(ExitCode::from(u8::from(has_failed)))
+    }
+}

@@ -1,0 +1,259 @@
+//! The line `shards`: one command on each machine runs all of them.
+
+use std::fs::{self, File};
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::process::Command;
+
+use electrode::Config;
+use electrode_lab::{TestGroup, patience, wait_for, wait_until};
+use electrode_replica::StatusReport;
+use electrode_replica::query::ask_group;
+use nix::sys::signal::Signal;
+
+use super::harness::Client;
+use crate::redis::source::{Background, expect};
+use crate::{ELECTRODE, Running, is_running, launch, signal, timeout_factor};
+
+const SHARDS: u16 = 3;
+
+struct Machines {
+    /// It gives the addresses and the commands. The fourth machine is a spare.
+    lab: TestGroup,
+    running: [Option<Running>; 4],
+}
+
+impl Machines {
+    fn ip(&self, machine: usize) -> IpAddr {
+        self.lab.hosts[machine].ip()
+    }
+
+    fn configure(&self, machines: [Option<usize>; 4], shards: u16) {
+        let line = |it: &Option<usize>| {
+            it.map_or("replica none\n".into(), |it| {
+                format!("replica {}:17000\n", self.ip(it))
+            })
+        };
+        let replicas: String = machines[..3 + usize::from(machines[3].is_some())]
+            .iter()
+            .map(line)
+            .collect();
+        let new = self.lab.config().with_extension("new");
+        fs::write(&new, format!("{replicas}cluster test\nshards {shards}\n")).unwrap();
+        fs::rename(new, self.lab.config()).unwrap();
+    }
+
+    fn state_dir(&self, machine: usize) -> PathBuf {
+        self.lab
+            .config()
+            .with_file_name(format!("machine-{machine}"))
+    }
+
+    fn start(&mut self, machine: usize) {
+        let words = format!(
+            "replica --index {machine} --resp {}:16400 --accelerate none --timeout-factor {}",
+            self.ip(machine),
+            timeout_factor()
+        );
+        let (mut command, log) = (
+            Command::new(ELECTRODE),
+            self.state_dir(machine).with_extension("log"),
+        );
+        command
+            .args(words.split(' '))
+            .arg("--config")
+            .arg(self.lab.config())
+            .arg("--state-dir")
+            .arg(self.state_dir(machine));
+        command
+            .env("TMPDIR", log.parent().unwrap())
+            .stderr(File::create(log).unwrap());
+        self.running[machine] = Some(Running::start(&mut command));
+    }
+
+    fn pid(&self, machine: usize) -> u32 {
+        self.running[machine].as_ref().unwrap().0.id()
+    }
+
+    fn reports(&self, shard: u16) -> Vec<StatusReport> {
+        let config = Config::load(self.lab.config())
+            .unwrap()
+            .of_shard(shard)
+            .unwrap();
+        let answers = ask_group(
+            &config.resolve().unwrap(),
+            std::time::Duration::from_millis(300),
+        );
+        answers
+            .unwrap()
+            .into_iter()
+            .filter_map(|it| it.report.ok())
+            .collect()
+    }
+
+    fn wait_primaries(&self, machines: [u8; 3]) {
+        wait_until("the primaries' places", || {
+            let leads = |shard, machine| {
+                self.reports(shard)
+                    .iter()
+                    .any(|it| it.index == machine && it.role == "primary" && it.is_ready())
+            };
+            (0..)
+                .zip(machines)
+                .all(|(shard, machine)| leads(shard, machine))
+        });
+    }
+
+    #[track_caller]
+    fn run(&self, line: &str, words: &str) {
+        let timeout = patience().as_secs().to_string();
+        expect(
+            &self.lab,
+            &line
+                .split(' ')
+                .chain(["--timeout", &timeout])
+                .collect::<Vec<_>>(),
+            0,
+            words,
+        );
+    }
+
+    fn count(&self, machine: usize, expected: u8) {
+        let mut client = Client::of(vec![format!("redis://{}:16400", self.ip(machine))]);
+        (0..20).for_each(|key| assert_eq!(client.call::<u8>(&format!("incr key:{key}")), expected));
+    }
+}
+
+fn started() -> Machines {
+    let mut machines = Machines {
+        lab: TestGroup::on_loopback(4, false, &launch(1)),
+        running: Default::default(),
+    };
+    machines.configure([Some(0), Some(1), Some(2), None], SHARDS);
+    (0..3).for_each(|it| machines.start(it));
+    machines.run("cluster check", "one owner");
+    machines.wait_primaries([0, 1, 2]);
+    machines.count(0, 1);
+    machines
+}
+
+#[test]
+fn a_shard_is_restarted_and_a_machine_is_replaced() {
+    let mut machines = started();
+    let pids = |machines: &Machines| {
+        (0..SHARDS)
+            .map(|shard| Some(machines.reports(shard).iter().find(|it| it.index == 1)?.pid))
+            .collect::<Option<Vec<_>>>()
+    };
+    let before = wait_for("the processes", || pids(&machines));
+    signal(before[0], Signal::SIGKILL);
+    let after = wait_for("the restart", || {
+        pids(&machines).filter(|it| it[0] != before[0])
+    });
+    assert_eq!(before[1..], after[1..]);
+
+    machines.running[1] = None;
+    wait_until("the end of its shards", || {
+        !after.iter().copied().any(is_running)
+    });
+    machines.run("wait-normal --index 2", "");
+    let line = format!("{}:17000", machines.ip(3));
+    let mut replace = Background::start(&machines.lab, &["member", "replace", "1", &line]);
+    replace.wait_printed("cluster test\nshards 3\n", 1);
+    machines.configure([Some(0), Some(1), Some(2), Some(3)], SHARDS);
+    machines.start(3);
+    replace.expect_end(0, "3   voter");
+    machines.configure([Some(0), None, Some(2), Some(3)], SHARDS);
+    machines.wait_primaries([0, 2, 3]);
+    machines.run("cluster check", "one owner");
+    machines.count(3, 2);
+}
+
+#[test]
+fn a_shard_is_added_and_all_are_stopped_saved_and_restored() {
+    let mut machines = started();
+    machines.configure([Some(0), Some(1), Some(2), None], SHARDS + 1);
+    (0..3).for_each(|it| signal(machines.pid(it), Signal::SIGHUP));
+    machines.run("cluster add 3", "4096 of 4096 slots have moved");
+    machines.run("config set maxmemory 1gb", "");
+    let old = machines.lab.config().with_extension("old");
+    fs::write(
+        &old,
+        fs::read_to_string(machines.lab.config())
+            .unwrap()
+            .replace("shards 4", "shards 3"),
+    )
+    .unwrap();
+    let output = Command::new(ELECTRODE)
+        .args(["member", "remove", "2", "--config"])
+        .arg(old)
+        .output()
+        .unwrap();
+    assert!(
+        String::from_utf8_lossy(&output.stderr).contains("the cluster has a shard 3"),
+        "{output:?}"
+    );
+    let url = format!("redis://{}:16403", machines.ip(0));
+    let mut last = redis::Client::open(url).unwrap().get_connection().unwrap();
+    assert_eq!(
+        super::command("config get maxmemory")
+            .query::<(String, u64)>(&mut last)
+            .unwrap()
+            .1,
+        1 << 30
+    );
+    expect(
+        &machines.lab,
+        &["transfer-primary"],
+        2,
+        "spread by themselves",
+    );
+    let backups = machines
+        .lab
+        .config()
+        .with_file_name("backups")
+        .to_str()
+        .unwrap()
+        .to_owned();
+    machines.run(&format!("backup --output {backups}"), "shard-3.backup");
+    machines.count(1, 2);
+
+    (0..3).for_each(|it| signal(machines.pid(it), Signal::SIGTERM));
+    for machine in 0..3 {
+        assert_eq!(machines.running[machine].as_mut().unwrap().wait(), Some(0));
+        let state_dir = machines.state_dir(machine);
+        let restore = [
+            "restore",
+            &backups,
+            "--state-dir",
+            state_dir.to_str().unwrap(),
+        ];
+        expect(&machines.lab, &restore, 1, "has the state of a replica");
+        fs::remove_dir_all(&state_dir).unwrap();
+        expect(&machines.lab, &restore, 0, "a new cluster");
+    }
+    (0..3).for_each(|it| machines.start(it));
+    machines.run("cluster check", "one owner");
+    machines.count(2, 2);
+
+    let (state_dir, resp) = (machines.state_dir(0), format!("{}:17002", machines.ip(0)));
+    let replica = |state_dir: &str, more: &[&str], words| {
+        expect(
+            &machines.lab,
+            &[&["replica", "--index", "0", "--state-dir", state_dir], more].concat(),
+            2,
+            words,
+        );
+    };
+    let (all, one) = (state_dir.to_str().unwrap(), state_dir.join("shard-0"));
+    replica(all, &["--resp", &resp], "4 or more apart");
+    replica(all, &["--shard", "4"], "the line `shards` has fewer");
+    replica(one.to_str().unwrap(), &[], "has the state of one group");
+    replica(
+        all,
+        &[],
+        "shard 3: the configuration has a `cluster` line, which needs --resp",
+    );
+    fs::write(machines.lab.config(), format!("replica {resp}\n")).unwrap();
+    replica(all, &[], "has the states of several shards");
+}

@@ -1,0 +1,84 @@
+# Three machines run eight shards each from one description, as one service ("All cores" in docs/cluster.md).
+import json
+
+SHARDS = 8
+KEYS = 64
+
+start_all()
+replicas = [replica0, replica1, replica2]
+for index, replica in enumerate(replicas):
+    replica.wait_for_unit("multi-user.target")
+    replica.succeed(
+        "dpkg --install /run/packages/electrode.deb 2>&1",
+        "printf 'replica 192.168.1.%s:51510\\n' 1 2 3 > /etc/electrode/config.txt",
+        f"printf 'cluster shop\\nshards {SHARDS}\\n' >> /etc/electrode/config.txt",
+        f"printf 'ELECTRODE_INDEX={index}\\nELECTRODE_OPTIONS=--resp 0.0.0.0:6379 --timeout-factor 30\\n'"
+        " > /etc/default/electrode",
+        "systemctl enable --now --no-block electrode 2>&1",
+        timeout=60,
+    )
+
+
+def shard_reports() -> list[list[dict]]:
+    """The reports of each shard's replicas that reply."""
+    status = "for shard in /tmp/shard-*; do electrode status --config $shard --json --timeout 2; done"
+    lines = replica0.execute(status)[1].splitlines()
+    return [[it for it in json.loads(line)["replicas"] if it["reachable"]] for line in lines]
+
+
+def wait_spread() -> list[list[dict]]:
+    """Waits until shard K is led by machine K modulo 3, and every replica has the fast path."""
+    latest: list[list[dict]] = []
+
+    def holds(_last: bool) -> bool:
+        latest[:] = shard_reports()
+        primaries = [[it["index"] for it in group if it["role"] == "primary"] for group in latest]
+        is_armed = all(len(group) == 3 and all(armed(it) for it in group) for group in latest)
+        return is_armed and primaries == [[shard % 3] for shard in range(SHARDS)]
+
+    try:
+        retry(holds, 600)
+    except Exception as error:
+        said = [[(it["role"], it["status"], it["accelerated"]) for it in group] for group in latest]
+        raise Exception(f"not spread and accelerated: {said}") from error
+    return latest
+
+
+def count(expected: int) -> None:
+    commands = f"seq -f 'incr key:%g' {KEYS} | redis-cli -c -h 192.168.1.1 | grep -v Redirected"
+    said = replica0.succeed(commands, timeout=120)
+    assert said.split() == [str(expected)] * KEYS, said
+
+
+def stored_by_kernels(groups: list[list[dict]]) -> list[int]:
+    return [sum(it["counters"]["prepare"]["stored"] for it in group) for group in groups]
+
+
+with subtest("the shards start, and their primaries spread"):
+    replica0.wait_until_succeeds(f"electrode cluster check {CONFIG} --timeout 60", timeout=600)
+    replica0.succeed(f"for n in $(seq 0 {SHARDS - 1}); do electrode cluster config $n {CONFIG} > /tmp/shard-$n; done", timeout=120)
+    before = stored_by_kernels(wait_spread())
+    for replica in replicas:
+        replica.wait_for_unit("electrode.service")
+    count(1)
+    after = stored_by_kernels(shard_reports())
+    assert all(one < other for one, other in zip(before, after, strict=True)), (before, after)
+
+with subtest("all shards serve without a machine"):
+    replica1.crash()
+    replica0.wait_until_succeeds(f"electrode cluster check {CONFIG} --timeout 60", timeout=300)
+    replica0.wait_until_succeeds("test $(redis-cli cluster nodes | grep master | grep -vc 192.168.1.2) = 8", timeout=120)
+    count(2)
+
+with subtest("the machine returns, and leads its shards again"):
+    replica1.start()
+    wait_spread()
+    count(3)
+    replica1.wait_for_unit("electrode.service")
+    assert f"{SHARDS} of {SHARDS} shards are ready" in replica1.succeed("systemctl status electrode --no-pager")
+
+with subtest("a stop hands its shards over"):
+    replica2.succeed("systemctl stop electrode", timeout=120)
+    assert replica2.get_unit_property("electrode.service", "Result") == "success"
+    replica0.wait_until_succeeds("test $(redis-cli cluster nodes | grep master | grep -vc 192.168.1.3) = 8", timeout=120)
+    count(4)
