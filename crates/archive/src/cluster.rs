@@ -80,8 +80,8 @@ pub(super) fn backups(directory: &Path) -> Vec<(Shard, PathBuf)> {
 /// Whether a directory is the archive or the backup of a cluster.
 #[must_use]
 pub fn is_of_cluster(directory: &Path) -> bool {
-    !directory.join(manifest::NAME).exists()
-        && !(parts(directory).is_empty() && backups(directory).is_empty())
+    let has_shards = !parts(directory).is_empty() || !backups(directory).is_empty();
+    has_shards && !directory.join(manifest::NAME).exists()
 }
 
 /// Those of its archives that can restore some moment.

@@ -8,6 +8,8 @@ impl Service {
     /// There is no replication stream, so every offset is 0.
     pub(super) fn replication(&self) -> Fields {
         let topology = &self.topology;
+        // Cluster clients read at no replica whose offset is 0.
+        let offset = u64::from(self.is_in_cluster) * self.machine.store().changes();
         let (host, port, link) = match topology.role(&self.settings) {
             Role::Replica(_, master) => (&*master.host, master.port, "up"),
             Role::Detached => ("?", 0, "down"),
@@ -20,7 +22,7 @@ impl Service {
                     let line = format!("ip={host},port={port},state=online,offset=0,lag=0");
                     (format!("slave{at}"), line)
                 }));
-                fields.extend(fields! { "master_repl_offset": 0, });
+                fields.extend(fields! { "master_repl_offset": offset, });
                 return fields;
             }
         };
@@ -30,11 +32,11 @@ impl Service {
             "master_port": port,
             "master_link_status": link,
             "master_sync_in_progress": 0,
-            "slave_repl_offset": 0,
+            "slave_repl_offset": offset,
             "slave_priority": 100,
             "slave_read_only": 0,
             "connected_slaves": 0,
-            "master_repl_offset": 0,
+            "master_repl_offset": offset,
         }
     }
 

@@ -63,7 +63,7 @@ fn replies(addresses: [SocketAddr; 2], lines: &str) -> String {
 const OF_ALL: &str = "get a|get b|set a 1|mget b c|mset {b}1 1 {b}2 2;mget {b}1 {b}2|del a b|watch a|watch b c|rename b c|\
     multi;set b 1;set f 1;exec|multi;set a 1;exec|multi;set {b}3 1;incr {b}3;exec|blpop a 1|xread streams a 0|zunionstore b 1 a|\
     eval \"return 1\" 1 a|eval \"return 1\" 2 b c|eval \"return redis.call('get','{b}1')\" 1 b|spublish a x|spublish b x|ssubscribe a|\
-    publish a x|select 0|swapdb 0 1|asking;get a|readonly;get a|cluster keyslot a{b}c|cluster keyslot \"\"|cluster countkeysinslot 3300|\
+    publish a x|select 0|swapdb 0 1|asking;get a|readonly;get a|eval \"return redis.call('cluster','keyslot','a')\" 0|cluster keyslot a{b}c|cluster keyslot \"\"|cluster countkeysinslot 3300|\
     cluster countkeysinslot 15495|cluster countkeysinslot 16384|cluster countkeysinslot x|cluster getkeysinslot 1 5|\
     cluster getkeysinslot 1 -1|cluster replicas abc|cluster keyslot|dbsize|info cluster|config get cluster-enabled";
 

@@ -123,6 +123,11 @@ fn groups_whose_configurations_disagree_serve_nothing_until_they_are_corrected()
             Some(value)
         );
     }
+    let replication: String = ask(&cluster[0], "info replication");
+    assert!(
+        !replication.contains("master_repl_offset:0"),
+        "{replication}"
+    );
     let databases: (String, u8) = ask(&cluster[0], "config get cluster-databases");
     assert_eq!(databases.1, 1);
     let id: String = ask(&cluster[1], "cluster myid");

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use electrode_store::Stage;
 use electrode_store::answer::{Answer, Answers, format_double};
 use electrode_store::command::Flags;
-use electrode_store::slot::PAUSED;
+use electrode_store::slot::{PAUSED, slot_of};
 use mlua::{Lua, Value, Variadic};
 
 use super::limits::Deadline;
@@ -149,6 +149,11 @@ impl Running {
             (Place::Here(Here::PubSub), [_, sub, rest @ ..]) => {
                 (self.facts()?.pubsub(sub, rest))
                     .ok_or("ERR Unknown Redis command called from script")?
+            }
+            (Place::Here(Here::Cluster), [_, sub, key])
+                if sub.eq_ignore_ascii_case(b"keyslot") && self.stage.is_in_cluster() =>
+            {
+                items(&[Answer::Integer(slot_of(key).into())])
             }
             (Place::Here(Here::Ping), [_]) => items(&[Answer::Status("PONG")]),
             (Place::Here(Here::Ping | Here::Echo), [_, text]) => items(&[Answer::Bulk(text)]),
