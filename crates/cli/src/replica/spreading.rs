@@ -19,8 +19,8 @@ use crate::member::config_and_keys;
 /// that a replica which keeps losing it does little harm.
 const PAUSES: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(512)];
 
-/// How long the group may take to reply.
-const PATIENCE: Duration = Duration::from_secs(1);
+/// How long the group may take to reply, with the default timeouts.
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) fn start(arguments: &Replica) -> io::Result<()> {
     let Some(shard) = arguments.shard.filter(|_| !arguments.no_spreading) else {
@@ -28,11 +28,12 @@ pub(super) fn start(arguments: &Replica) -> io::Result<()> {
     };
     let (config, key_file) = (arguments.config.clone(), arguments.group_key_file.clone());
     let own = ReplicaId(arguments.index);
+    let timeout = TIMEOUT * u32::from(arguments.timeout_factor).isqrt();
     let work = move || {
         let (mut pause, mut asked) = (PAUSES[0], Instant::now());
         loop {
             thread::sleep(pause);
-            match take_lead((config.clone(), key_file.as_deref()), shard, own) {
+            match take_lead((config.clone(), key_file.as_deref()), (shard, own), timeout) {
                 Ok(true) => (pause, asked) = (PAUSES[1].min(2 * pause), Instant::now()),
                 Ok(false) if asked.elapsed() > 4 * pause => pause = PAUSES[0].max(pause / 2),
                 Ok(false) => {}
@@ -49,8 +50,8 @@ pub(super) fn start(arguments: &Replica) -> io::Result<()> {
 /// Returns whether this replica has asked for the lead.
 fn take_lead(
     (config, key_file): (Option<PathBuf>, Option<&Path>),
-    shard: u16,
-    own: ReplicaId,
+    (shard, own): (u16, ReplicaId),
+    timeout: Duration,
 ) -> Result<bool> {
     let (config, keys) = config_and_keys(config, key_file)?;
     let config = of_shard(config, Some(shard))?;
@@ -62,7 +63,7 @@ fn take_lead(
             encrypts: config.encrypt,
         },
     )?;
-    let epoch = group.members(PATIENCE)?;
+    let epoch = group.members(timeout)?;
     let voters: Vec<_> = epoch
         .members
         .iter()
@@ -76,7 +77,7 @@ fn take_lead(
     {
         return Ok(false);
     }
-    let answers = ask_group(&addresses, PATIENCE)?;
+    let answers = ask_group(&addresses, timeout)?;
     let report = answers
         .iter()
         .filter_map(|it| it.report.as_ref().ok())
@@ -86,7 +87,7 @@ fn take_lead(
     {
         return Ok(false);
     }
-    match group.hand_over(Some(own), PATIENCE) {
+    match group.hand_over(Some(own), timeout) {
         Ok(_) => {
             tracing::info!("this replica has taken the lead, so that the primaries are spread")
         }
