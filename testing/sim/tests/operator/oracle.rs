@@ -40,7 +40,7 @@ impl Oracle {
         (self.latest[&(cluster, shard)] == incarnation).then_some(cluster)
     }
 
-    /// Whether all other members have accepted another group in its place. It can't know that while it is cut off.
+    /// Whether all other members that run have accepted another group in its place. It can't know that while it is cut off.
     fn is_fenced(&self, state: &Cluster, states: &[Option<Cluster>]) -> bool {
         let members = states
             .iter()
@@ -95,11 +95,15 @@ impl Oracle {
             }
         }
         self.servers.clear();
+        let running: Vec<_> = groups
+            .iter()
+            .map(|it| it.primary.as_ref().and_then(|_| it.cluster()))
+            .collect();
         let exists = |incarnation: u64| {
             states
                 .iter()
                 .flatten()
-                .any(|it| it.own.incarnation == incarnation && !self.is_fenced(it, &states))
+                .any(|it| it.own.incarnation == incarnation && !self.is_fenced(it, &running))
         };
         let gone: Vec<_> = self
             .values
@@ -114,7 +118,7 @@ impl Oracle {
                 Some((
                     it,
                     self.cluster_of(it)
-                        .filter(|_| !self.is_fenced(it, &states))?,
+                        .filter(|_| !self.is_fenced(it, &running))?,
                 ))
             }) {
                 let owned =
