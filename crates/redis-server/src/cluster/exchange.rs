@@ -170,7 +170,15 @@ impl Exchange {
                 && self.addresses != self.replied_at;
             let is_other =
                 (cluster.incarnation_of(shard)).is_some_and(|it| it != report.profile.incarnation);
-            if is_other && is_elsewhere && !self.has_failed_for(turn.times.0, turn.now) {
+            // Accepting it gives this group the slots of a sealed import, so the others have to be first.
+            let inherits =
+                (cluster.import.as_ref()).is_some_and(|it| it.source == shard && it.is_sealed);
+            let silence = if inherits {
+                turn.times.give_up()
+            } else {
+                turn.times.0
+            };
+            if is_other && is_elsewhere && !self.has_failed_for(silence, turn.now) {
                 return Err(
                     "another group has its number: it is accepted if the first stays silent".into(),
                 );

@@ -418,8 +418,10 @@ fn no_mistake_gives_a_slot_two_owners_or_loses_a_key_in_silence() {
         asked("SIM_SEEDS").unwrap_or_else(|| electrode_testkit::cases(60)),
     );
     let (mut counts, mut failures) = (BTreeMap::<_, u64>::new(), 0);
-    // In these a group tries to join while the others disagree about a replaced one.
-    let rare = [221, 914].into_iter().filter(|_| asked("FROM").is_none());
+    // In these the groups disagree about a replaced one, while another joins or has a sealed import from it.
+    let rare = [221, 914, 20_723]
+        .into_iter()
+        .filter(|_| asked("FROM").is_none());
     for seed in (first..first + seeds).chain(rare) {
         let mut world = World::new(seed);
         if let Err(error) = world.run() {
