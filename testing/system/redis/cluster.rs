@@ -244,6 +244,8 @@ fn watches_go_on_through_moves_and_the_loss_of_another_shard() {
         Err(StoreError::Compacted(_))
     ));
     changes.extend((0..2).map(|_| block_on(whole.next()).unwrap()));
+    // A shard that stalls may be overtaken.
+    changes.sort_by_key(|it| it.number);
     let of_a = changes
         .into_iter()
         .filter(|it| it.key == b"a")

@@ -149,7 +149,8 @@ impl ClusterWatch {
             for group in self.groups.values_mut() {
                 group.take(&mut self.arrived).await?;
             }
-            self.release();
+            self.ready
+                .extend(release(&mut self.held, &mut self.arrived));
             if self.ready.is_empty() && self.held.is_empty() {
                 Timer::after(PAUSE).await;
             }
@@ -201,22 +202,45 @@ impl ClusterWatch {
         });
         Ok(())
     }
+}
 
-    /// Every group was asked after the held changes had been made, so their keys' earlier changes have arrived.
-    fn release(&mut self) {
-        let mut due = std::mem::take(&mut self.held);
-        let latest: HashMap<_, _> = due.iter().map(|it| (it.key.clone(), it.number)).collect();
-        for change in self.arrived.drain(..) {
-            match latest
-                .get(&change.key)
-                .is_some_and(|number| change.number < *number)
-            {
-                true => due.push(change),
-                false => self.held.push(change),
-            }
+/// The changes that are due. Every group was asked after the held ones had been made, so their keys' earlier changes
+/// have arrived.
+fn release(held: &mut Vec<Change>, arrived: &mut Vec<Change>) -> Vec<Change> {
+    let mut due = std::mem::take(held);
+    let latest: HashMap<_, _> = due.iter().map(|it| (it.key.clone(), it.number)).collect();
+    for change in arrived.drain(..) {
+        match latest
+            .get(&change.key)
+            .is_some_and(|number| change.number < *number)
+        {
+            true => due.push(change),
+            false => held.push(change),
         }
-        self.held.sort_by_key(|it| it.number);
-        due.sort_by_key(|it| it.number);
-        self.ready.extend(due);
+    }
+    due.sort_by_key(|it| it.number);
+    due
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::store::Value;
+
+    #[test]
+    fn a_change_at_a_key_s_new_group_waits_for_those_at_its_old_one() {
+        let (mut held, change) = (Vec::new(), |number| Change {
+            number,
+            key: b"k".into(),
+            value: Value::Nothing,
+        });
+        let rounds = [&[7][..], &[9, 5], &[8], &[]].map(|numbers| {
+            let due = release(
+                &mut held,
+                &mut numbers.iter().copied().map(change).collect(),
+            );
+            due.iter().map(|it| it.number).collect::<Vec<_>>()
+        });
+        assert_eq!(rounds, [&[][..], &[5, 7], &[8, 9], &[]]);
     }
 }

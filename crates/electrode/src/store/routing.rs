@@ -80,6 +80,18 @@ impl Cluster {
 
     /// The same with all known groups, the own one first, until one names the shards.
     pub(crate) async fn discover(&self, own: &Client) -> Result<Vec<u16>, RequestError> {
+        let began = Instant::now();
+        loop {
+            let round = Instant::now();
+            let found = self.ask_each_for_shards(own).await;
+            // Only silence is worth another round.
+            if found.is_ok() || round.elapsed() < FRESH || began.elapsed() >= own.deadline {
+                return found;
+            }
+        }
+    }
+
+    async fn ask_each_for_shards(&self, own: &Client) -> Result<Vec<u16>, RequestError> {
         let (deadline, mut found) = (own.deadline.min(FRESH), Ok(Vec::new()));
         let others = self.shards().into_iter().filter(|it| *it != self.own);
         for shard in [self.own].into_iter().chain(others) {

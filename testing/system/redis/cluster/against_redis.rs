@@ -217,7 +217,7 @@ fn a_real_cluster_is_followed_through_a_restart_and_a_migration() {
     let expected = write(3);
     expect(
         &cluster[0],
-        &["import", "--cut-over", &url, "--timeout", "1"],
+        &["import", "--cut-over", &url, "--timeout", "5"],
         1,
         "a cut-over needs",
     );

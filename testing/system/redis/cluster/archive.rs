@@ -50,6 +50,7 @@ fn every_moment_of_a_move_is_restored_with_all_keys() {
     cluster.expect_move(1, 0, 9000..=16383);
     let now = || u64::try_from(UNIX_EPOCH.elapsed().unwrap().as_millis()).unwrap();
     let (began, _, ended) = (now(), cluster.expect_move(0, 1, 0..=8191), now());
+    wait_until("a later moment", || now() > ended + 10);
     client.call::<()>("set last 1");
     let moment = |ms: u64| format!("@{}.{:03}", ms / 1000, ms % 1000);
     wait_until("the archive", || {
