@@ -55,6 +55,8 @@ struct Point {
 struct Curve {
     setting: Setting,
     points: [Point; CLIENTS.len()],
+    /// The highest throughput of each round.
+    peaks: Vec<f64>,
 }
 
 impl Curve {
@@ -102,7 +104,7 @@ pub(crate) fn measure(options: &Options) -> Result<Table> {
     let is_wanted = |row: &usize| options.row.is_empty() || options.row.contains(row);
     let wanted = (1..).zip(all).filter(|(row, _)| is_wanted(row));
     let mut samples: Vec<_> = wanted
-        .map(|(_, setting)| (setting, CLIENTS.map(|_| Vec::new())))
+        .map(|(_, setting)| (setting, CLIENTS.map(|_| Vec::<Point>::new())))
         .collect();
     for round in 1..=rounds {
         for (setting, points) in &mut samples {
@@ -117,6 +119,9 @@ pub(crate) fn measure(options: &Options) -> Result<Table> {
     }
     let curves = samples.into_iter().map(|(setting, points)| Curve {
         setting,
+        peaks: (0..rounds)
+            .map(|round| points.iter().map(|it| it[round].rate).fold(0.0, f64::max))
+            .collect(),
         points: points.map(|rounds| medians(&rounds)),
     });
     let curves: Vec<Curve> = curves.collect();
@@ -174,7 +179,7 @@ fn row(curve: &Curve, all: &[Curve]) -> Vec<Cell> {
         ..setting
     };
     let baseline = all.iter().find(|it| it.setting == unaccelerated);
-    let ratio = baseline.map(|it| Cell::Number(peak.rate / it.peak().rate, 2));
+    let ratio = baseline.map(|it| Cell::ratio(&curve.peaks, &it.peaks));
     vec![
         Cell::text(setting.op),
         Cell::count(setting.replicas),
@@ -192,7 +197,10 @@ fn csv(curves: &[Curve]) -> Result<String> {
     let mut text = String::from(
         "load,replicas,batching,programs,clients,requests_per_s,p50_us,p99_us,primary_cpu_us,replicas_cpu_us\n",
     );
-    for Curve { setting, points } in curves {
+    for Curve {
+        setting, points, ..
+    } in curves
+    {
         let (op, replicas) = (setting.op, setting.replicas);
         let (batching, programs) = (on_or_off(setting.batching), PROGRAMS[setting.programs].0);
         for (clients, it) in CLIENTS.iter().zip(points) {

@@ -104,15 +104,16 @@ pub(crate) fn measure_follow(options: &Options) -> Result<Table> {
         let samples = (0..rounds)
             .map(|_| follow(&ours, options, load))
             .collect::<Result<Vec<_>>>()?;
-        let [rate, applied, paused] = [0, 1, 2].map(|at| median(samples.iter().map(|it| it[at])));
-        let counts = [load.0 as f64, load.1 as f64, rate.round()].map(Cell::whole);
+        let [rate, applied, paused] = [0, 1, 2].map(|at| samples.iter().map(move |it| it[at]));
+        let counts = [load.0, load.1].map(Cell::count);
         rows.push(
             counts
                 .into_iter()
                 .chain([
-                    Cell::whole(applied.round()),
-                    match paused.is_finite() {
-                        true => Cell::whole(paused),
+                    Cell::range(rate, 0),
+                    Cell::range(applied, 0),
+                    match median(paused.clone()).is_finite() {
+                        true => Cell::range(paused, 0),
                         false => Cell::text("fell behind"),
                     },
                 ])
@@ -182,14 +183,10 @@ pub(crate) fn measure_archive(options: &Options) -> Result<Table> {
     {
         let pair = |_| anyhow::Ok((rate(load, false)?, rate(load, true)?));
         let (without, with): (Vec<_>, Vec<_>) = (0..rounds).map(pair).collect::<Result<_>>()?;
+        let ratio = Cell::ratio(&with, &without);
         let (without, with) = (median(without), median(with));
         let counts = [load.0 as f64, load.1 as f64, without.round(), with.round()].map(Cell::whole);
-        rows.push(
-            counts
-                .into_iter()
-                .chain([Cell::Number(with / without, 2)])
-                .collect(),
-        );
+        rows.push(counts.into_iter().chain([ratio]).collect());
     }
     let setting =
         format!("SET on 50 connections over 1 ms; medians of {rounds} alternating rounds");
@@ -243,8 +240,8 @@ pub(crate) fn measure_tools(options: &Options) -> Result<Table> {
             output_of(ours.electrode(words)?)?;
             anyhow::Ok(bytes / 1e6 / begun.elapsed().as_secs_f64())
         };
-        let rate = median((0..rounds).map(run).collect::<Result<Vec<_>>>()?);
-        rows.push(vec![Cell::text(words[0]), Cell::whole(rate.round())]);
+        let rates = (0..rounds).map(run).collect::<Result<Vec<_>>>()?;
+        rows.push(vec![Cell::text(words[0]), Cell::range(rates, 0)]);
     }
     let setting = format!(
         "{} MiB in values of 16 KiB over 1 ms; medians of {rounds} rounds",

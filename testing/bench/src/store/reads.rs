@@ -7,7 +7,7 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use electrode_load::{Load, Replies, median};
+use electrode_load::{Load, Replies};
 use electrode_vr::SplitMix64;
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::unistd::Pid;
@@ -35,7 +35,7 @@ enum Keys {
 }
 
 /// A name, our figure, and the one to compare it with.
-type Row = (String, f64, f64);
+type Row = (String, Vec<f64>, Vec<f64>);
 
 impl Keys {
     fn draw(self, random: &mut SplitMix64) -> String {
@@ -167,14 +167,14 @@ fn writes_at(
     load.end()
 }
 
-/// The median of each figure over so many rounds.
-fn medians<const N: usize>(
+/// Each figure's values in so many rounds.
+fn repeat<const N: usize>(
     rounds: usize,
     mut round: impl FnMut() -> Result<[f64; N]>,
-) -> Result<[f64; N]> {
+) -> Result<[Vec<f64>; N]> {
     let all = (0..rounds).map(|_| round()).collect::<Result<Vec<_>>>()?;
     Ok(std::array::from_fn(|at| {
-        median(all.iter().map(|it| it[at]))
+        all.iter().map(|it| it[at]).collect()
     }))
 }
 
@@ -199,7 +199,7 @@ fn reads(link: Link, options: &Options) -> Result<Vec<Row>> {
     ];
     let mut rows = Vec::new();
     // Each round has all loads, so that they can be compared with each other too.
-    let figures = medians(options.rounds(5), || {
+    let figures = repeat(options.rounds(5), || {
         let mut figures = [0.0; 16];
         let runs = loads
             .iter()
@@ -209,7 +209,8 @@ fn reads(link: Link, options: &Options) -> Result<Vec<Row>> {
         }
         Ok(figures)
     })?;
-    for ((name, ..), &[ours, our_cpu, peer, peer_cpu]) in loads.iter().zip(figures.as_chunks().0) {
+    for ((name, ..), figures) in loads.iter().zip(figures.as_chunks().0) {
+        let [ours, our_cpu, peer, peer_cpu] = figures.clone();
         rows.push((format!("{name}: per second, beside Valkey"), ours, peer));
         rows.push(("per second of the backup's CPU".into(), our_cpu, peer_cpu));
     }
@@ -257,7 +258,7 @@ fn writes(link: Link, options: &Options) -> Result<Vec<Row>> {
         anyhow::Ok(replies.latency(500).as_secs_f64() * 1e6)
     };
     let victim = servers.process_ids()?[2];
-    let [none, busy, healthy, stopped, starved] = medians(options.rounds(3), || {
+    let [none, busy, healthy, stopped, starved] = repeat(options.rounds(3), || {
         // The leases of the last round end.
         thread::sleep(Duration::from_millis(2200));
         let none = latency(&mut servers, false)?;
@@ -272,7 +273,7 @@ fn writes(link: Link, options: &Options) -> Result<Vec<Row>> {
         (
             "median SET with two holders: µs, beside none".into(),
             healthy,
-            none,
+            none.clone(),
         ),
         (
             "the same while one is stopped for 20 ms in 25".into(),
@@ -310,7 +311,7 @@ fn deaths(link: Link, options: &Options) -> Result<Vec<Row>> {
                 pause(Setup::Ours, victim)?,
             ])
         };
-        let [leased, plain] = medians(options.rounds(3), round)?;
+        let [leased, plain] = repeat(options.rounds(3), round)?;
         Ok((
             format!("pause of writes at the death of {name}: ms, beside no leases"),
             leased,
@@ -345,18 +346,11 @@ pub(crate) fn measure(options: &Options) -> Result<Table> {
             loss: 0,
         });
         for (name, ours, other) in part(link, options)? {
-            eprintln!(
-                "{ms} ms, {name}: {ours:.0} / {other:.0} = {:.2}",
-                ours / other
-            );
+            let ratio = Cell::ratio(&ours, &other);
+            let [ours, other] = [ours, other].map(|rounds| Cell::range(rounds, 0));
+            eprintln!("{ms} ms, {name}: {ours} / {other} = {ratio}");
             let (name, link) = (Cell::text(name), Cell::text(format!("{ms} ms")));
-            rows.push(vec![
-                name,
-                link,
-                Cell::whole(ours),
-                Cell::whole(other),
-                Cell::Number(ours / other, 2),
-            ]);
+            rows.push(vec![name, link, ours, other, ratio]);
         }
     }
     Ok(Table {

@@ -3,7 +3,6 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
-use electrode_load::median;
 use electrode_vr::SplitMix64;
 
 use super::servers::{self, KEYS, Servers, Setup, Work};
@@ -84,12 +83,8 @@ pub(crate) fn measure(options: &Options) -> Result<Table> {
     let measured = names.into_iter().zip(samples).filter(|it| !it.1.is_empty());
     let rows = measured.map(|(name, samples)| {
         let (times, rates): (Vec<_>, Vec<_>) = samples.into_iter().unzip();
-        let seconds = Cell::Number(median(times).as_secs_f64(), 1);
-        vec![
-            Cell::text(name),
-            seconds,
-            Cell::whole(median(rates).round()),
-        ]
+        let seconds = Cell::range(times.iter().map(Duration::as_secs_f64), 1);
+        vec![Cell::text(name), seconds, Cell::range(rates, 0)]
     });
     Ok(Table {
         setting: format!(
