@@ -47,7 +47,7 @@ def check(what, interface, verdict, hook):
 
         start(1, "ip netns exec far", f"--interface {interface} --hook xdp")
         start(2, "ip netns exec far", "--accelerate none")
-        said = machine.succeed(f"electrode doctor --json --interface {interface}", timeout=60)
+        said = machine.succeed(f"electrode doctor --json --xdp --interface {interface}", timeout=60)
         findings = {finding["subject"]: finding for finding in json.loads(said)["findings"]}
         xdp = findings["XDP"]
         word, detail, remedy = verdict
@@ -92,6 +92,8 @@ def check(what, interface, verdict, hook):
 # In the order of `cards` in scenarios.json. An old QEMU has no igb.
 vmxnet3, spare, e1000e, virtio = (cable(number) for number in range(4))
 assert "rx-1" in machine.succeed(f"ls /sys/class/net/{virtio}/queues")
+with subtest("by default doctor tries no XDP on a card that may reset its link"):
+    assert "not tried without --xdp" in machine.succeed(f"electrode doctor --interface {e1000e}", timeout=60)
 check("virtio_net with several queues", virtio, NATIVE, "native")
 check("vmxnet3", vmxnet3, NATIVE, "native")
 check("e1000e", e1000e, ("note", "generic only", None), "generic")

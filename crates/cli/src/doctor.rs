@@ -29,10 +29,13 @@ use finding::{Finding, Verdict};
     error_code(1, "replicas can run here only in user space")
 )]
 pub(crate) struct Doctor {
-    /// network interface to check; a program that passes everything is attached to it for a moment.
-    /// XDP is left out where it is known to reset the link
+    /// network interface to check; a program that passes everything is attached to it for a moment
     #[argh(option)]
     interface: Option<String>,
+
+    /// also try XDP where that may reset the link, or leave LRO off
+    #[argh(switch)]
+    xdp: bool,
 
     /// configuration of a running group, which is compared with the production checklist (default: $ELECTRODE_CONFIG, then
     /// ./config.txt if it exists)
@@ -55,9 +58,9 @@ pub(crate) struct Doctor {
 
 pub(crate) fn run(arguments: Doctor) -> ExitCode {
     let mut findings = machine::examine();
-    findings.extend(programs::examine());
+    findings.extend(programs::examine(arguments.xdp));
     match &arguments.interface {
-        Some(name) => findings.extend(interface::examine(name)),
+        Some(name) => findings.extend(interface::examine(name, arguments.xdp)),
         None => findings.push(
             Finding::note("interface", "not checked")
                 .remedy("name the interface that leads to the other replicas: electrode doctor --interface eth0"),

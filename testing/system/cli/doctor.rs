@@ -34,9 +34,17 @@ impl Pair {
 
     /// Runs the doctor at one end. Returns its exit code and its report.
     fn doctor(&self, interface: &str) -> (Option<i32>, Value) {
+        self.doctor_with(interface, &[])
+    }
+
+    fn doctor_with(&self, interface: &str, flags: &[&str]) -> (Option<i32>, Value) {
         let mut command = Command::new("ip");
         command.args(["netns", "exec", &self.names[0], crate::ELECTRODE]);
-        report(command.args(["doctor", "--json", "--interface", interface]))
+        report(
+            command
+                .args(["doctor", "--json", "--interface", interface])
+                .args(flags),
+        )
     }
 }
 
@@ -160,6 +168,25 @@ fn a_part_of_a_bridge_names_the_bridge() {
     let (code, report) = pair.doctor("v0");
     assert_eq!((code, about(&report, "br0").0), (Some(0), "note"));
     assert!(report.to_string().contains("--interface br0"));
+}
+
+/// Generic XDP would turn LRO off in the devices below, for good.
+#[test]
+fn xdp_is_tried_on_other_devices_only_if_asked_for() {
+    if !require_root() {
+        return;
+    }
+    let pair = Pair::new("o");
+    pair.ip(&["link", "add", "br0", "up", "type", "bridge"]);
+    pair.ip(&["link", "set", "v0", "master", "br0"]);
+    for (flags, said) in [
+        (&[][..], "not tried without --xdp"),
+        (&["--xdp"], "generic only"),
+    ] {
+        let (_, report) = pair.doctor_with("br0", flags);
+        let (verdict, detail) = about(&report, "XDP");
+        assert!(verdict == "note" && detail.starts_with(said), "{detail}");
+    }
 }
 
 /// A veth has native XDP if its peer's frames fit into a page.

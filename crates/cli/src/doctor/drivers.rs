@@ -50,6 +50,23 @@ fn resetting_in(root: &Path, interface: &str) -> Option<String> {
     })
 }
 
+/// The modes of XDP to try.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Trial {
+    Neither,
+    Native,
+    Both,
+}
+
+/// The modes that are known to leave the host as it was. Generic XDP turns LRO off for good, in lower devices too.
+pub(super) fn harmless(name: &str, kind: Option<&str>, driver: Option<&str>) -> Trial {
+    match (name, kind, driver) {
+        ("lo", ..) | (_, Some("veth"), _) => Trial::Both,
+        (.., Some("virtio_net")) => Trial::Native,
+        _ => Trial::Neither,
+    }
+}
+
 /// Why TC ingress is the default on this kind of device.
 pub(super) fn why_tc(kind: Option<&str>, resetting: Option<&str>) -> String {
     let why = match (kind, resetting) {

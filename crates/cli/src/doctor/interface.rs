@@ -5,8 +5,8 @@ use std::process::Command;
 
 use electrode_dataplane::probe::{self, Attachable, Foreign, Interface};
 
-use super::drivers;
-use super::finding::Finding;
+use super::drivers::{self, Trial};
+use super::finding::{Finding, Verdict};
 
 /// The largest IP packet that the fast path handles: 1472 bytes of message after the IPv4 and UDP
 /// headers.
@@ -18,7 +18,8 @@ const NATIVE_MTU: u32 = 3000;
 
 const VETH_REMEDY: &str = "at the other end, in its network namespace: `ethtool -K NAME gro on`; otherwise backups answer in user space";
 
-pub(super) fn examine(name: &str) -> Vec<Finding> {
+/// With `wants_xdp` it tries XDP at any cost, and a refusal is a failure.
+pub(super) fn examine(name: &str, wants_xdp: bool) -> Vec<Finding> {
     let subject = format!("interface {name}");
     let interface = match probe::interface(name) {
         Ok(Some(interface)) => interface,
@@ -45,10 +46,19 @@ pub(super) fn examine(name: &str) -> Vec<Finding> {
     }
     findings.push(mtu(name, &interface));
     let resetting = drivers::resetting(name);
-    findings.push(match &resetting {
-        Some(driver) => untried_xdp(name, &interface, driver),
-        None => xdp(name, &interface),
-    });
+    let driver = drivers::driver(name);
+    let trial = match wants_xdp {
+        true => Trial::Both,
+        false => drivers::harmless(name, interface.kind.as_deref(), driver.as_deref()),
+    };
+    let mut xdp = match trial {
+        Trial::Neither => untried_xdp(name, &interface, resetting.as_deref()),
+        _ => xdp(name, &interface, trial),
+    };
+    if xdp.verdict == Verdict::NotOk && !wants_xdp {
+        xdp.verdict = Verdict::Note;
+    }
+    findings.push(xdp);
     if interface.kind.as_deref() == Some("veth") {
         let detail = "one end of a pair; what XDP_TX sends is lost unless the other end has GRO, or an XDP program";
         findings.push(Finding::note("veth", detail).remedy(VETH_REMEDY));
@@ -100,19 +110,23 @@ fn mtu(name: &str, interface: &Interface) -> Finding {
     ))
 }
 
-fn untried_xdp(name: &str, interface: &Interface, driver: &str) -> Finding {
-    let detail =
-        format!("not tried, since {driver} resets the link for it; only --hook xdp needs it");
+fn untried_xdp(name: &str, interface: &Interface, resetting: Option<&str>) -> Finding {
+    let harm = match resetting {
+        Some(driver) => format!("{driver} resets the link for it"),
+        None => "it may reset the link, or leave LRO off".into(),
+    };
+    let detail = format!("not tried without --xdp, since {harm}; the default hook doesn't need it");
     let finding = Finding::note("XDP", detail);
-    match drivers::remedy(driver, name, interface.mtu) {
+    match why_not_native(name, interface) {
         Some(remedy) => finding.remedy(remedy),
         None => finding,
     }
 }
 
-fn xdp(name: &str, interface: &Interface) -> Finding {
+fn xdp(name: &str, interface: &Interface, trial: Trial) -> Finding {
     let native = probe::xdp(interface.index, true);
     let generic = match native {
+        Attachable::No(_) if trial == Trial::Native => return untried_xdp(name, interface, None),
         Attachable::No(_) => probe::xdp(interface.index, false),
         _ => Attachable::Yes,
     };
@@ -248,7 +262,6 @@ fn neighbours(interface: &Interface) -> Finding {
 
 #[cfg(test)]
 mod tests {
-    use super::super::finding::Verdict;
     use super::*;
 
     #[test]

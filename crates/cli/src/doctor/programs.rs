@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 use electrode_dataplane::probe::{self, Outcome};
 use electrode_dataplane::{
-    AttachError, Dataplane, Options, Programs, Requests, missing_capabilities,
+    AttachError, Dataplane, IngressHook, Options, Programs, Requests, missing_capabilities,
 };
 use electrode_vr::{Members, ReplicaId};
 
@@ -15,7 +15,7 @@ use super::finding::Finding;
 const ALLOWED_BPF: &str = "allow the system call bpf in the unit's SystemCallFilter or the \
     container's seccomp profile, and use no user namespace";
 
-pub(super) fn examine() -> Vec<Finding> {
+pub(super) fn examine(wants_xdp: bool) -> Vec<Finding> {
     let features = probe::features();
     if features
         .iter()
@@ -43,6 +43,11 @@ pub(super) fn examine() -> Vec<Finding> {
             _ => Finding::ok(feature.name, format!("for {}", feature.needed_by)),
         })
         .collect();
+    let hook = match wants_xdp {
+        true => IngressHook::Xdp,
+        false => IngressHook::Tc,
+    };
+    let load = |names, programs, requests| load(names, programs, requests, hook);
     let none = Programs::default();
     findings.extend([
         load(
@@ -75,7 +80,7 @@ pub(super) fn examine() -> Vec<Finding> {
 }
 
 /// Loads the programs as a replica would, but doesn't attach them.
-fn load(names: &str, programs: Programs, requests: Requests) -> Finding {
+fn load(names: &str, programs: Programs, requests: Requests, hook: IngressHook) -> Finding {
     // These addresses are reserved for documentation (RFC 5737). Nothing is sent to them.
     let address = |host| SocketAddr::from((Ipv4Addr::new(192, 0, 2, host), 1));
     let options = Options {
@@ -85,7 +90,7 @@ fn load(names: &str, programs: Programs, requests: Requests) -> Finding {
         answer: true,
         starved: 1_000_000_000,
         allow_generic: true,
-        hook: electrode_dataplane::IngressHook::Xdp,
+        hook,
         members: Members::new(3, ReplicaId(0)),
         replicas: (1..=3).map(address).collect(),
         key: [0; 16],
