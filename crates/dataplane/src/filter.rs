@@ -19,7 +19,7 @@ use nix::libc;
 
 use crate::attach::{self, AttachError, chain};
 use crate::link::Link;
-use crate::netlink::{DUMP, Netlink, u32_at};
+use crate::netlink::{DUMP, Netlink, attributes, u32_at};
 
 /// The name that `tc filter show` prints.
 const NAME: &str = "electrode";
@@ -60,6 +60,16 @@ fn filters(interface: u32, direction: TcAttachType) -> io::Result<Vec<(u16, u32)
     Ok(replies.iter().map(place).filter(|it| it.1 != 0).collect())
 }
 
+/// Whether an `ingress` qdisc has the place of clsact. It would run a filter for egress on incoming packets.
+fn has_ingress_qdisc(interface: u32) -> io::Result<bool> {
+    let netlink = Netlink::open(NETLINK_ROUTE, &[])?;
+    let replies = netlink.request(libc::RTM_GETQDISC, DUMP, &[0; 20])?;
+    Ok(replies.iter().any(|reply| {
+        u32_at(reply, 4) == interface
+            && attributes(reply, 20).any(|it| it == (libc::TCA_KIND, b"ingress\0"))
+    }))
+}
+
 /// A filter that continues in a program. Dropping it detaches it.
 pub(crate) struct Filter {
     _link: SchedClassifierLink,
@@ -89,6 +99,14 @@ impl Filter {
             Err(error) => return Err(refused(&error)),
         }
         let (handle, index) = (handle_of(address, name), Link::named(interface)?.index);
+        if direction == TcAttachType::Egress
+            && has_ingress_qdisc(index).map_err(|error| refused(&error))?
+        {
+            return Err(refused(&io::Error::other(format!(
+                "it has an `ingress` qdisc, which takes no filters for egress: run `tc qdisc del dev {interface} ingress`, \
+                 and add its filters to a `clsact` qdisc"
+            ))));
+        }
         let mut first = PRIORITY;
         for other in filters(index, direction).map_err(|error| refused(&error))? {
             let (priority, its_handle) = (other.0, TcHandle::from(other.1));
@@ -212,6 +230,35 @@ mod tests {
             drop(dropping(1));
             assert!(!passes());
             assert_eq!(priorities(), [PRIORITY]);
+        })
+        .unwrap();
+    }
+
+    #[test]
+    fn a_filter_for_egress_is_refused_by_an_ingress_qdisc() {
+        if !require_root() {
+            return;
+        }
+        let lab = Lab::new("qdisc").unwrap();
+        let host = lab.host("a").unwrap();
+        let added = host
+            .command("tc")
+            .args("qdisc add dev lo ingress".split(' '))
+            .status();
+        assert!(added.unwrap().success());
+        host.in_namespace(|| {
+            let (ebpf, address) = (with_verdict(TC_ACT_SHOT), ([10, 0, 0, 1], 1).into());
+            let program = ("broadcast", ebpf.program("test").unwrap().fd().unwrap());
+            let error = Filter::attach(program, ("lo", TcAttachType::Egress), address).err();
+            assert!(
+                error
+                    .unwrap()
+                    .to_string()
+                    .contains("tc qdisc del dev lo ingress")
+            );
+            assert!(passes());
+            let _ingress = dropping(1);
+            assert!(!passes());
         })
         .unwrap();
     }

@@ -191,7 +191,7 @@ impl Dataplane {
         Ok(())
     }
 
-    /// The same interface under any name; or else one with its last name, or with the replica's
+    /// The same interface under any name; or else an Ethernet device with its last name, or with the replica's
     /// address.
     fn find_interface(&mut self) -> io::Result<Option<Link>> {
         if let Some(link) = &self.link
@@ -199,12 +199,18 @@ impl Dataplane {
         {
             return Ok(Some(Link::from(&same)));
         }
-        let successor = interface_index(&self.attachment.interface)
-            .or_else(|| interface_index(&interface_with(self.address()?.ip())?));
-        match successor {
-            Some(index) => Ok(self.neighbours.link(index)?.as_ref().map(Link::from)),
-            None => Ok(None),
+        let holder = self.address().and_then(|own| interface_with(own.ip()));
+        for name in [&self.attachment.interface].into_iter().chain(&holder) {
+            if let Some(index) = interface_index(name)
+                && let Some(link) = self.neighbours.link(index)?
+                // Routed hosts keep their address on loopback or a dummy device, where no peer's packet passes.
+                && link.hardware == nix::libc::ARPHRD_ETHER
+                && link.kind.as_deref() != Some("dummy")
+            {
+                return Ok(Some(Link::from(&link)));
+            }
         }
+        Ok(None)
     }
 }
 

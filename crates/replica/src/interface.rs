@@ -68,6 +68,14 @@ fn towards(own: SocketAddr, peer: SocketAddr) -> Result<String, InterfaceError> 
     interface_towards(own, peer).ok_or(InterfaceError::NoRoute { peer, source })
 }
 
+/// The interface that the operator has named. It may be loopback.
+pub(crate) fn named(name: &str) -> Result<String, InterfaceError> {
+    match name {
+        "lo" => Ok(name.to_owned()),
+        _ => ethernet(name.to_owned()),
+    }
+}
+
 /// Refuses loopback, and tunnels whose packets the programs can't read.
 fn ethernet(name: String) -> Result<String, InterfaceError> {
     match probe::interface(&name) {

@@ -42,7 +42,7 @@ impl Plan {
             Accelerate::Only(programs) => (programs, false),
         };
         let interface = match &options.interface {
-            Some(name) => name.clone(),
+            Some(name) => interface::named(name)?,
             None => interface::find(options.index.index(), &options.replicas)?,
         };
         let mtu = dataplane::interface_mtu(&interface)?;
