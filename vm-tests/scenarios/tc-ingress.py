@@ -3,6 +3,18 @@
 start_all()
 machine.wait_for_unit("multi-user.target")
 
+with subtest("without TCX links, an ingress qdisc is refused before a replica joins its group"):
+    machine.succeed(
+        "ip link add taken type veth peer name spare && ip link set taken up && ip link set spare up",
+        "tc qdisc add dev taken ingress && printf 'replica 127.0.0.1:7700\\n' > /tmp/one.txt",
+    )
+    if tuple(int(number) for number in machine.succeed("uname -r").split(".")[:2]) < (6, 6):
+        replica = "replica --config /tmp/one.txt --index 0 --state-dir /tmp/one --accelerate all"
+        for command in ("doctor", replica):
+            said = machine.fail(f"electrode {command} --interface taken 2>&1", timeout=60)
+            assert "tc qdisc del dev taken ingress" in said and "normal" not in said, said
+    machine.succeed("ip link del taken")
+
 with subtest("the programs get in front of others, and end with their process"):
     test = "group::hooks::the_programs_get_in_front"
     said = machine.succeed(f"ELECTRODE_TEST_SLOWNESS=20 system-tests --test-threads=1 {test} 2>&1", timeout=120)

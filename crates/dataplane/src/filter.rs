@@ -60,14 +60,27 @@ fn filters(interface: u32, direction: TcAttachType) -> io::Result<Vec<(u16, u32)
     Ok(replies.iter().map(place).filter(|it| it.1 != 0).collect())
 }
 
-/// Whether an `ingress` qdisc has the place of clsact. It would run a filter for egress on incoming packets.
-fn has_ingress_qdisc(interface: u32) -> io::Result<bool> {
-    let netlink = Netlink::open(NETLINK_ROUTE, &[])?;
-    let replies = netlink.request(libc::RTM_GETQDISC, DUMP, &[0; 20])?;
-    Ok(replies.iter().any(|reply| {
-        u32_at(reply, 4) == interface
-            && attributes(reply, 20).any(|it| it == (libc::TCA_KIND, b"ingress\0"))
-    }))
+/// Refuses an `ingress` qdisc in the place of clsact. It would run a filter for egress on incoming packets.
+pub(crate) fn check_qdisc(interface: &str) -> Result<(), AttachError> {
+    let refused = |reason| AttachError::Tc {
+        interface: interface.to_owned(),
+        reason,
+    };
+    let index = Link::named(interface)?.index;
+    let qdiscs = Netlink::open(NETLINK_ROUTE, &[])
+        .and_then(|netlink| netlink.request(libc::RTM_GETQDISC, DUMP, &[0; 20]))
+        .map_err(|error| refused(chain(&error)))?;
+    let is_in_the_way = |qdisc: &Vec<u8>| {
+        u32_at(qdisc, 4) == index
+            && attributes(qdisc, 20).any(|it| it == (libc::TCA_KIND, b"ingress\0"))
+    };
+    match qdiscs.iter().any(is_in_the_way) {
+        true => Err(refused(format!(
+            "its `ingress` qdisc takes no filters for egress: run `tc qdisc del dev {interface} ingress`, \
+             add its filters to a `clsact` qdisc, and restart the replica"
+        ))),
+        false => Ok(()),
+    }
 }
 
 /// A filter that continues in a program. Dropping it detaches it.
@@ -99,13 +112,8 @@ impl Filter {
             Err(error) => return Err(refused(&error)),
         }
         let (handle, index) = (handle_of(address, name), Link::named(interface)?.index);
-        if direction == TcAttachType::Egress
-            && has_ingress_qdisc(index).map_err(|error| refused(&error))?
-        {
-            return Err(refused(&io::Error::other(format!(
-                "it has an `ingress` qdisc, which takes no filters for egress: run `tc qdisc del dev {interface} ingress`, \
-                 and add its filters to a `clsact` qdisc"
-            ))));
+        if direction == TcAttachType::Egress {
+            check_qdisc(interface)?;
         }
         let mut first = PRIORITY;
         for other in filters(index, direction).map_err(|error| refused(&error))? {

@@ -20,7 +20,9 @@ use crate::memory::Pages;
 use crate::uninterrupted;
 
 pub use foreign::Foreign;
-pub use interface::{Attachable, Interface, Neighbour, has_xdp_frags, interface, tcx, xdp};
+pub use interface::{
+    Attachable, Interface, Neighbour, check_egress, has_xdp_frags, interface, tcx, xdp,
+};
 
 /// The result of a probe.
 #[derive(Clone, Debug, PartialEq, Eq)]

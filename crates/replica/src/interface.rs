@@ -28,7 +28,7 @@ pub enum InterfaceError {
     },
     /// It is loopback, or a tunnel.
     #[error(
-        "the other replicas are reached through {0}, which is no Ethernet device: the programs read only Ethernet frames"
+        "the programs would attach to {0}, which is no Ethernet device, and they read only Ethernet frames: give another --interface, or --accelerate none"
     )]
     NoEthernet(String),
     /// Two peers are reached through two interfaces.

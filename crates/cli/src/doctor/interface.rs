@@ -51,8 +51,11 @@ pub(super) fn examine(name: &str, wants_xdp: bool) -> Vec<Finding> {
         true => Trial::Both,
         false => drivers::harmless(name, interface.kind.as_deref(), driver.as_deref()),
     };
-    let mut xdp = match trial {
-        Trial::Neither => untried_xdp(name, &interface, resetting.as_deref()),
+    let mut xdp = match (trial, &interface.xdp_program) {
+        (Trial::Neither, None) => untried_xdp(resetting.as_deref()),
+        (Trial::Neither, Some(other)) => {
+            xdp_finding(name, Some(other), &Attachable::Busy, &Attachable::Busy)
+        }
         _ => xdp(name, &interface, trial),
     };
     if xdp.verdict == Verdict::NotOk && !wants_xdp {
@@ -110,23 +113,23 @@ fn mtu(name: &str, interface: &Interface) -> Finding {
     ))
 }
 
-fn untried_xdp(name: &str, interface: &Interface, resetting: Option<&str>) -> Finding {
+fn untried_xdp(resetting: Option<&str>) -> Finding {
     let harm = match resetting {
         Some(driver) => format!("{driver} resets the link for it"),
         None => "it may reset the link, or leave LRO off".into(),
     };
     let detail = format!("not tried without --xdp, since {harm}; the default hook doesn't need it");
-    let finding = Finding::note("XDP", detail);
-    match why_not_native(name, interface) {
-        Some(remedy) => finding.remedy(remedy),
-        None => finding,
-    }
+    Finding::note("XDP", detail)
 }
 
 fn xdp(name: &str, interface: &Interface, trial: Trial) -> Finding {
     let native = probe::xdp(interface.index, true);
-    let generic = match native {
-        Attachable::No(_) if trial == Trial::Native => return untried_xdp(name, interface, None),
+    let generic = match &native {
+        Attachable::No(reason) if trial == Trial::Native => {
+            let detail =
+                format!("not native: {reason}; --xdp tries generic XDP, which leaves LRO off");
+            return Finding::note("XDP", detail);
+        }
         Attachable::No(_) => probe::xdp(interface.index, false),
         _ => Attachable::Yes,
     };
@@ -205,10 +208,13 @@ fn tc(name: &str) -> Finding {
             Finding::not_ok("TC egress", "this process may not attach programs")
                 .remedy("run as root")
         }
-        Attachable::Busy | Attachable::No(_) => Finding::note(
-            "TC egress",
-            "no TCX link (Linux 6.6 has them), so the programs will be filters on a clsact qdisc",
-        ),
+        Attachable::Busy | Attachable::No(_) => match probe::check_egress(name) {
+            Ok(()) => Finding::note(
+                "TC egress",
+                "no TCX link (Linux 6.6 has them), so the programs will be filters on a clsact qdisc",
+            ),
+            Err(error) => Finding::not_ok("TC egress", error.to_string()),
+        },
     }
 }
 

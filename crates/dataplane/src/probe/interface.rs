@@ -11,7 +11,7 @@ use netlink_sys::protocols::NETLINK_ROUTE;
 use nix::libc;
 
 use super::{Foreign, PROGRAM, Refusal, load};
-use crate::attach::{chain, is_occupied};
+use crate::attach::{AttachError, chain, is_occupied};
 use crate::neighbours::{interface_index, interface_name};
 use crate::netlink::Netlink;
 use crate::rtnetlink::{LinkEntry, NeighbourEntry};
@@ -97,6 +97,17 @@ pub fn interface(name: &str) -> io::Result<Option<Interface>> {
         xdp_program: link.xdp.map(|id| Foreign::of(id, link.is_xdp_generic)),
         neighbours: neighbours.collect(),
     }))
+}
+
+/// Checks that nothing on the interface keeps a program from TC egress.
+///
+/// # Errors
+/// The kernel has no TCX links, and the interface has an `ingress` qdisc.
+pub fn check_egress(name: &str) -> Result<(), AttachError> {
+    crate::filter::check_qdisc(name).or_else(|error| match tcx(name) {
+        Attachable::Yes => Ok(()),
+        _ => Err(error),
+    })
 }
 
 /// Attaches an XDP program that passes every packet, and detaches it. With some drivers this resets

@@ -54,6 +54,9 @@ impl Plan {
         };
         if !best_effort {
             Dataplane::check_kernel(programs)?;
+            if programs.broadcast {
+                probe::check_egress(&interface)?;
+            }
             if hook != IngressHook::Tc {
                 Dataplane::check_vacant(&interface, programs)?;
             }
@@ -222,7 +225,7 @@ impl Shared {
         }
         if dataplane.attachment().ingress == Hook::Generic {
             tracing::warn!(
-                "{0} has only generic XDP, which saves less and turns GRO off for all its traffic; `electrode doctor --interface {0}` shows why",
+                "{0} has only generic XDP, which saves less and turns GRO off for all its traffic; `electrode doctor --xdp --interface {0}` shows why",
                 options.interface
             );
         }
