@@ -4,7 +4,7 @@
 //!
 //! Beside the kernel, bpf-asm's interpreter and rbpf run the same programs on the same frames and
 //! maps ([`shadow`]); any difference fails the test. So do the same programs in C, in the kernel,
-//! if there is a clang to compile them ([`clang`]).
+//! if there is a clang to compile them ([`clang`]), and our build for TC ingress ([`twin`]).
 //!
 //! Needs root; without it every test is skipped. "Fault n" names one of ten faults of a
 //! published prototype of this design. Each has a test here if one replica's kernel part is enough
@@ -37,4 +37,5 @@ mod races;
 mod refused;
 mod requests;
 mod shadow;
+mod twin;
 mod waking;

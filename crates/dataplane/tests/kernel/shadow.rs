@@ -1,4 +1,4 @@
-//! Runs the interpreter, rbpf, and clang's programs in the kernel beside our programs there. The
+//! Runs the interpreter, rbpf, and other builds in the kernel beside our XDP programs there. The
 //! others get every frame that a test gives to ours, with the same maps. They must give the same
 //! results: verdict, frame, maps, ring records, counters and copies (clang's leave through the same
 //! device as ours).
@@ -17,7 +17,7 @@ use electrode_fastpath::counters::Counters;
 use electrode_fastpath::programs::{Jump, NAMES, build};
 use nix::time::{ClockId, clock_gettime};
 
-use crate::clang::Clang;
+use crate::twin::{Build, Twin};
 
 /// The word of [`Shared`] that holds a time.
 const STALE_PASSED: usize = core::mem::offset_of!(Shared, stale_passed) / 8;
@@ -35,13 +35,12 @@ pub(crate) struct Shadow {
     /// Runs that they will still follow.
     left: u64,
     others: [Other; 2],
-    /// None if there is no clang.
-    clang: Option<Compiled>,
+    twins: Vec<Compiled>,
 }
 
-/// clang's programs.
+/// Another build of the programs.
 struct Compiled {
-    clang: Option<Clang>,
+    twin: Option<Twin>,
     /// As [`Other::taken`].
     taken: Vec<Vec<u8>>,
     /// Counters after the last run.
@@ -84,7 +83,11 @@ impl Shadow {
         Shadow {
             left: electrode_testkit::cases(FOLLOWED_RUNS),
             others: [other(EngineKind::Interpreter), other(EngineKind::Rbpf)],
-            clang: in_c.and_then(Clang::borrow).map(Compiled::new),
+            twins: [Build::Clang, Build::Tc]
+                .into_iter()
+                .filter_map(|build| Twin::borrow(build, in_c?))
+                .map(Compiled::new)
+                .collect(),
         }
     }
 
@@ -149,10 +152,10 @@ impl Shadow {
             assert!(same, "records in the rings of kernel and {}", other.engine);
             other.taken.clear();
         }
-        if let Some(clang) = &mut self.clang {
-            clang.take(&dataplane.image());
-            assert!(clang.taken == messages, "records in the ring of clang's");
-            clang.taken.clear();
+        for twin in &mut self.twins {
+            twin.take(&dataplane.image());
+            assert!(twin.taken == messages, "records in the ring of a twin");
+            twin.taken.clear();
         }
     }
 
@@ -183,8 +186,8 @@ impl Shadow {
         let now = sent
             .filter(|sent| *sent != before.image.delegated[SENT])
             .unwrap_or(now);
-        if let Some(clang) = &mut self.clang {
-            clang.compare(program, frame, (&ran, now), (&before, &after));
+        for twin in &mut self.twins {
+            twin.compare(program, frame, (&ran, now), (&before, &after));
         }
         let mut copies: Option<Vec<Vec<u8>>> = None;
         for other in &mut self.others {
@@ -217,31 +220,31 @@ impl Shadow {
 }
 
 impl Compiled {
-    fn new(clang: Clang) -> Compiled {
+    fn new(twin: Twin) -> Compiled {
         Compiled {
-            counters: counters_of(&clang.dataplane),
-            clang: Some(clang),
+            counters: counters_of(&twin.dataplane),
+            twin: Some(twin),
             taken: Vec::new(),
         }
     }
 
-    fn clang(&mut self) -> &mut Clang {
-        self.clang.as_mut().expect("it is given back at the end")
+    fn twin(&mut self) -> &mut Twin {
+        self.twin.as_mut().expect("it is given back at the end")
     }
 
     /// Takes the records that user space has taken from our programs' ring.
     fn take(&mut self, image: &Image) {
-        let mut taken = self.clang().image().ring[1];
+        let mut taken = self.twin().image().ring[1];
         while taken < image.ring[1] {
             let mut record = Vec::new();
-            if self.clang().dataplane.take_record(&mut record) {
+            if self.twin().dataplane.take_record(&mut record) {
                 self.taken.extend(message(&record));
             }
-            let after = self.clang().image().ring[1];
-            assert!(after > taken, "our programs' ring had more than clang's");
+            let after = self.twin().image().ring[1];
+            assert!(after > taken, "our programs' ring had more than a twin's");
             taken = after;
         }
-        assert_eq!(taken, image.ring[1], "taken of clang's ring, and of ours");
+        assert_eq!(taken, image.ring[1], "taken of a twin's ring, and of ours");
     }
 
     fn compare(
@@ -252,28 +255,33 @@ impl Compiled {
         (before, after): (&Moment, &Moment),
     ) {
         self.take(&before.image);
-        let clang = self.clang();
-        clang.dataplane.restore(&before.image);
-        let runner = clang.dataplane.runner();
-        let theirs = runner.run(program, frame).expect("the kernel runs it");
+        let twin = self.twin();
+        twin.dataplane.restore(&before.image);
+        let Some(theirs) = twin.run(program, frame) else {
+            return;
+        };
+        let build = twin.build;
         // The verdict on a message of an older view depends on the time. If the interval ended
         // between the two runs, both are right.
         let passes = before.image.shared[STALE_PASSED].wrapping_add(STALE_INTERVAL_NS);
         if (began_ns..=monotonic_ns()).contains(&passes) {
-            self.counters = counters_of(&clang.dataplane);
+            self.counters = counters_of(&twin.dataplane);
             return;
         }
-        assert_eq!(theirs, *ran, "verdict and frame of {program}: clang, ours");
         assert_eq!(
-            timeless(clang.image(), &before.image),
-            timeless(after.image.clone(), &before.image),
-            "maps after {program}: clang, ours"
+            theirs, *ran,
+            "verdict and frame of {program}: {build:?}, ours"
         );
-        let counters = counters_of(&clang.dataplane);
+        assert_eq!(
+            timeless(twin.image(), &before.image),
+            timeless(after.image.clone(), &before.image),
+            "maps after {program}: {build:?}, ours"
+        );
+        let counters = counters_of(&twin.dataplane);
         assert_eq!(
             moved(&self.counters, &counters),
             moved(&before.counters, &after.counters),
-            "counters of {program}: clang, ours"
+            "counters of {program}: {build:?}, ours"
         );
         self.counters = counters;
     }
@@ -282,10 +290,10 @@ impl Compiled {
 impl Drop for Compiled {
     fn drop(&mut self) {
         // After a failure the ring may hold anything, so the next test loads the programs again.
-        if let Some(clang) = self.clang.take()
+        if let Some(twin) = self.twin.take()
             && !std::thread::panicking()
         {
-            clang.give_back();
+            twin.give_back();
         }
     }
 }
