@@ -214,7 +214,8 @@ impl Group {
             // Without a backtrace a panic takes two lines, so the end of the log shows it.
             .env("RUST_BACKTRACE", "0")
             .stdin(Stdio::null());
-        if host.namespace().is_some() {
+        // With default options the replica chooses.
+        if host.namespace().is_some() && launch.accelerate != "auto" {
             command.args(["--interface", host.interface()]);
         }
         for variable in OF_A_SERVICE {

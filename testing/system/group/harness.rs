@@ -253,13 +253,20 @@ impl Group {
     /// A backup that has just started or was stalled catches up in user space, so one of a few rounds has to hold.
     #[track_caller]
     pub(crate) fn expect_kernel_commits(&self, ops: u64) {
-        let misses: Vec<String> = (0..5).map_while(|_| self.kernel_miss(ops)).collect();
+        self.expect_kernel_share(ops, 90);
+    }
+
+    /// The same for so many percent of the ops.
+    #[track_caller]
+    pub(crate) fn expect_kernel_share(&self, ops: u64, percent: u64) {
+        let miss = |_| self.kernel_miss(ops, percent);
+        let misses: Vec<String> = (0..5).map_while(miss).collect();
         assert!(misses.len() < 5, "{misses:#?}\n{}", self.describe());
     }
 
     /// One round of that. Returns which replica's kernel did too little.
     #[track_caller]
-    fn kernel_miss(&self, ops: u64) -> Option<String> {
+    fn kernel_miss(&self, ops: u64, percent: u64) -> Option<String> {
         let client = self.connect();
         let (before, after) = self.poll("ops without a view change", || {
             let before = self.wait_ready();
@@ -287,7 +294,7 @@ impl Group {
                 _ => rose("prepare", "stored"),
             };
             let (index, role) = (after.index, &after.role);
-            (did < ops * 9 / 10).then(|| {
+            (did < ops * percent / 100).then(|| {
                 format!("of {ops} ops, replica {index} ({role}) handled {did} in the kernel")
             })
         })

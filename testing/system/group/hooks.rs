@@ -1,6 +1,10 @@
 //! With default options the programs run at TC ingress. They leave the interface as it is, and share it.
 
-use electrode_lab::{Host, HostOptions, TestGroup};
+use std::net::UdpSocket;
+
+use bpf_asm::builder::{TC_ACT_OK, TC_ACT_SHOT, classifier};
+use electrode_lab::{Host, HostOptions, Loaded, TestGroup, attach_first_at_ingress, patience};
+use electrode_replica::StatusReport;
 use electrode_testkit::require_tool;
 
 use super::harness::{Group, kernel};
@@ -23,7 +27,7 @@ fn in_containers(ipv6: bool) -> Option<TestGroup> {
 }
 
 fn expect_all_at_tc(group: &Group) {
-    group.expect_kernel_commits(100);
+    group.expect_kernel_share(100, 95);
     for report in group.wait_ready() {
         let said = &report.accelerated;
         assert!(["tcx", "clsact"].contains(&said.mode()), "{said:?}");
@@ -121,6 +125,29 @@ fn the_programs_get_in_front_of_others_and_end_with_their_process() {
         (hooks.map(|it| status.matches(it).count()).contains(&3)).then_some(())
     });
     expect_all_at_tc(&group);
+    let handled = || {
+        let status = output_of(&group.client, &format!("{ask} --json"));
+        let status: serde_json::Value = serde_json::from_str(&status).unwrap();
+        [0, 1, 2].map(|index| {
+            let report: StatusReport =
+                serde_json::from_value(status["replicas"][index].clone()).unwrap();
+            let counted = |name| kernel(&report, "prepare_ok", name);
+            kernel(&report, "prepare", "stored")
+                + counted("completed")
+                + counted("completed_noticed")
+        })
+    };
+    let bench = ask.replace(
+        " status ",
+        " bench --read-share 0 --warmup 0 --requests 100 ",
+    );
+    group.poll("95 of the second group's 100 ops in its kernels", || {
+        let before = handled();
+        output_of(&group.client, &bench);
+        let mut both = before.into_iter().zip(handled());
+        both.all(|(before, after)| after >= before + 95)
+            .then_some(())
+    });
 
     for backup in group.backups() {
         group.kill(backup);
@@ -130,4 +157,135 @@ fn the_programs_get_in_front_of_others_and_end_with_their_process() {
         !put.status.success(),
         "a dead replica's programs have acknowledged it"
     );
+}
+
+/// Drops IPv4 datagrams to port 9, and accepts all other packets, so that later programs see none.
+fn firewall(host: &Host) -> Loaded {
+    let program = classifier("firewall", |f| {
+        let port = f.stack::<u16>();
+        port.write(0_u16);
+        f.load_bytes(36_u32, port);
+        f.if_(port.read().eq(9_u16.to_be()), || f.ret(TC_ACT_SHOT));
+        f.ret(TC_ACT_OK);
+    });
+    let mut program = Loaded::new(program.unwrap()).unwrap();
+    host.in_namespace(|| attach_first_at_ingress(&mut program, "eth0"))
+        .unwrap();
+    program
+}
+
+#[test]
+fn a_firewall_at_ingress_keeps_working_whoever_starts_first() {
+    let Some(group) = in_containers(false) else {
+        return;
+    };
+    let _earlier = firewall(&group.hosts[0]);
+    let group = Group::of(group);
+    expect_all_at_tc(&group);
+    let _later = [firewall(&group.hosts[1]), firewall(&group.hosts[2])];
+    let seen = || [1, 2].map(|it| kernel(&group.expect_status(it), "dispatch", "prepare"));
+    let before = seen();
+    group.poll("our programs in front again", || {
+        assert!(group.run(&["client", "put", "a", "b"]).status.success());
+        let after = seen();
+        let is_said = |it| group.expect_status(it).accelerated.why.is_none();
+        (after[0] > before[0] && after[1] > before[1] && is_said(1) && is_said(2)).then_some(())
+    });
+    expect_all_at_tc(&group);
+    let bind = |host: &Host, port| {
+        let socket = host.in_namespace(|| UdpSocket::bind((host.ipv4(), port)));
+        socket.unwrap().unwrap()
+    };
+    let sender = bind(&group.client, 0);
+    for host in &group.hosts {
+        let [closed, open] = [9, 10].map(|port| bind(host, port));
+        for to in [&closed, &open] {
+            sender.send_to(b"x", to.local_addr().unwrap()).unwrap();
+        }
+        open.set_read_timeout(Some(patience())).unwrap();
+        closed.set_nonblocking(true).unwrap();
+        assert!(open.recv(&mut [0]).is_ok() && closed.recv(&mut [0]).is_err());
+    }
+}
+
+/// Network plugins with BPF host routing do that, such as Cilium.
+#[test]
+fn the_kernels_store_and_count_what_the_node_redirects_into_their_pods() {
+    let Some(group) = in_containers(false) else {
+        return;
+    };
+    let port_of = |host: &Host| {
+        let index = host.in_switch(|| nix::net::if_::if_nametoindex(host.port().unwrap()));
+        index.unwrap().unwrap()
+    };
+    let program = classifier("route", |f| {
+        let destination = f.stack::<u32>();
+        destination.write(0_u32);
+        f.load_bytes(30_u32, destination);
+        for host in &group.hosts {
+            let address = u32::from_ne_bytes(host.ipv4().octets());
+            f.if_(destination.read().eq(address), || {
+                f.ret(f.redirect_peer(port_of(host), 0));
+            });
+        }
+        f.ret(TC_ACT_OK);
+    });
+    let mut program = Loaded::new(program.unwrap()).unwrap();
+    for host in &group.hosts {
+        host.in_switch(|| attach_first_at_ingress(&mut program, host.port().unwrap()))
+            .unwrap();
+    }
+    // A redirected packet never leaves through the pod's port.
+    let filter = classifier("udp", |f| {
+        let (protocol, port) = (f.stack::<u8>(), f.stack::<u16>());
+        protocol.write(0_u8);
+        port.write(0_u16);
+        f.load_bytes(23_u32, protocol);
+        f.load_bytes(34_u32, port);
+        f.if_(protocol.read().eq(17_u8), || {
+            let replicas = group.addresses[0].port().to_be();
+            f.if_(port.read().eq(replicas), || f.ret(TC_ACT_SHOT));
+        });
+        f.ret(TC_ACT_OK);
+    });
+    let mut filter = Loaded::new(filter.unwrap()).unwrap();
+    for host in &group.hosts {
+        host.attach_at_port(&mut filter).unwrap();
+    }
+    expect_all_at_tc(&Group::of(group));
+}
+
+#[test]
+fn the_kernels_store_and_count_on_a_bridge() {
+    let Some(group) = in_containers(false) else {
+        return;
+    };
+    for host in &group.hosts {
+        let line = format!(
+            "ip link add br0 up type bridge; ip link set eth0 master br0; ip addr flush eth0; ip addr add {}/24 dev br0",
+            host.ipv4()
+        );
+        output_of(host, &line);
+    }
+    let group = Group::of(group);
+    expect_all_at_tc(&group);
+    let said = group.expect_status(0).accelerated;
+    assert_eq!(said.interface.as_deref(), Some("br0"));
+}
+
+#[test]
+fn a_named_tunnel_gets_no_programs() {
+    let Some(mut group) = in_containers(false) else {
+        return;
+    };
+    output_of(
+        &group.hosts[0],
+        "ip tuntap add tun0 mode tun; ip link set tun0 up",
+    );
+    group
+        .launch_mut(0)
+        .arguments
+        .extend(["--interface", "tun0"].map(Into::into));
+    group.spawn(0);
+    group.wait_logged(0, "tun0, which is no Ethernet device");
 }

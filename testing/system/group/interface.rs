@@ -87,6 +87,20 @@ fn the_programs_follow_an_interface_that_goes_comes_back_and_is_renamed() {
         .unwrap();
     expect_all_on(&group, "eth0");
 
+    // A routed host has its address on loopback, which is no successor.
+    let address = format!("{}/32 dev lo", host.ipv4());
+    let gone = group.logged(OURS, "interface eth0 is gone");
+    shell(&group, &format!("ip addr add {address}; ip link del eth0"));
+    group.poll("the interface is gone", || {
+        (group.logged(OURS, "interface eth0 is gone") > gone).then_some(())
+    });
+    group
+        .lab
+        .add_interface(host, HostOptions::default())
+        .unwrap();
+    expect_all_on(&group, "eth0");
+    shell(&group, &format!("ip addr del {address}"));
+
     let led = group.run(&["transfer-primary", "--to", &group.index(OURS).to_string()]);
     assert!(led.status.success(), "{led:?}");
     expect_all_on(&group, "eth0");

@@ -1,0 +1,24 @@
+//! Plays other software that has programs at TC ingress.
+
+use aya::programs::tc::{self, NlOptions, TcAttachOptions};
+use aya::programs::{LinkOrder, SchedClassifier, TcAttachType};
+use electrode_local::Loaded;
+
+/// Attaches a classifier in front of all others, to an interface of this thread's network namespace.
+///
+/// # Panics
+/// It is no classifier, or the kernel refuses.
+pub fn attach_first_at_ingress(program: &mut Loaded, interface: &str) {
+    let (_, program) = program.ebpf().programs_mut().next().expect("a program");
+    let program: &mut SchedClassifier = program.try_into().expect("a classifier");
+    let mut attach = |how| program.attach_with_options(interface, TcAttachType::Ingress, how);
+    if attach(TcAttachOptions::TcxOrder(LinkOrder::first())).is_err() {
+        // Before Linux 6.6 it is a filter. The qdisc may be there already.
+        let _ = tc::qdisc_add_clsact(interface);
+        let options = NlOptions {
+            priority: 1,
+            ..NlOptions::default()
+        };
+        attach(TcAttachOptions::Netlink(options)).expect("a filter");
+    }
+}
