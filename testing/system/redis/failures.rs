@@ -137,15 +137,18 @@ mod every_client {
                     .push(outcome);
             }
         }
-        let mut table = format!("Median gaps in seconds, and lost writes: {columns:?}\n");
+        let mut table =
+            format!("Median gaps in seconds with their ranges, and lost writes: {columns:?}\n");
         for client in Client::ALL {
             write!(table, "| {client:?} |").unwrap();
             for (kind, failure) in &columns {
                 let rounds = cells.get_mut(&(client, *kind, *failure)).unwrap();
                 rounds.sort_by_key(|it| it.gap.unwrap_or(Duration::MAX));
-                let gap = rounds[1]
-                    .gap
-                    .map_or("over 13".into(), |it| format!("{:.1}", it.as_secs_f64()));
+                let [least, median, most] = [0, 1, 2].map(|at| {
+                    let gap = rounds[at].gap;
+                    gap.map_or("over 13".into(), |it| format!("{:.1}", it.as_secs_f64()))
+                });
+                let gap = format!("{median} ({least}–{most})");
                 rounds.sort_by_key(|it| it.lost);
                 match rounds[1].lost {
                     0 => write!(table, " {gap} |").unwrap(),
