@@ -109,6 +109,7 @@ fn the_programs_get_in_front_of_others_and_end_with_their_process() {
         command
             .arg("--state-dir")
             .arg(second.with_extension(index.to_string()));
+        command.args(["--timeout-factor", &timeout_factor().to_string()]);
         command.stderr(std::process::Stdio::null());
         host.spawn(command).unwrap()
     };
@@ -126,13 +127,14 @@ fn the_programs_get_in_front_of_others_and_end_with_their_process() {
     });
     expect_all_at_tc(&group);
     let handled = || {
-        let status = output_of(&group.client, &format!("{ask} --json"));
+        let status = output_of(&group.client, &format!("{ask} --json --timeout-ms 5000"));
         let status: serde_json::Value = serde_json::from_str(&status).unwrap();
         [0, 1, 2].map(|index| {
             let report: StatusReport =
                 serde_json::from_value(status["replicas"][index].clone()).unwrap();
             let counted = |name| kernel(&report, "prepare_ok", name);
             kernel(&report, "prepare", "stored")
+                + kernel(&report, "confirm", "answered")
                 + counted("completed")
                 + counted("completed_noticed")
         })
@@ -141,13 +143,16 @@ fn the_programs_get_in_front_of_others_and_end_with_their_process() {
         " status ",
         " bench --read-share 0 --warmup 0 --requests 100 ",
     );
-    group.poll("95 of the second group's 100 ops in its kernels", || {
+    let miss = |_| {
         let before = handled();
         output_of(&group.client, &bench);
-        let mut both = before.into_iter().zip(handled());
-        both.all(|(before, after)| after >= before + 95)
-            .then_some(())
-    });
+        let after = handled();
+        (0..3)
+            .any(|it| after[it] < before[it] + 95)
+            .then_some((before, after))
+    };
+    let misses: Vec<_> = (0..10).map_while(miss).collect();
+    assert!(misses.len() < 10, "the second group's kernels: {misses:?}");
 
     for backup in group.backups() {
         group.kill(backup);
