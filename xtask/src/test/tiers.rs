@@ -30,7 +30,6 @@ const SCALED: &[&str] = &[
     "dataplane/kernel::",
     "redis-server/lib::tests::acl_against_redis::random_rules",
     "redis-server/lib::tests::tracking_against_valkey::whatever",
-    "sim/sim::redis::",
     "sim/sim::seeds::a_thousand",
     "sim/sim::seeds::groups_",
     "sim/sim::seeds::health_",
@@ -84,6 +83,7 @@ const GATE: &[&str] = &[
     "sim/lib::exhaustive::",
     "sim/lib::scenarios::",
     "sim/sim::exhaustive::",
+    "sim/sim::redis::",
     "xtask/xtask::deb::tests::the_package_of_this_build",
     // They need other programs: shells, a browser, Redis's clients for Python and Node.
     "cli/system::cli::completions::fish",
