@@ -162,12 +162,9 @@ impl<'f> Packet<'f> {
                 packet: PhantomData,
             };
         };
-        let view = View {
-            ptr: Ptr::new(body, Base::Reg(start), offset as i32),
-            packet: PhantomData,
-        };
+        let view = |start| View::of(Ptr::new(body, Base::Reg(start), offset as i32));
         if !body.is_written() || body.is_proven(start, self.end, end) {
-            return view;
+            return view(start);
         }
         let after = body.address(Base::Reg(start), end as i32);
         let (a, b) = (Operand::Reg(after), Operand::Reg(self.end));
@@ -185,8 +182,13 @@ impl<'f> Packet<'f> {
             },
             or_else,
         );
+        if start != self.data {
+            // Linux 7.2 may tighten the bound of `after` by the offset's low bits, and then refuses
+            // an access through `start`, whose bound it has left.
+            return view(body.address(Base::Reg(after), -(end as i32)));
+        }
         body.set_proven(start, self.end, end);
-        view
+        view(start)
     }
 }
 

@@ -160,6 +160,23 @@ impl<'f> Writer<'f> {
         });
     }
 
+    /// A view at a multiple of its size, with a bound that is none. From the offset's low bits a verifier
+    /// may get a tighter bound for the view's end than for its start.
+    fn aligned_view<const N: usize>(&mut self) {
+        let (value, rust) = self.input::<u64>();
+        let (value, rust) = (value ^ (rust & !0x1ff), rust & 0x1ff);
+        let (offset, rust) = (value & !(N as u64 - 1), rust & !(N as u64 - 1));
+        let max = (1 << self.pick(&[6, 8, 12, 16])) - 1 - self.pick(&[0, 1, 2, 8, 16]);
+        let expected = (rust <= max).then(|| self.packet.get(rust as usize + N - 1));
+        let (expected, packet) = (expected.flatten(), self.f.packet());
+        self.checked(expected.is_some(), |or_else| {
+            let view = packet.view_at::<[u8; N]>(offset, max, or_else);
+            let last = view.element(N - 1).read();
+            let is_right = last.eq(expected.copied().unwrap_or(0));
+            self.f.require(is_right, self.wrong());
+        });
+    }
+
     fn access(&mut self, index: Both<'f, u64>) {
         let f = self.f;
         macro_rules! table {
@@ -174,7 +191,7 @@ impl<'f> Writer<'f> {
                 self.mark(table, index, Some(table.index_masked(index.0)))
             }};
         }
-        match self.random.below(14) {
+        match self.random.below(16) {
             0 => self.mark(table!(10 of 8), index, None),
             1 => self.mark(table!(16 of 1), index, None),
             2 => self.mark(table!(64 of 24), index, None),
@@ -186,6 +203,8 @@ impl<'f> Writer<'f> {
             8 => masked!(table!(16 of 1)),
             9 => masked!(table!(256 of 8)),
             10 => masked!(table!(65536 of 1)),
+            11 => self.aligned_view::<2>(),
+            12 => self.aligned_view::<8>(),
             _ => self.view(index),
         }
     }

@@ -298,10 +298,6 @@ fn has_entries<K: Ingress>(ctx: &Ctx<K>, frame: Frame, entries: u64) -> Option<b
             return None;
         }
         at += ENTRY_HEADER_BYTES + padded(length);
-        // No message reaches that far. Linux 7.2 loses the proof for an offset that may grow to 64 KiB in steps of 8.
-        if at > 2 * MESSAGE_BYTES {
-            return None;
-        }
         if !is_padded(*ctx.packet(at - 8)?, length) {
             return None;
         }
