@@ -282,7 +282,7 @@ in
       ];
       description = ''
         `auto`: the whole fast path where it is possible, else user space with a warning. `none`: user space. `all`, or a
-        list of `broadcast`, `prepare` and `prepare-ok`: any obstacle keeps the replica from starting.
+        list of `broadcast`, `prepare` and `prepare-ok`: a failure to attach keeps the replica from starting.
       '';
     };
 

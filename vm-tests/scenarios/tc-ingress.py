@@ -3,16 +3,22 @@
 start_all()
 machine.wait_for_unit("multi-user.target")
 
-with subtest("without TCX links, an ingress qdisc is refused before a replica joins its group"):
+with subtest("without TCX links, a replica beside an ingress qdisc serves in user space"):
     machine.succeed(
         "ip link add taken type veth peer name spare && ip link set taken up && ip link set spare up",
         "tc qdisc add dev taken ingress && printf 'replica 127.0.0.1:7700\\n' > /tmp/one.txt",
     )
     if tuple(int(number) for number in machine.succeed("uname -r").split(".")[:2]) < (6, 6):
-        replica = "replica --config /tmp/one.txt --index 0 --state-dir /tmp/one --accelerate all"
-        for command in ("doctor", replica):
-            said = machine.fail(f"electrode {command} --interface taken 2>&1", timeout=60)
-            assert "tc qdisc del dev taken ingress" in said and "normal" not in said, said
+        remedy, config = "tc qdisc del dev taken ingress", "--config /tmp/one.txt"
+        assert remedy in machine.fail("electrode doctor --interface taken 2>&1", timeout=60)
+        machine.succeed(
+            f"(electrode replica {config} --index 0 --state-dir /tmp/one --accelerate all --interface taken"
+            " > /tmp/one.log 2>&1 < /dev/null & echo $! > /tmp/one.pid)",
+            f"electrode client {config} --deadline 60 put greeting hello",
+            f"electrode status {config} --json | grep -F '{remedy}'",
+            "kill -KILL $(cat /tmp/one.pid)",
+            timeout=90,
+        )
     machine.succeed("ip link del taken")
 
 with subtest("the programs get in front of others, and end with their process"):

@@ -76,7 +76,7 @@ pub(crate) struct Replica {
     hook: electrode::Hook,
 
     /// auto (default): the whole fast path, or user space with a warning; none; all; or a list of
-    /// broadcast, prepare, prepare-ok. With all or a list, any obstacle is an error
+    /// broadcast, prepare, prepare-ok. With all or a list, a failure to attach is an error
     #[argh(option, default = "Accelerate::Auto")]
     accelerate: Accelerate,
 

@@ -6,7 +6,7 @@ mod loading;
 use std::net::SocketAddr;
 use std::os::fd::{AsFd, BorrowedFd};
 
-use electrode_dataplane::{Attachment, Counter, Dataplane, Hook, Obstacle};
+use electrode_dataplane::{AttachError, Attachment, Counter, Dataplane, Hook, Obstacle};
 use electrode_driver::Taken;
 use electrode_status::report;
 use electrode_vr::{Members, Time};
@@ -14,6 +14,7 @@ use electrode_vr::{Members, Time};
 use crate::Accelerated;
 use crate::clock::MS;
 use crate::error::RunError;
+use crate::interface::InterfaceError;
 use crate::options::{Accelerate, Options};
 use ingress::Ingress;
 use loading::{Attached, Loading, Plan};
@@ -99,7 +100,15 @@ impl FastPath {
                 fast_path.may_reset_link = plan.may_reset_link();
                 fast_path.phase = Phase::Planned(plan);
             }
-            Err(error) => fast_path.fail(error)?,
+            Err(error) => {
+                // Release 0.3.0 starts on such an interface, so the same flags still have to.
+                fast_path.required &= !matches!(
+                    error,
+                    RunError::Interface(InterfaceError::NoEthernet(_))
+                        | RunError::Attach(AttachError::Tc { .. })
+                );
+                fast_path.fail(error)?;
+            }
         }
         Ok(fast_path)
     }

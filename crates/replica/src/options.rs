@@ -144,7 +144,8 @@ pub enum Accelerate {
     Auto,
     /// No programs: the replica runs in user space.
     None,
-    /// These programs; anything that prevents it is an error.
+    /// These programs; anything that prevents it is an error. Only on an IP tunnel, or beside an
+    /// `ingress` qdisc before Linux 6.6, the replica warns and runs in user space.
     Only(Programs),
 }
 

@@ -287,10 +287,11 @@ fn a_named_tunnel_gets_no_programs() {
         &group.hosts[0],
         "ip tuntap add tun0 mode tun; ip link set tun0 up",
     );
-    group
-        .launch_mut(0)
-        .arguments
-        .extend(["--interface", "tun0"].map(Into::into));
-    group.spawn(0);
-    group.wait_logged(0, "tun0, which is no Ethernet device");
+    let launch = launch(timeout_factor()).accelerate("all");
+    *group.launch_mut(0) = launch.with(&["--interface", "tun0"]);
+    let group = Group::of(group);
+    // Release 0.3.0 starts with these flags.
+    let said = group.wait_ready().remove(0).accelerated;
+    assert_eq!((&*said.phase, said.mode()), ("failed", "off"));
+    assert!(said.why.unwrap().contains("tun0, which is no Ethernet"));
 }
