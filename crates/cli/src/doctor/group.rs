@@ -48,7 +48,7 @@ fn native_port(answers: &[Answer]) -> Finding {
         0 => Finding::note(SUBJECT, "not checked: no replica of 0.3.0 or later answers"),
         count => Finding::ok(
             SUBJECT,
-            format!("bypasses no Redis users at the {count} replicas that tell"),
+            format!("bypasses no Redis users at the {count} replicas that report it"),
         ),
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
+use electrode_dataplane::interface_with;
 use electrode_replica::StatusReport;
 use electrode_replica::query::Answer;
 
@@ -28,7 +29,7 @@ pub(super) fn examine(answers: &[Answer], group: &Group<'_>) -> Vec<Finding> {
             true => Err(anyhow::anyhow!(
                 "give the group's key with --group-key-file"
             )),
-            false => store(group),
+            false => store(group, local_memory(&reports)),
         };
         findings.extend(of_store.unwrap_or_else(|error| {
             let unchecked = |subject| Finding::note(subject, format!("not checked: {error:#}"));
@@ -134,21 +135,47 @@ fn replicas(members: usize, reports: &[&StatusReport]) -> Finding {
     }
 }
 
-fn store(group: &Group<'_>) -> anyhow::Result<Vec<Finding>> {
+/// The bytes of memory of this machine, if one of the replicas runs on it.
+fn local_memory(reports: &[&StatusReport]) -> Option<u64> {
+    let mut addresses = reports
+        .iter()
+        .filter_map(|report| report.address.parse::<SocketAddr>().ok());
+    let system = rustix::system::sysinfo();
+    #[allow(
+        clippy::useless_conversion,
+        reason = "it has 32 bits on some platforms"
+    )]
+    let bytes = u64::from(system.totalram) * u64::from(system.mem_unit);
+    addresses
+        .any(|address| address.ip().is_loopback() || interface_with(address.ip()).is_some())
+        .then_some(bytes)
+}
+
+fn memory_limit(limit: u64, local_memory: Option<u64>) -> Finding {
+    let detail = match local_memory {
+        _ if limit == 0 => {
+            "there is none, so clients can exhaust every replica's memory at once".to_owned()
+        }
+        // A replica can exceed its limit by a quarter.
+        Some(memory) if limit > memory / 5 * 4 => format!(
+            "{} MiB leave no reserve on this machine, which has {} MiB",
+            limit >> 20,
+            memory >> 20
+        ),
+        _ => return Finding::ok(MEMORY, format!("{limit} bytes")),
+    };
+    Finding::note(MEMORY, detail).remedy("electrode config set memory-limit SIZE")
+}
+
+fn store(group: &Group<'_>, local_memory: Option<u64>) -> anyhow::Result<Vec<Finding>> {
     let settings = group.run(&[b"config", b"get"])?;
     let limit = settings
         .as_chunks()
         .0
         .iter()
         .find(|[name, _]| name == "memory-limit");
-    let memory = match limit.filter(|[_, bytes]| bytes != "0") {
-        Some([_, bytes]) => Finding::ok(MEMORY, format!("{bytes} bytes")),
-        None => Finding::note(
-            MEMORY,
-            "there is none, so clients can exhaust every replica's memory at once",
-        )
-        .remedy("electrode config set memory-limit SIZE"),
-    };
+    let limit = limit.map_or(Ok(0), |[_, bytes]| bytes.parse())?;
+    let memory = memory_limit(limit, local_memory);
     let users = group.run(&[b"acl", b"list"])?;
     let open = users.iter().filter_map(|line| {
         let words: Vec<_> = line.split(' ').collect();
@@ -171,6 +198,22 @@ mod tests {
         report.address = format!("10.0.0.{host}:7000");
         (report.status, report.standing) = ("normal".into(), "voter".into());
         report
+    }
+
+    #[test]
+    fn a_memory_limit_that_the_machine_cannot_hold_is_named() {
+        let mut report = voter(1);
+        report.address = "127.0.0.1:7000".into();
+        let memory = local_memory(&[&report]).unwrap();
+        for (limit, memory, expected) in [
+            (0, Some(memory), "there is none"),
+            (memory / 4 * 3, Some(memory), "bytes"),
+            (memory, Some(memory), "no reserve"),
+            (memory, None, "bytes"),
+        ] {
+            let finding = memory_limit(limit, memory);
+            assert!(finding.detail.contains(expected), "{finding:?}");
+        }
     }
 
     #[test]
