@@ -1,20 +1,21 @@
-# Follows "With systemd" in docs/operating/production.md, with the page's own commands.
+# Follows "With systemd" in docs/operating/production.md, and upgrading.md, with the pages' own commands.
 import re
 import shlex
 
 start_all()
 replicas = [replica0, replica1, replica2]
-page = archive.succeed("cat /run/packages/production.md")
+page = archive.succeed("cat /run/packages/production.md /run/packages/upgrading.md")
 # The machines get their addresses in the order of their names.
 ADDRESSES = {"archive": 1, "replica0": 2, "replica1": 3, "replica2": 4}
 
 
 def commands(with_text: str) -> str:
-    """The page's one block of commands with this text, for these machines. It stops at the first failure."""
+    """The page's one block of commands with this text, for these machines."""
     (block,) = [block for block in re.findall(r"```sh\n(.*?)```", page, re.DOTALL) if with_text in block]
     text = block.replace("10.0.0.%s:51510\\n' 1 2 3", "192.168.1.%s:51510\\n' 2 3 4").replace("eth0", "eth1")
     text = text.replace("--durability disk", "--durability disk --timeout-factor 10")
-    return f"bash -e -c {shlex.quote(text)} 2>&1"
+    text = text.replace("10.0.0.1,IP:10.0.0.2,IP:10.0.0.3", "192.168.1.2,IP:192.168.1.3,IP:192.168.1.4")
+    return f"bash -c {shlex.quote(text)} 2>&1"
 
 
 def copy(name: str) -> None:
@@ -49,19 +50,16 @@ with subtest("the group and its archive start"):
     for machine in machines:
         machine.wait_for_unit("multi-user.target")
         machine.succeed("cp /run/packages/electrode.deb electrode_0_amd64.deb")
-    names = ",".join(f"IP:192.168.1.{number}" for number in (2, 3, 4))
-    archive.succeed(
-        "dpkg --install electrode_0_amd64.deb 2>&1",
-        commands("electrode keygen group-key"),
-        "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=electrode"
-        f" -addext subjectAltName={names} -keyout key.pem -out certificate.pem 2>&1",
-        "cat certificate.pem key.pem > resp-tls.pem",
-        timeout=60,
-    )
-    for name in ("config.txt", "group-key", "resp-users", "resp-tls.pem"):
+    archive.succeed(commands("electrode keygen group-key"), timeout=60)
+    archive.fail(commands("electrode keygen group-key"), timeout=60)
+    for name in ("config.txt", "group-key", "resp-tls.pem"):
         copy(name)
+    # Without its users the port would be open.
+    replica0.fail(f"INDEX=0 LIMIT=256 {commands('ELECTRODE_INDEX')}", timeout=60)
+    replica0.fail("systemctl is-enabled electrode")
+    copy("resp-users")
     for index, replica in enumerate(replicas):
-        replica.succeed(f"INDEX={index} {commands('ELECTRODE_INDEX')}", timeout=60)
+        replica.succeed(f"INDEX={index} LIMIT=256 {commands('ELECTRODE_INDEX')}", timeout=60)
     archive.succeed(commands("ELECTRODE_ARCHIVE_OPTIONS"), timeout=60)
     check_group()
 
@@ -86,7 +84,9 @@ with subtest("nothing is lost in a power cut of all machines"):
     check_group()
     assert archive.succeed(as_app("replica0", "incr first")).strip() == "3"
 
-with subtest("the group is restored from its archive"):
+
+def restore(value: str) -> None:
+    """The group goes back to the archive's latest moment, where the key `first` has this value."""
     listed = "electrode archive /var/lib/private/electrode-archive --list --command set | grep -q last"
     archive.wait_for_unit("electrode-archive.service")
     archive.wait_until_succeeds(f"{as_app('replica0', 'set last 1')} && {listed}", timeout=60)
@@ -94,10 +94,26 @@ with subtest("the group is restored from its archive"):
     archive.succeed(as_app("replica0", "set first lost"))
     for replica in replicas:
         replica.succeed("systemctl stop electrode", timeout=60)
+    # The file is missing, and none is left from an earlier restore.
+    replica0.fail(commands("electrode restore latest.backup"), timeout=60)
+    replica0.succeed("test -d /var/lib/private/electrode && ! systemctl is-active electrode")
     copy("latest.backup")
     for replica in replicas:
         replica.succeed(commands("electrode restore latest.backup"), timeout=60)
     check_group()
-    assert archive.succeed(as_app("replica0", "get first")).strip() == "3"
-    archive.succeed("systemctl start electrode-archive")
+    assert archive.succeed(as_app("replica0", "get first")).strip() == value
+    archive.succeed(commands("systemctl start electrode-archive"))
     archive.wait_until_succeeds("electrode restore /var/lib/private/electrode-archive --check", timeout=60)
+
+
+with subtest("the group is restored from its archive, in a rehearsal and once more"):
+    restore("3")
+    archive.succeed(as_app("replica0", "incr first"))
+    restore("4")
+
+with subtest("an upgrade returns when the new process has caught up"):
+    process = replica1.succeed("systemctl show -p MainPID electrode")
+    replica1.succeed(commands("--force-confold"), timeout=180)
+    assert replica1.succeed("systemctl show -p MainPID electrode") != process
+    replica1.succeed("systemctl is-active electrode")
+    check_group()
