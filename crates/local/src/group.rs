@@ -215,7 +215,8 @@ impl Group {
             .env("RUST_BACKTRACE", "0")
             .stdin(Stdio::null());
         // With default options the replica chooses.
-        if host.namespace().is_some() && launch.accelerate != "auto" {
+        let is_named = launch.arguments.iter().any(|it| it == "--interface");
+        if host.namespace().is_some() && launch.accelerate != "auto" && !is_named {
             command.args(["--interface", host.interface()]);
         }
         for variable in OF_A_SERVICE {
