@@ -132,6 +132,16 @@ impl<'m> Process<'m> {
             index,
             replicas: options.replicas.len(),
         };
+        let bind = |address| {
+            Socket::bind(address).map_err(|source| RunError::Bind {
+                address,
+                index,
+                source,
+            })
+        };
+        // The promise ties a new directory to the index, so a wrong index has to fail before it.
+        let early = (!state.file().exists()).then(|| bind(options.replicas[index.index()]));
+        let early = early.transpose()?;
         let (promises, kept) = state.promise(identity)?;
         let start = opening::start(&options, kept.promise, &state, &mut entropy)?;
         let (epoch, configured) = opening::epoch(&mut options, kept.epoch)?;
@@ -151,11 +161,7 @@ impl<'m> Process<'m> {
             (given.as_ref(), &batches),
         )?;
         let keeper = Keeper::new(promises).map_err(RunError::system("creating an eventfd"))?;
-        let socket = Socket::bind(address).map_err(|source| RunError::Bind {
-            address,
-            index,
-            source,
-        })?;
+        let socket = early.map_or_else(|| bind(address), Ok)?;
         let secret = clock::secret().map_err(RunError::system("reading /dev/urandom"))?;
         let mut door = Door::new(index, options.keys, secret, &epoch, start);
         door.configure(&configured);

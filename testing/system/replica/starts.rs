@@ -121,6 +121,29 @@ fn a_port_in_use_is_refused_with_a_hint() {
 }
 
 #[test]
+fn a_start_with_the_index_of_another_machine_leaves_the_directory_unclaimed() {
+    if ran_in_own_process() {
+        return;
+    }
+    let mut group = Group::start();
+    let new = tempfile::tempdir().unwrap();
+    let options = |group: &Group, index| Options {
+        state_dir: new.path().to_owned(),
+        ..group.options(index)
+    };
+    let error = refusal(options(&group, 0));
+    assert!(matches!(error, RunError::Bind { .. }), "{error}");
+    group.kill(1);
+    let stop = Stop::new().unwrap();
+    stop.stop();
+    let corrected = Options {
+        stop: Some(stop),
+        ..options(&group, 1)
+    };
+    run(corrected, Null::default()).unwrap();
+}
+
+#[test]
 fn an_explicit_bootstrap_of_one_replica_takes_the_others_in() {
     if ran_in_own_process() {
         return;
