@@ -16,7 +16,7 @@ use argh::FromArgs;
 
 use crate::cargo::{Part, cargo};
 use crate::tools::{self, Needed};
-use crate::{FEATURES, checks, sim};
+use crate::{FEATURES, checks};
 use report::Report;
 use sandbox::Sandbox;
 use schedule::Planned;
@@ -31,7 +31,7 @@ pub(crate) struct Test {
     #[argh(positional)]
     filter: Option<String>,
 
-    /// run everything: also the gate, programs written for Redis, `cargo install`, and every VM scenario on every kernel
+    /// run everything: also the gate, all seeds, mutations, programs written for Redis, `cargo install`, and every VM scenario on every kernel
     #[argh(switch)]
     all: bool,
 
@@ -40,7 +40,7 @@ pub(crate) struct Test {
     sandbox: bool,
 }
 
-/// run what CI adds to `test`: lints, docs, packages, API listings, all seeds, mutations, real clients, Nix, some VMs
+/// run what CI adds to `test`: lints, docs, packages, API listings, more seeds, real clients, Nix, some VMs
 #[derive(FromArgs, Debug)]
 #[argh(subcommand, name = "gate")]
 pub(crate) struct Gate {}
@@ -93,16 +93,9 @@ pub(crate) fn gate() -> Result<()> {
     let chosen = |suite: &Suite, test: &str| {
         matches!(tiers::of(&suite.qualified(test)), Tier::Scaled | Tier::Gate)
     };
-    sim::while_building_mutations(|| -> Result<()> {
-        run(&suites, chosen, Mode::Full, &mut report)?;
-        gate_checks(&suites, &mut report)?;
-        // Most of these scenarios use one CPU.
-        report.commands([
-            ("virtual machines", &mut xtask(&["vm", "--test"])?),
-            ("mutations", &mut xtask(&["sim", "--mutations"])?),
-        ]);
-        Ok(())
-    })??;
+    run(&suites, chosen, Mode::Full, &mut report)?;
+    gate_checks(&suites, &mut report)?;
+    report.command("virtual machines", &mut xtask(&["vm", "--test"])?);
     report.close()
 }
 
@@ -170,7 +163,7 @@ fn gate_checks(suites: &[Suite], report: &mut Report) -> Result<()> {
     })
 }
 
-/// The gate without its test binaries, mutations and virtual machines. A failed check doesn't stop the others.
+/// The gate without its test binaries and virtual machines. A failed check doesn't stop the others.
 fn other_checks(report: &mut Report) -> Result<()> {
     for (name, check) in checks::ALL {
         report.check(name, Part::new(name).run(check));

@@ -39,6 +39,8 @@ const SCALED: &[&str] = &[
 const ALL: &[&str] = &[
     // These run the benchmarks, which no user's program depends on.
     "cli/system::bench::",
+    // The gate runs the first 300 of these seeds.
+    "sim/sim::seeds::a_thousand",
     // It writes 20 GiB.
     "cli/system::redis::footprint::large_disks_",
     // These need Valkey 9 and Redis 8.8 in PATH.
@@ -98,7 +100,7 @@ const GATE: &[&str] = &[
     "sim/sim::exhaustive::",
     "sim/sim::redis::",
     "sim/sim::seeds::a_failed_lease_holder",
-    "sim/sim::seeds::a_thousand",
+    "sim/sim::seeds::three_hundred",
     "xtask/xtask::deb::tests::the_package_of_this_build",
     // They need other programs: shells, a browser, Redis's clients for Python and Node.
     "cli/system::cli::completions::fish",

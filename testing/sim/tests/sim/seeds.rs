@@ -116,21 +116,27 @@ fn groups_that_encrypt_use_no_nonce_twice_and_open_what_their_kernels_stored() {
 
 #[test]
 fn a_thousand_groups_survive_their_faults_and_work_again() {
+    survive_all_kinds_of_faults(seeds());
+}
+
+#[test]
+fn three_hundred_groups_survive_their_faults_and_work_again() {
+    survive_all_kinds_of_faults(cases(300).max(100));
+}
+
+fn survive_all_kinds_of_faults(seeds: u64) {
     let plan = |seed| Plan::of(seed, 500, Acceleration::Seeded);
-    let reports = all_hold(plan, "", seeds());
+    let reports = all_hold(plan, "", seeds);
     assert!(reports.iter().all(|report| all_ended(report, 500)));
     // Kernels really store ops, disks are really used, and each of these faults happens.
     let sum = |of: fn(&Report) -> u64| reports.iter().map(of).sum::<u64>();
     let stored = sum(|report| report.stored);
-    assert!(
-        stored > 500 * seeds() / 2,
-        "kernels stored only {stored} ops"
-    );
+    assert!(stored > 500 * seeds / 2, "kernels stored only {stored} ops");
     // A disk fails in one of fifty seeds, so a hundred may have none. Of those on disk it is one of fourteen.
     let on_disk = all_hold(
         |seed| plan(seed).on_disk(),
         "--durability disk ",
-        seeds().min(50),
+        seeds.min(50),
     );
     let disk_failures = reports
         .iter()
@@ -163,11 +169,11 @@ fn a_thousand_groups_survive_their_faults_and_work_again() {
         ("foreign packets", sum(|it| it.foreign), 5),
         ("forged far views", sum(|it| it.far_views), 5),
     ];
-    if require(seeds() >= 100, "coverage needs SIM_SEEDS of 100 or more") {
+    if require(seeds >= 100, "coverage needs SIM_SEEDS of 100 or more") {
         for (what, count, per_thousand) in coverage {
             println!("{count} {what}");
-            let least = per_thousand * seeds() / 1000;
-            assert!(count > least, "{count} {what} in {} seeds", seeds());
+            let least = per_thousand * seeds / 1000;
+            assert!(count > least, "{count} {what} in {} seeds", seeds);
         }
     }
 }
