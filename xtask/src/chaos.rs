@@ -11,7 +11,7 @@ use crate::cargo::{CargoFailed, cargo, target};
 use crate::reproduce::export;
 
 /// The last release, which `upgrade` starts from.
-pub(crate) const PREVIOUS: &str = "d73d0f3e";
+pub(crate) const PREVIOUS: &str = "e3db18ab";
 
 /// The first release, which the benchmark `clients` compares with.
 const FIRST: &str = "8659da8";
