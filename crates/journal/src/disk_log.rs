@@ -201,8 +201,8 @@ impl<F: Files> DiskLog<F> {
                 self.now.op = OpNumber(after.0 + entries.len() as u64);
                 self.now.digest = *digest;
             }
-            Write::Checkpoint(_) | Write::Installed(_) | Write::Required(_) => {
-                unreachable!("checkpoints are written beside the log")
+            Write::Checkpoint(_) | Write::Installed(_) | Write::Required(_) | Write::Marker(_) => {
+                unreachable!("checkpoints and the marker are written beside the log")
             }
         }
         Ok(())

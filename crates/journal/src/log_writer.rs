@@ -65,6 +65,8 @@ pub enum Written {
     Checkpoint,
     /// It is a checkpoint that isn't worth its bytes yet, or has no room.
     Skipped,
+    /// It went to the marker, and is durable.
+    Marker,
 }
 
 /// Writes a log and its checkpoints. After any error the content of the disk is unknown: the writer
@@ -162,6 +164,10 @@ impl<F: Files, C: Checkpointer<F>> LogWriter<F, C> {
                 self.installed |= matches!(write, Write::Installed(_));
                 self.poll_checkpoint()?;
                 return Ok(Written::Checkpoint);
+            }
+            Write::Marker(write) => {
+                self.log.write_marker(*write)?;
+                return Ok(Written::Marker);
             }
             Write::Enter { .. } => {
                 // Without the checkpoint that it follows, a start couldn't use this log.

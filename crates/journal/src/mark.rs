@@ -12,8 +12,8 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use electrode_vr::LogEnd;
 use electrode_vr::rules::{Rule, kept};
+use electrode_vr::{LogEnd, MarkerWrite};
 use serde::{Deserialize, Serialize};
 
 use crate::disk_log::{DiskLog, failed};
@@ -79,7 +79,11 @@ pub(crate) enum Proof {
 
 /// The content of the file. A slot that is torn or missing is `None`.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Slots([Option<Mark>; 2]);
+pub(crate) struct Slots {
+    marks: [Option<Mark>; 2],
+    /// The marker was erased. A mark that another thread still holds must not bring it back.
+    is_erased: bool,
+}
 
 impl Slots {
     /// Reads the file; a marker of another version is an error.
@@ -89,11 +93,14 @@ impl Slots {
         }
         let bytes = files.read(MARK).map_err(failed(files, "reading", MARK))?;
         same_version(files, MARK, &bytes, NUMBER)?;
-        Ok(Slots(SLOTS.map(|offset| Mark::read(&bytes, offset))))
+        Ok(Slots {
+            marks: SLOTS.map(|offset| Mark::read(&bytes, offset)),
+            is_erased: false,
+        })
     }
 
     pub(crate) fn newest(self) -> Option<Mark> {
-        self.0.into_iter().flatten().max_by_key(|it| it.place())
+        self.marks.into_iter().flatten().max_by_key(|it| it.place())
     }
 
     /// Makes the bytes that a start has read durable. They may have been in the cache only, and then
@@ -106,9 +113,15 @@ impl Slots {
         overwrite(files, 0, &bytes)
     }
 
+    /// Zeroes the file in place, which a full disk allows too.
+    fn erase<F: Files>(&mut self, files: &mut F) -> Result<(), DiskError> {
+        (self.marks, self.is_erased) = ([None; 2], true);
+        overwrite(files, 0, &[0; SLOTS.len() * SLOTS[1]])
+    }
+
     /// Overwrites the older slot, unless it has this mark already.
     fn write<F: Files>(&mut self, files: &mut F, mark: Mark) -> Result<(), DiskError> {
-        let places = self.0.map(|slot| slot.map(Mark::place));
+        let places = self.marks.map(|slot| slot.map(Mark::place));
         if places == [None; 2] {
             let mut bytes = mark.record(SLOTS[0]);
             bytes.resize(SLOTS[1], 0);
@@ -116,14 +129,14 @@ impl Slots {
             overwrite(files, 0, &bytes)?;
             let synced = files.sync_directory();
             synced.map_err(failed(files, "syncing the directory of", MARK))?;
-            self.0 = [Some(mark); 2];
+            (self.marks, self.is_erased) = ([Some(mark); 2], false);
             return Ok(());
         }
         let older = usize::from(places[1] < places[0]);
         if places[older] < Some(mark.place()) {
-            self.0[older] = None;
+            self.marks[older] = None;
             overwrite(files, SLOTS[older], &mark.record(SLOTS[older]))?;
-            self.0[older] = Some(mark);
+            self.marks[older] = Some(mark);
         }
         Ok(())
     }
@@ -153,7 +166,11 @@ impl<F: Files> Marker<F> {
     /// # Errors
     /// As the file system says. The other slot is intact, and the call may be repeated.
     pub fn write(&mut self, mark: Mark) -> Result<(), DiskError> {
-        lock(&self.slots).write(&mut self.files, mark)
+        let mut slots = lock(&self.slots);
+        if slots.is_erased {
+            return Ok(());
+        }
+        slots.write(&mut self.files, mark)
     }
 }
 
@@ -195,6 +212,19 @@ impl<F: Files> DiskLog<F> {
             self.proof = Proof::Unverified;
         }
         Ok(())
+    }
+
+    pub(crate) fn write_marker(&mut self, write: MarkerWrite) -> Result<(), DiskError> {
+        match write {
+            MarkerWrite::Erase => {
+                self.proof = Proof::Unverified;
+                lock(&self.slots).erase(&mut self.files)
+            }
+            MarkerWrite::Restore => {
+                self.proof = Proof::Verified;
+                self.mark()
+            }
+        }
     }
 
     /// Whether the marker covers all that it may.

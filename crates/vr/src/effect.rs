@@ -214,6 +214,18 @@ pub enum Write {
     /// unable to execute that log (protocol.md, rule 40).
     #[serde(skip)]
     Required(StoredCheckpoint),
+    /// A write to the log's marker. The log itself stays as it is, and the next effects don't wait.
+    #[serde(skip)]
+    Marker(MarkerWrite),
+}
+
+/// A write to the marker, which vouches that a log has all that its replica acknowledged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum MarkerWrite {
+    /// The log is an old copy, so every later start has to find it unverified.
+    Erase,
+    /// The log has got back all that its replica acknowledged.
+    Restore,
 }
 
 /// Something for the driver to do. Effects take place in the order in which they were given.

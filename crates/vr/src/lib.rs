@@ -29,7 +29,9 @@ pub mod status;
 pub mod terms;
 
 pub use config::{Config, Durability, Limits, Start, Timing};
-pub use effect::{Effect, FastPathCommand, FastPathEvent, Input, Note, Promise, Write};
+pub use effect::{
+    Effect, FastPathCommand, FastPathEvent, Input, MarkerWrite, Note, Promise, Write,
+};
 pub use epoch::{Epoch, GroupReply, Member, Shown, Standing, Wish};
 pub use ids::{
     ClientId, Digest, GroupId, LifeSign, MAX_REPLICAS, Nonce, OpNumber, QuotaClass, ReplicaId,

@@ -35,6 +35,7 @@ pub(crate) mod log_readers;
 mod meeting;
 mod model;
 mod normal;
+mod old_copy;
 mod op_time;
 mod output;
 mod outvoted;
@@ -685,6 +686,7 @@ impl<S: StateMachine> Replica<S> {
                 }
             }
             Status::Normal => {
+                self.verify_if_whole();
                 self.flush_reads();
                 self.flush_repair();
                 self.flush_backup();
@@ -725,7 +727,7 @@ impl<S: StateMachine> Replica<S> {
         self.view = view;
         self.last_normal = view;
         self.acknowledged = None;
-        self.disk.is_unverified = false;
+        (self.disk.is_unverified, self.disk.verified_at) = (false, None);
         if self.outvoted_file.lost.take().is_some() {
             self.disk.committed = None;
         }

@@ -422,6 +422,10 @@ rules! {
     WindowFollowsLink,
     /// A primary's timeouts for a backup begin after the round trip to it.
     TimeoutsAllowForDistance,
+    /// A log that was found to be an old copy is unverified at every later start.
+    VerdictIsDurable,
+    /// That verdict also counts if it comes after the replica has begun to take part.
+    LateVerdictCounts,
     /// A backup whose messages don't reach its primary says that it doesn't serve.
     ContactInBothDirections,
     /// A write that is refused for the disks doesn't enter the log.

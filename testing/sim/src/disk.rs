@@ -100,7 +100,9 @@ impl Book {
                 digest,
                 ..
             } => (*view, after, entries.len(), digest),
-            Write::Checkpoint(_) | Write::Installed(_) | Write::Required(_) => return,
+            Write::Checkpoint(_) | Write::Installed(_) | Write::Required(_) | Write::Marker(_) => {
+                return;
+            }
         };
         self.since.push(LogPosition {
             view,

@@ -36,6 +36,8 @@ pub(super) struct Disk {
     pub(super) resuming: bool,
     /// That log may lack ops that this replica has acknowledged, and no view has replaced it yet (rule 42).
     pub(super) is_unverified: bool,
+    /// An old copy is verified again when it has this op of this view.
+    pub(super) verified_at: Option<(View, OpNumber)>,
     /// That log was committed up to here. `None` once the group is found to lack that (rule 43).
     pub(super) committed: Option<LogEnd>,
     /// That state was saved at an orderly stop. The next promise invalidates its file.

@@ -386,6 +386,9 @@ impl<S: StateMachine> Replica<S> {
 
     /// From now on these are the members.
     fn adopt(&mut self, epoch: Arc<Epoch>) {
+        for other in self.others() {
+            self.past_of(other);
+        }
         let own = self.members.own();
         self.members = Members::of(&epoch, own);
         let before = core::mem::replace(&mut self.peers, self.members.each(Peer::default()));

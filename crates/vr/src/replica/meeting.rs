@@ -33,8 +33,6 @@ pub(super) struct Meeting {
     pub(super) over: bool,
     answers: Vec<Option<Answer>>,
     questions: u32,
-    /// The others saw more of its log than its disk has.
-    outdated: bool,
 }
 
 impl Meeting {
@@ -44,7 +42,6 @@ impl Meeting {
             over: terms.is_none() || members.is_alone(),
             answers: members.each(None),
             questions: 0,
-            outdated: false,
         }
     }
 }
@@ -126,13 +123,11 @@ impl<S: StateMachine> Replica<S> {
         if self.status != Status::Recovering || self.meeting.over {
             return;
         }
-        // A promise is on disk before anybody hears of it, so a lower one is an old copy as well.
-        let has = (self.last_normal, self.log.op());
-        let old = past.log > has || past.promised > self.promised;
-        self.meeting.outdated |= self.disk.resuming && old;
+        let is_disowned = self.disown_if_old(past);
         // One message moves a replica by n views at most (rule 19).
-        let promised = past.promised.min(self.reach());
-        if promised > self.promised {
+        let promised = past.promised.clamp(self.promised, self.reach());
+        // A new promise waits for the marker, and invalidates a state that was saved at a stop.
+        if promised > self.promised || is_disowned {
             self.promise(promised);
         }
         self.conclude_meeting();
@@ -159,13 +154,6 @@ impl<S: StateMachine> Replica<S> {
         self.meeting.over = true;
         if !self.disk.resuming {
             return self.fetch_from_primary();
-        }
-        if self.meeting.outdated && kept(Rule::OldDiskNoticed) {
-            let text = "the others saw more of this replica's log than its disk has: the disk is an old copy, and this replica \
-                        recovers from them";
-            self.out.warn(text);
-            self.disk.disown_log();
-            return self.begin_recovery();
         }
         self.resume();
     }

@@ -241,8 +241,11 @@ impl<S: StateMachine> Replica<S> {
         } = answer;
         let starts = self.status == Status::Starting && !self.first_start.explicit;
         let asked = starts || self.status == Status::Recovering;
-        if !asked || nonce != self.first_start.nonce {
+        if nonce != self.first_start.nonce {
             return self.ignore_hello_ok();
+        }
+        if !asked {
+            return self.distrust_if_old(past);
         }
         let terms = if group == GroupId(0) {
             terms.of_first_start()
@@ -359,7 +362,7 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// To another question, or the replica isn't at its first start.
+    /// For an earlier process of this replica.
     fn ignore_hello_ok(&self) {}
 
     /// For an earlier process of this replica, or the replica isn't at its first start.

@@ -7,7 +7,7 @@ use core::fmt::Debug;
 use core::hash::{Hash, Hasher};
 
 use super::log::Log;
-use crate::effect::Write;
+use crate::effect::{MarkerWrite, Write};
 use crate::ids::{Digest, OpNumber, View};
 use crate::message::{Entry, LogEnd};
 use crate::pieces::Pieces;
@@ -246,8 +246,15 @@ impl Stored {
                 } else {
                     self.log = Log::starting_after(after, digest_after);
                 }
-                self.last_normal = view;
+                (self.last_normal, self.is_unverified) = (view, false);
                 self.append(entries, digest)
+            }
+            Write::Marker(write) => {
+                match write {
+                    MarkerWrite::Erase => self.is_unverified = true,
+                    MarkerWrite::Restore => self.is_unverified = false,
+                }
+                Ok(())
             }
             Write::Checkpoint(checkpoint)
             | Write::Installed(checkpoint)

@@ -478,7 +478,7 @@ impl<S: StateMachine> Replica<S> {
         let quorum = self.members.quorum();
         let unverified = match self.disk.is_unverified {
             true => {
-                "; its log has no marker and may have lost its end, so the view needs a quorum of others, or all voters"
+                "; its log is a copy or has no marker, and may lack acknowledged ops, so the view needs a quorum of others, or all voters"
             }
             false => "",
         };

@@ -8,7 +8,7 @@ use electrode_journal::forgetful::Forgetful;
 use electrode_journal::{
     CheckpointWriter, Checkpointer, DiskError, DiskLog, Files as _, LogWriter, TEMPORARY, Written,
 };
-use electrode_vr::{LogBounds, LogEnd, OpNumber, StoredCheckpoint, View, Write};
+use electrode_vr::{LogBounds, LogEnd, MarkerWrite, OpNumber, StoredCheckpoint, View, Write};
 
 use super::room::Room;
 use crate::disk::{Book, Volume};
@@ -140,6 +140,7 @@ fn record_bytes(write: &Write) -> u64 {
                     .sum::<u64>()
         }
         Write::Checkpoint(_) | Write::Installed(_) | Write::Required(_) => 2 * HEADER,
+        Write::Marker(_) => 0,
     }
 }
 
@@ -373,6 +374,9 @@ impl Journal {
     }
 
     fn take(&mut self, write: &Write, book: &mut Book) -> Result<(), DiskError> {
+        if *write == Write::Marker(MarkerWrite::Erase) {
+            book.unmarked();
+        }
         match self.writer.write(write)? {
             Written::Record => book.wrote(write),
             Written::Checkpoint => {
@@ -381,7 +385,7 @@ impl Journal {
                     book.marked(self.writer.log().files());
                 }
             }
-            Written::Skipped => {}
+            Written::Skipped | Written::Marker => {}
         }
         match write {
             Write::Installed(checkpoint) => self.fetched = Some(checkpoint.op),
@@ -389,7 +393,8 @@ impl Journal {
                 self.fetched.take() <= Some(self.writer.checkpointer().durable),
                 "a log is entered before the checkpoint that it follows is durable"
             ),
-            Write::Append { .. } | Write::Checkpoint(_) | Write::Required(_) => {}
+            Write::Append { .. } | Write::Checkpoint(_) | Write::Required(_) | Write::Marker(_) => {
+            }
         }
         Ok(())
     }
