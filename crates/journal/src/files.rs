@@ -26,6 +26,10 @@ pub trait Files: Send + Sync + 'static {
     /// # Errors
     /// As the file system says.
     fn read_at(&self, name: &str, offset: u64, length: usize) -> io::Result<Vec<u8>>;
+    /// When the file was created, in Unix nanoseconds, if the file system records that. No copy has the same time.
+    fn birth(&self, _name: &str) -> Option<u128> {
+        None
+    }
     /// Whether a start may read long files on other threads.
     fn reads_ahead(&self) -> bool {
         false

@@ -40,6 +40,8 @@ pub struct Disk {
     pub left: Option<usize>,
     /// The error of a failing operation: a full disk, unless a test sets another.
     pub error: Failing,
+    /// The birth time of all files. A test changes it to make them copies.
+    pub birth: Option<u128>,
 }
 
 /// The error that operations fail with.
@@ -212,6 +214,10 @@ impl Files for Forgetful {
 
     fn path(&self, name: &str) -> PathBuf {
         PathBuf::from("/disk").join(name)
+    }
+
+    fn birth(&self, _name: &str) -> Option<u128> {
+        self.disk().birth
     }
 
     fn list(&mut self) -> io::Result<Vec<String>> {

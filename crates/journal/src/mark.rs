@@ -9,6 +9,9 @@
 //!
 //! A log without a valid slot is *unverified*: it may have lost its end (protocol.md, rule 42). It gets
 //! no marker until it has entered a view, so that it is still unverified at the next start.
+//!
+//! The file also records its own birth time. A marker with another one was copied, at an unknown time,
+//! so its log is unverified too.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -30,6 +33,8 @@ pub const TRUST: &str = "trust";
 pub(crate) const NUMBER: u64 = u64::MAX;
 /// The offsets of the slots, which share no block.
 pub(crate) const SLOTS: [usize; 2] = [0, 4096];
+/// The offset of the file's birth time, where releases before 0.5.0 ignore it.
+const BIRTH: usize = 6144;
 
 /// The part of the log that is durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -83,6 +88,8 @@ pub(crate) struct Slots {
     marks: [Option<Mark>; 2],
     /// The marker was erased. A mark that another thread still holds must not bring it back.
     is_erased: bool,
+    /// The birth time that a start has read.
+    birth: Option<u128>,
 }
 
 impl Slots {
@@ -96,6 +103,7 @@ impl Slots {
         Ok(Slots {
             marks: SLOTS.map(|offset| Mark::read(&bytes, offset)),
             is_erased: false,
+            birth: read_birth(&bytes),
         })
     }
 
@@ -110,7 +118,16 @@ impl Slots {
             return Ok(());
         }
         let bytes = files.read(MARK).map_err(failed(files, "reading", MARK))?;
-        overwrite(files, 0, &bytes)
+        overwrite(files, 0, &bytes)?;
+        match self.birth {
+            None => write_birth(files),
+            Some(_) => Ok(()),
+        }
+    }
+
+    fn is_copy<F: Files>(self, files: &F) -> bool {
+        let both = self.birth.zip(files.birth(MARK));
+        both.is_some_and(|(recorded, real)| recorded != real) && kept(Rule::CopiedLogUnverified)
     }
 
     /// Zeroes the file in place, which a full disk allows too.
@@ -127,6 +144,7 @@ impl Slots {
             bytes.resize(SLOTS[1], 0);
             bytes.extend(mark.record(SLOTS[1]));
             overwrite(files, 0, &bytes)?;
+            write_birth(files)?;
             let synced = files.sync_directory();
             synced.map_err(failed(files, "syncing the directory of", MARK))?;
             (self.marks, self.is_erased) = ([Some(mark); 2], false);
@@ -140,6 +158,20 @@ impl Slots {
         }
         Ok(())
     }
+}
+
+fn read_birth(bytes: &[u8]) -> Option<u128> {
+    let (_, record) = decode_any(bytes.get(BIRTH..)?, NUMBER, BIRTH as u64)?;
+    record.read(Kind::Mark)
+}
+
+fn write_birth<F: Files>(files: &mut F) -> Result<(), DiskError> {
+    let Some(birth) = files.birth(MARK) else {
+        return Ok(());
+    };
+    let mut bytes = Vec::new();
+    encode(Kind::Mark, NUMBER, BIRTH as u64, 0, &birth, &mut bytes);
+    overwrite(files, BIRTH, &bytes)
 }
 
 fn overwrite<F: Files>(files: &mut F, offset: usize, bytes: &[u8]) -> Result<(), DiskError> {
@@ -203,6 +235,9 @@ impl<F: Files> DiskLog<F> {
 
     /// A start has read the log. The operator's override counts for this start only.
     pub(crate) fn verify(&mut self, names: &[String]) -> Result<(), DiskError> {
+        if lock(&self.slots).is_copy(&self.files) {
+            *lock(&self.slots) = Slots::default();
+        }
         if names.iter().any(|name| name == TRUST) {
             self.mark()?;
             let removed = self.files.remove(TRUST);

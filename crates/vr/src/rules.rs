@@ -426,6 +426,8 @@ rules! {
     VerdictIsDurable,
     /// That verdict also counts if it comes after the replica has begun to take part.
     LateVerdictCounts,
+    /// A log whose files were copied is unverified.
+    CopiedLogUnverified,
     /// A backup whose messages don't reach its primary says that it doesn't serve.
     ContactInBothDirections,
     /// A write that is refused for the disks doesn't enter the log.

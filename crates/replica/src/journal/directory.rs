@@ -138,6 +138,16 @@ impl Files for Directory {
         self.path.join(name)
     }
 
+    fn birth(&self, name: &str) -> Option<u128> {
+        let created = fs::metadata(self.path(name)).ok()?.created().ok()?;
+        Some(
+            created
+                .duration_since(std::time::UNIX_EPOCH)
+                .ok()?
+                .as_nanos(),
+        )
+    }
+
     fn list(&mut self) -> io::Result<Vec<String>> {
         let mut names = Vec::new();
         for entry in fs::read_dir(&self.path)? {

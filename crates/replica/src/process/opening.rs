@@ -184,7 +184,7 @@ pub(super) fn open_journal(
     );
     if found.stored.is_unverified() {
         tracing::error!(
-            "the log's marker is missing or damaged, so the log may have lost its end. A view needs a quorum of other \
+            "the log's marker is missing or damaged, or the log is a copy, so the log may lack acknowledged writes. A view needs a quorum of other \
              replicas, or all voters. If those are gone for good, create the file {} and restart: acknowledged writes may be lost then",
             journal::directory(state_dir).join(TRUST).display()
         );
