@@ -56,11 +56,13 @@ mod round_trip;
 pub mod saved;
 pub mod sent_away;
 mod settings;
+mod slow_disks;
 mod start;
 mod state_source;
 mod state_transfer;
 pub mod stored;
 mod view_change;
+mod wait;
 pub(crate) mod window;
 
 use alloc::collections::BTreeMap;
@@ -165,6 +167,7 @@ struct Peer {
     knows_leases: Option<bool>,
     /// The last renewal of this view between it and this replica.
     renewed: LifeSign,
+    slow: slow_disks::SlowReport,
 }
 
 /// One replica.
@@ -200,6 +203,7 @@ pub struct Replica<S: StateMachine> {
     log: Log,
     /// How much of the log is on disk. Unused in memory mode.
     disk: Disk,
+    speed: slow_disks::DiskSpeed,
     commit: OpNumber,
     /// The highest commit number heard of in this view; at most `commit` until the log reaches it.
     learned_commit: OpNumber,
@@ -303,6 +307,7 @@ impl<S: StateMachine> Replica<S> {
             last_normal: View(0),
             log: Log::starting_after(OpNumber(0), Digest(0)),
             disk: Disk::default(),
+            speed: Default::default(),
             commit: OpNumber(0),
             learned_commit: OpNumber(0),
             paused: false,
@@ -692,6 +697,10 @@ impl<S: StateMachine> Replica<S> {
                 self.flush_backup();
             }
             Status::Starting | Status::ViewChange | Status::Recovering | Status::Removed => {}
+        }
+        // Nothing may follow a fence or a claim.
+        if self.on_disk() && !self.fast.waits() {
+            self.time_disk();
         }
         self.begin_next_epoch();
         self.release_checkpoints();

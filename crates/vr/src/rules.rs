@@ -428,6 +428,10 @@ rules! {
     LateVerdictCounts,
     /// A log whose files were copied is unverified.
     CopiedLogUnverified,
+    /// A primary doesn't resign while no quorum has faster disks.
+    PrimaryAllowsForDisks,
+    /// A replica whose promise took long gives the others as much time for theirs.
+    ViewChangeAllowsForDisks,
     /// A backup whose messages don't reach its primary says that it doesn't serve.
     ContactInBothDirections,
     /// A write that is refused for the disks doesn't enter the log.

@@ -4,11 +4,13 @@
 //! While the gate is closed, the core's effects wait in their order, and the core gets no input
 //! that could add to them. Datagrams are held for a moment, since a disk usually takes less than a
 //! client's round trip; after that they are lost. No timer goes off. Questions about this replica's
-//! status are answered. The kernel's part was fenced before.
+//! status are answered, and so are pre-votes for the view of a slow promise.
+//! The kernel's part was fenced before.
 
 use std::mem;
 
-use electrode_vr::{Promise, StateMachine, Time};
+use electrode_vr::message::{PreVote, PreVoteOk};
+use electrode_vr::{Message, Promise, StateMachine, Time};
 
 use super::{Driver, MS, Ready};
 use crate::{Happened, Received, System};
@@ -53,6 +55,7 @@ impl<S: StateMachine> Driver<S> {
             return Ok(false);
         }
         self.gate = None;
+        self.core.waited_for_disk(gate.since, self.now);
         if let Some(promise) = gate.promise
             && promise.group != self.door.group()
         {
@@ -96,7 +99,17 @@ impl<S: StateMachine> Driver<S> {
     }
 
     /// Keeps a datagram that came while the gate is closed, within bounds.
-    pub(super) fn hold(&mut self, gate: Gate, received: Received) {
+    pub(super) fn hold<Y: System<S>>(&mut self, system: &mut Y, gate: Gate, received: Received) {
+        // With this support the others write their promises now, and not after this one.
+        if let Received::Message {
+            from,
+            message: Message::PreVote(PreVote { view }),
+        } = received
+            && gate.promise.is_some_and(|promise| promise.view == view)
+            && self.is_old(gate)
+        {
+            return system.send(&mut self.door, 0, &PreVoteOk { view }.into(), &[from]);
+        }
         let bytes: usize = self.held.iter().map(Received::bytes).sum();
         let room = self.held.len() < HELD && bytes + received.bytes() <= HELD_BYTES;
         if room && !self.is_old(gate) {
@@ -113,7 +126,7 @@ impl<S: StateMachine> Driver<S> {
 
 impl<S: StateMachine> Driver<S> {
     /// The gate, while it is closed. Until its write is on disk no message leaves, except answers
-    /// about status, and the core gets no input.
+    /// about status and to pre-votes, and the core gets no input.
     #[must_use]
     pub fn gate(&self) -> Option<Gate> {
         self.gate

@@ -118,7 +118,7 @@ impl<S: StateMachine> Driver<S> {
         received: Received,
     ) -> Result<(), Y::Error> {
         if let Some(gate) = self.gate {
-            self.hold(gate, received);
+            self.hold(system, gate, received);
             return Ok(());
         }
         if !system.reaches(self, &received) {

@@ -60,3 +60,19 @@ pub struct Receipt {
     /// The last op.
     pub op: OpNumber,
 }
+
+impl Receipt {
+    /// A nonce below this is no lease's, but a time in milliseconds. Release 0.4.0 finds no lease for it, and ignores it.
+    const TIMES: u64 = 1 << 24;
+
+    /// A backup's report that its disk has `op`, and takes so long for what follows.
+    pub(crate) fn of_slow_disk(view: View, op: OpNumber, wait_ns: u64) -> Receipt {
+        let nonce = Nonce((wait_ns / 1_000_000).min(Receipt::TIMES - 1));
+        Receipt { view, nonce, op }
+    }
+
+    /// That time, if this is such a report.
+    pub(crate) fn disk_wait_ns(&self) -> Option<u64> {
+        (self.nonce.0 < Receipt::TIMES).then(|| self.nonce.0 * 1_000_000)
+    }
+}

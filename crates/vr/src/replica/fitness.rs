@@ -83,6 +83,8 @@ impl<S: StateMachine> Replica<S> {
             true => self.now,
             false => self.primary.heartbeat_at,
         };
+        let waits_since = self.speed.own.since().unwrap_or_default();
+        let late_at = late_at.max(waits_since.plus(self.disk_allowance_ns()));
         Some(match self.abdications {
             0 => late_at,
             _ => late_at.max(self.primary.since.plus(self.patience_for_progress())),
@@ -126,6 +128,9 @@ impl<S: StateMachine> Replica<S> {
         // Until the last decision it may have waited behind other Prepares.
         let since = oldest.begun.max(self.primary.decided_at);
         let on_the_link = NS_PER_BYTE.saturating_mul(oldest.bytes as u64);
+        let since = since
+            .max(self.speed.writing_until)
+            .plus(self.disk_allowance_ns());
         Some(since.plus(self.patience_for_progress()).plus(on_the_link))
     }
 

@@ -56,6 +56,7 @@ impl<S: StateMachine> Replica<S> {
             let (heard, away) = (self.view_change.heard_primary, self.config.timing.starved);
             self.rejoins |=
                 heard.is_some_and(|at| at.plus(away) <= self.now) && kept(Rule::LagIsReported);
+            self.speed.writing_until = Time(0);
             self.heard_primary();
         }
     }

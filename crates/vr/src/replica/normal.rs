@@ -229,6 +229,7 @@ impl<S: StateMachine> Replica<S> {
             return self.tick_resigned(resigned.until);
         }
         self.excuses_silence_if_late();
+        self.start_timeouts_once_joined();
         self.weigh_support();
         if self.tick_grants() || self.weigh_fitness() {
             return;
@@ -297,7 +298,7 @@ impl<S: StateMachine> Replica<S> {
     fn lacks_quorum(&self) -> bool {
         let patience = self.patience().saturating_mul(2);
         let follows = |other: &ReplicaId| self.follows(*other, patience);
-        self.members.voters().filter(follows).count() < self.support()
+        self.members.voters().filter(follows).count() < self.support() && !self.awaits_disks()
     }
 
     /// Whether this primary says nothing to its backups.

@@ -19,8 +19,8 @@ impl<S: StateMachine> Replica<S> {
     /// Asks the others whether they would support a view change. Nothing changes before f of them
     /// say yes.
     pub(super) fn ask_pre_vote(&mut self) {
-        if self.disk.hangs {
-            // This replica could promise no view, so it asks for none. It still supports the
+        if self.disk.hangs || self.awaits_disks() {
+            // A replica whose disk hangs could promise no view, so it asks for none. It still supports the
             // pre-votes of others.
             let again = self.jittered(self.config.timing.view_change);
             self.view_change.suspect_at = self.now.plus(again);
@@ -68,7 +68,7 @@ impl<S: StateMachine> Replica<S> {
             // group's kernels may reach only the carriers, and then no new primary would stay.
             self.on_complaint(from);
         }
-        if view <= self.promised || self.has_live_primary() {
+        if view <= self.promised || self.has_live_primary() || self.awaits_disks() {
             return self.ignore_pre_vote();
         }
         self.out.send(from, PreVoteOk { view });
@@ -113,7 +113,10 @@ impl<S: StateMachine> Replica<S> {
         match change.heard_primary {
             _ if change.doubt.vouched_until > self.now => false,
             // A backup that was stalled itself hasn't asked yet.
-            Some(at) => at.plus(timeout) <= self.now && (change.asked > 0 || self.disk.hangs),
+            Some(at) => {
+                at.plus(timeout) <= self.now
+                    && (change.asked > 0 || self.disk.hangs || self.awaits_disks())
+            }
             // The primary has resigned.
             None => change.asked > 2,
         }

@@ -76,6 +76,9 @@ impl<S: StateMachine> Replica<S> {
 
     pub(super) fn on_receipt(&mut self, from: ReplicaId, receipt: Receipt) {
         if self.leads_view(receipt.view) && receipt.op <= self.log.op() {
+            if let Some(wait_ns) = receipt.disk_wait_ns() {
+                self.on_slow_disk(from, receipt.op, wait_ns);
+            }
             (self.primary.grants).on_receipt(from, receipt.nonce, receipt.op);
             if !kept(Rule::ReceiptIsNoAck) {
                 self.acknowledge(from, receipt.op);

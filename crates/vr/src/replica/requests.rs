@@ -95,6 +95,8 @@ pub(super) struct Primary {
     /// This primary stood still itself, and has given its backups more time. It does so once until
     /// it hears a backup.
     pub(super) excused: bool,
+    /// Whether a quorum has entered the view.
+    pub(super) has_backups: bool,
     /// It has stepped down: no quorum shows signs of life, and requests are turned away.
     pub(super) stepped_down: bool,
     /// It has resigned.
