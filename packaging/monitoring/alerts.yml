@@ -76,6 +76,15 @@ groups:
           summary: "Replica {{ $labels.peer }} is {{ $value }} operations behind its primary."
           what_to_do: Check that replica's status. Its network or its disk may be too slow.
 
+      - alert: ElectrodeCommitsStalled
+        expr: electrode_commits_stalled == 1
+        for: 15s
+        labels:
+          severity: critical
+        annotations:
+          summary: "The primary {{ $labels.instance }} commits no writes."
+          what_to_do: No majority acknowledges them. Check the replicas' disks and links.
+
       - alert: ElectrodeDiskHangs
         expr: electrode_disk_hangs == 1
         for: 5s
@@ -83,7 +92,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }}: the log's disk doesn't respond."
-          what_to_do: The other replicas continue without it. Check the machine's disk.
+          what_to_do: The other replicas continue without it, if they are a majority. Check the machine's disk.
 
       - alert: ElectrodeForeignMessages
         expr: |

@@ -26,8 +26,11 @@ const WATCH_EVERY: Duration = Duration::from_secs(1);
     name = "status",
     note = "In a cluster a line for each shard follows. The exit code is that of the configuration's own group.",
     error_code(2, "the command line or the configuration is wrong"),
-    error_code(3, "no quorum is normal with one primary"),
-    error_code(5, "the group serves, but the replicas' states have diverged")
+    error_code(3, "the group can't commit writes"),
+    error_code(
+        5,
+        "the group serves, but the replicas' states have diverged, or it has lost writes"
+    )
 )]
 pub(crate) struct Status {
     /// configuration file (default: $ELECTRODE_CONFIG, then ./config.txt)
@@ -58,7 +61,8 @@ pub(crate) fn run(arguments: Status) -> ExitCode {
             }
         };
         if !arguments.watch || !read {
-            return ExitCode::from(match (health.is_healthy(), health.has_diverged()) {
+            let needs_operator = health.has_diverged() || !health.is_healthy();
+            return ExitCode::from(match (health.serves(), needs_operator) {
                 (true, false) => 0,
                 (true, true) => 5,
                 (false, _) => 3,

@@ -126,6 +126,9 @@ pub trait Storage: Fallible {
     /// Begins to write an outvoted state of this group to a backup file. A file that can't be
     /// written just now is no error: the system tries again.
     fn save_outvoted(&mut self, group: GroupId, state: SavedState);
+    /// The next such state has acknowledged writes that the group has lost. The system records that
+    /// before it writes the state.
+    fn record_loss(&mut self) {}
     /// Whether that file is durable. The driver asks in every turn until it is.
     fn outvoted_saved(&mut self) -> bool;
     /// Whether the disk of the log was asked for something and hasn't answered for

@@ -136,6 +136,15 @@ impl Slots {
         overwrite(files, 0, &[0; SLOTS.len() * SLOTS[1]])
     }
 
+    /// Overwrites one slot with the newest mark, which the other slot has.
+    fn rewrite<F: Files>(&mut self, files: &mut F) -> Result<(), DiskError> {
+        let Some(newest) = self.newest() else {
+            return Ok(());
+        };
+        self.marks[usize::from(self.marks[1] != Some(newest))] = None;
+        self.write(files, newest)
+    }
+
     /// Overwrites the older slot, unless it has this mark already.
     fn write<F: Files>(&mut self, files: &mut F, mark: Mark) -> Result<(), DiskError> {
         let places = self.marks.map(|slot| slot.map(Mark::place));
@@ -255,6 +264,11 @@ impl<F: Files> DiskLog<F> {
                 self.proof = Proof::Unverified;
                 lock(&self.slots).erase(&mut self.files)
             }
+            MarkerWrite::Probe => match lock(&self.slots).rewrite(&mut self.files) {
+                // A copy-on-write file system needs room for this. The log reports that it lacks room.
+                Err(error) if error.is_full() => Ok(()),
+                written => written,
+            },
             MarkerWrite::Restore => {
                 self.proof = Proof::Verified;
                 self.mark()

@@ -271,6 +271,10 @@ impl Storage for Linux {
         self.outvoted.save(About { app, group, saved }, state);
     }
 
+    fn record_loss(&mut self) {
+        self.outvoted.record_loss();
+    }
+
     fn outvoted_saved(&mut self) -> bool {
         self.outvoted.is_saved()
     }

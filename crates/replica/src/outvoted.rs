@@ -21,6 +21,9 @@ use crate::without_signals;
 const PREFIX: &str = "outvoted-";
 const SUFFIX: &str = ".backup";
 
+/// This file records that the group has lost acknowledged writes, until an operator removes it.
+const LOST_WRITES: &str = "lost-writes";
+
 /// How many files stay: the oldest, which is closest to the cause, and the newest ones.
 const MAX_FILES: usize = 3;
 
@@ -46,6 +49,10 @@ struct Shared {
     /// When the write last made progress.
     progress: Option<Instant>,
     files: Vec<PathBuf>,
+    /// [`LOST_WRITES`] has to be created before the unsaved state is written.
+    is_loss: bool,
+    /// Whether that file exists.
+    has_loss_file: bool,
 }
 
 /// The files of one state directory.
@@ -70,13 +77,15 @@ impl OutvotedFiles {
         for file in &files {
             tracing::warn!("{} holds a state that was outvoted", file.display());
         }
-        let any = !files.is_empty();
+        let has_loss_file = state_dir.join(LOST_WRITES).exists();
+        let any = !files.is_empty() || has_loss_file;
         let mut opened = OutvotedFiles {
             state_dir,
             shared: Arc::default(),
             thread: None,
         };
         lock(&opened.shared).files = files;
+        lock(&opened.shared).has_loss_file = has_loss_file;
         if any {
             opened.wake();
         }
@@ -89,6 +98,18 @@ impl OutvotedFiles {
         (shared.unsaved, shared.progress) = (Some((about, state)), Some(Instant::now()));
         drop(shared);
         self.wake();
+    }
+
+    /// The next state has acknowledged writes that the group has lost.
+    pub(crate) fn record_loss(&mut self) {
+        lock(&self.shared).is_loss = true;
+    }
+
+    /// The file that an operator has to remove to confirm a loss.
+    pub(crate) fn unconfirmed_loss(&self) -> Option<String> {
+        let shared = lock(&self.shared);
+        let path = || self.state_dir.join(LOST_WRITES).display().to_string();
+        (shared.is_loss || shared.has_loss_file).then(path)
     }
 
     /// Whether the last state is durable.
@@ -154,14 +175,22 @@ fn run(state_dir: &Path, shared: &Mutex<Shared>, woken: &mpsc::Receiver<()>) {
         let unsaved = lock(shared).unsaved.clone();
         if let Some((about, state)) = unsaved.filter(|_| next_attempt <= Instant::now()) {
             let progress = |_, _| lock(shared).progress = Some(Instant::now());
-            match write(state_dir, &about, &state, progress) {
+            let is_loss = lock(shared).is_loss;
+            let recorded = if is_loss {
+                create_loss_file(state_dir)
+            } else {
+                Ok(())
+            };
+            match recorded.and_then(|()| write(state_dir, &about, &state, progress)) {
                 Ok(path) => {
                     let (op, path) = (state.op(), path.display());
                     tracing::warn!("saved the outvoted state at op {op} in {path}");
                     prune(state_dir);
                     let files = list(state_dir);
+                    let has_loss_file = state_dir.join(LOST_WRITES).exists();
                     *lock(shared) = Shared {
                         files,
+                        has_loss_file,
                         ..Shared::default()
                     };
                     pause = RETRY.0;
@@ -175,10 +204,19 @@ fn run(state_dir: &Path, shared: &Mutex<Shared>, woken: &mpsc::Receiver<()>) {
         }
         let files = list(state_dir);
         lock(shared).files = files;
+        let has_loss_file = state_dir.join(LOST_WRITES).exists();
+        lock(shared).has_loss_file = has_loss_file;
         if woken.recv_timeout(LISTING) == Err(RecvTimeoutError::Disconnected) {
             return;
         }
     }
+}
+
+/// The file is empty, so a full disk takes it too.
+fn create_loss_file(state_dir: &Path) -> Result<(), String> {
+    let path = state_dir.join(LOST_WRITES);
+    let created = fs::File::create(&path).and_then(|_| fs::File::open(state_dir)?.sync_all());
+    created.map_err(|error| format!("{}: {error}", path.display()))
 }
 
 /// Writes the next file. A failure leaves nothing behind.

@@ -290,6 +290,9 @@ impl Page {
         let help = "1 while the log's disk hasn't responded for half a second.";
         self.metric("disk_hangs", "gauge", help);
         self.sample("disk_hangs", &[], u64::from(report.disk_hangs));
+        let help = "1 if this replica is the primary, and has committed none of its waiting writes for seconds.";
+        self.metric("commits_stalled", "gauge", help);
+        self.sample("commits_stalled", &[], u64::from(report.commits_stalled));
         let help = "Prepares refused because too many ops were waiting for the disk.";
         self.metric("refused_by_disk", "counter", help);
         self.sample("refused_by_disk", &[], report.refused_by_disk);

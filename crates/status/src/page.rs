@@ -45,7 +45,7 @@ pub(crate) fn render(
     history: &History,
 ) -> String {
     let health = Health::of(answers);
-    let (class, title) = match (health.is_healthy(), health.is_whole()) {
+    let (class, title) = match (health.serves(), health.is_whole()) {
         (true, true) => ("said good", "works"),
         (true, false) => ("said weak", "is degraded"),
         (false, _) => ("said", "can't serve"),

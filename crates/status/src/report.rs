@@ -75,6 +75,17 @@ pub struct StatusReport {
     /// Whether the log's disk hasn't responded for half a second.
     #[serde(default)]
     pub disk_hangs: bool,
+    /// Whether its disk keeps it from acknowledging writes: the disk is full, or has finished no write for
+    /// seconds. It isn't ready then.
+    #[serde(default)]
+    pub disk_stalled: bool,
+    /// Whether it is the primary, and has committed none of its waiting writes for seconds. It isn't ready then.
+    #[serde(default)]
+    pub commits_stalled: bool,
+    /// The file by which it records that the group has lost acknowledged writes. An operator confirms the loss by
+    /// removing the file.
+    #[serde(default)]
+    pub lost_writes: Option<String>,
     /// Prepares that were refused since too many ops waited for the disk.
     #[serde(default)]
     pub refused_by_disk: u64,
@@ -141,11 +152,15 @@ pub struct StatusReport {
 }
 
 impl StatusReport {
-    /// Whether the replica serves: it is in contact with a quorum or its primary, has caught up, and will keep its link.
-    /// `/readyz` and `wait-normal` follow this.
+    /// Whether the replica serves: it is in contact with a quorum or its primary, has caught up, can acknowledge
+    /// writes, and will keep its link. `/readyz` and `wait-normal` follow this.
     #[must_use]
     pub fn is_ready(&self) -> bool {
-        self.status == "normal" && !self.catching_up && !self.accelerated.may_lose_link
+        self.status == "normal"
+            && !self.catching_up
+            && !self.disk_stalled
+            && !self.commits_stalled
+            && !self.accelerated.may_lose_link
     }
 }
 

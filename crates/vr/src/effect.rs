@@ -226,6 +226,8 @@ pub enum MarkerWrite {
     Erase,
     /// The log has got back all that its replica acknowledged.
     Restore,
+    /// The marker is written as it is, to see whether an idle disk still responds.
+    Probe,
 }
 
 /// Something for the driver to do. Effects take place in the order in which they were given.

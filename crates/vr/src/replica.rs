@@ -57,6 +57,7 @@ pub mod saved;
 pub mod sent_away;
 mod settings;
 mod slow_disks;
+mod stalls;
 mod start;
 mod state_source;
 mod state_transfer;
@@ -689,6 +690,7 @@ impl<S: StateMachine> Replica<S> {
                     self.record_addresses();
                     self.send_prepares();
                 }
+                self.time_commits();
             }
             Status::Normal => {
                 self.verify_if_whole();
@@ -701,6 +703,7 @@ impl<S: StateMachine> Replica<S> {
         // Nothing may follow a fence or a claim.
         if self.on_disk() && !self.fast.waits() {
             self.time_disk();
+            self.probe_idle_disk();
         }
         self.begin_next_epoch();
         self.release_checkpoints();
@@ -818,6 +821,7 @@ impl<S: StateMachine> Replica<S> {
             self.lost_ops_reason(),
             self.progress_text(),
             self.pacing_reason(),
+            self.stalled_commits_reason(),
             self.disk.hangs.then(|| self.disk_reason()),
             self.obstacle.as_ref().map(|it| it.text.clone()),
         ];

@@ -432,6 +432,12 @@ rules! {
     PrimaryAllowsForDisks,
     /// A replica whose promise took long gives the others as much time for theirs.
     ViewChangeAllowsForDisks,
+    /// A replica whose disk finishes no write reports that it can't acknowledge.
+    StalledDiskReported,
+    /// A primary reports that it commits nothing.
+    StalledCommitsReported,
+    /// An idle replica finds out that its disk hangs.
+    IdleDiskProbed,
     /// A backup whose messages don't reach its primary says that it doesn't serve.
     ContactInBothDirections,
     /// A write that is refused for the disks doesn't enter the log.

@@ -42,6 +42,9 @@ impl<S: StateMachine> Driver<S> {
             Effect::SaveOutvoted(checkpoint, tail) => {
                 self.saves_outvoted = true;
                 let tail = *tail;
+                if self.core.has_lost_ops() {
+                    system.record_loss();
+                }
                 system.save_outvoted(self.door.group(), SavedState { checkpoint, tail });
             }
             Effect::Send { to, message } => {

@@ -1,5 +1,5 @@
 //! The one predicate that says whether a replica serves (protocol.md, rule 45). Status, `/readyz`, `wait-normal`, ROLE,
-//! Sentinel and reads after READONLY follow it.
+//! Sentinel and reads after READONLY follow it. Readiness also requires that nothing is stalled (rule 47).
 
 use electrode_vr::{StateMachine, Status};
 
@@ -35,6 +35,16 @@ impl Health {
 }
 
 impl<S: StateMachine> Driver<S> {
+    /// Whether its disk keeps it from acknowledging. `disk_is_full`: the log waits for room.
+    #[must_use]
+    pub fn disk_is_stalled(&self, disk_is_full: bool) -> bool {
+        // Behind a closed gate the core's clock stands still.
+        self.gate
+            .is_some_and(|gate| self.now >= gate.since.plus(crate::DISK_HANGS))
+            || self.core.disk_is_stalled()
+            || self.health(disk_is_full) == Health::LeftBehind
+    }
+
     /// Its health. `disk_is_full`: the log waits for room.
     #[must_use]
     pub fn health(&self, disk_is_full: bool) -> Health {

@@ -22,6 +22,12 @@ pub struct Health {
     commit: u64,
     /// The divergence that a replica reports; one with a majority, if there is any.
     divergence: Option<DivergenceReport>,
+    /// The normal replicas whose disks keep them from acknowledging.
+    stalled_disks: Vec<u8>,
+    /// Whether the primary commits nothing.
+    commits_stalled: bool,
+    /// A replica that has found a loss of acknowledged writes, and the file that records it.
+    loss: Option<(u8, String)>,
 }
 
 impl Health {
@@ -58,6 +64,14 @@ impl Health {
                 .map(|report| report.index)
                 .collect(),
             several_groups: groups.len() > 1,
+            stalled_disks: (normal.iter().filter(|report| report.disk_stalled))
+                .map(|report| report.index)
+                .collect(),
+            commits_stalled: normal.iter().any(|report| report.commits_stalled),
+            loss: answers.iter().find_map(|answer| {
+                let report = answer.report.as_ref().ok()?;
+                Some((report.index, report.lost_writes.clone()?))
+            }),
             commit: reports
                 .iter()
                 .map(|report| report.commit)
@@ -76,17 +90,26 @@ impl Health {
         self.divergence.is_some()
     }
 
-    /// Whether a quorum is normal in one view, with one primary.
+    /// Whether a write would commit: a quorum is normal in one view and can acknowledge, with one primary.
+    #[must_use]
+    pub fn serves(&self) -> bool {
+        self.normal - self.stalled_disks.len() > self.replicas / 2
+            && self.primaries.len() == 1
+            && !self.several_groups
+            && !self.commits_stalled
+    }
+
+    /// Whether the group [serves](Health::serves), and has lost no writes that an operator has yet to confirm.
     #[must_use]
     pub fn is_healthy(&self) -> bool {
-        self.normal > self.replicas / 2 && self.primaries.len() == 1 && !self.several_groups
+        self.serves() && self.loss.is_none()
     }
 
     /// Whether all replicas are normal in one view, so that the group can lose as many as it was made
     /// for.
     #[must_use]
     pub fn is_whole(&self) -> bool {
-        self.is_healthy() && self.normal == self.replicas
+        self.is_healthy() && self.normal == self.replicas && self.stalled_disks.is_empty()
     }
 
     /// The number of ops that this replica's commit number is behind the highest.
@@ -121,13 +144,22 @@ impl fmt::Display for Health {
             };
             write!(f, "the states have diverged at op {op} ({outcome}); ")?;
         }
+        if let Some((replica, file)) = &self.loss {
+            write!(
+                f,
+                "the group has lost acknowledged writes (replica {replica} keeps them in a backup file; remove {file} there to confirm the loss); "
+            )?;
+        }
+        for replica in &self.stalled_disks {
+            write!(f, "the disk of replica {replica} takes no writes; ")?;
+        }
         if self.several_groups {
             return write!(
                 f,
                 "the replicas that answered belong to different groups: check the configuration"
             );
         }
-        if self.is_healthy() {
+        if self.serves() {
             return write!(
                 f,
                 "{normal} of {replicas} are normal in view {}{}; the primary is {}",
@@ -147,6 +179,10 @@ impl fmt::Display for Health {
         match self.primaries.as_slice() {
             _ if *normal < quorum => write!(f, "{quorum} are needed"),
             [] => write!(f, "its primary is not among them"),
+            [primary] => write!(
+                f,
+                "but no majority acknowledges the writes of the primary, replica {primary}"
+            ),
             several => write!(f, "but {} claim to be its primary", several.len()),
         }
     }
@@ -220,6 +256,33 @@ mod tests {
             ("view-change", 5, "backup")
         ]));
         assert!(!healthy(&[]));
+    }
+
+    #[test]
+    fn stalls_and_an_unconfirmed_loss_count() {
+        let with = |change: fn(&mut StatusReport)| {
+            let mut all = answers(&["primary", "backup", "backup"].map(|role| ("normal", 0, role)));
+            all.iter_mut()
+                .for_each(|answer| change(answer.report.as_mut().unwrap()));
+            let health = Health::of(&all);
+            (health.serves(), health.is_healthy(), health.is_whole())
+        };
+        assert_eq!(
+            with(|report| report.disk_stalled = report.index == 1),
+            (true, true, false)
+        );
+        assert_eq!(
+            with(|report| report.disk_stalled = report.index > 0),
+            (false, false, false)
+        );
+        assert_eq!(
+            with(|report| report.commits_stalled = report.index == 0),
+            (false, false, false)
+        );
+        assert_eq!(
+            with(|report| report.lost_writes = Some("file".into())),
+            (true, false, false)
+        );
     }
 
     #[test]

@@ -46,6 +46,7 @@ impl<S: StateMachine> Replica<S> {
         // The clients that it would call have no part in what the group decides.
         self.sent_away = SentAway::default();
         self.pinned = None;
+        self.primary.commits = Default::default();
         (self.speed, self.primary.has_backups) = (Default::default(), true);
         (self.obstacle, self.progress, self.rejoins) = (None, None, false);
         (self.primary.pace, self.lacks, self.primary.decided_at) = (None, None, PRESENT);

@@ -93,6 +93,12 @@ impl<S: StateMachine> Replica<S> {
         self.may_replace_log(end, &[])
     }
 
+    /// Whether this replica has committed ops that its group lacks.
+    #[must_use]
+    pub fn has_lost_ops(&self) -> bool {
+        self.outvoted_file.lost.is_some()
+    }
+
     pub(super) fn lost_ops_reason(&self) -> Option<String> {
         let (op, _) = self.outvoted_file.lost?;
         let next = match op > self.commit {

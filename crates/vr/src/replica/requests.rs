@@ -97,6 +97,7 @@ pub(super) struct Primary {
     pub(super) excused: bool,
     /// Whether a quorum has entered the view.
     pub(super) has_backups: bool,
+    pub(super) commits: super::wait::Wait,
     /// It has stepped down: no quorum shows signs of life, and requests are turned away.
     pub(super) stepped_down: bool,
     /// It has resigned.

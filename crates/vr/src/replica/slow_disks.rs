@@ -32,6 +32,7 @@ pub(super) struct SlowReport {
 pub(super) struct DiskSpeed {
     pub(super) own: Wait,
     report_at: Time,
+    pub(super) probe_at: Time,
     /// No backup's report counts after this time.
     reports_until: Time,
     /// Until then the others may still be writing the promised view, as this replica just has.

@@ -253,6 +253,7 @@ impl Stored {
                 match write {
                     MarkerWrite::Erase => self.is_unverified = true,
                     MarkerWrite::Restore => self.is_unverified = false,
+                    MarkerWrite::Probe => {}
                 }
                 Ok(())
             }
