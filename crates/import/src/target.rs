@@ -17,9 +17,6 @@ use super::position::Position;
 const BATCH_BYTES: usize = 256 << 10;
 const BATCH_COMMANDS: usize = 1000;
 
-/// A group that has just started takes a moment for its feature level. It is asked so often, at this interval.
-const FIRST_ATTEMPTS: (u32, Duration) = (30, Duration::from_millis(100));
-
 const TOO_OLD: &str = "the group is not a store, or not all of its replicas run 0.3.0 or later";
 
 /// Commands that are sent together.
@@ -147,15 +144,12 @@ pub(super) trait Target {
             commands: commands.list(),
             ..Unit::default()
         };
-        for _ in 0..FIRST_ATTEMPTS.0 {
-            if let Ok(Outcome::Executed { answers, .. }) =
-                outcome(&self.request(unit.to_op(Marks::empty(), 0))?)
-                && let Some(Answer::Bulk(text)) = Answers::new(answers).next()
-            {
-                let position = Position::parse(&String::from_utf8_lossy(text));
-                return position.context("the group's position is of a later release");
-            }
-            thread::sleep(FIRST_ATTEMPTS.1);
+        if let Ok(Outcome::Executed { answers, .. }) =
+            outcome(&self.request(unit.to_op(Marks::empty(), 0))?)
+            && let Some(Answer::Bulk(text)) = Answers::new(answers).next()
+        {
+            let position = Position::parse(&String::from_utf8_lossy(text));
+            return position.context("the group's position is of a later release");
         }
         bail!(TOO_OLD)
     }

@@ -50,6 +50,13 @@ pub struct StatusReport {
     /// The epoch. It rises when the members or the level change.
     #[serde(default)]
     pub epoch: u32,
+    /// The group's feature level; 0 from releases before 0.5.0.
+    #[serde(default)]
+    pub level: u32,
+    /// At the primary, the members that keep the group below its release's level: they are down, behind, or of
+    /// an earlier release.
+    #[serde(default)]
+    pub level_awaits: Vec<u8>,
     /// `voter`, `learner` or `former` (removed).
     #[serde(default = "voter")]
     pub standing: String,

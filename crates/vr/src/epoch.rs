@@ -201,6 +201,21 @@ impl Epoch {
         }
     }
 
+    /// The epoch in which a new group with these members begins at this level. It is as if epoch 0 had
+    /// ended before the first op, which every release with epochs understands.
+    pub(crate) fn founded_at(&self, level: u32) -> Epoch {
+        Epoch {
+            number: 1,
+            levels: alloc::vec![(OpNumber(0), level)],
+            ..self.clone()
+        }
+    }
+
+    /// Whether the group began in this epoch.
+    pub(crate) fn is_founding(&self) -> bool {
+        self.number <= 1 && self.after == OpNumber(0)
+    }
+
     /// The level of operations that the group uses now.
     #[must_use]
     pub fn level(&self) -> u32 {

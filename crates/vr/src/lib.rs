@@ -54,4 +54,4 @@ pub use replica::window::Window;
 pub use replica::{Arriving, Conflicts, Leased, ReadCounts, Replica};
 pub use state_machine::{Context, Credit, RestoreError, StateMachine, StoredSettings};
 pub use status::{Divergence, Refused, Role, Snapshot, Status};
-pub use terms::{Past, Terms};
+pub use terms::{FOUNDS, Past, Terms};

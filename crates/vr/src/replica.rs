@@ -160,6 +160,8 @@ struct Peer {
     /// The highest level of operations that its release knows. `None`: it hasn't said so, or its
     /// release has no epochs.
     level: Option<u32>,
+    /// The highest level at which it can begin a group, by its latest Hello.
+    founding_level: u32,
     /// Whether its release knows incarnations. `None`: it hasn't reported its settings.
     knows_incarnations: Option<bool>,
     /// Whether its release compares state digests. `None`: it hasn't sent its settings.

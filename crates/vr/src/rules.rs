@@ -438,6 +438,8 @@ rules! {
     StalledCommitsReported,
     /// An idle replica finds out that its disk hangs.
     IdleDiskProbed,
+    /// A new group begins at the highest level that all of its founders know.
+    GroupBeginsAtFoundersLevel,
     /// A backup whose messages don't reach its primary says that it doesn't serve.
     ContactInBothDirections,
     /// A write that is refused for the disks doesn't enter the log.

@@ -22,6 +22,12 @@ pub(crate) const DIGESTS: &str = "digests";
 /// The setting by which a release says that it knows the messages of docs/internals/reads.md.
 pub(crate) const LEASES: &str = "leases";
 
+/// The setting by which a release says that a new group may begin above level 0 (protocol.md, rule 48).
+pub const FOUNDS: &str = "founds";
+
+/// The level at which a group has begun, in a Bootstrap. It is 0 where it isn't named.
+pub(crate) const FIRST_LEVEL: &str = "first_level";
+
 /// The highest level of operations that the state machine knows. Replicas differ in it while a group
 /// is upgraded.
 const LEVEL: &str = "operations";
@@ -48,6 +54,7 @@ impl Terms {
             .with("checkpoint_ops", limits.checkpoint_ops)
             .with(DIGESTS, "yes")
             .with(EPOCHS, "yes")
+            .with(FOUNDS, "yes")
             .with(INCARNATIONS, "yes")
             .with("lease_ns", timing.lease)
             .with(LEASES, "yes")
@@ -93,6 +100,17 @@ impl Terms {
     pub(crate) fn level(&self) -> Option<u32> {
         let level = self.0.get(LEVEL).and_then(|level| level.parse().ok());
         self.has(EPOCHS).then(|| level.unwrap_or(0))
+    }
+
+    /// The highest level at which a replica with these settings can begin a group.
+    pub(crate) fn founding_level(&self) -> u32 {
+        self.level().filter(|_| self.has(FOUNDS)).unwrap_or(0)
+    }
+
+    /// The value of [`FIRST_LEVEL`].
+    pub(crate) fn first_level(&self) -> u32 {
+        let level = self.0.get(FIRST_LEVEL);
+        level.and_then(|level| level.parse().ok()).unwrap_or(0)
     }
 
     /// Whether there is a setting of this name.

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use electrode_fastpath::programs::{Programs, Requests};
-use electrode_vr::{Epoch, Limits, Timing};
+use electrode_vr::{Epoch, FOUNDS, Limits, Terms, Timing};
 
 use crate::frame::{Host, Layout};
 use crate::guest::Guest;
@@ -77,6 +77,8 @@ pub struct Plan {
     pub(crate) limits: Limits,
     /// An operator begins the group at one of the replicas ([`Plan::begins_group`]).
     pub(crate) explicit_bootstrap: bool,
+    /// A founder has a release that begins every group at level 0.
+    pub(crate) has_old_founder: bool,
     /// A crashed replica never comes back: another machine takes its place, with an empty disk.
     pub(crate) replacement: bool,
 
@@ -295,6 +297,7 @@ impl Plan {
                 ..Limits::default()
             },
             explicit_bootstrap: random.chance(300),
+            has_old_founder: seed % 2 == 1,
             replacement: false,
             clients: 2 + random.index(4),
             requests,
@@ -605,6 +608,15 @@ impl Plan {
     /// Whether an operator begins the group at this replica, any one of them.
     pub(crate) fn begins_group(&self, index: usize) -> bool {
         self.explicit_bootstrap && self.seed % self.replicas as u64 == index as u64
+    }
+
+    /// The settings that this replica compares. The old founder is the one that may bootstrap.
+    pub(crate) fn terms(&self, index: usize) -> Terms {
+        let terms = Terms::of(&self.limits, &self.timing);
+        match self.has_old_founder && self.seed % self.replicas as u64 == index as u64 {
+            true => terms.without(FOUNDS),
+            false => terms,
+        }
     }
 
     /// Replicas that may fail at the same time.

@@ -19,7 +19,7 @@ use electrode_fastpath::abi::peers;
 use electrode_fastpath::host::{Host as FastPath, Identity};
 use electrode_vr::{
     Config, Durability, Epoch, GroupId, Limits, Nonce, Promise, Replica, ReplicaId, SavedState,
-    Start, Status, Stored, Terms, Time, UnixTime,
+    Start, Status, Stored, Time, UnixTime,
 };
 use electrode_wire::slice::Joined;
 use electrode_wire::{Key, Keys};
@@ -229,7 +229,7 @@ impl Process {
             },
             lease_reads: plan.lease_reads,
             backup_leases: plan.backup_leases,
-            terms: Some(Terms::of(&plan.limits, &plan.timing)),
+            terms: Some(plan.terms(index)),
         };
         card.reach(door.addresses());
         let carrier = door.others().first().copied();

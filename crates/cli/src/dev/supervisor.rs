@@ -137,18 +137,13 @@ impl Supervisor {
         }
         let primary = reports.first().filter(|report| leads(report));
         if self.primary.is_none() {
-            // A new group starts an epoch to enable all of the store's commands.
             let has_joined = |it: &StatusReport| {
                 let is_whole = |it: &ClusterReport| {
                     it.joined && it.shards.iter().all(|it| it.status == "serving")
                 };
                 it.cluster.as_ref().is_none_or(is_whole)
             };
-            if reports.len() == REPLICAS
-                && are_ready(&reports)
-                && reports[0].epoch > 0
-                && reports.iter().all(has_joined)
-            {
+            if reports.len() == REPLICAS && are_ready(&reports) && reports.iter().all(has_joined) {
                 self.primary = primary.map(|report| report.index.into());
                 self.replicas.iter_mut().for_each(|it| it.away = false);
             } else if self.slow.take_if(|slow| *slow < Instant::now()).is_some() {

@@ -173,6 +173,13 @@ fn details(index: usize, report: &StatusReport, text: &mut String) {
             report.reads
         );
     }
+    for member in &report.level_awaits {
+        let _ = writeln!(
+            text,
+            "  {index}: the group stays at feature level {} until replica {member} takes part with this release. Start, upgrade or remove that replica",
+            report.level
+        );
+    }
     for file in &report.outvoted_files {
         let _ = writeln!(text, "  {index}: an outvoted state is in {file}");
     }

@@ -197,9 +197,6 @@ impl Cluster {
     }
 }
 
-/// A new group can't refuse an op by its slot before it has reached level 3, and reports a bad operation.
-const EARLY_TRIES: u32 = 300;
-
 const LACKS: &str = "the configuration has no `shard` line for it";
 
 fn unreachable_owner(moved: Moved, why: &str) -> StoreError {
@@ -220,7 +217,7 @@ impl Store {
             cluster.locate(&self.client, key, began + limit).await;
         }
         let mut left = within.saturating_sub(began.elapsed());
-        let (mut has_moved, mut early) = (false, EARLY_TRIES);
+        let mut has_moved = false;
         loop {
             let (shard, owner) = cluster.map_or((0, None), |it| it.owner(slot_of(key)));
             let owner =
@@ -240,10 +237,6 @@ impl Store {
                 (Some((_, Some(moved))), Some(cluster)) => {
                     cluster.learn(moved, &owner).await?;
                     std::mem::replace(&mut has_moved, true)
-                }
-                (None, Some(_)) if early > 0 && result == KvResult::BadOperation.encode() => {
-                    early -= 1;
-                    true
                 }
                 _ => return Ok(result),
             };

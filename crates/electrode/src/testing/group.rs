@@ -156,7 +156,6 @@ impl Group {
         let lines = lines.collect::<io::Result<String>>()?;
         let config = Config::parse(&lines, "test group").map_err(io::Error::other)?;
         let sample = replica();
-        let level = sample.machine().level();
         let mut group = Group {
             replicas: Vec::new(),
             config: config.clone(),
@@ -174,12 +173,7 @@ impl Group {
             });
             group.restart(index)?;
         }
-        // A new group rejects the operations of higher levels until it has reached them.
-        let mut admin = group.admin()?;
-        group.wait(|group| {
-            let primary = group.agreed_primary();
-            primary.filter(|_| level == 0 || admin.members().is_ok_and(|it| it.level >= level))
-        })?;
+        group.wait(|group| group.agreed_primary())?;
         Ok(group)
     }
 

@@ -137,6 +137,10 @@ impl Linux {
             stopping: self.is_stopping,
             role: role.to_owned(),
             epoch: epoch.number,
+            level: epoch.level(),
+            level_awaits: (driver.core().level_awaits().iter())
+                .map(|member| member.0)
+                .collect(),
             standing: epoch.member(own).map_or("former", standing).to_owned(),
             view: core.view.number(),
             op: core.op.0,

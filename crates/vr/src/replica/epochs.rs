@@ -279,6 +279,19 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
+    /// At the primary, the members that keep the group below this release's level: they don't follow, or
+    /// haven't reported that level.
+    #[must_use]
+    pub fn level_awaits(&self) -> Vec<ReplicaId> {
+        let own = self.machine.level();
+        let is_held_back = self.is_in_office() && own > self.epoch.level();
+        let is_missing = |other: &ReplicaId| {
+            is_held_back
+                && (self.peers[other.index()].level < Some(own) || self.is_ready(*other).is_err())
+        };
+        self.others().filter(is_missing).collect()
+    }
+
     /// Whether the group uses operations that this release doesn't know. Then this replica ends.
     pub(super) fn is_outdated(&mut self) -> bool {
         let (level, own) = (self.epoch.level(), self.machine.level());
@@ -531,6 +544,7 @@ impl<S: StateMachine> Replica<S> {
         let view = View(view.0.min(last));
         match self.status {
             Status::Starting if !self.first_start.may_join() => {}
+            Status::Starting if epoch.is_founding() => self.await_bootstrap(group, epoch),
             Status::Starting => {
                 self.learn_epoch(epoch);
                 self.recover_into(group);
@@ -560,7 +574,7 @@ impl<S: StateMachine> Replica<S> {
     fn ignore_new_epoch(&self) {}
 
     /// A replica without a state hears who the members are.
-    fn learn_epoch(&mut self, epoch: Arc<Epoch>) {
+    pub(super) fn learn_epoch(&mut self, epoch: Arc<Epoch>) {
         self.out.members(Arc::clone(&epoch));
         self.adopt(epoch);
         if !self.is_member() {

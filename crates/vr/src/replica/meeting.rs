@@ -71,13 +71,17 @@ impl<S: StateMachine> Replica<S> {
     /// The settings of this replica. The list of addresses in its configuration counts only in the
     /// first epoch, and the state that the group begins with only at the first start.
     pub(super) fn terms(&self) -> Terms {
-        let terms = self.config.terms.clone().unwrap_or_default();
-        let terms = self.without_stored(terms).with_level(self.machine.level());
+        let terms = self.terms_with_addresses();
         match self.epoch.number {
             0 if self.status == Status::Starting => self.first_start.with_beginning(terms),
             0 => terms,
             _ => terms.without("replicas"),
         }
+    }
+
+    pub(super) fn terms_with_addresses(&self) -> Terms {
+        let terms = self.config.terms.clone().unwrap_or_default();
+        self.without_stored(terms).with_level(self.machine.level())
     }
 
     /// The view in which this replica is normal.

@@ -245,7 +245,10 @@ impl<S: StateMachine> Replica<S> {
                 let message = self.start_view();
                 for to in self.others() {
                     if !self.peers[to.index()].joined {
-                        self.tell_epoch(to);
+                        // A new replica of release 0.4.0 would take the epoch, and miss its Bootstrap.
+                        if !self.epoch.is_founding() {
+                            self.tell_epoch(to);
+                        }
                         self.out.send(to, message);
                     }
                 }

@@ -9,11 +9,14 @@
 //! With an explicit bootstrap of one replica the operator vouches for the others being new, and
 //! that replica tells them.
 //!
+//! A group begins at the highest level that all of its founders know (rule 48).
+//!
 //! A group may begin with the state that another one had (a backup). All replicas have to have it
 //! from the start: with fewer, a failure could leave a majority that knows nothing of it. So they
 //! compare it with their settings.
 
 use alloc::string::String;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::Replica;
@@ -24,12 +27,14 @@ use super::replica_set::ReplicaSet;
 use super::saved::{SavedState, Tail};
 use crate::config::{Config, Start};
 use crate::effect::Write;
+use crate::epoch::Epoch;
 use crate::ids::{Digest, GroupId, Nonce, OpNumber, ReplicaId, Time, View};
 use crate::message::Entry;
-use crate::message::{Bootstrap, Hello, HelloOk, Message};
+use crate::message::{Bootstrap, Hello, HelloOk};
+use crate::rules::{Rule, kept};
 use crate::state_machine::{RestoreError, StateMachine};
 use crate::status::Status;
-use crate::terms::{BEGINS_WITH, Terms};
+use crate::terms::{BEGINS_WITH, FIRST_LEVEL, Terms};
 
 /// For how many retries a new replica waits for its Bootstrap after another one said that there is
 /// a group already. Any replica may have begun the group, and its Bootstrap messages may get lost.
@@ -48,6 +53,10 @@ pub(super) struct FirstStart {
     pub(super) nonce: Nonce,
     /// The replicas that answered that they are new as well.
     new: ReplicaSet,
+    /// The replicas that are in a group, and have no Bootstrap for this one.
+    in_group: ReplicaSet,
+    /// The epoch in which that group began, if it is still in it.
+    founding: Option<Arc<Epoch>>,
     /// A group that another replica named, and since when.
     pub(super) rumour: Option<(GroupId, Time)>,
     pub(super) again_at: Time,
@@ -63,6 +72,8 @@ impl FirstStart {
             explicit: matches!(start, Start::Bootstrap(_)),
             nonce: Nonce(0),
             new: ReplicaSet::default(),
+            in_group: ReplicaSet::default(),
+            founding: None,
             rumour: None,
             again_at: now,
             listens_since: None,
@@ -170,12 +181,15 @@ impl<S: StateMachine> Replica<S> {
         let retry = self.config.timing.retry;
         self.first_start.again_at = self.now.plus(self.jittered(retry));
         if self.first_start.explicit {
-            return self.begin_group(self.group);
+            return self.begin_group(self.group, self.terms().founding_level());
         }
         if let Some((group, since)) = self.first_start.rumour
             && self.first_start.may_join()
-            && since.plus(retry.saturating_mul(GRACE)) <= self.now
+            && (since.plus(retry.saturating_mul(GRACE)) <= self.now || self.gets_no_bootstrap())
         {
+            if let Some(epoch) = self.first_start.founding.take() {
+                self.learn_epoch(epoch);
+            }
             return self.recover_into(group);
         }
         if self.members.is_alone() {
@@ -193,6 +207,42 @@ impl<S: StateMachine> Replica<S> {
         self.out.broadcast(hello);
     }
 
+    /// A new replica has learned the epoch in which a group began. Its Bootstrap may still come.
+    pub(super) fn await_bootstrap(&mut self, group: GroupId, epoch: Arc<Epoch>) {
+        self.first_start.rumour.get_or_insert((group, self.now));
+        self.first_start.founding = Some(epoch);
+    }
+
+    fn gets_no_bootstrap(&self) -> bool {
+        let start = &self.first_start;
+        start.founding.is_some() && self.others().all(|other| start.in_group.contains(other))
+    }
+
+    /// The Bootstrap for a new replica. It has the addresses, since the receiver takes the members from its
+    /// own configuration.
+    fn bootstrap(&self, nonce: Nonce) -> Bootstrap {
+        let mut terms = self.first_start.with_beginning(self.terms_with_addresses());
+        if self.epoch.level() > 0 {
+            terms = terms.with(FIRST_LEVEL, self.epoch.level());
+        }
+        Bootstrap {
+            nonce,
+            group: self.group,
+            terms,
+        }
+    }
+
+    /// A Bootstrap for a replica that can't begin at the group's level. Every release ends when the beginning
+    /// differs from its own, and prints the difference.
+    fn refusing_bootstrap(&self, nonce: Nonce) -> Bootstrap {
+        let (mut bootstrap, level) = (self.bootstrap(nonce), self.epoch.level());
+        let beginning = alloc::format!(
+            "feature level {level} (upgrade this replica to the release that created the group)"
+        );
+        bootstrap.terms = bootstrap.terms.with(BEGINS_WITH, beginning);
+        bootstrap
+    }
+
     /// Answers in any status, since the answer is no vote.
     pub(super) fn on_hello(&mut self, from: ReplicaId, hello: Hello) {
         let Hello { nonce, .. } = hello;
@@ -200,33 +250,31 @@ impl<S: StateMachine> Replica<S> {
         // belongs to it if the one that bootstraps never heard it before. A replica that comes
         // again with another nonce has lost its state. After a change of the members the group isn't
         // new any more.
-        let begins = self.epoch.number == 0;
+        let begins = self.epoch.is_founding();
         let admits = begins && self.first_start.explicit && self.status != Status::Starting;
         let undecided = self.status == Status::Starting && !self.first_start.explicit;
         let group = if undecided { GroupId(0) } else { self.group };
         let peer = &mut self.peers[from.index()];
-        peer.hello = Some(nonce);
-        if admits && hello.group == GroupId(0) {
-            peer.bootstrapped.get_or_insert(nonce);
+        (peer.hello, peer.founding_level) = (Some(nonce), hello.terms.founding_level());
+        let is_new = hello.group == GroupId(0);
+        if admits && peer.bootstrapped.is_none() {
+            if is_new && peer.founding_level < self.epoch.level() {
+                // It still counts as new when it returns with a later release.
+                return self.out.send(from, self.refusing_bootstrap(nonce));
+            }
+            peer.bootstrapped = Some(nonce);
         }
-        let same_life = begins && peer.bootstrapped == Some(nonce);
-        let terms = self.terms();
-        let message = if same_life && group != GroupId(0) {
-            Message::Bootstrap(Bootstrap {
-                nonce,
-                group,
-                terms: self.first_start.with_beginning(terms),
-            })
-        } else {
-            Message::HelloOk(HelloOk {
-                nonce,
-                group,
-                terms,
-                view: self.normal_in(),
-                past: self.past_of(from),
-            })
+        if begins && is_new && peer.bootstrapped == Some(nonce) && group != GroupId(0) {
+            return self.out.send(from, self.bootstrap(nonce));
+        }
+        let reply = HelloOk {
+            nonce,
+            group,
+            terms: self.terms(),
+            view: self.normal_in(),
+            past: self.past_of(from),
         };
-        self.out.send(from, message);
+        self.out.send(from, reply);
         self.tell_epoch(from);
         self.name_group_if_all_are_new();
     }
@@ -262,6 +310,7 @@ impl<S: StateMachine> Replica<S> {
             self.first_start.new.insert(from);
             return self.name_group_if_all_are_new();
         }
+        self.first_start.in_group.insert(from);
         // The group may be new, and the Bootstrap of the replica that began it may have been lost.
         self.first_start.rumour.get_or_insert((group, self.now));
     }
@@ -281,18 +330,16 @@ impl<S: StateMachine> Replica<S> {
     /// The first member gives the group its random id, and tells the others.
     fn name_group(&mut self) {
         let group = GroupId(self.fresh_random().max(1));
-        self.begin_group(group);
+        let levels = self
+            .others()
+            .map(|other| self.peers[other.index()].founding_level);
+        let level = levels.fold(self.terms().founding_level(), u32::min);
+        self.begin_group(group, level);
         for to in self.others() {
             let peer = &mut self.peers[to.index()];
             peer.bootstrapped = peer.hello;
             if let Some(nonce) = peer.bootstrapped {
-                let terms = self.first_start.with_beginning(self.terms());
-                let bootstrap = Bootstrap {
-                    nonce,
-                    group,
-                    terms,
-                };
-                self.out.send(to, bootstrap);
+                self.out.send(to, self.bootstrap(nonce));
             }
         }
     }
@@ -308,13 +355,14 @@ impl<S: StateMachine> Replica<S> {
             return self.ignore_bootstrap();
         }
         // The sender of a Bootstrap is normal in view 0.
+        let level = terms.first_level();
         if self.compare(from, Some(View(0)), &terms.of_first_start()) {
-            self.begin_group(group);
+            self.begin_group(group, level);
         }
     }
 
-    /// Becomes normal in view 0 of a new group.
-    fn begin_group(&mut self, group: GroupId) {
+    /// Becomes normal in the first view of a new group.
+    fn begin_group(&mut self, group: GroupId, level: u32) {
         self.group = group;
         // A later start knows by the promise that there was a group, and then looks for the log. So
         // the log is written first, after the state that it follows.
@@ -322,8 +370,12 @@ impl<S: StateMachine> Replica<S> {
             self.write_checkpoint(Write::Installed);
         }
         self.write_entered();
-        self.promise(View(0));
-        self.enter_normal(View(0));
+        if level > 0 && kept(Rule::GroupBeginsAtFoundersLevel) {
+            self.learn_epoch(Arc::new(self.epoch.founded_at(level)));
+        }
+        let view = View::first_of(self.epoch.number);
+        self.promise(view);
+        self.enter_normal(view);
         if self.is_primary() {
             self.begin_primary();
         }

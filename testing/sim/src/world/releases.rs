@@ -38,7 +38,7 @@ impl World {
     /// operation. Then it starts again with the later one.
     pub(super) fn was_outdated(&mut self, node: usize, why: &str) -> bool {
         let outdated = self.machines[node].level < self.plan.later_level
-            && why.contains("operations of level");
+            && (why.contains("operations of level") || why.contains("upgrade this replica"));
         if outdated {
             let after = MS + self.later_faults.below(20 * MS);
             self.crash(node, Some(after));
