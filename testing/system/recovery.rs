@@ -2,6 +2,9 @@
 
 mod addresses;
 mod backups;
+mod copies;
+mod founders;
+mod hung_disks;
 mod members;
 pub(crate) mod recipes;
 mod signals;

@@ -47,7 +47,7 @@ with subtest("the journal has priorities, and times of its own only"):
     lines = machine.succeed("journalctl -u electrode -o json --output-fields=MESSAGE,PRIORITY,_COMM").splitlines()
     ours = [entry for entry in map(json.loads, lines) if entry.get("_COMM") == "electrode"]
     levels = {entry["MESSAGE"]: entry["PRIORITY"] for entry in ours}
-    assert levels["normal in view 0, primary"] == "6", levels
+    assert levels["normal in view 0 of epoch 1, primary"] == "6", levels
     assert any(level == "4" and "f is 0" in text for text, level in levels.items()), levels
     assert not any(text.startswith("20") for text in levels), levels
 

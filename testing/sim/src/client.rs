@@ -226,6 +226,11 @@ impl Client {
         self.left
     }
 
+    /// Sets how many more requests it makes. With 0 it falls idle.
+    pub(crate) fn set_left(&mut self, requests: u64) {
+        self.left = requests;
+    }
+
     /// Whether it has to ask for a session.
     fn wants_session(&self) -> bool {
         self.session.is_none() && self.left > 0

@@ -65,6 +65,8 @@ pub(crate) struct Disk {
     pub(crate) broken: bool,
     /// Nanoseconds that a write or sync takes at least.
     pub(crate) slowness: u64,
+    /// Nanoseconds that each sync of the log or the promise takes on top of that.
+    pub(crate) sync_ns: u64,
     /// Durable data was changed, so a start has to refuse the log.
     pub(crate) damaged: bool,
 }

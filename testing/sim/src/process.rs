@@ -313,6 +313,12 @@ impl Process {
             .health(journal.is_some_and(Journal::waits_for_room))
     }
 
+    /// Whether it reports that its disk keeps it from acknowledging.
+    pub(crate) fn disk_is_stalled(&self) -> bool {
+        let journal = self.equipment.journal.as_ref();
+        (self.driver).disk_is_stalled(journal.is_some_and(Journal::waits_for_room))
+    }
+
     pub(crate) fn armed(&self) -> Option<Armed> {
         self.driver.armed()
     }

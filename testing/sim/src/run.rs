@@ -6,14 +6,18 @@ mod disasters;
 mod disks;
 mod divergence;
 mod failover;
+mod founders;
 mod hand_over;
 mod holders;
 mod loaded;
 mod loss;
 mod narrow;
 mod observed;
+mod old_copies;
+mod readiness;
 mod returning;
 mod service;
+mod slow_disks;
 mod starvation;
 mod stepped;
 
@@ -33,9 +37,13 @@ use crate::plan::{MS, Plan};
 use crate::tcp::TcpFaults;
 use crate::trace::{Kind, diagram};
 use crate::world::World;
+pub use founders::run_founders;
 pub use holders::{run_cut_off_holder, run_cut_off_pair, run_failed_holder};
 pub use loaded::{run_recovery_under_load, run_stalled_streams, run_stopped_primary};
 pub use narrow::{Narrow, run_narrow_links};
+pub use old_copies::run_old_copy;
+pub use readiness::run_hung_disks;
+pub use slow_disks::run_slow_disks;
 pub use stepped::Stepped;
 
 const PROGRESS: Rule = Rule {
@@ -381,6 +389,11 @@ fn live(world: &mut World) -> Result<Report, Violation> {
 
 fn checked(world: &World) -> Result<(), Violation> {
     world.violation().cloned().map_or(Ok(()), Err)
+}
+
+fn run_for(world: &mut World, nanoseconds: u64) -> Result<(), Violation> {
+    world.run_until(world.now + nanoseconds);
+    checked(world)
 }
 
 fn broken(rule: Rule, text: String) -> Violation {

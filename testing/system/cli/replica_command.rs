@@ -230,7 +230,9 @@ fn the_service_managers_line_says_what_is_and_no_longer_what_was() {
         line.starts_with("starting in view 0, primary: ")
     });
     let others = [start(1), start(2)];
-    heard("that it leads", &|line| line == "normal in view 0, primary");
+    heard("that it leads", &|line| {
+        line == "normal in view 0 of epoch 1, primary"
+    });
     let signal = |signal| {
         for other in &others {
             crate::signal(other.0.id(), signal);
@@ -238,7 +240,7 @@ fn the_service_managers_line_says_what_is_and_no_longer_what_was() {
     };
     signal(nix::sys::signal::SIGSTOP);
     heard("that it is alone", &|line| {
-        line.len() > "normal in view 0, primary: ".len()
+        line.len() > "normal in view 0 of epoch 1, primary: ".len()
     });
     signal(nix::sys::signal::SIGCONT);
     heard("that it no longer is", &|line| {

@@ -56,7 +56,11 @@ impl<S: StateMachine> Replica<S> {
 
     /// A primary's timeouts begin when a quorum has entered its view. The backups were silent while they wrote that.
     pub(super) fn start_timeouts_once_joined(&mut self) {
-        let has_joined = |voter: &ReplicaId| self.peers[voter.index()].joined;
+        // A backup that only fetches the view's log has yet to write it.
+        let has_joined = |voter: &ReplicaId| {
+            let peer = &self.peers[voter.index()];
+            peer.joined && peer.acked >= self.primary.inherited
+        };
         let joined = self.members.voters().filter(has_joined);
         if self.primary.has_backups || joined.count() < self.support() {
             return;

@@ -155,6 +155,10 @@ pub(crate) struct Journal {
     delay: u64,
     /// And at least.
     slowness: u64,
+    /// Nanoseconds that a sync takes on top of that.
+    pub(crate) sync_ns: u64,
+    /// The syncs that the writes of the present moment need.
+    syncs: u64,
     /// When the thread goes on, in simulated nanoseconds; None: it has nothing to do.
     due: Option<u64>,
     persisted: Option<(View, OpNumber)>,
@@ -193,6 +197,8 @@ impl Journal {
             fetched: None,
             delay,
             slowness,
+            sync_ns: 0,
+            syncs: 0,
             due: None,
             persisted: None,
             failed: None,
@@ -324,7 +330,8 @@ impl Journal {
         self.unanswered = waits.then_some(now);
         let unfinished = self.writer.is_checkpointing() || !self.writer.log().marked();
         if !self.queue.is_empty() || self.stage == Stage::Sync || unfinished {
-            self.due = Some(now + self.moment(random));
+            let syncing = std::mem::take(&mut self.syncs) * self.sync_ns;
+            self.due = Some(now + self.moment(random) + syncing);
         }
     }
 
@@ -344,8 +351,10 @@ impl Journal {
             Stage::Write => {
                 let group = match random.below(2) {
                     0 => self.queue.len(),
+                    _ if self.sync_ns > 0 => self.queue.len(),
                     _ => 1 + random.index(self.queue.len()),
                 };
+                self.syncs = 1;
                 for taken in 0..group {
                     let room = &mut self.writer.checkpointer().room;
                     let Some((write, committed)) = self
@@ -380,6 +389,8 @@ impl Journal {
         match self.writer.write(write)? {
             Written::Record => book.wrote(write),
             Written::Checkpoint => {
+                // The old file, the new one, their directory and the marker.
+                self.syncs = 5;
                 book.synced();
                 if self.writer.log().is_verified() {
                     book.marked(self.writer.log().files());

@@ -68,11 +68,19 @@ impl Keeper {
     }
 
     /// Runs one step of the writer. `log` says whether the log is durable.
-    pub(crate) fn go_on(&mut self, log: bool, now: u64, random: &mut Random) -> PromiseStep {
+    pub(crate) fn go_on(
+        &mut self,
+        log: bool,
+        now: u64,
+        sync_ns: u64,
+        random: &mut Random,
+    ) -> PromiseStep {
         let moment = self.moment(random);
         let step = self.writer.step(log);
         self.due = match step {
-            PromiseStep::AwaitsLog | PromiseStep::Unfinished => Some(now + moment),
+            PromiseStep::AwaitsLog => Some(now + moment + sync_ns / 100),
+            // The syncs of both slots are charged here.
+            PromiseStep::Unfinished => Some(now + moment + 2 * sync_ns),
             PromiseStep::Failed(_) => Some(now + RETRY),
             PromiseStep::Made(_) => None,
         };

@@ -239,7 +239,7 @@ impl World {
         let journal = process.equipment.journal.as_ref();
         let log = journal.is_none_or(Journal::quiet);
         let keeper = &mut process.equipment.keeper;
-        match keeper.go_on(log, self.now, &mut self.random) {
+        match keeper.go_on(log, self.now, machine.disk.sync_ns, &mut self.random) {
             PromiseStep::AwaitsLog | PromiseStep::Unfinished => {
                 // The replica may die between the slots, or before the first one.
                 if !self.calm
@@ -361,6 +361,7 @@ impl World {
         if dies && !fails_already {
             machine.disk.fail_after(self.random.index(6));
         }
+        journal.sync_ns = machine.disk.sync_ns;
         journal.go_on(&mut machine.disk.book, self.now, &mut self.random);
         if dies && !fails_already {
             let after = MS + self.random.below(60 * MS);

@@ -308,6 +308,14 @@ impl World {
         }
     }
 
+    /// Each client makes so many more requests.
+    pub(crate) fn give_clients(&mut self, requests: u64) {
+        for index in 0..self.clients.len() {
+            self.clients[index].set_left(requests);
+            self.flush_client(index, Vec::new());
+        }
+    }
+
     /// Sets whether there are no faults from now on.
     pub(crate) fn set_calm(&mut self, calm: bool) {
         (self.calm, self.tcp.calm) = (calm, calm);

@@ -116,6 +116,16 @@ fn run_seed(seed: u64, rule: Option<Rule>, programs: &Rc<Programs>) -> Option<Fa
             | Rule::PrimaryOutwaitsGrants
             | Rule::ResignOutwaitsGrants,
         ) => electrode_sim::run_cut_off_holder(seed, programs).err(),
+        Some(Rule::VerdictIsDurable | Rule::LateVerdictCounts | Rule::CopiedLogUnverified) => {
+            electrode_sim::run_old_copy(seed, programs).err()
+        }
+        Some(Rule::PrimaryAllowsForDisks | Rule::ViewChangeAllowsForDisks) => {
+            electrode_sim::run_slow_disks(seed, programs).err()
+        }
+        Some(Rule::StalledDiskReported | Rule::StalledCommitsReported | Rule::IdleDiskProbed) => {
+            electrode_sim::run_hung_disks(seed, programs).err()
+        }
+        Some(Rule::GroupBeginsAtFoundersLevel) => electrode_sim::run_founders(seed, programs).err(),
         Some(Rule::IndexByQuorum) => electrode_sim::run_cut_off_pair(seed, programs).err(),
         Some(Rule::LateHolderRefused) => electrode_sim::run_failed_holder(seed, programs).err(),
         Some(Rule::WritesWaitForPeer) => {

@@ -87,6 +87,38 @@ fn health_tells_the_truth_and_an_archive_gets_the_committed_log() {
     );
 }
 
+/// Runs a scenario for a hundredth of the seeds, and at least three. `SIM_SEED` selects a single one.
+fn scenario_holds(scenario: fn(u64, &Rc<Programs>) -> Result<Report, Failure>) {
+    let programs = programs();
+    let only = std::env::var("SIM_SEED").map(|seed| seed.parse::<u64>().unwrap());
+    let chosen = only.map_or(0..(seeds() / 100).max(3), |seed| seed..seed + 1);
+    let failures = chosen.filter_map(|seed| scenario(seed, &programs).err());
+    let failures: Vec<String> = failures
+        .map(|failure| format!("{failure}: {}", failure.state))
+        .collect();
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+#[test]
+fn groups_with_slow_disks_keep_their_primary_and_fail_over_in_ten_syncs() {
+    scenario_holds(electrode_sim::run_slow_disks);
+}
+
+#[test]
+fn groups_with_hung_disks_report_what_a_write_would_do() {
+    scenario_holds(electrode_sim::run_hung_disks);
+}
+
+#[test]
+fn groups_with_an_old_copy_lose_nothing_across_restarts_and_partitions() {
+    scenario_holds(electrode_sim::run_old_copy);
+}
+
+#[test]
+fn groups_with_levels_begin_at_that_of_their_founders() {
+    scenario_holds(electrode_sim::run_founders);
+}
+
 #[test]
 fn a_failed_lease_holder_stalls_writes_once_and_briefly() {
     let programs = Rc::new(Programs::new().unwrap());
