@@ -71,6 +71,10 @@ impl<S: StateMachine> Replica<S> {
         if view <= self.promised || self.has_live_primary() || self.awaits_disks() {
             return self.ignore_pre_vote();
         }
+        // The others don't need this support if they are a quorum. Otherwise each view fails for this disk.
+        if self.disk.hangs && view > self.view_worth_trying(self.promised.next()) {
+            return self.ignore_pre_vote();
+        }
         self.out.send(from, PreVoteOk { view });
     }
 

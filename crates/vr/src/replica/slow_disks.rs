@@ -43,7 +43,17 @@ impl<S: StateMachine> Replica<S> {
     /// A promise, or a view's first log, has become durable. The core got no input since `since`.
     pub fn waited_for_disk(&mut self, since: Time, now: Time) {
         let waited = now.0.saturating_sub(since.0);
-        if waited > self.config.timing.view_change / 3 && kept(Rule::ViewChangeAllowsForDisks) {
+        // A live primary of that view has sent its state digests, unless it was writing too.
+        let primary = self.members.primary(self.promised);
+        let silence = waited
+            .saturating_add(self.config.timing.compare)
+            .saturating_mul(2);
+        let is_down = self.members.is_other(primary)
+            && self.peers[primary.index()].heard.plus(silence) < since;
+        if waited > self.config.timing.view_change / 3
+            && !is_down
+            && kept(Rule::ViewChangeAllowsForDisks)
+        {
             let until = now.plus(waited.saturating_mul(2).min(LONGEST_NS));
             self.speed.writing_until = self.speed.writing_until.max(until);
         }
@@ -78,7 +88,8 @@ impl<S: StateMachine> Replica<S> {
         let is_normal = self.status == Status::Normal;
         let is_waiting = self.disk.hangs || is_normal && durable < self.log.op();
         self.speed.own.observe(now, durable, is_waiting);
-        if !(is_normal && self.own_disk_is_slow() && now >= self.speed.report_at) {
+        if !(is_normal && self.speed.own.present_ns(now) >= SLOW_NS && now >= self.speed.report_at)
+        {
             return;
         }
         let primary = self.members.primary(self.view);
@@ -87,10 +98,6 @@ impl<S: StateMachine> Replica<S> {
             let wait_ns = self.speed.own.expected_ns(now);
             (self.out).send(primary, Receipt::of_slow_disk(self.view, durable, wait_ns));
         }
-    }
-
-    fn own_disk_is_slow(&self) -> bool {
-        self.speed.own.present_ns(self.now) >= SLOW_NS
     }
 
     /// A backup's disk has `durable`, and takes so long for what follows.
@@ -124,7 +131,8 @@ impl<S: StateMachine> Replica<S> {
                 && self.follows(*voter, self.patience())
         };
         let fast = self.members.voters().filter(is_fast).count();
-        if fast + usize::from(!self.own_disk_is_slow()) >= self.members.quorum() {
+        let is_own_fast = self.speed.own.expected_ns(self.now) < SLOW_NS;
+        if fast + usize::from(is_own_fast) >= self.members.quorum() {
             return 0;
         }
         let waits = self

@@ -115,8 +115,9 @@ fn rule_20_a_backup_whose_disk_hangs_asks_for_no_view() {
     backup.hear(0, Message::Prepare(prepare(0, 1, 0, entries(&["a"]))));
     hangs(&mut backup, true);
     assert_eq!(backup.tick_after(1000), []);
-    // It still supports the pre-votes of others.
-    let view = View(2);
+    // It still supports the pre-votes of others, for the next view only.
+    assert_eq!(backup.hear(2, PreVote { view: View(2) }.into()), []);
+    let view = View(1);
     assert_eq!(
         backup.hear(2, Message::PreVote(PreVote { view })),
         [send(2, Message::PreVoteOk(PreVoteOk { view }))]

@@ -169,12 +169,18 @@ fn rule_24_a_replica_goes_on_with_its_disk_when_the_primary_has_seen_no_more() {
     assert_eq!(bench.shows().op, OpNumber(2));
 }
 
+fn erase() -> Effect {
+    Effect::Write(electrode_vr::Write::Marker(
+        electrode_vr::MarkerWrite::Erase,
+    ))
+}
+
 #[test]
 fn rule_24_a_replica_whose_disk_has_less_than_it_showed_recovers() {
     for seen in [past(3, 3, 3), past(3, 4, 0)] {
         let (mut bench, nonce) = from_disk(&["a", "b"]);
         let effects = bench.hear(0, answer(nonce, 8, Some(3), seen));
-        assert!(matches!(effects[..], [Effect::Note(_)]), "{effects:?}");
+        assert_eq!([&effects[0], &effects[2]], [&erase(), &persist(3)]);
         assert_eq!(bench.shows().status, Status::Recovering);
         let asks = |effect: &Effect| matches!(effect, Effect::Broadcast(Message::Recovery(_)));
         assert!(bench.tick().iter().any(asks));
@@ -185,9 +191,8 @@ fn rule_24_a_replica_whose_disk_has_less_than_it_showed_recovers() {
 fn rule_24_a_promise_that_the_disk_forgot_is_made_again_and_one_answer_moves_it_by_n_views() {
     let (mut bench, nonce) = from_disk(&["a", "b"]);
     let effects = bench.hear(0, answer(nonce, 8, None, past(4, 3, 2)));
-    assert_eq!(effects[0], persist(4));
     // The log of a disk that forgot a promise isn't voted with.
-    assert!(matches!(effects[1..], [Effect::Note(_)]), "{effects:?}");
+    assert_eq!([&effects[0], &effects[2]], [&erase(), &persist(4)]);
     assert_eq!(bench.shows().status, Status::Recovering);
     let (mut bench, nonce) = from_disk(&["a", "b"]);
     let effects = bench.hear(0, answer(nonce, 8, None, past(1 << 40, 3, 2)));

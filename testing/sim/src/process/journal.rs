@@ -233,7 +233,7 @@ impl Journal {
             self.offer_at = if wants { at + OFFERS } else { self.offer_at };
             return wants;
         }
-        let wants = self.writes >= WANTS_CHECKPOINT && self.failed.is_none();
+        let wants = self.writes >= WANTS_CHECKPOINT && self.failed.is_none() && self.sync_ns == 0;
         self.writes %= WANTS_CHECKPOINT;
         wants
     }

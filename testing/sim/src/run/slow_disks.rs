@@ -44,7 +44,7 @@ pub(super) fn commits_within(world: &mut World, nanoseconds: u64) -> Result<bool
 
 fn keeps_primary(world: &mut World, sync_ns: u64) -> Result<(), Violation> {
     let views = world.checks.views.len();
-    for _ in 0..3 {
+    for _ in 0..4 {
         let commits = commits_within(world, 12 * sync_ns)?;
         let leader = world.leader().and_then(|leader| world.process(leader));
         let leads = leader.is_some_and(|leader| leader.core().is_serving_primary());
