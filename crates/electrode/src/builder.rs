@@ -330,11 +330,6 @@ impl<S: StateMachine> Builder<S> {
     }
 
     #[cfg(feature = "testing")]
-    pub(crate) fn machine(&self) -> &S {
-        &self.machine
-    }
-
-    #[cfg(feature = "testing")]
     pub(crate) fn into_machine(self) -> S {
         self.machine
     }

@@ -1,8 +1,6 @@
 //! Sends commands to the store that takes an import: a group, or one in this process.
 
 use std::hash::{BuildHasher as _, RandomState};
-use std::thread;
-use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use electrode::Client;

@@ -196,7 +196,7 @@ fn rule_24_a_promise_that_the_disk_forgot_is_made_again_and_one_answer_moves_it_
     assert_eq!(bench.shows().status, Status::Recovering);
     let (mut bench, nonce) = from_disk(&["a", "b"]);
     let effects = bench.hear(0, answer(nonce, 8, None, past(1 << 40, 3, 2)));
-    assert_eq!(effects[0], persist(6));
+    assert_eq!(effects[2], persist(6));
 }
 
 #[test]
