@@ -153,7 +153,7 @@ enum Purpose {
     /// The same for the answer to a change, so that the client finds it made.
     Changed(Vec<u8>),
     /// SYNC's snapshot is taken at its place in the log.
-    Snapshot,
+    Snapshot(&'static Command),
     /// It changes the cluster.
     Cluster,
     /// Its answer is that of WAIT.
@@ -445,13 +445,13 @@ impl Connection {
             Purpose::Versions => self.on_versions(service, outcome),
             Purpose::Transaction(queued) => self.on_transaction(service, &queued, outcome),
             Purpose::Change(change) => return self.on_change(service, &change, outcome),
-            Purpose::Current(command, call) => self.run(service, command, &call.words()),
+            Purpose::Current(command, call) => self.run_if_allowed(service, command, &call.words()),
             Purpose::Changed(answers) => self.say_answers(service, &answers),
             Purpose::Wait => match outcome {
                 Outcome::Executed { answers, .. } => self.say_answers(service, answers),
                 _ => self.say(&Answer::Integer(service.backups())),
             },
-            Purpose::Snapshot => self.begin_transfer(service, outcome),
+            Purpose::Snapshot(command) => self.begin_transfer(service, command, outcome),
             Purpose::Cluster => self.say_done(
                 (outcome == Outcome::DONE)
                     .then_some(())
@@ -490,7 +490,7 @@ impl Connection {
 
     fn too_long(&self) -> String {
         if self.user.is_none() {
-            return "NOAUTH Authentication required.".to_owned();
+            return login::NO_LOGIN.to_owned();
         }
         if self.client.is_sentinel {
             return "ERR the command is too long for the Sentinel port".to_owned();

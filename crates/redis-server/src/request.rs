@@ -105,7 +105,7 @@ enum Path {
 pub(crate) struct Request {
     /// Those that haven't been executed yet.
     pub(crate) commands: Commands,
-    /// Those that follow when these are answered. The first of them writes.
+    /// Those that follow when these are answered. They count as writes.
     later: Commands,
     pub(crate) kind: Kind,
     pub(crate) contents: Contents,
@@ -120,6 +120,8 @@ pub(crate) struct Request {
     pub(crate) marks: Marks,
     /// The user's rules, for scripts.
     pub(crate) user: Vec<u8>,
+    /// Whether those rules have changed since its commands were checked.
+    pub(crate) needs_check: bool,
     pub(crate) cached: Vec<Cached>,
     /// What all replicas are told with it.
     pub(crate) notice: Vec<Item>,
@@ -259,7 +261,7 @@ impl Request {
         self.path = Path::LocalAfterLog;
     }
 
-    /// Keeps so many commands. The others follow when those are answered, and the first of them must write.
+    /// Keeps so many commands. The others follow when those are answered, and count as writes.
     pub(crate) fn postpone_after(&mut self, count: usize) {
         if count < self.commands.list().len() {
             let (mut list, mut words) = (self.commands.list(), Words::new());

@@ -6,10 +6,11 @@ use electrode_redis_machine::acl::{User, category};
 use electrode_redis_machine::settings::Removals;
 use electrode_redis_machine::table;
 use electrode_store::answer::Answer;
-use electrode_store::batch::Words;
+use electrode_store::batch::{Marks, Words};
 use electrode_store::command::Categories;
 use electrode_vr::Time;
 
+use super::login::NO_LOGIN;
 use super::{Connection, Purpose};
 use crate::clients::Order;
 use crate::request::Request;
@@ -89,12 +90,22 @@ impl Connection {
         match new {
             Some(new) if new == old => {}
             Some(new) if is_verified && self.may_go_on_as(service, &new) => self.change_rules(new),
-            // It may have removed its own user, and gets the reply.
-            _ if matches!(self.purpose, Some(Purpose::Change(_) | Purpose::Changed(_))) => {
-                (self.user, self.closes) = (None, true);
-            }
-            _ => service.hub.clients.order(self.client.id, Order::Close),
+            _ => self.lose_user(service),
         }
+    }
+
+    /// Ends the connection. Nothing more is executed for it.
+    fn lose_user(&mut self, service: &mut Service) {
+        (self.user, self.request.needs_check) = (None, true);
+        self.chain.on_new_rules();
+        if !matches!(self.purpose, Some(Purpose::Change(_) | Purpose::Changed(_))) {
+            return service.hub.clients.order(self.client.id, Order::Close);
+        }
+        // It may have removed its own user, and gets the reply.
+        self.closes = true;
+        self.leave_all(service);
+        self.stop_tracking(service);
+        self.stop_monitoring(service);
     }
 
     /// Whether these rules allow what the connection is in the middle of.
@@ -103,6 +114,7 @@ impl Connection {
         (!is_monitor || allows(user, &[b"monitor"]))
             && self.subscriptions.are_allowed(user)
             && self.chain.is_allowed(user)
+            && (self.caching.is_off() || allows(user, &[b"client", b"tracking"]))
             && (self.blocked.as_ref()).is_none_or(|blocked| allows(user, &blocked.words()))
     }
 
@@ -112,7 +124,27 @@ impl Connection {
         {
             transaction.fail();
         }
+        self.request.needs_check = self.purpose.is_some();
+        self.chain.on_new_rules();
         self.user = Some(user);
+    }
+
+    /// Checks the request against the user's present rules, and postpones its commands from the first forbidden one on.
+    ///
+    /// # Errors
+    /// The reply to its first command, or to the transaction.
+    #[cold]
+    pub(crate) fn check_again(&mut self) -> Result<(), String> {
+        let (user, request) = (self.user.as_ref().ok_or(NO_LOGIN)?, &mut self.request);
+        match first_forbidden(user, request) {
+            Some((at, error)) if at == 0 || request.is_transaction() => return Err(error),
+            Some((at, _)) => request.postpone_after(at),
+            None => request.needs_check = !request.is_whole(),
+        }
+        if request.marks.contains(Marks::AT_PRIMARY) {
+            request.user = user.rules().into();
+        }
+        Ok(())
     }
 }
 
@@ -123,11 +155,18 @@ pub(super) fn allows(user: &User, words: &[&[u8]]) -> bool {
 
 /// The same for the commands of a request.
 pub(super) fn allows_all(user: &User, request: &Request) -> bool {
-    let (mut list, mut words) = (request.commands.list(), Words::new());
+    first_forbidden(user, request).is_none()
+}
+
+/// The position of the first command that the user may not run, and its error.
+fn first_forbidden(user: &User, request: &Request) -> Option<(usize, String)> {
+    let (mut list, mut words, mut at) = (request.commands.list(), Words::new(), 0);
     while list.next_into(&mut words) {
-        if !allows(user, &words) {
-            return false;
+        let command = table::find(words[0]).expect("it was routed");
+        if let Err(error) = user.permit(command, &words) {
+            return Some((at, error));
         }
+        at += 1;
     }
-    true
+    None
 }

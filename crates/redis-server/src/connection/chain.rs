@@ -194,6 +194,13 @@ impl Chain {
         (self.followers.iter().filter(is_open)).all(|it| allows_all(user, &it.request))
     }
 
+    /// The user's rules have changed. What is left of a follower at its turn is checked again.
+    pub(super) fn on_new_rules(&mut self) {
+        for follower in &mut self.followers {
+            follower.request.needs_check = true;
+        }
+    }
+
     pub(crate) fn assert_invariants(&self) {
         let is_sent = |follower: &&Follower| !matches!(follower.state, State::Unsent);
         assert_eq!(self.followers.iter().filter(is_sent).count(), self.sent);

@@ -28,7 +28,7 @@ impl Connection {
             return self.run(service, command, &words);
         }
         if handler_of(command) == Here::Sync {
-            return self.sync(service);
+            return self.sync(service, command);
         }
         if handler_of(command) == Here::Cluster && self.begin_for_cluster(service, &words) {
             return;
@@ -73,7 +73,10 @@ impl Connection {
         // Messages from before that place come first.
         self.deliver(service, usize::MAX);
         self.subscriptions.are_announced = matches!(outcome, Outcome::Executed { .. });
-        if self.subscriptions.are_announced || command.flags.contains(Flags::UNSUBSCRIBES) {
+        if let Err(error) = self.permit(command, &call.words()) {
+            service.hub.announce_all();
+            self.say(&Answer::Error(&error));
+        } else if self.subscriptions.are_announced || command.flags.contains(Flags::UNSUBSCRIBES) {
             self.run(service, command, &call.words());
         } else {
             // The notice may have been executed all the same.
@@ -82,6 +85,19 @@ impl Connection {
             self.say(&Answer::Error(&Outcome::unsent(problem).error(false)));
         }
         self.subscriptions.are_announced = false;
+    }
+
+    /// Answers a command that has waited, so that its user's rules may have changed.
+    pub(super) fn run_if_allowed(
+        &mut self,
+        service: &mut Service,
+        command: &'static Command,
+        words: &[&[u8]],
+    ) {
+        match self.permit(command, words) {
+            Ok(()) => self.run(service, command, words),
+            Err(error) => self.say(&Answer::Error(&error)),
+        }
     }
 
     /// Answers one of the front's own commands.

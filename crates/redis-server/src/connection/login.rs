@@ -11,6 +11,7 @@ use crate::service::{Role, Service};
 use electrode_redis_machine::REDIS_VERSION;
 use electrode_redis_machine::acl::{DEFAULT_USER, User};
 
+pub(super) const NO_LOGIN: &str = "NOAUTH Authentication required.";
 const WRONG_PASSWORD: &str = "WRONGPASS invalid username-password pair or user is disabled.";
 
 impl Connection {
@@ -21,7 +22,7 @@ impl Connection {
             return Ok(());
         }
         let Some(user) = &self.user else {
-            return Err("NOAUTH Authentication required.".to_owned());
+            return Err(NO_LOGIN.to_owned());
         };
         user.permit(command, words)
     }

@@ -11,6 +11,7 @@ use std::thread;
 
 use electrode_store::Kv;
 use electrode_store::answer::Answer;
+use electrode_store::command::Command;
 
 use super::{Connection, FULL, Purpose, Step};
 use crate::request::{self, Outcome};
@@ -94,20 +95,27 @@ impl Connection {
         self.say_done(done);
     }
 
-    pub(super) fn sync(&mut self, service: &mut Service) {
+    pub(super) fn sync(&mut self, service: &mut Service, command: &'static Command) {
         if self.is_replica {
             return self.say(&Answer::Error(NO_REPLICAS));
         }
         let request = &mut self.request;
         request.kind = request::Kind::Barrier;
         request.need_level(electrode_store::level::BATCHES);
-        self.ask(service, Purpose::Snapshot);
+        self.ask(service, Purpose::Snapshot(command));
     }
 
     /// SYNC's barrier has ended, so the store has every write that was acknowledged before.
-    pub(super) fn begin_transfer(&mut self, service: &mut Service, outcome: Outcome<'_>) {
+    pub(super) fn begin_transfer(
+        &mut self,
+        service: &mut Service,
+        command: &Command,
+        outcome: Outcome<'_>,
+    ) {
         let started = match outcome {
-            Outcome::Executed { .. } => self.start_thread(service),
+            Outcome::Executed { .. } => self
+                .permit(command, &[command.name.as_bytes()])
+                .and_then(|()| self.start_thread(service)),
             _ => Err(outcome.error(false)),
         };
         match started {

@@ -301,7 +301,7 @@ impl Connection {
                     next();
                     self.select(service, call.words()[1]);
                 }
-                Queued::Here(command, call) => self.run(service, command, &call.words()),
+                Queued::Here(command, call) => self.run_if_allowed(service, command, &call.words()),
                 Queued::Change(change, is_sent) => {
                     let answer = is_sent.then(|| next().next()).flatten();
                     self.finish_change(service, change, answer);

@@ -25,6 +25,14 @@ impl Front {
         }
     }
 
+    /// Checks a request that [needs it](crate::request::Request::needs_check), just before it is executed or sent.
+    /// False: it was refused.
+    pub(super) fn check_again(&mut self, id: u64) -> bool {
+        let checked =
+            (self.slots.get_mut(&id)).map_or(Ok(()), |slot| slot.connection.check_again());
+        (checked.inspect_err(|error| self.end(id, Outcome::Refused(error)))).is_ok()
+    }
+
     pub(super) fn take_replies(&mut self, replica: &mut Local<'_>, sockets: &mut dyn Transport) {
         let now = self.now();
         for (token, result) in self

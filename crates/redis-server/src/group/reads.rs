@@ -247,8 +247,13 @@ impl Front {
     fn read_next(&mut self, id: u64) -> Option<usize> {
         let slot = self.slots.get_mut(&id);
         let slot = slot.filter(|slot| !slot.is_asking && slot.connection.takes_answers())?;
+        let index = slot.connection.request.index?;
+        let slot = match slot.connection.request.needs_check {
+            true => self.check_again(id).then(|| self.slots.get_mut(&id))??,
+            false => slot,
+        };
         let request = &slot.connection.request;
-        let (index, count) = (request.index?, request.unanswered());
+        let count = request.unanswered();
         let mut buffer = std::mem::take(&mut self.reads.buffer);
         let store = self.service.machine.store();
         slot.connection.recency.changes = store.changes();
@@ -320,7 +325,10 @@ impl Front {
         let Some(slot) = self.slots.get(&id) else {
             return;
         };
-        let request = &slot.connection.request;
+        if slot.connection.request.needs_check && !self.check_again(id) {
+            return;
+        }
+        let request = &self.slots[&id].connection.request;
         let (index, seed) = (request.index.unwrap_or_default(), self.ops.seed());
         let (store, mut bytes) = (self.service.machine.store().clone(), Vec::new());
         request.unit(&[]).write(&mut bytes);

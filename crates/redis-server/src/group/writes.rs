@@ -324,6 +324,9 @@ impl Front {
             };
             let is_gone = slot.connection.is_killed(&self.service)
                 || (slot.connection.is_waiting() && !slot.is_there());
+            if !is_gone && slot.connection.request.needs_check && !self.check_again(id) {
+                continue;
+            }
             if !is_gone && self.is_throttled(id) {
                 self.held.push(id);
                 continue;
