@@ -188,6 +188,13 @@ impl User {
         &self.name
     }
 
+    /// Whether every login that an earlier form of this user has accepted would still succeed.
+    #[must_use]
+    pub fn accepts_logins_of(&self, earlier: &User) -> bool {
+        let has_passwords = (earlier.passwords.iter()).all(|hash| self.passwords.contains(hash));
+        self.on && (self.no_password || !earlier.no_password && has_passwords)
+    }
+
     /// Its rules as text, for the replica that runs its scripts. Empty if it may do everything.
     pub fn rules(&self) -> String {
         let any_key =

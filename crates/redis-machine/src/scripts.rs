@@ -226,7 +226,13 @@ impl Run {
     fn run_units(&mut self, body: &[u8]) -> Result<Vec<u8>, Needs> {
         self.started = Instant::now();
         let mut results = Results::default();
+        let mut sender = None;
         for unit in Unit::all(body) {
+            sender = unit.sender.or(sender);
+            if sender.is_some_and(|sender| !self.stage().has_user(sender)) {
+                results.push(Outcome::Skipped);
+                continue;
+            }
             if let Some(error) = self.stage().refusal_of_watched(&unit) {
                 results.push(Outcome::Refused(&error));
                 continue;

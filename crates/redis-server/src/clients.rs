@@ -104,8 +104,8 @@ pub(crate) enum Message {
     },
     /// One in a shard channel.
     Sharded { channel: Rc<[u8]>, text: Rc<[u8]> },
-    /// A line for MONITOR.
-    Monitored(Rc<str>),
+    /// A line for MONITOR, and when its command arrived.
+    Monitored(Rc<str>, Time),
     /// A cached key has changed; `None`: any may have.
     Invalidated(Option<Rc<[u8]>>),
     /// The same, but the client with this number, which should have been told, is gone.
@@ -142,7 +142,7 @@ impl Message {
                 Message::Published { channel, text, .. } | Message::Sharded { channel, text } => {
                     channel.len() + text.len()
                 }
-                Message::Monitored(line) => line.len(),
+                Message::Monitored(line, _) => line.len(),
                 Message::RedirectBroken(_) => 0,
                 Message::Invalidated(key) => key.as_ref().map_or(0, |key| key.len()),
             }
@@ -290,15 +290,23 @@ impl Client {
         !self.mail.messages.is_empty()
     }
 
-    /// The next message.
-    pub(crate) fn next_message(&mut self) -> Option<Message> {
+    /// The next message. A line for MONITOR has no place in the log, so it waits until the users of its time are `confirmed`.
+    pub(crate) fn next_message(&mut self, confirmed: Option<Time>) -> Option<Message> {
         let mail = &mut self.mail;
-        let (message, _) = mail.messages.pop_front()?;
+        let waits = |message: &Message| matches!(message, Message::Monitored(_, at) if confirmed < Some(*at));
+        let (message, _) = mail.messages.pop_front_if(|(message, _)| !waits(message))?;
         mail.bytes -= message.size();
         if mail.bytes == 0 {
             mail.messages.shrink_to(16);
         }
         Some(message)
+    }
+
+    /// Drops the lines for MONITOR that wait.
+    pub(crate) fn drop_monitored(&mut self) {
+        let Mail { messages, bytes } = &mut self.mail;
+        messages.retain(|(message, _)| !matches!(message, Message::Monitored(..)));
+        *bytes = messages.iter().map(|(message, _)| message.size()).sum();
     }
 
     /// Whether it has subscriptions.

@@ -35,12 +35,13 @@ use electrode_store::batch::{Marks, Words};
 use electrode_store::command::{Command, Flags};
 use electrode_store::level;
 use electrode_store::pipeline::MAX_COMMANDS;
+use electrode_store::users::Fingerprint;
 use electrode_vr::Time;
 
 use crate::clients::{Identity, Order};
 use crate::protocol::encode::Protocol;
 use crate::protocol::parser::{Found, Limits, Parser, ProtocolError};
-use crate::request::{Call, Outcome, Recency, Request};
+use crate::request::{self, Call, Outcome, Recency, Request};
 use crate::service::Service;
 use answers::Rest;
 use blocking::Blocked;
@@ -96,8 +97,11 @@ pub(crate) struct Connection {
     db: u8,
     /// None: the client has to log in.
     user: Option<Arc<User>>,
-    /// When it became that user.
-    logged_in: Time,
+    pub(crate) fingerprint: Fingerprint,
+    /// When it became that user, until the group has executed a request for it. The login may have met outdated users.
+    unproven_login: Option<Time>,
+    /// When it asked for the present settings, if no input has arrived and no request was made since.
+    refreshed: Option<Time>,
     /// The commands since MULTI.
     transaction: Option<Transaction>,
     watched: Watched,
@@ -148,8 +152,8 @@ enum Purpose {
     Barrier(&'static Command, Call),
     /// It is an admin request for this change.
     Change(Box<Change>),
-    /// This command of the connection runs when the replica has the present settings.
-    Current(&'static Command, Call),
+    /// The next command is checked and run when the replica has the present settings.
+    Current,
     /// The same for the answer to a change, so that the client finds it made.
     Changed(Vec<u8>),
     /// SYNC's snapshot is taken at its place in the log.
@@ -183,7 +187,9 @@ impl Connection {
             protocol: Protocol::Two,
             db: 0,
             user: None,
-            logged_in: Time(0),
+            fingerprint: Fingerprint::UNSTORED,
+            unproven_login: None,
+            refreshed: None,
             transaction: None,
             watched: Watched::default(),
             request: Box::default(),
@@ -213,11 +219,13 @@ impl Connection {
     /// Takes bytes from the client.
     pub(crate) fn receive(&mut self, service: &mut Service, bytes: &[u8]) {
         self.parser.receive(bytes);
+        self.refreshed = None;
         service.hub.clients[self.client.id].details.active = service.now;
     }
 
     /// As [`Parser::place_to_read`].
     pub(crate) fn place_to_read(&mut self) -> Option<&mut Vec<u8>> {
+        self.refreshed = None;
         self.parser.place_to_read()
     }
 
@@ -352,6 +360,16 @@ impl Connection {
             };
             lease.join(&mut self.request.lease);
         }
+        if matches!(route, Ok((_, _, Route::Here)) | Err(_))
+            && found == Ok(Found::Command)
+            && !is_ahead
+            && self.needs_present_users(service, words, &route)
+        {
+            (self.held, self.request.kind) = (Some(found), request::Kind::Settings);
+            self.ask(service, Purpose::Current);
+            self.refreshed = Some(service.now);
+            return false;
+        }
         self.replies.begin_command();
         let (command, place, route) = match route {
             Ok(route) => route,
@@ -432,6 +450,9 @@ impl Connection {
         if matches!(purpose, Purpose::Answers | Purpose::Transaction(_)) {
             self.note_time(service);
             self.count_lookups(service, outcome);
+            if self.unproven_login.is_some() && self.proves_login(service, outcome) {
+                self.unproven_login = None;
+            }
         }
         let errors = self.errors;
         let cached = match purpose {
@@ -445,7 +466,7 @@ impl Connection {
             Purpose::Versions => self.on_versions(service, outcome),
             Purpose::Transaction(queued) => self.on_transaction(service, &queued, outcome),
             Purpose::Change(change) => return self.on_change(service, &change, outcome),
-            Purpose::Current(command, call) => self.run_if_allowed(service, command, &call.words()),
+            Purpose::Current => {}
             Purpose::Changed(answers) => self.say_answers(service, &answers),
             Purpose::Wait => match outcome {
                 Outcome::Executed { answers, .. } => self.say_answers(service, answers),
@@ -485,7 +506,7 @@ impl Connection {
         if let (true, Some(user)) = (request.marks.contains(Marks::AT_PRIMARY), &self.user) {
             request.user = user.rules().into();
         }
-        self.purpose = Some(purpose);
+        (self.purpose, self.refreshed) = (Some(purpose), None);
     }
 
     fn too_long(&self) -> String {

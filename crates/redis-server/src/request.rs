@@ -11,6 +11,10 @@ use electrode_vr::Time;
 use crate::pubsub::Item;
 use crate::room::Lease;
 
+/// Why a replica that is cut off executes nothing.
+pub(crate) const UNCONFIRMED: &str =
+    "this replica can't confirm its users with the group: ask another";
+
 /// The words of a command that is kept, its name first.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Call(Commands);
@@ -323,6 +327,7 @@ impl Request {
             atomic: self.is_transaction(),
             db: self.db,
             chain: None,
+            sender: None,
             user: &self.user,
             notice,
             watched: self.watched.list(),

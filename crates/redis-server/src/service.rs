@@ -146,6 +146,10 @@ pub(crate) struct Service {
     pub(crate) level: Option<u32>,
     /// Whether this replica may lack a change of the settings that has been acknowledged.
     pub(crate) may_lag: bool,
+    /// When the last probe was sent that has found the users in effect to be the group's.
+    pub(crate) users_confirmed: Option<Time>,
+    /// Such a probe is needed from this time or later.
+    pub(crate) probe_wanted: Option<Time>,
     pub(crate) hub: Hub,
     /// For input.
     pub(crate) room: Arc<Room>,
@@ -186,6 +190,8 @@ impl Service {
             loaded: None,
             level: None,
             may_lag: false,
+            users_confirmed: None,
+            probe_wanted: None,
             settings,
             machine,
             hub,
@@ -255,6 +261,16 @@ impl Service {
             true => &self.sentinel_users,
             false => &self.users,
         }
+    }
+
+    /// Whether the users in effect may be outdated, and the group is likely to answer a probe soon.
+    pub(crate) fn doubts_users(&self) -> bool {
+        self.may_lag || self.level.is_none() && !self.is_out_of_service()
+    }
+
+    /// Asks for a probe that is sent at this time or later.
+    pub(crate) fn want_probe(&mut self, from: Time) {
+        self.probe_wanted = self.probe_wanted.max(Some(from));
     }
 
     /// So many twentieths of a command's timeout, in nanoseconds.

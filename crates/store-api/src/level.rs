@@ -17,5 +17,9 @@ pub const SETTINGS: u32 = 3;
 /// Release 0.4.0: see "Upgrade notes" in the changelog for the results that change.
 pub const CHAINS: u32 = 4;
 
+/// Release 0.5.0: the store skips the commands of a user who has changed since they were checked. See also "From 0.4.0" in
+/// docs/operating/upgrading.md.
+pub const FINGERPRINTS: u32 = 5;
+
 /// The highest level that this release knows.
-pub const LATEST: u32 = CHAINS;
+pub const LATEST: u32 = FINGERPRINTS;

@@ -3,8 +3,9 @@
 //!
 //! ```text
 //! op:       kind (1) | marks (1) | seed (8) | body
-//! batch:    units, each: atomic (1) | database (1) | chain | user | notice | watched keys | commands
+//! batch:    units, each: atomic (1) | database (1) | chain | sender | user | notice | watched keys | commands
 //! chain:    its id (8), if the database has the bit 128; the bit 64 says that the unit follows another
+//! sender:   a user's fingerprint (8), if the database has the bit 32
 //! effects:  result | for each write: its seed (8) | database (1) | words
 //!           a read whose keys a client caches has the database 255, and as words a notice and the keys
 //! part:     index (4) | whether it is the last (1) | bytes of a longer op
@@ -18,6 +19,7 @@
 pub(crate) mod commands;
 
 use crate::pipeline::{put, take};
+use crate::users::Fingerprint;
 
 pub use commands::{CommandList, Commands, Words};
 use commands::{put_bytes, take_bytes};
@@ -186,6 +188,9 @@ pub struct Unit<'a> {
     pub db: u8,
     /// Its place among other units of its connection that are in flight, from level 4 on.
     pub chain: Option<Chain>,
+    /// From level 5 on, the user who may run its commands, and those of the next units that name none. They are skipped
+    /// if that user has changed.
+    pub sender: Option<Fingerprint>,
     /// The rules of the user, for scripts.
     pub user: &'a [u8],
     /// Bytes for all replicas: [`Event::Notice`](crate::watch::Event::Notice).
@@ -210,6 +215,9 @@ pub struct Chain {
 const CHAINED: u8 = 1 << 7;
 const FOLLOWS: u8 = 1 << 6;
 
+/// The bit that says that it names its sender.
+const HAS_SENDER: u8 = 1 << 5;
+
 impl<'a> Unit<'a> {
     /// The op that has this unit alone.
     #[must_use]
@@ -229,12 +237,16 @@ impl<'a> Unit<'a> {
     /// Appends all of it but the bytes of its commands, which have to follow.
     pub fn write_front(&self, op: &mut Vec<u8>) {
         op.push(self.atomic.into());
+        let db = self.db | self.sender.map_or(0, |_| HAS_SENDER);
         match self.chain {
-            None => op.push(self.db),
+            None => op.push(db),
             Some(Chain { id, follows }) => {
-                op.push(self.db | CHAINED | if follows { FOLLOWS } else { 0 });
+                op.push(db | CHAINED | if follows { FOLLOWS } else { 0 });
                 op.extend(id.to_le_bytes());
             }
+        }
+        if let Some(Fingerprint(sender)) = self.sender {
+            op.extend(sender.get().to_le_bytes());
         }
         put_bytes(self.user, op);
         put_bytes(self.notice, op);
@@ -264,9 +276,15 @@ impl<'a> Unit<'a> {
                 let follows = db & FOLLOWS != 0;
                 (chain, db) = (Some(Chain { id, follows }), db & !(CHAINED | FOLLOWS));
             }
+            let mut sender = None;
+            if db & HAS_SENDER != 0 {
+                let number = u64::from_le_bytes(*body.split_off(..8)?.first_chunk()?);
+                (sender, db) = (Some(Fingerprint(number.try_into().ok()?)), db & !HAS_SENDER);
+            }
             Some(Unit {
                 atomic: atomic != 0,
                 chain,
+                sender,
                 db: Some(db).filter(|db| *db < DATABASES)?,
                 user: take_bytes(&mut body)?,
                 notice: take_bytes(&mut body)?,
@@ -301,7 +319,8 @@ pub enum Outcome<'a> {
     Long,
     /// Nothing was executed, since a key may have expired after the last op. Send it as a write.
     Overdue,
-    /// Nothing was executed, since its [`Chain`] is broken. Send it again after the units before it.
+    /// Nothing was executed, since its [`Chain`] is broken or its [sender](Unit::sender) has changed. Check it, and send it
+    /// again after the units before it.
     Skipped,
 }
 

@@ -6,7 +6,7 @@
 //! | keys and values in memory | `data` |
 //! | the commands, a file for each family | [`commands`]; a row of their table is a [`command`] |
 //! | ops, snapshots, the quota | `exec`; the Redis server's ops are in [`batch`] |
-//! | the settings in the state | [`settings`] |
+//! | the settings in the state | [`settings`], [`users`] |
 //! | slots, and their moves between groups | [`cluster`] |
 //! | following another server | [`follow`] |
 //! | RDB files and DUMP payloads | [`rdb`] |
@@ -23,6 +23,7 @@ pub mod follow;
 pub mod null;
 pub mod rdb;
 pub mod settings;
+pub mod users;
 pub mod watch;
 
 pub use electrode_store_api::{

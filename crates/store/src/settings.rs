@@ -40,11 +40,28 @@ pub(crate) struct Settings {
     pub(crate) for_core: StoredSettings,
 }
 
-fn field<'a>(space: &'a Keyspace, key: &[u8], name: &str) -> Option<&'a str> {
+pub(crate) fn field<'a>(space: &'a Keyspace, key: &[u8], name: &str) -> Option<&'a str> {
     match &space.database(INTERNAL).stored(key)?.value {
         Value::Hash(hash) => str::from_utf8(hash.value(name.as_bytes())?).ok(),
         _ => None,
     }
+}
+
+/// The fields and values of a hash in the internal database.
+pub(crate) fn fields<'a>(
+    space: &'a Keyspace,
+    key: &[u8],
+) -> impl Iterator<Item = (&'a [u8], &'a [u8])> {
+    let entry = space.database(INTERNAL).stored(key);
+    let hash = entry.and_then(|entry| match &entry.value {
+        Value::Hash(hash) => Some(hash.fields().iter()),
+        _ => None,
+    });
+    hash.into_iter().flatten()
+}
+
+pub(crate) fn version(space: &Keyspace) -> Option<u64> {
+    Some(space.database(INTERNAL).stored(KEY)?.version)
 }
 
 fn parsed<T: FromStr>(space: &Keyspace, name: &str) -> Option<T> {
@@ -69,7 +86,7 @@ impl Settings {
             is_disk_full,
         };
         Some(Settings {
-            version: space.database(INTERNAL).stored(KEY)?.version,
+            version: version(space)?,
             quota: (has_limit || is_disk_full).then_some(quota),
             users: parsed(space, USERS),
             for_core: StoredSettings {
@@ -87,9 +104,9 @@ impl Settings {
 impl Kv {
     /// Takes the settings from the state. Without any, the quota is the one that the store was made with.
     pub(crate) fn follow_settings(&mut self) {
-        let entry = self.space.database(INTERNAL).stored(KEY);
-        if entry.map(|entry| entry.version) != self.settings_version() {
+        if version(&self.space) != self.settings_version() {
             self.settings = Settings::of(&self.space);
+            self.fingerprints.follow(&self.space);
         }
         self.quota = self.settings.map_or(self.first_quota, |it| it.quota);
         self.note_following();
@@ -120,12 +137,7 @@ impl Kv {
 
     /// The same with their fields.
     pub fn internal_fields(&self, key: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
-        let entry = self.space.database(INTERNAL).stored(key);
-        let hash = entry.and_then(|entry| match &entry.value {
-            Value::Hash(hash) => Some(hash.fields().iter()),
-            _ => None,
-        });
-        hash.into_iter().flatten()
+        fields(&self.space, key)
     }
 
     /// The digest of such a hash; 0 if it doesn't exist.

@@ -274,7 +274,7 @@ rules! {
     EffectsKeepSeeds,
     /// A replica that has lost its state proposes none of its settings.
     LostReplicaProposesNothing,
-    /// A server forwards nothing while its users may be outdated.
+    /// Nothing is executed in the log that only outdated users allow.
     UsersConfirmedFirst,
     /// A subscription begins at its place in the log.
     SubscribedInLogOrder,

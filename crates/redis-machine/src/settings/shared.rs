@@ -80,7 +80,7 @@ fn items(store: &Kv) -> Items<'_> {
     // A file without the default user switches it off.
     let default = store.setting(USERS).is_none().then(|| OPEN.1.as_bytes());
     let mut items = Items::from([(named(USER, DEFAULT_USER.as_bytes()), (0, default))]);
-    for (kind, key) in [(USER, users::LINES), (LIBRARY, CODES)] {
+    for (kind, key) in [(USER, electrode_store::users::LINES), (LIBRARY, CODES)] {
         let fields = store.internal_fields(key);
         items.extend(fields.map(|(name, value)| (named(kind, name), (0, Some(value)))));
     }

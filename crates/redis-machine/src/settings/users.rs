@@ -4,14 +4,12 @@
 use electrode_store::Kv;
 use electrode_store::answer::Answer;
 use electrode_store::settings::{KEY, USERS};
+use electrode_store::users::{LINES, REMOVED, removal};
 
 use super::USERS_FILE;
 use super::report::Reports;
 use super::request::{Reply, State, array, last_given, ok};
 use crate::acl::{DEFAULT_USER, User, Users, digest_of};
-
-/// The hash, in the internal database.
-pub(super) const LINES: &[u8] = b"users";
 
 /// The field with the digests of the users that commands have loaded since a replica last gave its file,
 /// the latest first, and how many it keeps.
@@ -21,8 +19,7 @@ const LOADS: usize = 64;
 /// The field that counts removed users.
 const REMOVALS: &str = "removals";
 
-/// The hash with the number and the name of the latest removals, and how many it keeps.
-const REMOVED: &[u8] = b"removed users";
+/// How many removals [`REMOVED`] keeps.
 const KEPT_REMOVALS: u64 = 1024;
 
 /// The group's users; `None` if its state has none.
@@ -50,8 +47,8 @@ impl Removals {
             .and_then(|it| it.parse().ok())
             .unwrap_or(0);
         let later = store.internal_values(REMOVED).filter_map(|value| {
-            let (number, name) = str::from_utf8(value).ok()?.split_once(' ')?;
-            (number.parse::<u64>().ok()? > known).then(|| name.to_owned())
+            let (number, name) = removal(value)?;
+            (number > known).then(|| name.to_owned())
         });
         let names = (count.saturating_sub(known) <= KEPT_REMOVALS).then(|| later.collect());
         Removals { count, names }

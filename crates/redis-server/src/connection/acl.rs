@@ -4,16 +4,18 @@ use std::sync::Arc;
 
 use electrode_redis_machine::acl::{User, category};
 use electrode_redis_machine::settings::Removals;
-use electrode_redis_machine::table;
+use electrode_redis_machine::table::{self, Here, Place};
 use electrode_store::answer::Answer;
 use electrode_store::batch::{Marks, Words};
-use electrode_store::command::Categories;
+use electrode_store::command::{Categories, Command, Flags};
+use electrode_store::level;
 use electrode_vr::Time;
 
+use super::here::subcommand;
 use super::login::NO_LOGIN;
-use super::{Connection, Purpose};
+use super::{Connection, Purpose, Route};
 use crate::clients::Order;
-use crate::request::Request;
+use crate::request::{Outcome, Request};
 use crate::service::Service;
 
 impl Connection {
@@ -86,12 +88,51 @@ impl Connection {
             .get(old.name().as_bytes())
             .filter(|_| !removals.may_have(old.name()))
             .cloned();
-        let is_verified = confirmed >= Some(self.logged_in);
+        self.fingerprint = service.machine.store().fingerprint(old.name());
+        self.unproven_login.take_if(|at| confirmed >= Some(*at));
+        let keeps_login = |new: &User| self.unproven_login.is_none() || new.accepts_logins_of(&old);
         match new {
             Some(new) if new == old => {}
-            Some(new) if is_verified && self.may_go_on_as(service, &new) => self.change_rules(new),
+            Some(new) if keeps_login(&new) && self.may_go_on_as(service, &new) => {
+                self.change_rules(new)
+            }
             _ => self.lose_user(service),
         }
+    }
+
+    /// Whether a command that stays at this replica, or that its users forbid, first waits for the group's present users.
+    pub(super) fn needs_present_users(
+        &self,
+        service: &Service,
+        words: &[&[u8]],
+        route: &Result<(&'static Command, Place, Route), String>,
+    ) -> bool {
+        if self.refreshed.is_some() || self.client.is_sentinel {
+            return false;
+        }
+        let is_admin = |command| {
+            let sub = subcommand(command, words).ok().flatten();
+            sub.unwrap_or(command).flags.contains(Flags::ADMIN)
+        };
+        match route {
+            // Its ops name no user, and a primary that was replaced would forward them.
+            Ok((command, Place::Here(Here::Cluster), _)) => is_admin(command),
+            _ if !service.doubts_users() => false,
+            Ok((_, Place::Here(Here::Hello), _)) => words.len() > 2,
+            Ok((_, Place::Here(Here::Exec), _)) => self
+                .transaction
+                .as_ref()
+                .is_some_and(|open| !open.is_plain()),
+            Ok((command, ..)) => command.flags.contains(Flags::READS_SETTINGS) || is_admin(command),
+            Err(error) => error.starts_with("NOPERM"),
+        }
+    }
+
+    /// Whether the outcome of commands shows that the connection's user was the group's after the login.
+    pub(super) fn proves_login(&self, service: &Service, outcome: Outcome<'_>) -> bool {
+        matches!(outcome, Outcome::Executed { .. })
+            && !self.recency.allows_lag
+            && service.level >= Some(level::FINGERPRINTS)
     }
 
     /// Ends the connection. Nothing more is executed for it.

@@ -190,6 +190,9 @@ impl Connection {
             return self.say(&Answer::Error(&outcome.error(true)));
         };
         self.change_own(service, change, Answers::new(answers).next());
+        if !service.doubts_users() {
+            return self.say_answers(service, answers);
+        }
         self.request.kind = request::Kind::Settings;
         self.ask(service, Purpose::Changed(answers.to_vec()));
     }

@@ -47,11 +47,6 @@ impl Connection {
             Some(Err(error)) => return self.say(&Answer::Error(&error)),
             None => {}
         }
-        let only_greets = handler_of(command) == Here::Hello && words.len() <= 2;
-        if command.flags.contains(Flags::READS_SETTINGS) && service.may_lag && !only_greets {
-            self.request.kind = request::Kind::Settings;
-            return self.ask(service, Purpose::Current(command, call));
-        }
         if command.group != Group::PubSub {
             return self.run(service, command, &words);
         }

@@ -217,7 +217,8 @@ impl Connection {
     #[inline]
     pub(super) fn deliver(&mut self, service: &mut Service, enough: usize) {
         while self.output.len() < enough
-            && let Some(message) = service.hub.clients[self.client.id].next_message()
+            && let Some(message) =
+                service.hub.clients[self.client.id].next_message(service.users_confirmed)
         {
             self.pass_on(&message);
         }
@@ -237,7 +238,7 @@ impl Connection {
                 ..
             } => &[b"pmessage", pattern, channel],
             Message::Sharded { channel, .. } => &[b"smessage", channel],
-            Message::Monitored(line) => return self.tell([Answer::Status(line)]),
+            Message::Monitored(line, _) => return self.tell([Answer::Status(line)]),
             Message::Invalidated(_) if self.protocol == Protocol::Three => &[b"invalidate"],
             Message::Invalidated(_) if self.subscriptions.len() > 0 => &[b"message", INVALIDATE],
             // RESP2 couldn't tell it from an answer.

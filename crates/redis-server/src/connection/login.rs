@@ -34,7 +34,12 @@ impl Connection {
         let is_trusted = user.is_some() && !self.client.is_sentinel;
         let room = is_trusted.then(|| service.room.clone());
         self.parser.set_room(room);
-        (self.user, self.logged_in) = (user, service.now);
+        self.fingerprint = service.machine.store().fingerprint(name);
+        let at = self.refreshed.unwrap_or(service.now);
+        if is_trusted && service.doubts_users() {
+            service.want_probe(at);
+        }
+        (self.user, self.unproven_login) = (user, Some(at));
     }
 
     /// Becomes the user that needs no password, if there is one.
@@ -80,7 +85,7 @@ impl Connection {
             Some(b"3") => Protocol::Three,
             Some(_) => return self.say(&Answer::Error("NOPROTO unsupported protocol version")),
         };
-        let mut user = self.user.clone();
+        let mut user = None;
         let mut client_name = None;
         let mut rest = words.get(2..).unwrap_or_default();
         while let Some(option) = rest.first() {
@@ -103,7 +108,7 @@ impl Connection {
                 }
             };
         }
-        if user.is_none() {
+        if user.is_none() && self.user.is_none() {
             return self.say(&Answer::Error(
                 "NOAUTH HELLO must be called with the client already authenticated, otherwise the \
                  HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client \
@@ -113,7 +118,9 @@ impl Connection {
         if let Some(Err(error)) = client_name.map(|name| self.set_name(service, name)) {
             return self.say(&Answer::Error(&error));
         }
-        self.become_user(service, user);
+        if user.is_some() {
+            self.become_user(service, user);
+        }
         self.speak(service, protocol);
         self.greet(service);
     }

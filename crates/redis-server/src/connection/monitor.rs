@@ -21,7 +21,9 @@ impl Connection {
     }
 
     pub(super) fn stop_monitoring(&self, service: &mut Service) {
-        service.monitors.remove(&self.client.id);
+        if service.monitors.remove(&self.client.id) {
+            service.hub.clients[self.client.id].drop_monitored();
+        }
     }
 
     /// Shows a command to the monitors. As in Redis, they see no admin commands and no passwords.
@@ -44,11 +46,12 @@ impl Connection {
             }
         }
         let line: Rc<str> = line.into();
+        service.want_probe(service.now);
         for monitor in &service.monitors {
             service
                 .hub
                 .clients
-                .send(*monitor, Message::Monitored(Rc::clone(&line)));
+                .send(*monitor, Message::Monitored(Rc::clone(&line), service.now));
         }
     }
 }

@@ -9,7 +9,7 @@ use electrode_store::cluster::{Cluster, Op, Phase, Ranges, Shard};
 use super::cluster::{shown, slot_in, text};
 use super::{Connection, Purpose};
 use crate::protocol::parser::number;
-use crate::request;
+use crate::request::{self, Outcome};
 use crate::service::{Listed, NOT_JOINED, Service, shard_id};
 
 const SYNTAX: &str = "ERR syntax error";
@@ -54,6 +54,11 @@ impl Connection {
             _ => return false,
         };
         match op {
+            Ok(_) if service.users_confirmed < self.refreshed => {
+                self.say(&Answer::Error(
+                    &Outcome::unsent(request::UNCONFIRMED).error(false),
+                ));
+            }
             Ok((op, awaits_end)) => {
                 self.request.kind = request::Kind::Cluster {
                     op: Box::new(op),

@@ -116,6 +116,11 @@ impl Transaction {
         };
     }
 
+    /// As [`Queue::is_plain`].
+    pub(super) fn is_plain(&self) -> bool {
+        self.queued.is_plain()
+    }
+
     pub(super) fn note_slot(&mut self, slot: Option<u16>) {
         if let Some(slot) = slot {
             let (lowest, highest) = self.slots.unwrap_or((slot, slot));

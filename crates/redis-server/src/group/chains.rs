@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use electrode_store::batch::{Chain, Unit};
 use electrode_store::level;
+use electrode_vr::Time;
 
 use super::Front;
 use super::writes::{Op, Sent};
@@ -70,15 +71,17 @@ impl Front {
     /// Adds a connection's followers to an op. False: the op is full.
     pub(super) fn add_followers(&mut self, op: &mut Op, id: u64) -> bool {
         // Otherwise each waits for its turn, and is then held like any request.
-        let may_send = self.may_forward()
+        let may_send = self.may_forward(Time(0))
             && self.standing.view.is_some()
             && !self.is_eviction_behind()
             && !self.is_relay_behind();
+        let confirmed = self.forwards_until();
         let chain = (self.slots.get(&id)).and_then(|slot| self.chain_of(slot.membership, true));
         while let Some(slot) = self.slots.get_mut(&id)
             && may_send
             && slot.connection.has_follower_due(&self.service)
             && let Some((ticket, request)) = slot.connection.chain.due()
+            && Some(request.since) <= confirmed
         {
             if !op.takes(request) {
                 self.chains.on_due(id, &mut slot.membership);
@@ -89,10 +92,11 @@ impl Front {
             }
             let writes = request.writes();
             op.push(
-                &Unit {
+                Unit {
                     chain,
                     ..request.unit(&[])
                 },
+                slot.connection.fingerprint,
                 Sent::Follower { id, ticket, writes },
             );
             slot.connection.chain.on_sent(ticket);

@@ -12,11 +12,11 @@ use electrode_vr::{Time, View};
 
 use super::Front;
 use super::ops::Context;
-use crate::request::Outcome;
+use crate::request::{Kind, Outcome, UNCONFIRMED};
 use crate::service::Service;
 
 /// These times are so many twentieths of a command's timeout, which is 5 s by default: between two
-/// probes; for which a probe vouches; and for which AUTH, ACL and CONFIG wait for one.
+/// probes; for which a probe vouches; and before one is repeated.
 const PERIOD: u64 = 4;
 const VALID: u64 = 12;
 const WAIT: u64 = 1;
@@ -69,11 +69,18 @@ impl Freshness {
         if self.token.is_some() {
             return None;
         }
-        let is_awaited = (self.waiting.last()).is_some_and(|(_, since)| self.sent < Some(*since));
+        let is_wanted =
+            service.users_confirmed < service.probe_wanted && !service.is_out_of_service();
+        let is_awaited = self.sent < service.probe_wanted;
         let is_new = service.may_lag && service.settings.has_port && !self.follows_users();
-        let is_first = is_new || self.is_relied_on && !self.has_recent_users(service);
+        let is_first = is_new
+            || is_awaited
+            || is_wanted
+            || !self.waiting.is_empty()
+            || self.is_relied_on && !self.has_recent_users(service);
         let pause = match () {
-            () if is_awaited => 0,
+            // Only one index is kept until the store reaches it.
+            () if is_awaited && self.answered.is_none() => 0,
             () if is_first => service.span(WAIT),
             () if self.is_relied_on || self.tracks_since.is_some() => service.span(PERIOD),
             () => return None,
@@ -100,9 +107,18 @@ impl Freshness {
 
     pub(super) fn deadline(&self, service: &Service) -> Option<Time> {
         let waits = self.waiting.first();
-        let waits = waits.map(|(_, since)| since.plus(service.span(WAIT)));
+        let waits = waits.map(|(_, since)| since.plus(longest_wait(service)));
         Time::earliest(&[waits, self.next_probe(service), self.caches_expire(service)])
     }
+}
+
+/// How long a connection waits for the present settings. An operator has to get into a replica that has no group.
+fn longest_wait(service: &Service) -> u64 {
+    service.span(if service.is_out_of_service() {
+        WAIT
+    } else {
+        VALID
+    })
 }
 
 impl Front {
@@ -123,29 +139,57 @@ impl Front {
         self.service.level.is_some() && !self.service.may_lag
     }
 
-    /// Up to when logins were checked against the group's users.
+    /// Up to when logins were checked against the group's users, now that those have changed. A primary that executes a
+    /// change has led since its first probe in this view.
     pub(super) fn users_confirmed(&self) -> Option<Time> {
-        match self.freshness.follows_users() {
+        match self.has_own_users() {
             true => Some(self.now()),
-            false => self.freshness.confirmed,
+            false => self.service.users_confirmed,
         }
     }
 
-    /// Whether a request that the users in effect allow may go to the log.
-    pub(super) fn may_forward(&mut self) -> bool {
+    /// The requests up to this time need no further probe. Below level 5 the store doesn't check their users.
+    pub(super) fn forwards_until(&self) -> Option<Time> {
+        match self.standing.level >= level::FINGERPRINTS {
+            true => Some(self.now()),
+            false => self.users_confirmed(),
+        }
+    }
+
+    /// Whether a request of this time, which the users in effect allow, may go to the log.
+    pub(super) fn may_forward(&mut self, since: Time) -> bool {
         if self.has_own_users() || !kept(Rule::UsersConfirmedFirst) {
             return true;
         }
         self.freshness.is_relied_on = true;
+        if self.forwards_until() < Some(since) {
+            self.service.want_probe(since);
+            return false;
+        }
         self.freshness.has_recent_users(&self.service)
     }
 
-    /// Ends a connection's request when this replica has the settings as of now, or can't get them.
+    /// Lets a connection's request go on when this replica has the settings as of now, or can't get them.
     pub(super) fn await_settings(&mut self, id: u64) {
-        match self.service.may_lag {
-            true => self.freshness.waiting.push((id, self.now())),
-            false => self.end(id, Outcome::DONE),
+        self.freshness.waiting.push((id, self.now()));
+        self.service.want_probe(self.now());
+    }
+
+    /// The store has skipped a connection's request, because its user has changed.
+    pub(super) fn on_outdated_user(&mut self, id: u64) {
+        match self.is_late(id) {
+            true => self.end(id, Outcome::unsent(UNCONFIRMED)),
+            false => self.await_settings(id),
         }
+    }
+
+    /// The users in effect are at least as recent as the probe of this time.
+    fn confirm_users(&mut self, sent: Time) {
+        self.freshness.confirmed = self.freshness.confirmed.max(Some(sent));
+        let service = &mut self.service;
+        service.users_confirmed = service.users_confirmed.max(Some(sent));
+        service.hub.clients.woken.extend(&service.monitors);
+        self.release_held();
     }
 
     /// Takes the answer to a request. False: it is not for a probe.
@@ -163,14 +207,14 @@ impl Front {
             Err(RequestError::NotRead) => ReadIndex::default(),
             Err(_) => return true,
         };
-        match index.users.is_some_and(|users| users != self.own.digest) {
-            true => freshness.refuted = Some(sent),
-            false => freshness.confirmed = freshness.confirmed.max(Some(sent)),
-        }
         // A backup that always lags a little still has to reach one.
         let is_reached = index.changes <= self.service.machine.store().changes();
         if is_reached || freshness.answered.is_none() {
             freshness.answered = Some((sent, index));
+        }
+        match index.users.is_some_and(|users| users != self.own.digest) {
+            true => freshness.refuted = Some(sent),
+            false => self.confirm_users(sent),
         }
         true
     }
@@ -186,16 +230,23 @@ impl Front {
             .take_if(|(_, index)| index.changes <= changes)
         {
             freshness.reached = Some(sent);
-            freshness.confirmed = freshness.confirmed.max(Some(sent));
-            self.release_held();
+            self.confirm_users(sent);
         }
         if !self.freshness.waiting.is_empty() {
-            let (reached, wait) = (self.freshness.reached, self.service.span(WAIT));
+            let (reached, wait) = (self.freshness.reached, longest_wait(&self.service));
             let is_over =
                 |(_, since): &mut (u64, Time)| reached >= Some(*since) || since.plus(wait) <= now;
             let over: Vec<_> = self.freshness.waiting.extract_if(.., is_over).collect();
-            over.into_iter()
-                .for_each(|(id, _)| self.end(id, Outcome::DONE));
+            for (id, _) in over {
+                match self
+                    .slots
+                    .get(&id)
+                    .map(|slot| &slot.connection.request.kind)
+                {
+                    Some(Kind::Settings) => self.end(id, Outcome::DONE),
+                    _ => self.enqueue(id),
+                }
+            }
         }
         if self
             .freshness

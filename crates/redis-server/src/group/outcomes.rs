@@ -125,6 +125,7 @@ impl Front {
                 }
                 (Sent::Ended, _) | (Sent::Notice, Some(_)) => {}
                 (Sent::Notice, None) => self.service.hub.announce_all(),
+                (Sent::Barrier(id), Some(batch::Outcome::Skipped)) => self.on_outdated_user(id),
                 (Sent::Barrier(id), _) | (Sent::Request { id, .. }, None) => self.enqueue(id),
                 (Sent::Request { id, .. }, Some(outcome)) => self.on_unit(id, outcome),
                 (Sent::Follower { id, ticket, .. }, outcome) => {
@@ -157,7 +158,7 @@ impl Front {
             }
             batch::Outcome::Aborted => self.end(id, Outcome::Aborted),
             batch::Outcome::Refused(error) => self.end(id, Outcome::Refused(error)),
-            batch::Outcome::Skipped => self.enqueue(id),
+            batch::Outcome::Skipped => self.on_outdated_user(id),
             batch::Outcome::Long | batch::Outcome::Overdue => {
                 if let Some(slot) = self.slots.get_mut(&id) {
                     slot.connection.request.on_long();

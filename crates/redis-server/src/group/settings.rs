@@ -32,6 +32,7 @@ pub(super) struct Own {
     /// The version of the settings that the front follows, and the digest of the users in effect.
     version: Option<u64>,
     pub(super) digest: u64,
+    are_users_stored: bool,
     /// How many removals of users the connections have seen.
     removals: u64,
     /// The epoch and the version in which the state needed no report.
@@ -52,6 +53,7 @@ impl Own {
             recorded_in: None,
             version: None,
             digest: settings.users.digest(),
+            are_users_stored: false,
             removals: 0,
             reported: None,
             sent: None,
@@ -254,7 +256,12 @@ impl Front {
         let removals = Removals::after(&store, self.own.removals);
         let has_removals =
             std::mem::replace(&mut self.own.removals, removals.count) != removals.count;
-        if (digest != self.own.digest || has_removals) && self.service.settings.has_port {
+        // The fingerprints change when the state takes the users of the files.
+        let is_newly_stored =
+            std::mem::replace(&mut self.own.are_users_stored, stored.is_some()) != stored.is_some();
+        if (digest != self.own.digest || has_removals || is_newly_stored)
+            && self.service.settings.has_port
+        {
             let users = settings::stored_users(&store).unwrap_or_else(|| self.own.users.clone());
             (self.service.users, self.own.digest) = (users, digest);
             let confirmed = self.users_confirmed();

@@ -7,6 +7,7 @@ use electrode_store::command::{Flags, Group};
 use electrode_store::commands::find;
 use electrode_store::level;
 use electrode_store::pipeline::{Asker, MAX_PIPELINE_BYTES, Pipeline};
+use electrode_store::users::Fingerprint;
 use electrode_vr::Time;
 use electrode_vr::rules::{Rule, kept};
 
@@ -121,10 +122,13 @@ pub(super) struct Op {
     /// The number of its commands, and the bytes up to which it takes requests.
     commands: usize,
     most: usize,
+    /// Whether its units name their senders, and the last one that was named.
+    names_senders: bool,
+    sender: Option<Fingerprint>,
 }
 
 impl Op {
-    fn new(header: Header) -> Op {
+    fn new(header: Header, level: u32) -> Op {
         let mut bytes = Vec::with_capacity(256);
         bytes.resize(Header::BYTES, 0);
         Op {
@@ -135,6 +139,8 @@ impl Op {
             units: Vec::new(),
             commands: 0,
             most: GATHERED_BYTES,
+            names_senders: level >= level::FINGERPRINTS && kept(Rule::UsersConfirmedFirst),
+            sender: None,
         }
     }
 
@@ -150,7 +156,10 @@ impl Op {
                 && self.commands + commands.len() <= OP_COMMANDS)
     }
 
-    pub(super) fn push(&mut self, unit: &Unit<'_>, sent: Sent) {
+    pub(super) fn push(&mut self, mut unit: Unit<'_>, sender: Fingerprint, sent: Sent) {
+        if self.names_senders && self.sender.replace(sender) != Some(sender) {
+            unit.sender = Some(sender);
+        }
         if unit.commands.bytes() > LONG_COMMAND {
             unit.write_front(&mut self.bytes);
             self.gaps.push((self.bytes.len(), sent));
@@ -247,13 +256,10 @@ impl Front {
         // If the reports don't come, the primary says what to do.
         let waited = since.plus(self.service.settings.timeout_ns() / 2) <= self.service.now;
         let lacks_reports = changes_users && !waited && !self.are_users_reported();
-        match (self.may_forward() && !lacks_reports, is_late) {
+        match (self.may_forward(since) && !lacks_reports, is_late) {
             (true, _) => self.lanes[lane as usize].push_back(id),
             (false, false) => self.held.push(id),
-            (false, true) => self.end(
-                id,
-                Outcome::unsent("this replica can't confirm its users with the group: ask another"),
-            ),
+            (false, true) => self.end(id, Outcome::unsent(request::UNCONFIRMED)),
         }
     }
 
@@ -346,7 +352,7 @@ impl Front {
     }
 
     fn send_batch(&mut self, lane: Lane) {
-        let mut op = Op::new(context!(self).header());
+        let mut op = Op::new(context!(self).header(), self.standing.level);
         if lane == Lane::Plain {
             // It comes before later requests of the same clients.
             let items = std::mem::take(&mut self.service.hub.peers.outbox);
@@ -436,7 +442,8 @@ impl Front {
     }
 
     fn add(&self, op: &mut Op, id: u64, chain: Option<Chain>) {
-        let request = &self.slots[&id].connection.request;
+        let connection = &self.slots[&id].connection;
+        let request = &connection.request;
         let mut items = request.notice.clone();
         if request.is_barrier() {
             items.push(Item::Barrier {
@@ -457,10 +464,11 @@ impl Front {
             op.header.marks |= Marks::URGENT;
         }
         op.push(
-            &Unit {
+            Unit {
                 chain,
                 ..request.unit(&notice)
             },
+            connection.fingerprint,
             match request.is_barrier() && kept(Rule::SubscribedInLogOrder) {
                 true => Sent::Barrier(id),
                 false => Sent::Request {

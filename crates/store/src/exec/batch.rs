@@ -85,8 +85,12 @@ impl Kv {
             (1..sweeps).for_each(|_| self.space.sweep());
         }
         let mut results = Results::default();
-        // Below level 4 a unit with a chain is malformed.
-        let is_known = |unit: &Unit<'_>| unit.chain.is_none() || context.level >= level::CHAINS;
+        // Below their levels, a chain and a sender make a unit malformed.
+        let is_known = |unit: &Unit<'_>| {
+            context.level >= level::FINGERPRINTS
+                || unit.sender.is_none() && (unit.chain.is_none() || context.level >= level::CHAINS)
+        };
+        let mut is_allowed = true;
         let (mut units, mut prefetched) = (Unit::all(body).take_while(is_known), 0);
         while let Some(unit) = units.next() {
             if prefetched == 0 {
@@ -97,7 +101,11 @@ impl Kv {
                 );
             }
             prefetched -= 1;
-            let outcome = match (chains::admit(&mut self.space, &unit), unit.atomic) {
+            if let Some(sender) = unit.sender {
+                is_allowed = self.fingerprints.contains(sender);
+            }
+            let is_admitted = is_allowed && chains::admit(&mut self.space, &unit);
+            let outcome = match (is_admitted, unit.atomic) {
                 (false, _) => Outcome::Skipped,
                 (true, true) => self.apply_transaction(&mut runner, &unit),
                 (true, false) => runner.run_unit(Access::Write(&mut self.space), &unit, self.quota),

@@ -25,6 +25,7 @@ use crate::level;
 use crate::pipeline::put;
 use crate::settings::Settings;
 use crate::slot::SHARDS_REQUEST;
+use crate::users::Fingerprints;
 use crate::watch::{Event, Wanted, Watched};
 
 /// The key-value store.
@@ -42,6 +43,7 @@ pub struct Kv {
     /// The quota that it was made with, which applies until the state has settings.
     pub(crate) first_quota: Option<Quota>,
     pub(crate) settings: Option<Settings>,
+    pub(crate) fingerprints: Fingerprints,
     pub(crate) uses: Uses,
     pub(super) watched: Watched,
     pub(crate) created: Created,

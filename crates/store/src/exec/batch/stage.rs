@@ -20,6 +20,7 @@ use crate::data::keyspace::{INTERNAL, Keyspace};
 use crate::exec::quota::{BEYOND_CEILING, Quota};
 use crate::level;
 use crate::settings::{self, Settings};
+use crate::users::{Fingerprint, Fingerprints};
 use crate::watch::Wanted;
 
 /// Most bytes of the writes of one op. The rest of an op is for its result.
@@ -36,6 +37,7 @@ pub struct Stage {
     /// The store's creations, and those of the store that it is a clone of.
     created: [Created; 2],
     quota: Option<Quota>,
+    fingerprints: Fingerprints,
     /// Whether the quota no longer refuses commands.
     is_exempt: bool,
     /// Whether a transaction keeps it that way.
@@ -89,6 +91,7 @@ impl Kv {
             space,
             created: [self.created.share(), Created::default()],
             quota: self.quota,
+            fingerprints: self.fingerprints.clone(),
             is_exempt: false,
             in_transaction: false,
             runner,
@@ -117,6 +120,12 @@ impl Stage {
     /// Its store is a clone of `original`, which knows the keys that were created before.
     pub fn follow(&mut self, original: &Kv) {
         self.created[1] = original.created.share();
+    }
+
+    /// Whether a [sender](Unit::sender) is unchanged, also by the stage's own commands.
+    pub fn has_user(&mut self, sender: Fingerprint) -> bool {
+        self.fingerprints.follow(&self.space);
+        self.fingerprints.contains(sender)
     }
 
     /// Whether the unit's watched keys have their versions, and the absent ones weren't there in
