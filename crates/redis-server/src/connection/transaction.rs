@@ -116,6 +116,11 @@ impl Transaction {
         };
     }
 
+    /// As [`Queue::is_plain`].
+    pub(super) fn is_plain(&self) -> bool {
+        self.queued.is_plain()
+    }
+
     pub(super) fn note_slot(&mut self, slot: Option<u16>) {
         if let Some(slot) = slot {
             let (lowest, highest) = self.slots.unwrap_or((slot, slot));
@@ -301,7 +306,7 @@ impl Connection {
                     next();
                     self.select(service, call.words()[1]);
                 }
-                Queued::Here(command, call) => self.run(service, command, &call.words()),
+                Queued::Here(command, call) => self.run_if_allowed(service, command, &call.words()),
                 Queued::Change(change, is_sent) => {
                     let answer = is_sent.then(|| next().next()).flatten();
                     self.finish_change(service, change, answer);

@@ -25,6 +25,14 @@ impl Front {
         }
     }
 
+    /// Checks a request that [needs it](crate::request::Request::needs_check), just before it is executed or sent.
+    /// False: it was refused.
+    pub(super) fn check_again(&mut self, id: u64) -> bool {
+        let checked =
+            (self.slots.get_mut(&id)).map_or(Ok(()), |slot| slot.connection.check_again());
+        (checked.inspect_err(|error| self.end(id, Outcome::Refused(error)))).is_ok()
+    }
+
     pub(super) fn take_replies(&mut self, replica: &mut Local<'_>, sockets: &mut dyn Transport) {
         let now = self.now();
         for (token, result) in self
@@ -117,6 +125,7 @@ impl Front {
                 }
                 (Sent::Ended, _) | (Sent::Notice, Some(_)) => {}
                 (Sent::Notice, None) => self.service.hub.announce_all(),
+                (Sent::Barrier(id), Some(batch::Outcome::Skipped)) => self.on_outdated_user(id),
                 (Sent::Barrier(id), _) | (Sent::Request { id, .. }, None) => self.enqueue(id),
                 (Sent::Request { id, .. }, Some(outcome)) => self.on_unit(id, outcome),
                 (Sent::Follower { id, ticket, .. }, outcome) => {
@@ -149,7 +158,7 @@ impl Front {
             }
             batch::Outcome::Aborted => self.end(id, Outcome::Aborted),
             batch::Outcome::Refused(error) => self.end(id, Outcome::Refused(error)),
-            batch::Outcome::Skipped => self.enqueue(id),
+            batch::Outcome::Skipped => self.on_outdated_user(id),
             batch::Outcome::Long | batch::Outcome::Overdue => {
                 if let Some(slot) = self.slots.get_mut(&id) {
                     slot.connection.request.on_long();
