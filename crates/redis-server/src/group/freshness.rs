@@ -1,7 +1,7 @@
 //! How far behind the group this replica may be. A probe is a read index that no read waits for.
 //!
-//! A backup's users may be outdated, and a replica that is cut off sends no invalidations. So a backup
-//! forwards writes only while probes confirm its users, and clients that cache keys are closed when
+//! A backup's users may be outdated, and a replica that is cut off sends no invalidations. So below level 5
+//! a backup forwards writes only while probes confirm its users, and clients that cache keys are closed when
 //! probes fail.
 
 use electrode_client::RequestError;
@@ -100,7 +100,8 @@ impl Freshness {
         let (now, tracks) = (context.service.now, context.service.hub.tracking.is_on());
         self.tracks_since = tracks.then(|| self.tracks_since.unwrap_or(now));
         if self.next_probe(context.service).is_some_and(|at| at <= now) {
-            self.token = Some(context.ask_for_index(context.service.span(VALID), None));
+            let timeout = context.service.settings.timeout_ns();
+            self.token = Some(context.ask_for_index(timeout, None));
             (self.sent, self.is_relied_on) = (Some(now), false);
         }
     }
@@ -159,6 +160,10 @@ impl Front {
     /// Whether a request of this time, which the users in effect allow, may go to the log.
     pub(super) fn may_forward(&mut self, since: Time) -> bool {
         if self.has_own_users() || !kept(Rule::UsersConfirmedFirst) {
+            return true;
+        }
+        // The store checks the sender. On slow disks a probe would take as long as the write, and be too old by then.
+        if self.standing.level >= level::FINGERPRINTS && !self.service.is_out_of_service() {
             return true;
         }
         self.freshness.is_relied_on = true;
