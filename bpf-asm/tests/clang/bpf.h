@@ -24,6 +24,8 @@ struct skb {
     u32 remote_ip4, local_ip4, remote_ip6[4], local_ip6[4], remote_port, local_port, data_meta;
     u64 flow_keys, tstamp;
     u32 wire_len, gso_segs;
+    u64 sk;
+    u32 gso_size;
 };
 
 static void *(*const map_lookup)(void *map, const void *key) = (void *)1;

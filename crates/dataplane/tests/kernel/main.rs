@@ -29,6 +29,7 @@ mod foreign;
 mod frame;
 mod group;
 mod keys;
+mod layouts;
 mod mutation;
 mod objects;
 mod prepare;

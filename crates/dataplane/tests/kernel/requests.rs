@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::mem::offset_of;
 
 use bpf_asm::builder::{TC_ACT_REDIRECT, TC_ACT_UNSPEC};
+use electrode_dataplane::Image;
 use electrode_fastpath::abi::delegation::{Admitted, Grant, client_index};
 use electrode_fastpath::abi::{OWNER_DIED, Peer, Shared, TARGET_RESOLVED, Target, peers};
 use electrode_fastpath::counters::Counters;
@@ -101,6 +102,23 @@ fn every_engine_orders_confirms_and_looks_up_alike() {
         .collect();
     let missed: Vec<_> = all.difference(&primary.taken).copied().collect();
     assert_eq!(missed, ELSEWHERE, "ways that no frame took");
+}
+
+/// For each kind of frame: a primary's maps, a write that `order` takes, and a read that `lookup` answers.
+pub(crate) fn samples() -> [(Image, Frame, Frame); NETS.len()] {
+    let mut primary = Primary {
+        group: Group::for_requests(),
+        last: 0,
+        taken: BTreeSet::new(),
+    };
+    NETS.map(|net| {
+        primary.group.net = net;
+        primary.arm();
+        primary.delegate(&[(&op(9), b"result")], |_| {});
+        let [write, read] =
+            [SESSION, READER].map(|client| primary.frame(&primary.request(client, &op(9))));
+        (primary.group.dataplane.image(), write, read)
+    })
 }
 
 fn op(bytes: usize) -> Vec<u8> {

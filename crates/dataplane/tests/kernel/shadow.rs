@@ -193,7 +193,7 @@ impl Shadow {
         for other in &mut self.others {
             let engine = other.engine;
             other.take(&before.image);
-            other.become_like(&before.image);
+            restore(&other.harness, &before.image);
             let counters = other.counters();
             other.harness.machine().set_time_ns(now);
             let theirs = other.run(program, input.clone());
@@ -305,6 +305,21 @@ fn message(record: &[u8]) -> Option<Vec<u8>> {
     (word(0) != RECORD_NOTICE).then(|| record[FRONT..FRONT + word(8) as usize].to_vec())
 }
 
+/// Gives the harness's maps this content.
+pub(crate) fn restore(harness: &Harness, image: &Image) {
+    for (name, words) in [
+        ("shared", &image.shared),
+        ("slots", &image.slots),
+        ("heard", &image.heard),
+        ("targets", &image.targets),
+        ("delegated", &image.delegated),
+    ] {
+        let bytes: Vec<u8> = words.iter().flat_map(|word| word.to_le_bytes()).collect();
+        let map = harness.map(name).expect("a map");
+        map.write(0, &bytes).expect("its memory");
+    }
+}
+
 fn monotonic_ns() -> u64 {
     let now = clock_gettime(ClockId::CLOCK_MONOTONIC).expect("a clock");
     now.tv_sec() as u64 * 1_000_000_000 + now.tv_nsec() as u64
@@ -366,20 +381,6 @@ impl Other {
             assert!(after > before, "the kernel's ring had more");
         }
         assert_eq!(ring.ring_positions().expect("a ring").1, image.ring[1]);
-    }
-
-    fn become_like(&self, image: &Image) {
-        for (name, words) in [
-            ("shared", &image.shared),
-            ("slots", &image.slots),
-            ("heard", &image.heard),
-            ("targets", &image.targets),
-            ("delegated", &image.delegated),
-        ] {
-            let bytes: Vec<u8> = words.iter().flat_map(|word| word.to_le_bytes()).collect();
-            let map = self.harness.map(name).expect("a map");
-            map.write(0, &bytes).expect("its memory");
-        }
     }
 
     fn image(&self, delegates: bool) -> Image {

@@ -51,10 +51,10 @@ pub(super) fn whole_length(ctx: &Ctx<Tc>) -> u32 {
     builder!(|ctx: &Ctx<Tc>| -> u32 { ctx.len() })
 }
 
-/// Whether the device will cut the packet into several.
+/// Whether GRO has joined the packet, or a device will cut it into several. A guest's packet has no `gso_segs`.
 #[function]
 pub(super) fn has_segments(ctx: &Ctx<Tc>) -> bool {
-    builder!(|ctx: &Ctx<Tc>| -> bool { ctx.gso_segs().gt(1) })
+    builder!(|ctx: &Ctx<Tc>| -> bool { ctx.gso_size().ne(0) })
 }
 
 /// Whether a VLAN tag was taken out of the packet.

@@ -7,7 +7,7 @@ use bpf_asm::lang::*;
 
 use super::checksum::{folded, halves, length_and_protocol};
 use super::frames::{Udp, parse};
-use super::helpers::{NEVER_0, PSEUDO, redirect_out, update_checksum, whole_length};
+use super::helpers::{NEVER_0, PSEUDO, has_segments, redirect_out, update_checksum, whole_length};
 use super::maps::{Counter, count, leave, refuse, shared};
 use crate::abi::MESSAGE_BYTES;
 use crate::counters::Counters;
@@ -65,6 +65,10 @@ impl Ingress for Tc {
     /// Drivers leave all but the headers in pages. Other traffic is never copied.
     #[function]
     fn linearize(ctx: &mut Ctx<Tc>) {
+        // Without commit a1e40ac5b5e9, Linux panics when it segments a GRO list that was pulled.
+        if has_segments(ctx) {
+            refuse(Counters::dispatch_foreign, TC_ACT_UNSPEC);
+        }
         if ctx.packet_len() >= whole_length(ctx) as usize {
             return;
         }

@@ -13,7 +13,8 @@ use super::checksum::folded;
 use super::frames::{Ethernet, Parsed, mac_of, parse};
 use super::header::{EntryHeader, HEADER_WORDS, PREPARE, padded};
 use super::helpers::{
-    NEVER_0, PSEUDO, had_tag, load_prefix, output, redirect_out, store_prefix, update_checksum,
+    NEVER_0, PSEUDO, had_tag, has_segments, load_prefix, output, redirect_out, store_prefix,
+    update_checksum,
 };
 use super::maps::{
     TARGETS, count, delegated, opened_slot, ordered, refuse, scratch, shared, slot_of,
@@ -47,6 +48,9 @@ const NEXT: u32 = TC_ACT_UNSPEC;
 
 #[program(Tc, otherwise = NEXT, target = &super::target())]
 pub(super) fn order(ctx: &mut Ctx<Tc>) -> u32 {
+    if has_segments(ctx) {
+        return NEXT;
+    }
     let (scratch, shared, delegated) = (scratch(), shared(), delegated());
     let (parsed, mac) = read_header(ctx, scratch, shared)?;
     let word = ordered(&mut shared.delegation);

@@ -72,7 +72,7 @@ int broadcast(struct skb *ctx) {
     u64 index = block->index, replicas = block->replicas;
     if (!is_peer(&block->peers[index & (PEERS - 1)], parsed.family, &parsed.source))
         return TC_ACT_UNSPEC;
-    if (UNLIKELY(ctx->gso_segs > 1))
+    if (UNLIKELY(ctx->gso_size))
         return leave(broadcast_unfit, TC_ACT_UNSPEC);
     struct ethernet *ethernet = packet.data;
     struct destination original = {

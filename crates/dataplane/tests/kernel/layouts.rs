@@ -1,0 +1,120 @@
+//! Socket buffers as drivers and GRO make them. A test run in the kernel can't make those, so the interpreter runs the
+//! programs for TC ingress.
+
+use std::sync::OnceLock;
+
+use bpf_asm::builder::{TC_ACT_REDIRECT, TC_ACT_UNSPEC};
+use bpf_asm::harness::{Harness, Outcome};
+use bpf_asm::interpreter::SkbInput;
+use electrode_dataplane::{Image, IngressHook, Requests};
+use electrode_fastpath::programs::{NAMES, build_for};
+use electrode_testkit::require_root;
+
+use crate::frame::Frame;
+use crate::group::{ALL, Group, NETS, VIEW, prepare};
+use crate::requests::samples;
+use crate::shadow::restore;
+
+const ETHERNET: usize = 14;
+
+/// A frame that this program answers, with these maps.
+struct Case {
+    program: &'static str,
+    image: Image,
+    frame: Frame,
+}
+
+/// None without root.
+fn cases() -> &'static [Case] {
+    static CASES: OnceLock<Vec<Case>> = OnceLock::new();
+    if !require_root() {
+        return &[];
+    }
+    CASES.get_or_init(|| {
+        let backups = [NETS[0], NETS[1]].map(|net| Group::backup(net).dataplane.image());
+        let each = NETS.into_iter().zip(samples());
+        let each = each.flat_map(|(net, (primary, write, read))| {
+            let backup = backups[usize::from(net.v6)].clone();
+            [
+                (
+                    "dispatch",
+                    backup,
+                    net.frame(0, 1, &prepare(VIEW, 1, &[160])),
+                ),
+                ("dispatch", primary.clone(), read),
+                ("order", primary, write),
+            ]
+        });
+        each.map(|(program, image, frame)| Case {
+            program,
+            image,
+            frame,
+        })
+        .collect()
+    })
+}
+
+fn harness() -> Harness {
+    let programs = NAMES.map(|name| build_for(name, IngressHook::Tc).unwrap().unwrap());
+    let harness = Harness::new(programs).unwrap();
+    for (index, name) in Requests::ALL.jumps(ALL) {
+        harness.jump("programs", index as u32, name).unwrap();
+    }
+    harness
+}
+
+fn split(frame: &[u8], linear: usize) -> SkbInput {
+    SkbInput {
+        linear: Some(linear),
+        ..SkbInput::new(frame)
+    }
+}
+
+impl Case {
+    fn run(&self, harness: &Harness, input: SkbInput) -> Outcome {
+        restore(harness, &self.image);
+        let outcome = harness.run(self.program, input).unwrap();
+        harness.map("ring").unwrap().consume().unwrap();
+        outcome
+    }
+
+    /// Asserts that the program passes this packet, without a change and without a pull.
+    #[track_caller]
+    fn leaves_alone(&self, harness: &Harness, input: &SkbInput) {
+        restore(harness, &self.image);
+        let outcome = harness.traced(self.program, input.clone()).unwrap();
+        let pulls = outcome
+            .trace
+            .iter()
+            .any(|step| step.to_string().contains("skb_pull_data"));
+        let is_same = outcome.packet == input.packet;
+        assert_eq!(
+            (outcome.verdict, is_same, pulls),
+            (TC_ACT_UNSPEC, true, false),
+            "{}: {input:?}",
+            self.program
+        );
+    }
+}
+
+#[test]
+fn a_packet_with_segments_is_never_pulled() {
+    let harness = harness();
+    for case in cases() {
+        let frame = case.frame.bytes();
+        assert_eq!(
+            case.run(&harness, split(&frame, 128)).verdict,
+            TC_ACT_REDIRECT
+        );
+        for linear in [ETHERNET, case.frame.payload_offset(), 128, frame.len()] {
+            for gso_segs in [0, 2] {
+                let input = SkbInput {
+                    gso_segs,
+                    gso_size: 48,
+                    ..split(&frame, linear)
+                };
+                case.leaves_alone(&harness, &input);
+            }
+        }
+    }
+}
