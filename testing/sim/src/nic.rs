@@ -263,9 +263,9 @@ impl Engine {
         let number = u32::try_from(cpu).expect("few CPUs");
         let is_interpreted = matches!(self.kind, Kind::Interpreter | Kind::Whole);
         let input: Input = match self.hook {
-            // Drivers leave all but the headers of a longer frame in pages.
+            // Drivers leave any part behind the Ethernet header of a longer frame in pages.
             IngressHook::Tc if frame.len() > 256 && is_interpreted => SkbInput {
-                linear: Some(128),
+                linear: Some(14 + frame.len() % 127),
                 ..skb(frame)
             }
             .into(),

@@ -118,3 +118,44 @@ fn a_packet_with_segments_is_never_pulled() {
         }
     }
 }
+
+#[test]
+fn a_message_is_answered_wherever_its_pages_begin() {
+    let harness = harness();
+    for case in cases() {
+        let frame = case.frame.bytes();
+        let whole = case.run(&harness, split(&frame, frame.len())).packet;
+        for linear in ETHERNET..frame.len() {
+            let outcome = case.run(&harness, split(&frame, linear));
+            let result = (outcome.verdict, outcome.packet == whole);
+            assert_eq!(
+                result,
+                (TC_ACT_REDIRECT, true),
+                "{} with {linear} linear bytes of {:?}",
+                case.program,
+                case.frame
+            );
+        }
+    }
+}
+
+#[test]
+fn other_traffic_stays_in_its_pages() {
+    let harness = harness();
+    for case in cases() {
+        let (ip, udp) = (case.frame.ip_offset(), case.frame.udp_offset());
+        let (protocol, address) = if case.frame.to.is_ipv4() {
+            (9, 16)
+        } else {
+            (6, 24)
+        };
+        // The EtherType, the protocol, both ends of the address, and the port.
+        for changed in [ip - 1, ip + protocol, ip + address, udp - 1, udp + 3] {
+            let mut frame = case.frame.bytes();
+            frame[changed] ^= 1;
+            for linear in [ETHERNET, udp, 128] {
+                case.leaves_alone(&harness, &split(&frame, linear));
+            }
+        }
+    }
+}

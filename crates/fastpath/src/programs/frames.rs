@@ -175,6 +175,40 @@ fn after_tag<K: Packets>(ctx: &Ctx<K>, at: usize, ethertype: Be16) -> Option<(us
     Some((at, ethertype))
 }
 
+/// Whether the packet is UDP for this address. It reads copies, since only the Ethernet header is sure to be linear.
+#[function]
+pub(super) fn is_addressed_to(ctx: &Ctx<Tc>, own: &Peer) -> bool {
+    let Some(ethernet) = ctx.packet::<Ethernet>(0) else {
+        return false;
+    };
+    let (mut ip, mut ethertype) = (14_u32, ethernet.ethertype);
+    for _ in build_time!(0..2_usize) {
+        if ethertype == ETH_P_8021Q || ethertype == ETH_P_8021AD {
+            cold_path();
+            ctx.load_bytes(ip + 2, &mut ethertype);
+            ip += 4;
+        }
+    }
+    if ethertype == ETH_P_IP {
+        has_bytes::<u8>(ctx, ip + 9, IPPROTO_UDP.into())
+            && has_bytes::<u16>(ctx, ip + 22, own.port.into())
+            && has_bytes::<u32>(ctx, ip + 16, own.address[0])
+    } else {
+        ethertype == ETH_P_IPV6
+            && has_bytes::<u8>(ctx, ip + 6, IPPROTO_UDP.into())
+            && has_bytes::<u16>(ctx, ip + 42, own.port.into())
+            && has_bytes::<u64>(ctx, ip + 24, own.address[0])
+            && has_bytes::<u64>(ctx, ip + 32, own.address[1])
+    }
+}
+
+/// Whether the `T` at this offset has this value.
+#[function]
+fn has_bytes<T: Data>(ctx: &Ctx<Tc>, at: u32, value: u64) -> bool {
+    let mut word = [0_u64; 1];
+    ctx.load_bytes(at, part_mut::<T, _>(&mut word, 0)) && word[0] == value
+}
+
 /// A MAC in the low 48 bits of a word.
 #[function]
 pub(super) fn mac_of(bytes: &[u8; 6]) -> u64 {

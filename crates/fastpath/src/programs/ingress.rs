@@ -6,10 +6,10 @@ use bpf_asm::builder::Packets;
 use bpf_asm::lang::*;
 
 use super::checksum::{folded, halves, length_and_protocol};
-use super::frames::{Udp, parse};
+use super::frames::{PAYLOAD_MAX, Udp, is_addressed_to, parse};
 use super::helpers::{NEVER_0, PSEUDO, has_segments, redirect_out, update_checksum, whole_length};
 use super::maps::{Counter, count, leave, refuse, shared};
-use crate::abi::MESSAGE_BYTES;
+use crate::abi::{MESSAGE_BYTES, OP_BITS};
 use crate::counters::Counters;
 
 /// A hook for incoming packets.
@@ -62,7 +62,7 @@ impl Ingress for Tc {
     const PASS: u32 = TC_ACT_UNSPEC;
     const DROP: u32 = TC_ACT_SHOT;
 
-    /// Drivers leave all but the headers in pages. Other traffic is never copied.
+    /// Drivers may leave all but the Ethernet header in pages. Other traffic is never copied.
     #[function]
     fn linearize(ctx: &mut Ctx<Tc>) {
         // Without commit a1e40ac5b5e9, Linux panics when it segments a GRO list that was pulled.
@@ -72,19 +72,13 @@ impl Ingress for Tc {
         if ctx.packet_len() >= whole_length(ctx) as usize {
             return;
         }
-        let Some(parsed) = parse(ctx) else {
-            refuse(Counters::dispatch_foreign, TC_ACT_UNSPEC)
-        };
         let shared = shared();
-        let generation = shared.present_generation();
-        if !parsed
-            .destination
-            .is(shared.block_of(generation).own_address())
-        {
+        // The own address is the same in both blocks.
+        if !is_addressed_to(ctx, shared.block_of(shared.tail >> OP_BITS).own_address()) {
             refuse(Counters::dispatch_foreign, TC_ACT_UNSPEC);
         }
         let length = whole_length(ctx);
-        if parsed.payload > MESSAGE_BYTES || !ctx.pull_data(length) {
+        if length as usize > PAYLOAD_MAX + MESSAGE_BYTES || !ctx.pull_data(length) {
             refuse(Counters::dispatch_other, TC_ACT_UNSPEC);
         }
     }

@@ -10,7 +10,7 @@ use electrode_vr::rules::{Rule, kept};
 use electrode_wire::header::{ENTRY_HEADER_BYTES, FLAG_BROADCAST, HEADER_BYTES, MAGIC, VERSION};
 
 use super::checksum::folded;
-use super::frames::{Ethernet, Parsed, mac_of, parse};
+use super::frames::{Ethernet, PAYLOAD_MAX, Parsed, is_addressed_to, mac_of, parse};
 use super::header::{EntryHeader, HEADER_WORDS, PREPARE, padded};
 use super::helpers::{
     NEVER_0, PSEUDO, had_tag, has_segments, load_prefix, output, redirect_out, store_prefix,
@@ -51,6 +51,7 @@ pub(super) fn order(ctx: &mut Ctx<Tc>) -> u32 {
     if has_segments(ctx) {
         return NEXT;
     }
+    pull_headers(ctx);
     let (scratch, shared, delegated) = (scratch(), shared(), delegated());
     let (parsed, mac) = read_header(ctx, scratch, shared)?;
     let word = ordered(&mut shared.delegation);
@@ -126,6 +127,19 @@ pub(super) fn order(ctx: &mut Ctx<Tc>) -> u32 {
 #[function]
 pub(super) fn ordered_ops(word: u64) -> u64 {
     word >> ORDERED_SHIFT & ORDERED_MASK
+}
+
+/// Makes the headers of a datagram for this replica linear. `dispatch` may run later, or at XDP.
+#[function]
+fn pull_headers(ctx: &mut Ctx<Tc>) {
+    if ctx.packet_len() >= PAYLOAD_MAX {
+        return;
+    }
+    let shared = shared();
+    let own = shared.block_of(shared.tail >> OP_BITS).own_address();
+    if !is_addressed_to(ctx, own) || !ctx.pull_data(PAYLOAD_MAX as u32) {
+        exit(NEXT);
+    }
 }
 
 /// Copies the header of a write for this replica into the scratch memory. Also returns the MAC from which it came.
