@@ -37,7 +37,7 @@ pub use link::{Obstacle, interface_mtu, interface_towards, interface_with};
 pub use memory::{Image, Maps};
 use neighbours::{Changed, Neighbours};
 pub use rights::missing_capabilities;
-use rtnetlink::Mac;
+use rtnetlink::{Mac, mac_word};
 
 /// The settings for [`Dataplane::attach`].
 #[derive(Clone, Debug)]
@@ -266,6 +266,7 @@ impl Dataplane {
     /// The programs have a [`Runner`].
     pub fn attach_loaded(&mut self) -> Result<(), AttachError> {
         let index = Link::named(&self.attachment.interface)?.index;
+        self.write_mac(index).map_err(AttachError::Neighbours)?;
         self.policies = Policies::watch().map_err(AttachError::Policies)?;
         self.ipsec = self.ipsec_obstacle();
         if self.ipsec.is_none() {
@@ -416,11 +417,7 @@ impl Dataplane {
                 continue;
             }
             self.macs[index] = mac;
-            let word = mac.map_or(0, |mac| {
-                let mut bytes = [0; 8];
-                bytes[..6].copy_from_slice(&mac);
-                u64::from_ne_bytes(bytes) | TARGET_RESOLVED
-            });
+            let word = mac.map_or(0, |mac| mac_word(mac) | TARGET_RESOLVED);
             self.host.memory().write_target(
                 index,
                 &Target {

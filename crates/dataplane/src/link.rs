@@ -10,7 +10,7 @@ use nix::ifaddrs::getifaddrs;
 
 use crate::neighbours::{Neighbours, interface_index, interface_name};
 use crate::netlink::Netlink;
-use crate::rtnetlink::{LinkEntry, Route};
+use crate::rtnetlink::{LinkEntry, Route, mac_word};
 use crate::{AttachError, Dataplane, Hook};
 
 /// The properties of an interface that matter to attached programs.
@@ -155,8 +155,25 @@ impl Dataplane {
         Ok(())
     }
 
+    /// Gives the programs the MAC of this interface. A bridge's port receives at that of the bridge.
+    pub(crate) fn write_mac(&self, index: u32) -> io::Result<()> {
+        let mut link = self.neighbours.link(index)?;
+        if let Some(port) = &link
+            && let (Some(bridge), Some("bridge")) =
+                (port.controller, port.controller_kind.as_deref())
+        {
+            link = self.neighbours.link(bridge)?;
+        }
+        let mac = link.and_then(|link| link.mac);
+        self.host.memory().write_mac(mac.map_or(0, mac_word));
+        Ok(())
+    }
+
     fn try_to_follow(&mut self) -> io::Result<()> {
         let found = self.find_interface()?;
+        if let Some(link) = found.as_ref().filter(|_| self.attaches) {
+            self.write_mac(link.index)?;
+        }
         if found == self.link {
             return Ok(());
         }

@@ -213,6 +213,12 @@ impl Maps {
         })
     }
 
+    /// Writes [`Shared::mac`].
+    pub(crate) fn write_mac(&self, mac: u64) {
+        let word = self.shared.word(core::mem::offset_of!(Shared, mac));
+        word.store(mac, Ordering::Relaxed);
+    }
+
     /// Writes the address to which copies for a replica go. The MAC's word is written last.
     pub(crate) fn write_target(&self, index: usize, target: &Target) {
         let at = index * size_of::<Target>();

@@ -27,12 +27,20 @@ const RTA_DPORT: u16 = 29;
 /// The MAC of a next hop.
 pub(crate) type Mac = [u8; 6];
 
+/// A MAC as the programs have it.
+pub(crate) fn mac_word(mac: Mac) -> u64 {
+    let mut bytes = [0; 8];
+    bytes[..6].copy_from_slice(&mac);
+    u64::from_ne_bytes(bytes)
+}
+
 /// An interface.
 #[derive(Debug, Default)]
 pub(crate) struct LinkEntry {
     pub(crate) index: u32,
     pub(crate) name: String,
     pub(crate) mtu: u32,
+    pub(crate) mac: Option<Mac>,
     /// `ARPHRD_ETHER` or another.
     pub(crate) hardware: u16,
     flags: u32,
@@ -84,6 +92,7 @@ impl LinkEntry {
             };
             match kind {
                 libc::IFLA_IFNAME => link.name = text(value),
+                libc::IFLA_ADDRESS => link.mac = value.try_into().ok(),
                 libc::IFLA_MTU => link.mtu = u32_at(value, 0),
                 libc::IFLA_MASTER => link.controller = Some(u32_at(value, 0)),
                 libc::IFLA_OPERSTATE => link.operational = value == [libc::IF_OPER_UP as u8],

@@ -10,9 +10,10 @@
 //!  32  owner  the thread that takes turns        last time, highest op and life sign of each
 //!  40  slice  the next slice of a Prepare
 //!  48  delegation  see [`delegation`]            backup
+//!  56  mac    the interface's
 //!  64  blocks[2]  used in turn
 //! ```
-//! The tail is written by both sides, by atomics. Blocks, wake, turn and targets are written by
+//! The tail is written by both sides, by atomics. Blocks, wake, turn, mac and targets are written by
 //! user space alone. Slots are opened by user space and marked by `prepare_ok`, which alone writes
 //! `heard`. The owner is written by user space, and by the kernel when that thread dies.
 
@@ -178,8 +179,8 @@ pub struct Shared {
     pub slice: u64,
     /// The state of the [`delegation`].
     pub delegation: u64,
-    /// Keeps the blocks off the tail's cache line.
-    pub padding: u64,
+    /// The MAC at which this host receives on the interface, as in [`Target::mac`] but without a flag; 0: it has none.
+    pub mac: u64,
     /// The control blocks; generation mod 2 chooses.
     pub blocks: [Block; 2],
 }

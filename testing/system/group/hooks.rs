@@ -279,6 +279,39 @@ fn the_kernels_store_and_count_on_a_bridge() {
 }
 
 #[test]
+fn a_backup_takes_only_frames_for_its_present_mac() {
+    const MAC: &str = "02:00:00:00:77:77";
+    for programs in ["auto", "all"] {
+        let launch = launch(timeout_factor()).accelerate(programs);
+        let Some(group) = TestGroup::in_namespaces(3, false, HostOptions::default(), &launch)
+        else {
+            return;
+        };
+        let group = Group::of(group);
+        group.expect_kernel_share(100, 95);
+        let backup = (group.primary() + 1) % 3;
+        let host = &group.hosts[backup];
+        // The switch floods frames for an unknown MAC.
+        let line = format!("ip neigh replace {} lladdr {MAC} dev eth0", host.ipv4());
+        for other in [1, 2] {
+            output_of(&group.hosts[(backup + other) % 3], &line);
+        }
+        let stores = || {
+            let stored = || kernel(&group.expect_status(backup), "prepare", "stored");
+            let before = stored();
+            assert!(group.run(&["client", "put", "a", "b"]).status.success());
+            stored() > before
+        };
+        // The first write lets the primary's programs learn the MAC.
+        stores();
+        assert!(!stores(), "{programs}");
+        output_of(host, &format!("ip link set eth0 address {MAC}"));
+        output_of(&group.client, &line);
+        group.poll("its kernel stores again", || stores().then_some(()));
+    }
+}
+
+#[test]
 fn a_named_tunnel_gets_no_programs() {
     let Some(mut group) = in_containers(false) else {
         return;

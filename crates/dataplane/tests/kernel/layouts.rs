@@ -7,11 +7,12 @@ use bpf_asm::builder::{TC_ACT_REDIRECT, TC_ACT_UNSPEC};
 use bpf_asm::harness::{Harness, Outcome};
 use bpf_asm::interpreter::SkbInput;
 use electrode_dataplane::{Image, IngressHook, Requests};
+use electrode_fastpath::abi::Shared;
 use electrode_fastpath::programs::{NAMES, build_for};
 use electrode_testkit::require_root;
 
 use crate::frame::Frame;
-use crate::group::{ALL, Group, NETS, VIEW, prepare};
+use crate::group::{ALL, Group, NETS, V4, VIEW, XDP_PASS, XDP_TX, prepare};
 use crate::requests::samples;
 use crate::shadow::restore;
 
@@ -158,4 +159,59 @@ fn other_traffic_stays_in_its_pages() {
             }
         }
     }
+}
+
+fn with_mac(mut image: Image, mac: [u8; 6]) -> Image {
+    let word = mac
+        .iter()
+        .rfold(0, |word, byte| word << 8 | u64::from(*byte));
+    image.shared[core::mem::offset_of!(Shared, mac) / 8] = word;
+    image
+}
+
+#[test]
+fn a_frame_needs_the_interfaces_mac_or_the_kernels_word_that_it_is_local() {
+    let harness = harness();
+    for case in cases() {
+        let own = case.frame.to_mac;
+        let case = Case {
+            program: case.program,
+            image: with_mac(case.image.clone(), own),
+            frame: case.frame.clone(),
+        };
+        // The types are those for this host, broadcast, multicast and another host.
+        for (to_mac, pkt_type, verdict) in [
+            ([2; 6], 0, TC_ACT_REDIRECT),
+            ([0xff; 6], 1, TC_ACT_UNSPEC),
+            ([1; 6], 2, TC_ACT_UNSPEC),
+            ([2; 6], 3, TC_ACT_UNSPEC),
+            (own, 3, TC_ACT_REDIRECT),
+        ] {
+            let frame = Frame {
+                to_mac,
+                ..case.frame.clone()
+            };
+            let input = SkbInput {
+                pkt_type,
+                ..SkbInput::new(frame.bytes())
+            };
+            assert_eq!(case.run(&harness, input).verdict, verdict, "{frame:?}");
+        }
+    }
+}
+
+#[test]
+fn every_build_compares_each_byte_of_the_mac() {
+    if !require_root() {
+        return;
+    }
+    let (mut group, frame) = (Group::backup(V4), V4.frame(0, 1, &prepare(VIEW, 1, &[8])));
+    let image = with_mac(group.dataplane.image(), frame.to_mac);
+    group.dataplane.restore(&image);
+    for byte in 0..6 {
+        let mut other = frame.bytes();
+        other[byte] ^= 4;
+        group.refuses(&other, XDP_PASS, ("dispatch", "passed_foreign"));
+    }
+    assert_eq!(group.run(&frame.bytes()).0, XDP_TX);
 }

@@ -7,7 +7,7 @@ use electrode_wire::header::FLAG_KERNEL;
 use super::Jump;
 use super::header::{ALIVE, PREPARE, PREPARE_OK, SLICE, message};
 use super::helpers::continue_in;
-use super::ingress::Ingress;
+use super::ingress::{Ingress, is_for_this_host};
 use super::maps::{count, refuse, shared};
 use crate::abi::delegation::UNDECIDED;
 use crate::counters::Counters;
@@ -38,6 +38,7 @@ pub(super) fn dispatch<K: Ingress>(ctx: &mut Ctx<K>) -> u32 {
     if !parsed
         .destination
         .is(shared.block_of(generation).own_address())
+        || !is_for_this_host(ctx, shared)
     {
         refuse(Counters::dispatch_foreign, K::PASS);
     }

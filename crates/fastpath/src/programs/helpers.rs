@@ -57,6 +57,12 @@ pub(super) fn has_segments(ctx: &Ctx<Tc>) -> bool {
     builder!(|ctx: &Ctx<Tc>| -> bool { ctx.gso_size().ne(0) })
 }
 
+/// Whether the packet's type is `PACKET_HOST`.
+#[function]
+pub(super) fn has_host_type(ctx: &Ctx<Tc>) -> bool {
+    builder!(|ctx: &Ctx<Tc>| -> bool { ctx.packet_type().eq(0) })
+}
+
 /// Whether a VLAN tag was taken out of the packet.
 #[function]
 pub(super) fn had_tag(ctx: &Ctx<Tc>) -> bool {

@@ -6,10 +6,12 @@ use bpf_asm::builder::Packets;
 use bpf_asm::lang::*;
 
 use super::checksum::{folded, halves, length_and_protocol};
-use super::frames::{PAYLOAD_MAX, Udp, is_addressed_to, parse};
-use super::helpers::{NEVER_0, PSEUDO, has_segments, redirect_out, update_checksum, whole_length};
+use super::frames::{Ethernet, PAYLOAD_MAX, Udp, is_addressed_to, mac_of, parse};
+use super::helpers::{
+    NEVER_0, PSEUDO, has_host_type, has_segments, redirect_out, update_checksum, whole_length,
+};
 use super::maps::{Counter, count, leave, refuse, shared};
-use crate::abi::{MESSAGE_BYTES, OP_BITS};
+use crate::abi::{MESSAGE_BYTES, OP_BITS, Shared};
 use crate::counters::Counters;
 
 /// A hook for incoming packets.
@@ -22,6 +24,9 @@ pub(super) trait Ingress: Packets {
     /// Makes all of a message for this replica readable.
     fn linearize(ctx: &mut Ctx<Self>) -> Bpf<(), impl Code + use<Self>>;
 
+    /// Whether the kernel has already found that the packet is for this host, whatever its MAC.
+    fn is_local(ctx: &Ctx<Self>) -> Bpf<bool, impl Code + use<Self>>;
+
     /// Adds so many bytes at the packet's end, or removes them. Gives whether it could.
     fn resize(ctx: &mut Ctx<Self>, by: i64) -> Bpf<bool, impl Code + use<Self>>;
 
@@ -33,6 +38,19 @@ pub(super) trait Ingress: Packets {
     fn send_back(ctx: &mut Ctx<Self>, counter: Counter) -> Bpf<Option<()>, impl Code + use<Self>>;
 }
 
+/// Whether the frame is for this host. Switches flood, and another host may have taken over this one's IP address.
+#[function]
+pub(super) fn is_for_this_host<K: Ingress>(ctx: &Ctx<K>, shared: &Shared) -> bool {
+    if K::is_local(ctx) {
+        return true;
+    }
+    let Some(ethernet) = ctx.packet::<Ethernet>(0) else {
+        return false;
+    };
+    let own = shared.mac;
+    mac_of(&ethernet.destination) == own || own == 0
+}
+
 impl Ingress for Xdp {
     const HOOK: Xdp = Xdp;
     const PASS: u32 = XDP_PASS;
@@ -40,6 +58,11 @@ impl Ingress for Xdp {
 
     #[function]
     fn linearize(_: &mut Ctx<Xdp>) {}
+
+    #[function]
+    fn is_local(_: &Ctx<Xdp>) -> bool {
+        false
+    }
 
     #[function]
     fn resize(ctx: &mut Ctx<Xdp>, by: i64) -> bool {
@@ -81,6 +104,11 @@ impl Ingress for Tc {
         if length as usize > PAYLOAD_MAX + MESSAGE_BYTES || !ctx.pull_data(length) {
             refuse(Counters::dispatch_other, TC_ACT_UNSPEC);
         }
+    }
+
+    #[function]
+    fn is_local(ctx: &Ctx<Tc>) -> bool {
+        has_host_type(ctx)
     }
 
     #[function]

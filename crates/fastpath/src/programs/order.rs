@@ -16,6 +16,7 @@ use super::helpers::{
     NEVER_0, PSEUDO, had_tag, has_segments, load_prefix, output, redirect_out, store_prefix,
     update_checksum,
 };
+use super::ingress::is_for_this_host;
 use super::maps::{
     TARGETS, count, delegated, opened_slot, ordered, refuse, scratch, shared, slot_of,
 };
@@ -151,6 +152,7 @@ fn read_header(ctx: &Ctx<Tc>, scratch: &mut Scratch, shared: &Shared) -> Option<
     let block = shared.block_of(shared.tail >> OP_BITS);
     let header = REQUEST.header(scratch);
     if parsed.destination.is(block.own_address())
+        && is_for_this_host(ctx, shared)
         && ctx.load_bytes(parsed.frame.udp as u32 + 8, header)
         && header.is_ours()
         && parsed.payload == header.message_bytes()

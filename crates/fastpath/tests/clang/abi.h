@@ -43,7 +43,7 @@ struct block {
 };
 
 struct shared {
-    u64 tail, wake, stale_passed, turn, owner, slice, delegation, padding;
+    u64 tail, wake, stale_passed, turn, owner, slice, delegation, mac;
     struct block blocks[2];
 };
 

@@ -24,6 +24,10 @@ int dispatch(struct xdp_md *ctx) {
     struct block *block = &shared->blocks[generation & 1];
     if (!is_peer(&block->peers[block->index & (PEERS - 1)], parsed.family, &parsed.destination))
         return leave(dispatch_foreign, XDP_PASS);
+    struct ethernet *ethernet = packet.data;
+    u64 mac = *(u32 *)ethernet->destination | (u64) * (u16 *)(ethernet->destination + 4) << 32;
+    if (mac != shared->mac && shared->mac)
+        return leave(dispatch_foreign, XDP_PASS);
 
     u8 kind = header->kind;
     if (kind == MESSAGE_PREPARE) {
