@@ -23,7 +23,7 @@ pub const CLIENT_STREAMS: usize = 64;
 pub const CLIENT_BACKLOG_BYTES: u64 = 64 << 20;
 
 /// A stream that has carried nothing for so long is closed, which makes room for another client.
-const IDLE: u64 = 10_000 * MS;
+pub(crate) const IDLE: u64 = 10_000 * MS;
 
 /// After so many bytes of requests, the other streams wait for the next poll.
 const POLL_BYTES: u64 = 1 << 20;

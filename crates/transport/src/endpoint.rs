@@ -83,8 +83,8 @@ impl Endpoint {
         }
     }
 
-    /// A retransmission never takes a stream: in fragments it costs one packet from the second time on.
-    /// Only a first transmission, which goes to one replica, has [`FLAG_PACKS`].
+    /// A retransmission takes a stream only on a narrow link: in fragments it costs one packet from the second time
+    /// on. Only a first transmission, which goes to one replica, has [`FLAG_PACKS`].
     fn streams_take(&mut self, now: Time, to: SocketAddr, request: &[u8]) -> bool {
         let Ok(header) = peek(request) else {
             return false;
@@ -95,6 +95,7 @@ impl Endpoint {
         }
         let mut all = self.replicas.iter();
         all.any(|it| it.holds_back(now, to, name, request.len()))
+            || lanes_of(&mut self.replicas, to).is_some_and(|it| it.takes_again(now, name, request))
     }
 
     /// Writes, connects and acknowledges. Returns the claims that have to be sent, in datagrams. A caller
@@ -155,7 +156,7 @@ impl Endpoint {
             return unpack(&whole, take);
         };
         if whole.len() > full_packet(from) {
-            lanes.on_long_reply(whole.len());
+            lanes.on_long_reply(now, whole.len());
         }
         unpack(&whole, |message| {
             if let Ok(header) = peek(message) {

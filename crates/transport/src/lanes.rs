@@ -13,8 +13,9 @@ use electrode_wire::{Cookie, Kind};
 
 use crate::backoff::Backoff;
 use crate::cargo::{Cargo, Name};
+use crate::clients::IDLE;
 use crate::incoming::Incoming;
-use crate::outgoing::Outgoing;
+use crate::outgoing::{DEAD, LOSSY_BYTES, Outgoing, QUICK_NS_PER_BYTE};
 use crate::sockets::{Event, Id, Sockets};
 
 /// A stream is opened after so many bytes of long messages in its direction. A command that asks once
@@ -26,6 +27,13 @@ const BACKLOG_BYTES: u64 = 128 << 20;
 
 /// Most requests that are remembered until their answer.
 const UNANSWERED: usize = 1024;
+
+/// A primary sends a request on to each backup, over links that may be as narrow as the client's. So the reply may take
+/// so many times as long as the request did.
+const REPLY_FACTOR: u64 = 8;
+
+/// A request's time counts up to so many nanoseconds for each byte: 8 Mbit/s. More is due to a stall.
+const MOST_NS_PER_BYTE: u64 = 1000;
 
 #[derive(Debug)]
 enum Connection {
@@ -97,7 +105,14 @@ impl Lane {
 struct Unanswered {
     name: Name,
     end: u64,
+    bytes: usize,
+    given: Time,
     arrived: Option<Time>,
+    /// The nanoseconds for which it had the link, once it has arrived.
+    took: u64,
+    /// Whether it is a retransmission, and whether the other replicas get theirs meanwhile.
+    is_repeated: bool,
+    goes_to_others: bool,
 }
 
 #[derive(Debug)]
@@ -109,6 +124,12 @@ pub(crate) struct Lanes {
     /// In the stream's order. An answer removes its request, and those that it has overtaken.
     unanswered: VecDeque<Unanswered>,
     last_answer: Time,
+    last_arrival: Time,
+    /// Whether the last request above [`LOSSY_BYTES`] took long; `None` before the first.
+    is_narrow: Option<bool>,
+    /// When the stream for replies last brought bytes, and whether the replica has closed it unnoticed.
+    last_read: Time,
+    is_half_open: bool,
 }
 
 impl Lanes {
@@ -120,6 +141,10 @@ impl Lanes {
             replies: Lane::default(),
             unanswered: VecDeque::new(),
             last_answer: Time(0),
+            last_arrival: Time(0),
+            is_narrow: None,
+            last_read: Time(0),
+            is_half_open: false,
         }
     }
 
@@ -139,12 +164,17 @@ impl Lanes {
         };
         let request = self.unanswered.iter().rfind(|it| it.name == name);
         let request = request.filter(|_| kept(Rule::RequestStreamedOnce));
+        let request = request.filter(|it| to == self.replica || !it.goes_to_others);
         request.is_some_and(|request| match request.arrived {
             None => {
                 !stream.is_stalled(now) || (to == self.replica && !stream.is_bypassed(now, bytes))
             }
             Some(_) if !kept(Rule::ArrivedRequestRepeated) => true,
-            Some(at) => now < at.max(self.last_answer).plus(stream.stall_timeout()),
+            Some(at) => {
+                let longest = self.unanswered.iter().map(|it| it.took).max();
+                let timeout = stream.stall_timeout() + REPLY_FACTOR * longest.unwrap_or(0);
+                now < at.max(self.last_answer).plus(timeout)
+            }
         })
     }
 
@@ -165,20 +195,54 @@ impl Lanes {
         if self.unanswered.len() == UNANSWERED {
             self.unanswered.pop_front();
         }
-        let (end, arrived) = (stream.positions().1, None);
-        self.unanswered.push_back(Unanswered { name, end, arrived });
+        self.unanswered.push_back(Unanswered {
+            name,
+            end: stream.positions().1,
+            bytes: request.len(),
+            given: now,
+            arrived: None,
+            took: 0,
+            is_repeated: false,
+            goes_to_others: false,
+        });
         true
     }
 
-    /// A long reply has come in datagrams.
-    pub(crate) fn on_long_reply(&mut self, bytes: usize) {
+    /// Takes a retransmission whose fragments may flood the link, since they have no congestion control.
+    pub(crate) fn takes_again(&mut self, now: Time, name: Name, request: &[u8]) -> bool {
+        let connection = self.requests.connection.as_ref();
+        if request.len() <= LOSSY_BYTES || !self.is_narrow.unwrap_or(connection.is_some()) {
+            return false;
+        }
+        // On a new stream it replaces a first transmission that came too early for it.
+        let has_worked =
+            matches!(connection, Some(Connection::Outgoing(stream)) if stream.has_worked());
+        self.unanswered.retain(|it| it.name != name);
+        let is_taken = self.takes(now, name, request);
+        if let Some(taken) = self.unanswered.back_mut().filter(|_| is_taken) {
+            (taken.is_repeated, taken.goes_to_others) = (true, has_worked);
+        }
+        is_taken
+    }
+
+    /// A long reply has come in datagrams. Beside a silent stream, that shows that the replica has closed its end. A
+    /// client writes only to acknowledge, so TCP never tells it if the FIN was lost.
+    pub(crate) fn on_long_reply(&mut self, now: Time, bytes: usize) {
+        // Shorter replies also avoid a stream that has lost packets.
+        let silence = if bytes > LOSSY_BYTES { DEAD } else { IDLE };
+        self.is_half_open |= self.brings_replies() && now >= self.last_read.plus(silence);
         self.replies.wanted = self.replies.wanted.saturating_add(bytes);
     }
 
     /// The replica has answered this request, on any path and in any way.
     pub(crate) fn on_answer(&mut self, now: Time, name: Name) {
         if let Some(place) = self.unanswered.iter().position(|it| it.name == name) {
-            self.unanswered.drain(..=place);
+            let first = if self.unanswered[place].is_repeated {
+                place
+            } else {
+                0
+            };
+            self.unanswered.drain(first..=place);
             self.last_answer = now;
         }
     }
@@ -201,8 +265,14 @@ impl Lanes {
                     .unanswered
                     .iter_mut()
                     .take_while(|it| it.end <= arrived)
+                    .filter(|it| it.arrived.is_none())
                 {
-                    request.arrived.get_or_insert(now);
+                    let took = now.0.saturating_sub(request.given.max(self.last_arrival).0);
+                    (request.arrived, self.last_arrival) = (Some(now), now);
+                    request.took = took.min(MOST_NS_PER_BYTE * request.bytes as u64);
+                    if request.bytes > LOSSY_BYTES {
+                        self.is_narrow = Some(took > QUICK_NS_PER_BYTE * request.bytes as u64);
+                    }
                 }
                 if done.is_err() {
                     self.requests.fail(now, sockets);
@@ -224,6 +294,7 @@ impl Lanes {
         sockets: &mut dyn Sockets,
         take: &mut dyn FnMut(&[u8]),
     ) -> io::Result<()> {
+        (self.last_read, self.is_half_open) = (now, false);
         match &mut self.replies.connection {
             Some(Connection::Outgoing(handshake)) => {
                 handshake.read_word(now, sockets)?;
@@ -252,6 +323,11 @@ impl Lanes {
         sockets: &mut dyn Sockets,
         mut claim: impl FnMut(ClientClaim),
     ) {
+        if std::mem::take(&mut self.is_half_open)
+            && let Some(connection) = self.replies.connection.take()
+        {
+            sockets.close(connection.id());
+        }
         for (lane, is_for_replies) in [(&mut self.requests, false), (&mut self.replies, true)] {
             match lane.advance(now, (self.replica, threshold), sockets) {
                 Ok(None) => {}

@@ -25,14 +25,14 @@ const STALLED: u64 = 50 * MS;
 
 /// A stream that has been stalled for so long is closed. TCP has then retransmitted twice, and a primary
 /// still has time to commit by datagrams before it would resign.
-const DEAD: u64 = 700 * MS;
+pub(crate) const DEAD: u64 = 700 * MS;
 
 /// While a quick link loses packets, messages of up to so many bytes take datagrams. Those are repaired within
 /// milliseconds, and TCP waits 200 ms for the last packets of a burst.
-const LOSSY_BYTES: usize = 64 << 10;
+pub(crate) const LOSSY_BYTES: usize = 64 << 10;
 
 /// A link is quick if it has carried a byte in so many nanoseconds: 64 Mbit/s, the round trip included.
-const QUICK_NS_PER_BYTE: u64 = 125;
+pub(crate) const QUICK_NS_PER_BYTE: u64 = 125;
 
 /// For so long that is remembered, and so is a loss. The stream is first avoided for as long.
 const LATELY: u64 = 1000 * MS;

@@ -276,6 +276,58 @@ fn the_retry_of_a_refused_request_reaches_the_other_replicas() {
 }
 
 #[test]
+fn a_narrow_link_carries_each_request_once_while_the_primary_passes_it_on() {
+    const BYTES: usize = 200_000;
+    let mut world = World::new(1, false);
+    // The first transmission of request 1 was in fragments, before the stream opened.
+    world.send(0, REPLICA, &request(2, BYTES));
+    for answered in 1..=2 {
+        for _ in 0..10 {
+            for number in answered..=2 {
+                world.send(0, REPLICA, &retry(number, BYTES));
+                world.send(0, BACKUP, &retry(number, BYTES));
+            }
+            world.run(70, 1250);
+        }
+        world.answer(0, &reply(answered, 1));
+    }
+    assert_eq!(
+        (world.requests.len(), world.clients[0].datagram_bytes),
+        (2, 0)
+    );
+    // A request without any answer is repeated on the stream, and reaches the other replicas.
+    world.send(0, REPLICA, &request(3, BYTES));
+    world.run(2000, 1250);
+    world.send(0, REPLICA, &retry(3, BYTES));
+    world.send(0, BACKUP, &retry(3, BYTES));
+    world.run(200, 1250);
+    assert_eq!(
+        (
+            world.requests.len(),
+            world.clients[0].datagram_bytes / BYTES
+        ),
+        (4, 1)
+    );
+}
+
+#[test]
+fn a_stream_for_replies_whose_end_the_client_has_missed_is_opened_again() {
+    for (bytes, silent_ms) in [(70_000, 1000), (3000, 10_000)] {
+        let mut world = World::new(1, false);
+        // The replica's machine starts again, and closes nothing.
+        world.replica = Streams::new(Key([3; 16]));
+        world.answer(0, &reply(1, bytes));
+        world.run(silent_ms, ALL);
+        assert!(!world.stream_reply(0, &Arc::new(reply(2, bytes))));
+        world.answer(0, &reply(2, bytes));
+        world.run(10, ALL);
+        assert!(world.stream_reply(0, &Arc::new(reply(3, bytes))));
+        world.run(10, ALL);
+        assert!(world.clients[0].replies == [reply(3, bytes)]);
+    }
+}
+
+#[test]
 fn a_client_cannot_acknowledge_replies_that_are_still_queued() {
     let mut world = World::new(1, false);
     world.clients[0].reads = false;
