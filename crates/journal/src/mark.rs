@@ -9,11 +9,14 @@
 //!
 //! A log without a valid slot is *unverified*: it may have lost its end (protocol.md, rule 42). It gets
 //! no marker until it has entered a view, so that it is still unverified at the next start.
+//!
+//! The file also records its own birth time. A marker with another one was copied, at an unknown time,
+//! so its log is unverified too.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use electrode_vr::LogEnd;
 use electrode_vr::rules::{Rule, kept};
+use electrode_vr::{LogEnd, MarkerWrite};
 use serde::{Deserialize, Serialize};
 
 use crate::disk_log::{DiskLog, failed};
@@ -30,6 +33,8 @@ pub const TRUST: &str = "trust";
 pub(crate) const NUMBER: u64 = u64::MAX;
 /// The offsets of the slots, which share no block.
 pub(crate) const SLOTS: [usize; 2] = [0, 4096];
+/// The offset of the file's birth time, where releases before 0.5.0 ignore it.
+const BIRTH: usize = 6144;
 
 /// The part of the log that is durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -79,7 +84,13 @@ pub(crate) enum Proof {
 
 /// The content of the file. A slot that is torn or missing is `None`.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Slots([Option<Mark>; 2]);
+pub(crate) struct Slots {
+    marks: [Option<Mark>; 2],
+    /// The marker was erased. A mark that another thread still holds must not bring it back.
+    is_erased: bool,
+    /// The birth time that a start has read.
+    birth: Option<u128>,
+}
 
 impl Slots {
     /// Reads the file; a marker of another version is an error.
@@ -89,11 +100,15 @@ impl Slots {
         }
         let bytes = files.read(MARK).map_err(failed(files, "reading", MARK))?;
         same_version(files, MARK, &bytes, NUMBER)?;
-        Ok(Slots(SLOTS.map(|offset| Mark::read(&bytes, offset))))
+        Ok(Slots {
+            marks: SLOTS.map(|offset| Mark::read(&bytes, offset)),
+            is_erased: false,
+            birth: read_birth(&bytes),
+        })
     }
 
     pub(crate) fn newest(self) -> Option<Mark> {
-        self.0.into_iter().flatten().max_by_key(|it| it.place())
+        self.marks.into_iter().flatten().max_by_key(|it| it.place())
     }
 
     /// Makes the bytes that a start has read durable. They may have been in the cache only, and then
@@ -103,30 +118,69 @@ impl Slots {
             return Ok(());
         }
         let bytes = files.read(MARK).map_err(failed(files, "reading", MARK))?;
-        overwrite(files, 0, &bytes)
+        overwrite(files, 0, &bytes)?;
+        match self.birth {
+            None => write_birth(files),
+            Some(_) => Ok(()),
+        }
+    }
+
+    fn is_copy<F: Files>(self, files: &F) -> bool {
+        let both = self.birth.zip(files.birth(MARK));
+        both.is_some_and(|(recorded, real)| recorded != real) && kept(Rule::CopiedLogUnverified)
+    }
+
+    /// Zeroes the file in place, which a full disk allows too.
+    fn erase<F: Files>(&mut self, files: &mut F) -> Result<(), DiskError> {
+        (self.marks, self.is_erased) = ([None; 2], true);
+        overwrite(files, 0, &[0; SLOTS.len() * SLOTS[1]])
+    }
+
+    /// Overwrites one slot with the newest mark, which the other slot has.
+    fn rewrite<F: Files>(&mut self, files: &mut F) -> Result<(), DiskError> {
+        let Some(newest) = self.newest() else {
+            return Ok(());
+        };
+        self.marks[usize::from(self.marks[1] != Some(newest))] = None;
+        self.write(files, newest)
     }
 
     /// Overwrites the older slot, unless it has this mark already.
     fn write<F: Files>(&mut self, files: &mut F, mark: Mark) -> Result<(), DiskError> {
-        let places = self.0.map(|slot| slot.map(Mark::place));
+        let places = self.marks.map(|slot| slot.map(Mark::place));
         if places == [None; 2] {
             let mut bytes = mark.record(SLOTS[0]);
             bytes.resize(SLOTS[1], 0);
             bytes.extend(mark.record(SLOTS[1]));
             overwrite(files, 0, &bytes)?;
+            write_birth(files)?;
             let synced = files.sync_directory();
             synced.map_err(failed(files, "syncing the directory of", MARK))?;
-            self.0 = [Some(mark); 2];
+            (self.marks, self.is_erased) = ([Some(mark); 2], false);
             return Ok(());
         }
         let older = usize::from(places[1] < places[0]);
         if places[older] < Some(mark.place()) {
-            self.0[older] = None;
+            self.marks[older] = None;
             overwrite(files, SLOTS[older], &mark.record(SLOTS[older]))?;
-            self.0[older] = Some(mark);
+            self.marks[older] = Some(mark);
         }
         Ok(())
     }
+}
+
+fn read_birth(bytes: &[u8]) -> Option<u128> {
+    let (_, record) = decode_any(bytes.get(BIRTH..)?, NUMBER, BIRTH as u64)?;
+    record.read(Kind::Mark)
+}
+
+fn write_birth<F: Files>(files: &mut F) -> Result<(), DiskError> {
+    let Some(birth) = files.birth(MARK) else {
+        return Ok(());
+    };
+    let mut bytes = Vec::new();
+    encode(Kind::Mark, NUMBER, BIRTH as u64, 0, &birth, &mut bytes);
+    overwrite(files, BIRTH, &bytes)
 }
 
 fn overwrite<F: Files>(files: &mut F, offset: usize, bytes: &[u8]) -> Result<(), DiskError> {
@@ -153,7 +207,11 @@ impl<F: Files> Marker<F> {
     /// # Errors
     /// As the file system says. The other slot is intact, and the call may be repeated.
     pub fn write(&mut self, mark: Mark) -> Result<(), DiskError> {
-        lock(&self.slots).write(&mut self.files, mark)
+        let mut slots = lock(&self.slots);
+        if slots.is_erased {
+            return Ok(());
+        }
+        slots.write(&mut self.files, mark)
     }
 }
 
@@ -186,6 +244,9 @@ impl<F: Files> DiskLog<F> {
 
     /// A start has read the log. The operator's override counts for this start only.
     pub(crate) fn verify(&mut self, names: &[String]) -> Result<(), DiskError> {
+        if lock(&self.slots).is_copy(&self.files) {
+            *lock(&self.slots) = Slots::default();
+        }
         if names.iter().any(|name| name == TRUST) {
             self.mark()?;
             let removed = self.files.remove(TRUST);
@@ -195,6 +256,24 @@ impl<F: Files> DiskLog<F> {
             self.proof = Proof::Unverified;
         }
         Ok(())
+    }
+
+    pub(crate) fn write_marker(&mut self, write: MarkerWrite) -> Result<(), DiskError> {
+        match write {
+            MarkerWrite::Erase => {
+                self.proof = Proof::Unverified;
+                lock(&self.slots).erase(&mut self.files)
+            }
+            MarkerWrite::Probe => match lock(&self.slots).rewrite(&mut self.files) {
+                // A copy-on-write file system needs room for this. The log reports that it lacks room.
+                Err(error) if error.is_full() => Ok(()),
+                written => written,
+            },
+            MarkerWrite::Restore => {
+                self.proof = Proof::Verified;
+                self.mark()
+            }
+        }
     }
 
     /// Whether the marker covers all that it may.

@@ -29,7 +29,9 @@ pub mod status;
 pub mod terms;
 
 pub use config::{Config, Durability, Limits, Start, Timing};
-pub use effect::{Effect, FastPathCommand, FastPathEvent, Input, Note, Promise, Write};
+pub use effect::{
+    Effect, FastPathCommand, FastPathEvent, Input, MarkerWrite, Note, Promise, Write,
+};
 pub use epoch::{Epoch, GroupReply, Member, Shown, Standing, Wish};
 pub use ids::{
     ClientId, Digest, GroupId, LifeSign, MAX_REPLICAS, Nonce, OpNumber, QuotaClass, ReplicaId,
@@ -52,4 +54,4 @@ pub use replica::window::Window;
 pub use replica::{Arriving, Conflicts, Leased, ReadCounts, Replica};
 pub use state_machine::{Context, Credit, RestoreError, StateMachine, StoredSettings};
 pub use status::{Divergence, Refused, Role, Snapshot, Status};
-pub use terms::{Past, Terms};
+pub use terms::{FOUNDS, Past, Terms};

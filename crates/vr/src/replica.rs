@@ -35,6 +35,7 @@ pub(crate) mod log_readers;
 mod meeting;
 mod model;
 mod normal;
+mod old_copy;
 mod op_time;
 mod output;
 mod outvoted;
@@ -55,11 +56,14 @@ mod round_trip;
 pub mod saved;
 pub mod sent_away;
 mod settings;
+mod slow_disks;
+mod stalls;
 mod start;
 mod state_source;
 mod state_transfer;
 pub mod stored;
 mod view_change;
+mod wait;
 pub(crate) mod window;
 
 use alloc::collections::BTreeMap;
@@ -156,6 +160,8 @@ struct Peer {
     /// The highest level of operations that its release knows. `None`: it hasn't said so, or its
     /// release has no epochs.
     level: Option<u32>,
+    /// The highest level at which it can begin a group, by its latest Hello.
+    founding_level: u32,
     /// Whether its release knows incarnations. `None`: it hasn't reported its settings.
     knows_incarnations: Option<bool>,
     /// Whether its release compares state digests. `None`: it hasn't sent its settings.
@@ -164,6 +170,7 @@ struct Peer {
     knows_leases: Option<bool>,
     /// The last renewal of this view between it and this replica.
     renewed: LifeSign,
+    slow: slow_disks::SlowReport,
 }
 
 /// One replica.
@@ -199,6 +206,7 @@ pub struct Replica<S: StateMachine> {
     log: Log,
     /// How much of the log is on disk. Unused in memory mode.
     disk: Disk,
+    speed: slow_disks::DiskSpeed,
     commit: OpNumber,
     /// The highest commit number heard of in this view; at most `commit` until the log reaches it.
     learned_commit: OpNumber,
@@ -302,6 +310,7 @@ impl<S: StateMachine> Replica<S> {
             last_normal: View(0),
             log: Log::starting_after(OpNumber(0), Digest(0)),
             disk: Disk::default(),
+            speed: Default::default(),
             commit: OpNumber(0),
             learned_commit: OpNumber(0),
             paused: false,
@@ -683,13 +692,20 @@ impl<S: StateMachine> Replica<S> {
                     self.record_addresses();
                     self.send_prepares();
                 }
+                self.time_commits();
             }
             Status::Normal => {
+                self.verify_if_whole();
                 self.flush_reads();
                 self.flush_repair();
                 self.flush_backup();
             }
             Status::Starting | Status::ViewChange | Status::Recovering | Status::Removed => {}
+        }
+        // Nothing may follow a fence or a claim.
+        if self.on_disk() && !self.fast.waits() {
+            self.time_disk();
+            self.probe_idle_disk();
         }
         self.begin_next_epoch();
         self.release_checkpoints();
@@ -725,7 +741,7 @@ impl<S: StateMachine> Replica<S> {
         self.view = view;
         self.last_normal = view;
         self.acknowledged = None;
-        self.disk.is_unverified = false;
+        (self.disk.is_unverified, self.disk.verified_at) = (false, None);
         if self.outvoted_file.lost.take().is_some() {
             self.disk.committed = None;
         }
@@ -807,6 +823,7 @@ impl<S: StateMachine> Replica<S> {
             self.lost_ops_reason(),
             self.progress_text(),
             self.pacing_reason(),
+            self.stalled_commits_reason(),
             self.disk.hangs.then(|| self.disk_reason()),
             self.obstacle.as_ref().map(|it| it.text.clone()),
         ];

@@ -422,6 +422,24 @@ rules! {
     WindowFollowsLink,
     /// A primary's timeouts for a backup begin after the round trip to it.
     TimeoutsAllowForDistance,
+    /// A log that was found to be an old copy is unverified at every later start.
+    VerdictIsDurable,
+    /// That verdict also counts if it comes after the replica has begun to take part.
+    LateVerdictCounts,
+    /// A log whose files were copied is unverified.
+    CopiedLogUnverified,
+    /// A primary doesn't resign while no quorum has faster disks.
+    PrimaryAllowsForDisks,
+    /// A replica whose promise took long gives the others as much time for theirs.
+    ViewChangeAllowsForDisks,
+    /// A replica whose disk finishes no write reports that it can't acknowledge.
+    StalledDiskReported,
+    /// A primary reports that it commits nothing.
+    StalledCommitsReported,
+    /// An idle replica finds out that its disk hangs.
+    IdleDiskProbed,
+    /// A new group begins at the highest level that all of its founders know.
+    GroupBeginsAtFoundersLevel,
     /// A backup whose messages don't reach its primary says that it doesn't serve.
     ContactInBothDirections,
     /// A write that is refused for the disks doesn't enter the log.

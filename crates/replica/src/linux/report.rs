@@ -137,6 +137,10 @@ impl Linux {
             stopping: self.is_stopping,
             role: role.to_owned(),
             epoch: epoch.number,
+            level: epoch.level(),
+            level_awaits: (driver.core().level_awaits().iter())
+                .map(|member| member.0)
+                .collect(),
             standing: epoch.member(own).map_or("former", standing).to_owned(),
             view: core.view.number(),
             op: core.op.0,
@@ -157,6 +161,9 @@ impl Linux {
             local_reads: reads.leased,
             durable: core.durable.map(|op| op.0),
             disk_hangs: core.disk_hangs,
+            disk_stalled: driver.disk_is_stalled(self.disk_is_full()),
+            commits_stalled: driver.core().commits_are_stalled(),
+            lost_writes: self.outvoted.unconfirmed_loss(),
             refused_by_disk: core.refused_by_disk,
             checkpoint: core.checkpoint.0,
             log_entries: core.log_entries,

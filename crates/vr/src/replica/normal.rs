@@ -229,6 +229,7 @@ impl<S: StateMachine> Replica<S> {
             return self.tick_resigned(resigned.until);
         }
         self.excuses_silence_if_late();
+        self.start_timeouts_once_joined();
         self.weigh_support();
         if self.tick_grants() || self.weigh_fitness() {
             return;
@@ -244,7 +245,10 @@ impl<S: StateMachine> Replica<S> {
                 let message = self.start_view();
                 for to in self.others() {
                     if !self.peers[to.index()].joined {
-                        self.tell_epoch(to);
+                        // A new replica of release 0.4.0 would take the epoch, and miss its Bootstrap.
+                        if !self.epoch.is_founding() {
+                            self.tell_epoch(to);
+                        }
                         self.out.send(to, message);
                     }
                 }
@@ -297,7 +301,7 @@ impl<S: StateMachine> Replica<S> {
     fn lacks_quorum(&self) -> bool {
         let patience = self.patience().saturating_mul(2);
         let follows = |other: &ReplicaId| self.follows(*other, patience);
-        self.members.voters().filter(follows).count() < self.support()
+        self.members.voters().filter(follows).count() < self.support() && !self.awaits_disks()
     }
 
     /// Whether this primary says nothing to its backups.

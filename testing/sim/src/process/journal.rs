@@ -8,7 +8,7 @@ use electrode_journal::forgetful::Forgetful;
 use electrode_journal::{
     CheckpointWriter, Checkpointer, DiskError, DiskLog, Files as _, LogWriter, TEMPORARY, Written,
 };
-use electrode_vr::{LogBounds, LogEnd, OpNumber, StoredCheckpoint, View, Write};
+use electrode_vr::{LogBounds, LogEnd, MarkerWrite, OpNumber, StoredCheckpoint, View, Write};
 
 use super::room::Room;
 use crate::disk::{Book, Volume};
@@ -140,6 +140,7 @@ fn record_bytes(write: &Write) -> u64 {
                     .sum::<u64>()
         }
         Write::Checkpoint(_) | Write::Installed(_) | Write::Required(_) => 2 * HEADER,
+        Write::Marker(_) => 0,
     }
 }
 
@@ -154,6 +155,10 @@ pub(crate) struct Journal {
     delay: u64,
     /// And at least.
     slowness: u64,
+    /// Nanoseconds that a sync takes on top of that.
+    pub(crate) sync_ns: u64,
+    /// The syncs that the writes of the present moment need.
+    syncs: u64,
     /// When the thread goes on, in simulated nanoseconds; None: it has nothing to do.
     due: Option<u64>,
     persisted: Option<(View, OpNumber)>,
@@ -192,6 +197,8 @@ impl Journal {
             fetched: None,
             delay,
             slowness,
+            sync_ns: 0,
+            syncs: 0,
             due: None,
             persisted: None,
             failed: None,
@@ -323,7 +330,8 @@ impl Journal {
         self.unanswered = waits.then_some(now);
         let unfinished = self.writer.is_checkpointing() || !self.writer.log().marked();
         if !self.queue.is_empty() || self.stage == Stage::Sync || unfinished {
-            self.due = Some(now + self.moment(random));
+            let syncing = std::mem::take(&mut self.syncs) * self.sync_ns;
+            self.due = Some(now + self.moment(random) + syncing);
         }
     }
 
@@ -343,8 +351,10 @@ impl Journal {
             Stage::Write => {
                 let group = match random.below(2) {
                     0 => self.queue.len(),
+                    _ if self.sync_ns > 0 => self.queue.len(),
                     _ => 1 + random.index(self.queue.len()),
                 };
+                self.syncs = 1;
                 for taken in 0..group {
                     let room = &mut self.writer.checkpointer().room;
                     let Some((write, committed)) = self
@@ -373,15 +383,20 @@ impl Journal {
     }
 
     fn take(&mut self, write: &Write, book: &mut Book) -> Result<(), DiskError> {
+        if *write == Write::Marker(MarkerWrite::Erase) {
+            book.unmarked();
+        }
         match self.writer.write(write)? {
             Written::Record => book.wrote(write),
             Written::Checkpoint => {
+                // The old file, the new one, their directory and the marker.
+                self.syncs = 5;
                 book.synced();
                 if self.writer.log().is_verified() {
                     book.marked(self.writer.log().files());
                 }
             }
-            Written::Skipped => {}
+            Written::Skipped | Written::Marker => {}
         }
         match write {
             Write::Installed(checkpoint) => self.fetched = Some(checkpoint.op),
@@ -389,7 +404,8 @@ impl Journal {
                 self.fetched.take() <= Some(self.writer.checkpointer().durable),
                 "a log is entered before the checkpoint that it follows is durable"
             ),
-            Write::Append { .. } | Write::Checkpoint(_) | Write::Required(_) => {}
+            Write::Append { .. } | Write::Checkpoint(_) | Write::Required(_) | Write::Marker(_) => {
+            }
         }
         Ok(())
     }
