@@ -10,11 +10,13 @@ use electrode_vr::rules::{Rule, kept};
 use electrode_wire::header::{ENTRY_HEADER_BYTES, FLAG_BROADCAST, HEADER_BYTES, MAGIC, VERSION};
 
 use super::checksum::folded;
-use super::frames::{Ethernet, Parsed, mac_of, parse};
+use super::frames::{Ethernet, PAYLOAD_MAX, Parsed, is_addressed_to, mac_of, parse};
 use super::header::{EntryHeader, HEADER_WORDS, PREPARE, padded};
 use super::helpers::{
-    NEVER_0, PSEUDO, had_tag, load_prefix, output, redirect_out, store_prefix, update_checksum,
+    NEVER_0, PSEUDO, had_tag, has_segments, load_prefix, output, redirect_out, store_prefix,
+    update_checksum,
 };
+use super::ingress::is_for_this_host;
 use super::maps::{
     TARGETS, count, delegated, opened_slot, ordered, refuse, scratch, shared, slot_of,
 };
@@ -47,6 +49,10 @@ const NEXT: u32 = TC_ACT_UNSPEC;
 
 #[program(Tc, otherwise = NEXT, target = &super::target())]
 pub(super) fn order(ctx: &mut Ctx<Tc>) -> u32 {
+    if has_segments(ctx) {
+        return NEXT;
+    }
+    pull_headers(ctx);
     let (scratch, shared, delegated) = (scratch(), shared(), delegated());
     let (parsed, mac) = read_header(ctx, scratch, shared)?;
     let word = ordered(&mut shared.delegation);
@@ -124,6 +130,19 @@ pub(super) fn ordered_ops(word: u64) -> u64 {
     word >> ORDERED_SHIFT & ORDERED_MASK
 }
 
+/// Makes the headers of a datagram for this replica linear. `dispatch` may run later, or at XDP.
+#[function]
+fn pull_headers(ctx: &mut Ctx<Tc>) {
+    if ctx.packet_len() >= PAYLOAD_MAX {
+        return;
+    }
+    let shared = shared();
+    let own = shared.block_of(shared.tail >> OP_BITS).own_address();
+    if !is_addressed_to(ctx, own) || !ctx.pull_data(PAYLOAD_MAX as u32) {
+        exit(NEXT);
+    }
+}
+
 /// Copies the header of a write for this replica into the scratch memory. Also returns the MAC from which it came.
 #[function]
 fn read_header(ctx: &Ctx<Tc>, scratch: &mut Scratch, shared: &Shared) -> Option<(Parsed, u64)> {
@@ -133,6 +152,7 @@ fn read_header(ctx: &Ctx<Tc>, scratch: &mut Scratch, shared: &Shared) -> Option<
     let block = shared.block_of(shared.tail >> OP_BITS);
     let header = REQUEST.header(scratch);
     if parsed.destination.is(block.own_address())
+        && is_for_this_host(ctx, shared)
         && ctx.load_bytes(parsed.frame.udp as u32 + 8, header)
         && header.is_ours()
         && parsed.payload == header.message_bytes()
