@@ -115,6 +115,8 @@ pub struct Session {
     numbers: bool,
     /// Whether other sessions of this process have requests in flight.
     crowded: bool,
+    /// Whether the wait for a registration is added to the deadlines.
+    excuses_registration: bool,
 }
 
 /// What the caller wants to hear of a request.
@@ -328,6 +330,7 @@ impl Session {
             failed: VecDeque::new(),
             numbers: false,
             crowded: false,
+            excuses_registration: false,
         };
         session.reader = ClientId(session.random() | RequestNumber::READS);
         session.renew();

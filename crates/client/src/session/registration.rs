@@ -33,6 +33,14 @@ impl Registration {
 }
 
 impl Session {
+    /// The same, but a request that has waited for a registration gets its whole time again. On slow disks it
+    /// would otherwise expire in flight, which ends the session, and the next one would wait again.
+    #[must_use]
+    pub fn excusing_registration(mut self) -> Session {
+        self.excuses_registration = true;
+        self
+    }
+
     pub(super) fn transmit_registration(
         &mut self,
         now: Time,
@@ -73,6 +81,12 @@ impl Session {
         match reply.reply {
             ReplyRef::Registered(client) => {
                 self.client = Some(client);
+                if self.excuses_registration {
+                    for queued in &mut self.queue {
+                        let waited = now.0.saturating_sub(queued.since.0);
+                        (queued.since, queued.deadline) = (now, queued.deadline.plus(waited));
+                    }
+                }
                 self.registration = None;
                 self.admit(now);
             }
