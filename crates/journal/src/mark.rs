@@ -16,7 +16,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use electrode_vr::rules::{Rule, kept};
-use electrode_vr::{LogEnd, MarkerWrite};
+use electrode_vr::{LogEnd, MarkerWrite, OpNumber};
 use serde::{Deserialize, Serialize};
 
 use crate::disk_log::{DiskLog, failed};
@@ -51,8 +51,8 @@ pub struct Mark {
 }
 
 impl Mark {
-    fn place(self) -> (u64, u64) {
-        (self.number, self.length)
+    fn place(self) -> (u64, u64, Option<OpNumber>) {
+        (self.number, self.length, self.committed.map(|end| end.op))
     }
 
     fn record(self, offset: usize) -> Vec<u8> {

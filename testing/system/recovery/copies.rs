@@ -19,9 +19,9 @@ fn rolled_back() -> Option<TestGroup> {
     }
     group.spawn(1);
     put(&group, "later", "v");
-    // The marker has the commit number of the last append.
-    put(&group, "last", "v");
-    group.wait_equal();
+    // An idle replica's probes bring the commit number in its marker up to date.
+    let writes = group.wait_equal()[0].driver.disk_writes;
+    group.wait("a probe", |all| all[0].driver.disk_writes > writes);
     group.kill(1);
     group.terminate(0);
     std::fs::remove_dir_all(&state_dir).unwrap();

@@ -6,8 +6,8 @@ use electrode_fastpath::abi::peers;
 use electrode_vr::message::Commit;
 use electrode_vr::rules::{Rule, kept};
 use electrode_vr::{
-    Effect, Epoch, FastPathCommand, FastPathEvent, Input, LogEnd, Message, Note, OpNumber, Prepare,
-    Promise, Reply, SavedState, StateMachine, View, Write,
+    Effect, Epoch, FastPathCommand, FastPathEvent, Input, LogEnd, MarkerWrite, Message, Note,
+    OpNumber, Prepare, Promise, Reply, SavedState, StateMachine, View, Write,
 };
 use electrode_wire::{
     ClientKeys, ENTRY_HEADER_BYTES, FLAG_BROADCAST, HEADER_BYTES, Keys, Question,
@@ -87,10 +87,12 @@ impl<S: StateMachine> Driver<S> {
 
     /// How much of the log that this write leaves is committed.
     fn committed_with(&self, write: &Write) -> Option<LogEnd> {
-        let Write::Append { after, entries, .. } = write else {
-            return None;
+        let end = match write {
+            Write::Append { after, entries, .. } => OpNumber(after.0 + entries.len() as u64),
+            // No append follows the last ops before a pause. All of them are durable at a probe.
+            Write::Marker(MarkerWrite::Probe) => self.core().op(),
+            _ => return None,
         };
-        let end = OpNumber(after.0 + entries.len() as u64);
         let op = self.core().commit().min(end);
         let digest = self.core().log_digest_at(op)?;
         Some(LogEnd { op, digest })

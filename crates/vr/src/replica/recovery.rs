@@ -225,7 +225,8 @@ impl<S: StateMachine> Replica<S> {
             };
             return alloc::format!(
                 "more than f replicas are recovering: {what} is lost unless a replica that still has it comes back \
-                 ({answers} of {needed} answers). To save what another replica has: electrode backup --replica I"
+                 ({answers} of {needed} answers). To save what another replica has: electrode backup --replica I. \
+                 If the group has never served, start all replicas again with empty state directories"
             );
         }
         alloc::format!(

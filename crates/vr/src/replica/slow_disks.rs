@@ -1,6 +1,8 @@
 //! Slow disks make a group slow, and change no view (protocol.md, rule 46). Timeouts allow for the
 //! time that the disks were seen to take.
 
+use alloc::vec::Vec;
+
 use super::Replica;
 use super::wait::Wait;
 use crate::ids::{OpNumber, ReplicaId, Time};
@@ -139,6 +141,10 @@ impl<S: StateMachine> Replica<S> {
             .members
             .voters()
             .filter_map(|voter| self.reported_wait_ns(voter));
-        SYNCS * waits.max().unwrap_or(0)
+        let mut waits: Vec<u64> = waits.collect();
+        waits.sort_unstable();
+        // The slowest disk of the fastest quorum of backups counts.
+        waits.truncate(self.members.quorum() - fast);
+        SYNCS * waits.last().unwrap_or(&0)
     }
 }

@@ -334,11 +334,15 @@ impl<S: StateMachine> Replica<S> {
             .others()
             .map(|other| self.peers[other.index()].founding_level);
         let level = levels.fold(self.terms().founding_level(), u32::min);
-        self.begin_group(group, level);
-        for to in self.others() {
-            let peer = &mut self.peers[to.index()];
+        for peer in &mut self.peers {
             peer.bootstrapped = peer.hello;
-            if let Some(nonce) = peer.bootstrapped {
+        }
+        self.begin_group(group, level);
+    }
+
+    fn send_bootstraps(&mut self) {
+        for to in self.others() {
+            if let Some(nonce) = self.peers[to.index()].bootstrapped {
                 self.out.send(to, self.bootstrap(nonce));
             }
         }
@@ -375,9 +379,17 @@ impl<S: StateMachine> Replica<S> {
         }
         let view = View::first_of(self.epoch.number);
         self.promise(view);
+        // Entering a later view takes another sync, and a crash before the Bootstraps would strand the others.
+        let syncs_again = view > View(0);
+        if syncs_again {
+            self.send_bootstraps();
+        }
         self.enter_normal(view);
         if self.is_primary() {
             self.begin_primary();
+        }
+        if !syncs_again {
+            self.send_bootstraps();
         }
     }
 

@@ -4,7 +4,7 @@ use crate::ids::{OpNumber, Time};
 
 const SECOND_NS: u64 = 1_000_000_000;
 
-/// A wait is a stall when it takes twice as long as the one before it, within these bounds. The
+/// A wait is a stall when it takes three times as long as the one before it, within these bounds. The
 /// timeout factor doesn't scale them, since a stall is only reported.
 const STALL_NS: (u64, u64) = (3 * SECOND_NS, 10 * SECOND_NS);
 
@@ -52,7 +52,7 @@ impl Wait {
 
     pub(super) fn is_stalled(&self, now: Time) -> bool {
         let (least, most) = STALL_NS;
-        self.present_ns(now) >= self.previous_ns.saturating_mul(2).clamp(least, most)
+        self.present_ns(now) >= self.previous_ns.saturating_mul(3).clamp(least, most)
     }
 }
 
@@ -71,7 +71,7 @@ mod tests {
         assert!(!wait.is_stalled(at(12)) && wait.is_stalled(at(13)));
         wait.observe(at(14), OpNumber(1), true);
         assert_eq!(wait.expected_ns(at(15)), 4 * SECOND_NS);
-        assert!(!wait.is_stalled(at(21)) && wait.is_stalled(at(22)));
+        assert!(!wait.is_stalled(at(23)) && wait.is_stalled(at(24)));
     }
 
     #[test]
