@@ -9,5 +9,6 @@ mod doctor;
 mod documented;
 mod dump;
 mod man;
+mod operator;
 mod replica_command;
 mod wait_normal;

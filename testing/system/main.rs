@@ -12,6 +12,7 @@ mod recovery;
 mod redis;
 mod replica;
 mod sessions;
+mod setup;
 mod signals;
 mod stored;
 

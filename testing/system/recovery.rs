@@ -16,11 +16,16 @@ use std::sync::atomic::{AtomicU16, Ordering};
 
 use electrode_lab::{TestGroup, patience};
 
+use crate::setup::{self, Part};
+
 const DISK: &[&str] = &["--durability", "disk"];
 
-/// Replicas that don't run yet.
+/// A key of the second shard. `k` belongs to the first.
+const OF_SHARD_1: &str = "a";
+
+/// Replicas with the set-up that don't run yet.
 fn idle(replicas: usize, flags: &[&str]) -> TestGroup {
-    TestGroup::on_loopback(replicas, false, &crate::launch(2).with(flags))
+    setup::idle(replicas, &crate::launch(2).with(flags))
 }
 
 /// A group that has a member list, and a key `k` with the value `v` at every replica.
@@ -28,9 +33,19 @@ fn started(replicas: usize, flags: &[&str]) -> TestGroup {
     let mut group = idle(replicas, flags);
     start_all(&mut group);
     group.wait("a member list", |all| all.iter().all(|it| it.epoch > 0));
+    setup::complete(&group);
     put(&group, "k", "v");
+    if setup::has(Part::Shards) {
+        put(&group, OF_SHARD_1, "v");
+    }
     group.wait_equal();
     group
+}
+
+/// As [`started`], in memory mode.
+fn started_in_memory(replicas: usize, flags: &[&str]) -> TestGroup {
+    setup::leave_out(&[Part::Disk], "it tests the state that a stop saves");
+    started(replicas, flags)
 }
 
 fn start_all(group: &mut TestGroup) {
@@ -90,6 +105,15 @@ fn get(group: &TestGroup, key: &str) -> String {
     client(group, &["get", key])
 }
 
+/// Checks the keys of [`started`].
+#[track_caller]
+fn assert_has_keys(group: &TestGroup) {
+    assert_eq!(get(group, "k"), "v");
+    if setup::has(Part::Shards) {
+        assert_eq!(get(group, OF_SHARD_1), "v");
+    }
+}
+
 fn text(path: &Path) -> &str {
     path.to_str().unwrap()
 }
@@ -99,12 +123,13 @@ fn directory(group: &TestGroup) -> PathBuf {
     group.config().parent().unwrap().to_owned()
 }
 
-/// Unused addresses on the group's own part of loopback, below the ports that the kernel hands out.
+/// Unused addresses on the group's own part of loopback, below the ports that the kernel hands out. Each leaves
+/// the next port to a second shard.
 fn new_addresses(group: &TestGroup, count: usize) -> Vec<SocketAddr> {
     static PORT: AtomicU16 = AtomicU16::new(7200);
     let hosts = group.addresses.iter().cycle().take(count);
     hosts
-        .map(|it| SocketAddr::new(it.ip(), PORT.fetch_add(1, Ordering::Relaxed)))
+        .map(|it| SocketAddr::new(it.ip(), PORT.fetch_add(2, Ordering::Relaxed)))
         .collect()
 }
 
@@ -112,7 +137,8 @@ fn write_config(path: &Path, addresses: &[SocketAddr]) {
     let lines = addresses
         .iter()
         .map(|address| format!("replica {address}\n"));
-    std::fs::write(path, lines.collect::<String>()).unwrap();
+    let rest = setup::config_lines(path.parent().unwrap());
+    std::fs::write(path, lines.collect::<String>() + &rest).unwrap();
 }
 
 /// The replicas start at these addresses from now on.
@@ -136,7 +162,9 @@ fn start_extra(config: &Path, index: usize, state_dir: &Path) -> crate::Running 
     ]);
     command
         .args(["--config", text(config), "--state-dir", text(state_dir)])
-        .args(DISK);
+        .args(DISK)
+        .args(setup::flags(None, &[DISK[0].into()]))
+        .envs(setup::environment(config.parent().unwrap()));
     crate::Running::start(command.stderr(log))
 }
 

@@ -10,7 +10,7 @@ mod failover;
 mod failures;
 mod follow;
 mod footprint;
-mod harness;
+pub(crate) mod harness;
 mod hostility;
 mod import;
 mod jobs;
@@ -21,6 +21,7 @@ mod memory;
 mod metrics;
 mod native_port;
 mod page;
+mod production;
 mod programs;
 mod recipes;
 mod register;
@@ -29,11 +30,12 @@ mod roles;
 mod scripts;
 mod sentinel;
 mod settings;
-mod source;
+pub(crate) mod source;
 mod tls;
 mod transfers;
 mod watch;
 
+use crate::setup::{self, Part};
 use harness::Group;
 
 /// Runs `redis-cli` with each line, and compares what it prints.
@@ -111,7 +113,11 @@ fn the_rust_client_runs_pipelines_and_transactions() {
     let group = Group::start();
     let connect = |url: String| redis::Client::open(url).unwrap().get_connection().unwrap();
     let mut two = connect(group.addresses.url(0));
-    let mut three = connect(format!("{}?protocol=resp3", group.addresses.url(1)));
+    let mut three = connect(
+        group
+            .addresses
+            .url_at(group.addresses.0[1], "?protocol=resp3"),
+    );
     for connection in [&mut two, &mut three] {
         let mut pipeline = redis::pipe();
         for number in 0..2000 {
@@ -152,6 +158,9 @@ fn the_rust_client_runs_pipelines_and_transactions() {
 
 #[test]
 fn the_transactions_of_retwis_are_executed_and_verified() {
+    if setup::skips(&[Part::Shards], "its transactions span slots") {
+        return;
+    }
     let group = Group::start();
     let words =
         "--op retwis --keys 100 --clients 4 --requests 200 --deadline 120 --json".split(' ');

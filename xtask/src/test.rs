@@ -13,6 +13,7 @@ use std::{env, panic, thread};
 
 use anyhow::{Context, Result, bail};
 use argh::FromArgs;
+use electrode_testkit::setup::Setup;
 
 use crate::cargo::{Part, cargo};
 use crate::tools::{self, Needed};
@@ -31,13 +32,17 @@ pub(crate) struct Test {
     #[argh(positional)]
     filter: Option<String>,
 
-    /// run everything: also the gate, all seeds, mutations, programs written for Redis, `cargo install`, and every VM scenario on every kernel
+    /// run everything: also the gate, all set-ups, all seeds, mutations, programs written for Redis, `cargo install`, and every VM scenario on every kernel
     #[argh(switch)]
     all: bool,
 
     /// run them as the flake's check `tests` does: without root or network, and with only its files and commands
     #[argh(switch)]
     sandbox: bool,
+
+    /// run only the system tests that take a set-up, under this one: production, full, full-volatile, shards or trial
+    #[argh(option)]
+    setup: Option<Setup>,
 }
 
 /// run what CI adds to `test`: lints, docs, packages, API listings, more seeds, real clients, Nix, some VMs
@@ -48,7 +53,10 @@ pub(crate) struct Gate {}
 pub(crate) fn test(arguments: &Test) -> Result<()> {
     let mut report = Report::open()?;
     let suites = || {
-        let suites = build(Needed::Tests)?;
+        let mut suites = build(Needed::Tests)?;
+        if let Some(setup) = arguments.setup {
+            suites = under(&suites, setup);
+        }
         if arguments.sandbox {
             sandboxed(&suites)
         } else {
@@ -58,6 +66,9 @@ pub(crate) fn test(arguments: &Test) -> Result<()> {
     match (&arguments.filter, arguments.all) {
         (Some(_), true) => bail!("--all runs everything: give no filter with it"),
         (None, true) if arguments.sandbox => bail!("--all includes --sandbox: give only one"),
+        (None, true) if arguments.setup.is_some() => {
+            bail!("--all includes the set-ups: give no --setup with it")
+        }
         (Some(filter), false) => {
             let suites = suites()?;
             let chosen = |suite: &Suite, test: &str| suite.qualified(test).contains(filter);
@@ -78,6 +89,9 @@ pub(crate) fn test(arguments: &Test) -> Result<()> {
         (None, true) => {
             let suites = build(Needed::Gate)?;
             run(&suites, |_, _| true, Mode::Full, &mut report)?;
+            for setup in [Setup::Full, Setup::FullVolatile, Setup::Shards] {
+                run(&under(&suites, setup), |_, _| true, Mode::Full, &mut report)?;
+            }
             gate_checks(&suites, &mut report)?;
             report.command("mutations", &mut xtask(&["sim", "--mutations"])?);
             report.command("installation", &mut xtask(&["install"])?);
@@ -134,6 +148,10 @@ fn run(
     let count = planned.iter().map(|(_, tests)| tests.len()).sum();
     Part::new("tests").run(|| schedule::run(planned, mode, report))?;
     Ok(count)
+}
+
+fn under(suites: &[Suite], setup: Setup) -> Vec<Suite> {
+    suites.iter().map(|suite| suite.under(setup)).collect()
 }
 
 fn sandboxed(suites: &[Suite]) -> Result<Vec<Suite>> {

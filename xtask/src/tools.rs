@@ -27,6 +27,7 @@ const TEST_TOOLS: &[(&str, &str)] = &[
     ("ethtool", "ethtool"),
     ("mke2fs", "e2fsprogs"),
     ("nft", "nftables"),
+    ("openssl", "openssl"),
     ("python3", "python3"),
     ("redis-cli", "redis-tools"),
 ];
@@ -51,7 +52,6 @@ const GATE_TOOLS: &[(&str, &str)] = &[
     ("mandoc", "mandoc"),
     ("mmdebstrap", "mmdebstrap"),
     ("node", "nodejs"),
-    ("openssl", "openssl"),
     ("systemd-analyze", "systemd"),
     ("zsh", "zsh"),
 ];

@@ -222,6 +222,7 @@ impl Group {
         for variable in OF_A_SERVICE {
             command.env_remove(variable);
         }
+        command.envs(launch.environment.clone());
         command
     }
 
@@ -233,6 +234,7 @@ impl Group {
         command
             .arg(subcommand)
             .env("ELECTRODE_CONFIG", self.config())
+            .envs(self.launch(0).environment.clone())
             .stdin(Stdio::null());
         command
     }

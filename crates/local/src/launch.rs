@@ -14,6 +14,8 @@ pub struct Launch {
     pub accelerate: String,
     /// Further options.
     pub arguments: Vec<String>,
+    /// Variables that name files, for the replica and for the group's commands.
+    pub environment: Vec<(&'static str, PathBuf)>,
     /// Seconds by which its clocks are ahead of the machine's; see
     /// [`has_time_namespaces`](crate::has_time_namespaces).
     pub clock_ahead_s: u32,
@@ -28,6 +30,7 @@ impl Launch {
             subcommand: "replica".to_owned(),
             accelerate: "none".to_owned(),
             arguments: Vec::new(),
+            environment: Vec::new(),
             clock_ahead_s: 0,
         }
     }

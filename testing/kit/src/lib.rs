@@ -7,6 +7,7 @@
 #![forbid(unsafe_code)]
 
 pub mod listing;
+pub mod setup;
 
 use std::env;
 use std::io::{self, Write};

@@ -5,8 +5,12 @@ use std::process::{Output, Stdio};
 use std::time::Instant;
 
 use electrode_replica::StatusReport;
+use rustix::process::Signal;
 
-use crate::{Group, HostOptions, Lab, LabError, Launch, State, patience, root_or_skip, wait_for};
+use crate::procfs::{children, has_ended, signal_all, status_number};
+use crate::{
+    Group, HostOptions, Lab, LabError, Launch, State, patience, root_or_skip, wait_for, wait_until,
+};
 
 /// A [`Group`] in a lab of its own. Dropping it removes both.
 #[derive(Debug)]
@@ -14,6 +18,18 @@ pub struct TestGroup {
     group: Group,
     /// Its lab.
     pub lab: Lab,
+    /// The peak of resident memory that no replica may exceed. It is checked at a kill, and when the group is dropped.
+    pub most_resident_mib: Option<u64>,
+}
+
+impl Drop for TestGroup {
+    fn drop(&mut self) {
+        if !std::thread::panicking() {
+            self.live()
+                .into_iter()
+                .for_each(|replica| self.kill(replica));
+        }
+    }
 }
 
 impl Deref for TestGroup {
@@ -65,7 +81,11 @@ impl TestGroup {
         let hosts: Vec<_> = (0..count).map(host).collect();
         let client = must(lab.host("client"));
         let group = must(Group::new(lab.scratch(), &hosts, &client, ipv6, launch));
-        TestGroup { group, lab }
+        TestGroup {
+            group,
+            lab,
+            most_resident_mib: None,
+        }
     }
 
     /// Starts a replica, and returns its pid.
@@ -78,7 +98,34 @@ impl TestGroup {
     #[track_caller]
     pub fn kill(&mut self, replica: usize) {
         assert_ne!(self.state(replica), State::Down, "replica {replica}");
+        if let Some((most, peak)) = self
+            .most_resident_mib
+            .zip(self.memory_mib(replica, "VmHWM"))
+        {
+            assert!(peak <= most, "replica {replica} took {peak} MiB of {most}");
+        }
+        let shards = self.shards(replica);
         must(self.group.kill(replica));
+        wait_until("the end of its shards", || {
+            shards.iter().copied().all(has_ended)
+        });
+    }
+
+    /// The processes that a replica has started for a line `shards`.
+    fn shards(&self, replica: usize) -> Vec<u32> {
+        let has_shards = self.state_dir(replica).join("shard-0").exists();
+        self.pid(replica)
+            .filter(|_| has_shards)
+            .map_or(Vec::new(), children)
+    }
+
+    /// A field of `/proc/PID/status`, such as `VmRSS`, of a replica or of its largest shard. None if it has exited.
+    #[must_use]
+    pub fn memory_mib(&self, replica: usize, field: &str) -> Option<u64> {
+        let processes = self.shards(replica).into_iter().chain(self.pid(replica));
+        processes
+            .filter_map(|pid| Some(status_number(pid, field)? >> 10))
+            .max()
     }
 
     /// Kills the primary, and returns which replica that was.
@@ -94,12 +141,14 @@ impl TestGroup {
     pub fn pause(&self, replica: usize) {
         assert_eq!(self.state(replica), State::Running, "replica {replica}");
         must(self.group.pause(replica));
+        signal_all(&self.shards(replica), Signal::STOP);
     }
 
     /// Sends SIGCONT to a paused replica.
     #[track_caller]
     pub fn resume(&self, replica: usize) {
         assert_eq!(self.state(replica), State::Paused, "replica {replica}");
+        signal_all(&self.shards(replica), Signal::CONT);
         must(self.group.resume(replica));
     }
 

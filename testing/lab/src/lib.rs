@@ -9,6 +9,7 @@ mod group;
 mod ingress;
 mod memory_limit;
 mod process;
+mod procfs;
 mod wait;
 mod watch;
 

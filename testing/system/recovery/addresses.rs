@@ -13,11 +13,12 @@ use super::*;
 #[track_caller]
 fn wait_listed(group: &TestGroup) {
     group.wait_ready();
-    let config = std::fs::read_to_string(group.config()).unwrap();
+    let config = Config::load(group.config()).unwrap();
     group.poll("the new addresses in the member list", || {
         // It fails while one replica is listed at the old address of another.
         let listed = group.run(&["member", "list", "--as-config"]).stdout;
-        (String::from_utf8_lossy(&listed).trim_end() == config.trim_end()).then_some(())
+        let listed = Config::parse(&String::from_utf8_lossy(&listed), "the list").ok()?;
+        (listed.to_string() == config.to_string()).then_some(())
     });
 }
 
@@ -33,7 +34,7 @@ fn replicas_that_swap_their_addresses_find_each_other() {
         swap(&mut addresses);
         readdress(&mut group, addresses);
         start_all(&mut group);
-        assert_eq!(get(&group, "k"), "v");
+        assert_has_keys(&group);
         wait_listed(&group);
     }
 }
@@ -105,7 +106,7 @@ fn an_old_process_that_still_runs_ends_when_another_has_its_index() {
     put(&group, "k", "w");
     group.resume(old);
     assert_eq!(group.wait_exit(old), Some(2));
-    assert_eq!(group.logged(old, "it was replaced"), 1);
+    assert_eq!(group.logged(old, "it was replaced"), setup::shards());
     // It doesn't take its index back at a restart either.
     group.spawn(old);
     assert_eq!(group.wait_exit(old), Some(2));
@@ -115,6 +116,10 @@ fn an_old_process_that_still_runs_ends_when_another_has_its_index() {
 
 #[test]
 fn a_client_keeps_the_addresses_of_its_configuration() {
+    if setup::skips(&[Part::Shards], "its relay reaches one group") {
+        return;
+    }
+    setup::leave_out(&[Part::Key], "its relay looks for a request in cleartext");
     let group = started(1, &["--bootstrap"]);
     let relay = UdpSocket::bind((group.addresses[0].ip(), 0)).unwrap();
     relay

@@ -25,6 +25,12 @@ fn assert_restores(backup: &Path) {
 
 #[test]
 fn a_restarted_survivor_gives_its_whole_log_also_beside_empty_replicas() {
+    if setup::skips(
+        &[Part::Shards],
+        "a known limitation: `inspect` and the backup of one replica don't cover a machine's shards",
+    ) {
+        return;
+    }
     let mut group = started(3, DISK);
     kill_all(&mut group);
     let out = directory(&group).join("backup");
@@ -59,6 +65,12 @@ fn a_restarted_survivor_gives_its_whole_log_also_beside_empty_replicas() {
 
 #[test]
 fn a_directory_is_backed_up_only_if_it_is_whole_and_is_never_changed() {
+    if setup::skips(
+        &[Part::Shards],
+        "a known limitation: `inspect` and the backup of one replica don't cover a machine's shards",
+    ) {
+        return;
+    }
     let mut group = started(3, DISK);
     let (out, state_dir) = (directory(&group).join("backup"), group.state_dir(0));
     let back_up = |from: &Path| plain(&["backup", "--out", text(&out), "--state-dir", text(from)]);
@@ -107,6 +119,12 @@ fn a_directory_is_backed_up_only_if_it_is_whole_and_is_never_changed() {
 
 #[test]
 fn a_backup_does_not_wait_for_the_one_before() {
+    if setup::skips(
+        &[Part::Shards],
+        "a cluster's backup needs a timeout, and a new directory each time",
+    ) {
+        return;
+    }
     let group = started(1, &["--bootstrap"]);
     let out = directory(&group).join("backup");
     // Without a timeout there is one attempt, and that is shorter than a reader is remembered.

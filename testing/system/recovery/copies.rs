@@ -4,6 +4,9 @@ use super::*;
 
 /// All replicas are down. Only replica 0 has the key `later`: 1 is back at an old copy, and 2 was away.
 fn rolled_back() -> Option<TestGroup> {
+    if setup::skips(&[Part::Shards], "it copies the files of one group") {
+        return None;
+    }
     let mut group = started(3, DISK);
     let (state_dir, copy) = (group.state_dir(1), directory(&group).join("copy"));
     let has_birth_times = state_dir.metadata().unwrap().created().is_ok();

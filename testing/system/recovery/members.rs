@@ -19,8 +19,11 @@ fn a_dead_member_is_removed_after_a_restart_of_all_and_learns_of_it_much_later()
     ok(&group, &["member", "remove", "3"]);
     group.spawn(2);
     assert_eq!(group.wait_exit(2), Some(2));
-    assert_eq!(group.logged(2, "was removed from its group"), 1);
-    assert_eq!(get(&group, "k"), "v");
+    assert_eq!(
+        group.logged(2, "was removed from its group"),
+        setup::shards()
+    );
+    assert_has_keys(&group);
 }
 
 #[test]
@@ -59,7 +62,7 @@ fn the_first_replica_of_a_grown_group_rejoins_with_its_old_file_and_no_disk() {
     std::fs::remove_dir_all(group.state_dir(0)).unwrap();
     group.spawn(0);
     assert_eq!(group.wait_ready()[0].group, before);
-    assert_eq!(get(&group, "k"), "v");
+    assert_has_keys(&group);
 }
 
 #[test]
@@ -71,7 +74,11 @@ fn a_new_group_starts_without_a_replica_0() {
         .filter(|line| line.starts_with("replica"))
         .skip(1);
     let lines: Vec<&str> = ["replica none"].into_iter().chain(lines).collect();
-    std::fs::write(group.config(), lines.join("\n")).unwrap();
+    std::fs::write(
+        group.config(),
+        lines.join("\n") + "\n" + &setup::config_lines(&directory(&group)),
+    )
+    .unwrap();
     for replica in 1..4 {
         group.spawn(replica);
     }

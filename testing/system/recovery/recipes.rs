@@ -2,7 +2,6 @@
 
 use std::fs::File;
 use std::os::unix::process::CommandExt as _;
-use std::process::Command;
 
 use electrode::{Accelerate, Config, Context, Durability, Replica, RestoreError, StateMachine};
 use electrode_lab::patience;
@@ -10,8 +9,7 @@ use nix::sys::signal::{SIGKILL, killpg};
 use nix::unistd::Pid;
 
 use super::*;
-
-const PAGES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/operating");
+use crate::setup::manual;
 
 /// The process group of a recipe's shell. Dropping it ends the replicas that the recipe started.
 pub(crate) struct Followed(Pid);
@@ -38,19 +36,15 @@ pub(crate) fn follow_on(
     heading: &str,
     variables: &[(&str, &str)],
 ) -> Followed {
-    let page = std::fs::read_to_string(Path::new(PAGES).join(page)).unwrap();
-    let section = page.split(&format!("# {heading}\n")).nth(1).unwrap();
-    let block = section.split("```sh\n").nth(1).unwrap();
-    let commands = block.split("```").next().unwrap();
-    let binaries = Path::new(crate::ELECTRODE).parent().unwrap();
-    let path = format!("{}:{}", text(binaries), std::env::var("PATH").unwrap());
+    // The page tells the reader to start a replica "with its usual flags".
+    let usual = setup::flags(None, &[DISK[0].into()]).join(" ");
+    let commands = manual::blocks(page, heading)[0]
+        .replace("electrode replica ", &format!("electrode replica {usual} "));
     let log = directory(group).join("recipe.log");
     let output = File::create(&log).unwrap();
-    let mut shell = Command::new("sh");
-    shell.args(["-exc", commands]).current_dir(directory(group));
+    let mut shell = manual::shell(&commands, &directory(group));
     shell
-        .env("PATH", path)
-        .env_remove("ELECTRODE_CONFIG")
+        .envs(group.launch(0).environment.clone())
         .envs(variables.iter().copied());
     shell.stdout(output.try_clone().unwrap()).stderr(output);
     let mut shell = shell.process_group(0).spawn().unwrap();
@@ -70,7 +64,7 @@ fn a_lost_replica() {
     std::fs::remove_dir_all(group.state_dir(2)).unwrap();
     let _replicas = follow(&group, "A lost replica", &[]);
     group.kill(0);
-    assert_eq!(get(&group, "k"), "v");
+    assert_has_keys(&group);
 }
 
 #[test]
@@ -81,18 +75,24 @@ fn a_lost_machine() {
     let _replicas = follow(&group, "A lost machine", &[("NEW", &new)]);
     ok(&group, &["wait-normal", "--all"]);
     group.kill(0);
-    assert_eq!(get(&group, "k"), "v");
+    assert_has_keys(&group);
 }
 
 #[test]
 fn a_lost_majority() {
+    if setup::skips(
+        &[Part::Shards],
+        "a known limitation: the recipe has the commands and paths of one group",
+    ) {
+        return;
+    }
     let mut group = started(3, DISK);
     kill_all(&mut group);
     for lost in [0, 1] {
         std::fs::remove_dir_all(group.state_dir(lost)).unwrap();
     }
     let _replicas = follow(&group, "A lost majority", &[]);
-    assert_eq!(get(&group, "k"), "v");
+    assert_has_keys(&group);
 }
 
 #[test]
@@ -102,22 +102,34 @@ fn all_addresses_changed() {
     let addresses = new_addresses(&group, 3);
     readdress(&mut group, addresses);
     let _replicas = follow(&group, "All addresses changed", &[]);
-    assert_eq!(get(&group, "k"), "v");
+    assert_has_keys(&group);
 }
 
 #[test]
 fn a_damaged_log() {
+    if setup::skips(
+        &[Part::Shards],
+        "a known limitation: the recipe has the commands and paths of one group",
+    ) {
+        return;
+    }
     let mut group = started(3, DISK);
     group.kill(1);
-    damage_log(&group.state_dir(1));
+    damage_log(&setup::first_shard(&group, 1));
     let _replicas = follow(&group, "A damaged log", &[]);
     group.kill(0);
-    assert_eq!(get(&group, "k"), "v");
+    assert_has_keys(&group);
 }
 
 /// `library::divergence` has the replica write such a file.
 #[test]
 fn an_outvoted_state() {
+    if setup::skips(
+        &[Part::Shards],
+        "a known limitation: the recipe has the commands and paths of one group",
+    ) {
+        return;
+    }
     let group = started(1, DISK);
     let file = group.state_dir(0).join("outvoted-1.backup");
     ok(&group, &["backup", "--output", text(&file)]);
@@ -158,7 +170,8 @@ fn an_op_that_panics() {
     if electrode_lab::ran_in_own_process() {
         return;
     }
-    let group = idle(3, &[]);
+    // Its replicas are embedded, with a state machine of their own, so no set-up applies.
+    let group = TestGroup::on_loopback(3, false, &crate::launch(2));
     let config = Config::load(group.config()).unwrap();
     let start = || {
         [0, 1, 2].map(|index| {

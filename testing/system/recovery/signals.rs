@@ -29,6 +29,12 @@ fn the_units_reload_command_leaves_a_group_without_key_files_running() {
 
 #[test]
 fn signals_that_do_not_stop_change_nothing_at_the_start_and_while_serving() {
+    if setup::skips(
+        &[Part::Shards],
+        "it acts on the process that has the state, and here that is a child",
+    ) {
+        return;
+    }
     let ignored = stated("Logs");
     let harmless = [&ignored[..], &stated("Reloads")].concat();
     let mut group = idle(3, &["--resp", "127.0.0.1:0"]);
@@ -54,15 +60,25 @@ fn signals_that_do_not_stop_change_nothing_at_the_start_and_while_serving() {
 
 #[test]
 fn every_stop_signal_saves_the_state_while_serving_and_keeps_it_at_the_start() {
+    if setup::skips(
+        &[Part::Shards],
+        "it acts on the process that has the state, and here that is a child",
+    ) {
+        return;
+    }
     // No other replica could make up for a lost state.
-    let mut group = started(1, &[]);
+    let mut group = started_in_memory(1, &[]);
     for signal in stated("Stops") {
         let name = name(signal);
         put(&group, "k", &name);
         let saves = group.logged(0, "saved the state");
         send(&[signal], &pids(&group));
         assert_eq!(group.wait_exit(0), Some(0), "{name}");
-        assert_eq!(group.logged(0, "saved the state"), saves + 1, "{name}");
+        assert_eq!(
+            group.logged(0, "saved the state"),
+            saves + setup::shards(),
+            "{name}"
+        );
         start_with_signals(&mut group, 0, &[signal]);
         assert_eq!(group.wait_exit(0), Some(0), "{name}");
         group.spawn(0);
@@ -72,6 +88,12 @@ fn every_stop_signal_saves_the_state_while_serving_and_keeps_it_at_the_start() {
 
 #[test]
 fn a_flood_of_signals_from_start_to_exit_loses_no_write() {
+    if setup::skips(
+        &[Part::Shards],
+        "it acts on the process that has the state, and here that is a child",
+    ) {
+        return;
+    }
     let all = ["Stops", "Reloads", "Logs"].map(stated).concat();
     let named = all.iter().filter_map(|it| Signal::try_from(*it).ok());
     let named: Vec<Signal> = named.collect();
@@ -88,7 +110,7 @@ fn a_flood_of_signals_from_start_to_exit_loses_no_write() {
             }
         }
     };
-    let mut group = started(3, &[]);
+    let mut group = started_in_memory(3, &[]);
     flood(&group);
     for replica in 0..3 {
         start_with_signals(&mut group, replica, &stated("Logs"));
@@ -116,7 +138,13 @@ fn only_the_stated_signals_crash_a_replica() {
 
 #[test]
 fn a_write_beyond_the_file_size_limit_is_an_error_and_no_crash() {
-    let mut group = started(1, &[]);
+    if setup::skips(
+        &[Part::Shards],
+        "it acts on the process that has the state, and here that is a child",
+    ) {
+        return;
+    }
+    let mut group = started_in_memory(1, &[]);
     put(&group, "large", &"x".repeat(100_000));
     let pid = group.pid(0).unwrap().to_string();
     let mut limit = std::process::Command::new("prlimit");

@@ -16,10 +16,10 @@ fn stop_all(group: &mut TestGroup) {
 
 #[test]
 fn a_group_in_memory_mode_survives_a_stop_of_all_and_may_come_back_in_disk_mode() {
-    let mut group = started(3, &[]);
+    let mut group = started_in_memory(3, &[]);
     assert_eq!(
         group.logged(0, "all data is lost"),
-        1,
+        setup::shards(),
         "the log names the risk"
     );
     stop_all(&mut group);
@@ -27,7 +27,7 @@ fn a_group_in_memory_mode_survives_a_stop_of_all_and_may_come_back_in_disk_mode(
     group.spawn(0);
     let _ = group.expect_status(0);
     group.kill(0);
-    let file = group.state_dir(2).join("stopped-state");
+    let file = setup::first_shard(&group, 2).join("stopped-state");
     let bytes = std::fs::read(&file).unwrap();
     std::fs::write(&file, &bytes[..bytes.len() - 8]).unwrap();
     start_all(&mut group);
@@ -52,7 +52,13 @@ fn a_group_in_memory_mode_survives_a_stop_of_all_and_may_come_back_in_disk_mode(
 
 #[test]
 fn a_saved_state_is_used_once_and_can_be_backed_up() {
-    let mut group = started(1, &[]);
+    if setup::skips(
+        &[Part::Shards],
+        "a known limitation: `inspect` and the backup of one replica don't cover a machine's shards",
+    ) {
+        return;
+    }
+    let mut group = started_in_memory(1, &[]);
     assert_eq!(group.terminate(0), Some(0));
     let (state_dir, out) = (group.state_dir(0), directory(&group).join("backup"));
     let back_up = || {
@@ -82,15 +88,15 @@ fn a_saved_state_is_used_once_and_can_be_backed_up() {
 
 #[test]
 fn a_state_that_is_lost_at_a_stop_is_an_error() {
-    let mut group = started(1, &["--bootstrap"]);
-    std::fs::create_dir(group.state_dir(0).join("stopped-state.new")).unwrap();
+    let mut group = started_in_memory(1, &["--bootstrap"]);
+    std::fs::create_dir(setup::first_shard(&group, 0).join("stopped-state.new")).unwrap();
     assert_eq!(group.terminate(0), Some(1));
     assert_eq!(group.logged(0, "couldn't be saved at the stop"), 1);
 }
 
 #[test]
 fn a_learner_does_not_count_as_a_keeper_of_the_state() {
-    let mut group = started(3, &[]);
+    let mut group = started_in_memory(3, &[]);
     ok(
         &group,
         &["member", "add", &new_addresses(&group, 1)[0].to_string()],
@@ -104,7 +110,7 @@ fn a_learner_does_not_count_as_a_keeper_of_the_state() {
     assert_eq!(group.terminate(backups[1]), Some(0));
     assert_eq!(
         group.logged(backups[1], "only 1 of the other voters are normal"),
-        1
+        setup::shards()
     );
     group.spawn(backups[0]);
     group.spawn(backups[1]);

@@ -5,8 +5,13 @@ use std::fs;
 use super::follow::Workload;
 use super::harness::Group;
 use super::source::{DEBIAN, REDIS, Source, VALKEY, call, connect, expect};
+use crate::setup::{self, Part};
 
 fn import_each_form(program: &'static str) {
+    if setup::skips(&[Part::Shards], "its source has several databases") {
+        return;
+    }
+    setup::leave_out(&[Part::Ballast], "it compares all data with the source's");
     let group = Group::start();
     let Some(source) = Source::start(
         &group,

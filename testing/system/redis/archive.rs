@@ -14,6 +14,7 @@ use tempfile::TempDir;
 
 use super::harness::Group;
 use super::source::{Background, call, connect, expect};
+use crate::setup::{self, Part};
 use crate::{Running, launch, signal, timeout_factor};
 
 /// An archive of a group, in a temporary directory.
@@ -34,17 +35,31 @@ impl Archive {
 
     pub(super) fn start(&self, group: &TestGroup, more: &[&str]) -> Background {
         let mut process = Background::start(group, &[&["archive", &self.path()], more].concat());
-        process.wait_printed("archiving", 1);
+        process.wait_printed("archiving", setup::shards());
         process
     }
 
     pub(super) fn manifest(&self) -> serde_json::Value {
-        serde_json::from_slice(&fs::read(self.path() + "/archive.json").unwrap()).unwrap()
+        let first = self.files("shard-0-").pop().unwrap_or(self.path().into());
+        serde_json::from_slice(&fs::read(first.join("archive.json")).unwrap()).unwrap()
     }
 
-    /// Waits until the group's present op can be restored, and returns it.
+    /// Waits until the group's present op can be restored, and returns it. For shards it is the present time.
     pub(super) fn wait(&self, group: &TestGroup) -> String {
-        let commit = || group.expect_status(group.primary()).commit.to_string();
+        let commit = || match setup::has(Part::Shards) {
+            true => humantime::format_rfc3339_millis(std::time::SystemTime::now()).to_string(),
+            false => group.expect_status(group.primary()).commit.to_string(),
+        };
+        if setup::has(Part::Shards) {
+            // No time before the first checkpoints can be restored.
+            group.poll("all shards", || {
+                group
+                    .run(&["restore", &self.path(), "--check"])
+                    .status
+                    .success()
+                    .then_some(())
+            });
+        }
         let can_restore = |op: &String| {
             let check = ["restore", &self.path(), "--check", "--until", op];
             group.run(&check).status.success()
@@ -116,6 +131,13 @@ fn set(connection: &mut Connection, numbers: std::ops::Range<usize>) {
 }
 
 fn restores_every_moment(arguments: &[&str]) {
+    setup::leave_out(&[Part::Ballast], "it counts the keys of all databases");
+    if setup::skips(
+        &[Part::Shards],
+        "it restores by op numbers, which each shard counts for itself",
+    ) {
+        return;
+    }
     let (mut group, archive) = (Group::start_with(arguments), Archive::new());
     let http = format!("{}:19200", group.hosts[0].ip());
     set(&mut connect(&group, 1), 0..100);
@@ -250,6 +272,7 @@ fn restores_every_moment(arguments: &[&str]) {
 
 #[test]
 fn every_moment_is_restored_through_failovers_and_a_crash_in_memory_mode() {
+    setup::leave_out(&[Part::Disk], "it tests memory mode");
     restores_every_moment(&[]);
 }
 
@@ -265,6 +288,7 @@ fn every_moment_is_archived_while_a_replica_that_still_answers_is_cut_off() {
     else {
         return;
     };
+    setup::apply(&mut group);
     group.start_all().unwrap();
     group.wait_ready();
     let archive = Archive::new();
@@ -313,6 +337,13 @@ fn every_moment_is_archived_while_a_replica_that_still_answers_is_cut_off() {
 
 #[test]
 fn a_repair_adds_the_missing_keys_whole_and_keeps_later_writes() {
+    if setup::skips(
+        &[Part::Shards],
+        "a known limitation: `restore --before` takes no cluster's archive",
+    ) {
+        return;
+    }
+    setup::leave_out(&[Part::Ballast], "it counts the keys of all databases");
     let (group, archive) = (Group::start(), Archive::new());
     let (mut ours, _process) = (connect(&group, 0), archive.start(&group, &[]));
     archive.wait(&group);
@@ -387,6 +418,7 @@ fn a_repair_adds_the_missing_keys_whole_and_keeps_later_writes() {
 
 #[test]
 fn a_key_that_the_quota_cuts_short_is_not_added() {
+    setup::leave_out(&[Part::Ballast], "it counts the keys of all databases");
     let (group, archive) = (Group::start(), Archive::new());
     let (mut ours, file) = (connect(&group, 0), archive.beside("list.rdb"));
     let () = ours.rpush("list", vec![vec![b'x'; 1000]; 300]).unwrap();
@@ -407,6 +439,12 @@ fn a_key_that_the_quota_cuts_short_is_not_added() {
 
 #[test]
 fn a_gap_is_reported_and_old_files_are_removed() {
+    if setup::skips(
+        &[Part::Shards],
+        "it restores by op numbers, which each shard counts for itself",
+    ) {
+        return;
+    }
     let (group, archive) = (
         Group::start_with(&["--memory-limit-mib=256"]),
         Archive::new(),
@@ -576,7 +614,7 @@ fn an_archive_follows_a_new_key_and_encryption_and_exits_when_its_key_is_retired
     for keys in [&[OLD, NEW][..], &[NEW, OLD], &[NEW]] {
         fs::write(&files[0], keys.join("\n")).unwrap();
         for replica in 0..3 {
-            signal(group.expect_status(replica).pid, Signal::SIGHUP);
+            group.reload(replica).unwrap();
         }
         let first = Key::parse(keys[0].as_bytes()).unwrap().name();
         group.wait("the keys", |reports| {

@@ -30,7 +30,7 @@ fn a_cache_keeps_its_hot_keys_and_its_locks_across_a_failover() {
     let backups = group.backups();
     let [mut one, mut other] = [0, 1].map(|at| connect(&group, backups[at]));
     let value = "v".repeat(1000);
-    let hot: Vec<String> = (0..HOT).map(|number| format!("hot:{number}")).collect();
+    let hot: Vec<String> = (0..HOT).map(|number| format!("{{hot}}:{number}")).collect();
     for key in hot.iter().map(String::as_str).chain(["lock:leader"]) {
         let () = one.set_ex(key, &value, 100_000).unwrap();
     }
@@ -73,7 +73,8 @@ fn a_cache_keeps_its_hot_keys_and_its_locks_across_a_failover() {
         &group,
         killed,
         &[
-            ("exists lock:leader cold:0:0", "1"),
+            ("exists lock:leader", "1"),
+            ("exists cold:0:0", "0"),
             ("config get maxmemory-policy", policy),
         ],
     );
@@ -83,7 +84,7 @@ fn a_cache_keeps_its_hot_keys_and_its_locks_across_a_failover() {
 fn every_replica_learns_how_often_a_key_is_used() {
     let group = Group::start_with(&["--quota-mib=1", "--maxmemory-policy=allkeys-lfu"]);
     let [mut one, mut other] = [0, 1].map(|index| connect(&group, index));
-    let () = one.mset(&[("hot", 1), ("cold", 1)]).unwrap();
+    let () = one.mset(&[("hot", 1), ("{hot}cold", 1)]).unwrap();
     let frequency = |connection: &mut Connection, key| {
         let counter = redis::cmd("OBJECT").arg("FREQ").arg(key).query(connection);
         counter.unwrap_or(0_u8)
@@ -92,7 +93,7 @@ fn every_replica_learns_how_often_a_key_is_used() {
         let _: Vec<u8> = one.mget(&["hot"; 100]).unwrap();
         (frequency(&mut other, "hot") > 7).then_some(())
     });
-    assert!((1..=5).contains(&frequency(&mut other, "cold")));
+    assert!((1..=5).contains(&frequency(&mut other, "{hot}cold")));
 }
 
 #[test]

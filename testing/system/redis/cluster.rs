@@ -5,7 +5,7 @@ mod archive;
 mod chaos;
 mod command;
 mod data;
-mod harness;
+pub(super) mod harness;
 mod machines;
 mod membership;
 mod programs;
@@ -19,6 +19,7 @@ use electrode_store::slot::slot_of;
 use redis::Value;
 
 use super::harness::StopOnDrop;
+use crate::setup;
 use harness::{Client, Cluster, ask, command, connect, error_of};
 
 /// The first group has all slots.
@@ -166,14 +167,18 @@ fn native_clients_follow_their_keys_and_a_lock_is_kept_through_a_move() {
     let cluster = Cluster::start(&ONE_FULL, &[]);
     let config = std::fs::read_to_string(cluster[0].config()).unwrap();
     let store = |text: &str| {
-        let client = electrode::Client::connect(&electrode::Config::parse(text, "").unwrap());
-        Store::new(client.unwrap().with_deadline(electrode_lab::patience()))
+        let config = electrode::Config::parse(text, "").unwrap();
+        Store::new(setup::native_client(&cluster[0], &config))
     };
     let (routed, alone) = (
         store(&config),
         store(config.split("cluster").next().unwrap()),
     );
-    (0..500).for_each(|it| block_on(routed.put("key", it.to_string())).unwrap());
+    // The source's versions are then far above the target's.
+    let mut writes = redis::pipe();
+    (0..499).for_each(|number| _ = writes.set("key", number));
+    writes.exec(&mut connect(&cluster[0], 0)).unwrap();
+    block_on(routed.put("key", "499")).unwrap();
     let options = || {
         LockOptions::default()
             .ttl(Duration::from_secs(600))
@@ -213,11 +218,7 @@ fn watches_go_on_through_moves_and_the_loss_of_another_shard() {
     // The client's file has only its own group.
     let text = std::fs::read_to_string(cluster[0].config()).unwrap();
     let config = electrode::Config::parse(text.split("shard 1").next().unwrap(), "").unwrap();
-    let store = Store::new(
-        electrode::Client::connect(&config)
-            .unwrap()
-            .with_deadline(electrode_lab::patience()),
-    );
+    let store = Store::new(setup::native_client(&cluster[0], &config));
     let mut whole = block_on(store.watch_cluster("")).unwrap();
     let [mut stays, mut leaves] = ["b", "a"].map(|prefix| block_on(store.watch(prefix)).unwrap());
     let put = |key: &str, value: usize| block_on(store.put(key, value.to_string())).unwrap();

@@ -11,12 +11,14 @@ use redis::{Commands as _, Connection, RedisResult, Value};
 use super::archive::Archive;
 use super::harness::Group;
 use crate::replica::harness::Mounted;
+use crate::setup::{self, Part};
 use crate::{launch, timeout_factor};
 
 const VALUE: &[u8] = &[7; 100_000];
 
 /// A group in disk mode, and its file systems.
 fn on_small_disks() -> (Group, Vec<Mounted>) {
+    setup::leave_out(&[Part::Ballast], "it is larger than the disks");
     let launch = launch(timeout_factor()).with(&["--durability=disk"]);
     let replicas = TestGroup::on_loopback(3, false, &launch);
     let disks = (0..3).map(|index| Mounted::new(&replicas.state_dir(index), 32 << 20));
@@ -147,6 +149,12 @@ fn a_primary_with_a_full_disk_leaves_service_and_the_others_take_all_writes() {
 
 #[test]
 fn an_archive_on_a_full_disk_starts_by_removing_what_has_expired() {
+    if setup::skips(
+        &[Part::Ballast, Part::Shards],
+        "its disk is sized for one small group",
+    ) {
+        return;
+    }
     if !root_or_skip("a small file system") {
         return;
     }

@@ -19,8 +19,10 @@ const WRITES: usize = 50;
 const PYTHON: &str = r#"
 import sys, redis, redis.sentinel
 from urllib.parse import urlsplit
-sentinel = redis.sentinel.Sentinel([(url.hostname, url.port) for url in map(urlsplit, sys.argv[1:])], socket_timeout=1)
-master = sentinel.master_for("mymaster", socket_timeout=10)
+urls = list(map(urlsplit, sys.argv[1:]))
+ssl = urls[0].scheme == "rediss"
+sentinel = redis.sentinel.Sentinel([(url.hostname, url.port) for url in urls], sentinel_kwargs={"socket_timeout": 1, "ssl": ssl})
+master = sentinel.master_for("mymaster", socket_timeout=10, ssl=ssl, username=urls[0].username, password=urls[0].password)
 number = 0
 while True:
     number += 1
@@ -142,7 +144,11 @@ fn program(
     if !debian::has(&[library]) {
         return writer.count.store(usize::MAX, Ordering::Relaxed);
     }
-    let child = command.args(group.urls()).stdout(Stdio::piped()).spawn();
+    let child = command
+        .args(group.urls())
+        .envs(group.trust())
+        .stdout(Stdio::piped())
+        .spawn();
     let mut child = child.unwrap();
     let lines = BufReader::new(child.stdout.take().unwrap()).lines();
     for line in lines {

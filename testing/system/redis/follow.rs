@@ -13,6 +13,7 @@ use super::harness::{Group, StopOnDrop};
 use super::source::{
     Background, DEBIAN, LIBRARY, REDIS, SHORT_TTL_MS, Source, VALKEY, call, connect, expect,
 };
+use crate::setup::{self, Part};
 
 const SCRIPT: &str =
     "redis.call('rpush', 'scripted', redis.call('incr', 'scripts')) redis.call('spop', 'set')";
@@ -116,6 +117,10 @@ fn refusal(connection: &mut Connection, words: &[&str]) -> String {
 }
 
 fn follow_through_faults(program: &'static str) {
+    if setup::skips(&[Part::Shards], "its source has several databases") {
+        return;
+    }
+    setup::leave_out(&[Part::Ballast], "it compares all data with the source's");
     let mut group = Group::start();
     let Some(source) = Source::start(&group, program, 0, &["--repl-backlog-size", "200mb"]) else {
         return;
@@ -247,6 +252,7 @@ mod later {
 
 #[test]
 fn what_cannot_be_followed_is_named_and_changes_nothing() {
+    setup::leave_out(&[Part::Ballast], "only an empty group can follow a server");
     let group = Group::start();
     let Some((source, other)) =
         Source::start(&group, DEBIAN, 0, &[]).zip(Source::start(&group, DEBIAN, 1, &[]))

@@ -6,6 +6,7 @@ use electrode_lab::{Disk, TestGroup, root_or_skip};
 use redis::{Commands as _, Connection, RedisResult};
 
 use super::harness::Group;
+use crate::setup::{self, Part};
 use crate::{launch, timeout_factor};
 
 const VALUE_BYTES: usize = 100_000;
@@ -29,7 +30,7 @@ fn crash(group: &mut Group) {
 }
 
 fn files(group: &Group, index: usize, prefix: &str) -> Vec<u64> {
-    let all = fs::read_dir(group.state_dir(index).join("log"))
+    let all = fs::read_dir(setup::first_shard(group, index).join("log"))
         .unwrap()
         .flatten();
     let named = all.filter(|it| it.file_name().to_string_lossy().starts_with(prefix));
@@ -38,17 +39,11 @@ fn files(group: &Group, index: usize, prefix: &str) -> Vec<u64> {
         .collect()
 }
 
-fn memory_mib(group: &Group, index: usize, name: &str) -> u64 {
-    let status = fs::read_to_string(format!("/proc/{}/status", group.pid(index).unwrap())).unwrap();
-    let line = status
-        .lines()
-        .find_map(|line| line.strip_prefix(name))
-        .unwrap();
-    line.trim().trim_end_matches(" kB").parse::<u64>().unwrap() >> 10
-}
-
 #[test]
 fn a_replica_that_was_away_stays_within_the_memory_limit_and_memory_returns() {
+    if setup::skips(&[Part::SmallLimit], "it fills a limit of its own") {
+        return;
+    }
     let mut group = Group::start_with(&[
         "--durability=disk",
         "--memory-limit-mib=256",
@@ -64,7 +59,7 @@ fn a_replica_that_was_away_stays_within_the_memory_limit_and_memory_returns() {
     group.spawn(away);
     group.wait_equal();
     for index in 0..3 {
-        let peak = memory_mib(&group, index, "VmHWM:");
+        let peak = group.memory_mib(index, "VmHWM").unwrap();
         assert!((150..340).contains(&peak), "replica {index}: {peak} MiB");
     }
     crash(&mut group);
@@ -73,13 +68,16 @@ fn a_replica_that_was_away_stays_within_the_memory_limit_and_memory_returns() {
     redis::cmd("FLUSHALL").exec(&mut connection).unwrap();
     group.poll("the memory's return", || {
         (0..3)
-            .all(|index| memory_mib(&group, index, "RssAnon:") < 50)
+            .all(|index| group.memory_mib(index, "RssAnon").unwrap() < 50)
             .then_some(())
     });
 }
 
 #[test]
 fn a_start_executes_a_log_that_is_longer_than_peers_would_take() {
+    if setup::skips(&[Part::SmallLimit], "its data exceed the limit") {
+        return;
+    }
     let mut group = Group::start_with(&["--durability=disk"]);
     let mut connection = connect(&group, 0);
     // These have fewer bytes in the log than in the state, so no checkpoint is due.
@@ -106,6 +104,12 @@ fn large_disks_do_the_same() {
 }
 
 fn fill_disks(bytes: u64) {
+    if setup::skips(
+        &[Part::Ballast, Part::Shards],
+        "its disks are sized for one group that starts empty",
+    ) {
+        return;
+    }
     if !root_or_skip("file systems of their own") {
         return;
     }

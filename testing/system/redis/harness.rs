@@ -1,14 +1,19 @@
-//! Three replicas that speak Redis's protocol, each the shipped binary in its own process.
+//! Three replicas that speak Redis's protocol, each the shipped binary in its own process, with the [set-up](setup).
+
+mod addresses;
 
 use std::io::Write as _;
-use std::net::{SocketAddr, TcpStream};
+use std::net::TcpStream;
 use std::ops::{Deref, DerefMut};
-use std::process::{Command, Output, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use electrode_lab::{HostOptions, TestGroup, are_ready};
 
+use super::cluster::harness::Client;
+pub(crate) use crate::setup::SENTINEL_PORT;
+use crate::setup::{self, HTTP_PORT, Part};
 use crate::{launch, timeout_factor};
+pub(crate) use addresses::{Addresses, Stream};
 
 /// Tells a test's clients to stop when it is dropped. A test that fails would wait for them for ever.
 pub(crate) struct StopOnDrop<'a>(pub(crate) &'a AtomicBool);
@@ -18,42 +23,6 @@ impl Drop for StopOnDrop<'_> {
         self.0.store(true, Ordering::Relaxed);
     }
 }
-
-/// Where each replica speaks Redis's protocol. Clients know no more of the group.
-#[derive(Clone, Copy)]
-pub(crate) struct Addresses(pub(crate) [SocketAddr; 3]);
-
-impl Addresses {
-    pub(crate) fn url(self, index: usize) -> String {
-        format!("redis://{}", self.0[index])
-    }
-
-    /// The same hosts with another port.
-    pub(crate) fn with_port(self, port: u16) -> Addresses {
-        Addresses(self.0.map(|address| SocketAddr::new(address.ip(), port)))
-    }
-
-    /// All of them, as programs get them for arguments.
-    pub(crate) fn urls(self) -> [String; 3] {
-        [0, 1, 2].map(|index| self.url(index))
-    }
-
-    /// Runs `redis-cli` against a replica.
-    pub(crate) fn redis_cli(self, index: usize, arguments: &[&str]) -> Output {
-        let output = Command::new("redis-cli")
-            .args(["-h", &self.0[index].ip().to_string()])
-            .args(["-p", &self.0[index].port().to_string()])
-            .args(arguments)
-            .stdin(Stdio::null())
-            .output();
-        output.unwrap()
-    }
-}
-
-/// The ports of each replica, on its own address.
-const RESP_PORT: u16 = 16379;
-pub(crate) const SENTINEL_PORT: u16 = 26379;
-const HTTP_PORT: u16 = 19100;
 
 /// A group. Dropping it kills the replicas.
 pub(crate) struct Group {
@@ -111,25 +80,39 @@ impl Group {
         client.in_namespace(|| test(group)).unwrap();
     }
 
-    pub(crate) fn serve(mut replicas: TestGroup) -> Group {
-        let ips = [0, 1, 2].map(|index| replicas.hosts[index].ip());
-        for (index, ip) in ips.into_iter().enumerate() {
-            let options = [
-                format!("--resp={ip}:{RESP_PORT}"),
-                format!("--http={ip}:{HTTP_PORT}"),
-            ];
-            replicas.launch_mut(index).arguments.extend(options);
+    /// As [`Group::start`], but two shards keep equal shares of the slots. Use [`Group::redirected`] or native clients.
+    pub(crate) fn spread() -> Group {
+        Group::serve_spread(setup::idle(3, &launch(timeout_factor())))
+    }
+
+    /// Starts these replicas. Of two shards the first gets all slots, so that clients need not follow redirections.
+    pub(crate) fn serve(replicas: TestGroup) -> Group {
+        let group = Group::serve_spread(replicas);
+        if setup::has(Part::Shards) {
+            setup::cluster(&group, &["drain", "1"]);
+            group.wait_equal();
         }
+        group
+    }
+
+    pub(crate) fn serve_spread(mut replicas: TestGroup) -> Group {
+        setup::apply(&mut replicas);
         replicas.start_all().unwrap();
         // The store has all its commands from the second epoch on.
         replicas.wait("the store's level", |reports| {
             are_ready(reports) && reports[0].epoch > 0
         });
-        let addresses = Addresses(ips.map(|ip| SocketAddr::new(ip, RESP_PORT)));
+        setup::complete(&replicas);
+        let addresses = Addresses::of(&replicas);
         Group {
             replicas,
             addresses,
         }
+    }
+
+    /// A client that follows a cluster's redirections.
+    pub(crate) fn redirected(&self) -> Client {
+        Client::of(vec![self.addresses.url(self.primary())])
     }
 
     /// The value of one of a replica's metrics without labels, by its name after `electrode_`.

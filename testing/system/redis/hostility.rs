@@ -1,38 +1,24 @@
 //! Clients that do harm, or are many: the replica's memory stays bounded, and others are served.
 
 use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::time::Duration;
 
-use electrode_lab::patience;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
-use super::harness::Group;
+use super::harness::{Group, Stream};
+use crate::setup::{self, Part};
 
 /// The memory of a replica, in MiB.
-fn memory(group: &Group, index: usize) -> usize {
-    let status =
-        std::fs::read_to_string(format!("/proc/{}/status", group.pid(index).unwrap())).unwrap();
-    let line = status
-        .lines()
-        .find(|line| line.starts_with("VmRSS:"))
-        .unwrap();
-    line.split_whitespace()
-        .nth(1)
-        .unwrap()
-        .parse::<usize>()
-        .unwrap()
-        >> 10
+fn memory(group: &Group, index: usize) -> u64 {
+    group.memory_mib(index, "VmRSS").unwrap()
 }
 
-fn connect(group: &Group) -> TcpStream {
-    let stream = TcpStream::connect(group.addresses.0[0]).unwrap();
-    stream.set_read_timeout(Some(patience())).unwrap();
-    stream
+fn connect(group: &Group) -> Stream {
+    group.addresses.stream(0)
 }
 
 /// Writes until the replica takes no more, and returns the number of bytes.
-fn fill(stream: &mut TcpStream, bytes: &[u8], most: usize) -> usize {
+fn fill(stream: &mut Stream, bytes: &[u8], most: usize) -> usize {
     stream
         .set_write_timeout(Some(Duration::from_millis(300)))
         .unwrap();
@@ -134,6 +120,7 @@ mod exclusive {
 
     #[test]
     fn ten_thousand_idle_connections_cost_little() {
+        setup::leave_out(&[Part::Tls], "ten thousand handshakes take long");
         let (_, most) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
         setrlimit(Resource::RLIMIT_NOFILE, most, most).unwrap();
         let group = Group::start();

@@ -4,9 +4,14 @@ use std::os::unix::fs::PermissionsExt as _;
 
 use super::harness::Group;
 use super::source::{DEBIAN, Source, call, expect};
+use crate::setup::{self, Part};
 
 #[test]
 fn the_data_of_a_running_redis_is_imported_and_exported_unchanged() {
+    if setup::skips(&[Part::Shards], "its source has several databases") {
+        return;
+    }
+    setup::leave_out(&[Part::Ballast], "it compares all data with the source's");
     let group = Group::start();
     let Some(source) = Source::start(&group, DEBIAN, 0, &[]) else {
         return;

@@ -8,6 +8,7 @@ use electrode_lab::wait_for;
 use super::debian;
 use super::harness::Group;
 use crate::Running;
+use crate::setup::{self, Part};
 
 /// Jobs that are acknowledged before the primary dies, and again after it.
 const JOBS: usize = 100;
@@ -48,6 +49,9 @@ for line in os.environ["JOBS"].splitlines():
 
 #[test]
 fn rq_executes_every_acknowledged_job_when_the_primary_is_killed() {
+    if setup::skips(&[Part::Shards], "rq's transactions span slots") {
+        return;
+    }
     if !debian::has(&[debian::REDIS_PY, debian::RQ]) {
         return;
     }
@@ -77,7 +81,12 @@ pub(super) fn work_through_a_failover(
     worker: Worker,
     program: impl Fn(&str) -> Command,
 ) {
-    let primary = group.primary();
+    let (primary, addresses) = (group.primary(), group.addresses);
+    let program = |role| {
+        let mut command = program(role);
+        command.envs(addresses.trust());
+        command
+    };
     let first = match worker {
         Worker::AtPrimary => primary,
         Worker::AtBackup => primary + 1,
@@ -96,7 +105,7 @@ pub(super) fn work_through_a_failover(
 }
 
 fn urls_from(group: &Group, first: usize) -> [String; 3] {
-    [0, 1, 2].map(|index| group.addresses.url((first + index) % 3))
+    [0, 1, 2].map(|index| group.addresses.urls()[(first + index) % 3].clone())
 }
 
 /// Runs a client with the URLs of all replicas, the primary's first, and kills the primary midway.

@@ -86,7 +86,7 @@ fn scripts_that_only_read_run_at_a_backup_and_see_keys_expire() {
 fn a_native_client_reads_at_its_nearest_replica_and_survives_its_death() {
     let mut group = Group::start_with(&["--backup-leases", "--durability=disk"]);
     let config = electrode::Config::load(group.config()).unwrap();
-    let client = electrode::Client::connect(&config).unwrap();
+    let client = crate::setup::native_client(&group, &config);
     let store = electrode::store::Store::new(client.with_nearest_reads());
     let write_and_read = |value: u32| {
         smol::block_on(store.put(b"key", &value.to_le_bytes())).unwrap();

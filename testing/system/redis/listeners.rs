@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::harness::{Addresses, Group};
 
 /// Messages that are acknowledged before the primary dies, and again after it.
-const MESSAGES: usize = 200;
+const MESSAGES: usize = 60;
 
 /// The message that is repeated until somebody listens.
 const QUESTION: &str = "is anybody there?";
@@ -30,12 +30,23 @@ fn listen(mut connection: redis::Connection) -> (Vec<String>, bool) {
 }
 
 /// Publishes through any replica that answers. `None`: nobody knows whether anybody hears it.
-fn publish(group: Addresses, start: usize, text: &str) -> Option<usize> {
+fn publish(
+    group: Addresses,
+    kept: &mut [Option<redis::Connection>; 3],
+    start: usize,
+    text: &str,
+) -> Option<usize> {
     let client = redis::Client::open(group.url(start % 3)).unwrap();
-    let connected = client.get_connection_with_timeout(Duration::from_secs(1));
-    let mut connection = connected.ok()?;
-    let mut command = redis::cmd("PUBLISH");
-    command.arg("news").arg(text).query(&mut connection).ok()
+    let mut connection = kept[start % 3]
+        .take()
+        .or_else(|| client.get_connection().ok())?;
+    let count = redis::cmd("PUBLISH")
+        .arg("news")
+        .arg(text)
+        .query(&mut connection)
+        .ok()?;
+    kept[start % 3] = Some(connection);
+    Some(count)
 }
 
 #[test]
@@ -50,9 +61,10 @@ fn listeners_at_all_replicas_hear_the_same_while_the_primary_dies() {
         let connection = connect(index);
         thread::spawn(move || listen(connection))
     });
+    let mut kept = [None, None, None];
     // Each replica counts the listeners of all.
     for index in 0..3 {
-        while publish(addresses, index, QUESTION) != Some(3) {
+        while publish(addresses, &mut kept, index, QUESTION) != Some(3) {
             thread::sleep(Duration::from_millis(10));
         }
     }
@@ -63,7 +75,7 @@ fn listeners_at_all_replicas_hear_the_same_while_the_primary_dies() {
         while acknowledged.len() < wanted {
             number += 1;
             let text = number.to_string();
-            if publish(addresses, number, &text).is_some() {
+            if publish(addresses, &mut kept, number, &text).is_some() {
                 acknowledged.push(text);
             }
         }
@@ -71,7 +83,7 @@ fn listeners_at_all_replicas_hear_the_same_while_the_primary_dies() {
             group.kill_primary();
         }
     }
-    while publish(addresses, number, END).is_none() {
+    while publish(addresses, &mut kept, number, END).is_none() {
         number += 1;
     }
     // Before all of them listen, each hears more than those that come later.

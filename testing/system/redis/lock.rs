@@ -19,7 +19,7 @@ fn lock(group: &Group, words: &[&str]) -> Command {
 
 #[test]
 fn a_lock_has_one_holder_at_a_time_also_when_the_primary_dies() {
-    let mut group = Group::start();
+    let mut group = Group::spread();
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("numbers");
     // Without the lock some of them would read the same number.
@@ -80,7 +80,7 @@ impl Holder {
 
 #[test]
 fn a_lock_outlives_a_dead_holder_for_a_while_and_no_command_outlives_its_lock() {
-    let mut group = Group::start();
+    let mut group = Group::spread();
     let who = |name| lock(&group, &["--who", name]).output().unwrap();
     assert_eq!(who("nobody's").status.code(), Some(1));
     for (name, ttl) in [("long", "600"), ("a", "5")] {
@@ -106,7 +106,7 @@ fn a_lock_outlives_a_dead_holder_for_a_while_and_no_command_outlives_its_lock() 
 
 #[test]
 fn a_signal_ends_the_command_with_its_children_and_releases_the_lock() {
-    let group = Group::start();
+    let group = Group::spread();
     for sent in [Signal::SIGTERM, Signal::SIGHUP, Signal::SIGINT] {
         let name = sent.as_str();
         let cleaned = group.lab.scratch().join(format!("{name}.cleaned"));
@@ -122,7 +122,7 @@ fn a_signal_ends_the_command_with_its_children_and_releases_the_lock() {
 
 #[test]
 fn what_a_command_leaves_running_ends_with_the_lock() {
-    let group = Group::start();
+    let group = Group::spread();
     let script = "sleep 600 > /dev/null 2>&1 & echo $!";
     let output = lock(&group, &["a", "--", "sh", "-c", script]).output();
     let pid = String::from_utf8(output.unwrap().stdout).unwrap();

@@ -1,12 +1,12 @@
 //! Clients make everything grow that they can, at a full store. Each replica has a cgroup of 1.25 times its memory limit.
 
 use std::io::Write as _;
-use std::net::TcpStream;
 
 use electrode_lab::{MemoryLimit, root_or_skip};
 use redis::{Commands as _, Connection, RedisResult, Value};
 
-use super::harness::Group;
+use super::harness::{Group, Stream};
+use crate::setup::{self, Part};
 
 const LIMIT: u64 = 256 << 20;
 
@@ -24,9 +24,9 @@ fn assert_no_room<T: std::fmt::Debug>(result: RedisResult<T>) {
 }
 
 /// Clients that send this command, and read nothing.
-fn stalled(group: &Group, count: usize, command: impl Fn(usize) -> redis::Cmd) -> Vec<TcpStream> {
+fn stalled(group: &Group, count: usize, command: impl Fn(usize) -> redis::Cmd) -> Vec<Stream> {
     let connect = |number| {
-        let mut stream = TcpStream::connect(group.addresses.0[number % 3]).unwrap();
+        let mut stream = group.addresses.stream(number % 3);
         // A client that exceeds its share is closed.
         let _ = stream.write_all(&command(number).get_packed_command());
         stream
@@ -68,6 +68,12 @@ fn fill(connection: &mut Connection) {
 
 #[test]
 fn nothing_that_clients_make_grow_gets_a_replica_killed() {
+    if setup::skips(
+        &[Part::SmallLimit, Part::Shards],
+        "it fills a limit of its own, by commands that span slots",
+    ) {
+        return;
+    }
     if !root_or_skip("memory cgroups") {
         return;
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::harness::Group;
+use crate::setup::{self, Part};
 
 #[test]
 fn they_count_what_clients_do_and_the_alerts_and_the_dashboard_find_them() {
@@ -10,14 +11,14 @@ fn they_count_what_clients_do_and_the_alerts_and_the_dashboard_find_them() {
     let client = redis::Client::open(group.addresses.url(1)).unwrap();
     let mut connection = client.get_connection().unwrap();
     let mut pipeline = redis::pipe();
-    pipeline.cmd("SET").arg(&["brief", "v", "px", "1"]);
+    pipeline.cmd("SET").arg(&["{t}brief", "v", "px", "1"]);
     pipeline
         .cmd("SET")
-        .arg(&["k", "v"])
+        .arg(&["{t}k", "v"])
         .exec(&mut connection)
         .unwrap();
     redis::cmd("MGET")
-        .arg(&["k", "a", "b"])
+        .arg(&["{t}k", "{t}a", "{t}b"])
         .exec(&mut connection)
         .unwrap();
     for (name, value) in [
@@ -25,7 +26,6 @@ fn they_count_what_clients_do_and_the_alerts_and_the_dashboard_find_them() {
         ("redis_clients", 1),
         ("redis_keyspace_hits_total", 1),
         ("redis_keyspace_misses_total", 2),
-        ("redis_certificate_expiry_seconds", 0),
         ("store_expired_keys_total", 1),
         ("store_quota_bytes", 3 << 20),
         ("store_evicts", 0),
@@ -40,6 +40,11 @@ fn they_count_what_clients_do_and_the_alerts_and_the_dashboard_find_them() {
     ] {
         group.poll(name, || group.metric(1, name).filter(|it| *it > 0));
     }
+
+    let expiry = group.poll("the expiry", || {
+        group.metric(1, "redis_certificate_expiry_seconds")
+    });
+    assert_eq!(expiry > 0, setup::has(Part::Tls));
 
     let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../../packaging/monitoring");
     for file in ["alerts.yml", "grafana.json"] {

@@ -10,6 +10,7 @@ use electrode_testkit::require;
 use super::debian;
 use super::harness::Group;
 use super::jobs::{Worker, acknowledged_through_a_failover, succeeds, work_through_a_failover};
+use crate::setup::{self, Part};
 
 pub(super) fn installed() -> PathBuf {
     Path::new(env!("CARGO_TARGET_TMPDIR")).join("../tools/programs")
@@ -42,6 +43,20 @@ pub(super) fn program(file: &str) -> Command {
 
 /// Runs a job queue in each of its roles.
 fn loses_no_job(file: &str, worker: Worker) {
+    if setup::skips(
+        &[Part::Shards],
+        "the program needs a server with databases, or commands that span slots",
+    ) {
+        return;
+    }
+    setup::leave_out(
+        &[Part::Tls, Part::Users],
+        "the programs take only the Sentinels' addresses",
+    );
+    setup::leave_out(
+        &[Part::Roles],
+        "a worker has to stay with the replica that it asks",
+    );
     Group::on_hosts(|group| {
         work_through_a_failover(group, worker, |role| {
             let mut command = program(file);
@@ -53,14 +68,28 @@ fn loses_no_job(file: &str, worker: Worker) {
 
 /// Runs a program that makes its own assertions.
 fn passes(file: &str) {
+    if setup::skips(
+        &[Part::Shards],
+        "the program needs a server with databases, or commands that span slots",
+    ) {
+        return;
+    }
     if are_installed() {
         let group = Group::start();
-        succeeds(program(file).args(group.addresses.urls()));
+        succeeds(
+            program(file)
+                .args(group.addresses.urls())
+                .envs(group.addresses.trust()),
+        );
     }
 }
 
 /// Runs a program that sets keys to their names, and prints those that were acknowledged.
 fn loses_no_write(file: &str, arguments: &[&str]) {
+    setup::leave_out(
+        &[Part::Tls, Part::Users],
+        "the programs take only the Sentinels' addresses",
+    );
     if !are_installed() {
         return;
     }
@@ -134,6 +163,16 @@ fn socket_io_reaches_the_sockets_at_all_replicas() {
 
 #[test]
 fn redis_exporter_reports_keys_memory_and_commands() {
+    if setup::skips(
+        &[Part::Shards],
+        "the program needs a server with databases, or commands that span slots",
+    ) {
+        return;
+    }
+    setup::leave_out(
+        &[Part::Tls, Part::Users],
+        "the exporter gets only an address",
+    );
     if !debian::has(&[debian::REDIS_EXPORTER, debian::REDIS_CLI, debian::CURL]) {
         return;
     }

@@ -1,13 +1,16 @@
-//! The recipes for moving in and for undoing a mistake, run as they are printed.
+//! The recipes for moving in, for undoing a mistake and for a restore, run as they are printed.
 
 use super::archive::Archive;
 use super::harness::Group;
-use super::source::{DEBIAN, Source, call, connect};
+use super::source::{DEBIAN, Source, call, expect};
 use crate::recovery::recipes::follow_on;
+use crate::setup::{self, Part};
+use crate::setup::{self, Part, manual};
 
 #[test]
 fn move_from_redis() {
-    let group = Group::start();
+    setup::leave_out(&[Part::Ballast], "only an empty group can follow a server");
+    let group = Group::spread();
     let Some(source) = Source::start(&group, DEBIAN, 0, &[]) else {
         return;
     };
@@ -18,19 +21,38 @@ fn move_from_redis() {
         "Move from Redis",
         &[("SOURCE", &source.url())],
     );
-    let mut ours = connect(&group, 0);
-    assert_eq!(call::<u64>(&mut ours, "del key:0"), 1);
-    assert_eq!(call::<u64>(&mut ours, "dbsize"), 999);
+    let mut ours = group.redirected();
+    assert_eq!(ours.call::<u64>("del key:0"), 1);
+    let export = group.lab.scratch().join("export").display().to_string();
+    expect(
+        &group,
+        &["export", "--timeout=120", "--output", &export],
+        0,
+        ": 999 keys",
+    );
 }
 
 #[test]
 fn undo_a_flushall() {
-    let (group, archive) = (Group::start(), Archive::new());
-    let (mut ours, _process) = (connect(&group, 0), archive.start(&group, &[]));
-    archive.wait(&group);
-    for command in ["mset a old b old", "flushall", "set b new"] {
-        call::<()>(&mut ours, command);
+    if setup::skips(
+        &[Part::Shards],
+        "a known limitation: `restore --before` takes no cluster's archive",
+    ) {
+        return;
     }
+    let (group, archive) = (Group::spread(), Archive::new());
+    let (mut ours, _process) = (group.redirected(), archive.start(&group, &[]));
+    archive.wait(&group);
+    for command in [
+        "set a old",
+        "set b old",
+        "set c old",
+        "flushall sync",
+        "set b new",
+    ] {
+        ours.call::<()>(command);
+    }
+    assert!(!ours.call::<bool>("exists c"));
     archive.wait(&group);
     let _shell = follow_on(
         "archive.md",
@@ -38,5 +60,59 @@ fn undo_a_flushall() {
         "Undo a FLUSHALL",
         &[("ARCHIVE", &archive.path())],
     );
-    assert_eq!(call::<Vec<String>>(&mut ours, "mget a b"), ["old", "new"]);
+    assert_eq!(
+        ["get a", "get b", "get c"].map(|line| ours.call::<String>(line)),
+        ["old", "new", "old"]
+    );
+}
+
+#[test]
+fn restore_a_production_group() {
+    let (mut group, archive) = (Group::spread(), Archive::new());
+    let (mut ours, archiver) = (group.redirected(), archive.start(&group, &[]));
+    for key in ["a", "b"] {
+        ours.call::<()>(&format!("set {key} archived"));
+    }
+    archive.wait(&group);
+    drop(archiver);
+    ours.call::<()>("set a later");
+    (0..3).for_each(|replica| group.kill(replica));
+
+    let (blocks, scratch) = (
+        manual::blocks("production.md", "Restore"),
+        group.lab.scratch(),
+    );
+    let run = |commands: &str| {
+        // The test stops and starts the processes itself.
+        let commands = manual::replaced(commands, "systemctl ", ": ");
+        let output = manual::shell(&commands, scratch).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+    };
+    for replica in 0..3 {
+        run(&manual::replaced(
+            &blocks[0],
+            "/var/lib/private/electrode-archive",
+            &archive.path(),
+        ));
+        run(&manual::replaced(
+            &blocks[1],
+            "/var/lib/private/electrode",
+            group.state_dir(replica).to_str().unwrap(),
+        ));
+    }
+    group.start_all().unwrap();
+    for key in ["a", "b"] {
+        expect(
+            &group,
+            &["client", "--timeout=120", "get", key],
+            0,
+            "archived",
+        );
+    }
+    expect(
+        &group,
+        &["archive", &archive.path()],
+        1,
+        "needs a new directory",
+    );
 }

@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use redis::{Connection, FromRedisValue, RedisResult, Value};
 
 use super::harness::{Group, SENTINEL_PORT};
+use crate::setup::{self, Part};
 
 type Fields = HashMap<String, String>;
 
@@ -21,7 +22,11 @@ fn get<T: FromRedisValue>(connection: &mut Connection, line: &str) -> T {
 }
 
 fn connect(address: SocketAddr, lines: &[&str]) -> Connection {
-    let client = redis::Client::open(format!("redis://{address}")).unwrap();
+    let client = redis::Client::open(match setup::has(Part::Tls) {
+        true => format!("rediss://{address}#insecure"),
+        false => format!("redis://{address}"),
+    })
+    .unwrap();
     let mut connection = client.get_connection().unwrap();
     lines
         .iter()
@@ -142,6 +147,12 @@ fn redisson_finds_its_nodes_and_takes_a_lock() {
 
 #[test]
 fn stackexchange_redis_recognizes_the_sentinel_the_master_and_writable_replicas() {
+    if setup::skips(
+        &[Part::Shards],
+        "it replays a client that expects no cluster",
+    ) {
+        return;
+    }
     replay(|first, master| {
         let mut sentinel = connect(
             first,

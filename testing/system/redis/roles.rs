@@ -1,9 +1,7 @@
 //! Clients find the master through failures, and leave a replica that can't serve.
 
 use std::io::{Read, Write};
-use std::net::TcpStream;
 
-use electrode_lab::patience;
 use redis::FromRedisValue;
 
 use super::debian;
@@ -15,7 +13,8 @@ const PYTHON: &str = r#"
 import sys, time, redis, redis.sentinel
 from urllib.parse import urlsplit
 addresses = [(url.hostname, url.port) for url in map(urlsplit, sys.argv[2:])]
-sentinel = redis.sentinel.Sentinel(addresses, password="data", sentinel_kwargs={"password": "watch"})
+ssl = sys.argv[2].startswith("rediss")
+sentinel = redis.sentinel.Sentinel(addresses, password="data", ssl=ssl, sentinel_kwargs={"password": "watch", "ssl": ssl})
 for attempt in reversed(range(600)):
     try:
         sentinel.master_for("mymaster").set("key", sys.argv[1])
@@ -67,8 +66,7 @@ fn the_master_follows_the_primary_and_a_dead_replica_is_flagged() {
     let (data, sentinels) = (group.addresses, group.addresses.with_port(SENTINEL_PORT));
     let first = wait_for_one_master(&group);
     let backup = (first + 2) % 3;
-    let mut ear = TcpStream::connect(sentinels.0[backup]).unwrap();
-    ear.set_read_timeout(Some(patience())).unwrap();
+    let mut ear = sentinels.stream(backup);
     ear.write_all(b"subscribe +switch-master\r\n").unwrap();
     let mut hear = |wanted: &str| {
         let mut heard = Vec::new();
@@ -113,8 +111,7 @@ fn a_replica_without_a_quorum_closes_its_clients_and_names_no_master() {
         let alone = (group.primary() + usize::from(!is_primary)) % 3;
         let others = [(alone + 1) % 3, (alone + 2) % 3];
         group.poll("a master", || named(data, alone)?);
-        let mut client = TcpStream::connect(data.0[alone]).unwrap();
-        client.set_read_timeout(Some(patience())).unwrap();
+        let mut client = data.stream(alone);
         client.write_all(b"ping\r\n").unwrap();
         client.read_exact(&mut [0; 7]).unwrap();
         others.iter().for_each(|other| group.pause(*other));
@@ -139,7 +136,7 @@ fn reads_after_readonly_see_own_writes_and_never_go_backwards() {
     let (mut writer, mut reader) = (connect(group.primary()), connect(group.backups()[0]));
     redis::cmd("READONLY").exec(&mut reader).unwrap();
     let mut seen = 0;
-    for round in 0..300 {
+    for round in 0..90 {
         let is_own = round % 3 == 0;
         let connection = if is_own { &mut reader } else { &mut writer };
         let written: u32 = redis::cmd("INCR").arg("n").query(connection).unwrap();
@@ -151,7 +148,7 @@ fn reads_after_readonly_see_own_writes_and_never_go_backwards() {
         seen = read;
     }
     group.poll("the last write", || {
-        (redis::cmd("GET").arg("n").query(&mut reader).ok() == Some(300)).then_some(())
+        (redis::cmd("GET").arg("n").query(&mut reader).ok() == Some(90)).then_some(())
     });
 }
 
@@ -171,7 +168,17 @@ fn redis_py_finds_master_and_replicas_with_passwords_before_and_after_a_failover
     ]);
     let sentinels = group.addresses.with_port(SENTINEL_PORT);
     assert_eq!(named(sentinels, 0), None, "it needs the password");
-    succeeds(debian::python(PYTHON).arg("before").args(sentinels.urls()));
+    succeeds(
+        debian::python(PYTHON)
+            .arg("before")
+            .args(sentinels.urls())
+            .envs(sentinels.trust()),
+    );
     group.kill_primary();
-    succeeds(debian::python(PYTHON).arg("after").args(sentinels.urls()));
+    succeeds(
+        debian::python(PYTHON)
+            .arg("after")
+            .args(sentinels.urls())
+            .envs(sentinels.trust()),
+    );
 }

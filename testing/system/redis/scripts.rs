@@ -88,6 +88,7 @@ fn count_through_a_failover(mut group: Group) {
     let mut python = debian::python(PYTHON);
     python
         .args(&backups)
+        .envs(group.addresses.trust())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped());
     let python = python.spawn().unwrap();

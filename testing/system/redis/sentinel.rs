@@ -12,6 +12,7 @@ use redis::Value;
 
 use super::harness::{Addresses, Group, SENTINEL_PORT};
 use crate::Running;
+use crate::setup::{self, Part};
 
 /// The real servers use the hosts of the group, with the next ports.
 const REAL_DATA: u16 = 16380;
@@ -88,8 +89,9 @@ fn canonical(value: &Value) -> String {
 }
 
 /// The replies to these requests on one connection.
-fn replies(address: SocketAddr, protocol: &str, requests: &str) -> Option<Vec<String>> {
-    let client = redis::Client::open(format!("redis://{address}?protocol={protocol}")).unwrap();
+fn replies(at: Addresses, index: usize, protocol: &str, requests: &str) -> Option<Vec<String>> {
+    let client =
+        redis::Client::open(at.url_at(at.0[index], &format!("?protocol={protocol}"))).unwrap();
     let mut connection = client.get_connection().ok()?;
     let replies = requests.split(", ").map(|request| {
         let words: Vec<_> = request.split(' ').collect();
@@ -139,7 +141,7 @@ fn start_real(
     }
     // A Sentinel looks for replicas at its start, and then only every ten seconds.
     wait_for("the real replicas", || {
-        let role = replies(master, "resp2", "role")?.pop()?;
+        let role = replies(hosts.plain().with_port(REAL_DATA), primary, "resp2", "role")?.pop()?;
         (role.matches(&REAL_DATA.to_string()).count() == 2).then_some(())
     });
     for (index, host) in hosts.0.iter().enumerate() {
@@ -163,16 +165,16 @@ fn differences(group: &Group) -> Option<Vec<(String, String)>> {
     ];
     for (index, protocol) in (0..3).flat_map(|index| [(index, "resp2"), (index, "resp3")]) {
         for (own, real, requests) in ports {
-            let ask = |port| replies(data.with_port(port).0[index], protocol, requests);
+            let ask = |at| replies(at, index, protocol, requests);
             let renumber = |reply: String| {
                 let replace = |it: String, (own, real, _): &(u16, u16, _)| {
                     it.replace(&real.to_string(), &own.to_string())
                 };
                 ports.iter().fold(reply, replace)
             };
-            let pairs = ask(own)?
+            let pairs = ask(data.with_port(own))?
                 .into_iter()
-                .zip(ask(real)?.into_iter().map(renumber));
+                .zip(ask(data.plain().with_port(real))?.into_iter().map(renumber));
             found.extend(pairs.filter(|(ours, theirs)| ours != theirs));
         }
     }
@@ -181,6 +183,9 @@ fn differences(group: &Group) -> Option<Vec<(String, String)>> {
 
 #[test]
 fn the_replies_are_those_of_a_real_sentinel_and_its_servers() {
+    if setup::skips(&[Part::Shards], "the real servers are no cluster") {
+        return;
+    }
     // Debian's server has this second name in a package that starts no service.
     let program = if is_installed("valkey-server") {
         "valkey-server"

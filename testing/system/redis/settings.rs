@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use redis::{Commands as _, Connection, RedisResult, Value};
 
 use super::harness::Group;
+use crate::setup::{self, Part};
 
 const DISK: &str = "--durability=disk";
 
@@ -77,7 +78,11 @@ fn restart_all(group: &mut Group, between: impl FnOnce(&mut Group)) {
 fn fill(connection: &mut Connection, prefix: &str, count: usize) -> Vec<String> {
     let keys = (0..count).map(|number| format!("{prefix}{number}"));
     let value = "v".repeat(10_000);
-    keys.filter(|key| connection.set::<_, _, ()>(key, &value).is_ok())
+    let mut writes = redis::pipe();
+    keys.clone().for_each(|key| _ = writes.set(key, &value));
+    let replies: Vec<Value> = writes.ignore_errors().query(connection).unwrap();
+    keys.zip(replies)
+        .filter_map(|(key, reply)| (reply == Value::Okay).then_some(key))
         .collect()
 }
 
@@ -120,6 +125,12 @@ fn a_changed_quota_flag_applies_to_later_writes_and_never_to_the_log() {
 
 #[test]
 fn an_earlier_release_that_ran_with_another_quota_is_noticed() {
+    if setup::skips(
+        &[Part::Shards],
+        "the process stays while one of its shards can start",
+    ) {
+        return;
+    }
     let mut group = Group::start_with(&[DISK, "--quota-mib=8"]);
     let written = fill(&mut connect(&group, 0), "key", 200);
     let backup = group.backups()[0];
@@ -299,6 +310,7 @@ fn a_users_file_reaches_the_group_by_sighup_and_by_acl_load_but_not_from_a_repla
 
 #[test]
 fn the_group_key_lets_an_operator_back_in() {
+    setup::leave_out(&[Part::Users], "it locks out the user `default`");
     let directory = tempfile::tempdir().unwrap();
     let (_, key) = file(directory.path(), "key", "00112233445566778899aabbccddeeff");
     let group = Group::start_with(&["--group-key-file", &key]);
@@ -327,6 +339,7 @@ fn the_group_key_lets_an_operator_back_in() {
 
 #[test]
 fn a_wrong_setting_or_user_is_named_and_changes_nothing() {
+    setup::leave_out(&[Part::Users], "it needs a replica without a users file");
     let group = Group::start();
     let mut connection = connect(&group, group.backups()[0]);
     change(&group, &mut connection, "ACL SETUSER web on >secret +get");

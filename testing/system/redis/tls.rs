@@ -12,6 +12,7 @@ use tempfile::TempDir;
 use super::debian;
 use super::harness::Group;
 use super::source::{Background, DEBIAN, Source, call, expect};
+use crate::setup::{self, Part};
 
 /// Long values in both directions, a list that a client waits for, and a client that gives up waiting.
 const PYTHON: &str = r#"
@@ -216,6 +217,7 @@ fn a_bad_certificate_ends_the_start_with_the_reason() {
 
 #[test]
 fn a_server_with_tls_is_followed_and_its_certificate_is_verified() {
+    setup::leave_out(&[Part::Ballast], "only an empty group can follow a server");
     let Some(certificates) = Certificates::new() else {
         return;
     };

@@ -3,6 +3,7 @@
 use std::process::{Command, Stdio};
 
 use super::harness::Group;
+use crate::setup::{self, Part};
 
 fn run(mut command: Command) -> (Option<i32>, String) {
     let output = command.output().unwrap();
@@ -26,6 +27,13 @@ fn watch(group: &Group, words: &str) -> Command {
 
 #[test]
 fn a_watch_prints_every_change_also_when_the_primary_dies() {
+    if setup::skips(
+        &[Part::Shards],
+        "it resumes at numbers of changes, which each shard counts for itself",
+    ) {
+        return;
+    }
+    setup::leave_out(&[Part::Ballast], "it watches from the first change");
     let mut group = Group::start();
     assert_eq!(client(&group, "put b 1").0, Some(0));
     let (code, line) = run(watch(&group, "--after 0 --limit 1 --json"));

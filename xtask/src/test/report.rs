@@ -25,6 +25,7 @@ const EXPECTED: &[&str] = &[
     "this QEMU ",
     "aya has no ",
     "the machine stalled ",
+    electrode_testkit::setup::NOT_APPLICABLE,
 ];
 
 /// The results so far.

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
+use electrode_testkit::setup::{self, Setup};
 
 use crate::cargo::{root, target};
 use crate::nix::inputs;
@@ -68,6 +69,8 @@ impl Sandbox {
             sandbox.add("--ro-bind-try", library, library);
         }
         sandbox.add("--ro-bind", folder.join("etc"), "/etc");
+        // Debian's openssl has its configuration in /etc, and that of Nix in its package.
+        sandbox.add("--setenv", "OPENSSL_CONF", "/dev/null");
         sandbox.add("--bind", folder.join("build"), "/build");
         sandbox.add("--bind", folder.join("source"), root());
         sandbox.add("--setenv", "CARGO_TARGET_DIR", &target);
@@ -89,7 +92,7 @@ impl Sandbox {
             );
         }
         sandbox.0.extend(["--remount-ro".into(), "/".into()]);
-        output_of(&mut sandbox.command(Path::new("true"), &root()))
+        output_of(&mut sandbox.command(Path::new("true"), &root(), Setup::default()))
             .context("the sandbox needs user namespaces")?;
         Ok(sandbox)
     }
@@ -99,12 +102,13 @@ impl Sandbox {
     }
 
     /// A test binary of the package in `directory`.
-    pub(super) fn command(&self, binary: &Path, directory: &Path) -> Command {
+    pub(super) fn command(&self, binary: &Path, directory: &Path, setup: Setup) -> Command {
         let mut command = Command::new("bwrap");
         command.args(&self.0).arg("--chdir").arg(directory);
         command
             .args(["--setenv", "CARGO_MANIFEST_DIR"])
             .arg(directory);
+        command.args(["--setenv", setup::VARIABLE, &setup.to_string()]);
         for name in ["ELECTRODE_TEST_SLOWNESS", "RUST_BACKTRACE"] {
             if let Some(value) = std::env::var_os(name) {
                 command.args(["--setenv", name]).arg(value);

@@ -20,12 +20,12 @@ pub(super) fn run(mut planned: Vec<Planned<'_>>, mode: Mode, report: &mut Report
         .into_iter()
         .partition(|(suite, _)| mode != Mode::Full && COMPUTING.contains(&suite.name.as_str()));
     for (suite, tests) in before {
-        report.suite(&suite.name, &suite.run(&tests, mode, || ())?);
+        report.suite(&suite.title(), &suite.run(&tests, mode, || ())?);
     }
     let outcome = thread::scope(|scope| {
         let mut computing = Some(scope.spawn(|| -> Result<()> {
             for (suite, tests) in beside {
-                report.suite(&suite.name, &suite.run(&tests, Mode::Beside, || ())?);
+                report.suite(&suite.title(), &suite.run(&tests, Mode::Beside, || ())?);
             }
             Ok(())
         }));
@@ -39,6 +39,6 @@ pub(super) fn run(mut planned: Vec<Planned<'_>>, mode: Mode, report: &mut Report
         join();
         computed.and(outcome)
     })?;
-    report.suite(&last.name, &outcome);
+    report.suite(&last.title(), &outcome);
     Ok(())
 }

@@ -11,9 +11,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use electrode_testkit::setup::{self, Setup};
 
 use super::leftovers::{GRACE, Mark};
 use super::sandbox::Sandbox;
+use super::tiers;
 use crate::cargo::{Executable, cargo, executables, root, target};
 use crate::{FEATURES, TEST_TARGETS};
 
@@ -38,6 +40,7 @@ pub(super) struct Suite {
     directory: PathBuf,
     binary: PathBuf,
     sandbox: Option<Sandbox>,
+    setup: Setup,
 }
 
 /// How a suite is run.
@@ -78,6 +81,7 @@ impl Suite {
             directory: built.folder,
             binary: built.path,
             sandbox: None,
+            setup: Setup::default(),
         };
         let listed = suite.command().args(["--list", "--format=terse"]).output();
         let listed = listed.with_context(|| suite.binary.display().to_string())?;
@@ -96,6 +100,26 @@ impl Suite {
         Suite {
             sandbox,
             ..self.clone()
+        }
+    }
+
+    /// Those of its tests that take this set-up, to be run under it.
+    pub(super) fn under(&self, setup: Setup) -> Suite {
+        let mut suite = Suite {
+            setup,
+            ..self.clone()
+        };
+        suite
+            .tests
+            .retain(|test| tiers::takes(&self.qualified(test), setup));
+        suite
+    }
+
+    /// Its name in reports and logs, with the set-up unless that is the default.
+    pub(super) fn title(&self) -> String {
+        match self.setup {
+            Setup::Production => self.name.clone(),
+            other => format!("{}@{other}", self.name),
         }
     }
 
@@ -123,7 +147,7 @@ impl Suite {
         };
         let directory = target()?.join(logs);
         fs::create_dir_all(&directory).with_context(|| directory.display().to_string())?;
-        let path = directory.join(self.name.replace('/', "-") + ".log");
+        let path = directory.join(self.title().replace('/', "-") + ".log");
         // A file, unlike a pipe, ends with the binary even if a failed test leaves a child behind.
         let log = File::create(&path).with_context(|| path.display().to_string())?;
         let mut success = true;
@@ -165,10 +189,15 @@ impl Suite {
     /// The binary, in the environment that `cargo test` would give it.
     fn command(&self) -> Command {
         let mut command = match &self.sandbox {
-            Some(sandbox) => sandbox.command(&self.binary, &self.directory),
+            Some(sandbox) => sandbox.command(&self.binary, &self.directory, self.setup),
             None => Command::new(&self.binary),
         };
+        // Nix names a file that doesn't exist, and redis-rs then opens no TLS connection.
+        if std::env::var_os("SSL_CERT_FILE").is_some_and(|file| fs::metadata(file).is_err()) {
+            command.env_remove("SSL_CERT_FILE");
+        }
         command
+            .env(setup::VARIABLE, self.setup.to_string())
             .current_dir(root().join(&self.directory))
             .env("CARGO_MANIFEST_DIR", &self.directory)
             .stdin(Stdio::null());

@@ -2,6 +2,7 @@
 //! lists the starts of such names.
 
 use anyhow::{Result, bail};
+use electrode_testkit::setup::Setup;
 
 /// Where a test runs. `cargo xtask test --all` runs every tier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -110,6 +111,7 @@ const GATE: &[&str] = &[
     "cli/system::redis::failures::",
     "cli/system::redis::jobs::",
     "cli/system::redis::page::",
+    "cli/system::redis::production::redis_py_",
     "cli/system::redis::roles::redis_py_",
     "cli/system::redis::scripts::the_lock_of_redis_py",
     "cli/system::redis::tls::",
@@ -121,6 +123,21 @@ const GATE: &[&str] = &[
     "bpf-asm/bpf_asm::object_llvm::",
     "bpf-asm/bpf_asm::object_load::llvm_objdump",
     "dataplane/kernel::clang::",
+];
+
+/// The tests whose groups have a set-up (testing/system/setup.rs).
+const WITH_SETUP: &[&str] = &[
+    "cli/system::cli::operator::",
+    "cli/system::recovery::",
+    "cli/system::redis::",
+];
+
+/// Those of them that `full` and `shards` would only repeat.
+const OWN_TOPOLOGY: &[&str] = &[
+    // They configure their own shards, and a cluster has no database for the ballast.
+    "cli/system::redis::cluster::",
+    // They configure their replicas as they do the real Redis with which they compare them.
+    "cli/system::redis::failures::",
 ];
 
 /// The suites that take more than a few seconds, fastest first. All others run before them.
@@ -155,6 +172,13 @@ pub(super) fn of(test: &str) -> Tier {
     }
 }
 
+/// Whether a test runs under this set-up.
+pub(super) fn takes(test: &str, setup: Setup) -> bool {
+    let listed = |table: &[&str]| table.iter().any(|start| test.starts_with(start));
+    listed(WITH_SETUP)
+        && (matches!(setup, Setup::Production | Setup::Trial) || !listed(OWN_TOPOLOGY))
+}
+
 /// Whether the gate repeats a test in the sandbox. A random search or a suite that only computes
 /// has the same result there.
 pub(super) fn needs_sandbox(test: &str) -> bool {
@@ -171,7 +195,19 @@ pub(super) fn order(suite: &str) -> (Option<usize>, String) {
 
 /// Fails if a line of the tables names none of these tests, as after a rename.
 pub(super) fn check(tests: &[String]) -> Result<()> {
-    for start in [SCALED, ALL, PROGRAMS, CHILDREN, GATE, SLOW, COMPUTING].concat() {
+    for start in [
+        SCALED,
+        ALL,
+        PROGRAMS,
+        CHILDREN,
+        GATE,
+        SLOW,
+        COMPUTING,
+        WITH_SETUP,
+        OWN_TOPOLOGY,
+    ]
+    .concat()
+    {
         if !tests.iter().any(|test| test.starts_with(start)) {
             bail!("xtask/src/test/tiers.rs: no test's name starts with {start}; correct the line");
         }
@@ -192,12 +228,29 @@ mod tests {
     }
 
     #[test]
+    fn a_new_test_of_the_redis_port_runs_under_each_set_up() {
+        assert!(takes("cli/system::redis::new::x", Setup::Full));
+        assert!(takes("cli/system::redis::cluster::x", Setup::Production));
+        assert!(!takes("cli/system::redis::cluster::x", Setup::Shards));
+        assert!(!takes("vr/lib::x", Setup::Production));
+    }
+
+    #[test]
     fn a_line_that_names_no_test_is_an_error() {
-        let mut tests: Vec<_> = [ALL, PROGRAMS, CHILDREN, GATE, SLOW, COMPUTING]
-            .concat()
-            .into_iter()
-            .map(Into::into)
-            .collect();
+        let mut tests: Vec<_> = [
+            ALL,
+            PROGRAMS,
+            CHILDREN,
+            GATE,
+            SLOW,
+            COMPUTING,
+            WITH_SETUP,
+            OWN_TOPOLOGY,
+        ]
+        .concat()
+        .into_iter()
+        .map(Into::into)
+        .collect();
         assert!(check(&tests).unwrap_err().to_string().contains("tiers.rs"));
         tests.extend(SCALED.iter().map(|start| String::from(*start)));
         assert!(check(&tests).is_ok());

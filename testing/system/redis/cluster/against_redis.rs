@@ -9,6 +9,7 @@ use redis::Value;
 
 use super::harness::{Client, Cluster, ask, command, error_of};
 use crate::redis::source::{Background, DEBIAN, LIBRARY, Source, expect};
+use crate::setup::{self, Part};
 
 /// Two masters with the slots of [`Cluster::start`].
 fn real(cluster: &Cluster, program: &'static str) -> Option<[Source; 2]> {
@@ -68,6 +69,10 @@ const OF_ALL: &str = "get a|get b|set a 1|mget b c|mset {b}1 1 {b}2 2;mget {b}1 
     cluster getkeysinslot 1 -1|cluster replicas abc|cluster keyslot|dbsize|info cluster|config get cluster-enabled";
 
 fn has_the_same_replies(program: &'static str, more: &str) {
+    setup::leave_out(
+        &[Part::Tls, Part::Users],
+        "both clusters get the same bytes",
+    );
     let cluster = Cluster::start(&["", ""], &[]);
     let Some(nodes) = real(&cluster, program) else {
         return;

@@ -22,7 +22,9 @@ fn every_moment_of_a_move_is_restored_with_all_keys() {
         path("backups"),
         cluster.client(),
     );
-    (0..KEYS).for_each(|it| client.call::<()>(&format!("set key:{it} {it}")));
+    let mut writes = redis::pipe();
+    (0..KEYS).for_each(|it| _ = writes.set(format!("key:{it}"), it));
+    writes.exec(&mut super::connect(&cluster[0], 0)).unwrap();
     let mut archiver = Background::start(&cluster[0], &["archive", &archive, "--cluster"]);
     archiver.wait_printed("shard 0: saved a checkpoint", 1);
     expect(

@@ -5,13 +5,14 @@ use std::fs;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use electrode_lab::{TestGroup, wait_for, wait_until};
+use electrode_lab::{wait_for, wait_until};
 use electrode_vr::SplitMix64;
 use tempfile::NamedTempFile;
 
 use super::harness::{Cluster, command};
 use crate::redis::debian;
 use crate::redis::programs::source;
+use crate::setup::{self, Part};
 use crate::{Running, launch};
 
 /// A program that writes as `programs/cluster.py` describes, and the numbers that it has printed.
@@ -74,9 +75,14 @@ fn move_some(cluster: &Cluster, random: &mut SplitMix64) -> Option<()> {
 
 /// Runs for so many seconds, or for `CLUSTER_CHAOS_SECONDS`.
 pub(super) fn loses_no_write(seconds: u64, programs: Vec<(&'static str, Command)>) {
+    setup::leave_out(
+        &[Part::Tls, Part::Users],
+        "the programs take only addresses",
+    );
     let seconds = std::env::var("CLUSTER_CHAOS_SECONDS").map_or(seconds, |it| it.parse().unwrap());
+    super::harness::has_own_shards();
     // In memory mode a failover on a busy machine could meet a replica that still recovers.
-    let group = || TestGroup::on_loopback(3, false, &launch(2).with(&["--durability", "disk"]));
+    let group = || setup::idle(3, &launch(2).with(&["--durability", "disk"]));
     let mut cluster = Cluster::of(
         vec![group(), group(), group()],
         &["slots=0-8191", "slots=8192-16383", ""],

@@ -11,6 +11,7 @@ use super::harness::{
     Cluster, ask, command, configure, connect, error_of, lines, stopped, wait_shown,
 };
 use crate::redis::harness::{Group, StopOnDrop};
+use crate::setup::{self, Part};
 
 /// Runs it with these words, and returns all that it prints.
 #[track_caller]
@@ -94,6 +95,7 @@ fn shards_are_added_drained_and_balanced_while_a_client_counts() {
 
 #[test]
 fn keys_keep_their_users_functions_and_settings() {
+    setup::leave_out(&[Part::Users], "it lists all users");
     let key = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&key, "0123456789abcdef0123456789abcdef").unwrap();
     let key = key.path().to_str().unwrap();

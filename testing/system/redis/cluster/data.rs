@@ -1,14 +1,13 @@
 //! Backup, restore, export and import of a whole cluster.
 
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use electrode_lab::{TestGroup, wait_until};
 
 use super::harness::{Cluster, ask, configure, error_of, lines, stopped, wait_shown};
 use crate::Running;
 use crate::redis::harness::Group;
-use crate::redis::jobs::succeeds;
 use crate::redis::source::{LIBRARY, expect};
 
 pub(super) const KEYS: u32 = 300;
@@ -142,7 +141,7 @@ fn a_group_with_keys_from_elsewhere_stops_serving_until_it_is_emptied() {
     if !electrode_testkit::require_tool("redis-cli") {
         return;
     }
-    let (directory, outside) = (tempfile::tempdir().unwrap(), Group::start());
+    let (directory, outside) = (tempfile::tempdir().unwrap(), Group::serve(stopped(&[])));
     let (file, dump) = (
         directory.path().join("backup"),
         directory.path().join("dump.rdb"),
@@ -165,12 +164,10 @@ fn a_group_with_keys_from_elsewhere_stops_serving_until_it_is_emptied() {
     lost.start_all().unwrap();
     wait_shown(lost, "it has keys, and the cluster exists already");
     assert!(error_of(lost, "set a 3").starts_with("CLUSTERDOWN"));
-    let url = lost.addresses.url(lost.primary());
-    succeeds(
-        Command::new("redis-cli")
-            .args(["-u", &url, "--rdb"])
-            .arg(&dump),
-    );
+    let saved = lost
+        .addresses
+        .redis_cli(lost.primary(), &["--rdb", dump.to_str().unwrap()]);
+    assert!(saved.status.success(), "{saved:?}");
     ask::<()>(lost, "flushall");
     cluster.wait_agreed();
     expect(

@@ -9,11 +9,21 @@ use electrode_store::slot::slot_of;
 use redis::{Cmd, Connection, FromRedisValue, RedisResult};
 
 use crate::redis::harness::Group;
+use crate::setup::{self, Part};
 use crate::{launch, timeout_factor};
 
 /// A group that doesn't run yet.
 pub(super) fn stopped(arguments: &[&str]) -> TestGroup {
-    TestGroup::on_loopback(3, false, &launch(timeout_factor()).with(arguments))
+    has_own_shards();
+    setup::idle(3, &launch(timeout_factor()).with(arguments))
+}
+
+/// Leaves out what can't apply to a test that configures a cluster itself.
+pub(super) fn has_own_shards() {
+    setup::leave_out(
+        &[Part::Shards, Part::Ballast],
+        "the test has its own cluster, and a cluster has no database for the ballast",
+    );
 }
 
 /// The lines of a cluster with these groups, each with the word for its first slots.
@@ -134,7 +144,7 @@ impl Cluster {
     }
 
     pub(super) fn client(&self) -> Client {
-        Client::of(self.urls())
+        Client::of(vec![self[0].addresses.url(0)])
     }
 
     /// Moves slots, and returns the state and the message with which that ends.
@@ -168,7 +178,7 @@ impl Cluster {
     }
 }
 
-pub(super) struct Client {
+pub(crate) struct Client {
     urls: Vec<String>,
     owners: BTreeMap<u16, String>,
     connections: BTreeMap<String, Connection>,
@@ -176,7 +186,7 @@ pub(super) struct Client {
 
 impl Client {
     /// All nodes have the credentials of the first.
-    pub(super) fn of(urls: Vec<String>) -> Client {
+    pub(crate) fn of(urls: Vec<String>) -> Client {
         let (owners, connections) = Default::default();
         Client {
             urls,
@@ -187,12 +197,12 @@ impl Client {
 
     /// Sends a command whose second word is its key.
     #[track_caller]
-    pub(super) fn call<T: FromRedisValue>(&mut self, line: &str) -> T {
+    pub(crate) fn call<T: FromRedisValue>(&mut self, line: &str) -> T {
         self.run(line.split(' ').nth(1).unwrap(), &command(line))
     }
 
     #[track_caller]
-    pub(super) fn run<T: FromRedisValue>(&mut self, key: &str, command: &Cmd) -> T {
+    pub(crate) fn run<T: FromRedisValue>(&mut self, key: &str, command: &Cmd) -> T {
         let url = self
             .owners
             .entry(slot_of(key.as_bytes()))
@@ -207,14 +217,11 @@ impl Client {
                 Err(error) if error.code() == Some("CLUSTERDOWN") => {}
                 Err(error) => {
                     let start = self.urls[0].rfind(['@', '/']).unwrap();
-                    *url = format!(
-                        "{}{}",
-                        &self.urls[0][..=start],
-                        error
-                            .redirect_node()
-                            .unwrap_or_else(|| panic!("{key}: {error}"))
-                            .0
-                    )
+                    let end = self.urls[0].find('#').unwrap_or(self.urls[0].len());
+                    let (address, _) = error
+                        .redirect_node()
+                        .unwrap_or_else(|| panic!("{key}: {error}"));
+                    *url = [&self.urls[0][..=start], address, &self.urls[0][end..]].concat();
                 }
             }
         }

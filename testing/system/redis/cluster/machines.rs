@@ -2,8 +2,6 @@
 
 use std::fs::{self, File};
 use std::net::IpAddr;
-use std::path::PathBuf;
-use std::process::Command;
 
 use electrode::Config;
 use electrode_lab::{TestGroup, patience, wait_for, wait_until};
@@ -11,9 +9,10 @@ use electrode_replica::StatusReport;
 use electrode_replica::query::ask_group;
 use nix::sys::signal::Signal;
 
-use super::harness::Client;
+use super::harness::{Client, has_own_shards};
+use crate::redis::harness::Addresses;
 use crate::redis::source::{Background, expect};
-use crate::{ELECTRODE, Running, is_running, launch, signal, timeout_factor};
+use crate::{Running, is_running, launch, setup, signal, timeout_factor};
 
 const SHARDS: u16 = 3;
 
@@ -39,35 +38,18 @@ impl Machines {
             .map(line)
             .collect();
         let new = self.lab.config().with_extension("new");
-        fs::write(&new, format!("{replicas}cluster test\nshards {shards}\n")).unwrap();
+        let lines = setup::config_lines(self.lab.lab.scratch());
+        fs::write(
+            &new,
+            format!("{replicas}{lines}cluster test\nshards {shards}\n"),
+        )
+        .unwrap();
         fs::rename(new, self.lab.config()).unwrap();
     }
 
-    fn state_dir(&self, machine: usize) -> PathBuf {
-        self.lab
-            .config()
-            .with_file_name(format!("machine-{machine}"))
-    }
-
     fn start(&mut self, machine: usize) {
-        let words = format!(
-            "replica --index {machine} --resp {}:16400 --accelerate none --timeout-factor {}",
-            self.ip(machine),
-            timeout_factor()
-        );
-        let (mut command, log) = (
-            Command::new(ELECTRODE),
-            self.state_dir(machine).with_extension("log"),
-        );
-        command
-            .args(words.split(' '))
-            .arg("--config")
-            .arg(self.lab.config())
-            .arg("--state-dir")
-            .arg(self.state_dir(machine));
-        command
-            .env("TMPDIR", log.parent().unwrap())
-            .stderr(File::create(log).unwrap());
+        let mut command = self.lab.command(machine);
+        command.stderr(File::create(self.lab.log(machine)).unwrap());
         self.running[machine] = Some(Running::start(&mut command));
     }
 
@@ -118,15 +100,20 @@ impl Machines {
         );
     }
 
+    fn url(&self, machine: usize, shard: u16) -> String {
+        Addresses::of(&self.lab).url_at((self.ip(machine), setup::RESP_PORT + shard).into(), "")
+    }
+
     fn count(&self, machine: usize, expected: u8) {
-        let mut client = Client::of(vec![format!("redis://{}:16400", self.ip(machine))]);
+        let mut client = Client::of(vec![self.url(machine, 0)]);
         (0..20).for_each(|key| assert_eq!(client.call::<u8>(&format!("incr key:{key}")), expected));
     }
 }
 
 fn started() -> Machines {
+    has_own_shards();
     let mut machines = Machines {
-        lab: TestGroup::on_loopback(4, false, &launch(1)),
+        lab: setup::idle(4, &launch(timeout_factor())),
         running: Default::default(),
     };
     machines.configure([Some(0), Some(1), Some(2), None], SHARDS);
@@ -184,8 +171,10 @@ fn a_shard_is_added_and_all_are_stopped_saved_and_restored() {
             .replace("shards 4", "shards 3"),
     )
     .unwrap();
-    let output = Command::new(ELECTRODE)
-        .args(["member", "remove", "2", "--config"])
+    let output = machines
+        .lab
+        .electrode("member")
+        .args(["remove", "2", "--config"])
         .arg(old)
         .output()
         .unwrap();
@@ -193,7 +182,7 @@ fn a_shard_is_added_and_all_are_stopped_saved_and_restored() {
         String::from_utf8_lossy(&output.stderr).contains("the cluster has a shard 3"),
         "{output:?}"
     );
-    let url = format!("redis://{}:16403", machines.ip(0));
+    let url = machines.url(0, 3);
     let mut last = redis::Client::open(url).unwrap().get_connection().unwrap();
     assert_eq!(
         super::command("config get maxmemory")
@@ -221,7 +210,7 @@ fn a_shard_is_added_and_all_are_stopped_saved_and_restored() {
     (0..3).for_each(|it| signal(machines.pid(it), Signal::SIGTERM));
     for machine in 0..3 {
         assert_eq!(machines.running[machine].as_mut().unwrap().wait(), Some(0));
-        let state_dir = machines.state_dir(machine);
+        let state_dir = machines.lab.state_dir(machine);
         let restore = [
             "restore",
             &backups,
@@ -236,7 +225,10 @@ fn a_shard_is_added_and_all_are_stopped_saved_and_restored() {
     machines.run("cluster check", "one owner");
     machines.count(2, 2);
 
-    let (state_dir, resp) = (machines.state_dir(0), format!("{}:17002", machines.ip(0)));
+    let (state_dir, resp) = (
+        machines.lab.state_dir(0),
+        format!("{}:17002", machines.ip(0)),
+    );
     let replica = |state_dir: &str, more: &[&str], words| {
         expect(
             &machines.lab,

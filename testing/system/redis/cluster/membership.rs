@@ -18,7 +18,7 @@ fn restart(group: &mut Group) {
 
 #[test]
 fn a_group_with_data_becomes_a_cluster_grows_is_drained_and_leaves() {
-    let mut first = Group::start();
+    let mut first = Group::serve(stopped(&[]));
     (0..200).for_each(|it| ask::<()>(&first, &format!("set key:{it} {it}")));
     assert!(error_of(&first, "cluster slots").starts_with("ERR unknown command"));
     ask::<()>(&first, "move key:0 3");
@@ -237,7 +237,7 @@ fn the_file_for_a_new_member_has_the_cluster_with_that_member_in_its_shard() {
 
 #[test]
 fn a_group_that_waits_to_join_serves_on_when_its_last_key_is_removed() {
-    let mut first = Group::start();
+    let mut first = Group::serve(stopped(&[]));
     ask::<()>(&first, "rpush jobs one");
     let second = stopped(&[]);
     let both = lines("test", [(&*first, "slots=0-16383"), (&second, "")]);

@@ -10,6 +10,7 @@ use crate::redis::debian;
 use crate::redis::harness::StopOnDrop;
 use crate::redis::jobs::{acknowledged_through_a_failover, succeeds};
 use crate::redis::programs::{are_installed, installed, program};
+use crate::setup::{self, Part};
 
 /// Runs a tool, in whose arguments HOST and PORT are those of the first replica. Returns its output.
 #[track_caller]
@@ -19,7 +20,11 @@ fn tool(cluster: &Cluster, line: &str) -> String {
         .replace("HOST", &address.ip().to_string())
         .replace("PORT", &address.port().to_string());
     let words: Vec<_> = line.split(' ').collect();
+    let mut access = cluster[0].addresses.cli_flags();
+    // Each group has a certificate of its own.
+    access.extend(setup::has(Part::Tls).then_some("--insecure"));
     let output = Command::new(words[0])
+        .args(&access)
         .args(&words[1..])
         .stdin(Stdio::null())
         .output()
@@ -71,6 +76,10 @@ mod later {
 
     #[test]
     fn valkey_s_tools_rebalance_drain_and_load_a_cluster() {
+        setup::leave_out(
+            &[Part::Tls, Part::Users],
+            "valkey-benchmark lacks some flags of redis-cli",
+        );
         if !electrode_testkit::require_tool("valkey-cli") {
             return;
         }
@@ -122,6 +131,10 @@ mod libraries {
 
     #[test]
     fn bullmq_executes_every_acknowledged_job_through_moves_and_a_failover() {
+        setup::leave_out(
+            &[Part::Tls, Part::Users],
+            "the program takes only addresses",
+        );
         if !are_installed() {
             return;
         }
