@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, anyhow, bail};
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use argh::FromArgs;
 use electrode_config::text::{self, Comments};
 use electrode_redis_machine::acl::{self, prepared};
@@ -94,12 +94,23 @@ fn act(group: &Group<'_>, words: &[String]) -> Result<String> {
     Ok(String::new())
 }
 
-/// The users of an ACL file. One that says `none` lets everyone do everything.
+/// The users of an ACL file. Many tools empty a file before they write it, so one without users is an error.
 pub(crate) fn read_users(file: &Path) -> Result<acl::Users> {
+    read_users_again(file, None)
+}
+
+/// The same for a file that had this digest when it was last read. It may stay without users, since that changes none.
+pub(crate) fn read_users_again(file: &Path, last_digest: Option<&str>) -> Result<acl::Users> {
     let place = || format!("the users file {}", file.display());
     let text = text::read(file, Comments::Separate).with_context(place)?;
-    match text.trim().eq_ignore_ascii_case("none") {
-        true => Ok(acl::Users::default()),
-        false => acl::Users::parse(&text).with_context(place),
+    if text.trim().eq_ignore_ascii_case("none") {
+        return Ok(acl::Users::default());
     }
+    let users = acl::Users::parse(&text).with_context(place)?;
+    ensure!(
+        !text.trim().is_empty() || last_digest == Some(&users.digest().to_string()),
+        "{} has no user: add a line `user NAME RULES`. `user default off` admits nobody, and `none` everyone",
+        place()
+    );
+    Ok(users)
 }

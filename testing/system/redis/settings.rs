@@ -374,3 +374,27 @@ fn a_wrong_setting_or_user_is_named_and_changes_nothing() {
     }
     assert_eq!(state(), before);
 }
+
+#[test]
+fn a_users_file_without_users_is_refused_and_changes_none() {
+    let directory = tempfile::tempdir().unwrap();
+    let (path, name) = file(directory.path(), "users", "user web on >one ~* +@all\n");
+    let mut group = Group::start_with(&[DISK, "--resp-users", &name]);
+    let backup = group.backups()[0];
+    let mut admin = group.poll("the login", || login(&group, backup, "web", "one"));
+    change(&group, &mut admin, "ACL SETUSER later on >two ~* +@all");
+    let refusal = format!("{name} has no user");
+    for text in ["", "\u{feff} \r\n", "# user web on\n"] {
+        fs::write(&path, text).unwrap();
+        let error = send(&mut admin, "ACL LOAD").unwrap_err().to_string();
+        assert!(error.contains(&refusal), "{error}");
+        let (code, printed) = command(&group, &["users", "load", &name]);
+        assert!(code == 2 && printed.contains(&refusal), "{printed}");
+    }
+    group.reload(backup).unwrap();
+    group.wait_logged(backup, &refusal);
+    group.spawn(backup);
+    assert_eq!(group.wait_exit(backup), Some(2));
+    expect_password(&group, "web", "one", "two");
+    expect_password(&group, "later", "two", "one");
+}

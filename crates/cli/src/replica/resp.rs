@@ -23,7 +23,7 @@ use super::flags::{Flags, Quota, Writer};
 use super::key::{client_keys, is_none};
 use super::reload::Reloads;
 use super::sentinel;
-use crate::users::read_users;
+use crate::users::{read_users, read_users_again};
 
 /// The store's front as the command line describes it. Without `--resp` it has no port, and only reports
 /// the flags and evicts.
@@ -137,7 +137,9 @@ impl Front {
         };
         if front.addresses.is_some() {
             front.users_file = (arguments.resp_users.clone()).or_else(|| credential("resp-users"));
-            if let Some(users) = front.users_file.as_deref().map(read_users).transpose()? {
+            if let Some(file) = &front.users_file {
+                let last = (front.settings.settled.as_ref()).and_then(|last| last.get(USERS_FILE));
+                let users = read_users_again(file, last.map(String::as_str))?;
                 (front.settings.given).insert(USERS_FILE.into(), users.digest().to_string());
                 front.settings.users = users;
             }
