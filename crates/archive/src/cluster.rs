@@ -1,4 +1,7 @@
 //! The archive of a cluster: a directory with an archive `shard-NUMBER-GROUP` for each group that has been a shard.
+//!
+//! It belongs to one cluster. Once it has a group, it takes another only if an archived group knows that one as a shard.
+//! A cluster that has started again, empty or from a backup, has the same name and addresses, but no archived group.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -12,7 +15,7 @@ use anyhow::{Context as _, Result, ensure};
 use electrode_config::Config;
 use electrode_replica::query::ask_group;
 use electrode_replica::saved::{group_of, now};
-use electrode_store::cluster::Shard;
+use electrode_store::cluster::{Report, Shard};
 use electrode_vr::GroupId;
 use electrode_wire::Keys;
 
@@ -32,8 +35,15 @@ pub struct ClusterSettings<'a> {
     /// Reads the files, and asks the cluster. Returns all shards' addresses, the keys, and the present shards if the
     /// cluster names them.
     pub load: &'a mut dyn FnMut() -> Result<(Config, Keys, Vec<Shard>)>,
+    /// Requests the report of the group with this configuration. `None`: it sends none.
+    pub report: &'a dyn Fn(&Config, Keys) -> Option<Report>,
     /// `None`: as stored in the archive.
     pub retention: Option<Duration>,
+}
+
+/// The directory of a group's archive.
+fn part_of(directory: &Path, shard: Shard, group: GroupId) -> PathBuf {
+    directory.join(format!("shard-{shard}-{:016x}", group.0))
 }
 
 /// The archives of groups in a directory, in order.
@@ -126,19 +136,21 @@ struct Worker {
     thread: Option<JoinHandle<Result<()>>>,
     /// The last error, and its time.
     failure: Option<(anyhow::Error, Instant)>,
-    /// Whether it has logged that no group answers.
-    has_warned: bool,
+    /// The last reason for waiting that it has logged.
+    waits_for: Option<&'static str>,
 }
 
 impl Worker {
-    /// The group that answers as this shard.
-    fn group(&self) -> Option<GroupId> {
-        let config = self
-            .files
+    fn files(&self) -> (Config, Keys) {
+        self.files
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
-            .0
-            .clone();
+            .clone()
+    }
+
+    /// The group that answers as this shard.
+    fn group(&self) -> Option<GroupId> {
+        let config = self.files().0;
         let answers = ask_group(&config.resolve_known().ok()?.0, LOOK).ok()?;
         let mut reports = answers.into_iter().filter_map(|it| it.report.ok());
         let expected = config.cluster.map(|it| (it.name, it.own));
@@ -159,7 +171,8 @@ impl Worker {
         self.join()
     }
 
-    fn poll(&mut self, directory: &Path, shard: Shard, retention: Option<Duration>) -> Result<()> {
+    /// Notes the end of its thread. Returns whether it is time to start one.
+    fn is_due(&mut self, shard: Shard) -> bool {
         if self.thread.as_ref().is_some_and(JoinHandle::is_finished) {
             match self.join() {
                 Err(error) if !error.is::<OtherGroup>() => {
@@ -169,44 +182,103 @@ impl Worker {
                 _ => eprintln!("shard {shard}: another group has taken its place"),
             }
         }
-        if self.thread.is_some()
-            || self
-                .failure
-                .as_ref()
-                .is_some_and(|it| it.1.elapsed() < RETRY)
-        {
-            return Ok(());
+        self.thread.is_none() && (self.failure.as_ref()).is_none_or(|it| it.1.elapsed() >= RETRY)
+    }
+
+    fn wait(&mut self, shard: Shard, reason: &'static str) {
+        if self.waits_for.replace(reason) != Some(reason) {
+            eprintln!("shard {shard}: {reason}");
         }
-        let group = self.group();
-        if !std::mem::replace(&mut self.has_warned, group.is_none()) && group.is_none() {
-            eprintln!("shard {shard}: no replica answers as that shard; waiting for the group");
-        }
-        if let Some(group) = group {
-            let path = directory.join(format!("shard-{shard}-{:016x}", group.0));
-            let (files, metrics, is_stopped) = (
-                self.files.clone(),
-                self.metrics.clone(),
-                self.is_stopped.clone(),
-            );
-            let work = move || {
-                let load = move || Ok(files.lock().unwrap_or_else(PoisonError::into_inner).clone());
-                let settings = Settings {
-                    access: Access::read(Box::new(load))?,
-                    retention,
-                };
-                run_for(&path, Some(group), settings, &metrics, &|| {
-                    is_stopped.load(Ordering::Relaxed)
-                })
+    }
+
+    fn start(
+        &mut self,
+        directory: &Path,
+        shard: Shard,
+        group: GroupId,
+        retention: Option<Duration>,
+    ) -> Result<()> {
+        let path = part_of(directory, shard, group);
+        let (files, metrics, is_stopped) = (
+            self.files.clone(),
+            self.metrics.clone(),
+            self.is_stopped.clone(),
+        );
+        let work = move || {
+            let load = move || Ok(files.lock().unwrap_or_else(PoisonError::into_inner).clone());
+            let settings = Settings {
+                access: Access::read(Box::new(load))?,
+                retention,
             };
-            self.thread = Some(
-                thread::Builder::new()
-                    .name(format!("shard {shard}"))
-                    .spawn(work)?,
-            );
-            self.failure = None;
-        }
+            run_for(&path, Some(group), settings, &metrics, &|| {
+                is_stopped.load(Ordering::Relaxed)
+            })
+        };
+        self.thread = Some(
+            thread::Builder::new()
+                .name(format!("shard {shard}"))
+                .spawn(work)?,
+        );
+        (self.failure, self.waits_for) = (None, None);
         Ok(())
     }
+}
+
+/// The workers at whose addresses an archived group answers.
+fn archived<'a>(
+    workers: &'a BTreeMap<Shard, Worker>,
+    directory: &Path,
+) -> impl Iterator<Item = &'a Worker> {
+    workers.iter().filter_map(move |(shard, worker)| {
+        part_of(directory, *shard, worker.group()?)
+            .exists()
+            .then_some(worker)
+    })
+}
+
+/// Starts the threads that are due. It fails if all shards are of another cluster.
+fn start_due(
+    workers: &mut BTreeMap<Shard, Worker>,
+    directory: &Path,
+    settings: &ClusterSettings<'_>,
+) -> Result<()> {
+    let report = |worker: &Worker| {
+        let (config, keys) = worker.files();
+        (settings.report)(&config, keys)
+    };
+    let due =
+        (workers.iter_mut()).filter_map(|(shard, worker)| worker.is_due(*shard).then_some(*shard));
+    let (is_empty, mut strangers) = (parts(directory).is_empty(), 0);
+    for shard in due.collect::<Vec<_>>() {
+        let is_known = |new: Report| {
+            let mut reports = archived(workers, directory).filter_map(report);
+            reports.any(|old| old.known.get(&shard) == Some(&new.profile.incarnation))
+        };
+        let group = workers[&shard].group();
+        let belongs = group.is_some_and(|group| {
+            is_empty
+                || part_of(directory, shard, group).exists()
+                || report(&workers[&shard]).is_some_and(is_known)
+        });
+        let worker = workers.get_mut(&shard).expect("it is due");
+        match group {
+            Some(group) if belongs => worker.start(directory, shard, group, settings.retention)?,
+            Some(_) => {
+                strangers += 1;
+                worker.wait(shard, "waiting until an archived group knows the new one");
+            }
+            None => worker.wait(
+                shard,
+                "no replica answers as that shard; waiting for the group",
+            ),
+        }
+    }
+    ensure!(
+        strangers == 0 || strangers < workers.len(),
+        "{} is the archive of another cluster: it has none of the groups that answer. A new or restored cluster needs a new directory",
+        directory.display()
+    );
+    Ok(())
 }
 
 /// Removes the archives of former groups whose last moment is older than the retention time. That of a present shard
@@ -248,7 +320,7 @@ fn stored_retention(directory: &Path) -> Option<Duration> {
 /// Returns after a signal, or when the archives of all shards have failed.
 pub fn run(
     path: &Path,
-    settings: ClusterSettings<'_>,
+    mut settings: ClusterSettings<'_>,
     metrics: &Metrics,
     is_stopped: &dyn Fn() -> bool,
 ) -> Result<()> {
@@ -262,17 +334,18 @@ pub fn run(
         "{} has other files than those of a cluster's archive; name such an archive or an empty directory",
         path.display()
     );
-    let (retention, mut workers) = (
-        settings.retention.or_else(|| stored_retention(path)),
-        BTreeMap::new(),
-    );
+    settings.retention = settings.retention.or_else(|| stored_retention(path));
+    let (retention, mut workers) = (settings.retention, BTreeMap::new());
     let (mut warned, mut expired) = (None, Instant::now());
     let mut look = |workers: &mut BTreeMap<Shard, Worker>| {
         match (settings.load)() {
             Ok((config, keys, present)) => {
                 follow_list(workers, (&config, keys), &present, metrics)?;
                 if expired.elapsed() >= RETRY {
-                    expire(path, &present, retention.map_or(RETENTION_MS, millis))?;
+                    // Another cluster's list of shards must remove nothing.
+                    if archived(workers, path).next().is_some() {
+                        expire(path, &present, retention.map_or(RETENTION_MS, millis))?;
+                    }
                     expired = Instant::now();
                 }
             }
@@ -281,7 +354,7 @@ pub fn run(
             }
             Err(_) => {}
         }
-        (workers.iter_mut()).try_for_each(|(shard, it)| it.poll(path, *shard, retention))?;
+        start_due(workers, path, &settings)?;
         let have_failed = workers.values().all(|it| it.failure.is_some());
         let failure = workers
             .values_mut()
@@ -323,7 +396,7 @@ fn follow_list(
             is_stopped: Arc::default(),
             thread: None,
             failure: None,
-            has_warned: false,
+            waits_for: None,
         });
         *worker.files.lock().unwrap_or_else(PoisonError::into_inner) = files;
     }

@@ -15,7 +15,7 @@ use electrode_archive::{Access, ClusterSettings, Filter, Metrics, Moment, Reader
 use electrode_wire::Keys;
 
 use crate::arguments::USAGE;
-use crate::cluster::{Lister, shares_machines};
+use crate::cluster::{Lister, report_of, shares_machines};
 use crate::member::config_and_keys;
 use crate::signals::StopSignal;
 
@@ -190,7 +190,11 @@ impl Archive {
         let retention = self.retention;
         electrode_archive::follow_cluster(
             &self.directory,
-            ClusterSettings { load, retention },
+            ClusterSettings {
+                load,
+                report: &|config, keys| report_of(config, ClientKey::of_group(keys.own).as_ref()),
+                retention,
+            },
             &metrics,
             &is_stopped,
         )

@@ -14,10 +14,13 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, bail, ensure};
 use electrode::store::Store;
 use electrode::{Client, ClientKey, Config};
-use electrode_store::cluster::{Op, Reply, Shard, SlotMap};
+use electrode_store::cluster::{Op, Reply, Report, Shard, SlotMap};
 
 /// The pause before the groups are asked again whether they agree.
 const RETRY: Duration = Duration::from_millis(100);
+
+/// How long [`report_of`] waits.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The cluster doesn't hold still, or isn't the configured one.
 #[derive(Debug, thiserror::Error)]
@@ -70,6 +73,15 @@ fn client(config: &Config, key: Option<&ClientKey>) -> Result<Client> {
         Some(key) => Client::connect_with_key(config, key.clone())?,
         None => Client::connect(config)?,
     })
+}
+
+/// A group's report, if it sends one soon.
+pub(crate) fn report_of(config: &Config, key: Option<&ClientKey>) -> Option<Report> {
+    let client = client(config, key).ok()?.with_deadline(REPORT_TIMEOUT);
+    match Reply::decode(&smol::block_on(client.read(Op::Report.encode(0, false))).ok()?) {
+        Reply::Report(Some(report)) => Some(*report),
+        _ => None,
+    }
 }
 
 /// Asks a cluster for its shards.

@@ -87,6 +87,7 @@ const GATE: &[&str] = &[
     "cli/system::redis::aof::",
     "cli/system::redis::archive::a_gap",
     "cli/system::redis::archive::every_moment",
+    "cli/system::redis::cluster::archive::a_replaced",
     "cli/system::redis::cluster::chaos::",
     "cli/system::redis::cluster::command::",
     "cli/system::redis::cluster::data::",

@@ -122,3 +122,41 @@ fn every_moment_of_a_move_is_restored_with_all_keys() {
         "a shard's files are missing",
     );
 }
+
+#[test]
+fn a_replaced_shard_is_archived_and_a_cluster_that_starts_again_empty_is_not() {
+    let (directory, mut cluster) = (
+        tempfile::tempdir().unwrap(),
+        Cluster::start(&super::ONE_FULL, &[]),
+    );
+    let [archive, file] =
+        ["archive", "dump.rdb"].map(|name| directory.path().join(name).display().to_string());
+    cluster.client().call::<()>("set key kept");
+    let command = ["archive", &archive, "--cluster"];
+    let mut archiver = Background::start(&cluster[0], &command);
+    archiver.wait_printed("saved a checkpoint", 2);
+    let start_empty = |groups: &mut [Group]| {
+        for group in groups.iter_mut() {
+            for replica in 0..3 {
+                group.kill(replica);
+                std::fs::remove_dir_all(group.state_dir(replica)).unwrap();
+            }
+        }
+        groups
+            .iter_mut()
+            .for_each(|group| group.start_all().unwrap());
+    };
+    start_empty(&mut cluster.0[1..]);
+    archiver.wait_printed("shard 1: saved a checkpoint", 2);
+
+    start_empty(&mut cluster.0);
+    archiver.expect_end(1, "needs a new directory");
+    // Its unit starts it again.
+    expect(&cluster[0], &command, 1, "needs a new directory");
+    expect(
+        &cluster[0],
+        &["restore", &archive, "--rdb", &file],
+        0,
+        "dump.rdb: 1 keys",
+    );
+}
