@@ -193,6 +193,8 @@ pub struct Coordinator {
     describing: Option<Ticket>,
     amending: Option<Ticket>,
     purging: Option<Ticket>,
+    /// Whether the state is known to be this group's own.
+    is_own_state: bool,
     /// What keeps the group from joining, or from reaching another.
     pub problem: Option<String>,
     /// How its users, functions or settings differ from another group's.
@@ -205,6 +207,17 @@ impl Coordinator {
     /// `nodes` are the group's replicas, this one first.
     pub fn poll(&mut self, turn: &mut Turn<'_>, plan: Option<&Plan>, nodes: &[Node]) {
         let (now, cluster) = (turn.now, turn.store.cluster());
+        // A restored state looks like its original's until the group has executed an op.
+        self.is_own_state = self.is_own_state
+            || cluster.is_none()
+            || Ticket::take(&mut self.describing, now).is_some_and(|result| result.is_ok());
+        if !self.is_own_state {
+            if self.describing.is_none() {
+                self.describing = Some(turn.ask_own(&Op::Describe(nodes.to_vec())));
+            }
+            self.deadline = now.plus(turn.times.tick());
+            return;
+        }
         let problem = match (plan, cluster.filter(|it| it.is_member())) {
             (None, _) => Some(
                 "the primary's configuration has no `cluster` line: add it, or leave the cluster by CLUSTER RESET".to_owned(),

@@ -19,6 +19,11 @@ pub(super) struct Reports {
 impl Reports {
     pub(super) fn poll(&mut self, turn: &mut Turn<'_>, plan: &Plan) {
         let cluster = turn.store.cluster();
+        // A restored state has the original's addresses, until the group's proposal drops them.
+        if cluster.is_some_and(|restored| restored.own.incarnation == 0) {
+            *self = Reports::default();
+            return;
+        }
         self.follow_file(plan, cluster);
         let places = self.places(plan, cluster);
         let is_peer = |shard: &Shard| cluster.is_some_and(|it| it.peers.contains_key(shard));

@@ -1,5 +1,6 @@
 //! Backup, restore, export and import of a whole cluster.
 
+use std::net::UdpSocket;
 use std::path::Path;
 use std::process::Stdio;
 
@@ -241,4 +242,45 @@ fn a_restored_cluster_waits_until_a_shard_that_was_added_later_is_emptied() {
     cluster.0[2].start_all().unwrap();
     cluster.wait_agreed();
     expect_keys(&cluster);
+}
+
+#[test]
+fn a_restored_copy_sends_nothing_to_the_addresses_of_its_original() {
+    let (directory, mut original) = (tempfile::tempdir().unwrap(), Cluster::start(&["", ""], &[]));
+    let (backups, mut client) = (directory.path().join("backups"), original.client());
+    for key in ["a", "b"] {
+        client.call::<()>(&format!("set {key} saved"));
+    }
+    let backup = ["backup", "--cluster", "--output", backups.to_str().unwrap()];
+    expect(&original[0], &backup, 0, "shard-1.backup");
+    for group in &mut original.0 {
+        (0..3).for_each(|replica| group.kill(replica));
+    }
+    let addresses = original.iter().flat_map(|group| &(**group).addresses);
+    let sockets: Vec<_> = addresses
+        .map(|address| UdpSocket::bind(address).unwrap())
+        .collect();
+
+    // A file that lacks the other shard leaves a group only the addresses in its state.
+    let groups = [stopped(&[]), stopped(&[])];
+    let all = lines("test", groups.iter().map(|group| (group, "")));
+    configure(&groups[0], all.split("shard 1").next().unwrap());
+    configure(&groups[1], &all);
+    for (shard, group) in groups.iter().enumerate() {
+        restore(group, &backups.join(format!("shard-{shard}.backup")));
+    }
+    let copy = Cluster(groups.map(Group::serve).into());
+    wait_shown(&copy[0], "the cluster has a shard 1");
+    configure(&copy[0], &all);
+    copy.wait_agreed();
+    for key in ["a", "b"] {
+        assert_eq!(copy.client().call::<String>(&format!("get {key}")), "saved");
+    }
+    for socket in sockets {
+        socket.set_nonblocking(true).unwrap();
+        assert!(
+            socket.recv(&mut [0; 64]).is_err(),
+            "{socket:?} got a request"
+        );
+    }
 }
