@@ -209,6 +209,12 @@ fn begin_within(
         match begin(&answers, key, replica) {
             Err(SavedError::Group(MembershipError::NotYet(_) | MembershipError::Silent))
                 if Instant::now() < until => {}
+            // A voter that is busy or restarts may complete the quorum.
+            Err(SavedError::NoQuorum { .. })
+                if Instant::now() < until
+                    && answers
+                        .iter()
+                        .any(|answer| answer.votes && answer.report.is_err()) => {}
             begun => return begun,
         }
     }

@@ -3,6 +3,7 @@
 use std::os::unix::fs::PermissionsExt as _;
 
 use super::*;
+use crate::redis::source::Background;
 
 /// A new group of one starts with this backup, and has the key.
 #[track_caller]
@@ -132,4 +133,16 @@ fn a_backup_does_not_wait_for_the_one_before() {
         ok(&group, &["backup", "--out", text(&out), "--timeout", "0"]);
     }
     assert_restores(&out);
+}
+
+#[test]
+fn a_backup_waits_for_a_quorum_until_its_timeout() {
+    let group = started(3, DISK);
+    let (out, backups) = (directory(&group).join("backup"), group.backups());
+    let back_up = |timeout| ["backup", "--out", text(&out), "--timeout", timeout];
+    backups.iter().for_each(|backup| group.pause(*backup));
+    let mut patient = Background::start(&group, &back_up("120"));
+    assert_eq!(group.run(&back_up("1")).status.code(), Some(3));
+    backups.iter().for_each(|backup| group.resume(*backup));
+    patient.expect_end(0, "the state");
 }
