@@ -4,7 +4,6 @@ use super::archive::Archive;
 use super::harness::Group;
 use super::source::{DEBIAN, Source, call, expect};
 use crate::recovery::recipes::follow_on;
-use crate::setup::{self, Part};
 use crate::setup::{self, Part, manual};
 
 #[test]
