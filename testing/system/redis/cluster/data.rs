@@ -1,14 +1,14 @@
 //! Backup, restore, export and import of a whole cluster.
 
+use std::net::UdpSocket;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use electrode_lab::{TestGroup, wait_until};
 
 use super::harness::{Cluster, ask, configure, error_of, lines, stopped, wait_shown};
 use crate::Running;
 use crate::redis::harness::Group;
-use crate::redis::jobs::succeeds;
 use crate::redis::source::{LIBRARY, expect};
 
 pub(super) const KEYS: u32 = 300;
@@ -142,7 +142,7 @@ fn a_group_with_keys_from_elsewhere_stops_serving_until_it_is_emptied() {
     if !electrode_testkit::require_tool("redis-cli") {
         return;
     }
-    let (directory, outside) = (tempfile::tempdir().unwrap(), Group::start());
+    let (directory, outside) = (tempfile::tempdir().unwrap(), Group::serve(stopped(&[])));
     let (file, dump) = (
         directory.path().join("backup"),
         directory.path().join("dump.rdb"),
@@ -165,12 +165,10 @@ fn a_group_with_keys_from_elsewhere_stops_serving_until_it_is_emptied() {
     lost.start_all().unwrap();
     wait_shown(lost, "it has keys, and the cluster exists already");
     assert!(error_of(lost, "set a 3").starts_with("CLUSTERDOWN"));
-    let url = lost.addresses.url(lost.primary());
-    succeeds(
-        Command::new("redis-cli")
-            .args(["-u", &url, "--rdb"])
-            .arg(&dump),
-    );
+    let saved = lost
+        .addresses
+        .redis_cli(lost.primary(), &["--rdb", dump.to_str().unwrap()]);
+    assert!(saved.status.success(), "{saved:?}");
     ask::<()>(lost, "flushall");
     cluster.wait_agreed();
     expect(
@@ -244,4 +242,45 @@ fn a_restored_cluster_waits_until_a_shard_that_was_added_later_is_emptied() {
     cluster.0[2].start_all().unwrap();
     cluster.wait_agreed();
     expect_keys(&cluster);
+}
+
+#[test]
+fn a_restored_copy_sends_nothing_to_the_addresses_of_its_original() {
+    let (directory, mut original) = (tempfile::tempdir().unwrap(), Cluster::start(&["", ""], &[]));
+    let (backups, mut client) = (directory.path().join("backups"), original.client());
+    for key in ["a", "b"] {
+        client.call::<()>(&format!("set {key} saved"));
+    }
+    let backup = ["backup", "--cluster", "--output", backups.to_str().unwrap()];
+    expect(&original[0], &backup, 0, "shard-1.backup");
+    for group in &mut original.0 {
+        (0..3).for_each(|replica| group.kill(replica));
+    }
+    let addresses = original.iter().flat_map(|group| &(**group).addresses);
+    let sockets: Vec<_> = addresses
+        .map(|address| UdpSocket::bind(address).unwrap())
+        .collect();
+
+    // A file that lacks the other shard leaves a group only the addresses in its state.
+    let groups = [stopped(&[]), stopped(&[])];
+    let all = lines("test", groups.iter().map(|group| (group, "")));
+    configure(&groups[0], all.split("shard 1").next().unwrap());
+    configure(&groups[1], &all);
+    for (shard, group) in groups.iter().enumerate() {
+        restore(group, &backups.join(format!("shard-{shard}.backup")));
+    }
+    let copy = Cluster(groups.map(Group::serve).into());
+    wait_shown(&copy[0], "the cluster has a shard 1");
+    configure(&copy[0], &all);
+    copy.wait_agreed();
+    for key in ["a", "b"] {
+        assert_eq!(copy.client().call::<String>(&format!("get {key}")), "saved");
+    }
+    for socket in sockets {
+        socket.set_nonblocking(true).unwrap();
+        assert!(
+            socket.recv(&mut [0; 64]).is_err(),
+            "{socket:?} got a request"
+        );
+    }
 }
