@@ -17,7 +17,7 @@ use electrode_testkit::setup::Setup;
 
 use crate::cargo::{Part, cargo};
 use crate::tools::{self, Needed};
-use crate::{FEATURES, checks};
+use crate::{FEATURES, checks, sim};
 use report::Report;
 use sandbox::Sandbox;
 use schedule::Planned;
@@ -32,7 +32,7 @@ pub(crate) struct Test {
     #[argh(positional)]
     filter: Option<String>,
 
-    /// run everything: also the gate, all set-ups, all seeds, mutations, programs written for Redis, `cargo install`, and every VM scenario on every kernel
+    /// run everything: also the gate, all set-ups, all seeds, programs written for Redis, `cargo install`, and every VM scenario on every kernel
     #[argh(switch)]
     all: bool,
 
@@ -45,7 +45,7 @@ pub(crate) struct Test {
     setup: Option<Setup>,
 }
 
-/// run what CI adds to `test`: lints, docs, packages, API listings, more seeds, real clients, Nix, some VMs
+/// run what CI adds to `test`: lints, docs, packages, API listings, more seeds, mutations, real clients, Nix, some VMs
 #[derive(FromArgs, Debug)]
 #[argh(subcommand, name = "gate")]
 pub(crate) struct Gate {}
@@ -107,9 +107,16 @@ pub(crate) fn gate() -> Result<()> {
     let chosen = |suite: &Suite, test: &str| {
         matches!(tiers::of(&suite.qualified(test)), Tier::Scaled | Tier::Gate)
     };
-    run(&suites, chosen, Mode::Full, &mut report)?;
-    gate_checks(&suites, &mut report)?;
-    report.command("virtual machines", &mut xtask(&["vm", "--test"])?);
+    sim::while_building_mutations(|| -> Result<()> {
+        run(&suites, chosen, Mode::Full, &mut report)?;
+        gate_checks(&suites, &mut report)?;
+        // Most of these scenarios use one CPU.
+        report.commands([
+            ("virtual machines", &mut xtask(&["vm", "--test"])?),
+            ("mutations", &mut xtask(&["sim", "--mutations"])?),
+        ]);
+        Ok(())
+    })??;
     report.close()
 }
 
@@ -181,7 +188,7 @@ fn gate_checks(suites: &[Suite], report: &mut Report) -> Result<()> {
     })
 }
 
-/// The gate without its test binaries and virtual machines. A failed check doesn't stop the others.
+/// The gate without its test binaries, mutations and virtual machines. A failed check doesn't stop the others.
 fn other_checks(report: &mut Report) -> Result<()> {
     for (name, check) in checks::ALL {
         report.check(name, Part::new(name).run(check));

@@ -5,7 +5,7 @@ use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::time::Instant;
-use std::{env, fs, io};
+use std::{env, fs, io, panic, thread};
 
 use anyhow::{Context, Result, bail};
 use electrode_testkit::SKIPPED;
@@ -72,10 +72,23 @@ impl Report {
 
     /// Runs a command, shows its output, and counts the tests in it.
     pub(super) fn command(&mut self, name: &'static str, command: &mut Command) {
-        match Part::new(name).run(|| tee(command)) {
-            Ok(outcome) => self.add(name, &outcome),
-            Err(error) => self.check(name, Err(error)),
-        }
+        self.commands([(name, command)]);
+    }
+
+    /// The same for commands that run at the same time.
+    pub(super) fn commands<const N: usize>(&mut self, commands: [(&'static str, &mut Command); N]) {
+        thread::scope(|scope| {
+            let running = commands.map(|(name, command)| {
+                let run = move || Part::new(name).run(|| tee(command));
+                (name, scope.spawn(run))
+            });
+            for (name, thread) in running {
+                match thread.join().unwrap_or_else(|it| panic::resume_unwind(it)) {
+                    Ok(outcome) => self.add(name, &outcome),
+                    Err(error) => self.check(name, Err(error)),
+                }
+            }
+        });
     }
 
     /// Records a check that has no tests.
@@ -254,12 +267,11 @@ mod tests {
     }
 
     #[test]
-    fn each_command_has_its_own_result() {
+    fn each_of_two_commands_at_a_time_has_its_own_result() {
         let mut report = Report::default();
         let mut good = Command::new("echo");
         good.arg("test result: ok. 3 passed; 0 failed");
-        report.command("bad", &mut Command::new("false"));
-        report.command("good", &mut good);
+        report.commands([("bad", &mut Command::new("false")), ("good", &mut good)]);
         assert_eq!((report.passed, report.failed), (3, vec!["bad".to_owned()]));
     }
 
