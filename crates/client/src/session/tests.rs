@@ -765,3 +765,20 @@ fn an_append_asks_once_more_for_its_number_and_then_fails() {
     }
     assert_eq!(failures(&mut session), [(1, RequestError::NoNumber)]);
 }
+
+#[test]
+fn a_session_may_give_a_request_its_whole_time_after_the_registration() {
+    for (mut session, expires) in [
+        (new_session(3), true),
+        (new_session(3).excusing_registration(), false),
+    ] {
+        session
+            .submit(Time(NOW.0 - 900 * MS), 1, vec![1], after(100))
+            .unwrap();
+        register(&mut session, (0, 0), NOW);
+        session.on_time(after(999));
+        assert_eq!(session.poll_failed().is_some(), expires);
+        session.on_time(after(1000));
+        assert_eq!(session.poll_failed().is_some(), !expires);
+    }
+}

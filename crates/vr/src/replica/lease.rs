@@ -49,6 +49,13 @@ impl<S: StateMachine> Replica<S> {
             let reply = result.map_or(Reply::NotRead, |bytes| Reply::Done(bytes.into()));
             return self.reply(asker, reply);
         }
+        // A client repeats its read many times within one slow sync, and those copies would fill the window.
+        let mut uncommitted = (self.commit.0 + 1..).map_while(|op| self.log.entry(OpNumber(op)));
+        if self.waits_for_slow_disks()
+            && uncommitted.any(|entry| (entry.client, entry.request) == (client, request))
+        {
+            return self.ignore_request_in_flight();
+        }
         if !self.primary.has_room(&self.config.limits) {
             return self.reply_busy(asker);
         }

@@ -122,6 +122,11 @@ impl<S: StateMachine> Replica<S> {
         holds.then_some(peer.slow.wait_ns)
     }
 
+    /// Whether slow disks hold up this primary's commits.
+    pub(super) fn waits_for_slow_disks(&self) -> bool {
+        self.awaits_disks() || self.disk_allowance_ns() > 0
+    }
+
     /// How much longer this primary waits before it resigns. That is 0 if a quorum with fast disks could do better.
     pub(super) fn disk_allowance_ns(&self) -> u64 {
         if self.now >= self.speed.reports_until {

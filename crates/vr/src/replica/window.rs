@@ -19,6 +19,9 @@ const SLOW: u64 = 5;
 /// A further Prepare waits until the queue has so many times `Limits::batch_bytes`, or `Limits::batch_ops`.
 const BACKLOG: usize = 12;
 
+/// While slow disks hold up the commits, a further Prepare leaves at this interval (rule 46).
+const DISK_PAUSE_NS: u64 = 100_000_000;
+
 /// A sender's window in bytes, which follows the rate of acknowledgements.
 #[derive(Clone, Copy, Debug, Default, Hash)]
 pub struct Window {
@@ -68,13 +71,22 @@ impl<S: StateMachine> Replica<S> {
             .is_slower_than(self.config.timing.resend / SLOW)
             && (queued >= limits.batch_ops || queued_bytes > BACKLOG * limits.batch_bytes)
             && kept(Rule::WindowFollowsLink);
+        // A request that waited for the window would take twice as many syncs.
+        let follows_disks = self.waits_for_slow_disks()
+            && (primary.flights.back())
+                .is_some_and(|last| last.begun.plus(DISK_PAUSE_NS) <= self.now);
         // Backups of every release take so many ops.
         let has_room = || {
             let ops = self.log.op().0 - self.commit.0 + limits.batch_ops as u64;
-            let most = primary.window.bytes(self.now).min(self.retained_bytes().0);
+            let most = if follows_disks {
+                WINDOW_BYTES
+            } else {
+                primary.window.bytes(self.now)
+            };
+            let most = most.min(self.retained_bytes().0);
             ops <= limits.uncommitted() / 2 && self.log.bytes_after(self.commit) < most
         };
-        (is_wanted && primary.sent_to == self.log.op() && has_room())
+        ((is_wanted || follows_disks) && primary.sent_to == self.log.op() && has_room())
             .then(|| limits.chunk_bytes.max(limits.batch_bytes))
     }
 }
