@@ -115,8 +115,8 @@ pub struct Session {
     numbers: bool,
     /// Whether other sessions of this process have requests in flight.
     crowded: bool,
-    /// Whether the wait for a registration is added to the deadlines.
-    excuses_registration: bool,
+    /// How long the last request or registration took, if deadlines follow that.
+    latency_ns: Option<u64>,
 }
 
 /// What the caller wants to hear of a request.
@@ -330,7 +330,7 @@ impl Session {
             failed: VecDeque::new(),
             numbers: false,
             crowded: false,
-            excuses_registration: false,
+            latency_ns: None,
         };
         session.reader = ClientId(session.random() | RequestNumber::READS);
         session.renew();
@@ -638,6 +638,9 @@ impl Session {
         }
         let pending = self.pending.remove(index)?;
         self.left = None;
+        if let Some(latency) = &mut self.latency_ns {
+            *latency = now.0.saturating_sub(pending.asked.since.0);
+        }
         self.retire_if_nobody_waits();
         self.admit(now);
         if lacks_number {
@@ -865,9 +868,12 @@ impl Session {
             if self.next.0 - oldest.0 >= self.settings.window as u64 {
                 return;
             }
-            let Some(asked) = self.queue.pop_front() else {
+            let Some(mut asked) = self.queue.pop_front() else {
                 return;
             };
+            let timeout = asked.deadline.0.saturating_sub(asked.since.0);
+            let latency = self.latency_ns.unwrap_or(0).min(timeout);
+            asked.deadline = asked.deadline.plus(latency.saturating_mul(2));
             let number = self.next;
             self.next = RequestNumber(number.0 + 1);
             self.pending.push_back(Pending::new(number, asked, now));

@@ -19,6 +19,7 @@ pub(super) struct Registration {
     pub(super) due: Due,
     /// Whether the group has no room for it, or gets too many.
     refused: bool,
+    since: Time,
 }
 
 impl Registration {
@@ -28,16 +29,18 @@ impl Registration {
             retry_at: now,
             due: Due::Primary,
             refused: false,
+            since: now,
         }
     }
 }
 
 impl Session {
-    /// The same, but a request that has waited for a registration gets its whole time again. On slow disks it
-    /// would otherwise expire in flight, which ends the session, and the next one would wait again.
+    /// The same, but a request in flight also gets twice the time that the last one or the registration took, up to
+    /// twice its own timeout. On slow disks it would otherwise expire, which ends the session, and the next one
+    /// would spend its time on a registration.
     #[must_use]
-    pub fn excusing_registration(mut self) -> Session {
-        self.excuses_registration = true;
+    pub fn allowing_for_latency(mut self) -> Session {
+        self.latency_ns = Some(0);
         self
     }
 
@@ -81,11 +84,8 @@ impl Session {
         match reply.reply {
             ReplyRef::Registered(client) => {
                 self.client = Some(client);
-                if self.excuses_registration {
-                    for queued in &mut self.queue {
-                        let waited = now.0.saturating_sub(queued.since.0);
-                        (queued.since, queued.deadline) = (now, queued.deadline.plus(waited));
-                    }
+                if let Some(latency) = &mut self.latency_ns {
+                    *latency = now.0.saturating_sub(asked.since.0).max(*latency);
                 }
                 self.registration = None;
                 self.admit(now);

@@ -767,18 +767,18 @@ fn an_append_asks_once_more_for_its_number_and_then_fails() {
 }
 
 #[test]
-fn a_session_may_give_a_request_its_whole_time_after_the_registration() {
+fn a_session_may_give_a_request_more_time_after_a_slow_registration() {
     for (mut session, expires) in [
         (new_session(3), true),
-        (new_session(3).excusing_registration(), false),
+        (new_session(3).allowing_for_latency(), false),
     ] {
         session
             .submit(Time(NOW.0 - 900 * MS), 1, vec![1], after(100))
             .unwrap();
         register(&mut session, (0, 0), NOW);
-        session.on_time(after(999));
+        session.on_time(after(1899));
         assert_eq!(session.poll_failed().is_some(), expires);
-        session.on_time(after(1000));
+        session.on_time(after(1900));
         assert_eq!(session.poll_failed().is_some(), !expires);
     }
 }

@@ -48,7 +48,7 @@ fn key<'a>(replica: &Local<'a>) -> Option<&'a ClientKey> {
 impl Link {
     pub(super) fn new(for_session: u64, for_parts: u64) -> Link {
         Link {
-            session: Session::new(Settings::new(MAX_REPLICAS), for_session).excusing_registration(),
+            session: Session::new(Settings::new(MAX_REPLICAS), for_session).allowing_for_latency(),
             epoch: None,
             endpoint: Endpoint::new(Parts::new(CLIENT, Key::UNKEYED, [for_parts, !for_parts])),
             datagram: Vec::new(),
