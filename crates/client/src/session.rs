@@ -872,7 +872,7 @@ impl Session {
                 return;
             };
             let timeout = asked.deadline.0.saturating_sub(asked.since.0);
-            let latency = self.latency_ns.unwrap_or(0).min(timeout);
+            let latency = self.latency_ns().min(timeout);
             asked.deadline = asked.deadline.plus(latency.saturating_mul(2));
             let number = self.next;
             self.next = RequestNumber(number.0 + 1);

@@ -44,6 +44,12 @@ impl Session {
         self
     }
 
+    /// The time that the last request or the registration took; 0 unless this session allows for it.
+    #[must_use]
+    pub fn latency_ns(&self) -> u64 {
+        self.latency_ns.unwrap_or(0)
+    }
+
     pub(super) fn transmit_registration(
         &mut self,
         now: Time,

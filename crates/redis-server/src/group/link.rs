@@ -73,6 +73,10 @@ impl Link {
         Some(members.voters().count())
     }
 
+    pub(super) fn latency_ns(&self) -> u64 {
+        self.session.latency_ns()
+    }
+
     pub(super) fn has_other_primary(&self, one: View, other: View) -> bool {
         one != other
             && self

@@ -70,7 +70,9 @@ impl Presence {
             && own.is_some()
             && down != context.service.topology.down;
         let known = self.unreported.filter(|it| it.0 == down);
-        self.unreported = is_news.then(|| known.unwrap_or((down, now)));
+        // The report holds up writes until the log is committed, so on slow disks the first ones after a failover go first.
+        let latency = (context.ops.link.latency_ns()).min(context.service.settings.timeout_ns());
+        self.unreported = is_news.then(|| known.unwrap_or((down, now.plus(3 * latency))));
         let commands: Commands = match self.unreported {
             _ if !may_send || self.retry_at.is_some() => return,
             _ if !self.is_announced => Ports::command(own, context.standing.index.0),
