@@ -91,7 +91,8 @@ impl Endpoint {
         };
         let name = question(header);
         if header.flags & FLAG_PACKS != 0 {
-            return lanes_of(&mut self.replicas, to).is_some_and(|it| it.takes(now, name, request));
+            return lanes_of(&mut self.replicas, to)
+                .is_some_and(|it| it.takes(now, name, request) || it.keeps(now, name, request));
         }
         let mut all = self.replicas.iter();
         all.any(|it| it.holds_back(now, to, name, request.len()))

@@ -11,6 +11,7 @@ use electrode_vr::rules::{Rule, kept};
 use electrode_wire::claim::ClientClaim;
 use electrode_wire::{Cookie, Kind};
 
+use crate::MS;
 use crate::backoff::Backoff;
 use crate::cargo::{Cargo, Name};
 use crate::clients::IDLE;
@@ -34,6 +35,10 @@ const REPLY_FACTOR: u64 = 8;
 
 /// A request's time counts up to so many nanoseconds for each byte: 8 Mbit/s. More is due to a stall.
 const MOST_NS_PER_BYTE: u64 = 1000;
+
+/// For so long, and up to this number, requests wait for a stream that is being opened.
+const OPENING: u64 = 250 * MS;
+const WAITING: usize = 64;
 
 #[derive(Debug)]
 enum Connection {
@@ -124,6 +129,9 @@ pub(crate) struct Lanes {
     /// In the stream's order. An answer removes its request, and those that it has overtaken.
     unanswered: VecDeque<Unanswered>,
     last_answer: Time,
+    /// The requests that wait for the stream, and until when. Only an open stream clears that time.
+    waiting: Vec<(Name, Vec<u8>)>,
+    waits_until: Option<Time>,
     last_arrival: Time,
     /// Whether the last request above [`LOSSY_BYTES`] took long; `None` before the first.
     is_narrow: Option<bool>,
@@ -141,6 +149,8 @@ impl Lanes {
             replies: Lane::default(),
             unanswered: VecDeque::new(),
             last_answer: Time(0),
+            waiting: Vec::new(),
+            waits_until: None,
             last_arrival: Time(0),
             is_narrow: None,
             last_read: Time(0),
@@ -159,6 +169,9 @@ impl Lanes {
     /// Whether a retransmission, to any replica, is left out: this stream was given the request, and it
     /// or the queue before it is getting on.
     pub(crate) fn holds_back(&self, now: Time, to: SocketAddr, name: Name, bytes: usize) -> bool {
+        if Some(now) < self.waits_until && self.waiting.iter().any(|(known, _)| *known == name) {
+            return true;
+        }
         let Some(Connection::Outgoing(stream)) = &self.requests.connection else {
             return false;
         };
@@ -206,6 +219,20 @@ impl Lanes {
             goes_to_others: false,
         });
         true
+    }
+
+    /// Keeps a request until the stream is open. On a narrow link its fragments would starve the handshake.
+    pub(crate) fn keeps(&mut self, now: Time, name: Name, request: &[u8]) -> bool {
+        let is_kept = request.len() > LOSSY_BYTES
+            && self.is_narrow != Some(false)
+            && self.cookie != Cookie(0)
+            && self.requests.backoff.is_over(now)
+            && self.waiting.len() < WAITING
+            && now < *self.waits_until.get_or_insert(now.plus(OPENING));
+        if is_kept {
+            self.waiting.push((name, request.to_vec()));
+        }
+        is_kept
     }
 
     /// Takes a retransmission whose fragments may flood the link, since they have no congestion control.
@@ -323,6 +350,15 @@ impl Lanes {
         sockets: &mut dyn Sockets,
         mut claim: impl FnMut(ClientClaim),
     ) {
+        if matches!(&self.requests.connection, Some(Connection::Outgoing(stream)) if stream.is_open())
+        {
+            self.waits_until = None;
+            for (name, request) in std::mem::take(&mut self.waiting) {
+                self.takes(now, name, &request);
+            }
+        } else if self.waits_until <= Some(now) {
+            self.waiting.clear();
+        }
         if std::mem::take(&mut self.is_half_open)
             && let Some(connection) = self.replies.connection.take()
         {
@@ -341,6 +377,7 @@ impl Lanes {
         }
         if self.requests.connection.is_none() {
             self.unanswered.clear();
+            self.waiting.clear();
         }
     }
 

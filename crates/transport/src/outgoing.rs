@@ -224,6 +224,12 @@ impl Outgoing {
         !is_next && self.arrived < self.log_end && kept(Rule::OneLogChunkInFlight)
     }
 
+    /// Whether the Prepare of the op after this one is on its way.
+    pub(crate) fn carries_op_after(&self, after: OpNumber) -> bool {
+        let mut prepares = self.named.iter();
+        prepares.any(|([_, first, last], _)| (*first..=*last).contains(&after.0.saturating_add(1)))
+    }
+
     /// Whether it got messages, and no byte of them has arrived. A path that drops long packets does that.
     pub(crate) fn is_black_hole(&self, now: Time) -> bool {
         !self.has_worked() && self.is_stalled(now)

@@ -14,7 +14,7 @@ use crate::backoff::Backoff;
 use crate::cargo::{Cargo, KINDS};
 use crate::clients::Clients;
 use crate::incoming::Incoming;
-use crate::outgoing::{BACKLOG_BYTES, Frame, Outgoing};
+use crate::outgoing::{BACKLOG_BYTES, Frame, LOSSY_BYTES, Outgoing};
 use crate::sockets::{Event, Id, Sockets, write_words};
 use crate::{GREETING, HANDSHAKE};
 
@@ -187,9 +187,10 @@ impl Streams {
         };
         let is_repeated = cargo.name.is_some_and(|name| stream.carries(name));
         let is_long_state = cargo.name.is_none() && cargo.is_long;
-        let is_held_up = cargo
-            .log
-            .is_some_and(|(after, _)| stream.carries_log(after));
+        // After a short stall a backup asks for ops whose Prepares still wait in the stream.
+        let is_held_up = cargo.log.is_some_and(|(after, _)| {
+            stream.carries_log(after) || cargo.bytes > LOSSY_BYTES && stream.carries_op_after(after)
+        });
         let is_bypassed = stream.is_bypassed(now, cargo.bytes) && kept(Rule::StalledStreamBypassed);
         let is_avoided = cargo.name.is_some()
             && stream.is_avoided(now, cargo.bytes)

@@ -311,6 +311,28 @@ fn a_narrow_link_carries_each_request_once_while_the_primary_passes_it_on() {
 }
 
 #[test]
+fn a_long_request_waits_for_a_stream_that_opens_and_only_once_for_one_that_does_not() {
+    for opens in [true, false] {
+        let (mut world, carried) = (World::new(1, false), if opens { ALL } else { 0 });
+        // The replica closes the idle streams.
+        world.run(10_200, ALL);
+        world.send(0, REPLICA, &request(1, 100_000));
+        world.run(20, carried);
+        assert_eq!(
+            (world.requests.len(), world.clients[0].datagram_bytes),
+            (opens.into(), 0)
+        );
+        if !opens {
+            world.run(250, 0);
+            world.send(0, REPLICA, &retry(1, 100_000));
+            world.send(0, REPLICA, &request(2, 100_000));
+            world.run(20, 0);
+            assert!(world.clients[0].datagram_bytes > 200_000);
+        }
+    }
+}
+
+#[test]
 fn a_stream_for_replies_whose_end_the_client_has_missed_is_opened_again() {
     for (bytes, silent_ms) in [(70_000, 1000), (3000, 10_000)] {
         let mut world = World::new(1, false);

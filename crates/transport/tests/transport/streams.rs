@@ -172,12 +172,16 @@ fn a_retransmission_is_left_out_on_its_way_bypasses_a_stall_and_is_sent_after_it
 
 /// A long chunk of the log, with this op alone.
 fn chunk(op: u64) -> Message {
+    chunk_of(op, LONG)
+}
+
+fn chunk_of(op: u64, bytes: usize) -> Message {
     let Message::Prepare(Prepare {
         view,
         entries,
         commit,
         ..
-    }) = prepare(op, LONG)
+    }) = prepare(op, bytes)
     else {
         unreachable!();
     };
@@ -205,6 +209,16 @@ fn a_chunk_of_the_log_is_not_repeated_on_its_way() {
         );
         pair.run(2, usize::MAX);
     }
+}
+
+#[test]
+fn an_op_whose_prepare_is_on_its_way_is_not_sent_as_state_too() {
+    let (mut pair, state) = (Pair::open(), chunk_of(2, 100_000));
+    pair.send(2, 100_000);
+    pair.run(200, 0);
+    assert_eq!(pair.send_message(&state), Route::Skip);
+    pair.run(3, usize::MAX);
+    assert_eq!(pair.send_message(&state), Route::Stream);
 }
 
 #[test]

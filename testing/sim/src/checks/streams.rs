@@ -138,8 +138,10 @@ impl Connection {
             && !is_in_flight
             && self.acked < self.long_end.max(self.log_end)
             && waited < STALLED[0];
+        let is_prepared = matches!(message, Message::NewState(chunk)
+            if self.prepares.keys().any(|(_, first, last)| (*first..=*last).contains(&chunk.after.op.next())));
         let fault = match route {
-            Route::Skip if !is_in_flight => "skips a message that isn't on its way",
+            Route::Skip if !is_in_flight && !is_prepared => "skips a message that isn't on its way",
             Route::Skip | Route::Stream if must_bypass => "waits for a stalled stream",
             Route::Stream if is_in_flight => "repeats a message that is on its way",
             Route::Datagrams if must_follow => "lets a Prepare overtake a long one",
