@@ -49,6 +49,16 @@ impl<S: StateMachine> Replica<S> {
             let reply = result.map_or(Reply::NotRead, |bytes| Reply::Done(bytes.into()));
             return self.reply(asker, reply);
         }
+        // Behind long ops a client repeats its read many times, and the copies would fill the window.
+        if self.is_behind_data() {
+            let mut waiting = self
+                .log
+                .entries_after(self.commit)
+                .chain(&self.primary.queue);
+            if waiting.any(|entry| (entry.client, entry.request) == (client, request)) {
+                return;
+            }
+        }
         if !self.primary.has_room(&self.config.limits) {
             return self.reply_busy(asker);
         }

@@ -111,7 +111,7 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Whether a Prepare is overdue, and one is long. The newest may then wait in a stream.
-    fn is_behind_data(&self) -> bool {
+    pub(super) fn is_behind_data(&self) -> bool {
         let flights = &self.primary.flights;
         (flights.front()).is_some_and(|it| it.begun.plus(self.config.timing.heartbeat) <= self.now)
             && flights.iter().any(|it| it.bytes > LONG_BYTES)

@@ -55,7 +55,7 @@ pub(super) struct Flight {
 #[derive(Clone, Debug, Default, Hash)]
 pub(super) struct Primary {
     /// Requests that wait for the window; at most `queue`, and `queue_bytes`.
-    queue: VecDeque<Entry>,
+    pub(super) queue: VecDeque<Entry>,
     queue_bytes: usize,
     /// How many of them are registrations.
     pub(super) queued_registrations: usize,

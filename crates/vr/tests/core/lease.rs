@@ -248,3 +248,19 @@ fn reads_beyond_the_queue_hear_busy() {
         "{effects:?}"
     );
 }
+
+#[test]
+fn a_read_that_is_repeated_behind_a_long_op_is_ordered_once() {
+    let mut settings = leased(0);
+    settings.limits.window = 8;
+    let mut primary = Bench::normal(settings);
+    primary.request(1, 1, &"a".repeat(20_000));
+    primary.flush();
+    primary.tick_after(50);
+    for number in [READ, READ, READ + 1, READ] {
+        primary.request(7, number, "?");
+        primary.request(7, number, "?");
+        primary.flush();
+    }
+    assert_eq!(primary.shows().op.0, 3);
+}
