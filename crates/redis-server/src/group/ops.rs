@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use electrode_store::batch::{self, Commands, Header, Kind, Marks, Unit};
-use electrode_vr::{ReplicaId, SplitMix64, Window};
+use electrode_vr::{ReplicaId, SplitMix64, Time, Window};
 
 use super::Standing;
 use super::link::Link;
@@ -20,6 +20,8 @@ pub(super) struct Ops {
     /// The ops under way, by their seeds.
     pub(super) flights: Vec<(u64, Flight)>,
     pub(super) window: Window,
+    /// When an op that had filled a link was last answered.
+    pub(super) filled_link_at: Option<Time>,
     random: SplitMix64,
 }
 
@@ -37,6 +39,7 @@ impl Ops {
             link,
             flights: Vec::new(),
             window: Window::default(),
+            filled_link_at: None,
             random,
         }
     }
@@ -44,6 +47,13 @@ impl Ops {
     /// The seed of a new op, which also names it.
     pub(super) fn seed(&mut self) -> u64 {
         self.random.next()
+    }
+
+    /// Whether its own ops have filled the primary's link within a command's timeout. A backup may then lag just
+    /// because another one gets more of that link.
+    pub(super) fn have_filled_link(&self, service: &Service) -> bool {
+        let is_recent = |at: Time| service.now < at.plus(service.settings.timeout_ns());
+        self.filled_link_at.is_some_and(is_recent)
     }
 
     pub(super) fn is_under_way(&self, seed: u64) -> bool {

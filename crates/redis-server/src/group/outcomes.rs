@@ -79,6 +79,9 @@ impl Front {
             }
         };
         let now = self.now();
+        if flight.has_filled_link(now) {
+            self.ops.filled_link_at = Some(now);
+        }
         (self.ops.window).acknowledged(now, flight.bytes, flight.sent);
         if let Some(part) = flight.parts.pop_front() {
             (flight.bytes, flight.sent) = (part.len(), now);

@@ -102,6 +102,10 @@ impl Front {
     ) {
         let (now, was_serving) = (self.now(), !self.service.is_out_of_service());
         let is_healthy = replica.health == Health::Serving;
+        if replica.health == Health::CatchingUp && self.ops.have_filled_link(&self.service) {
+            // It sends no further ops meanwhile, so this ends.
+            self.presence.unhealthy_since = None;
+        }
         let since =
             (was_serving && !is_healthy).then(|| self.presence.unhealthy_since.unwrap_or(now));
         self.presence.unhealthy_since = since.filter(|it| now < it.plus(self.service.span(GRACE)));

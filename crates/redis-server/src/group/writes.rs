@@ -104,6 +104,11 @@ pub(super) enum Sent {
 }
 
 impl Flight {
+    /// Whether it is long, and has waited as on a narrow link.
+    pub(super) fn has_filled_link(&self, now: Time) -> bool {
+        self.bytes > GATHERED_BYTES / 2 && self.sent.plus(BULK_DELAY) <= now
+    }
+
     pub(super) fn waits_until(&self) -> Option<Time> {
         self.is_answered.then_some(self.deadline)
     }
@@ -292,6 +297,10 @@ impl Front {
 
     /// Whether one more op may be under way.
     fn has_room(&self, lane: Lane) -> bool {
+        // A backup needs some of the link to catch up.
+        if self.standing.is_catching_up && self.ops.have_filled_link(&self.service) {
+            return false;
+        }
         let (has_batches, flights) = (self.standing.has_batches(), &self.ops.flights);
         let fills_link = || {
             let unanswered = flights.iter().filter(|(_, it)| !it.is_answered);

@@ -1,6 +1,6 @@
 //! Reads after READONLY. While the lab loses requests, only those that need none are answered.
 
-use super::lab::Lab;
+use super::lab::{Lab, command};
 use crate::net::memory::Stream;
 
 /// A client that has written `k`, read it, and then sent READONLY.
@@ -71,4 +71,23 @@ fn a_replica_that_is_far_behind_or_out_of_service_does_not_answer_them() {
     assert!(client.is_closed());
     let again = lab.connect();
     assert_eq!(lab.say(&again, b"readonly\r\nget k\r\n"), "+OK ");
+}
+
+#[test]
+fn a_backup_that_lags_behind_its_own_long_writes_holds_them_back_for_a_while() {
+    for catches_up in [true, false] {
+        let (mut lab, client) = reader();
+        let write = command(&["set", "long", &"v".repeat(600_000)]);
+        lab.is_broken = true;
+        lab.say(&client, &write);
+        (lab.is_broken, lab.is_catching_up) = (false, true);
+        lab.wait(800);
+        assert_eq!(lab.say(&client, &write), "+OK ");
+        lab.wait(4000);
+        assert_eq!(lab.say(&client, b""), "");
+        lab.is_catching_up = !catches_up;
+        lab.wait(1100);
+        let expected = if catches_up { "+OK " } else { "(closed)" };
+        assert_eq!(lab.say(&client, b""), expected);
+    }
 }
