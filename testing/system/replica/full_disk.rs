@@ -3,8 +3,10 @@
 use std::fs::{self, File};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use electrode_lab::root_or_skip;
+use electrode_vr::Durability;
 use nix::fcntl::{FallocateFlags, fallocate};
 
 use super::harness::{Client, Group, Mounted};
@@ -97,4 +99,42 @@ fn what_a_group_has_in_memory_outlives_disks_that_refuse_a_promise_for_a_while()
     }
     group.spawn(primary);
     group.wait_equal(2);
+}
+
+#[test]
+fn a_disk_without_inodes_asks_for_inodes_and_not_for_space() {
+    if !root_or_skip("a small file system") {
+        return;
+    }
+    let mut group = Group::idle(1, false);
+    (group.durability, group.checkpoint_ops) = (Durability::Disk, 16);
+    let directory = group.state_dir(0);
+    let _small = Mounted::new(&directory, 32 << 20);
+    let limited = Command::new("mount")
+        .args(["-o", "remount,nr_inodes=32"])
+        .arg(&directory)
+        .status();
+    assert!(limited.unwrap().success());
+    group.spawn(0);
+    group.wait_normal();
+    let mut client = Client::new(&group, 1);
+    client.call(b"before");
+    let fillers = (0..32).map(|number| directory.join(format!("filler-{number}")));
+    fillers.clone().for_each(|path| drop(File::create(path)));
+    let caller = std::thread::spawn(move || (0..40).for_each(|_| drop(client.call(b"op"))));
+    let reason = group.poll("the log waits", || {
+        group
+            .status(0)?
+            .reason
+            .filter(|reason| reason.contains("acknowledges nothing"))
+    });
+    assert!(
+        reason.contains("free inodes") && !reason.contains("space"),
+        "{reason}"
+    );
+    fillers.for_each(|path| drop(fs::remove_file(path)));
+    caller.join().unwrap();
+    group.poll("no complaint", || {
+        group.status(0).filter(|report| report.reason.is_none())
+    });
 }

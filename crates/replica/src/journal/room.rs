@@ -21,6 +21,9 @@ const RESERVE: &str = "reserve";
 /// The time between two measurements.
 const PERIOD: Duration = Duration::from_millis(100);
 
+/// A checkpoint needs so many inodes: for its file, the next one of the log, and the reserve.
+const INODES: u64 = 3;
+
 /// What the threads of a log know of its disk.
 #[derive(Debug)]
 pub(crate) struct Room {
@@ -31,6 +34,7 @@ pub(crate) struct Room {
     free: AtomicU64,
     is_tight: AtomicBool,
     is_low: AtomicBool,
+    lacks_inodes: AtomicBool,
     /// Whether the log waits for room.
     is_waiting: AtomicBool,
     is_closed: AtomicBool,
@@ -58,6 +62,7 @@ impl Room {
             free: AtomicU64::new(0),
             is_tight: AtomicBool::new(false),
             is_low: AtomicBool::new(false),
+            lacks_inodes: AtomicBool::new(false),
             is_waiting: AtomicBool::new(false),
             is_closed: AtomicBool::new(false),
             can_reserve: AtomicBool::new(true),
@@ -85,6 +90,11 @@ impl Room {
         let space = statvfs(&self.log).ok().filter(|it| it.f_blocks > 0)?;
         let bytes = |blocks: u64| blocks.saturating_mul(space.f_frsize);
         let available = bytes(space.f_bavail).saturating_add(self.closing.load(Relaxed));
+        // Some file systems count no inodes, and some make them of free blocks.
+        let lacks_inodes = space.f_files > 0 && space.f_favail < INODES && available >= 1 << 20;
+        if !self.lacks_inodes.swap(lacks_inodes, Relaxed) && lacks_inodes {
+            tracing::warn!("{}", self.reason().unwrap_or_default());
+        }
         let held = self
             .can_reserve
             .load(Relaxed)
@@ -153,6 +163,8 @@ impl Room {
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
         if fs::remove_file(&self.reserve).is_err() {
+            // The reason depends on what is lacking.
+            self.measure();
             drop(held);
             if !self.is_waiting.swap(true, Relaxed) {
                 tracing::error!("{}", self.reason().unwrap_or_default());
@@ -230,6 +242,16 @@ impl Room {
     /// What is wrong, and the remedy.
     pub(crate) fn reason(&self) -> Option<String> {
         let place = self.log.display();
+        if self.lacks_inodes.load(Relaxed) {
+            let effect = match self.is_full() {
+                true => "acknowledges nothing",
+                false => "may be unable to write a checkpoint",
+            };
+            return Some(format!(
+                "the disk of {place} is out of inodes (`df -i`): this replica {effect} until you free inodes, by removing \
+                 other programs' files"
+            ));
+        }
         if self.is_waiting.load(Relaxed) {
             return Some(format!(
                 "the disk of {place} is full: this replica acknowledges nothing until you free or add space"
