@@ -26,4 +26,5 @@ mod restored_numbers;
 mod sizes;
 mod streams;
 mod transfer;
+mod vanished_files;
 mod whole_requests;

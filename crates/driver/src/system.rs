@@ -142,6 +142,12 @@ pub trait Storage: Fallible {
     fn wants_checkpoint(&mut self, _now: Time) -> bool {
         false
     }
+    /// Whether files of the log have vanished, and [`Storage::rewrite`] hasn't been called since.
+    fn wants_rewrite(&self) -> bool {
+        false
+    }
+    /// Replaces the log on disk by this checkpoint and this [`Write::Enter`], which sum up all writes so far.
+    fn rewrite(&mut self, _checkpoint: Option<electrode_vr::StoredCheckpoint>, _log: Write) {}
     /// Whether the log's disk has too little room for more data.
     fn disk_is_low(&self) -> bool {
         false

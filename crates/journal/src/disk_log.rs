@@ -17,6 +17,7 @@ use crate::format::{FORMAT, FORMAT_WITH_XXH3};
 use crate::mark::{Proof, Slots};
 use crate::pace::{FileStart, Longest};
 use crate::record::{Kind, encode_in};
+use crate::witness::{Check, Witness, Witnesses};
 
 /// Bytes after which a new file is begun.
 const FILE_BYTES: u64 = 64 << 20;
@@ -85,12 +86,13 @@ pub struct DiskLog<F> {
     /// How many of the last syncs were short.
     short_syncs: u8,
     /// The length up to which the present file is preallocated.
-    preallocated: u64,
+    pub(crate) preallocated: u64,
     /// The marker on disk. It is locked while a slot is written.
     pub(crate) slots: Arc<Mutex<Slots>>,
     pub(crate) proof: Proof,
     /// What the next marker says to be committed.
     pub(crate) known_committed: Option<LogEnd>,
+    pub(crate) witnesses: Witnesses,
     pub(crate) buffer: Vec<u8>,
 }
 
@@ -138,6 +140,7 @@ impl<F: Files> DiskLog<F> {
             slots: Arc::default(),
             proof: Proof::Verified,
             known_committed: None,
+            witnesses: Witnesses::default(),
             buffer: Vec::new(),
         }
     }
@@ -274,6 +277,7 @@ impl<F: Files> DiskLog<F> {
             done.map_err(failed(&self.files, "cutting", &name))?;
         }
         self.sync()?;
+        self.check(Check::LastFile)?;
         match &self.current {
             Some(current) => self.begin_file(current.number + 1),
             None => Ok(()),
@@ -298,6 +302,8 @@ impl<F: Files> DiskLog<F> {
             bytes: self.bytes,
         };
         self.put(Kind::Header, &header)?;
+        let witness = self.witnesses.newest.take();
+        (self.witnesses.checked).extend(witness.map(|witness| (name.clone(), witness)));
         self.sync()?;
         self.files.sync_directory().map_err(failed(
             &self.files,
@@ -326,6 +332,7 @@ impl<F: Files> DiskLog<F> {
             .append(&name, &self.buffer)
             .map_err(failed(&self.files, "writing", &name))?;
         current.length += self.buffer.len() as u64;
+        self.witnesses.newest = Witness::of(&self.buffer, current.length);
         self.bytes += self.buffer.len() as u64;
         if self.buffer.capacity() > KEPT_BYTES {
             self.buffer = Vec::new();
@@ -343,6 +350,7 @@ impl<F: Files> DiskLog<F> {
             self.files
                 .remove(&name)
                 .map_err(failed(&self.files, "removing", &name))?;
+            self.witnesses.checked.remove(&name);
             self.starts.pop_front();
         }
         let names = self
@@ -351,6 +359,7 @@ impl<F: Files> DiskLog<F> {
             .map_err(failed(&self.files, "listing", ""))?;
         for name in names {
             if parse_name(&name, "checkpoint-").is_some_and(|known| known < op.0) {
+                self.witnesses.checked.remove(&name);
                 self.files
                     .remove(&name)
                     .map_err(failed(&self.files, "removing", &name))?;

@@ -1,10 +1,11 @@
 //! The errors of the log on disk.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use electrode_vr::GroupId;
 
+use crate::files::is_missing;
 use crate::format::{FORMAT, release_of};
 
 /// Why the log on disk can't be used, or can't be used any longer.
@@ -125,6 +126,16 @@ pub enum DiskError {
 const EIO: i32 = 5;
 
 impl DiskError {
+    /// The file that was removed or replaced, if that is the cause.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn vanished(&self) -> Option<&Path> {
+        match self {
+            DiskError::Io { path, source, .. } if is_missing(source) => Some(path),
+            _ => None,
+        }
+    }
+
     /// Whether the disk has no room left.
     #[must_use]
     pub fn is_full(&self) -> bool {
@@ -146,8 +157,8 @@ fn hint(source: &io::Error) -> &'static str {
     }
     match source.kind() {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
-            ". There is no room left: free space and restart this replica. What couldn't be written was \
-             not acknowledged"
+            ". There is no room left: free space, or inodes if `df -i` shows none, and restart this replica. \
+             What couldn't be written was not acknowledged"
         }
         io::ErrorKind::ReadOnlyFilesystem => {
             ". The file system became read-only, as after an error of its device (see dmesg). What couldn't be written \

@@ -4,6 +4,18 @@
 use std::io;
 use std::path::PathBuf;
 
+/// Whether this error says that a path no longer leads to a file.
+pub(crate) fn is_missing(error: &io::Error) -> bool {
+    use io::ErrorKind::{IsADirectory, NotADirectory, NotFound, StaleNetworkFileHandle};
+    [
+        NotFound,
+        NotADirectory,
+        IsADirectory,
+        StaleNetworkFileHandle,
+    ]
+    .contains(&error.kind())
+}
+
 /// One directory. A file's bytes are durable after `sync`; its existence and its name are durable
 /// after `sync_directory`.
 pub trait Files: Send + Sync + 'static {
@@ -29,6 +41,13 @@ pub trait Files: Send + Sync + 'static {
     /// When the file was created, in Unix nanoseconds, if the file system records that. No copy has the same time.
     fn birth(&self, _name: &str) -> Option<u128> {
         None
+    }
+    /// The bytes of a file.
+    ///
+    /// # Errors
+    /// As the file system says.
+    fn length(&self, name: &str) -> io::Result<u64> {
+        Ok(self.read_at(name, 0, usize::MAX)?.len() as u64)
     }
     /// Whether a start may read long files on other threads.
     fn reads_ahead(&self) -> bool {

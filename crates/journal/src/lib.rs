@@ -28,6 +28,7 @@ mod promise_writer;
 mod read_only;
 mod record;
 mod replay;
+mod rewrite;
 pub mod saved;
 #[doc(hidden)]
 pub mod sources;
@@ -36,6 +37,7 @@ pub mod space;
 pub mod stopped;
 #[cfg(test)]
 mod tests;
+mod witness;
 
 pub use checkpoint::{CheckpointWriter, TEMPORARY};
 pub use disk_log::{DiskLog, Identity};
@@ -49,3 +51,4 @@ pub use promise::{Kept, PROMISE, PromiseFile, Promised, promised, read_promise};
 pub use promise_writer::{PromiseStep, PromiseWriter};
 pub use read_only::ReadOnly;
 pub use replay::Found;
+pub use witness::Check;

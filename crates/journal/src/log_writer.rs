@@ -2,13 +2,17 @@
 //! when an append counts as durable. Its caller decides when it runs: a thread in a replica, the
 //! schedule in the simulator.
 
+use std::path::{Path, PathBuf};
+
 use electrode_vr::rules::{Rule, kept};
-use electrode_vr::{LogBounds, LogEnd, OpNumber, StoredCheckpoint, View, Write};
+use electrode_vr::{LogBounds, LogEnd, MarkerWrite, OpNumber, StoredCheckpoint, View, Write};
 
 use crate::checkpoint::TEMPORARY;
-use crate::disk_log::{DiskLog, failed};
+use crate::disk_log::{DiskLog, checkpoint_name, failed};
 use crate::error::DiskError;
 use crate::files::Files;
+use crate::mark::Proof;
+use crate::witness::{Check, Witnesses};
 
 /// Runs one [`CheckpointWriter`](crate::CheckpointWriter) at a time beside the log, since a
 /// checkpoint may be large.
@@ -33,6 +37,10 @@ pub trait Checkpointer<F> {
     /// # Errors
     /// It can't be written.
     fn wait(&mut self) -> Result<OpNumber, DiskError>;
+    /// Ends the started checkpoint, whether or not it is durable.
+    fn cancel(&mut self) {
+        let _ = self.wait();
+    }
     /// How many bytes of the started checkpoint are written.
     fn written(&self) -> u64;
     /// Gives it the time to write some more.
@@ -67,6 +75,8 @@ pub enum Written {
     Skipped,
     /// It went to the marker, and is durable.
     Marker,
+    /// Files have vanished. It is durable after [`LogWriter::rewrite`].
+    Deferred,
 }
 
 /// Writes a log and its checkpoints. After any error the content of the disk is unknown: the writer
@@ -87,6 +97,8 @@ pub struct LogWriter<F, C> {
     installed: bool,
     /// The last append since the last sync.
     appended: Option<(View, OpNumber)>,
+    /// A file that has vanished, until the log is rewritten.
+    vanished: Option<PathBuf>,
 }
 
 impl<F: Files, C: Checkpointer<F>> LogWriter<F, C> {
@@ -101,6 +113,7 @@ impl<F: Files, C: Checkpointer<F>> LogWriter<F, C> {
             queued: None,
             installed: false,
             appended: None,
+            vanished: None,
         }
     }
 
@@ -150,6 +163,92 @@ impl<F: Files, C: Checkpointer<F>> LogWriter<F, C> {
     /// # Errors
     /// As the file system says.
     pub fn write(&mut self, write: &Write) -> Result<Written, DiskError> {
+        if let Write::Append {
+            view,
+            after,
+            entries,
+            ..
+        } = write
+        {
+            self.appended = Some((*view, OpNumber(after.0 + entries.len() as u64)));
+        }
+        if let Some(written) = self.unless_vanished(|writer| writer.write_to_files(write))? {
+            return Ok(written);
+        }
+        if let Write::Enter { .. } = write {
+            self.appended = None;
+        }
+        match write {
+            Write::Marker(MarkerWrite::Erase) => {
+                unless_missing(self.log.write_marker(MarkerWrite::Erase))?
+            }
+            Write::Enter { .. } | Write::Marker(MarkerWrite::Restore)
+                if !self.log.is_verified() =>
+            {
+                self.log.proof = Proof::Entered
+            }
+            _ => {}
+        }
+        Ok(Written::Deferred)
+    }
+
+    /// Does this work. `None`: files have vanished, before it or during it.
+    fn unless_vanished<T>(
+        &mut self,
+        work: impl FnOnce(&mut Self) -> Result<T, DiskError>,
+    ) -> Result<Option<T>, DiskError> {
+        if self.vanished.is_some() {
+            return Ok(None);
+        }
+        work(self).map(Some).or_else(|error| {
+            self.vanished = Some(error.vanished().map(Path::to_owned).ok_or(error)?);
+            if self.running.take().is_some() {
+                self.checkpointer.cancel();
+            }
+            Ok(None)
+        })
+    }
+
+    /// A file that was removed or replaced. Nothing is written or reported as durable until [`LogWriter::rewrite`].
+    pub fn vanished(&self) -> Option<&Path> {
+        self.vanished.as_deref()
+    }
+
+    /// Replaces the log by the result of [`electrode_vr::Replica::log_for_disk`], durably.
+    ///
+    /// # Errors
+    /// As the file system says. The call may be repeated, since it writes only new files.
+    pub fn rewrite(
+        &mut self,
+        checkpoint: Option<&StoredCheckpoint>,
+        log: &Write,
+    ) -> Result<(), DiskError> {
+        self.log.starts.clear();
+        self.log.witnesses = Witnesses::default();
+        // This closes the last file, which keeps its blocks until then.
+        let created = self.log.files.create(TEMPORARY);
+        created.map_err(failed(&self.log.files, "creating", TEMPORARY))?;
+        (self.queued, self.installed) = (checkpoint.cloned(), checkpoint.is_some());
+        self.start_checkpoint()?;
+        self.finish_checkpoints()?;
+        self.log.rewrite_as(log)?;
+        self.vanished = None;
+        Ok(())
+    }
+
+    /// The replica goes on as if all writes were durable, since it has to finish its step before it can supply its
+    /// log. If files have vanished, no start may use the remaining ones.
+    ///
+    /// # Errors
+    /// As the file system says.
+    pub fn pass_barrier(&mut self) -> Result<(), DiskError> {
+        match self.vanished {
+            Some(_) => unless_missing(self.log.mark_incomplete()),
+            None => Ok(()),
+        }
+    }
+
+    fn write_to_files(&mut self, write: &Write) -> Result<Written, DiskError> {
         match write {
             Write::Checkpoint(checkpoint) if !self.is_due(checkpoint) => {
                 self.log.commit(checkpoint)?;
@@ -162,7 +261,7 @@ impl<F: Files, C: Checkpointer<F>> LogWriter<F, C> {
                 self.log.rotate()?;
                 (self.queued, self.owed) = (Some(checkpoint.clone()), false);
                 self.installed |= matches!(write, Write::Installed(_));
-                self.poll_checkpoint()?;
+                self.poll_checkpointer()?;
                 return Ok(Written::Checkpoint);
             }
             Write::Marker(write) => {
@@ -176,12 +275,7 @@ impl<F: Files, C: Checkpointer<F>> LogWriter<F, C> {
                 }
                 self.installed = false;
             }
-            Write::Append {
-                view,
-                after,
-                entries,
-                ..
-            } => {
+            Write::Append { .. } => {
                 if self.log.is_full() {
                     self.finish_checkpoints()?;
                 }
@@ -194,24 +288,27 @@ impl<F: Files, C: Checkpointer<F>> LogWriter<F, C> {
                 {
                     let advanced = self.checkpointer.advance();
                     advanced.or_else(|error| self.give_up(error))?;
-                    self.poll_checkpoint()?;
+                    self.poll_checkpointer()?;
                 }
-                self.appended = Some((*view, OpNumber(after.0 + entries.len() as u64)));
             }
         }
         self.log.write(write)?;
         Ok(Written::Record)
     }
 
-    /// Makes all records durable with one sync. Returns the last append since the previous call.
+    /// Makes all records durable with one sync, and then checks that the files are still there. Returns the last
+    /// append since the previous call.
     ///
     /// # Errors
     /// As the file system says.
-    pub fn sync(&mut self) -> Result<Option<(View, OpNumber)>, DiskError> {
-        if self.log.dirty() && kept(Rule::SyncedBeforeReported) {
-            self.log.sync()?;
-        }
-        Ok(self.appended.take())
+    pub fn sync(&mut self, check: Option<Check>) -> Result<Option<(View, OpNumber)>, DiskError> {
+        let synced = self.unless_vanished(|writer| {
+            if writer.log.dirty() && kept(Rule::SyncedBeforeReported) {
+                writer.log.sync()?;
+            }
+            check.map_or(Ok(()), |check| writer.log.check(check))
+        })?;
+        Ok(synced.and_then(|()| self.appended.take()))
     }
 
     /// As [`DiskLog::mark`].
@@ -219,7 +316,7 @@ impl<F: Files, C: Checkpointer<F>> LogWriter<F, C> {
     /// # Errors
     /// As the file system says.
     pub fn mark(&mut self) -> Result<(), DiskError> {
-        self.log.mark()
+        self.unless_vanished(|writer| writer.log.mark()).map(drop)
     }
 
     /// If a checkpoint has become durable, removes the log that it covers. Starts the next one.
@@ -227,6 +324,10 @@ impl<F: Files, C: Checkpointer<F>> LogWriter<F, C> {
     /// # Errors
     /// As the file system says.
     pub fn poll_checkpoint(&mut self) -> Result<(), DiskError> {
+        self.unless_vanished(Self::poll_checkpointer).map(drop)
+    }
+
+    fn poll_checkpointer(&mut self) -> Result<(), DiskError> {
         if !self.is_checkpointing() {
             return self.start_checkpoint();
         }
@@ -271,12 +372,15 @@ impl<F: Files, C: Checkpointer<F>> LogWriter<F, C> {
     fn checkpointed(&mut self, op: OpNumber) -> Result<(), DiskError> {
         (self.running, self.written) = (None, op);
         self.installed &= self.queued.is_some();
+        self.log.witness(checkpoint_name(op))?;
         self.log.trim(op)?;
         self.start_checkpoint()
     }
 
     fn start_checkpoint(&mut self) -> Result<(), DiskError> {
         if let Some(checkpoint) = self.queued.take() {
+            // It may replace a file of the same op.
+            (self.log.witnesses.checked).remove(&checkpoint_name(checkpoint.op));
             let files = self.log.files().another();
             self.checkpointer
                 .start(files, checkpoint.clone(), self.log.version())?;
@@ -284,4 +388,9 @@ impl<F: Files, C: Checkpointer<F>> LogWriter<F, C> {
         }
         Ok(())
     }
+}
+
+/// A marker whose directory is gone vouches for nothing, so it needs no change.
+fn unless_missing(marked: Result<(), DiskError>) -> Result<(), DiskError> {
+    marked.or_else(|error| error.vanished().map(drop).ok_or(error))
 }

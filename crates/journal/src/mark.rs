@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::disk_log::{DiskLog, failed};
 use crate::error::DiskError;
-use crate::files::Files;
+use crate::files::{Files, is_missing};
 use crate::format::same_version;
 use crate::record::{Kind, decode_any, encode};
 
@@ -292,6 +292,44 @@ impl<F: Files> DiskLog<F> {
     /// As [`DiskLog::sync`].
     pub fn mark(&mut self) -> Result<(), DiskError> {
         SLOTS.iter().try_for_each(|_| self.mark_one_slot())
+    }
+
+    /// Whether the file is a copy, or lacks a slot that was written. It doesn't wait for one that is being written.
+    pub(crate) fn has_lost_marker(&mut self) -> bool {
+        let Ok(slots) = self.slots.try_lock() else {
+            return false;
+        };
+        let bytes = match self.files.read(MARK) {
+            Err(error) if !is_missing(&error) => return false,
+            read => read.unwrap_or_default(),
+        };
+        if slots.newest().is_some()
+            && self
+                .files
+                .birth(MARK)
+                .is_some_and(|real| read_birth(&bytes) != Some(real))
+        {
+            return true;
+        }
+        let mut slots = slots.marks.into_iter().zip(SLOTS);
+        slots.any(|(slot, offset)| slot.is_some() && slot != Mark::read(&bytes, offset))
+    }
+
+    /// As [`DiskLog::mark`], also if the file has vanished.
+    pub(crate) fn mark_anew(&mut self) -> Result<(), DiskError> {
+        if self.has_lost_marker() {
+            *lock(&self.slots) = Slots::default();
+        }
+        self.mark()
+    }
+
+    /// Vouches for a file that doesn't exist, so that a start takes the log for damaged.
+    pub(crate) fn mark_incomplete(&mut self) -> Result<(), DiskError> {
+        let Some(mut mark) = self.durable() else {
+            return Ok(());
+        };
+        mark.number += 1;
+        lock(&self.slots).write(&mut self.files, mark)
     }
 
     pub(crate) fn mark_one_slot(&mut self) -> Result<(), DiskError> {

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::disk_log::{Identity, failed};
 use crate::error::DiskError;
-use crate::files::Files;
+use crate::files::{Files, is_missing};
 use crate::format::same_version;
 use crate::format_1;
 use crate::record::{Kind, decode_any, encode, restamp, version_at};
@@ -189,6 +189,19 @@ impl<F: Files> PromiseFile<F> {
             _ => Step::Nothing,
         };
         Ok(self.step == Step::Nothing)
+    }
+
+    /// Writes the last promise again if its file was removed or changed. Returns whether it was.
+    pub(crate) fn restore(&mut self) -> Result<bool, DiskError> {
+        let is_lost = self.step == Step::Nothing
+            && match self.files.read(PROMISE) {
+                Ok(bytes) => !bytes.starts_with(&[self.slot_bytes(0), self.slot_bytes(1)].concat()),
+                Err(error) => is_missing(&error),
+            };
+        if is_lost {
+            self.renew()?;
+        }
+        Ok(is_lost)
     }
 
     /// Replaces the file by a new one that has the promise in both slots.

@@ -48,6 +48,14 @@ impl<F: Files> PromiseWriter<F> {
         self.file.begin(promise);
     }
 
+    /// Writes the last promise again if its file was removed or changed. Returns whether it was.
+    ///
+    /// # Errors
+    /// As the file system says. The call may be repeated.
+    pub fn restore(&mut self) -> Result<bool, DiskError> {
+        self.file.restore()
+    }
+
     /// Does the next step. `log_durable` says whether all writes to the log that came before the
     /// promise are durable; without a log they are.
     pub fn step(&mut self, log_durable: bool) -> PromiseStep {

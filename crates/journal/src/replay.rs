@@ -148,7 +148,11 @@ impl<F: Files> DiskLog<F> {
                 what: format!("{error}"),
             };
             stored.apply(Write::Checkpoint(checkpoint)).map_err(what)?;
+            log.witness(checkpoint_name(op))?;
             log.trim(op)?;
+        }
+        for start in log.starts.clone() {
+            log.witness(log_name(start.number))?;
         }
         slots.settle(&mut log.files)?;
         remove_old(&mut log.files, &names, numbers[0])?;

@@ -10,6 +10,7 @@ mod marking;
 mod room;
 #[cfg(test)]
 mod tests;
+mod vanished;
 mod writer;
 
 use std::convert::Infallible;
@@ -34,6 +35,7 @@ use crate::calls::counted;
 pub(crate) use directory::{Directory, READS};
 use marking::Marking;
 use room::Room;
+use vanished::{Rewrite, Vanished};
 use writer::{CheckpointThread, Writer};
 
 /// The directory in the state directory.
@@ -53,6 +55,9 @@ enum Command {
     Bounds(LogBounds),
     /// Answer when everything before this is durable.
     Barrier(SyncSender<()>),
+    /// Check all files with the next sync, and answer then.
+    Check(SyncSender<()>),
+    Rewrite(Box<Rewrite>),
     /// The thread that writes a checkpoint is about to end.
     Wake,
     /// Write what came before this, and end.
@@ -68,6 +73,7 @@ struct Shared {
     writes: AtomicU64,
     /// Commands of the replica's thread that are done.
     answered: AtomicU64,
+    vanished: Vanished,
 }
 
 #[derive(Debug, Default)]
@@ -204,12 +210,14 @@ impl Journal {
             syncs: AtomicU64::new(0),
             writes: AtomicU64::new(0),
             answered: AtomicU64::new(0),
+            vanished: Vanished::default(),
         });
         let writer = Writer {
             marking: Marking::start(log.marker(), marker_delay, shared.clone())?,
             log: LogWriter::new(log, CheckpointThread::new(commands.clone(), room.clone())),
             shared: shared.clone(),
             barrier: None,
+            checks: vanished::Checks::new(),
         };
         let (ending, ended) = channel();
         thread::Builder::new().name("log".into()).spawn(move || {
@@ -267,11 +275,11 @@ impl Journal {
         Ok(true)
     }
 
-    /// Whether the disk hasn't answered for [`DISK_HANGS`]. To be called often, since answers are
-    /// noticed only here.
+    /// Whether the disk hasn't answered for [`DISK_HANGS`], or the log is being rewritten. To be called often,
+    /// since answers are noticed only here.
     pub(crate) fn hangs(&mut self, now: Time) -> bool {
         let answered = self.shared.answered.load(Ordering::Relaxed);
-        self.waits.hangs(answered, now)
+        self.waits.hangs(answered, now) || self.has_vanished() && !self.wants_rewrite()
     }
 
     /// Takes the bounds that follow from the group's settings.

@@ -34,7 +34,7 @@ use crate::log::Log;
 use crate::outvoted::OutvotedFiles;
 use crate::reactor::Source;
 use crate::saved::{self, About};
-use crate::state::{Keeper, Promised, StateDir};
+use crate::state::{Keeper, Promised, Watch};
 use crate::supervisor::Supervisor;
 pub(crate) use outgoing::Outgoing;
 pub(crate) use streaming::Streaming;
@@ -45,7 +45,7 @@ pub(crate) struct Linux {
     pub(crate) app: String,
     pub(crate) started: Time,
     /// Locked as long as this lives.
-    pub(crate) _state: StateDir,
+    pub(crate) state: Watch,
     pub(crate) keeper: Keeper<Directory>,
     /// Whether the driver waits for a promise, and not for the log.
     pub(crate) promising: bool,
@@ -282,7 +282,17 @@ impl Storage for Linux {
     fn disk_hangs(&mut self, now: Time) -> bool {
         self.journal
             .as_mut()
-            .is_some_and(|journal| journal.hangs(now))
+            .is_some_and(|journal| journal.hangs(now) || self.state.has_trouble())
+    }
+
+    fn wants_rewrite(&self) -> bool {
+        self.journal.as_ref().is_some_and(Journal::wants_rewrite)
+    }
+
+    fn rewrite(&mut self, checkpoint: Option<electrode_vr::StoredCheckpoint>, log: Write) {
+        if let Some(journal) = &mut self.journal {
+            journal.rewrite(checkpoint, log, self.state.restorer());
+        }
     }
 
     fn bound_log(&mut self, bounds: electrode_vr::LogBounds) {
@@ -302,7 +312,10 @@ impl Storage for Linux {
 
     fn disk_is_full(&self) -> bool {
         let room = self.journal.as_ref().and_then(Journal::room);
+        // A log without its files is out of service in the same way.
         room.is_some_and(|room| room.is_full())
+            || self.journal.as_ref().is_some_and(Journal::has_vanished)
+            || self.state.has_trouble()
     }
 }
 

@@ -12,6 +12,7 @@ mod opening;
 mod polling;
 mod reading;
 mod resolving;
+mod restoring;
 mod saving;
 
 use std::net::SocketAddr;
@@ -50,7 +51,7 @@ use crate::reactor::{Reactor, Ready, Source};
 use crate::role::RoleWatch;
 use crate::saved;
 use crate::socket::Socket;
-use crate::state::{Keeper, StateDir};
+use crate::state::{Keeper, StateDir, Watch};
 use crate::stop::{Stop, Told};
 use crate::supervisor::{Supervisor, signals};
 pub use access::OPEN_PORT;
@@ -161,6 +162,7 @@ impl<'m> Process<'m> {
             (given.as_ref(), &batches),
         )?;
         let keeper = Keeper::new(promises).map_err(RunError::system("creating an eventfd"))?;
+        let state = Watch::start(state, &keeper).map_err(RunError::system("starting a thread"))?;
         let socket = early.map_or_else(|| bind(address), Ok)?;
         let secret = clock::secret().map_err(RunError::system("reading /dev/urandom"))?;
         let mut door = Door::new(index, options.keys, secret, &epoch, start);
@@ -208,7 +210,7 @@ impl<'m> Process<'m> {
             yielding: Default::default(),
             app,
             started: now,
-            _state: state,
+            state,
             keeper,
             promising: false,
             journal,

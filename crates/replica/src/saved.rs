@@ -264,8 +264,15 @@ fn begin(
         StateReader::begin(address, group, key, from.map(OpNumber), CATCHING_UP)
     };
     // Any quorum has a replica whose log has every acknowledged op.
+    let end = |report: &StatusReport| (report.epoch, report.view, report.op);
+    let has_all = report.status == "normal"
+        && witnesses
+            .clone()
+            .all(|(_, other)| end(other) <= end(report));
+    // Without disks the last ops never commit, so the backup takes the whole log.
+    let awaits_commit = quorum && !(report.disk_hangs && has_all);
     let last = witnesses.map(|(_, report)| report.op).max();
-    let reader = match begin(last.filter(|_| quorum)) {
+    let reader = match begin(last.filter(|_| awaits_commit)) {
         // An earlier release gives only what it knows to be committed.
         Err(MembershipError::TooOld) if !quorum && report.commit < report.op => {
             return Err(incomplete(

@@ -5,9 +5,11 @@
 //! write it ([`keeper`]).
 
 mod keeper;
+mod watch;
 
 use std::fs::{self, File};
 use std::io;
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
 use electrode_journal::{DiskError, Identity, Kept, PROMISE, PromiseFile};
@@ -15,6 +17,7 @@ use rustix::fs::{FlockOperation, flock};
 
 use crate::journal::Directory;
 pub(crate) use keeper::{Keeper, Promised};
+pub(crate) use watch::{CHECK_PERIOD, Restorer, Watch, cause, unrestored};
 
 /// The file that is locked; it stays empty.
 const LOCK: &str = "lock";
@@ -41,7 +44,9 @@ pub enum StateError {
 #[derive(Debug)]
 pub(crate) struct StateDir {
     directory: PathBuf,
-    _lock: File,
+    lock: File,
+    /// The directory's permissions.
+    mode: u32,
 }
 
 impl StateDir {
@@ -63,8 +68,29 @@ impl StateDir {
         }
         Ok(StateDir {
             directory: directory.to_owned(),
-            _lock: lock,
+            lock,
+            mode: fs::metadata(directory)
+                .map_err(failed("reading", directory))?
+                .mode(),
         })
+    }
+
+    /// Creates and locks the directory again if its lock was removed or replaced. Returns whether it was.
+    fn restore(&mut self) -> Result<bool, StateError> {
+        let inode = |file: io::Result<fs::Metadata>| file.ok().map(|file| (file.dev(), file.ino()));
+        let named = inode(fs::metadata(self.directory.join(LOCK)));
+        if named.is_some() && named == inode(self.lock.metadata()) {
+            return Ok(false);
+        }
+        let created = fs::DirBuilder::new()
+            .recursive(true)
+            .mode(self.mode)
+            .create(&self.directory);
+        created.map_err(failed("creating", &self.directory))?;
+        self.lock = StateDir::open(&self.directory)?.lock;
+        // The replica's user may be unable to read the parent.
+        let _ = File::open(self.directory.join("..")).and_then(|parent| parent.sync_all());
+        Ok(true)
     }
 
     /// Whether a replica holds the lock of this directory. Creates nothing.

@@ -250,6 +250,8 @@ rules! {
     BacklogLacksReplacedOps,
     /// A file of the log loses its preallocated zeros before the next one begins.
     PreallocationCutOff,
+    /// A running replica checks that all files of its log are still there, not only the last one.
+    AllFilesChecked,
     /// Replies are coalesced only for a client that asked for it.
     CoalescedOnRequest,
     /// The challenges to coalesced requests are coalesced too, so that they amplify nothing.

@@ -20,6 +20,7 @@ mod service;
 mod slow_disks;
 mod starvation;
 mod stepped;
+mod vanishing;
 
 use std::cell::Cell;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -45,6 +46,7 @@ pub use old_copies::run_old_copy;
 pub use readiness::run_hung_disks;
 pub use slow_disks::run_slow_disks;
 pub use stepped::Stepped;
+pub use vanishing::run_vanishing_files;
 
 const PROGRESS: Rule = Rule {
     name: "a healed group works again in bounded time, its fast path armed",

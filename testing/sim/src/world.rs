@@ -19,6 +19,7 @@ mod releases;
 mod segments;
 mod service;
 mod stops;
+mod vanishing;
 
 pub(crate) use link::Link;
 

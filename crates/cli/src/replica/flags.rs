@@ -14,7 +14,7 @@
 use std::fmt::Write as _;
 use std::io::{self, ErrorKind, Write as _};
 use std::path::{Path, PathBuf};
-use std::sync::mpsc::{self, Receiver, Sender};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::time::Duration;
 use std::{fs, thread};
 
@@ -29,6 +29,9 @@ const FILE: &str = "flags";
 
 /// How long a replica that ends waits for the file.
 const LAST_WRITE: Duration = Duration::from_secs(2);
+
+/// The time between two checks that the file is still there.
+const CHECK_PERIOD: Duration = Duration::from_millis(250);
 
 /// `--quota-mib` and `--maxmemory-policy`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -131,6 +134,18 @@ impl Flags {
         text
     }
 
+    /// Writes the file again if it differs. The replica restores the directory, and reports if it can't.
+    fn restore(&self, state_dir: &Path) {
+        let found = Flags::read(state_dir).ok().flatten();
+        if found.as_ref() != Some(self) && self.write(state_dir).is_ok() {
+            let path = state_dir.join(FILE);
+            tracing::warn!(
+                "{} was removed or replaced, and is written again",
+                path.display()
+            );
+        }
+    }
+
     fn write(&self, state_dir: &Path) -> io::Result<()> {
         let temporary = state_dir.join(format!("{FILE}.tmp"));
         let mut file = fs::File::create(&temporary)?;
@@ -141,7 +156,7 @@ impl Flags {
     }
 }
 
-/// Writes the file on a thread of its own, since a disk may hang.
+/// Writes the file on a thread of its own, since a disk may hang. It writes it again if it vanishes.
 #[derive(Debug)]
 pub(super) struct Writer {
     queue: Option<Sender<Given>>,
@@ -156,24 +171,36 @@ impl Writer {
             let _alive = alive;
             let write = |last: &Given| {
                 let (last, promises) = (last.clone(), promises(&state_dir));
-                if let Err(error) = (Flags {
+                let flags = Flags {
                     first,
                     last,
                     promises,
-                })
-                .write(&state_dir)
-                {
+                };
+                if let Err(error) = flags.write(&state_dir) {
                     let path = state_dir.join(FILE);
                     tracing::warn!(
                         "writing {}: {error}; keep the flags at the next start, and change settings with `electrode config set`",
                         path.display()
                     );
                 }
+                flags
             };
-            let last = queued.into_iter().inspect(write).last();
+            let (mut flags, mut last) = (Flags::read(&state_dir).ok().flatten(), None);
+            loop {
+                match queued.recv_timeout(CHECK_PERIOD) {
+                    Ok(given) => flags = Some(write(last.insert(given))),
+                    Err(error) => {
+                        flags.iter().for_each(|flags| flags.restore(&state_dir));
+                        if error == RecvTimeoutError::Disconnected {
+                            break;
+                        }
+                    }
+                }
+            }
             // A replica that stops may make another promise.
-            last.filter(|last| !last.contains_key(STORED))
-                .inspect(write);
+            if let Some(last) = last.filter(|last| !last.contains_key(STORED)) {
+                write(&last);
+            }
         };
         without_signals(|| thread::Builder::new().name(FILE.into()).spawn(work))??;
         Ok(Writer {

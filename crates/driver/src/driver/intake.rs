@@ -187,6 +187,13 @@ impl<S: StateMachine> Driver<S> {
         }
         // Behind a closed gate earlier writes still wait.
         if self.gate.is_none()
+            && system.wants_rewrite()
+            && self.effects.is_empty()
+            && let Some((checkpoint, log)) = self.core.log_for_disk()
+        {
+            system.rewrite(checkpoint, log);
+        }
+        if self.gate.is_none()
             && system.wants_checkpoint(self.now)
             && let Some(checkpoint) = self.core.checkpoint_for_disk()
         {

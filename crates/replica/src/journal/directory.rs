@@ -175,6 +175,10 @@ impl Files for Directory {
         }
     }
 
+    fn length(&self, name: &str) -> io::Result<u64> {
+        Ok(fs::metadata(self.path.join(name))?.len())
+    }
+
     fn reads_ahead(&self) -> bool {
         true
     }

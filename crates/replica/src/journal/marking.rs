@@ -76,6 +76,8 @@ fn run<F: Files>(
             Ok(()) => {}
             // A copy-on-write file system needs room even for this. The log waits for it too.
             Err(error) if error.is_full() => unwritten = Some(mark),
+            // The log's thread notices that, and writes the marker with the new log.
+            Err(error) if error.vanished().is_some() => {}
             Err(error) => return shared.fail(error),
         }
     }

@@ -4,11 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, SyncSender, TryRecvError, sync_channel};
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use electrode_journal::{CheckpointWriter, Checkpointer, Files, LogWriter, TEMPORARY};
 use electrode_vr::{OpNumber, StoredCheckpoint};
 
+use super::vanished::Checks;
 use super::{Command, DiskError, Marking, Room, Shared, failed};
 
 /// How many writes are synced together at most, since their acknowledgements wait for the last of
@@ -28,6 +29,7 @@ pub(super) struct Writer<F> {
     /// Answers the barrier of the present group. It is kept until an error is reported, so that the
     /// replica's thread finds the error when it notices the disconnection.
     pub(super) barrier: Option<SyncSender<()>>,
+    pub(super) checks: Checks,
 }
 
 impl<F: Files> Writer<F> {
@@ -44,9 +46,15 @@ impl<F: Files> Writer<F> {
         // Everything that this start has read is durable. The process before may have had no time
         // to make the mark.
         self.log.mark()?;
-        while let Ok(first) = commands.recv() {
+        loop {
+            // The checkpointer has a sender, so the only error is the timeout.
+            let idle = self
+                .checks
+                .all_files
+                .saturating_duration_since(Instant::now());
+            let first = commands.recv_timeout(idle).unwrap_or(Command::Wake);
             if !self.turn(first, commands)? {
-                self.log.checkpointer().cancel();
+                Checkpointer::<F>::cancel(self.log.checkpointer());
                 break;
             }
         }
@@ -55,11 +63,14 @@ impl<F: Files> Writer<F> {
 
     /// Writes and syncs one group. Returns false when it was the last.
     fn turn(&mut self, first: Command, commands: &Receiver<Command>) -> Result<bool, DiskError> {
-        let mut goes_on = true;
+        let (mut goes_on, mut checked) = (true, None);
         let mut next = Some(first);
         let (mut taken, mut answered) = (0, 0);
         while let Some(command) = next {
-            answered += u64::from(!matches!(command, Command::Wake | Command::Bounds(_)));
+            answered += u64::from(!matches!(
+                command,
+                Command::Wake | Command::Bounds(_) | Command::Check(_)
+            ));
             match command {
                 Command::Write(write, committed) => {
                     self.shared.writes.fetch_add(1, Ordering::Relaxed);
@@ -70,6 +81,8 @@ impl<F: Files> Writer<F> {
                 }
                 Command::Bounds(bounds) => self.log.set_bounds(bounds),
                 Command::Wake => {}
+                Command::Check(done) => (self.checks, checked) = (Checks::new(), Some(done)),
+                Command::Rewrite(rewrite) => self.rewrite(&rewrite)?,
                 Command::Barrier(done) => {
                     self.barrier = Some(done);
                     break;
@@ -87,22 +100,26 @@ impl<F: Files> Writer<F> {
             };
         }
         let syncs = u64::from(self.log.log().dirty());
-        let persisted = self.log.sync()?;
+        let persisted = self.log.sync(self.checks.take_due())?;
         self.shared.syncs.fetch_add(syncs, Ordering::Relaxed);
         self.shared.answered.fetch_add(answered, Ordering::Relaxed);
         if persisted.is_some() {
             self.shared.news().persisted = persisted;
             self.shared.ring();
         }
-        if let Some(mark) = self.log.log().durable() {
+        if let Some(mark) = self.log.log().durable().filter(|_| answered > 0) {
             self.marking.follow(mark);
         }
-        if let Some(done) = self.barrier.take() {
+        if let Some(done) = &self.barrier {
+            self.log.pass_barrier()?;
             // The receiver may be gone, since the replica may be stopping.
             let _ = done.send(());
+            self.barrier = None;
             self.shared.ring();
         }
         self.log.poll_checkpoint()?;
+        self.report_vanished();
+        let _ = checked.map(|done| done.send(()));
         Ok(goes_on)
     }
 }
@@ -133,13 +150,6 @@ impl CheckpointThread {
             room,
             room_for_log: u64::MAX,
         }
-    }
-
-    /// The replica stops, and needn't wait for a large checkpoint: the one before it is still
-    /// there, and the log since then.
-    fn cancel(&mut self) {
-        self.cancelled.store(true, Ordering::Relaxed);
-        self.join();
     }
 
     fn outcome(&self) -> Result<&Outcome, DiskError> {
@@ -196,6 +206,12 @@ impl<F: Files> Checkpointer<F> for CheckpointThread {
         let written = self.outcome()?.recv().unwrap_or(Err(DiskError::Gone));
         self.join();
         written
+    }
+
+    /// It doesn't wait for a large checkpoint.
+    fn cancel(&mut self) {
+        std::mem::take(&mut self.cancelled).store(true, Ordering::Relaxed);
+        self.join();
     }
 
     fn written(&self) -> u64 {

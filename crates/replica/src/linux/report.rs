@@ -213,7 +213,8 @@ impl Linux {
             .or_else(behind)
             .or_else(attaches);
         let room = self.journal.as_ref().and_then(|it| it.room()?.reason());
-        (room.into_iter().chain(own)).reduce(|room, own| format!("{room}; {own}"))
+        let vanished = (self.state.trouble()).or_else(|| self.journal.as_ref()?.vanished_reason());
+        (vanished.into_iter().chain(room).chain(own)).reduce(|room, own| format!("{room}; {own}"))
     }
 
     /// The reason for this replica's silence, if it is the disk.

@@ -20,11 +20,12 @@ use crate::saved;
 const PROMISE_TIMEOUT: u64 = 3_000 * MS;
 
 /// How much longer the service manager is told to wait at each piece, in microseconds.
-const EXTENSION_US: u64 = 30_000_000;
+pub(super) const EXTENSION_US: u64 = 30_000_000;
 
 impl Process<'_> {
     /// Saves the state. A failure is an error only if `needed`: the others may not have the state.
     pub(super) fn save(&mut self, needed: bool) -> Result<(), RunError> {
+        self.restore_files()?;
         if self.durability == Durability::Disk || !self.driver.core().has_state() {
             return Ok(());
         }

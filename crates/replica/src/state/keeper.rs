@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-use electrode_journal::{Files, PromiseFile, PromiseStep, PromiseWriter};
+use electrode_journal::{DiskError, Files, PromiseFile, PromiseStep, PromiseWriter};
 use electrode_vr::{Epoch, Promise};
 use rustix::event::{EventfdFlags, eventfd};
 
@@ -119,6 +119,17 @@ impl<F: Files> Keeper<F> {
         }
     }
 
+    /// [`PromiseWriter::restore`] for other threads. It leaves the file to a promise that is being made.
+    pub(super) fn restorer(&self) -> impl Fn() -> Result<bool, DiskError> + Send + use<F> {
+        let shared = Arc::clone(&self.shared);
+        move || {
+            shared
+                .writer
+                .try_lock()
+                .map_or(Ok(false), |mut writer| writer.restore())
+        }
+    }
+
     /// Why the promise can't be written just now.
     pub(crate) fn trouble(&self) -> Option<String> {
         self.shared.news().trouble.clone()
@@ -153,6 +164,8 @@ impl<F> Shared<F> {
 impl<F: Files> Shared<F> {
     fn make(&self, promise: Promise, epoch: Option<Arc<Epoch>>, mut log: Option<Receiver<()>>) {
         let mut writer = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
+        // A slot's write would create the file without syncing its name. It reports a failure itself.
+        let _ = writer.restore();
         writer.begin(promise, epoch);
         let mut told = false;
         loop {

@@ -3,6 +3,7 @@
 use super::Replica;
 use super::log::wire_bytes;
 use super::stored::StoredCheckpoint;
+use crate::effect::Write;
 use crate::ids::{OpNumber, Time};
 use crate::state_machine::StateMachine;
 use crate::status::Status;
@@ -76,6 +77,25 @@ impl<S: StateMachine> Replica<S> {
         let is_settled = self.status == Status::Normal && self.successor.is_none();
         (self.on_disk() && is_settled && self.commit > OpNumber(0))
             .then(|| self.checkpoint_of_now().stored())
+    }
+
+    /// All that a disk needs whose files have vanished: a checkpoint, unless nothing is committed, and the
+    /// [`Write::Enter`] of the log after it. `None` without a state, and between two epochs.
+    #[must_use]
+    pub fn log_for_disk(&self) -> Option<(Option<StoredCheckpoint>, Write)> {
+        if !self.has_state() || self.successor.is_some() {
+            return None;
+        }
+        let log = Write::Enter {
+            group: self.group,
+            view: self.last_normal,
+            after: self.commit,
+            digest_after: self.log.digest_at(self.commit)?,
+            entries: self.log.after(self.commit),
+            digest: self.log.digest(),
+        };
+        let checkpoint = (self.commit > OpNumber(0)).then(|| self.checkpoint_of_now().stored());
+        Some((checkpoint, log))
     }
 
     /// The op after which the primary may have to send a Prepare again. A Prepare of a later view has one op, or no

@@ -6,7 +6,8 @@ use std::collections::VecDeque;
 use electrode_driver::DISK_HANGS;
 use electrode_journal::forgetful::Forgetful;
 use electrode_journal::{
-    CheckpointWriter, Checkpointer, DiskError, DiskLog, Files as _, LogWriter, TEMPORARY, Written,
+    Check, CheckpointWriter, Checkpointer, DiskError, DiskLog, Files as _, LogWriter, TEMPORARY,
+    Written,
 };
 use electrode_vr::{LogBounds, LogEnd, MarkerWrite, OpNumber, StoredCheckpoint, View, Write};
 
@@ -66,7 +67,13 @@ impl Pieces {
             self.writer = None;
             return Ok(());
         }
-        if !writer.go_on()? {
+        let goes_on = writer.go_on();
+        if goes_on
+            .as_ref()
+            .is_err_and(|error| error.vanished().is_some())
+        {
+            (self.failed, self.writer) = (goes_on.err(), None);
+        } else if !goes_on? {
             (self.finished, self.durable) = (Some(writer.op()), writer.op());
             self.writer = None;
         }
@@ -145,6 +152,7 @@ fn record_bytes(write: &Write) -> u64 {
 }
 
 /// The log of a process, and its queue; both go with it.
+#[allow(clippy::struct_excessive_bools, reason = "they are independent")]
 pub(crate) struct Journal {
     writer: LogWriter<Forgetful, Pieces>,
     queue: VecDeque<(Write, Option<LogEnd>)>,
@@ -173,6 +181,11 @@ pub(crate) struct Journal {
     /// As the last measurement had it.
     is_low: bool,
     waits_for_room: bool,
+    /// Whether files were ever removed under this process, and whether the idle thread has to check them.
+    is_tampered: bool,
+    is_check_due: bool,
+    /// The log that replaces them, and the number of queued writes that it includes.
+    rewrite: Option<((Option<StoredCheckpoint>, Write), usize)>,
 }
 
 impl Journal {
@@ -208,6 +221,9 @@ impl Journal {
             offer_at: 0,
             is_low: false,
             waits_for_room: false,
+            is_tampered: false,
+            is_check_due: false,
+            rewrite: None,
         }
     }
 
@@ -236,6 +252,21 @@ impl Journal {
         let wants = self.writes >= WANTS_CHECKPOINT && self.failed.is_none();
         self.writes %= WANTS_CHECKPOINT;
         wants
+    }
+
+    /// Files have vanished. An idle thread checks them at this time.
+    pub(crate) fn check_at(&mut self, at: u64) {
+        (self.is_tampered, self.is_check_due) = (true, true);
+        self.due.get_or_insert(at);
+    }
+
+    pub(super) fn wants_rewrite(&self) -> bool {
+        self.writer.vanished().is_some() && self.rewrite.is_none()
+    }
+
+    pub(super) fn rewrite(&mut self, log: (Option<StoredCheckpoint>, Write), at: u64) {
+        self.rewrite = Some((log, self.queue.len()));
+        self.due.get_or_insert(at + self.slowness + self.delay);
     }
 
     /// When the thread goes on.
@@ -270,7 +301,7 @@ impl Journal {
 
     /// Whether everything that was written is durable.
     pub(crate) fn quiet(&self) -> bool {
-        self.queue.is_empty() && self.stage == Stage::Write
+        self.queue.is_empty() && self.stage == Stage::Write && self.rewrite.is_none()
     }
 
     /// The same, asked by a driver that waits for it.
@@ -287,6 +318,7 @@ impl Journal {
     pub(super) fn hangs(&self, at: u64) -> bool {
         self.unanswered
             .is_some_and(|since| at >= since + DISK_HANGS)
+            || self.rewrite.is_some()
     }
 
     /// The thread goes on no earlier than then.
@@ -336,6 +368,17 @@ impl Journal {
     }
 
     fn step(&mut self, book: &mut Book, random: &mut Random) -> Result<(), DiskError> {
+        if let Some(((checkpoint, log), included)) = self.rewrite.take() {
+            for (write, _) in self.queue.drain(..included).collect::<Vec<_>>() {
+                self.take(&write, book)?;
+            }
+            self.writer.rewrite(checkpoint.as_ref(), &log)?;
+            book.wrote(&log);
+            return self.sync(book);
+        }
+        if std::mem::take(&mut self.is_check_due) && self.quiet() {
+            return self.sync(book);
+        }
         // The thread that writes the checkpoint gets on by some pieces.
         while self.writer.is_checkpointing() && random.chance(600) {
             self.writer.checkpointer().go_on()?;
@@ -397,6 +440,11 @@ impl Journal {
                 }
             }
             Written::Skipped | Written::Marker => {}
+            Written::Deferred => {
+                book.wrote(write);
+                self.fetched = None;
+                return Ok(());
+            }
         }
         match write {
             Write::Installed(checkpoint) => self.fetched = Some(checkpoint.op),
@@ -411,7 +459,12 @@ impl Journal {
     }
 
     fn sync(&mut self, book: &mut Book) -> Result<(), DiskError> {
-        self.persisted = self.writer.sync()?.or(self.persisted);
+        self.persisted = self.writer.sync(Some(Check::AllFiles))?.or(self.persisted);
+        let vanished = self.writer.vanished();
+        assert!(
+            self.is_tampered || vanished.is_none(),
+            "{vanished:?} is taken for vanished"
+        );
         book.synced();
         book.is_unverified = !self.writer.log().is_verified();
         self.stage = Stage::Write;

@@ -61,6 +61,11 @@ impl Keeper {
         self.due = Some(at + self.moment(random));
     }
 
+    /// The thread that watches the state directory has its turn.
+    pub(crate) fn restore(&mut self) {
+        self.writer.restore().expect("the disk works");
+    }
+
     /// Whether the promise is made.
     pub(super) fn settled(&mut self) -> bool {
         self.rings = false;

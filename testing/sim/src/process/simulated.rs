@@ -329,6 +329,16 @@ impl Storage for Simulated<'_, '_> {
         journal.is_some_and(|journal| journal.wants_checkpoint(self.around.at))
     }
 
+    fn wants_rewrite(&self) -> bool {
+        (self.equipment.journal.as_ref()).is_some_and(Journal::wants_rewrite)
+    }
+
+    fn rewrite(&mut self, checkpoint: Option<electrode_vr::StoredCheckpoint>, log: Write) {
+        if let Some(journal) = &mut self.equipment.journal {
+            journal.rewrite((checkpoint, log), self.around.at);
+        }
+    }
+
     fn disk_is_low(&self) -> bool {
         self.equipment.journal.as_ref().is_some_and(Journal::is_low)
     }

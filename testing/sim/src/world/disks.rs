@@ -474,7 +474,7 @@ impl World {
         due.is_some_and(|due| due <= self.now)
     }
 
-    fn journal(&mut self, node: usize) -> Option<&mut Journal> {
+    pub(super) fn journal(&mut self, node: usize) -> Option<&mut Journal> {
         self.machines[node]
             .process
             .as_mut()?

@@ -143,6 +143,7 @@ fn run_seed(seed: u64, rule: Option<Rule>, programs: &Rc<Programs>) -> Option<Fa
             programs,
         )
         .err(),
+        Some(Rule::AllFilesChecked) => electrode_sim::run_vanishing_files(seed, programs).err(),
         Some(Rule::RefusalTakesNoRoom) => crate::redis::disks::run(seed, programs).err(),
         Some(Rule::LogChunksSentAhead) => run_narrow_links(seed, Narrow::Far, programs).err(),
         Some(Rule::ArrivingBytesAreProgress) => {

@@ -393,6 +393,14 @@ fn narrow_links_slow_writers_or_one_backup_and_depose_nobody() {
 }
 
 #[test]
+fn files_that_vanish_are_written_again() {
+    let programs = programs();
+    for seed in 0..electrode_testkit::cases(100) {
+        electrode_sim::run_vanishing_files(seed, &programs).unwrap();
+    }
+}
+
+#[test]
 fn clients_with_streams_leave_a_stopped_primary() {
     let programs = programs();
     let run = |seed| electrode_sim::run_stopped_primary(seed, &programs).unwrap();
