@@ -42,6 +42,7 @@ use crate::clients::{Identity, Order};
 use crate::protocol::encode::Protocol;
 use crate::protocol::parser::{Found, Limits, Parser, ProtocolError};
 use crate::request::{self, Call, Outcome, Recency, Request};
+use crate::room::Rank;
 use crate::service::Service;
 use answers::Rest;
 use blocking::Blocked;
@@ -234,6 +235,16 @@ impl Connection {
         self.parser.holds_room()
     }
 
+    /// Its rank among those that wait for room. It takes no input meanwhile.
+    pub(crate) fn waiting_for_room(&self) -> Option<Rank> {
+        self.parser.claim.waiting()
+    }
+
+    /// As [`Claim::try_now`](crate::room::Claim::try_now).
+    pub(crate) fn try_for_room(&mut self, is_last: bool) -> bool {
+        self.parser.claim.try_now(is_last)
+    }
+
     /// Whether the client has logged in at the port for commands, or needn't.
     pub(crate) fn is_known(&self) -> bool {
         self.user.is_some() && !self.client.is_sentinel
@@ -416,7 +427,10 @@ impl Connection {
             Route::Queue(slot) => {
                 let change = self.change_for(service, command, words);
                 let transaction = self.transaction.as_mut().expect("it is open");
-                let queued = transaction.queue((command, place), words, change, &service.room);
+                let queued = match self.parser.shortage() {
+                    Some(shortage) => Err(shortage.error()),
+                    None => transaction.queue((command, place), words, change, &service.room),
+                };
                 transaction.note_slot(slot);
                 transaction.cache(cached);
                 self.on_queued(service, queued);
@@ -516,9 +530,9 @@ impl Connection {
         if self.client.is_sentinel {
             return "ERR the command is too long for the Sentinel port".to_owned();
         }
-        match self.parser.is_crowded() {
-            true => "TRYAGAIN too many long commands at a time: it was not executed".to_owned(),
-            false => format!(
+        match self.parser.shortage() {
+            Some(shortage) => shortage.error(),
+            None => format!(
                 "ERR the command is longer than {MAX_BYTES} bytes ({BATCH_BYTES} if it is inline)"
             ),
         }
@@ -569,6 +583,7 @@ impl Connection {
     fn refuse(&mut self, error: &str) {
         if let Some(transaction) = &mut self.transaction {
             transaction.fail();
+            self.note_queued();
         } else {
             self.caching.end_command();
         }

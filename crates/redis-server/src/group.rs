@@ -17,6 +17,7 @@ macro_rules! context {
 }
 
 mod chains;
+mod crowd;
 mod disks;
 mod eviction;
 mod freshness;
@@ -50,6 +51,7 @@ use crate::cluster::{Groups, Times};
 use crate::connection::Step;
 use crate::service::{Service, Settings};
 use chains::Chains;
+use crowd::Crowd;
 use disks::DiskReports;
 use electrode_redis_machine::Machine;
 use eviction::Evictor;
@@ -173,6 +175,7 @@ pub struct Front {
     /// Requests for the log, by [`Lane`].
     lanes: [VecDeque<u64>; Lane::COUNT],
     chains: Chains,
+    crowd: Crowd,
     /// Requests that wait for this replica to be normal, for the group's level or users, or for eviction.
     held: Vec<u64>,
     reads: Reads,
@@ -235,6 +238,7 @@ impl Front {
             ops: Ops::new(Link::new(entropy[1], entropy[2]), random),
             lanes: Default::default(),
             chains: Chains::default(),
+            crowd: Crowd::default(),
             held: Vec::new(),
             reads: Reads::default(),
             leased: LeasedReads::default(),
@@ -274,6 +278,7 @@ impl Front {
         if self.index_by_lease(replica) | self.index_by_backup_lease(replica) {
             self.work(replica, sockets, start.plus(2 * BUDGET));
         }
+        self.share_room();
         self.end_waits(replica);
         self.poll_parts(replica, sockets);
         self.send_writes();
@@ -342,6 +347,7 @@ impl Front {
     fn deadline_of_parts(&self) -> Option<Time> {
         let deadlines = [
             self.sharding.deadline(self.now(), Times(self.timeout())),
+            self.crowd.deadline(self.timeout()),
             self.sweeps.deadline(),
             self.waits.deadline(self.now()),
             self.reads.deadline(self.now()),
@@ -564,6 +570,12 @@ impl Front {
         if slot.connection.has_follower_due(&self.service) {
             self.chains.on_due(id, &mut slot.membership);
         }
+        let rank = slot
+            .connection
+            .waiting_for_room()
+            .filter(|_| step == Step::Receive);
+        self.crowd
+            .place(id, &mut slot.queued_for_room, rank, self.service.now);
         match step {
             Step::Ask if slot.is_asking => {}
             Step::Ask if slot.connection.request.index.is_some() => self.wake(id),

@@ -1,14 +1,22 @@
 //! Memory for long commands, which all connections of a replica share. Without a bound for all of
 //! them together, a few thousand half commands could take all of a machine's memory.
 
+mod claim;
+
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+
+pub(crate) use claim::{Claim, Rank, Shortage};
 
 /// A budget of bytes.
 #[derive(Debug)]
 pub struct Room {
     capacity: AtomicUsize,
     used: AtomicUsize,
+    /// Whether commands wait for it. New ones then queue behind those.
+    is_awaited: AtomicBool,
+    /// Whether a [`Claim`] may exceed it.
+    is_overdrawn: AtomicBool,
 }
 
 /// Bytes that a long command takes, until all copies of it are gone. They are no part of the command:
@@ -26,12 +34,24 @@ impl Room {
         Arc::new(Room {
             capacity: AtomicUsize::new(bytes),
             used: AtomicUsize::new(0),
+            is_awaited: AtomicBool::new(false),
+            is_overdrawn: AtomicBool::new(false),
         })
     }
 
     /// Changes its size. What is taken stays.
     pub(crate) fn resize(&self, bytes: usize) {
         self.capacity.store(bytes, Ordering::Relaxed);
+    }
+
+    pub(crate) fn set_awaited(&self, is_awaited: bool) {
+        self.is_awaited.store(is_awaited, Ordering::Relaxed);
+    }
+
+    /// Whether some of it may go to what is only a speed-up, such as reading ahead.
+    pub(crate) fn has_spare(&self) -> bool {
+        self.used.load(Ordering::Relaxed) < self.capacity.load(Ordering::Relaxed) / 2
+            && !self.is_awaited.load(Ordering::Relaxed)
     }
 
     /// Takes room for so many bytes; `None` if there isn't enough.

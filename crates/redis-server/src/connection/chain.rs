@@ -329,7 +329,10 @@ impl Connection {
     /// The first followers are as short as a request. Further ones reserve memory that all connections share.
     fn has_room_for_follower(&mut self, service: &Service) -> bool {
         let chain = &mut self.chain;
-        if chain.followers.len() == FOLLOWERS || chain.bytes >= FOLLOWER_BYTES {
+        if chain.followers.len() == FOLLOWERS
+            || chain.bytes >= FOLLOWER_BYTES
+            || !service.room.has_spare()
+        {
             return false;
         }
         let Some(more) = chain.bytes.checked_sub(chain.reserved.0 + BATCH_BYTES) else {

@@ -51,9 +51,13 @@ impl Connection {
         if !self.gathers_long_values(service) || gathered + bytes > self.long_batch_bytes(service) {
             return None;
         }
-        // A long command has its room already.
-        service
-            .room
-            .take(if self.parser.holds_room() { 0 } else { bytes })
+        match self.parser.holds_room() {
+            // A long command has its room already.
+            true => service.room.take(0),
+            false => service
+                .room
+                .take(bytes)
+                .filter(|_| service.room.has_spare()),
+        }
     }
 }

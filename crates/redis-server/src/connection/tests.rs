@@ -584,16 +584,18 @@ fn long_commands_share_their_room_and_strangers_have_none() {
         others.push(lease);
     }
     let refused = "-TRYAGAIN too many long commands at a time: it was not executed ";
-    assert_eq!(lab.say(&two, &set("b", 500_000)), refused);
+    assert_eq!(lab.say(&two, &set("b", 500_000)), "");
+    lab.wait(5000);
+    assert_eq!(lab.say(&two, b""), refused);
     assert_eq!(lab.say(&two, &set("b", 30_000)), "+OK ");
     assert_eq!(lab.say(&one, &command[100..]), "+OK ");
-    assert_eq!(lab.say(&two, &set("b", 500_000)), "+OK ");
+    assert_eq!(lab.say(&two, &set("b", 700_000)), "");
+    drop(others);
+    assert_eq!(lab.say(&two, b""), "+OK ");
     // One that stops half way is closed, and gives its room back.
     assert_eq!(lab.say(&one, &command[..100]), "");
     lab.wait(31_000);
-    assert!(one.is_closed());
-    assert_eq!(lab.say(&two, &set("b", 500_000)), "+OK ");
-    drop(others);
+    assert!(one.is_closed() && lab.front.service().room.take(1 << 30).is_some());
     let mut lab = Lab::new(USERS);
     let stranger = lab.connect();
     let refused = "-NOAUTH Authentication required. ";

@@ -160,8 +160,12 @@ impl Transaction {
                 "ERR the transaction is longer than {MAX_BYTES} bytes"
             ));
         }
-        if !take_room(&mut self.bytes, bytes, room, &mut self.request.lease) {
-            return Err("TRYAGAIN too many long commands at a time: it was not queued".into());
+        self.bytes += bytes;
+        // The parser has waited for the room.
+        if self.bytes > BATCH_BYTES
+            && let Some(lease) = room.take_anyway(bytes)
+        {
+            lease.join(&mut self.request.lease);
         }
         if let Some(change) = change {
             self.queued
@@ -193,9 +197,21 @@ impl Transaction {
 }
 
 impl Connection {
+    /// Tells the parser how much room the transaction holds. It has a copy of the last command.
+    pub(super) fn note_queued(&mut self) {
+        let bytes = self.transaction.as_ref().map(|open| open.bytes);
+        let claim = &mut self.parser.claim;
+        (claim.queued, claim.lease) = (
+            bytes.filter(|bytes| *bytes > BATCH_BYTES).unwrap_or(0),
+            None,
+        );
+        claim.on_end();
+    }
+
     pub(super) fn on_queued(&mut self, service: &mut Service, queued: Result<usize, String>) {
         match queued {
             Ok(count) => {
+                self.note_queued();
                 service.hub.clients[self.client.id].details.queued = Some(count);
                 self.say(&Answer::Status("QUEUED"));
             }
@@ -224,6 +240,7 @@ impl Connection {
         service: &mut Service,
     ) -> Option<(Transaction, Watched)> {
         let transaction = self.transaction.take()?;
+        self.note_queued();
         service.hub.clients[self.client.id].details.queued = None;
         self.caching.end_command();
         Some((transaction, self.take_watched(service)))

@@ -6,6 +6,7 @@ use std::io::{self, ErrorKind, IoSlice};
 use electrode_vr::Time;
 
 use super::chains::Membership;
+use super::crowd::Waiter;
 use super::{MS, Transport};
 use crate::connection::{Connection, FULL, Step};
 use crate::room::Lease;
@@ -19,6 +20,9 @@ const STALL: u64 = 60_000 * MS;
 
 /// How long a client may send nothing in the middle of a long command, in nanoseconds.
 const ARRIVAL: u64 = 30_000 * MS;
+
+/// How often input that waits for its client to read looks for room, in nanoseconds.
+const ROOM_RETRY: u64 = 100 * MS;
 
 /// Most bytes of input that are kept for a client that doesn't read its answers yet.
 const BACKLOG_BYTES: usize = 256 << 20;
@@ -35,6 +39,7 @@ pub(super) struct Slot {
     /// The commands of that request that a lease has admitted, until they are counted.
     pub(super) leased_reads: u64,
     pub(super) membership: Membership,
+    pub(super) queued_for_room: Option<Waiter>,
     /// When it has to take a step at the latest.
     pub(super) timer: Option<Time>,
     socket: Socket,
@@ -92,6 +97,7 @@ impl Slot {
             is_asking: false,
             leased_reads: 0,
             membership: Membership::default(),
+            queued_for_room: None,
             timer: None,
             socket: Socket::default(),
             backlog: VecDeque::new(),
@@ -177,6 +183,7 @@ impl Slot {
             && !self.connection.is_full();
         let is_sent = waits || self.write(service, sockets)?;
         match step {
+            Step::Receive if self.connection.waiting_for_room().is_some() => Ok(step),
             Step::Receive if self.has_input() => Ok(Step::Flush),
             Step::Close | Step::Receive if step == Step::Close || self.socket.at_end => {
                 match is_sent && !sockets.holds(self.id) {
@@ -219,11 +226,18 @@ impl Slot {
         buffer: &mut [u8],
     ) -> io::Result<Step> {
         let has_room = self.backlog_bytes < BACKLOG_BYTES && self.connection.is_known();
-        if has_room && service.room.take(buffer.len()).is_some() {
+        if has_room && service.room.take(buffer.len()).is_none() {
+            // No event reports that room has returned.
+            let retry = service.now.plus(ROOM_RETRY);
+            return self.wait_until(self.moved.plus(STALL).min(retry), service);
+        }
+        if has_room {
             let length = self.socket.read(|| sockets.read(self.id, buffer))?;
             self.count_input(service, length);
             if length > 0 {
-                let lease = service.room.take(length + size_of::<(Vec<u8>, Lease)>());
+                let lease = service
+                    .room
+                    .take_anyway(length + size_of::<(Vec<u8>, Lease)>());
                 self.backlog.push_back((
                     buffer[..length].to_vec(),
                     lease.ok_or(ErrorKind::OutOfMemory)?,
@@ -242,6 +256,9 @@ impl Slot {
         sockets: &mut dyn Transport,
         buffer: &mut [u8],
     ) -> io::Result<bool> {
+        if self.connection.waiting_for_room().is_some() {
+            return Ok(false);
+        }
         if let Some((bytes, _)) = self.backlog.pop_front() {
             self.backlog_bytes -= bytes.len();
             self.connection.receive(service, &bytes);

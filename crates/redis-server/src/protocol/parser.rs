@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use electrode_store::batch::Commands;
 
-use crate::room::{Lease, Room};
+use crate::room::{Claim, Lease, Room, Shortage};
 
 /// The longest line that announces a length, or an inline command, in bytes (Redis:
 /// `PROTO_INLINE_MAX_SIZE`).
@@ -71,7 +71,7 @@ pub enum ProtocolError {
 /// What the parser found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Found {
-    /// The bytes end within a command, or between two.
+    /// The bytes end within a command, or between two. Or the command waits for room.
     Nothing,
     /// A whole command: [`Parser::arguments`].
     Command,
@@ -97,12 +97,9 @@ pub struct Parser {
     progress: Progress,
     /// Whether the command is longer than the limits, or than there is room for.
     too_long: bool,
-    /// Whether it is too long only because there is no room just now.
-    crowded: bool,
-    /// Where long commands find room, if they may.
-    room: Option<Arc<Room>>,
-    /// The room of the present command.
-    lease: Option<Lease>,
+    /// Why the command, or its place in a long transaction, has got no room.
+    shortage: Option<Shortage>,
+    pub(crate) claim: Claim,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -132,33 +129,31 @@ impl Parser {
             bytes: 0,
             progress: Progress::Between,
             too_long: false,
-            crowded: false,
-            room: None,
-            lease: None,
+            shortage: None,
+            claim: Claim::default(),
         }
     }
 
     /// Sets where commands find room that aren't short; `None`: they are too long.
     pub fn set_room(&mut self, room: Option<Arc<Room>>) {
-        self.room = room;
+        self.claim.room = room;
     }
 
     /// The room of the command that [`Parser::advance`] found last. A copy of its arguments needs it
     /// as long as there is one.
     pub fn take_lease(&mut self) -> Option<Lease> {
-        self.lease.take()
+        self.claim.lease.take()
     }
 
-    /// Whether the last command was too long only because other long ones take all room.
-    #[must_use]
-    pub fn is_crowded(&self) -> bool {
-        self.crowded
+    /// Why the last command has got no room.
+    pub(crate) fn shortage(&self) -> Option<Shortage> {
+        self.shortage
     }
 
     /// Whether a long command is on its way, and keeps others from the room that it takes.
     #[must_use]
     pub fn holds_room(&self) -> bool {
-        self.lease.is_some()
+        self.claim.lease.is_some()
     }
 
     /// Appends bytes that have arrived.
@@ -246,6 +241,13 @@ impl Parser {
             if self.at == self.input.len() {
                 return Ok(Found::Nothing);
             }
+            // In a long transaction short commands take room too, when they are queued.
+            if self.claim.queued > 0 {
+                let Some(verdict) = self.claim.take(0) else {
+                    return Ok(Found::Nothing);
+                };
+                self.shortage = verdict.err();
+            }
             if self.whole_command().is_some() {
                 return Ok(Found::Command);
             }
@@ -256,6 +258,7 @@ impl Parser {
                 Progress::Between => self.begin()?,
                 Progress::Length { missing: 0 } => {
                     self.progress = Progress::Between;
+                    self.claim.on_end();
                     return Ok(self.found());
                 }
                 Progress::Length { missing } => self.length(missing)?,
@@ -302,8 +305,7 @@ impl Parser {
     fn forget_command(&mut self) {
         self.arguments.clear();
         (self.bytes, self.encoded) = (0, None);
-        (self.too_long, self.crowded) = (false, false);
-        self.lease = None;
+        (self.too_long, self.shortage, self.claim.lease) = (false, None, None);
         if self.at == self.input.len() {
             if self.input.capacity() > KEPT_BYTES {
                 (self.input, self.arguments) = Default::default();
@@ -372,16 +374,22 @@ impl Parser {
         let Some(line) = self.line(ProtocolError::Length)? else {
             return Ok(None);
         };
+        let start = line.start;
         let bytes = number(&self.input[line.start + 1..line.end])
             .and_then(|length| usize::try_from(length).ok())
             .filter(|length| *length <= SKIPPED_BYTES)
             .ok_or(ProtocolError::Length)?;
         self.too_long |= self.bytes + bytes > self.limits.bytes;
-        if !self.too_long && !self.find_room(bytes) {
-            (self.too_long, self.crowded) = (true, self.room.is_some());
+        if !self.too_long {
+            let Some(verdict) = self.find_room(bytes) else {
+                self.at = start;
+                return Ok(None);
+            };
+            (self.too_long, self.shortage) = (verdict.is_err(), verdict.err().or(self.shortage));
         }
         if self.too_long && (!self.arguments.is_empty() || bytes > self.limits.short) {
-            (self.lease, self.encoded) = (None, None);
+            (self.claim.lease, self.encoded) = (None, None);
+            self.claim.on_end();
             self.arguments.truncate(1);
             let bytes = bytes + 2;
             return Ok(Some(Step::To(Progress::Skipping { bytes, missing })));
@@ -394,15 +402,14 @@ impl Parser {
         Ok(Some(Step::To(Progress::Argument { bytes, missing })))
     }
 
-    /// Takes room for an argument that makes the command a long one, or belongs to one.
-    fn find_room(&mut self, bytes: usize) -> bool {
+    /// Takes room for an argument that makes the command a long one, or belongs to one. `None`: it waits.
+    fn find_room(&mut self, bytes: usize) -> Option<Result<(), Shortage>> {
         let is_many = self.arguments.len() >= FREE_ARGUMENTS;
         if self.bytes + bytes <= self.limits.short && !is_many {
-            return true;
+            return Some(Ok(()));
         }
         let bytes = bytes + if is_many { PLACE_BYTES } else { 0 };
-        let lease = self.room.as_ref().and_then(|room| room.take(bytes));
-        lease.map(|lease| lease.join(&mut self.lease)).is_some()
+        self.claim.take(bytes)
     }
 
     fn argument(&mut self, bytes: usize, missing: usize) -> Option<Step> {

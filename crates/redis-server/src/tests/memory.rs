@@ -120,3 +120,61 @@ fn blocked_commands_are_bounded_and_take_no_room_from_subscribers() {
     lab.say(&client, &command(&["publish", "a", &"m".repeat(MIB / 2)]));
     assert!(reader.take().len() > MIB / 2);
 }
+
+#[test]
+fn commands_that_exceed_the_budget_only_together_wait_for_each_other() {
+    let (short, long) = ("v".repeat(8 << 10), "v".repeat(64 << 10));
+    let sets = |value: &str| command(&["set", "k", value]).repeat(MIB / value.len());
+    let atomic = |value| [&b"multi\r\n"[..], &sets(value), b"exec\r\n"].concat();
+    let mset = command(&[vec!["mset"], ["k", &long].repeat(16)].concat());
+    for (input, replies) in [
+        (sets(&short), 128),
+        (sets(&long), 16),
+        (sets(&"v".repeat(MIB)), 1),
+        (mset, 1),
+        (atomic(&short), 129),
+        (atomic(&long), 17),
+    ] {
+        let (mut lab, client) = limited(level::LATEST);
+        // This leaves 26 MiB for clients.
+        lab.say(&client, b"setrange filler 188000000 x\r\n");
+        let clients: Vec<_> = (0..55).map(|_| lab.connect()).collect();
+        clients.iter().for_each(|client| client.send(&input));
+        lab.is_broken = true;
+        lab.settle();
+        assert!(lab.front.service().statistics.bytes_in < 48 * MIB as u64);
+        lab.is_broken = false;
+        (0..20).for_each(|_| lab.wait(100));
+        for client in &clients {
+            let said = lab.say(client, b"");
+            assert_eq!(said.matches("+OK").count(), replies, "{said}");
+        }
+    }
+}
+
+#[test]
+fn a_command_that_exceeds_the_budget_alone_is_not_told_to_try_again() {
+    let (mut lab, client) = limited(level::LATEST);
+    lab.say(&client, b"setrange filler 188000000 x\r\n");
+    let value = "v".repeat(15 * MIB);
+    let atomic = |value, count| {
+        [
+            &b"multi\r\n"[..],
+            &command(&["set", "k", value]).repeat(count),
+            b"exec\r\n",
+        ]
+        .concat()
+    };
+    for input in [
+        command(&["mset", "k", &value, "l", &value]),
+        atomic(&value, 2),
+        atomic(&value[..30_000], 1000),
+    ] {
+        let said = lab.say(&client, &input).replace("+QUEUED ", "");
+        assert!(
+            said.contains("-OOM the memory limit leaves") && !said.contains("TRYAGAIN"),
+            "{said}"
+        );
+        assert_eq!(lab.say(&client, b"exists k\r\n"), ":0 ");
+    }
+}
