@@ -216,7 +216,7 @@ pub(super) fn bitfield(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     });
     let (writes, end) = (ends.clone().count(), ends.max());
     let length = value.old.len().max(end.unwrap_or(0));
-    call.check_growth(value.old.len(), length)?;
+    call.check_growth(space, call.words[1], value.old.len(), length)?;
     edit::spend(call, value.old, length, (writes, 0))?;
     call.items(Answer::Array, steps.len())?;
     for step in steps {

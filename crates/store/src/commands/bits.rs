@@ -63,7 +63,7 @@ fn setbit(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     };
     let value = string(space, call.words[1])?;
     let length = value.len().max(at / 8 + 1);
-    call.check_growth(value.len(), length)?;
+    call.check_growth(space, call.words[1], value.len(), length)?;
     edit::spend(call, value, length, (1, 1))?;
     let old = bit(value, at);
     if call.level() >= level::BATCHES && old == new && length == value.len() {
@@ -266,7 +266,12 @@ fn bitop(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
         values.push(value);
     }
     let length = values.iter().map(|value| value.len()).max().unwrap_or(0);
-    call.check_growth(0, length)?;
+    let replaced = space
+        .text(target)
+        .ok()
+        .flatten()
+        .filter(|_| call.level() >= level::FINGERPRINTS);
+    call.check_growth(space, target, replaced.unwrap_or_default().len(), length)?;
     call.check_replacing(space, target, length as u64)?;
     call.spend_bytes(length * values.len())?;
     let is_and = name == b"and";

@@ -229,15 +229,28 @@ impl<'a> Call<'a> {
 
     /// The same for a string that grows from one length to another. A short command can ask for hundreds of
     /// mebibytes, so those have to fit the quota.
-    pub(crate) fn check_growth(&self, old: usize, new: usize) -> Done {
+    pub(crate) fn check_growth(
+        &mut self,
+        space: &Keyspace,
+        key: &[u8],
+        old: usize,
+        new: usize,
+    ) -> Done {
         const UNCHECKED_BYTES: u64 = 1 << 20;
         check_length(new, self.max_grown())?;
-        match new.saturating_sub(old) as u64 > self.spare.max(UNCHECKED_BYTES)
-            && self.level >= level::CHAINS
-        {
-            true => Err(Failure::error(NO_MEMORY[0])),
-            false => Ok(()),
+        let growth = new.saturating_sub(old) as u64;
+        if growth <= self.spare.max(UNCHECKED_BYTES) || self.level < level::CHAINS {
+            return Ok(());
         }
+        if let Some(quota) = self.quota.filter(|_| self.level >= level::FINGERPRINTS) {
+            for spare in quota.spare_after_evictions(space, key, growth) {
+                self.spend(1)?;
+                if spare >= growth {
+                    return Ok(());
+                }
+            }
+        }
+        Err(Failure::error(NO_MEMORY[0]))
     }
 
     /// The bytes that the store may gain below its ceiling.

@@ -319,7 +319,7 @@ fn append(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     let (key, more) = (call.words[1], call.words[2]);
     let value = space.text(key)?.unwrap_or_default();
     let length = value.len() + more.len();
-    call.check_growth(value.len(), length)?;
+    call.check_growth(space, key, value.len(), length)?;
     edit::spend(call, value, length, (1, more.len()))?;
     edit::write(space, call, length, &[(length - more.len(), more)]);
     call.count(length)
@@ -334,7 +334,7 @@ fn setrange(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
         return call.count(value.len());
     }
     let end = offset.saturating_add(part.len());
-    call.check_growth(value.len(), end)?;
+    call.check_growth(space, call.words[1], value.len(), end)?;
     let length = value.len().max(end);
     edit::spend(call, value, length, (1, part.len()))?;
     edit::write(space, call, length, &[(offset, part)]);

@@ -17,8 +17,9 @@ use super::quota::{Quota, frees_by_expiry};
 use crate::Kv;
 use crate::batch::Words;
 use crate::batch::commands::take_words;
+use crate::data::footprint::footprint;
 use crate::data::keyspace::{INTERNAL, Keyspace};
-use crate::data::tree::TOGETHER;
+use crate::data::tree::{Item as _, TOGETHER};
 
 pub(crate) use frequencies::Frequencies;
 pub(crate) use uses::Uses;
@@ -104,6 +105,31 @@ impl FromStr for Policy {
 }
 
 impl Quota {
+    /// What [`Quota::spare`] would be after each key that a volatile policy can evict, so that another key can grow.
+    pub(crate) fn spare_after_evictions(
+        self,
+        space: &Keyspace,
+        growing: &[u8],
+        growth: u64,
+    ) -> impl Iterator<Item = u64> {
+        let may_help = growth <= self.bytes.min(self.footprint) && self.can_evict(space);
+        let databases = space
+            .databases()
+            .filter(move |(db, _)| may_help && *db != INTERNAL);
+        let entries = databases.flat_map(|(db, database)| {
+            (0..database.expiring())
+                .filter_map(move |at| Some((db, database.stored(database.expiring_key(at)?)?)))
+        });
+        let (mut bytes, mut memory) = (space.used_bytes(), space.footprint());
+        entries.map(move |(db, entry)| {
+            if !is_lock(db, &entry.key) && (db, &*entry.key) != (space.selected(), growing) {
+                bytes = bytes.saturating_sub(entry.bytes());
+                memory = memory.saturating_sub(footprint(entry));
+            }
+            (self.bytes.saturating_sub(bytes)).min(self.footprint.saturating_sub(memory))
+        })
+    }
+
     pub(super) fn can_evict(self, space: &Keyspace) -> bool {
         // The elapsed clock starts at level 2, as eviction does.
         let is_off = self.policy == Policy::NoEviction || space.is_following;

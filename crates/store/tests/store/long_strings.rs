@@ -1,10 +1,10 @@
 //! Strings in chunks give the replies that strings in one piece give: at level 3, and in Redis.
 
-use electrode_store::Kv;
 use electrode_store::answer::Answers;
 use electrode_store::batch::{Commands, Marks, Unit};
 use electrode_store::level;
 use electrode_store::rdb::{Export, Import};
+use electrode_store::{Kv, Policy};
 use electrode_test_commands::Random;
 use electrode_vr::{
     ClientId, Context, OpNumber, Pieces as _, SplitMix64, StateMachine as _, UnixTime,
@@ -179,6 +179,40 @@ fn a_string_grows_to_512_mib_from_level_4_on_and_within_the_quota() {
             !is_error(ask(&mut Kv::with_quota(16 << 20), level::CHAINS, line), ""),
             "{line}"
         );
+    }
+}
+
+#[test]
+fn a_full_cache_lets_a_string_grow_by_what_it_can_evict() {
+    let append = format!("append k {}", "v".repeat(2_000_000));
+    let (volatile, latest) = (Policy::VolatileLru, level::LATEST);
+    for (policy, level, line, fits) in [
+        (volatile, latest, "setbit k 20000000 1", true),
+        (
+            Policy::VolatileTtl,
+            latest,
+            "bitfield k set u8 20000000 1",
+            true,
+        ),
+        (Policy::VolatileLfu, latest, &append, true),
+        (Policy::VolatileRandom, latest, "bitop not k kept", true),
+        (volatile, latest, "setrange k 4000000 x", true),
+        (volatile, latest, "setrange k 4200000 x", false),
+        (volatile, latest, "setrange a 4200000 x", false),
+        (volatile, level::CHAINS, "setbit k 20000000 1", false),
+        (Policy::NoEviction, latest, "setbit k 20000000 1", false),
+        (Policy::NoEviction, latest, "bitop not kept kept", true),
+    ] {
+        let mut kv = Kv::default();
+        for key in ["kept", "lock:a", "a", "b"] {
+            ask(&mut kv, level, &format!("setrange {key} 2000000 x"));
+            ask(&mut kv, level, &format!("expire {key} 1000"));
+        }
+        ask(&mut kv, level, "persist kept");
+        let mut cache = Kv::with_quota(8_100_000).evicting(policy);
+        cache.restore(kv).unwrap();
+        let is_refused = matches!(ask(&mut cache, level, line), Reply::Error(_));
+        assert_eq!(!is_refused, fits, "{policy}, level {level}: {line:.40}");
     }
 }
 
