@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 
 use electrode_vr::rules::{Rule, kept};
 
-use super::value::Value;
+use super::value::{Text, Value};
 use crate::answer::write_varint;
 use crate::kv::{Changed, KvResult, MAX_ANSWER_BYTES, MAX_RESULT_BYTES, NewValue};
 use crate::slot::ACROSS_MOVES;
@@ -19,6 +19,9 @@ const CHANGES: usize = 1 << 16;
 
 /// Most bytes of changes that are remembered. A single block may have any size.
 const BYTES: usize = 8 << 20;
+
+/// Most bytes of older changes, which have lost their long values. They only end the watches of their own keys.
+const STRIPPED_BYTES: usize = 2 << 20;
 
 /// Most changes that one question visits.
 const VISITED: usize = 1 << 12;
@@ -79,20 +82,7 @@ impl Recent {
     /// The changes after this one were undone.
     pub(crate) fn roll_back(&mut self, version: u64) {
         if let Some(history) = &mut self.0 {
-            let mut kept = History::since(history.since.min(version));
-            let earlier = history
-                .changes_from(0)
-                .take_while(|it| it.version <= version);
-            for Changed { version, key, new } in earlier {
-                let content = match new {
-                    NewValue::String(bytes) if bytes.len() >= SHARED => {
-                        Content::Shared(Value::String(bytes.into()), bytes.len())
-                    }
-                    new => Content::Copied(new),
-                };
-                kept.push(version, key, content);
-            }
-            *history = kept;
+            history.truncate(version);
         }
     }
 
@@ -118,6 +108,10 @@ pub(crate) struct History {
     since: u64,
     blocks: VecDeque<Block>,
     count: usize,
+    /// So many of the oldest blocks have lost their long values.
+    stripped: usize,
+    /// The bytes of those blocks, and of the others.
+    stripped_bytes: usize,
     bytes: usize,
     pub(crate) prefixes: prefixes::Prefixes,
 }
@@ -132,6 +126,69 @@ struct Block {
     /// The long values, in order, which the records lack, and their bytes.
     shared: Vec<Value>,
     shared_bytes: usize,
+}
+
+impl Block {
+    fn changes(&self) -> Records<'_> {
+        Records(&self.records, &self.shared)
+    }
+
+    fn bytes(&self) -> usize {
+        self.records.len() + self.shared_bytes
+    }
+
+    fn stripped_bytes(&self) -> usize {
+        self.records.len() + size_of::<Block>()
+    }
+
+    /// Forgets the changes after this one.
+    fn truncate(&mut self, version: u64) {
+        let (mut rest, mut records, mut shared) = (Records(&self.records, &self.shared), 0, 0);
+        self.count = 0;
+        while let Some(record) = rest.next().filter(|record| record.version <= version) {
+            (self.last, self.count) = (record.version, self.count + 1);
+            (records, shared) = (
+                self.records.len() - rest.0.len(),
+                self.shared.len() - rest.1.len(),
+            );
+        }
+        self.records.truncate(records);
+        self.shared.truncate(shared);
+        self.shared_bytes = self
+            .shared
+            .iter()
+            .filter_map(Value::text)
+            .map(Text::len)
+            .sum();
+    }
+}
+
+/// A change in a block.
+struct Record<'a> {
+    version: u64,
+    key: &'a [u8],
+    value: Recorded<'a>,
+}
+
+enum Recorded<'a> {
+    Copied(NewValue<'a>),
+    /// `None`: its block was stripped.
+    Shared(Option<&'a Value>),
+}
+
+impl<'a> Record<'a> {
+    /// The whole change, if its value is still there. A string in chunks is joined for that.
+    fn change(&self) -> Option<Changed<'a>> {
+        let new = match self.value {
+            Recorded::Copied(new) => new,
+            Recorded::Shared(value) => NewValue::String(value?.string()?),
+        };
+        Some(Changed {
+            version: self.version,
+            key: self.key,
+            new,
+        })
+    }
 }
 
 /// An iterator over the changes of a block.
@@ -152,20 +209,24 @@ impl Records<'_> {
 }
 
 impl<'a> Iterator for Records<'a> {
-    type Item = Changed<'a>;
+    type Item = Record<'a>;
 
     #[inline]
-    fn next(&mut self) -> Option<Changed<'a>> {
+    fn next(&mut self) -> Option<Record<'a>> {
         let (version, length, kind) = (self.number()?, self.number()?, self.number()?);
         let mut take = |length| self.0.split_off(..usize::try_from(length).ok()?);
         let key = take(length)?;
-        let new = match kind {
-            0 => NewValue::Nothing,
-            1 => NewValue::Other,
-            _ if kind - 2 >= SHARED as u64 => NewValue::String(self.1.split_off_first()?.string()?),
-            _ => NewValue::String(take(kind - 2)?),
+        let value = match kind {
+            0 => Recorded::Copied(NewValue::Nothing),
+            1 => Recorded::Copied(NewValue::Other),
+            _ if kind - 2 >= SHARED as u64 => Recorded::Shared(self.1.split_off_first()),
+            _ => Recorded::Copied(NewValue::String(take(kind - 2)?)),
         };
-        Some(Changed { version, key, new })
+        Some(Record {
+            version,
+            key,
+            value,
+        })
     }
 }
 
@@ -211,6 +272,20 @@ impl History {
         if recent.since != 0 {
             // Subscribers that are behind read the keys again.
             *self = std::mem::take(recent);
+        } else if recent.stripped > 0 {
+            // The op's values take all room.
+            let mut recent = std::mem::take(recent);
+            self.blocks
+                .back_mut()
+                .into_iter()
+                .for_each(|last| last.records.shrink_to_fit());
+            while self.strip_oldest() {}
+            self.blocks.append(&mut recent.blocks);
+            self.count += recent.count;
+            self.stripped += recent.stripped;
+            self.stripped_bytes += recent.stripped_bytes;
+            self.bytes = recent.bytes;
+            self.forget_oldest();
         } else if recent.count > 0 {
             for block in &mut recent.blocks {
                 let bytes = (block.records.len(), std::mem::take(&mut block.shared_bytes));
@@ -271,7 +346,7 @@ impl History {
             it.records.capacity() - it.records.len() >= bytes
                 && it.shared_bytes + shared <= SHARED_BLOCK
         };
-        if !self.blocks.back().is_some_and(has_room) {
+        if !self.blocks.back().is_some_and(has_room) || self.stripped == self.blocks.len() {
             self.add_block(bytes, shared);
         }
         let block = self.blocks.back_mut().expect("one was added");
@@ -290,14 +365,8 @@ impl History {
             full.records.shrink_to_fit();
         }
         let room = BLOCK.max(bytes);
-        while let Some(oldest) = self.blocks.front()
-            && (self.count - oldest.count >= CHANGES || self.bytes + room + shared > BYTES)
-        {
-            self.count -= oldest.count;
-            self.bytes -= oldest.records.len() + oldest.shared_bytes;
-            self.since = oldest.last;
-            self.blocks.pop_front();
-        }
+        while self.bytes + room + shared > BYTES && self.strip_oldest() {}
+        self.forget_oldest();
         let (last, count, records) = (0, 0, Vec::with_capacity(room));
         self.blocks.push_back(Block {
             last,
@@ -308,9 +377,49 @@ impl History {
         });
     }
 
-    /// The changes from a block on.
-    fn changes_from(&self, block: usize) -> impl Iterator<Item = Changed<'_>> {
-        (self.blocks.range(block..)).flat_map(|block| Records(&block.records, &block.shared))
+    /// Drops the long values of the oldest block that isn't stripped. False: there is none.
+    fn strip_oldest(&mut self) -> bool {
+        let Some(block) = self.blocks.get_mut(self.stripped) else {
+            return false;
+        };
+        self.bytes -= block.bytes();
+        (block.shared, block.shared_bytes) = (Vec::new(), 0);
+        self.stripped += 1;
+        self.stripped_bytes += block.stripped_bytes();
+        true
+    }
+
+    fn forget_oldest(&mut self) {
+        while let Some(oldest) = (self.blocks).pop_front_if(|oldest| {
+            self.count - oldest.count >= CHANGES || self.stripped_bytes > STRIPPED_BYTES
+        }) {
+            (self.since, self.count) = (oldest.last, self.count - oldest.count);
+            if self.stripped == 0 {
+                self.bytes -= oldest.bytes();
+            } else {
+                self.stripped -= 1;
+                self.stripped_bytes -= oldest.stripped_bytes();
+            }
+        }
+    }
+
+    /// Forgets the changes after this one.
+    fn truncate(&mut self, version: u64) {
+        self.blocks.retain_mut(|block| {
+            block.truncate(version);
+            block.count > 0
+        });
+        (self.since, self.stripped) = (
+            self.since.min(version),
+            self.stripped.min(self.blocks.len()),
+        );
+        self.count = self.blocks.iter().map(|block| block.count).sum();
+        self.stripped_bytes = self
+            .blocks
+            .range(..self.stripped)
+            .map(Block::stripped_bytes)
+            .sum();
+        self.bytes = self.blocks.range(self.stripped..).map(Block::bytes).sum();
     }
 
     /// The changes after one, of keys with a prefix, as many as fit into an answer. `present` is the
@@ -325,16 +434,23 @@ impl History {
             return KvResult::Compacted { present };
         }
         let block = self.blocks.partition_point(|block| block.last <= after);
-        let is_old = |change: &Changed<'_>| change.version <= after;
-        let later = self.changes_from(block).skip_while(is_old);
+        let is_old = |record: &Record<'_>| record.version <= after;
+        let later = self
+            .blocks
+            .range(block..)
+            .flat_map(Block::changes)
+            .skip_while(is_old);
         let (mut changes, mut bytes, mut upto) = (Vec::new(), 0, after);
         let answer = |changes, upto| KvResult::Changes {
             changes,
             upto,
             present,
         };
-        for (visited, change) in later.enumerate() {
-            if change.key.starts_with(prefix) {
+        for (visited, record) in later.enumerate() {
+            if record.key.starts_with(prefix) {
+                let Some(change) = record.change() else {
+                    return KvResult::Compacted { present };
+                };
                 bytes += FRONT + bytes_of(&change);
                 // The first may be as long as any value.
                 let most = match changes.is_empty() {
@@ -346,7 +462,7 @@ impl History {
                 }
                 changes.push(change);
             }
-            upto = change.version;
+            upto = record.version;
             if visited == VISITED {
                 return answer(changes, upto);
             }

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use electrode_store::batch::{Commands, Marks, Unit};
 use electrode_store::kv::{MAX_VALUE_BYTES, NewValue};
 use electrode_store::pipeline::{Asker, Pipeline, PipelineResult};
-use electrode_store::{Kv, KvOp, KvResult, KvTxn};
+use electrode_store::{Kv, KvOp, KvResult, KvTxn, level};
 use electrode_vr::{ClientId, Context, OpNumber, StateMachine, UnixTime};
 use proptest::prelude::*;
 
@@ -216,4 +217,46 @@ fn keys_that_expire_in_a_refused_transaction_are_reported() {
     store.apply(&refused.encode());
     let (told, upto) = changes(&store.kv, "", known);
     assert_eq!((told.len(), upto), (1, known + 1));
+}
+
+#[test]
+fn long_values_end_only_the_watches_of_their_own_keys() {
+    let apply = |kv: &mut Kv, units: &[(bool, &[&str])]| {
+        let mut op = Unit::default().to_op(Marks::empty(), 1);
+        for &(atomic, lines) in units {
+            let mut commands = Commands::default();
+            for line in lines {
+                commands.push(&line.split(' ').map(str::as_bytes).collect::<Vec<_>>());
+            }
+            Unit {
+                atomic,
+                commands: commands.list(),
+                ..Unit::default()
+            }
+            .write(&mut op);
+        }
+        kv.apply(&CONTEXT.at_level(level::LATEST), &op);
+    };
+    for (ops, each) in [(1, 14), (300, 1), (20, 7), (3, 200)] {
+        let (mut kv, mut expected) = (Kv::default(), Vec::new());
+        apply(&mut kv, &[(false, &["setbit bloom 7000000 1"])]);
+        let (start, bits) = (kv.changes(), vec!["bitfield bloom incrby u8 0 1"; each]);
+        // Its reply is too long for this op, so it is undone.
+        let undone = [&["set config/a undone"], &bits[..], &["get bloom"; 2]].concat();
+        for number in 0..ops {
+            let set = format!("set config/a {number}");
+            apply(
+                &mut kv,
+                &[(false, &[&set]), (false, &bits), (true, &undone)],
+            );
+            expected.push(("config/a".to_owned(), number.to_string()));
+        }
+        assert_eq!(changes(&kv, "config/", start), (expected, kv.changes()));
+        let has_gap = |after| {
+            ask(&kv, "bloom", Some(after), |result| {
+                matches!(result, KvResult::Compacted { .. })
+            })
+        };
+        assert!(has_gap(start) && !has_gap(kv.changes() - 1));
+    }
 }
