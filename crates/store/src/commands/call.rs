@@ -292,7 +292,10 @@ impl<'a> Call<'a> {
             return Err(Failure::Error(error.into()));
         }
         if self.level >= level::BATCHES && bytes + words.len() > MAX_PIPELINE_BYTES {
-            (words.iter()).try_for_each(|word| self.check_length(word.len()))?;
+            // A payload holds a whole value, whose elements are checked as they are read.
+            if command.name != "restore" || self.level < level::FINGERPRINTS {
+                (words.iter()).try_for_each(|word| self.check_length(word.len()))?;
+            }
             self.spend(words.len())?;
             self.spend_bytes(bytes)?;
         }

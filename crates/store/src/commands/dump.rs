@@ -116,6 +116,14 @@ fn decode(space: &Keyspace, call: &mut Call<'_>, known: Option<Value>) -> Done<O
                 has_skipped = true;
                 Ok(())
             }
+            Item::String(bytes)
+                if bytes.len() > call.max_string()
+                    && builder.value.is_none()
+                    && call.level() >= level::FINGERPRINTS =>
+            {
+                builder.value = Some(Value::Chunked(bytes.into()));
+                Ok(())
+            }
             _ => builder.add(item),
         }
     });

@@ -18,7 +18,8 @@ pub(super) struct Input<'a> {
     digest: Option<Digest<'static, u64, Table<16>>>,
     /// How many bytes compressed strings may still expand to.
     expansion: u64,
-    is_file: bool,
+    /// Whether its strings may be as long as one that has grown.
+    pub(super) has_grown_strings: bool,
 }
 
 enum Length {
@@ -41,14 +42,14 @@ impl<'a> Input<'a> {
             offset: 0,
             digest: Some(CRC.digest()),
             expansion: u64::MAX,
-            is_file: true,
+            has_grown_strings: true,
         }
     }
 
     pub(super) fn of_payload(source: &'a mut dyn io::Read) -> Input<'a> {
         Input {
             digest: None,
-            is_file: false,
+            has_grown_strings: false,
             expansion: 2 * MAX_STRING_BYTES as u64,
             ..Input::of_file(source)
         }
@@ -134,9 +135,8 @@ impl<'a> Input<'a> {
         expand(&packed, length).ok_or(Problem::Damaged("invalid compressed string"))
     }
 
-    /// Only a file may have strings that no command can carry.
     fn bounded(&self, length: u64) -> Read<usize> {
-        let (most, stated) = match self.is_file {
+        let (most, stated) = match self.has_grown_strings {
             true => (MAX_GROWN_STRING_BYTES, MAX_GROWN_STRING_BYTES),
             false => (MAX_STRING_BYTES, MAX_REDIS_VALUE_BYTES),
         };

@@ -42,6 +42,7 @@ pub(super) fn seal(mut bytes: Vec<u8>, version: u16) -> Vec<u8> {
 pub(crate) struct Payload<'a> {
     pub(super) body: &'a [u8],
     version: u16,
+    level: u32,
 }
 
 impl<'a> Payload<'a> {
@@ -54,13 +55,17 @@ impl<'a> Payload<'a> {
             _ => VERSION_WITH_FIELD_TTLS,
         };
         let is_known = version <= latest || version == VALKEY_VERSION;
-        (is_known && CRC.checksum(checked) == u64::from_le_bytes(*checksum))
-            .then_some(Payload { body, version })
+        (is_known && CRC.checksum(checked) == u64::from_le_bytes(*checksum)).then_some(Payload {
+            body,
+            version,
+            level,
+        })
     }
 
     pub(crate) fn read(mut self, sink: Sink<'_>) -> Read {
         let mut input = Input::of_payload(&mut self.body);
         let kind = input.byte()?;
+        input.has_grown_strings = kind == super::kind::STRING && self.level >= level::FINGERPRINTS;
         read_value(&mut input, kind, self.version, sink)?;
         self.body.is_empty().then_some(()).ok_or(Problem::Trailing)
     }

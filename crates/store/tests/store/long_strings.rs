@@ -284,3 +284,25 @@ fn no_transaction_grows_a_string_beyond_the_quota_and_sort_takes_no_string_that_
         );
     }
 }
+
+#[test]
+fn restore_takes_the_dump_of_a_string_that_set_could_not_carry() {
+    let mut kv = Kv::default();
+    ask(&mut kv, level::LATEST, "setrange a 70000000 end");
+    let payload = ask(&mut kv, level::LATEST, "dump a").into_bytes();
+    let restore = ["restore".into(), "b".into(), "0".into(), payload];
+    assert!(matches!(
+        run(&mut kv, level::CHAINS, &restore).0,
+        Reply::Error(_)
+    ));
+    run(&mut kv, level::LATEST, &restore);
+    ask(&mut kv, level::LATEST, "del a");
+    let mut loaded = Kv::default();
+    for offset in (0..kv.length()).step_by(1 << 20) {
+        loaded.add(&kv.piece(offset, 1 << 20)).unwrap();
+    }
+    assert_eq!(
+        ask(&mut loaded, level::LATEST, "getrange b 69999999 -1").into_bytes(),
+        b"\0end"
+    );
+}
