@@ -193,7 +193,7 @@ pub struct Front {
     standing: Standing,
     sweeps: Sweeps,
     waits: Waits,
-    /// `None`: the store evicts nothing.
+    /// `None`: the store evicts nothing, and counts no uses.
     evictor: Option<Box<Evictor>>,
     buffer: Vec<u8>,
 }

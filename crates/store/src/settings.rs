@@ -36,6 +36,8 @@ pub const COMPARED: [&str; 2] = ["quota_mib", "maxmemory_policy"];
 pub(crate) struct Settings {
     version: u64,
     pub(crate) quota: Option<Quota>,
+    /// Whether the policy is one of LFU, even without a limit.
+    pub(crate) is_lfu: bool,
     pub(crate) users: Option<u64>,
     pub(crate) for_core: StoredSettings,
 }
@@ -88,6 +90,7 @@ impl Settings {
         Some(Settings {
             version: version(space)?,
             quota: (has_limit || is_disk_full).then_some(quota),
+            is_lfu: policy.is_lfu(),
             users: parsed(space, USERS),
             for_core: StoredSettings {
                 since: OpNumber(parsed(space, SINCE)?),

@@ -47,7 +47,7 @@ impl Evictor {
     /// Counts a request as a use of its keys. `no_touch`: its client has sent CLIENT NO-TOUCH.
     pub(super) fn note_uses(&mut self, service: &Service, request: &Request, no_touch: bool) {
         let mut store = service.machine.store_mut();
-        let is_lfu = store.policy().is_lfu();
+        let is_lfu = store.counts_uses();
         if !store.policy().is_lru() && !is_lfu {
             return;
         }

@@ -277,8 +277,9 @@ impl Front {
     }
 
     pub(super) fn follow_policy(&mut self) {
-        let evicts = self.service.machine.store().policy() != Policy::NoEviction;
-        self.evictor = evicts.then(|| self.evictor.take().unwrap_or_default());
+        let store = self.service.machine.store();
+        let is_needed = store.policy() != Policy::NoEviction || store.counts_uses();
+        self.evictor = is_needed.then(|| self.evictor.take().unwrap_or_default());
     }
 
     /// Whether the primary will know from which users a change starts.

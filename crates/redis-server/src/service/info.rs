@@ -147,7 +147,7 @@ impl Service {
             "number_of_cached_scripts": self.machine.store().internal_len(scripts::TEXTS),
             "maxmemory": self.quota(),
             "maxmemory_human": human(self.quota()),
-            "maxmemory_policy": self.machine.store().policy(),
+            "maxmemory_policy": self.setting(electrode_store::settings::POLICY),
         };
         let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
         let bytes_of = |line: &str| {

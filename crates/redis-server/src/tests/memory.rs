@@ -178,3 +178,22 @@ fn a_command_that_exceeds_the_budget_alone_is_not_told_to_try_again() {
         assert_eq!(lab.say(&client, b"exists k\r\n"), ":0 ");
     }
 }
+
+#[test]
+fn an_lfu_policy_counts_uses_without_a_limit() {
+    let mut lab = Lab::new("");
+    let client = lab.connect();
+    lab.say(
+        &client,
+        b"mset hot a cold b\r\nconfig set maxmemory-policy allkeys-lfu\r\n",
+    );
+    lab.say(&client, &b"get hot\r\n".repeat(3));
+    assert_eq!(
+        lab.say(&client, b"object freq hot\r\nobject freq cold\r\n"),
+        ":3 :0 "
+    );
+    assert!(
+        lab.say(&client, b"info memory\r\n")
+            .contains("maxmemory_policy:allkeys-lfu")
+    );
+}

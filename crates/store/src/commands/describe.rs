@@ -72,9 +72,11 @@ fn object(space: &Keyspace, call: &mut Call<'_>) -> Done {
         "idletime" => call.integer(0),
         "refcount" => call.integer(1),
         _ if let Some(counter) = call.frequency => call.integer(counter.into()),
-        _ if call.level() >= level::SETTINGS && has_lfu_policy(space) => Err(Failure::error(
-            "ERR each replica counts accesses itself: send OBJECT FREQ outside scripts, and without writes",
-        )),
+        _ if call.level() >= level::SETTINGS && has_lfu_policy(space, call.level()) => {
+            Err(Failure::error(
+                "ERR each replica counts accesses itself: send OBJECT FREQ outside scripts, and without writes",
+            ))
+        }
         _ => Err(Failure::error(
             "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please note that when \
              switching between policies at runtime LRU and LFU data will take some time to adjust.",
@@ -82,9 +84,11 @@ fn object(space: &Keyspace, call: &mut Call<'_>) -> Done {
     }
 }
 
-fn has_lfu_policy(space: &Keyspace) -> bool {
-    let quota = Settings::of(space).and_then(|settings| settings.quota);
-    quota.is_some_and(|quota| quota.policy.is_lfu())
+fn has_lfu_policy(space: &Keyspace, level: u32) -> bool {
+    Settings::of(space).is_some_and(|settings| match level {
+        level::FINGERPRINTS.. => settings.is_lfu,
+        _ => settings.quota.is_some_and(|quota| quota.policy.is_lfu()),
+    })
 }
 
 /// The encoding that Redis would choose if it loaded the value.

@@ -231,7 +231,7 @@ impl Kv {
         let mut runner = Runner::new(seed, level::LATEST, long)
             .within(long.then(|| self.bytes_for_clients()).flatten());
         runner.is_local = true;
-        runner.frequencies = (self.policy().is_lfu()).then(|| self.uses.frequencies.clone());
+        runner.frequencies = self.counts_uses().then(|| self.uses.frequencies.clone());
         (runner.index, runner.answers) = (index, std::mem::take(buffer));
         let outcome = runner.run_unit(Access::Read(&self.space), unit, None);
         let commands = match outcome {

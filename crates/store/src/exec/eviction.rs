@@ -171,6 +171,13 @@ impl Kv {
         self.quota.map(|quota| quota.policy).unwrap_or_default()
     }
 
+    /// Whether it counts how often keys are used. OBJECT FREQ needs only the policy, and no limit.
+    #[must_use]
+    pub fn counts_uses(&self) -> bool {
+        self.settings
+            .map_or_else(|| self.policy().is_lfu(), |settings| settings.is_lfu)
+    }
+
     /// By how many bytes the quota or the memory limit is exceeded, if one is reached and a key has to be
     /// evicted.
     #[must_use]

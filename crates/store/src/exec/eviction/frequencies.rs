@@ -57,7 +57,7 @@ impl Kv {
     /// A client of this replica sends a write that creates this key if it is missing. Returns what
     /// [`Kv::uses_op`] has to tell the others. Only an LFU policy needs to know.
     pub fn note_write(&mut self, db: u8, key: &[u8]) -> Option<u64> {
-        if !self.policy().is_lfu() {
+        if !self.counts_uses() {
             return None;
         }
         match self.space.database(db).entry(key, self.space.clocks()) {

@@ -69,7 +69,7 @@ impl Kv {
     /// A client of this replica uses a key. Returns what [`Kv::uses_op`] has to tell the others.
     pub fn note_use(&mut self, db: u8, key: &[u8]) -> Option<u64> {
         let entry = self.space.database(db).entry(key, self.space.clocks())?;
-        if self.policy().is_lfu() {
+        if self.counts_uses() {
             return self.count_use(db, key);
         }
         let (now, keys) = (self.changes(), self.len());
@@ -98,7 +98,7 @@ impl Kv {
             for hash in body.as_chunks().0 {
                 record(&mut self.uses.reads, u64::from_le_bytes(*hash), now, keys);
             }
-        } else if self.policy().is_lfu() {
+        } else if self.counts_uses() {
             for report in body.as_chunks().0 {
                 self.raise_counter(u64::from_le_bytes(*report));
             }
