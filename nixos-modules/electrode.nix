@@ -434,7 +434,7 @@ in
       );
       default = null;
       example = "allkeys-lru";
-      description = "Which keys the store evicts at `quotaMiB` or `memoryLimitMiB`, as Redis's `maxmemory-policy`. A changed value applies to the whole group. Eviction needs `redis`. null: none, so writes are refused.";
+      description = "Which keys the store evicts at `quotaMiB` or `memoryLimitMiB`, as Redis's `maxmemory-policy`. A changed value applies to the whole group. null: none, so writes are refused.";
     };
 
     clientKeysFile = lib.mkOption {
@@ -567,8 +567,9 @@ in
         assertion =
           cfg.maxmemoryPolicy == null
           || cfg.maxmemoryPolicy == "noeviction"
-          || ((cfg.quotaMiB != null || cfg.memoryLimitMiB != null) && cfg.redis != null);
-        message = "services.electrode.maxmemoryPolicy: eviction needs redis, and quotaMiB or memoryLimitMiB; set them, or remove the option.";
+          || cfg.quotaMiB != null
+          || cfg.memoryLimitMiB != null;
+        message = "services.electrode.maxmemoryPolicy: eviction needs quotaMiB or memoryLimitMiB; set one, or remove the option.";
       }
     ]
     ++ map reachable (present cfg.replicas)

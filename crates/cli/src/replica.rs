@@ -409,11 +409,6 @@ impl Checked {
                     "--maxmemory-policy {policy} needs --quota-mib or --memory-limit-mib, the size at which keys are evicted"
                 )
             }
-            policy if arguments.resp.is_none() => {
-                bail!(
-                    "--maxmemory-policy {policy} needs --resp: the primary's Redis port evicts the keys"
-                )
-            }
             _ => {}
         }
         let credentials = std::env::var_os("CREDENTIALS_DIRECTORY").map(PathBuf::from);

@@ -96,13 +96,12 @@ fn every_replica_learns_how_often_a_key_is_used() {
 }
 
 #[test]
-fn a_policy_without_a_quota_or_a_port_is_refused() {
+fn a_policy_without_a_quota_is_refused() {
     let launch = crate::launch(crate::timeout_factor());
     let group = electrode_lab::TestGroup::on_loopback(3, false, &launch);
     for (flags, words) in [
         ("allkeys-mru", "expected one of noeviction, allkeys-lru"),
         ("allkeys-lru", "needs --quota-mib"),
-        ("volatile-ttl --quota-mib 1", "needs --resp"),
     ] {
         let line = format!("replica --index 0 --maxmemory-policy {flags}");
         let output = group.run(&line.split(' ').collect::<Vec<_>>());
@@ -112,4 +111,27 @@ fn a_policy_without_a_quota_or_a_port_is_refused() {
             "{text}"
         );
     }
+}
+
+#[test]
+fn a_group_without_a_redis_port_evicts() {
+    let flags = ["--quota-mib=1", "--maxmemory-policy=allkeys-lru"];
+    let launch = crate::launch(crate::timeout_factor()).with(&flags);
+    let mut group = electrode_lab::TestGroup::on_loopback(3, false, &launch);
+    group.start_all().unwrap();
+    let client = |words: &[&str]| group.run(&[&["client"], words].concat());
+    let value = "v".repeat(120_000);
+    for number in 0..12 {
+        let key = format!("key{number}");
+        group.wait("a write", |_| {
+            client(&["put", &key, &value]).status.success()
+        });
+    }
+    group.wait("evictions", |_| {
+        let count = client(&["count", "key"]).stdout;
+        matches!(
+            String::from_utf8_lossy(&count).trim().parse(),
+            Ok(1..=8_u32)
+        )
+    });
 }
