@@ -1,10 +1,10 @@
 //! Strings in chunks give the replies that strings in one piece give: at level 3, and in Redis.
 
-use electrode_store::Kv;
 use electrode_store::answer::Answers;
 use electrode_store::batch::{Commands, Marks, Unit};
 use electrode_store::level;
 use electrode_store::rdb::{Export, Import};
+use electrode_store::{Kv, Policy};
 use electrode_test_commands::Random;
 use electrode_vr::{
     ClientId, Context, OpNumber, Pieces as _, SplitMix64, StateMachine as _, UnixTime,
@@ -183,6 +183,40 @@ fn a_string_grows_to_512_mib_from_level_4_on_and_within_the_quota() {
 }
 
 #[test]
+fn a_full_cache_lets_a_string_grow_by_what_it_can_evict() {
+    let append = format!("append k {}", "v".repeat(2_000_000));
+    let (volatile, latest) = (Policy::VolatileLru, level::LATEST);
+    for (policy, level, line, fits) in [
+        (volatile, latest, "setbit k 20000000 1", true),
+        (
+            Policy::VolatileTtl,
+            latest,
+            "bitfield k set u8 20000000 1",
+            true,
+        ),
+        (Policy::VolatileLfu, latest, &append, true),
+        (Policy::VolatileRandom, latest, "bitop not k kept", true),
+        (volatile, latest, "setrange k 4000000 x", true),
+        (volatile, latest, "setrange k 4200000 x", false),
+        (volatile, latest, "setrange a 4200000 x", false),
+        (volatile, level::CHAINS, "setbit k 20000000 1", false),
+        (Policy::NoEviction, latest, "setbit k 20000000 1", false),
+        (Policy::NoEviction, latest, "bitop not kept kept", true),
+    ] {
+        let mut kv = Kv::default();
+        for key in ["kept", "lock:a", "a", "b"] {
+            ask(&mut kv, level, &format!("setrange {key} 2000000 x"));
+            ask(&mut kv, level, &format!("expire {key} 1000"));
+        }
+        ask(&mut kv, level, "persist kept");
+        let mut cache = Kv::with_quota(8_100_000).evicting(policy);
+        cache.restore(kv).unwrap();
+        let is_refused = matches!(ask(&mut cache, level, line), Reply::Error(_));
+        assert_eq!(!is_refused, fits, "{policy}, level {level}: {line:.40}");
+    }
+}
+
+#[test]
 fn a_string_that_no_command_can_carry_survives_a_snapshot_an_export_and_an_import() {
     let mut kv = Kv::default();
     for line in [
@@ -249,4 +283,26 @@ fn no_transaction_grows_a_string_beyond_the_quota_and_sort_takes_no_string_that_
             "{reply:?}"
         );
     }
+}
+
+#[test]
+fn restore_takes_the_dump_of_a_string_that_set_could_not_carry() {
+    let mut kv = Kv::default();
+    ask(&mut kv, level::LATEST, "setrange a 70000000 end");
+    let payload = ask(&mut kv, level::LATEST, "dump a").into_bytes();
+    let restore = ["restore".into(), "b".into(), "0".into(), payload];
+    assert!(matches!(
+        run(&mut kv, level::CHAINS, &restore).0,
+        Reply::Error(_)
+    ));
+    run(&mut kv, level::LATEST, &restore);
+    ask(&mut kv, level::LATEST, "del a");
+    let mut loaded = Kv::default();
+    for offset in (0..kv.length()).step_by(1 << 20) {
+        loaded.add(&kv.piece(offset, 1 << 20)).unwrap();
+    }
+    assert_eq!(
+        ask(&mut loaded, level::LATEST, "getrange b 69999999 -1").into_bytes(),
+        b"\0end"
+    );
 }
