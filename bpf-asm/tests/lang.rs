@@ -2,6 +2,7 @@
 //! rustc's; these tests cover what has no native counterpart.
 
 mod contexts;
+mod copies;
 mod errors;
 pub(crate) mod kernel;
 mod maps;

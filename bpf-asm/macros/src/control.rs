@@ -7,6 +7,7 @@ use syn::{Attribute, Block, Expr, ExprForLoop, ExprMatch, Lifetime, Local, Pat};
 use syn::{RangeLimits, Result, Stmt};
 
 use crate::expression::{bare, both, checked};
+use crate::item::check_declared;
 use crate::pattern::has_inner_alternatives;
 use crate::translator::{Both, Label, Owner, Translator, generated, internal, refuse, unzip};
 
@@ -179,7 +180,10 @@ impl Translator {
             None => (quote!(), quote!(None)),
         };
         let (pattern, ty) = match &local.pat {
-            Pat::Type(it) => (&*it.pat, Some(&it.ty)),
+            Pat::Type(it) => {
+                check_declared(&it.ty)?;
+                (&*it.pat, Some(&it.ty))
+            }
             other => (other, None),
         };
         let (pattern, types) = self.typed_pattern(pattern)?;

@@ -5,7 +5,10 @@ use quote::{ToTokens, quote, quote_spanned};
 use syn::ext::IdentExt;
 use syn::parse::{Parse, ParseStream};
 use syn::spanned::Spanned;
-use syn::{Expr, FnArg, GenericParam, Ident, ItemFn, Result, ReturnType, Token, Type};
+use syn::{
+    Expr, FnArg, GenericArgument, GenericParam, Ident, ItemFn, PathArguments, Result, ReturnType,
+    Token, Type,
+};
 
 use crate::translator::{Both, Owner, Translator, generated, internal, refuse};
 
@@ -57,8 +60,39 @@ fn parse(function: TokenStream) -> Result<ItemFn> {
     if let Some(qualifier) = qualifiers.iter().find(|it| !it.is_empty()) {
         return refuse(qualifier, "this has no meaning for eBPF: use a plain `fn`");
     }
+    if let ReturnType::Type(_, result) = &signature.output {
+        check_declared(result)?;
+    }
     check_attributes(function.block.to_token_stream())?;
     Ok(function)
+}
+
+/// Refuses the types that only a coercion makes. The tree doesn't show one, and would find other methods than rustc.
+pub(crate) fn check_declared(ty: &Type) -> Result<()> {
+    match ty {
+        Type::BareFn(_) => refuse(ty, "programs call functions by their names only"),
+        Type::Ptr(_) => refuse(ty, "programs have no raw pointers: use a reference"),
+        Type::TraitObject(_) => refuse(ty, "programs have no `dyn`: use a generic `#[function]`"),
+        Type::Group(it) => check_declared(&it.elem),
+        Type::Paren(it) => check_declared(&it.elem),
+        Type::Reference(it) => check_declared(&it.elem),
+        Type::Tuple(it) => it.elems.iter().try_for_each(check_declared),
+        Type::Path(it) => {
+            let lists = it
+                .path
+                .segments
+                .iter()
+                .filter_map(|segment| match &segment.arguments {
+                    PathArguments::AngleBracketed(list) => Some(&list.args),
+                    _ => None,
+                });
+            lists.flatten().try_for_each(|argument| match argument {
+                GenericArgument::Type(ty) => check_declared(ty),
+                _ => Ok(()),
+            })
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Refuses attributes in a body. The tree would ignore a `#[cfg]`.
@@ -188,7 +222,7 @@ pub(crate) fn function(options: TokenStream, function: TokenStream) -> Result<To
                 let number = translator.declare(&Ident::new("self", it.self_token.span));
                 let is_mutable = it.reference.is_none() && it.mutability.is_some();
                 receiver = match (&it.reference, it.mutability) {
-                    (None, _) => quote!(Value),
+                    (None, _) => quote!(of::<Self>()),
                     (Some(_), None) => quote!(Shared),
                     (Some(_), Some(_)) => quote!(Mutable),
                 };

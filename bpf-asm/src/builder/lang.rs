@@ -4,9 +4,11 @@
 // Generated code needs these items, and `lang::internal` hides them.
 #![allow(missing_docs)]
 
+mod accesses;
 pub(crate) mod bridge;
 pub(crate) mod callee;
 mod chunks;
+mod copies;
 mod expressions;
 pub(crate) mod flow;
 mod foreign;

@@ -1,5 +1,7 @@
 //! Every kind of hook takes programs in ordinary Rust.
 
+use bpf_asm::harness::Harness;
+use bpf_asm::interpreter::SkbInput;
 use bpf_asm::lang::*;
 use electrode_testkit::{require_root, skip};
 
@@ -15,6 +17,19 @@ macro_rules! programs {
             it().unwrap()
         }),*]
     };
+}
+
+#[test]
+fn the_total_length_includes_the_fragments() {
+    let [tc, xdp] = programs! {
+        Tc Tc, |ctx| (1000 * ctx.total_len() + ctx.packet_len()) as u32;
+        Xdp Xdp, |ctx| ctx.total_len() as u32;
+    };
+    let mut input = SkbInput::new([0; 1500]);
+    input.linear = Some(66);
+    let outcome = Harness::new([tc]).unwrap().run("it", input).unwrap();
+    assert_eq!(outcome.verdict, 1_500_066);
+    assert_eq!(super::verdicts(xdp, [&[]]), [16]);
 }
 
 #[test]
@@ -35,6 +50,12 @@ fn the_kernel_loads_a_program_for_each_kind_of_hook() {
         SkLookup SkLookup, |ctx| u32::from(ctx.local_port() != 23);
         SkReuseport SkReuseport, |ctx| ctx.hash() & 1;
         FlowDissector FlowDissector, |ctx| u32::from(ctx.packet_len() > 9);
+        Tc Tc, |ctx| u32::from(ctx.total_len() > 9);
+        SocketFilter SocketFilter, |ctx| u32::from(ctx.total_len() > 9);
+        CgroupSkb CgroupSkb::Egress, |ctx| u32::from(ctx.total_len() > 9);
+        SkSkb SkSkb::Parser, |ctx| u32::from(ctx.total_len() > 9);
+        SkMsg SkMsg, |ctx| u32::from(ctx.total_len() > 9);
+        SkReuseport SkReuseport, |ctx| u32::from(ctx.total_len() > 9);
         Kprobe Kprobe(""), |ctx| ctx.argument(0) as u32;
         Kretprobe Kretprobe(""), |ctx| ctx.returned() as u32;
         Ksyscall Ksyscall(""), |ctx| ctx.argument(1) as u32;

@@ -146,6 +146,91 @@ fn an_update_whose_order_depends_on_types_is_refused() {
 }
 
 #[test]
+fn a_slice_of_two_lengths_is_refused_also_at_one_address() {
+    #[program(Xdp, otherwise = 0)]
+    fn it(ctx: &Ctx<Xdp>, case: u8) -> u32 {
+        let (short, long): (&[u8], &[u8]) = (ctx.packet::<[u8; 4]>(1)?, ctx.packet::<[u8; 16]>(1)?);
+        match (case, short) {
+            (0, _) => {
+                let chosen = if short[0] == 4 { short } else { long };
+                chosen.len() as u32
+            }
+            (1, _) => {
+                let zeros: &[u8] = if short[0] == 4 { &[0; 2] } else { &[0; 3] };
+                zeros.len() as u32
+            }
+            (_, mut kept) => {
+                if kept[0] == 4 {
+                    kept = long;
+                }
+                kept.len() as u32
+            }
+        }
+    }
+    refused(it(0), "let chosen", "no slices");
+    refused(it(1), "let zeros", "no slices");
+    refused(it(2), "kept = long", "no slices");
+}
+
+#[test]
+fn an_index_that_changes_another_operand_is_refused() {
+    #[program(Xdp)]
+    fn it<T: Int>(one: T, is_update: bool) -> u32 {
+        let others = [[2; 2]; 2];
+        let (mut sums, mut step, mut rows) = ([one; 2], one, &[[1u32; 2]; 2]);
+        if is_update {
+            sums[{
+                step += one;
+                0
+            }] += step;
+        }
+        u32::from(sums[0] == one)
+            + rows[0][1]
+            + rows[1][{
+                rows = &others;
+                0
+            }]
+    }
+    refused(it(1u8, true), "+= step", "compute the right one first");
+    refused(it(1u8, false), "rows[1]", "compute the index first");
+}
+
+#[test]
+fn a_long_copy_of_unknown_direction_is_refused_if_it_may_overlap() {
+    const ROWS: Global<[[u8; 300]; 2]> = Global::zeroed("rows");
+    #[program(Xdp)]
+    fn it(has_part: bool) -> u32 {
+        let (rows, mut source) = (ROWS.get_mut(), &ROWS.get_mut()[0]);
+        for _ in 0..2 {
+            rows[1] = *source;
+            if has_part {
+                source = part(ROWS.get_mut(), 296);
+            }
+        }
+        0
+    }
+    refused(it(true), "= *source", "may overlap");
+    it(false).unwrap();
+}
+
+#[test]
+fn a_method_that_only_a_trait_gives_an_integer_is_refused() {
+    trait Magnitude {
+        fn abs(self) -> u32;
+    }
+    impl Magnitude for u32 {
+        fn abs(self) -> u32 {
+            self & 0xff
+        }
+    }
+    #[program(Xdp)]
+    fn it() -> u32 {
+        cpu().abs()
+    }
+    refused(it(), "cpu().abs()", "no such method");
+}
+
+#[test]
 fn a_refusal_of_the_verifier_quotes_the_line() {
     #[program(Tracepoint(""))]
     fn it(ctx: &Ctx<Tracepoint>) -> u32 {

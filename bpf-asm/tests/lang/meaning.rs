@@ -175,6 +175,65 @@ fn variables_of_a_macro_are_not_those_of_its_caller() {
 }
 
 #[test]
+fn an_expression_from_a_macro_stays_one_operand() {
+    macro_rules! define {
+        ($sum:expr) => {
+            #[program(Xdp)]
+            fn it() -> u32 {
+                $sum * 3
+            }
+        };
+    }
+    define!(1 + 4);
+    assert_eq!(verdicts(it().unwrap(), [&[]]), [15]);
+}
+
+#[test]
+fn the_variables_of_a_guard_are_those_of_the_path_that_passed_it() {
+    #[program(Xdp, otherwise = 99)]
+    fn it(ctx: &Ctx<Xdp>) -> u32 {
+        let bytes = ctx.packet::<[u8; 2]>(0)?;
+        match if bytes[0] == 0 {
+            (120u8, 0)
+        } else {
+            (bytes[0], bytes[1])
+        } {
+            (byte, _) | (_, byte) if let Some(rest) = byte.checked_sub(100) => rest.into(),
+            _ => 0,
+        }
+    }
+    assert_eq!(
+        verdicts(it().unwrap(), [&[0], &[108, 1], &[1, 104], &[1, 1]]),
+        [20, 8, 4, 0]
+    );
+}
+
+#[test]
+fn an_option_is_read_before_the_argument_that_changes_it() {
+    #[function]
+    fn refill(slot: &mut Option<u32>) -> u32 {
+        *slot = Some(8);
+        7
+    }
+    #[program(Xdp, otherwise = 99)]
+    fn it(ctx: &Ctx<Xdp>) -> u32 {
+        let slot = &mut ctx.packet::<u32>(0)?.checked_sub(1);
+        slot.unwrap_or(refill(slot))
+    }
+    assert_eq!(verdicts(it().unwrap(), [&[0], &[4]]), [7, 3]);
+}
+
+#[test]
+fn a_result_of_build_time_loses_the_references_that_rustc_removes() {
+    #[program(Xdp)]
+    fn it(nested: &&u32) -> u32 {
+        let verdict: &u32 = nested;
+        *verdict
+    }
+    assert_eq!(verdicts(it(&&7).unwrap(), [&[]]), [7]);
+}
+
+#[test]
 fn the_builder_writes_parts_of_a_program() {
     fn doubled(number: Val<'_, u32>) -> Val<'_, u32> {
         number * 2

@@ -1,5 +1,6 @@
 //! Values on their way to the builder and back, for `builder!` and for this crate's own functions.
 
+use super::copies::Region;
 use super::hooks::Ctx;
 use super::types::{Be16, Be32, Be64, Data};
 use super::value::{IntTy, Memory, Place, Ty, Value};
@@ -77,9 +78,12 @@ impl<'f> Lift<'f, ()> for () {
 impl<'f, T: Data> Lift<'f, &mut T> for Ptr<'f, T> {
     fn lift(self, writer: &mut Writer<'f>) -> Option<Ways> {
         writer.body.owns(self.body).then_some(())?;
-        let memory = Memory {
-            align: matches!(self.base, Base::Stack(_)).then_some(8),
-            ..Memory::new(T::TY, self.base, self.offset)
+        let memory = match self.base {
+            Base::Stack(buffer) => Memory {
+                offset: self.offset,
+                ..stack(T::TY, buffer)
+            },
+            Base::Reg(_) => Memory::new(T::TY, Region::Unknown, self.base, self.offset),
         };
         Some(writer.way(Value::reference(Place::Memory(memory))))
     }
@@ -163,7 +167,10 @@ impl<'f> Writer<'f> {
     /// The target of a mutable reference in memory. A variable in a register gets a copy there.
     fn lend(&mut self, reference: &Value) -> Option<Memory> {
         match self.referent(Place::Fixed(reference.clone()))? {
-            Place::Memory(memory) => Some(memory),
+            Place::Memory(memory) => {
+                self.accesses.write(&Place::Memory(memory));
+                Some(memory)
+            }
             place => {
                 let value = self.read(&place)?;
                 let memory = self.buffer(value.ty()?);

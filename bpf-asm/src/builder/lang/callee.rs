@@ -4,6 +4,7 @@ use std::fmt;
 use std::marker::PhantomData;
 
 use super::tree::{Expr, Tree};
+use super::types::Typed;
 use super::value::{Place, Ty, Value};
 use super::writer::{Frame, NESTED, Ways, Writer};
 use crate::builder::ir::At;
@@ -71,6 +72,17 @@ pub enum Receiver {
     Value,
     Shared,
     Mutable,
+}
+
+impl Receiver {
+    /// How `self` is taken if its type is `T`. A trait can be implemented for a reference.
+    #[must_use]
+    pub fn of<T: Typed>() -> Receiver {
+        match T::TY {
+            Ty::Ref(_) => Receiver::Mutable,
+            _ => Receiver::Value,
+        }
+    }
 }
 
 type Native<'a> = Box<dyn Fn(&mut Writer<'_>, &[Value]) -> Option<Ways> + 'a>;

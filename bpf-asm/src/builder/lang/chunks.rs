@@ -117,11 +117,18 @@ pub(super) fn store(body: &Body, to: Memory, chunks: &[Chunk]) {
     }
 }
 
-/// Copies between places that are the same or don't overlap.
-pub(super) fn copy(body: &Body, to: Memory, from: Memory) {
-    let mut at = 0;
+/// Copies piece by piece. If `to` begins inside `from`, the copy has to go backward.
+pub(super) fn copy(body: &Body, to: Memory, from: Memory, is_backward: bool) {
+    let (mut pieces, mut at) = (Vec::new(), 0);
     while at < to.ty.bytes() {
         let bytes = to.widest(at, from.widest(at, to.ty.bytes() - at));
+        pieces.push((at, bytes));
+        at += bytes;
+    }
+    if is_backward {
+        pieces.reverse();
+    }
+    for (at, bytes) in pieces {
         let register = body.load(size(bytes), from.base, from.part(to.ty, at).offset);
         body.store(
             size(bytes),
@@ -129,6 +136,5 @@ pub(super) fn copy(body: &Body, to: Memory, from: Memory) {
             to.part(to.ty, at).offset,
             Operand::Reg(register),
         );
-        at += bytes;
     }
 }

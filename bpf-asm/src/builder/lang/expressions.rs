@@ -1,14 +1,10 @@
 //! The code of expressions.
 
 use super::callee::Item;
-use super::chunks;
 use super::tree::{Cmp, Expr, Op, Pattern};
-use super::value::{Int, Memory, Place, Ty, Value};
+use super::value::{Int, Place, Ty, Value};
 use super::writer::{Frame, Jumps, NESTED, Ways, Writer};
-use crate::builder::ir::{Base, BlockId};
-
-/// Up to this size, a copy between two places that may overlap reads all before it writes.
-const MOST_BUFFERED_BYTES: usize = 256;
+use crate::builder::ir::BlockId;
 
 impl Expr {
     pub(super) fn unplaced(&self) -> &Expr {
@@ -23,6 +19,21 @@ impl Expr {
             self.unplaced(),
             Expr::Literal(..) | Expr::Bool(_) | Expr::Constant(_)
         )
+    }
+
+    pub(super) fn is_place(&self) -> bool {
+        matches!(
+            self.unplaced(),
+            Expr::Variable(_) | Expr::Deref(_) | Expr::Field(..) | Expr::Index(..)
+        )
+    }
+
+    /// Whether it is a condition with a `let`.
+    pub(super) fn has_let(&self) -> bool {
+        match self.unplaced() {
+            Expr::And(a, b) => a.has_let() || b.has_let(),
+            other => matches!(other, Expr::Test(..)),
+        }
     }
 
     /// Whether it names the same place whenever it is evaluated.
@@ -162,10 +173,7 @@ impl Writer<'_> {
                 ways.append(&mut self.ways_after(frame, no, otherwise));
                 ways
             }
-            Expr::Match(value, arms) => {
-                let ways = self.ways(frame, value);
-                self.matching(frame, ways, arms)
-            }
+            Expr::Match(value, arms) => self.matching(frame, value, arms)?,
             Expr::While(label, bound, condition, body) => {
                 self.while_loop(frame, label, bound, condition, body)?
             }
@@ -284,11 +292,19 @@ impl Writer<'_> {
             Expr::Update(op, to, by) => {
                 // Rust evaluates the right side first for two integers, and last for other types.
                 let order_matters = !by.is_pure() && !to.is_fixed_place();
+                let start = self.accesses.position();
                 let by = self.value(frame, by)?;
-                if order_matters && (frame.written.tree.is_generic || matches!(by, Value::Ref(_))) {
+                let may_be_last = frame.written.tree.is_generic || matches!(by, Value::Ref(_));
+                let (by, middle) = (self.int(by)?, self.accesses.position());
+                let to = self.place(frame, to)?;
+                let (accesses, end) = (&self.accesses, self.accesses.position());
+                if may_be_last
+                    && (order_matters
+                        || accesses.changes(middle..end, start..middle)
+                        || accesses.redirects(start..middle, middle..end))
+                {
                     return self.fail("the order of these two sides depends on their types: compute the right one first, by `let`");
                 }
-                let (by, to) = (self.int(by)?, self.place(frame, to)?);
                 let to = self.writable(to)?;
                 let Value::Int(old) = self.read(&to)? else {
                     return self.fail(
@@ -338,8 +354,14 @@ impl Writer<'_> {
                 self.field(place, name)
             }
             Expr::Index(array, index) => {
-                let array = self.place(frame, array)?;
-                let (index, array) = (self.number(frame, index)?, self.referent(array)?);
+                let start = self.accesses.position();
+                let (array, middle) = (self.place(frame, array)?, self.accesses.position());
+                let (index, end) = (self.number(frame, index)?, self.accesses.position());
+                // Rust follows the references to the array only now.
+                if self.accesses.redirects(middle..end, start..middle) {
+                    return self.fail("this index changes the reference to its array: compute the index first, by `let`");
+                }
+                let array = self.referent(array)?;
                 self.element(array, index, |writer| {
                     writer.panic::<()>(
                         "this index may be out of range, and the program has no result for that: use `get`, `min` or \
@@ -357,15 +379,8 @@ impl Writer<'_> {
             return self.assign(frame, to, value);
         }
         let (from, to) = (self.place(frame, from)?, self.place(frame, to)?);
-        let is_stack = |memory: &Memory| matches!(memory.base, Base::Stack(_));
         match (&to, &from) {
-            // Two views of the packet may overlap.
-            (Place::Memory(to), Place::Memory(from))
-                if is_stack(to) || is_stack(from) || to.ty.bytes() > MOST_BUFFERED_BYTES =>
-            {
-                chunks::copy(self.body, *to, *from);
-                Some(())
-            }
+            (Place::Memory(to), Place::Memory(from)) => self.copy(*to, *from),
             _ => {
                 let value = self.read(&from)?;
                 self.write(&to, value)

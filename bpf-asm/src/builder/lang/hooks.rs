@@ -4,6 +4,7 @@ use std::marker::PhantomData;
 
 use super::bridge::{Lift, Lower};
 use super::callee::{Bpf, Code, Written, native};
+use super::copies::Region;
 use super::types::{Be16, Be32, Data, Kernel, Typed};
 use super::value::{Foreign, Memory, Place, Ty, Value};
 use super::writer::Writer;
@@ -72,9 +73,15 @@ pub fn build<K: Kind, R: Verdict<K>>(
             // Equal blocks are merged, so each return gets one.
             writer.join_blocks([way.block]);
             body.pinned(Some(way.at), || {
-                f.ret(Val::<u32>::new(body, verdict(&way.value)))
+                // A `&&u32` of build time is still a reference after rustc's coercion and one `*`.
+                let result = match way.value {
+                    Value::Ref(_) => u32::lower(&mut writer, &way.value),
+                    _ => Val::new(body, verdict(&way.value)),
+                };
+                f.ret(result)
             });
         }
+        writer.check_long_copies();
     })
 }
 
@@ -83,7 +90,8 @@ impl Ctx<Tracepoint> {
     /// be read.
     pub fn record<T: Data>(&self) -> Bpf<&T, impl Code + use<T>> {
         native!(|writer, _| {
-            let memory = Memory::new(T::TY, Base::Reg(writer.body.context()), 0);
+            let context = writer.body.context();
+            let memory = Memory::new(T::TY, Region::Record(context), Base::Reg(context), 0);
             Some(writer.way(Value::reference(Place::Memory(Memory {
                 align: Some(8),
                 is_input: true,

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use super::bridge::{Lift, Lower};
 use super::callee::{Bpf, Code, native};
 use super::chunks;
+use super::copies::Region;
 use super::types::{Data, Typed};
 use super::value::{Chunk, Memory, Place, Ty, Value};
 use super::writer::{Ways, Writer};
@@ -197,7 +198,7 @@ impl Writer<'_> {
         let (body, none) = (self.body, self.body.block());
         let value = body.pointer_helper(helper::MAP_LOOKUP_ELEM, vec![map, key]);
         non_null(body, value, || body.jump(none));
-        Some(self.found(Some(entry(ty, value)), none))
+        Some(self.found(Some(entry(ty, map, value)), none))
     }
 
     fn look_up_or_insert(
@@ -223,7 +224,7 @@ impl Writer<'_> {
         );
         branch_if_null(body, result, none, there);
         body.begin(there);
-        Some(self.found(Some(entry(ty, result)), none))
+        Some(self.found(Some(entry(ty, map, result)), none))
     }
 
     fn longest_prefix<D>(&mut self, map: &Value, address: &Value, ty: Ty) -> Option<Ways> {
@@ -253,6 +254,10 @@ impl Writer<'_> {
     }
 }
 
-fn entry(ty: Ty, pointer: u32) -> Value {
-    Value::reference(Place::Memory(Memory::new(ty, Base::Reg(pointer), 0)))
+fn entry(ty: Ty, map: Arg, pointer: u32) -> Value {
+    let Arg::Map(map) = map else {
+        unreachable!("`Writer::map` made this argument")
+    };
+    let memory = Memory::new(ty, Region::MapValue(map, pointer), Base::Reg(pointer), 0);
+    Value::reference(Place::Memory(memory))
 }

@@ -48,7 +48,14 @@ impl Writer<'_> {
             }
             _ => {
                 let a = self.number(frame, receiver)?;
-                if (a.ty.form == Form::Big) != (method == Method::Get) {
+                // Where Rust's own type lacks the method, rustc has found one of the author's traits.
+                let exists = match a.ty.form {
+                    Form::Big => method == Method::Get,
+                    Form::Bool => false,
+                    Form::Signed => method != Method::Get,
+                    Form::Unsigned => !matches!(method, Method::Get | Method::Abs),
+                };
+                if !exists {
                     return self.fail(NO_METHOD);
                 }
                 let b = argument.map_or(Some(a), |argument| self.number(frame, argument))?;
@@ -69,7 +76,13 @@ impl Writer<'_> {
         if let Some(argument) = argument {
             // The argument is evaluated also for `Some`.
             if !argument.is_constant() {
-                let value = self.join(ways)?;
+                // It may change the option, which Rust has read by then.
+                let options = self.each(ways, |writer, value| {
+                    let place = writer.referent(Place::Fixed(value))?;
+                    let option = writer.read(&place)?;
+                    Some(writer.way(option))
+                });
+                let value = self.join(options)?;
                 default = Some(self.value(frame, argument)?);
                 ways = self.way(value);
             }

@@ -4,13 +4,16 @@ use std::collections::HashSet;
 
 use super::bridge::{Lift, Lower};
 use super::callee::{Bpf, Code, native};
+use super::copies::Region;
 use super::hooks::Ctx;
 use super::types::Data;
 use super::value::{Memory, Place, Value};
 use super::writer::Writer;
 use crate::builder::compile::targets;
 use crate::builder::ir::{BlockId, Op, Operand, Reg};
-use crate::builder::{Function, Packet, Packets};
+use crate::builder::{
+    CgroupSkb, Function, Packet, Packets, SkMsg, SkReuseport, SkSkb, SocketFilter, Tc, Xdp,
+};
 
 /// The registers with the packet's start and end, and the place in a block where they were loaded.
 #[derive(Clone, Copy)]
@@ -32,16 +35,43 @@ impl<K: Packets> Ctx<K> {
                 Operand::Reg(_) => packet.view_at::<T>(offset, u16::MAX.into(), || body.jump(none)),
             };
             body.forget_proven();
-            let mut memory = Memory::new(T::TY, view.ptr.base, view.ptr.offset);
+            let bytes = Memory::new(T::TY, Region::Packet, view.ptr.base, view.ptr.offset);
+            let mut memory = writer.view(bytes, T::TY, 0);
             memory.is_input = true;
             Some(writer.found(Some(Value::reference(Place::Memory(memory))), none))
         })
     }
 
-    /// The number of bytes that [`Ctx::packet`] can reach.
+    /// The number of bytes that [`Ctx::packet`] can reach: the packet's linear part. Except at XDP,
+    /// that is often only the headers. To count traffic, use `total_len`.
     pub fn packet_len(&self) -> Bpf<usize, impl Code + use<K>> {
         native!(|writer, _| Lift::<usize>::lift(writer.packet::<K>()?.length(), writer))
     }
+}
+
+macro_rules! total_len {
+    ($($(#[$doc:meta])* $hook:ident $field:ident;)*) => {$(
+        impl Ctx<$hook> {
+            /// The number of bytes in the whole packet, with its fragments.
+            $(#[$doc])*
+            pub fn total_len(&self) -> Bpf<usize, impl Code + use<>> {
+                native!(|writer, _| {
+                    let bytes = Function::<$hook>::of(writer.body).$field();
+                    Lift::<usize>::lift(bytes.cast::<u64>(), writer)
+                })
+            }
+        }
+    )*};
+}
+total_len! {
+    CgroupSkb len;
+    SkMsg size;
+    SkReuseport len;
+    SkSkb len;
+    SocketFilter len;
+    Tc len;
+    /// It needs Linux 5.18.
+    Xdp buffer_len;
 }
 
 impl<'f> Writer<'f> {

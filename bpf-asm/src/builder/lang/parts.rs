@@ -47,7 +47,7 @@ impl Writer<'_> {
         if offset.saturating_add(ty.bytes() as u64) > whole.ty.bytes() as u64 {
             return self.fail("this part ends behind the whole: lower its offset");
         }
-        let part = whole.part(ty, offset as usize);
+        let part = self.view(whole, ty, offset as usize);
         Some(self.way(Value::reference(Place::Memory(part))))
     }
 }

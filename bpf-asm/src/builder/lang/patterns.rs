@@ -1,5 +1,7 @@
 //! The code of patterns and of `match`.
 
+use std::ops::Range;
+
 use super::tree::{Arm, Cmp, Expr, Pattern};
 use super::value::{Int, Place, Ty, Value};
 use super::writer::{Frame, NESTED, Way, Ways, Writer};
@@ -22,6 +24,12 @@ struct Subject {
     is_borrowed: bool,
     /// Whether the pattern is known to match.
     is_sure: bool,
+}
+
+/// A place that a `match` tests, and the accesses that have read it.
+struct Scrutinee {
+    place: Place,
+    reads: Range<usize>,
 }
 
 impl Pattern {
@@ -256,7 +264,7 @@ impl Writer<'_> {
             {
                 self.check_size(from.ty)?;
                 let to = self.scoped_buffer(from.ty);
-                super::chunks::copy(self.body, to, *from);
+                super::chunks::copy(self.body, to, *from, false);
                 frame.variables[*number] = Place::Memory(to);
                 Some(())
             }
@@ -280,42 +288,69 @@ impl Writer<'_> {
         self.bind(frame, pattern, matched)
     }
 
-    pub(super) fn matching(&mut self, frame: &mut Frame<'_>, mut open: Ways, arms: &[Arm]) -> Ways {
+    pub(super) fn matching(
+        &mut self,
+        frame: &mut Frame<'_>,
+        value: &Expr,
+        arms: &[Arm],
+    ) -> Option<Ways> {
+        let (mut open, scrutinee) = if value.is_place() {
+            let (place, start) = (self.place(frame, value)?, self.accesses.position());
+            let (value, reads) = (self.read(&place)?, start..self.accesses.position());
+            (self.way(value), Some(Scrutinee { place, reads }))
+        } else {
+            (self.ways(frame, value), None)
+        };
         let mut all = Vec::new();
-        for (number, Arm(pattern, guard, body)) in arms.iter().enumerate() {
+        for (number, arm @ Arm(pattern, guard, _)) in arms.iter().enumerate() {
             let mut matched = Vec::new();
-            match (guard, pattern) {
-                (None, _) => {
-                    (matched, open) = self.test(frame, pattern, open, number + 1 == arms.len())
-                }
+            if let Some(guard) = guard {
                 // Rust tries the guard for each alternative.
-                (Some(guard), Pattern::Or(alternatives)) => {
-                    for alternative in *alternatives {
-                        open = self.guarded(frame, alternative, guard, open, &mut matched);
-                    }
+                let alternatives = match *pattern {
+                    Pattern::Or(alternatives) => alternatives,
+                    _ => std::slice::from_ref(pattern),
+                };
+                for alternative in alternatives {
+                    let passed = |writer: &mut Self, frame: &mut Frame<'_>, mut ways| {
+                        // Each copy of a guard has variables of its own, so it needs its own copy of the body.
+                        if guard.has_let() {
+                            all.append(&mut writer.arm(frame, arm, ways));
+                        } else {
+                            matched.append(&mut ways);
+                        }
+                    };
+                    open =
+                        self.guarded(frame, alternative, guard, scrutinee.as_ref(), open, passed);
                 }
-                (Some(guard), _) => open = self.guarded(frame, pattern, guard, open, &mut matched),
+            } else {
+                (matched, open) = self.test(frame, pattern, open, number + 1 == arms.len());
             }
-            all.append(&mut self.scoped(|writer| {
-                writer.bind(frame, pattern, matched)?;
-                Some(writer.branch(|writer| writer.ways(frame, body)))
-            }));
+            all.append(&mut self.arm(frame, arm, matched));
             open = self.gathered(open);
         }
         open.iter().for_each(|way| self.impossible(way.block));
-        all
+        Some(all)
     }
 
-    /// Adds the ways that pass a pattern and its guard to `matched`, and returns the others.
+    /// Writes the body of an arm after the ways that have matched it.
+    fn arm(&mut self, frame: &mut Frame<'_>, Arm(pattern, _, body): &Arm, matched: Ways) -> Ways {
+        self.scoped(|writer| {
+            writer.bind(frame, pattern, matched)?;
+            Some(writer.branch(|writer| writer.ways(frame, body)))
+        })
+    }
+
+    /// Gives the ways that pass a pattern and its guard to `then`, and returns the others.
     fn guarded(
         &mut self,
         frame: &mut Frame<'_>,
         pattern: &Pattern,
         guard: &Expr,
+        scrutinee: Option<&Scrutinee>,
         ways: Ways,
-        matched: &mut Ways,
+        mut then: impl FnMut(&mut Self, &mut Frame<'_>, Ways),
     ) -> Ways {
-        let mut open = Vec::new();
+        let (mut open, mut changed) = (Vec::new(), None);
         for way in self.gathered(ways) {
             let subject = way.value.clone();
             let (passed, mut failed) = self.test(frame, pattern, vec![way], false);
@@ -328,12 +363,23 @@ impl Writer<'_> {
                     }
                 }
                 self.join_blocks([block]);
+                let start = self.accesses.position();
                 let (yes, no) = self.condition(frame, guard);
-                matched.append(&mut self.ways_of(yes, &value));
+                let writes = start..self.accesses.position();
+                changed = changed
+                    .or(scrutinee.filter(|it| self.accesses.changes(writes, it.reads.clone())));
                 open.append(&mut self.ways_of(no, &subject));
+                let yes = self.ways_of(yes, &value);
+                then(self, frame, yes);
             }
         }
-        open
+        // A guard may change the parts that no pattern tests, and later arms bind their new values.
+        let Some(Scrutinee { place, .. }) = changed else {
+            return open;
+        };
+        let joined = self.join_blocks(open.iter().map(|way| way.block));
+        let value = joined.and_then(|()| self.read(place));
+        value.map_or_else(Vec::new, |value| self.way(value))
     }
 
     /// Joins the ways that have the same value, so that they share the next test.

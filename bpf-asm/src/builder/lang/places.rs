@@ -3,8 +3,9 @@
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use super::chunks;
+use super::copies::{Provenance, Region};
 use super::value::{Chunk, Foreign, Form, Int, IntTy, Memory, Place, Ty, Value};
-use super::writer::{NO_ADDRESS, Writer};
+use super::writer::{NO_ADDRESS, Pointer, SLICE, Writer};
 use crate::builder::arithmetic::alu;
 use crate::builder::checks::check_at_most;
 use crate::builder::copy::MOST_BYTES;
@@ -53,6 +54,7 @@ impl Ty {
 
 impl Writer<'_> {
     pub(super) fn read(&mut self, place: &Place) -> Option<Value> {
+        self.accesses.read(place);
         Some(match place {
             Place::Fixed(value) => value.clone(),
             Place::Register(ty, register) => Value::Int(self.snapshot(*ty, *register, ty.mask())),
@@ -69,7 +71,10 @@ impl Writer<'_> {
             Place::Pointer(ty, register) => {
                 let address = self.body.fresh(true, u64::MAX);
                 self.body.copy(address, Operand::Reg(*register));
-                Value::reference(Self::pointee(*ty, Operand::Reg(address)))
+                // In an inner loop, an assignment that isn't written yet may run before this.
+                let (pointer, depth) = (&self.pointers[register], self.body.state.borrow().depth);
+                let provenance = pointer.provenance.filter(|_| pointer.depth == depth);
+                Value::reference(Self::pointee(*ty, Operand::Reg(address), provenance))
             }
             Place::Memory(memory) => {
                 self.check_size(memory.ty)?;
@@ -126,6 +131,7 @@ impl Writer<'_> {
     }
 
     pub(super) fn write(&mut self, place: &Place, value: Value) -> Option<()> {
+        self.accesses.write(place);
         match (place, value) {
             (Place::Register(_, register), Value::Int(int)) => {
                 self.body.copy(*register, int.operand)
@@ -143,8 +149,17 @@ impl Writer<'_> {
                     None => self.clear(place),
                 }
             }
-            (Place::Pointer(_, register), Value::Ref(target)) => {
-                let (_, address, _) = self.address(&target)?;
+            (Place::Pointer(ty, register), Value::Ref(target)) => {
+                let (target, address, memory) = self.address(&target)?;
+                if target != *ty {
+                    return self.fail(SLICE);
+                }
+                if let (Some(pointer), Some(Memory { provenance, .. })) =
+                    (self.pointers.get_mut(register), memory)
+                {
+                    pointer.provenance =
+                        Some(pointer.provenance.unwrap_or(provenance).or(provenance));
+                }
                 self.body.copy(*register, address);
             }
             (Place::Memory(memory), Value::Int(int))
@@ -241,10 +256,10 @@ impl Writer<'_> {
                 Place::Option(body.fresh_variable(false, 1), Box::new(content))
             }
             (Some(Ty::Ref(target)), _) if !matches!(target(), Ty::Opaque) => {
-                Place::Pointer(target(), body.fresh_variable(true, u64::MAX))
+                self.pointer_variable(target())
             }
             (None, Some(Value::Ref(target))) if target.ty().is_some() => {
-                Place::Pointer(target.ty()?, body.fresh_variable(true, u64::MAX))
+                self.pointer_variable(target.ty()?)
             }
             (_, Some(value)) => Place::Fixed(value.clone()),
             (Some(Ty::Names(names)), None) => Place::Fixed(Value::Names(names)),
@@ -254,6 +269,14 @@ impl Writer<'_> {
                 );
             }
         })
+    }
+
+    fn pointer_variable(&mut self, target: Ty) -> Place {
+        let register = self.body.fresh_variable(true, u64::MAX);
+        let (depth, provenance) = (self.body.state.borrow().depth, None);
+        self.pointers
+            .insert(register, Pointer { depth, provenance });
+        Place::Pointer(target, register)
     }
 
     /// The same place, or a copy of a temporary that can be changed.
@@ -338,7 +361,7 @@ impl Writer<'_> {
         let (map, offset) = self.body.global(section, name, bytes, shape);
         let dst = self.body.fresh(true, u64::MAX);
         self.body.emit(Op::Global { dst, map, offset });
-        Memory::new(ty, Base::Reg(dst), 0)
+        Memory::new(ty, Region::MapValue(map, dst), Base::Reg(dst), 0)
     }
 
     /// The type of a place and its address in a register, from which [`Writer::pointee`] finds it
@@ -358,14 +381,15 @@ impl Writer<'_> {
         Some((memory.ty, Operand::Reg(address), Some(memory)))
     }
 
-    pub(super) fn pointee(ty: Ty, address: Operand) -> Place {
+    pub(super) fn pointee(ty: Ty, address: Operand, provenance: Option<Provenance>) -> Place {
         match (ty, address) {
             (Ty::Kernel { .. }, _) | (_, Operand::Const(_)) => {
                 Place::Foreign(Foreign::at(ty, address, Access::Kernel))
             }
             (_, Operand::Reg(base)) => Place::Memory(Memory {
                 align: Some(ty.align()),
-                ..Memory::new(ty, Base::Reg(base), 0)
+                provenance: provenance.unwrap_or(Provenance::ANY),
+                ..Memory::new(ty, Region::Unknown, Base::Reg(base), 0)
             }),
         }
     }

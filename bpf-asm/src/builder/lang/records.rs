@@ -2,6 +2,7 @@
 
 use super::bridge::Lower;
 use super::callee::{Bpf, Code, native};
+use super::copies::Region;
 use super::types::Data;
 use super::value::{Memory, Place, Value};
 use super::writer::{Ways, Writer};
@@ -23,7 +24,7 @@ impl RingBuf {
             let (at, number) = (body.here(), body.state.borrow().records.len());
             body.state.borrow_mut().records.push((at, record));
             body.emit(Op::OpenRecord(number));
-            let memory = Memory::new(T::TY, Base::Reg(record), 0);
+            let memory = Memory::new(T::TY, Region::Record(record), Base::Reg(record), 0);
             Some(writer.found(Some(Value::reference(Place::Memory(memory))), none))
         })
     }

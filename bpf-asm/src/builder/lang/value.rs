@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use super::copies::{Provenance, Region};
 use super::types::{Data, Stored, Typed};
 use crate::builder::ir::{Base, Operand, Reg};
 use crate::builder::remote::Access;
@@ -116,10 +117,14 @@ pub enum Ty {
     Opaque,
 }
 
-/// Values are only compared with others of the same Rust type.
+/// Values are only compared with others of the same Rust type. That may be a slice, which rustc has
+/// made of arrays of different lengths.
 impl PartialEq for Ty {
-    fn eq(&self, _: &Ty) -> bool {
-        true
+    fn eq(&self, other: &Ty) -> bool {
+        match (self, other) {
+            (Ty::Array(_, len), Ty::Array(_, other)) => len == other,
+            _ => true,
+        }
     }
 }
 
@@ -248,17 +253,22 @@ pub struct Memory {
     pub(super) align: Option<usize>,
     /// Whether it is the packet or the context, which most helpers can't read.
     pub(super) is_input: bool,
+    pub(super) provenance: Provenance,
 }
 
 impl Memory {
     /// A map's value, or other memory of the kernel's that the program owns.
-    pub(super) fn new(ty: Ty, base: Base, offset: i32) -> Memory {
+    pub(super) fn new(ty: Ty, region: Region, base: Base, offset: i32) -> Memory {
         Memory {
             ty,
             base,
             offset,
             align: None,
             is_input: false,
+            provenance: Provenance {
+                region,
+                is_view: false,
+            },
         }
     }
 

@@ -8,12 +8,16 @@
 //! A method that returns an `Option` goes on in the current block if it returns `Some`. `None` means
 //! that control doesn't get here, or that there was an error; there is no current block then.
 
+use std::collections::HashMap;
+
+use super::accesses::Accesses;
 use super::callee::{Item, Written};
 use super::chunks;
+use super::copies::{LongCopies, Provenance, Region};
 use super::value::{Chunk, Int, IntTy, Memory, Place, Ty, Value};
 use crate::builder::body::Body;
 use crate::builder::error::BuildErrorKind;
-use crate::builder::ir::{At, Base, BlockId, Op, Operand, Terminator};
+use crate::builder::ir::{At, Base, BlockId, Op, Operand, Reg, Terminator};
 use crate::builder::tracked::Tracked;
 use crate::builder::{Function, Val, Xdp};
 
@@ -83,7 +87,21 @@ pub struct Writer<'f> {
     pub(super) repeated: u64,
     /// The packet's ends, as they were loaded last.
     pub(super) packet: Option<super::packets::Ends>,
+    pub(super) pointers: HashMap<Reg, Pointer>,
+    pub(super) accesses: Accesses,
+    pub(super) long_copies: LongCopies,
 }
+
+/// A variable that holds a reference.
+pub(super) struct Pointer {
+    /// The number of loops around its declaration.
+    pub(super) depth: u32,
+    /// What holds for all references that were assigned so far.
+    pub(super) provenance: Option<Provenance>,
+}
+
+/// rustc turns a reference to an array into a slice, and the tree keeps the array's length.
+pub(super) const SLICE: &str = "programs have no slices: refer to arrays of one length";
 
 /// Why a reference can't be kept in a register.
 pub(super) const NO_ADDRESS: &str = "this reference is chosen at run time, and its target has no address: refer to \
@@ -108,6 +126,9 @@ impl<'f> Writer<'f> {
             lent: Vec::new(),
             repeated: 0,
             packet: None,
+            pointers: HashMap::new(),
+            accesses: Accesses::default(),
+            long_copies: LongCopies::default(),
         }
     }
 
@@ -308,25 +329,24 @@ impl<'f> Writer<'f> {
             }
             Value::Ref(_) => {
                 let (mut ty, mut is_aligned, mut is_input) = (None, false, false);
+                let mut provenances = Vec::new();
                 let addresses = parts(self, &mut |writer, value| {
                     let Value::Ref(place) = value else {
                         return None;
                     };
                     let (target, address, memory) = writer.address(place)?;
-                    // rustc has made slices of arrays.
-                    if ty
-                        .replace(target)
-                        .is_some_and(|other: Ty| other.bytes() != target.bytes())
-                    {
-                        return writer
-                            .fail("programs have no slices: refer to arrays of one length");
+                    if ty.replace(target).is_some_and(|other: Ty| other != target) {
+                        return writer.fail(SLICE);
                     }
+                    provenances.extend(memory.map(|it| it.provenance));
                     is_aligned |= memory.is_some_and(|it| it.align.is_some());
                     is_input |= memory.is_some_and(|it| it.is_input);
                     Some(Value::Int(IntTy::U64.with(address)))
                 });
                 let ty = ty?;
-                let mut place = Self::pointee(ty, self.merge_numbers(blocks, &addresses, true));
+                let provenance = provenances.into_iter().reduce(Provenance::or);
+                let address = self.merge_numbers(blocks, &addresses, true);
+                let mut place = Self::pointee(ty, address, provenance);
                 if let Place::Memory(memory) = &mut place {
                     memory.align = memory.align.filter(|_| is_aligned);
                     memory.is_input = is_input;
@@ -410,7 +430,7 @@ impl<'f> Writer<'f> {
 pub(super) fn stack(ty: Ty, buffer: usize) -> Memory {
     Memory {
         align: Some(8),
-        ..Memory::new(ty, Base::Stack(buffer), 0)
+        ..Memory::new(ty, Region::Stack(buffer), Base::Stack(buffer), 0)
     }
 }
 
