@@ -1,7 +1,8 @@
-//! Writes random functions for `tests/oracle.rs`, each of them twice: as plain Rust, and with the
+//! Writes random functions for `tests/oracle`, each of them twice: as plain Rust, and with the
 //! attributes of `bpf_asm::lang`. `ORACLE_SEEDS=7..8` chooses the seeds.
 
 mod expressions;
+mod forms;
 mod statements;
 
 use std::fmt::Write;
@@ -169,9 +170,15 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .split_once("..")
         .ok_or("ORACLE_SEEDS is a range: 7..8")?;
     let (mut modules, mut cases) = (String::new(), String::new());
+    let mut form_cases = String::new();
     for seed in from.parse::<u64>()?..to.parse()? {
         let text = functions(seed);
-        let lines = text.lines().filter(|line| !line.starts_with("#["));
+        let may_panic = seed.is_multiple_of(2);
+        let forms = forms::function(seed, may_panic);
+        let lines = text
+            .lines()
+            .chain(forms.lines())
+            .filter(|line| !line.starts_with("#["));
         let native = lines.collect::<Vec<_>>().join("\n");
         writeln!(
             modules,
@@ -179,13 +186,22 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         )?;
         writeln!(
             modules,
-            "mod bpf_{seed} {{\nuse super::bpf::*;\n{text}\nentry!(top);\n}}"
+            "mod bpf_{seed} {{\nuse super::bpf::*;\n{text}{forms}\nentry!(top, forms);\n}}"
         )?;
         writeln!(
             cases,
             "({seed}, native_{seed}::top, bpf_{seed}::entry, {text:?}),"
         )?;
+        writeln!(
+            form_cases,
+            "crate::memory::Case {{ seed: {seed}, may_panic: {may_panic}, native: native_{seed}::forms, \
+             build: crate::memory::build::<bpf_{seed}::Seed>, text: {forms:?} }},"
+        )?;
     }
+    writeln!(
+        modules,
+        "pub(crate) const FORMS: &[crate::memory::Case] = &[\n{form_cases}];"
+    )?;
     let file = Path::new(&std::env::var("OUT_DIR")?).join("cases.rs");
     std::fs::write(
         file,

@@ -3,8 +3,19 @@
 //!
 //! The build script writes the functions. `ORACLE_SEEDS=7..8` chooses other seeds.
 
+#[allow(
+    warnings,
+    overflowing_literals,
+    unconditional_panic,
+    arithmetic_overflow,
+    clippy::all
+)]
+mod generated;
+mod kinds;
+mod memory;
+
 use std::panic::{catch_unwind, set_hook, take_hook};
-use std::sync::Once;
+use std::sync::{LazyLock, Once};
 
 use aya::EbpfLoader;
 use aya::programs::{TestRun, TestRunOptions, Xdp};
@@ -28,107 +39,19 @@ type Case = (
 /// The inputs for each seed.
 const RUNS: u64 = 24;
 
-#[allow(
-    warnings,
-    overflowing_literals,
-    unconditional_panic,
-    arithmetic_overflow,
-    clippy::all
-)]
-mod generated {
-    /// What the random functions use, with or without the attribute.
-    macro_rules! shared {
-        ($(#[$function:meta])?) => {
-            pub use bpf_asm::lang::*;
-
-            /// It has padding, and a number without alignment.
-            #[derive(Clone, Copy, Data)]
-            #[repr(C)]
-            pub struct Record {
-                pub small: i8,
-                pub port: Be16,
-                pub word: u32,
-                pub halves: [i16; 3],
-                pub long: u64,
-            }
-
-            pub const SAMPLE: Record =
-                Record { small: -3, port: Be16::new(80), word: 1 << 31, halves: [1, -2, 3], long: u64::MAX - 9 };
-
-            impl Record {
-                $(#[$function])?
-                pub fn digest(&self) -> u64 {
-                    let narrow = self.small as u64 * 7 + u64::from(self.port.get()) + self.halves[1] as u64 * 3;
-                    narrow ^ self.long ^ u64::from(self.word) << 9
-                }
-
-                $(#[$function])?
-                pub fn stir(&mut self, by: u32) {
-                    self.word += by;
-                    for half in &mut self.halves {
-                        *half ^= by as i16;
-                    }
-                }
-            }
-
-            $(#[$function])?
-            pub fn sum<T: Int, const N: usize>(array: [T; N]) -> T {
-                let mut sum = T::default();
-                for index in 0..N {
-                    sum = (sum << 1) + array[index];
-                }
-                sum
-            }
-
-            $(#[$function])?
-            pub fn middle<T: Int>(a: T, b: T) -> T {
-                let greater = if a > b { &a } else { &b };
-                *greater - ((*greater - a.min(b)) >> 1)
-            }
-
-            $(#[$function])?
-            pub fn bump<T: Int>(number: &mut T, by: T) {
-                if by > *number {
-                    return;
-                }
-                *number += by;
-            }
-        };
-    }
-
-    macro_rules! build_time {
-        ($value:expr) => {
-            $value
-        };
-    }
-
-    macro_rules! entry {
-        ($top:ident) => {
-            #[program(Xdp, otherwise = XDP_ABORTED, target = &crate::Target::common().without_path_check())]
-            pub fn entry(ctx: &Ctx<Xdp>) -> u32 {
-                let words = ctx.packet::<[u64; 4]>(0)?;
-                words[3] = $top(words[0], words[1], words[2]);
-                XDP_PASS
-            }
-        };
-    }
-
-    mod native {
-        shared!();
-    }
-
-    mod bpf {
-        shared!(#[function]);
-    }
-
-    include!(concat!(env!("OUT_DIR"), "/cases.rs"));
-}
-
 /// The verdict and the packet after a run.
 type Outcome = (u32, Vec<u8>);
 
-/// The packets for a case, each with what the native function makes of it.
-fn runs(&(seed, native, ..): &Case) -> Vec<(Vec<u8>, Outcome)> {
+/// Whether the seeds are those that are known to cover everything. If not, the test is skipped.
+fn has_default_seeds() -> bool {
+    let is_default = option_env!("ORACLE_SEEDS").is_none();
+    if !is_default {
+        electrode_testkit::skip("ORACLE_SEEDS chooses other seeds");
+    }
+    is_default
+}
+
+fn silence_native_panics() {
     static QUIET: Once = Once::new();
     QUIET.call_once(|| {
         let report = take_hook();
@@ -141,22 +64,33 @@ fn runs(&(seed, native, ..): &Case) -> Vec<(Vec<u8>, Outcome)> {
             }
         }));
     });
-    let word = |number: u64| {
-        let random = (seed << 16 | number).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        let random = (random ^ random >> 29).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let edge = 1u64 << [7, 15, 31, 63][(random >> 40) as usize % 4];
-        [
-            random,
-            random,
-            random >> 61,
-            !(random >> 62),
-            edge,
-            edge - 1,
-        ][(random >> 50) as usize % 6]
-    };
+}
+
+fn random(seed: u64, number: u64) -> u64 {
+    let random = (seed << 16 | number).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    (random ^ random >> 29).wrapping_mul(0xbf58_476d_1ce4_e5b9)
+}
+
+/// An input, often one at an edge.
+fn word(seed: u64, number: u64) -> u64 {
+    let random = random(seed, number);
+    let edge = 1u64 << [7, 15, 31, 63][(random >> 40) as usize % 4];
+    [
+        random,
+        random,
+        random >> 61,
+        !(random >> 62),
+        edge,
+        edge - 1,
+    ][(random >> 50) as usize % 6]
+}
+
+/// The packets for a case, each with what the native function makes of it.
+fn runs(&(seed, native, ..): &Case) -> Vec<(Vec<u8>, Outcome)> {
+    silence_native_panics();
     let packet = |words: [u64; 4]| words.map(u64::to_le_bytes).concat();
     let run = |run: u64| {
-        let [a, b, c] = [0, 1, 2].map(|place| word(3 * run + place));
+        let [a, b, c] = [0, 1, 2].map(|place| word(seed, 3 * run + place));
         let (verdict, result) =
             catch_unwind(|| native(a, b, c)).map_or((XDP_ABORTED, 0), |it| (XDP_PASS, it));
         (packet([a, b, c, 0]), (verdict, packet([a, b, c, result])))
@@ -165,7 +99,7 @@ fn runs(&(seed, native, ..): &Case) -> Vec<(Vec<u8>, Outcome)> {
 }
 
 /// The cases with their programs. A few need more stack than there is.
-fn programs() -> Vec<(&'static Case, Program)> {
+static PROGRAMS: LazyLock<Vec<(&Case, Program)>> = LazyLock::new(|| {
     let built =
         generated::CASES
             .iter()
@@ -182,7 +116,7 @@ fn programs() -> Vec<(&'static Case, Program)> {
     println!("{all} seeds, {refused} of them too large for the stack");
     assert!(refused <= all.div_ceil(10));
     built
-}
+});
 
 #[track_caller]
 fn check(
@@ -201,7 +135,7 @@ fn check(
 #[test]
 fn random_functions_agree_with_rustc_on_the_interpreter_and_on_rbpf() {
     let (mut ended, mut panicked) = (0, 0);
-    for (case, program) in programs() {
+    for (case, program) in PROGRAMS.clone() {
         let plain = Harness::new([Target::rbpf().lower(&program).unwrap()]).unwrap();
         let harness = Harness::new([program]).unwrap();
         for (packet, expected) in runs(case) {
@@ -239,7 +173,7 @@ fn random_functions_agree_with_rustc_on_the_interpreter_and_on_rbpf() {
 
 #[test]
 fn few_random_functions_have_too_many_paths() {
-    let costs = programs().into_iter().filter_map(|it| cost(&it.1.main));
+    let costs = PROGRAMS.iter().filter_map(|it| cost(&it.1.main));
     let refused = costs.filter(|it| it.at_worst > MOST_INSTRUCTIONS).count();
     println!("{refused} have too many paths");
     assert!(refused <= generated::CASES.len().div_ceil(20));
@@ -256,7 +190,7 @@ fn random_functions_load_and_agree_with_rustc_in_the_kernel() {
         .btf(None)
         .verifier_log_level(aya::VerifierLogLevel::STATS);
     let mut refused = Vec::new();
-    for (case @ (seed, ..), program) in programs() {
+    for (case @ (seed, ..), program) in PROGRAMS.clone() {
         let main = program.main.clone();
         let mut ebpf = loader
             .load(&Object::new("GPL").program(program).to_elf().unwrap())

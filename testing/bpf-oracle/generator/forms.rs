@@ -1,0 +1,102 @@
+//! Functions over references, made of the forms in `syntax.txt` and `memory.txt`. Consecutive seeds
+//! take the forms in turn, so the default seeds have each of them.
+//!
+//! | hole | is filled with |
+//! | --- | --- |
+//! | `$T` | an integer type, the same in the whole form |
+//! | `$x`, `$o` | an expression of `$T` or `Option<$T>`, which may panic or change `p` |
+//! | `$n`, `$c`, `$i` | a `u64`, a `bool`, and an index 0 or 1, which depend on the input |
+//! | `$k` | a literal from 1 to 8 |
+//! | `$(a ~ b)$` | `a` or `b` |
+
+use crate::{Generator, Ty, Variable};
+
+/// The forms that a function takes in turn.
+const IN_TURN: usize = 2;
+
+/// The names and the texts of a file's forms.
+fn forms(file: &str) -> Vec<(&str, &str)> {
+    let lines = file
+        .lines()
+        .filter(|line| !line.is_empty() && !line.starts_with('#'));
+    lines
+        .map(|line| line.split_once(": ").expect("a form has a name"))
+        .collect()
+}
+
+impl Generator {
+    fn fill(&mut self, mut form: &str) -> String {
+        let (int, mut text) = (self.fixed_int(), String::new());
+        let mut shift = self.below(57);
+        while let Some((before, after)) = form.split_once('$') {
+            // The holes of one form get different bits.
+            shift = (shift + 8) % 57;
+            let (hole, number) = (&after[..1], format!("(h >> {shift})"));
+            form = &after[1..];
+            text += before;
+            text += &match hole {
+                "T" => int.to_owned(),
+                "x" => self.expression(Ty::Int(int), 1),
+                "o" => self.expression(Ty::Option(int), 1),
+                "n" => number,
+                "c" => format!("({number} & 1 == 0)"),
+                "i" => format!("({number} as usize & 1)"),
+                "k" => (1 + self.below(8)).to_string(),
+                "(" => {
+                    let (choices, rest) = form.split_once(")$").expect("a choice ends");
+                    form = rest;
+                    self.pick(&choices.split(" ~ ").collect::<Vec<_>>())
+                        .to_owned()
+                }
+                _ => panic!("there is no hole `${hole}`"),
+            };
+        }
+        // The native text drops the lines of attributes.
+        (text + form).replace("#[bound(4)]", "\n#[bound(4)]\n")
+    }
+}
+
+/// A seed's function. One that can't panic has only forms of memory.
+pub(crate) fn function(seed: u64, may_panic: bool) -> String {
+    let variables = [
+        ("v0", Ty::Int("u64"), true),
+        ("p.record", Ty::Record, true),
+        ("p.words", Ty::Array("u32"), true),
+        ("r.record", Ty::Record, false),
+    ];
+    let variables = variables.map(|(name, ty, is_mutable)| Variable {
+        name: name.to_owned(),
+        ty,
+        is_mutable,
+    });
+    let mut generator = Generator {
+        state: seed,
+        variables: variables.into(),
+        ..Generator::default()
+    };
+    let (syntax, memory) = (
+        forms(include_str!("syntax.txt")),
+        forms(include_str!("memory.txt")),
+    );
+    let (own, first) = (
+        if may_panic { &syntax } else { &memory },
+        seed as usize / 2 * IN_TURN,
+    );
+    let mut chosen: Vec<_> = (first..first + IN_TURN)
+        .map(|number| own[number % own.len()])
+        .collect();
+    // A kind of memory may lack the random form, so every other round of those forms goes without it.
+    if may_panic || (first / own.len()).is_multiple_of(2) {
+        chosen.insert(0, generator.pick(&memory));
+    }
+    let statements = chosen.iter().map(|(name, form)| {
+        format!(
+            "// {name}\nh = h * 31 + ({}) as u64;\n",
+            generator.fill(form)
+        )
+    });
+    format!(
+        "#[function]\npub fn forms(p: &mut Block, q: &mut Long, r: &Block, mut h: u64, mut v0: u64) -> u64 {{\n{}h ^ v0\n}}\n",
+        statements.collect::<String>()
+    )
+}

@@ -1,0 +1,192 @@
+//! The build script's functions, and what they use.
+
+/// What the random functions use, with or without the attribute.
+macro_rules! shared {
+    ($(#[$function:meta])?) => {
+        pub use bpf_asm::lang::*;
+
+        /// It has padding, and a number without alignment.
+        #[derive(Clone, Copy, Data)]
+        #[repr(C)]
+        pub struct Record {
+            pub small: i8,
+            pub port: Be16,
+            pub word: u32,
+            pub halves: [i16; 3],
+            pub long: u64,
+        }
+
+        pub const SAMPLE: Record =
+            Record { small: -3, port: Be16::new(80), word: 1 << 31, halves: [1, -2, 3], long: u64::MAX - 9 };
+
+        pub const THREE: u8 = 3;
+
+        #[derive(Clone, Copy, Data)]
+        #[repr(C)]
+        pub struct Block {
+            pub record: Record,
+            pub words: [u32; 4],
+            pub rows: [[u8; 12]; 2],
+            pub bytes: [u8; 24],
+            pub tail: [u8; 8],
+        }
+
+        impl Block {
+            /// The offset of `bytes`.
+            pub const BYTES: usize = std::mem::offset_of!(Block, bytes);
+        }
+
+        /// Its rows are too long for a copy through registers or the stack.
+        #[derive(Clone, Copy, Data)]
+        #[repr(C)]
+        pub struct Long {
+            pub rows: [[u8; 260]; 2],
+            pub tail: [u8; 8],
+        }
+
+        /// The arguments of a function of forms. Its result replaces the first word.
+        #[derive(Clone, Copy, Data)]
+        #[repr(C)]
+        pub struct State {
+            pub words: [u64; 2],
+            pub p: Block,
+            pub q: Long,
+            pub r: Block,
+        }
+
+        #[derive(Typed)]
+        pub struct Cursor<'a> {
+            pub word: &'a u32,
+            pub step: Option<u8>,
+        }
+
+        impl Flip for &mut Record {
+            $(#[$function])?
+            fn flip(self) {
+                self.long = !self.long;
+            }
+        }
+
+        $(#[$function])?
+        pub fn odd(number: u8) -> Option<u8> {
+            if number & 1 == 1 { Some(number >> 1) } else { None }
+        }
+
+        $(#[$function])?
+        pub fn refill(slot: &mut Option<u8>) -> u8 {
+            *slot = Some(slot.unwrap_or(5) + 3);
+            7
+        }
+
+        $(#[$function])?
+        pub fn both<T: Int>(a: Option<T>, b: Option<T>) -> Option<T> {
+            Some(a? - b?)
+        }
+
+        $(#[$function])?
+        pub fn first(words: &[u32; 4]) -> u32 {
+            words[0]
+        }
+
+        impl Record {
+            $(#[$function])?
+            pub fn word_plus(self, more: u32) -> u32 {
+                self.word + more
+            }
+
+            $(#[$function])?
+            pub fn digest(&self) -> u64 {
+                let narrow = self.small as u64 * 7 + u64::from(self.port.get()) + self.halves[1] as u64 * 3;
+                narrow ^ self.long ^ u64::from(self.word) << 9
+            }
+
+            $(#[$function])?
+            pub fn stir(&mut self, by: u32) {
+                self.word += by;
+                for half in &mut self.halves {
+                    *half ^= by as i16;
+                }
+            }
+        }
+
+        $(#[$function])?
+        pub fn sum<T: Int, const N: usize>(array: [T; N]) -> T {
+            let mut sum = T::default();
+            for index in 0..N {
+                sum = (sum << 1) + array[index];
+            }
+            sum
+        }
+
+        $(#[$function])?
+        pub fn middle<T: Int>(a: T, b: T) -> T {
+            let greater = if a > b { &a } else { &b };
+            *greater - ((*greater - a.min(b)) >> 1)
+        }
+
+        $(#[$function])?
+        pub fn bump<T: Int>(number: &mut T, by: T) {
+            if by > *number {
+                return;
+            }
+            *number += by;
+        }
+    };
+}
+
+macro_rules! build_time {
+    ($value:expr) => {
+        $value
+    };
+}
+
+macro_rules! entry {
+    ($top:ident, $forms:ident) => {
+        pub struct Seed;
+
+        impl crate::memory::Forms for Seed {
+            #[function]
+            fn call(p: &mut Block, q: &mut Long, r: &Block, words: [u64; 2]) -> u64 {
+                $forms(p, q, r, words[0], words[1])
+            }
+        }
+
+        #[program(Xdp, otherwise = XDP_ABORTED, target = &crate::Target::common().without_path_check())]
+        pub fn entry(ctx: &Ctx<Xdp>) -> u32 {
+            let words = ctx.packet::<[u64; 4]>(0)?;
+            words[3] = $top(words[0], words[1], words[2]);
+            XDP_PASS
+        }
+    };
+}
+
+pub(crate) mod native {
+    shared!();
+
+    pub trait Flip {
+        fn flip(self);
+    }
+
+    /// A copy stands for the part, which can't change while it is borrowed.
+    pub fn part<T: Data, S: Data>(of: &S, offset: usize) -> &T {
+        Box::leak(Box::new(T::read_from(&of.to_bytes()[offset..])))
+    }
+
+    pub fn part_mut<'a, T, S: AsMut<[u8]>>(of: &'a mut S, offset: usize) -> &'a mut T
+    where
+        &'a mut T: TryFrom<&'a mut [u8]>,
+    {
+        let bytes = &mut of.as_mut()[offset..][..size_of::<T>()];
+        bytes.try_into().ok().unwrap()
+    }
+}
+
+pub(crate) mod bpf {
+    shared!(#[function]);
+
+    pub trait Flip {
+        fn flip(self) -> Bpf<(), impl Code + use<Self>>;
+    }
+}
+
+include!(concat!(env!("OUT_DIR"), "/cases.rs"));
