@@ -11,6 +11,7 @@ mod lagging;
 mod leases;
 mod lookups;
 mod memory;
+mod permissions;
 mod pipelines;
 mod real_redis;
 mod replies;

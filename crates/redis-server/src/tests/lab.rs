@@ -36,6 +36,8 @@ pub(crate) struct Lab {
     pub(crate) is_broken: bool,
     /// What the replica reports to the front. It is replica 0, and executes requests in any view.
     pub(crate) view: Option<View>,
+    /// Whether it is a backup in any view. In view 0 its requests still arrive at the first attempt.
+    pub(crate) is_backup: bool,
     pub(crate) has_quorum: bool,
     pub(crate) is_catching_up: bool,
     pub(crate) disk_is_low: bool,
@@ -89,6 +91,7 @@ impl Lab {
             now: 1,
             is_broken: false,
             view: Some(View(0)),
+            is_backup: false,
             has_quorum: true,
             is_catching_up: false,
             disk_is_low: false,
@@ -146,7 +149,7 @@ impl Lab {
                 client_keys: None,
                 admin_key: None,
                 view: self.view,
-                leads: self.view.is_some_and(|view| view.0 % 3 == 0),
+                leads: !self.is_backup && self.view.is_some_and(|view| view.0 % 3 == 0),
                 health: match (self.has_quorum, self.is_catching_up) {
                     (true, false) => electrode_driver::Health::Serving,
                     (true, true) => electrode_driver::Health::CatchingUp,

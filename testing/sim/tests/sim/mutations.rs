@@ -52,9 +52,8 @@ const OF_REDIS: [Rule; 12] = [
 ];
 
 /// The same for the seeds whose settings and users change.
-const OF_SETTINGS: [Rule; 3] = [
+const OF_SETTINGS: [Rule; 2] = [
     Rule::LostReplicaProposesNothing,
-    Rule::UsersConfirmedFirst,
     Rule::LaggingReadSeesOwnWrite,
 ];
 
@@ -133,6 +132,7 @@ fn run_seed(seed: u64, rule: Option<Rule>, programs: &Rc<Programs>) -> Option<Fa
             programs,
         )
         .err(),
+        Some(Rule::UsersConfirmedFirst) => crate::redis::revoked::run(seed, programs).err(),
         Some(Rule::RefusalTakesNoRoom) => crate::redis::disks::run(seed, programs).err(),
         Some(Rule::LogChunksSentAhead) => run_narrow_links(seed, Narrow::Far, programs).err(),
         Some(Rule::ArrivingBytesAreProgress) => {

@@ -12,6 +12,7 @@ mod model;
 pub(crate) mod operated;
 pub(crate) mod pipelines;
 mod replies;
+pub(crate) mod revoked;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -378,6 +379,12 @@ fn the_clients_of_all_replicas_see_one_sequential_store() {
 #[test]
 fn no_command_and_no_change_of_settings_or_users_loses_a_write() {
     run_seeds(40, operated::run, &operated::KINDS);
+}
+
+#[cfg(not(electrode_mutations))]
+#[test]
+fn a_revoked_user_reads_and_writes_nothing_at_any_replica() {
+    run_seeds(12, revoked::run, &revoked::KINDS);
 }
 
 #[cfg(not(electrode_mutations))]
