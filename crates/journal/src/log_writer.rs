@@ -223,6 +223,10 @@ impl<F: Files, C: Checkpointer<F>> LogWriter<F, C> {
         checkpoint: Option<&StoredCheckpoint>,
         log: &Write,
     ) -> Result<(), DiskError> {
+        // A repeated attempt finds only files of its own.
+        if !self.log.starts.is_empty() {
+            self.log.keep_foreign_files()?;
+        }
         self.log.starts.clear();
         self.log.witnesses = Witnesses::default();
         // This closes the last file, which keeps its blocks until then.

@@ -77,6 +77,29 @@ impl<F: Files> DiskLog<F> {
         Ok(())
     }
 
+    /// Renames the log files and checkpoints that this log hasn't written. They may be an operator's only copy.
+    pub(crate) fn keep_foreign_files(&mut self) -> Result<(), DiskError> {
+        let names = self
+            .files
+            .list()
+            .map_err(failed(&self.files, "listing", ""))?;
+        for name in &names {
+            let is_data = parse_name(name, "log-")
+                .or(parse_name(name, "checkpoint-"))
+                .is_some();
+            let witness = self.witnesses.checked.get(name);
+            if is_data && witness.is_none_or(|witness| witness.check(&self.files, name).is_err()) {
+                let mut free = (1_u64..).map(|number| format!("replaced-{number}-{name}"));
+                let to = free
+                    .find(|to| !names.contains(to))
+                    .expect("some number is free");
+                let renamed = self.files.rename(name, &to);
+                renamed.map_err(failed(&self.files, "renaming", name))?;
+            }
+        }
+        Ok(())
+    }
+
     /// Fails for a file that has vanished. The marker is written again at once.
     pub(crate) fn check(&mut self, check: Check) -> Result<(), DiskError> {
         let Witnesses { checked, newest } = &mut self.witnesses;

@@ -5,6 +5,7 @@
 //! write it ([`keeper`]).
 
 mod keeper;
+mod moved;
 mod watch;
 
 use std::fs::{self, File};
@@ -17,6 +18,7 @@ use rustix::fs::{FlockOperation, flock};
 
 use crate::journal::Directory;
 pub(crate) use keeper::{Keeper, Promised};
+use moved::{Followed, inode};
 pub(crate) use watch::{CHECK_PERIOD, Restorer, Watch, cause, unrestored};
 
 /// The file that is locked; it stays empty.
@@ -38,6 +40,12 @@ pub enum StateError {
     /// Another process holds the lock.
     #[error("{0} is in use by another replica; give each its own --state-dir")]
     Locked(PathBuf),
+    /// The directory of this file was moved away from a running replica.
+    #[error(
+        "{0} shows that this directory was moved or unmounted while its replica ran. The later writes are at the \
+         former path: use that directory. If it is gone, remove this file and log/durable"
+    )]
+    Outdated(PathBuf),
 }
 
 /// The directory, locked as long as this lives.
@@ -47,6 +55,8 @@ pub(crate) struct StateDir {
     lock: File,
     /// The directory's permissions.
     mode: u32,
+    /// The directory itself, and that of the log.
+    followed: [Followed; 2],
 }
 
 impl StateDir {
@@ -69,6 +79,10 @@ impl StateDir {
         Ok(StateDir {
             directory: directory.to_owned(),
             lock,
+            followed: [
+                Followed::new(directory)?,
+                Followed::new(&crate::journal::directory(directory))?,
+            ],
             mode: fs::metadata(directory)
                 .map_err(failed("reading", directory))?
                 .mode(),
@@ -77,7 +91,7 @@ impl StateDir {
 
     /// Creates and locks the directory again if its lock was removed or replaced. Returns whether it was.
     fn restore(&mut self) -> Result<bool, StateError> {
-        let inode = |file: io::Result<fs::Metadata>| file.ok().map(|file| (file.dev(), file.ino()));
+        self.followed.iter_mut().try_for_each(Followed::check)?;
         let named = inode(fs::metadata(self.directory.join(LOCK)));
         if named.is_some() && named == inode(self.lock.metadata()) {
             return Ok(false);

@@ -118,3 +118,26 @@ fn a_replica_that_cannot_write_them_again_says_so_and_acknowledges_nothing() {
     tamper(&group, 0, "rm -r log; : > log");
     assert_eq!(group.terminate(0), Some(1));
 }
+
+#[test]
+fn files_that_are_put_back_are_kept_and_a_moved_directory_starts_no_replica() {
+    let mut group = start(1, "disk");
+    tamper(
+        &group,
+        0,
+        r#"mv "$0" "$0.moved"; mkdir -p "$0/log"; echo saved > "$0/log/log-0000000000000009""#,
+    );
+    put(&group, "last");
+    assert_eq!(group.terminate(0), Some(0));
+    let directory = group.state_dir(0);
+    let kept = fs::read(directory.join("log/replaced-1-log-0000000000000009"));
+    assert_eq!(kept.unwrap(), b"saved\n");
+    fs::remove_dir_all(&directory).unwrap();
+    fs::rename(format!("{}.moved", directory.display()), &directory).unwrap();
+    group.spawn(0);
+    assert_ne!(group.wait_exit(0), Some(0));
+    assert_eq!(
+        group.logged(0, "was moved or unmounted while its replica ran"),
+        1
+    );
+}

@@ -54,6 +54,7 @@ impl Watch {
         let ((requests, requested), (done, checked)) = (channel(), channel());
         let restorer = Restorer(Arc::downgrade(&shared));
         thread::Builder::new().name("state".into()).spawn(move || {
+            let _ = restorer.restore();
             while let request @ (Ok(()) | Err(RecvTimeoutError::Timeout)) =
                 requested.recv_timeout(CHECK_PERIOD)
             {
