@@ -48,6 +48,8 @@ pub(crate) struct Claim {
     /// The bytes of its open transaction, if that is a long one.
     pub(crate) queued: usize,
     overdraft: Option<Overdraft>,
+    /// Whether its command or transaction has waited for the whole timeout. It then takes any room that is free.
+    has_waited: bool,
     /// The bytes that it waits for, and how that wait has ended.
     missing: Option<usize>,
     verdict: Option<Result<(), Shortage>>,
@@ -95,7 +97,8 @@ impl Claim {
     /// It is this claim's turn. Returns whether its wait has ended, as it does at the last attempt.
     pub(crate) fn try_now(&mut self, is_last: bool) -> bool {
         if let Some(bytes) = self.missing {
-            let verdict = self.attempt(bytes, is_last);
+            self.has_waited |= is_last;
+            let verdict = self.attempt(bytes);
             if verdict == Err(Shortage::Crowded) && !is_last {
                 return false;
             }
@@ -104,7 +107,7 @@ impl Claim {
         true
     }
 
-    fn attempt(&mut self, bytes: usize, is_last: bool) -> Result<(), Shortage> {
+    fn attempt(&mut self, bytes: usize) -> Result<(), Shortage> {
         let (room, held) = (self.room.as_ref().ok_or(Shortage::Exceeds(0))?, self.held());
         let (capacity, used) = (room.capacity.load(Relaxed), room.used.load(Relaxed));
         if held + bytes > capacity {
@@ -120,7 +123,7 @@ impl Claim {
             Some(_) => room.take_if(bytes, |used| {
                 used + bytes <= capacity.saturating_add(capacity / 2)
             }),
-            None if is_tight && !is_last => None,
+            None if is_tight && !self.has_waited => None,
             None => room.take(bytes),
         };
         let lease = lease.ok_or(Shortage::Crowded)?;
@@ -133,7 +136,7 @@ impl Claim {
     /// A command has arrived whole or was refused, or a transaction has ended.
     pub(crate) fn on_end(&mut self) {
         if self.queued == 0 {
-            self.overdraft = None;
+            (self.overdraft, self.has_waited) = (None, false);
         }
     }
 }
