@@ -142,11 +142,8 @@ fn run_seed(seed: u64, rule: Option<Rule>, programs: &Rc<Programs>) -> Option<Fa
             programs,
         )
         .err(),
-<<<<<<< HEAD
         Some(Rule::AllFilesChecked) => electrode_sim::run_vanishing_files(seed, programs).err(),
-=======
         Some(Rule::UsersConfirmedFirst) => crate::redis::revoked::run(seed, programs).err(),
->>>>>>> d78a896c2d76471ff044191827a7e1ec44ffbefc
         Some(Rule::RefusalTakesNoRoom) => crate::redis::disks::run(seed, programs).err(),
         Some(Rule::LogChunksSentAhead) => run_narrow_links(seed, Narrow::Far, programs).err(),
         Some(Rule::ArrivingBytesAreProgress) => {
