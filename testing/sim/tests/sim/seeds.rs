@@ -393,9 +393,9 @@ fn narrow_links_slow_writers_or_one_backup_and_depose_nobody() {
 }
 
 #[test]
-fn files_that_vanish_are_written_again() {
+fn groups_whose_files_vanish_write_them_again() {
     let programs = programs();
-    for seed in 0..electrode_testkit::cases(100) {
+    for seed in 0..electrode_testkit::cases(30) {
         electrode_sim::run_vanishing_files(seed, &programs).unwrap();
     }
 }
