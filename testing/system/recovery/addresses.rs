@@ -103,6 +103,7 @@ fn an_old_process_that_still_runs_ends_when_another_has_its_index() {
     group.pause(old);
     let listed = || ok(&group, &["member", "list"]).contains(&addresses[old].to_string());
     group.poll("the new incarnation", || listed().then_some(()));
+    ok(&group, &["wait-normal", "--all", "--config", text(&config)]);
     put(&group, "k", "w");
     group.resume(old);
     assert_eq!(group.wait_exit(old), Some(2));

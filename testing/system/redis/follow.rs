@@ -329,5 +329,7 @@ fn what_cannot_be_followed_is_named_and_changes_nothing() {
     });
     expect(&group, &["import", "--stop-following"], 0, "takes new ones");
     importer.expect_end(0, "stopped following");
-    assert_eq!(call::<u8>(&mut ours, "del visitors later unpaused"), 3);
+    for key in ["visitors", "later", "unpaused"] {
+        assert_eq!(call::<u8>(&mut ours, &format!("del {key}")), 1);
+    }
 }

@@ -25,16 +25,19 @@ mode, password, certificate, port, *hosts = sys.argv[1:]
 tls = dict(ssl=True, ssl_ca_certs=certificate, socket_timeout=10)
 login = dict(username="app", password=password, **tls)
 if mode == "cluster":
-    client = redis.cluster.RedisCluster(startup_nodes=[redis.cluster.ClusterNode(host, int(port)) for host in hosts], **login)
+    connect = lambda: redis.cluster.RedisCluster(startup_nodes=[redis.cluster.ClusterNode(host, int(port)) for host in hosts], **login)
 else:
-    client = redis.sentinel.Sentinel([(host, int(port)) for host in hosts], sentinel_kwargs=tls).master_for("mymaster", **login)
+    connect = lambda: redis.sentinel.Sentinel([(host, int(port)) for host in hosts], sentinel_kwargs=tls).master_for("mymaster", **login)
+client = None
 for number in itertools.count():
     time.sleep(0.02)
     try:
+        client = client or connect()
         client.set(f"python:{number}", f"python:{number}")
         print(f"python:{number}", flush=True)
     except (redis.exceptions.RedisError, redis.exceptions.RedisClusterException):
-        pass
+        # The cluster client of redis-py 4.3 can't reload its slots while its first node is down.
+        client = None if mode == "cluster" else client
 "#;
 
 /// What the page gives to an application.
