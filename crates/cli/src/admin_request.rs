@@ -84,8 +84,10 @@ pub(crate) fn run_at(client: &Client, timeout: Duration, words: &[&[u8]]) -> Res
     let until = Instant::now() + timeout;
     loop {
         match request(client, words) {
-            // A group that has just started takes a moment for the replicas' reports.
-            Err(Failure::Refused(why)) if why.starts_with("TRYAGAIN") && Instant::now() < until => {
+            // A group takes a moment for its level after an upgrade, and at any start for the replicas' reports.
+            Err(Failure::Refused(why))
+                if (why == TOO_OLD || why.starts_with("TRYAGAIN")) && Instant::now() < until =>
+            {
                 std::thread::sleep(RETRY);
             }
             done => return Ok(done?),
