@@ -54,30 +54,41 @@ fn long_values_take_the_streams_through_a_failover_and_short_ones_stay_in_the_ke
 
 #[test]
 fn a_clients_long_requests_and_replies_take_streams_through_a_failover() {
-    for ipv6 in [false, true] {
-        let Some(mut group) = Group::start(&["all"; 3], ipv6) else {
-            return;
+    long_requests_take_streams(false);
+}
+
+#[test]
+fn a_clients_long_requests_and_replies_take_streams_over_ipv6() {
+    long_requests_take_streams(true);
+}
+
+fn long_requests_take_streams(ipv6: bool) {
+    // The client's background thread makes connections too. It is in the namespace of the process's first client.
+    if electrode_lab::ran_in_own_process() {
+        return;
+    }
+    let Some(mut group) = Group::start(&["all"; 3], ipv6) else {
+        return;
+    };
+    let host = group.client.clone();
+    let client = connect(&host, &group.addresses, patience());
+    for _ in 0..2 {
+        // The thread that sends makes the connections, so it has to be on the client's host.
+        let use_streams = || {
+            group.poll("the client's streams", || {
+                for length in [1400, 20_000, 1_000_000, 64] {
+                    put(&client, "any", length);
+                }
+                let counts = ["requests", "replies"].map(|it| count(&group, group.primary(), it));
+                counts.iter().all(|it| *it >= 6).then_some(())
+            });
         };
-        let host = group.client.clone();
-        let client = connect(&host, &group.addresses, patience());
-        for _ in 0..2 {
-            // The thread that sends makes the connections, so it has to be on the client's host.
-            let use_streams = || {
-                group.poll("the client's streams", || {
-                    for length in [1400, 20_000, 1_000_000, 64] {
-                        put(&client, "any", length);
-                    }
-                    let counts =
-                        ["requests", "replies"].map(|it| count(&group, group.primary(), it));
-                    counts.iter().all(|it| *it >= 6).then_some(())
-                });
-            };
-            host.in_namespace(use_streams).unwrap();
-            let killed = group.kill_primary();
-            put(&client, "any", 1_000_000);
-            group.spawn(killed);
-            group.wait_equal();
-        }
+        host.in_namespace(use_streams).unwrap();
+        let killed = group.kill_primary();
+        host.in_namespace(|| put(&client, "any", 1_000_000))
+            .unwrap();
+        group.spawn(killed);
+        group.wait_equal();
     }
 }
 
