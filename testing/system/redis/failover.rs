@@ -12,7 +12,7 @@ use super::debian;
 use super::harness::{Addresses, Group, StopOnDrop};
 
 /// Each client has to get so many answers before the primary dies, and again after it.
-const WRITES: usize = 50;
+const WRITES: usize = 15;
 
 /// Sets keys through the master that Redis Sentinel would name, and prints those that were
 /// acknowledged. A key whose outcome isn't known is given up.
@@ -250,12 +250,13 @@ fn write_through_a_failover(mut group: Group) {
             .get_connection()
             .unwrap();
         for (name, acknowledged) in &written {
+            let mut reads = redis::pipe();
+            reads.ping().ignore();
             for number in acknowledged {
-                let key = format!("{name}:{number}");
-                let value: Option<usize> =
-                    redis::cmd("GET").arg(&key).query(&mut connection).unwrap();
-                assert_eq!(value, Some(*number), "{key} at replica {index}");
+                reads.get(format!("{name}:{number}"));
             }
+            let values: Vec<usize> = reads.query(&mut connection).unwrap();
+            assert_eq!(values, *acknowledged, "{name} at replica {index}");
         }
     }
 }

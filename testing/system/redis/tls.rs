@@ -97,6 +97,7 @@ fn cli(group: &Group, trusted: &Path, words: &[&str]) -> Output {
 
 #[test]
 fn connections_are_encrypted_and_a_new_certificate_is_used_at_once() {
+    setup::leave_out(&[Part::Users], "its program doesn't log in");
     let Some(certificates) = Certificates::new() else {
         return;
     };

@@ -158,6 +158,10 @@ fn a_shard_is_restarted_and_a_machine_is_replaced() {
 
 #[test]
 fn a_shard_is_added_and_all_are_stopped_saved_and_restored() {
+    setup::leave_out(
+        &[setup::Part::Disk],
+        "it tests the states that a stop saves",
+    );
     let mut machines = started();
     machines.configure([Some(0), Some(1), Some(2), None], SHARDS + 1);
     (0..3).for_each(|it| signal(machines.pid(it), Signal::SIGHUP));
