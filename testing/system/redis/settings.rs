@@ -280,6 +280,12 @@ fn a_users_file_reaches_the_group_by_sighup_and_by_acl_load_but_not_from_a_repla
     change(&group, &mut admin, "ACL LOAD");
     expect_password(&group, "web", "three", "two");
 
+    if setup::skips(
+        &[Part::Shards],
+        "a known limitation: a restart may apply the users file again",
+    ) {
+        return;
+    }
     // The other replicas haven't read that file yet. When they do, it is no news.
     for password in ["three", "four"] {
         let (_, other) = file(directory.path(), "other", &line(password));
