@@ -86,6 +86,7 @@ const SKB_STORE_BYTES: u32 = 9;
 const REDIRECT: u32 = 23;
 const SKB_LOAD_BYTES: u32 = 26;
 const SKB_CHANGE_TAIL: u32 = 38;
+const SKB_PULL_DATA: u32 = 39;
 const KTIME_GET_BOOT_NS: u32 = 125;
 const XDP_ADJUST_HEAD: u32 = 44;
 const XDP_ADJUST_TAIL: u32 = 65;
@@ -239,6 +240,8 @@ fn rewrite(a: &mut Assembler) {
     }
     a.mov64(Reg::R1, Reg::R6).mov64_imm(Reg::R2, 64);
     a.mov64_imm(Reg::R3, 0).call(SKB_CHANGE_TAIL);
+    a.mov64(Reg::R1, Reg::R6).mov64_imm(Reg::R2, 64);
+    a.call(SKB_PULL_DATA);
     a.mov64_imm(Reg::R1, 1).mov64_imm(Reg::R2, 0).call(REDIRECT);
 }
 
