@@ -135,7 +135,7 @@ fn a_request_costs_the_primary_few_system_calls() {
 }
 
 #[test]
-fn an_idle_replica_is_small_has_one_thread_and_sleeps() {
+fn an_idle_replica_is_small_has_two_threads_and_sleeps() {
     let mut group = Group::idle(3, false);
     group.timeout_factor = 1;
     let [pid, ..] = [0, 1, 2].map(|index| group.spawn(index));
@@ -151,8 +151,8 @@ fn an_idle_replica_is_small_has_one_thread_and_sleeps() {
         line.split_whitespace().nth(1).unwrap().parse().unwrap()
     };
     assert!(field("VmRSS:") < 20 << 10, "{} KiB", field("VmRSS:"));
-    // Two of them belong to the test framework that the child is wrapped in.
-    wait_until("no other thread", || field("Threads:") <= 2);
+    // Two of them belong to the test framework that the child is wrapped in. One checks the state directory.
+    wait_until("no other thread", || field("Threads:") <= 3);
     let before = group.expect_status(0);
     thread::sleep(Duration::from_secs(1));
     let after = group.expect_status(0);

@@ -117,7 +117,8 @@ fn a_lone_survivor_is_backed_up_while_it_runs_and_from_its_directory() {
     let directory = tempfile::tempdir().unwrap();
     let (file, state_dir) = (directory.path().join("backup"), group.state_dir(survivor));
     let admin = group.admin().unwrap();
-    let error = admin.backup(&file).unwrap_err();
+    let hurried = group.admin().unwrap().with_timeout(Duration::from_secs(5));
+    let error = hurried.backup(&file).unwrap_err();
     assert!(matches!(error, AdminError::NoQuorum { .. }), "{error}");
     let live = admin.backup_from(survivor, &file).unwrap();
     assert!(electrode::inspect(&state_dir).unwrap().running);
