@@ -636,7 +636,9 @@ impl CaughtUp {
             // While the group changes its key, user space takes what is signed with the other one.
             let one_key = world.plan.new_keys == 0;
             let accelerated = world.plan.programs[node].prepare;
-            let stores = accelerated && leader != Some(node) && reached && one_key;
+            // Short Prepares follow long ones on their stream, which no program sees.
+            let is_streamed = world.plan.streams && world.plan.large > 0;
+            let stores = accelerated && leader != Some(node) && reached && one_key && !is_streamed;
             if stores && ops >= STORES_ONE_OF && stored == 0 {
                 let text =
                     format!("the kernel of replica {node} stored none of the last {ops} ops");
