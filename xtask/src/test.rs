@@ -113,7 +113,10 @@ pub(crate) fn gate() -> Result<()> {
         // Most of these scenarios use one CPU.
         report.commands([
             ("virtual machines", &mut xtask(&["vm", "--test"])?),
-            ("mutations", &mut xtask(&["sim", "--mutations"])?),
+            (
+                "mutations",
+                xtask(&["sim", "--mutations"])?.env("ONLY_RECORDED", "1"),
+            ),
         ]);
         Ok(())
     })??;

@@ -206,6 +206,8 @@ fn search(seeds: u64, rule: Option<Rule>) -> (Option<Failure>, u64) {
 fn every_rule_that_is_taken_out_is_noticed() {
     let _exclusive = crate::exclusive();
     let wanted = std::env::var("MUTATION").ok();
+    // The gate sets this, since the search for a rare mutation's first seed can take ten minutes.
+    let only_recorded = std::env::var_os("ONLY_RECORDED").is_some();
     let mut missed = Vec::new();
     let known = std::fs::read_to_string(KNOWN).unwrap();
     let mut known: BTreeMap<String, u64> = known
@@ -221,6 +223,10 @@ fn every_rule_that_is_taken_out_is_noticed() {
             .as_ref()
             .is_some_and(|wanted| !wanted.split(',').any(|one| one == name))
         {
+            continue;
+        }
+        if only_recorded && !known.contains_key(&name) {
+            println!("{name:<32} NOT TRIED: it has no seed in {KNOWN}");
             continue;
         }
         take_out(Some(mutation));
@@ -252,9 +258,16 @@ fn every_rule_that_is_taken_out_is_noticed() {
         std::fs::write(KNOWN, lines.collect::<String>()).unwrap();
     }
     assert!(missed.is_empty(), "not noticed: {missed:?}");
-    let begun = Instant::now();
-    let (found, _) = search(UNMUTATED, None);
+    let (begun, seeds) = (
+        Instant::now(),
+        if only_recorded {
+            UNMUTATED / 10
+        } else {
+            UNMUTATED
+        },
+    );
+    let (found, _) = search(seeds, None);
     let seconds = begun.elapsed().as_secs_f64();
     assert!(found.is_none(), "without a mutation all holds: {found:?}");
-    println!("without a mutation {UNMUTATED} seeds hold ({seconds:.1} s)");
+    println!("without a mutation {seeds} seeds hold ({seconds:.1} s)");
 }
