@@ -157,6 +157,10 @@ fn keys_keep_their_users_functions_and_settings() {
     ask::<()>(&cluster[1], "acl deluser own");
     let mut cluster = cluster;
     cluster.0.insert(0, Group::serve(new));
+    wait_for("the new group learns of shard 1", || {
+        let plan = ["cluster", "add", "2", "--plan", "--group-key-file", key];
+        cluster[0].run(&plan).status.success().then_some(())
+    });
     expect(&cluster, &keyed("add 2 --plan"), 0, "shard 1 to shard 2");
     run(&cluster, &keyed("add 2"), 0);
     assert_eq!(ask::<u32>(&cluster[0], "fcall answer 0"), 42);
