@@ -10,7 +10,7 @@ use crate::checks::Violation;
 use crate::nic::Programs;
 use crate::plan::MS;
 use crate::random::Random;
-use crate::world::World;
+use crate::world::{Link, World};
 
 /// What exposes the old copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,6 +40,8 @@ fn expose(
         Evidence::LatePrimary => {
             // Until the verdict the replica is normal without what it acknowledged.
             world.checks.may_lose_ops = true;
+            let far = |node: &usize| (*node, Link::new(1 << 30, 20 * MS));
+            world.links.extend(behind.iter().chain([&old]).map(far));
             behind.iter().for_each(|node| world.start(*node));
             world.cut_one_way(old, 0);
             world.start(old);
@@ -57,7 +59,7 @@ fn expose(
 pub fn run_old_copy(seed: u64, programs: &Rc<Programs>) -> Result<Report, Failure> {
     let mut random = Random::new(seed);
     let mut plan = plan(seed, &mut random);
-    // Catching up takes seconds.
+    // Over a long link, catching up takes seconds.
     (plan.limits.chunk_bytes, plan.limits.chunks_ahead) = (32, 0);
     (plan.delay, plan.clients, plan.think) = (4 * MS, 6, 4 * MS);
     let evidence = [Evidence::Primary, Evidence::LatePrimary, Evidence::Birth][seed as usize % 3];
@@ -91,6 +93,7 @@ pub fn run_old_copy(seed: u64, programs: &Rc<Programs>) -> Result<Report, Failur
             }
             run_for(world, 300 * MS + random.below(700 * MS))?;
         }
+        world.links.clear();
         world.heal();
         if !commits_within(world, 20_000 * MS)? {
             return Err(broken(PROGRESS, format!("{evidence:?}")));
