@@ -55,7 +55,7 @@ const VALUES: &[(&str, &str)] = &[
     ("--accelerate", "auto none all broadcast prepare prepare-ok"),
     ("--app", "kv null"),
     ("--distribution", "uniform zipf"),
-    ("--durability", "memory disk"),
+    ("--durability", "memory adaptive disk"),
     ("--format", "elf asm listing"),
     ("--log", "off error warn info debug trace"),
     ("--op", "auto echo put"),

@@ -53,8 +53,8 @@ pub(crate) struct Demo {
     #[argh(option, default = "3")]
     rounds: u32,
 
-    /// where the programs take incoming packets: xdp or tc (default: xdp)
-    #[argh(option, default = "String::from(\"xdp\")")]
+    /// where the programs take incoming packets: xdp or tc (default: tc, as a replica's --accelerate auto)
+    #[argh(option, default = "String::from(\"tc\")")]
     hook: String,
 
     /// write all runs to this file, as JSON

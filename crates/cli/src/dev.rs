@@ -139,7 +139,8 @@ fn serve(arguments: &Dev) -> Result<()> {
     };
     let directory = data_dir.as_ref().map_or(lab.scratch(), DataDir::path);
     let binary = std::env::current_exe().context("finding this binary")?;
-    let launch = Launch::new(binary).with(&["--durability", "disk"]);
+    let launch =
+        Launch::new(binary).with(&["--durability", "disk", "--read-leases", "--hook", "tc"]);
     let launch = launch.accelerate(if arguments.accelerate { "all" } else { "none" });
     // Addresses follow from this order, and a data directory keeps them.
     let (mut hosts, client) = (lab.replica_hosts(REPLICAS)?, lab.host("client")?);

@@ -9,6 +9,7 @@ mod check;
 mod client;
 mod cluster;
 mod completions;
+mod confirm_loss;
 mod connect;
 mod demo;
 mod dev;
@@ -69,6 +70,7 @@ enum Command {
     Users(users::Users),
     Member(member::Member),
     TransferPrimary(transfer_primary::TransferPrimary),
+    ConfirmLoss(confirm_loss::ConfirmLoss),
     Cluster(cluster::command::Command),
     Backup(backup::Backup),
     Archive(archive::Archive),
@@ -108,6 +110,7 @@ fn main() -> ExitCode {
         Command::Users(arguments) => users::run(&arguments),
         Command::Member(arguments) => member::run(&arguments),
         Command::TransferPrimary(arguments) => transfer_primary::run(&arguments),
+        Command::ConfirmLoss(arguments) => confirm_loss::run(&arguments),
         Command::Cluster(arguments) => cluster::command::run(&arguments),
         Command::Backup(arguments) => backup::back_up(&arguments),
         Command::Archive(arguments) => archive::run(&arguments),

@@ -213,15 +213,20 @@ pub(crate) struct Replica {
     #[argh(switch)]
     backup_leases: bool,
 
+    /// take no read lease as a backup, so that no write waits for this replica: for one on a slow link
+    #[argh(switch)]
+    decline_lease: bool,
+
     /// timeout of systemd's watchdog in seconds, if the unit has one (default: the unit's; at most 10
-    /// with --durability disk)
+    /// with a log on disk)
     #[argh(option)]
     watchdog_seconds: Option<u32>,
 
     /// memory (default): a replica that crashes recovers from the others, and all data is lost if a
-    /// majority crashes; disk: a write is fsynced before it is acknowledged
-    #[argh(option, default = "Durability::Memory", from_str_fn(durability))]
-    durability: Durability,
+    /// majority crashes; adaptive (recommended): a write is fsynced just after the reply while one replica more than a
+    /// majority has it, and otherwise before; disk: a write is always fsynced before it is acknowledged
+    #[argh(option, default = "Mode::Memory", from_str_fn(durability))]
+    durability: Mode,
 }
 
 impl Replica {
@@ -346,12 +351,21 @@ fn directory(variable: &str) -> Option<PathBuf> {
     std::env::split_paths(&std::env::var_os(variable)?).next()
 }
 
-fn durability(text: &str) -> Result<Durability, String> {
+/// The values of `--durability`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Mode {
+    Memory,
+    Adaptive,
+    Disk,
+}
+
+fn durability(text: &str) -> Result<Mode, String> {
     match text {
-        "memory" => Ok(Durability::Memory),
-        "disk" => Ok(Durability::Disk),
+        "memory" => Ok(Mode::Memory),
+        "adaptive" => Ok(Mode::Adaptive),
+        "disk" => Ok(Mode::Disk),
         _ => Err(format!(
-            "unknown durability {text:?}; expected memory or disk"
+            "unknown durability {text:?}; expected memory, adaptive or disk"
         )),
     }
 }
@@ -448,7 +462,12 @@ fn builder<S: StateMachine>(
         .name(arguments.app.to_string())
         .state_dir(arguments.state_dir())
         .accelerate(arguments.accelerate)
-        .durability(arguments.durability)
+        .durability(match arguments.durability {
+            Mode::Memory => Durability::Memory,
+            Mode::Adaptive | Mode::Disk => Durability::Disk,
+        })
+        .adaptive_durability(arguments.durability == Mode::Adaptive)
+        .decline_lease(arguments.decline_lease)
         .read_leases(arguments.read_leases)
         .backup_leases(arguments.backup_leases)
         .bootstrap(arguments.bootstrap)

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use electrode_transport::Endpoint;
-use electrode_vr::{Epoch, MAX_REPLICAS, OpNumber, ReplicaId, Time};
+use electrode_vr::{Epoch, MAX_REPLICAS, OpNumber, ReplicaId, SyncReply, SyncRequest, Time};
 use electrode_wire::pack::{is_train, join};
 use electrode_wire::{ClientKey, MAX_DATAGRAM, decode_challenge, open_reply, peek};
 use futures_channel::oneshot;
@@ -100,6 +100,7 @@ pub struct Client {
     shared: Arc<Shared>,
     deadline: Duration,
     reader: Reader,
+    waits_for_disks: bool,
     /// The tasks; dropping one ends it.
     _tasks: Arc<Tasks>,
     _closer: Arc<Closer>,
@@ -234,6 +235,7 @@ impl Client {
             shared,
             deadline: options.deadline,
             reader: Reader::Primary,
+            waits_for_disks: false,
             _tasks: tasks,
         })
     }
@@ -242,6 +244,21 @@ impl Client {
     #[must_use]
     pub fn with_reader(self, reader: Reader) -> Client {
         Client { reader, ..self }
+    }
+
+    /// The same session, whose writes end only when they are on a quorum's disks; or not.
+    #[must_use]
+    pub fn with_synced_writes(self, waits_for_disks: bool) -> Client {
+        Client {
+            waits_for_disks,
+            ..self
+        }
+    }
+
+    /// Whether they do.
+    #[must_use]
+    pub fn has_synced_writes(&self) -> bool {
+        self.waits_for_disks
     }
 
     /// The replica that gets its reads first.
@@ -310,8 +327,23 @@ impl Client {
         deadline: Duration,
         wanted: Option<Wanted>,
     ) -> impl Future<Output = Outcome> + Send + use<> {
+        let sync = (self.waits_for_disks && wanted.is_some()).then(|| {
+            (
+                Arc::clone(&self.shared),
+                self.shared.state().session.token(),
+                Instant::now(),
+            )
+        });
         let answer = self.shared.submit(op, deadline, wanted, self.reader);
-        async move { answer?.await.unwrap_or(Err(RequestError::Closed)) }
+        async move {
+            let result = answer?.await.unwrap_or(Err(RequestError::Closed))?;
+            if let Some((shared, token, begun)) = sync {
+                shared
+                    .await_disks(SyncRequest(token), deadline.saturating_sub(begun.elapsed()))
+                    .await?;
+            }
+            Ok(result)
+        }
     }
 
     /// Reads: asks for the result of an `op` that changes nothing, until the deadline at most. The
@@ -451,6 +483,22 @@ async fn keep_time(shared: Arc<Shared>, told: Receiver<()>) {
 }
 
 impl Shared {
+    async fn await_disks(
+        &self,
+        request: SyncRequest,
+        deadline: Duration,
+    ) -> Result<(), RequestError> {
+        let reply = match self.submit(request.encode(), deadline, None, Reader::Primary) {
+            Ok(answer) => answer.await.ok().and_then(Result::ok),
+            Err(_) => None,
+        };
+        match reply.and_then(|reply| SyncReply::decode(&reply.0)) {
+            Some(SyncReply::Synced) => Ok(()),
+            Some(SyncReply::NoSession) => Err(RequestError::SessionLost),
+            Some(SyncReply::NoDisk) | None => Err(RequestError::NotSynced),
+        }
+    }
+
     fn submit(
         &self,
         op: Vec<u8>,

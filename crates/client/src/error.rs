@@ -17,6 +17,11 @@ pub enum RequestError {
     /// new session.
     #[error("the session has expired: whether the operation was executed isn't known")]
     SessionLost,
+    /// A write that was to wait for the disks was executed, but the group didn't confirm that it is synced.
+    #[error(
+        "the operation was executed, but isn't known to be on disk: the group has no disks, is older than 0.5.0, or didn't reply in time"
+    )]
+    NotSynced,
     /// None of this client's datagrams reached a replica before the timeout: the operation was not
     /// executed.
     #[error("no replica can be reached (tried for {waited_ms} ms): the operation was not executed")]
@@ -110,6 +115,7 @@ impl RequestError {
         match self {
             RequestError::DeadlineUnknown { .. }
             | RequestError::SessionLost
+            | RequestError::NotSynced
             | RequestError::WrongGroup { .. }
             | RequestError::ResultTooLarge { .. }
             | RequestError::NoNumber

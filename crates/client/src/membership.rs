@@ -4,6 +4,7 @@
 //! Any host may ask who the members are. Everything else takes the group's key, if it has one.
 
 mod changes;
+mod loss;
 
 use std::collections::hash_map::RandomState;
 use std::hash::BuildHasher;

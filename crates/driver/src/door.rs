@@ -416,7 +416,9 @@ impl Door {
         let caller = (question.client, question.token);
         let exceeds = |rights: &Rights| {
             let writes = rights.read_only && !(op.is_some() && question.request.is_read());
-            let prefix = rights.prefix.as_ref().zip(op);
+            let is_sync = question.request.is_read()
+                && op.is_some_and(|op| electrode_vr::SyncRequest::decode(op).is_some());
+            let prefix = rights.prefix.as_ref().zip(op).filter(|_| !is_sync);
             writes || prefix.is_some_and(|(prefix, op)| !machine.is_within(op, prefix))
         };
         let is_admin = |known: Known| self.admins.admit(known.key);

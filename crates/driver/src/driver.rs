@@ -337,6 +337,11 @@ impl<S: StateMachine> Driver<S> {
         self.core.stop_leasing(now)
     }
 
+    /// As [`Replica::decline_lease`].
+    pub fn decline_lease(&mut self) {
+        self.core.decline_lease();
+    }
+
     /// Fences the kernel's part, and returns all that this replica has; `None` if it has no state.
     /// The driver must take no further turn.
     ///

@@ -112,6 +112,11 @@ pub trait Storage: Fallible {
     /// # Errors
     /// The log can't be written: the replica ends.
     fn write(&mut self, write: Write, committed: Option<LogEnd>) -> Result<(), Self::Error>;
+    /// Changes the copy of the log's tail at once. Returns whether that has worked.
+    fn copy_tail(&mut self, _write: electrode_vr::TailWrite) -> bool {
+        false
+    }
+
     /// Whether the promise that was stored, or the Enter that was written last, is durable. The
     /// disk wakes a thread that waits for this.
     ///

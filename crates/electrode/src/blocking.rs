@@ -42,6 +42,12 @@ impl Client {
         Client(self.0.with_nearest_reads())
     }
 
+    /// As [`crate::Client::with_synced_writes`].
+    #[must_use]
+    pub fn with_synced_writes(self) -> Client {
+        Client(self.0.with_synced_writes())
+    }
+
     /// As [`crate::Client::request`].
     ///
     /// # Errors

@@ -27,6 +27,8 @@ pub struct Builder<S> {
     name: Option<String>,
     state_dir: Option<PathBuf>,
     durability: Durability,
+    is_adaptive: bool,
+    declines_lease: bool,
     accelerate: Accelerate,
     hook: Hook,
     requests: Requests,
@@ -65,6 +67,8 @@ impl<S: StateMachine> Builder<S> {
             name: None,
             state_dir: None,
             durability: Durability::Memory,
+            is_adaptive: false,
+            declines_lease: false,
             accelerate: Accelerate::Auto,
             hook: Hook::Auto,
             requests: Requests::ALL,
@@ -128,6 +132,22 @@ impl<S: StateMachine> Builder<S> {
     /// lost if more than f replicas end at once.
     pub fn durability(mut self, durability: Durability) -> Self {
         self.durability = durability;
+        self
+    }
+
+    /// Keeps the log on disk, whatever [`Builder::durability`] says, and syncs it just after the reply while one voter more than a
+    /// majority holds each op. Writes are then about as fast as in memory mode. They are lost only if all three machines, or four of five,
+    /// fail within a fraction of a second, and the primary's loses its memory; [`crate::StatusReport::possible_loss_after_ms`] reports that.
+    ///
+    /// The primary copies its unsynced ops to `$RUNTIME_DIRECTORY` or `/dev/shm`, which has to outlive the process.
+    pub fn adaptive_durability(mut self, is_adaptive: bool) -> Self {
+        self.is_adaptive = is_adaptive;
+        self
+    }
+
+    /// Takes no lease under [`Builder::backup_leases`], so that no write waits for this replica. Its reads ask the primary.
+    pub fn decline_lease(mut self, declines: bool) -> Self {
+        self.declines_lease = declines;
         self
     }
 
@@ -378,7 +398,12 @@ impl<S: StateMachine> Builder<S> {
             accelerate: self.accelerate,
             hook: self.hook,
             interface: self.interface,
-            durability: self.durability,
+            durability: if self.is_adaptive {
+                Durability::Disk
+            } else {
+                self.durability
+            },
+            declines_lease: self.declines_lease,
             read_leases: self.read_leases,
             backup_leases: self.backup_leases,
             bootstrap: self.bootstrap,
@@ -390,7 +415,14 @@ impl<S: StateMachine> Builder<S> {
             reload: self.reload,
             on_role: self.on_role,
             log: self.log,
-            timing: Timing::default().slower(timeout_factor),
+            timing: Timing {
+                sync_delay: if self.is_adaptive {
+                    Timing::SYNC_DELAY
+                } else {
+                    0
+                },
+                ..Timing::default().slower(timeout_factor)
+            },
             requests: self.requests,
             limits: match self.batching {
                 true => Limits::default(),
@@ -438,6 +470,8 @@ impl<P: Release> Builder<P> {
             name: self.name,
             state_dir: self.state_dir,
             durability: self.durability,
+            is_adaptive: self.is_adaptive,
+            declines_lease: self.declines_lease,
             accelerate: self.accelerate,
             hook: self.hook,
             requests: self.requests,

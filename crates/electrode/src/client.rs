@@ -89,9 +89,20 @@ impl Client {
         self
     }
 
+    /// The same client, whose writes return only when they are on a majority's disks. With
+    /// [adaptive durability](crate::Builder::adaptive_durability), use a clone like this for the few writes that no power cut may cost.
+    #[must_use]
+    pub fn with_synced_writes(mut self) -> Client {
+        self.inner = self.inner.with_synced_writes(true);
+        self
+    }
+
     /// The same session, whose reads go where those of `other` do.
     pub(crate) fn reading_like(mut self, other: &Client) -> Client {
-        self.inner = self.inner.with_reader(other.inner.reader());
+        self.inner = self
+            .inner
+            .with_reader(other.inner.reader())
+            .with_synced_writes(other.inner.has_synced_writes());
         self
     }
 

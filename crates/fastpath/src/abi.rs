@@ -63,6 +63,9 @@ pub const FLAG_COUNT: u64 = 4;
 /// [`Block::flags`]: the others may sign with [`Block::other_key`].
 pub const FLAG_OTHER_KEY: u64 = 8;
 
+/// [`Block::flags`]: the acks that `prepare` gives and `prepare_ok` counts are receipts (adaptive durability).
+pub const FLAG_RECEIPTS: u64 = 16;
+
 /// [`Shared::wake`]: user space sleeps, and a completed quorum must wake it.
 pub const WAKE_ON_QUORUM: u64 = 1;
 /// [`Shared::wake`]: user space sleeps, and the next stored Prepare must wake it.

@@ -97,6 +97,8 @@ counters! {
     "prepare_ok" prepare_ok_newer: "passed_newer_view",
     /// Passed: of a replica that has no vote.
     "prepare_ok" prepare_ok_learner: "passed_learner",
+    /// Passed: a durable ack, while receipts are counted; or the reverse.
+    "prepare_ok" prepare_ok_durable: "passed_other_kind",
     /// Passed: no slot is open for the op.
     "prepare_ok" prepare_ok_no_slot: "passed_no_slot",
     /// Passed: lost the race for the slot four times.

@@ -16,9 +16,9 @@ use electrode_vr::rules::{Rule, kept};
 use electrode_vr::{LifeSign, Members, OpNumber, ReplicaId, Time, View};
 
 use crate::abi::{
-    Block, FLAG_ANSWER, FLAG_COUNT, FLAG_OTHER_KEY, FLAG_STORE, GENERATION_STEP, OP_BITS, OP_MASK,
-    PEERS, Peer, RECORD_NOTICE, RECORD_SLICE, RecordHeader, SLOTS, WAKE_ON_QUORUM, WAKE_ON_STORE,
-    slot, tail,
+    Block, FLAG_ANSWER, FLAG_COUNT, FLAG_OTHER_KEY, FLAG_RECEIPTS, FLAG_STORE, GENERATION_STEP,
+    OP_BITS, OP_MASK, PEERS, Peer, RECORD_NOTICE, RECORD_SLICE, RecordHeader, SLOTS,
+    WAKE_ON_QUORUM, WAKE_ON_STORE, slot, tail,
 };
 use crate::programs::Requests;
 
@@ -152,6 +152,8 @@ pub struct Host<M> {
     view: View,
     /// Whether `prepare` answers, if it may ([`Identity::answer`]).
     answers: bool,
+    /// Whether the programs give or count receipts.
+    receipts: bool,
     /// The backups with read leases, as a bit for each index.
     holders: u16,
     /// The undecided Prepares, by op.
@@ -176,6 +178,7 @@ impl<M: Memory> Host<M> {
             primary: false,
             view: View(0),
             answers: true,
+            receipts: false,
             holders: 0,
             open: VecDeque::new(),
             reported: [(0, 0); PEERS],
@@ -210,6 +213,15 @@ impl<M: Memory> Host<M> {
     pub fn set_members(&mut self, members: Members, peers: [Peer; PEERS]) {
         assert!(!self.armed, "members change behind a fence");
         (self.identity.members, self.identity.peers) = (members, peers);
+    }
+
+    /// From the next generation on a backup's kernel gives receipts, and a primary's counts only those; or not.
+    ///
+    /// # Panics
+    /// The kernel's part is armed.
+    pub fn set_receipts(&mut self, receipts: bool) {
+        assert!(!self.armed, "receipts begin and end behind a fence");
+        self.receipts = receipts;
     }
 
     /// The current generation. The ring holds no records of any other armed generation.
@@ -270,6 +282,9 @@ impl<M: Memory> Host<M> {
     fn quorum(&self) -> (u32, u32) {
         let others = self.identity.members.quorum() - 1;
         let others = u32::try_from(others).expect("at most MAX_REPLICAS");
+        if self.receipts {
+            return (others + 1, others + 1);
+        }
         // If a backup's stored Prepare isn't durable yet, neither is the primary's when it is sent.
         (others, others + u32::from(!self.identity.answer))
     }
@@ -368,15 +383,16 @@ impl<M: Memory> Host<M> {
             answer,
             ..
         } = self.identity;
-        let answers = answer && self.answers || !kept(Rule::KernelSilentOnDisk);
+        let answers = (answer || self.receipts) && self.answers || !kept(Rule::KernelSilentOnDisk);
         let other_key = if self.identity.other_key.is_some() {
             FLAG_OTHER_KEY
         } else {
             0
         };
+        let receipts = FLAG_RECEIPTS * u64::from(self.receipts);
         match self.primary {
-            true if count => FLAG_COUNT | other_key,
-            false if store && answers => FLAG_STORE | FLAG_ANSWER | other_key,
+            true if count => FLAG_COUNT | other_key | receipts,
+            false if store && answers => FLAG_STORE | FLAG_ANSWER | other_key | receipts,
             false if store => FLAG_STORE | other_key,
             _ => 0,
         }

@@ -30,6 +30,9 @@ pub(crate) struct Committed(pub(crate) OpNumber, pub(crate) Digest);
 pub(crate) fn read_write(record: &Record<'_>) -> Option<(Write, Option<Committed>)> {
     let payload = Some(record.payload).filter(|_| record.kind == Kind::Write as u8)?;
     let (write, rest) = postcard::take_from_bytes(payload).ok()?;
+    if let Ok((Committed(..), view)) = postcard::from_bytes(rest) {
+        return Some((Write::Dirty(view), None));
+    }
     Some((write, postcard::from_bytes(rest).ok()))
 }
 
@@ -40,14 +43,27 @@ impl<F: Files> DiskLog<F> {
             return Ok(());
         }
         self.committed = checkpoint.op;
-        let nothing = Write::Append {
+
+        let committed = Committed(checkpoint.op, checkpoint.log_digest);
+        self.put(Kind::Write, &(self.empty_append(), committed))
+    }
+
+    fn empty_append(&self) -> Write {
+        Write::Append {
             view: self.now.last_normal,
             after: self.now.op,
             entries: Vec::new(),
             digest: self.now.digest,
-        };
-        let committed = Committed(checkpoint.op, checkpoint.log_digest);
-        self.put(Kind::Write, &(nothing, committed))
+        }
+    }
+
+    /// The record of the dirty flag: a commit record of no op, followed by the flag's view.
+    pub(crate) fn flag_record(&self) -> impl Serialize + use<F> {
+        (
+            self.empty_append(),
+            Committed(OpNumber(0), Digest(0)),
+            self.dirty_flag,
+        )
     }
 }
 

@@ -90,6 +90,8 @@ pub struct DiskLog<F> {
     /// The marker on disk. It is locked while a slot is written.
     pub(crate) slots: Arc<Mutex<Slots>>,
     pub(crate) proof: Proof,
+    /// The view for which the dirty flag was last set, unless it was cleared.
+    pub(crate) dirty_flag: Option<View>,
     /// What the next marker says to be committed.
     pub(crate) known_committed: Option<LogEnd>,
     pub(crate) witnesses: Witnesses,
@@ -139,6 +141,7 @@ impl<F: Files> DiskLog<F> {
             preallocated: 0,
             slots: Arc::default(),
             proof: Proof::Verified,
+            dirty_flag: None,
             known_committed: None,
             witnesses: Witnesses::default(),
             buffer: Vec::new(),
@@ -178,6 +181,10 @@ impl<F: Files> DiskLog<F> {
             self.next_file()?;
         }
         self.preallocate()?;
+        if let Write::Dirty(view) = write {
+            self.dirty_flag = *view;
+            return self.put(Kind::Write, &self.flag_record());
+        }
         self.put(Kind::Write, write)?;
         match write {
             Write::Append {
@@ -204,7 +211,11 @@ impl<F: Files> DiskLog<F> {
                 self.now.op = OpNumber(after.0 + entries.len() as u64);
                 self.now.digest = *digest;
             }
-            Write::Checkpoint(_) | Write::Installed(_) | Write::Required(_) | Write::Marker(_) => {
+            Write::Checkpoint(_)
+            | Write::Installed(_)
+            | Write::Required(_)
+            | Write::Marker(_)
+            | Write::Dirty(_) => {
                 unreachable!("checkpoints and the marker are written beside the log")
             }
         }
@@ -302,6 +313,9 @@ impl<F: Files> DiskLog<F> {
             bytes: self.bytes,
         };
         self.put(Kind::Header, &header)?;
+        if self.dirty_flag == Some(header.last_normal) && kept(Rule::FlagInEachFile) {
+            self.put(Kind::Write, &self.flag_record())?;
+        }
         let witness = self.witnesses.newest.take();
         (self.witnesses.checked).extend(witness.map(|witness| (name.clone(), witness)));
         self.sync()?;

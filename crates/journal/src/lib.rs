@@ -35,6 +35,7 @@ pub mod sources;
 #[doc(hidden)]
 pub mod space;
 pub mod stopped;
+mod tail_copy;
 #[cfg(test)]
 mod tests;
 mod witness;
@@ -51,4 +52,5 @@ pub use promise::{Kept, PROMISE, PromiseFile, Promised, promised, read_promise};
 pub use promise_writer::{PromiseStep, PromiseWriter};
 pub use read_only::ReadOnly;
 pub use replay::Found;
+pub use tail_copy::TailCopy;
 pub use witness::Check;

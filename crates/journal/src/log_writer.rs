@@ -179,6 +179,7 @@ impl<F: Files, C: Checkpointer<F>> LogWriter<F, C> {
             self.appended = None;
         }
         match write {
+            Write::Dirty(view) => self.log.dirty_flag = *view,
             Write::Marker(MarkerWrite::Erase) => {
                 unless_missing(self.log.write_marker(MarkerWrite::Erase))?
             }
@@ -279,6 +280,7 @@ impl<F: Files, C: Checkpointer<F>> LogWriter<F, C> {
                 }
                 self.installed = false;
             }
+            Write::Dirty(_) => {}
             Write::Append { .. } => {
                 if self.log.is_full() {
                     self.finish_checkpoints()?;

@@ -213,6 +213,9 @@ impl<F: Files> DiskLog<F> {
                 let stored = stored.as_mut().expect("the header came first");
                 let (write, committed) = read_write(&record)
                     .ok_or_else(|| damaged(at, "a record of an unknown kind".into()))?;
+                if let Write::Dirty(view) = write {
+                    self.dirty_flag = view;
+                }
                 if let Write::Enter { group, after, .. } = &write {
                     replayed.cuts.push(((number, at as u64), *after));
                     self.now.entered = true;

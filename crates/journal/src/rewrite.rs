@@ -48,6 +48,20 @@ impl<F: Files> DiskLog<F> {
         encode_in((version, Kind::Header), number, 0, 0, &header, &mut bytes);
         let offset = bytes.len() as u64;
         encode_in((version, Kind::Write), number, offset, 0, log, &mut bytes);
+        self.now = Header { digest, ..header };
+        self.now.op.0 += entries.len() as u64;
+        if self.dirty_flag == Some(view) {
+            let offset = bytes.len() as u64;
+            encode_in(
+                (version, Kind::Write),
+                number,
+                offset,
+                0,
+                &self.flag_record(),
+                &mut bytes,
+            );
+        }
+        let files = &mut self.files;
         let mut write = || {
             files.create(TEMPORARY)?;
             files.append(TEMPORARY, &bytes)?;
@@ -58,8 +72,6 @@ impl<F: Files> DiskLog<F> {
         write().map_err(failed(files, "writing", &name))?;
 
         let length = bytes.len() as u64;
-        self.now = Header { digest, ..header };
-        self.now.op.0 += entries.len() as u64;
         self.current = Some(Current {
             number,
             length,

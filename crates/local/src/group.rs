@@ -20,11 +20,11 @@ pub use status::{are_ready, is_ready};
 pub const PORT: u16 = 7077;
 
 /// Variables by which a service manager would configure the replicas if they inherited them.
-const OF_A_SERVICE: [&str; 5] = [
+const OF_A_SERVICE: [&str; 6] = [
     "CONFIGURATION_DIRECTORY",
     "CREDENTIALS_DIRECTORY",
     "JOURNAL_STREAM",
-    "NOTIFY_SOCKET",
+    "NOTIFY_SOCKET", "RUNTIME_DIRECTORY",
     "WATCHDOG_USEC",
 ];
 
@@ -72,9 +72,18 @@ pub struct Group {
     pub client: Host,
     replicas: Vec<Replica>,
     directory: PathBuf,
+/// Where its primaries copy unsynced ops. A replica that is killed would leave them in `/dev/shm`.
+shared_memory: std::sync::OnceLock<Option<tempfile::TempDir>>,
 }
 
 impl Group {
+/// The `RUNTIME_DIRECTORY` of its replicas with adaptive durability.
+pub fn shared_memory(&self) -> Option<&Path> {
+let made = self.shared_memory.get_or_init(|| tempfile::TempDir::with_prefix_in("electrode-lab-", "/dev/shm").ok());
+made.as_ref().map(tempfile::TempDir::path)
+}
+
+
     /// Adds the hosts `r0`, `r1`, ... and `client` to a lab, and configures a group on them, in the
     /// lab's scratch directory. No replica runs yet.
     ///
@@ -102,7 +111,7 @@ impl Group {
             addresses: Vec::new(),
             client: client.clone(),
             replicas: Vec::new(),
-            directory: directory.to_owned(),
+            directory: directory.to_owned(), shared_memory: Default::default(),
         };
         let mut text = format!("f {}\n", hosts.len().saturating_sub(1) / 2);
         for (index, host) in hosts.iter().enumerate() {
@@ -222,7 +231,8 @@ impl Group {
         for variable in OF_A_SERVICE {
             command.env_remove(variable);
         }
-        command.envs(launch.environment.clone());
+        if launch.arguments.iter().any(|word| word.ends_with("adaptive")) { command.envs(self.shared_memory().map(|path| ("RUNTIME_DIRECTORY", path))); }
+command.envs(launch.environment.clone());
         command
     }
 

@@ -326,6 +326,14 @@ impl StateMachine for Machine {
         job.poll()
     }
 
+    fn needs_disk(&self, op: &[u8]) -> bool {
+        self.store().needs_disk(op)
+    }
+
+    fn adaptive_from_level(&self) -> u32 {
+        self.store().adaptive_from_level()
+    }
+
     fn is_urgent(&self, op: &[u8]) -> bool {
         self.store().is_urgent(op)
     }

@@ -163,6 +163,8 @@ enum Purpose {
     Cluster,
     /// Its answer is that of WAIT.
     Wait,
+    /// WAITAOF.
+    Sync,
 }
 
 /// What happens with a command.
@@ -482,6 +484,10 @@ impl Connection {
             Purpose::Change(change) => return self.on_change(service, &change, outcome),
             Purpose::Current => {}
             Purpose::Changed(answers) => self.say_answers(service, &answers),
+            Purpose::Sync => match outcome {
+                Outcome::Executed { answers, .. } => self.say_answers(service, answers),
+                _ => self.say(&Answer::Error(&outcome.error(false))),
+            },
             Purpose::Wait => match outcome {
                 Outcome::Executed { answers, .. } => self.say_answers(service, answers),
                 _ => self.say(&Answer::Integer(service.backups())),

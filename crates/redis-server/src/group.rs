@@ -32,6 +32,7 @@ mod settings;
 mod sharding;
 mod slot;
 mod sweeps;
+mod syncs;
 #[cfg(test)]
 mod tests;
 mod waits;
@@ -193,6 +194,7 @@ pub struct Front {
     standing: Standing,
     sweeps: Sweeps,
     waits: Waits,
+    syncs: syncs::Syncs,
     /// `None`: the store evicts nothing, and counts no uses.
     evictor: Option<Box<Evictor>>,
     buffer: Vec<u8>,
@@ -247,6 +249,7 @@ impl Front {
             standing: Standing::default(),
             sweeps: Sweeps::default(),
             waits: Waits::default(),
+            syncs: syncs::Syncs::default(),
             evictor: None,
             buffer: vec![0; READ_BYTES],
         };

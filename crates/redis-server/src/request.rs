@@ -68,6 +68,8 @@ pub(crate) enum Kind {
     Settings,
     /// It has no commands, and ends when so many backups have the connection's writes, or at that time.
     Wait { backups: u32, until: Option<Time> },
+    /// WAITAOF, until all earlier writes are on a quorum's disks.
+    Sync { until: Option<Time> },
     /// It has no commands, and changes the cluster by this op.
     Cluster {
         op: Box<Op<'static>>,

@@ -74,6 +74,8 @@ pub struct Settings {
     pub connections: usize,
     /// Whether the group keeps its state on disk.
     pub on_disk: bool,
+    /// Whether writes may be acknowledged before they are synced (adaptive durability).
+    pub syncs_late: bool,
     /// How long a command waits for the group. It has to outlast a failover.
     pub timeout: Duration,
     /// The name that SENTINEL MASTERS gives the group.
@@ -109,6 +111,7 @@ impl Default for Settings {
             // Redis's default, and some for the operator.
             connections: 10_100,
             on_disk: false,
+            syncs_late: false,
             has_port: true,
             given: Given::new(),
             settled: None,

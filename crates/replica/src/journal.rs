@@ -8,6 +8,7 @@
 mod directory;
 mod marking;
 mod room;
+mod tail;
 #[cfg(test)]
 mod tests;
 mod vanished;
@@ -35,6 +36,7 @@ use crate::calls::counted;
 pub(crate) use directory::{Directory, READS};
 use marking::Marking;
 use room::Room;
+pub(crate) use tail::runtime_directory;
 use vanished::{Rewrite, Vanished};
 use writer::{CheckpointThread, Writer};
 
@@ -99,6 +101,9 @@ pub(crate) struct Journal {
     room: Option<Arc<Room>>,
     /// When the disk is next offered a checkpoint.
     offer_at: Time,
+    tail: tail::Tail,
+    /// Whether the dirty flag is set, as of the last write that the thread was given.
+    is_dirty: bool,
 }
 
 /// For how long the writer thread has answered nothing.
@@ -181,7 +186,7 @@ impl Journal {
         let files = create(state_dir)?;
         let thread_failed = || failed("starting a thread for", &directory(state_dir));
         let room = Room::watch(state_dir, &directory(state_dir)).map_err(thread_failed())?;
-        let (log, opened) = opening.open(files.waiting_for(&room), |damage| {
+        let (mut log, mut opened) = opening.open(files.waiting_for(&room), |damage| {
             let place = set_aside(state_dir)?;
             tracing::error!(
                 "the log on disk is damaged: {damage}. This replica recovers from the others; the damaged log is in {}",
@@ -189,8 +194,16 @@ impl Journal {
             );
             Ok(create(state_dir)?.waiting_for(&room))
         })?;
-        let journal = Journal::start_in(log.within(limits), MARKER_DELAY, Some(room));
-        Ok((journal.map_err(thread_failed())?, opened))
+        let mut tail = tail::Tail::of(opening.identity.index);
+        if let Opened::Resumed(found) = &mut opened
+            && let Some(copy) = tail.find(found.group)
+        {
+            log.complete_from(copy, &mut found.stored)?;
+        }
+        let mut journal = Journal::start_in(log.within(limits), MARKER_DELAY, Some(room))
+            .map_err(thread_failed())?;
+        journal.tail = tail;
+        Ok((journal, opened))
     }
 
     #[cfg(test)]
@@ -233,6 +246,8 @@ impl Journal {
             leaving: LEAVING,
             room,
             offer_at: Time(0),
+            tail: tail::Tail::default(),
+            is_dirty: false,
         })
     }
 
@@ -248,11 +263,32 @@ impl Journal {
         committed: Option<LogEnd>,
     ) -> Result<(), DiskError> {
         let enters = matches!(write, Write::Enter { .. });
+        if matches!(write, Write::Marker(electrode_vr::MarkerWrite::Probe)) {
+            self.release_tail();
+        }
+        match write {
+            Write::Dirty(view) => self.is_dirty = view.is_some(),
+            Write::Enter { .. } => self.is_dirty = false,
+            _ => {}
+        }
         self.tell(Command::Write(write, committed))?;
         if enters {
             self.entering = Some(self.barrier()?);
         }
         Ok(())
+    }
+
+    /// Changes the copy of the log's tail. Returns whether that has worked.
+    pub(crate) fn copy_tail(&mut self, write: electrode_vr::TailWrite) -> bool {
+        counted(|| self.tail.write(write))
+    }
+
+    /// Frees the copy once the disk has cleared the flag.
+    fn release_tail(&mut self) {
+        let is_idle = self.shared.answered.load(Ordering::Relaxed) == self.waits.given;
+        if is_idle && !self.is_dirty && !self.has_vanished() {
+            self.tail.remove();
+        }
     }
 
     /// The receiver gets a message when everything that was written before is durable. It is
@@ -343,15 +379,17 @@ impl Drop for Journal {
     /// Waits until all writes are durable, so that a replica that is told to stop loses nothing. A
     /// disk that hangs isn't waited for: it then has what a crash would have left.
     fn drop(&mut self) {
+        self.waits.given += 1;
         let _ = self.commands.send(Command::Stop);
         self.room.as_ref().inspect(|room| room.close());
         if let Err(RecvTimeoutError::Timeout) = self.ended.recv_timeout(self.leaving) {
             tracing::error!(
                 "the log's disk hasn't responded for {} ms: this replica exits with {} writes and fsyncs pending",
                 self.leaving.as_millis(),
-                self.waits.given - self.shared.answered.load(Ordering::Relaxed)
+                (self.waits.given - 1).saturating_sub(self.shared.answered.load(Ordering::Relaxed))
             );
         }
+        self.release_tail();
     }
 }
 

@@ -248,6 +248,12 @@ impl Storage for Linux {
         Ok(())
     }
 
+    fn copy_tail(&mut self, write: electrode_vr::TailWrite) -> bool {
+        self.journal
+            .as_mut()
+            .is_some_and(|journal| journal.copy_tail(write))
+    }
+
     fn settled(&mut self) -> Result<bool, RunError> {
         let journal = self.journal.as_mut();
         if !self.promising {

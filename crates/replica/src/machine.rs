@@ -45,6 +45,8 @@ trait DynMachine {
     ) -> Option<Vec<Vec<u8>>>;
     fn dyn_is_ready(&mut self, context: &Context, op: &[u8]) -> bool;
     fn dyn_is_urgent(&self, op: &[u8]) -> bool;
+    fn dyn_needs_disk(&self, op: &[u8]) -> bool;
+    fn dyn_adaptive_from_level(&self) -> u32;
     fn dyn_credit(&self, op_bytes: usize) -> Credit;
     fn dyn_is_cacheable(&self, op: &[u8]) -> bool;
     fn dyn_is_admin(&self, op: &[u8]) -> bool;
@@ -127,6 +129,14 @@ impl<S: StateMachine> DynMachine for S {
 
     fn dyn_is_ready(&mut self, context: &Context, op: &[u8]) -> bool {
         self.is_ready(context, op)
+    }
+
+    fn dyn_needs_disk(&self, op: &[u8]) -> bool {
+        self.needs_disk(op)
+    }
+
+    fn dyn_adaptive_from_level(&self) -> u32 {
+        self.adaptive_from_level()
     }
 
     fn dyn_is_urgent(&self, op: &[u8]) -> bool {
@@ -243,6 +253,14 @@ impl StateMachine for AnyMachine<'_> {
 
     fn is_ready(&mut self, context: &Context, op: &[u8]) -> bool {
         self.0.dyn_is_ready(context, op)
+    }
+
+    fn needs_disk(&self, op: &[u8]) -> bool {
+        self.0.dyn_needs_disk(op)
+    }
+
+    fn adaptive_from_level(&self) -> u32 {
+        self.0.dyn_adaptive_from_level()
     }
 
     fn is_urgent(&self, op: &[u8]) -> bool {

@@ -56,6 +56,8 @@ pub struct Options {
     pub read_leases: bool,
     /// The same at backups.
     pub backup_leases: bool,
+    /// Whether this replica takes no such lease itself.
+    pub declines_lease: bool,
     /// Whether the state machine may switch that on later, so that the kernel has to be prepared for it.
     pub may_lease: bool,
     /// Which state survives the process.
@@ -109,6 +111,7 @@ impl Options {
             state_dir,
             read_leases: false,
             backup_leases: false,
+            declines_lease: false,
             may_lease: false,
             durability: Durability::Memory,
             bootstrap: false,

@@ -205,6 +205,9 @@ impl<'m> Process<'m> {
                 }
             })?;
         drop(reading);
+        if options.declines_lease {
+            driver.decline_lease();
+        }
         short_packet.inspect(|bytes| driver.set_interface(*bytes));
         let linux = Linux {
             yielding: Default::default(),
@@ -607,6 +610,9 @@ fn config(options: &Options, epoch: Arc<Epoch>, fast_path: &FastPath, app: &str)
         timing: options.timing.clone(),
         limits: Limits {
             batch_bytes: options.limits.batch_bytes.min(packet),
+            // Receipts commit ops at the rate of memory mode, also during a sync.
+            undurable_ops: options.limits.undurable_ops
+                * if options.timing.sync_delay > 0 { 8 } else { 1 },
             ..options.limits.clone()
         },
         // It arrives later.

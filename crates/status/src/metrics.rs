@@ -287,6 +287,29 @@ impl Page {
         };
         self.metric("durable", "gauge", "Number of the last op that is on disk.");
         self.sample("durable", &[], durable);
+        self.metric(
+            "unsynced_ops",
+            "gauge",
+            "Committed ops that aren't on this replica's disk yet.",
+        );
+        self.sample("unsynced_ops", &[], report.unsynced_ops);
+        self.metric(
+            "commits_by_receipts",
+            "gauge",
+            "1 while writes may be acknowledged before they are synced.",
+        );
+        self.sample(
+            "commits_by_receipts",
+            &[],
+            u64::from(report.commits_by.starts_with("receipts")),
+        );
+        let help = "1 if the group may have lost acknowledged writes, until an operator has confirmed that.";
+        self.metric("unconfirmed_loss", "gauge", help);
+        self.sample(
+            "unconfirmed_loss",
+            &[],
+            u64::from(report.possible_loss_after_ms.is_some() || report.lost_writes.is_some()),
+        );
         let help = "1 while the log's disk hasn't responded for half a second.";
         self.metric("disk_hangs", "gauge", help);
         self.sample("disk_hangs", &[], u64::from(report.disk_hangs));

@@ -75,7 +75,7 @@ pub struct StatusReport {
     pub commit_times_us: u64,
     /// Ops in the log that aren't committed here yet.
     pub lag: u64,
-    /// `memory` or `disk`: which state survives the process.
+    /// `memory`, `adaptive` or `disk`: which state survives the process.
     pub durability: String,
     /// The last op that is on disk; `None` in memory mode.
     pub durable: Option<u64>,
@@ -93,6 +93,18 @@ pub struct StatusReport {
     /// removing the file.
     #[serde(default)]
     pub lost_writes: Option<String>,
+    /// What a write waits for now: a majority's `memory` or `disks`; or with adaptive durability the `receipts` of one voter
+    /// more, or `receipts or disks`, whichever come first.
+    #[serde(default)]
+    pub commits_by: String,
+    /// Committed ops that aren't on this replica's disk yet; 0 in memory mode.
+    #[serde(default)]
+    pub unsynced_ops: u64,
+    /// Too many machines failed at once, and writes after this Unix time in milliseconds may be lost. `electrode confirm-loss`
+    /// clears it.
+    #[serde(default)]
+    pub possible_loss_after_ms: Option<u64>,
+
     /// Prepares that were refused since too many ops waited for the disk.
     #[serde(default)]
     pub refused_by_disk: u64,

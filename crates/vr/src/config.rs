@@ -34,6 +34,14 @@ pub struct Config {
     pub terms: Option<Terms>,
 }
 
+impl Config {
+    /// Whether ops may commit by receipts, before they are on disk.
+    #[must_use]
+    pub fn is_adaptive(&self) -> bool {
+        self.durability == Durability::Disk && self.timing.sync_delay > 0
+    }
+}
+
 /// The part of a replica's state that survives its process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Durability {
@@ -77,6 +85,8 @@ pub struct Timing {
     /// Replicas compare their state digests this often. The same on all replicas, since it decides
     /// at which ops they do.
     pub compare: u64,
+    /// In disk mode, by how much a sync may be put off while receipts commit the ops. Above 0 this selects adaptive durability.
+    pub sync_delay: u64,
 }
 
 impl Default for Timing {
@@ -95,11 +105,15 @@ impl Default for Timing {
             session_idle: 600_000 * MS,
             session_unused: 10_000 * MS,
             compare: 1000 * MS,
+            sync_delay: 0,
         }
     }
 }
 
 impl Timing {
+    /// [`Timing::sync_delay`] of `--durability adaptive`.
+    pub const SYNC_DELAY: u64 = 10_000_000;
+
     /// The longest lease of a backup.
     #[must_use]
     pub fn longest_grant(&self) -> u64 {
@@ -127,6 +141,7 @@ impl Timing {
             session_idle: self.session_idle,
             session_unused: self.session_unused,
             compare: self.compare,
+            sync_delay: self.sync_delay,
         }
     }
 }

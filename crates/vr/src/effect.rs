@@ -69,6 +69,8 @@ pub enum Input {
     },
     /// The file of the last [`Effect::SaveOutvoted`] is durable.
     OutvotedSaved,
+    /// Appends that were put off are to be written now.
+    WriteDeferred,
     /// This replica is to hand over, before its process stops, for example. Has no effect at a
     /// backup, or if no other replica could lead.
     HandOver,
@@ -217,6 +219,18 @@ pub enum Write {
     /// A write to the log's marker. The log itself stays as it is, and the next effects don't wait.
     #[serde(skip)]
     Marker(MarkerWrite),
+    /// Sets the dirty flag for this view, or clears it (rule 50). It is durable together with the next append.
+    #[serde(skip)]
+    Dirty(Option<View>),
+}
+
+/// A change of the primary's copy of its unsynced ops, which outlives its process (rule 52).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TailWrite {
+    /// An empty copy for this view replaces the one so far.
+    Begin(GroupId, View),
+    /// The copy grows by this [`Write::Append`]. It may drop the ops up to this one, which are durable.
+    Append(Write, OpNumber),
 }
 
 /// A write to the marker, which vouches that a log has all that its replica acknowledged.
@@ -239,6 +253,8 @@ pub enum Effect {
     /// Disk mode: change the log on disk, in the order given. Each kind says whether the next
     /// effects wait for it.
     Write(Write),
+    /// Adaptive durability: change the copy of the log's tail. If that fails, call [`crate::Replica::on_copy_failed`] before the next input.
+    CopyTail(TailWrite),
     /// Write this state, which a majority has outvoted, and this log to a backup file, in either mode. The next
     /// effects don't wait; [`Input::OutvotedSaved`] says when it is durable.
     SaveOutvoted(StoredCheckpoint, Box<Tail>),

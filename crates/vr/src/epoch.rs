@@ -110,6 +110,8 @@ pub enum Wish {
         /// The op after which the chunk starts, if one is wanted.
         after: Option<OpNumber>,
     },
+    /// The operator knows of the loss that this op recorded.
+    ConfirmLoss(OpNumber),
 }
 
 impl Wish {
@@ -157,6 +159,8 @@ pub enum GroupReply {
     Everything(Shown, u64),
     /// The reply to [`Wish::Log`].
     Log(crate::LogReply),
+    /// The loss that isn't confirmed yet.
+    Loss(Option<crate::Loss>),
 }
 
 /// Encodes into one allocation. A vector would grow in steps, and be copied at the end.

@@ -30,7 +30,7 @@ pub mod terms;
 
 pub use config::{Config, Durability, Limits, Start, Timing};
 pub use effect::{
-    Effect, FastPathCommand, FastPathEvent, Input, MarkerWrite, Note, Promise, Write,
+    Effect, FastPathCommand, FastPathEvent, Input, MarkerWrite, Note, Promise, TailWrite, Write,
 };
 pub use epoch::{Epoch, GroupReply, Member, Shown, Standing, Wish};
 pub use ids::{
@@ -43,6 +43,7 @@ pub use payload::Payload;
 pub use pieces::Pieces;
 pub use random::SplitMix64;
 pub use registration::Registration;
+pub use replica::adaptive::{Loss, SyncReply, SyncRequest, Verdict};
 pub use replica::delegation::{Delegation, OpClock, Ordering};
 pub use replica::log_clock::LogTimes;
 pub use replica::log_readers::{LogChunk, LogReply};

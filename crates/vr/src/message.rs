@@ -2,6 +2,7 @@
 //!
 //! The core gets a message only after its sender, group and authentication code were checked.
 
+mod adaptive;
 mod digests;
 mod first_start;
 mod new_epoch;
@@ -18,6 +19,7 @@ use serde::{Deserialize, Serialize};
 use crate::ids::{ClientId, Digest, LifeSign, OpNumber, RequestNumber, UnixTime, View};
 use crate::payload::Payload;
 
+pub use adaptive::{PrepareHeld, SyncPolicy, Syncing};
 pub use digests::StateDigests;
 pub use first_start::{Bootstrap, Hello, HelloOk};
 pub use new_epoch::NewEpoch;
@@ -156,6 +158,7 @@ macro_rules! each_message {
             NewEpoch
             StateDigests
             Renew RenewOk GetReadIndex ReadIndex Receipt
+            PrepareHeld SyncPolicy
         }
     };
 }
@@ -190,6 +193,8 @@ impl Message {
             Message::GetReadIndex(it) => Some(it.view),
             Message::ReadIndex(it) => Some(it.view),
             Message::Receipt(it) => Some(it.view),
+            Message::PrepareHeld(it) => Some(it.0.view),
+            Message::SyncPolicy(it) => Some(it.view),
             Message::Hello(_) | Message::HelloOk(_) | Message::Bootstrap(_) => None,
             Message::StateDigests(_) => None,
         }
@@ -225,6 +230,8 @@ impl Message {
             | Message::GetReadIndex(_)
             | Message::ReadIndex(_)
             | Message::Receipt(_)
+            | Message::PrepareHeld(_)
+            | Message::SyncPolicy(_)
             | Message::NewEpoch(_) => None,
         }
     }

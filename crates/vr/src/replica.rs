@@ -6,6 +6,7 @@
 //! tick, and before the datagrams received with them: they are signs of life, and they fill what
 //! would look like gaps.
 
+pub(crate) mod adaptive;
 mod addresses;
 mod ahead;
 mod arriving;
@@ -84,7 +85,7 @@ use crate::random::SplitMix64;
 use crate::rules::{Rule, kept};
 use crate::state_machine::StateMachine;
 use crate::status::{Role, Snapshot, Status};
-use crate::terms::{DIGESTS, INCARNATIONS, LEASES, Past};
+use crate::terms::{DIGESTS, FOUNDS, INCARNATIONS, LEASES, Past};
 
 pub use arriving::Arriving;
 use backup_reads::BackupReads;
@@ -138,6 +139,8 @@ struct Peer {
     round_trip: RoundTrip,
     /// The highest op that it acknowledged in this view.
     acked: OpNumber,
+    /// The highest op for which it gave a receipt in this view.
+    received: OpNumber,
     /// When it last said that it was recovering, unless it said something else since.
     recovering: Option<Time>,
     /// Its latest Hello's nonce.
@@ -168,9 +171,18 @@ struct Peer {
     compares: Option<bool>,
     /// Whether its release knows read indexes and renewals; likewise.
     knows_leases: Option<bool>,
+    /// Whether its release knows adaptive durability; likewise.
+    knows_receipts: Option<bool>,
     /// The last renewal of this view between it and this replica.
     renewed: LifeSign,
     slow: slow_disks::SlowReport,
+}
+
+impl Peer {
+    /// The highest op that it has had in this view, on disk or not.
+    fn holds(&self) -> OpNumber {
+        self.acked.max(self.received)
+    }
 }
 
 /// One replica.
@@ -207,6 +219,7 @@ pub struct Replica<S: StateMachine> {
     /// How much of the log is on disk. Unused in memory mode.
     disk: Disk,
     speed: slow_disks::DiskSpeed,
+    adaptive: adaptive::Adaptive,
     commit: OpNumber,
     /// The highest commit number heard of in this view; at most `commit` until the log reaches it.
     learned_commit: OpNumber,
@@ -311,6 +324,7 @@ impl<S: StateMachine> Replica<S> {
             log: Log::starting_after(OpNumber(0), Digest(0)),
             disk: Disk::default(),
             speed: Default::default(),
+            adaptive: Default::default(),
             commit: OpNumber(0),
             learned_commit: OpNumber(0),
             paused: false,
@@ -415,6 +429,7 @@ impl<S: StateMachine> Replica<S> {
             poll,
             self.reads_deadline(),
             self.probe_deadline(),
+            self.adaptive_deadline(),
         ]);
         first.map_or(regular, |first| first.min(regular))
     }
@@ -459,7 +474,7 @@ impl<S: StateMachine> Replica<S> {
             peers: self
                 .peers
                 .iter()
-                .map(|peer| (peer.heard, peer.acked))
+                .map(|peer| (peer.heard, peer.holds()))
                 .collect(),
         }
     }
@@ -557,6 +572,7 @@ impl<S: StateMachine> Replica<S> {
             Input::FastPath(event) => self.on_fast_path(event),
             Input::Persisted { view, op } => self.on_persisted(view, op),
             Input::OutvotedSaved => self.outvoted_file.on_saved(),
+            Input::WriteDeferred => self.write_deferred(),
             Input::HandOver => self.on_hand_over(),
             Input::Disk { hangs } => self.on_disk_hangs(hangs),
             Input::Flush => self.on_flush(),
@@ -615,6 +631,8 @@ impl<S: StateMachine> Replica<S> {
             peer.knows_incarnations = Some(terms.has(INCARNATIONS));
             peer.compares = Some(terms.has(DIGESTS));
             peer.knows_leases = Some(terms.has(LEASES));
+            // One release has brought both.
+            peer.knows_receipts = Some(terms.has(FOUNDS));
         }
         match message {
             Message::Recovery(_) => {
@@ -656,6 +674,8 @@ impl<S: StateMachine> Replica<S> {
             Message::GetReadIndex(request) => self.on_get_read_index(from, request),
             Message::ReadIndex(reply) => self.on_read_index(from, reply),
             Message::Receipt(receipt) => self.on_receipt(from, receipt),
+            Message::PrepareHeld(receipt) => self.on_prepare_held(from, receipt),
+            Message::SyncPolicy(policy) => self.on_sync_policy(from, policy),
             // Taken in any status, or by a recovering replica alone.
             Message::Hello(_) | Message::HelloOk(_) | Message::Bootstrap(_) => {}
             Message::Recovery(_) | Message::RecoveryResponse(_) | Message::NewEpoch(_) => {}
@@ -706,6 +726,7 @@ impl<S: StateMachine> Replica<S> {
         if self.on_disk() && !self.fast.waits() {
             self.time_disk();
             self.probe_idle_disk();
+            self.flush_adaptive();
         }
         self.begin_next_epoch();
         self.release_checkpoints();
@@ -737,6 +758,10 @@ impl<S: StateMachine> Replica<S> {
         for other in self.others() {
             self.past_of(other);
         }
+        if view > self.last_normal {
+            // The view's first log has every committed op, and the flag on disk names an earlier view.
+            self.adaptive = Default::default();
+        }
         self.status = Status::Normal;
         self.view = view;
         self.last_normal = view;
@@ -751,6 +776,7 @@ impl<S: StateMachine> Replica<S> {
             if kept(Rule::AcksEndWithView) {
                 peer.acked = OpNumber(0);
             }
+            peer.received = OpNumber(0);
             (peer.joined, peer.echo, peer.unanswered) = (false, LifeSign(0), None);
             (peer.follower, peer.renewed) = (Follower::default(), LifeSign(0));
         }
@@ -776,6 +802,7 @@ impl<S: StateMachine> Replica<S> {
     /// Makes the promise durable (rule 4), before the effects that follow.
     fn promise(&mut self, view: View) {
         assert!(view >= self.promised, "a promise is never taken back");
+        self.write_deferred();
         self.promised = view;
         if !kept(Rule::PromiseOnDisk) && view > View(0) {
             return;

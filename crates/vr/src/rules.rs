@@ -446,6 +446,32 @@ rules! {
     ContactInBothDirections,
     /// A write that is refused for the disks doesn't enter the log.
     RefusalTakesNoRoom,
+    /// Receipts commit an op only if one voter more than a quorum holds it.
+    ReceiptsNeedSpare,
+    /// A receipt doesn't count as a durable acknowledgement.
+    HeldIsNotDurable,
+    /// A replica gives receipts only once its dirty flag is durable.
+    FlagBeforeReceipts,
+    /// The flag is cleared only behind all ops that the replica holds.
+    FlagClearedBehindOps,
+    /// A replica clears its flag when receipts are no longer wanted.
+    UnwantedFlagCleared,
+    /// A new file of the log repeats the flag.
+    FlagInEachFile,
+    /// A replica that starts with the flag stays incomplete until it has its primary's last op.
+    CompleteByNonce,
+    /// A view needs enough votes of complete replicas.
+    CompleteVotesNeeded,
+    /// A primary copies its unsynced ops to memory that outlives its process.
+    TailCopied,
+    /// Receipts commit nothing from an op on that needs the disks.
+    BarrierWaitsForDisks,
+    /// A view that may lack acknowledged ops records that.
+    LossRecorded,
+    /// The numbers of ops rise after a loss.
+    LossRaisesNumbers,
+    /// All sessions end at a loss.
+    LossEndsSessions,
 }
 
 #[cfg(electrode_mutations)]

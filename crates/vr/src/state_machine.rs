@@ -133,6 +133,19 @@ pub trait StateMachine {
         let _ = op;
         false
     }
+
+    /// Whether this op has to be on a majority's disks before it is executed, also with adaptive durability. Say so
+    /// for an op on which another system relies, such as the grant of a lock. Later ops wait for it.
+    fn needs_disk(&self, op: &[u8]) -> bool {
+        let _ = op;
+        false
+    }
+
+    /// Below this level, adaptive durability works as disk mode.
+    #[doc(hidden)]
+    fn adaptive_from_level(&self) -> u32 {
+        0
+    }
     /// Which ops of up to `op_bytes` bytes the primary's kernel may acknowledge before they are executed
     /// (fast-path.md, R14). Their clients get no result, so by default all. A state machine whose clients
     /// take an acknowledgement for a success, or that resolves some ops, has to grant less.
@@ -262,6 +275,9 @@ pub struct Context {
     /// microseconds, and so above any count of events in the old group. Raise counters to it whose
     /// numbers must not repeat.
     pub floor: u64,
+    /// [`Context::floor`] as of the last restore. Unlike that, it stays when a power cut has lost writes.
+    #[doc(hidden)]
+    pub restore_floor: u64,
 }
 
 impl Context {
@@ -277,6 +293,7 @@ impl Context {
             level: 0,
             elapsed: time.0,
             floor: 0,
+            restore_floor: 0,
         }
     }
 
@@ -289,7 +306,11 @@ impl Context {
     /// The same in a restored group with this floor.
     #[must_use]
     pub const fn above(self, floor: u64) -> Context {
-        Context { floor, ..self }
+        Context {
+            floor,
+            restore_floor: floor,
+            ..self
+        }
     }
 
     /// The same with this level of operations.

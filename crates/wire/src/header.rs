@@ -186,4 +186,6 @@ kinds! {
     GetReadIndex = 34,
     ReadIndex = 35,
     Receipt = 36,
+    PrepareHeld = 37,
+    SyncPolicy = 38,
 }

@@ -34,7 +34,10 @@ impl Peers {
         if Command::new(program).arg("--version").output().is_err() {
             return Ok(None);
         }
-        let network = Network::new(link)?;
+        Peers::within(Network::new(link)?, port, command).map(Some) }
+
+/// Starts one server on each host of this network.
+pub(crate) fn within(network: Network, port: u16, command: &dyn Fn(usize, &[Host], &TempDir) -> Command) -> Result<Peers> {
         let hosts = network.servers.clone();
         let data = TempDir::new_in(MEMORY).with_context(|| format!("a directory in {MEMORY}"))?;
         let processes = hosts.iter().enumerate().map(|(index, host)| {
@@ -43,13 +46,12 @@ impl Peers {
             command.stdout(Stdio::null()).stderr(Stdio::null());
             host.spawn(command)
         });
-        Ok(Some(Peers {
+        Ok(Peers {
             _processes: processes.collect::<Result<_, _>>()?,
             addresses: hosts.iter().map(|host| (host.ip(), port).into()).collect(),
             client: network.client_of(0),
             hosts,
             _data: data,
-            _network: network,
-        }))
+            _network: network, })
     }
 }

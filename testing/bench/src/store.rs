@@ -12,6 +12,7 @@ pub(crate) mod links;
 pub(crate) mod memory;
 pub(crate) mod mixed;
 pub(crate) mod moving;
+pub(crate) mod production;
 pub(crate) mod reads;
 pub(crate) mod resync;
 mod servers;

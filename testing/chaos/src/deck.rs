@@ -83,7 +83,7 @@ impl Card {
     /// power cut, and nothing waits for a disk. In disk mode no view begins without room for its log.
     pub(crate) fn fits(self, durability: Durability) -> bool {
         match self {
-            Card::PowerCut | Card::HungDisk | Card::FilledDisks => durability == Durability::Disk,
+            Card::PowerCut | Card::HungDisk | Card::FilledDisks => durability != Durability::Memory,
             Card::FullDisks => durability == Durability::Memory,
             _ => true,
         }

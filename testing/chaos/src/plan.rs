@@ -34,6 +34,8 @@ pub struct Plan {
     pub large_values: bool,
     /// Whether every group has leases for backups. Otherwise the seed decides.
     pub backup_leases: bool,
+/// Whether every group has adaptive durability. Otherwise every other group on disk has it.
+pub adaptive: bool,
     /// The longest time for the group to be well again after the last fault.
     pub healing: Duration,
     /// The `electrode` binary.
@@ -56,7 +58,7 @@ impl Plan {
             replicas: 3,
             rate: 200,
             large_values: false,
-            backup_leases: false,
+            backup_leases: false, adaptive: false,
             healing: Duration::from_secs(60),
             binary,
             other: None,
@@ -116,7 +118,8 @@ impl Plan {
                 seed: random.next(),
                 length,
                 kind: Kind {
-                    durability: if number % 2 == 0 {
+                    // Earlier releases don't know that mode.
+durability: if self.adaptive || self.other.is_none() && number % 4 == 1 { Durability::Adaptive } else if number % 2 == 0 {
                         Durability::Memory
                     } else {
                         Durability::Disk
@@ -135,16 +138,14 @@ impl Plan {
 /// Where the replicas keep their logs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Durability {
-    Memory,
-    Disk,
-}
+    Memory, Adaptive, Disk, }
 
 impl Durability {
     /// The value of `--durability`.
     pub(crate) fn as_str(self) -> &'static str {
         match self {
             Durability::Memory => "memory",
-            Durability::Disk => "disk",
+            Durability::Adaptive => "adaptive", Durability::Disk => "disk",
         }
     }
 }
@@ -200,12 +201,12 @@ mod tests {
         let segments = plan().segments();
         assert_eq!(segments, plan().segments());
         let durabilities: Vec<_> = segments.iter().map(|one| one.kind.durability).collect();
-        assert_eq!(durabilities, [Durability::Memory, Durability::Disk]);
+        assert_eq!(durabilities, [Durability::Memory, Durability::Adaptive]);
         let long = Plan {
             length: Duration::from_secs(1800),
             ..plan()
         };
-        assert_eq!(long.segments().len(), 12);
+        assert_eq!(long.segments().len(), 12); assert_eq!(long.segments()[3].kind.durability, Durability::Disk);
         assert!(long.segments().iter().any(|segment| segment.kind.ipv6));
     }
 }

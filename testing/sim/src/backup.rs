@@ -105,7 +105,8 @@ impl Backup {
             GroupReply::NotYet(_)
             | GroupReply::Members(_)
             | GroupReply::Everything(..)
-            | GroupReply::Log(_) => {}
+            | GroupReply::Log(_)
+            | GroupReply::Loss(_) => {}
         }
         let shown = self.shown?;
         if (self.content.len() as u64) < shown.length {

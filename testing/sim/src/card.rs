@@ -601,7 +601,9 @@ fn is_of(frame: &[u8], kind: Kind) -> bool {
 /// View and op of a frame, if it is a PrepareOk.
 fn acked(frame: &[u8]) -> Option<(u64, u64)> {
     let header = peek(parse(frame).ok()?.payload).ok()?;
-    (header.kind == Kind::PrepareOk as u8).then(|| (header.view.get(), header.op.get()))
+    [Kind::PrepareOk as u8, Kind::PrepareHeld as u8]
+        .contains(&header.kind)
+        .then(|| (header.view.get(), header.op.get()))
 }
 
 /// View and op of the message of ours in a frame.

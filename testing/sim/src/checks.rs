@@ -5,6 +5,7 @@
 //! violation ends the run.
 
 pub(crate) mod acks;
+pub(crate) mod adaptive;
 mod alive;
 mod bounds;
 mod called_back;
@@ -151,6 +152,7 @@ pub(crate) struct Checks {
     /// How many repairs there were.
     pub(crate) repairs: u64,
     acked: Acked,
+    pub(crate) adaptive: adaptive::Adaptive,
     committed: Committed,
     states: states::States,
     primaries: primaries::Primaries,
@@ -178,7 +180,10 @@ impl Checks {
     pub(crate) fn new(plan: &Plan) -> Checks {
         let mut delegated = delegation::Delegated::default();
         delegated.heartbeat = plan.timing.heartbeat;
+        let mut adaptive = adaptive::Adaptive::default();
+        adaptive.is_on = plan.timing.sync_delay > 0;
         Checks {
+            adaptive,
             delegated,
             lives: vec![Life::default(); plan.replicas],
             steady: vec![None; plan.replicas],
@@ -281,6 +286,9 @@ impl Checks {
         let replica = process.core();
         let now = replica.snapshot();
         let at = self.at;
+        if self.adaptive.is_on {
+            self.look_at_adaptive(replica, &now, disk, node);
+        }
         self.delegated.note(replica.machine());
         self.lives[node].offices.note(process, at);
         let verdict = self.lives[node].offices.taken(process, node);
@@ -302,7 +310,7 @@ impl Checks {
         let verdict = bounds::check(process, &now);
         self.require(bounds::RULE, verdict);
         if now.status == Status::Normal && now.role == Role::Primary {
-            let verdict = quorum::believed(&self.acked, &now, node);
+            let verdict = quorum::believed(&self.adaptive.held, &now, node);
             self.require(quorum::RULE, verdict);
         }
         let times = (self.at, self.steady[node]);
@@ -377,7 +385,12 @@ impl Checks {
                     false => now.op,
                 };
                 let (acked, members) = (&self.acked, replica.members());
-                let verdict = quorum::counted(acked, members, now.view, now.commit, own);
+                let mut verdict = quorum::counted(acked, members, now.view, now.commit, own);
+                if verdict.is_err() && self.adaptive.is_on {
+                    verdict = self
+                        .adaptive
+                        .counted(acked, members, (now.view, now.commit), own);
+                }
                 self.require(quorum::RULE, verdict);
             }
             self.news.push((node, now.view, now.commit));
@@ -501,6 +514,7 @@ impl Checks {
         let node = process.id();
         leases::note(&mut self.lives[node], message);
         self.look_at_read_index(message);
+        self.adaptive.sent(message, process.core().machine(), node);
         let verdict = promises::sent(message, disk.promise, node);
         self.require(promises::RULE, verdict);
         if self.on_disk {
@@ -566,6 +580,7 @@ impl Checks {
             let verdict = offices.answers(node, message, self.starved, self.at);
             return self.require(alive::RULE, verdict);
         }
+        self.adaptive.sent(message, process.core().machine(), node);
         let verdict = acks::by_kernel(&self.lives[node], process, message, node);
         self.require(acks::RULE, verdict);
         if let Message::PrepareOk(PrepareOk {
@@ -656,7 +671,7 @@ impl Checks {
     /// User space counts acks that a slot's word holds.
     pub(crate) fn counted(&mut self, process: Seen<'_>, op: OpNumber, acks: u16) {
         let view = process.core().snapshot().view;
-        let verdict = slots::check(&self.acked, view, op, acks, process.id());
+        let verdict = slots::check(&self.adaptive.held, view, op, acks, process.id());
         self.require(slots::RULE, verdict);
     }
 

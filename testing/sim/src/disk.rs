@@ -26,13 +26,15 @@ pub(crate) struct LogPosition {
     pub(crate) view: View,
     pub(crate) op: OpNumber,
     pub(crate) digest: Digest,
+    /// Whether the dirty flag is set for that view.
+    pub(crate) is_dirty: bool,
 }
 
 /// A record of the writes, kept apart from the files, so that the files can be judged by it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Book {
     /// The log's end at its last sync; None while there is no log.
-    durable: Option<LogPosition>,
+    pub(crate) durable: Option<LogPosition>,
     /// The log's end after each write since then.
     since: Vec<LogPosition>,
     /// Whether the power was cut since the last sync: then some of `since` may be missing.
@@ -59,6 +61,8 @@ pub(crate) struct Disk {
     pub(crate) hangs_until: u64,
     pub(crate) files: Forgetful,
     pub(crate) volume: Volume,
+    /// The machine's shared memory, with a primary's copy of its unsynced ops.
+    pub(crate) tail: Forgetful,
     pub(crate) book: Book,
     /// Operations have failed since the process started, or will. So it may stop because of its disk,
     /// even when the disk works again.
@@ -72,6 +76,16 @@ pub(crate) struct Disk {
 }
 
 impl Book {
+    /// A start has completed the log from the copy of its tail.
+    pub(crate) fn completed(&mut self, stored: &Stored) {
+        self.durable = self.durable.map(|end| LogPosition {
+            op: stored.op(),
+            digest: stored.digest(),
+            is_dirty: stored.is_incomplete(),
+            ..end
+        });
+    }
+
     /// Whether any view was ever entered, on disk.
     pub(crate) fn exists(&self) -> bool {
         self.durable.is_some()
@@ -102,6 +116,12 @@ impl Book {
                 digest,
                 ..
             } => (*view, after, entries.len(), digest),
+            Write::Dirty(flag) => {
+                return self.since.extend(before.map(|end| LogPosition {
+                    is_dirty: *flag == Some(end.view),
+                    ..end
+                }));
+            }
             Write::Checkpoint(_) | Write::Installed(_) | Write::Required(_) | Write::Marker(_) => {
                 return;
             }
@@ -110,6 +130,7 @@ impl Book {
             view,
             op: OpNumber(after.0 + count as u64),
             digest: *digest,
+            is_dirty: before.is_some_and(|end| end.is_dirty && end.view == view),
         });
     }
 
@@ -148,6 +169,7 @@ impl Book {
             view: stored.last_normal(),
             op: stored.op(),
             digest: stored.digest(),
+            is_dirty: stored.is_incomplete(),
         });
         let newest = self.since.last().copied().or(self.durable);
         let is_unverified = stored.is_some_and(Stored::is_unverified);

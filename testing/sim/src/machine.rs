@@ -192,6 +192,14 @@ impl Ledger {
             .get(&client)
             .is_some_and(|latest| *latest >= number)
     }
+
+    /// The wall time of its last op, and the store's highest version.
+    pub(crate) fn time_and_version(&self) -> (UnixTime, u64) {
+        (
+            self.time,
+            self.store.look(|store| store.snapshot().changes()),
+        )
+    }
 }
 
 impl StateMachine for Ledger {
@@ -287,6 +295,13 @@ impl StateMachine for Ledger {
 
     fn is_ready(&mut self, context: &Context, op: &[u8]) -> bool {
         !self.is_of_front(op) || self.store.change(|store| store.is_ready(context, op))
+    }
+
+    fn needs_disk(&self, op: &[u8]) -> bool {
+        match self.is_of_front(op) {
+            true => self.store.look(|store| store.needs_disk(op)),
+            false => op.len() >= OP_FRONT && key_of(op).0.is_multiple_of(23),
+        }
     }
 
     fn is_urgent(&self, op: &[u8]) -> bool {

@@ -50,7 +50,7 @@ struct Options {
     /// who is accelerated: seeded (default), none or all
     #[argh(option, default = "Acceleration::Seeded", from_str_fn(acceleration))]
     accelerate: Acceleration,
-    /// what survives a crash: seeded (default), memory or disk
+    /// what survives a crash: seeded (default), memory, adaptive or disk
     #[argh(option, default = "Durability::Seeded", from_str_fn(durability))]
     durability: Durability,
     /// encrypt between replicas, from the start or from a restart on
@@ -129,6 +129,7 @@ fn engine(text: &str) -> Result<Engine, String> {
 enum Durability {
     Seeded,
     Memory,
+    Adaptive,
     Disk,
 }
 
@@ -136,8 +137,9 @@ fn durability(text: &str) -> Result<Durability, String> {
     match text {
         "seeded" => Ok(Durability::Seeded),
         "memory" => Ok(Durability::Memory),
+        "adaptive" => Ok(Durability::Adaptive),
         "disk" => Ok(Durability::Disk),
-        _ => Err(format!("{text} is none of seeded, memory, disk")),
+        _ => Err(format!("{text} is none of seeded, memory, adaptive, disk")),
     }
 }
 
@@ -161,6 +163,7 @@ fn plan_of(options: &Options, seed: u64) -> Plan {
     match options.durability {
         Durability::Seeded => plan,
         Durability::Memory => plan.in_memory(),
+        Durability::Adaptive => plan.adaptive(),
         Durability::Disk => plan.on_disk(),
     }
 }
@@ -306,6 +309,7 @@ fn reproduce(options: &Options, seed: u64) -> String {
     let durability = match options.durability {
         Durability::Seeded => "",
         Durability::Memory => " --durability memory",
+        Durability::Adaptive => " --durability adaptive",
         Durability::Disk => " --durability disk",
     };
     let encrypt = if options.encrypt { " --encrypt" } else { "" };

@@ -262,7 +262,8 @@ impl Operator {
             GroupReply::Checkpoint(_)
             | GroupReply::Everything(..)
             | GroupReply::Piece(_)
-            | GroupReply::Log(_) => {}
+            | GroupReply::Log(_)
+            | GroupReply::Loss(_) => {}
         }
         None
     }

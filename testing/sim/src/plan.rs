@@ -101,6 +101,8 @@ pub struct Plan {
 
     /// The log is on disk: no acknowledged op may be lost, whichever replicas crash.
     pub(crate) disk: bool,
+    /// Whether a machine without power loses the copy of its log's tail. Otherwise only its volume is cut off.
+    pub(crate) loses_tails: bool,
     /// Nanoseconds: a write, and a sync, takes up to this long.
     pub(crate) disk_delay: u64,
     /// Nanoseconds: each of a promise's two slots takes up to this long.
@@ -309,6 +311,7 @@ impl Plan {
             backup_leases: false,
             nearby_reads: false,
             disk,
+            loses_tails: false,
             disk_delay: more.pick(&[50 * US, 500 * US, 3 * MS]),
             // From a sequence of its own.
             promise_delay: Random::new(seed ^ 0x9701).pick(&[20 * US, 500 * US, 3 * MS]),
@@ -467,6 +470,19 @@ impl Plan {
             replacement: false,
             ..self
         }
+    }
+
+    /// The same with adaptive durability. A run in which the group reports a loss ends with the checks of that report.
+    #[must_use]
+    pub fn adaptive(mut self) -> Plan {
+        let mut random = Random::new(self.seed ^ 0xada9);
+        self.timing.sync_delay = random.pick(&[MS, 4 * MS, Timing::SYNC_DELAY]);
+        self.loses_tails = random.chance(400);
+        (self.delegation, self.has_old_founder) = (false, false);
+        // Receipts come first only where the disks are slower than the links.
+        self.disk_delay = random.pick(&[self.disk_delay, 3 * MS]);
+        self.delay = random.pick(&[self.delay, MS / 10]);
+        self.on_disk()
     }
 
     /// The same with a key and encryption between replicas: from the start, or for each replica from a

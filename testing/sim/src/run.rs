@@ -14,6 +14,7 @@ mod loss;
 mod narrow;
 mod observed;
 mod old_copies;
+mod power_cuts;
 mod readiness;
 mod returning;
 mod service;
@@ -43,6 +44,7 @@ pub use holders::{run_cut_off_holder, run_cut_off_pair, run_failed_holder};
 pub use loaded::{run_recovery_under_load, run_stalled_streams, run_stopped_primary};
 pub use narrow::{Narrow, run_narrow_links};
 pub use old_copies::run_old_copy;
+pub use power_cuts::run_power_cuts;
 pub use readiness::run_hung_disks;
 pub use slow_disks::run_slow_disks;
 pub use stepped::Stepped;
@@ -117,6 +119,10 @@ pub struct Report {
     pub crashes: u64,
     /// Times at which all machines lost their power at once.
     pub power_cuts: u64,
+    /// Commits that only receipts allowed.
+    pub by_receipts: u64,
+    /// Whether the run ended early, with the checks of a reported loss.
+    pub has_loss: bool,
     /// Replicas that stopped since their disks were full.
     pub disk_failures: u64,
     /// Logs that were found damaged, and moved aside.
@@ -329,7 +335,10 @@ fn guarded_by(
     live: impl FnOnce(&mut World) -> Result<Report, Violation>,
 ) -> Result<Report, Failure> {
     let world = kept.insert(World::new(plan.clone(), Rc::clone(programs), trace));
-    match caught(|| live(world)) {
+    match caught(|| {
+        let ended = live(world);
+        power_cuts::after_any_loss(world).unwrap_or(ended)
+    }) {
         Ok(Ok(report)) => Ok(report),
         Ok(Err(violation)) => Err(Failure {
             seed: plan.seed,
@@ -786,6 +795,8 @@ fn report(world: &World) -> Report {
         views: world.checks.views.len(),
         crashes: world.counts.crashes,
         power_cuts: world.counts.power_cuts,
+        by_receipts: world.checks.adaptive.by_receipts,
+        has_loss: world.checks.adaptive.cut.is_some(),
         disk_failures: world.counts.disk_failures,
         damaged_logs: world.counts.damaged_logs,
         refused_promises: world.counts.refused_promises,

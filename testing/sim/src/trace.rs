@@ -123,6 +123,7 @@ impl Trace {
                     format!("its disk hangs: {hangs}")
                 });
             }
+            Input::WriteDeferred => {}
             Input::OutvotedSaved => {
                 self.line(at, Some(node), Kind::Plain, || {
                     "its outvoted state is saved".into()
@@ -182,6 +183,7 @@ impl Trace {
                     format!("removed by epoch {epoch}")
                 });
             }
+            Effect::CopyTail(_) => {}
             Effect::SaveOutvoted(state, _) => {
                 self.line(at, Some(node), Kind::Plain, || {
                     format!("saves its outvoted state at op {}", state.op)

@@ -51,13 +51,21 @@ struct Rule {
     remedy: &'static str,
 }
 
-const RULES: [Rule; 3] = [
+const RULES: [Rule; 4] = [
     Rule {
         subject: "durability",
-        holds: |report| report.durability == "disk",
-        good: "writes are on disk before they are acknowledged",
+        holds: |report| report.durability != "memory",
+        good: "the log is on disk",
         bad: "writes are only in memory",
-        remedy: "restart with --durability disk, one replica at a time",
+        remedy: "restart with --durability adaptive, one replica at a time; or with --durability disk, if a power cut of all machines \
+                 at once must not cost the last 100 ms",
+    },
+    Rule {
+        subject: "read leases",
+        holds: |report| report.read_leases,
+        good: "the primary answers reads by itself",
+        bad: "each read waits for the backups",
+        remedy: "electrode config set read-leases yes; for another app than kv, restart with --read-leases",
     },
     Rule {
         subject: "group key",

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::rc::Rc;
 
 use anyhow::{Context, bail};
-use electrode::{Durability, without_signals};
+use electrode::without_signals;
 use electrode_redis_machine::acl::Users;
 use electrode_redis_machine::settings::{self, Given, SETTINGS, USERS_FILE};
 use electrode_redis_server::net::tls::Tls;
@@ -120,7 +120,8 @@ impl Front {
         let settings = Settings {
             given: settings::given(quota.bytes(), quota.policy, arguments.other_flags()),
             settled: recorded.map(|flags| flags.last),
-            on_disk: arguments.durability == Durability::Disk,
+            on_disk: arguments.durability != super::Mode::Memory,
+            syncs_late: arguments.durability == super::Mode::Adaptive,
             timeout: defaults.timeout * arguments.timeout_factor.into(),
             master_name: (arguments.resp_master_name.clone())
                 .unwrap_or(defaults.master_name.clone()),

@@ -164,6 +164,13 @@ fn details(index: usize, report: &StatusReport, text: &mut String) {
     if let Some(reason) = &report.reason {
         let _ = writeln!(text, "  {index}: {}: {reason}", report.status);
     }
+    if report.durability == "adaptive" && report.role == "primary" {
+        let (rule, ops) = (&report.commits_by, report.unsynced_ops);
+        let _ = writeln!(
+            text,
+            "  {index}: writes commit by {rule}; {ops} committed ops aren't synced here yet"
+        );
+    }
     if report.backup_leases && report.reads > 0 {
         let holds = if report.holds_lease { "a" } else { "no" };
         let share = report.local_reads.saturating_mul(100) / report.reads;

@@ -5,7 +5,7 @@
 //! after a time-out, and the kernel answers again in vain. So a backup compares how many Prepares
 //! its kernel stored with how many came again. If it is most of them, user space answers instead.
 
-use electrode_vr::{StateMachine, Time};
+use electrode_vr::{OpNumber, StateMachine, Time};
 
 use super::{Armed, Driver, MS};
 use crate::System;
@@ -18,6 +18,9 @@ const LEAST: u64 = 4;
 /// other reasons: the primary sends plain messages beside its kernel's copies when it tries those
 /// again.
 const TIMES: u32 = 2;
+
+/// Receipts count as lost when so many policies in a row name no new one.
+const POLICIES: u32 = 12;
 /// They also have to say so for this many heartbeats. A backup that has missed a Prepare gets each one
 /// twice for two heartbeats (protocol.md, rule 25), however long those are.
 const HEARTBEATS: u64 = 4;
@@ -57,6 +60,10 @@ pub(super) struct Answers {
     again: u64,
     /// Whether a new Prepare has come to user space since the comparison began.
     is_held_up: bool,
+    /// At the primary's last policy: the last receipt that it had got, and how many Prepares the kernel had stored.
+    receipts: (OpNumber, u64),
+    /// The last op when the kernel began to give receipts again.
+    resumed_at: OpNumber,
 }
 
 impl Default for Answers {
@@ -71,6 +78,8 @@ impl Default for Answers {
             wait: FIRST,
             again: 0,
             is_held_up: false,
+            receipts: Default::default(),
+            resumed_at: OpNumber(0),
         }
     }
 }
@@ -149,6 +158,39 @@ impl<S: StateMachine> Driver<S> {
         }
         let taken = system.taken().map(|taken| self.answers.with(taken));
         let judged = taken.and_then(|taken| self.answers.judge(taken, self.now));
+        self.act_on(system, judged);
+    }
+
+    /// No Prepare is repeated for a lost receipt, since the disks commit it. So each policy names the last one that arrived.
+    pub(super) fn look_at_receipts<Y: System<S>>(&mut self, system: &mut Y, received: OpNumber) {
+        let answers = &mut self.answers;
+        let before = std::mem::replace(&mut answers.receipts, (received, self.counts.stored));
+        if answers
+            .silent_until
+            .take_if(|until| *until <= self.now)
+            .is_some()
+        {
+            answers.resumed_at = self.core.op();
+            return self.set_answering(system, true);
+        }
+        if answers.silent_until.is_some() || !self.core.gives_receipts() {
+            return;
+        }
+        if received != before.0 {
+            answers.missed = 0;
+            // The first reports after a pause are still about receipts from user space.
+            if received > answers.resumed_at {
+                self.act_on(system, Some(true));
+            }
+        } else if self.counts.stored != before.1 {
+            answers.missed += 1;
+            let judged = (answers.missed >= POLICIES).then_some(false);
+            self.act_on(system, judged);
+        }
+    }
+
+    /// The kernel's answers were seen to arrive, or to be lost.
+    fn act_on<Y: System<S>>(&mut self, system: &mut Y, judged: Option<bool>) {
         let answers = &mut self.answers;
         match judged {
             Some(false) => {

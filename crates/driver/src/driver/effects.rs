@@ -39,6 +39,11 @@ impl<S: StateMachine> Driver<S> {
                     self.close_gate(system, None)?;
                 }
             }
+            Effect::CopyTail(write) => {
+                if !system.copy_tail(write) {
+                    self.core.on_copy_failed();
+                }
+            }
             Effect::SaveOutvoted(checkpoint, tail) => {
                 self.saves_outvoted = true;
                 let tail = *tail;
@@ -269,6 +274,9 @@ impl<S: StateMachine> Driver<S> {
         self.last_stored = self.now;
         self.door.forget_slices();
         if let Some(host) = system.host() {
+            host.set_receipts(
+                self.core.gives_receipts() || primary && self.core.config().is_adaptive(),
+            );
             host.arm(view, primary, last_op);
             system.saw(self, Happened::Armed { view, primary });
         }

@@ -3,6 +3,7 @@
 use std::mem;
 
 use electrode_fastpath::host::Heard;
+use electrode_vr::message::Syncing;
 use electrode_vr::{Durability, FastPathEvent, Input, Message, Prepare, ReplicaId, StateMachine};
 
 use super::{Armed, Driver};
@@ -26,7 +27,9 @@ impl<S: StateMachine> Driver<S> {
             };
             self.step(system, Input::FastPath(FastPathEvent::Stored(prepare)))?;
             // In disk mode the primary waits for this thread's acknowledgements.
-            if self.core.config().durability == Durability::Memory {
+            if self.core.config().durability == Durability::Memory
+                || self.core.syncing() == Syncing::Deferred
+            {
                 system.make_way(begun, self.now);
             }
         }
@@ -131,6 +134,7 @@ impl<S: StateMachine> Driver<S> {
                         self.answers.came_again()
                     }
                     Message::Prepare(_) => self.answers.came_past_kernel(),
+                    Message::SyncPolicy(policy) => self.look_at_receipts(system, policy.received),
                     _ => {}
                 }
                 self.step(system, Input::Message { from, message })
@@ -185,6 +189,10 @@ impl<S: StateMachine> Driver<S> {
         if std::mem::replace(&mut self.log_bounds, bounds) != bounds {
             system.bound_log(bounds);
         }
+        let wants_checkpoint = self.gate.is_none() && system.wants_checkpoint(self.now);
+        if self.core.config().is_adaptive() && (wants_checkpoint || system.wants_rewrite()) {
+            self.step(system, Input::WriteDeferred)?;
+        }
         // Behind a closed gate earlier writes still wait.
         if self.gate.is_none()
             && system.wants_rewrite()
@@ -193,10 +201,7 @@ impl<S: StateMachine> Driver<S> {
         {
             system.rewrite(checkpoint, log);
         }
-        if self.gate.is_none()
-            && system.wants_checkpoint(self.now)
-            && let Some(checkpoint) = self.core.checkpoint_for_disk()
-        {
+        if wants_checkpoint && let Some(checkpoint) = self.core.checkpoint_for_disk() {
             system.write(electrode_vr::Write::Checkpoint(checkpoint), None)?;
         }
         Ok(())

@@ -1,6 +1,7 @@
 //! Decides, before the thread sleeps, until when it may, and whether the kernel's part has work for
 //! it already.
 
+use electrode_vr::message::Syncing;
 use electrode_vr::{StateMachine, Time};
 
 use super::{Armed, Driver, MS};
@@ -46,7 +47,10 @@ impl<S: StateMachine> Driver<S> {
             if backup && flowing {
                 until = until.min(now.plus(EXECUTION_LAG));
             }
-            let wakes = !flowing || self.front.follows_log || self.core.has_waiting_reads();
+            let wakes = !flowing
+                || self.front.follows_log
+                || self.core.has_waiting_reads()
+                || self.core.syncing() == Syncing::Eager;
             if !self.busy_poll && host.before_sleep(backup && wakes) {
                 restless = true;
                 // The first time there is no need to ask the system. The second time the socket

@@ -41,6 +41,12 @@ impl<A: Application> Client<A> {
         Client(self.0.with_nearest_reads())
     }
 
+    /// As [`crate::Client::with_synced_writes`].
+    #[must_use]
+    pub fn with_synced_writes(self) -> Client<A> {
+        Client(self.0.with_synced_writes())
+    }
+
     /// As [`super::Client::execute`].
     ///
     /// # Errors

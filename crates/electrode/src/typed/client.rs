@@ -44,6 +44,12 @@ impl<A: Application> Client<A> {
         self.inner.with_nearest_reads().into()
     }
 
+    /// As [`crate::Client::with_synced_writes`].
+    #[must_use]
+    pub fn with_synced_writes(self) -> Client<A> {
+        self.inner.with_synced_writes().into()
+    }
+
     /// Executes a command exactly once, and returns its output. Commands are executed in the order
     /// of these calls. Dropping the future doesn't cancel the request; dropping the last clone of the
     /// client ends it with an error.

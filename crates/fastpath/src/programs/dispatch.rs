@@ -5,7 +5,7 @@ use bpf_asm::lang::*;
 use electrode_wire::header::FLAG_KERNEL;
 
 use super::Jump;
-use super::header::{ALIVE, PREPARE, PREPARE_OK, SLICE, message};
+use super::header::{ALIVE, PREPARE, PREPARE_HELD, PREPARE_OK, SLICE, message};
 use super::helpers::continue_in;
 use super::ingress::{Ingress, is_for_this_host};
 use super::maps::{count, refuse, shared};
@@ -51,7 +51,7 @@ pub(super) fn dispatch<K: Ingress>(ctx: &mut Ctx<K>) -> u32 {
             count(Counters::dispatch_slice);
             continue_in(ctx, build_time!(Jump::Slice as u32));
         }
-        PREPARE_OK => {
+        PREPARE_OK | PREPARE_HELD => {
             count(Counters::dispatch_prepare_ok);
             if shared.delegation & UNDECIDED != 0 {
                 continue_in(ctx, build_time!(Jump::Confirm as u32));

@@ -7,6 +7,8 @@ use electrode_wire::header::{self as wire, HEADER_BYTES, Kind, MAGIC, VERSION};
 use super::frames::{Parsed, parse};
 use super::siphash::{Key, SipHash};
 
+use crate::abi::FLAG_RECEIPTS;
+
 /// Declares a struct of `electrode_wire::header` with native numbers, which are little-endian in programs.
 macro_rules! as_on_the_wire {
     ($($name:ident { $($field:ident: $type:ty),* })*) => {$(
@@ -35,6 +37,7 @@ pub(super) const REQUEST: u8 = Kind::Request as u8;
 pub(super) const REPLY: u8 = Kind::Reply as u8;
 pub(super) const PREPARE: u8 = Kind::Prepare as u8;
 pub(super) const PREPARE_OK: u8 = Kind::PrepareOk as u8;
+pub(super) const PREPARE_HELD: u8 = Kind::PrepareHeld as u8;
 pub(super) const SLICE: u8 = Kind::Slice as u8;
 pub(super) const ALIVE: u8 = Kind::Alive as u8;
 pub(super) const ALIVE_OK: u8 = Kind::AliveOk as u8;
@@ -42,6 +45,13 @@ pub(super) const ALIVE_OK: u8 = Kind::AliveOk as u8;
 /// The header's words, and the one that holds the check.
 pub(super) const HEADER_WORDS: usize = HEADER_BYTES / 8;
 pub(super) const CHECK_WORD: usize = core::mem::offset_of!(Header, check) / 8;
+
+/// The kind of message that acknowledges a Prepare under these flags of a block.
+#[function]
+pub(super) fn ack_kind(flags: u64) -> u8 {
+    // A branch would make the verifier follow the rest of the program twice.
+    PREPARE_OK + ((flags / FLAG_RECEIPTS) & 1) as u8 * (PREPARE_HELD - PREPARE_OK)
+}
 
 /// The header behind the UDP header at this offset.
 #[function]

@@ -8,7 +8,7 @@ use electrode_wire::header::{ENTRY_HEADER_BYTES, HEADER_BYTES};
 
 use super::answer::answer;
 use super::frames::{Frame, Parsed};
-use super::header::{EntryHeader, Header, PREPARE_OK, header_at, is_padded, message, padded};
+use super::header::{EntryHeader, Header, ack_kind, header_at, is_padded, message, padded};
 use super::helpers::unread_bytes;
 use super::ingress::Ingress;
 use super::maps::{Counter, RING, count, ordered, refuse, shared};
@@ -32,13 +32,13 @@ pub(super) const LARGE_RECORD: usize = size_of::<Record<{ MESSAGE_BYTES / 8 }>>(
 
 #[program(K::HOOK, otherwise = K::PASS, target = &super::target())]
 pub(super) fn prepare<K: Ingress>(ctx: &mut Ctx<K>) -> u32 {
-    let (frame, index, key, newest) = accept(ctx, shared());
-    acknowledge(ctx, frame, index, key, newest)
+    let (frame, signer, newest) = accept(ctx, shared());
+    acknowledge(ctx, frame, signer, newest)
 }
 
 /// Appends the Prepare to the log, unless that has it. Returns what the answer needs.
 #[function]
-fn accept<K: Ingress>(ctx: &Ctx<K>, shared: &mut Shared) -> (Frame, u32, Key, u64) {
+fn accept<K: Ingress>(ctx: &Ctx<K>, shared: &mut Shared) -> (Frame, Signer, u64) {
     // A second round follows a lost race, at most once.
     for _ in 0..2_u64 {
         let Some((parsed, header)) = message(ctx) else {
@@ -54,7 +54,7 @@ fn accept<K: Ingress>(ctx: &Ctx<K>, shared: &mut Shared) -> (Frame, u32, Key, u6
         log.refuse_other_primaries(ctx, parsed.frame, shared);
         if last <= log.last_op {
             log.note_duplicate::<K>(shared);
-            return (parsed.frame, log.index, log.key, log.last_op);
+            return (parsed.frame, log.signer(), log.last_op);
         }
         log.refuse_gap::<K>(first);
         if parsed.payload <= SMALL_MESSAGE_BYTES {
@@ -65,7 +65,7 @@ fn accept<K: Ingress>(ctx: &Ctx<K>, shared: &mut Shared) -> (Frame, u32, Key, u6
             continue;
         }
         log.note_stored::<K>(Counters::prepare_stored);
-        return (parsed.frame, log.index, log.key, last);
+        return (parsed.frame, log.signer(), last);
     }
     refuse(Counters::prepare_race, K::PASS)
 }
@@ -84,7 +84,24 @@ pub(super) struct Log {
     flags: u64,
 }
 
+/// What an answer needs of the block.
+#[derive(Clone, Copy, Typed)]
+pub(super) struct Signer {
+    index: u32,
+    key: Key,
+    flags: u64,
+}
+
 impl Log {
+    #[function]
+    pub(super) fn signer(self) -> Signer {
+        Signer {
+            index: self.index,
+            key: self.key,
+            flags: self.flags,
+        }
+    }
+
     /// Reads the tail and the block of its generation; a fenced program ends here.
     #[function]
     pub(super) fn find<K: Ingress>(shared: &mut Shared) -> Log {
@@ -361,8 +378,7 @@ pub(super) fn publish<K: Ingress, const WORDS: usize>(
 pub(super) fn acknowledge<K: Ingress>(
     ctx: &mut Ctx<K>,
     frame: Frame,
-    index: u32,
-    key: Key,
+    signer: Signer,
     newest: u64,
 ) -> ! {
     // The frame is cut at the header's end, which removes the body and any padding.
@@ -371,7 +387,7 @@ pub(super) fn acknowledge<K: Ingress>(
         && let Some(header) = header_at(ctx, frame.udp)
     {
         // `client` stays: the answer echoes the life sign.
-        header.turn_into(PREPARE_OK, index);
+        header.turn_into(ack_kind(signer.flags), signer.index);
         (header.first, header.commit, header.request, header.length) = (newest, 0, 0, 0);
         if !build_time!(kept(Rule::KernelAnswersAskedOp)) {
             header.op = newest;
@@ -381,7 +397,7 @@ pub(super) fn acknowledge<K: Ingress>(
             let generation = shared.present_generation();
             header.view = shared.block_of(generation).view;
         }
-        answer(ctx, frame, key, Counters::prepare_acked);
+        answer(ctx, frame, signer.key, Counters::prepare_acked);
     }
     refuse(Counters::prepare_unanswered, K::DROP)
 }

@@ -8,7 +8,7 @@ use bpf_asm::lang::*;
 use electrode_vr::rules::{Rule, kept};
 use electrode_wire::header::HEADER_BYTES;
 
-use super::header::message;
+use super::header::{ack_kind, message};
 use super::helpers::output;
 use super::ingress::Ingress;
 use super::maps::{HEARD, leave, opened_slot, ordered, refuse, shared, slot_of};
@@ -69,6 +69,9 @@ pub(super) fn count_ack<K: Ingress>(ctx: &Ctx<K>) -> (&'static mut Shared, Marke
     let (quorum, sufficient, voters) = (block.quorum, block.sufficient, u64::from(block.voters));
     if block.generation != generation || block.flags & FLAG_COUNT == 0 {
         refuse(Counters::prepare_ok_fenced, K::PASS);
+    }
+    if header.kind != ack_kind(block.flags) {
+        leave(Counters::prepare_ok_durable, K::PASS);
     }
     let sender = admit::<K>(header, parsed.source, block, key, REFUSED);
     if build_time!(kept(Rule::KernelCountsOneView)) {

@@ -41,7 +41,7 @@ pub(super) fn slice<K: Ingress>(ctx: &mut Ctx<K>) -> u32 {
     } else {
         leave(Counters::prepare_slice_again, K::DROP)
     };
-    acknowledge(ctx, parsed.frame, log.index, log.key, newest)
+    acknowledge(ctx, parsed.frame, log.signer(), newest)
 }
 
 /// Stores the slice. Unless it is the last one, the program ends.

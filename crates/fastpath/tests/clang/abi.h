@@ -26,6 +26,8 @@ enum { MMAPABLE = 1 << 10 };
 enum { PROGRAM_PREPARE, PROGRAM_PREPARE_OK, PROGRAM_ALIVE, PROGRAM_SLICE, PROGRAM_CONFIRM, PROGRAM_LOOKUP };
 enum { UNDECIDED = 4 };
 enum { MESSAGE_PREPARE = 3, MESSAGE_PREPARE_OK = 4, MESSAGE_ALIVE = 24, MESSAGE_ALIVE_OK = 25, MESSAGE_SLICE = 28 };
+enum { MESSAGE_PREPARE_HELD = 37, FLAG_RECEIPTS = 16 };
+#define ACK_KIND(flags) ((flags) & FLAG_RECEIPTS ? MESSAGE_PREPARE_HELD : MESSAGE_PREPARE_OK)
 /* VERSION, the header's, is given to the compiler. */
 enum { FLAG_BROADCAST = 1, FLAG_KERNEL = 16, MAGIC = 0x54434c45 };
 
@@ -81,7 +83,7 @@ enum counter {
     prepare_older_passed, prepare_gap, prepare_apart, prepare_slice_again, prepare_large, prepare_full, prepare_race, prepare_older,
     prepare_check, prepare_other_key, prepare_index, prepare_source, prepare_malformed, prepare_unanswered,
     prepare_ok_counted, prepare_ok_completed, prepare_ok_noticed, prepare_ok_full, prepare_ok_surplus,
-    prepare_ok_fenced, prepare_ok_group, prepare_ok_newer, prepare_ok_learner, prepare_ok_no_slot, prepare_ok_race,
+    prepare_ok_fenced, prepare_ok_group, prepare_ok_newer, prepare_ok_learner, prepare_ok_durable, prepare_ok_no_slot, prepare_ok_race,
     prepare_ok_older, prepare_ok_check, prepare_ok_index, prepare_ok_source, prepare_ok_malformed,
     alive_answered, alive_fenced, alive_group, alive_view, alive_silent, alive_starved, alive_dead, alive_check,
     alive_index, alive_source, alive_malformed, alive_unanswered,

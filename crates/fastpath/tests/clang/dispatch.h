@@ -40,7 +40,7 @@ int dispatch(struct xdp_md *ctx) {
         tail_call(ctx, &programs, PROGRAM_SLICE);
         return XDP_PASS;
     }
-    if (kind == MESSAGE_PREPARE_OK) {
+    if (kind == MESSAGE_PREPARE_OK || kind == MESSAGE_PREPARE_HELD) {
         add(dispatch_prepare_ok, 1);
         if (shared->delegation & UNDECIDED)
             tail_call(ctx, &programs, PROGRAM_CONFIRM);

@@ -115,7 +115,7 @@ INLINE enum stored store(struct xdp_md *ctx, const struct parsed *parsed, struct
 }
 
 /* Turns the Prepare in the packet into its PrepareOk and sends it back. */
-INLINE int answer_prepare(struct xdp_md *ctx, const struct frame *frame, u32 index, u64 newest) {
+INLINE int answer_prepare(struct xdp_md *ctx, const struct frame *frame, u32 index, u64 flags, u64 newest) {
     struct packet packet = PACKET(ctx);
     long by = frame->udp + 8 + HEADER_BYTES - (packet.end - packet.data);
     if (UNLIKELY(adjust_tail(ctx, by)))
@@ -124,7 +124,7 @@ INLINE int answer_prepare(struct xdp_md *ctx, const struct frame *frame, u32 ind
     struct header *header = turned(packet, frame);
     if (UNLIKELY(!header))
         goto failed;
-    header->kind = MESSAGE_PREPARE_OK;
+    header->kind = ACK_KIND(flags);
     header->sender = index;
     header->flags = 0;
     header->first = newest;
@@ -146,6 +146,7 @@ int prepare(struct xdp_md *ctx) {
     struct frame frame;
     u64 newest;
     u32 index;
+    u64 flags;
     /* Step 1, again at most once after a lost race. */
 #pragma clang loop unroll(disable)
     for (int attempt = 0; attempt < 2; attempt++) {
@@ -160,7 +161,8 @@ int prepare(struct xdp_md *ctx) {
         u64 tail = ordered(&shared->tail);
         u64 generation = tail >> OP_BITS, last_op = tail & OP_MASK;
         struct block *block = &shared->blocks[generation & 1];
-        u64 current_view = block->view, flags = block->flags;
+        u64 current_view = block->view;
+        flags = block->flags;
         u32 primary = block->primary;
         index = block->index;
         frame = (struct frame){parsed.ip, parsed.udp, parsed.family, {block->key[0], block->key[1]}};
@@ -233,5 +235,5 @@ int prepare(struct xdp_md *ctx) {
     }
     return leave(prepare_race, XDP_PASS);
 done:
-    return answer_prepare(ctx, &frame, index, newest);
+    return answer_prepare(ctx, &frame, index, flags, newest);
 }

@@ -51,6 +51,8 @@ int prepare_ok(struct xdp_md *ctx) {
     u32 quorum = block->quorum, sufficient = block->sufficient, voters = block->voters;
     if (UNLIKELY(block->generation != generation || !(block->flags & FLAG_COUNT)))
         return leave(prepare_ok_fenced, XDP_PASS);
+    if (header->kind != ACK_KIND(block->flags))
+        return leave(prepare_ok_durable, XDP_PASS);
     if (UNLIKELY(header->group != block->group))
         return leave(prepare_ok_group, XDP_PASS);
     u64 sender = header->sender;

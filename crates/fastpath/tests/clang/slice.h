@@ -80,7 +80,7 @@ int slice(struct xdp_md *ctx) {
         add(prepare_duplicate, 1);
         if (UNLIKELY(ordered(&shared->tail) >> OP_BITS != generation || !(flags & FLAG_ANSWER)))
             return leave(prepare_fenced, XDP_PASS);
-        return answer_prepare(ctx, &frame, index, last_op);
+        return answer_prepare(ctx, &frame, index, flags, last_op);
     }
     if (UNLIKELY(op > last_op + 1))
         return leave(prepare_gap, XDP_PASS);
@@ -118,5 +118,5 @@ int slice(struct xdp_md *ctx) {
     add(prepare_stored, 1);
     if (UNLIKELY(!(flags & FLAG_ANSWER)))
         return XDP_PASS;
-    return answer_prepare(ctx, &frame, index, op);
+    return answer_prepare(ctx, &frame, index, flags, op);
 }

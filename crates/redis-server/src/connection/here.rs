@@ -42,6 +42,19 @@ impl Connection {
             self.request.kind = request::Kind::Wait { backups, until };
             return self.ask(service, Purpose::Wait);
         }
+        if handler_of(command) == Here::WaitAof
+            && syncs_late(service)
+            && let [Some(0 | 1), Some(0..), Some(timeout @ 0..)] =
+                [words[1], words[2], words[3]].map(number)
+        {
+            let until = (timeout > 0).then(|| {
+                service
+                    .now
+                    .plus(timeout.unsigned_abs().saturating_mul(1_000_000))
+            });
+            self.request.kind = request::Kind::Sync { until };
+            return self.ask(service, Purpose::Sync);
+        }
         match self.change_for(service, command, &words) {
             Some(Ok(change)) => return self.begin_change(service, change),
             Some(Err(error)) => return self.say(&Answer::Error(&error)),
@@ -194,13 +207,16 @@ impl Connection {
         }
     }
 
-    /// In disk mode each write was on a majority's disks before it was answered. One counts as local.
+    /// In disk mode each write was on a majority's disks before it was answered. One counts as local. With adaptive durability
+    /// only a transaction gets here, which can't wait.
     fn wait_for_disks(&mut self, service: &Service, words: &[&[u8]]) {
-        let on_disk = i64::from(service.settings.on_disk);
+        let on_disk = i64::from(service.settings.on_disk && !syncs_late(service));
         match [words[1], words[2], words[3]].map(number) {
-            [Some(1), Some(0..), Some(0..)] if on_disk == 0 => self.say(&Answer::Error(
-                "ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.",
-            )),
+            [Some(1), Some(0..), Some(0..)] if !service.settings.on_disk => {
+                self.say(&Answer::Error(
+                    "ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.",
+                ))
+            }
             [Some(0 | 1), Some(0..), Some(0..)] => self.say_all([
                 Answer::Array(2),
                 Answer::Integer(on_disk),
@@ -299,4 +315,12 @@ pub(super) fn subcommand(
             "ERR wrong number of arguments for '{parent}|{name}' command"
         ))
     }
+}
+
+/// Whether an acknowledged write may not be synced yet.
+fn syncs_late(service: &Service) -> bool {
+    service.settings.syncs_late
+        && service
+            .level
+            .is_none_or(|level| level >= electrode_store::level::FINGERPRINTS)
 }

@@ -39,7 +39,9 @@ impl Front {
             return false;
         };
         let recency = slot.connection.recency;
+        // READONLY permits lag, and doesn't ask for it. Cluster clients send it by themselves.
         if !recency.allows_lag
+            || service.machine.has_backup_leases()
             || (recency.is_ahead && kept(Rule::LaggingReadSeesOwnWrite))
             || self.standing.is_catching_up
             || service.is_out_of_service()

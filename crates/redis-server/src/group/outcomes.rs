@@ -58,6 +58,7 @@ impl Front {
         }
         if !self.on_index(token, &result)
             && !self.on_probe(token, &result)
+            && !self.on_synced(token, &result)
             && let Some(flight) = self.take_flight(token)
         {
             self.on_reply(token, flight, result);

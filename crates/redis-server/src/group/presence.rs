@@ -176,6 +176,7 @@ impl Front {
         let flights = self.ops.flights.iter().map(|flight| flight.0);
         let tokens = flights
             .chain(self.reads.tokens())
+            .chain(self.syncs.tokens())
             .chain(self.freshness.token);
         let waited_ms = self.service.span(GRACE) / super::MS;
         for token in tokens.collect::<Vec<_>>() {

@@ -196,6 +196,7 @@ impl Front {
             request::Kind::Wait { backups, until } => {
                 return self.waits.push(id, *backups, self.service.now, *until);
             }
+            &request::Kind::Sync { until } => return self.await_disks(id, until),
             request::Kind::Settings => return self.await_settings(id),
             _ => {}
         }

@@ -6,6 +6,7 @@ use electrode_driver::Encryption;
 use electrode_driver::Storage as _;
 use electrode_driver::{Counts, Driver};
 use electrode_status::report;
+use electrode_vr::message::Syncing;
 use electrode_vr::{
     Digest, GroupId, Member, Nonce, Role, Snapshot, Standing, StateMachine, Status, View,
 };
@@ -24,6 +25,15 @@ use crate::{DivergenceReport, DriverReport, PeerReport, StatusReport};
 const PER_SECOND: u32 = 200;
 
 impl Linux {
+    fn commit_rule<S: StateMachine>(&self, driver: &Driver<S>) -> &'static str {
+        match driver.core().syncing() {
+            _ if self.journal.is_none() => "memory",
+            Syncing::BeforeReply => "disks",
+            Syncing::Eager => "receipts or disks",
+            Syncing::Deferred => "receipts",
+        }
+    }
+
     /// The answer to a status request, unless there were too many.
     pub(super) fn status_answer<S: StateMachine>(
         &mut self,
@@ -149,6 +159,7 @@ impl Linux {
             commit_times_us: commit_times.1,
             lag: core.op.0.saturating_sub(core.commit.0),
             durability: match self.journal {
+                Some(_) if driver.core().config().is_adaptive() => "adaptive",
                 Some(_) => "disk",
                 None => "memory",
             }
@@ -164,6 +175,12 @@ impl Linux {
             disk_stalled: driver.disk_is_stalled(self.disk_is_full()),
             commits_stalled: driver.core().commits_are_stalled(),
             lost_writes: self.outvoted.unconfirmed_loss(),
+            commits_by: self.commit_rule(driver).to_owned(),
+            unsynced_ops: core
+                .durable
+                .map_or(0, |durable| core.commit.0.saturating_sub(durable.0)),
+            possible_loss_after_ms: driver.core().loss().map(|loss| loss.after.0),
+
             refused_by_disk: core.refused_by_disk,
             checkpoint: core.checkpoint.0,
             log_entries: core.log_entries,

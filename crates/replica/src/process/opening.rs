@@ -155,6 +155,11 @@ pub(super) fn open_journal(
         journal::refuse_leftover(state_dir, identity)?;
         return Ok((None, None));
     }
+    if options.timing.sync_delay > 0 && journal::runtime_directory().is_none() {
+        tracing::warn!(
+            "neither /dev/shm nor $RUNTIME_DIRECTORY is a writable tmpfs, so writes wait for the disks while this replica leads"
+        );
+    }
     let resumes = saved.is_some() && matches!(start, Start::Recover(_));
     let begins_at = saved.filter(|_| !resumes).map_or(OpNumber(0), |saved| {
         OpNumber(saved.op().0 + batches.entries())
@@ -182,6 +187,11 @@ pub(super) fn open_journal(
             torn => format!("; {torn} bytes of an unfinished write were truncated"),
         }
     );
+    if found.stored.is_incomplete() {
+        tracing::info!(
+            "the last process ended with unsynced writes, which this replica fetches from the others"
+        );
+    }
     if found.stored.is_unverified() {
         tracing::error!(
             "the log's marker is missing or damaged, or the log is a copy, so the log may lack acknowledged writes. A view needs a quorum of other \

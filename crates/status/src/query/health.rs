@@ -26,6 +26,8 @@ pub struct Health {
     stalled_disks: Vec<u8>,
     /// Whether the primary commits nothing.
     commits_stalled: bool,
+    /// Writes after this Unix time in milliseconds may be lost.
+    possible_loss: Option<u64>,
     /// A replica that has found a loss of acknowledged writes, and the file that records it.
     loss: Option<(u8, String)>,
 }
@@ -68,6 +70,8 @@ impl Health {
                 .map(|report| report.index)
                 .collect(),
             commits_stalled: normal.iter().any(|report| report.commits_stalled),
+            possible_loss: (reports.iter().max_by_key(|report| report.commit))
+                .and_then(|report| report.possible_loss_after_ms),
             loss: answers.iter().find_map(|answer| {
                 let report = answer.report.as_ref().ok()?;
                 Some((report.index, report.lost_writes.clone()?))
@@ -102,7 +106,7 @@ impl Health {
     /// Whether the group [serves](Health::serves), and has lost no writes that an operator has yet to confirm.
     #[must_use]
     pub fn is_healthy(&self) -> bool {
-        self.serves() && self.loss.is_none()
+        self.serves() && self.loss.is_none() && self.possible_loss.is_none()
     }
 
     /// Whether all replicas are normal in one view, so that the group can lose as many as it was made
@@ -148,6 +152,15 @@ impl fmt::Display for Health {
             write!(
                 f,
                 "the group has lost acknowledged writes (replica {replica} keeps them in a backup file; remove {file} there to confirm the loss); "
+            )?;
+        }
+        if let Some(ms) = self.possible_loss {
+            // The formatter takes years up to 9999.
+            let time = std::time::UNIX_EPOCH + std::time::Duration::from_millis(ms.min(1 << 47));
+            write!(
+                f,
+                "too many machines failed at once, so the writes from {} until that failure may be lost (`electrode confirm-loss` clears this report); ",
+                humantime::format_rfc3339_millis(time)
             )?;
         }
         for replica in &self.stalled_disks {

@@ -265,7 +265,12 @@ impl Kv {
                 shard,
                 incarnation,
                 map,
-            } => space.propose((name, shard), (incarnation, context.floor), map, level)?,
+            } => space.propose(
+                (name, shard),
+                (incarnation, context.restore_floor),
+                map,
+                level,
+            )?,
             Op::Join { incarnation, map } => {
                 space.edit(|it, space| it.join(incarnation, map, space))?
             }

@@ -272,7 +272,7 @@ fn a_restored_group_serves_nothing_and_its_earlier_incarnation_is_fenced() {
     let mut copier = begin(&mut source, &mut target, 100);
     source.advance(Transition::Freeze);
     send_round(&mut copier, &source, &mut target, true);
-    restored.context.floor = 1 << 40;
+    restored.context = restored.context.above(1 << 40);
     assert_eq!(restored.run("get a"), PAUSED);
     assert!(
         matches!(restored.propose(1, 20), Reply::Refused(why) if why.contains("a backup of shard 0"))

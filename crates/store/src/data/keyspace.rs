@@ -121,8 +121,8 @@ impl Keyspace {
         }
         self.added = Added::default();
         self.counts_groups = CountsGroups(context.level >= crate::level::CHAINS);
-        if context.floor != 0 && self.table().is_some() {
-            self.check_restored(context.floor);
+        if context.restore_floor != 0 && self.table().is_some() {
+            self.check_restored(context.restore_floor);
         }
         self.sweep();
     }

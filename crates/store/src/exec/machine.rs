@@ -131,6 +131,21 @@ impl StateMachine for Kv {
         batch::marks_of(op).contains(Marks::ADMIN)
     }
 
+    /// Settings, users and the steps of a slot move; and a native lock's writes, which ask for its fencing token by WATCH.
+    fn needs_disk(&self, op: &[u8]) -> bool {
+        match Header::read(op) {
+            Some((header, _)) => header.marks.contains(Marks::ADMIN),
+            None => {
+                op.first() != Some(&SINGLE)
+                    && matches!(Operation::decode(op), Some(Operation::Pipeline(pipeline)) if pipeline.commands().any(|words| words[0] == b"watch"))
+            }
+        }
+    }
+
+    fn adaptive_from_level(&self) -> u32 {
+        level::FINGERPRINTS
+    }
+
     fn stored_settings(&self) -> Option<StoredSettings> {
         self.settings.map(|settings| settings.for_core)
     }

@@ -61,6 +61,8 @@ pub struct DoViewChange {
     pub commit: OpNumber,
     /// Whether the log may lack ops that the sender has acknowledged (rule 42).
     pub is_unverified: bool,
+    /// Whether the log may lack ops for which the sender gave receipts in its last normal view (rule 51).
+    pub is_incomplete: bool,
 }
 
 /// Section 4.2, step 3, without the log: a backup whose log differs fetches by [`super::GetState`].

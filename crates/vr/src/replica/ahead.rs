@@ -30,6 +30,10 @@ impl<S: StateMachine> Replica<S> {
             if earlier.is_fragment() {
                 steps.push(Step::Apply(context, &earlier.op));
             } else if earlier.is_clock() {
+                if super::log_clock::needs_disk(earlier) {
+                    // It may end all sessions.
+                    return None;
+                }
                 steps.push(Step::Advance(context));
             } else if is_request(earlier) && earlier.request != RequestNumber::CLOSE {
                 // The client table executes only a known session's next request.

@@ -43,6 +43,8 @@ pub(super) struct BackupReads {
     conflicts: Conflicts,
     /// The op of the last receipt.
     reported: OpNumber,
+    /// Whether this replica takes no lease, in any view.
+    declines_lease: bool,
 }
 
 /// How many reads a replica has taken.
@@ -75,7 +77,7 @@ impl<S: StateMachine> Replica<S> {
         let limits = &self.config.limits;
         let has_room = self.reads.waiting.len() < limits.queue
             && op.len() <= limits.queue_bytes / limits.queue;
-        if !has_room || !self.machine.is_read(&op) {
+        if !has_room || crate::SyncRequest::decode(&op).is_some() || !self.machine.is_read(&op) {
             return self.send_away(asker, Reply::NotPrimary);
         }
         self.reads.accepted = None;
@@ -126,7 +128,11 @@ impl<S: StateMachine> Replica<S> {
     pub fn count_reads(&mut self, now: Time, counts: ReadCounts) {
         self.read_counts.leased += counts.leased;
         self.read_counts.others += counts.others;
-        if self.leases_to_backups() && self.serves_reads() && !self.is_stopping {
+        if self.leases_to_backups()
+            && self.serves_reads()
+            && !self.is_stopping
+            && !self.reads.declines_lease
+        {
             self.reads.holder.want(now, self.config.timing.lease);
         }
     }
@@ -255,13 +261,22 @@ impl<S: StateMachine> Replica<S> {
     /// The view is over for this replica, and so is its lease.
     pub(super) fn end_reads(&mut self) {
         self.send_reads_away(Reply::Unavailable, |_| true);
-        self.reads = BackupReads::default();
+        self.reads = BackupReads {
+            declines_lease: self.reads.declines_lease,
+            ..BackupReads::default()
+        };
+    }
+
+    /// As a backup this replica asks for no lease, so no write waits for it.
+    pub fn decline_lease(&mut self) {
+        self.reads.declines_lease = true;
     }
 
     /// Writes needn't wait for a holder's disk.
     fn send_receipt(&mut self) {
         let (holder, op) = (&self.reads.holder, self.log.op());
         let is_due = op > self.durable().max(self.reads.reported)
+            && !self.gives_receipts()
             && holder.is_active(self.now, self.config.timing.lease);
         if let Some(nonce) = holder.nonce.filter(|_| is_due) {
             self.reads.reported = op;

@@ -64,6 +64,9 @@ const VERSION: u16 = 1;
 /// The same bytes with the clock's [`Settings`] after the [`Front`]. Only a group that has such
 /// settings writes it, and earlier releases can't take part in that group.
 const VERSION_WITH_CLOCK: u16 = 2;
+
+/// The same, followed by the record of lost writes (rule 53). A group that has lost none doesn't use it.
+const VERSION_WITH_LOSSES: u16 = 3;
 /// The version is in front of everything else, in every version.
 const VERSION_BYTES: usize = size_of::<u16>();
 
@@ -92,9 +95,12 @@ impl<P: Pieces> Checkpoint<P> {
             log_digest,
             time: clock.time(),
         };
-        let front = match clock.settings() {
-            None => postcard::to_allocvec(&front(VERSION)),
-            Some(settings) => postcard::to_allocvec(&(front(VERSION_WITH_CLOCK), settings)),
+        let front = match (clock.settings(), clock.losses) {
+            (None, _) => postcard::to_allocvec(&front(VERSION)),
+            (Some(settings), None) => postcard::to_allocvec(&(front(VERSION_WITH_CLOCK), settings)),
+            (Some(settings), Some(losses)) => {
+                postcard::to_allocvec(&(front(VERSION_WITH_LOSSES), settings, losses))
+            }
         };
         let front = front.expect("memory takes some numbers");
         let content = Joined::new(front, Joined::new(sessions, state));
@@ -232,6 +238,7 @@ impl<S: StateMachine> Replica<S> {
             self.save_outvoted();
         }
         self.restore_state(&checkpoint)?;
+        self.write_deferred();
         self.outvoted_file.outdate();
         self.op_time.saw(self.clock.time(), self.now);
         self.comparison.forget_samples();
@@ -274,9 +281,14 @@ fn read_front(bytes: &[u8]) -> Result<(Front, LogClock), RestoreError> {
     same_version(bytes)?;
     let foreign = |_| RestoreError("not a checkpoint".into());
     let (front, rest) = postcard::take_from_bytes::<Front>(bytes).map_err(foreign)?;
-    let settings = (front.version == VERSION_WITH_CLOCK).then(|| postcard::from_bytes(rest));
-    let settings: Option<Settings> = settings.transpose().map_err(foreign)?;
-    let clock = LogClock::new(front.time, settings);
+    let settings =
+        (front.version >= VERSION_WITH_CLOCK).then(|| postcard::take_from_bytes::<Settings>(rest));
+    let (settings, rest) = settings.transpose().map_err(foreign)?.unzip();
+    let mut clock = LogClock::new(front.time, settings);
+    let losses = rest
+        .filter(|_| front.version == VERSION_WITH_LOSSES)
+        .map(postcard::from_bytes);
+    clock.losses = losses.transpose().map_err(foreign)?;
     Ok((front, clock))
 }
 
@@ -297,9 +309,9 @@ impl StoredCheckpoint {
 fn same_version(bytes: &[u8]) -> Result<(), RestoreError> {
     let front = bytes.first_chunk::<VERSION_BYTES>();
     match front.map(|front| u16::from_le_bytes(*front)) {
-        None | Some(VERSION | VERSION_WITH_CLOCK) => Ok(()),
+        None | Some(VERSION..=VERSION_WITH_LOSSES) => Ok(()),
         Some(version) => Err(RestoreError(alloc::format!(
-            "the checkpoint is of version {version}, and this release reads version {VERSION} and version {VERSION_WITH_CLOCK} only"
+            "the checkpoint is of version {version}, and this release reads version {VERSION} to version {VERSION_WITH_LOSSES} only"
         ))),
     }
 }

@@ -8,6 +8,7 @@
 use alloc::sync::Arc;
 
 use super::Replica;
+use super::adaptive::DirtyFlag;
 use super::checkpoint::{Checkpoint, empty_content};
 use super::recovery::Recovering;
 use super::saved::SavedState;
@@ -29,7 +30,7 @@ pub(super) struct Disk {
     /// Everything up to here survives a crash.
     pub(super) durable: OpNumber,
     /// The log on disk is, or will be, the one in memory up to here.
-    written: OpNumber,
+    pub(super) written: OpNumber,
     /// The last view that was entered on disk.
     pub(super) entered: Option<View>,
     /// The state came from disk, and the first tick begins with it.
@@ -168,6 +169,9 @@ impl<S: StateMachine> Replica<S> {
         let promised = self.promised;
         let (backlog, is_unverified) = (stored.backlog(), stored.is_unverified());
         let committed = stored.committed();
+        if stored.is_incomplete() {
+            self.adaptive.flag = DirtyFlag::Found(None);
+        }
         let (last_normal, log, checkpoint) = stored.into_parts();
         if last_normal > promised {
             return Err(RestoreError(alloc::format!(
@@ -316,10 +320,9 @@ impl<S: StateMachine> Replica<S> {
             return;
         }
         assert!(
-            self.disk.written == after,
+            self.disk.written == after || self.adaptive.deferred.is_some(),
             "the disk has another log than the memory"
         );
-        self.disk.written = self.log.op();
         if self.undurable_bytes().is_some() {
             let before = if self.disk.durable < after {
                 self.disk.waiting_bytes
@@ -328,12 +331,25 @@ impl<S: StateMachine> Replica<S> {
             };
             self.disk.waiting_bytes = before + self.log.bytes_after(after);
         }
-        self.out.write(Write::Append {
-            view: self.view,
+        if !(self.config.is_adaptive() && self.defer_append(after)) {
+            self.write_appended();
+        }
+    }
+
+    /// Gives the disk the ops that it lacks.
+    pub(super) fn write_appended(&mut self) {
+        let after = core::mem::replace(&mut self.disk.written, self.log.op());
+        self.adaptive.deferred = None;
+        self.out.write(self.append_after(after));
+    }
+
+    pub(super) fn append_after(&self, after: OpNumber) -> Write {
+        Write::Append {
+            view: self.last_normal,
             after,
             entries: self.log.after(after),
             digest: self.log.digest(),
-        });
+        }
     }
 
     /// Drops everything past `op`; the disk follows when a view is entered.
@@ -373,6 +389,7 @@ impl<S: StateMachine> Replica<S> {
         if !self.on_disk() || self.disk.replays {
             return;
         }
+        self.write_deferred();
         if self.checkpoint.is_none() {
             self.keep_checkpoint();
         }

@@ -107,6 +107,7 @@ impl<S: StateMachine> Replica<S> {
                 Err(alloc::format!("another replica has the address {address}"))
             }
             Some(Wish::Move { replica, address }) => self.epoch.with_address(replica, address),
+            Some(Wish::ConfirmLoss(op)) => return self.confirm_loss(asker, op),
             Some(Wish::HandOver { view, to }) => return self.hand_over_to(asker, view, to),
             _ => Err("this release doesn't know the admin request".into()),
         };
@@ -130,7 +131,7 @@ impl<S: StateMachine> Replica<S> {
         self.enqueue(change);
     }
 
-    fn reply_group(&mut self, asker: Asker, reply: GroupReply) {
+    pub(super) fn reply_group(&mut self, asker: Asker, reply: GroupReply) {
         self.reply(asker, Reply::Done(reply.encode()));
     }
 
@@ -200,7 +201,7 @@ impl<S: StateMachine> Replica<S> {
             return Ok(());
         }
         let peer = &self.peers[replica.index()];
-        let (has, commit) = (peer.acked, self.commit);
+        let (has, commit) = (peer.holds(), self.commit);
         let most = self.config.limits.uncommitted();
         if !peer.joined || has.0.saturating_add(most) < commit.0 {
             return Err(alloc::format!(

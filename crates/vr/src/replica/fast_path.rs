@@ -66,6 +66,8 @@ pub(super) enum AfterFence<P> {
     Refuse,
     /// Resign.
     Resign(Leaving),
+    /// Give receipts from now on, or no more.
+    Receipts(bool),
 }
 
 impl<P> Fast<P> {
@@ -194,6 +196,10 @@ impl<S: StateMachine> Replica<S> {
                 self.install_checkpoint(*checkpoint);
             }
             AfterFence::Refuse => {}
+            AfterFence::Receipts(gives) => {
+                self.give_receipts(gives);
+                self.arm();
+            }
             AfterFence::Resign(why) => self.leave_office(why),
         }
     }
@@ -272,7 +278,7 @@ impl<S: StateMachine> Replica<S> {
         for backup in self.others() {
             if acks & (1 << backup.0) != 0 {
                 self.peers[backup.index()].joined = true;
-                self.acknowledge(backup, op);
+                self.take_counted(backup, op);
             }
         }
         self.advance_commit();
@@ -290,8 +296,16 @@ impl<S: StateMachine> Replica<S> {
         peer.heard = peer.heard.max(at);
         peer.joined = true;
         self.hear_echo(from, sign);
-        self.acknowledge(from, op);
+        self.take_counted(from, op);
         self.advance_commit();
+    }
+
+    /// With adaptive durability the kernel counts only receipts, and passes durable acknowledgements on.
+    fn take_counted(&mut self, from: ReplicaId, op: OpNumber) {
+        match self.config.is_adaptive() {
+            true => self.take_receipt(from, op),
+            false => self.acknowledge(from, op),
+        }
     }
 
     /// Whether the log has more uncommitted ops than a working group can have, or more than may

@@ -75,7 +75,8 @@ impl<S: StateMachine> Replica<S> {
     fn leaves_for_disk_at(&self) -> Option<Time> {
         // Ops that its disk lacks are decided: f + 1 others have them, and any of those leads
         // better.
-        let late = (self.disk.hangs || self.disk_is_late()) && self.commit > self.disk.durable;
+        let late =
+            (self.disk.hangs || self.disk_is_late()) && self.synced_commit() > self.disk.durable;
         if !late || self.primary.stepped_down || !kept(Rule::HungDiskResigns) {
             return None;
         }

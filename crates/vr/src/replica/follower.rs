@@ -88,7 +88,7 @@ impl<S: StateMachine> Replica<S> {
         let mut left_out = ReplicaSet::default();
         for other in self.others() {
             let (acked, heard) = (
-                self.peers[other.index()].acked,
+                self.peers[other.index()].holds(),
                 self.peers[other.index()].heard,
             );
             let lags = acked < self.commit

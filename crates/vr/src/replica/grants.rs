@@ -11,6 +11,13 @@ const BACKOFF: u64 = 20;
 /// How often that time doubles at most.
 const MAX_DOUBLINGS: u32 = 5;
 
+/// A holder may delay each commit by this part of the longest grant: 2.5 ms of 50.
+const FREE_DELAY: u64 = 20;
+
+/// Beyond that its delays may take this part of the time, and a burst of so many times the longest grant.
+const DELAY_SHARE: u64 = 20;
+const DELAY_BURST: u64 = 4;
+
 /// One backup's lease.
 #[derive(Clone, Copy, Debug, Default, Hash)]
 struct Grant {
@@ -23,6 +30,10 @@ struct Grant {
     received: OpNumber,
     /// An op that a quorum has and the holder lacks, and since when.
     lacks: Option<(OpNumber, Time)>,
+    /// Whether the Prepare with that op was sent to it again.
+    is_resent: bool,
+    /// When its share of the time will have paid for its delays so far.
+    paid_at: Time,
     /// How often in a row it has stalled writes, and until when it is refused for that.
     stalls: u32,
     refused_until: Time,
@@ -50,14 +61,35 @@ impl Grant {
         is_late && kept(Rule::LateHolderRefused)
     }
 
+    fn refuse(&mut self, now: Time, longest: u64) {
+        let backoff = longest.saturating_mul(BACKOFF);
+        if self.refused_until.plus(backoff.saturating_mul(10)) <= now {
+            self.stalls = 0;
+        }
+        self.refused_until = now.plus(backoff << self.stalls.min(MAX_DOUBLINGS));
+        self.stalls = self.stalls.saturating_add(1);
+    }
+
+    /// It has delayed a commit from this time until now.
+    fn charge(&mut self, since: Time, now: Time, longest: u64) {
+        let delay = (now.0 - since.0)
+            .min(longest)
+            .saturating_sub(longest / FREE_DELAY);
+        self.paid_at = self.paid_at.max(now).plus(delay * DELAY_SHARE);
+        if self.paid_at > now.plus(longest.saturating_mul(DELAY_BURST * DELAY_SHARE))
+            && self.refused_until <= now
+        {
+            self.refuse(now, longest);
+            (self.refused_until, self.excuse) = (
+                self.refused_until.max(self.paid_at),
+                Some((OpNumber(u64::MAX), now)),
+            );
+        }
+    }
+
     fn expire(&mut self, now: Time, longest: u64) {
         if self.has_delayed_for(longest / 4, now) {
-            let backoff = longest.saturating_mul(BACKOFF);
-            if self.refused_until.plus(backoff.saturating_mul(10)) <= now {
-                self.stalls = 0;
-            }
-            self.refused_until = now.plus(backoff << self.stalls.min(MAX_DOUBLINGS));
-            self.stalls = self.stalls.saturating_add(1);
+            self.refuse(now, longest);
             self.excuse = self.lacks.map(|(op, _)| (op, now.plus(longest / 8)));
         }
         (self.until, self.lacks) = (None, None);
@@ -137,7 +169,10 @@ impl Grants {
             {
                 (grant.refused_until, grant.stalls) = (now, grant.stalls - 1);
             }
-            grant.lacks.take_if(|(op, _)| *op <= has);
+            if let Some((_, since)) = grant.lacks.take_if(|(op, _)| *op <= has) {
+                grant.charge(since, now, self.longest);
+            }
+            grant.is_resent &= grant.lacks.is_some();
             if !grant.holds(now) {
                 grant.expire(now, self.longest);
             } else if has < decided && kept(Rule::CommitWaitsForHolders) {
@@ -146,6 +181,19 @@ impl Grants {
             }
         }
         limit
+    }
+
+    /// Each holder that commits wait for, the last op of its receipts, and since when. It isn't listed after [`Grants::resent`].
+    pub(super) fn awaited(&self) -> impl Iterator<Item = (ReplicaId, OpNumber, Time)> {
+        let open = self.each.iter().filter(|grant| !grant.is_resent);
+        open.filter_map(|grant| Some((grant.to, grant.received, grant.lacks?.1)))
+    }
+
+    /// This holder was sent again what it lacks.
+    pub(super) fn resent(&mut self, to: ReplicaId) {
+        self.each
+            .iter_mut()
+            .for_each(|grant| grant.is_resent |= grant.to == to);
     }
 
     /// The holders, as a bit for each index.

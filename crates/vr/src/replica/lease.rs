@@ -13,6 +13,7 @@
 use alloc::vec::Vec;
 
 use super::Replica;
+use super::adaptive::SyncRequest;
 use super::requests::Asker;
 use crate::ids::{OpNumber, Time, UnixTime};
 use crate::message::{Entry, Reply};
@@ -36,10 +37,11 @@ impl<S: StateMachine> Replica<S> {
         }
         // This is checked before the op runs: a read that goes through the log runs once, when its
         // turn comes.
-        if !self.machine.is_read(&op) {
+        let is_sync = SyncRequest::decode(&op).is_some();
+        if !is_sync && !self.machine.is_read(&op) {
             return self.reply(asker, Reply::NotRead);
         }
-        let is_leased = self.lease_holds() && self.leases_reads();
+        let is_leased = self.lease_holds() && self.leases_reads() && !is_sync;
         self.count_read(&op, is_leased);
         if is_leased {
             if self.machine.is_urgent(&op) {

@@ -149,6 +149,7 @@ impl<S: StateMachine> Replica<S> {
     /// would deny every pre-vote to the replicas that could work without it.
     pub(super) fn hear_follower(&mut self, from: ReplicaId, message: &Message) {
         let (Message::PrepareOk(PrepareOk { view, sign, .. })
+        | Message::PrepareHeld(crate::message::PrepareHeld(PrepareOk { view, sign, .. }))
         | Message::GetState(GetState { view, sign, .. })
         | Message::GetCheckpoint(GetCheckpoint { view, sign, .. })) = message
         else {

@@ -3,6 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::adaptive::Loss;
 use crate::ids::{ClientId, OpNumber, RequestNumber, UnixTime};
 use crate::message::Entry;
 use crate::rules::{Rule, kept};
@@ -18,6 +19,34 @@ const BLIND_RAISE: u64 = 1 << 40;
 /// No floor is higher, so that the numbers above it fit a signed integer.
 const HIGHEST_FLOOR: u64 = 1 << 62;
 
+/// Fewer ops than this are lost at a time.
+const MOST_LOST: u64 = 1 << 17;
+
+/// What may follow the [`Setting`] in a clock entry (rule 53).
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) enum LossEvent {
+    /// Ops may have been acknowledged that this log lacks.
+    Lost,
+    /// An operator has confirmed the loss that this op recorded. The setting doesn't count.
+    Confirmed(OpNumber),
+}
+
+/// What those events have left.
+#[derive(Clone, Copy, Debug, Hash, Serialize, Deserialize)]
+pub(super) struct Losses {
+    pub(super) unconfirmed: Option<Loss>,
+    /// As [`Context::restore_floor`].
+    restore_floor: u64,
+}
+
+/// Whether a clock entry does more than tell the time.
+pub(super) fn needs_disk(entry: &Entry) -> bool {
+    !matches!(
+        postcard::take_from_bytes(&entry.op),
+        Ok((Setting { floor: 0, .. }, []))
+    )
+}
+
 /// The body of a clock entry.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct Setting {
@@ -28,6 +57,19 @@ pub(super) struct Setting {
 }
 
 impl Setting {
+    /// The log entry for an event at this wall time.
+    pub(super) fn entry_for(event: LossEvent, offset_ms: i64, wall: UnixTime) -> Entry {
+        let setting = Setting {
+            offset_ms,
+            floor: wall.0.saturating_mul(NUMBERS_PER_MS),
+        };
+        let op = postcard::to_allocvec(&(setting, event)).expect("memory takes four numbers");
+        Entry {
+            op: op.into(),
+            ..setting.entry()
+        }
+    }
+
     /// The log entry. No client can send one: a read of the group is answered without the log.
     pub(super) fn entry(self) -> Entry {
         let op = postcard::to_allocvec(&self).expect("memory takes two numbers");
@@ -59,11 +101,17 @@ pub(super) struct LogClock {
     time: UnixTime,
     /// `None`: the entries' times are wall times.
     settings: Option<Settings>,
+    /// `None`: the group has never lost an op.
+    pub(super) losses: Option<Losses>,
 }
 
 impl LogClock {
     pub(super) fn new(time: UnixTime, settings: Option<Settings>) -> LogClock {
-        LogClock { time, settings }
+        LogClock {
+            time,
+            settings,
+            losses: None,
+        }
     }
 
     /// The time in the last executed entry.
@@ -101,6 +149,7 @@ impl LogClock {
     /// This state starts a new group. The old one may have issued numbers beyond it.
     pub(super) fn restored(&mut self) {
         self.settings_mut().restored = kept(Rule::RestoreRaisesNumbers);
+        self.losses = None;
     }
 
     /// The floor for a clock entry that follows op `last`.
@@ -115,17 +164,53 @@ impl LogClock {
         }
     }
 
+    fn set(&mut self, op: OpNumber, Setting { offset_ms, floor }: Setting) {
+        let settings = self.settings_mut();
+        (settings.offset_ms, settings.restored) = (offset_ms, false);
+        let floor = floor.min(HIGHEST_FLOOR);
+        if floor > op.0 + settings.shift {
+            (settings.floor, settings.shift) = (floor, floor - op.0);
+        }
+    }
+
+    /// Raises the numbers above those of the lost ops, and notes since when those are missing.
+    fn record_loss(&mut self, op: OpNumber, mut setting: Setting) {
+        let before = *self.settings_mut();
+        let issued = op.0 + before.shift;
+        if setting.floor <= issued + MOST_LOST {
+            setting.floor = issued + BLIND_RAISE;
+        }
+        if !kept(Rule::LossRaisesNumbers) {
+            setting.floor = 0;
+        }
+        self.set(op, setting);
+        let losses = self.losses.get_or_insert(Losses {
+            unconfirmed: None,
+            restore_floor: if before.restored {
+                setting.floor
+            } else {
+                before.floor
+            },
+        });
+        let after = losses
+            .unconfirmed
+            .map_or(before.wall, |earlier| earlier.after);
+        losses.unconfirmed = Some(Loss { after, op });
+    }
+
     /// Executes an entry's time, and returns the entry's context at level 0.
     pub(super) fn execute(&mut self, op: OpNumber, entry: &Entry) -> Context {
         if entry.is_clock()
             && !entry.is_fragment()
-            && let Ok(Setting { offset_ms, floor }) = postcard::from_bytes(&entry.op)
+            && let Ok((setting, event)) = postcard::take_from_bytes(&entry.op)
         {
-            let settings = self.settings_mut();
-            (settings.offset_ms, settings.restored) = (offset_ms, false);
-            let floor = floor.min(HIGHEST_FLOOR);
-            if floor > op.0 + settings.shift {
-                (settings.floor, settings.shift) = (floor, floor - op.0);
+            match (postcard::from_bytes(event), &mut self.losses) {
+                (Ok(LossEvent::Lost), _) => self.record_loss(op, setting),
+                (Ok(LossEvent::Confirmed(op)), Some(losses)) => {
+                    losses.unconfirmed.take_if(|loss| loss.op == op);
+                }
+                (Ok(LossEvent::Confirmed(_)), None) => {}
+                (Err(_), _) => self.set(op, setting),
             }
         }
         self.time = entry.time;
@@ -141,6 +226,9 @@ impl LogClock {
             op: OpNumber(op.0 + settings.shift),
             elapsed: entry.time.0,
             floor: settings.floor,
+            restore_floor: self
+                .losses
+                .map_or(settings.floor, |losses| losses.restore_floor),
             ..Context::new(op, entry.client, settings.wall)
         }
     }

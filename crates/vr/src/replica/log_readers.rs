@@ -103,16 +103,14 @@ impl<S: StateMachine> Replica<S> {
         if readers.len() < MOST_READERS {
             readers.insert(reader.0, (durable, now.plus(TIMEOUT)));
         }
-        let digest = self.log.digest_at(self.commit);
+        let op = self.stable_commit();
+        let digest = self.log.digest_at(op);
         let digest = digest.expect("the commit number is in the log");
         let leads = self.is_serving_primary() && self.led_lately();
         GroupReply::Log(LogReply {
             epoch: self.epoch.number,
             base: self.log.base(),
-            commit: LogEnd {
-                op: self.commit,
-                digest,
-            },
+            commit: LogEnd { op, digest },
             primary_op: leads.then(|| self.log.op()),
             chunk: after.and_then(|after| self.committed_after(after)),
         })
@@ -130,7 +128,11 @@ impl<S: StateMachine> Replica<S> {
 
     fn committed_after(&self, after: OpNumber) -> Option<LogChunk> {
         let end_at = |op| self.log.digest_at(op).map(|digest| LogEnd { op, digest });
-        let count = self.commit.0.checked_sub(after.0).filter(|it| *it > 0)?;
+        let count = self
+            .stable_commit()
+            .0
+            .checked_sub(after.0)
+            .filter(|it| *it > 0)?;
         let after = end_at(after)?;
         let count = usize::try_from(count).unwrap_or(usize::MAX);
         let entries = self.log.batch(after.op, CHUNK_BYTES, count);

@@ -5,6 +5,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::Replica;
+use super::adaptive::SyncRequest;
 use super::client_table::Bounds;
 use super::fast_path::Held;
 use super::grants::Grants;
@@ -369,7 +370,10 @@ impl<S: StateMachine> Replica<S> {
         if !kept(Rule::AnyDisksDecide) {
             decided = decided.min(self.durable());
         }
-        let acked = |holder: ReplicaId| self.peers[holder.index()].acked;
+        if self.config.is_adaptive() {
+            decided = self.decide_with_receipts(decided);
+        }
+        let acked = |holder: ReplicaId| self.peers[holder.index()].holds();
         decided = self.primary.grants.limit(self.now, decided, acked);
         if decided == self.log.op() && self.is_closing() && !self.next_group_has_change() {
             decided = OpNumber(decided.0 - 1);
@@ -440,7 +444,12 @@ impl<S: StateMachine> Replica<S> {
                 Reply::NotRead
             } else if entry.is_clock() {
                 self.machine.advance(&context);
+                self.end_sessions_if_lost(op);
                 Reply::NotRead
+            } else if entry.is_read()
+                && let Some(request) = SyncRequest::decode(&entry.op)
+            {
+                self.sync_reply(request)
             } else if entry.is_read() {
                 // Only the primary's client needs the result, and a read belongs to no session.
                 let result = answers.then(|| self.machine.read_at(context.elapsed, &entry.op));
@@ -597,6 +606,9 @@ impl<S: StateMachine> Replica<S> {
         let (view, op, commit) = (prepare.view, prepare.last(), prepare.commit);
         self.append_missing(prepare);
         let last_op = self.durable();
+        if self.gives_receipts() && op > last_op {
+            self.send_held(op);
+        }
         // A chunk of state transfer may end anywhere, so the acknowledgement is about the whole
         // log.
         let op = if transferred { last_op } else { op };

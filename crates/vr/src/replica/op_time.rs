@@ -3,7 +3,7 @@
 
 use super::Replica;
 use super::delegation::OpClock;
-use super::log_clock::Setting;
+use super::log_clock::{LossEvent, Setting};
 use crate::ids::{Time, UnixTime};
 use crate::message::Entry;
 use crate::rules::{Rule, kept};
@@ -178,6 +178,16 @@ impl<S: StateMachine> Replica<S> {
     pub(super) fn kernel_gave_time(&mut self, time: UnixTime) {
         if !self.uses_elapsed_clock() {
             self.op_time.saw(time, self.now);
+        }
+    }
+
+    /// The clock entry for this event. Its wall time is the present one.
+    pub(super) fn loss_entry(&mut self, event: LossEvent) -> Entry {
+        let time = self.time_of_next();
+        let wall = self.op_time.wall_at(self.now).unwrap_or(time);
+        Entry {
+            time,
+            ..Setting::entry_for(event, difference(wall, time), wall)
         }
     }
 

@@ -9,7 +9,7 @@ use core::hash::{Hash, Hasher};
 use super::requests::Asker;
 use super::saved::Tail;
 use super::stored::StoredCheckpoint;
-use crate::effect::{Effect, FastPathCommand, Note, Promise, Write};
+use crate::effect::{Effect, FastPathCommand, Note, Promise, TailWrite, Write};
 use crate::epoch::Epoch;
 use crate::ids::{ReplicaId, View};
 use crate::message::{Message, Reply};
@@ -59,6 +59,11 @@ impl Output {
     /// Changes the log on disk.
     pub(super) fn write(&mut self, write: Write) {
         self.0.push(Effect::Write(write));
+    }
+
+    /// Changes the copy of the log's tail.
+    pub(super) fn copy_tail(&mut self, write: TailWrite) {
+        self.0.push(Effect::CopyTail(write));
     }
 
     /// Has an outvoted state written to a backup file.

@@ -150,7 +150,7 @@ impl<S: StateMachine> Replica<S> {
     #[must_use]
     pub fn voters_with(&self, op: OpNumber) -> u16 {
         let has_it = |voter: &ReplicaId| {
-            self.members.is_other(*voter) && self.peers[voter.index()].acked >= op
+            self.members.is_other(*voter) && self.peers[voter.index()].holds() >= op
         };
         (self.members.voters().filter(has_it)).fold(0, |set, voter| set | 1 << voter.0)
     }

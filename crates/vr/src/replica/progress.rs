@@ -34,7 +34,7 @@ impl<S: StateMachine> Replica<S> {
     #[must_use]
     pub fn is_catching_up(&self) -> bool {
         let is_backup = self.status == Status::Normal && !self.is_primary();
-        is_backup && (self.rejoins || self.fetched_bytes().is_some())
+        is_backup && (self.rejoins || self.is_incomplete() || self.fetched_bytes().is_some())
     }
 
     /// A backup that has lacked a committed op for `Timing::starved` has fallen behind.

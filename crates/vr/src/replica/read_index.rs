@@ -2,12 +2,15 @@
 
 use super::Replica;
 use crate::ids::{OpNumber, ReplicaId, Time, View};
-use crate::message::{GetReadIndex, ReadIndex, Receipt};
+use crate::message::{GetReadIndex, Prepare, ReadIndex, Receipt};
 use crate::rules::{Rule, kept};
 use crate::state_machine::StateMachine;
 
 /// Holders get a new commit number after so many nanoseconds, unless a Prepare has brought it.
 const COMMIT_DELAY: u64 = 300_000;
+
+/// A holder's receipt is late so many nanoseconds after a round trip.
+const RESEND_MARGIN: u64 = 1_000_000;
 
 impl<S: StateMachine> Replica<S> {
     pub(super) fn leads_view(&self, view: View) -> bool {
@@ -108,11 +111,56 @@ impl<S: StateMachine> Replica<S> {
 
     pub(super) fn grants_deadline(&self) -> Option<Time> {
         let resigns = self.primary.resigns.map(|_| self.now);
-        self.primary.grants.deadline().or(resigns)
+        let resends = self.next_resend_to_holder().map(|(at, ..)| at);
+        Time::earliest(&[self.primary.grants.deadline().or(resigns), resends])
+    }
+
+    /// When, to which holder and after which op a Prepare is due again. Ordinary resends allow for a sync, which a holder's receipt
+    /// doesn't need.
+    fn next_resend_to_holder(&self) -> Option<(Time, ReplicaId, OpNumber)> {
+        let due = self.primary.grants.awaited().map(|(to, received, since)| {
+            let peer = &self.peers[to.index()];
+            (
+                since.plus(peer.round_trip.nanoseconds() + RESEND_MARGIN),
+                to,
+                received.max(peer.holds()),
+            )
+        });
+        due.min().filter(|_| self.on_disk())
+    }
+
+    fn resend_to_holders(&mut self) {
+        while let Some((_, to, has)) = self
+            .next_resend_to_holder()
+            .filter(|(at, ..)| *at <= self.now)
+        {
+            self.primary.grants.resent(to);
+            let (after, limits) = (has.max(self.commit), &self.config.limits);
+            let entries = self.log.batch(after, limits.batch_bytes, limits.batch_ops);
+            // A long op is more likely on its way than lost.
+            if entries
+                .first()
+                .is_some_and(|entry| entry.op.len() <= limits.batch_bytes)
+                && !self.silent()
+            {
+                let (view, commit, sign) = (self.view, self.commit, self.next_sign());
+                self.out.send(
+                    to,
+                    Prepare {
+                        view,
+                        sign,
+                        first: after.next(),
+                        commit,
+                        entries,
+                    },
+                );
+            }
+        }
     }
 
     /// Does what has waited for leases to end. Returns whether this primary resigns.
     pub(super) fn tick_grants(&mut self) -> bool {
+        self.resend_to_holders();
         let grants = &self.primary.grants;
         if grants.deadline().is_some_and(|at| at <= self.now) {
             self.advance_commit();

@@ -195,6 +195,7 @@ impl<S: StateMachine> Replica<S> {
     pub(super) fn recovered(&mut self, view: View) {
         self.promise(view);
         self.rejoins = true;
+        self.adaptive.flag.learn_end(self.log.op());
         self.recovery = Recovering::new(self.members);
         self.follow(view);
     }

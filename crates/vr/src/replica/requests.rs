@@ -79,6 +79,7 @@ pub(super) struct Primary {
     pub(super) lease_until: Time,
     pub(super) renewals: Renewals,
     pub(super) grants: Grants,
+    pub(super) policy: super::adaptive::Policy,
     /// It resigns when those have ended.
     pub(super) resigns: Option<Leaving>,
     /// When this replica began to lead.
@@ -379,7 +380,7 @@ impl<S: StateMachine> Replica<S> {
         (self.primary.queued_registrations, self.primary.resolving) = (0, None);
         self.primary.awaits_commits = false;
         let logged: Vec<Entry> = self.log.entries_after(self.commit).cloned().collect();
-        let waiting = logged.iter().filter(|it| !it.is_clock()).chain(&queue);
+        let waiting = logged.iter().chain(&queue).filter(|it| !it.is_clock());
         let waiting = waiting.map(|entry| (entry.client, entry.request));
         for (client, request) in waiting.chain(held.into_keys()) {
             self.send_away(self.asker(client, request), Reply::Unavailable);

@@ -54,6 +54,12 @@ impl<S: StateMachine> Replica<S> {
         };
         (self.primary.resolving, self.primary.awaits_commits) = (None, false);
         self.primary.dequeue();
+        if self.config.is_adaptive() && self.machine.needs_disk(&entry.op) {
+            // The resolved ops needn't show that. The last of them takes effect.
+            self.primary
+                .policy
+                .on_barrier(OpNumber(self.log.op().0 + ops.len().max(1) as u64));
+        }
         let time = match kept(Rule::ResolvedAtItsTime) {
             true => time,
             false => self.time_of_next(),

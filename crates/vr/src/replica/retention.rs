@@ -165,6 +165,9 @@ impl<S: StateMachine> Replica<S> {
     /// A checkpoint is of no use to a peer without the log after it, so it goes with its next entry.
     pub(super) fn drop_first_entry(&mut self) {
         let base = self.log.base().next();
+        if base > self.disk.written {
+            self.write_deferred();
+        }
         self.log.trim(base);
         self.checkpoint.take_if(|it| it.op < base);
         self.pinned.take_if(|it| it.op < base);

@@ -134,7 +134,7 @@ impl<S: StateMachine> Replica<S> {
         }
         let is_fast = |voter: &ReplicaId| {
             self.reported_wait_ns(*voter).is_none()
-                && self.peers[voter.index()].acked >= self.commit
+                && self.peers[voter.index()].acked >= self.synced_commit()
                 && self.follows(*voter, self.patience())
         };
         let fast = self.members.voters().filter(is_fast).count();

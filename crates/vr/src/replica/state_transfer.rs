@@ -376,6 +376,7 @@ impl<S: StateMachine> Replica<S> {
         let op = self.log.op();
         let target = self.transfer.as_ref().and_then(|transfer| transfer.target);
         self.learned_commit > op
+            || self.adaptive.flag.wants_more_than(op)
             || !self.early.is_empty()
             || target.is_some_and(|target| target.op > op)
     }
@@ -467,6 +468,9 @@ impl<S: StateMachine> Replica<S> {
             return;
         };
         if transfer.purpose == Purpose::CatchUp {
+            if from == primary {
+                self.adaptive.flag.learn_end(op);
+            }
             if transfer.from_backup && from != primary && entries.is_empty() {
                 // This backup has no more than is here.
                 transfer.from = primary;

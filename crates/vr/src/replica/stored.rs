@@ -22,13 +22,14 @@ pub struct Stored {
     checkpoint: Option<StoredCheckpoint>,
     backlog: Option<Arc<dyn Backlog>>,
     is_unverified: bool,
+    dirty: Option<View>,
     committed: Option<LogEnd>,
 }
 
 impl Hash for Stored {
     fn hash<H: Hasher>(&self, state: &mut H) {
         (self.last_normal, &self.log, &self.checkpoint).hash(state);
-        (self.is_unverified, self.committed).hash(state);
+        (self.is_unverified, self.dirty, self.committed).hash(state);
     }
 }
 
@@ -138,6 +139,7 @@ impl Stored {
             checkpoint: None,
             backlog: None,
             is_unverified: false,
+            dirty: None,
             committed: None,
         }
     }
@@ -191,6 +193,12 @@ impl Stored {
     #[must_use]
     pub fn is_unverified(&self) -> bool {
         self.is_unverified
+    }
+
+    /// Whether the log may lack ops for which its replica gave receipts (rule 51). Entering a later view ends that.
+    #[must_use]
+    pub fn is_incomplete(&self) -> bool {
+        self.dirty == Some(self.last_normal)
     }
 
     /// The replica knew a log with this end to be committed. That counts if this log has it (rule 43).
@@ -248,6 +256,10 @@ impl Stored {
                 }
                 (self.last_normal, self.is_unverified) = (view, false);
                 self.append(entries, digest)
+            }
+            Write::Dirty(view) => {
+                self.dirty = view;
+                Ok(())
             }
             Write::Marker(write) => {
                 match write {

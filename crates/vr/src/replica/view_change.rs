@@ -10,6 +10,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::Replica;
+use super::adaptive::Verdict;
 use super::doubt::Doubt;
 use super::fast_path::AfterFence;
 use super::replica_set::ReplicaSet;
@@ -54,6 +55,8 @@ pub(super) struct ViewChange {
     pub(super) votes: Vec<Option<DoViewChange>>,
     /// The new primary has chosen a log.
     pub(super) chosen: bool,
+    /// That log may lack acknowledged ops (rule 53).
+    has_loss: bool,
     pub(super) again_at: Time,
     pub(super) give_up_at: Time,
 }
@@ -72,6 +75,7 @@ impl ViewChange {
             announced: false,
             votes: members.each(None),
             chosen: false,
+            has_loss: false,
             again_at: Time(0),
             give_up_at: Time(0),
         }
@@ -197,6 +201,8 @@ impl<S: StateMachine> Replica<S> {
         if self.status == Status::Normal && self.members.leads(self.last_normal) {
             self.turn_away();
         }
+        self.write_deferred();
+        self.adaptive.gives_receipts = false;
         self.status = Status::ViewChange;
         self.end_reads();
         self.learned_commit = self.commit;
@@ -301,6 +307,7 @@ impl<S: StateMachine> Replica<S> {
             log: self.log.end(),
             commit: self.commit,
             is_unverified: self.disk.is_unverified,
+            is_incomplete: self.is_incomplete(),
         }
     }
 
@@ -344,13 +351,12 @@ impl<S: StateMachine> Replica<S> {
             return;
         }
         let own = (self.members.own(), self.own_vote());
-        // Rule 42: a committed op is in one of f + 1 verified logs, and in one of all logs.
         let all = votes.clone().chain([own]);
-        let unverified = all.clone().filter(|(_, vote)| vote.is_unverified).count();
-        let count = all.count();
-        if unverified > 0 && count - unverified <= wanted && count < self.members.count() {
+        let verdict = Verdict::of(self.members, all.clone());
+        if verdict == Verdict::Wait {
             return;
         }
+        self.view_change.has_loss = verdict == Verdict::StartWithLoss;
         let rank = |(_, vote): &(ReplicaId, DoViewChange)| {
             if !kept(Rule::LastNormalViewDecides) {
                 return (View(0), vote.log.op);
@@ -366,7 +372,11 @@ impl<S: StateMachine> Replica<S> {
         });
         let commits = votes.map(|(_, vote)| vote.commit);
         let commit = commits.fold(self.commit, OpNumber::max);
-        let (from, DoViewChange { log, .. }) = best;
+        // A replica that was joining the last view may have the only durable checkpoint of ops that receipts committed.
+        let ahead =
+            all.filter(|(_, vote)| self.view_change.has_loss && vote.commit > best.1.log.op);
+        let (from, DoViewChange { log, .. }) =
+            ahead.max_by_key(|(_, vote)| vote.commit).unwrap_or(best);
         if commit > log.op {
             let text = "a committed op is in no log of the quorum: this view can't start";
             return self.out.warn(text);
@@ -382,6 +392,9 @@ impl<S: StateMachine> Replica<S> {
     /// The new view's log is here: its primary begins.
     pub(super) fn lead(&mut self, commit: OpNumber) {
         self.learned_commit = self.learned_commit.max(commit);
+        if self.view_change.has_loss {
+            self.record_loss();
+        }
         self.enter_normal(self.promised);
         self.begin_primary();
     }
@@ -479,6 +492,9 @@ impl<S: StateMachine> Replica<S> {
         let unverified = match self.disk.is_unverified {
             true => {
                 "; its log is a copy or has no marker, and may lack acknowledged ops, so the view needs a quorum of others, or all voters"
+            }
+            false if self.is_incomplete() => {
+                "; it crashed with unsynced writes, so the view needs replicas that didn't, or all voters"
             }
             false => "",
         };

@@ -118,6 +118,7 @@ impl Random<'_> {
                 let last_normal = View(self.number());
                 Message::DoViewChange(DoViewChange {
                     is_unverified: last_normal.0 % 4 == 3,
+                    is_incomplete: last_normal.0 % 3 == 2,
                     view,
                     last_normal,
                     log: LogEnd { op, digest },

@@ -496,6 +496,7 @@ fn rule_12_what_is_here_of_a_checkpoint_outlives_its_source_and_its_view() {
         2,
         Message::DoViewChange(DoViewChange {
             is_unverified: false,
+            is_incomplete: false,
             view: View(1),
             last_normal: View(0),
             log: LogEnd {

@@ -430,6 +430,7 @@ pub(crate) fn start_view(view: u64, commit: u64, log: &[Entry]) -> Message {
 pub(crate) fn do_view_change(view: u64, last_normal: u64, commit: u64, log: &[Entry]) -> Message {
     Message::DoViewChange(DoViewChange {
         is_unverified: false,
+        is_incomplete: false,
         view: View(view),
         last_normal: View(last_normal),
         log: log_end(log),

@@ -5,9 +5,9 @@
 
 use electrode_vr::message::{
     Alive, AliveOk, Bootstrap, CheckpointChunk, Commit, DoViewChange, GetCheckpoint, GetReadIndex,
-    GetState, Hello, HelloOk, LogEnd, NewEpoch, NewState, PreVote, PreVoteOk, PrepareOk, ReadIndex,
-    Receipt, Recovery, RecoveryResponse, Renew, RenewOk, Resign, StartView, StartViewChange,
-    StateDigests,
+    GetState, Hello, HelloOk, LogEnd, NewEpoch, NewState, PreVote, PreVoteOk, PrepareHeld,
+    PrepareOk, ReadIndex, Receipt, Recovery, RecoveryResponse, Renew, RenewOk, Resign, StartView,
+    StartViewChange, StateDigests, SyncPolicy,
 };
 use electrode_vr::{
     Digest, Epoch, LifeSign, Message, Nonce, OpNumber, Past, Prepare, UnixTime, View, each_message,
@@ -220,19 +220,20 @@ impl Form for DoViewChange {
         let writer = writer.view(self.view).op(self.log.op).commit(self.commit);
         // A release that can't weigh an unverified vote refuses the longer body.
         let writer = writer.body(&(self.last_normal, self.log.digest));
-        match self.is_unverified {
-            true => writer.body(&1_u8),
-            false => writer,
+        match u8::from(self.is_unverified) | u8::from(self.is_incomplete) << 1 {
+            0 => writer,
+            flags => writer.body(&flags),
         }
     }
 
     fn read(fields: &Fields, body: &[u8]) -> Result<DoViewChange, DecodeError> {
         let ((last_normal, digest), rest) = part(body)?;
-        if !matches!(rest, [] | [1]) {
+        if !matches!(rest, [] | [1..=3]) {
             return Err(DecodeError::Body);
         }
         Ok(DoViewChange {
-            is_unverified: !rest.is_empty(),
+            is_unverified: matches!(rest, [1 | 3]),
+            is_incomplete: matches!(rest, [2 | 3]),
             view: fields.view,
             last_normal,
             log: log_end(fields.op, digest),
@@ -532,6 +533,30 @@ impl Form for Receipt {
             view: fields.view,
             nonce: fields.nonce,
             op: fields.op,
+        })
+    }
+}
+
+impl Form for PrepareHeld {
+    fn write<'a>(&self, writer: Writer<'a>) -> Writer<'a> {
+        self.0.write(writer)
+    }
+
+    fn read(fields: &Fields, body: &[u8]) -> Result<PrepareHeld, DecodeError> {
+        PrepareOk::read(fields, body).map(PrepareHeld)
+    }
+}
+
+impl Form for SyncPolicy {
+    fn write<'a>(&self, writer: Writer<'a>) -> Writer<'a> {
+        writer.view(self.view).op(self.received).body(&self.syncing)
+    }
+
+    fn read(fields: &Fields, body: &[u8]) -> Result<SyncPolicy, DecodeError> {
+        Ok(SyncPolicy {
+            view: fields.view,
+            syncing: whole(body)?,
+            received: fields.op,
         })
     }
 }

@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 
 use electrode_vr::message::{
     Alive, AliveOk, Bootstrap, CheckpointChunk, Commit, DoViewChange, GetCheckpoint, GetReadIndex,
-    GetState, Hello, HelloOk, LogEnd, NewEpoch, NewState, PreVote, PreVoteOk, PrepareOk, ReadIndex,
-    Receipt, Recovery, RecoveryResponse, Renew, RenewOk, Resign, StartView, StartViewChange,
-    StateDigests,
+    GetState, Hello, HelloOk, LogEnd, NewEpoch, NewState, PreVote, PreVoteOk, PrepareHeld,
+    PrepareOk, ReadIndex, Receipt, Recovery, RecoveryResponse, Renew, RenewOk, Resign, StartView,
+    StartViewChange, StateDigests, SyncPolicy, Syncing,
 };
 use electrode_vr::{
     ClientId, Digest, Entry, Epoch, GroupId, LifeSign, Member, Message, Nonce, OpNumber, Past,
@@ -301,6 +301,7 @@ fn packets() -> Vec<(&'static str, Envelope, Packet)> {
             "do-view-change",
             message(Message::DoViewChange(DoViewChange {
                 is_unverified: false,
+                is_incomplete: false,
                 view,
                 last_normal: View(5),
                 log: LogEnd { op, digest },
@@ -485,6 +486,29 @@ fn packets() -> Vec<(&'static str, Envelope, Packet)> {
             })),
         ),
         ("receipt", message(Receipt { view, nonce, op }.into())),
+        (
+            "prepare-held",
+            message(
+                PrepareHeld(PrepareOk {
+                    view,
+                    op: OpNumber(8),
+                    last_op: OpNumber(9),
+                    sign: LifeSign(77),
+                })
+                .into(),
+            ),
+        ),
+        (
+            "sync-policy",
+            message(
+                SyncPolicy {
+                    view,
+                    syncing: Syncing::Deferred,
+                    received: OpNumber(9),
+                }
+                .into(),
+            ),
+        ),
         (
             "status-reply",
             Packet::StatusReply {

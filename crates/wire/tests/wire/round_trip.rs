@@ -5,9 +5,9 @@ mod body;
 
 use electrode_vr::message::{
     Alive, AliveOk, Bootstrap, CheckpointChunk, Commit, DoViewChange, GetCheckpoint, GetReadIndex,
-    GetState, Hello, HelloOk, LogEnd, NewEpoch, NewState, PreVote, PreVoteOk, PrepareOk, ReadIndex,
-    Receipt, Recovery, RecoveryResponse, Renew, RenewOk, Resign, StartView, StartViewChange,
-    StateDigests,
+    GetState, Hello, HelloOk, LogEnd, NewEpoch, NewState, PreVote, PreVoteOk, PrepareHeld,
+    PrepareOk, ReadIndex, Receipt, Recovery, RecoveryResponse, Renew, RenewOk, Resign, StartView,
+    StartViewChange, StateDigests, SyncPolicy, Syncing,
 };
 use electrode_vr::{
     ClientId, Digest, Entry, Epoch, GroupId, LifeSign, Message, Nonce, OpNumber, Past, Prepare,
@@ -124,7 +124,7 @@ fn message() -> impl Strategy<Value = Message> {
         1 => (view(), op(), sign()).prop_map(|(view, op, sign)| Message::Resign(Resign { view, op, sign })),
         1 => view().prop_map(|view| Message::StartViewChange(StartViewChange { view })),
         1 => (view(), view(), op(), op(), digest(), any::<bool>()).prop_map(
-            |(view, last_normal, op, commit, digest, is_unverified)| Message::DoViewChange(DoViewChange { is_unverified, view, last_normal, log: LogEnd { op, digest }, commit })),
+            |(view, last_normal, op, commit, digest, is_unverified)| Message::DoViewChange(DoViewChange { is_unverified, is_incomplete: digest.0 % 2 == 1, view, last_normal, log: LogEnd { op, digest }, commit })),
         1 => (view(), op(), op(), digest(), sign()).prop_map(
             |(view, op, commit, digest, sign)| Message::StartView(StartView { sign, view, log: LogEnd { op, digest }, commit })),
         1 => (view(), nonce(), op(), sign()).prop_map(
@@ -154,6 +154,8 @@ fn message() -> impl Strategy<Value = Message> {
             |(version, samples)| Message::StateDigests(StateDigests { version, samples })),
         1 => (view(), sign()).prop_map(|(view, sign)| Renew { view, sign }.into()),
         1 => (view(), sign()).prop_map(|(view, sign)| RenewOk { view, sign }.into()),
+        1 => (view(), sign(), 0..1_u64 << 40).prop_map(|(view, sign, op)| PrepareHeld(PrepareOk { view, op: OpNumber(op / 2), last_op: OpNumber(op), sign }).into()),
+        1 => (view(), 0..3_usize, 0..1_u64 << 40).prop_map(|(view, at, op)| SyncPolicy { view, syncing: [Syncing::BeforeReply, Syncing::Eager, Syncing::Deferred][at], received: OpNumber(op) }.into()),
         1 => (view(), nonce(), time(), any::<bool>()).prop_map(
             |(view, nonce, sent, wants_lease)| GetReadIndex { view, nonce, sent, wants_lease }.into()),
         1 => (view(), nonce(), time(), proptest::option::of(op()), any::<(u64, u64)>()).prop_map(

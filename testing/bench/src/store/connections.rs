@@ -25,7 +25,7 @@ pub(super) struct Steps {
 /// Connections that each send one step after the other; each is a slot.
 pub(super) struct Connections {
     /// The stream, and the bytes of the replies that have come.
-    all: Vec<(TcpStream, usize)>,
+    all: Vec<(Stream, usize)>,
     steps: Steps,
     next: usize,
     /// The number of steps that were answered.
@@ -36,10 +36,30 @@ pub(super) struct Connections {
     buffer: Vec<u8>,
 }
 
+/// A connection with or without TLS.
+#[derive(Debug)]
+pub(super) struct Stream { pub(super) socket: TcpStream, pub(super) tls: Option<Box<rustls::ClientConnection>> }
+
+impl From<TcpStream> for Stream { fn from(socket: TcpStream) -> Stream { Stream { socket, tls: None } } }
+
+impl Read for Stream {
+fn read(&mut self, bytes: &mut [u8]) -> std::io::Result<usize> {
+match &mut self.tls { Some(tls) => rustls::Stream::new(&mut **tls, &mut self.socket).read(bytes), None => self.socket.read(bytes) }
+}
+}
+
+impl Write for Stream {
+fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+match &mut self.tls { Some(tls) => rustls::Stream::new(&mut **tls, &mut self.socket).write(bytes), None => self.socket.write(bytes) }
+}
+
+fn flush(&mut self) -> std::io::Result<()> { self.socket.flush() }
+}
+
 impl Connections {
-    pub(super) fn new(streams: Vec<TcpStream>, steps: Steps) -> Result<Connections> {
+    pub(super) fn new(streams: Vec<impl Into<Stream>>, steps: Steps) -> Result<Connections> { let streams: Vec<Stream> = streams.into_iter().map(Into::into).collect();
         let epoll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
-        for (slot, stream) in (0..).zip(&streams) {
+        for (slot, Stream { socket: stream, .. }) in (0..).zip(&streams) {
             stream.set_nodelay(true)?;
             // Otherwise closed connections would use up the ports.
             rustix::net::sockopt::set_socket_linger(stream, Some(std::time::Duration::ZERO))?;

@@ -25,7 +25,7 @@ use crate::network::{Link, Network};
 use crate::peers::Peers;
 use crate::state::resident_kib;
 
-const PORT: u16 = 6379;
+pub(super) const PORT: u16 = 6379;
 const TLS_PORT: u16 = 6380;
 
 /// A single peer on the clients' host.
@@ -164,7 +164,7 @@ pub(super) fn command(words: &[&str]) -> String {
 }
 
 /// The peer's program and its version; `None` if there is none.
-fn peer() -> Option<(&'static str, String)> {
+pub(super) fn peer() -> Option<(&'static str, String)> {
     PEERS.into_iter().find_map(|program| {
         let output = Command::new(program).arg("--version").output().ok()?;
         let text = String::from_utf8_lossy(&output.stdout);

@@ -55,12 +55,14 @@ pub(super) fn remembered(acked: &Acked, now: &Snapshot, node: usize) -> Verdict 
 /// A program's ack may leave late, but covers no more than the log had when the view ended at this
 /// replica.
 pub(super) fn by_kernel(life: &Life, process: Seen<'_>, message: &Message, node: usize) -> Verdict {
-    let Message::PrepareOk(PrepareOk {
-        view, op, last_op, ..
-    }) = *message
+    let (Message::PrepareOk(ack) | Message::PrepareHeld(electrode_vr::message::PrepareHeld(ack))) =
+        *message
     else {
         return Err(format!("the kernel of replica {node} sends {message:?}"));
     };
+    let PrepareOk {
+        view, op, last_op, ..
+    } = ack;
     if op > last_op {
         return Err(format!(
             "the kernel of replica {node} acknowledges op {op}, newest {last_op}"

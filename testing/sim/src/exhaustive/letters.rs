@@ -247,6 +247,9 @@ fn stale(message: &Message) -> Stale {
         | Message::GetReadIndex(_)
         | Message::ReadIndex(_)
         | Message::Receipt(_) => unreachable!("replicas without settings have no leases"),
+        Message::PrepareHeld(_) | Message::SyncPolicy(_) => {
+            unreachable!("no replica here is adaptive")
+        }
     }
 }
 

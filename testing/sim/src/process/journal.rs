@@ -148,6 +148,7 @@ fn record_bytes(write: &Write) -> u64 {
         }
         Write::Checkpoint(_) | Write::Installed(_) | Write::Required(_) => 2 * HEADER,
         Write::Marker(_) => 0,
+        Write::Dirty(_) => HEADER,
     }
 }
 
@@ -452,8 +453,11 @@ impl Journal {
                 self.fetched.take() <= Some(self.writer.checkpointer().durable),
                 "a log is entered before the checkpoint that it follows is durable"
             ),
-            Write::Append { .. } | Write::Checkpoint(_) | Write::Required(_) | Write::Marker(_) => {
-            }
+            Write::Append { .. }
+            | Write::Checkpoint(_)
+            | Write::Required(_)
+            | Write::Marker(_)
+            | Write::Dirty(_) => {}
         }
         Ok(())
     }

@@ -12,7 +12,7 @@ use electrode_fastpath::abi::MESSAGE_BYTES;
 use electrode_fastpath::host::Host as FastPath;
 use electrode_vr::{
     Effect, Epoch, FastPathCommand, GroupId, Input, LogEnd, Message, Nonce, Note, OpNumber,
-    Prepare, Promise, ReplicaId, SavedState, Time, UnixTime, View, Write,
+    Prepare, Promise, ReplicaId, SavedState, TailWrite, Time, UnixTime, View, Write,
 };
 use electrode_wire::admission::Refusal;
 use electrode_wire::pack::{datagrams, join, may_join, unpack};
@@ -277,6 +277,23 @@ impl Storage for Simulated<'_, '_> {
             .map_err(disk_failed)
     }
 
+    fn copy_tail(&mut self, write: TailWrite) -> bool {
+        let (files, copy) = (&self.around.disk.tail, &mut self.equipment.tail);
+        match write {
+            TailWrite::Begin(_, view) => {
+                *copy = electrode_journal::TailCopy::begin(files.clone(), view).ok()
+            }
+            // Now and then the shared memory is full.
+            TailWrite::Append(..) if self.around.may_die && self.around.random.rarely(500) => {
+                *copy = None
+            }
+            TailWrite::Append(append, durable) => {
+                drop(copy.take_if(|copy| copy.append(&append, durable).is_err()))
+            }
+        }
+        copy.is_some()
+    }
+
     fn settled(&mut self) -> Result<bool, End> {
         let equipment = &mut *self.equipment;
         let journal = equipment.journal.as_mut().map(Journal::settled).transpose();
@@ -472,6 +489,7 @@ impl Observer<Ledger> for Simulated<'_, '_> {
             | Effect::Members(_)
             | Effect::Removed { .. }
             | Effect::SaveOutvoted(..)
+            | Effect::CopyTail(_)
             | Effect::Unfit(_) => {}
         }
         Ok(())

@@ -101,20 +101,24 @@ impl World {
                 return None;
             }
         };
-        let (stored, resumed) = match opened {
+        let (mut stored, resumed) = match opened {
             Opened::Empty => (None, false),
             Opened::Abandoned(stored) => (Some(stored), false),
             Opened::Resumed(found) => (Some(found.stored), true),
         };
         let disk = &mut self.machines[node].disk;
-        let log = log.within(&self.plan.limits);
+        let mut log = log.within(&self.plan.limits);
+        let verdict = disk.book.found(stored.as_ref());
+        if let Some(stored) = &mut stored {
+            (log.complete_from(disk.tail.clone(), stored)).expect("the disk was repaired");
+            disk.book.completed(stored);
+        }
         let mut journal = Journal::new(
             log,
             disk.volume.clone(),
             self.plan.disk_delay,
             disk.slowness,
         );
-        let verdict = disk.book.found(stored.as_ref());
         let verdict = verdict.and_then(|()| disk.log_survives_power_cut());
         self.checks.read_back(node, verdict);
         if self.random.chance(500) {
@@ -387,6 +391,11 @@ impl World {
     pub(crate) fn power_off(&mut self, node: usize, restart_after: u64) {
         self.fault(Some(node), || "loses its power".to_owned());
         self.machines[node].disk.lose_power(&mut self.random);
+        if self.plan.loses_tails {
+            let disk = &mut self.machines[node].disk;
+            self.checks.adaptive.may_report |=
+                !std::mem::take(&mut disk.tail).disk().seen.is_empty();
+        }
         self.machines[node].clock.offset = Clock::begin(&mut self.random);
         self.crash(node, Some(restart_after));
         if self.plan.disk_faults && !self.calm && self.random.chance(300) {
@@ -537,6 +546,10 @@ impl World {
             return;
         }
         let disk = &mut self.machines[node].disk;
+        // Incomplete replicas wait for all voters, and one without its log has no vote.
+        if self.plan.loses_tails || !disk.tail.disk().seen.is_empty() {
+            return;
+        }
         // A second damage might destroy the only witness of the first.
         if disk.damaged || disk.book.is_unverified {
             return;

@@ -304,7 +304,9 @@ impl World {
     /// Keeps an ack back: the latest ones for each replica arrive later. Returns whether the frame
     /// is an ack.
     fn kept_back(&mut self, to: Host, frame: &[u8]) -> bool {
-        let ack = kind_of(frame) == Some(Kind::PrepareOk as u8);
+        let ack = [Kind::PrepareOk, Kind::PrepareHeld]
+            .iter()
+            .any(|kind| kind_of(frame) == Some(*kind as u8));
         if let (true, Host::Replica(node)) = (ack, to) {
             let echoes = &mut self.machines[node].echoes;
             echoes.push_back(frame.to_vec());
@@ -353,7 +355,9 @@ impl World {
         let machine = &mut self.machines[node];
         let echoes = if kind == Some(Kind::RecoveryResponse as u8) {
             &mut machine.answers
-        } else if kind == Some(Kind::PrepareOk as u8) && self.random.chance(100) {
+        } else if [Some(Kind::PrepareOk as u8), Some(Kind::PrepareHeld as u8)].contains(&kind)
+            && self.random.chance(100)
+        {
             &mut machine.echoes
         } else {
             return;

@@ -2,6 +2,8 @@
 //! `cargo xtask sim --mutations` makes, has the mutation tests instead of the others.
 
 #[cfg(not(electrode_mutations))]
+mod adaptive_model;
+#[cfg(not(electrode_mutations))]
 mod exhaustive;
 #[cfg(electrode_mutations)]
 mod exhaustive_mutations;

@@ -142,6 +142,27 @@ fn run_seed(seed: u64, rule: Option<Rule>, programs: &Rc<Programs>) -> Option<Fa
             programs,
         )
         .err(),
+        Some(
+            Rule::ReceiptsNeedSpare
+            | Rule::HeldIsNotDurable
+            | Rule::FlagBeforeReceipts
+            | Rule::FlagClearedBehindOps
+            | Rule::CompleteByNonce
+            | Rule::BarrierWaitsForDisks
+            | Rule::FlagInEachFile,
+        ) => run(
+            &Plan::of(seed, 500, Acceleration::Seeded).adaptive(),
+            programs,
+        )
+        .err(),
+        Some(
+            Rule::UnwantedFlagCleared
+            | Rule::CompleteVotesNeeded
+            | Rule::TailCopied
+            | Rule::LossRecorded
+            | Rule::LossRaisesNumbers
+            | Rule::LossEndsSessions,
+        ) => electrode_sim::run_power_cuts(seed, programs).err(),
         Some(Rule::AllFilesChecked) => electrode_sim::run_vanishing_files(seed, programs).err(),
         Some(Rule::UsersConfirmedFirst) => crate::redis::revoked::run(seed, programs).err(),
         Some(Rule::RefusalTakesNoRoom) => crate::redis::disks::run(seed, programs).err(),

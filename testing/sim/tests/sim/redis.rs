@@ -276,6 +276,14 @@ macro_rules! delegate_to_machine {
             self.machine.is_ready(context, op)
         }
 
+        fn needs_disk(&self, op: &[u8]) -> bool {
+            self.machine.needs_disk(op)
+        }
+
+        fn adaptive_from_level(&self) -> u32 {
+            self.machine.adaptive_from_level()
+        }
+
         fn is_urgent(&self, op: &[u8]) -> bool {
             self.machine.is_urgent(op)
         }

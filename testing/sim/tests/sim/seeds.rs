@@ -408,3 +408,38 @@ fn clients_with_streams_leave_a_stopped_primary() {
     let (requests, replies) = streamed.fold((0, 0), |sum, it| (sum.0 + it.0, sum.1 + it.1));
     assert!(requests > 50 && replies > 10, "{requests}, {replies}");
 }
+
+#[test]
+fn groups_with_adaptive_durability_keep_their_writes_or_report_the_loss() {
+    let plan = |seed| Plan::of(seed, 500, Acceleration::Seeded).adaptive();
+    let mut reports = all_hold(plan, "--durability adaptive ", cases(60));
+    let plan = |seed| {
+        Plan::of(seed, 500, Acceleration::Seeded)
+            .reading_everywhere()
+            .observed()
+            .adaptive()
+    };
+    reports.extend(all_hold(
+        plan,
+        "--read-everywhere --observe --durability adaptive ",
+        cases(30),
+    ));
+    assert!(
+        reports
+            .iter()
+            .all(|report| report.has_loss || all_ended(report, 500))
+    );
+    assert!(
+        reports
+            .iter()
+            .any(|report| report.by_receipts > 20 && report.kernel_answers > 0)
+    );
+}
+
+#[test]
+fn groups_with_adaptive_durability_lose_writes_only_to_one_power_cut_of_all() {
+    let programs = programs();
+    let run = |seed| electrode_sim::run_power_cuts(seed, &programs).unwrap();
+    let reports: Vec<_> = (0..seeds() * 6 / 100).map(run).collect();
+    assert!(reports.iter().any(|report| report.has_loss));
+}

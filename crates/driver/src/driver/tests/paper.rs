@@ -200,7 +200,7 @@ fn name(input: &Input) -> &'static str {
         Input::Persisted { .. } => "persisted",
         Input::Disk { .. } => "disk",
         Input::OutvotedSaved => "outvoted saved",
-        Input::HandOver => "hand over",
+        Input::WriteDeferred => "write deferred", Input::HandOver => "hand over",
         Input::Flush => "flush",
         Input::FastPath(FastPathEvent::Attached) => "attached",
         Input::FastPath(FastPathEvent::Stored(_)) => "stored",

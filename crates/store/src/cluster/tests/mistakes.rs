@@ -18,7 +18,7 @@ impl Group {
     /// A new group from a backup of this one. Its first op has level 0.
     fn restored(&self) -> Group {
         let mut group = self.copy().at(level::FIRST);
-        group.context.floor += 1 << 40;
+        group.context = group.context.above(group.context.floor + (1 << 40));
         group.store.advance(&group.context);
         let (mut group, shard) = (group.at(level::CHAINS), self.cluster().shard);
         group.done(&Op::Purge);

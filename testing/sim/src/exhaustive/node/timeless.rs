@@ -336,6 +336,7 @@ impl Observer<Sequence> for Timeless<'_> {
             | Effect::Members(_)
             | Effect::Removed { .. }
             | Effect::SaveOutvoted(..)
+            | Effect::CopyTail(_)
             | Effect::Unfit(_) => {}
         }
         Ok(())

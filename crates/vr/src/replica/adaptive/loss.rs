@@ -1,0 +1,81 @@
+//! The record that a view may lack acknowledged ops (rule 53). It is a clock entry, and part of every later checkpoint.
+
+use serde::{Deserialize, Serialize};
+
+use crate::epoch::GroupReply;
+use crate::ids::{OpNumber, UnixTime};
+use crate::replica::Replica;
+use crate::replica::client_table::ClientTable;
+use crate::replica::log_clock::LossEvent;
+use crate::replica::requests::Asker;
+use crate::rules::{Rule, kept};
+use crate::state_machine::StateMachine;
+
+/// Writes may be missing, and no operator has confirmed that yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Loss {
+    /// The wall time of the last op before the first such loss. All earlier writes are there.
+    pub after: UnixTime,
+    /// The op that recorded the latest one.
+    pub op: OpNumber,
+}
+
+impl<S: StateMachine> Replica<S> {
+    /// The group's unconfirmed loss, as of the commit number.
+    #[must_use]
+    pub fn loss(&self) -> Option<Loss> {
+        self.clock.losses.and_then(|losses| losses.unconfirmed)
+    }
+
+    /// Whether the log ends with the record of a loss, committed or not.
+    #[must_use]
+    pub fn ends_with_loss(&self) -> bool {
+        let (mut clock, op) = (self.clock, self.log.op());
+        if let Some(entry) = self.log.entry(op) {
+            clock.execute(op, entry);
+        }
+        clock
+            .losses
+            .and_then(|losses| losses.unconfirmed)
+            .is_some_and(|loss| loss.op == op)
+    }
+
+    /// Ends the first log of the new view with the record, so that no replica enters the view without it.
+    pub(in crate::replica) fn record_loss(&mut self) {
+        // Nothing was ordered after the op that ends an epoch, so nothing is lost.
+        if !self.is_closing() && kept(Rule::LossRecorded) {
+            let entry = self.loss_entry(LossEvent::Lost);
+            self.log.append(entry);
+        }
+    }
+
+    /// The clock has executed this op.
+    pub(in crate::replica) fn end_sessions_if_lost(&mut self, op: OpNumber) {
+        if self.loss().is_some_and(|loss| loss.op == op) {
+            // A client's next request wouldn't follow its last one here.
+            if kept(Rule::LossEndsSessions) {
+                self.table = ClientTable::default();
+            }
+            self.out.warn(alloc::format!(
+                "too many machines failed at once before op {op}, so the last writes before it may be lost; `electrode status` \
+                 shows since when, until `electrode confirm-loss` is run"
+            ));
+        }
+    }
+
+    /// An operator confirms the loss that this op recorded. The reply names the open loss, until that is committed.
+    pub(in crate::replica) fn confirm_loss(&mut self, asker: Asker, op: OpNumber) {
+        let is_open = self.loss().is_some_and(|loss| loss.op == op);
+        if self.commit < self.primary.inherited {
+            return self.reply_group(
+                asker,
+                GroupReply::NotYet("the view has just started".into()),
+            );
+        }
+        if is_open && self.primary.has_room(&self.config.limits) {
+            let entry = self.loss_entry(LossEvent::Confirmed(op));
+            self.primary.enqueue(entry);
+        }
+        self.reply_group(asker, GroupReply::Loss(self.loss()));
+    }
+}

@@ -1,0 +1,125 @@
+//! With adaptive durability, all processes or machines fail, at once or one after the other.
+
+use std::rc::Rc;
+
+use electrode_vr::Timing;
+
+use super::loaded::begin;
+use super::slow_disks::{commits_within, plan};
+use super::{Failure, Report, broken, demand_progress, guarded_by, report, run_for};
+use crate::Programs;
+use crate::checks::adaptive::{CUT, REPORTED};
+use crate::checks::{Rule, Violation};
+use crate::plan::{MS, US};
+use crate::random::Random;
+use crate::world::World;
+
+const GOES_ON: Rule = Rule {
+    name: "receipts commit while there is a spare copy, and the disks within 20 ms when there is none",
+    source: "docs/internals/adaptive.md, rule 49",
+};
+
+/// If the group has recorded a loss: it has to serve again, and every replica that follows has to report the loss.
+pub(super) fn after_any_loss(world: &mut World) -> Option<Result<Report, Violation>> {
+    world
+        .violation()
+        .filter(|violation| violation.rule == CUT)?;
+    world.checks.accept_cut();
+    world.heal();
+    let reports = |world: &World| {
+        let leader = world.leader().and_then(|leader| world.process(leader));
+        leader.is_some_and(|leader| leader.core().loss().is_some())
+    };
+    for _ in 0..500 {
+        if let Err(violation) = run_for(world, 20 * MS) {
+            return Some(Err(violation));
+        }
+        if reports(world) {
+            return Some(Ok(report(world)));
+        }
+    }
+    Some(Err(broken(REPORTED, world.describe())))
+}
+
+/// Runs the seed's kind of failure.
+///
+/// # Errors
+/// An invariant of docs/internals/adaptive.md doesn't hold.
+pub fn run_power_cuts(seed: u64, programs: &Rc<Programs>) -> Result<Report, Failure> {
+    let mut random = Random::new(seed);
+    let mut plan = plan(seed, &mut random).adaptive();
+    (plan.timing.sync_delay, plan.loses_tails, plan.think) = (Timing::SYNC_DELAY, true, 6 * MS);
+    (plan.delay, plan.disk_delay, plan.level) = (50 * US, 500 * US, crate::machine::ELAPSED);
+    plan.limits.checkpoint_ops = random.pick(&[16, 1000]);
+    let mut nodes: Vec<usize> = (0..plan.replicas).collect();
+    nodes.rotate_left(random.index(plan.replicas));
+    guarded_by(&plan, programs, false, &mut None, |world| {
+        begin(world, 400 * MS + random.below(20 * MS))?;
+        if world.checks.adaptive.by_receipts == 0 {
+            return Err(broken(GOES_ON, "no op is committed by receipts".into()));
+        }
+        // The time between two machines, and whether that may cost ops.
+        let (gap, may_lose) = match seed % 6 {
+            0 => {
+                nodes
+                    .drain(..)
+                    .for_each(|node| world.crash(node, Some(random.below(300 * MS))));
+                (0, false)
+            }
+            1 => (0, true),
+            2 => (random.below(150 * MS), true),
+            3 => (500 * MS, false),
+            4 => {
+                world
+                    .clients
+                    .iter_mut()
+                    .for_each(|client| client.set_left(0));
+                run_for(world, 1200 * MS)?;
+                (0, false)
+            }
+            _ => {
+                lose_spare(world, &mut nodes)?;
+                (0, false)
+            }
+        };
+        let begun = world.now;
+        let end = begun + gap * nodes.len() as u64;
+        for node in nodes {
+            world.power_off(node, end - world.now + MS + random.below(300 * MS));
+            world.checks.adaptive.may_report &= may_lose;
+            run_for(world, gap)?;
+        }
+        let ended = run_for(world, 300 * MS).and_then(|()| demand_progress(world));
+        if world
+            .checks
+            .adaptive
+            .first_lost_at()
+            .is_some_and(|at| at + 100 * MS < begun)
+        {
+            world.checks.accept_cut();
+            return Err(broken(
+                REPORTED,
+                "more than 100 ms of writes are lost".into(),
+            ));
+        }
+        ended.map(|()| report(world))
+    })
+}
+
+/// As many backups fail as the group tolerates, and stay away until the others have had their power cut.
+fn lose_spare(world: &mut World, nodes: &mut Vec<usize>) -> Result<(), Violation> {
+    let (leader, tolerated) = (world.leader(), nodes.len() / 2);
+    for node in nodes
+        .extract_if(.., |node| Some(*node) != leader)
+        .take(tolerated)
+    {
+        world.power_off(node, 1500 * MS);
+    }
+    for _ in 0..10 {
+        // That includes the wait for a client's next request.
+        if !commits_within(world, 30 * MS)? {
+            return Err(broken(GOES_ON, world.describe()));
+        }
+    }
+    run_for(world, 200 * MS)
+}
