@@ -281,7 +281,7 @@ in
     durable = service (
       good
       // {
-        durability = "disk";
+        durability = "adaptive";
         readLeases = true;
         kernelWrites = false;
         kernelReads = false;

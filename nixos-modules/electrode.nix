@@ -289,12 +289,14 @@ in
     durability = lib.mkOption {
       type = lib.types.enum [
         "memory"
+        "adaptive"
         "disk"
       ];
       default = "memory";
       description = ''
         `memory`: a replica that restarts recovers from the others, and the group loses all data if a majority
-        crashes at once. `disk`: nothing is acknowledged before it is on disk, so that the group survives a power cut too.
+        crashes at once. `adaptive` (recommended): the log is synced just after the reply while a spare copy exists, so only
+        one power cut of all machines at once can cost the last 100 ms. `disk`: nothing is acknowledged before it is on disk.
       '';
     };
 
@@ -334,7 +336,7 @@ in
     stateDirectory = lib.mkOption {
       type = lib.types.strMatching "[a-zA-Z0-9_-]+(/[a-zA-Z0-9_-]+)*";
       default = "electrode";
-      description = "Where the promised view, the group ID and, with `durability = \"disk\"`, the log are kept, below `/var/lib`.";
+      description = "Where the promised view, the group ID and, except in memory mode, the log are kept, below `/var/lib`.";
     };
 
     timeoutFactor = lib.mkOption {
@@ -637,10 +639,12 @@ in
         );
         LoadCredential = map (each: command.literal (named each)) credentials;
       }
-      // lib.optionalAttrs (reloadable != [ ]) {
+      // lib.optionalAttrs (reloadable != [ ] || cfg.durability == "adaptive") {
         RuntimeDirectory = "electrode";
         RuntimeDirectoryMode = "0700";
-      };
+      }
+      # The primary's unsynced writes outlive its process there.
+      // lib.optionalAttrs (cfg.durability == "adaptive") { RuntimeDirectoryPreserve = true; };
       # With `+` it runs as root, who alone can read the files.
       beforeReload =
         lib.optional (reloadable != [ ])

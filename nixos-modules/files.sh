@@ -12,14 +12,16 @@ start() {
 }
 
 # The service can put links into its directory, so root doesn't write there.
-as_service() {
-    owner=$(stat -c %u:%g "$RUNTIME_DIRECTORY")
+# A preserved directory lies behind a link into /run/private, which only root can enter.
+as_service() (
+    cd "$RUNTIME_DIRECTORY"
+    owner=$(stat -c %u:%g .)
     if [ "$owner" = "$(id -u):$(id -g)" ]; then
         "$@"
     else
-        chroot --userspec="$owner" --groups= / "$@"
+        chroot --userspec="$owner" --groups= --skip-chdir / "$@"
     fi
-}
+)
 
 # is_complete NAME:FILE...: whether every file has content. It names those that don't.
 is_complete() {
@@ -40,7 +42,7 @@ refresh() {
         as_service /bin/sh -ec '
             umask 077
             cat > "$0.new"
-            mv -f "$0.new" "$0"' "$RUNTIME_DIRECTORY/credentials/${pair%%:*}" < "${pair#*:}"
+            mv -f "$0.new" "$0"' "credentials/${pair%%:*}" < "${pair#*:}"
     done
 }
 

@@ -80,7 +80,7 @@ in
     KeyringMode = "private";
     NotifyAccess = "main";
     # Whoever kills f+1 starved replicas in memory mode ends the group; on disk they come back with their logs.
-    WatchdogSec = if durability == "disk" then 10 else 120;
+    WatchdogSec = if durability == "memory" then 120 else 10;
   }
   // service;
 }

@@ -85,6 +85,15 @@ groups:
           summary: "The primary {{ $labels.instance }} commits no writes."
           what_to_do: No majority acknowledges them. Check the replicas' disks and links.
 
+      - alert: ElectrodeWritesMayBeLost
+        expr: electrode_unconfirmed_loss == 1
+        for: 15s
+        labels:
+          severity: critical
+        annotations:
+          summary: "The group of {{ $labels.instance }} may have lost acknowledged writes."
+          what_to_do: electrode status says which writes, and how to confirm the loss.
+
       - alert: ElectrodeDiskHangs
         expr: electrode_disk_hangs == 1
         for: 5s

@@ -1,5 +1,6 @@
 //! Existing client programs of Redis against a group of real replicas.
 
+mod adaptive;
 mod aof;
 mod archive;
 mod cache;

@@ -67,6 +67,11 @@ class Machine:
         self.log("crash")
         self._off()
 
+    def send_monitor_command(self, command: str) -> None:
+        """A command of QEMU's monitor without arguments, such as `stop` or `cont`."""
+        self.log(command)
+        self._live().command(command)
+
     def shutdown(self) -> None:
         """Powers off in order."""
         if self._qemu is None:

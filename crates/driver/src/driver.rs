@@ -337,6 +337,11 @@ impl<S: StateMachine> Driver<S> {
         self.core.stop_leasing(now)
     }
 
+    /// As [`Replica::distrust_leases`].
+    pub fn distrust_leases(&mut self) {
+        self.core.distrust_leases();
+    }
+
     /// As [`Replica::decline_lease`].
     pub fn decline_lease(&mut self) {
         self.core.decline_lease();

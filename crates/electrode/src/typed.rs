@@ -99,6 +99,13 @@ pub trait Application: Serialize + DeserializeOwned {
         let _ = context;
     }
 
+    /// Whether this command has to be on a majority's disks before it is executed, also with
+    /// [adaptive durability](crate::Builder::adaptive_durability). Say so if another system relies on its output.
+    fn needs_disk(command: &Self::Command) -> bool {
+        let _ = command;
+        false
+    }
+
     /// The [`Application::LEVEL`] of the release that added this command. Until all replicas run that
     /// release, each of them rejects the command with [`Error::Unsupported`].
     fn level_of(command: &Self::Command) -> u32 {

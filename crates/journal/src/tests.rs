@@ -8,6 +8,7 @@ mod migration;
 mod opening;
 mod pace;
 mod saved;
+mod tail;
 mod vanished;
 
 use electrode_vr::{Digest, GroupId, OpNumber, ReplicaId, Stored, StoredCheckpoint, View};

@@ -24,7 +24,8 @@ const OF_A_SERVICE: [&str; 6] = [
     "CONFIGURATION_DIRECTORY",
     "CREDENTIALS_DIRECTORY",
     "JOURNAL_STREAM",
-    "NOTIFY_SOCKET", "RUNTIME_DIRECTORY",
+    "NOTIFY_SOCKET",
+    "RUNTIME_DIRECTORY",
     "WATCHDOG_USEC",
 ];
 
@@ -72,17 +73,18 @@ pub struct Group {
     pub client: Host,
     replicas: Vec<Replica>,
     directory: PathBuf,
-/// Where its primaries copy unsynced ops. A replica that is killed would leave them in `/dev/shm`.
-shared_memory: std::sync::OnceLock<Option<tempfile::TempDir>>,
+    /// Where its primaries copy unsynced ops. A replica that is killed would leave them in `/dev/shm`.
+    shared_memory: std::sync::OnceLock<Option<tempfile::TempDir>>,
 }
 
 impl Group {
-/// The `RUNTIME_DIRECTORY` of its replicas with adaptive durability.
-pub fn shared_memory(&self) -> Option<&Path> {
-let made = self.shared_memory.get_or_init(|| tempfile::TempDir::with_prefix_in("electrode-lab-", "/dev/shm").ok());
-made.as_ref().map(tempfile::TempDir::path)
-}
-
+    /// The `RUNTIME_DIRECTORY` of its replicas with adaptive durability.
+    pub fn shared_memory(&self) -> Option<&Path> {
+        let made = self
+            .shared_memory
+            .get_or_init(|| tempfile::TempDir::with_prefix_in("electrode-lab-", "/dev/shm").ok());
+        made.as_ref().map(tempfile::TempDir::path)
+    }
 
     /// Adds the hosts `r0`, `r1`, ... and `client` to a lab, and configures a group on them, in the
     /// lab's scratch directory. No replica runs yet.
@@ -111,7 +113,8 @@ made.as_ref().map(tempfile::TempDir::path)
             addresses: Vec::new(),
             client: client.clone(),
             replicas: Vec::new(),
-            directory: directory.to_owned(), shared_memory: Default::default(),
+            directory: directory.to_owned(),
+            shared_memory: Default::default(),
         };
         let mut text = format!("f {}\n", hosts.len().saturating_sub(1) / 2);
         for (index, host) in hosts.iter().enumerate() {
@@ -231,8 +234,14 @@ made.as_ref().map(tempfile::TempDir::path)
         for variable in OF_A_SERVICE {
             command.env_remove(variable);
         }
-        if launch.arguments.iter().any(|word| word.ends_with("adaptive")) { command.envs(self.shared_memory().map(|path| ("RUNTIME_DIRECTORY", path))); }
-command.envs(launch.environment.clone());
+        if launch
+            .arguments
+            .iter()
+            .any(|word| word.ends_with("adaptive"))
+        {
+            command.envs(self.shared_memory().map(|path| ("RUNTIME_DIRECTORY", path)));
+        }
+        command.envs(launch.environment.clone());
         command
     }
 

@@ -626,7 +626,7 @@ const COMMANDS: &[(Command, Place)] = &[
             4,
             Group::Generic,
             "7.2.0",
-            "Returns how many disks have every acknowledged write.",
+            "Waits until a majority's disks have every acknowledged write.",
         )
         .with(HERE)
         .in_categories(Categories::CONNECTION)

@@ -309,7 +309,15 @@ impl Service {
         let on_disk = if self.settings.on_disk { "yes" } else { "no" };
         let statistics = &self.statistics;
         let mut all = vec![
-            ("appendfsync", "always".to_owned()),
+            (
+                "appendfsync",
+                if self.settings.syncs_late {
+                    "everysec"
+                } else {
+                    "always"
+                }
+                .to_owned(),
+            ),
             ("appendonly", on_disk.to_owned()),
             (
                 "cluster-enabled",

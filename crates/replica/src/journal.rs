@@ -203,6 +203,8 @@ impl Journal {
         let mut journal = Journal::start_in(log.within(limits), MARKER_DELAY, Some(room))
             .map_err(thread_failed())?;
         journal.tail = tail;
+        journal.is_dirty =
+            matches!(&opened, Opened::Resumed(found) if found.stored.is_incomplete());
         Ok((journal, opened))
     }
 

@@ -9,6 +9,7 @@ mod coming;
 mod leaving;
 mod moving;
 mod opening;
+mod pauses;
 mod polling;
 mod reading;
 mod resolving;
@@ -69,6 +70,7 @@ pub struct Process<'m> {
     linux: Linux,
     reactor: Reactor,
     polling: Polling,
+    pauses: pauses::Pauses,
     background: Background,
     questions: Receiver<metrics::Ask>,
     // Watched by the reactor as long as it lives.
@@ -243,6 +245,7 @@ impl<'m> Process<'m> {
             linux,
             reactor,
             polling: Polling::default(),
+            pauses: pauses::Pauses::default(),
             background,
             questions,
             signals,
@@ -322,7 +325,7 @@ impl<'m> Process<'m> {
                     // As in a crash, nothing is saved.
                     tracing::info!("shutting down");
                     self.linux.supervisor.stopping(clock::now());
-                    return Ok(());
+                    return self.clear_dirty_flag();
                 }
                 Some(Told::Leave) if self.told_to_leave()? => return self.save(true),
                 _ => {}
@@ -504,6 +507,9 @@ impl<'m> Process<'m> {
             socket: ready.has(Source::Socket) || has_messages,
             disk: ready.has(Source::Disk) || ready.has(Source::Promise),
         };
+        if self.pauses.has_jumped(clock::now(), clock::wall()) {
+            self.driver.distrust_leases();
+        }
         self.driver.turn(&mut self.linux, for_driver)?;
         if let Some(front) = &mut self.front {
             if ready.has(Source::Front) {

@@ -63,7 +63,8 @@ const FIGURES: &[(&str, Measure)] = &[
     ("mixed", store::mixed::measure),
     ("overload", overload::measure),
     ("paper", paper::measure),
-    ("production", store::production::measure), ("reads", store::reads::measure),
+    ("production", store::production::measure),
+    ("reads", store::reads::measure),
     ("requests", requests::measure),
     ("resync", store::resync::measure),
     ("sizes", sizes::measure),
@@ -119,9 +120,9 @@ pub(crate) struct Options {
     /// store, paper, zones, memory, limit, resync, follow, archive, cluster, commands, suite, links, reads, gain: measure only this row, counted from 1; may be repeated
     #[argh(option)]
     row: Vec<usize>,
-/// `production`: only this variant: plain, tls, five or slow-disks (repeatable)
-#[argh(option)]
-variant: Vec<String>,
+    /// for `production` only this variant: plain, tls, five or slow-disks (repeatable)
+    #[argh(option)]
+    variant: Vec<String>,
     /// paper: a file with a line `replica ADDRESS COMMAND` for each host and a line `client COMMAND`, where COMMAND
     /// starts a shell there, such as `ssh root@a sh` (default: network namespaces on this machine)
     #[argh(option)]

@@ -34,10 +34,15 @@ impl Peers {
         if Command::new(program).arg("--version").output().is_err() {
             return Ok(None);
         }
-        Peers::within(Network::new(link)?, port, command).map(Some) }
+        Peers::within(Network::new(link)?, port, command).map(Some)
+    }
 
-/// Starts one server on each host of this network.
-pub(crate) fn within(network: Network, port: u16, command: &dyn Fn(usize, &[Host], &TempDir) -> Command) -> Result<Peers> {
+    /// Starts one server on each host of this network.
+    pub(crate) fn within(
+        network: Network,
+        port: u16,
+        command: &dyn Fn(usize, &[Host], &TempDir) -> Command,
+    ) -> Result<Peers> {
         let hosts = network.servers.clone();
         let data = TempDir::new_in(MEMORY).with_context(|| format!("a directory in {MEMORY}"))?;
         let processes = hosts.iter().enumerate().map(|(index, host)| {
@@ -52,6 +57,7 @@ pub(crate) fn within(network: Network, port: u16, command: &dyn Fn(usize, &[Host
             client: network.client_of(0),
             hosts,
             _data: data,
-            _network: network, })
+            _network: network,
+        })
     }
 }

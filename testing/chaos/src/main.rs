@@ -32,9 +32,9 @@ struct Options {
     /// give every group leases for backups (default: the seed decides); not with --other
     #[argh(switch)]
     backup_leases: bool,
-/// give every group adaptive durability (default: one in four); not with --other
-#[argh(switch)]
-adaptive: bool,
+    /// give every group adaptive durability (default: one in four); not with --other
+    #[argh(switch)]
+    adaptive: bool,
     /// seconds until a group has to be well again after the last fault (default 60)
     #[argh(option, default = "60")]
     healing: u64,
@@ -115,7 +115,8 @@ fn plan(options: &Options) -> Result<Plan> {
     plan.replicas = options.replicas;
     plan.rate = options.rate;
     plan.large_values = options.large_values;
-    plan.backup_leases = options.backup_leases; plan.adaptive = options.adaptive;
+    plan.backup_leases = options.backup_leases;
+    plan.adaptive = options.adaptive;
     plan.healing = Duration::from_secs(options.healing);
     plan.trace = options.trace;
     plan.other.clone_from(&options.other);

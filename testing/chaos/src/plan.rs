@@ -34,8 +34,8 @@ pub struct Plan {
     pub large_values: bool,
     /// Whether every group has leases for backups. Otherwise the seed decides.
     pub backup_leases: bool,
-/// Whether every group has adaptive durability. Otherwise every other group on disk has it.
-pub adaptive: bool,
+    /// Whether every group has adaptive durability. Otherwise every other group on disk has it.
+    pub adaptive: bool,
     /// The longest time for the group to be well again after the last fault.
     pub healing: Duration,
     /// The `electrode` binary.
@@ -58,7 +58,8 @@ impl Plan {
             replicas: 3,
             rate: 200,
             large_values: false,
-            backup_leases: false, adaptive: false,
+            backup_leases: false,
+            adaptive: false,
             healing: Duration::from_secs(60),
             binary,
             other: None,
@@ -119,7 +120,9 @@ impl Plan {
                 length,
                 kind: Kind {
                     // Earlier releases don't know that mode.
-durability: if self.adaptive || self.other.is_none() && number % 4 == 1 { Durability::Adaptive } else if number % 2 == 0 {
+                    durability: if self.adaptive || self.other.is_none() && number % 4 == 1 {
+                        Durability::Adaptive
+                    } else if number % 2 == 0 {
                         Durability::Memory
                     } else {
                         Durability::Disk
@@ -138,14 +141,18 @@ durability: if self.adaptive || self.other.is_none() && number % 4 == 1 { Durabi
 /// Where the replicas keep their logs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Durability {
-    Memory, Adaptive, Disk, }
+    Memory,
+    Adaptive,
+    Disk,
+}
 
 impl Durability {
     /// The value of `--durability`.
     pub(crate) fn as_str(self) -> &'static str {
         match self {
             Durability::Memory => "memory",
-            Durability::Adaptive => "adaptive", Durability::Disk => "disk",
+            Durability::Adaptive => "adaptive",
+            Durability::Disk => "disk",
         }
     }
 }
@@ -206,7 +213,8 @@ mod tests {
             length: Duration::from_secs(1800),
             ..plan()
         };
-        assert_eq!(long.segments().len(), 12); assert_eq!(long.segments()[3].kind.durability, Durability::Disk);
+        assert_eq!(long.segments().len(), 12);
+        assert_eq!(long.segments()[3].kind.durability, Durability::Disk);
         assert!(long.segments().iter().any(|segment| segment.kind.ipv6));
     }
 }

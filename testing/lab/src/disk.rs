@@ -50,17 +50,21 @@ impl Disk {
         Frozen::new(&self.place)
     }
 
-/// Loses what hasn't reached the device, as in a power cut. No process may be using it.
-///
-/// # Errors
-/// The image can't be copied or mounted.
-pub fn cut_power(&self) -> Result<(), LabError> {
-let [image, copy] = ["image", "cut"].map(|extension| self.place.with_extension(extension));
-run(Command::new("cp").arg("--sparse=always").args([&image, &copy]))?;
-run(Command::new("umount").arg(&self.place))?;
-run(Command::new("mv").args([&copy, &image]))?;
-run(Command::new("mount").args(["-o", "loop"]).args([&image, &self.place]))
-}
+    /// Loses what hasn't reached the device, as in a power cut. No process may be using it.
+    ///
+    /// # Errors
+    /// The image can't be copied or mounted.
+    pub fn cut_power(&self) -> Result<(), LabError> {
+        let [image, copy] = ["image", "cut"].map(|extension| self.place.with_extension(extension));
+        run(Command::new("cp")
+            .arg("--sparse=always")
+            .args([&image, &copy]))?;
+        run(Command::new("umount").arg(&self.place))?;
+        run(Command::new("mv").args([&copy, &image]))?;
+        run(Command::new("mount")
+            .args(["-o", "loop"])
+            .args([&image, &self.place]))
+    }
 
     /// Fills the file system until the returned value is dropped.
     ///

@@ -52,6 +52,6 @@ pub use run::{
     run_slow_disks, run_stalled_streams, run_stopped_primary, run_vanishing_files,
 };
 #[doc(hidden)]
-pub use service::{Port, Service, Started, Store, run_service};
+pub use service::{ADAPTIVE_SEEDS, Port, Service, Started, Store, run_service};
 pub use tcp::TcpFaults;
 pub use workload::Workload;

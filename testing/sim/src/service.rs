@@ -79,7 +79,16 @@ pub fn run_service(
     traced.outcome
 }
 
+/// From this seed on, a service's group has adaptive durability. Its checkers allow no loss, so primaries keep their tails.
+pub const ADAPTIVE_SEEDS: u64 = 1 << 32;
+
 pub(crate) fn plan_for(mut plan: Plan, levels: [u32; 2], service: Rc<dyn Service>) -> Plan {
+    if plan.seed >= ADAPTIVE_SEEDS {
+        plan = Plan {
+            loses_tails: false,
+            ..plan.adaptive()
+        };
+    }
     if crate::Random::new(plan.seed ^ 0xba5e).chance(400) {
         plan = plan.reading_everywhere();
     }

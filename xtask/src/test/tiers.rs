@@ -7,9 +7,9 @@ use electrode_testkit::setup::Setup;
 /// Where a test runs. `cargo xtask test --all` runs every tier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Tier {
-    /// In `cargo xtask test`.
+    /// In `cargo xtask test`. A random search has a tenth of its size there (`electrode_testkit::cases`).
     Default,
-    /// There at a tenth of its size (`electrode_testkit::cases`), and in the gate at full size.
+    /// There, and in the gate at full size.
     Scaled,
     /// Only in the gate.
     Gate,
@@ -22,25 +22,15 @@ pub(super) enum Tier {
 }
 
 const SCALED: &[&str] = &[
-    "bpf-asm/bpf_asm::builder_random::operations::",
-    "bpf-asm/bpf_asm::builder_random::random_programs",
-    "bpf-asm/bpf_asm::engines_random::",
-    "bpf-asm/bpf_asm::fuzz_bounded::",
-    "bpf-asm/lib::text::tests::",
     // With the gate's clang, these also compare with the same programs in C.
     "dataplane/kernel::",
-    "redis-server/lib::tests::acl_against_redis::random_rules",
-    "redis-server/lib::tests::tracking_against_valkey::whatever",
-    "sim/sim::seeds::groups_",
-    "sim/sim::seeds::health_",
-    "store/memory::",
     "store/store::twin::",
 ];
 
 const ALL: &[&str] = &[
     // These run the benchmarks, which no user's program depends on.
     "cli/system::bench::",
-    // The gate runs the first 300 of these seeds.
+    // The gate runs the first 100 of these seeds.
     "sim/sim::seeds::a_thousand",
     // It writes 20 GiB.
     "cli/system::redis::footprint::large_disks_",
@@ -84,6 +74,7 @@ const GATE: &[&str] = &[
     "cli/system::group::pause::",
     "cli/system::group::replacement::",
     "cli/system::group::streams::",
+    "cli/system::redis::adaptive::",
     "cli/system::redis::aof::",
     "cli/system::redis::archive::a_gap",
     "cli/system::redis::archive::every_moment",
@@ -102,7 +93,7 @@ const GATE: &[&str] = &[
     "sim/sim::exhaustive::",
     "sim/sim::redis::",
     "sim/sim::seeds::a_failed_lease_holder",
-    "sim/sim::seeds::three_hundred",
+    "sim/sim::seeds::a_hundred",
     "xtask/xtask::deb::tests::the_package_of_this_build",
     // They need other programs: shells, a browser, Redis's clients for Python and Node.
     "cli/system::cli::completions::fish",

@@ -22,7 +22,21 @@ pub(super) fn examine() -> Vec<Finding> {
         jit(read("/proc/sys/net/core/bpf_jit_enable").as_deref()),
         btf(Path::new("/sys/kernel/btf/vmlinux").exists()),
         unprivileged(read("/proc/sys/kernel/unprivileged_bpf_disabled").as_deref()),
+        clock_source(
+            read("/sys/devices/system/clocksource/clocksource0/current_clocksource").as_deref(),
+            read("/proc/cpuinfo").is_some_and(|info| info.contains(" hypervisor")),
+        ),
     ]
+}
+
+/// Read leases need a clock that counts every pause.
+fn clock_source(name: Option<&str>, is_guest: bool) -> Finding {
+    let name = name.unwrap_or("unknown");
+    match is_guest {
+true => Finding::note("clock source", format!("{name}, in a virtual machine: it may stand still while the machine is paused"))
+.remedy("with read leases, a primary can then give stale reads for 87 ms after it resumes; run `electrode transfer-primary` before a pause"),
+false => Finding::ok("clock source", name),
+}
 }
 
 /// Programs exchange 64-bit words with user space through atomics, which BPF has since 5.12. 5.15

@@ -15,6 +15,8 @@ use super::table::aligned;
 pub(super) struct Group {
     shard: u16,
     is_healthy: bool,
+    /// Whether it serves, and only waits for the confirmation of a loss.
+    reports_loss: bool,
     summary: String,
     /// Its primary's report, or else another replica's.
     report: Option<ClusterReport>,
@@ -28,6 +30,7 @@ impl Group {
         let report = latest.and_then(|it| it.cluster.clone());
         Group {
             shard,
+            reports_loss: health.serves() && !health.is_healthy(),
             is_healthy: health.is_healthy()
                 && !health.has_diverged()
                 && report
@@ -76,6 +79,7 @@ pub(super) fn ask(config: &Config, own: &[Answer], timeout: Duration) -> Vec<Gro
                 Some(Err(error)) => Group {
                     shard,
                     is_healthy: false,
+                    reports_loss: false,
                     summary: format!("{error:#}"),
                     report: None,
                 },
@@ -118,7 +122,10 @@ pub(super) fn render(name: &str, groups: &[Group]) -> String {
             let _ = writeln!(details, "  {shard}: {note}");
         }
     }
-    let serving = groups.iter().filter(|it| it.is_healthy).count();
+    let serving = groups
+        .iter()
+        .filter(|it| it.is_healthy || it.reports_loss)
+        .count();
     let conflict = match has_conflict(groups) {
         true => ", and their slot maps CONFLICT",
         false => "",

@@ -71,6 +71,8 @@ pub struct Local<'a> {
     pub commit: OpNumber,
     /// At the primary, the other voters that have an op, in the same form.
     pub voters_with: &'a dyn Fn(OpNumber) -> u16,
+    /// As [`electrode_vr::Replica::latest_loss`].
+    pub latest_loss: OpNumber,
     /// Whether it started with a state of its own: its log, or what it saved at a stop.
     pub kept_state: bool,
     /// Whether its disk has too little room for more data.
@@ -151,6 +153,7 @@ impl<S: StateMachine> Driver<S> {
                 lagging: self.core.lagging_voters(),
                 unresponsive: self.core.unresponsive_voters(),
                 commit: self.core.commit(),
+                latest_loss: self.core.latest_loss(),
                 voters_with: &|op| self.core.voters_with(op),
                 kept_state: self.front.kept_state,
                 disk_is_low,

@@ -37,6 +37,10 @@ impl<A> Deref for Typed<A> {
     }
 }
 
+pub(super) fn needs_disk<A: Application>(op: &[u8]) -> bool {
+    decode_op::<A, A::Command>(COMMAND, op).is_ok_and(|command| A::needs_disk(&command))
+}
+
 impl<A: Application> StateMachine for Typed<A> {
     /// The state's version, then the state.
     type Snapshot = Vec<u8>;
@@ -71,6 +75,10 @@ impl<A: Application> StateMachine for Typed<A> {
 
     fn elapsed_from_level(&self) -> Option<u32> {
         Some(0)
+    }
+
+    fn needs_disk(&self, op: &[u8]) -> bool {
+        needs_disk::<A>(op)
     }
 
     fn has_timers(&self) -> bool {

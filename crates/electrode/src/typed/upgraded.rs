@@ -140,6 +140,11 @@ impl<P: Release, A: Application> StateMachine for Upgraded<P, A> {
         self.previous.elapsed_from_level()
     }
 
+    fn needs_disk(&self, op: &[u8]) -> bool {
+        super::machine::needs_disk::<A>(op)
+            || self.active().is_none() && self.previous.needs_disk(op)
+    }
+
     fn has_timers(&self) -> bool {
         (self.active()).map_or_else(|| self.previous.has_timers(), Typed::has_timers)
     }

@@ -43,7 +43,7 @@ impl Connection {
             return self.ask(service, Purpose::Wait);
         }
         if handler_of(command) == Here::WaitAof
-            && syncs_late(service)
+            && may_be_unsynced(service)
             && let [Some(0 | 1), Some(0..), Some(timeout @ 0..)] =
                 [words[1], words[2], words[3]].map(number)
         {
@@ -210,7 +210,9 @@ impl Connection {
     /// In disk mode each write was on a majority's disks before it was answered. One counts as local. With adaptive durability
     /// only a transaction gets here, which can't wait.
     fn wait_for_disks(&mut self, service: &Service, words: &[&[u8]]) {
-        let on_disk = i64::from(service.settings.on_disk && !syncs_late(service));
+        let on_disk = i64::from(
+            service.settings.on_disk && !(service.settings.syncs_late && may_be_unsynced(service)),
+        );
         match [words[1], words[2], words[3]].map(number) {
             [Some(1), Some(0..), Some(0..)] if !service.settings.on_disk => {
                 self.say(&Answer::Error(
@@ -317,9 +319,9 @@ pub(super) fn subcommand(
     }
 }
 
-/// Whether an acknowledged write may not be synced yet.
-fn syncs_late(service: &Service) -> bool {
-    service.settings.syncs_late
+/// Whether an acknowledged write may not be synced yet. The primary decides that, whatever this replica's mode is.
+fn may_be_unsynced(service: &Service) -> bool {
+    service.settings.on_disk
         && service
             .level
             .is_none_or(|level| level >= electrode_store::level::FINGERPRINTS)

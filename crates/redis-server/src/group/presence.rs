@@ -122,7 +122,8 @@ impl Front {
             let stored = Ports::stored(&self.service.machine.store(), self.standing.index.0);
             self.presence.is_announced = stored == self.service.settings.ports;
         }
-        if was_serving && !serves && self.service.settings.has_port {
+        let has_loss = self.syncs.has_new_loss(replica.latest_loss);
+        if was_serving && (!serves || has_loss) && self.service.settings.has_port {
             self.close_all(sockets);
             self.abandon_requests(replica, sockets);
         }

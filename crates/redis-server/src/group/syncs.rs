@@ -4,18 +4,28 @@ use std::collections::BTreeMap;
 
 use electrode_client::RequestError;
 use electrode_store::answer::Answer;
-use electrode_vr::{SyncReply, SyncRequest, Time, Token};
+use electrode_vr::{OpNumber, SyncReply, SyncRequest, Time, Token};
 
 use super::Front;
 use crate::request::Outcome;
 
-/// By its read's token, each connection that waits, and until when.
 #[derive(Debug, Default)]
-pub(super) struct Syncs(BTreeMap<u64, (u64, Option<Time>)>);
+pub(super) struct Syncs {
+    /// By its read's token, each connection that waits, and until when.
+    waiting: BTreeMap<u64, (u64, Option<Time>)>,
+    latest_loss: Option<OpNumber>,
+}
 
 impl Syncs {
+    /// Whether the group has recorded a loss since the last call. Replies that clients have got may then be void.
+    pub(super) fn has_new_loss(&mut self, latest: OpNumber) -> bool {
+        self.latest_loss
+            .replace(latest)
+            .is_some_and(|known| known != latest)
+    }
+
     pub(super) fn tokens(&self) -> impl Iterator<Item = u64> {
-        self.0.keys().copied()
+        self.waiting.keys().copied()
     }
 }
 
@@ -23,13 +33,18 @@ impl Front {
     pub(super) fn await_disks(&mut self, id: u64, until: Option<Time>) {
         let (now, token) = (self.now(), self.ops.seed());
         let deadline = until.unwrap_or(now.plus(self.timeout()));
-        (self.ops.link).submit_read(now, token, SyncRequest(Token(0)).encode(), (deadline, None));
-        self.syncs.0.insert(token, (id, until));
+        (self.ops.link).submit_read(
+            now,
+            token,
+            SyncRequest(Token(self.syncs.latest_loss.unwrap_or_default().0)).encode(),
+            (deadline, None),
+        );
+        self.syncs.waiting.insert(token, (id, until));
     }
 
     /// Returns whether the result is that of such a read.
     pub(super) fn on_synced(&mut self, token: u64, result: &Result<Vec<u8>, RequestError>) -> bool {
-        let Some((id, until)) = self.syncs.0.remove(&token) else {
+        let Some((id, until)) = self.syncs.waiting.remove(&token) else {
             return false;
         };
         // A client that has set no timeout takes any pair of counts for success.
@@ -37,8 +52,15 @@ impl Front {
             self.end(id, Outcome::unsent(&error.to_string()));
             return true;
         }
-        let synced =
-            i64::from(result.as_deref().map(SyncReply::decode) == Ok(Some(SyncReply::Synced)));
+        let reply = result.as_deref().ok().and_then(SyncReply::decode);
+        if reply == Some(SyncReply::NoSession) {
+            self.end(
+                id,
+                Outcome::Refused("ERR the group may have lost this connection's last writes"),
+            );
+            return true;
+        }
+        let synced = i64::from(reply == Some(SyncReply::Synced));
         let counts = [
             Answer::Array(2),
             Answer::Integer(synced),

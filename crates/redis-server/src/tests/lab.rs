@@ -158,6 +158,7 @@ impl Lab {
                 lagging: 0,
                 unresponsive: self.unresponsive,
                 commit: self.commit,
+                latest_loss: Default::default(),
                 voters_with: &|_| self.voters_with,
                 kept_state: true,
                 replies: &mut self.replies,

@@ -23,8 +23,29 @@ const PROMISE_TIMEOUT: u64 = 3_000 * MS;
 pub(super) const EXTENSION_US: u64 = 30_000_000;
 
 impl Process<'_> {
+    /// Returns whether the gate has opened in time.
+    fn await_gate(&mut self) -> Result<bool, RunError> {
+        let until = clock::now().plus(PROMISE_TIMEOUT);
+        while self.driver.gate().is_some() && clock::now() < until {
+            thread::sleep(Duration::from_millis(2));
+            self.driver.turn(&mut self.linux, Ready::default())?;
+        }
+        Ok(self.driver.gate().is_none())
+    }
+
+    /// With adaptive durability a last turn gives the disk all ops, and clears the flag (rule 50).
+    pub(super) fn clear_dirty_flag(&mut self) -> Result<(), RunError> {
+        if self.driver.core().config().is_adaptive() {
+            self.driver.stop_leasing(clock::now());
+            self.await_gate()?;
+            self.driver.turn(&mut self.linux, Ready::default())?;
+        }
+        Ok(())
+    }
+
     /// Saves the state. A failure is an error only if `needed`: the others may not have the state.
     pub(super) fn save(&mut self, needed: bool) -> Result<(), RunError> {
+        self.clear_dirty_flag()?;
         self.restore_files()?;
         if self.durability == Durability::Disk || !self.driver.core().has_state() {
             return Ok(());
@@ -40,13 +61,8 @@ impl Process<'_> {
     }
 
     fn try_to_save(&mut self) -> Result<Result<(), String>, RunError> {
-        let until = clock::now().plus(PROMISE_TIMEOUT);
-        while self.driver.gate().is_some() {
-            if clock::now() >= until {
-                return Ok(Err("this replica's promise can't be written to disk".into()));
-            }
-            thread::sleep(Duration::from_millis(2));
-            self.driver.turn(&mut self.linux, Ready::default())?;
+        if !self.await_gate()? {
+            return Ok(Err("this replica's promise can't be written to disk".into()));
         }
         let Some(state) = self.driver.stop(&mut self.linux)? else {
             return Ok(Ok(()));

@@ -131,13 +131,14 @@ impl StateMachine for Kv {
         batch::marks_of(op).contains(Marks::ADMIN)
     }
 
-    /// Settings, users and the steps of a slot move; and a native lock's writes, which ask for its fencing token by WATCH.
+    /// Settings, users and the steps of a slot move; and of native clients a sequence's INCRBY, and a lock's writes, which
+    /// ask for its fencing token by WATCH.
     fn needs_disk(&self, op: &[u8]) -> bool {
         match Header::read(op) {
             Some((header, _)) => header.marks.contains(Marks::ADMIN),
             None => {
                 op.first() != Some(&SINGLE)
-                    && matches!(Operation::decode(op), Some(Operation::Pipeline(pipeline)) if pipeline.commands().any(|words| words[0] == b"watch"))
+                    && matches!(Operation::decode(op), Some(Operation::Pipeline(pipeline)) if pipeline.commands().any(|words| matches!(words[0], b"watch" | b"incrby")))
             }
         }
     }

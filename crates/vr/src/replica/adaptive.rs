@@ -10,7 +10,9 @@ mod votes;
 use super::Replica;
 use super::fast_path::AfterFence;
 use super::log_clock::needs_disk;
+use super::resolving::is_request;
 use crate::effect::{TailWrite, Write};
+use crate::epoch::GroupReply;
 use crate::ids::{MAX_REPLICAS, OpNumber, ReplicaId, Time, Token};
 use crate::message::{PrepareHeld, PrepareOk, Reply, SyncPolicy, Syncing};
 use crate::rules::{Rule, kept};
@@ -23,8 +25,11 @@ pub(super) use policy::Policy;
 pub use sync_request::{SyncReply, SyncRequest};
 pub use votes::Verdict;
 
-/// A policy holds for so many heartbeats. That is less than an election timeout, so no failover waits for a flag.
-const HEARTBEATS: u64 = 4;
+/// A policy holds for so many of its renewals. That is less than an election timeout, so no failover waits for a flag.
+const RENEWALS: u64 = 4;
+
+/// It is renewed with each heartbeat, but at least this often. Longer timeouts must not keep the flags set for longer.
+const RENEWAL_NS: u64 = 50_000_000;
 
 /// Appends are put off up to so many bytes.
 const DEFERRED_BYTES: usize = 1 << 20;
@@ -38,6 +43,8 @@ pub(super) struct Adaptive {
     pub(super) flag: DirtyFlag,
     /// What the primary has asked for, and until when.
     asked: Option<(Syncing, Time)>,
+    /// Whether this replica is in disk mode, and its primary isn't.
+    has_adaptive_primary: bool,
     /// Whether this backup gives receipts. It changes only while the kernel is fenced.
     pub(super) gives_receipts: bool,
     /// When the appends that were put off are due, and their bytes.
@@ -75,11 +82,23 @@ impl<S: StateMachine> Replica<S> {
     /// The last committed op that no power cut can take back, as far as this replica knows. After a loss a view starts with
     /// the best log of all voters, so one voter's disk is enough.
     pub(super) fn stable_commit(&self) -> OpNumber {
-        match self.adaptive.flag {
-            DirtyFlag::Clear if !self.config.is_adaptive() => self.commit,
-            _ => (self.disk.durable.max(self.primary.policy.synced))
+        match self.config.is_adaptive() || self.adaptive.has_adaptive_primary {
+            false => self.commit,
+            true => (self.disk.durable.max(self.primary.policy.synced))
                 .clamp(self.log.base(), self.commit),
         }
+    }
+
+    /// Why no archive or backup file may have the state at this op yet. A disk that hangs must not prevent a backup.
+    pub(super) fn instability_of(&self, op: OpNumber) -> Option<GroupReply> {
+        let why = if self.config.is_adaptive() && !self.members.votes() {
+            "a learner doesn't know which writes are synced"
+        } else if op > self.stable_commit() && !self.disk.hangs {
+            "this replica is syncing its last writes"
+        } else {
+            return None;
+        };
+        Some(GroupReply::NotYet(why.into()))
     }
 
     /// The last committed op that a quorum has on disk, at the primary.
@@ -140,7 +159,7 @@ impl<S: StateMachine> Replica<S> {
             };
             if is_barrier {
                 self.primary.policy.on_barrier(OpNumber(op));
-            } else if !entry.is_clock() {
+            } else if is_request(entry) {
                 self.primary.policy.on_request(self.now);
             }
         }
@@ -201,16 +220,20 @@ impl<S: StateMachine> Replica<S> {
     }
 
     pub(super) fn on_sync_policy(&mut self, from: ReplicaId, policy: SyncPolicy) {
-        if self.config.is_adaptive()
-            && self.follows_view(policy.view)
-            && self.leads(from, policy.view)
-        {
-            self.ask_for(policy.syncing);
+        if self.on_disk() && self.follows_view(policy.view) && self.leads(from, policy.view) {
+            match self.config.is_adaptive() {
+                true => self.ask_for(policy.syncing),
+                false => self.adaptive.has_adaptive_primary = true,
+            }
         }
     }
 
+    fn renewal_ns(&self) -> u64 {
+        self.config.timing.heartbeat.min(RENEWAL_NS)
+    }
+
     fn ask_for(&mut self, syncing: Syncing) {
-        let until = self.now.plus(HEARTBEATS * self.config.timing.heartbeat);
+        let until = self.now.plus(RENEWALS * self.renewal_ns());
         self.adaptive.asked = (syncing != Syncing::BeforeReply).then_some((syncing, until));
     }
 
@@ -220,7 +243,7 @@ impl<S: StateMachine> Replica<S> {
             self.peers[voter.index()].joined
                 && self.knows_receipts(*voter)
                 && self.replicates_to(*voter)
-                && self.follows(*voter, HEARTBEATS * self.config.timing.heartbeat)
+                && self.follows(*voter, RENEWALS * self.renewal_ns())
         };
         self.members.voters().filter(keeps_up).count() >= self.members.quorum()
             && self
@@ -247,7 +270,7 @@ impl<S: StateMachine> Replica<S> {
         if !has_changed && (syncing == Syncing::BeforeReply || self.now < policy.renew_at) {
             return;
         }
-        policy.renew_at = self.now.plus(self.config.timing.heartbeat);
+        self.primary.policy.renew_at = self.now.plus(self.renewal_ns());
         self.ask_for(syncing);
         for voter in self.members.voters() {
             if self.knows_receipts(voter) && !self.silent() {
@@ -330,7 +353,7 @@ impl<S: StateMachine> Replica<S> {
     pub(super) fn sync_reply(&self, SyncRequest(token): SyncRequest) -> Reply {
         let reply = if !self.on_disk() {
             SyncReply::NoDisk
-        } else if token != Token(0) && self.table.by_token(token).is_none() {
+        } else if token != Token(self.latest_loss().0) && self.table.by_token(token).is_none() {
             SyncReply::NoSession
         } else {
             SyncReply::Synced

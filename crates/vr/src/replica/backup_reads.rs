@@ -267,6 +267,12 @@ impl<S: StateMachine> Replica<S> {
         };
     }
 
+    /// The machine may have been paused without its clock counting that. No lease from before now holds.
+    pub fn distrust_leases(&mut self) {
+        self.forget_lease();
+        self.reads.holder = Holder::default();
+    }
+
     /// As a backup this replica asks for no lease, so no write waits for it.
     pub fn decline_lease(&mut self) {
         self.reads.declines_lease = true;

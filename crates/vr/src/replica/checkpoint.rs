@@ -299,7 +299,7 @@ impl StoredCheckpoint {
     /// Its content can't be read, or is of another version.
     pub fn times(&self) -> Result<LogTimes, RestoreError> {
         /// No front is longer.
-        const FRONT_BYTES: usize = 128;
+        const FRONT_BYTES: usize = 160;
         let front = self.content.read(size_of::<u64>() as u64, FRONT_BYTES)?;
         Ok(LogTimes(read_front(&front)?.1))
     }

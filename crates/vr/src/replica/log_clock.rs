@@ -35,6 +35,8 @@ pub(super) enum LossEvent {
 #[derive(Clone, Copy, Debug, Hash, Serialize, Deserialize)]
 pub(super) struct Losses {
     pub(super) unconfirmed: Option<Loss>,
+    /// The op that recorded the latest loss.
+    pub(super) latest: OpNumber,
     /// As [`Context::restore_floor`].
     restore_floor: u64,
 }
@@ -186,6 +188,7 @@ impl LogClock {
         self.set(op, setting);
         let losses = self.losses.get_or_insert(Losses {
             unconfirmed: None,
+            latest: op,
             restore_floor: if before.restored {
                 setting.floor
             } else {
@@ -195,7 +198,7 @@ impl LogClock {
         let after = losses
             .unconfirmed
             .map_or(before.wall, |earlier| earlier.after);
-        losses.unconfirmed = Some(Loss { after, op });
+        (losses.unconfirmed, losses.latest) = (Some(Loss { after, op }), op);
     }
 
     /// Executes an entry's time, and returns the entry's context at level 0.

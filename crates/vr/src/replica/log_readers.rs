@@ -104,6 +104,9 @@ impl<S: StateMachine> Replica<S> {
             readers.insert(reader.0, (durable, now.plus(TIMEOUT)));
         }
         let op = self.stable_commit();
+        if let Some(reply) = self.instability_of(op) {
+            return reply;
+        }
         let digest = self.log.digest_at(op);
         let digest = digest.expect("the commit number is in the log");
         let leads = self.is_serving_primary() && self.led_lately();

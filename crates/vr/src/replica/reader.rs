@@ -57,7 +57,9 @@ impl<S: StateMachine> Replica<S> {
             return GroupReply::NotYet("this replica's state has diverged".into());
         }
         match self.keep_for_reader(name, false) {
-            Ok((shown, _)) => GroupReply::Checkpoint(shown),
+            Ok((shown, _)) => self
+                .instability_of(shown.op)
+                .unwrap_or(GroupReply::Checkpoint(shown)),
             Err(why) => GroupReply::NotYet(why.into()),
         }
     }

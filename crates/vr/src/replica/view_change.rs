@@ -30,6 +30,9 @@ const PATIENT_QUESTIONS: u32 = 3;
 /// How often time-outs double at most.
 pub(super) const MAX_DOUBLINGS: u32 = 4;
 
+/// So many failed views take about a minute.
+const LONG_WAIT: u32 = 24;
+
 /// Votes, and the time-outs that lead to them.
 #[derive(Clone, Debug, Hash)]
 pub(super) struct ViewChange {
@@ -216,7 +219,14 @@ impl<S: StateMachine> Replica<S> {
         let failed = self.view_change.failed;
         self.view_change = ViewChange::new(self.members);
         self.view_change.failed = failed.saturating_add(1);
-        let wait = self.config.timing.view_change << failed.min(MAX_DOUBLINGS);
+        // The last voter may take hours to return, and then has to catch up with the views (rule 19).
+        let doublings = MAX_DOUBLINGS
+            + if self.is_incomplete() && failed > LONG_WAIT {
+                3
+            } else {
+                0
+            };
+        let wait = self.config.timing.view_change << failed.min(doublings);
         self.view_change.give_up_at = self.now.plus(self.jittered(wait));
         self.view_change.again_at = self.now.plus(self.config.timing.retry);
         self.note_entered("view change");
@@ -494,7 +504,8 @@ impl<S: StateMachine> Replica<S> {
                 "; its log is a copy or has no marker, and may lack acknowledged ops, so the view needs a quorum of others, or all voters"
             }
             false if self.is_incomplete() => {
-                "; it crashed with unsynced writes, so the view needs replicas that didn't, or all voters"
+                "; it crashed with unsynced writes, so the view needs replicas that didn't, or all voters. If one has lost \
+                 its disk, see \"A lost majority\" in docs/operating/recovery.md"
             }
             false => "",
         };

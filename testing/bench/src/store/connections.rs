@@ -1,7 +1,7 @@
 //! Clients of Redis's protocol. One thread serves all connections, so that the servers keep as much
 //! of the machine as they can.
 
-use std::io::{Read as _, Write as _};
+use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
@@ -38,26 +38,42 @@ pub(super) struct Connections {
 
 /// A connection with or without TLS.
 #[derive(Debug)]
-pub(super) struct Stream { pub(super) socket: TcpStream, pub(super) tls: Option<Box<rustls::ClientConnection>> }
+pub(super) struct Stream {
+    pub(super) socket: TcpStream,
+    pub(super) tls: Option<Box<rustls::ClientConnection>>,
+}
 
-impl From<TcpStream> for Stream { fn from(socket: TcpStream) -> Stream { Stream { socket, tls: None } } }
+impl From<TcpStream> for Stream {
+    fn from(socket: TcpStream) -> Stream {
+        Stream { socket, tls: None }
+    }
+}
 
 impl Read for Stream {
-fn read(&mut self, bytes: &mut [u8]) -> std::io::Result<usize> {
-match &mut self.tls { Some(tls) => rustls::Stream::new(&mut **tls, &mut self.socket).read(bytes), None => self.socket.read(bytes) }
-}
+    fn read(&mut self, bytes: &mut [u8]) -> std::io::Result<usize> {
+        match &mut self.tls {
+            Some(tls) => rustls::Stream::new(&mut **tls, &mut self.socket).read(bytes),
+            None => self.socket.read(bytes),
+        }
+    }
 }
 
 impl Write for Stream {
-fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-match &mut self.tls { Some(tls) => rustls::Stream::new(&mut **tls, &mut self.socket).write(bytes), None => self.socket.write(bytes) }
-}
+    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+        match &mut self.tls {
+            Some(tls) => rustls::Stream::new(&mut **tls, &mut self.socket).write(bytes),
+            None => self.socket.write(bytes),
+        }
+    }
 
-fn flush(&mut self) -> std::io::Result<()> { self.socket.flush() }
+    fn flush(&mut self) -> std::io::Result<()> {
+        self.socket.flush()
+    }
 }
 
 impl Connections {
-    pub(super) fn new(streams: Vec<impl Into<Stream>>, steps: Steps) -> Result<Connections> { let streams: Vec<Stream> = streams.into_iter().map(Into::into).collect();
+    pub(super) fn new(streams: Vec<impl Into<Stream>>, steps: Steps) -> Result<Connections> {
+        let streams: Vec<Stream> = streams.into_iter().map(Into::into).collect();
         let epoll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
         for (slot, Stream { socket: stream, .. }) in (0..).zip(&streams) {
             stream.set_nodelay(true)?;

@@ -7,10 +7,10 @@ use anyhow::{Result, bail};
 use super::servers::{KEYS, MANY_KEYS, VALUE_BYTES, Work, peer_version};
 use super::zones::NEAR;
 use crate::Options;
+use crate::measured::run_for;
 use crate::network::Link;
 use crate::table::{Cell, Table};
 use electrode_load::median;
-use crate::measured::{REPLICAS, run_for};
 use side::{Files, Side};
 
 /// A departure from three replicas with this machine's disk and cleartext clients, for all sides.
@@ -43,16 +43,31 @@ const ROWS: [(Link, Work, usize, usize); 9] = [
 ];
 
 /// The wanted rows of one link.
-fn measure_link(options: &Options, (name, variant): (&str, Variant), link: Link) -> Result<Vec<Vec<Cell>>> {
+fn measure_link(
+    options: &Options,
+    (name, variant): (&str, Variant),
+    link: Link,
+) -> Result<Vec<Vec<Cell>>> {
     let is_wanted = |number| options.row.is_empty() || options.row.contains(&number);
-    let rows: Vec<_> = (1..).zip(ROWS).filter(|(number, row)| row.0 == link && is_wanted(*number)).collect();
+    let rows: Vec<_> = (1..)
+        .zip(ROWS)
+        .filter(|(number, row)| row.0 == link && is_wanted(*number))
+        .collect();
     if rows.is_empty() {
         return Ok(Vec::new());
     }
-    let (link_name, keys) = if link == NEAR { ("1 ms", MANY_KEYS) } else { ("veth", KEYS) };
+    let (link_name, keys) = if link == NEAR {
+        ("1 ms", MANY_KEYS)
+    } else {
+        ("veth", KEYS)
+    };
     let files = Files::make(variant)?;
     let ours = |programs, durability| Side::ours(options, &files, link, (programs, durability));
-    let mut sides = vec![ours("auto", None)?, Side::peer(&files, link)?, ours("auto", Some("memory"))?];
+    let mut sides = vec![
+        ours("auto", None)?,
+        Side::peer(&files, link)?,
+        ours("auto", Some("memory"))?,
+    ];
     sides.extend((link != NEAR).then(|| ours("none", None)).transpose()?);
     sides.iter().try_for_each(|side| side.fill(keys))?;
     let mut table = Vec::new();
@@ -68,9 +83,24 @@ fn measure_link(options: &Options, (name, variant): (&str, Variant), link: Link)
         }
         let mut cells = Vec::from([name, link_name, work.name()].map(Cell::text));
         cells.extend([connections, pipeline].map(Cell::count));
-        cells.extend(rates[..2].iter().map(|rates| Cell::whole(median(rates.clone()))));
-        cells.extend((1..4).map(|at| rates.get(at).map_or(Cell::text(""), |other| Cell::ratio(&rates[0], other))));
-        eprintln!("{}", cells.iter().map(Cell::to_string).collect::<Vec<_>>().join(" | "));
+        cells.extend(
+            rates[..2]
+                .iter()
+                .map(|rates| Cell::whole(median(rates.clone()))),
+        );
+        cells.extend((1..4).map(|at| {
+            rates
+                .get(at)
+                .map_or(Cell::text(""), |other| Cell::ratio(&rates[0], other))
+        }));
+        eprintln!(
+            "{}",
+            cells
+                .iter()
+                .map(Cell::to_string)
+                .collect::<Vec<_>>()
+                .join(" | ")
+        );
         table.push(cells);
     }
     Ok(table)
@@ -81,7 +111,11 @@ pub(crate) fn measure(options: &Options) -> Result<Table> {
         bail!("--row {row}: from 1 to {}", ROWS.len());
     }
     let names = VARIANTS.map(|(name, _)| name);
-    if let Some(unknown) = options.variant.iter().find(|it| !names.contains(&it.as_str())) {
+    if let Some(unknown) = options
+        .variant
+        .iter()
+        .find(|it| !names.contains(&it.as_str()))
+    {
         bail!("--variant {unknown}: expected one of {}", names.join(", "));
     }
     let mut rows = Vec::new();
@@ -98,7 +132,18 @@ pub(crate) fn measure(options: &Options) -> Result<Table> {
             options.rounds(3),
             options.seconds(2).as_secs()
         ),
-        columns: vec!["variant", "link", "command", "connections", "pipeline", "Electrode", "peer", "ratio", "to memory mode", "to no fast path"],
+        columns: vec![
+            "variant",
+            "link",
+            "command",
+            "connections",
+            "pipeline",
+            "Electrode",
+            "peer",
+            "ratio",
+            "to memory mode",
+            "to no fast path",
+        ],
         rows,
         notes: vec![format!("The peer is {}.", peer_version())],
     })

@@ -430,7 +430,12 @@ fn run_seeds(seeds: u64, run: fn(u64, &Rc<Programs>) -> Result<Counts, Failure>,
     let outcomes: Vec<_> = std::thread::scope(|scope| {
         let work = |thread: usize| {
             let programs = Rc::new(Programs::new().unwrap());
-            let own = (first..first + seeds).skip(thread).step_by(threads);
+            let adaptive =
+                (first..first + seeds / 5).map(|seed| electrode_sim::ADAPTIVE_SEEDS + seed);
+            let own = (first..first + seeds)
+                .chain(adaptive)
+                .skip(thread)
+                .step_by(threads);
             let report = |failure: &Failure| println!("FAILED: {failure}\n  {}", failure.state);
             own.map(|seed| run(seed, &programs).inspect_err(report))
                 .collect::<Vec<_>>()

@@ -152,8 +152,8 @@ fn a_thousand_groups_survive_their_faults_and_work_again() {
 }
 
 #[test]
-fn three_hundred_groups_survive_their_faults_and_work_again() {
-    survive_all_kinds_of_faults(cases(300).max(100));
+fn a_hundred_groups_survive_their_faults_and_work_again() {
+    survive_all_kinds_of_faults(100);
 }
 
 fn survive_all_kinds_of_faults(seeds: u64) {

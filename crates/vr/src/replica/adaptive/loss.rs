@@ -27,6 +27,14 @@ impl<S: StateMachine> Replica<S> {
         self.clock.losses.and_then(|losses| losses.unconfirmed)
     }
 
+    /// The op that recorded the latest loss, confirmed or not; 0 if there was none.
+    #[must_use]
+    pub fn latest_loss(&self) -> OpNumber {
+        self.clock
+            .losses
+            .map_or(OpNumber(0), |losses| losses.latest)
+    }
+
     /// Whether the log ends with the record of a loss, committed or not.
     #[must_use]
     pub fn ends_with_loss(&self) -> bool {

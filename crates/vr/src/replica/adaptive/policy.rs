@@ -6,7 +6,7 @@ use crate::ids::{OpNumber, Time};
 use crate::message::Syncing;
 use crate::rules::{Rule, kept};
 
-/// A group is idle after so many nanoseconds without an op that receipts could commit.
+/// A group is idle after so many nanoseconds without a write that receipts could commit.
 const IDLE_NS: u64 = 1_000_000_000;
 
 /// Syncs stay eager for so long after the disks have committed an op.
@@ -35,7 +35,7 @@ pub(in crate::replica) struct Policy {
 }
 
 impl Policy {
-    /// The primary has ordered a client's op.
+    /// The primary has ordered a client's write.
     pub(super) fn on_request(&mut self, now: Time) {
         self.active_until = now.plus(IDLE_NS);
     }

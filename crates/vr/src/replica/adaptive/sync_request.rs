@@ -7,7 +7,7 @@ use crate::ids::Token;
 /// No op of a state machine begins with these bytes by chance.
 const TAG: &[u8; 16] = b"\xff\xffelectrode-sync";
 
-/// The read, with the token of the session whose writes it is about, or 0.
+/// The read, with the token of the session whose writes it is about. A Redis port names the latest loss that it knows instead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SyncRequest(pub Token);
 

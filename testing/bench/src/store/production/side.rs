@@ -17,15 +17,18 @@ use tempfile::TempDir;
 
 use super::Variant;
 use crate::Options;
-use crate::measured::Measured;
+
+use crate::measured::{Measured, until_started};
 use crate::network::{Link, Network};
 use crate::peers::Peers;
 use crate::store::connections::{Connections, Steps, Stream};
 use crate::store::servers::{PORT, VALUE_BYTES, Work, command, key, peer, peer_version};
 use electrode_load::Load;
-use crate::measured::{Measured, until_started};
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/operating/production.md");
+const PAGE: &str = concat!(
+    env!("CARGO_MANIFEST_DIR"),
+    "/../../docs/operating/production.md"
+);
 const PASSWORD: &str = "0123456789abcdef0123456789abcdef";
 const LIMIT_MIB: &str = "4096";
 
@@ -52,21 +55,39 @@ impl Files {
     pub(super) fn make(variant: Variant) -> Result<Files> {
         let (page, directory) = (fs::read_to_string(PAGE).context(PAGE)?, TempDir::new()?);
         let quoted_after = |start| {
-            let found = page.split_once(start).and_then(|(_, rest)| rest.split('"').next());
+            let found = page
+                .split_once(start)
+                .and_then(|(_, rest)| rest.split('"').next());
             found.with_context(|| format!("{PAGE} has no {start}"))
         };
         let rules = quoted_after("user app on >$(electrode keygen)")?;
-        fs::write(directory.path().join("users"), format!("user app on >{PASSWORD}{rules}\n"))?;
-        let flags = quoted_after("ELECTRODE_OPTIONS=")?.replace('\\', "").replace("$LIMIT", LIMIT_MIB);
+        fs::write(
+            directory.path().join("users"),
+            format!("user app on >{PASSWORD}{rules}\n"),
+        )?;
+        let flags = quoted_after("ELECTRODE_OPTIONS=")?
+            .replace('\\', "")
+            .replace("$LIMIT", LIMIT_MIB);
         let script = match variant {
             Variant::Tls => CERTIFICATE,
             Variant::SlowDisks => SLOW_SYNCS,
             Variant::Plain | Variant::Five => "",
         };
-        let made = Command::new("sh").args(["-c", script]).current_dir(&directory).output()?;
-        ensure!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
+        let made = Command::new("sh")
+            .args(["-c", script])
+            .current_dir(&directory)
+            .output()?;
+        ensure!(
+            made.status.success(),
+            "{}",
+            String::from_utf8_lossy(&made.stderr)
+        );
         let flags = flags.split_whitespace().map(Into::into).collect();
-        Ok(Files { variant, directory, flags })
+        Ok(Files {
+            variant,
+            directory,
+            flags,
+        })
     }
 
     fn path(&self, name: &str) -> String {
@@ -81,13 +102,19 @@ impl Files {
         (self.variant == Variant::SlowDisks).then(|| ("LD_PRELOAD", self.path("slow.so").into()))
     }
 
+    #[allow(deprecated, reason = "the handshake isn't measured")]
     fn tls(&self) -> Result<Option<Arc<ClientConfig>>> {
         if self.variant != Variant::Tls {
             return Ok(None);
         }
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_file(self.path("certificate"))?)?;
-        Ok(Some(Arc::new(ClientConfig::builder().with_root_certificates(roots).with_no_client_auth())))
+        Ok(Some(Arc::new(
+            ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into())
+                .with_safe_default_protocol_versions()?
+                .with_root_certificates(roots)
+                .with_no_client_auth(),
+        )))
     }
 }
 
@@ -104,17 +131,32 @@ fn exchange(stream: &mut Stream, commands: &str, due: &str) -> Result<()> {
     stream.write_all(commands.as_bytes())?;
     let mut came = vec![0; due.len()];
     stream.read_exact(&mut came)?;
-    ensure!(came == due.as_bytes(), "the reply is {}", came.escape_ascii());
+    ensure!(
+        came == due.as_bytes(),
+        "the reply is {}",
+        came.escape_ascii()
+    );
     Ok(())
 }
 
 impl Side {
     /// A group with these programs, and perhaps another durability than the page's.
-    pub(super) fn ours(options: &Options, files: &Files, link: Link, (programs, durability): (&str, Option<&str>)) -> Result<Side> {
+    pub(super) fn ours(
+        options: &Options,
+        files: &Files,
+        link: Link,
+        (programs, durability): (&str, Option<&str>),
+    ) -> Result<Side> {
         let mut flags: Vec<&str> = files.flags.iter().map(String::as_str).collect();
-        let at = flags.iter().position(|it| *it == "--durability").context("the page names no durability")?;
+        let at = flags
+            .iter()
+            .position(|it| *it == "--durability")
+            .context("the page names no durability")?;
         flags[at + 1] = durability.unwrap_or(flags[at + 1]);
-        let mut launch = options.launch(programs)?.with(&flags).with(&["--resp-users", &files.path("users")]);
+        let mut launch = options
+            .launch(programs)?
+            .with(&flags)
+            .with(&["--resp-users", &files.path("users")]);
         if files.variant == Variant::Tls {
             launch = launch.with(&["--resp-tls", &files.path("tls")]);
         }
@@ -139,19 +181,27 @@ impl Side {
             ),
             _ => format!("--port {PORT}"),
         };
-        let log = if link == Link::Veth { "--appendonly yes --appendfsync everysec" } else { "" };
-        let peers = Peers::within(Network::of(link, files.replicas())?, PORT, &|index, hosts, _| {
-            let replica = (index > 0).then(|| format!("--replicaof {} {PORT}", hosts[0].ip()));
-            let mut command = hosts[index].command("bash");
-            command.envs(files.environment()).arg("-c").arg(format!(
+        let log = if link == Link::Veth {
+            "--appendonly yes --appendfsync everysec"
+        } else {
+            ""
+        };
+        let peers = Peers::within(
+            Network::of(link, files.replicas())?,
+            PORT,
+            &|index, hosts, _| {
+                let replica = (index > 0).then(|| format!("--replicaof {} {PORT}", hosts[0].ip()));
+                let mut command = hosts[index].command("bash");
+                command.envs(files.environment()).arg("-c").arg(format!(
                 "mkdir \"$0/{index}\" && exec -a redis-server {program} {port} --bind {} --save '' --protected-mode no \
                  --repl-diskless-sync-delay 0 --maxmemory {LIMIT_MIB}mb --aclfile \"$0/users\" --dir \"$0/{index}\" {log} {}",
                 hosts[index].ip(),
                 replica.unwrap_or_default()
             ));
-            command.arg(files.directory.path());
-            command
-        })?;
+                command.arg(files.directory.path());
+                command
+            },
+        )?;
         Ok(Side {
             primary: peers.addresses[0],
             client: peers.client.clone(),
@@ -166,8 +216,14 @@ impl Side {
         let socket = self.client.in_namespace(|| TcpStream::connect(primary))??;
         socket.set_nodelay(true)?;
         let name = "bench".try_into()?;
-        let tls = self.tls.clone().map(|config| ClientConnection::new(config, name));
-        let mut stream = Stream { socket, tls: tls.transpose()?.map(Box::new) };
+        let tls = self
+            .tls
+            .clone()
+            .map(|config| ClientConnection::new(config, name));
+        let mut stream = Stream {
+            socket,
+            tls: tls.transpose()?.map(Box::new),
+        };
         exchange(&mut stream, &command(&["AUTH", "app", PASSWORD]), "+OK\r\n")?;
         Ok(stream)
     }
@@ -176,12 +232,23 @@ impl Side {
     pub(super) fn fill(&self, keys: usize) -> Result<()> {
         let wait = |count| (format!("WAIT {count} 0\r\n"), format!(":{count}\r\n"));
         let (wait, waited) = self.peers.map(wait).unwrap_or_default();
-        let settle = || exchange(&mut self.open()?, &format!("SET a b\r\n{wait}"), &format!("+OK\r\n{waited}"));
+        let settle = || {
+            exchange(
+                &mut self.open()?,
+                &format!("SET a b\r\n{wait}"),
+                &format!("+OK\r\n{waited}"),
+            )
+        };
         until_started("the servers", settle)?;
         let (mut stream, value) = (self.open()?, "v".repeat(VALUE_BYTES));
         for first in (0..keys).step_by(5000) {
-            let commands = (first..first + 5000).map(|number| command(&["SET", &key(number, keys), &value]));
-            exchange(&mut stream, &commands.collect::<String>(), &"+OK\r\n".repeat(5000))?;
+            let commands =
+                (first..first + 5000).map(|number| command(&["SET", &key(number, keys), &value]));
+            exchange(
+                &mut stream,
+                &commands.collect::<String>(),
+                &"+OK\r\n".repeat(5000),
+            )?;
         }
         settle()
     }
@@ -193,13 +260,19 @@ impl Side {
         };
         let wait = command(&["WAIT", &(replicas / 2).to_string(), "0"]);
         Steps {
-            commands: steps.commands.iter().map(|step| [step, &*wait].concat()).collect(),
+            commands: steps
+                .commands
+                .iter()
+                .map(|step| [step, &*wait].concat())
+                .collect(),
             answers: format!("{}:#\r\n", steps.answers),
         }
     }
 
     pub(super) fn load(&self, connections: usize, steps: Steps) -> Result<Load> {
-        let streams: Vec<Stream> = (0..connections).map(|_| self.open()).collect::<Result<_>>()?;
+        let streams: Vec<Stream> = (0..connections)
+            .map(|_| self.open())
+            .collect::<Result<_>>()?;
         let mut load = Load::default();
         load.add(Box::new(Connections::new(streams, steps)?))?;
         Ok(load)
