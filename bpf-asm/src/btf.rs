@@ -44,6 +44,7 @@ enum Kind {
     Ptr = 2,
     Array = 3,
     Struct = 4,
+    Union = 5,
     Enum = 6,
     Func = 12,
     FuncProto = 13,
@@ -120,12 +121,26 @@ impl Btf {
 
     /// A struct of `bytes` bytes; an empty name makes it anonymous. At most 65535 members.
     pub fn structure(&mut self, name: &str, bytes: u32, members: &[Member<'_>]) -> TypeId {
+        self.composite(Kind::Struct, name, bytes, members)
+    }
+
+    pub(crate) fn union(&mut self, name: &str, bytes: u32, members: &[Member<'_>]) -> TypeId {
+        self.composite(Kind::Union, name, bytes, members)
+    }
+
+    /// An enumeration of which only the name and the size matter.
+    pub(crate) fn opaque_enumeration(&mut self, name: &str, bytes: u32) -> TypeId {
+        let (name, variant) = (self.string(name), self.string("ANY"));
+        self.add(name, Kind::Enum, 1, bytes, &[variant, 0])
+    }
+
+    fn composite(&mut self, kind: Kind, name: &str, bytes: u32, members: &[Member<'_>]) -> TypeId {
         let name = self.string(name);
         let mut words = Vec::with_capacity(members.len() * 3);
         for member in members {
             words.extend([self.string(member.name), member.ty.0, member.bit_offset]);
         }
-        self.add(name, Kind::Struct, members.len(), bytes, &words)
+        self.add(name, kind, members.len(), bytes, &words)
     }
 
     /// An enumeration of 32 bits: its variants with their values. At most 65535 variants.

@@ -1,5 +1,7 @@
 //! The typed builder: eBPF programs as Rust closures that write instructions.
 //!
+//! This is the layer for generated code. Write other programs in ordinary Rust, with the module `lang`.
+//!
 //! A program is a closure that is called once and *writes* the program. [`Val`]s are handles of
 //! values that exist at run time, their operators write arithmetic, and control flow takes closures
 //! that write its parts. The builder chooses registers, spills and jumps. Rust's types check byte

@@ -171,9 +171,12 @@ impl Harness {
             machine,
             programs: BTreeMap::new(),
         };
-        for program in programs {
-            let id = harness.machine.load(&program)?;
-            harness.programs.insert(program.main.name, id);
+        let programs: Vec<Program> = programs.into_iter().collect();
+        // As in one object. Where that fails, loading names the conflict.
+        let unified = crate::object::globals::unify(&programs);
+        for program in unified.as_deref().unwrap_or(&programs) {
+            let id = harness.machine.load(program)?;
+            harness.programs.insert(program.main.name.clone(), id);
         }
         Ok(harness)
     }

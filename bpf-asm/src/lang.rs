@@ -23,19 +23,15 @@
 //!
 //! A program does what the same Rust does without overflow checks. It can call what returns a
 //! [`Bpf<R, _>`](Bpf), and gets an `R`: the functions here, the methods of [`Ctx`] and of maps, and
-//! your own with [`macro@function`]. Of Rust's own methods it has these:
-//!
-//! | type | methods |
-//! | --- | --- |
-//! | integers | `min`, `max`, `abs`, `abs_diff`; `wrapping_` `add`, `sub`, `mul`, `div`, `rem`, `neg`, `abs`, `shl`, `shr`; `checked_` and `saturating_` `add`, `sub`; `ilog2`, `checked_ilog2`, `count_ones`, `leading_zeros`, `trailing_zeros`, `rotate_left`, `rotate_right`, `swap_bytes`, `to_be`, `from_be`, to and from bytes, `from`, `into` |
-//! | `Option` | `is_some`, `is_none`, `unwrap`, `unwrap_or`, `copied` |
-//! | arrays | `len`, `get`, `get_mut` |
+//! your own with [`macro@function`]. It also has the common methods of integers, options, results, slices and
+//! iterators, which the guide lists.
 //!
 //! | in a body | meaning |
 //! | --- | --- |
 //! | `build_time!(expression)` | any Rust, evaluated while the program is built; after `for .. in`, the loop unrolls |
 //! | `#[bound(64)]` | the most iterations of a loop; one more is a panic |
-//! | `builder!(\|a: u32\| -> u32 { .. })` | code for the [builder](crate::builder), with handles of the named variables |
+//! | `info!("{address:i} {}", port)` | a message for [`LogReader`]; also `error!`, `warn!`, `debug!` and `trace!` |
+//! | `builder!(\|a: u32\| -> u32 { .. })` | generated code: the [builder](crate::builder), with handles of the named variables |
 //!
 //! Programs run no destructors, so a struct with one is refused:
 //!
@@ -45,32 +41,46 @@
 //! impl Drop for Guard { fn drop(&mut self) {} }
 //! ```
 
-pub use bpf_asm_macros::{Data, Kernel, Typed, function, program};
+pub use bpf_asm_macros::{Data, Equal, Kernel, Typed, function, program};
 
+pub use crate::builder::lang::actions::{
+    BPF_F_MARK_MANGLED_0, BPF_F_PSEUDO_HDR, csum_diff, csum_fold, read_kernel_slice,
+    read_user_slice, redirect, redirect_neigh, redirect_peer, send_signal,
+};
 pub use crate::builder::lang::callee::{Bpf, Code};
-pub use crate::builder::lang::flow::{black_box, cold_path, exit};
+pub use crate::builder::lang::flow::{black_box, cold_path, exit, reserve_stack};
 pub use crate::builder::lang::globals::{Global, Variable};
 pub use crate::builder::lang::helpers::{
-    Atomic, address, atomic_add, atomic_compare_exchange, atomic_exchange, atomic_fetch_add, cpu,
-    current_cgroup, current_group, current_name, current_process, current_task, current_thread,
-    current_user, kernel, kernel_has, ktime_boot_ns, ktime_ns, random_u32, read_kernel,
-    read_kernel_text, read_user, read_user_text,
+    Atomic, address, atomic_add, atomic_compare_exchange, atomic_exchange, atomic_fetch_add,
+    atomic_fetch_and, atomic_fetch_or, atomic_fetch_xor, cpu, current_cgroup, current_group,
+    current_name, current_process, current_task, current_thread, current_user, jiffies, kernel,
+    kernel_has, ktime_boot_ns, ktime_ns, ktime_tai_ns, random_u32, read_kernel, read_kernel_text,
+    read_user, read_user_text,
 };
 pub use crate::builder::lang::hooks::{Ctx, Verdict};
+pub use crate::builder::lang::kfuncs::KernelFunction;
+pub use crate::builder::lang::log_reader::{LogReader, LogRecord};
 pub use crate::builder::lang::maps::Events;
 pub use crate::builder::lang::open::{AccessError, EventReader, Maps, Prefixes, Table};
-pub use crate::builder::lang::parts::{part, part_mut};
+pub use crate::builder::lang::parts::{
+    bytes_of, bytes_of_mut, part, part_mut, reborrow_from_map, split_as, split_as_mut,
+};
 pub use crate::builder::lang::records::{discard, submit};
+pub use crate::builder::lang::special_maps::OwnSocket;
+pub use crate::builder::lang::timers::{Expires, Timer};
 pub use crate::builder::lang::types::{Be16, Be32, Be64, Data, Int, Kernel, Typed};
 #[doc(no_inline)]
 pub use crate::builder::{
-    Array, CgroupArray, CgroupDevice, CgroupSkb, CgroupSock, CgroupSockAddr, CgroupSockopt,
-    CgroupSysctl, Constant, Fentry, Fexit, FlowDissector, Hash, Iter, Kprobe, Kretprobe,
-    Kretsyscall, Ksyscall, LpmTrie, Lsm, NF_ACCEPT, NF_DROP, Netfilter, PerfEvent, RawTracepoint,
-    RingBuf, SK_DROP, SK_PASS, SkLookup, SkMsg, SkReuseport, SkSkb, SleepableUprobe,
-    SleepableUretprobe, SockOps, SocketFilter, TC_ACT_OK, TC_ACT_REDIRECT, TC_ACT_SHOT,
-    TC_ACT_UNSPEC, Tc, TpBtf, Tracepoint, Uprobe, Uretprobe, XDP_ABORTED, XDP_DROP, XDP_PASS,
-    XDP_REDIRECT, XDP_TX, Xdp,
+    Array, ArrayOfMaps, BPF_F_INGRESS, BPF_F_USER_STACK, BPF_RB_FORCE_WAKEUP, BPF_RB_NO_WAKEUP,
+    Bloom, CgroupArray, CgroupDevice, CgroupSkb, CgroupSock, CgroupSockAddr, CgroupSockopt,
+    CgroupSysctl, CgrpStorage, Constant, CpuMap, DevMap, Fentry, Fexit, FlowDissector, Hash,
+    HashOfMaps, InodeStorage, Iter, Kprobe, Kretprobe, Kretsyscall, Ksyscall, LpmTrie, Lsm,
+    NF_ACCEPT, NF_DROP, Netfilter, PerfEvent, PerfEventArray, ProgArray, Queue, RawTracepoint,
+    ReuseportSockets, RingBuf, SK_DROP, SK_PASS, SkLookup, SkMsg, SkReuseport, SkSkb, SkStorage,
+    SleepableUprobe, SleepableUretprobe, SockHash, SockMap, SockOps, SocketFilter, Stack,
+    StackTraces, TC_ACT_OK, TC_ACT_REDIRECT, TC_ACT_SHOT, TC_ACT_UNSPEC, TaskStorage, Tc, TpBtf,
+    Tracepoint, Uprobe, Uretprobe, XDP_ABORTED, XDP_DROP, XDP_PASS, XDP_REDIRECT, XDP_TX, Xdp,
+    XskMap,
 };
 
 /// For the code that the attributes generate. It may change in any release.
@@ -79,8 +89,10 @@ pub mod internal {
     pub use crate::builder::lang::bridge::{Lift, Lower};
     pub use crate::builder::lang::callee::{Callee, Item, Receiver, Written};
     pub use crate::builder::lang::hooks::build;
+    pub use crate::builder::lang::log::{message, printable};
+    pub use crate::builder::lang::rivals::{ProgramsRunTheBuiltInMethodSoRenameYours, rivalry};
     pub use crate::builder::lang::shadow::*;
     pub use crate::builder::lang::tree::*;
     pub use crate::builder::lang::types::Stored;
-    pub use crate::builder::lang::value::{Member, Ty, Value};
+    pub use crate::builder::lang::value::{Member, Names, Ty, Value};
 }

@@ -15,7 +15,7 @@
 mod collect;
 mod elf;
 mod fields;
-mod globals;
+pub(crate) mod globals;
 mod kernel;
 mod kfuncs;
 mod link;

@@ -4,9 +4,13 @@
 mod contexts;
 mod copies;
 mod errors;
+mod helpers;
 pub(crate) mod kernel;
+mod loading;
+mod log;
 mod maps;
 mod meaning;
+mod more_tools;
 mod paths;
 mod structs;
 mod tools;

@@ -1,4 +1,4 @@
-# Loads programs that are written in ordinary Rust: the tests of the language, the ten tools, and random functions,
+# Loads programs that are written in ordinary Rust: the tests of the language, the tools, and random functions,
 # whose results have to be rustc's. Linux 6.1 has to refuse the loops that building refuses.
 start_all()
 machine.wait_for_unit("multi-user.target")

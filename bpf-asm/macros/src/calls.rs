@@ -1,58 +1,16 @@
-//! Calls of functions and methods.
+//! Calls of functions and constructors.
 
 use proc_macro2::{Ident, Span};
 use quote::{quote, quote_spanned};
-use syn::{Expr, ExprCall, ExprMethodCall, Result};
+use syn::{Expr, ExprCall, Result};
 
-use crate::expression::{bare, both, checked, option};
-use crate::translator::{Both, Translator, generated, refuse, unzip};
+use crate::expression::{bare, both, option};
+use crate::translator::{Both, Translator, generated, refuse};
 
 const INTEGERS: &[&str] = &[
     "u8", "u16", "u32", "u64", "usize", "i8", "i16", "i32", "i64", "isize",
 ];
 const ORDERED: &[&str] = &["Be16", "Be32", "Be64", "U16", "U32", "U64"];
-
-/// The methods of Rust's own types that programs have: the name, the variant of `Method`, and the
-/// check of the argument if there is one.
-const METHODS: &[(&str, &str, Option<&str>)] = &[
-    ("abs", "Abs", None),
-    ("abs_diff", "AbsDiff", Some("number")),
-    ("checked_add", "CheckedAdd", Some("number")),
-    ("checked_ilog2", "CheckedIlog2", None),
-    ("checked_sub", "CheckedSub", Some("number")),
-    ("copied", "Copied", None),
-    ("count_ones", "CountOnes", None),
-    ("get", "Get", None),
-    ("ilog2", "Ilog2", None),
-    ("is_none", "IsNone", None),
-    ("is_some", "IsSome", None),
-    ("leading_zeros", "LeadingZeros", None),
-    ("len", "Len", None),
-    ("max", "Max", Some("number")),
-    ("min", "Min", Some("number")),
-    ("rotate_left", "RotateLeft", Some("number")),
-    ("rotate_right", "RotateRight", Some("number")),
-    ("saturating_add", "SaturatingAdd", Some("number")),
-    ("saturating_sub", "SaturatingSub", Some("number")),
-    ("set", "Set", Some("number")),
-    ("swap_bytes", "SwapBytes", None),
-    ("to_be", "SwapBytes", None),
-    ("to_be_bytes", "ToBeBytes", None),
-    ("to_le_bytes", "ToLeBytes", None),
-    ("to_ne_bytes", "ToLeBytes", None),
-    ("trailing_zeros", "TrailingZeros", None),
-    ("unwrap", "Unwrap", None),
-    ("unwrap_or", "UnwrapOr", Some("typed")),
-    ("wrapping_abs", "Abs", None),
-    ("wrapping_add", "Add", Some("number")),
-    ("wrapping_div", "Div", Some("number")),
-    ("wrapping_mul", "Mul", Some("number")),
-    ("wrapping_neg", "Negate", None),
-    ("wrapping_rem", "Rem", Some("number")),
-    ("wrapping_shl", "Shl", Some("number")),
-    ("wrapping_shr", "Shr", Some("number")),
-    ("wrapping_sub", "Sub", Some("number")),
-];
 
 impl Translator {
     pub(crate) fn call(&mut self, call: &ExprCall, span: Span) -> Result<Both> {
@@ -81,6 +39,14 @@ impl Translator {
                 return both(quote_spanned!(at=> #some(#shadow)), quote!(E::Some(&#tree)));
             }
             let is_integer = INTEGERS.contains(&owner);
+            if is_integer && name == "try_from" {
+                let Both { shadow, tree } = self.checked("number", argument)?;
+                let (slot, item) = self.slot(span, |slot| quote_spanned!(at=> #slot.callee()));
+                return both(
+                    quote_spanned!(at=> #slot.method(#function(#shadow))),
+                    quote!(E::Method(Method::TryInto, #item, None, &#tree, &[])),
+                );
+            }
             let conversion = match name {
                 "from" if is_integer => Some(("operand", "number", false)),
                 "new" if ORDERED.contains(&owner) => Some(("number", "ordered", false)),
@@ -94,55 +60,25 @@ impl Translator {
                 let ((slot, ty), to) = (self.type_slot(span), Ident::new(to, at));
                 let mut tree = quote!(E::Cast(&#tree, #ty));
                 if swaps {
-                    tree = quote!(E::Method(Method::SwapBytes, &#tree, None));
+                    tree = quote!(E::SwapBytes(&#tree));
                 }
                 return both(quote_spanned!(at=> #slot.#to(#function(#shadow))), tree);
             }
+        }
+        if name.starts_with(char::is_uppercase) && !name.contains('_') {
+            // rustc takes this form only for a struct or a variant.
+            let fields = call
+                .args
+                .iter()
+                .enumerate()
+                .map(|(number, value)| (number.into(), value));
+            return self.structure(&path.path, fields.collect(), None, span);
         }
         let (shadows, trees) = self.exprs(&call.args)?;
         let (slot, item) = self.slot(span, |slot| quote_spanned!(at=> #slot.callee()));
         both(
             quote_spanned!(at=> #slot.call(#function(#(#shadows),*))),
             quote!(E::Call(#item, None, &[#(#trees),*])),
-        )
-    }
-
-    pub(crate) fn method(&mut self, call: &ExprMethodCall, span: Span) -> Result<Both> {
-        let (at, name, turbofish) = (generated(span), &call.method, &call.turbofish);
-        if name == "into" && call.args.is_empty() {
-            let Both { shadow, tree } = self.checked("operand", &call.receiver)?;
-            let (slot, ty) = self.type_slot(span);
-            return both(
-                quote_spanned!(at=> #slot.number(#shadow.#name())),
-                quote!(E::Cast(&#tree, #ty)),
-            );
-        }
-        let Both { shadow, tree } = self.expr(&call.receiver)?;
-        let mut methods = METHODS.iter();
-        let known = methods.find(|it| name == it.0 && call.args.len() == it.2.iter().len());
-        if let Some((_, variant, check)) = known {
-            let arguments = call.args.iter().zip(check);
-            let arguments = arguments.map(|(argument, check)| self.checked(check, argument));
-            let (shadows, trees) = unzip(arguments.collect::<Result<_>>()?);
-            let variant = Ident::new(variant, Span::call_site());
-            let argument = trees.first().map_or(quote!(None), |it| quote!(Some(&#it)));
-            return both(
-                checked(
-                    "typed",
-                    quote_spanned!(at=> #shadow.#name(#(#shadows),*)),
-                    span,
-                ),
-                quote!(E::Method(Method::#variant, &#tree, #argument)),
-            );
-        }
-        let (shadows, trees) = self.exprs(&call.args)?;
-        let (slot, item) = self.slot(span, |slot| quote_spanned!(at=> #slot.callee()));
-        // Arrays and maps both have these.
-        let is_lookup = name == "get" || name == "get_mut";
-        let record = Ident::new(if is_lookup { "lookup" } else { "call" }, at);
-        both(
-            quote_spanned!(at=> #slot.#record(#shadow.#name #turbofish(#(#shadows),*))),
-            quote!(E::Call(#item, Some(&#tree), &[#(#trees),*])),
         )
     }
 }

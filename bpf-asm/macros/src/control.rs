@@ -4,9 +4,9 @@ use proc_macro2::{Span, TokenStream};
 use quote::{quote, quote_spanned};
 use syn::spanned::Spanned;
 use syn::{Attribute, Block, Expr, ExprForLoop, ExprMatch, Lifetime, Local, Pat};
-use syn::{RangeLimits, Result, Stmt};
+use syn::{Result, Stmt};
 
-use crate::expression::{bare, both, checked};
+use crate::expression::both;
 use crate::item::check_declared;
 use crate::pattern::has_inner_alternatives;
 use crate::translator::{Both, Label, Owner, Translator, generated, internal, refuse, unzip};
@@ -87,6 +87,10 @@ impl Translator {
                 let number = self.label(it.label.as_ref(), expr)?;
                 both(quote!(#it), quote!(E::Continue(#number)))
             }
+            Expr::Return(_) | Expr::Try(_) if matches!(self.owner, Owner::Closure) => refuse(
+                expr,
+                "a program's closure has no `return` or `?`: move its body to a `#[function]`",
+            ),
             Expr::Return(it) => {
                 let Both { mut shadow, tree } = self.or_unit(&it.expr)?;
                 if it.expr.is_none() {
@@ -100,10 +104,12 @@ impl Translator {
             }
             Expr::Try(it) => {
                 let Both { shadow, tree } = self.expr(&it.expr)?;
-                let (internal, option) =
-                    (internal(span), quote_spanned!(at=> ::core::option::Option));
+                let (internal, result) =
+                    (internal(span), quote_spanned!(at=> ::core::result::Result));
                 let failed = match self.owner {
-                    Owner::Function => self.returned(quote_spanned!(at=> #internal::none()), span),
+                    Owner::Function | Owner::Closure => {
+                        self.returned(quote_spanned!(at=> #internal::failed(_failure)), span)
+                    }
                     Owner::Program { can_fail: true } => quote_spanned!(at=> #internal::any()),
                     Owner::Program { can_fail: false } => {
                         return refuse(
@@ -113,16 +119,16 @@ impl Translator {
                     }
                 };
                 both(
-                    quote_spanned!(at=> (match #shadow {
-                        #option::Some(value) => value,
-                        #option::None => return #failed,
+                    quote_spanned!(at=> (match #internal::branch(#shadow) {
+                        #result::Ok(value) => value,
+                        #result::Err(_failure) => return #failed,
                     })),
                     quote!(E::Try(&#tree)),
                 )
             }
             _ => refuse(
                 expr,
-                "programs don't have this kind of expression: compute it in `build_time!(..)`, or write it with `builder!(..)`",
+                "programs don't have this kind of expression: compute it in `build_time!(..)`",
             ),
         }
     }
@@ -239,56 +245,6 @@ impl Translator {
             quote_spanned!(generated(span)=> #label for #a in #b #c),
             quote!(E::For(#number, #bound, &#x, &#y, &#z)),
         )
-    }
-
-    /// What a `for` loop runs over.
-    fn source(&mut self, expr: &Expr) -> Result<Both> {
-        let span = expr.span();
-        match bare(expr) {
-            Expr::Range(range) => {
-                let (Some(start), Some(end)) = (&range.start, &range.end) else {
-                    return refuse(range, "a loop needs both ends of its range: `0..64`");
-                };
-                let (start, end) = (self.checked("number", start)?, self.checked("number", end)?);
-                let (limits, [a, b]) = (range.limits, [start.shadow, end.shadow]);
-                let is_inclusive = matches!(limits, RangeLimits::Closed(_));
-                let [x, y] = [start.tree, end.tree];
-                both(
-                    quote!(#a #limits #b),
-                    quote!(Source::Range(#x, #y, #is_inclusive)),
-                )
-            }
-            Expr::Macro(it) if it.mac.path.is_ident("build_time") => {
-                let list = self.of_build_time(&it.mac)?;
-                let at = generated(span);
-                let (slot, item) = self.slot(span, |slot| quote_spanned!(at=> #slot.list(#list)));
-                both(
-                    quote_spanned!(at=> #slot.each()),
-                    quote!(Source::List(#item)),
-                )
-            }
-            Expr::MethodCall(it) if it.method == "iter" || it.method == "iter_mut" => {
-                let Both { shadow, tree } = self.expr(&it.receiver)?;
-                let (method, is_mutable) = (&it.method, it.method == "iter_mut");
-                both(
-                    checked("elements", quote!(#shadow.#method()), span),
-                    quote!(Source::Borrowed(#is_mutable, #tree)),
-                )
-            }
-            Expr::MethodCall(it)
-                if ["rev", "step_by", "enumerate", "zip", "take", "skip"]
-                    .contains(&it.method.to_string().as_str()) =>
-            {
-                refuse(
-                    &it.method,
-                    "programs have no iterator adapters: loop over a range, and compute the index",
-                )
-            }
-            _ => {
-                let Both { shadow, tree } = self.checked("elements", expr)?;
-                both(shadow, quote!(Source::Array(#tree)))
-            }
-        }
     }
 
     /// The block of a loop or a label, and the number by which jumps name it.

@@ -1,15 +1,17 @@
-//! `#[derive(Data)]`, `#[derive(Typed)]` and `#[derive(Kernel)]`.
+//! `#[derive(Data)]` and `#[derive(Kernel)]`.
 
 use proc_macro2::{Span, TokenStream};
 use quote::{quote, quote_spanned};
 use syn::ext::IdentExt;
 use syn::spanned::Spanned;
-use syn::{Fields, Ident, ItemStruct, Result, Type};
+use syn::{Attribute, Ident, ItemStruct, LitStr, Member, Result, Type};
 
+use crate::expression::member_name;
 use crate::translator::{generated, internal, refuse};
 
 fn parse(item: TokenStream) -> Result<ItemStruct> {
-    let item = with_named_fields(item)?;
+    let message = "memory may hold any bytes, so only a struct can be shared: store an enum's number, `kind as u8`";
+    let item: ItemStruct = syn::parse2(item).map_err(|it| syn::Error::new(it.span(), message))?;
     if !item.generics.params.is_empty() {
         return refuse(
             &item.generics,
@@ -19,20 +21,21 @@ fn parse(item: TokenStream) -> Result<ItemStruct> {
     Ok(item)
 }
 
-fn with_named_fields(item: TokenStream) -> Result<ItemStruct> {
-    let message =
-        "only a struct with named fields can be shared: use integer constants instead of an enum";
-    let item: ItemStruct = syn::parse2(item).map_err(|it| syn::Error::new(it.span(), message))?;
-    if !matches!(item.fields, Fields::Named(_)) {
-        return refuse(&item.ident, "give the fields of this struct names");
-    }
-    Ok(item)
+/// A text that no other type has.
+pub(crate) fn identity(name: &Ident) -> TokenStream {
+    quote!(::core::concat!(
+        ::core::module_path!(),
+        ":",
+        ::core::line!(),
+        ":",
+        ::core::stringify!(#name)
+    ))
 }
 
 /// The fields, their names as text, and their types.
-fn fields(item: &ItemStruct) -> (Vec<&Ident>, Vec<String>, Vec<&Type>) {
-    let fields: Vec<_> = item.fields.iter().flat_map(|it| &it.ident).collect();
-    let names = fields.iter().map(|it| it.unraw().to_string()).collect();
+fn fields(item: &ItemStruct) -> (Vec<Member>, Vec<String>, Vec<&Type>) {
+    let fields: Vec<_> = item.fields.members().collect();
+    let names = fields.iter().map(member_name).collect();
     (fields, names, item.fields.iter().map(|it| &it.ty).collect())
 }
 
@@ -51,7 +54,10 @@ fn no_deref(name: &Ident) -> TokenStream {
 pub(crate) fn data(item: TokenStream) -> Result<TokenStream> {
     let item = parse(item)?;
     let mut reprs = item.attrs.iter().filter(|it| it.path().is_ident("repr"));
-    let is_c = |it: &syn::Attribute| it.parse_args::<Ident>().is_ok_and(|it| it == "C");
+    let is_c = |it: &syn::Attribute| {
+        it.parse_args::<Ident>()
+            .is_ok_and(|it| it == "C" || it == "transparent")
+    };
     let is_align = |it: &syn::Attribute| {
         (it.parse_args::<syn::MetaList>()).is_ok_and(|it| it.path.is_ident("align"))
     };
@@ -70,11 +76,20 @@ pub(crate) fn data(item: TokenStream) -> Result<TokenStream> {
     let offsets: Vec<_> = offsets
         .map(|it| quote!(::core::mem::offset_of!(#ident, #it)))
         .collect();
+    let identity = identity(ident);
+    // BTF and constants need identifiers.
+    let constants = fields.iter().map(|field| match field {
+        Member::Named(name) => name.clone(),
+        Member::Unnamed(number) => quote::format_ident!("_{}", number.index),
+    });
+    let constants: Vec<_> = constants.collect();
+    let labels = constants.iter().map(|name| name.unraw().to_string());
     let no_deref = no_deref(ident);
     Ok(quote! {
         impl ::bpf_asm::lang::Typed for #ident {
             type Static = Self;
             const TY: #internal::Ty = #internal::Ty::Struct {
+                identity: #identity,
                 bytes: ::core::mem::size_of::<Self>(),
                 align: ::core::mem::align_of::<Self>(),
                 members: &[#(#internal::Member::of::<#types>(#names, #offsets)),*],
@@ -107,7 +122,7 @@ pub(crate) fn data(item: TokenStream) -> Result<TokenStream> {
             const SHAPE: ::bpf_asm::program::Shape = ::bpf_asm::program::Shape::Struct {
                 name: #name,
                 bytes: ::core::mem::size_of::<Self>() as u32,
-                members: &[#(Self::#fields.member(#names)),*],
+                members: &[#(Self::#constants.member(#labels)),*],
             };
         }
 
@@ -115,65 +130,45 @@ pub(crate) fn data(item: TokenStream) -> Result<TokenStream> {
         impl #ident {
             #(
                 /// This field, for the builder.
-                #vis const #fields: ::bpf_asm::builder::Field<#ident, #types> =
+                #vis const #constants: ::bpf_asm::builder::Field<#ident, #types> =
                     ::bpf_asm::builder::Field::new(#offsets, |whole: #ident| whole.#fields);
             )*
         }
     })
 }
 
-pub(crate) fn typed(item: TokenStream) -> Result<TokenStream> {
-    let item = with_named_fields(item)?;
-    let (ident, generics) = (&item.ident, &item.generics);
-    if generics.lifetimes().count() < generics.params.len() {
-        return refuse(
-            generics,
-            "a struct of a program has only lifetimes as parameters: declare one for each type",
-        );
-    }
-    let (internal, (fields, names, types)) = (internal(Span::call_site()), fields(&item));
-    let (parameters, arguments, clause) = generics.split_for_impl();
-    let statics = generics.lifetimes().map(|_| quote!('static));
-    let lasting = quote!(#ident<#(#statics),*>);
-    let refusals = quote_spanned! {generated(ident.span())=>
-        #[allow(dead_code, drop_bounds)]
-        const _: () = {
-            trait ProgramsCannotFollowDeref {}
-            impl<T: ::core::ops::Deref> ProgramsCannotFollowDeref for T {}
-            impl ProgramsCannotFollowDeref for #lasting {}
-            trait ProgramsRunNoDestructors {}
-            impl<T: ::core::ops::Drop> ProgramsRunNoDestructors for T {}
-            impl ProgramsRunNoDestructors for #lasting {}
-        };
-    };
-    let typed = quote!(::bpf_asm::lang::Typed);
-    Ok(quote! {
-        impl #parameters #typed for #ident #arguments #clause {
-            type Static = #lasting;
-            const TY: #internal::Ty =
-                #internal::Ty::Tuple(&[#(<#types as #typed>::TY,)* #internal::Ty::Names(&[#(#names),*])]);
-
-            fn value(&self) -> #internal::Value {
-                let names = #internal::Value::Names(&[#(#names),*]);
-                #internal::Value::Tuple(::std::vec![#(#typed::value(&self.#fields),)* names])
+/// The value of `#[kernel(key)]` or `#[kernel(key = "value")]`.
+fn option(attributes: &[Attribute], key: &str) -> Result<Option<String>> {
+    let mut value = None;
+    for attribute in attributes.iter().filter(|it| it.path().is_ident("kernel")) {
+        attribute.parse_nested_meta(|meta| {
+            if !meta.path.is_ident(key) {
+                return Err(meta.error("write `#[kernel(union)]` before a struct, or `#[kernel(enum = \"name\")]` before a field"));
             }
-        }
-
-        #refusals
-    })
+            value = Some(if meta.input.is_empty() { String::new() } else { meta.value()?.parse::<LitStr>()?.value() });
+            Ok(())
+        })?;
+    }
+    Ok(value)
 }
 
 pub(crate) fn kernel(item: TokenStream) -> Result<TokenStream> {
     let item = parse(item)?;
     let (ident, name) = (&item.ident, item.ident.unraw().to_string());
+    let tagged = option(&item.attrs, "union")?.map_or(name.clone(), |_| format!("union {name}"));
+    let enums = item
+        .fields
+        .iter()
+        .map(|field| Ok(option(&field.attrs, "enum")?.map(|name| quote!(.of_enum(#name)))));
+    let enums = enums.collect::<Result<Vec<_>>>()?;
     let (internal, (fields, names, types)) = (internal(Span::call_site()), fields(&item));
     let no_deref = no_deref(ident);
     Ok(quote! {
         impl ::bpf_asm::lang::Typed for #ident {
             type Static = Self;
             const TY: #internal::Ty = #internal::Ty::Kernel {
-                name: #name,
-                members: &[#(#internal::Member::of::<#types>(#names, 0)),*],
+                name: #tagged,
+                members: &[#(#internal::Member::of::<#types>(#names, 0) #enums),*],
             };
 
             fn value(&self) -> #internal::Value {

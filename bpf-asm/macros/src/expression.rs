@@ -4,7 +4,7 @@ use proc_macro2::{Span, TokenStream};
 use quote::{ToTokens, quote, quote_spanned};
 use syn::ext::IdentExt;
 use syn::spanned::Spanned;
-use syn::{BinOp, Expr, ExprBinary, ExprPath, ExprStruct, Lit, Member, Result, UnOp};
+use syn::{BinOp, Expr, ExprBinary, ExprPath, ExprRange, Lit, Member, Result, UnOp};
 
 use crate::translator::{Both, Translator, generated, internal, refuse, unzip};
 
@@ -14,6 +14,26 @@ pub(crate) fn bare(expr: &Expr) -> &Expr {
         Expr::Paren(inner) => bare(&inner.expr),
         Expr::Group(inner) => bare(&inner.expr),
         _ => expr,
+    }
+}
+
+/// Whether it names a place, or a constant.
+pub(crate) fn is_place(expr: &Expr) -> bool {
+    match bare(expr) {
+        Expr::Unary(it) => matches!(it.op, UnOp::Deref(_)),
+        other => matches!(other, Expr::Path(_) | Expr::Field(_) | Expr::Index(_)),
+    }
+}
+
+/// Whether it consists of literals, so that a reference to it is `'static`.
+fn is_promoted(expr: &Expr) -> bool {
+    match bare(expr) {
+        Expr::Array(it) => it.elems.iter().all(is_promoted),
+        Expr::Repeat(it) => is_promoted(&it.expr),
+        Expr::Struct(it) => {
+            it.rest.is_none() && it.fields.iter().all(|field| is_promoted(&field.expr))
+        }
+        other => integer(other).is_some(),
     }
 }
 
@@ -39,7 +59,7 @@ fn anchor(expr: &Expr) -> Span {
     }
 }
 
-fn member_name(member: &Member) -> String {
+pub(crate) fn member_name(member: &Member) -> String {
     match member {
         Member::Named(name) => name.unraw().to_string(),
         Member::Unnamed(index) => index.index.to_string(),
@@ -142,7 +162,7 @@ impl Translator {
                 )
             }
             Expr::Cast(it) => {
-                let Both { shadow, tree } = self.checked("operand", &it.expr)?;
+                let Both { shadow, tree } = self.checked("castable", &it.expr)?;
                 let ((slot, ty), to, as_) = (self.type_slot(span), &it.ty, it.as_token);
                 both(
                     quote_spanned!(at=> #slot.number(#shadow #as_ #to)),
@@ -164,7 +184,10 @@ impl Translator {
             }
             Expr::Index(it) => {
                 let Both { shadow, tree } = self.expr(&it.expr)?;
-                let index = self.checked("index", &it.index)?;
+                let index = match bare(&it.index) {
+                    Expr::Range(range) => self.index_range(range)?,
+                    index => self.checked("index", index)?,
+                };
                 let (inner, number) = (index.shadow, index.tree);
                 both(
                     quote_spanned!(at=> #shadow[#inner]),
@@ -172,9 +195,13 @@ impl Translator {
                 )
             }
             Expr::Reference(it) => {
-                let Both { shadow, tree } = self.expr(&it.expr)?;
-                let (and, mutable) = (it.and_token, it.mutability);
+                let Both { mut shadow, tree } = self.expr(&it.expr)?;
+                let (mut and, mutable) = (it.and_token, it.mutability);
                 let is_mutable = mutable.is_some();
+                if !is_mutable && is_promoted(&it.expr) {
+                    let reference = checked("promoted", shadow, span);
+                    (and.span, shadow) = (at, quote_spanned!(at=> *#reference));
+                }
                 both(
                     quote!(#and #mutable #shadow),
                     quote!(E::Borrow(#is_mutable, &#tree)),
@@ -203,18 +230,24 @@ impl Translator {
                     quote!(E::Repeat(#ty, &#tree)),
                 )
             }
-            Expr::Struct(it) => self.structure(it, span),
+            Expr::Struct(it) => {
+                let fields = it
+                    .fields
+                    .iter()
+                    .map(|field| (field.member.clone(), &field.expr));
+                self.structure(&it.path, fields.collect(), it.rest.as_deref(), span)
+            }
             Expr::Const(it) => Ok(self.build_time(quote!(#it), span)),
             Expr::Call(it) => self.call(it, span),
             Expr::MethodCall(it) => self.method(it, span),
             Expr::Macro(it) => self.invocation(&it.mac),
             Expr::Closure(it) => refuse(
                 it,
-                "programs have no closures: use `match`, `if let` or a `#[function]`",
+                "a closure can only be the argument of a built-in method, such as `map` or `any`: use a `#[function]`",
             ),
             Expr::Range(it) => refuse(
                 it,
-                "a range can only follow `for .. in`, or be a pattern: loop over the indexes",
+                "a range can't be kept: write it where it is used, or keep its two ends",
             ),
             Expr::Unsafe(it) => refuse(
                 it.unsafe_token,
@@ -305,8 +338,8 @@ impl Translator {
             _ => quote!(Shr),
         };
         let (left, right, node, first) = if let Some((check, comparison)) = comparison {
-            let left = self.checked(check, &expr.left)?;
-            let right = self.checked(check, &expr.right)?;
+            let left = self.compared_side(check, &expr.left)?;
+            let right = self.compared_side(check, &expr.right)?;
             (left, right, quote!(Compare), quote!(Cmp::#comparison,))
         } else if matches!(op, BinOp::And(_) | BinOp::Or(_)) {
             let node = if text == "&&" {
@@ -334,21 +367,62 @@ impl Translator {
         both(quote!(#a #op #b), quote!(E::#node(#first &#x, &#y)))
     }
 
-    fn structure(&mut self, expr: &ExprStruct, span: Span) -> Result<Both> {
-        let (shadows, trees) = self.exprs(expr.fields.iter().map(|field| &field.expr))?;
-        let members: Vec<_> = expr.fields.iter().map(|field| &field.member).collect();
-        let names = members.iter().map(|member| member_name(member));
-        let (rest, base) = match &expr.rest {
+    /// `==` borrows a place, which may be a slice or lack `Copy`.
+    fn compared_side(&mut self, check: &str, expr: &Expr) -> Result<Both> {
+        if check != "comparable" || !is_place(expr) {
+            return self.checked(check, expr);
+        }
+        let (Both { shadow, tree }, span) = (self.expr(expr)?, anchor(expr));
+        let reference = checked(check, quote_spanned!(generated(span)=> &#shadow), span);
+        both(quote_spanned!(generated(span)=> *#reference), tree)
+    }
+
+    /// The range of a sub-slice.
+    pub(crate) fn index_range(&mut self, range: &ExprRange) -> Result<Both> {
+        let [start, end] = [&range.start, &range.end].map(|limit| match limit {
+            Some(limit) => {
+                let Both { shadow, tree } = self.checked("index", limit)?;
+                both(shadow, quote!(Some(&#tree)))
+            }
+            None => both(quote!(), quote!(None)),
+        });
+        let (start, end, limits) = (start?, end?, range.limits);
+        let is_inclusive = matches!(limits, syn::RangeLimits::Closed(_));
+        let ([a, b], [x, y]) = ([start.shadow, end.shadow], [start.tree, end.tree]);
+        both(
+            quote!(#a #limits #b),
+            quote!(E::Range(#x, #y, #is_inclusive)),
+        )
+    }
+
+    /// A struct, or a variant of an enum.
+    pub(crate) fn structure(
+        &mut self,
+        path: &syn::Path,
+        fields: Vec<(Member, &Expr)>,
+        rest: Option<&Expr>,
+        span: Span,
+    ) -> Result<Both> {
+        let (members, values): (Vec<_>, Vec<_>) = fields.into_iter().unzip();
+        let (shadows, trees) = self.exprs(values)?;
+        let names = members.iter().map(member_name);
+        let (rest, base) = match rest {
             Some(rest) => {
                 let Both { shadow, tree } = self.expr(rest)?;
                 (quote!(..#shadow), quote!(Some(&#tree)))
             }
             None => (quote!(), quote!(None)),
         };
-        let ((slot, ty), path) = (self.type_slot(span), &expr.path);
+        let (
+            (slot, ty),
+            Both {
+                shadow: path,
+                tree: variant,
+            },
+        ) = (self.type_slot(span), constructor(path));
         both(
             quote_spanned!(generated(span)=> #slot.structure(#path { #(#members: #shadows,)* #rest })),
-            quote!(E::Struct(#ty, &[#((#names, #trees)),*], #base)),
+            quote!(E::Struct(#ty, #variant, &[#((#names, #trees)),*], #base)),
         )
     }
 }
@@ -373,6 +447,25 @@ pub(crate) fn option(path: &syn::Path, variant: &str) -> Option<TokenStream> {
         None => None,
     };
     Some(quote_spanned!(last.ident.span()=> ::core::option::Option #arguments::#last))
+}
+
+/// The path of a struct or a variant. The tree is the variant's name if its enum stands before it, since `use` can
+/// rename a variant.
+pub(crate) fn constructor(path: &syn::Path) -> Both {
+    let segments: Vec<_> = path.segments.iter().collect();
+    let (shadow, variant) = match segments[..] {
+        [only] if only.ident == "Ok" || only.ident == "Err" => (
+            quote_spanned!(only.ident.span()=> ::core::result::Result::#only),
+            Some(only),
+        ),
+        [.., owner, last] if owner.ident.to_string().starts_with(char::is_uppercase) => {
+            (quote!(#path), Some(last))
+        }
+        _ => (quote!(#path), None),
+    };
+    let name = variant.map(|variant| variant.ident.unraw().to_string());
+    let tree = name.map_or(quote!(None), |name| quote!(Some(#name)));
+    Both { shadow, tree }
 }
 
 /// The tree of an [`is_literal`] that has the type `ty`.

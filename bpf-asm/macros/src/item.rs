@@ -51,8 +51,13 @@ impl Parse for Options {
 fn parse(function: TokenStream) -> Result<ItemFn> {
     let function: ItemFn = syn::parse2(function)?;
     let signature = &function.sig;
+    if let Some(constness) = signature.constness {
+        return refuse(
+            constness,
+            "only programs can call this function: remove `const`, or remove the attribute and call it in `const { .. }`",
+        );
+    }
     let qualifiers = [
-        signature.constness.to_token_stream(),
         signature.asyncness.to_token_stream(),
         signature.unsafety.to_token_stream(),
         signature.abi.to_token_stream(),
@@ -129,7 +134,7 @@ fn result_type(function: &ItemFn) -> TokenStream {
 
 /// The lints that the shadow's form would raise.
 fn allowed() -> TokenStream {
-    quote!(#[allow(unused_parens, unused_braces, clippy::redundant_pattern, clippy::double_parens, clippy::diverging_sub_expression)])
+    quote!(#[allow(unused_parens, unused_braces, non_shorthand_field_patterns, clippy::redundant_pattern, clippy::double_parens, clippy::diverging_sub_expression)])
 }
 
 fn is_context(ty: &Type) -> bool {
@@ -152,7 +157,7 @@ pub(crate) fn program(options: TokenStream, function: TokenStream) -> Result<Tok
     let (ident, span) = (&sig.ident, sig.ident.span());
     let (at, internal) = (generated(span), internal(span));
     let can_fail = options.otherwise.is_some() || matches!(sig.output, ReturnType::Default);
-    let mut translator = Translator::new(Owner::Program { can_fail });
+    let mut translator = Translator::new(Owner::Program { can_fail }, &sig.generics);
     let mut inputs = sig.inputs.iter().peekable();
     let context = inputs.next_if(|it| matches!(it, FnArg::Typed(it) if is_context(&it.ty)));
     let (mut parameter, mut parameters, mut hook) =
@@ -170,7 +175,7 @@ pub(crate) fn program(options: TokenStream, function: TokenStream) -> Result<Tok
         hook = quote_spanned!(generated(ty.span())=> #internal::hook::<#context, _>(#hook));
     }
     let Both { shadow, tree } = translator.on_line(span, |this| this.block(block))?;
-    let (slots, written) = translator.finish(&parameters, &tree, &sig.generics);
+    let (slots, written) = translator.finish(&parameters, &tree);
     let (result, allowed) = (result_type(&function), allowed());
     let name = ident.unraw().to_string();
     let name = options.name.map_or(quote!(#name), |name| quote!(#name));
@@ -210,7 +215,7 @@ pub(crate) fn function(options: TokenStream, function: TokenStream) -> Result<To
     } = &function;
     let (ident, span) = (&sig.ident, sig.ident.span());
     let (at, internal) = (generated(span), internal(Span::call_site()));
-    let mut translator = Translator::new(Owner::Function);
+    let mut translator = Translator::new(Owner::Function, &sig.generics);
     let (mut inputs, mut parameters, mut checks) = (Vec::new(), Vec::new(), TokenStream::new());
     let mut receiver = quote!(Value);
     for input in &sig.inputs {
@@ -244,7 +249,7 @@ pub(crate) fn function(options: TokenStream, function: TokenStream) -> Result<To
         }
     }
     let Both { shadow, tree } = translator.on_line(span, |this| this.block(block))?;
-    let (slots, written) = translator.finish(&parameters, &tree, &sig.generics);
+    let (slots, written) = translator.finish(&parameters, &tree);
     let (result, allowed) = (result_type(&function), allowed());
     let (generics, clause) = (&sig.generics, &sig.generics.where_clause);
     let captured = generics

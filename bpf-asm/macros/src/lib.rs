@@ -10,9 +10,13 @@ mod control;
 mod derive;
 mod expression;
 mod item;
+mod iterators;
+mod log;
 mod macros;
+mod methods;
 mod pattern;
 mod translator;
+mod variants;
 
 use proc_macro::TokenStream;
 
@@ -45,15 +49,25 @@ pub fn data(item: TokenStream) -> TokenStream {
     finish(derive::data(item.into()))
 }
 
-/// Lets programs use a struct of their own, whose fields may be references, `bool`s, tuples and options. Like a
+/// Lets programs use a struct or an enum of their own, whose fields may be references, `bool`s, tuples and options. Like a
 /// tuple it lies in registers, so no map can hold it. It can't implement `Drop`.
 #[proc_macro_derive(Typed)]
 pub fn typed(item: TokenStream) -> TokenStream {
-    finish(derive::typed(item.into()))
+    finish(variants::typed(item.into()))
+}
+
+/// Implements `PartialEq` field by field, and lets programs use `==`. It replaces `#[derive(PartialEq)]`, which a
+/// program can't tell from a comparison of your own.
+#[proc_macro_derive(Equal)]
+pub fn equal(item: TokenStream) -> TokenStream {
+    finish(variants::equal(item.into()))
 }
 
 /// Declares the fields that programs read of the kernel's struct of the same name.
-#[proc_macro_derive(Kernel)]
+///
+/// A union needs `#[kernel(union)]`. A field of an enum type is an integer with `#[kernel(enum = "name")]`, where the
+/// name is empty for an anonymous enum. `bpf-asm btf` prints both.
+#[proc_macro_derive(Kernel, attributes(kernel))]
 pub fn kernel(item: TokenStream) -> TokenStream {
     finish(derive::kernel(item.into()))
 }

@@ -51,10 +51,25 @@ impl Translator {
                 })?;
                 self.expr(&parse_quote_spanned!(span=> if (#condition) {} else { panic!() }))
             }
+            "assert_eq" | "assert_ne" => {
+                let (a, b) = invocation.parse_body_with(|input: ParseStream<'_>| {
+                    let (a, _, b): (Expr, Token![,], Expr) =
+                        (input.parse()?, input.parse()?, input.parse()?);
+                    input.parse::<Option<Token![,]>>()?;
+                    message(input).map(|()| (a, b))
+                })?;
+                let op = if invocation.path.is_ident("assert_eq") {
+                    quote!(!=)
+                } else {
+                    quote!(==)
+                };
+                self.expr(&parse_quote_spanned!(at=> if (#a) #op (#b) { panic!() }))
+            }
+            "error" | "warn" | "info" | "debug" | "trace" => self.log(invocation, span),
             _ => refuse(
                 &invocation.path,
-                "the macros of programs are `build_time!`, `builder!`, `matches!`, `assert!`, `panic!` and `unreachable!`: \
-                 use a `#[function]`, or put this into `build_time!(..)`",
+                "an attribute can't expand this macro: use a `#[function]`, which your macro may define, or put this \
+                 into `build_time!(..)`; to print, use `info!`",
             ),
         }
     }
@@ -86,7 +101,7 @@ impl Translator {
                 TokenTree::Ident(name) if dots != 1 && self.variable(name).is_some() => {
                     let message = format!(
                         "`{name}` has its value only when the program runs, and this runs at build time: \
-                         use a constant or a parameter of the `#[program]`, or list `{name}` as a parameter of `builder!`"
+                         use a constant or a parameter of the `#[program]`; `builder!` has to list it"
                     );
                     return refuse(name, &message);
                 }

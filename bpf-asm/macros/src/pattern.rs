@@ -5,7 +5,7 @@ use quote::{ToTokens, quote, quote_spanned};
 use syn::spanned::Spanned;
 use syn::{Expr, Lit, Pat, PatIdent, RangeLimits, Result};
 
-use crate::expression::{both, integer, option};
+use crate::expression::{both, constructor, integer, member_name, option};
 use crate::translator::{Both, Translator, generated, internal, is_same, refuse, unzip};
 
 /// The variables of one pattern.
@@ -25,6 +25,8 @@ pub(crate) fn has_inner_alternatives(pattern: &Pat) -> bool {
         Pat::Or(it) => it.cases.iter().any(has_any),
         Pat::Tuple(it) => it.elems.iter().any(has_any),
         Pat::TupleStruct(it) => it.elems.iter().any(has_any),
+        Pat::Slice(it) => it.elems.iter().any(has_any),
+        Pat::Struct(it) => it.fields.iter().any(|field| has_any(&field.pat)),
         Pat::Paren(it) => has_any(&it.pat),
         Pat::Reference(it) => has_any(&it.pat),
         Pat::Ident(it) => it.subpat.as_ref().is_some_and(|(_, it)| has_any(it)),
@@ -112,12 +114,34 @@ impl Translator {
                     let Both { shadow, tree } = self.part(inner, bindings)?;
                     both(quote_spanned!(at=> #some(#shadow)), quote!(P::Some(&#tree)))
                 }
-                _ => refuse(
-                    it,
-                    "the only enum of programs is `Option`: use that, or integer constants",
-                ),
+                _ => {
+                    let Both { shadow, tree } = constructor(&it.path);
+                    let (shadows, trees) = self.parts(&it.elems, bindings)?;
+                    both(
+                        quote_spanned!(at=> #shadow(#(#shadows),*)),
+                        quote!(P::Variant(#tree, &P::Tuple(&[#(#trees),*]))),
+                    )
+                }
             },
-            Pat::Rest(it) => refuse(it, "write `_` for each part instead of `..`"),
+            Pat::Struct(it) => {
+                let (Both { shadow, tree }, rest) = (constructor(&it.path), &it.rest);
+                let (shadows, trees) =
+                    self.parts(it.fields.iter().map(|field| &*field.pat), bindings)?;
+                let members = it.fields.iter().map(|field| &field.member);
+                let names = members.clone().map(member_name);
+                both(
+                    quote_spanned!(at=> #shadow { #(#members: #shadows,)* #rest }),
+                    quote!(P::Variant(#tree, &P::Fields(&[#(#names),*], &[#(#trees),*]))),
+                )
+            }
+            Pat::Slice(it) => {
+                let (shadows, trees) = self.parts(&it.elems, bindings)?;
+                both(
+                    quote_spanned!(at=> [#(#shadows),*]),
+                    quote!(P::Slice(&[#(#trees),*])),
+                )
+            }
+            Pat::Rest(_) => both(same, quote!(P::Rest)),
             _ => refuse(
                 pattern,
                 "programs don't have this kind of pattern: bind the whole, and use its fields or elements",
@@ -190,7 +214,7 @@ impl Translator {
     fn compared(&mut self, constant: &TokenStream) -> TokenStream {
         let internal = internal(constant.span());
         let at = generated(constant.span());
-        let item = self.item(quote_spanned!(at=> #internal::pattern(const { &#constant })));
+        let item = self.item(quote_spanned!(at=> #internal::constant(const { &#constant })));
         quote!(E::Constant(#item))
     }
 }

@@ -39,6 +39,8 @@ pub(crate) fn internal(span: Span) -> TokenStream {
 pub(crate) enum Owner {
     /// A `#[function]`.
     Function,
+    /// The argument of a built-in method.
+    Closure,
     /// A `#[program]`, and whether it has a result for a failed `?`.
     Program { can_fail: bool },
 }
@@ -51,6 +53,8 @@ pub(crate) struct Label {
 
 pub(crate) struct Translator {
     pub(crate) owner: Owner,
+    /// Whether the function has type parameters.
+    pub(crate) is_generic: bool,
     /// The variables in scope with their numbers, the innermost last.
     pub(crate) scope: Vec<(Ident, usize)>,
     pub(crate) variables: usize,
@@ -68,9 +72,10 @@ pub(crate) struct Translator {
 }
 
 impl Translator {
-    pub(crate) fn new(owner: Owner) -> Translator {
+    pub(crate) fn new(owner: Owner, generics: &syn::Generics) -> Translator {
         Translator {
             owner,
+            is_generic: generics.type_params().next().is_some(),
             scope: Vec::new(),
             variables: 0,
             labels: Vec::new(),
@@ -154,7 +159,7 @@ impl Translator {
         let span = generated(span);
         match self.owner {
             Owner::Function => quote_spanned!(span=> ::bpf_asm::lang::Bpf::returning(code, #value)),
-            Owner::Program { .. } => value,
+            Owner::Program { .. } | Owner::Closure => value,
         }
     }
 
@@ -163,18 +168,17 @@ impl Translator {
         &self,
         parameters: &[TokenStream],
         body: &TokenStream,
-        generics: &syn::Generics,
     ) -> (TokenStream, TokenStream) {
         let internal = internal(Span::call_site());
         let (slots, items, variables) = (&self.slots, &self.items, self.variables);
-        let is_generic = generics.type_params().next().is_some();
+        let is_generic = self.is_generic;
         let lines = self.lines.iter();
         let lines = lines.map(|line| quote_spanned!(*line=> ::core::panic::Location::caller()));
         let written = quote! {
             #internal::Written {
                 tree: {
                     #[allow(unused_imports)]
-                    use #internal::{Arm, Cmp, Expr as E, Method, Op, Pattern as P, Source, Tree};
+                    use #internal::{Adapter, Arm, Cmp, Consumer, Expr as E, Method, Op, Pattern as P, Source, Tree};
                     const TREE: Tree = Tree {
                         parameters: &[#(#parameters),*],
                         variables: #variables,

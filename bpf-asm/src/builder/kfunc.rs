@@ -165,20 +165,35 @@ impl<'f, K: Kind> Function<'f, K> {
 /// Adds a call by name to the session. Returns its number there.
 #[track_caller]
 fn declare<A: Arguments>(body: &Body, name: &str, result: Option<KfuncType>) -> usize {
-    if !is_identifier(name) {
-        body.fail(BuildErrorKind::Misuse(
-            "this is no name of a kernel function: use letters, digits and underscores",
-        ));
-    }
     let kind = |parameter| match parameter {
         Some(Parameter::Number) => KfuncType::Integer,
         Some(Parameter::Memory(_)) => KfuncType::Memory,
         Some(Parameter::Context) | None => KfuncType::Struct,
     };
+    add_call(
+        body,
+        name,
+        A::parameters().into_iter().map(kind).collect(),
+        result,
+    )
+}
+
+#[track_caller]
+pub(super) fn add_call(
+    body: &Body,
+    name: &str,
+    parameters: Vec<KfuncType>,
+    result: Option<KfuncType>,
+) -> usize {
+    if !is_identifier(name) {
+        body.fail(BuildErrorKind::Misuse(
+            "this is no name of a kernel function: use letters, digits and underscores",
+        ));
+    }
     let calls = &mut body.session.borrow_mut().kfuncs;
     calls.push(KfuncCall {
         name: name.to_owned(),
-        parameters: A::parameters().into_iter().map(kind).collect(),
+        parameters,
         result,
     });
     calls.len() - 1

@@ -21,7 +21,7 @@ mod redirect;
 mod ring;
 mod sockets;
 mod storage;
-mod timer;
+pub(super) mod timer;
 
 pub use array::Array;
 pub use bytes::RecordBytes;

@@ -196,7 +196,7 @@ impl Cpu {
                 return Err(FaultKind::UncheckedLookup(pointer));
             }
         }
-        pointer_alu(op, a, b)
+        pointer_alu(&self.context, op, a, b)
     }
 
     /// Compares values of which one is a pointer. A comparison with null marks a look-up as
@@ -491,16 +491,20 @@ fn generation(region: Region) -> Option<u32> {
 }
 
 /// Addition and subtraction of pointers, if the result reveals no address.
-fn pointer_alu(op: AluOp, a: Value, b: Value) -> Result<Value, FaultKind> {
+fn pointer_alu(
+    context: &super::context::Context,
+    op: AluOp,
+    a: Value,
+    b: Value,
+) -> Result<Value, FaultKind> {
     let movable = |pointer: Pointer| {
         let fixed = matches!(
             pointer.region,
-            Region::Map { .. }
-                | Region::PacketEnd { .. }
-                | Region::Function { .. }
-                | Region::Context
+            Region::Map { .. } | Region::PacketEnd { .. } | Region::Function { .. }
         );
-        if fixed {
+        // A helper may read an event at a computed address.
+        let is_event = matches!(context, super::context::Context::Event(_));
+        if fixed || (pointer.region == Region::Context && !is_event) {
             Err(FaultKind::PointerArithmetic(pointer))
         } else {
             Ok(pointer)

@@ -34,6 +34,11 @@ impl Cpu {
     #[inline]
     pub(super) fn address(&self, register: u8, offset: i16) -> Result<Pointer, FaultKind> {
         match self.registers[usize::from(register)] {
+            Value::Pointer(moved)
+                if matches!(moved.region, Region::Context) && moved.offset != 0 =>
+            {
+                Err(FaultKind::PointerArithmetic(moved))
+            }
             Value::Pointer(Pointer {
                 region,
                 offset: from,

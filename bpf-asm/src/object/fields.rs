@@ -52,6 +52,9 @@ pub(super) fn check(function: &Function, kernel: &Reader<'_>) -> Result<(), Obje
 }
 
 fn problem(kernel: &Reader<'_>, structure: &str, field: Option<FieldAccess>) -> Option<String> {
+    let (is_union, structure) = structure
+        .strip_prefix("union ")
+        .map_or((false, structure), |name| (true, name));
     // Loaders ignore the suffix of a flavour, `task_struct___old`.
     let structure = structure
         .rsplit_once("___")
@@ -62,7 +65,22 @@ fn problem(kernel: &Reader<'_>, structure: &str, field: Option<FieldAccess>) -> 
             suggestion(structure, kernel.structs())
         ));
     };
-    let FieldAccess { field, shape, .. } = field?;
+    if is_union != kernel.is_union(structure) {
+        let (kind, remedy) = if is_union {
+            ("struct", "remove")
+        } else {
+            ("union", "add")
+        };
+        return Some(format!(
+            "the kernel's `{structure}` is a {kind}: {remedy} `#[kernel(union)]`"
+        ));
+    }
+    let FieldAccess {
+        field,
+        shape,
+        enumeration,
+        ..
+    } = field?;
     let mut types = fields
         .iter()
         .filter(|(name, _)| *name == field)
@@ -74,8 +92,13 @@ fn problem(kernel: &Reader<'_>, structure: &str, field: Option<FieldAccess>) -> 
             "the kernel's `struct {structure}` has no field `{field}`{nearest}"
         ));
     };
-    if types.any(|ty| kernel.is_like(ty, shape)) {
-        return None;
+    if let Some(ty) = types.find(|ty| kernel.is_like(*ty, shape)) {
+        let remedy = match kernel.enum_name(ty) {
+            actual if actual == enumeration => return None,
+            Some(name) => format!("an enum: write `#[kernel(enum = \"{name}\")]` before it"),
+            None => "no enum: remove its `#[kernel]`".to_owned(),
+        };
+        return Some(format!("`{field}` of `struct {structure}` is {remedy}"));
     }
     let declared = match shape {
         Shape::Int { .. } => "an integer",

@@ -13,7 +13,7 @@ const ALIGN: u32 = 8;
 
 /// Gives all programs the same layout of each section. Variables with the same name become one
 /// variable.
-pub(super) fn unify(programs: &[Program]) -> Result<Cow<'_, [Program]>, ObjectError> {
+pub(crate) fn unify(programs: &[Program]) -> Result<Cow<'_, [Program]>, ObjectError> {
     let mut sections: BTreeMap<String, MapDef> = BTreeMap::new();
     for map in programs.iter().flat_map(|program| &program.maps) {
         let Contents::Globals(globals) = &map.contents else {

@@ -7,7 +7,7 @@ use super::ObjectError;
 use super::collect::Parts;
 use super::types::shape;
 use crate::btf::{Btf, Fact, Member, TypeId};
-use crate::program::{FieldAccess, FieldFact, KernelFact, Target};
+use crate::program::{FieldAccess, FieldFact, KernelFact, Shape, Target};
 
 /// The alignment of fields in the declarations.
 const ALIGN: u32 = 8;
@@ -68,17 +68,22 @@ fn add_structures(
     }
     for (name, fields) in structures {
         let (mut members, mut end) = (Vec::new(), 0u32);
+        let union = name.strip_prefix("union ");
         for access in fields.values() {
+            let start = if union.is_some() { 0 } else { end };
             members.push(Member {
                 name: access.field,
-                ty: shape(btf, access.shape),
-                bit_offset: end.checked_mul(8).ok_or(ObjectError::TooLarge)?,
+                ty: field_type(btf, access.shape, access.enumeration),
+                bit_offset: start.checked_mul(8).ok_or(ObjectError::TooLarge)?,
             });
             let next = end.checked_add(access.shape.bytes());
             let next = next.and_then(|next| next.checked_next_multiple_of(ALIGN));
             end = next.ok_or(ObjectError::TooLarge)?;
         }
-        let ty = btf.structure(name, end, &members);
+        let ty = match union {
+            Some(name) => btf.union(name, end, &members),
+            None => btf.structure(name, end, &members),
+        };
         for fact in asked {
             let (path, kind, value) = match fact {
                 KernelFact::Size(structure) if *structure == name => {
@@ -103,6 +108,20 @@ fn add_structures(
         }
     }
     Ok(())
+}
+
+fn field_type(btf: &mut Btf, declared: Shape, enumeration: Option<&str>) -> TypeId {
+    match (declared, enumeration) {
+        (Shape::Int { bytes, .. }, Some(name)) => btf.opaque_enumeration(name, bytes.into()),
+        (Shape::Array(element, count), Some(_)) => {
+            let (element, index) = (
+                field_type(btf, *element, enumeration),
+                btf.int("int", 4, true),
+            );
+            btf.array(element, index, count)
+        }
+        _ => shape(btf, declared),
+    }
 }
 
 /// A fact about a field at this offset of its declaration.

@@ -40,12 +40,14 @@ pub enum FieldFact {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub struct FieldAccess {
-    /// The struct, as the kernel's BTF names it.
+    /// The struct, as the kernel's BTF names it. A union's name begins with `union `.
     pub structure: &'static str,
     /// The field.
     pub field: &'static str,
     /// The field's type. Loaders refuse a field of another kind, but integers may differ in size.
     pub shape: Shape,
+    /// The name of its enum type, or of that of its elements. Loaders don't take an integer for an enum.
+    pub(crate) enumeration: Option<&'static str>,
 }
 
 impl FieldAccess {
@@ -56,6 +58,19 @@ impl FieldAccess {
             structure,
             field,
             shape,
+            enumeration: None,
+        }
+    }
+
+    #[cfg(feature = "lang")]
+    pub(crate) fn of_enum(mut self, enumeration: Option<&'static str>) -> FieldAccess {
+        // Objects declare enums without a sign.
+        if let (Shape::Int { signed, .. }, Some(_)) = (&mut self.shape, enumeration) {
+            *signed = false;
+        }
+        FieldAccess {
+            enumeration,
+            ..self
         }
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use aya::Ebpf;
 use aya::programs::{ProgramError, Xdp, XdpMode};
+use bpf_asm::lang::LogReader;
 use bpf_asm::object::{Object, link};
 use bpf_asm::verifier;
 
@@ -44,8 +45,13 @@ fn count(interface: &str) -> Result<(), Box<dyn Error>> {
     }
     loaded.attach(interface, XdpMode::default())?;
     let packets = program::PACKETS.open(&ebpf)?;
+    let mut log = LogReader::open(&ebpf)?;
     loop {
         std::thread::sleep(Duration::from_secs(1));
+        // With a logger for the `log` crate, call `log.flush()` instead.
+        while let Some(record) = log.receive()? {
+            eprintln!("{}: {}", record.level, record.text);
+        }
         for (protocol, name) in PROTOCOLS {
             print!("{name}: {}  ", packets.get(&protocol)?.unwrap_or(0));
         }

@@ -34,7 +34,9 @@ pub fn count_packets(ctx: &Ctx<Xdp>) -> u32 {
     let ethernet = ctx.packet::<Ethernet>(0)?;
     if ethernet.ethertype == 0x0800 {
         let ip = ctx.packet::<Ipv4>(size_of::<Ethernet>())?;
-        atomic_add(PACKETS.get_mut(ip.protocol.into())?, 1);
+        if atomic_fetch_add(PACKETS.get_mut(ip.protocol.into())?, 1) == 0 {
+            info!("{:i} began protocol {}", ip.source, ip.protocol);
+        }
     }
     XDP_PASS
 }
@@ -63,5 +65,7 @@ mod tests {
         for (protocol, count) in [(1, 0), (6, 1), (17, 2)] {
             assert_eq!(packets.get(&protocol).unwrap(), Some(count));
         }
+        let first = LogReader::open(&harness).unwrap().receive().unwrap();
+        assert_eq!(first.unwrap().text, "0.0.0.0 began protocol 6");
     }
 }

@@ -4,16 +4,13 @@ use bpf_asm::lang::*;
 
 #[function] fn a() { async {}; } // Expr::Async
 #[function] fn b() { 1.await; } // Expr::Await
-#[function] fn c() { || 1; } // Expr::Closure
+#[function] fn c() { || 1; } // kept closure
 #[function] fn d(x: u8) { &raw const x; } // Expr::RawAddr
 #[function] fn e() { try {}; } // Expr::TryBlock
 #[function] fn f() { unsafe {} } // Expr::Unsafe
 #[function] fn g() { become g(); } // Expr::Verbatim
 #[function] fn h() { yield; } // Expr::Yield
 #[function] fn i() { let any!() = 1; } // Pat::Macro
-#[function] fn j() { let (..) = (1, 2); } // Pat::Rest
-#[function] fn k() { let [_] = [1]; } // Pat::Slice
-#[function] fn l(x: Word) { let Word { bits } = x; } // Pat::Struct
 #[function] fn m() { let box _ = 1; } // Pat::Verbatim
 #[function] fn n() { const X: u8 = 1; } // Stmt::Item
 #[function] fn o() { c"a"; } // Lit::CStr
@@ -29,7 +26,18 @@ use bpf_asm::lang::*;
 #[function] fn y() { let _: *const u8 = &1; } // reference to pointer
 #[function] fn z() { let _: fn() = main; } // function to pointer
 #[function] fn closure() { let _: fn() = || (); } // closure to pointer
-#[derive(Typed)] struct Word { bits: u32 } // overloaded dereference
+#[function] fn moved() { Some(1).map(move |x| x); } // move closure
+#[function] fn early() { Some(1).map(|x| return x); } // return in a closure
+#[function] fn range() { let _ = 0..1; } // kept range
+#[function] fn expanded() { own!(); } // own macro
+#[function] const fn constant() {} // const fn
+#[function] fn cycle() { for _ in (0..1).cycle() {} } // other adapter
+#[function] fn wider(x: Result<u8, u8>) -> Result<u8, u16> { Ok(x?) } // converted error
+#[function] fn same(x: Word) -> bool { x == x } // own comparison
+#[function] fn of_array(x: [u8; 4]) -> usize { x.len() } // hidden method
+#[function] fn of_reference(x: (&u8,)) -> u32 { x.0.count_ones() } // hidden method
+#[function] fn of_option() -> bool { Some(1u8).is_some() } // hidden method
+#[derive(PartialEq, Typed)] struct Word { bits: u32 } // overloaded dereference
 
 impl std::ops::Deref for Word {
     type Target = u32;
@@ -38,5 +46,14 @@ impl std::ops::Deref for Word {
         &self.bits
     }
 }
+
+trait Hiding: Sized {
+    fn len(&self) -> usize { 0 }
+    fn count_ones(self) -> u32 { 0 }
+    fn is_some(self) -> bool { false }
+}
+impl Hiding for [u8; 4] {}
+impl Hiding for &u8 {}
+impl Hiding for Option<u8> {}
 
 fn main() {}

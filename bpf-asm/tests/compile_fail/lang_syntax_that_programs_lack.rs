@@ -12,8 +12,8 @@ fn no_result_for_failure(ctx: &Ctx<Xdp>) -> u32 {
 }
 
 #[program(Xdp)]
-fn closure() -> u32 {
-    Some(cpu()).map_or(0, |it| it + 1)
+fn too_few_values() -> u32 {
+    info!("{} {}", cpu())
 }
 
 #[program(Xdp)]

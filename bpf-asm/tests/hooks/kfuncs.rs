@@ -54,7 +54,33 @@ fn kernel_types() -> Option<Vec<u8>> {
 #[test]
 fn aya_loads_an_object_whose_kernel_functions_are_resolved() {
     let Some(types) = kernel_types() else { return };
-    let object = object().resolve_kfuncs(&Reader::new(&types).unwrap());
+    for object in [object(), in_ordinary_rust()] {
+        run_resolved(object, &types);
+    }
+}
+
+fn in_ordinary_rust() -> Object {
+    use bpf_asm::lang::{Kernel, KernelFunction, Xdp, program};
+    #[derive(Kernel)]
+    #[allow(non_camel_case_types)]
+    struct task_struct {
+        tgid: u32,
+    }
+    const FIND: KernelFunction<(u32,), Option<&task_struct>> =
+        KernelFunction::named("bpf_task_from_pid");
+    const RELEASE: KernelFunction<(&task_struct,), ()> = KernelFunction::named("bpf_task_release");
+    #[program(Xdp, otherwise = 0)]
+    fn finds(own: u32) -> u32 {
+        let task = FIND.call((own,))?;
+        let found = task.tgid;
+        RELEASE.call((task,));
+        2 * found
+    }
+    Object::new("GPL").program(finds(std::process::id()).unwrap())
+}
+
+fn run_resolved(object: Object, types: &[u8]) {
+    let object = object.resolve_kfuncs(&Reader::new(types).unwrap());
     let mut ebpf = load_object(&object.unwrap().to_elf().unwrap()).unwrap();
     let program: &mut Xdp = ebpf.program_mut("finds").unwrap().try_into().unwrap();
     program.load().unwrap();

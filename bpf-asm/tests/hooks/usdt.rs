@@ -89,7 +89,27 @@ fn seen(name: &str, arguments: usize, sites: &[usize]) -> Option<Vec<[i64; 4]>> 
         }
         f.ret(0);
     });
-    let mut ebpf = loaded(built.unwrap())?;
+    let seen = seen_by(built.unwrap(), &probe, sites)?;
+    assert_eq!(
+        seen_by(usdt(&probe, arguments).unwrap(), &probe, sites)?,
+        seen
+    );
+    Some(seen)
+}
+
+#[bpf_asm::lang::program(Uprobe(""))]
+fn usdt(ctx: &bpf_asm::lang::Ctx<Uprobe>, probe: &Probe, arguments: usize) {
+    for number in build_time!(0..arguments) {
+        SEEN.get_mut(0)?[number] = ctx.usdt_argument(probe, number) as i64;
+    }
+}
+
+fn seen_by(
+    program: bpf_asm::program::Program,
+    probe: &Probe,
+    sites: &[usize],
+) -> Option<Vec<[i64; 4]>> {
+    let mut ebpf = loaded(program)?;
     let uprobe: &mut UProbe = ebpf.program_mut("usdt").unwrap().try_into().unwrap();
     uprobe.load().unwrap();
     for site in probe.sites() {

@@ -122,7 +122,7 @@ fn the_conversions_that_rustc_inserts_are_refused_where_they_would_change_a_resu
         slice.len() as u32
     }
     refused(it(true), "let outer", "references to references");
-    refused(it(false), "let slice", "no slices");
+    it(false).unwrap();
 }
 
 #[test]
@@ -146,30 +146,23 @@ fn an_update_whose_order_depends_on_types_is_refused() {
 }
 
 #[test]
-fn a_slice_of_two_lengths_is_refused_also_at_one_address() {
+fn a_slice_that_the_verifier_could_not_follow_is_refused() {
     #[program(Xdp, otherwise = 0)]
     fn it(ctx: &Ctx<Xdp>, case: u8) -> u32 {
-        let (short, long): (&[u8], &[u8]) = (ctx.packet::<[u8; 4]>(1)?, ctx.packet::<[u8; 16]>(1)?);
-        match (case, short) {
-            (0, _) => {
-                let chosen = if short[0] == 4 { short } else { long };
-                chosen.len() as u32
-            }
-            (1, _) => {
-                let zeros: &[u8] = if short[0] == 4 { &[0; 2] } else { &[0; 3] };
-                zeros.len() as u32
-            }
-            (_, mut kept) => {
-                if kept[0] == 4 {
-                    kept = long;
-                }
-                kept.len() as u32
-            }
+        let (packet, mut buffer) = (&*ctx.bytes(), [0; 64]);
+        match case {
+            0 => (if cpu() == 0 { packet } else { b"other" })[0].into(),
+            1 => ctx.load_slice(0, &mut buffer[cpu() as usize..]).into(),
+            2 => csum_diff(&[], packet, 0),
+            3 => packet.contains(&0).into(),
+            _ => buffer.iter().map(|byte| byte + 1).skip(1).count() as u32,
         }
     }
-    refused(it(0), "let chosen", "no slices");
-    refused(it(1), "let zeros", "no slices");
-    refused(it(2), "kept = long", "no slices");
+    refused(it(0), "other", "on one path only");
+    refused(it(1), "load_slice", "greatest start");
+    refused(it(2), "csum_diff", "copy it to an array");
+    refused(it(3), "contains", "needs a bound");
+    refused(it(4), "skip", "last adapters");
 }
 
 #[test]
@@ -227,7 +220,17 @@ fn a_method_that_only_a_trait_gives_an_integer_is_refused() {
     fn it() -> u32 {
         cpu().abs()
     }
+    impl Magnitude for i32 {
+        fn abs(self) -> u32 {
+            0
+        }
+    }
+    #[program(Xdp)]
+    fn generic<T: Int + Magnitude>(number: T) -> u32 {
+        number.abs()
+    }
     refused(it(), "cpu().abs()", "no such method");
+    refused(generic(-1), "number.abs()", "no such method");
 }
 
 #[test]

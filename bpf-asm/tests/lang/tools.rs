@@ -22,7 +22,7 @@ use crate::programs as with_builder;
 use crate::tools::{execsnoop, filetop, opensnoop, programs, rate_limiter, runqlat, tcpconnect};
 
 /// Whether the kernel has the hook of these programs, and root may use it.
-fn can_load(programs: &[Program]) -> bool {
+pub(super) fn can_load(programs: &[Program]) -> bool {
     if !require_root() {
         return false;
     }
@@ -34,7 +34,7 @@ fn can_load(programs: &[Program]) -> bool {
     has_hook
 }
 
-fn attached(tool: &str) -> Option<Ebpf> {
+pub(super) fn attached(tool: &str) -> Option<Ebpf> {
     let programs = programs(tool).unwrap();
     if !can_load(&programs) {
         return None;

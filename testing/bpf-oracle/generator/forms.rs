@@ -12,7 +12,7 @@
 use crate::{Generator, Ty, Variable};
 
 /// The forms that a function takes in turn.
-const IN_TURN: usize = 2;
+const IN_TURN: usize = 3;
 
 /// The names and the texts of a file's forms.
 fn forms(file: &str) -> Vec<(&str, &str)> {
@@ -85,8 +85,7 @@ pub(crate) fn function(seed: u64, may_panic: bool) -> String {
     let mut chosen: Vec<_> = (first..first + IN_TURN)
         .map(|number| own[number % own.len()])
         .collect();
-    // A kind of memory may lack the random form, so every other round of those forms goes without it.
-    if may_panic || (first / own.len()).is_multiple_of(2) {
+    if may_panic {
         chosen.insert(0, generator.pick(&memory));
     }
     let statements = chosen.iter().map(|(name, form)| {

@@ -29,6 +29,25 @@ impl<'d> Reader<'d> {
         Some(fields)
     }
 
+    pub(crate) fn is_union(&self, name: &str) -> bool {
+        self.records
+            .iter()
+            .any(|it| it.kind == kind::UNION && self.string(it.name) == name)
+    }
+
+    /// The name of the enum that a type is, or is an array of.
+    pub(crate) fn enum_name(&self, mut number: u32) -> Option<&'d str> {
+        for _ in 0..MAX_DEPTH {
+            let record = self.resolved_record(number).ok()?;
+            match record.kind {
+                kind::ARRAY => number = word(record.rest, 0)?,
+                kind::ENUM | kind::ENUM64 => return Some(self.string(record.name)),
+                _ => break,
+            }
+        }
+        None
+    }
+
     fn add_fields(&self, record: &Record<'d>, depth: usize, fields: &mut Vec<(&'d str, u32)>) {
         for member in record.rest.chunks_exact(12) {
             let [name, ty] = [0, 4].map(|at| word(member, at).unwrap_or(0));
@@ -133,14 +152,21 @@ impl<'d> Reader<'d> {
         let mut text = String::new();
         for (name, fields) in &all {
             text += "#[derive(bpf_asm::lang::Kernel)]\n#[allow(non_camel_case_types, non_snake_case)]\n";
+            if self.is_union(name) {
+                text += "#[kernel(union)]\n";
+            }
             text += &format!("pub struct {} {{\n", identifier(name));
             for (place, (field, ty)) in fields.iter().enumerate() {
+                let enumeration = self.enum_name(*ty);
                 let is_new = fields[..place].iter().all(|(other, _)| other != field);
                 let can_be_named = !["self", "Self", "super", "crate", "_"].contains(field);
                 if let Some(ty) = self
                     .rust_type(*ty, &known, &mut Vec::new())
                     .filter(|_| is_new && can_be_named)
                 {
+                    if let Some(name) = enumeration {
+                        text += &format!("    #[kernel(enum = \"{name}\")]\n");
+                    }
                     text += &format!("    pub {}: {ty},\n", identifier(field));
                 }
             }

@@ -2,6 +2,7 @@
 
 use super::copies::Region;
 use super::hooks::Ctx;
+use super::references::Kinds;
 use super::types::{Be16, Be32, Be64, Data};
 use super::value::{IntTy, Memory, Place, Ty, Value};
 use super::writer::{Ways, Writer, stack};
@@ -124,7 +125,7 @@ impl<T: Data> Lower for &mut T {
     type Handle<'f> = Ptr<'f, T>;
 
     fn lower<'f>(writer: &mut Writer<'f>, value: &Value) -> Ptr<'f, T> {
-        let memory = writer.lend(value);
+        let memory = writer.lend(value, false);
         writer.pointer(memory)
     }
 }
@@ -142,14 +143,14 @@ impl<'f> Writer<'f> {
     }
 
     /// The target of a reference in memory that a helper can read. `buffer` is for a copy.
-    fn readable(
+    pub(super) fn readable(
         &mut self,
         reference: &Value,
         buffer: impl FnOnce(&Self, Ty) -> Memory,
     ) -> Option<Memory> {
         let place = match self.referent(Place::Fixed(reference.clone()))? {
             place @ Place::Memory(Memory {
-                is_input: false, ..
+                kinds: Kinds::OWN, ..
             }) => place,
             place => Place::Fixed(self.read(&place)?),
         };
@@ -164,10 +165,17 @@ impl<'f> Writer<'f> {
         Some(Arg::Address(memory.base, memory.offset))
     }
 
-    /// The target of a mutable reference in memory. A variable in a register gets a copy there.
-    fn lend(&mut self, reference: &Value) -> Option<Memory> {
+    /// Memory that a helper or an atomic operation can write, for the target of a reference.
+    pub(super) fn destination<T>(&mut self, reference: &Value) -> Ptr<'f, T> {
+        let memory = self.lend(reference, true);
+        self.pointer(memory)
+    }
+
+    /// The target of a mutable reference in memory. A variable in a register gets a copy there, and
+    /// for a helper so does the packet.
+    pub(super) fn lend(&mut self, reference: &Value, is_for_helper: bool) -> Option<Memory> {
         match self.referent(Place::Fixed(reference.clone()))? {
-            Place::Memory(memory) => {
+            Place::Memory(memory) if memory.kinds == Kinds::OWN || !is_for_helper => {
                 self.accesses.write(&Place::Memory(memory));
                 Some(memory)
             }

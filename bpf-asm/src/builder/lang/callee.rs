@@ -91,8 +91,8 @@ pub enum Callee<'a> {
     Written(Receiver, Written<'a>),
     /// Written with the builder.
     Native(Native<'a>),
-    /// An array's `get`, or `get_mut` if true.
-    Element(bool),
+    /// A method of Rust's own types, and the type of its result.
+    BuiltIn(Ty),
 }
 
 impl<'a> Callee<'a> {
@@ -130,39 +130,44 @@ impl Writer<'_> {
             let place = self.referent(place)?;
             values.push(match callee {
                 Callee::Written(Receiver::Value, _) => self.read(&place)?,
-                Callee::Written(Receiver::Mutable, _) | Callee::Element(true) => {
-                    self.borrow(true, place)?
-                }
+                Callee::Written(Receiver::Mutable, _) => self.borrow(true, place)?,
                 _ => self.borrow(false, place)?,
             });
         }
-        for argument in arguments {
-            let Expr::Borrow(is_mutable, inner) = *argument.unplaced() else {
-                values.push(self.value(frame, argument)?);
-                continue;
-            };
-            // No parameter is a `&&T`, so rustc has removed the outer references. `kernel_has` and
-            // `address` mean the pointer itself.
-            let mut place = self.place(frame, inner)?;
-            if !matches!((callee, &place), (Callee::Native(_), Place::Foreign(_))) {
-                place = self.referent(place)?;
-            }
-            values.push(self.borrow(is_mutable, place)?);
-        }
+        values.append(&mut self.arguments(
+            frame,
+            arguments,
+            matches!(callee, Callee::Native(_)),
+        )?);
         match callee {
             Callee::Written(_, written) => Some(self.inline(written, values)),
             Callee::Native(write) => {
                 let ways = write(self, &values);
                 Some(self.write_back(ways.unwrap_or_default()))
             }
-            Callee::Element(_) => {
-                let array = self.referent(Place::Fixed(values.remove(0)))?;
-                let index = self.int(values.pop()?)?;
-                let none = self.body.block();
-                let element = self.element(array, index, |writer| writer.body.jump(none));
-                Some(self.found(element.map(Value::reference), none))
-            }
+            Callee::BuiltIn(_) => unreachable!("only a method can be built in"),
         }
+    }
+
+    pub(super) fn arguments(
+        &mut self,
+        frame: &mut Frame<'_>,
+        arguments: &[Expr],
+        is_native: bool,
+    ) -> Option<Vec<Value>> {
+        let values = arguments.iter().map(|argument| {
+            let Expr::Borrow(is_mutable, inner) = *argument.unplaced() else {
+                return self.value(frame, argument);
+            };
+            // No parameter is a `&&T`, so rustc has removed the outer references. `kernel_has` and
+            // `address` mean the pointer itself.
+            let mut place = self.place(frame, inner)?;
+            if !(is_native && matches!(place, Place::Foreign(_))) {
+                place = self.referent(place)?;
+            }
+            self.borrow(is_mutable, place)
+        });
+        values.collect()
     }
 
     /// Writes a function's body here.

@@ -8,7 +8,7 @@ use crate::builder::ir::{At, Base, Operand, Reg, Terminator};
 use crate::insn::{JumpOp, Width};
 
 /// Up to this size, a copy can keep its whole source in registers or on the stack.
-const MOST_BUFFERED_BYTES: usize = 256;
+pub(super) const MOST_BUFFERED_BYTES: usize = 256;
 
 /// The object that a place lies in.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -46,15 +46,18 @@ impl Provenance {
     }
 
     /// Whether two places of one type may share some of their bytes, but not all.
-    fn may_overlap(self, other: Provenance) -> bool {
-        let may_share = match (self.region, other.region) {
+    pub(super) fn may_overlap(self, other: Provenance) -> bool {
+        self.may_share(other) && (self.is_view || other.is_view)
+    }
+
+    pub(super) fn may_share(self, other: Provenance) -> bool {
+        match (self.region, other.region) {
             (Region::Packet, Region::Unknown) => other.is_view,
             (Region::Unknown, Region::Packet) => self.is_view,
             (Region::Unknown, _) | (_, Region::Unknown) => true,
             (Region::MapValue(a, _), Region::MapValue(b, _)) => a == b,
             (a, b) => a == b,
-        };
-        may_share && (self.is_view || other.is_view)
+        }
     }
 }
 
@@ -75,7 +78,16 @@ impl Writer<'_> {
         view
     }
 
+    pub(super) fn transfer(&mut self, to: &Place, from: &Place) -> Option<()> {
+        if let (Place::Memory(to), Place::Memory(from)) = (to, from) {
+            return self.copy(*to, *from);
+        }
+        let value = self.read(from)?;
+        self.write(to, value)
+    }
+
     pub(super) fn copy(&mut self, to: Memory, from: Memory) -> Option<()> {
+        self.check_timer(to).and(self.check_timer(from))?;
         let (body, is_short) = (self.body, to.ty.bytes() <= MOST_BUFFERED_BYTES);
         let is_stack = |memory: Memory| matches!(memory.base, Base::Stack(_));
         let is_in_value = |memory: Memory| match memory.provenance.region {

@@ -1,8 +1,9 @@
 //! The code of expressions.
 
-use super::callee::Item;
+use super::callee::{Callee, Item};
+use super::slices::{OUT_OF_RANGE, Selection};
 use super::tree::{Cmp, Expr, Op, Pattern};
-use super::value::{Int, Place, Ty, Value};
+use super::value::{Int, IntTy, Place, Ty, Value};
 use super::writer::{Frame, Jumps, NESTED, Ways, Writer};
 use crate::builder::ir::BlockId;
 
@@ -17,7 +18,7 @@ impl Expr {
     pub(super) fn is_constant(&self) -> bool {
         matches!(
             self.unplaced(),
-            Expr::Literal(..) | Expr::Bool(_) | Expr::Constant(_)
+            Expr::Literal(..) | Expr::Bool(_) | Expr::Constant(_) | Expr::Tuple([])
         )
     }
 
@@ -81,7 +82,10 @@ impl Writer<'_> {
 
     /// Writes an expression, and leaves the blocks at its end unfinished.
     pub(super) fn ways(&mut self, frame: &mut Frame<'_>, expr: &Expr) -> Ways {
-        self.control(frame, expr).unwrap_or_default()
+        self.path.push(std::ptr::from_ref(expr).addr());
+        let ways = self.control(frame, expr);
+        self.path.pop();
+        ways.unwrap_or_default()
     }
 
     fn control(&mut self, frame: &mut Frame<'_>, expr: &Expr) -> Option<Ways> {
@@ -116,11 +120,14 @@ impl Writer<'_> {
             }
             Expr::Try(inner) => {
                 let ways = self.ways(frame, inner);
-                let (some, none) = self.split(ways);
+                let (some, mut failures) = self.split(ways);
                 if std::ptr::addr_eq(frame.written, self.program) {
-                    self.panic_in(none, "add `otherwise = ..` to `#[program]`");
+                    self.panic_in(
+                        failures.iter().map(|way| way.block).collect(),
+                        "add `otherwise = ..` to `#[program]`",
+                    );
                 } else {
-                    frame.returns.append(&mut self.ways_of(none, &Value::NONE));
+                    frame.returns.append(&mut failures);
                 }
                 some
             }
@@ -205,8 +212,17 @@ impl Writer<'_> {
                 };
                 self.call(frame, callee, receiver, arguments)?
             }
-            Expr::Method(method, receiver, argument) => {
-                self.method(frame, method, receiver, argument)?
+            Expr::Method(method, item, concrete, receiver, arguments) => {
+                match &frame.written.items[item] {
+                    Item::Callee(Callee::BuiltIn(result)) => {
+                        self.check_concrete(frame, concrete)?;
+                        self.method(frame, method, *result, receiver, arguments)?
+                    }
+                    _ => self.control(frame, &Expr::Call(item, Some(receiver), arguments))?,
+                }
+            }
+            Expr::Consume(consumer, result, source, arguments) => {
+                self.consume(frame, consumer, frame.ty(result), source, arguments)?
             }
             _ => {
                 let value = self.value(frame, expr)?;
@@ -233,7 +249,13 @@ impl Writer<'_> {
         frame: &mut Frame<'_>,
         expr: &Expr,
     ) -> (Vec<BlockId>, Vec<BlockId>) {
-        let (ways, mut no) = (self.ways(frame, expr), Vec::new());
+        let ways = self.ways(frame, expr);
+        self.sorted(ways)
+    }
+
+    /// The same for the ways of a `bool`.
+    pub(super) fn sorted(&mut self, ways: Ways) -> (Vec<BlockId>, Vec<BlockId>) {
+        let mut no = Vec::new();
         let yes = self.each(ways, |writer, value| {
             let flag = writer.int(value)?.operand;
             writer.require_flag(flag, true, &mut no)?;
@@ -279,6 +301,10 @@ impl Writer<'_> {
             Expr::Cast(inner, to) => match (self.value(frame, inner)?, frame.ty(to)) {
                 // `from_le_bytes`
                 (Value::Data(_, all), to) => self.assemble(to, &all, 0),
+                // An enum begins with its tag.
+                (Value::Tuple(parts), Ty::Int(to)) if let [Value::Int(tag), ..] = parts[..] => {
+                    Value::Int(self.cast(tag, to))
+                }
                 (value, Ty::Int(to)) => {
                     let int = self.int(value)?;
                     Value::Int(self.cast(int, to))
@@ -331,6 +357,11 @@ impl Writer<'_> {
             Expr::Array(..) | Expr::Repeat(..) | Expr::Struct(..) => self.aggregate(frame, expr)?,
             Expr::Some(inner) => Value::some(self.value(frame, inner)?),
             Expr::None => Value::NONE,
+            Expr::SwapBytes(inner) => {
+                let int = self.number(frame, inner)?;
+                Value::Int(self.swap_bytes(int))
+            }
+            Expr::Closure(..) | Expr::Range(..) => return self.fail(super::writer::NO_METHOD),
             Expr::Untyped(_) => unreachable!("only patterns have such numbers"),
             _ => {
                 let ways = self.ways(frame, expr);
@@ -354,20 +385,32 @@ impl Writer<'_> {
                 self.field(place, name)
             }
             Expr::Index(array, index) => {
+                let is_literal = matches!(array.unplaced(), Expr::Array(..) | Expr::Repeat(..));
                 let start = self.accesses.position();
                 let (array, middle) = (self.place(frame, array)?, self.accesses.position());
-                let (index, end) = (self.number(frame, index)?, self.accesses.position());
+                let (index, end) = (self.selection(frame, index)?, self.accesses.position());
                 // Rust follows the references to the array only now.
                 if self.accesses.redirects(middle..end, start..middle) {
                     return self.fail("this index changes the reference to its array: compute the index first, by `let`");
                 }
                 let array = self.referent(array)?;
-                self.element(array, index, |writer| {
-                    writer.panic::<()>(
-                        "this index may be out of range, and the program has no result for that: use `get`, `min` or \
-                         `%`, or add `otherwise = ..` to `#[program]`",
-                    );
-                })
+                if let (Selection::One(index), Some(_)) = (index, array.ty()) {
+                    return self.element(array, IntTy::U64.with(index), |writer| {
+                        writer.panic::<()>(OUT_OF_RANGE);
+                    });
+                }
+                // `&mut [0; 64][..n]`
+                let (array, mut failed) = (
+                    if is_literal {
+                        self.writable(array)?
+                    } else {
+                        array
+                    },
+                    Vec::new(),
+                );
+                let place = self.selected(&array, index, &mut failed);
+                self.panic_in(failed, OUT_OF_RANGE);
+                place
             }
             _ => self.value(frame, expr).map(Place::Fixed),
         }
@@ -379,13 +422,7 @@ impl Writer<'_> {
             return self.assign(frame, to, value);
         }
         let (from, to) = (self.place(frame, from)?, self.place(frame, to)?);
-        match (&to, &from) {
-            (Place::Memory(to), Place::Memory(from)) => self.copy(*to, *from),
-            _ => {
-                let value = self.read(&from)?;
-                self.write(&to, value)
-            }
-        }
+        self.transfer(&to, &from)
     }
 
     fn assign(&mut self, frame: &mut Frame<'_>, to: &Expr, value: Value) -> Option<()> {
@@ -422,7 +459,7 @@ impl Writer<'_> {
                     self.append(&mut all, number * element.bytes(), value.clone())
                 })?;
             }
-            (Expr::Struct(_, fields, rest), Ty::Struct { members, .. }) => {
+            (Expr::Struct(_, _, fields, rest), Ty::Struct { members, .. }) => {
                 for (name, expr) in *fields {
                     let value = self.value(frame, expr)?;
                     self.append(
@@ -443,22 +480,29 @@ impl Writer<'_> {
                     }
                 }
             }
-            (Expr::Struct(_, fields, rest), Ty::Tuple([.., Ty::Names(names)])) => {
-                return self.named_tuple(frame, names, fields, *rest);
+            (Expr::Struct(_, variant, fields, rest), Ty::Tuple(types @ [.., Ty::Names(names)])) => {
+                let (mut number, mut parts) = (0, names.parts);
+                if !names.tags.is_empty() {
+                    number = self.variant_number(names, *variant)?;
+                    if let Ty::Option(Ty::Tuple([.., Ty::Names(own)])) = types[number + 1] {
+                        parts = own.parts;
+                    }
+                }
+                return Some(ty.construct(number, self.named_fields(frame, parts, fields, *rest)?));
             }
             _ => return self.fail("a program can't make a struct of the kernel: read its fields"),
         }
         Some(Value::Data(ty, all))
     }
 
-    /// A struct with `#[derive(Typed)]`.
-    fn named_tuple(
+    /// The fields of a type with `#[derive(Typed)]`, in the order of their declaration.
+    fn named_fields(
         &mut self,
         frame: &mut Frame<'_>,
         names: &'static [&'static str],
         fields: &[(&str, Expr)],
         rest: Option<&Expr>,
-    ) -> Option<Value> {
+    ) -> Option<Vec<Value>> {
         let given = fields.iter().map(|(_, expr)| self.value(frame, expr));
         let given = given.collect::<Option<Vec<_>>>()?;
         let rest = rest.map(|rest| self.place(frame, rest));
@@ -469,7 +513,6 @@ impl Writer<'_> {
             let place = self.field(rest.clone()??, name)?;
             self.read(&place)
         });
-        let all = values.chain([Some(Value::Names(names))]);
-        all.collect::<Option<_>>().map(Value::Tuple)
+        values.collect()
     }
 }

@@ -3,7 +3,8 @@
 use super::bridge::Lower;
 use super::callee::{Bpf, Code, native};
 use super::shadow::{Never, Number};
-use super::value::Value;
+use super::types::Typed;
+use super::value::{Place, Ty, Value};
 use crate::builder::Val;
 
 /// Ends the program with this result, also from a `#[function]`.
@@ -31,5 +32,16 @@ pub fn black_box<T: Number>(_number: T) -> Bpf<T, impl Code + use<T>> {
         let number = writer.int(number.clone())?;
         let hidden = Val::<u64>::new(writer.body, number.operand).black_box();
         Some(writer.way(Value::Int(writer.normal(number.ty, hidden.used()))))
+    })
+}
+
+/// Makes the program's stack frame larger by this constant number of bytes. Without the JIT compiler, Linux 6.10 and
+/// later run the target of a tail call in the first program's frame.
+pub fn reserve_stack(_bytes: usize) -> Bpf<(), impl Code> {
+    native!(|writer, bytes| {
+        let bytes = writer.constant(bytes)?.max(8) as usize;
+        let first = writer.buffer(Ty::Array(&Ty::BYTE, bytes)).part(u64::TY, 0);
+        writer.write(&Place::Memory(first), 0u64.value())?;
+        Some(writer.way(Value::UNIT))
     })
 }

@@ -1,12 +1,26 @@
 //! Reading the kernel's structs, whose offsets the loader fills in.
+//!
+//! A helper reads every field. Whether the verifier allows a load depends on unions, tags and null pointers in the
+//! running kernel's types, which building doesn't know.
 
-use super::value::{Foreign, Member, Place, Ty, Value};
+use super::tree::Cmp;
+use super::value::{Foreign, IntTy, Member, Place, Ty, Value};
 use super::writer::{Writer, stack};
 use crate::builder::arithmetic::alu;
-use crate::builder::ir::{Arg, Operand};
+use crate::builder::ir::{Arg, Base, BlockId, Operand, Reg};
 use crate::builder::remote::{Access, FieldOffset, Remote};
 use crate::insn::{AluOp, Size, Width};
 use crate::program::{FieldAccess, KernelFact, Shape};
+
+/// How loads lead to a kernel object from a pointer whose type the verifier knows. Numbers name earlier origins.
+#[derive(Clone, Copy)]
+pub(super) enum Origin {
+    Checked(Reg),
+    Nullable(Reg),
+    CurrentTask,
+    Field(usize, FieldAccess),
+    Target(usize),
+}
 
 impl Foreign {
     pub(super) fn at(ty: Ty, address: Operand, access: Access) -> Foreign {
@@ -14,6 +28,7 @@ impl Foreign {
             ty,
             address,
             access,
+            origin: None,
             field: None,
         }
     }
@@ -21,10 +36,73 @@ impl Foreign {
 
 impl<'f> Writer<'f> {
     fn remote(&self, foreign: Foreign) -> Remote<'f, ()> {
-        let whole = Remote::at(self.body, foreign.address, foreign.access);
+        let whole = Remote::at(self.body, foreign.address, Access::Kernel);
         foreign
             .field
             .map_or(whole, |field| whole.part_at(&FieldOffset::Loaded(field)))
+    }
+
+    fn origin(&mut self, origin: Origin) -> usize {
+        self.origins.push(origin);
+        self.origins.len() - 1
+    }
+
+    /// A reference to the object at a pointer of the verifier's, or to the current task.
+    pub(super) fn object(&mut self, ty: Ty, origin: Origin) -> Option<Value> {
+        let (address, access) = match origin {
+            Origin::Checked(pointer) => (Operand::Reg(pointer), Access::Known),
+            Origin::Nullable(pointer) => {
+                // The verifier allows no arithmetic before a test.
+                let (tested, mut ends) = (self.body.fresh_variable(true, u64::MAX), Vec::new());
+                self.body.copy(tested, Operand::Reg(pointer));
+                self.require(
+                    Cmp::Eq,
+                    IntTy::U64.with(Operand::Reg(tested)),
+                    IntTy::U64.of(0),
+                    &mut ends,
+                )?;
+                self.body.copy(tested, Operand::Const(0));
+                self.join_blocks(self.body.suspend().into_iter().chain(ends))?;
+                (Operand::Reg(tested), Access::Known)
+            }
+            _ => (
+                self.function().current_task::<()>().address().used(),
+                Access::Kernel,
+            ),
+        };
+        let origin = Some(self.origin(origin));
+        Some(Value::reference(Place::Foreign(Foreign {
+            origin,
+            ..Foreign::at(ty, address, access)
+        })))
+    }
+
+    /// An object as the argument of a helper or a kfunc. Goes on where no pointer on the way to it is null.
+    pub(super) fn typed_pointer(
+        &self,
+        origin: Option<usize>,
+        null: &mut Vec<BlockId>,
+    ) -> Option<Reg> {
+        let body = self.body;
+        let pointer = match origin.map(|number| self.origins[number]) {
+            None => return self.fail("the verifier doesn't know this object's type: reach it by fields and plain `let`s from `ctx.pointer`, `current_task` or a kernel function"),
+            Some(Origin::Checked(pointer)) => return Some(pointer),
+            Some(Origin::CurrentTask) => return Some(body.pointer_helper(crate::helper::GET_CURRENT_TASK_BTF, Vec::new())),
+            Some(Origin::Field(whole, field)) => {
+                let whole = Remote::<()>::known(body, self.typed_pointer(Some(whole), null)?);
+                let (base, offset) = whole.part_at::<()>(&FieldOffset::Loaded(field)).loadable()?;
+                return Some(body.address(base, offset));
+            }
+            Some(Origin::Nullable(pointer)) => pointer,
+            Some(Origin::Target(field)) => body.load(Size::DW, Base::Reg(self.typed_pointer(Some(field), null)?), 0),
+        };
+        self.require(
+            Cmp::Ne,
+            IntTy::U64.with(Operand::Reg(pointer)),
+            IntTy::U64.of(0),
+            null,
+        )?;
+        Some(pointer)
     }
 
     /// The same place, with its own address.
@@ -36,14 +114,18 @@ impl<'f> Writer<'f> {
         )
     }
 
-    pub(super) fn foreign_field(&self, foreign: Foreign, member: &Member) -> Foreign {
+    pub(super) fn foreign_field(&mut self, foreign: Foreign, member: &Member) -> Foreign {
         let whole = self.located(foreign);
         match foreign.ty {
             Ty::Kernel { name, .. } => {
-                let field = Some(FieldAccess::new(name, member.name, member.shape));
+                let field =
+                    FieldAccess::new(name, member.name, member.shape).of_enum(member.enumeration);
                 Foreign {
                     ty: member.ty,
-                    field,
+                    field: Some(field),
+                    origin: foreign
+                        .origin
+                        .map(|whole| self.origin(Origin::Field(whole, field))),
                     ..whole
                 }
             }
@@ -63,35 +145,19 @@ impl<'f> Writer<'f> {
         self.displaced(self.located(array), ty, distance)
     }
 
-    /// A helper reads it, since the verifier allows loads only at the offsets of members.
     fn displaced(&self, from: Foreign, ty: Ty, distance: Operand) -> Foreign {
         let address = alu(self.body, Width::W64, AluOp::Add, from.address, distance);
-        Foreign::at(ty, address, Access::Kernel)
+        Foreign::at(ty, address, from.access)
     }
 
     pub(super) fn read_foreign(&mut self, foreign: Foreign) -> Option<Value> {
         let (body, ty, from) = (self.body, foreign.ty, self.remote(foreign));
-        match (ty, foreign.field, from.loadable()) {
-            (Ty::Int(int), Some(field), _) => {
+        match (ty, foreign.field) {
+            (Ty::Int(int), Some(field)) => {
                 Some(Value::Int(self.normal(int, from.integer(field).0.used())))
             }
-            (Ty::Ref(target), _, Some((base, offset))) => {
-                let pointer = body.load(Size::DW, base, offset);
-                // The verifier knows only pointers to structs.
-                let is_known = matches!(target(), Ty::Kernel { .. });
-                let access = if is_known {
-                    Access::Known
-                } else {
-                    Access::Kernel
-                };
-                Some(Value::reference(Place::Foreign(Foreign::at(
-                    target(),
-                    Operand::Reg(pointer),
-                    access,
-                ))))
-            }
             _ if ty.bytes() == 0 => self.fail("a kernel struct can't be copied: read its fields"),
-            (_, field, _) => {
+            (_, field) => {
                 let (bytes, buffer) = (ty.bytes() as u64, body.key_buffer(ty.bytes() as u32, true));
                 let memory = stack(ty, buffer);
                 let into = Arg::Address(memory.base, 0);
@@ -104,7 +170,15 @@ impl<'f> Writer<'f> {
                     ) => from.fetch_array(field, into, bytes),
                     _ => from.fetch(into, Operand::Const(bytes)),
                 };
-                self.read(&Place::Memory(memory))
+                let mut value = self.read(&Place::Memory(memory))?;
+                if let Value::Ref(target) = &mut value
+                    && let Place::Foreign(target) = &mut **target
+                {
+                    target.origin = foreign
+                        .origin
+                        .map(|field| self.origin(Origin::Target(field)));
+                }
+                Some(value)
             }
         }
     }

@@ -2,12 +2,13 @@
 
 use super::bridge::{Lift, Lower};
 use super::callee::{Bpf, Code, native};
+use super::foreign::Origin;
 use super::types::{Data, Int, Kernel, Typed};
 use super::value::{Foreign, IntTy, Place, Value};
 use super::writer::{Ways, Writer, stack};
 use crate::builder::ir::{Op, Operand};
 use crate::builder::remote::Access;
-use crate::builder::{Ptr, Remote, Val};
+use crate::builder::{Ptr, Val};
 use crate::insn::AtomicOp;
 use crate::program::{FieldFact, KernelFact};
 
@@ -27,6 +28,8 @@ plain! {
     current_thread -> u32;
     current_user -> u32;
     ktime_boot_ns -> u64;
+    jiffies -> u64;
+    ktime_tai_ns -> u64;
     ktime_ns -> u64;
     random_u32 -> u32;
 }
@@ -45,14 +48,17 @@ pub fn current_name() -> Bpf<[u8; 16], impl Code> {
 
 /// The current thread, as a `task_struct`.
 pub fn current_task<T: Kernel>() -> Bpf<&'static T, impl Code + use<T>> {
-    native!(|writer| Some(writer.foreign(writer.function().current_task::<T>(), Access::Kernel)))
+    native!(|writer| writer
+        .object(T::TY, Origin::CurrentTask)
+        .map(|task| writer.way(task)))
 }
 
 /// The kernel's `T` at an address. Memory that can't be read reads as 0.
 pub fn kernel<T: Kernel>(_address: u64) -> Bpf<&'static T, impl Code + use<T>> {
     native!(|writer, address| {
         let address = u64::lower(writer, address);
-        Some(writer.foreign(writer.function().kernel::<T>(address), Access::Kernel))
+        let object = Foreign::at(T::TY, address.used(), Access::Kernel);
+        Some(writer.way(Value::reference(Place::Foreign(object))))
     })
 }
 
@@ -105,7 +111,7 @@ macro_rules! reads {
         #[doc = concat!("Copies from ", $whose, " memory. Gives false, and zeros, if that can't be read.")]
         pub fn $data<T: Data>(_into: &mut T, _address: u64) -> Bpf<bool, impl Code + use<T>> {
             native!(|writer, into, address| {
-                let (into, address) = (<&mut T>::lower(writer, into), u64::lower(writer, address));
+                let (into, address) = (writer.destination::<T>(into), u64::lower(writer, address));
                 let from = writer.function().$memory::<T>(address);
                 writer.succeeded(from.fetch(into.argument(writer.body), Operand::Const(size_of::<T>() as u64)))
             })
@@ -115,7 +121,7 @@ macro_rules! reads {
         /// Gives the number of bytes with the final 0, or `None` if it can't be read.
         pub fn $text<const N: usize>(_into: &mut [u8; N], _address: u64) -> Bpf<Option<usize>, impl Code + use<N>> {
             native!(|writer, into, address| {
-                let (into, address) = (<&mut [u8; N]>::lower(writer, into), u64::lower(writer, address));
+                let (into, address) = (writer.destination::<[u8; N]>(into), u64::lower(writer, address));
                 Some(writer.counted(writer.function().$memory::<u8>(address).copy_text(into)))
             })
         }
@@ -146,6 +152,21 @@ pub fn atomic_fetch_add<T: Atomic>(_to: &mut T, _amount: T) -> Bpf<T, impl Code 
     native!(|writer, to, amount| writer.atomic::<T>(AtomicOp::FetchAdd, to, amount, None))
 }
 
+/// Applies `&` atomically, and gives the old number.
+pub fn atomic_fetch_and<T: Atomic>(_to: &mut T, _bits: T) -> Bpf<T, impl Code + use<T>> {
+    native!(|writer, to, bits| writer.atomic::<T>(AtomicOp::FetchAnd, to, bits, None))
+}
+
+/// Applies `|` atomically, and gives the old number.
+pub fn atomic_fetch_or<T: Atomic>(_to: &mut T, _bits: T) -> Bpf<T, impl Code + use<T>> {
+    native!(|writer, to, bits| writer.atomic::<T>(AtomicOp::FetchOr, to, bits, None))
+}
+
+/// Applies `^` atomically, and gives the old number.
+pub fn atomic_fetch_xor<T: Atomic>(_to: &mut T, _bits: T) -> Bpf<T, impl Code + use<T>> {
+    native!(|writer, to, bits| writer.atomic::<T>(AtomicOp::FetchXor, to, bits, None))
+}
+
 /// Writes atomically, and gives the old number.
 pub fn atomic_exchange<T: Atomic>(_to: &mut T, _new: T) -> Bpf<T, impl Code + use<T>> {
     native!(|writer, to, new| writer.atomic::<T>(AtomicOp::Exchange, to, new, None))
@@ -165,15 +186,7 @@ pub fn atomic_compare_exchange<T: Atomic>(
     ))
 }
 
-impl<'f> Writer<'f> {
-    pub(super) fn foreign<T: Typed>(&self, remote: Remote<'f, T>, access: Access) -> Ways {
-        self.way(Value::reference(Place::Foreign(Foreign::at(
-            T::TY,
-            remote.address().used(),
-            access,
-        ))))
-    }
-
+impl Writer<'_> {
     fn atomic<T: Atomic>(
         &mut self,
         op: AtomicOp,
@@ -183,7 +196,7 @@ impl<'f> Writer<'f> {
     ) -> Option<Ways> {
         let (body, to, value) = (
             self.body,
-            <&mut T>::lower(self, to),
+            self.destination::<T>(to),
             self.int(value.clone())?,
         );
         let expected = match expected {

@@ -5,11 +5,12 @@ use std::marker::PhantomData;
 use super::bridge::{Lift, Lower};
 use super::callee::{Bpf, Code, Written, native};
 use super::copies::Region;
+use super::foreign::Origin;
+use super::references::{Kinds, Learned};
 use super::types::{Be16, Be32, Data, Kernel, Typed};
-use super::value::{Foreign, Memory, Place, Ty, Value};
+use super::value::{Memory, Place, Ty, Value};
 use super::writer::Writer;
 use crate::builder::ir::{Base, Operand};
-use crate::builder::remote::Access;
 use crate::builder::{
     BuildError, CgroupDevice, CgroupSkb, CgroupSock, CgroupSockAddr, CgroupSockopt, CgroupSysctl,
     Fentry, Fexit, Function, Iter, Kind, Kprobe, Kretprobe, Kretsyscall, Ksyscall, Lsm, PerfEvent,
@@ -18,8 +19,9 @@ use crate::builder::{
 };
 use crate::program::Program;
 use crate::target::Target;
+use crate::usdt::Probe;
 
-/// The context of a program for the hook `K`. What it lacks, `builder!` has.
+/// The context of a program for the hook `K`.
 #[derive(Debug)]
 pub struct Ctx<K>(PhantomData<K>);
 
@@ -62,30 +64,99 @@ pub fn build<K: Kind, R: Verdict<K>>(
         Value::Int(int) => int.operand,
         _ => Operand::Const(0),
     };
-    program_for(target, hook, name, |f| {
-        let body = f.body;
-        body.session.borrow_mut().is_in_rust = true;
-        let mut writer = Writer::new(body, written, otherwise.map(|it| verdict(&it.value())));
-        let context = Value::reference(Place::Fixed(Value::Unusable));
-        for way in body.pinned(written.lines.first().copied(), || {
-            writer.inline(written, vec![context])
-        }) {
-            // Equal blocks are merged, so each return gets one.
-            writer.join_blocks([way.block]);
-            body.pinned(Some(way.at), || {
-                // A `&&u32` of build time is still a reference after rustc's coercion and one `*`.
-                let result = match way.value {
-                    Value::Ref(_) => u32::lower(&mut writer, &way.value),
-                    _ => Val::new(body, verdict(&way.value)),
-                };
-                f.ret(result)
-            });
+    let mut learned = Learned::default();
+    loop {
+        let program = program_for(target, hook, name, |f| {
+            let body = f.body;
+            body.session.borrow_mut().is_in_rust = true;
+            let mut writer = Writer::new(
+                body,
+                written,
+                otherwise.as_ref().map(|it| verdict(&it.value())),
+            );
+            writer.learned = std::mem::take(&mut learned);
+            let context = Value::reference(Place::Fixed(Value::Unusable));
+            for way in body.pinned(written.lines.first().copied(), || {
+                writer.inline(written, vec![context])
+            }) {
+                // Equal blocks are merged, so each return gets one.
+                writer.join_blocks([way.block]);
+                body.pinned(Some(way.at), || {
+                    // A `&&u32` of build time is still a reference after rustc's coercion and one `*`.
+                    let result = match way.value {
+                        Value::Ref(_) => u32::lower(&mut writer, &way.value),
+                        _ => Val::new(body, verdict(&way.value)),
+                    };
+                    f.ret(result)
+                });
+            }
+            learned = writer.finish();
+            if learned.needs_another_pass {
+                writer.fail::<()>("this pass isn't compiled");
+            }
+        });
+        if !std::mem::take(&mut learned.needs_another_pass) {
+            return program;
         }
-        writer.check_long_copies();
-    })
+    }
 }
 
+impl Writer<'_> {
+    /// Runs after a whole function is written.
+    pub(super) fn finish(&mut self) -> Learned {
+        self.check_long_copies();
+        self.discard_at_panics();
+        std::mem::take(&mut self.learned)
+    }
+}
+
+impl Typed for Probe {
+    type Static = Self;
+    const TY: Ty = Ty::Opaque;
+
+    fn value(&self) -> Value {
+        Value::Probe(self.clone().into())
+    }
+}
+
+macro_rules! static_probes {
+    ($($hook:ident)*) => {$(
+        impl Ctx<$hook> {
+            /// An argument of a [USDT probe](crate::usdt), counted from 0. Attach the program to each of the probe's
+            /// sites, with the site's cookie.
+            pub fn usdt_argument(&self, _probe: &Probe, _number: usize) -> Bpf<u64, impl Code + use<>> {
+                native!(|writer, _, probe, number| {
+                    let Place::Fixed(Value::Probe(probe)) = writer.referent(Place::Fixed(probe.clone()))? else {
+                        unreachable!("rustc passes a probe")
+                    };
+                    let number = writer.constant(number)? as usize;
+                    Lift::<u64>::lift(Function::<$hook>::of(writer.body).usdt_argument(&probe, number), writer)
+                })
+            }
+        }
+    )*};
+}
+static_probes! { SleepableUprobe Uprobe }
+
 impl Ctx<Tracepoint> {
+    /// Copies the string of a `__data_loc` field, which is a `u32` in the record. The result is that of
+    /// [`read_kernel_text`](crate::lang::read_kernel_text).
+    pub fn read_text<const N: usize>(
+        &self,
+        _into: &mut [u8; N],
+        _field: u32,
+    ) -> Bpf<Option<usize>, impl Code + use<N>> {
+        native!(|writer, _, into, field| {
+            let (into, offset) = (
+                writer.destination::<[u8; N]>(into),
+                u32::lower(writer, field) & 0xffffu32,
+            );
+            let address =
+                Val::<u64>::new(writer.body, writer.function().context()) + offset.cast::<u64>();
+            Some(writer.counted(writer.function().kernel::<u8>(address).copy_text(into)))
+        })
+    }
+
     /// The tracepoint's record. `T` has the layout of `events/*/*/format`. Its first 8 bytes can't
     /// be read.
     pub fn record<T: Data>(&self) -> Bpf<&T, impl Code + use<T>> {
@@ -94,7 +165,7 @@ impl Ctx<Tracepoint> {
             let memory = Memory::new(T::TY, Region::Record(context), Base::Reg(context), 0);
             Some(writer.way(Value::reference(Place::Memory(Memory {
                 align: Some(8),
-                is_input: true,
+                kinds: Kinds::CONTEXT,
                 ..memory
             }))))
         })
@@ -109,8 +180,11 @@ impl Ctx<Iter> {
             let (body, number, none) = (writer.body, writer.constant(number)?, writer.body.block());
             let object =
                 Function::<Iter>::of(body).object::<T>(number as usize, || body.jump(none));
-            let place = Place::Foreign(Foreign::at(T::TY, object.address().used(), Access::Known));
-            Some(writer.found(Some(Value::reference(place)), none))
+            let Operand::Reg(pointer) = object.address().used() else {
+                return None;
+            };
+            let object = writer.object(T::TY, Origin::Checked(pointer));
+            Some(writer.found(object, none))
         })
     }
 
@@ -130,7 +204,10 @@ macro_rules! pointers {
             pub fn pointer<T: Kernel>(&self, _number: usize) -> Bpf<&'static T, impl Code + use<T>> {
                 native!(|writer, _, number| {
                     let number = writer.constant(number)? as usize;
-                    Some(writer.foreign(Function::<$hook>::of(writer.body).pointer::<T>(number), Access::Known))
+                    let object = Function::<$hook>::of(writer.body).pointer::<T>(number);
+                    let Operand::Reg(pointer) = object.address().used() else { return None };
+                    let object = writer.object(T::TY, Origin::Nullable(pointer))?;
+                    Some(writer.way(object))
                 })
             }
         }
@@ -144,7 +221,7 @@ macro_rules! loads {
             /// Copies from the packet, also from its fragments. Gives false if it is too short.
             pub fn load_bytes<T: Data>(&self, _offset: u32, _into: &mut T) -> Bpf<bool, impl Code + use<T>> {
                 native!(|writer, _, offset, into| {
-                    let (offset, into) = (u32::lower(writer, offset), <&mut T>::lower(writer, into));
+                    let (offset, into) = (u32::lower(writer, offset), writer.destination::<T>(into));
                     writer.succeeded(Function::<$hook>::of(writer.body).load_bytes(offset, into))
                 })
             }
@@ -227,5 +304,22 @@ forward! {
     CgroupSysctl: { is_write() -> u32; }
     CgroupDevice: { access() -> u32; device_type() -> u32; major() -> u32; minor() -> u32; }
     SkMsg: { size() -> u32; }
+    CgroupSkb SkMsg SkSkb SockOps: { remote_port() -> Be32; }
+    SkLookup: { remote_port() -> Be16; }
+    CgroupSkb SkLookup SkMsg SockOps: { local_ip6[word]() -> Be32; remote_ip6[word]() -> Be32; }
+    CgroupSkb Tc: { cb[word]() -> u32; set_cb[word](value: u32) -> (); }
+    SocketFilter Tc: { packet_type() -> u32; }
+    SockOps: { snd_cwnd() -> u32; total_retrans() -> u32; bytes_received() -> u64; bytes_acked() -> u64; }
+    Tc: {
+        gso_segs() -> u32;
+        gso_size() -> u32;
+        vlan_present() -> u32;
+        vlan_tci() -> u32;
+        queue_mapping() -> u32;
+        set_queue_mapping(queue: u32) -> ();
+        set_tc_classid(class: u32) -> ();
+        timestamp() -> u64;
+        set_timestamp(nanoseconds: u64) -> ();
+    }
     SockOps: { op() -> u32; argument[number]() -> u32; state() -> u32; srtt_us() -> u32; set_reply(reply: u32) -> (); }
 }

@@ -1,12 +1,10 @@
 //! The code of loops. Each has a bound that the verifier can see.
 
 use super::tree::{Cmp, Expr, Op, Pattern, Source};
-use super::value::{Int, IntTy, Place, Ty, Value};
+use super::value::{Int, IntTy, Value};
 use super::writer::{Frame, Jumps, Ways, Writer};
-use crate::builder::arithmetic::covering;
 use crate::builder::error::BuildErrorKind;
 use crate::builder::ir::{self, BlockId, Operand};
-use crate::builder::tracked::Tracked;
 use crate::verifier::MOST_INSTRUCTIONS;
 
 /// A range that may be longer has no visible bound: its end is just any number of its type.
@@ -48,17 +46,18 @@ impl Writer<'_> {
         body: &Expr,
     ) -> Option<Ways> {
         let limit = self.limit(bound_of(frame, bound));
-        Some(
-            self.repeat(frame, label, limit.bound, |writer, frame, exits| {
-                let (yes, mut no) = writer.condition(frame, condition);
-                exits.append(&mut no);
-                let ways = match writer.join_blocks(yes).and_then(|()| writer.count(limit)) {
-                    Some(()) => writer.ways(frame, body),
-                    None => Vec::new(),
-                };
-                writer.next(frame, label, ways)
-            }),
-        )
+        frame.jumps.resize_with(label + 1, Jumps::default);
+        let mut ways = self.repeat(limit.bound, |writer, exits| {
+            let (yes, mut no) = writer.condition(frame, condition);
+            exits.append(&mut no);
+            let ways = match writer.join_blocks(yes).and_then(|()| writer.count(limit)) {
+                Some(()) => writer.ways(frame, body),
+                None => Vec::new(),
+            };
+            writer.next(frame, label, ways)
+        });
+        ways.append(&mut frame.jumps[label].breaks);
+        Some(ways)
     }
 
     pub(super) fn for_loop(
@@ -76,59 +75,30 @@ impl Writer<'_> {
             pattern,
             body,
         };
-        let (array, is_borrowed) = match source {
+        frame.jumps.resize_with(label + 1, Jumps::default);
+        let mut ways = match source {
             Source::Range(start, end, is_inclusive) => {
-                let (start, end) = (self.number(frame, start)?, self.number(frame, end)?);
-                return self.range(frame, each, [start, end], *is_inclusive, |_, number| {
-                    Some(Value::Int(number))
-                });
+                let ends = [self.number(frame, start)?, self.number(frame, end)?];
+                self.range(each.bound, ends, *is_inclusive, |writer, number| {
+                    writer.iteration(frame, each, Value::Int(number))
+                })?
             }
             Source::List(item) => return Some(self.unrolled(frame, each, frame.constant(*item))),
-            Source::Array(array) => {
-                let array = Place::Fixed(self.value(frame, array)?);
-                let is_borrowed = Self::is_reference(&array);
-                (self.referent(array)?, is_borrowed)
-            }
-            Source::Borrowed(is_mutable, array) => {
-                let array = self.place(frame, array)?;
-                let array = self.referent(array)?;
-                (
-                    if *is_mutable {
-                        self.writable(array)?
-                    } else {
-                        array
-                    },
-                    true,
-                )
+            _ => {
+                let items = self.items(frame, source)?;
+                self.iterate(frame, each.bound, items, &mut |writer, frame, item| {
+                    writer.iteration(frame, each, item)
+                })?
             }
         };
-        let Some(Ty::Array(_, len)) = array.ty() else {
-            return self.fail(
-                "programs can't loop over this: loop over `a..b`, an array, or `build_time!(list)`",
-            );
-        };
-        let array = match array {
-            Place::Foreign(_) => array,
-            _ => Place::Memory(self.memory(&array, Self::buffer)?),
-        };
-        let range = [IntTy::U64.of(0), IntTy::U64.of(len as i128)];
-        self.range(frame, each, range, false, |writer, index| {
-            let element = writer.element(array.clone(), index, |_| {
-                unreachable!("the index is in range")
-            })?;
-            if is_borrowed {
-                Some(Value::reference(element))
-            } else {
-                writer.read(&element)
-            }
-        })
+        ways.append(&mut frame.jumps[label].breaks);
+        Some(ways)
     }
 
     fn unrolled(&mut self, frame: &mut Frame<'_>, each: For<'_>, list: Value) -> Ways {
         let Value::Tuple(values) = list else {
             unreachable!("a list is a tuple")
         };
-        frame.jumps.resize_with(each.label + 1, Jumps::default);
         if each.bound.is_some() {
             self.fail::<()>("a list of build time needs no bound: remove `#[bound]`");
             return Vec::new();
@@ -141,15 +111,8 @@ impl Writer<'_> {
         ways
     }
 
-    /// Loops over a range. `element` makes the pattern's value of each number.
-    fn range(
-        &mut self,
-        frame: &mut Frame<'_>,
-        each: For<'_>,
-        [start, end]: [Int; 2],
-        is_inclusive: bool,
-        element: impl Fn(&mut Self, Int) -> Option<Value>,
-    ) -> Option<Ways> {
+    /// The least and the greatest number that a range may have.
+    pub(super) fn extremes(&self, [start, end]: [Int; 2], is_inclusive: bool) -> (i128, i128) {
         let (body, ty) = (self.body, start.ty);
         // A register with a negative number has a greater maximum.
         let natural =
@@ -160,11 +123,27 @@ impl Writer<'_> {
             .unwrap_or(ty.range().0);
         let last =
             end.constant().or(natural(end)).unwrap_or(ty.range().1) - i128::from(!is_inclusive);
-        let iterations = (last - least + 1).max(0);
+        (least, last)
+    }
+
+    /// Runs `step` for each number of a range. The ways are those after the last one.
+    pub(super) fn range(
+        &mut self,
+        bound: Option<u64>,
+        ends: [Int; 2],
+        is_inclusive: bool,
+        step: impl FnOnce(&mut Self, Int) -> Option<()>,
+    ) -> Option<Ways> {
+        let (body, [start, end], (least, last)) =
+            (self.body, ends, self.extremes(ends, is_inclusive));
+        let (ty, iterations) = (start.ty, last - least + 1);
+        if iterations <= 0 {
+            return Some(self.way(Value::UNIT));
+        }
         let is_constant = start.constant().is_some() && end.constant().is_some();
-        let limit = each.bound.filter(|bound| i128::from(*bound) < iterations);
-        if each.bound.is_none() && !is_constant && iterations > MOST_VISIBLE {
-            return self.fail("the verifier needs a bound for this loop: end the range with `n.min(64)` of an unsigned `n`, or write `#[bound(64)]` before it");
+        let limit = bound.filter(|bound| i128::from(*bound) < iterations);
+        if bound.is_none() && !is_constant && iterations > MOST_VISIBLE {
+            return self.fail("the verifier needs a bound for this loop: end the range with `n.min(64)` of an unsigned `n`, shorten the slice or use `take(64)`, or write `#[bound(64)]` before it");
         }
         let mut skipped = Vec::new();
         let enters = self.require(
@@ -189,38 +168,30 @@ impl Writer<'_> {
         let is_open = limit.is_none() && start.constant().is_some() && !is_constant;
         let guard = (limit.is_none() && start.constant().is_none()).then(|| self.limit(times));
         let limit = limit.map(|bound| self.limit(bound));
-        ways.append(
-            &mut self.repeat(frame, each.label, times, |writer, frame, exits| {
-                limit.map_or(Some(()), |limit| writer.count(limit))?;
-                guard.map_or(Some(()), |guard| writer.count_or(guard, exits))?;
-                let number = writer.snapshot(ty, counter, max);
-                if let (true, Operand::Reg(register)) = (is_constant, number.operand) {
-                    // The verifier knows the number in each iteration.
-                    body.set_tracked(
-                        register,
-                        Tracked {
-                            bits: covering(max),
-                            max,
-                        },
-                    );
-                }
-                let value = element(writer, number)?;
-                writer.iteration(frame, each, value)?;
-                if is_open {
-                    writer.require(Cmp::Lt, number, ty.of(last), exits)?;
-                }
-                if is_inclusive {
-                    writer.require(Cmp::Lt, number, end, exits)?;
-                }
-                let next = writer.compute(Op::Add, number, ty.of(1));
-                body.copy(counter, next.operand);
-                if is_inclusive {
-                    Some(())
-                } else {
-                    writer.require(Cmp::Lt, ty.with(Operand::Reg(counter)), end, exits)
-                }
-            }),
-        );
+        ways.append(&mut self.repeat(times, |writer, exits| {
+            limit.map_or(Some(()), |limit| writer.count(limit))?;
+            guard.map_or(Some(()), |guard| writer.count_or(guard, exits))?;
+            let number = writer.snapshot(ty, counter, max);
+            if is_constant || is_open {
+                // The verifier knows the number in each iteration.
+                writer.track(number.operand, max);
+            }
+            writer.inherit_exactness(number.operand, &[start.operand]);
+            step(writer, number)?;
+            if is_open {
+                writer.require(Cmp::Lt, number, ty.of(last), exits)?;
+            }
+            if is_inclusive {
+                writer.require(Cmp::Lt, number, end, exits)?;
+            }
+            let next = writer.compute(Op::Add, number, ty.of(1));
+            body.copy(counter, next.operand);
+            if is_inclusive {
+                Some(())
+            } else {
+                writer.require(Cmp::Lt, ty.with(Operand::Reg(counter)), end, exits)
+            }
+        }));
         Some(ways)
     }
 
@@ -243,13 +214,10 @@ impl Writer<'_> {
     /// that leave the loop to its last argument.
     fn repeat(
         &mut self,
-        frame: &mut Frame<'_>,
-        label: usize,
         times: u64,
-        write: impl FnOnce(&mut Self, &mut Frame<'_>, &mut Vec<BlockId>) -> Option<()>,
+        write: impl FnOnce(&mut Self, &mut Vec<BlockId>) -> Option<()>,
     ) -> Ways {
         let (body, before, mut exits) = (self.body, self.repeated, Vec::new());
-        frame.jumps.resize_with(label + 1, Jumps::default);
         let line = body.here().into();
         body.session.borrow_mut().loops.push(line);
         let (start, repeats) = body.in_loop(|| {
@@ -258,9 +226,7 @@ impl Writer<'_> {
             body.begin(start);
             (
                 start,
-                write(self, frame, &mut exits)
-                    .map(|()| body.jump(start))
-                    .is_some(),
+                write(self, &mut exits).map(|()| body.jump(start)).is_some(),
             )
         });
         if repeats {
@@ -278,9 +244,7 @@ impl Writer<'_> {
                 });
             }
         }
-        let mut ways = self.ways_of(exits, &Value::UNIT);
-        ways.append(&mut frame.jumps[label].breaks);
-        ways
+        self.ways_of(exits, &Value::UNIT)
     }
 
     /// An estimate of the instructions in this block and the later ones. Most copies need none.

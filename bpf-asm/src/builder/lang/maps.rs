@@ -67,6 +67,7 @@ macro_rules! maps {
         }
     )*};
 }
+pub(super) use maps;
 maps! { Hash<K, V> Array<V> LpmTrie<D, V> Events<T> CgroupArray<> RingBuf<> }
 
 impl<K: Data, V: Data> Hash<K, V> {
@@ -189,6 +190,7 @@ impl Writer<'_> {
     pub(super) fn map(&mut self, map: &Value) -> Option<Arg> {
         match self.referent(Place::Fixed(map.clone()))? {
             Place::Fixed(Value::Map(map)) => Some(Arg::Map(self.body.map(MapDef::clone(&map)))),
+            Place::Fixed(Value::InnerMap(map)) => Some(Arg::Value(Operand::Reg(map))),
             _ => unreachable!("rustc calls this on maps only"),
         }
     }
@@ -239,6 +241,7 @@ impl Writer<'_> {
         let address = self.read(&address)?;
         self.append(&mut all, std::mem::offset_of!(LpmKey<D>, data), address)?;
         let key = Ty::Struct {
+            identity: "LpmKey",
             bytes: size_of::<LpmKey<D>>(),
             align: 4,
             members: &[],
@@ -254,10 +257,12 @@ impl Writer<'_> {
     }
 }
 
-fn entry(ty: Ty, map: Arg, pointer: u32) -> Value {
-    let Arg::Map(map) = map else {
-        unreachable!("`Writer::map` made this argument")
+pub(super) fn entry(ty: Ty, map: Arg, pointer: u32) -> Value {
+    let region = if let Arg::Map(map) = map {
+        Region::MapValue(map, pointer)
+    } else {
+        Region::Unknown
     };
-    let memory = Memory::new(ty, Region::MapValue(map, pointer), Base::Reg(pointer), 0);
+    let memory = Memory::new(ty, region, Base::Reg(pointer), 0);
     Value::reference(Place::Memory(memory))
 }

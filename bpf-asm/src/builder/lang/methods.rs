@@ -1,36 +1,74 @@
-//! The methods of integers, options and arrays.
+//! Calls of built-in methods, and those of integers.
 
-use super::tree::{Cmp, Expr, Method, Op};
-use super::value::{Chunk, Form, Int, IntTy, Place, Ty, Value};
-use super::writer::{Frame, Ways, Writer};
+use super::tree::{Cmp, Concrete, Expr, Method, Op};
+use super::value::{Chunk, Form, Int, IntTy, Ty, Value};
+use super::writer::{Frame, NO_METHOD, Ways, Writer};
 use crate::builder::Val;
-use crate::builder::ir::{BlockId, Operand};
-
-const NO_METHOD: &str = "this type has no such method in programs: mark it `#[function]`, under a name that no \
-    method of integers, options or arrays has";
+use crate::builder::ir::Operand;
 
 impl Writer<'_> {
+    /// A type parameter has only the methods of traits.
+    pub(super) fn check_concrete(&self, frame: &Frame<'_>, item: Concrete) -> Option<()> {
+        match item.map(|item| frame.ty(item)) {
+            Some(Ty::Tuple(_)) => self.fail(NO_METHOD),
+            _ => Some(()),
+        }
+    }
+
     pub(super) fn method(
         &mut self,
         frame: &mut Frame<'_>,
         method: Method,
+        result: Ty,
         receiver: &Expr,
-        argument: Option<&Expr>,
+        arguments: &[Expr],
     ) -> Option<Ways> {
+        use Method as M;
+        let argument = arguments.first();
         match method {
-            Method::IsSome
-            | Method::IsNone
-            | Method::Copied
-            | Method::Unwrap
-            | Method::UnwrapOr => self.of_option(frame, method, receiver, argument),
-            Method::Len => {
-                let place = self.place(frame, receiver)?;
-                let Some(Ty::Array(_, len)) = self.referent(place)?.ty() else {
-                    return self.fail(NO_METHOD);
-                };
-                Some(self.way(Value::Int(IntTy::U64.of(len as i128))))
+            M::AndThen
+            | M::Copied
+            | M::Err
+            | M::Filter
+            | M::IsErr
+            | M::IsNone
+            | M::IsOk
+            | M::IsSome
+            | M::IsSomeAnd
+            | M::Map
+            | M::MapErr
+            | M::MapOr
+            | M::Ok
+            | M::OkOr
+            | M::Or
+            | M::Unwrap
+            | M::UnwrapOr
+            | M::UnwrapOrElse => self.of_option(frame, method, result, receiver, arguments),
+            M::AsSlice
+            | M::Contains
+            | M::CopyFromSlice
+            | M::Element
+            | M::ElementMut
+            | M::EndsWith
+            | M::Fill
+            | M::First
+            | M::FirstChunk
+            | M::IsEmpty
+            | M::Last
+            | M::Len
+            | M::SplitAt
+            | M::SplitAtChecked
+            | M::SplitAtMut
+            | M::SplitFirst
+            | M::SplitFirstChunk
+            | M::StartsWith
+            | M::StripPrefix
+            | M::Swap => self.of_sequence(frame, method, result, receiver, arguments),
+            M::TryInto => {
+                let from = self.value(frame, receiver)?;
+                self.convert(from, result)
             }
-            Method::Set => {
+            M::Set => {
                 let place = self.place(frame, receiver)?;
                 let place = self.referent(place)?;
                 let Some(Ty::Int(
@@ -49,96 +87,47 @@ impl Writer<'_> {
             _ => {
                 let a = self.number(frame, receiver)?;
                 // Where Rust's own type lacks the method, rustc has found one of the author's traits.
-                let exists = match a.ty.form {
-                    Form::Big => method == Method::Get,
-                    Form::Bool => false,
-                    Form::Signed => method != Method::Get,
-                    Form::Unsigned => !matches!(method, Method::Get | Method::Abs),
+                let exists = match (method, a.ty.form) {
+                    (M::Get, form) => form == Form::Big,
+                    (M::ThenSome, form) => form == Form::Bool,
+                    (M::Abs, form) => form == Form::Signed,
+                    (M::DivCeil | M::IsMultipleOf, form) => form == Form::Unsigned,
+                    (M::IsAsciiDigit | M::ToAsciiLowercase, form) => {
+                        form == Form::Unsigned && a.ty.bytes == 1
+                    }
+                    (_, form) => {
+                        matches!(form, Form::Signed | Form::Unsigned)
+                            && !matches!(result, Ty::Ref(_))
+                    }
                 };
                 if !exists {
                     return self.fail(NO_METHOD);
                 }
+                let mut failed = Vec::new();
+                if method == M::ThenSome {
+                    let content = self.value(frame, argument?)?;
+                    let holds = self.require_flag(a.operand, true, &mut failed);
+                    return Some(self.either(
+                        holds.map(|()| Value::some(content)),
+                        failed,
+                        &Value::NONE,
+                    ));
+                }
                 let b = argument.map_or(Some(a), |argument| self.number(frame, argument))?;
+                if method == M::Clamp {
+                    let most = self.number(frame, &arguments[1])?;
+                    let is_ordered = self.require(Cmp::Le, b, most, &mut failed);
+                    self.panic_in(failed, "these limits may be in the wrong order, and the program has no result for that: use `max` and `min`");
+                    is_ordered?;
+                    let raised = self.select(Cmp::Ge, [a, b], |_| a, |_| b)?;
+                    return self.of_integer(M::Min, raised, most);
+                }
                 self.of_integer(method, a, b)
             }
         }
     }
 
-    fn of_option(
-        &mut self,
-        frame: &mut Frame<'_>,
-        method: Method,
-        receiver: &Expr,
-        argument: Option<&Expr>,
-    ) -> Option<Ways> {
-        let mut ways = self.ways(frame, receiver);
-        let mut default = None;
-        if let Some(argument) = argument {
-            // The argument is evaluated also for `Some`.
-            if !argument.is_constant() {
-                // It may change the option, which Rust has read by then.
-                let options = self.each(ways, |writer, value| {
-                    let place = writer.referent(Place::Fixed(value))?;
-                    let option = writer.read(&place)?;
-                    Some(writer.way(option))
-                });
-                let value = self.join(options)?;
-                default = Some(self.value(frame, argument)?);
-                ways = self.way(value);
-            }
-        }
-        let (some, none) = self.split(ways);
-        let mut all = self.each(some, |writer, content| {
-            let value = match method {
-                Method::IsSome | Method::IsNone => Value::bool(method == Method::IsSome),
-                Method::Copied => {
-                    let place = writer.deref(Place::Fixed(content))?;
-                    Value::some(writer.read(&place)?)
-                }
-                _ => content,
-            };
-            Some(writer.way(value))
-        });
-        let value = match (method, argument) {
-            (Method::IsSome | Method::IsNone, _) => Value::bool(method == Method::IsNone),
-            (Method::Copied, _) => Value::NONE,
-            (_, Some(argument)) => match default {
-                Some(default) => default,
-                None => {
-                    if self.join_blocks(none).is_some() {
-                        all.append(&mut self.ways(frame, argument));
-                    }
-                    return Some(all);
-                }
-            },
-            _ => {
-                self.panic_in(
-                    none,
-                    "this may be `None`, and the program has no result for that: use `let .. else`, or add \
-                     `otherwise = ..` to `#[program]`",
-                );
-                return Some(all);
-            }
-        };
-        all.append(&mut self.ways_of(none, &value));
-        Some(all)
-    }
-
-    /// Sorts the ways of an option into those with its content, and those without one.
-    pub(super) fn split(&mut self, ways: Ways) -> (Ways, Vec<BlockId>) {
-        let mut none = Vec::new();
-        let some = self.each(ways, |writer, value| {
-            let place = writer.referent(Place::Fixed(value))?;
-            let Value::Option(tag, content) = writer.read(&place)? else {
-                return writer.fail(NO_METHOD);
-            };
-            writer.require_flag(tag, true, &mut none)?;
-            Some(writer.way(*content?))
-        });
-        (some, none)
-    }
-
-    fn of_integer(&mut self, method: Method, a: Int, b: Int) -> Option<Ways> {
+    pub(super) fn of_integer(&mut self, method: Method, a: Int, b: Int) -> Option<Ways> {
         let (ty, bits) = (a.ty, IntTy::U32.of(a.ty.bits().into()));
         let result = match method {
             Method::Get => self.native(a),
@@ -149,6 +138,46 @@ impl Writer<'_> {
             Method::Shr => self.compute(Op::Shr, a, b),
             Method::Div => self.binary(Op::Div, a, b)?,
             Method::Rem => self.binary(Op::Rem, a, b)?,
+            Method::DivCeil => {
+                let (quotient, rest) = (self.binary(Op::Div, a, b)?, self.compute(Op::Rem, a, b));
+                self.select(
+                    Cmp::Eq,
+                    [rest, ty.of(0)],
+                    |_| quotient,
+                    |writer| writer.compute(Op::Add, quotient, ty.of(1)),
+                )?
+            }
+            Method::IsMultipleOf => {
+                let rest = self.select(
+                    Cmp::Eq,
+                    [b, ty.of(0)],
+                    |_| a,
+                    |writer| writer.compute(Op::Rem, a, b),
+                )?;
+                return Some(self.decide(true, |writer, failed| {
+                    writer.require(Cmp::Eq, rest, ty.of(0), failed)
+                }));
+            }
+            Method::IsAsciiDigit => {
+                let digit = self.compute(Op::Sub, a, ty.of(b'0'.into()));
+                return Some(self.decide(true, |writer, failed| {
+                    writer.require(Cmp::Lt, digit, ty.of(10), failed)
+                }));
+            }
+            Method::ToAsciiLowercase => {
+                // Without a branch, since it is used in loops. The difference is negative for a capital.
+                let (letter, wide) = (self.compute(Op::Sub, a, ty.of(b'A'.into())), IntTy::U32);
+                let sign = self.compute(
+                    Op::Shr,
+                    self.compute(Op::Sub, self.cast(letter, wide), wide.of(26)),
+                    wide.of(8),
+                );
+                self.compute(
+                    Op::Or,
+                    a,
+                    self.cast(self.compute(Op::And, sign, wide.of(32)), ty),
+                )
+            }
             Method::Negate => self.compute(Op::Sub, ty.of(0), a),
             Method::SwapBytes => self.swap_bytes(a),
             Method::Min => {
@@ -191,7 +220,6 @@ impl Writer<'_> {
                 self.cast(self.compute(Op::Or, high, low), ty)
             }
             Method::ToBeBytes | Method::ToLeBytes => {
-                const BYTE: Ty = Ty::Int(IntTy::new(1, Form::Unsigned));
                 let ordered = if method == Method::ToBeBytes {
                     self.swap_bytes(a)
                 } else {
@@ -202,7 +230,7 @@ impl Writer<'_> {
                     bytes: ty.bytes,
                     operand: self.bits_of(ordered).operand,
                 };
-                return Some(self.way(Value::Data(Ty::Array(&BYTE, ty.bytes), vec![chunk])));
+                return Some(self.way(Value::Data(Ty::Array(&Ty::BYTE, ty.bytes), vec![chunk])));
             }
             _ => return self.partial(method, a, b),
         };

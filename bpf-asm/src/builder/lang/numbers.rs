@@ -1,6 +1,5 @@
 //! Operators and comparisons, with the results that Rust has without overflow checks.
 
-use super::chunks;
 use super::tree::{Cmp, Op};
 use super::value::{Form, Int, IntTy, Place, Value};
 use super::writer::{Ways, Writer};
@@ -59,8 +58,12 @@ impl<'f> Writer<'f> {
         }
     }
 
-    /// The lowest bits of any register as a `ty`.
+    /// The lowest bits of any register as a `ty`. Any byte but 0 is `true`.
     pub(super) fn normal(&self, ty: IntTy, operand: Operand) -> Int {
+        if ty.form == Form::Bool && self.body.max(operand) > 1 {
+            return ty
+                .with((((Val::<u64>::new(self.body, operand) & 255u64) + 255u64) >> 8u64).used());
+        }
         ty.with(typed!(ty, T => Val::<T>::normal(self.body, operand).used()))
     }
 
@@ -69,6 +72,9 @@ impl<'f> Writer<'f> {
         let Int { ty, operand } = self.native(from);
         let operand =
             typed!(ty, T => typed!(to, U => Val::<T>::new(self.body, operand).cast::<U>().used()));
+        if ty.form == from.ty.form {
+            self.inherit_exactness(operand, &[from.operand]);
+        }
         match to.form {
             Form::Big => to.with(self.swap_bytes(to.unsigned().with(operand)).operand),
             _ => to.with(operand),
@@ -114,7 +120,7 @@ impl<'f> Writer<'f> {
         if matches!(op, Op::Div | Op::Rem) && is_natural(a) && is_natural(b) {
             ty = ty.unsigned();
         }
-        a.ty.with(typed!(ty, T => {
+        let result = typed!(ty, T => {
             let [a, b] = [a, b].map(|it| Val::<T>::new(self.body, it.operand));
             let result = match op {
                 Op::Add => a + b,
@@ -129,7 +135,11 @@ impl<'f> Writer<'f> {
                 Op::Shr => a >> b,
             };
             result.used()
-        }))
+        });
+        if !matches!(op, Op::Div | Op::Rem) {
+            self.inherit_exactness(result, &[a.operand, b.operand]);
+        }
+        a.ty.with(result)
     }
 
     pub(super) fn binary(&mut self, op: Op, a: Int, b: Int) -> Option<Int> {
@@ -248,60 +258,10 @@ impl<'f> Writer<'f> {
     ) -> Ways {
         let mut failed = Vec::new();
         let passed = test(self, &mut failed);
-        let mut ways = passed.map_or_else(Vec::new, |()| self.way(Value::bool(truth)));
-        ways.append(&mut self.ways_of(failed, &Value::bool(!truth)));
-        ways
-    }
-
-    /// Goes on where two values are equal.
-    pub(super) fn require_equal(
-        &mut self,
-        a: Value,
-        b: Value,
-        failed: &mut Vec<BlockId>,
-    ) -> Option<()> {
-        let [a, b] = [a, b].map(|value| {
-            let place = self.referent(Place::Fixed(value))?;
-            self.read(&place)
-        });
-        match (a?, b?) {
-            (Value::Int(a), Value::Int(b)) => self.require(Cmp::Eq, a, b, failed),
-            (Value::Tuple(a), Value::Tuple(b)) => a
-                .into_iter()
-                .zip(b)
-                .try_for_each(|(a, b)| self.require_equal(a, b, failed)),
-            (Value::Option(tag, Some(a)), Value::Option(other, Some(b))) => {
-                self.require(
-                    Cmp::Eq,
-                    IntTy::BOOL.with(tag),
-                    IntTy::BOOL.with(other),
-                    failed,
-                )?;
-                let mut equal = Vec::new();
-                let is_some = self.require_flag(tag, true, &mut equal);
-                if is_some
-                    .and_then(|()| self.require_equal(*a, *b, failed))
-                    .is_some()
-                {
-                    equal.extend(self.body.suspend());
-                }
-                self.join_blocks(equal)
-            }
-            (Value::Option(tag, _), Value::Option(_, None))
-            | (Value::Option(_, None), Value::Option(tag, _)) => {
-                self.require_flag(tag, false, failed)
-            }
-            (Value::Data(ty, a), Value::Data(other, b)) if ty.has_same_order(other) => {
-                (0..ty.bytes()).step_by(8).try_for_each(|at| {
-                    let bytes = (ty.bytes() - at).min(8);
-                    let [a, b] = [&a, &b]
-                        .map(|it| IntTy::U64.with(chunks::extract(self.body, it, at, bytes)));
-                    self.require(Cmp::Eq, a, b, failed)
-                })
-            }
-            _ => self.fail(
-                "programs can't compare these: compare their parts, which have to be of one type",
-            ),
-        }
+        self.either(
+            passed.map(|()| Value::bool(truth)),
+            failed,
+            &Value::bool(!truth),
+        )
     }
 }

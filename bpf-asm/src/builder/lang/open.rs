@@ -358,6 +358,21 @@ impl<T: Data> EventReader<T> {
     /// # Errors
     /// The record has another size than a `T`.
     pub fn receive(&mut self) -> Result<Option<T>, AccessError> {
+        self.receive_with(decode)
+    }
+
+    /// The same for records of any size, which [`RingBuf::send`](crate::builder::RingBuf::send) makes.
+    ///
+    /// # Errors
+    /// The interpreter refuses.
+    pub fn receive_bytes(&mut self) -> Result<Option<Vec<u8>>, AccessError> {
+        self.receive_with(|bytes| Ok(bytes.to_vec()))
+    }
+
+    pub(super) fn receive_with<R>(
+        &mut self,
+        decode: fn(&[u8]) -> Result<R, Cause>,
+    ) -> Result<Option<R>, AccessError> {
         let record = match &mut self.ring {
             Ring::Interpreter(map) => {
                 let record = map.consume().map_err(Cause::from);

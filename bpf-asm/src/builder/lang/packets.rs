@@ -1,16 +1,16 @@
 //! The packet, in programs that have one.
 
-use std::collections::HashSet;
-
 use super::bridge::{Lift, Lower};
 use super::callee::{Bpf, Code, native};
 use super::copies::Region;
 use super::hooks::Ctx;
+use super::references::Kinds;
+use super::reloads::Point;
+use super::tree::Method;
 use super::types::Data;
-use super::value::{Memory, Place, Value};
-use super::writer::Writer;
-use crate::builder::compile::targets;
-use crate::builder::ir::{BlockId, Op, Operand, Reg};
+use super::value::{Memory, Place, Slice, Ty, Value};
+use super::writer::{Ways, Writer};
+use crate::builder::ir::{Base, Op, Operand, Reg};
 use crate::builder::{
     CgroupSkb, Function, Packet, Packets, SkMsg, SkReuseport, SkSkb, SocketFilter, Tc, Xdp,
 };
@@ -19,8 +19,7 @@ use crate::builder::{
 #[derive(Clone, Copy)]
 pub(super) struct Ends {
     registers: [Reg; 2],
-    block: BlockId,
-    op: usize,
+    point: Point,
 }
 
 impl<K: Packets> Ctx<K> {
@@ -37,9 +36,16 @@ impl<K: Packets> Ctx<K> {
             body.forget_proven();
             let bytes = Memory::new(T::TY, Region::Packet, view.ptr.base, view.ptr.offset);
             let mut memory = writer.view(bytes, T::TY, 0);
-            memory.is_input = true;
+            memory.kinds = Kinds::PACKET;
             Some(writer.found(Some(Value::reference(Place::Memory(memory))), none))
         })
+    }
+
+    /// The bytes that [`Ctx::packet`] can reach, up to 65,535.
+    pub fn bytes(&self) -> Bpf<&mut [u8], impl Code + use<K>> {
+        native!(|writer, _| writer
+            .packet::<K>()
+            .and_then(|packet| writer.packet_slice(&packet)))
     }
 
     /// The number of bytes that [`Ctx::packet`] can reach: the packet's linear part. Except at XDP,
@@ -76,40 +82,44 @@ total_len! {
 
 impl<'f> Writer<'f> {
     fn packet<K: Packets>(&mut self) -> Option<Packet<'f>> {
-        let (body, block) = (self.body, self.body.current_block()?);
-        if let Some(ends) = self.packet.filter(|ends| self.are_at_hand(*ends, block)) {
-            let [data, end] = ends.registers;
+        self.learned.packet = Some(|body| Function::<K>::of(body).packet());
+        self.packet_ends()
+    }
+
+    /// Loads the packet's ends again after a call, which may move the packet.
+    pub(super) fn packet_ends(&mut self) -> Option<Packet<'f>> {
+        let (body, is_no_call) = (self.body, |op: &Op| !matches!(op, Op::Call { .. }));
+        if let Some(Ends {
+            registers: [data, end],
+            point,
+        }) = self.packet
+            && self.is_quiet_since(point, &is_no_call)
+        {
             return Some(Packet { body, data, end });
         }
-        let packet = Function::<K>::of(body).packet();
-        let op = body.state.borrow().blocks[block].ops.len();
+        let packet = self.learned.packet?(body);
         self.packet = Some(Ends {
             registers: [packet.data, packet.end],
-            block,
-            op,
+            point: self.point()?,
         });
         Some(packet)
     }
 
-    /// Whether every path to `here` comes from their loads, without a call, which may move the packet.
-    /// Nor may it enter a loop, whose later calls aren't written yet.
-    fn are_at_hand(&self, ends: Ends, here: BlockId) -> bool {
-        let blocks = &self.body.state.borrow().blocks;
-        let mut sources = vec![Vec::new(); blocks.len()];
-        for (from, block) in blocks.iter().enumerate() {
-            targets(block).for_each(|to| sources[to].push(from));
-        }
-        let (mut seen, mut next) = (HashSet::from([here]), vec![here]);
-        while let Some(number) = next.pop() {
-            let (block, is_source) = (&blocks[number], number == ends.block);
-            let ops = &block.ops[if is_source { ends.op } else { 0 }..];
-            let calls = ops.iter().any(|(op, _)| matches!(op, Op::Call { .. }));
-            if calls || block.depth != blocks[ends.block].depth || (number == 0 && !is_source) {
-                return false;
-            }
-            let before = sources[number].iter().copied().filter(|_| !is_source);
-            next.extend(before.filter(|it| seen.insert(*it)));
-        }
-        true
+    fn packet_slice(&mut self, packet: &Packet<'f>) -> Option<Ways> {
+        let whole = Memory::new(Ty::BYTE, Region::Packet, Base::Reg(packet.data), 0);
+        let memory = Memory {
+            kinds: Kinds::UNCHECKED,
+            ..self.view(whole, Ty::BYTE, 0)
+        };
+        let capacity = Operand::Const(u16::MAX.into());
+        let len = self.of_counts(Method::Min, packet.length().used(), capacity)?;
+        let slice = Slice {
+            element: &Ty::BYTE,
+            memory,
+            capacity,
+            start: Operand::Const(0),
+            len,
+        };
+        Some(self.way(Value::reference(Place::Fixed(Value::Slice(slice)))))
     }
 }

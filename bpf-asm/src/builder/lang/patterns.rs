@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use super::tree::{Arm, Cmp, Expr, Pattern};
-use super::value::{Int, Place, Ty, Value};
+use super::value::{Int, IntTy, Place, Ty, Value};
 use super::writer::{Frame, NESTED, Way, Ways, Writer};
 use crate::builder::ir::{BlockId, Operand};
 
@@ -40,10 +40,22 @@ impl Pattern {
                 inner.variables(all);
             }
             Pattern::Or(alternatives) => alternatives[0].variables(all),
-            Pattern::Tuple(parts) => parts.iter().for_each(|part| part.variables(all)),
-            Pattern::Deref(inner) | Pattern::Some(inner) => inner.variables(all),
-            Pattern::Any | Pattern::Equal(_) | Pattern::Range(..) | Pattern::None => {}
+            Pattern::Tuple(parts) | Pattern::Slice(parts) | Pattern::Fields(_, parts) => {
+                parts.iter().for_each(|part| part.variables(all))
+            }
+            Pattern::Deref(inner) | Pattern::Some(inner) | Pattern::Variant(_, inner) => {
+                inner.variables(all)
+            }
+            Pattern::Any
+            | Pattern::Rest
+            | Pattern::Equal(_)
+            | Pattern::Range(..)
+            | Pattern::None => {}
         }
+    }
+
+    fn is_rest(&self) -> bool {
+        matches!(self, Pattern::Rest | Pattern::Bind(.., Pattern::Rest))
     }
 
     /// Its variables, sorted by number.
@@ -141,7 +153,7 @@ impl Writer<'_> {
     ) -> Option<Vec<(&'static Pattern, Subject)>> {
         if !matches!(
             pattern,
-            Pattern::Any | Pattern::Bind(..) | Pattern::Deref(_)
+            Pattern::Any | Pattern::Rest | Pattern::Bind(..) | Pattern::Deref(_)
         ) {
             subject.is_borrowed |= Self::is_reference(&subject.place);
             subject.place = self.referent(subject.place)?;
@@ -151,7 +163,7 @@ impl Writer<'_> {
             ..subject.clone()
         };
         match *pattern {
-            Pattern::Any | Pattern::Or(_) => {}
+            Pattern::Any | Pattern::Rest | Pattern::Or(_) => {}
             Pattern::Bind(number, _, _, inner) => {
                 let place = subject.place.clone();
                 if subject.is_borrowed && Self::is_reference(&place) {
@@ -176,13 +188,55 @@ impl Writer<'_> {
                 )]);
             }
             Pattern::Tuple(parts) => {
-                let parts = parts.iter().enumerate().map(|(number, part)| {
-                    Some((
-                        part,
-                        at(self.field(subject.place.clone(), &number.to_string())?),
-                    ))
-                });
-                return parts.collect();
+                let count = match (subject.place.ty(), subject.place.names()) {
+                    (Some(Ty::Struct { members, .. }), _) => members.len(),
+                    (_, Some(names)) => names.parts.len(),
+                    _ => subject.place.clone().parts().len(),
+                };
+                let rest = parts.iter().position(Pattern::is_rest).unwrap_or(count);
+                let others = parts
+                    .iter()
+                    .enumerate()
+                    .filter(|(number, _)| *number != rest);
+                return others
+                    .map(|(number, part)| {
+                        let number = if number < rest {
+                            number
+                        } else {
+                            number + count - parts.len()
+                        };
+                        Some((
+                            part,
+                            at(self.field(subject.place.clone(), &number.to_string())?),
+                        ))
+                    })
+                    .collect();
+            }
+            Pattern::Fields(names, parts) => {
+                let fields = names
+                    .iter()
+                    .map(|name| self.field(subject.place.clone(), name));
+                return parts
+                    .iter()
+                    .zip(fields)
+                    .map(|(part, field)| Some((part, at(field?))))
+                    .collect();
+            }
+            Pattern::Variant(variant, fields) => {
+                let mut place = subject.place.clone();
+                if let Some(names) = place.names().filter(|names| !names.tags.is_empty()) {
+                    place = self.variant(
+                        place,
+                        self.variant_number(names, variant)?,
+                        subject.is_sure,
+                        failed,
+                    )?;
+                }
+                return Some(vec![(fields, at(place))]);
+            }
+            Pattern::Slice(parts) => {
+                let places = self.elements(&subject.place, parts, failed)?;
+                return Some(parts.iter().zip(places.into_iter().map(at)).collect());
             }
             Pattern::Some(_) | Pattern::None => {
                 let (tag, content) = match subject.place.clone() {
@@ -202,7 +256,8 @@ impl Writer<'_> {
             Pattern::Equal(_) | Pattern::Range(..) if subject.is_sure => {}
             Pattern::Equal(ref constant) => {
                 let value = self.read(&subject.place)?;
-                let constant = limit(frame, constant, &value);
+                let constant = self.referent(Place::Fixed(limit(frame, constant, &value)))?;
+                let constant = self.read(&constant)?;
                 self.require_equal(value, constant, failed)?;
             }
             Pattern::Range(ref start, ref end, is_inclusive) => {
@@ -220,6 +275,42 @@ impl Writer<'_> {
             }
         }
         Some(Vec::new())
+    }
+
+    /// Goes on where an array or a slice has the length for these patterns, with a place for each.
+    fn elements(
+        &mut self,
+        whole: &Place,
+        parts: &[Pattern],
+        failed: &mut Vec<BlockId>,
+    ) -> Option<Vec<Place>> {
+        let (len, rest) = (whole.len()?, parts.iter().position(Pattern::is_rest));
+        let constant = |number: usize| Operand::Const(number as u64);
+        let (before, needed) = (
+            rest.unwrap_or(parts.len()),
+            constant(parts.len() - usize::from(rest.is_some())),
+        );
+        let cmp = if rest.is_some() { Cmp::Ge } else { Cmp::Eq };
+        self.require(cmp, IntTy::U64.with(len), IntTy::U64.with(needed), failed)?;
+        // One check serves all elements of the head.
+        let head = if whole.ty().is_some() {
+            whole.clone()
+        } else {
+            self.subslice(whole, constant(0), constant(before))?
+        };
+        let places = parts.iter().enumerate().map(|(number, part)| match part {
+            Pattern::Any | Pattern::Rest => Some(Place::Fixed(Value::UNIT)),
+            _ if number < before => self.nth(&head, constant(number)),
+            _ if number > before => {
+                self.nth(whole, self.difference(len, constant(parts.len() - number)))
+            }
+            _ if len == needed => Some(Place::Fixed(Value::Data(
+                Ty::Array(whole.element_ty()?, 0),
+                Vec::new(),
+            ))),
+            _ => self.subslice(whole, constant(before), self.difference(len, needed)),
+        });
+        places.collect()
     }
 
     /// Goes on after the ways that have matched a pattern, with its variables.
@@ -262,7 +353,7 @@ impl Writer<'_> {
             (Pattern::Bind(number, ..), Place::Memory(from))
                 if from.ty.bytes() > MOST_REGISTER_BYTES =>
             {
-                self.check_size(from.ty)?;
+                self.check_copyable(*from)?;
                 let to = self.scoped_buffer(from.ty);
                 super::chunks::copy(self.body, to, *from, false);
                 frame.variables[*number] = Place::Memory(to);

@@ -3,16 +3,14 @@
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use super::chunks;
-use super::copies::{Provenance, Region};
+use super::copies::Region;
 use super::value::{Chunk, Foreign, Form, Int, IntTy, Memory, Place, Ty, Value};
-use super::writer::{NO_ADDRESS, Pointer, SLICE, Writer};
-use crate::builder::arithmetic::alu;
+use super::writer::{NO_ADDRESS, Writer};
 use crate::builder::checks::check_at_most;
 use crate::builder::copy::MOST_BYTES;
 use crate::builder::error::BuildErrorKind;
 use crate::builder::ir::{Base, Op, Operand};
 use crate::builder::remote::Access;
-use crate::insn::{AluOp, Width};
 use crate::program::{RODATA, Shape};
 
 /// Constant data of more bytes lies in `.rodata` when it needs an address, not on the stack.
@@ -41,17 +39,6 @@ impl Place {
     }
 }
 
-impl Ty {
-    /// Whether equal bytes mean equal elements. An array of `Be16` can be compared with one of `u16`.
-    pub(super) fn has_same_order(self, other: Ty) -> bool {
-        match (self, other) {
-            (Ty::Array(a, len), Ty::Array(b, other)) => len == other && a.has_same_order(*b),
-            (Ty::Int(a), Ty::Int(b)) => a == b,
-            _ => false,
-        }
-    }
-}
-
 impl Writer<'_> {
     pub(super) fn read(&mut self, place: &Place) -> Option<Value> {
         self.accesses.read(place);
@@ -68,24 +55,19 @@ impl Writer<'_> {
                 let tag = self.snapshot(IntTy::BOOL, *tag, 1).operand;
                 Value::Option(tag, Some(Box::new(self.read(content)?)))
             }
-            Place::Pointer(ty, register) => {
-                let address = self.body.fresh(true, u64::MAX);
-                self.body.copy(address, Operand::Reg(*register));
-                // In an inner loop, an assignment that isn't written yet may run before this.
-                let (pointer, depth) = (&self.pointers[register], self.body.state.borrow().depth);
-                let provenance = pointer.provenance.filter(|_| pointer.depth == depth);
-                Value::reference(Self::pointee(*ty, Operand::Reg(address), provenance))
-            }
+            Place::Pointer(ty, register) => self.read_pointer(*ty, *register)?,
             Place::Memory(memory) => {
-                self.check_size(memory.ty)?;
-                self.assemble(memory.ty, &chunks::load(self.body, *memory), 0)
+                self.check_copyable(*memory)?;
+                let all = self.load(*memory);
+                self.assemble(memory.ty, &all, 0)
             }
             Place::Foreign(foreign) => self.read_foreign(*foreign)?,
         })
     }
 
-    pub(super) fn check_size(&self, ty: Ty) -> Option<()> {
-        let bytes = ty.bytes() as u64;
+    pub(super) fn check_copyable(&self, memory: Memory) -> Option<()> {
+        self.check_timer(memory)?;
+        let bytes = memory.ty.bytes() as u64;
         if bytes > MOST_BYTES {
             self.body.fail(BuildErrorKind::TooLarge { bytes });
             self.body.suspend();
@@ -98,7 +80,7 @@ impl Writer<'_> {
         match ty {
             Ty::Int(int) => {
                 let bits = chunks::extract(self.body, all, at, int.bytes);
-                Value::Int(if int.is_signed() {
+                Value::Int(if matches!(int.form, Form::Signed | Form::Bool) {
                     self.normal(int, bits)
                 } else {
                     int.with(bits)
@@ -149,18 +131,8 @@ impl Writer<'_> {
                     None => self.clear(place),
                 }
             }
-            (Place::Pointer(ty, register), Value::Ref(target)) => {
-                let (target, address, memory) = self.address(&target)?;
-                if target != *ty {
-                    return self.fail(SLICE);
-                }
-                if let (Some(pointer), Some(Memory { provenance, .. })) =
-                    (self.pointers.get_mut(register), memory)
-                {
-                    pointer.provenance =
-                        Some(pointer.provenance.unwrap_or(provenance).or(provenance));
-                }
-                self.body.copy(*register, address);
+            (Place::Pointer(_, register), Value::Ref(target)) => {
+                self.write_pointer(*register, &target)?
             }
             (Place::Memory(memory), Value::Int(int))
                 if memory.widest(0, int.ty.bytes) == int.ty.bytes =>
@@ -173,10 +145,10 @@ impl Writer<'_> {
                 );
             }
             (Place::Memory(memory), value) => {
-                self.check_size(memory.ty)?;
+                self.check_copyable(*memory)?;
                 let mut all = Vec::new();
                 self.append(&mut all, 0, value)?;
-                chunks::store(self.body, *memory, &all);
+                self.store(*memory, &all)?;
             }
             (Place::Fixed(old), value) if *old == value => {}
             _ => {
@@ -190,7 +162,8 @@ impl Writer<'_> {
     /// Writes zeros, so that the content of a `None` can be copied.
     fn clear(&self, place: &Place) {
         match place {
-            Place::Register(_, register) | Place::Pointer(_, register) => {
+            Place::Pointer(_, register) => self.clear_pointer(*register),
+            Place::Register(_, register) => {
                 self.body.copy(*register, Operand::Const(0));
             }
             Place::Tuple(places) => places.iter().for_each(|place| self.clear(place)),
@@ -261,6 +234,9 @@ impl Writer<'_> {
             (None, Some(Value::Ref(target))) if target.ty().is_some() => {
                 self.pointer_variable(target.ty()?)
             }
+            (None, Some(Value::Ref(target))) if target.is_sequence() => {
+                self.pointer_variable(Ty::Slice(target.element_ty()?))
+            }
             (_, Some(value)) => Place::Fixed(value.clone()),
             (Some(Ty::Names(names)), None) => Place::Fixed(Value::Names(names)),
             (_, None) => {
@@ -269,14 +245,6 @@ impl Writer<'_> {
                 );
             }
         })
-    }
-
-    fn pointer_variable(&mut self, target: Ty) -> Place {
-        let register = self.body.fresh_variable(true, u64::MAX);
-        let (depth, provenance) = (self.body.state.borrow().depth, None);
-        self.pointers
-            .insert(register, Pointer { depth, provenance });
-        Place::Pointer(target, register)
     }
 
     /// The same place, or a copy of a temporary that can be changed.
@@ -364,36 +332,6 @@ impl Writer<'_> {
         Memory::new(ty, Region::MapValue(map, dst), Base::Reg(dst), 0)
     }
 
-    /// The type of a place and its address in a register, from which [`Writer::pointee`] finds it
-    /// again; and its memory, unless it is the kernel's.
-    pub(super) fn address(&mut self, place: &Place) -> Option<(Ty, Operand, Option<Memory>)> {
-        if let Place::Foreign(
-            foreign @ Foreign {
-                ty: Ty::Kernel { .. },
-                ..
-            },
-        ) = place
-        {
-            return Some((foreign.ty, self.located(*foreign).address, None));
-        }
-        let memory = self.memory(place, Self::buffer)?;
-        let address = self.body.address(memory.base, memory.offset);
-        Some((memory.ty, Operand::Reg(address), Some(memory)))
-    }
-
-    pub(super) fn pointee(ty: Ty, address: Operand, provenance: Option<Provenance>) -> Place {
-        match (ty, address) {
-            (Ty::Kernel { .. }, _) | (_, Operand::Const(_)) => {
-                Place::Foreign(Foreign::at(ty, address, Access::Kernel))
-            }
-            (_, Operand::Reg(base)) => Place::Memory(Memory {
-                align: Some(ty.align()),
-                provenance: provenance.unwrap_or(Provenance::ANY),
-                ..Memory::new(ty, Region::Unknown, Base::Reg(base), 0)
-            }),
-        }
-    }
-
     pub(super) fn field(&mut self, place: Place, name: &str) -> Option<Place> {
         let place = self.referent(place)?;
         let member = match place.ty() {
@@ -402,13 +340,8 @@ impl Writer<'_> {
             }
             _ => None,
         };
-        let names = match &place {
-            Place::Tuple(places) if let Some(Place::Fixed(last)) = places.last() => Some(last),
-            Place::Fixed(Value::Tuple(values)) => values.last(),
-            _ => None,
-        };
-        let number = match names {
-            Some(Value::Names(names)) => names.iter().position(|it| *it == name),
+        let number = match place.names() {
+            Some(names) => names.parts.iter().position(|it| *it == name),
             _ => name.parse().ok(),
         };
         Some(match (place, member, number) {
@@ -463,41 +396,14 @@ impl Writer<'_> {
         }
         let memory = self.memory(&array, Self::buffer)?;
         if body.max(index) <= last {
-            index = body.provably_at_most(index, last);
+            let shown = body.provably_at_most(index, last);
+            self.inherit_exactness(shown, &[index]);
+            index = shown;
         } else {
             // The verifier has to learn the bound of the register that is used, so that is a new one.
-            let checked = body.fresh(false, body.max(index));
-            body.copy(checked, index);
-            index = Operand::Reg(checked);
+            index = self.bounded(index, u64::MAX);
             check_at_most(body, index, last, || missing(self));
         }
-        let distance = alu(
-            body,
-            Width::W64,
-            AluOp::Mul,
-            index,
-            Operand::Const(bytes as u64),
-        );
-        let (start, dst) = (
-            body.address(memory.base, memory.offset),
-            body.fresh(true, u64::MAX),
-        );
-        body.emit(Op::Alu {
-            width: Width::W64,
-            op: AluOp::Add,
-            dst,
-            a: Operand::Reg(start),
-            b: distance,
-        });
-        let align = memory
-            .align
-            .map(|base| 1 << (base | bytes | memory.offset as usize).trailing_zeros());
-        Some(Place::Memory(Memory {
-            ty,
-            base: Base::Reg(dst),
-            offset: 0,
-            align,
-            ..memory
-        }))
+        self.at_index(memory, [index, Operand::Const(last)], bytes, ty)
     }
 }

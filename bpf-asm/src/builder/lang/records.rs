@@ -1,31 +1,27 @@
 //! Records that a program writes in place in a ring buffer.
 
+use std::collections::HashSet;
+
 use super::bridge::Lower;
 use super::callee::{Bpf, Code, native};
 use super::copies::Region;
 use super::types::Data;
-use super::value::{Memory, Place, Value};
+use super::value::{Memory, Place, Ty, Value};
 use super::writer::{Ways, Writer};
 use crate::builder::RingBuf;
 use crate::builder::checks::non_null;
+use crate::builder::compile::targets;
 use crate::builder::ir::{Arg, Base, Op, Operand};
 use crate::helper;
 
 impl RingBuf {
     /// In a program: a new record with undefined content, or `None` if there is no room. Every path has to
-    /// [`submit`] or [`discard`] it, which building checks.
+    /// [`submit`] or [`discard`] it, which building checks. A panic discards it.
     pub fn record<T: Data>(&self) -> Bpf<Option<&'static mut T>, impl Code + use<T>> {
         native!(|writer, ring| {
-            let (ring, body, none) = (writer.map(ring)?, writer.body, writer.body.block());
-            let [bytes, flags] =
-                [size_of::<T>() as u64, 0].map(|it| Arg::Value(Operand::Const(it)));
-            let record = body.pointer_helper(helper::RINGBUF_RESERVE, vec![ring, bytes, flags]);
-            non_null(body, record, || body.jump(none));
-            let (at, number) = (body.here(), body.state.borrow().records.len());
-            body.state.borrow_mut().records.push((at, record));
-            body.emit(Op::OpenRecord(number));
-            let memory = Memory::new(T::TY, Region::Record(record), Base::Reg(record), 0);
-            Some(writer.found(Some(Value::reference(Place::Memory(memory))), none))
+            let (ring, none) = (writer.map(ring)?, writer.body.block());
+            let record = Value::reference(Place::Memory(writer.reserve(ring, T::TY, none)));
+            Some(writer.found(Some(record), none))
         })
     }
 }
@@ -41,7 +37,52 @@ pub fn discard<T: Data>(_record: &mut T, _flags: u64) -> Bpf<(), impl Code + use
 }
 
 impl Writer<'_> {
-    fn close(&mut self, helper: u32, record: &Value, flags: &Value) -> Option<Ways> {
+    /// Discards the records that are open at a panic. Runs after the whole function is written.
+    pub(super) fn discard_at_panics(&self) {
+        let (body, mut seen, mut next) = (self.body, HashSet::from([0]), vec![(0, Vec::new())]);
+        while let Some((number, mut open)) = next.pop() {
+            let state = body.state.borrow();
+            for (op, _) in &state.blocks[number].ops {
+                match *op {
+                    Op::OpenRecord(record) => open.push((record, state.records[record])),
+                    Op::CloseRecord(record) => open.retain(|(other, _)| *other != record),
+                    _ => {}
+                }
+            }
+            next.extend(
+                targets(&state.blocks[number])
+                    .filter(|to| seen.insert(*to))
+                    .map(|to| (to, open.clone())),
+            );
+            drop(state);
+            open.retain(|_| self.aborted.borrow().contains(&number));
+            for (record, (at, pointer)) in open {
+                body.resume(Some(number));
+                let arguments = [Operand::Reg(pointer), Operand::Const(0)].map(Arg::Value);
+                body.pinned(Some(at), || {
+                    body.helper(helper::RINGBUF_DISCARD, arguments.into());
+                    body.emit(Op::CloseRecord(record));
+                });
+                body.suspend();
+            }
+        }
+    }
+
+    /// Goes on with a new record, or jumps to `full`.
+    pub(super) fn reserve(&self, ring: Arg, ty: Ty, full: usize) -> Memory {
+        let (body, [bytes, flags]) = (
+            self.body,
+            [ty.bytes() as u64, 0].map(|it| Arg::Value(Operand::Const(it))),
+        );
+        let record = body.pointer_helper(helper::RINGBUF_RESERVE, vec![ring, bytes, flags]);
+        non_null(body, record, || body.jump(full));
+        let (at, number) = (body.here(), body.state.borrow().records.len());
+        body.state.borrow_mut().records.push((at, record));
+        body.emit(Op::OpenRecord(number));
+        Memory::new(ty, Region::Record(record), Base::Reg(record), 0)
+    }
+
+    pub(super) fn close(&mut self, helper: u32, record: &Value, flags: &Value) -> Option<Ways> {
         let (body, flags) = (self.body, u64::lower(self, flags).used());
         let place = self.referent(Place::Fixed(record.clone()))?;
         let is_meant = |register| matches!(place, Place::Memory(it) if (it.base, it.offset) == (Base::Reg(register), 0));

@@ -15,7 +15,15 @@ use super::value::Value;
 )]
 pub trait Number: Typed<Static = Self> + 'static {}
 
-/// What operators and `as` take.
+/// What `as` takes.
+#[diagnostic::on_unimplemented(
+    message = "programs can't cast `{Self}`",
+    note = "`as` takes integers, `bool`, and enums without fields that derive `Typed`"
+)]
+pub trait Castable {}
+impl<T: Operand> Castable for T {}
+
+/// What operators take.
 #[diagnostic::on_unimplemented(
     message = "programs can't compute with `{Self}`",
     note = "operators take integers and `bool`: use `get()` of a `Be16`, the fields of a struct, or a `#[function]`"
@@ -25,7 +33,7 @@ pub trait Operand {}
 /// What `==` takes.
 #[diagnostic::on_unimplemented(
     message = "programs can't compare `{Self}`",
-    note = "`==` takes integers, `bool`, `Be16` and its kin, and arrays, tuples and options of those: compare a struct's fields"
+    note = "`==` takes integers, `bool`, `Be16` and its kin, and what consists of those: for a struct or an enum, derive `Equal` instead of `PartialEq`"
 )]
 pub trait Comparable {}
 
@@ -35,7 +43,7 @@ pub trait Ordered: Data {}
 /// What `for` takes, besides ranges.
 #[diagnostic::on_unimplemented(
     message = "programs can't loop over `{Self}`",
-    note = "loop over `a..b`, an array, or `build_time!(list)`"
+    note = "loop over `a..b`, an array, a slice, or `build_time!(list)`"
 )]
 pub trait Elements {}
 
@@ -53,13 +61,18 @@ implement! { Operand: u8 u16 u32 u64 usize i8 i16 i32 i64 isize bool }
 implement! { Comparable: u8 u16 u32 u64 usize i8 i16 i32 i64 isize bool Be16 Be32 Be64 }
 implement! { Index: usize }
 impl<T: Operand> Operand for &T {}
-impl<T: Comparable> Comparable for &T {}
-impl<T: Comparable> Comparable for &mut T {}
+impl<T: Comparable + ?Sized> Comparable for &T {}
+impl<T: Comparable + ?Sized> Comparable for &mut T {}
 impl<T: Comparable> Comparable for Option<T> {}
 impl<T: Comparable, const N: usize> Comparable for [T; N] {}
 impl<T, const N: usize> Elements for [T; N] {}
 impl<T, const N: usize> Elements for &[T; N] {}
 impl<T, const N: usize> Elements for &mut [T; N] {}
+impl<T: Comparable> Comparable for [T] {}
+impl<T> Elements for &[T] {}
+impl<T> Elements for &mut [T] {}
+impl<T> Elements for std::slice::ChunksExact<'_, T> {}
+impl<T> Elements for std::slice::Windows<'_, T> {}
 impl<T> Elements for std::slice::Iter<'_, T> {}
 impl<T> Elements for std::slice::IterMut<'_, T> {}
 
@@ -75,6 +88,7 @@ checks! {
     operand: Operand,
     comparable: Comparable,
     elements: Elements,
+    castable: Castable,
     index: Index,
     typed: Typed,
 }
@@ -95,15 +109,44 @@ pub fn hook<C: ContextOf<K>, K>(hook: K) -> K {
 pub trait ContextOf<K> {}
 impl<K> ContextOf<K> for Ctx<K> {}
 
+/// What `?` takes.
+#[diagnostic::on_unimplemented(
+    message = "`?` takes an `Option` or a `Result`, and this is `{Self}`"
+)]
+pub trait Fallible {
+    type Content;
+    type Failure;
+}
+
+impl<T> Fallible for Option<T> {
+    type Content = T;
+    type Failure = Option<()>;
+}
+
+impl<T, E> Fallible for Result<T, E> {
+    type Content = T;
+    type Failure = Result<(), E>;
+}
+
+pub fn branch<T: Fallible>(_: T) -> Result<T::Content, T::Failure> {
+    any()
+}
+
 /// What a failed `?` returns.
 #[diagnostic::on_unimplemented(
-    message = "`?` needs a function that returns an `Option`, not `{Self}`",
-    note = "return an `Option`, or use `let .. else`"
+    message = "`?` can't return the failure of `{F}` as `{Self}`",
+    note = "programs convert no errors: use `ok`, `ok_or`, `map_err` or `let .. else`"
 )]
-pub trait Optional {}
-impl<T> Optional for Option<T> {}
+pub trait FailsAs<F> {}
+impl<T> FailsAs<Option<()>> for Option<T> {}
+impl<T, E> FailsAs<Result<(), E>> for Result<T, E> {}
 
-pub fn none<T: Optional>() -> T {
+pub fn failed<F, T: FailsAs<F>>(_: F) -> T {
+    any()
+}
+
+/// rustc makes a reference to a literal `'static`, but in a shadow the literal is a call.
+pub fn promoted<T>(_: T) -> &'static T {
     any()
 }
 
@@ -136,16 +179,12 @@ pub fn constant<T: Typed>(value: &T) -> Item<'static> {
     Item::Value(value.value())
 }
 
-pub fn pattern<T: Typed + Comparable>(value: &T) -> Item<'static> {
-    constant(value)
-}
-
 /// The result of a call in a shadow.
 #[diagnostic::on_unimplemented(
     message = "programs can't call this function or method",
     label = "this is plain Rust, and returns `{Self}`",
     note = "mark it `#[function]`, or call it while the program is built: `build_time!(..)`",
-    note = "the documentation of `bpf_asm::lang` lists the methods of integers, options and arrays that programs have"
+    note = "the guide lists the built-in methods"
 )]
 pub trait Called {
     type Result;
@@ -157,35 +196,27 @@ impl<R, F: Code> Called for Bpf<R, F> {
     type Code = F;
 }
 
-/// The result of `get` or `get_mut`, of a map or an array.
+/// The result of a method with a built-in one's name. A map or a `#[function]` may have that name too.
 #[diagnostic::on_unimplemented(message = "programs can't call this method: mark it `#[function]`")]
-pub trait LookedUp {
+pub trait Resolved {
     type Result;
     type Code: Code;
 }
 
-impl<R, F: Code> LookedUp for Bpf<R, F> {
+impl<R, F: Code> Resolved for Bpf<R, F> {
     type Result = R;
     type Code = F;
 }
 
-impl<T: Typed> LookedUp for Option<&T> {
-    type Result = Self;
-    type Code = Element<false>;
+impl<T: Typed> Resolved for T {
+    type Result = T;
+    type Code = Slot<T::Static>;
 }
 
-impl<T: Typed> LookedUp for Option<&mut T> {
-    type Result = Self;
-    type Code = Element<true>;
-}
-
-/// The code of an array's `get`, or of `get_mut`.
-#[derive(Clone, Copy, Debug)]
-pub struct Element<const MUTABLE: bool>;
-
-impl<const MUTABLE: bool> Code for Element<MUTABLE> {
+/// The code of a built-in method whose result is a `T`.
+impl<T: Typed> Code for Slot<T> {
     fn callee() -> Callee<'static> {
-        Callee::Element(MUTABLE)
+        Callee::BuiltIn(T::TY)
     }
 }
 
@@ -199,6 +230,12 @@ impl<T> Clone for Slot<T> {
 }
 
 impl<T> Copy for Slot<T> {}
+
+impl<T> Slot<Slot<T>> {
+    pub fn built_in<V: Typed<Static = T>>(self, value: V) -> V {
+        value
+    }
+}
 
 impl<T> Slot<T> {
     pub const EMPTY: Slot<T> = Slot(PhantomData);
@@ -265,7 +302,7 @@ impl<T> Slot<T> {
         any()
     }
 
-    pub fn lookup<C: LookedUp<Code = T>>(self, _: C) -> C::Result {
+    pub fn method<C: Resolved<Code = T>>(self, _: C) -> C::Result {
         any()
     }
 

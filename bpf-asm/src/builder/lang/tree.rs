@@ -4,6 +4,8 @@
 
 type Inner = &'static Expr;
 type List = &'static [Expr];
+/// In a generic function, the item of the type that `Rivalry` gives with its list.
+pub(super) type Concrete = Option<usize>;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Tree {
@@ -42,8 +44,13 @@ pub enum Expr {
     Tuple(List),
     Array(usize, List),
     Repeat(usize, Inner),
-    /// The item of its type, its fields, and what follows `..`.
-    Struct(usize, &'static [(&'static str, Expr)], Option<Inner>),
+    /// The item of its type, its variant, its fields, and what follows `..`.
+    Struct(
+        usize,
+        Option<&'static str>,
+        &'static [(&'static str, Expr)],
+        Option<Inner>,
+    ),
     Some(Inner),
     None,
     Try(Inner),
@@ -71,7 +78,14 @@ pub enum Expr {
     Panic,
     /// The item of the callee, the receiver and the arguments.
     Call(usize, Option<Inner>, List),
-    Method(Method, Inner, Option<Inner>),
+    /// The same for a name that a built-in method has.
+    Method(Method, usize, Concrete, Inner, List),
+    /// The item is the result's type.
+    Consume(Consumer, usize, &'static Source, List),
+    Closure(&'static [Pattern], Inner),
+    /// The range of a sub-slice, inclusive if true.
+    Range(Option<Inner>, Option<Inner>, bool),
+    SwapBytes(Inner),
 }
 
 /// A pattern, a guard and a body.
@@ -85,8 +99,12 @@ pub enum Source {
     Range(Expr, Expr, bool),
     /// An array, or a reference to one.
     Array(Expr),
-    /// `iter`, or `iter_mut` if true.
-    Borrowed(bool, Expr),
+    Iter(Concrete, Expr),
+    IterMut(Concrete, Expr),
+    ChunksExact(Concrete, Expr, Expr),
+    Windows(Concrete, Expr, Expr),
+    Zip(&'static Source, &'static Source),
+    Adapted(Adapter, &'static Source, List),
     /// The item of a list of build time.
     List(usize),
 }
@@ -101,6 +119,12 @@ pub enum Pattern {
     Range(Option<Expr>, Option<Expr>, bool),
     Or(&'static [Pattern]),
     Tuple(&'static [Pattern]),
+    Slice(&'static [Pattern]),
+    /// `..` in a tuple or a slice.
+    Rest,
+    /// A struct or the named variant, and the pattern of its fields.
+    Variant(Option<&'static str>, &'static Pattern),
+    Fields(&'static [&'static str], &'static [Pattern]),
     Deref(&'static Pattern),
     Some(&'static Pattern),
     None,
@@ -130,28 +154,55 @@ pub enum Cmp {
     Ge,
 }
 
-/// A method of an integer, an option or an array.
+/// A built-in method.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Method {
     Abs,
     AbsDiff,
     Add,
+    AndThen,
+    AsSlice,
     CheckedAdd,
     CheckedIlog2,
     CheckedSub,
+    Clamp,
+    Contains,
     Copied,
+    CopyFromSlice,
     CountOnes,
     Div,
+    DivCeil,
+    Element,
+    ElementMut,
+    EndsWith,
+    Err,
+    Fill,
+    Filter,
+    First,
+    FirstChunk,
     Get,
     Ilog2,
+    IsAsciiDigit,
+    IsEmpty,
+    IsErr,
+    IsMultipleOf,
     IsNone,
+    IsOk,
     IsSome,
+    IsSomeAnd,
+    Last,
     LeadingZeros,
     Len,
+    Map,
+    MapErr,
+    MapOr,
     Max,
     Min,
     Mul,
     Negate,
+    Ok,
+    OkOr,
+    Or,
     Rem,
     RotateLeft,
     RotateRight,
@@ -160,11 +211,49 @@ pub enum Method {
     Set,
     Shl,
     Shr,
+    SplitAt,
+    SplitAtChecked,
+    SplitAtMut,
+    SplitFirst,
+    SplitFirstChunk,
+    StartsWith,
+    StripPrefix,
     Sub,
+    Swap,
     SwapBytes,
+    ThenSome,
+    ToAsciiLowercase,
     ToBeBytes,
     ToLeBytes,
     TrailingZeros,
+    TryInto,
     Unwrap,
     UnwrapOr,
+    UnwrapOrElse,
+}
+
+/// A method that makes an iterator of another.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Adapter {
+    Copied,
+    Enumerate,
+    Filter,
+    Map,
+    Rev,
+    Skip,
+    StepBy,
+    Take,
+}
+
+/// A method that runs an iterator.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Consumer {
+    All,
+    Any,
+    Contains,
+    Count,
+    Find,
+    Fold,
+    Position,
+    Sum,
 }

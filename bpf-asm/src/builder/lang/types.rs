@@ -21,9 +21,8 @@ pub type Be64 = U64<BigEndian>;
 /// A type that programs can use. Derive it, [`Data`] or [`Kernel`] to get it for a struct.
 #[diagnostic::on_unimplemented(
     message = "programs can't use `{Self}`",
-    note = "they have integers of up to 64 bits, `bool`, tuples, `Option`, references, arrays, and structs with `#[derive(Data)]`",
-    note = "for an enum use integer constants, for a slice an array, and for a list `for x in build_time!(list)`",
-    note = "use other kinds of maps inside `builder!(..)`"
+    note = "they have integers of up to 64 bits, `bool`, tuples, `Option`, `Result`, references, arrays and slices",
+    note = "derive `Typed` or `Data` for a type of your own; for a list use `for x in build_time!(list)`"
 )]
 pub trait Typed {
     /// The same type without lifetimes.
@@ -39,17 +38,17 @@ pub trait Typed {
 /// A type that can be a field of a struct, of ours or of the kernel's.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` can't be a field or an element in a program",
-    note = "use an integer of a fixed size (`u8` for `bool`), `Be16`, an array, or a struct with `#[derive(Data)]`"
+    note = "use an integer of a fixed size, `bool`, `Be16`, an array, or a struct with `#[derive(Data)]`"
 )]
 pub trait Stored: Typed {
     const SHAPE: Shape;
 }
 
-/// Plain data that programs, maps and user space share: integers of a fixed size, [`Be16`] and its
+/// Plain data that programs, maps and user space share: integers of a fixed size, `bool`, [`Be16`] and its
 /// kin, arrays, and structs with `#[derive(Data)]`. Padding is written as zeros.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is no plain data",
-    note = "use an integer of a fixed size (`u8` for `bool`), `Be16`, an array, or a struct with `#[derive(Data)]`"
+    note = "use an integer of a fixed size, `bool`, `Be16`, an array, or a struct with `#[derive(Data)]`"
 )]
 pub trait Data: Stored + Typed<Static = Self> + Shaped + Copy {
     /// As many bytes as it has.
@@ -171,18 +170,61 @@ data! { Int, false, u8 u16 u32 u64 }
 data! { Int, true, i8 i16 i32 i64 }
 data! { Ordered, false, Be16 Be32 Be64 }
 
+impl Shaped for bool {
+    const SHAPE: Shape = Shape::BYTE;
+}
+
+impl Stored for bool {
+    const SHAPE: Shape = Shape::BYTE;
+}
+
+/// Any byte but 0 reads as `true`.
+impl Data for bool {
+    type Bytes = [u8; 1];
+
+    fn write_to(&self, bytes: &mut [u8]) {
+        bytes[0] = (*self).into();
+    }
+
+    fn read_from(bytes: &[u8]) -> bool {
+        bytes[0] != 0
+    }
+}
+
 impl<T: Stored + 'static, const N: usize> Typed for [T; N] {
     type Static = Self;
     const TY: Ty = Ty::Array(&T::TY, N);
 
     fn value(&self) -> Value {
-        let mut chunks = Vec::new();
-        for (number, element) in self.iter().enumerate() {
-            if !super::chunks::append(&mut chunks, number * size_of::<T>(), element.value()) {
-                return Value::Unusable;
-            }
+        elements(self)
+    }
+}
+
+fn elements<T: Stored>(all: &[T]) -> Value {
+    let mut chunks = Vec::new();
+    for (number, element) in all.iter().enumerate() {
+        if !super::chunks::append(&mut chunks, number * size_of::<T>(), element.value()) {
+            return Value::Unusable;
         }
-        Value::Data(Self::TY, chunks)
+    }
+    Value::Data(Ty::Array(const { &T::TY }, all.len()), chunks)
+}
+
+impl<T: Stored + 'static> Typed for &[T] {
+    type Static = &'static [T];
+    const TY: Ty = Ty::Ref(|| Ty::Slice(const { &T::TY }));
+
+    fn value(&self) -> Value {
+        Value::reference(Place::Fixed(elements(self)))
+    }
+}
+
+impl<T: Stored + 'static> Typed for &mut [T] {
+    type Static = &'static [T];
+    const TY: Ty = <&[T]>::TY;
+
+    fn value(&self) -> Value {
+        Value::Unusable
     }
 }
 

@@ -3,6 +3,7 @@
 use std::rc::Rc;
 
 use super::copies::{Provenance, Region};
+use super::references::Kinds;
 use super::types::{Data, Stored, Typed};
 use crate::builder::ir::{Base, Operand, Reg};
 use crate::builder::remote::Access;
@@ -101,7 +102,10 @@ pub enum Ty {
     /// A function, because kernel structs refer to themselves.
     Ref(fn() -> Ty),
     Array(&'static Ty, usize),
+    Slice(&'static Ty),
     Struct {
+        /// A text that no other type has.
+        identity: &'static str,
         bytes: usize,
         align: usize,
         members: &'static [Member],
@@ -111,10 +115,20 @@ pub enum Ty {
         name: &'static str,
         members: &'static [Member],
     },
-    /// The last element of a tuple that stands for a struct with `#[derive(Typed)]`: the names of the others.
-    Names(&'static [&'static str]),
+    /// The last element of a tuple that stands for a struct or an enum with `#[derive(Typed)]`.
+    Names(&'static Names),
     /// A map or the context: it has no value at run time.
     Opaque,
+}
+
+#[derive(Debug, PartialEq)]
+pub struct Names {
+    /// A text that no other type has.
+    pub identity: &'static str,
+    /// The fields of a struct, or the variants of an enum.
+    pub parts: &'static [&'static str],
+    /// The number of each variant. A struct has none.
+    pub tags: &'static [i64],
 }
 
 /// Values are only compared with others of the same Rust type. That may be a slice, which rustc has
@@ -129,6 +143,8 @@ impl PartialEq for Ty {
 }
 
 impl Ty {
+    pub(super) const BYTE: Ty = Ty::Int(IntTy::new(1, Form::Unsigned));
+
     /// Its size in memory.
     pub(super) fn bytes(self) -> usize {
         match self {
@@ -136,7 +152,12 @@ impl Ty {
             Ty::Ref(_) => 8,
             Ty::Array(element, len) => element.bytes() * len,
             Ty::Struct { bytes, .. } => bytes,
-            Ty::Tuple(_) | Ty::Option(_) | Ty::Kernel { .. } | Ty::Names(_) | Ty::Opaque => 0,
+            Ty::Tuple(_)
+            | Ty::Option(_)
+            | Ty::Slice(_)
+            | Ty::Kernel { .. }
+            | Ty::Names(_)
+            | Ty::Opaque => 0,
         }
     }
 
@@ -153,7 +174,7 @@ impl Ty {
     pub(super) fn align(self) -> usize {
         match self {
             Ty::Int(int) if int.form != Form::Big => int.bytes,
-            Ty::Array(element, _) => element.align(),
+            Ty::Array(element, _) | Ty::Slice(element) => element.align(),
             Ty::Struct { align, .. } => align,
             _ => 1,
         }
@@ -166,6 +187,7 @@ pub struct Member {
     pub(super) offset: usize,
     pub(super) ty: Ty,
     pub(super) shape: Shape,
+    pub(super) enumeration: Option<&'static str>,
 }
 
 impl Member {
@@ -176,7 +198,15 @@ impl Member {
             offset,
             ty: <T as Typed>::TY,
             shape: T::SHAPE,
+            enumeration: None,
         }
+    }
+
+    /// The same field, which has this enum type in the kernel.
+    #[must_use]
+    pub const fn of_enum(mut self, name: &'static str) -> Member {
+        self.enumeration = Some(name);
+        self
     }
 }
 
@@ -197,11 +227,18 @@ pub enum Value {
     /// A struct or an array. Bytes without a chunk are 0.
     Data(Ty, Vec<Chunk>),
     Ref(Box<Place>),
+    /// The target of a reference, never a value by itself.
+    Slice(Slice),
     Map(Rc<MapDef>),
+    /// A map that was found in a map of maps.
+    InnerMap(Reg),
+    /// A kernel function, and the types of its arguments and its result.
+    Function(super::kfuncs::Id, [Ty; 2]),
+    Probe(Rc<crate::usdt::Probe>),
     /// A global variable: its section, name, initial bytes and shape.
     Global(String, &'static str, Vec<u8>, Shape),
     /// See [`Ty::Names`].
-    Names(&'static [&'static str]),
+    Names(&'static Names),
     /// The context, or a kernel struct that was made at build time.
     Unusable,
 }
@@ -251,8 +288,7 @@ pub struct Memory {
     pub(super) offset: i32,
     /// The alignment of `base`, if the verifier may demand aligned accesses.
     pub(super) align: Option<usize>,
-    /// Whether it is the packet or the context, which most helpers can't read.
-    pub(super) is_input: bool,
+    pub(super) kinds: Kinds,
     pub(super) provenance: Provenance,
 }
 
@@ -264,7 +300,7 @@ impl Memory {
             base,
             offset,
             align: None,
-            is_input: false,
+            kinds: Kinds::OWN,
             provenance: Provenance {
                 region,
                 is_view: false,
@@ -293,13 +329,28 @@ impl Memory {
     }
 }
 
+/// Some elements of an array or of the packet. The verifier can't relate a pointer to a length, so each access is
+/// computed from the start of the whole.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Slice {
+    pub(super) element: &'static Ty,
+    pub(super) memory: Memory,
+    /// The number of elements in `memory`. The verifier knows it on each path.
+    pub(super) capacity: Operand,
+    pub(super) start: Operand,
+    pub(super) len: Operand,
+}
+
 /// Memory of the kernel, which the program can only read.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Foreign {
     pub(super) ty: Ty,
     /// The address, or that of the struct if `field` is there.
     pub(super) address: Operand,
+    /// `Known` if the address may be a pointer to the verifier.
     pub(super) access: Access,
+    /// The number of its `Origin`, if it has one.
+    pub(super) origin: Option<usize>,
     pub(super) field: Option<FieldAccess>,
 }
 

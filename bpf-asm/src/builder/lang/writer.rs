@@ -8,12 +8,14 @@
 //! A method that returns an `Option` goes on in the current block if it returns `Some`. `None` means
 //! that control doesn't get here, or that there was an error; there is no current block then.
 
-use std::collections::HashMap;
+use std::cell::RefCell;
+use std::collections::{HashMap, HashSet};
 
 use super::accesses::Accesses;
 use super::callee::{Item, Written};
 use super::chunks;
-use super::copies::{LongCopies, Provenance, Region};
+use super::copies::{LongCopies, Region};
+use super::references::{Learned, Pointer};
 use super::value::{Chunk, Int, IntTy, Memory, Place, Ty, Value};
 use crate::builder::body::Body;
 use crate::builder::error::BuildErrorKind;
@@ -90,18 +92,21 @@ pub struct Writer<'f> {
     pub(super) pointers: HashMap<Reg, Pointer>,
     pub(super) accesses: Accesses,
     pub(super) long_copies: LongCopies,
+    pub(super) learned: Learned,
+    /// The addresses of the expressions around the current one, also in callers.
+    pub(super) path: Vec<usize>,
+    /// The numbers that the verifier knows on each path, and those that it knows to be above 0.
+    pub(super) exact: RefCell<HashSet<Operand>>,
+    pub(super) positive: HashSet<Operand>,
+    /// Large values, by their first chunk.
+    pub(super) loaded: HashMap<Operand, super::reloads::Loaded>,
+    pub(super) origins: Vec<super::foreign::Origin>,
+    /// The blocks that end the program with a panic, or never run.
+    pub(super) aborted: RefCell<HashSet<BlockId>>,
 }
 
-/// A variable that holds a reference.
-pub(super) struct Pointer {
-    /// The number of loops around its declaration.
-    pub(super) depth: u32,
-    /// What holds for all references that were assigned so far.
-    pub(super) provenance: Option<Provenance>,
-}
-
-/// rustc turns a reference to an array into a slice, and the tree keeps the array's length.
-pub(super) const SLICE: &str = "programs have no slices: refer to arrays of one length";
+pub(super) const NO_METHOD: &str =
+    "this type has no such method in programs: mark it `#[function]`";
 
 /// Why a reference can't be kept in a register.
 pub(super) const NO_ADDRESS: &str = "this reference is chosen at run time, and its target has no address: refer to \
@@ -129,6 +134,13 @@ impl<'f> Writer<'f> {
             pointers: HashMap::new(),
             accesses: Accesses::default(),
             long_copies: LongCopies::default(),
+            learned: Learned::default(),
+            path: Vec::new(),
+            exact: RefCell::default(),
+            positive: HashSet::new(),
+            loaded: HashMap::new(),
+            origins: Vec::new(),
+            aborted: RefCell::default(),
         }
     }
 
@@ -148,7 +160,12 @@ impl<'f> Writer<'f> {
         let Some(otherwise) = self.otherwise else {
             return self.fail(message);
         };
-        self.function().ret(Val::<u32>::new(self.body, otherwise));
+        self.aborted.borrow_mut().extend(self.body.current_block());
+        if self.body.returned.is_some() {
+            self.body.end(Terminator::Return(otherwise));
+        } else {
+            self.function().ret(Val::<u32>::new(self.body, otherwise));
+        }
         None
     }
 
@@ -163,13 +180,16 @@ impl<'f> Writer<'f> {
         self.body.resume(current);
     }
 
-    /// Ends a way that rustc has shown to be impossible.
+    /// Ends a way that never runs, and goes on in the current block.
     pub(super) fn impossible(&self, block: BlockId) {
         let kind = self.body.session.borrow().kind;
         let allowed = kind.map_or(0, |kind| kind.hook().returns.0.max(0));
+        let current = self.body.suspend();
+        self.aborted.borrow_mut().insert(block);
         self.body.resume(Some(block));
         self.body
             .end(Terminator::Return(Operand::Const(allowed.cast_unsigned())));
+        self.body.resume(current);
     }
 
     /// Leaves the current block unfinished, with this value.
@@ -198,6 +218,18 @@ impl<'f> Writer<'f> {
         let mut ways = value.map_or_else(Vec::new, |value| self.way(Value::some(value)));
         self.body.begin(none);
         ways.append(&mut self.way(Value::NONE));
+        ways
+    }
+
+    /// `value` in the current block, if control gets there, and `otherwise` in the blocks that have failed.
+    pub(super) fn either(
+        &self,
+        value: Option<Value>,
+        failed: Vec<BlockId>,
+        otherwise: &Value,
+    ) -> Ways {
+        let mut ways = value.map_or_else(Vec::new, |value| self.way(value));
+        ways.append(&mut self.ways_of(failed, otherwise));
         ways
     }
 
@@ -327,39 +359,12 @@ impl<'f> Writer<'f> {
                 }
                 Some(Value::Data(ty, merged))
             }
-            Value::Ref(_) => {
-                let (mut ty, mut is_aligned, mut is_input) = (None, false, false);
-                let mut provenances = Vec::new();
-                let addresses = parts(self, &mut |writer, value| {
-                    let Value::Ref(place) = value else {
-                        return None;
-                    };
-                    let (target, address, memory) = writer.address(place)?;
-                    if ty.replace(target).is_some_and(|other: Ty| other != target) {
-                        return writer.fail(SLICE);
-                    }
-                    provenances.extend(memory.map(|it| it.provenance));
-                    is_aligned |= memory.is_some_and(|it| it.align.is_some());
-                    is_input |= memory.is_some_and(|it| it.is_input);
-                    Some(Value::Int(IntTy::U64.with(address)))
-                });
-                let ty = ty?;
-                let provenance = provenances.into_iter().reduce(Provenance::or);
-                let address = self.merge_numbers(blocks, &addresses, true);
-                let mut place = Self::pointee(ty, address, provenance);
-                if let Place::Memory(memory) = &mut place {
-                    memory.align = memory.align.filter(|_| is_aligned);
-                    memory.is_input = is_input;
-                }
-                Some(Value::reference(place))
-            }
-            Value::Map(_) | Value::Global(..) | Value::Names(_) | Value::Unusable => {
-                self.fail("a map can't be chosen at run time: use each map in its own branch")
-            }
+            Value::Ref(_) => self.merge_references(blocks, &values),
+            _ => self.fail("a map can't be chosen at run time: use each map in its own branch"),
         }
     }
 
-    fn merge_numbers(
+    pub(super) fn merge_numbers(
         &self,
         blocks: &[BlockId],
         values: &[Option<Value>],
@@ -444,7 +449,12 @@ fn is_symbolic(value: &Value) -> bool {
             _ => false,
         },
         Value::Tuple(values) => values.iter().all(is_symbolic),
-        Value::Map(_) | Value::Global(..) | Value::Names(_) | Value::Unusable => true,
-        Value::Option(..) | Value::Data(..) => false,
+        Value::Map(_)
+        | Value::Global(..)
+        | Value::Names(_)
+        | Value::Function(..)
+        | Value::Probe(_)
+        | Value::Unusable => true,
+        Value::Option(..) | Value::Data(..) | Value::Slice(_) | Value::InnerMap(_) => false,
     }
 }

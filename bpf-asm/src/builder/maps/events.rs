@@ -28,7 +28,7 @@ impl PerfEventArray {
         PerfEventArray { name, cpus }
     }
 
-    fn definition(&self) -> MapDef {
+    pub(in crate::builder) fn definition(&self) -> MapDef {
         definition(self.name, MapType::PerfEventArray, [4, 4], self.cpus, 0)
     }
 
@@ -68,7 +68,7 @@ impl StackTraces {
         StackTraces { name, entries }
     }
 
-    fn definition(&self) -> MapDef {
+    pub(in crate::builder) fn definition(&self) -> MapDef {
         definition(
             self.name,
             MapType::StackTrace,

@@ -100,7 +100,7 @@ pub(super) fn look_up_or_insert<'f, V>(
 /// Calls a helper that the verifier replaces by the map's own function: 0 or a negative error. Before
 /// Linux 6.4 those functions return an `int` (`struct bpf_map_ops`), so only 32 bits of r0 count.
 #[track_caller]
-pub(super) fn operate(body: &Body, helper: u32, arguments: Vec<Arg>) -> Val<'_, i64> {
+pub(in crate::builder) fn operate(body: &Body, helper: u32, arguments: Vec<Arg>) -> Val<'_, i64> {
     let result = Val::<i64>::new(body, Operand::Reg(body.helper(helper, arguments)));
     result.cast::<i32>().widen()
 }

@@ -73,7 +73,7 @@ macro_rules! outer {
         }
 
         impl<M: Nestable> $name<M> {
-            fn definition(&self) -> MapDef {
+            pub(in crate::builder) fn definition(&self) -> MapDef {
                 definition(self.name, MapType::$map_type, [4, 4], self.entries, 0)
                     .with_contents(Contents::Maps(Box::new(self.like.inner_definition())))
             }

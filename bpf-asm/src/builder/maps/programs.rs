@@ -23,7 +23,7 @@ impl ProgArray {
         ProgArray { name, entries }
     }
 
-    fn definition(&self) -> MapDef {
+    pub(in crate::builder) fn definition(&self) -> MapDef {
         definition(self.name, MapType::ProgArray, [4, 4], self.entries, 0)
     }
 

@@ -63,7 +63,7 @@ macro_rules! ends {
                 operate(f.body, helper::MAP_PEEK_ELEM, arguments)
             }
 
-            fn definition(&self) -> MapDef {
+            pub(in crate::builder) fn definition(&self) -> MapDef {
                 definition(self.name, MapType::$map_type, [0, size_of::<V>()], self.entries, 0)
             }
 
@@ -102,7 +102,7 @@ impl<V> Bloom<V> {
         }
     }
 
-    fn definition(&self) -> MapDef {
+    pub(in crate::builder) fn definition(&self) -> MapDef {
         definition(
             self.name,
             MapType::Bloom,

@@ -26,7 +26,7 @@ macro_rules! destinations {
                 $name { name, entries, map_type: MapType::$map_type }
             }
 
-            fn definition(&self) -> MapDef {
+            pub(in crate::builder) fn definition(&self) -> MapDef {
                 definition(self.name, self.map_type, [4, $value], self.entries, 0)
             }
 

@@ -68,7 +68,7 @@ impl SockMap {
         SockMap { name, entries }
     }
 
-    fn definition(&self) -> MapDef {
+    pub(in crate::builder) fn definition(&self) -> MapDef {
         definition(self.name, MapType::SockMap, [4, 4], self.entries, 0)
     }
 
@@ -120,7 +120,7 @@ impl<K> SockHash<K> {
         }
     }
 
-    fn definition(&self) -> MapDef {
+    pub(in crate::builder) fn definition(&self) -> MapDef {
         let sizes = [size_of::<K>(), 4];
         definition(self.name, MapType::SockHash, sizes, self.entries, 0)
     }
@@ -165,7 +165,7 @@ impl ReuseportSockets {
         ReuseportSockets { name, entries }
     }
 
-    fn definition(&self) -> MapDef {
+    pub(in crate::builder) fn definition(&self) -> MapDef {
         definition(
             self.name,
             MapType::ReuseportSockArray,

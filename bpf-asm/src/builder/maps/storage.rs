@@ -40,7 +40,7 @@ macro_rules! storages {
         }
 
         impl<V> $name<V> {
-            fn definition(&self) -> MapDef {
+            pub(in crate::builder) fn definition(&self) -> MapDef {
                 definition(self.name, MapType::$name, [4, size_of::<V>()], 0, NO_PREALLOC)
                     .with_types(i32::SHAPE, self.value)
             }

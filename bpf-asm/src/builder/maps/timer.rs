@@ -20,7 +20,7 @@ use crate::program::{MapDef, Member, Shape, TIMER};
 use crate::target::Feature;
 
 /// `CLOCK_MONOTONIC`, the clock of [`Function::ktime_ns`].
-const CLOCK_MONOTONIC: u64 = 1;
+pub(in crate::builder) const CLOCK_MONOTONIC: u64 = 1;
 
 /// A value with a timer (`struct bpf_timer`) in front of it, for an [`Array`] or a hash: see
 /// [`Hash::start_timer`].
@@ -43,7 +43,7 @@ impl<V: Shaped> Shaped for Timed<V> {
     };
 }
 
-const TIMER_SHAPE: Shape = Shape::Struct {
+pub(in crate::builder) const TIMER_SHAPE: Shape = Shape::Struct {
     name: TIMER,
     bytes: 16,
     members: &[Member::new("__opaque", 0, <[u64; 2]>::SHAPE)],

@@ -1,11 +1,13 @@
 //! Helpers that tell about the current process, and read memory of the kernel or the process.
 
 use super::{Helper, Returned};
+use crate::interpreter::FaultKind;
 use crate::interpreter::context::Context;
 use crate::interpreter::cpu::Cpu;
 use crate::interpreter::event::EventInput;
 use crate::interpreter::map::Errno;
 use crate::interpreter::state::State;
+use crate::interpreter::value::{Pointer, Region, Value};
 
 impl Cpu {
     fn event(&self) -> &EventInput {
@@ -45,12 +47,31 @@ impl Cpu {
         Ok(0)
     }
 
+    /// Up to `length` bytes at the third argument, which may point to the program's own memory.
+    fn probed(&self, state: &State, helper: Helper, length: usize) -> Result<Vec<u8>, FaultKind> {
+        let memory = match self.read(3)? {
+            Value::Pointer(Pointer {
+                region: Region::Context,
+                offset,
+            }) => self
+                .event()
+                .context
+                .get(offset as usize..)
+                .unwrap_or_default(),
+            Value::Pointer(pointer) => {
+                let mut bytes = vec![0; length];
+                return self.read_bytes(state, pointer, &mut bytes).map(|()| bytes);
+            }
+            _ => self.event().memory(self.scalar(helper, 3)?),
+        };
+        Ok(memory[..length.min(memory.len())].to_vec())
+    }
+
     /// `bpf_probe_read_kernel` and `_user`. Memory that the test doesn't have can't be read.
     pub(super) fn probe_read(&mut self, state: &mut State, helper: Helper) -> Returned {
         let to = self.pointer_argument(helper, 1)?;
         let length = self.scalar(helper, 2)? as usize;
-        let from = self.scalar(helper, 3)?;
-        let read = self.event().memory(from).get(..length).map(<[u8]>::to_vec);
+        let read = Some(self.probed(state, helper, length)?).filter(|bytes| bytes.len() == length);
         let (bytes, result) = match read {
             Some(bytes) => (bytes, 0),
             None => (vec![0; length], Errno::EFAULT.result()),
@@ -63,8 +84,7 @@ impl Cpu {
     pub(super) fn probe_read_text(&mut self, state: &mut State, helper: Helper) -> Returned {
         let to = self.pointer_argument(helper, 1)?;
         let length = self.scalar(helper, 2)? as usize;
-        let from = self.scalar(helper, 3)?;
-        let memory = self.event().memory(from);
+        let memory = self.probed(state, helper, length)?;
         let end = memory.iter().position(|byte| *byte == 0);
         let last = length.saturating_sub(1);
         let text = match end {

@@ -60,6 +60,65 @@ macro_rules! shared {
             pub step: Option<u8>,
         }
 
+        #[derive(Clone, Copy, PartialEq, Typed)]
+        pub enum Known {
+            One(u8),
+            Other,
+        }
+
+        #[derive(Equal, Typed)]
+        pub enum Shape {
+            Empty,
+            Line(u8, bool),
+            Frame { wide: u8, high: [i16; 2] },
+        }
+
+        #[derive(Clone, Copy, Equal, Typed)]
+        pub enum Level {
+            Low = -2,
+            Next,
+            High = 300,
+        }
+
+        #[derive(Clone, Copy, Data, Equal)]
+        #[repr(transparent)]
+        pub struct Port(pub u16);
+
+        #[derive(Clone, Copy, Data, Equal)]
+        #[repr(C)]
+        pub struct Flagged(pub Port, pub bool);
+
+        pub const FIRST: Known = Known::One(1);
+
+        $(#[$function])?
+        pub fn shape(bits: u64) -> Shape {
+            match bits & 3 {
+                0 => Shape::Empty,
+                1 => Shape::Frame { high: [bits as i16, -1], wide: 9 },
+                _ => Shape::Line(bits as u8 >> 2, bits & 1 == 0),
+            }
+        }
+
+        $(#[$function])?
+        pub fn halves(a: u8, b: u8) -> Result<u8, Level> {
+            let second = if b < 200 { Ok(b / 2) } else { Err(Level::High) };
+            Ok(odd(a).ok_or(Level::Low)? + second?)
+        }
+
+        $(#[$function])?
+        pub fn digest(bytes: &[u8]) -> u32 {
+            let mut sum = 1;
+            for byte in bytes {
+                sum = sum * 3 + u32::from(*byte);
+            }
+            sum
+        }
+
+        $(#[$function])?
+        pub fn row(long: &mut Long, number: usize) -> &mut [u8; 260] {
+            &mut long.rows[number]
+        }
+
         impl Flip for &mut Record {
             $(#[$function])?
             fn flip(self) {
@@ -89,6 +148,11 @@ macro_rules! shared {
         }
 
         impl Record {
+            $(#[$function])?
+            pub fn first(&self) -> i8 {
+                self.small
+            }
+
             $(#[$function])?
             pub fn word_plus(self, more: u32) -> u32 {
                 self.word + more

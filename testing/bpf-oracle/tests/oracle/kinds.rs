@@ -17,10 +17,11 @@ const REFUSED: &str = of_bpf_asm!("tests/compile_fail/lang_kinds_that_programs_l
 const ERRORS: &str = of_bpf_asm!("tests/compile_fail/lang_kinds_that_programs_lack.stderr");
 const TRANSLATOR: &str = of_bpf_asm!(
     "macros/src/calls.rs" "macros/src/control.rs" "macros/src/expression.rs" "macros/src/macros.rs" "macros/src/pattern.rs"
+    "macros/src/iterators.rs" "macros/src/methods.rs"
 );
 
 /// The coercions of the Rust Reference, and the adjustments of receivers and patterns. No syntax
-/// shows them, so these are names of forms. Building refuses a slice of two lengths, and a `&&T`
+/// shows them, so these are names of forms. Building refuses a `&&T`
 /// that is no argument: see `bpf-asm/tests/lang/errors.rs`.
 const COERCIONS: &[&str] = &[
     "mutable to shared",
@@ -29,6 +30,8 @@ const COERCIONS: &[&str] = &[
     "overloaded dereference",
     "array to slice",
     "mutable slice",
+    "slice of two lengths",
+    "promoted literal",
     "reference to dyn",
     "reference to pointer",
     "function to pointer",
@@ -53,11 +56,30 @@ const VARIETIES: &[&str] = &[
     "ref binding",
     "inner alternatives before a guard",
     "attribute",
+    "kept closure",
+    "move closure",
+    "return in a closure",
+    "kept range",
+    "own macro",
+    "const fn",
+    "other adapter",
+    "converted error",
+    "own comparison",
+    "hidden method",
+    "own method with a built-in name",
 ];
 
 /// Only a `macro_rules!` makes a group, and `tests/lang/meaning.rs` of `bpf-asm` tests one. `builder!`
-/// has no native counterpart, and its own random tests.
-const WITHOUT_NATIVE_TEXT: &[&str] = &["Expr::Group", "builder!"];
+/// has no native counterpart, and its own random tests. `tests/lang/log.rs` compares logs with `format!`.
+const WITHOUT_NATIVE_TEXT: &[&str] = &[
+    "Expr::Group",
+    "builder!",
+    "error!",
+    "warn!",
+    "info!",
+    "debug!",
+    "trace!",
+];
 
 /// The kinds in some source text.
 #[derive(Default)]
@@ -143,7 +165,9 @@ fn translated() -> Vec<String> {
         let (_, rest) = TRANSLATOR.split_once(start).unwrap();
         rest.split_once(end).unwrap().0.lines()
     };
-    let methods = lines_between("const METHODS", "];").filter_map(|row| row.split('"').nth(1));
+    let methods = lines_between("const METHODS", "];")
+        .chain(lines_between("const SOURCES", "fn find"))
+        .filter_map(|row| row.split('"').nth(1));
     let arms =
         lines_between("fn invocation", "_ => refuse").filter(|line| line.trim().starts_with('"'));
     let macros = arms.flat_map(|arm| arm.split('"').skip(1).step_by(2));

@@ -45,6 +45,8 @@ const LAYOUTS: [Layout; 9] = [
     (GLOBAL, GLOBAL, USER),
 ];
 const ROTATED: usize = 5;
+/// The default seeds that repeat the forms of memory. They take one layout each, to save time.
+const SECOND_ROUND: std::ops::Range<u64> = 58..82;
 /// The inputs for each program.
 const RUNS: u64 = 12;
 /// Where `r` lies in the memory of the kernel and of the process.
@@ -204,37 +206,23 @@ impl Case {
     }
 }
 
-/// The verifier allows no computed address in the context. Of the kernel's memory, building lets a
-/// variable refer only to structs of the kernel.
-fn is_supported(form: &str, layout: Layout) -> bool {
-    !matches!(
-        (form, layout.2),
-        ("index" | "get" | "loop" | "loop over rows", CONTEXT)
-            | (
-                "reference from a match" | "reference in a variable",
-                CONTEXT | KERNEL
-            )
-    )
-}
-
 /// The programs that build. A few need more stack than there is.
 pub(crate) static PROGRAMS: LazyLock<Vec<(&Case, Layout, Program)>> = LazyLock::new(|| {
     let (mut built, mut too_large) = (Vec::new(), 0);
     for case in FORMS {
         let turn = case.seed as usize % ROTATED;
-        let layouts = if case.may_panic {
+        let layouts = if case.may_panic || SECOND_ROUND.contains(&case.seed) {
             &LAYOUTS[turn..=turn]
         } else {
             &LAYOUTS
         };
         for &layout in layouts {
-            if !case.forms().all(|form| is_supported(form, layout)) {
-                continue;
-            }
             match (case.build)(layout, random(case.seed)) {
                 Ok(program) => built.push((case, layout, program)),
                 Err(error) if matches!(error.kind, BuildErrorKind::StackOverflow { .. }) => {
-                    too_large += 1
+                    let forms: Vec<_> = case.forms().collect();
+println!("seed {}, layout {layout:?}, {forms:?}: {error}", case.seed);
+too_large += 1
                 }
                 Err(error) => panic!("{}", case.report(layout, &error.to_string())),
             }
@@ -277,9 +265,9 @@ fn references_agree_with_rustc_on_the_interpreter() {
     assert!(problems.is_empty(), "{problems}");
 }
 
-/// Linux has no test runs of tracepoint programs.
+/// Linux has no test runs of tracepoint programs, so those are only loaded.
 #[test]
-fn references_of_xdp_programs_agree_with_rustc_on_linux() {
+fn references_load_and_agree_with_rustc_in_the_kernel() {
     if !electrode_testkit::require_root() {
         return;
     }
@@ -287,12 +275,15 @@ fn references_of_xdp_programs_agree_with_rustc_on_linux() {
     loader
         .btf(None)
         .verifier_log_level(aya::VerifierLogLevel::STATS);
-    let programs = PROGRAMS
-        .iter()
-        .filter(|(.., program)| program.kind == ProgramKind::Xdp);
-    let problems = programs.filter_map(|(case, layout, program)| {
+    let problems = PROGRAMS.iter().filter_map(|(case, layout, program)| {
         let object = Object::new("GPL").program(program.clone());
         let mut ebpf = loader.load(&object.to_elf().unwrap()).unwrap();
+        if let Some(aya::programs::Program::TracePoint(traced)) = ebpf.program_mut("entry") {
+            return traced
+                .load()
+                .err()
+                .map(|error| case.report(*layout, &error.to_string()));
+        }
         let loaded: &mut aya::programs::Xdp =
             ebpf.program_mut("entry").unwrap().try_into().unwrap();
         if let Err(error) = loaded.load() {
@@ -334,7 +325,7 @@ fn each_form_is_built_and_each_form_of_memory_for_each_layout() {
     let wanted = names(include_str!("../../generator/memory.txt"))
         .flat_map(|name| LAYOUTS.map(|layout| (name, layout)));
     let missing: Vec<_> = wanted
-        .filter(|&(name, layout)| is_supported(name, layout) && !built.contains(&(name, layout)))
+        .filter(|&(name, layout)| !built.contains(&(name, layout)))
         .collect();
     assert_eq!(missing, []);
 }

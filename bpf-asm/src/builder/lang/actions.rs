@@ -1,0 +1,135 @@
+//! Helpers for checksums, redirects, slices and call stacks. One that gives a `bool` gives false if it fails.
+
+use super::bridge::{Lift, Lower};
+use super::callee::{Bpf, Code, native};
+use super::hooks::Ctx;
+use super::invocations::Gives::{Integer, Natural, Success, SuccessUnlessEmpty};
+use super::invocations::Pass::{Constant, Context, Input, Number, Output};
+use super::invocations::helpers;
+use super::types::{Be16, Data, Typed};
+use crate::builder::{Kind, SockOps, Tc, Xdp};
+use crate::helper;
+use crate::program::ProgramKind;
+
+/// For `l4_csum_replace`: the changed field is in the pseudo-header, as an IP address is.
+pub const BPF_F_PSEUDO_HDR: u64 = 1 << 4;
+/// For `l4_csum_replace` of UDP: a checksum of 0 means "none", and stays.
+pub const BPF_F_MARK_MANGLED_0: u64 = 1 << 5;
+
+helpers! {
+    /// The verdict that sends the packet out of an interface. At TC, `BPF_F_INGRESS` sends it in instead.
+    fn redirect[] use[](interface: u32, flags: u64) -> u32
+        = helper::REDIRECT, [Number(interface), Number(flags)] => Integer(u32::TY);
+    /// At TC ingress: the verdict that passes the packet to the other end of a veth pair.
+    fn redirect_peer[] use[](interface: u32) -> u32
+        = helper::REDIRECT_PEER, [Number(interface), Constant(0)] => Integer(u32::TY);
+    /// At TC: the verdict that sends the packet out of an interface, to the neighbour from the routing table.
+    fn redirect_neigh[] use[](interface: u32) -> u32
+        = helper::REDIRECT_NEIGH, [Number(interface), Constant(0), Constant(0), Constant(0)] => Integer(u32::TY);
+    /// Takes the bytes `from` out of a ones' complement sum, and adds the bytes `to`. Both lengths have to be multiples
+    /// of 4, and at most 512 together. [`csum_fold`] makes a checksum of the result.
+    fn csum_diff[] use[](from: &[u8], to: &[u8], sum: u32) -> u32
+        = helper::CSUM_DIFF, [Input(from), Input(to), Number(sum)] => Integer(u32::TY);
+    /// Fills a slice from the kernel's memory. Gives false, and zeros, if that can't be read.
+    fn read_kernel_slice[] use[](into: &mut [u8], address: u64) -> bool
+        = helper::PROBE_READ_KERNEL, [Output(into), Number(address)] => Success;
+    /// Sends a signal to the current process.
+    fn send_signal[] use[](signal: u32) -> bool = helper::SEND_SIGNAL, [Number(signal)] => Success;
+}
+
+/// Fills a slice from the current process's memory. Gives false, and zeros, if that can't be read.
+pub fn read_user_slice(_into: &mut [u8], _address: u64) -> Bpf<bool, impl Code + use<>> {
+    native!(|writer, into, address| {
+        let number = if writer.body.is_sleepable() {
+            helper::COPY_FROM_USER
+        } else {
+            helper::PROBE_READ_USER
+        };
+        writer.invoke(number, &[Output(into), Number(address)], Success)
+    })
+}
+
+/// The Internet checksum for a sum of [`csum_diff`]. Store it in a `u16` field, without a byte swap.
+pub fn csum_fold(_sum: u32) -> Bpf<u16, impl Code> {
+    native!(|writer, sum| {
+        let sum = u32::lower(writer, sum);
+        let half = (sum & 0xffffu32) + (sum >> 16u32);
+        Lift::<u16>::lift((!(half + (half >> 16u32))).cast::<u16>(), writer)
+    })
+}
+
+impl<K: Kind> Ctx<K> {
+    /// Fills a slice from the packet, also from its fragments. Gives false if the packet is too short.
+    pub fn load_slice(&self, _offset: u32, _into: &mut [u8]) -> Bpf<bool, impl Code + use<K>> {
+        native!(|writer, _, offset, into| {
+            let is_xdp = writer.body.session.borrow().kind == Some(ProgramKind::Xdp);
+            let number = if is_xdp {
+                helper::XDP_LOAD_BYTES
+            } else {
+                helper::SKB_LOAD_BYTES
+            };
+            writer.invoke(
+                number,
+                &[Context, Number(offset), Output(into)],
+                SuccessUnlessEmpty,
+            )
+        })
+    }
+
+    helpers! {
+        /// Writes the return addresses of the call stack, the innermost first, and gives their size in bytes. `flags`
+        /// is 0 or `BPF_F_USER_STACK`.
+        fn stack_addresses[] use[K]([&self] as _, into: &mut [u64], flags: u64) -> Option<usize>
+            = helper::GET_STACK, [Context, Output(into), Number(flags)] => Natural(usize::TY);
+        /// The number that the loader passed when it attached the program.
+        fn attach_cookie[] use[K]([&self] as _,) -> u64 = helper::GET_ATTACH_COOKIE, [Context] => Integer(u64::TY);
+        /// A unique number for the context's socket.
+        fn socket_cookie[] use[K]([&self] as _,) -> u64 = helper::GET_SOCKET_COOKIE, [Context] => Integer(u64::TY);
+        /// Looks up a route. `query` is a `struct bpf_fib_lookup`. Gives 0, a `BPF_FIB_LKUP_RET_*` or a negative error.
+        fn fib_lookup[Q: Data] use[K, Q]([&self] as _, query: &mut Q, flags: u32) -> i32
+            = helper::FIB_LOOKUP, [Context, Output(query), Number(flags)] => Integer(i32::TY);
+    }
+}
+
+impl Ctx<Xdp> {
+    helpers! {
+        /// Copies bytes into the packet, also into its fragments.
+        fn store_slice[] use[]([&mut self] as _, offset: u32, from: &[u8]) -> bool
+            = helper::XDP_STORE_BYTES, [Context, Number(offset), Input(from)] => SuccessUnlessEmpty;
+    }
+}
+
+impl Ctx<Tc> {
+    helpers! {
+        /// Copies bytes into the packet, also into its fragments.
+        fn store_slice[] use[]([&mut self] as _, offset: u32, from: &[u8]) -> bool
+            = helper::SKB_STORE_BYTES, [Context, Number(offset), Input(from), Constant(0)] => SuccessUnlessEmpty;
+        /// Corrects the IP checksum at an offset, after a field of `size` 2 or 4 has changed. Both numbers are in network
+        /// byte order. With a `size` of 0, `from` is 0 and `to` is a result of [`csum_diff`].
+        fn l3_csum_replace[] use[]([&mut self] as _, offset: usize, from: u64, to: u64, size: u64) -> bool
+            = helper::L3_CSUM_REPLACE, [Context, Number(offset), Number(from), Number(to), Number(size)] => Success;
+        /// The same for TCP and UDP, also with checksum offload. `flags` is the size, with [`BPF_F_PSEUDO_HDR`] and
+        /// [`BPF_F_MARK_MANGLED_0`].
+        fn l4_csum_replace[] use[]([&mut self] as _, offset: usize, from: u64, to: u64, flags: u64) -> bool
+            = helper::L4_CSUM_REPLACE, [Context, Number(offset), Number(from), Number(to), Number(flags)] => Success;
+        /// Sends a copy of the packet out of an interface, or in with `BPF_F_INGRESS`.
+        fn clone_redirect[] use[]([&mut self] as _, interface: u32, flags: u64) -> bool
+            = helper::CLONE_REDIRECT, [Context, Number(interface), Number(flags)] => Success;
+        /// Grows or shrinks the room after the network header (`mode` 0) or the MAC header (1).
+        fn adjust_room[] use[]([&mut self] as _, bytes: i32, mode: u32, flags: u64) -> bool
+            = helper::SKB_ADJUST_ROOM, [Context, Number(bytes), Number(mode), Number(flags)] => Success;
+        /// Adds a VLAN tag.
+        fn vlan_push[] use[]([&mut self] as _, protocol: Be16, tci: u16) -> bool
+            = helper::SKB_VLAN_PUSH, [Context, Number(protocol), Number(tci)] => Success;
+        /// Removes the outer VLAN tag.
+        fn vlan_pop[] use[]([&mut self] as _,) -> bool = helper::SKB_VLAN_POP, [Context] => Success;
+    }
+}
+
+impl Ctx<SockOps> {
+    helpers! {
+        /// Chooses the further events for which the kernel calls the program: `BPF_SOCK_OPS_*_CB_FLAG`.
+        fn set_callbacks[] use[]([&self] as _, flags: u32) -> bool
+            = helper::SOCK_OPS_CB_FLAGS_SET, [Context, Number(flags)] => Success;
+    }
+}

@@ -1,0 +1,93 @@
+//! Log messages are those of `format!`, and reach the `log` crate.
+
+use std::sync::Mutex;
+
+use bpf_asm::harness::Harness;
+use bpf_asm::lang::*;
+
+#[program(Xdp, otherwise = XDP_DROP)]
+fn logs(ctx: &Ctx<Xdp>) -> u32 {
+    let (bytes, n) = (&*ctx.bytes(), *ctx.packet::<i16>(0)?);
+    error!(
+        &ctx,
+        "{{{n}}} {n:x} {n:#010X} {n:7} {n:07} {n:#b} {} {:?}",
+        n < 0,
+        n as u64
+    );
+    warn!(
+        "{:i} {:i} {:i} {:mac}",
+        ctx.packet::<Be32>(0)?,
+        0x7f00_0001u32,
+        [0u8; 16],
+        bytes[..6]
+    );
+    info!(
+        "{} {:x} {:?}",
+        b"a\n\0b",
+        bytes[..2],
+        &bytes[..(n & 3) as usize]
+    );
+    debug!("{}", bytes[2..]);
+    trace!("");
+    XDP_PASS
+}
+
+fn packet() -> Vec<u8> {
+    [&[0xfe, 0xff][..], &[b'a'; 200]].concat()
+}
+
+#[test]
+fn messages_are_formatted_in_user_space() {
+    let n = -2i16;
+    let expected = [
+        format!(
+            "ERROR {{{n}}} {n:x} {n:#010X} {n:7} {n:07} {n:#b} true {}",
+            n as u64
+        ),
+        "WARN 254.255.97.97 127.0.0.1 :: fe:ff:61:61:61:61".to_owned(),
+        "INFO a\\n feff [254, 255]".to_owned(),
+        format!("DEBUG {}", "a".repeat(128)),
+        "TRACE ".to_owned(),
+    ];
+    let check = |mut reader: LogReader| {
+        let records = std::iter::from_fn(|| reader.receive().unwrap());
+        assert_eq!(
+            records
+                .map(|record| format!("{} {}", record.level, record.text))
+                .collect::<Vec<_>>(),
+            expected
+        );
+    };
+    let harness = Harness::new([logs().unwrap()]).unwrap();
+    harness.xdp("logs", packet()).unwrap();
+    check(LogReader::open(&harness).unwrap());
+    if electrode_testkit::require_root() {
+        let mut ebpf = crate::hooks::load::load(&logs().unwrap()).unwrap();
+        super::in_kernel(&mut ebpf, "logs", &packet());
+        check(LogReader::open(&ebpf).unwrap());
+    }
+}
+
+#[test]
+fn the_logger_gets_the_enabled_levels_with_their_place() {
+    struct Lines(Mutex<Vec<u32>>);
+    impl log::Log for Lines {
+        fn enabled(&self, metadata: &log::Metadata<'_>) -> bool {
+            metadata.target() == module_path!()
+        }
+        fn log(&self, record: &log::Record<'_>) {
+            self.0
+                .lock()
+                .unwrap()
+                .extend(record.line().filter(|_| self.enabled(record.metadata())));
+        }
+        fn flush(&self) {}
+    }
+    static LINES: Lines = Lines(Mutex::new(Vec::new()));
+    log::set_logger(&LINES).unwrap();
+    log::set_max_level(log::LevelFilter::Error);
+    let harness = Harness::new([logs().unwrap()]).unwrap();
+    harness.xdp("logs", packet()).unwrap();
+    LogReader::open(&harness).unwrap().flush().unwrap();
+    assert_eq!(*LINES.0.lock().unwrap(), [11]);
+}
