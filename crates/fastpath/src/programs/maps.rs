@@ -1,6 +1,6 @@
 //! The maps, and the ways out of a program, each of which has a counter.
 
-use bpf_asm::builder::{Field, ProgArray};
+use bpf_asm::builder::Field;
 use bpf_asm::lang::*;
 
 use crate::abi::delegation::{Delegated, Scratch};
@@ -83,8 +83,7 @@ impl Shared {
     /// The block of a generation. No program writes blocks, so the reference may outlast the borrow.
     #[function]
     pub(super) fn block_of(&self, generation: u64) -> &'static Block {
-        let block = &self.blocks[generation as usize & 1];
-        builder!(|block: &Block| -> &'static Block { block })
+        reborrow_from_map(&self.blocks[generation as usize & 1])
     }
 }
 
