@@ -18,12 +18,16 @@ impl<'d> Reader<'d> {
             .filter(|name| !name.is_empty())
     }
 
+    fn named(&self, name: &str) -> impl Iterator<Item = &Record<'d>> {
+        let all = self.records.iter().filter(|it| Self::is_composite(it));
+        all.filter(move |it| !name.is_empty() && self.string(it.name) == name)
+    }
+
     /// The fields of the structs and unions of this name, with the numbers of their types. Those of
     /// an anonymous member count as their own.
     pub(crate) fn fields(&self, name: &str) -> Option<Vec<(&'d str, u32)>> {
-        let is_it = |it: &&Record<'d>| Self::is_composite(it) && self.string(it.name) == name;
-        let mut named = self.records.iter().filter(is_it).peekable();
-        named.peek().filter(|_| !name.is_empty())?;
+        let mut named = self.named(name).peekable();
+        named.peek()?;
         let mut fields = Vec::new();
         named.for_each(|record| self.add_fields(record, MAX_DEPTH, &mut fields));
         Some(fields)
@@ -140,7 +144,10 @@ impl<'d> Reader<'d> {
                     suggestion(name, self.structs())
                 )
             };
-            let fields = self.fields(name).ok_or_else(missing)?;
+            // Of several structs with one name, libbpf takes the fields of only one.
+            let largest = self.named(name).max_by_key(|record| record.rest.len());
+            let mut fields = Vec::new();
+            self.add_fields(largest.ok_or_else(missing)?, MAX_DEPTH, &mut fields);
             for (_, ty) in &fields {
                 let mut contained = Vec::new();
                 self.rust_type(*ty, &|_| false, &mut contained);

@@ -390,6 +390,10 @@ impl Writer<'_> {
                 if body.max(index) > last {
                     check_at_most(body, index, last, || missing(self));
                 }
+                // The verifier adds only a bounded number to a pointer.
+                if foreign.access == Access::Known {
+                    index = self.shown(index, Operand::Const(last))?;
+                }
                 return Some(Place::Foreign(self.foreign_element(*foreign, ty, index)));
             }
             _ => {}

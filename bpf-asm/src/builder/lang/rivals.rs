@@ -19,6 +19,7 @@ macro_rules! methods {
             $(fn $name(self) {})*
         }
 
+        #[allow(clippy::wrong_self_convention)]
         impl No {
             $(pub fn $name(self) {})*
         }
