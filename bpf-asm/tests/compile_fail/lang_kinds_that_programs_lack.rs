@@ -16,7 +16,7 @@ use bpf_asm::lang::*;
 #[function] fn o() { c"a"; } // Lit::CStr
 #[function] fn p() { 'a'; } // Lit::Char
 #[function] fn q() { 1.5; } // Lit::Float
-#[function] fn r() { "a"; } // Lit::Str
+#[function] fn r() { "a"; } // string as a value
 #[function] fn s(mut x: u8) { [x] = [1]; } // assignment to an array
 #[function] fn t() { let x; } // let without a value
 #[function] fn u() { let ref x = 1; } // ref binding

@@ -60,6 +60,7 @@ const VARIETIES: &[&str] = &[
     "move closure",
     "return in a closure",
     "kept range",
+    "string as a value",
     "own macro",
     "const fn",
     "other adapter",
