@@ -2,9 +2,12 @@
 
 pub(crate) mod clocks;
 pub(crate) mod created;
+pub(crate) mod defrag;
+pub(crate) mod element;
 pub(crate) mod footprint;
 pub(crate) mod history;
 pub(crate) mod keyspace;
+pub(crate) mod numbered;
 pub(crate) mod schedule;
 pub(crate) mod tree;
 pub(crate) mod value;

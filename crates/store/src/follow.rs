@@ -9,7 +9,7 @@ use crate::Kv;
 use crate::commands::Access;
 use crate::commands::call::{Call, Done, Failure};
 use crate::data::keyspace::{INTERNAL, Keyspace};
-use crate::data::value::Value;
+use crate::data::value::{Value, ValueRef};
 use crate::level;
 use crate::rdb::libraries;
 
@@ -47,8 +47,8 @@ pub fn read_refusal(text: &str) -> Option<(usize, &str)> {
 }
 
 fn position(space: &Keyspace) -> &[u8] {
-    match space.database(INTERNAL).stored(KEY).map(|it| &it.value) {
-        Some(Value::String(position)) => position,
+    match space.database(INTERNAL).stored(KEY).map(|it| it.value) {
+        Some(ValueRef::String(position, _)) => position,
         _ => b"",
     }
 }

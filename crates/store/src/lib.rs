@@ -26,6 +26,7 @@ pub mod settings;
 pub mod users;
 pub mod watch;
 
+pub use data::defrag::Pass as Defragmentation;
 pub use electrode_store_api::{
     Compare, KvOp, KvResult, KvTxn, TxnResult, answer, kv, level, pipeline, slot,
 };

@@ -6,7 +6,7 @@ use std::str::FromStr;
 use electrode_vr::{OpNumber, StoredSettings};
 
 use crate::data::keyspace::{INTERNAL, Keyspace};
-use crate::data::value::Value;
+use crate::data::value::ValueRef;
 use crate::exec::quota::Quota;
 use crate::{Kv, Policy};
 
@@ -43,8 +43,8 @@ pub(crate) struct Settings {
 }
 
 pub(crate) fn field<'a>(space: &'a Keyspace, key: &[u8], name: &str) -> Option<&'a str> {
-    match &space.database(INTERNAL).stored(key)?.value {
-        Value::Hash(hash) => str::from_utf8(hash.value(name.as_bytes())?).ok(),
+    match space.database(INTERNAL).stored(key)?.value {
+        ValueRef::Hash(hash) => str::from_utf8(hash.value(name.as_bytes())?.text()).ok(),
         _ => None,
     }
 }
@@ -55,11 +55,13 @@ pub(crate) fn fields<'a>(
     key: &[u8],
 ) -> impl Iterator<Item = (&'a [u8], &'a [u8])> {
     let entry = space.database(INTERNAL).stored(key);
-    let hash = entry.and_then(|entry| match &entry.value {
-        Value::Hash(hash) => Some(hash.fields().iter()),
+    let hash = entry.and_then(|entry| match entry.value {
+        ValueRef::Hash(hash) => Some(hash.fields().iter()),
         _ => None,
     });
-    hash.into_iter().flatten()
+    hash.into_iter()
+        .flatten()
+        .map(|(field, value)| (field.text(), value.text()))
 }
 
 pub(crate) fn version(space: &Keyspace) -> Option<u64> {

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use electrode_store::batch::{Commands, Header, Kind, Marks, Unit};
 use electrode_store::watch::{Event, Wanted};
-use electrode_store::{Kv, level};
+use electrode_store::{Compare, Kv, KvOp, KvTxn, level};
 use electrode_test_commands::{Random, Workload, all_shapes};
 use electrode_vr::{ClientId, Context, OpNumber, SplitMix64, StateMachine as _, UnixTime};
 
@@ -38,6 +38,9 @@ struct Counting;
 
 static USED: AtomicUsize = AtomicUsize::new(0);
 static PEAK: AtomicUsize = AtomicUsize::new(0);
+
+/// The tests share those counters.
+static ALONE: std::sync::Mutex<()> = std::sync::Mutex::new(());
 
 fn take(bytes: usize) -> bool {
     let used = USED.fetch_add(bytes, Relaxed) + bytes;
@@ -160,6 +163,7 @@ fn check(kv: &Kv, words: &[String]) {
 
 #[test]
 fn no_command_takes_much_more_memory_than_it_returns_and_stores() {
+    let _alone = ALONE.lock();
     let (mut kv, mut random) = (store(), Random(SplitMix64(1)));
     let mut workload = Workload::new(0, 0);
     for shape in all_shapes() {
@@ -196,4 +200,42 @@ fn no_command_takes_much_more_memory_than_it_returns_and_stores() {
     ] {
         check(&kv, &words(&line));
     }
+}
+
+#[test]
+fn no_read_leaves_a_copy_of_a_string_in_chunks() {
+    const BYTES: usize = 200_000;
+    let (_alone, mut kv) = (ALONE.lock(), Kv::default());
+    execute(&mut kv, &words(&format!("setrange s1 {BYTES} x")));
+    execute(&mut kv, &words("rpush l 1 1"));
+    let (key, prefix, expected, used) = (b"s1", b"s", None, USED.load(Relaxed));
+    for read in [
+        KvOp::Get { key },
+        KvOp::Scan {
+            prefix,
+            after: None,
+            limit: 9,
+        },
+        KvOp::Changes {
+            prefix,
+            after: Some(0),
+        },
+    ] {
+        assert!(kv.read(&read.encode()).unwrap().len() > BYTES);
+    }
+    assert!(execute(&mut kv, &words("sort l by s* alpha get s*")) > 2 * BYTES);
+    let swap = KvOp::CompareAndSwap {
+        key,
+        expected,
+        new: b"",
+    };
+    let context = Context::new(OpNumber(1), ClientId(1), UnixTime(1)).at_level(level::LATEST);
+    assert!(kv.apply(&context, &swap.encode()).len() > BYTES);
+    let txn = KvTxn {
+        compares: vec![Compare { key, expected }],
+        success: vec![swap],
+        failure: Vec::new(),
+    };
+    kv.apply(&context, &txn.encode());
+    assert!(USED.load(Relaxed) < used + BYTES / 2);
 }

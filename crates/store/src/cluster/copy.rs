@@ -17,10 +17,10 @@ use super::patch::Patch;
 use super::{Op, Ranges, Seal, Size};
 use crate::Kv;
 use crate::batch::commands::{put_bytes, take_bytes};
-use crate::data::footprint::footprint;
-use crate::data::keyspace::{Entry, first_of_slot};
-use crate::data::tree::Item as _;
-use crate::data::value::{ShortBytes, Text, Value};
+
+use crate::data::keyspace::{Entry, OwnedEntry, first_of_slot};
+
+use crate::data::value::{ShortBytes, Text, Value, ValueRef};
 use crate::exec::snapshot;
 use crate::kv::MAX_REDIS_VALUE_BYTES;
 use crate::slot::slot_of;
@@ -85,11 +85,11 @@ pub struct Copier {
     round: VecDeque<ShortBytes>,
     changed: BTreeSet<ShortBytes>,
     /// A key of which so many bytes were sent.
-    open: Option<(Entry, u64)>,
+    open: Option<(OwnedEntry, u64)>,
     /// The same for a key whose changes are sent.
-    patched: Option<(Entry, Patch)>,
+    patched: Option<(OwnedEntry, Patch)>,
     /// The large keys as the target has them; `None`: it takes no patches.
-    sent: Option<BTreeMap<ShortBytes, Entry>>,
+    sent: Option<BTreeMap<ShortBytes, OwnedEntry>>,
     /// A batch with a very long string or element, of which so many bytes were sent.
     long: Option<(Vec<u8>, usize)>,
     has_deadlines: bool,
@@ -106,23 +106,22 @@ impl Kv {
     #[must_use]
     pub fn size_of(&self, slots: &Ranges) -> Size {
         let keys = slots.iter().flat_map(|range| self.space.names_in(range));
-        let entries = keys.filter_map(|key| self.space.database(0).stored(key.as_ref()));
+        let entries = keys.filter_map(|key| self.space.database(0).stored(key));
         entries.fold(Size::default(), |sum, entry| Size {
             bytes: sum.bytes + entry.bytes(),
-            footprint: sum.footprint + footprint(entry),
+            footprint: sum.footprint + self.space.estimate().of(&entry),
         })
     }
 }
 
 /// A consumer of a stream changes it without a new version.
-fn is_same(old: &Entry, new: &Entry) -> bool {
+fn is_same(old: Entry<'_>, new: Entry<'_>) -> bool {
     old.version == new.version
-        && (matches!(old.value, Value::String(_)) || old.value.digest() == new.value.digest())
+        && (matches!(old.value, ValueRef::String(..)) || old.value.digest() == new.value.digest())
 }
 
 /// The target may have a level below 4, so a string that such a group can hold goes in one piece.
-fn as_sent(entry: &Entry) -> Entry {
-    let mut entry = entry.clone();
+fn as_sent(mut entry: OwnedEntry) -> OwnedEntry {
     if let Some(text @ Text::Chunked(_)) = entry
         .value
         .text()
@@ -171,9 +170,9 @@ impl Copier {
         let before = std::mem::replace(&mut self.seen, store.clone());
         let (old, new) = (before.space.database(0), store.space.database(0));
         (old.entries()).compare(new.entries(), COMPARED, is_same, |entry| {
-            let is_taken = |cursor| new.names().order_of(&entry.key) < cursor;
-            if self.slots.contains(slot_of(&entry.key)) && self.cursor.is_none_or(is_taken) {
-                self.changed.insert(entry.key.clone());
+            let is_taken = |cursor| new.names().order_of(entry.key) < cursor;
+            if self.slots.contains(slot_of(entry.key)) && self.cursor.is_none_or(is_taken) {
+                self.changed.insert(entry.key.into());
             }
         })
     }
@@ -238,7 +237,7 @@ impl Copier {
                 stored.is_some_and(|it| it.expires != 0 || it.value.deadlines().is_some());
             let known = self.sent.as_mut().and_then(|sent| sent.remove(&key));
             match stored.filter(|it| !it.has_expired(space.clocks())) {
-                Some(entry) => self.begin_key(entry.clone(), known),
+                Some(entry) => self.begin_key(entry.owned(), known),
                 None => {
                     let (key, form, expires, records) = (&key, FIRST, 0, &[]);
                     Chunk {
@@ -255,26 +254,28 @@ impl Copier {
     }
 
     /// `known` is the key as the target has got it.
-    fn begin_key(&mut self, entry: Entry, known: Option<Entry>) {
+    fn begin_key(&mut self, entry: OwnedEntry, known: Option<OwnedEntry>) {
         let Some(sent) = &mut self.sent else {
-            self.open = Some((as_sent(&entry), 0));
+            self.open = Some((as_sent(entry), 0));
             return;
         };
-        if !matches!(entry.value, Value::String(_)) && entry.bytes() > self.batch_bytes as u64 / 8 {
+        if !matches!(entry.value, Value::String(_))
+            && entry.view().bytes() > self.batch_bytes as u64 / 8
+        {
             sent.insert(entry.key.clone(), entry.clone());
         }
         let now = self.seen.space.clocks();
         let soon = now.at(now.wall + MARGIN, self.seen.elapsed() + MARGIN);
-        let known = known.filter(|it| !it.has_expired(soon));
-        match known.and_then(|it| Patch::between(it.value, &entry.value)) {
+        let known = known.filter(|it| !it.view().has_expired(soon));
+        match known.and_then(|it| Patch::between(it.value, entry.value.view())) {
             Some(patch) => self.patched = Some((entry, patch)),
             None => self.open = Some((entry, 0)),
         }
     }
 
     /// Returns whether those were the key's last.
-    fn put_edits(&mut self, entry: Entry, mut patch: Patch, out: &mut Vec<u8>) -> bool {
-        let (records, is_last) = patch.next(&entry.value, self.batch_bytes / 2);
+    fn put_edits(&mut self, entry: OwnedEntry, mut patch: Patch, out: &mut Vec<u8>) -> bool {
+        let (records, is_last) = patch.next(entry.value.view(), self.batch_bytes / 2);
         let chunk = Chunk {
             key: &entry.key,
             form: PATCH,
@@ -286,10 +287,10 @@ impl Copier {
         is_last
     }
 
-    fn put_chunk(&mut self, entry: Entry, sent: u64, out: &mut Vec<u8>) {
-        let records = snapshot::whole_records(&entry, sent, self.batch_bytes / 2);
+    fn put_chunk(&mut self, entry: OwnedEntry, sent: u64, out: &mut Vec<u8>) {
+        let records = snapshot::whole_records(&entry.view(), sent, self.batch_bytes / 2);
         let end = sent + records.len() as u64;
-        let is_last = end == entry.bytes();
+        let is_last = end == entry.view().bytes();
         let chunk = Chunk {
             key: &entry.key,
             form: if sent == 0 { FIRST } else { LATER },
@@ -307,14 +308,14 @@ impl Copier {
         for range in self.slots.iter() {
             let start = cursor.max(first_of_slot(*range.start()));
             let keys = names.starting_at(start);
-            for key in keys.take_while(|key| slot_of(key.as_ref()) <= *range.end()) {
+            for key in keys.take_while(|key| slot_of(key) <= *range.end()) {
                 // Keys that the cursor can't tell apart stay together.
-                let order = names.order_of(key.as_ref());
+                let order = names.order_of(key);
                 if last.replace(order) != Some(order) && self.round.len() >= STRIDE {
                     self.cursor = Some(order);
                     return self.round.pop_front();
                 }
-                self.round.push_back(key.as_ref().into());
+                self.round.push_back(key.into());
             }
         }
         self.round.pop_front()

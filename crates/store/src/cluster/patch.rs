@@ -8,8 +8,8 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 
 use crate::answer::as_bytes;
-use crate::data::tree::{Item, Tree};
-use crate::data::value::{CHUNK, End, Hash, List, Row, Rows, Score, Text, Value};
+use crate::data::tree::{Row, Tree};
+use crate::data::value::{CHUNK, End, HashRef, List, ListRef, Rows, Score, Text, Value, ValueRef};
 use crate::pipeline::{put, take};
 
 /// One call compares at most so many elements, or so many chunks of a string: about 2 ms.
@@ -63,7 +63,7 @@ fn trees<'a, T: Row>(old: Rows<'a, T>, new: Rows<'a, T>) -> Option<[&'a Tree<T>;
 }
 
 /// `None`: the lists share nothing, or differ in too many places.
-fn steps_between(old: &List, new: &List) -> Option<VecDeque<Step>> {
+fn steps_between(old: ListRef<'_>, new: ListRef<'_>) -> Option<VecDeque<Step>> {
     let [old_tree, new_tree] = trees(old.elements(), new.elements())?;
     let shared = old_tree.shared_runs(new_tree);
     let ([first, ..], [.., last]) = (&shared[..], &shared[..]) else {
@@ -99,21 +99,25 @@ fn steps_between(old: &List, new: &List) -> Option<VecDeque<Step>> {
     (shifts <= SHIFTS).then_some(steps)
 }
 
-fn put_field<'a>(hash: &'a Hash, field: &'a [u8]) -> Option<Edit<'a>> {
-    Some(Edit::Put(field, hash.value(field)?, hash.deadline(field)))
+/// Returns whether the hash has the field.
+fn put_field(hash: HashRef<'_>, field: &[u8], out: &mut Output) -> bool {
+    let put = |value: &[u8]| out.push(&Edit::Put(field, value, hash.deadline(field)));
+    hash.value(field).as_deref().map(put).is_some()
 }
 
 impl Patch {
     /// `None`: the new value has to be sent whole.
-    pub(super) fn between(old: Value, new: &Value) -> Option<Patch> {
+    pub(super) fn between(old: Value, new: ValueRef<'_>) -> Option<Patch> {
         let mut steps = VecDeque::new();
-        match (&old, new) {
-            (Value::Set(old), Value::Set(new)) => _ = trees(old.members(), new.members())?,
-            (Value::Hash(old), Value::Hash(new)) => _ = trees(old.fields(), new.fields())?,
-            (Value::Sorted(old), Value::Sorted(new)) => _ = trees(old.members(), new.members())?,
-            (Value::Stream(_), Value::Stream(_)) => {}
-            (Value::Chunked(old), Value::Chunked(new)) if old.len() <= new.len() => {}
-            (Value::List(old), Value::List(new)) => steps = steps_between(old, new)?,
+        match (old.view(), new) {
+            (ValueRef::Set(old), ValueRef::Set(new)) => _ = trees(old.members(), new.members())?,
+            (ValueRef::Hash(old), ValueRef::Hash(new)) => _ = trees(old.fields(), new.fields())?,
+            (ValueRef::Sorted(old), ValueRef::Sorted(new)) => {
+                _ = trees(old.members(), new.members())?
+            }
+            (ValueRef::Stream(_), ValueRef::Stream(_)) => {}
+            (ValueRef::Chunked(old), ValueRef::Chunked(new)) if old.len() <= new.len() => {}
+            (ValueRef::List(old), ValueRef::List(new)) => steps = steps_between(old, new)?,
             _ => return None,
         }
         Some(Patch {
@@ -126,71 +130,56 @@ impl Patch {
     }
 
     /// The next edits, of about so many bytes, and whether they are the last.
-    pub(super) fn next(&mut self, new: &Value, bytes: usize) -> (Vec<u8>, bool) {
+    pub(super) fn next(&mut self, new: ValueRef<'_>, bytes: usize) -> (Vec<u8>, bool) {
         const CHECKED: &str = "the forms were checked";
         let (old, mut out) = (self.old.clone(), Output(Vec::new(), bytes));
-        let is_done = match (&old, new) {
-            (Value::Set(old), Value::Set(new)) => {
+        let is_done = match (old.view(), new) {
+            (ValueRef::Set(old), ValueRef::Set(new)) => {
                 let trees = trees(old.members(), new.members()).expect(CHECKED);
                 self.compare(
                     trees,
                     &mut out,
                     |_, _| true,
-                    |item, stays| {
-                        Some(if stays {
-                            Edit::Put(item.view(), &[], 0)
-                        } else {
-                            Edit::Remove(item.view())
-                        })
-                    },
+                    |member, stays, out| out.put_or_remove(stays, &member, &[], 0),
                 )
             }
-            (Value::Sorted(old), Value::Sorted(new)) => {
+            (ValueRef::Sorted(old), ValueRef::Sorted(new)) => {
                 let trees = trees(old.members(), new.members()).expect(CHECKED);
                 self.compare(
                     trees,
                     &mut out,
-                    |one, other| one.view().score == other.view().score,
-                    |item, stays| {
-                        let (member, bits) =
-                            (item.view().member, item.view().score.number().to_bits());
-                        Some(if stays {
-                            Edit::Put(member, &[], bits)
-                        } else {
-                            Edit::Remove(member)
-                        })
+                    |one, other| one.score == other.score,
+                    |rank, stays, out| {
+                        out.put_or_remove(stays, &rank.member, &[], rank.score.number().to_bits())
                     },
                 )
             }
-            (Value::Stream(old), Value::Stream(new)) => self.compare(
+            (ValueRef::Stream(old), ValueRef::Stream(new)) => self.compare(
                 [old.parts(), new.parts()],
                 &mut out,
-                PartialEq::eq,
-                |part, stays| {
-                    Some(if stays {
-                        Edit::Put(&part.key, &part.value, 0)
-                    } else {
-                        Edit::Remove(&part.key)
-                    })
+                |one, other| old.part_in(one) == new.part_in(other),
+                |row, stays, out| {
+                    let part = if stays { new } else { old }.part_in(row);
+                    out.put_or_remove(stays, &part.key(), &part.value(), 0);
                 },
             ),
-            (Value::Hash(old), Value::Hash(new)) => self.compare_hashes(old, new, &mut out),
-            (Value::Chunked(old), Value::Chunked(new)) => {
+            (ValueRef::Hash(old), ValueRef::Hash(new)) => self.compare_hashes(old, new, &mut out),
+            (ValueRef::Chunked(old), ValueRef::Chunked(new)) => {
                 self.compare_strings([Text::Chunked(old), Text::Chunked(new)], &mut out)
             }
-            (_, Value::List(new)) => self.take_steps(new, &mut out),
+            (_, ValueRef::List(new)) => self.take_steps(new, &mut out),
             _ => unreachable!("{CHECKED}"),
         };
         (out.0, is_done)
     }
 
     /// `edit` gets each item that differs, and whether the new tree has it.
-    fn compare<'a, T: Item<Key: Ord>>(
+    fn compare<'a, T: Row>(
         &mut self,
         [old, new]: [&'a Tree<T>; 2],
         out: &mut Output,
-        is_same: impl Fn(&T, &T) -> bool,
-        edit: impl Fn(&'a T, bool) -> Option<Edit<'a>>,
+        is_same: impl Fn(T::View<'a>, T::View<'a>) -> bool,
+        edit: impl Fn(T::View<'a>, bool, &mut Output),
     ) -> bool {
         loop {
             let is_done =
@@ -200,7 +189,7 @@ impl Patch {
                             self.len + usize::from(after.is_some()) - usize::from(before.is_some());
                     }
                     let item = after.or(before).expect("one of them has it");
-                    edit(item, after.is_some()).inspect(|edit| out.push(edit));
+                    edit(item, after.is_some(), out);
                     out.has_room()
                 });
             if is_done || self.len > 0 {
@@ -209,16 +198,17 @@ impl Patch {
         }
     }
 
-    fn compare_hashes(&mut self, old: &Hash, new: &Hash, out: &mut Output) -> bool {
+    fn compare_hashes(&mut self, old: HashRef<'_>, new: HashRef<'_>, out: &mut Output) -> bool {
         if !self.in_deadlines {
             let fields = trees(old.fields(), new.fields()).expect("the forms were checked");
             let is_done = self.compare(
                 fields,
                 out,
-                |one, other| one.view().1 == other.view().1,
-                |item, _| {
-                    let field = item.view().0;
-                    put_field(new, field).or(Some(Edit::Remove(field)))
+                |one, other| one.1 == other.1,
+                |(field, _), _, out| {
+                    if !put_field(new, &field, out) {
+                        out.push(&Edit::Remove(&field));
+                    }
                 },
             );
             if !is_done {
@@ -229,9 +219,14 @@ impl Patch {
         let none = Tree::default();
         let deadlines = [old, new].map(|it| it.deadlines().map_or(&none, |it| it.by_field()));
         // The field may have expired at the target, so it comes with its value.
-        self.compare(deadlines, out, PartialEq::eq, |it, _| {
-            put_field(new, &it.field)
-        })
+        self.compare(
+            deadlines,
+            out,
+            |one, other| one == other,
+            |(_, field), _, out| {
+                put_field(new, &field, out);
+            },
+        )
     }
 
     fn compare_strings(&mut self, [old, new]: [Text<'_>; 2], out: &mut Output) -> bool {
@@ -252,20 +247,25 @@ impl Patch {
         self.at[0] >= new.len()
     }
 
-    fn take_steps(&mut self, new: &List, out: &mut Output) -> bool {
+    fn take_steps(&mut self, new: ListRef<'_>, out: &mut Output) -> bool {
         let element = |at| new.elements().get(at).expect("it is in the list");
         while let Some(step) = self.steps.front_mut() {
-            let edit = match step {
+            let pushed = match step {
                 Step::Remove(range) => Some(std::mem::take(range))
                     .filter(|it| !it.is_empty())
-                    .map(Edit::RemoveAt),
-                Step::Prepend(range) => range.next_back().map(|at| Edit::InsertAt(0, element(at))),
-                Step::Set(range) => range.next().map(|at| Edit::SetAt(at, element(at))),
-                Step::Insert(range) => range.next().map(|at| Edit::InsertAt(at, element(at))),
+                    .map(|range| out.push(&Edit::RemoveAt(range))),
+                Step::Prepend(range) => range
+                    .next_back()
+                    .map(|at| out.push(&Edit::InsertAt(0, &element(at)))),
+                Step::Set(range) => range
+                    .next()
+                    .map(|at| out.push(&Edit::SetAt(at, &element(at)))),
+                Step::Insert(range) => range
+                    .next()
+                    .map(|at| out.push(&Edit::InsertAt(at, &element(at)))),
             };
-            match edit {
-                Some(edit) => out.push(&edit),
-                None => drop(self.steps.pop_front()),
+            if pushed.is_none() {
+                self.steps.pop_front();
             }
             if !out.has_room() {
                 break;
@@ -281,6 +281,14 @@ struct Output(Vec<u8>, usize);
 impl Output {
     fn push(&mut self, edit: &Edit<'_>) {
         self.0 = put(edit, std::mem::take(&mut self.0));
+    }
+
+    fn put_or_remove(&mut self, stays: bool, name: &[u8], value: &[u8], number: u64) {
+        self.push(&if stays {
+            Edit::Put(name, value, number)
+        } else {
+            Edit::Remove(name)
+        });
     }
 
     fn has_room(&self) -> bool {

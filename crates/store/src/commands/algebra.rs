@@ -4,9 +4,10 @@ use super::list_moves::counted;
 use super::{Call, Done, Failure, family};
 use crate::answer::Answer;
 use crate::command::counted_keys;
-use crate::data::footprint::{OF_SET, of_elements};
+use crate::data::element::Element;
+use crate::data::footprint::OF_SET;
 use crate::data::keyspace::Keyspace;
-use crate::data::value::{Kind, Set, hash_of};
+use crate::data::value::{Kind, Set, SetRef, hash_of};
 use crate::level;
 
 family! { Set:
@@ -35,32 +36,32 @@ fn combine<'s>(
     call: &mut Call<'_>,
     keys: &[&[u8]],
     how: Combination,
-) -> Done<Vec<&'s [u8]>> {
+) -> Done<Vec<Element<'s>>> {
     let sets = keys.iter().map(|key| space.read::<Set>(key));
-    let sets = sets.collect::<Done<Vec<Option<&Set>>>>()?;
-    let len = |set: &Option<&Set>| set.map_or(0, Set::len);
-    let spend = |call: &mut Call<'_>, set: Option<&Set>, times| {
+    let sets = sets.collect::<Done<Vec<Option<SetRef<'_>>>>>()?;
+    let len = |set: &Option<SetRef<'_>>| set.map_or(0, SetRef::len);
+    let spend = |call: &mut Call<'_>, set: Option<SetRef<'_>>, times| {
         set.map_or(Ok(()), |set| call.spend_tree(set.members(), times))
     };
-    let members = |set: Option<&'s Set>| set.into_iter().flat_map(|set| set.members().iter());
-    let has = |set: &Option<&Set>, name: &[u8]| set.is_some_and(|set| set.contains(name));
+    let members = |set: Option<SetRef<'s>>| set.into_iter().flat_map(|set| set.members().iter());
+    let has = |set: &Option<SetRef<'_>>, name: &[u8]| set.is_some_and(|set| set.contains(name));
     Ok(match how {
         Combination::Difference => {
             spend(call, sets[0], sets.len())?;
             let others = &sets[1..];
-            let alone = |name: &&[u8]| !others.iter().any(|set| has(set, name));
+            let alone = |name: &Element<'_>| !others.iter().any(|set| has(set, name));
             members(sets[0]).filter(alone).collect()
         }
         Combination::Intersection(most) => {
             let smallest = sets.iter().min_by_key(|set| len(set)).copied().flatten();
             spend(call, smallest, sets.len())?;
-            let shared = |name: &&[u8]| sets.iter().all(|set| has(set, name));
+            let shared = |name: &Element<'_>| sets.iter().all(|set| has(set, name));
             members(smallest).filter(shared).take(most).collect()
         }
         Combination::Union => {
             sets.iter().try_for_each(|set| spend(call, *set, 1))?;
             let all = sets.iter().flat_map(|set| members(*set));
-            let mut all: Vec<_> = all.map(|name| (hash_of(name), name)).collect();
+            let mut all: Vec<_> = all.map(|name| (hash_of(&name), name)).collect();
             // It merges the sets, each of which is in this order.
             all.sort();
             all.dedup();
@@ -73,7 +74,7 @@ fn answer(space: &Keyspace, call: &mut Call<'_>, how: Combination) -> Done {
     let found = combine(space, call, &call.words[1..], how)?;
     let found = super::sets::as_numbers(call, found.len(), found.iter().copied()).unwrap_or(found);
     call.items(Answer::Set, found.len())?;
-    found.into_iter().try_for_each(|name| call.bulk(name))
+    found.into_iter().try_for_each(|name| call.bulk(&name))
 }
 
 fn sdiff(space: &Keyspace, call: &mut Call<'_>) -> Done {
@@ -118,9 +119,13 @@ fn store(space: &mut Keyspace, call: &mut Call<'_>, how: Combination) -> Done {
     call.spend(found.len())?;
     call.spend_bytes(found.iter().map(|name| name.len()).sum())?;
     let lengths = found.iter().map(|name| name.len());
-    call.check_replacing(space, call.words[1], of_elements(OF_SET, lengths))?;
+    call.check_replacing(
+        space,
+        call.words[1],
+        space.estimate().of_elements(OF_SET, lengths),
+    )?;
     for name in found {
-        set.add(name);
+        set.add(&name);
     }
     let count = set.len();
     replace(space, call.words[1], set, count);

@@ -10,8 +10,10 @@ use super::chosen::{Chosen, draw};
 use super::numbers::{float, integer, long_float};
 use crate::answer::Answer;
 use crate::command::Command;
+use crate::data::element::Element;
 use crate::data::keyspace::{INTERNAL, Keyspace};
-use crate::data::value::{Row, Rows, Text, Value};
+use crate::data::tree::Row;
+use crate::data::value::{Rows, Text, ValueRef};
 use crate::exec::quota::{BEYOND_CEILING, NO_MEMORY, Quota};
 use crate::kv::{
     MAX_ANSWER_BYTES, MAX_GROWN_STRING_BYTES, MAX_KEY_BYTES, MAX_REDIS_KEY_BYTES,
@@ -273,7 +275,7 @@ impl<'a> Call<'a> {
     pub(crate) fn check_replacing(&self, space: &Keyspace, key: &[u8], bytes: u64) -> Done {
         let old = space
             .entry(key)
-            .map_or(0, crate::data::footprint::footprint);
+            .map_or(0, |entry| space.estimate().of(&entry));
         self.check_headroom(space, bytes - old.min(bytes / 2))
     }
 
@@ -482,9 +484,11 @@ impl<'a> Call<'a> {
     }
 
     /// Takes the steps for hashing a string again, below level 4. Other values keep their hashes.
-    pub(crate) fn spend_string(&mut self, value: &Value) -> Done {
+    pub(crate) fn spend_string(&mut self, value: ValueRef<'_>) -> Done {
         match value {
-            Value::String(bytes) if self.level < level::CHAINS => self.spend_bytes(bytes.len()),
+            ValueRef::String(bytes, _) if self.level < level::CHAINS => {
+                self.spend_bytes(bytes.len())
+            }
             _ => Ok(()),
         }
     }
@@ -552,11 +556,12 @@ impl<'a> Call<'a> {
     }
 
     /// Answers random parts of a value, alone or, with this option, each with what belongs to it.
-    pub(crate) fn random_parts<'t>(
+    pub(crate) fn random_parts<'t, B>(
         &mut self,
         len: usize,
         option: &str,
-        part: impl Fn(usize) -> (&'t [u8], Answer<'t>),
+        part: impl Fn(usize) -> (Element<'t>, B),
+        answer: fn(&B) -> Answer<'_>,
     ) -> Done {
         if self.words.len() == 2 {
             let at = (len > 0).then(|| self.random(len));
@@ -585,9 +590,9 @@ impl<'a> Call<'a> {
             if in_pairs {
                 self.answer(Answer::Pair)?;
             }
-            self.bulk(name)?;
+            self.bulk(&name)?;
             if in_pairs {
-                self.answer(belonging)?;
+                self.answer(answer(&belonging))?;
             }
         }
         Ok(())

@@ -4,9 +4,10 @@ use super::numbers::integer;
 use super::sets::FEW_NUMBERS;
 use super::{Call, Done, Failure, family};
 use crate::answer::Answer;
+use crate::data::element::Element;
 use crate::data::keyspace::Keyspace;
-use crate::data::tree::Item;
-use crate::data::value::Value;
+
+use crate::data::value::ValueRef;
 use crate::level;
 use crate::settings::Settings;
 
@@ -35,7 +36,7 @@ fn object(space: &Keyspace, call: &mut Call<'_>) -> Done {
         }
         let entry = space.entry(call.words[2]);
         return call
-            .bulk_or_null(entry.map(|entry| encoding(&entry.value, entry.value.len() <= FEW)));
+            .bulk_or_null(entry.map(|entry| encoding(entry.value, entry.value.len() <= FEW)));
     }
     let subcommands = [
         (
@@ -61,7 +62,7 @@ fn object(space: &Keyspace, call: &mut Call<'_>) -> Done {
     let Some(subcommand) = call.subcommand(&subcommands)? else {
         return Ok(());
     };
-    let Some(value) = space.entry(call.words[2]).map(|entry| &entry.value) else {
+    let Some(value) = space.entry(call.words[2]).map(|entry| entry.value) else {
         return call.answer(Answer::Null);
     };
     match subcommand {
@@ -92,38 +93,39 @@ fn has_lfu_policy(space: &Keyspace, level: u32) -> bool {
 }
 
 /// The encoding that Redis would choose if it loaded the value.
-fn exact_encoding(value: &Value) -> &'static str {
-    let is_short = |element: &[u8]| element.len() <= SHORT_ELEMENT;
+fn exact_encoding(value: ValueRef<'_>) -> &'static str {
+    let is_short = |element: Element<'_>| element.len() <= SHORT_ELEMENT;
     let is_small = match value {
-        Value::Set(set)
-            if set.len() <= FEW_NUMBERS && set.members().iter().all(|it| integer(it).is_some()) =>
+        ValueRef::Set(set)
+            if set.len() <= FEW_NUMBERS
+                && set.members().iter().all(|it| integer(&it).is_some()) =>
         {
             return "intset";
         }
-        Value::List(_) => value.bytes() <= SHORT_LIST,
+        ValueRef::List(_) => value.bytes() <= SHORT_LIST,
         _ if value.len() > FEW => false,
-        Value::Set(set) => set.members().iter().all(is_short),
-        Value::Hash(hash) => hash
+        ValueRef::Set(set) => set.members().iter().all(is_short),
+        ValueRef::Hash(hash) => hash
             .fields()
             .iter()
             .all(|it| is_short(it.0) && is_short(it.1)),
-        Value::Sorted(sorted) => sorted.ranks().iter().all(|rank| is_short(rank.member)),
-        Value::String(_) | Value::Chunked(_) | Value::Stream(_) => false,
+        ValueRef::Sorted(sorted) => sorted.ranks().iter().all(|rank| is_short(rank.member)),
+        ValueRef::String(..) | ValueRef::Chunked(_) | ValueRef::Stream(_) => false,
     };
     encoding(value, is_small)
 }
 
-fn encoding(value: &Value, is_small: bool) -> &'static str {
+fn encoding(value: ValueRef<'_>, is_small: bool) -> &'static str {
     match value {
-        Value::String(bytes) if integer(bytes).is_some() => "int",
-        Value::String(bytes) if bytes.len() <= SHORT_STRING => "embstr",
-        Value::String(_) | Value::Chunked(_) => "raw",
-        Value::Stream(_) => "stream",
+        ValueRef::String(bytes, _) if integer(bytes).is_some() => "int",
+        ValueRef::String(bytes, _) if bytes.len() <= SHORT_STRING => "embstr",
+        ValueRef::String(..) | ValueRef::Chunked(_) => "raw",
+        ValueRef::Stream(_) => "stream",
         _ if is_small && value.deadlines().is_some() => "listpackex",
         _ if is_small => "listpack",
-        Value::List(_) => "quicklist",
-        Value::Hash(_) | Value::Set(_) => "hashtable",
-        Value::Sorted(_) => "skiplist",
+        ValueRef::List(_) => "quicklist",
+        ValueRef::Hash(_) | ValueRef::Set(_) => "hashtable",
+        ValueRef::Sorted(_) => "skiplist",
     }
 }
 

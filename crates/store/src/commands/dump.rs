@@ -4,9 +4,9 @@ use super::hashes::unexpired;
 use super::{Call, Done, Failure, family};
 use crate::answer::Answer;
 use crate::data::clocks::Clocks;
-use crate::data::footprint::{OF_LIST, of_elements};
+use crate::data::footprint::OF_LIST;
 use crate::data::keyspace::Keyspace;
-use crate::data::value::Value;
+use crate::data::value::{Value, ValueRef};
 use crate::level;
 use crate::rdb::payload::{Payload, encode};
 use crate::rdb::{Builder, Item, Problem};
@@ -22,10 +22,10 @@ family! { Generic:
 const ADD: usize = 2;
 
 /// A clone of a value, without fields that have expired.
-fn visible(value: &Value, call: &mut Call<'_>, now: Clocks) -> Done<Value> {
+fn visible(value: ValueRef<'_>, call: &mut Call<'_>, now: Clocks) -> Done<Value> {
     Ok(match value {
-        Value::Hash(hash) => Value::Hash(unexpired(hash, call, now)?.into_owned()),
-        other => other.clone(),
+        ValueRef::Hash(hash) if let Some(copy) = unexpired(hash, call, now)? => Value::Hash(copy),
+        other => other.owned(),
     })
 }
 
@@ -35,10 +35,10 @@ fn dump(space: &Keyspace, call: &mut Call<'_>) -> Done {
     };
     call.spend(entry.value.len())?;
     call.spend_bytes(usize::try_from(entry.value.bytes()).unwrap_or(usize::MAX))?;
-    if let Value::Chunked(chunked) = &entry.value {
+    if let ValueRef::Chunked(chunked) = entry.value {
         call.check_room(chunked.len())?;
     }
-    let value = visible(&entry.value, call, space.clocks())?;
+    let value = visible(entry.value, call, space.clocks())?;
     call.bulk(&encode(&value, space.clocks()))
 }
 
@@ -99,7 +99,9 @@ fn decode(space: &Keyspace, call: &mut Call<'_>, known: Option<Value>) -> Done<O
     let (mut builder, mut has_skipped) = (Builder { value: known }, false);
     let (now, headroom, mut added) = (space.clocks(), call.headroom(space), 0);
     let read = payload.read(&mut |item| {
-        added += of_elements(OF_LIST, [item.bytes()].into_iter());
+        added += space
+            .estimate()
+            .of_elements(OF_LIST, [item.bytes()].into_iter());
         if added > headroom {
             return Err(Problem::Stopped);
         }
@@ -141,7 +143,7 @@ fn decode(space: &Keyspace, call: &mut Call<'_>, known: Option<Value>) -> Done<O
 fn restore(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     let (key, options) = (call.words[1], Options::read(call)?);
     let known = match space.entry(key) {
-        Some(entry) if options.appends => Some(visible(&entry.value, call, space.clocks())?),
+        Some(entry) if options.appends => Some(visible(entry.value, call, space.clocks())?),
         None if options.appends && !options.creates => {
             return Err(Failure::error("ERR no such key"));
         }

@@ -156,7 +156,7 @@ pub(super) fn expire_at(
     expires: u64,
 ) -> Done {
     if let Some(entry) = space.entry(key) {
-        call.spend_string(&entry.value)?;
+        call.spend_string(entry.value)?;
     }
     space.expire(key, expires);
     Ok(())

@@ -10,7 +10,7 @@ use crate::answer::Answer;
 use crate::data::clocks::Clocks;
 use crate::data::footprint::of_deadlines;
 use crate::data::keyspace::{FIELDS_EXPIRED, Keyspace};
-use crate::data::value::Hash;
+use crate::data::value::{Hash, HashRef};
 
 family! { Hash:
     "hexpire" -6 Write(hexpire) [FAST] (1 1 1) "7.4.0" "Sets the TTL of fields in seconds."
@@ -130,7 +130,7 @@ fn fields<'a>(call: &Call<'a>, at: usize, width: usize) -> Done<&'a [&'a [u8]]> 
 }
 
 /// The deadline of a field that exists; 0 if it has none.
-fn deadline(hash: Option<&Hash>, field: &[u8], now: Clocks) -> Option<u64> {
+fn deadline(hash: Option<HashRef<'_>>, field: &[u8], now: Clocks) -> Option<u64> {
     hash?.value_at(field, now)?;
     Some(hash?.deadline(field))
 }

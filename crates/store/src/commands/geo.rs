@@ -7,7 +7,7 @@ use super::numbers::float;
 use super::{Call, Done, Failure, family};
 use crate::answer::Answer;
 use crate::data::keyspace::Keyspace;
-use crate::data::value::Sorted;
+use crate::data::value::{Sorted, SortedRef};
 use globe::Point;
 
 family! { Geo:
@@ -50,7 +50,7 @@ fn unit(word: &[u8]) -> Done<f64> {
     }
 }
 
-fn position(sorted: Option<&Sorted>, member: &[u8]) -> Option<Point> {
+fn position(sorted: Option<SortedRef<'_>>, member: &[u8]) -> Option<Point> {
     sorted?.score(member).map(Point::of_score)
 }
 
@@ -86,7 +86,7 @@ fn geoadd(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     let count = space.change(call.words[1], |sorted: &mut Sorted| {
         let mut count = 0;
         for (score, member) in members {
-            let known = sorted.score(member);
+            let known = sorted.view().score(member);
             let is_excluded = if known.is_some() {
                 only_new
             } else {

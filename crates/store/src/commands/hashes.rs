@@ -1,14 +1,13 @@
 //! Hashes: fields with values.
 
-use std::borrow::Cow;
-
 use super::numbers::{digits, integer};
 use super::strings::{add_decimal, add_doubles, increment};
 use super::{Call, Done, Failure, family};
 use crate::answer::Answer;
 use crate::data::clocks::Clocks;
+use crate::data::element::Element;
 use crate::data::keyspace::Keyspace;
-use crate::data::value::Hash;
+use crate::data::value::{Hash, HashRef};
 
 family! { Hash:
     "hdel" -3 Write(hdel) [FAST] (1 1 1) "2.0.0" "Deletes fields, and returns how many existed."
@@ -39,21 +38,18 @@ family! { Hash:
 /// The steps for removing a field that has expired.
 const REMOVE: usize = 4;
 
-/// A hash without the fields that have expired.
-pub(super) fn unexpired<'a>(
-    hash: &'a Hash,
-    call: &mut Call<'_>,
-    now: Clocks,
-) -> Done<Cow<'a, Hash>> {
-    let (mut hash, count) = (Cow::Borrowed(hash), hash.count_expired(now));
-    if count > 0 {
-        call.spend(count * REMOVE)?;
-        hash.to_mut().remove_expired(now, count);
-    }
-    Ok(hash)
+/// A copy of a hash without the fields that have expired, if it has such.
+pub(super) fn unexpired(hash: HashRef<'_>, call: &mut Call<'_>, now: Clocks) -> Done<Option<Hash>> {
+    let count = hash.count_expired(now);
+    call.spend(count * REMOVE)?;
+    Ok((count > 0).then(|| {
+        let mut copy = hash.owned();
+        copy.remove_expired(now, count);
+        copy
+    }))
 }
 
-fn value<'a>(space: &'a Keyspace, call: &Call<'_>) -> Done<Option<&'a [u8]>> {
+fn value<'a>(space: &'a Keyspace, call: &Call<'_>) -> Done<Option<Element<'a>>> {
     let hash = space.read::<Hash>(call.words[1])?;
     Ok(hash.and_then(|hash| hash.value_at(call.words[2], space.clocks())))
 }
@@ -68,7 +64,7 @@ fn hexists(space: &Keyspace, call: &mut Call<'_>) -> Done {
 }
 
 fn hstrlen(space: &Keyspace, call: &mut Call<'_>) -> Done {
-    let length = value(space, call)?.map_or(0, <[u8]>::len);
+    let length = value(space, call)?.map_or(0, |value| value.len());
     call.count(length)
 }
 
@@ -97,11 +93,12 @@ fn all(
     let Some(hash) = space.read::<Hash>(call.words[1])? else {
         return call.answer(container(0));
     };
-    let hash = unexpired(hash, call, space.clocks())?;
+    let copy = unexpired(hash, call, space.clocks())?;
+    let hash = copy.as_ref().map_or(hash, Hash::view);
     call.items(container, hash.len())?;
     hash.fields()
         .iter()
-        .try_for_each(|(field, value)| answer(call, field, value))
+        .try_for_each(|(field, value)| answer(call, &field, &value))
 }
 
 fn hgetall(space: &Keyspace, call: &mut Call<'_>) -> Done {
@@ -125,15 +122,20 @@ fn hvals(space: &Keyspace, call: &mut Call<'_>) -> Done {
 
 fn hrandfield(space: &Keyspace, call: &mut Call<'_>) -> Done {
     let hash = space.read::<Hash>(call.words[1])?;
-    let hash = hash
+    let copy = hash
         .map(|hash| unexpired(hash, call, space.clocks()))
-        .transpose()?;
-    let hash = hash.as_deref();
-    call.random_parts(hash.map_or(0, Hash::len), "withvalues", |at| {
-        let field = hash.and_then(|hash| hash.fields().get(at));
-        let (field, value) = field.expect("it is below len");
-        (field, Answer::Bulk(value))
-    })
+        .transpose()?
+        .flatten();
+    let hash = copy.as_ref().map(Hash::view).or(hash);
+    call.random_parts(
+        hash.map_or(0, HashRef::len),
+        "withvalues",
+        |at| {
+            let field = hash.and_then(|hash| hash.fields().get(at));
+            field.expect("it is below len")
+        },
+        |value| Answer::Bulk(value),
+    )
 }
 
 /// Sets the fields, and returns how many are new.
@@ -167,7 +169,7 @@ fn hsetnx(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     let (field, value) = (call.words[2], call.words[3]);
     space.sweep_named(call.words[1], [&field]);
     let is_new = space.change(call.words[1], |hash: &mut Hash| {
-        hash.value(field).is_none() && hash.set_at_level(call.level(), field, value)
+        hash.view().value(field).is_none() && hash.set_at_level(call.level(), field, value)
     })?;
     call.flag(is_new)
 }
@@ -184,7 +186,7 @@ fn hdel(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
 fn hincrby(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     let by = call.number(3)?;
     let number = match value(space, call)? {
-        Some(value) => integer(value).ok_or(Failure::error("ERR hash value is not an integer"))?,
+        Some(value) => integer(&value).ok_or(Failure::error("ERR hash value is not an integer"))?,
         None => 0,
     };
     let sum = number.checked_add(by);
@@ -200,11 +202,11 @@ fn hincrbyfloat(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     let (known, by) = (value(space, call), call.words[3]);
     let wrong = Failure::error("ERR hash value is not a float");
     let sum = increment(by, "ERR value is NaN or Infinity")
-        .and_then(|by| add_decimal(known.clone()?, by, wrong))
+        .and_then(|by| add_decimal(known.clone()?.as_deref(), by, wrong))
         .or_else(|error| {
             known
                 .ok()
-                .and_then(|known| add_doubles(call, known, by))
+                .and_then(|known| add_doubles(call, known.as_deref(), by))
                 .ok_or(error)
         })?;
     call.bulk(sum.as_bytes())?;

@@ -3,8 +3,8 @@
 use super::glob;
 use super::{Call, Done, Failure, family};
 use crate::answer::Answer;
-use crate::data::footprint::{footprint, of_groups};
-use crate::data::keyspace::{INTERNAL, Keyspace};
+use crate::data::footprint::footprints;
+use crate::data::keyspace::{Entry, INTERNAL, Keyspace};
 use crate::level;
 
 family! { Generic:
@@ -67,13 +67,13 @@ fn no_such_key() -> Failure {
 /// Renames a key unless the new name is taken and mustn't be; whether it did.
 fn move_to(space: &mut Keyspace, call: &mut Call<'_>, overwrites: bool) -> Done<bool> {
     let (from, to) = (call.words[1], call.words[2]);
-    let entry = space.entry(from).ok_or_else(no_such_key)?.clone();
+    let entry = space.entry(from).ok_or_else(no_such_key)?.owned();
     if !overwrites && space.entry(to).is_some() {
         return Ok(false);
     }
     if from != to {
         call.check_headroom(space, to.len().saturating_sub(from.len()) as u64)?;
-        call.spend_string(&entry.value)?;
+        call.spend_string(entry.value.view())?;
         space.quietly(|space| {
             space.remove(from);
             space.put(to, entry.value, entry.expires);
@@ -115,10 +115,10 @@ fn move_key(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
         return Err(SAME);
     }
     let is_free = space.database(db).entry(key, space.clocks()).is_none();
-    let Some(entry) = space.entry(key).filter(|_| is_free).cloned() else {
+    let Some(entry) = space.entry(key).filter(|_| is_free).map(Entry::owned) else {
         return call.flag(false);
     };
-    call.spend_string(&entry.value)?;
+    call.spend_string(entry.value.view())?;
     let own = space.selected();
     space.quietly(|space| {
         space.remove(key);
@@ -158,15 +158,15 @@ fn copy(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     if from == to && db == space.selected() {
         return Err(SAME);
     }
-    let Some(entry) = space.entry(from).cloned() else {
+    let Some(entry) = space.entry(from).map(Entry::owned) else {
         return call.flag(false);
     };
     if !replaces && space.database(db).entry(to, space.clocks()).is_some() {
         return call.flag(false);
     }
     // The copy shares its memory only until a restart.
-    call.check_headroom(space, footprint(&entry) + of_groups(&entry))?;
-    call.spend_string(&entry.value)?;
+    call.check_headroom(space, footprints(&entry.view())[space.estimate() as usize])?;
+    call.spend_string(entry.value.view())?;
     space.within(db, |space| {
         space.quietly(|space| space.put(to, entry.value, entry.expires));
         space.notify(Some("new"), to);
@@ -183,9 +183,9 @@ fn keys(space: &Keyspace, call: &mut Call<'_>) -> Done {
     let candidates = candidates.take_while(|entry| entry.key.starts_with(prefix));
     let mut found = Vec::new();
     for entry in candidates {
-        call.spend(glob::steps(pattern, &entry.key))?;
-        if glob::matches(pattern, &entry.key) {
-            found.push(&entry.key);
+        call.spend(glob::steps(pattern, entry.key))?;
+        if glob::matches(pattern, entry.key) {
+            found.push(entry.key);
         }
     }
     call.items(Answer::Array, found.len())?;
@@ -198,7 +198,7 @@ fn randomkey(space: &Keyspace, call: &mut Call<'_>) -> Done {
     let count = space.entries().len();
     let found = (0..if count == 0 { 0 } else { TRIES }).find_map(|_| {
         let name = space.names().get(call.random(count))?;
-        space.entry(name.as_ref()).map(|entry| &entry.key)
+        space.entry(name).map(|entry| entry.key)
     });
     call.bulk_or_null(found)
 }

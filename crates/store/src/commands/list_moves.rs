@@ -9,7 +9,7 @@ use super::{Call, Done, Failure, family};
 use crate::answer::Answer;
 use crate::command::counted_keys;
 use crate::data::keyspace::Keyspace;
-use crate::data::value::{Bytes, End, List};
+use crate::data::value::{End, List};
 use crate::level;
 
 family! { List:
@@ -60,8 +60,8 @@ fn move_one(space: &mut Keyspace, call: &mut Call<'_>, from: End, to: End) -> Do
     let is_emptied = list.len() == 1 && source != target;
     let at = if from == End::Left { 0 } else { list.len() - 1 };
     let element = list.elements().get(at).expect("a list isn't empty");
-    call.bulk(element)?;
-    let element = Bytes::from(element);
+    call.bulk(&element)?;
+    let element = element.to_bytes();
     space.quietly(|space| {
         if source == target {
             // In one step: a list that became empty in between would lose its expiry.
@@ -70,7 +70,7 @@ fn move_one(space: &mut Keyspace, call: &mut Call<'_>, from: End, to: End) -> Do
                 list.push(to, &element);
             });
         }
-        space.change(source, |list: &mut List| drop(list.pop(from)))?;
+        space.change(source, |list: &mut List| list.pop(from))?;
         space.change(target, |list: &mut List| list.push(to, &element))
     })?;
     // Redis reports the push first.
@@ -124,8 +124,8 @@ fn pop_one(space: &mut Keyspace, call: &mut Call<'_>, end: End) -> Done {
     let element = list.elements().get(at).expect("a list isn't empty");
     call.answer(Answer::Array(2))?;
     call.bulk(key)?;
-    call.bulk(element)?;
-    space.change(key, |list: &mut List| drop(list.pop(end)))
+    call.bulk(&element)?;
+    space.change(key, |list: &mut List| list.pop(end))
 }
 
 fn blpop(space: &mut Keyspace, call: &mut Call<'_>) -> Done {

@@ -5,8 +5,9 @@ use std::ops::Range;
 use super::numbers::span;
 use super::{Call, Done, Failure, family};
 use crate::answer::Answer;
+use crate::data::element::Element;
 use crate::data::keyspace::Keyspace;
-use crate::data::value::{End, List, Value};
+use crate::data::value::{End, List, ListRef, Value};
 use crate::level;
 
 family! { List:
@@ -72,16 +73,16 @@ pub(super) fn take(
     count: usize,
 ) -> Done {
     let list = space.read::<List>(key)?;
-    let len = list.map_or(0, List::len);
+    let len = list.map_or(0, ListRef::len);
     let count = count.min(len);
     call.items(Answer::Array, count)?;
     for at in 0..count {
         let at = if end == End::Left { at } else { len - 1 - at };
-        call.bulk(element(list, at).expect("it is within the list"))?;
+        call.bulk(&element(list, at).expect("it is within the list"))?;
     }
     space.events.begin_command(pop_event(end));
     space.change(key, |list: &mut List| {
-        (0..count).for_each(|_| drop(list.pop(end)));
+        (0..count).for_each(|_| list.pop(end));
     })
 }
 
@@ -92,7 +93,7 @@ pub(super) fn pop_event(end: End) -> &'static str {
     }
 }
 
-fn element(list: Option<&List>, at: usize) -> Option<&[u8]> {
+fn element(list: Option<ListRef<'_>>, at: usize) -> Option<Element<'_>> {
     list?.elements().get(at)
 }
 
@@ -111,10 +112,10 @@ fn pop(space: &mut Keyspace, call: &mut Call<'_>, end: End) -> Done {
         };
     }
     let list = space.read::<List>(key)?;
-    let last = list.map_or(0, List::len).saturating_sub(1);
+    let last = list.map_or(0, ListRef::len).saturating_sub(1);
     let at = if end == End::Left { 0 } else { last };
     call.bulk_or_null(element(list, at))?;
-    space.change(key, |list: &mut List| drop(list.pop(end)))
+    space.change(key, |list: &mut List| list.pop(end))
 }
 
 fn lpop(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
@@ -127,7 +128,7 @@ fn rpop(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
 
 fn llen(space: &Keyspace, call: &mut Call<'_>) -> Done {
     let list = space.read::<List>(call.words[1])?;
-    call.count(list.map_or(0, List::len))
+    call.count(list.map_or(0, ListRef::len))
 }
 
 /// The position that an index means; negative ones count from the end.
@@ -163,14 +164,14 @@ fn lrange(space: &Keyspace, call: &mut Call<'_>) -> Done {
     let span = span(start, end, list.len());
     call.items(Answer::Array, span.len())?;
     let mut elements = list.elements().iter_from(span.start).take(span.len());
-    elements.try_for_each(|element| call.bulk(element))
+    elements.try_for_each(|element| call.bulk(&element))
 }
 
 /// The positions of the first elements from an end that are equal to one, ascending. It takes the
 /// steps for searching them, and for hashing the list again up to there.
 fn search(
     call: &mut Call<'_>,
-    list: &List,
+    list: ListRef<'_>,
     wanted: &[u8],
     from: End,
     most: usize,
@@ -191,7 +192,7 @@ fn search(
             call.spend(2)?;
             call.spend_bytes(2 * element.len())?;
         }
-        if element == wanted {
+        if *element == *wanted {
             found.push(at);
             if found.len() == most {
                 break;
@@ -251,7 +252,7 @@ fn ltrim(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     }
     let removed = len - kept.len();
     call.spend(removed.min(kept.len()))?;
-    let bytes = |positions: Range<usize>| list.bytes_between(positions);
+    let bytes = |positions: Range<usize>| list.elements().bytes_between(positions);
     let kept_bytes = bytes(kept.clone());
     let removed_bytes = bytes(0..len) - kept_bytes;
     let pops = removed <= kept.len();
@@ -313,7 +314,7 @@ fn lpos(space: &Keyspace, call: &mut Call<'_>) -> Done {
     };
     let skipped = usize::try_from(rank.unsigned_abs() - 1).unwrap_or(usize::MAX);
     let positions = (0..looked).map(|at| if rank > 0 { at } else { len - 1 - at });
-    let is_equal = |at: &usize| element(Some(list), *at) == Some(call.words[2]);
+    let is_equal = |at: &usize| element(Some(list), *at).as_deref() == Some(call.words[2]);
     let found: Vec<_> = positions
         .filter(is_equal)
         .skip(skipped)

@@ -6,9 +6,9 @@ use super::algebra::replace;
 use super::numbers::span;
 use super::{Call, Done, Failure, family};
 use crate::answer::Answer;
-use crate::data::footprint::{OF_SORTED, of_elements};
+use crate::data::footprint::OF_SORTED;
 use crate::data::keyspace::Keyspace;
-use crate::data::value::{Rank, Score, Sorted};
+use crate::data::value::{Rank, Score, Sorted, SortedRef};
 use crate::level;
 
 family! { SortedSet:
@@ -92,8 +92,8 @@ enum Ends<'a> {
     Ranks(i64, i64),
     Scores(Limit<Score>, Limit<Score>),
     Members(Limit<&'a [u8]>, Limit<&'a [u8]>),
-    /// The same below level 2. If the scores differ, the result depends on the shape of the tree.
-    MembersInTree(Limit<&'a [u8]>, Limit<&'a [u8]>),
+    /// The same below level 2.
+    MembersAtLevel1(Limit<&'a [u8]>, Limit<&'a [u8]>),
 }
 
 impl<'a> Ends<'a> {
@@ -103,34 +103,36 @@ impl<'a> Ends<'a> {
             By::Rank => Ends::Ranks(call.number(min)?, call.number(max)?),
             By::Score => Ends::Scores(score(call, words[min])?, score(call, words[max])?),
             By::Member if call.level() < level::BATCHES => {
-                Ends::MembersInTree(member(words[min])?, member(words[max])?)
+                Ends::MembersAtLevel1(member(words[min])?, member(words[max])?)
             }
             By::Member => Ends::Members(member(words[min])?, member(words[max])?),
         })
     }
 
     /// The ranks in the range, from the lowest.
-    fn ranks(&self, sorted: &Sorted) -> Range<usize> {
+    fn ranks(&self, sorted: SortedRef<'_>) -> Range<usize> {
         match self {
             Ends::Ranks(start, end) => span(*start, *end, sorted.len()),
-            Ends::Scores(min, max) => sorted.span(
-                |rank| min.is_after(&rank.score),
-                |rank| max.reaches(&rank.score),
-            ),
+            Ends::Scores(min, max) => {
+                sorted.span(|score| min.is_after(&score), |score| max.reaches(&score))
+            }
             // If the scores differ, the members aren't in order. A search by position gives the same
             // result at every replica even then.
             Ends::Members(min, max) => {
                 let ranks = sorted.ranks();
-                let start = ranks.partition_point(|rank| min.is_after(&rank.member));
+                let start = ranks.partition_point(|rank| min.is_after(&&*rank.member));
                 start
                     ..ranks
-                        .partition_point(|rank| max.reaches(&rank.member))
+                        .partition_point(|rank| max.reaches(&&*rank.member))
                         .max(start)
             }
-            Ends::MembersInTree(min, max) => sorted.span(
-                |rank| min.is_after(&rank.member),
-                |rank| max.reaches(&rank.member),
-            ),
+            Ends::MembersAtLevel1(min, max) => {
+                let start = sorted.count_at_level_1(&|member| min.is_after(&member));
+                start
+                    ..sorted
+                        .count_at_level_1(&|member| max.reaches(&member))
+                        .max(start)
+            }
         }
     }
 }
@@ -211,7 +213,7 @@ impl<'a> Query<'a> {
     }
 
     /// The ranks in question, from the lowest.
-    fn ranks(&self, sorted: &Sorted) -> Range<usize> {
+    fn ranks(&self, sorted: SortedRef<'_>) -> Range<usize> {
         let len = sorted.len();
         let mut ranks = self.ends.ranks(sorted);
         if self.reverse && matches!(self.ends, Ends::Ranks(..)) && !ranks.is_empty() {
@@ -231,14 +233,14 @@ impl<'a> Query<'a> {
 
 /// The members with these ranks.
 fn members<'s>(
-    sorted: &'s Sorted,
+    sorted: SortedRef<'s>,
     ranks: &Range<usize>,
 ) -> impl Iterator<Item = Rank<'s>> + use<'s> {
     sorted.ranks().iter_from(ranks.start).take(ranks.len())
 }
 
 /// Takes the steps for storing or removing the members with these ranks.
-fn spend(call: &mut Call<'_>, sorted: &Sorted, ranks: &Range<usize>) -> Done {
+fn spend(call: &mut Call<'_>, sorted: SortedRef<'_>, ranks: &Range<usize>) -> Done {
     call.spend(2 * ranks.len())?;
     call.spend_bytes(members(sorted, ranks).map(|rank| rank.member.len()).sum())
 }
@@ -257,10 +259,10 @@ fn answer(space: &Keyspace, call: &mut Call<'_>, fixed: Option<(By, bool)>) -> D
     call.items(container, ranks.len())?;
     let mut answer = |rank: Rank<'_>| {
         if !query.with_scores {
-            return call.bulk(rank.member);
+            return call.bulk(&rank.member);
         }
         call.answer(Answer::Pair)?;
-        call.bulk(rank.member)?;
+        call.bulk(&rank.member)?;
         call.answer(Answer::Double(rank.score.number()))
     };
     if query.reverse {
@@ -302,9 +304,13 @@ fn zrangestore(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
         let ranks = query.ranks(sorted);
         spend(call, sorted, &ranks)?;
         let lengths = members(sorted, &ranks).map(|rank| rank.member.len());
-        call.check_replacing(space, call.words[1], of_elements(OF_SORTED, lengths))?;
+        call.check_replacing(
+            space,
+            call.words[1],
+            space.estimate().of_elements(OF_SORTED, lengths),
+        )?;
         for rank in members(sorted, &ranks) {
-            part.set(rank.member, rank.score);
+            part.set(&rank.member, rank.score);
         }
     }
     let count = part.len();

@@ -4,14 +4,13 @@
 //! call to the last is returned, whatever comes and goes meanwhile. A cursor has 48 bits, since some
 //! clients keep it in a double.
 
-use std::cmp::Ordering;
-
 use super::sets::as_numbers;
 use super::{Call, Done, Failure, family, glob};
 use crate::answer::{Answer, format_double};
+use crate::data::element::Element;
 use crate::data::keyspace::Keyspace;
-use crate::data::tree::Item;
-use crate::data::value::{Hash, Name, Row, Rows, Set, Sorted, hash_of};
+use crate::data::tree::Row;
+use crate::data::value::{Hash, Rows, Set, Sorted, hash_of};
 use crate::kv::MAX_RESULT_BYTES;
 use crate::level;
 
@@ -42,8 +41,8 @@ const USUAL: usize = 10;
 const FEW: usize = 128;
 const SHORT: usize = 64;
 
-/// From level 3 on, so are as many elements that have at most so many bytes in all. Every packed
-/// value is among those, so the form of a value doesn't show.
+/// From level 3 on, so are as many elements that have at most so many bytes in all. Every tiny
+/// value is among those, so it doesn't show whether a value was ever larger.
 const FEW_BYTES: u64 = 4 << 10;
 
 struct Options<'a> {
@@ -103,15 +102,16 @@ impl<'a> Options<'a> {
     }
 
     /// As [`Options::page`], for the elements of a value.
-    fn page_of<'t, T: Row + Item<Key = Name>>(
+    fn page_of<'t, T: Row>(
         &self,
         call: &mut Call<'_>,
         rows: Rows<'t, T>,
-        name_and_rest: impl Fn(T::View<'t>) -> (&'t [u8], usize),
+        name_and_rest: impl Fn(T::View<'t>) -> (Element<'t>, usize),
     ) -> Done<(u64, Vec<T::View<'t>>)> {
-        let is_short = |(name, rest): (&[u8], usize)| name.len().max(rest) <= SHORT;
+        let is_short = |(name, rest): (Element<'_>, usize)| name.len().max(rest) <= SHORT;
         let is_small = rows.len() <= FEW
-            && (matches!(rows, Rows::Packed(_)) || rows.iter().map(&name_and_rest).all(is_short));
+            && (matches!(rows, Rows::Small(_)) && rows.is_tiny()
+                || rows.iter().map(&name_and_rest).all(is_short));
         if call.level() >= level::SETTINGS
             && (is_small || rows.len() <= FEW && rows.bytes() <= FEW_BYTES)
         {
@@ -122,17 +122,13 @@ impl<'a> Options<'a> {
             .page(call, rows.iter(), name_and_rest);
         }
         let start = self.start();
-        let position = if let Rows::Tree(tree) = rows {
-            let (Ok(place) | Err(place)) = tree.find_by(|name| match name.hash < start {
-                true => Ordering::Less,
-                false => Ordering::Greater,
-            });
-            tree.position(&place)
+        let position = if !rows.is_tiny() {
+            rows.count_while(|hash| hash < start)
         } else if call.level() >= level::BATCHES {
-            // A packed hash isn't sorted. It is one page, whatever the cursor, as in Redis.
+            // A tiny hash isn't sorted. It is one page, whatever the cursor, as in Redis.
             0
         } else {
-            rows.partition_point(|row| hash_of(name_and_rest(row).0) < start)
+            rows.partition_point(|row| hash_of(&name_and_rest(row).0) < start)
         };
         let count = match is_small && call.level() >= level::BATCHES {
             true => FEW,
@@ -146,7 +142,7 @@ impl<'a> Options<'a> {
         &self,
         call: &mut Call<'_>,
         rows: impl Iterator<Item = V>,
-        name: impl Fn(V) -> &'t [u8],
+        name: impl Fn(V) -> Element<'t>,
     ) -> Done<(u64, Vec<V>)> {
         let count = usize::MAX;
         // With one hash for all, no page ends among them.
@@ -218,7 +214,7 @@ fn scan(space: &Keyspace, call: &mut Call<'_>) -> Done {
             kind.as_ref().is_none_or(|kind| own == kind)
         })
     };
-    let names: Vec<_> = names.iter().map(AsRef::as_ref).filter(wanted).collect();
+    let names: Vec<_> = names.into_iter().filter(wanted).collect();
     begin(call, cursor, names.len())?;
     names.iter().try_for_each(|name| call.bulk(name))
 }
@@ -271,7 +267,7 @@ fn zscan(space: &Keyspace, call: &mut Call<'_>) -> Done {
     };
     begin(call, cursor, 2 * members.len())?;
     members.iter().try_for_each(|member| {
-        call.bulk(member.member)?;
+        call.bulk(&member.member)?;
         // In both versions of the protocol it is a string here.
         call.bulk(format_double(member.score.number()).as_bytes())
     })

@@ -3,9 +3,10 @@
 use super::numbers::integer;
 use super::{Call, Done, Failure, family};
 use crate::answer::Answer;
-use crate::data::footprint::{OF_SET, of_elements};
+use crate::data::element::Element;
+use crate::data::footprint::OF_SET;
 use crate::data::keyspace::Keyspace;
-use crate::data::value::{Bytes, Set};
+use crate::data::value::{Bytes, Set, SetRef};
 use crate::level;
 
 family! { Set:
@@ -32,14 +33,14 @@ pub(super) const FEW_NUMBERS: usize = 512;
 pub(super) fn as_numbers<'a>(
     call: &Call<'_>,
     count: usize,
-    members: impl Iterator<Item = &'a [u8]>,
-) -> Option<Vec<&'a [u8]>> {
+    members: impl Iterator<Item = Element<'a>>,
+) -> Option<Vec<Element<'a>>> {
     if call.level() < level::CHAINS || count > FEW_NUMBERS {
         return None;
     }
-    let numbers = members.map(|member| Some((integer(member)?, member)));
+    let numbers = members.map(|member| Some((integer(&member)?, member)));
     let mut numbers = numbers.collect::<Option<Vec<_>>>()?;
-    numbers.sort_unstable();
+    numbers.sort_unstable_by_key(|(number, _)| *number);
     Some(numbers.into_iter().map(|(_, member)| member).collect())
 }
 
@@ -61,7 +62,7 @@ fn srem(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
 
 fn scard(space: &Keyspace, call: &mut Call<'_>) -> Done {
     let set = space.read::<Set>(call.words[1])?;
-    call.count(set.map_or(0, Set::len))
+    call.count(set.map_or(0, SetRef::len))
 }
 
 fn sismember(space: &Keyspace, call: &mut Call<'_>) -> Done {
@@ -85,8 +86,8 @@ fn smembers(space: &Keyspace, call: &mut Call<'_>) -> Done {
     };
     call.items(Answer::Set, set.len())?;
     match as_numbers(call, set.len(), set.members().iter()) {
-        Some(numbers) => numbers.into_iter().try_for_each(|name| call.bulk(name)),
-        None => set.members().iter().try_for_each(|name| call.bulk(name)),
+        Some(numbers) => numbers.into_iter().try_for_each(|name| call.bulk(&name)),
+        None => set.members().iter().try_for_each(|name| call.bulk(&name)),
     }
 }
 
@@ -99,7 +100,12 @@ fn smove(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     let is_new = space.read::<Set>(target)?.is_none();
     if found && source != target {
         if is_new {
-            call.check_headroom(space, of_elements(OF_SET, [target.len()].into_iter()))?;
+            call.check_headroom(
+                space,
+                space
+                    .estimate()
+                    .of_elements(OF_SET, [target.len()].into_iter()),
+            )?;
         }
         space.events.begin_command("srem");
         space.change(source, |set: &mut Set| set.remove(member))?;
@@ -129,7 +135,7 @@ fn spop(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     };
     let chosen = call.choose(set.len(), count)?;
     let member = |at| set.members().get(at).expect("it is below len");
-    let names: Vec<&[u8]> = chosen.map(member).collect();
+    let names: Vec<_> = chosen.map(member).collect();
     if !single {
         call.items(Answer::Set, names.len())?;
     }
@@ -138,7 +144,7 @@ fn spop(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
         space.remove_emptied(key);
         return Ok(());
     }
-    let names: Vec<Bytes> = names.into_iter().map(Bytes::from).collect();
+    let names: Vec<Bytes> = names.into_iter().map(Element::to_bytes).collect();
     space.change(key, |set: &mut Set| {
         for name in names {
             set.remove(&name);
@@ -148,7 +154,7 @@ fn spop(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
 
 fn srandmember(space: &Keyspace, call: &mut Call<'_>) -> Done {
     let set = space.read::<Set>(call.words[1])?;
-    let len = set.map_or(0, Set::len);
+    let len = set.map_or(0, SetRef::len);
     let member = |at: usize| {
         set.and_then(|set| set.members().get(at))
             .expect("it is below len")
@@ -162,7 +168,7 @@ fn srandmember(space: &Keyspace, call: &mut Call<'_>) -> Done {
             let count = call.symmetric(2)?;
             let mut chosen = call.choose(len, count)?;
             call.items(Answer::Array, chosen.len())?;
-            chosen.try_for_each(|at| call.bulk(member(at)))
+            chosen.try_for_each(|at| call.bulk(&member(at)))
         }
         _ => Err(Failure::SYNTAX),
     }

@@ -8,9 +8,10 @@ use super::{Call, Done, Failure, family};
 use crate::answer::Answer;
 use crate::batch::MAX_BYTES;
 use crate::command::{Categories, Command, Flags};
-use crate::data::footprint::{OF_LIST, of_elements};
+use crate::data::element::Element;
+use crate::data::footprint::OF_LIST;
 use crate::data::keyspace::Keyspace;
-use crate::data::value::{End, List, Value};
+use crate::data::value::{End, Joined, List, ValueRef};
 use crate::level;
 
 family! { Generic:
@@ -106,7 +107,12 @@ impl<'a> Pattern<'a> {
         call.spend_bytes(prefix.len() + element.len() + suffix.len() + field.map_or(0, <[u8]>::len))
     }
 
-    fn find<'s>(self, space: &'s Keyspace, element: &'s [u8]) -> Done<Option<&'s [u8]>> {
+    fn find<'s>(
+        self,
+        space: &'s Keyspace,
+        joined: &'s Joined,
+        element: Element<'s>,
+    ) -> Done<Option<Element<'s>>> {
         let (key, field) = match self {
             Pattern::Element => return Ok(Some(element)),
             Pattern::Nothing => return Ok(None),
@@ -114,16 +120,16 @@ impl<'a> Pattern<'a> {
                 prefix,
                 suffix,
                 field,
-            } => ([prefix, element, suffix].concat(), field),
+            } => ([prefix, &element, suffix].concat(), field),
         };
-        Ok(match (space.entry(&key).map(|entry| &entry.value), field) {
-            (Some(Value::Chunked(it)), None) if it.len() > crate::kv::MAX_REDIS_VALUE_BYTES => {
+        Ok(match (space.entry(&key).map(|entry| entry.value), field) {
+            (Some(ValueRef::Chunked(it)), None) if it.len() > crate::kv::MAX_REDIS_VALUE_BYTES => {
                 return Err(Failure::error(
                     "ERR a pattern of SORT names a string of more than 64 MiB",
                 ));
             }
-            (Some(value), None) => value.string(),
-            (Some(Value::Hash(hash)), Some(field)) => hash.value_at(field, space.clocks()),
+            (Some(value), None) => value.text().map(|text| Element::Text(joined.of(text))),
+            (Some(ValueRef::Hash(hash)), Some(field)) => hash.value_at(field, space.clocks()),
             _ => None,
         })
     }
@@ -138,6 +144,7 @@ struct Query<'a> {
     /// The offset and the count.
     limit: (i64, i64),
     store: Option<&'a [u8]>,
+    joined: Joined,
 }
 
 impl<'a> Query<'a> {
@@ -149,6 +156,7 @@ impl<'a> Query<'a> {
             alpha: false,
             limit: (0, -1),
             store: None,
+            joined: Joined::default(),
         };
         let mut at = 2;
         while at < call.words.len() {
@@ -189,23 +197,23 @@ impl<'a> Query<'a> {
     }
 
     /// The selected elements, in order.
-    fn elements<'s>(&self, space: &'s Keyspace, call: &mut Call<'_>) -> Done<Vec<&'s [u8]>> {
+    fn elements<'s>(&'s self, space: &'s Keyspace, call: &mut Call<'_>) -> Done<Vec<Element<'s>>> {
         let Some(entry) = space.entry(call.words[1]) else {
             return Ok(Vec::new());
         };
-        let value = &entry.value;
-        let elements: Box<dyn Iterator<Item = &[u8]>> = match value {
-            Value::List(list) => Box::new(list.elements().iter()),
-            Value::Set(set) => Box::new(set.members().iter()),
-            Value::Sorted(sorted) => Box::new(sorted.ranks().iter().map(|it| it.member)),
+        let value = entry.value;
+        let elements: Box<dyn Iterator<Item = Element<'_>>> = match value {
+            ValueRef::List(list) => Box::new(list.elements().iter()),
+            ValueRef::Set(set) => Box::new(set.members().iter()),
+            ValueRef::Sorted(sorted) => Box::new(sorted.ranks().iter().map(|it| it.member)),
             _ => return Err(Failure::WRONG_TYPE),
         };
         call.spend(value.len())?;
-        let mut elements: Vec<&[u8]> = elements.collect();
+        let mut elements: Vec<_> = elements.collect();
         match (self.by, value) {
             (Some(by), _) => elements = self.sort(space, call, &elements, by, self.alpha)?,
             // A set has no order of its own.
-            (None, Value::Set(_)) => {
+            (None, ValueRef::Set(_)) => {
                 elements = self.sort(space, call, &elements, Pattern::Element, true)?;
             }
             (None, _) if self.descending => elements.reverse(),
@@ -215,29 +223,29 @@ impl<'a> Query<'a> {
     }
 
     fn sort<'s>(
-        &self,
+        &'s self,
         space: &'s Keyspace,
         call: &mut Call<'_>,
-        elements: &[&'s [u8]],
+        elements: &[Element<'s>],
         by: Pattern<'_>,
         alpha: bool,
-    ) -> Done<Vec<&'s [u8]>> {
+    ) -> Done<Vec<Element<'s>>> {
         // Each element is compared about so often.
         let rounds = elements.len().max(1).ilog2() as usize + 1;
         call.spend(elements.len().saturating_mul(rounds) / 8)?;
         let mut weighted = Vec::with_capacity(elements.len());
         for element in elements {
             by.spend(call, element)?;
-            let weight = by.find(space, element)?;
+            let weight = by.find(space, &self.joined, *element)?;
             let (number, text) = match (alpha, weight) {
                 (true, _) => (0.0, weight),
                 (false, None) => (0.0, Some(*element)),
                 (false, Some(weight)) => {
                     call.spend_bytes(weight.len())?;
-                    (number(weight)?, Some(*element))
+                    (number(&weight)?, Some(*element))
                 }
             };
-            call.spend_bytes(text.map_or(0, <[u8]>::len).saturating_mul(rounds) / 8)?;
+            call.spend_bytes(text.unwrap_or_default().len().saturating_mul(rounds) / 8)?;
             weighted.push((number, text, *element));
         }
         weighted.sort_by(|left, right| {
@@ -262,7 +270,7 @@ impl<'a> Query<'a> {
         call: &mut Call<'_>,
     ) -> Done<(
         usize,
-        impl Iterator<Item = Option<&'s [u8]>> + Clone + use<'s, 'a>,
+        impl Iterator<Item = Option<Element<'s>>> + Clone + use<'s, 'a>,
     )> {
         let elements = self.elements(space, call)?;
         let patterns = match self.get.as_slice() {
@@ -274,13 +282,13 @@ impl<'a> Query<'a> {
         for element in &elements {
             for pattern in patterns.iter() {
                 pattern.spend(call, element)?;
-                pattern.find(space, element)?;
+                pattern.find(space, &self.joined, *element)?;
             }
         }
         let find = move |element| {
             patterns
                 .iter()
-                .map(move |it| it.find(space, element).ok().flatten())
+                .map(move |it| it.find(space, &self.joined, element).ok().flatten())
         };
         Ok((count, elements.into_iter().flat_map(find)))
     }
@@ -317,7 +325,7 @@ fn sort(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     let (count, found) = query.run(space, call)?;
     let mut bytes = 0;
     for element in found.clone() {
-        let length = element.map_or(0, <[u8]>::len);
+        let length = element.unwrap_or_default().len();
         call.spend(1)?;
         call.spend_bytes(length)?;
         bytes += length + ELEMENT_BYTES;
@@ -327,10 +335,10 @@ fn sort(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
             ));
         }
     }
-    let lengths = found.clone().map(|it| it.map_or(0, <[u8]>::len));
-    call.check_replacing(space, key, of_elements(OF_LIST, lengths))?;
+    let lengths = found.clone().map(|it| it.unwrap_or_default().len());
+    call.check_replacing(space, key, space.estimate().of_elements(OF_LIST, lengths))?;
     let mut list = List::default();
-    found.for_each(|element| list.push(End::Right, element.unwrap_or_default()));
+    found.for_each(|element| list.push(End::Right, &element.unwrap_or_default()));
     call.count(count)?;
     space.events.begin_command("sortstore");
     replace(space, key, list, count);

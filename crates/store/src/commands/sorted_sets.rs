@@ -5,7 +5,7 @@ use super::{Call, Done, Failure, family};
 use crate::answer::Answer;
 use crate::command::counted_keys;
 use crate::data::keyspace::Keyspace;
-use crate::data::value::{Score, Sorted};
+use crate::data::value::{Score, Sorted, SortedRef};
 
 family! { SortedSet:
     "bzmpop" -5 Write(bzmpop) [BLOCKING] (0 0 0 |words| counted_keys(words, 2)) "7.0.0" "Removes and returns members of the first sorted set that has some, and waits for them.";
@@ -131,7 +131,7 @@ fn set_scores(
     let (mut added, mut changed, mut last) = (0, 0, None);
     space.change(call.words[1], |sorted: &mut Sorted| {
         for (given, member) in pairs {
-            let known = sorted.score(member);
+            let known = sorted.view().score(member);
             // Only a sum can fail, and there is only one.
             last = options.score(known, *given)?;
             if let Some(score) = last {
@@ -171,7 +171,7 @@ fn zrem(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
 
 fn zcard(space: &Keyspace, call: &mut Call<'_>) -> Done {
     let sorted = space.read::<Sorted>(call.words[1])?;
-    call.count(sorted.map_or(0, Sorted::len))
+    call.count(sorted.map_or(0, SortedRef::len))
 }
 
 fn score_or_null(call: &mut Call<'_>, score: Option<Score>) -> Done {
@@ -247,16 +247,13 @@ fn take(
     for nth in 0..count {
         let rank = sorted.ranks().get(at(nth)).expect("it is below len");
         begin(call)?;
-        call.bulk(rank.member)?;
+        call.bulk(&rank.member)?;
         call.answer(Answer::Double(rank.score.number()))?;
     }
     let event = if highest { "zpopmax" } else { "zpopmin" };
     space.events.begin_command(event);
     space.change(key, |sorted: &mut Sorted| {
-        (0..count).for_each(|nth| {
-            let at = if highest { len - 1 - nth } else { 0 };
-            sorted.remove_ranks(at..at + 1);
-        });
+        sorted.remove_ranks(if highest { len - count..len } else { 0..count });
     })
 }
 
@@ -268,7 +265,7 @@ fn pop(space: &mut Keyspace, call: &mut Call<'_>, highest: bool) -> Done {
         count = usize::try_from(number).map_err(|_| Failure::NOT_POSITIVE)?;
     }
     let sorted = space.read::<Sorted>(key)?;
-    let len = sorted.map_or(0, Sorted::len);
+    let len = sorted.map_or(0, SortedRef::len);
     match call.words.len() {
         2 if len == 0 => call.answer(Answer::Array(0)),
         2 => {
@@ -353,10 +350,15 @@ fn bzmpop(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
 
 fn zrandmember(space: &Keyspace, call: &mut Call<'_>) -> Done {
     let sorted = space.read::<Sorted>(call.words[1])?;
-    let members = sorted.map(Sorted::members);
-    call.random_parts(sorted.map_or(0, Sorted::len), "withscores", |at| {
-        let member = members.and_then(|members| members.get(at));
-        let member = member.expect("it is below len");
-        (member.member, Answer::Double(member.score.number()))
-    })
+    let members = sorted.map(SortedRef::members);
+    call.random_parts(
+        sorted.map_or(0, SortedRef::len),
+        "withscores",
+        |at| {
+            let member = members.and_then(|members| members.get(at));
+            let member = member.expect("it is below len");
+            (member.member, member.score)
+        },
+        |score| Answer::Double(score.number()),
+    )
 }

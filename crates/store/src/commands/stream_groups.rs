@@ -259,7 +259,7 @@ impl Reader<'_> {
         let mut chosen = Vec::new();
         for position in positions.take(self.count) {
             let id = stream.part(position).id();
-            let bytes = stream.entry(id).map_or(0, |entry| entry.value.len()) + FRONT;
+            let bytes = stream.entry(id).map_or(0, |entry| entry.value_len()) + FRONT;
             let any = std::mem::take(&mut self.takes_any).then_some(0);
             let Some(left) = self.room.checked_sub(bytes).or(any) else {
                 // The first one of all may have room in the next op.
@@ -478,10 +478,7 @@ fn xpending(space: &Keyspace, call: &mut Call<'_>) -> Done {
         None => stream.pending(name, first, last),
         Some(consumer) => stream.owned(name, consumer, first),
     };
-    let parts = stream
-        .parts()
-        .range(&stream.parts().place(positions.start))
-        .take(positions.len());
+    let parts = stream.parts_from(positions.start).take(positions.len());
     let now = space.now().max(call.read_at);
     let mut found = Vec::new();
     for part in parts.take_while(|part| part.id() <= last) {
@@ -725,7 +722,7 @@ fn xautoclaim(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     for position in stream.pending(name, first, Id::MAX) {
         let part = stream.part(position);
         let entry = stream.entry(part.id());
-        let bytes = entry.map_or(0, |entry| entry.value.len()) + 64;
+        let bytes = entry.map_or(0, |entry| entry.value_len()) + 64;
         let is_full = room < bytes && !taken.is_empty();
         if taken.len() + gone.len() == most || visited == most.saturating_mul(VISITED) || is_full {
             next = part.id();

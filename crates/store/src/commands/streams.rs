@@ -104,10 +104,10 @@ pub(super) fn ends(first: &[u8], last: &[u8]) -> Done<(Id, Id)> {
 }
 
 /// Answers an entry: its ID and its fields.
-pub(super) fn answer_entry(call: &mut Call<'_>, entry: &Part) -> Done {
+pub(super) fn answer_entry(call: &mut Call<'_>, entry: Part<'_>) -> Done {
     call.answer(Answer::Array(2))?;
-    call.bulk(entry.id().to_string().as_bytes())?;
-    call.ready(&entry.value)
+    call.bulk(&entry.id().text())?;
+    call.ready(&entry.value())
 }
 
 /// How many of these entries fit into the answer, one at least if there is one.
@@ -117,7 +117,7 @@ fn fitting(call: &Call<'_>, stream: &Stream, entries: Range<usize>, taken: usize
     let mut room = call.page_bytes().saturating_sub(taken);
     let mut count = 0;
     for position in entries.take(call.too_many(1)) {
-        let bytes = stream.part(position).value.len() + FRONT;
+        let bytes = stream.part(position).value_len() + FRONT;
         let Some(left) = room.checked_sub(bytes) else {
             return count.max(usize::from(taken == 0 && call.page.is_some()));
         };
@@ -213,12 +213,12 @@ impl Trim {
 
 /// How many of a stream's first entries fill whole nodes.
 fn whole_nodes(stream: &Stream, count: usize) -> usize {
-    let first = stream.parts().place(stream.entries(Id::MIN, Id::MAX).start);
+    let first = stream.entries(Id::MIN, Id::MAX).start;
     // The first node may have lost entries already.
     let removed = stream.head().added.saturating_sub(stream.len() as u64);
     let (mut whole, mut bytes) = (0, 0);
-    for (taken, entry) in (1..=count).zip(stream.parts().range(&first)) {
-        bytes += entry.value.len();
+    for (taken, entry) in (1..=count).zip(stream.parts_from(first)) {
+        bytes += entry.value_len();
         if (removed + taken as u64).is_multiple_of(NODE_ENTRIES as u64) || bytes >= NODE_BYTES {
             (whole, bytes) = (taken, 0);
         }
@@ -316,7 +316,7 @@ fn xadd(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
         );
         return Err(Failure::Error(error.into()));
     }
-    call.bulk(id.to_string().as_bytes())?;
+    call.bulk(&id.text())?;
     space.change(key, |stream: &mut Stream| {
         stream.add(id, &value);
         stream.trim(removed);
@@ -448,10 +448,17 @@ fn range(space: &Keyspace, call: &mut Call<'_>, (first, last): (Id, Id), reverse
     let entries = stream.entries(first, last);
     let count = entries.len().min(most.unwrap_or(usize::MAX));
     call.items(Answer::Array, count)?;
-    let answer = |position| answer_entry(call, stream.part(position));
+    let answer = |entry| answer_entry(call, entry);
     match reverse {
-        true => entries.rev().take(count).try_for_each(answer),
-        false => entries.take(count).try_for_each(answer),
+        true => entries
+            .rev()
+            .take(count)
+            .map(|position| stream.part(position))
+            .try_for_each(answer),
+        false => stream
+            .parts_from(entries.start)
+            .take(count)
+            .try_for_each(answer),
     }
 }
 
@@ -574,15 +581,15 @@ fn xread(space: &Keyspace, call: &mut Call<'_>) -> Done {
         }
         call.items(Answer::Array, from.len())?;
         let mut from = from.into_iter();
-        return from.try_for_each(|id| call.bulk(id.to_string().as_bytes()));
+        return from.try_for_each(|id| call.bulk(&id.text()));
     }
     call.items(Answer::Table, found.len())?;
     for (key, stream, entries) in found {
         call.answer(Answer::Row)?;
         call.bulk(key)?;
         call.items(Answer::Array, entries.len())?;
-        for position in entries {
-            answer_entry(call, stream.part(position))?;
+        for entry in stream.parts_from(entries.start).take(entries.len()) {
+            answer_entry(call, entry)?;
         }
     }
     Ok(())

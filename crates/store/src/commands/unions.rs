@@ -8,9 +8,10 @@ use super::list_moves::counted;
 use super::{Call, Done, Failure, family};
 use crate::answer::Answer;
 use crate::command::counted_keys;
-use crate::data::footprint::{OF_SORTED, of_elements};
+use crate::data::element::Element;
+use crate::data::footprint::OF_SORTED;
 use crate::data::keyspace::Keyspace;
-use crate::data::value::{Score, Set, Sorted, Value};
+use crate::data::value::{Score, SetRef, Sorted, SortedRef, ValueRef};
 use crate::level;
 
 family! { SortedSet:
@@ -36,16 +37,16 @@ enum Combination {
 #[derive(Clone, Copy)]
 enum Source<'s> {
     Nothing,
-    Set(&'s Set),
-    Sorted(&'s Sorted),
+    Set(SetRef<'s>),
+    Sorted(SortedRef<'s>),
 }
 
 impl<'s> Source<'s> {
     fn read(space: &'s Keyspace, key: &[u8]) -> Done<Source<'s>> {
-        match space.entry(key).map(|entry| &entry.value) {
+        match space.entry(key).map(|entry| entry.value) {
             None => Ok(Source::Nothing),
-            Some(Value::Set(set)) => Ok(Source::Set(set)),
-            Some(Value::Sorted(sorted)) => Ok(Source::Sorted(sorted)),
+            Some(ValueRef::Set(set)) => Ok(Source::Set(set)),
+            Some(ValueRef::Sorted(sorted)) => Ok(Source::Sorted(sorted)),
             Some(_) => Err(Failure::WRONG_TYPE),
         }
     }
@@ -75,7 +76,7 @@ impl<'s> Source<'s> {
         }
     }
 
-    fn members(self) -> Box<dyn Iterator<Item = (&'s [u8], f64)> + 's> {
+    fn members(self) -> Box<dyn Iterator<Item = (Element<'s>, f64)> + 's> {
         match self {
             Source::Nothing => Box::new(std::iter::empty()),
             Source::Set(set) => Box::new(set.members().iter().map(|name| (name, 1.0))),
@@ -178,10 +179,10 @@ impl<'a> Query<'a> {
         space: &'s Keyspace,
         call: &mut Call<'_>,
         how: Combination,
-    ) -> Done<Vec<(Score, &'s [u8])>> {
+    ) -> Done<Vec<(Score, Element<'s>)>> {
         let sources = self.keys.iter().map(|key| Source::read(space, key));
         let sources: Vec<Source<'s>> = sources.collect::<Done<_>>()?;
-        let mut found: Vec<(&'s [u8], f64)> = Vec::new();
+        let mut found: Vec<(Element<'s>, f64)> = Vec::new();
         match how {
             Combination::Difference => {
                 sources[0].spend(call, sources.len())?;
@@ -196,7 +197,7 @@ impl<'a> Query<'a> {
                 let shared = smallest.members().filter_map(|(member, _)| {
                     let scores = sources.iter().zip(&self.weights);
                     let mut scores =
-                        scores.map(|(it, weight)| Some(number(it.score(member)? * weight)));
+                        scores.map(|(it, weight)| Some(number(it.score(&member)? * weight)));
                     let first = scores.next()??;
                     let join = |left, right: Option<f64>| Some(self.aggregate.join(left, right?));
                     Some((member, scores.try_fold(first, join)?))
@@ -242,7 +243,7 @@ fn answer(space: &Keyspace, call: &mut Call<'_>, how: Combination) -> Done {
         if query.with_scores {
             call.answer(Answer::Pair)?;
         }
-        call.bulk(member)?;
+        call.bulk(&member)?;
         if query.with_scores {
             call.answer(Answer::Double(score.number()))?;
         }
@@ -256,10 +257,14 @@ fn store(space: &mut Keyspace, call: &mut Call<'_>, how: Combination) -> Done {
     call.spend(2 * found.len())?;
     call.spend_bytes(found.iter().map(|(_, member)| member.len()).sum())?;
     let lengths = found.iter().map(|(_, member)| member.len());
-    call.check_replacing(space, call.words[1], of_elements(OF_SORTED, lengths))?;
+    call.check_replacing(
+        space,
+        call.words[1],
+        space.estimate().of_elements(OF_SORTED, lengths),
+    )?;
     let mut sorted = Sorted::default();
     for (score, member) in found {
-        sorted.set(member, score);
+        sorted.set(&member, score);
     }
     let count = sorted.len();
     replace(space, call.words[1], sorted, count);

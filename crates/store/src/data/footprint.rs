@@ -1,10 +1,10 @@
 //! An estimate of the memory that a key takes, for the memory limit.
 //!
 //! It decides which writes are refused, so it depends only on the content: not on a value's form, the
-//! allocator or the build. The numbers are part of feature level 3.
+//! allocator or the build. The numbers are part of the feature levels.
 
 use super::keyspace::Entry;
-use super::value::Value;
+use super::value::ValueRef;
 
 /// A key's place in the indexes. A quarter of it is for the nodes that are copied while a checkpoint is in use.
 const KEY: u64 = 112;
@@ -33,7 +33,8 @@ const OF_GROUP: u64 = 56;
 pub(super) fn allocation(bytes: u64) -> u64 {
     const HEADER: u64 = 24;
     let size = bytes + HEADER;
-    size.next_multiple_of((size.next_power_of_two() / 8).clamp(16, 64 << 10))
+    let step = (size.next_power_of_two() / 8).clamp(16, 64 << 10);
+    (size + step - 1) & !(step - 1)
 }
 
 fn of_string(bytes: u64) -> u64 {
@@ -44,56 +45,168 @@ fn of_string(bytes: u64) -> u64 {
     }
 }
 
-/// The bytes that an entry counts as.
-#[inline]
-pub(crate) fn footprint(entry: &Entry) -> u64 {
-    let key = match of_string(entry.key.len() as u64) {
-        0 => KEY,
-        bytes => KEY + POINTER + bytes,
-    };
-    let deadline = if entry.expires == 0 { 0 } else { DEADLINE };
-    key + deadline + of_value(&entry.value)
+/// What is counted from level 5 on.
+mod packed {
+    /// A key's row without its key and value, and its marker.
+    pub(super) const KEY: u64 = 22;
+
+    /// A deadline in that row, and its row in the schedule without the key.
+    pub(super) const DEADLINE: u64 = 18;
+
+    /// The longest string in a leaf, and what a longer one leaves there.
+    pub(super) const IN_LEAF: u64 = 80;
+    pub(super) const SPILL: u64 = 24;
+
+    /// The front of a collection's page. With more bytes than these it has an allocation of its own.
+    pub(super) const FRONT: u64 = 16;
+    pub(super) const IN_ROW: u64 = 112;
+
+    /// A collection with more bytes may be a tree, whose root takes so many.
+    pub(super) const PAGE: u64 = 255;
+    pub(super) const ROOT: u64 = 128;
+
+    /// A sorted set with more members or bytes has each member twice.
+    pub(super) const RANKED_ONCE: (u64, u64) = (128, 10_000);
+
+    /// Bytes in leaves count half as much again: for their size class, and for copies while a checkpoint is in use.
+    pub(super) fn in_leaves(bytes: u64) -> u64 {
+        bytes + bytes / 2
+    }
 }
 
-fn of_value(value: &Value) -> u64 {
+/// The estimates of the feature levels.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Estimate {
+    /// Up to level 3.
+    First,
+    /// Level 4 adds consumer groups.
+    WithGroups,
+    /// Level 5 counts packed leaves. No key counts more than before, so a store that reaches it refuses nothing new.
+    Packed,
+}
+
+/// The bytes that an entry counts as, by each [`Estimate`].
+#[inline(always)]
+pub(crate) fn footprints(entry: &Entry<'_>) -> [u64; 3] {
+    let length = entry.key.len() as u64;
+    let ((key, long_key), expires) = (packed_string(length), u64::from(entry.expires != 0));
+    let first = KEY
+        + expires * DEADLINE
+        + if length > IN_PLACE {
+            POINTER + allocation(length)
+        } else {
+            0
+        };
+    let (value, groups, (in_leaves, apart)) = match entry.value.text() {
+        Some(text) => (
+            of_string(text.len() as u64),
+            0,
+            packed_string(text.len() as u64),
+        ),
+        None => {
+            let (first, groups, packed) = of_collection(&entry.value);
+            (first, groups, (packed, 0))
+        }
+    };
+    let packed =
+        packed::in_leaves(packed::KEY + key + expires * (packed::DEADLINE + key) + in_leaves)
+            + long_key
+            + apart;
+    [
+        first + value,
+        first + value + groups,
+        packed.min(first + value + groups),
+    ]
+}
+
+/// A string's bytes in its leaf, and elsewhere.
+#[inline]
+fn packed_string(bytes: u64) -> (u64, u64) {
+    match bytes {
+        ..=packed::IN_LEAF => (bytes, 0),
+        // The header of these is a third of the usual one.
+        _ if bytes < 256 => (packed::SPILL, allocation(bytes - 16)),
+        _ => (packed::SPILL, allocation(bytes)),
+    }
+}
+
+/// A collection's first estimate, that of its consumer groups, and its bytes in packed leaves.
+fn of_collection(value: &ValueRef<'_>) -> (u64, u64, u64) {
     /// The root of a tree.
     const ROOT: u64 = 160;
-    let each = match value {
-        Value::String(bytes) => return of_string(bytes.len() as u64),
-        Value::Chunked(chunked) => return of_string(chunked.len() as u64),
-        Value::List(_) => OF_LIST,
-        Value::Set(_) => OF_SET,
-        Value::Hash(_) | Value::Stream(_) => OF_HASH,
-        Value::Sorted(_) => OF_SORTED,
-    };
     let (count, bytes) = (value.len() as u64, value.bytes());
-    let deadlines = value.deadlines().map_or(0, |it| it.by_field().len()) as u64;
-    if count <= FEW && bytes <= FEW_BYTES && deadlines == 0 && !matches!(value, Value::Stream(_)) {
-        return allocation(bytes);
+    // A row has fewer bytes for its lengths than a snapshot.
+    let (each, rows) = match value {
+        ValueRef::List(_) => (OF_LIST, bytes - count),
+        ValueRef::Hash(_) | ValueRef::Stream(_) => (OF_HASH, bytes - 3 * count),
+        ValueRef::Sorted(_) if count > packed::RANKED_ONCE.0 || bytes > packed::RANKED_ONCE.1 => {
+            (OF_SORTED, 2 * bytes)
+        }
+        ValueRef::Sorted(_) => (OF_SORTED, bytes),
+        _ => (OF_SET, bytes),
+    };
+    let as_tree = ROOT + count * each + bytes + bytes / 4;
+    if let ValueRef::Stream(stream) = value {
+        let entries = stream.len() as u64;
+        return (
+            as_tree,
+            (count - entries) * OF_GROUP,
+            2 * packed::ROOT + rows - 8 * entries,
+        );
     }
-    let trees = if deadlines == 0 { ROOT } else { 3 * ROOT };
-    trees + count * each + deadlines * 2 * DEADLINE + bytes + bytes / 4
+    if let Some(deadlines) = value.deadlines().map(|it| it.by_field()) {
+        return (
+            as_tree + 2 * ROOT + of_deadlines(deadlines.len()),
+            0,
+            5 * packed::ROOT + rows + deadlines.bytes(),
+        );
+    }
+    let packed = match packed::FRONT + rows {
+        page @ ..=packed::IN_ROW => page,
+        page if page <= packed::PAGE => page + packed::SPILL,
+        page => page + packed::SPILL + packed::ROOT,
+    };
+    (
+        if count <= FEW && bytes <= FEW_BYTES {
+            allocation(bytes)
+        } else {
+            as_tree
+        },
+        0,
+        packed,
+    )
 }
 
-/// What [`footprint`] leaves out: the consumer groups of a stream.
-#[inline]
-pub(crate) fn of_groups(entry: &Entry) -> u64 {
-    match &entry.value {
-        Value::Stream(stream) => (stream.parts().len() - stream.len()) as u64 * OF_GROUP,
-        _ => 0,
+impl Estimate {
+    /// The bytes that an entry counts as. Below level 5 this leaves out consumer groups.
+    pub(crate) fn of(self, entry: &Entry<'_>) -> u64 {
+        let estimate = if self == Estimate::Packed {
+            self
+        } else {
+            Estimate::First
+        };
+        footprints(entry)[estimate as usize]
+    }
+
+    /// The bytes of new elements, each of which takes `each` besides its length below level 5.
+    pub(crate) fn of_elements(self, each: u64, lengths: impl Iterator<Item = usize>) -> u64 {
+        let of_element = |length: u64| {
+            let first = each + length + length / 4;
+            match (self, each) {
+                (Estimate::Packed, OF_SORTED) => first.min(packed::in_leaves(2 * (length + 12))),
+                (Estimate::Packed, _) => first.min(packed::in_leaves(length + 4)),
+                _ => first,
+            }
+        };
+        lengths.map(|length| of_element(length as u64)).sum()
     }
 }
 
-/// The bytes of new elements, each of which takes `each` besides its length.
-pub(crate) fn of_elements(each: u64, lengths: impl Iterator<Item = usize>) -> u64 {
-    lengths.map(|it| each + it as u64 + it as u64 / 4).sum()
-}
-
-/// The same for so many pending entries of a consumer.
+/// The most bytes of so many pending entries of a consumer.
 pub(crate) fn of_pending(count: usize, group: &[u8], consumer: &[u8]) -> u64 {
     const ID_AND_TIME: usize = 40;
     let part = std::iter::once(group.len() + consumer.len() + ID_AND_TIME);
-    2 * count as u64 * of_elements(OF_GROUP, part)
+    2 * count as u64 * Estimate::First.of_elements(OF_GROUP, part)
 }
 
 /// The same for the deadlines of so many fields.

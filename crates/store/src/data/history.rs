@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 
 use electrode_vr::rules::{Rule, kept};
 
-use super::value::{Text, Value};
+use super::value::{Joined, Text, Value, ValueRef};
 use crate::answer::write_varint;
 use crate::kv::{Changed, KvResult, MAX_ANSWER_BYTES, MAX_RESULT_BYTES, NewValue};
 use crate::slot::ACROSS_MOVES;
@@ -57,11 +57,11 @@ impl PartialEq for Recent {
 
 impl Recent {
     /// A key has another value.
-    pub(crate) fn changed(&mut self, db: u8, version: u64, key: &[u8], value: &Value) {
+    pub(crate) fn changed(&mut self, db: u8, version: u64, key: &[u8], value: ValueRef<'_>) {
         let fits = |length: &usize| FRONT + key.len() + length <= MAX_ANSWER_BYTES;
         let content = match (value, value.text().map(|text| text.len()).filter(fits)) {
-            (_, Some(length @ SHARED..)) => Content::Shared(value.clone(), length),
-            (Value::String(bytes), Some(_)) => Content::Copied(NewValue::String(bytes)),
+            (_, Some(length @ SHARED..)) => Content::Shared(value.owned(), length),
+            (ValueRef::String(bytes, _), Some(_)) => Content::Copied(NewValue::String(bytes)),
             _ => Content::Copied(NewValue::Other),
         };
         self.add(db, version, key, content);
@@ -178,10 +178,10 @@ enum Recorded<'a> {
 
 impl<'a> Record<'a> {
     /// The whole change, if its value is still there. A string in chunks is joined for that.
-    fn change(&self) -> Option<Changed<'a>> {
+    fn change(&self, joined: &'a Joined) -> Option<Changed<'a>> {
         let new = match self.value {
             Recorded::Copied(new) => new,
-            Recorded::Shared(value) => NewValue::String(value?.string()?),
+            Recorded::Shared(value) => NewValue::String(joined.of(value?.text()?)),
         };
         Some(Changed {
             version: self.version,
@@ -424,7 +424,13 @@ impl History {
 
     /// The changes after one, of keys with a prefix, as many as fit into an answer. `present` is the
     /// number of the store's last change.
-    pub(crate) fn after(&self, after: u64, prefix: &[u8], present: u64) -> KvResult<'_> {
+    pub(crate) fn after<'a>(
+        &'a self,
+        after: u64,
+        prefix: &[u8],
+        present: u64,
+        joined: &'a Joined,
+    ) -> KvResult<'a> {
         let moved = match after & ACROSS_MOVES {
             0 => self.prefixes.last_move(prefix),
             _ => 0,
@@ -448,7 +454,7 @@ impl History {
         };
         for (visited, record) in later.enumerate() {
             if record.key.starts_with(prefix) {
-                let Some(change) = record.change() else {
+                let Some(change) = record.change(joined) else {
                     return KvResult::Compacted { present };
                 };
                 bytes += FRONT + bytes_of(&change);

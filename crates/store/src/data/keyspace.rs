@@ -3,9 +3,10 @@
 
 mod database;
 mod databases;
+mod entry;
 mod expiry;
 mod fields;
-mod front_coded;
+
 mod names;
 mod savepoint;
 mod slots;
@@ -15,15 +16,19 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use electrode_vr::Context;
 
 use super::clocks::Clocks;
+use super::defrag::Pass;
+use super::element::IN_LEAF;
+use super::footprint::Estimate;
 use super::history::Recent;
 use super::tree::{Tree, TreePath};
-use super::value::{Bytes, Chunked, Kind, SharedOp, Text, Value, hash_pair};
+use super::value::{Bytes, Chunked, Kind, SharedOp, Text, Value, ValueRef, hash_pair};
 use crate::commands::Failure;
 use crate::watch::Events;
 
+pub(crate) use database::Database;
 use database::forget;
-pub(crate) use database::{BulkAfter, Database, Entry, Purpose};
 use databases::Databases;
+pub(crate) use entry::{BulkAfter, Entry, EntryRow, OwnedEntry};
 use expiry::Added;
 pub(crate) use fields::FIELDS_EXPIRED;
 use names::Names;
@@ -46,6 +51,8 @@ pub(crate) struct Keyspace {
     pub(crate) bulk: BulkAfter,
     added: Added,
     counts_groups: CountsGroups,
+    /// Whether an op of level 5 has changed the footprint to [`Estimate::Packed`], for good.
+    pub(crate) counts_packed: bool,
     /// Whether the internal database has an importer's position.
     pub(crate) is_following: bool,
     slots: Slots,
@@ -54,6 +61,8 @@ pub(crate) struct Keyspace {
     /// What it has changed in database 0, for those who ask later.
     pub(crate) recent: Recent,
     pub(crate) op: SharedOp,
+    /// Its references are the clones.
+    clones: triomphe::Arc<()>,
 }
 
 /// The number of the selected database. It is no part of the state: any two are equal.
@@ -84,7 +93,7 @@ impl PartialEq for CountsGroups {
 
 /// The events of an entry that has expired by this time; none if it hasn't.
 #[inline]
-fn events_of_expiry(entry: &Entry, time: Clocks) -> &'static [&'static str] {
+fn events_of_expiry(entry: &Entry<'_>, time: Clocks) -> &'static [&'static str] {
     if !entry.has_expired(time) {
         &[]
     } else if time.has_passed(entry.expires) {
@@ -103,7 +112,7 @@ pub(crate) fn digest_of_databases(digests: impl Iterator<Item = (u8, u64)>) -> u
     terms.fold(0, u64::wrapping_add)
 }
 
-fn expiring_fields(value: &Value) -> usize {
+fn expiring_fields(value: ValueRef<'_>) -> usize {
     value.deadlines().map_or(0, |it| it.by_field().len())
 }
 
@@ -119,6 +128,7 @@ impl Keyspace {
         if context.level >= crate::level::SETTINGS {
             self.bulk.0.get_or_insert(self.changes);
         }
+        self.counts_packed |= context.level >= crate::level::FINGERPRINTS;
         self.added = Added::default();
         self.counts_groups = CountsGroups(context.level >= crate::level::CHAINS);
         if context.restore_floor != 0 && self.table().is_some() {
@@ -177,11 +187,30 @@ impl Keyspace {
         public.map(|(_, database)| database.entries().bytes()).sum()
     }
 
+    /// How the memory limit counts.
+    #[inline]
+    pub(crate) fn estimate(&self) -> Estimate {
+        match (self.counts_packed, self.counts_groups.0) {
+            (true, _) => Estimate::Packed,
+            (false, true) => Estimate::WithGroups,
+            (false, false) => Estimate::First,
+        }
+    }
+
+    pub(crate) fn has_clones(&self) -> bool {
+        !self.clones.is_unique()
+    }
+
+    /// As [`Pass::step`].
+    pub(crate) fn defragment(&mut self, pass: &mut Pass, bytes: usize) -> bool {
+        pass.step(&mut self.databases, bytes)
+    }
+
     /// The bytes that count for the memory limit.
     pub(crate) fn footprint(&self) -> u64 {
         let public = self.databases().filter(|(db, _)| *db != INTERNAL);
         public
-            .map(|(_, database)| database.footprint(self.counts_groups.0))
+            .map(|(_, database)| database.footprint(self.estimate()))
             .sum()
     }
 
@@ -199,7 +228,7 @@ impl Keyspace {
     fn deadlines(&self) -> impl Iterator<Item = u64> {
         self.databases().flat_map(|(_, database)| {
             let first = database.due().first().chain(database.hashes_due().first());
-            first.map(|due| due.expires)
+            first.map(|(expires, _)| expires)
         })
     }
 
@@ -227,12 +256,12 @@ impl Keyspace {
             }
     }
 
-    pub(crate) fn entries(&self) -> &Tree<Entry> {
+    pub(crate) fn entries(&self) -> &Tree<EntryRow> {
         self.current().entries()
     }
 
     /// The keys by their hashes. Some may have expired.
-    pub(crate) fn names(&self) -> &Names {
+    pub(crate) fn names(&self) -> Names<'_> {
         self.current().names()
     }
 
@@ -248,16 +277,16 @@ impl Keyspace {
     }
 
     /// A key that exists.
-    pub(crate) fn entry(&self, key: &[u8]) -> Option<&Entry> {
+    pub(crate) fn entry(&self, key: &[u8]) -> Option<Entry<'_>> {
         let entry = self.current().entry(key, self.clocks)?;
         (!self.is_hidden(self.selected(), key)).then_some(entry)
     }
 
     /// The value of a key, if it exists and has this type.
-    pub(crate) fn read<T: Kind>(&self, key: &[u8]) -> Result<Option<&T>, Failure> {
+    pub(crate) fn read<T: Kind>(&self, key: &[u8]) -> Result<Option<T::Ref<'_>>, Failure> {
         match self.entry(key) {
             None => Ok(None),
-            Some(entry) => T::of(&entry.value).map(Some).ok_or(Failure::WRONG_TYPE),
+            Some(entry) => T::of(entry.value).map(Some).ok_or(Failure::WRONG_TYPE),
         }
     }
 
@@ -292,10 +321,10 @@ impl Keyspace {
     }
 
     /// The keys from one on, in the order of their bytes.
-    pub(crate) fn range(&self, start: &[u8], inclusive: bool) -> impl Iterator<Item = &Entry> {
+    pub(crate) fn range(&self, start: &[u8], inclusive: bool) -> impl Iterator<Item = Entry<'_>> {
         let entries = self.current().range(start, inclusive);
         entries
-            .filter(|it| !it.has_expired(self.clocks) && !self.is_hidden(self.selected(), &it.key))
+            .filter(|it| !it.has_expired(self.clocks) && !self.is_hidden(self.selected(), it.key))
     }
 
     /// Number of keys with this prefix, counted as [`Keyspace::len`] does.
@@ -306,7 +335,7 @@ impl Keyspace {
         }
         let entries = self.current().range(prefix, true).take(count);
         entries
-            .filter(|it| !self.is_hidden(self.selected(), &it.key))
+            .filter(|it| !self.is_hidden(self.selected(), it.key))
             .count()
     }
 
@@ -328,21 +357,41 @@ impl Keyspace {
 
     /// Sets a key's value and when it expires (0: never).
     pub(crate) fn put(&mut self, key: &[u8], value: Value, expires: u64) {
-        self.added.fields += expiring_fields(&value);
-        let set = |own: &mut Value| forget(std::mem::replace(own, value));
-        self.put_at(self.current().place(key), key, set, expires);
+        self.added.fields += expiring_fields(value.view());
+        self.put_at(&self.current().place(key), key, value.view(), expires);
     }
 
-    /// The same for a string. Freeing an old one would wait for memory, so it is overwritten if it can be.
+    /// The same for a string. Freeing a long old one would wait for memory, so it is overwritten if it can be.
     pub(crate) fn put_string(&mut self, key: &[u8], bytes: &[u8], expires: u64) {
-        if let Some(shared) = self.op.share(bytes) {
-            return self.put(key, Value::String(shared), expires);
+        let place = self.current().place(key);
+        if bytes.len() <= IN_LEAF {
+            return self.put_at(&place, key, ValueRef::of(bytes), expires);
         }
-        let set = |own: &mut Value| match own {
-            Value::String(own) => own.assign(bytes),
-            _ => forget(std::mem::replace(own, Value::String(bytes.into()))),
+        let (place, shared) = match (place, self.op.share(bytes)) {
+            (Ok(place), None) => return self.assign_at(&place, key, bytes, expires),
+            other => other,
         };
-        self.put_at(self.current().place(key), key, set, expires);
+        let value = Value::String(shared.unwrap_or_else(|| bytes.into()));
+        self.put_at(&place, key, value.view(), expires);
+    }
+
+    fn assign_at(&mut self, place: &TreePath, key: &[u8], bytes: &[u8], expires: u64) {
+        self.changes += 1;
+        let (db, version) = (self.selected(), self.changes);
+        let ended = self.databases.update(db, place, self.bulk, |entry| {
+            let ended = events_of_expiry(
+                &Entry::new(key, entry.value.view(), entry.expires, entry.version),
+                self.clocks,
+            );
+            match &mut entry.value {
+                Value::String(own) => own.assign(bytes),
+                other => forget(std::mem::replace(other, Value::String(bytes.into()))),
+            }
+            (entry.expires, entry.version) = (expires, version);
+            self.recent.changed(db, version, key, entry.value.view());
+            ended
+        });
+        self.report_put(key, expires, Some(ended));
     }
 
     /// Replaces a string with what `make` makes of it, with one look-up. The key keeps its deadline.
@@ -352,15 +401,14 @@ impl Keyspace {
         make: impl FnOnce(Option<Text<'_>>) -> Result<(Bytes, R), Failure>,
     ) -> Result<R, Failure> {
         let place = self.current().place(key);
-        let entry = place.ok().and_then(|place| self.entries().item(&place));
+        let entry = place.ok().map(|place| self.entries().item(&place));
         let entry = entry.filter(|entry| !entry.has_expired(self.clocks));
-        let (new, result) = match entry.map(|entry| &entry.value) {
+        let (new, result) = match entry.map(|entry| entry.value) {
             None => make(None)?,
             Some(old) => make(Some(old.text().ok_or(Failure::WRONG_TYPE)?))?,
         };
         let expires = entry.map_or(0, |entry| entry.expires);
-        let set = |own: &mut Value| forget(std::mem::replace(own, Value::String(new)));
-        self.put_at(place, key, set, expires);
+        self.put_at(&place, key, Value::String(new).view(), expires);
         Ok(result)
     }
 
@@ -375,43 +423,32 @@ impl Keyspace {
             };
             change(chunked);
             entry.version = version;
-            self.recent.changed(db, version, &entry.key, &entry.value);
+            self.recent.changed(db, version, key, entry.value.view());
         });
         self.notify(None, key);
     }
 
     fn put_at(
         &mut self,
-        place: Result<TreePath, TreePath>,
+        place: &Result<TreePath, TreePath>,
         key: &[u8],
-        set: impl FnOnce(&mut Value),
+        value: ValueRef<'_>,
         expires: u64,
     ) {
         self.changes += 1;
-        let (db, version) = (self.selected(), self.changes);
+        let (db, version, mut replaced) = (self.selected(), self.changes, None);
+        self.recent.changed(db, version, key, value);
+        let entry = Entry::new(key, value, expires, version);
+        self.databases.put(db, place, self.bulk, entry, |old| {
+            replaced = Some(events_of_expiry(old, self.clocks))
+        });
+        self.report_put(key, expires, replaced);
+    }
+
+    /// `replaced`: the key had an entry, with these events of its expiry.
+    fn report_put(&mut self, key: &[u8], expires: u64, replaced: Option<&[&'static str]>) {
+        let db = self.selected();
         self.added.keys += usize::from(expires != 0);
-        let replaced = match place {
-            Ok(place) => self.databases.update(db, &place, self.bulk, |entry| {
-                let ended = events_of_expiry(entry, self.clocks);
-                set(&mut entry.value);
-                self.recent.changed(db, version, &entry.key, &entry.value);
-                entry.expires = expires;
-                entry.version = version;
-                Some(ended)
-            }),
-            Err(place) => {
-                let mut entry = Entry::new(
-                    key.into(),
-                    Value::String(Bytes::default()),
-                    expires,
-                    version,
-                );
-                set(&mut entry.value);
-                self.recent.changed(db, version, &entry.key, &entry.value);
-                self.databases.insert(db, &place, self.bulk, entry);
-                None
-            }
-        };
         for event in replaced.unwrap_or_default() {
             self.notify(Some(event), key);
         }
@@ -423,11 +460,12 @@ impl Keyspace {
     }
 
     /// Adds an entry to a database as it is; false if there is one with the same key.
-    pub(crate) fn add(&mut self, db: u8, entry: Entry) -> bool {
-        let place = self.databases.get(db).place(&entry.key).err();
-        place
-            .map(|place| self.databases.insert(db, &place, self.bulk, entry))
-            .is_some()
+    pub(crate) fn add(&mut self, db: u8, entry: Entry<'_>) -> bool {
+        let place = self.databases.get(db).place(entry.key);
+        if place.is_err() {
+            self.databases.put(db, &place, self.bulk, entry, |_| {});
+        }
+        place.is_err()
     }
 
     /// Sets the number of changes and the time.
@@ -445,30 +483,31 @@ impl Keyspace {
         let Ok(place) = self.current().place(key) else {
             return Ok(self.create(key, change));
         };
-        let entry = self.entries().item(&place).expect("it was found");
+        let entry = self.entries().item(&place);
         if entry.has_expired(self.clocks) {
-            self.remove_expired(&place);
+            self.remove_expired(&place, key);
             return Ok(self.create(key, change));
         }
-        if T::of(&entry.value).is_none() {
+        if T::of(entry.value).is_none() {
             return Err(Failure::WRONG_TYPE);
         }
+        let (content, fields) = (entry.value.digest(), expiring_fields(entry.value));
         let (db, version) = (self.selected(), self.changes + 1);
         let is_hidden = self.is_hidden(db, key);
         let (result, has_changed, is_empty) =
             self.databases.update(db, &place, self.bulk, |entry| {
-                let (content, fields) = (entry.value.digest(), expiring_fields(&entry.value));
                 let value = T::of_mut(&mut entry.value).expect("the type was checked");
                 let result = change(value);
-                self.added.fields += expiring_fields(&entry.value).saturating_sub(fields);
-                let has_changed = entry.value.digest() != content;
+                let value = entry.value.view();
+                self.added.fields += expiring_fields(value).saturating_sub(fields);
+                let has_changed = value.digest() != content;
                 if has_changed {
                     entry.version = version;
                 }
                 if has_changed && !is_hidden {
-                    self.recent.changed(db, version, &entry.key, &entry.value);
+                    self.recent.changed(db, version, key, value);
                 }
-                (result, has_changed, entry.value.len() == 0)
+                (result, has_changed, value.len() == 0)
             });
         if has_changed {
             self.changes = version;
@@ -477,7 +516,9 @@ impl Keyspace {
             self.notify(None, key);
         }
         if is_empty {
-            self.remove_at(&place, "del");
+            // The change may have split its leaf.
+            let place = self.current().place(key).expect("the key exists");
+            self.remove_at(&place, key, "del");
         }
         Ok(result)
     }
@@ -525,10 +566,10 @@ impl Keyspace {
         let Ok(place) = self.current().place(key) else {
             return false;
         };
-        let entry = self.entries().item(&place).expect("it was found");
+        let entry = self.entries().item(&place);
         let exists = !entry.has_expired(self.clocks);
         if exists {
-            self.remove_at(&place, "del");
+            self.remove_at(&place, key, "del");
         }
         exists
     }
@@ -538,13 +579,13 @@ impl Keyspace {
         let Ok(place) = self.current().place(key) else {
             return false;
         };
-        let entry = self.entries().item(&place).expect("it was found");
+        let entry = self.entries().item(&place);
         let exists = !entry.has_expired(self.clocks);
         let is_same = entry.version == version && !self.is_arriving(key);
         if is_same && exists {
-            self.remove_at(&place, "evicted");
+            self.remove_at(&place, key, "evicted");
         } else if is_same {
-            self.remove_expired(&place);
+            self.remove_expired(&place, key);
         }
         is_same && exists
     }
@@ -556,26 +597,23 @@ impl Keyspace {
     }
 
     /// Removes an entry that has expired.
-    fn remove_expired(&mut self, place: &TreePath) {
-        let entry = self.entries().item(place).expect("it was found");
-        let (key, events) = (entry.key.clone(), events_of_expiry(entry, self.clocks));
+    fn remove_expired(&mut self, place: &TreePath, key: &[u8]) {
+        let entry = self.entries().item(place);
+        let events = events_of_expiry(&entry, self.clocks);
         let (last, first) = events.split_last().expect("it has expired");
-        first
-            .iter()
-            .for_each(|event| self.notify(Some(event), &key));
-        self.remove_at(place, last);
+        first.iter().for_each(|event| self.notify(Some(event), key));
+        self.remove_at(place, key, last);
     }
 
     /// Removes an entry, also if it has expired.
-    fn remove_at(&mut self, place: &TreePath, event: &'static str) {
+    fn remove_at(&mut self, place: &TreePath, key: &[u8], event: &'static str) {
         self.changes += 1;
         let db = self.selected();
-        let entry = self.databases.remove(db, place, self.bulk);
-        self.notify(Some(event), &entry.key);
-        if !self.is_hidden(db, &entry.key) {
-            self.recent.removed(db, self.changes, &entry.key);
+        self.databases.remove(db, place, self.bulk, key);
+        self.notify(Some(event), key);
+        if !self.is_hidden(db, key) {
+            self.recent.removed(db, self.changes, key);
         }
-        forget(entry.value);
     }
 
     /// Removes every key of the selected database.

@@ -1,74 +1,156 @@
-//! A sequence of items in which any position, key and byte is found in logarithmic time: a B+ tree
-//! whose inner nodes store how much is below them. Sorted by their keys, the items are a map.
+//! A sequence of rows in which any position, key and byte is found in logarithmic time: a B+ tree
+//! whose inner nodes store how much is below them. Sorted by their keys, the rows are a map.
+//!
+//! A leaf packs its rows into one allocation. What is too long for that, a row *spills* into an allocation of its own.
 //!
 //! The standard library's map can't count a range without walking it, and the crates that can
 //! aren't persistent. Clones share nodes, and a node is copied when one of them changes it. So
-//! cloning a large tree takes no longer than cloning a small one. Items should be cheap to clone.
+//! cloning a large tree takes no longer than cloning a small one.
 
-mod capacity;
 mod compare;
 mod hints;
 mod index;
+mod leaf;
 mod node;
+mod page;
 mod search;
 
 use std::fmt::Debug;
 use std::slice;
 
 use prefetch_index::prefetch_index;
+use smallvec::SmallVec;
 use triomphe::Arc;
 
-pub(crate) use capacity::{fit, insert_at};
-pub(crate) use index::{Key, SortKey};
-use node::{Child, Inner, Node};
-pub(crate) use search::{TOGETHER, Together};
+use super::defrag::{Pass, Relocate};
+use super::element::{Element, IN_LEAF, Writer};
 
-/// Most items or children of a node.
+pub(crate) use index::SortKey;
+use leaf::{Growth, Leaf};
+pub(crate) use leaf::{Run, bisect};
+pub(crate) use node::shortest_above;
+use node::{Change, Child, Edges, Inner, Node};
+pub(crate) use page::{Block, Page, size_class};
+pub(crate) use search::{Purpose, Seen, TOGETHER, Together};
+
+/// Most children of a node.
 const MOST: usize = 32;
-/// A node with fewer items or children than this is joined with a neighbour.
-const LEAST: usize = MOST / 4;
-/// Most levels. Only the last node of a level can have fewer than [`LEAST`] children, so this is
-/// enough for more items than any memory has.
-const LEVELS: usize = 24;
+/// Most levels of inner nodes. Each takes many times the insertions of the one before.
+const LEVELS: usize = 20;
 
-/// An item of a tree.
-pub(crate) trait Item: Clone + Debug {
-    /// What a sorted tree is sorted by; `()` if the items have an order of their own.
-    type Key: Key;
-    /// Its key.
-    fn key(&self) -> &Self::Key;
+/// The byte that a leaf stores for each row, so that a search reads few rows. With tags, a row's name alone identifies it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Tags {
+    None,
+    /// A byte of the name's hash.
+    Hashed,
+    /// For rows whose number is a hash, and isn't stored: a byte that has the order of the numbers.
+    Ordered,
+}
+
+/// A row as it is stored.
+#[derive(Clone, Debug)]
+pub(crate) struct Raw<'a, S> {
+    pub(crate) bytes: &'a [u8],
+    pub(crate) spill: Option<&'a S>,
+}
+
+impl<S: Clone> Copy for Raw<'_, S> {}
+
+/// A format of rows.
+pub(crate) trait Row: Clone + Debug + 'static {
+    /// What readers and writers see of a row.
+    type View<'a>: Copy + Debug + PartialEq;
+    /// It should be cheap to clone.
+    type Spill: Clone + Debug + Default + Relocate;
+
+    const TAGS: Tags = Tags::None;
+    /// The limits of a leaf.
+    const MOST_ROWS: usize = 64;
+    const MOST_BYTES: usize = 2048;
+    /// The longest string that isn't spilled.
+    const LONGEST: usize = IN_LEAF;
+
+    fn read(raw: Raw<'_, Self::Spill>) -> Self::View<'_>;
+    fn write(view: Self::View<'_>, out: &mut Writer) -> Option<Self::Spill>;
+
     /// How many bytes it has in a snapshot.
-    fn bytes(&self) -> u64;
-    /// Starts to load what it points to besides its key into the processor's cache.
-    fn prefetch(&self) {}
+    fn bytes(raw: Raw<'_, Self::Spill>) -> u64;
+
+    /// The first part of its [`SortKey`].
+    #[inline]
+    fn number(_: Raw<'_, Self::Spill>) -> u64 {
+        0
+    }
+
+    /// The second part.
+    #[inline]
+    fn name(_: Raw<'_, Self::Spill>) -> Element<'_> {
+        Element::default()
+    }
+
+    /// Starts to load what a spill points to into the processor's cache.
+    #[inline]
+    fn prefetch(_: &Self::Spill) {}
 }
 
 /// The tree. All methods except iteration take logarithmic time.
 #[derive(Clone, Debug)]
-pub(crate) struct Tree<T: Item> {
+pub(crate) struct Tree<T: Row> {
     root: Node<T>,
-    /// Number of its items, and their bytes.
+    /// Number of its rows, and their bytes in a snapshot.
     count: usize,
     bytes: u64,
 }
 
-/// Where an item is, or would be inserted, as long as the tree doesn't change: the index in each
-/// node from the root down.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct TreePath([u8; LEVELS]);
+/// Where a row is, or would be inserted, as long as the tree doesn't change in any way.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct TreePath {
+    /// The index in each inner node from the root down, and in the leaf.
+    children: [u8; LEVELS],
+    row: u16,
+    /// The tag of a key that wasn't found.
+    pub(crate) tag: Option<u8>,
+}
 
-impl<T: Item> Default for Tree<T> {
+impl TreePath {
+    /// Another place in the same leaf.
+    #[inline(always)]
+    pub(crate) fn at(self, row: usize) -> TreePath {
+        TreePath {
+            row: u16::try_from(row).expect("leaves are small"),
+            ..self
+        }
+    }
+
+    /// The result of a search in its leaf.
+    #[inline(always)]
+    pub(crate) fn found(self, row: Result<usize, usize>, tag: u8) -> Result<TreePath, TreePath> {
+        let tag = Some(tag);
+        row.map(|row| self.at(row)).map_err(|row| TreePath {
+            tag,
+            ..self.at(row)
+        })
+    }
+
+    #[inline(always)]
+    pub(crate) fn row(&self) -> usize {
+        self.row.into()
+    }
+}
+
+impl<T: Row> Default for Tree<T> {
     fn default() -> Tree<T> {
         Tree {
-            root: Node::Leaf(Arc::default()),
+            root: Node::Leaf(Leaf::default()),
             count: 0,
             bytes: 0,
         }
     }
 }
 
-impl<T: Item> Tree<T> {
-    /// Number of items.
+impl<T: Row> Tree<T> {
+    /// Number of rows.
     pub(crate) fn len(&self) -> usize {
         self.count
     }
@@ -77,203 +159,195 @@ impl<T: Item> Tree<T> {
         self.count == 0
     }
 
-    /// Bytes of all items.
+    /// Bytes of all rows in a snapshot.
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes
     }
 
+    /// Goes down to the start of a leaf.
+    #[inline(always)]
+    fn descend(&self, mut child_for: impl FnMut(&Inner<T>) -> usize) -> (TreePath, &Leaf<T>) {
+        let (mut place, mut node, mut level) = (TreePath::default(), &self.root, 0);
+        loop {
+            match node {
+                Node::Leaf(leaf) => return (place, leaf),
+                Node::Inner(inner) => {
+                    let at = child_for(inner);
+                    (place.children[level], node) = (at as u8, &inner.children[at].node);
+                    level += 1;
+                }
+            }
+        }
+    }
+
+    /// Goes down to a place's leaf. `step` gets the children of each node, and the index among them.
+    #[inline(always)]
+    fn follow<'a>(
+        &'a self,
+        place: &TreePath,
+        mut step: impl FnMut(&'a [Child<T>], usize),
+    ) -> Run<'a, T> {
+        let (mut node, mut level) = (&self.root, 0);
+        loop {
+            match node {
+                Node::Leaf(leaf) => return leaf.run(),
+                Node::Inner(inner) => {
+                    let at = usize::from(place.children[level]);
+                    step(&inner.children, at);
+                    (node, level) = (&inner.children[at].node, level + 1);
+                }
+            }
+        }
+    }
+
     /// The place of a position; the end for positions beyond it.
     pub(crate) fn place(&self, mut position: usize) -> TreePath {
-        let mut path = [0; LEVELS];
-        let mut node = &self.root;
-        for step in &mut path {
-            match node {
-                Node::Leaf(leaf) => {
-                    *step = index(position.min(leaf.items.len()));
-                    break;
-                }
-                Node::Inner(inner) => {
-                    let mut at = 0;
-                    while position >= inner.children[at].count && at + 1 < inner.children.len() {
-                        position -= inner.children[at].count;
-                        at += 1;
-                    }
-                    *step = index(at);
-                    node = &inner.children[at].node;
+        let mut count = self.count;
+        let (place, _) = self.descend(|Inner { children, .. }| {
+            let mut at = children.len() - 1;
+            if let Some(within) = position.checked_sub(count - children[at].count) {
+                position = within;
+            } else {
+                at = 0;
+                while position >= children[at].count {
+                    position -= children[at].count;
+                    at += 1;
                 }
             }
-        }
-        TreePath(path)
+            count = children[at].count;
+            at
+        });
+        place.at(position.min(count))
     }
 
-    /// Number of items before a place.
+    /// Number of rows before a place.
     pub(crate) fn position(&self, place: &TreePath) -> usize {
-        let mut node = &self.root;
-        let mut before = 0;
-        for at in place.0.map(usize::from) {
-            match node {
-                Node::Leaf(_) => return before + at,
-                Node::Inner(inner) => {
-                    let counts = inner.children[..at].iter().map(|child| child.count);
-                    before += counts.sum::<usize>();
-                    node = &inner.children[at].node;
-                }
-            }
-        }
-        unreachable!("every path ends in a leaf")
+        let mut before = place.row();
+        self.follow(place, |children, at| {
+            before += children[..at]
+                .iter()
+                .map(|child| child.count)
+                .sum::<usize>()
+        });
+        before
     }
 
-    /// Bytes of the items between two positions.
+    /// Bytes of the rows between two positions.
     pub(crate) fn bytes_between(&self, positions: std::ops::Range<usize>) -> usize {
-        let before = |position| self.offset(&self.place(position));
-        let bytes = before(positions.end) - before(positions.start);
+        let [start, end] = [positions.start, positions.end].map(|position| self.place(position));
+        let bytes = match start.children == end.children {
+            true => self.follow(&start, |_, _| {}).bytes(start.row()..end.row()),
+            false => self.offset(&end) - self.offset(&start),
+        };
         usize::try_from(bytes).unwrap_or(usize::MAX)
     }
 
-    /// Bytes of the items before a place.
-    fn offset(&self, place: &TreePath) -> u64 {
-        let mut node = &self.root;
-        let mut before = 0;
-        for at in place.0.map(usize::from) {
-            match node {
-                Node::Leaf(leaf) => {
-                    return before + leaf.items[..at].iter().map(Item::bytes).sum::<u64>();
-                }
-                Node::Inner(inner) => {
-                    before += inner.children[..at]
-                        .iter()
-                        .map(|child| child.bytes)
-                        .sum::<u64>();
-                    node = &inner.children[at].node;
-                }
-            }
+    /// Bytes of the rows before a place.
+    pub(crate) fn offset(&self, place: &TreePath) -> u64 {
+        let (mut before, mut of_leaf) = (0, self.bytes);
+        let run = self.follow(place, |children, at| {
+            before += children[..at].iter().map(|child| child.bytes).sum::<u64>();
+            of_leaf = children[at].bytes;
+        });
+        match place.row() {
+            at if 2 * at < run.len() => before + run.bytes(0..at),
+            at => before + of_leaf - run.bytes(at..run.len()),
         }
-        unreachable!("every path ends in a leaf")
     }
 
-    /// The item at a place where one was found.
-    pub(crate) fn item(&self, place: &TreePath) -> Option<&T> {
-        let mut node = &self.root;
-        for at in place.0.map(usize::from) {
-            match node {
-                Node::Leaf(leaf) => return leaf.items.get(at),
-                Node::Inner(inner) => node = &inner.children[at].node,
-            }
-        }
-        None
-    }
-
-    /// The first item of a tree that has some.
+    /// The row at a place where one was found.
     #[inline]
-    pub(crate) fn first(&self) -> &T {
-        let mut node = &self.root;
-        loop {
-            match node {
-                Node::Leaf(leaf) => return &leaf.items[0],
-                Node::Inner(inner) => node = &inner.children[0].node,
-            }
-        }
+    pub(crate) fn item(&self, place: &TreePath) -> T::View<'_> {
+        self.follow(place, |_, _| {})
+            .get(place.row())
+            .expect("the place has a row")
     }
 
-    /// The item at a position.
-    pub(crate) fn get(&self, position: usize) -> Option<&T> {
-        self.item(&self.place(position))
+    /// The first row of a tree that has some.
+    #[inline]
+    pub(crate) fn first(&self) -> T::View<'_> {
+        T::read(self.root.first())
     }
 
-    /// The items from a place on.
+    /// The row at a position.
+    pub(crate) fn get(&self, position: usize) -> Option<T::View<'_>> {
+        (position < self.count).then(|| self.item(&self.place(position)))
+    }
+
+    /// The rows from a place on.
     pub(crate) fn range(&self, place: &TreePath) -> Range<'_, T> {
-        let mut range = Range::default();
-        let mut node = &self.root;
-        for at in place.0.map(usize::from) {
-            match node {
-                Node::Leaf(leaf) => {
-                    range.items = leaf.items[at..].iter();
-                    break;
-                }
-                Node::Inner(inner) => {
-                    range.path.push(inner.children[at + 1..].iter());
-                    node = &inner.children[at].node;
-                }
-            }
+        let mut path = SmallVec::new();
+        let run = self.follow(place, |children, at| path.push(children[at + 1..].iter()));
+        Range {
+            path,
+            run,
+            at: place.row(),
         }
-        range
     }
 
-    /// All items.
+    /// All rows.
     pub(crate) fn iter(&self) -> Range<'_, T> {
-        self.range(&TreePath([0; LEVELS]))
+        self.range(&TreePath::default())
     }
 
-    /// The items from the one on that has the byte at `offset`, and how many bytes of that one are
+    /// The rows from a position on.
+    pub(crate) fn iter_from(&self, position: usize) -> Range<'_, T> {
+        self.range(&self.place(position))
+    }
+
+    /// The rows from the one on that has the byte at `offset`, and how many bytes of that one are
     /// before it.
     pub(crate) fn range_from_byte(&self, mut offset: u64) -> (Range<'_, T>, u64) {
-        let mut path = [0; LEVELS];
-        let mut node = &self.root;
         // Skips what ends before the offset.
         let mut ends_before = |bytes: u64| {
             let before = bytes <= offset;
             offset -= if before { bytes } else { 0 };
             before
         };
-        for step in &mut path {
-            match node {
-                Node::Leaf(leaf) => {
-                    let before = |item: &&T| ends_before(item.bytes());
-                    *step = index(leaf.items.iter().take_while(before).count());
-                    break;
-                }
-                Node::Inner(inner) => {
-                    let others = &inner.children[..inner.children.len() - 1];
-                    let before = |child: &&Child<T>| ends_before(child.bytes);
-                    let at = others.iter().take_while(before).count();
-                    *step = index(at);
-                    node = &inner.children[at].node;
-                }
-            }
-        }
-        (self.range(&TreePath(path)), offset)
+        let (place, leaf) = self.descend(|inner| {
+            let others = &inner.children[..inner.children.len() - 1];
+            others
+                .iter()
+                .take_while(|child| ends_before(child.bytes))
+                .count()
+        });
+        let run = leaf.run();
+        let at = (0..run.len())
+            .take_while(|at| ends_before(T::bytes(run.raw(*at))))
+            .count();
+        (self.range(&place.at(at)), offset)
     }
 
-    /// Inserts an item at a place; in a sorted tree the one that [`Tree::find`] gave.
-    pub(crate) fn insert(&mut self, place: &TreePath, item: T) {
-        self.count += 1;
-        self.bytes += item.bytes();
-        if let Some(right) = self.root.insert(&place.0, item, true) {
-            let left = Child::of(self.root.clone());
+    #[inline(always)]
+    fn change(&mut self, place: &TreePath, change: impl FnOnce(&mut Leaf<T>, usize) -> Growth) {
+        let mut change = Some(change);
+        self.change_by(place, &mut |leaf, at| {
+            change.take().expect("a place has one leaf")(leaf, at)
+        });
+    }
+
+    fn change_by(&mut self, place: &TreePath, change: Change<'_, T>) {
+        let (edges, mut right) = (
+            Edges {
+                is_first: true,
+                is_last: true,
+            },
+            None,
+        );
+        let growth = self
+            .root
+            .change((&place.children, place.row()), edges, change, &mut right);
+        self.count = self.count.wrapping_add_signed(growth.rows);
+        self.bytes = self.bytes.wrapping_add_signed(growth.bytes);
+        if let Some(right) = right {
+            let left = Child {
+                separator: Default::default(),
+                count: self.count - right.count,
+                bytes: self.bytes - right.bytes,
+                node: self.root.clone(),
+            };
             self.root = Node::Inner(Arc::new(Inner::of(vec![left, right])));
         }
-    }
-
-    /// Changes the item at a place, but not its key.
-    pub(crate) fn update<R>(&mut self, place: &TreePath, change: impl FnOnce(&mut T) -> R) -> R {
-        let (result, growth) = self.root.update(&place.0, change);
-        self.bytes = self.bytes.wrapping_add(growth);
-        result
-    }
-
-    /// Removes the item at a place.
-    pub(crate) fn remove(&mut self, place: &TreePath) -> T {
-        let mut removed = None;
-        self.remove_from_leaf(place, 1, &mut |item| removed = Some(item));
-        removed.expect("the place has an item")
-    }
-
-    /// Removes the items at these positions, a leaf at a time, and gives them to `take` in order.
-    pub(crate) fn drain(&mut self, positions: std::ops::Range<usize>, mut take: impl FnMut(T)) {
-        assert!(
-            positions.is_empty() || positions.end <= self.count,
-            "there are no such items"
-        );
-        let kept = self.count - positions.len();
-        while self.count > kept {
-            self.remove_from_leaf(&self.place(positions.start), self.count - kept, &mut take);
-        }
-    }
-
-    fn remove_from_leaf(&mut self, place: &TreePath, most: usize, take: &mut impl FnMut(T)) {
-        let (count, bytes) = self.root.remove(&place.0, most, take);
-        self.count -= count;
-        self.bytes -= bytes;
         while let Node::Inner(inner) = &self.root
             && let [only] = &inner.children[..]
         {
@@ -281,9 +355,80 @@ impl<T: Item> Tree<T> {
         }
     }
 
+    /// Inserts a row at a place; in a sorted tree the one that [`Tree::find`] gave, or the end.
+    pub(crate) fn insert(&mut self, place: &TreePath, view: T::View<'_>) {
+        let mut out = Writer::new(T::LONGEST);
+        let spill = T::write(view, &mut out);
+        self.change(place, |leaf, at| leaf.insert(at, place.tag, &out, spill));
+    }
+
+    /// Changes the row at a place, but not its key. `change` gets its bytes and its spill, and writes its new bytes.
+    /// It returns [`Row::bytes`] before and after.
+    #[inline]
+    pub(crate) fn update(
+        &mut self,
+        place: &TreePath,
+        change: impl FnOnce(&[u8], &mut Option<T::Spill>, &mut Writer) -> [u64; 2],
+    ) {
+        self.change(place, |leaf, at| leaf.update(at, change));
+    }
+
+    /// Replaces the row at a place by one with the same key.
+    pub(crate) fn replace(&mut self, place: &TreePath, view: T::View<'_>) {
+        self.update(place, |bytes, spill, out| {
+            let old = std::mem::replace(spill, T::write(view, out));
+            [
+                T::bytes(Raw {
+                    bytes,
+                    spill: old.as_ref(),
+                }),
+                T::bytes(Raw {
+                    bytes: out,
+                    spill: spill.as_ref(),
+                }),
+            ]
+        });
+    }
+
+    /// Removes the row at a place, and returns its spill.
+    pub(crate) fn remove(&mut self, place: &TreePath) -> Option<T::Spill> {
+        let mut removed = None;
+        self.change(place, |leaf, at| {
+            leaf.remove(at..at + 1, |spill| removed = Some(spill))
+        });
+        removed
+    }
+
+    /// Removes the rows at these positions, a leaf at a time.
+    pub(crate) fn drain(&mut self, positions: std::ops::Range<usize>) {
+        assert!(
+            positions.is_empty() || positions.end <= self.count,
+            "there are no such rows"
+        );
+        let kept = self.count - positions.len();
+        while let left @ 1.. = self.count - kept {
+            self.change(&self.place(positions.start), |leaf, at| {
+                leaf.remove(at..leaf.len().min(at + left), drop)
+            });
+        }
+    }
+
+    /// A tree of rows that are in order.
+    pub(crate) fn of<'a>(rows: impl Iterator<Item = T::View<'a>>) -> Tree<T> {
+        let mut tree = Tree::default();
+        rows.for_each(|row| tree.insert(&tree.place(tree.count), row));
+        tree
+    }
+
     /// Whether something is only in this clone of it: to free that may take long.
     pub(crate) fn has_own_nodes(&self) -> bool {
         self.root.is_unique()
+    }
+}
+
+impl<T: Row> Relocate for Tree<T> {
+    fn relocate(&mut self, pass: &mut Pass) {
+        self.root.relocate(pass);
     }
 }
 
@@ -302,80 +447,84 @@ pub(crate) fn prefetch_bytes(bytes: &[u8]) {
     }
 }
 
-/// The same for all of a slice that has a few kilobytes at most.
+/// The same for all of a few kilobytes.
 #[inline]
-pub(crate) fn prefetch_all<T>(items: &[T]) {
+pub(crate) fn prefetch_all(bytes: &[u8]) {
     const LINE: usize = 64;
-    let step = (LINE / size_of::<T>()).max(1);
-    items
-        .iter()
-        .step_by(step)
-        .chain(items.last())
-        .for_each(prefetch);
+    bytes.as_chunks::<LINE>().0.iter().for_each(prefetch);
+    bytes.last().into_iter().for_each(prefetch);
 }
 
-impl<T: Item> FromIterator<T> for Tree<T> {
-    fn from_iter<I: IntoIterator<Item = T>>(items: I) -> Tree<T> {
-        let mut tree = Tree::default();
-        for (position, item) in items.into_iter().enumerate() {
-            tree.insert(&tree.place(position), item);
-        }
-        tree
-    }
-}
-
-impl<T: Item + PartialEq> PartialEq for Tree<T> {
+impl<T: Row> PartialEq for Tree<T> {
     fn eq(&self, other: &Tree<T>) -> bool {
         self.len() == other.len() && self.iter().eq(other.iter())
     }
 }
 
-impl<T: Item + Eq> Eq for Tree<T> {}
-
-fn index(at: usize) -> u8 {
-    u8::try_from(at).expect("nodes are narrow")
-}
-
-/// An iterator over items.
+/// An iterator over rows.
 #[derive(Debug)]
-pub(crate) struct Range<'a, T: Item> {
+pub(crate) struct Range<'a, T: Row> {
     /// The unvisited children of each inner node on the path from the root; the deepest is last.
-    path: Vec<slice::Iter<'a, Child<T>>>,
-    /// The unvisited items of the leaf.
-    items: slice::Iter<'a, T>,
+    path: SmallVec<[slice::Iter<'a, Child<T>>; 4]>,
+    /// The leaf, and the position of the next row in it.
+    run: Run<'a, T>,
+    at: usize,
 }
 
-impl<T: Item> Default for Range<'_, T> {
-    fn default() -> Self {
-        let (path, items) = Default::default();
-        Range { path, items }
+impl<'a, T: Row> Range<'a, T> {
+    /// The rows of one run, from a position on.
+    pub(crate) fn within(run: Run<'a, T>, at: usize) -> Self {
+        Range {
+            path: SmallVec::new(),
+            run,
+            at,
+        }
     }
-}
 
-impl<T: Item> Range<'_, T> {
-    /// Skips [`TOGETHER`] items, and starts to load them and what they point to into the processor's cache.
-    pub(crate) fn prefetch_next(&mut self) {
-        let items: Together<_> = self.take(TOGETHER).collect();
-        items.iter().copied().for_each(prefetch);
-        items.iter().copied().for_each(search::prefetch_key);
-        items.iter().copied().for_each(Item::prefetch);
+    /// The later leaves of the same node.
+    fn next_leaves(&self) -> impl Iterator<Item = &'a Leaf<T>> {
+        let children = self.path.last().cloned().unwrap_or_default();
+        children.filter_map(|child| match &child.node {
+            Node::Leaf(leaf) => Some(leaf),
+            Node::Inner(_) => None,
+        })
     }
-}
 
-impl<'a, T: Item> Iterator for Range<'a, T> {
-    type Item = &'a T;
-
-    fn next(&mut self) -> Option<&'a T> {
+    fn enter_next_leaf(&mut self) -> Option<()> {
         loop {
-            if let Some(item) = self.items.next() {
-                return Some(item);
-            }
             match self.path.last_mut()?.next().map(|child| &child.node) {
-                Some(Node::Leaf(leaf)) => self.items = leaf.items.iter(),
+                Some(Node::Leaf(leaf)) => {
+                    (self.run, self.at) = (leaf.run(), 0);
+                    return Some(());
+                }
                 Some(Node::Inner(inner)) => self.path.push(inner.children.iter()),
                 None => drop(self.path.pop()),
             }
         }
+    }
+
+    /// For a long walk, after each row: starts to load the spills of a new leaf, and the next leaf, into the processor's cache.
+    #[inline]
+    pub(crate) fn prefetch_ahead(&self) {
+        if self.at == 1 {
+            (0..self.run.len())
+                .filter_map(|at| self.run.raw(at).spill)
+                .for_each(T::prefetch);
+            self.next_leaves().take(1).for_each(Leaf::prefetch_all);
+        }
+    }
+}
+
+impl<'a, T: Row> Iterator for Range<'a, T> {
+    type Item = T::View<'a>;
+
+    #[inline]
+    fn next(&mut self) -> Option<T::View<'a>> {
+        if self.at >= self.run.len() {
+            self.enter_next_leaf()?;
+        }
+        self.at += 1;
+        Some(T::read(self.run.raw(self.at - 1)))
     }
 }
 

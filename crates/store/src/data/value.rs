@@ -5,30 +5,35 @@
 
 mod chunked;
 mod deadlines;
+mod form;
 mod hash;
 mod list;
-mod packed;
+
 mod set;
 mod short;
 mod sorted;
 mod stream;
 
 use std::hash::Hasher;
+use std::sync::LazyLock;
 
 use siphasher::sip::SipHasher13;
+use twox_hash::XxHash3_64;
 
-use super::tree::{Item, Key, SortKey, TOGETHER, Together, prefetch, prefetch_bytes};
+use super::defrag::{Pass, Relocate};
+use super::element::IN_LEAF;
+use super::tree::{Purpose, Row, Seen, SortKey, Together, prefetch, prefetch_bytes};
 
-use packed::Cells;
+use form::FormRef;
 
-pub(crate) use chunked::{CHUNK, Chunked, Text};
-pub(crate) use deadlines::{Deadline, Deadlines};
-pub(crate) use hash::Hash;
-pub(crate) use list::{End, List};
-pub(crate) use packed::{Row, Rows};
-pub(crate) use set::Set;
-pub(crate) use short::{SharedBytes, SharedOp, ShortBytes};
-pub(crate) use sorted::{Rank, Score, Sorted};
+pub(crate) use chunked::{CHUNK, Chunked, Joined, Text};
+pub(crate) use deadlines::Deadlines;
+pub(crate) use form::Rows;
+pub(crate) use hash::{Hash, HashRef};
+pub(crate) use list::{End, List, ListRef};
+pub(crate) use set::{Set, SetRef};
+pub(crate) use short::{SharedOp, ShortBytes};
+pub(crate) use sorted::{Rank, Score, Sorted, SortedRef};
 pub(crate) use stream::{Consumer, Group, Head, Id, Part, Pending, Stream, read};
 
 /// A string or an element.
@@ -37,8 +42,13 @@ pub(crate) type Bytes = ShortBytes;
 /// Bytes in front of each part of a snapshot that has a length of its own.
 pub(crate) const LENGTH: usize = size_of::<u32>();
 
+const TYPES: [&str; 6] = ["string", "list", "hash", "set", "zset", "stream"];
+
+/// Most bytes of a collection that is a part of its key's row.
+const PACKED_BYTES: usize = 112;
+
 /// A value.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug)]
 pub(crate) enum Value {
     String(Bytes),
     /// Clients see it as a string.
@@ -50,29 +60,41 @@ pub(crate) enum Value {
     Stream(Stream),
 }
 
-const _: () = assert!(
-    size_of::<Value>() == size_of::<Bytes>(),
-    "every key has one"
-);
+/// A value for reading. A short one may be a part of its key's row.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum ValueRef<'a> {
+    /// With its allocation, if it has one.
+    String(&'a [u8], Option<&'a Bytes>),
+    Chunked(&'a Chunked),
+    List(ListRef<'a>),
+    Hash(HashRef<'a>),
+    Set(SetRef<'a>),
+    Sorted(SortedRef<'a>),
+    Stream(&'a Stream),
+}
 
 /// A type of collections.
 pub(crate) trait Kind: Default {
-    fn of(value: &Value) -> Option<&Self>;
+    type Ref<'a>;
+    fn of(value: ValueRef<'_>) -> Option<Self::Ref<'_>>;
     fn of_mut(value: &mut Value) -> Option<&mut Self>;
     fn into_value(self) -> Value;
 }
 
 macro_rules! kinds {
-    ($($kind:ident = $type:ty;)*) => {$(
-        impl Kind for $type {
-            fn of(value: &Value) -> Option<&$type> {
+    ($($kind:ident = $view:ty;)*) => {$(
+        impl Kind for $kind {
+            type Ref<'a> = $view;
+
+            #[inline]
+            fn of(value: ValueRef<'_>) -> Option<Self::Ref<'_>> {
                 match value {
-                    Value::$kind(value) => Some(value),
+                    ValueRef::$kind(value) => Some(value),
                     _ => None,
                 }
             }
 
-            fn of_mut(value: &mut Value) -> Option<&mut $type> {
+            fn of_mut(value: &mut Value) -> Option<&mut $kind> {
                 match value {
                     Value::$kind(value) => Some(value),
                     _ => None,
@@ -87,76 +109,96 @@ macro_rules! kinds {
 }
 
 kinds! {
-    List = List;
-    Hash = Hash;
-    Set = Set;
-    Sorted = Sorted;
-    Stream = Stream;
+    List = ListRef<'a>;
+    Hash = HashRef<'a>;
+    Set = SetRef<'a>;
+    Sorted = SortedRef<'a>;
+    Stream = &'a Stream;
+}
+
+macro_rules! views {
+    ($($kind:ident = $view:ident;)*) => {$(
+        impl $kind {
+            #[inline]
+            pub(crate) fn view(&self) -> $view<'_> {
+                $view(self.0.view())
+            }
+
+            #[inline]
+            pub(crate) fn len(&self) -> usize {
+                self.view().len()
+            }
+        }
+
+        impl $view<'_> {
+            pub(crate) fn owned(self) -> $kind {
+                $kind(self.0.owned())
+            }
+
+            #[inline]
+            pub(crate) fn len(self) -> usize {
+                self.0.rows().len()
+            }
+        }
+    )*};
+}
+
+views! {
+    List = ListRef;
+    Hash = HashRef;
+    Set = SetRef;
+    Sorted = SortedRef;
+}
+
+impl Default for Value {
+    #[inline]
+    fn default() -> Value {
+        Value::String(Bytes::default())
+    }
+}
+
+impl PartialEq for Value {
+    fn eq(&self, other: &Value) -> bool {
+        self.view() == other.view()
+    }
+}
+
+impl Relocate for Value {
+    fn relocate(&mut self, pass: &mut Pass) {
+        match self {
+            Value::String(bytes) => bytes.relocate(pass),
+            Value::Chunked(chunked) => chunked.relocate(pass),
+            Value::List(list) => list.0.relocate(pass),
+            Value::Hash(hash) => hash.0.relocate(pass),
+            Value::Set(set) => set.0.relocate(pass),
+            Value::Sorted(sorted) => sorted.0.relocate(pass),
+            Value::Stream(stream) => stream.relocate(pass),
+        }
+    }
 }
 
 impl Value {
-    /// Its bytes, if it is a string.
     #[inline]
+    pub(crate) fn view(&self) -> ValueRef<'_> {
+        match self {
+            Value::String(bytes) => ValueRef::String(bytes, Some(bytes)),
+            Value::Chunked(chunked) => ValueRef::Chunked(chunked),
+            Value::List(list) => ValueRef::List(list.view()),
+            Value::Hash(hash) => ValueRef::Hash(hash.view()),
+            Value::Set(set) => ValueRef::Set(set.view()),
+            Value::Sorted(sorted) => ValueRef::Sorted(sorted.view()),
+            Value::Stream(stream) => ValueRef::Stream(stream),
+        }
+    }
+
+    /// As [`ValueRef::text`].
     pub(crate) fn text(&self) -> Option<Text<'_>> {
-        match self {
-            Value::String(bytes) => Some(Text::Whole(bytes)),
-            Value::Chunked(chunked) => Some(Text::Chunked(chunked)),
-            _ => None,
-        }
+        self.view().text()
     }
 
-    /// The same in one piece, at the cost of [`Chunked::joined`].
-    #[inline]
-    pub(crate) fn string(&self) -> Option<&[u8]> {
-        match self {
-            Value::String(bytes) => Some(bytes),
-            Value::Chunked(chunked) => Some(chunked.joined()),
-            _ => None,
-        }
-    }
-
-    /// The name of its type, as TYPE answers it.
-    pub(crate) fn type_name(&self) -> &'static str {
-        match self {
-            Value::String(_) | Value::Chunked(_) => "string",
-            Value::List(_) => "list",
-            Value::Hash(_) => "hash",
-            Value::Set(_) => "set",
-            Value::Sorted(_) => "zset",
-            Value::Stream(_) => "stream",
-        }
-    }
-
-    /// Number of its elements; of a string 1.
+    /// As [`ValueRef::len`].
     pub(crate) fn len(&self) -> usize {
-        match self {
-            Value::String(_) | Value::Chunked(_) => 1,
-            Value::List(list) => list.len(),
-            Value::Hash(hash) => hash.len(),
-            Value::Set(set) => set.len(),
-            Value::Sorted(sorted) => sorted.len(),
-            Value::Stream(stream) => stream.parts().len(),
-        }
-    }
-
-    /// How many bytes its string or its elements have in a snapshot.
-    #[inline]
-    pub(crate) fn bytes(&self) -> u64 {
-        match self {
-            Value::String(bytes) => bytes.len() as u64,
-            Value::Chunked(chunked) => (chunked.len() + LENGTH * chunked.count()) as u64,
-            Value::List(list) => list.elements().bytes(),
-            Value::Hash(hash) => hash.bytes(),
-            Value::Set(set) => set.members().bytes(),
-            Value::Sorted(sorted) => sorted.bytes(),
-            Value::Stream(stream) => stream.parts().bytes(),
-        }
-    }
-
-    /// The deadlines of its fields, if it is a hash that has some.
-    #[inline]
-    pub(crate) fn deadlines(&self) -> Option<&Deadlines> {
-        Hash::of(self)?.deadlines()
+        self.view().len()
     }
 
     /// Starts to load its first allocation into the processor's cache.
@@ -179,100 +221,170 @@ impl Value {
             Value::Stream(stream) => prefetch(stream.parts()),
         }
     }
+}
 
-    /// Loads up to `TOGETHER` fields or members of a large collection, for commands that `write` or not.
-    pub(crate) fn prefetch_elements<'a>(
-        &self,
-        names: impl Iterator<Item = &'a [u8]>,
-        writes: bool,
+impl<'a> ValueRef<'a> {
+    /// A string without an allocation of its own.
+    #[inline]
+    pub(crate) fn of(string: &'a [u8]) -> ValueRef<'a> {
+        ValueRef::String(string, None)
+    }
+
+    /// A clone. It copies some kilobytes at most of a stored value.
+    pub(crate) fn owned(self) -> Value {
+        match self {
+            ValueRef::String(bytes, own) => {
+                Value::String(own.map_or_else(|| bytes.into(), Bytes::clone))
+            }
+            ValueRef::Chunked(chunked) => Value::Chunked(chunked.clone()),
+            ValueRef::List(list) => Value::List(list.owned()),
+            ValueRef::Hash(hash) => Value::Hash(hash.owned()),
+            ValueRef::Set(set) => Value::Set(set.owned()),
+            ValueRef::Sorted(sorted) => Value::Sorted(sorted.owned()),
+            ValueRef::Stream(stream) => Value::Stream(stream.clone()),
+        }
+    }
+
+    /// A number for its type and all its bytes, if its key's row has room for them.
+    #[inline(always)]
+    pub(super) fn packed(self) -> Option<(u8, &'a [u8])> {
+        let (kind, bytes) = match self {
+            ValueRef::String(bytes, _) => return (bytes.len() <= IN_LEAF).then_some((0, bytes)),
+            ValueRef::List(list) => (1, list.0.small()?),
+            ValueRef::Hash(hash) => (2, hash.0.small()?),
+            ValueRef::Set(set) => (3, set.0.small()?),
+            ValueRef::Sorted(sorted) => (4, sorted.0.small()?),
+            ValueRef::Chunked(_) | ValueRef::Stream(_) => return None,
+        };
+        (bytes.len() <= PACKED_BYTES).then_some((kind, bytes))
+    }
+
+    #[inline(always)]
+    pub(super) fn unpacked(kind: u8, bytes: &'a [u8]) -> ValueRef<'a> {
+        match kind {
+            0 => ValueRef::of(bytes),
+            1 => ValueRef::List(ListRef(FormRef::Small(bytes))),
+            2 => ValueRef::Hash(HashRef(FormRef::Small(bytes))),
+            3 => ValueRef::Set(SetRef(FormRef::Small(bytes))),
+            _ => ValueRef::Sorted(SortedRef(FormRef::Small(bytes))),
+        }
+    }
+
+    /// Its bytes, if it is a string.
+    #[inline]
+    pub(crate) fn text(self) -> Option<Text<'a>> {
+        match self {
+            ValueRef::String(bytes, _) => Some(Text::Whole(bytes)),
+            ValueRef::Chunked(chunked) => Some(Text::Chunked(chunked)),
+            _ => None,
+        }
+    }
+
+    #[inline]
+    fn type_index(self) -> usize {
+        match self {
+            ValueRef::String(..) | ValueRef::Chunked(_) => 0,
+            ValueRef::List(_) => 1,
+            ValueRef::Hash(_) => 2,
+            ValueRef::Set(_) => 3,
+            ValueRef::Sorted(_) => 4,
+            ValueRef::Stream(_) => 5,
+        }
+    }
+
+    /// The name of its type, as TYPE answers it.
+    pub(crate) fn type_name(self) -> &'static str {
+        TYPES[self.type_index()]
+    }
+
+    /// The XXH3 of that.
+    #[inline]
+    pub(super) fn type_hash(self) -> u64 {
+        static HASHES: LazyLock<[u64; 6]> =
+            LazyLock::new(|| TYPES.map(|name| XxHash3_64::oneshot(name.as_bytes())));
+        HASHES[self.type_index()]
+    }
+
+    /// Number of its elements; of a string 1.
+    #[inline]
+    pub(crate) fn len(self) -> usize {
+        match self {
+            ValueRef::String(..) | ValueRef::Chunked(_) => 1,
+            ValueRef::List(list) => list.len(),
+            ValueRef::Hash(hash) => hash.len(),
+            ValueRef::Set(set) => set.len(),
+            ValueRef::Sorted(sorted) => sorted.len(),
+            ValueRef::Stream(stream) => stream.parts().len(),
+        }
+    }
+
+    /// How many bytes its string or its elements have in a snapshot.
+    #[inline]
+    pub(crate) fn bytes(self) -> u64 {
+        match self {
+            ValueRef::String(bytes, _) => bytes.len() as u64,
+            ValueRef::Chunked(chunked) => (chunked.len() + LENGTH * chunked.count()) as u64,
+            ValueRef::List(list) => list.elements().bytes(),
+            ValueRef::Hash(hash) => hash.bytes(),
+            ValueRef::Set(set) => set.members().bytes(),
+            ValueRef::Sorted(sorted) => sorted.members().bytes(),
+            ValueRef::Stream(stream) => stream.parts().bytes(),
+        }
+    }
+
+    /// The deadlines of its fields, if it is a hash that has some.
+    #[inline]
+    pub(crate) fn deadlines(self) -> Option<&'a Deadlines> {
+        Hash::of(self)?.deadlines()
+    }
+
+    /// Loads up to `TOGETHER` fields or members of a large collection.
+    pub(crate) fn prefetch_elements<'n>(
+        self,
+        names: impl Iterator<Item = &'n [u8]>,
+        purpose: Purpose,
     ) {
         match self {
-            Value::Hash(hash) => _ = prefetch_names(hash.fields(), names, writes),
-            Value::Set(set) => _ = prefetch_names(set.members(), names, writes),
-            Value::Sorted(sorted) => sorted.prefetch_members(names, writes),
+            ValueRef::Hash(hash) => _ = prefetch_names(hash.fields(), names, purpose),
+            ValueRef::Set(set) => _ = prefetch_names(set.members(), names, purpose),
+            ValueRef::Sorted(sorted) => sorted.prefetch_members(names, purpose),
             _ => {}
         }
     }
 
     /// The digest of its content.
-    pub(crate) fn digest(&self) -> u64 {
+    #[inline]
+    pub(crate) fn digest(self) -> u64 {
         match self {
-            Value::String(bytes) => hash_of(bytes),
-            Value::Chunked(chunked) => chunked.digest(),
-            Value::List(list) => list.digest(),
-            Value::Hash(hash) => hash.digest(),
-            Value::Set(set) => set.digest(),
-            Value::Sorted(sorted) => sorted.digest(),
-            Value::Stream(stream) => stream.digest(),
+            ValueRef::String(bytes, _) => hash_of(bytes),
+            ValueRef::Chunked(chunked) => chunked.digest(),
+            ValueRef::List(list) => list.0.digest(),
+            ValueRef::Hash(hash) => hash.0.digest(),
+            ValueRef::Set(set) => set.0.digest(),
+            ValueRef::Sorted(sorted) => sorted.0.digest(),
+            ValueRef::Stream(stream) => stream.digest(),
         }
     }
 }
 
-/// Prefetches in rows that are sorted by [`Name`], if they are many. Returns the rows that it has seen.
-fn prefetch_names<'r, 'a, T: Row<Key = Name>>(
+/// Prefetches in rows that are sorted [`by_name`], if they are many. Returns the rows that it has seen.
+fn prefetch_names<'r, 'a, T: Row>(
     rows: Rows<'r, T>,
     names: impl Iterator<Item = &'a [u8]>,
-    inserts: bool,
-) -> Option<[Option<&'r T>; TOGETHER]> {
+    purpose: Purpose,
+) -> Option<Seen<'r, T>> {
     let tree = match rows {
         Rows::Tree(tree) if !tree.is_cached() => tree,
         _ => return None,
     };
-    let keys: Together<_> = names.map(|it| SortKey::new(hash_of(it), it)).collect();
-    Some(tree.prefetch(&keys, inserts).items)
+    Some(tree.prefetch(&names.map(by_name).collect::<Together<_>>(), purpose))
 }
 
-/// A name with its hash: a field of a hash, or a member of a set. Trees that are sorted by
-/// the hash can be scanned by a cursor that is a number, while names come and go.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Name {
-    pub(crate) hash: u64,
-    pub(crate) bytes: ShortBytes,
-}
-
-impl Name {
-    pub(crate) fn new(bytes: &[u8]) -> Name {
-        Name {
-            hash: hash_of(bytes),
-            bytes: bytes.into(),
-        }
-    }
-}
-
-impl Key for Name {
-    #[inline]
-    fn sort_key(&self) -> SortKey<'_> {
-        SortKey::new(self.hash, &self.bytes)
-    }
-}
-
-impl Item for Name {
-    type Key = Name;
-
-    fn key(&self) -> &Name {
-        self
-    }
-
-    fn bytes(&self) -> u64 {
-        (LENGTH + self.bytes.len()) as u64
-    }
-}
-
-impl Row for Name {
-    type View<'a> = &'a [u8];
-    const CELLS: usize = 1;
-
-    fn view(&self) -> &[u8] {
-        &self.bytes
-    }
-
-    fn own(view: &[u8]) -> Name {
-        Name::new(view)
-    }
-
-    fn unpack<'a>(cells: &mut Cells<'a>) -> Option<&'a [u8]> {
-        cells.next()
-    }
+/// The key of a field or a member. Rows that are sorted by a hash can be scanned by a cursor that is a number, while
+/// names come and go.
+#[inline]
+fn by_name(name: &[u8]) -> SortKey<'_> {
+    SortKey::new(hash_of(name), name)
 }
 
 /// The key is fixed, since all replicas have to agree.

@@ -19,7 +19,8 @@ use crate::batch::{
     Unit, Words,
 };
 use crate::commands::{Access, is_due};
-use crate::data::keyspace::{INTERNAL, Keyspace, Purpose};
+use crate::data::keyspace::{INTERNAL, Keyspace};
+use crate::data::tree::Purpose;
 use crate::level;
 use prefetch::prefetch;
 use runner::Runner;

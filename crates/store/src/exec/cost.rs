@@ -53,7 +53,12 @@ fn of_branch(ops: &[KvOp<'_>], kv: &Kv) -> u64 {
 
 /// Adds `by` to the greatest length that a key's value can have at this point, and returns the sum.
 fn raise<'a>(lengths: &mut HashMap<&'a [u8], u64>, kv: &Kv, key: &'a [u8], by: &[u8]) -> u64 {
-    let now = || kv.value(key).map_or(0, |value| value.len() as u64);
+    let now = || {
+        kv.text(key)
+            .ok()
+            .flatten()
+            .map_or(0, |value| value.len() as u64)
+    };
     let length = lengths.entry(key).or_insert_with(now);
     *length += by.len() as u64;
     *length

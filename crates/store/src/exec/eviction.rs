@@ -17,9 +17,9 @@ use super::quota::{Quota, frees_by_expiry};
 use crate::Kv;
 use crate::batch::Words;
 use crate::batch::commands::take_words;
-use crate::data::footprint::footprint;
+
 use crate::data::keyspace::{INTERNAL, Keyspace};
-use crate::data::tree::{Item as _, TOGETHER};
+use crate::data::tree::TOGETHER;
 
 pub(crate) use frequencies::Frequencies;
 pub(crate) use uses::Uses;
@@ -122,9 +122,9 @@ impl Quota {
         });
         let (mut bytes, mut memory) = (space.used_bytes(), space.footprint());
         entries.map(move |(db, entry)| {
-            if !is_lock(db, &entry.key) && (db, &*entry.key) != (space.selected(), growing) {
+            if !is_lock(db, entry.key) && (db, entry.key) != (space.selected(), growing) {
                 bytes = bytes.saturating_sub(entry.bytes());
-                memory = memory.saturating_sub(footprint(entry));
+                memory = memory.saturating_sub(space.estimate().of(&entry));
             }
             (self.bytes.saturating_sub(bytes)).min(self.footprint.saturating_sub(memory))
         })

@@ -10,7 +10,7 @@ use crate::batch::{Commands, Header, Kind, Outcome, Results, Unit, Words, read_p
 use crate::command::{Flags, Group};
 use crate::commands::{find, integer};
 use crate::data::keyspace::INTERNAL;
-use crate::data::value::Value;
+use crate::data::value::ValueRef;
 use crate::kv::{KvOp, KvResult, Operation, TxnResult};
 use crate::pipeline::{self, Received};
 use crate::rdb::libraries;
@@ -157,8 +157,8 @@ impl Kv {
         let (index, _, last) = read_part(body).filter(|it| it.1)?;
         let (internal, mut whole) = (self.space.database(INTERNAL), Vec::new());
         for key in (0..index).map(|earlier| parts::key(header.seed, earlier)) {
-            match &internal.stored(&key)?.value {
-                Value::String(bytes) => whole.extend_from_slice(bytes),
+            match internal.stored(&key)?.value {
+                ValueRef::String(bytes, _) => whole.extend_from_slice(bytes),
                 _ => return None,
             }
         }

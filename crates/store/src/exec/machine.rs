@@ -16,7 +16,7 @@ use crate::data::created::Created;
 use crate::data::history::History;
 use crate::data::keyspace::{INTERNAL, Keyspace};
 use crate::data::value::SharedOp;
-use crate::data::value::{Text, Value};
+use crate::data::value::{Joined, Text, Value, ValueRef};
 use crate::kv::{
     Compare, KvOp, KvResult, KvTxn, MAX_ANSWER_BYTES, MAX_COST, MAX_KEY_BYTES, MAX_RESULT_BYTES,
     MAX_VALUE_BYTES, Operation, SINGLE, TXN_RESULT,
@@ -237,7 +237,8 @@ impl StateMachine for Kv {
         }
         match operation {
             Operation::Single(op) => {
-                let result = self.look(&op, MAX_ANSWER_BYTES)?;
+                let joined = Joined::default();
+                let result = self.look(&op, MAX_ANSWER_BYTES, &joined)?;
                 Some(result.encode())
             }
             Operation::Pipeline(pipeline) => commands::read(&self.space, elapsed, &pipeline),
@@ -405,21 +406,25 @@ impl Kv {
     }
 
     /// The present value of a key of database 0; `None` if it doesn't exist or is no string.
+    ///
+    /// A long string that commands have changed in place is copied for this, and the copy stays until its next change.
     #[must_use]
     pub fn value(&self, key: &[u8]) -> Option<&[u8]> {
-        self.string(key).ok().flatten()
+        Some(match self.text(key).ok()?? {
+            Text::Whole(bytes) => bytes,
+            Text::Chunked(chunked) => chunked.joined(),
+        })
     }
 
-    fn stored(&self, key: &[u8]) -> Option<&Value> {
+    fn stored(&self, key: &[u8]) -> Option<ValueRef<'_>> {
         let entry = self.space.database(0).entry(key, self.space.clocks());
-        entry.map(|entry| &entry.value)
+        entry.map(|entry| entry.value)
     }
 
-    fn string(&self, key: &[u8]) -> Result<Option<&[u8]>, Failure> {
-        (self
-            .stored(key)
-            .map(|value| value.string().ok_or(Failure::WRONG_TYPE)))
-        .transpose()
+    pub(super) fn text(&self, key: &[u8]) -> Result<Option<Text<'_>>, Failure> {
+        self.stored(key)
+            .map(|value| value.text().ok_or(Failure::WRONG_TYPE))
+            .transpose()
     }
 
     /// Executes one op and gives its result to `then`, which may borrow it only for the call. A
@@ -431,7 +436,8 @@ impl Kv {
         budget: usize,
         then: impl FnOnce(KvResult<'_>) -> R,
     ) -> R {
-        if let Some(result) = self.look(op, budget) {
+        let joined = Joined::default();
+        if let Some(result) = self.look(op, budget, &joined) {
             return then(result);
         }
         if self.space.is_read_only() {
@@ -446,14 +452,16 @@ impl Kv {
             KvOp::Delete { key } => then(KvResult::Deleted {
                 existed: self.space.remove(key),
             }),
-            KvOp::CompareAndSwap { key, expected, .. } if matches!(self.stored(key), Some(Value::Chunked(it)) if it.len() > budget.max(expected.map_or(0, <[u8]>::len))) => {
+            KvOp::CompareAndSwap { key, expected, .. } if matches!(self.stored(key), Some(ValueRef::Chunked(it)) if it.len() > budget.max(expected.map_or(0, <[u8]>::len))) => {
                 then(KvResult::Omitted)
             }
-            KvOp::CompareAndSwap { key, expected, new } => match self.string(key) {
-                Err(_) => then(KvResult::WrongType),
-                Ok(actual) if actual == expected => then(self.put(key, new)),
-                Ok(actual) => then(within(budget, actual, KvResult::Mismatch { actual })),
-            },
+            KvOp::CompareAndSwap { key, expected, new } => {
+                match self.text(key).map(|text| text.map(|text| joined.of(text))) {
+                    Err(_) => then(KvResult::WrongType),
+                    Ok(actual) if actual == expected => then(self.put(key, new)),
+                    Ok(actual) => then(within(budget, actual, KvResult::Mismatch { actual })),
+                }
+            }
             KvOp::Append { key, value } => then(self.append(key, value)),
             KvOp::Get { .. } | KvOp::Scan { .. } | KvOp::Count { .. } | KvOp::Changes { .. } => {
                 unreachable!("what only looks was answered above")
@@ -462,12 +470,17 @@ impl Kv {
     }
 
     /// The result of a read-only op; `None` for an op that may change something.
-    fn look<'a>(&'a self, op: &KvOp<'a>, budget: usize) -> Option<KvResult<'a>> {
+    fn look<'a>(
+        &'a self,
+        op: &KvOp<'a>,
+        budget: usize,
+        joined: &'a Joined,
+    ) -> Option<KvResult<'a>> {
         match *op {
             KvOp::Get { key } => Some(match self.stored(key) {
                 None => KvResult::Value(None),
-                Some(Value::Chunked(chunked)) if chunked.len() > budget => KvResult::Omitted,
-                Some(value) => match value.string() {
+                Some(ValueRef::Chunked(chunked)) if chunked.len() > budget => KvResult::Omitted,
+                Some(value) => match value.text().map(|text| joined.of(text)) {
                     None => KvResult::WrongType,
                     value => within(budget, value, KvResult::Value(value)),
                 },
@@ -476,18 +489,23 @@ impl Kv {
                 prefix,
                 after,
                 limit,
-            } => Some(self.scan(prefix, after, limit, budget)),
+            } => Some(self.scan(prefix, after, limit, budget, joined)),
             KvOp::Count { prefix } => Some(KvResult::Count(self.space.count_prefix(prefix) as u64)),
             KvOp::Changes { prefix, after } => {
                 let present = self.space.changes();
-                Some((self.history).after(after.unwrap_or(present), prefix, present))
+                Some((self.history).after(after.unwrap_or(present), prefix, present, joined))
             }
             _ => None,
         }
     }
 
     fn execute_txn(&mut self, txn: &KvTxn<'_>) -> Vec<u8> {
-        let holds = |compare: &Compare<'_>| self.string(compare.key) == Ok(compare.expected);
+        let holds = |compare: &Compare<'_>| match (self.text(compare.key), compare.expected) {
+            (Ok(Some(text)), Some(expected)) => {
+                text.len() == expected.len() && *text.bytes() == *expected
+            }
+            (actual, expected) => matches!((actual, expected), (Ok(None), None)),
+        };
         let succeeded = txn.compares.iter().all(holds);
         let branch = if succeeded {
             &txn.success
@@ -521,6 +539,7 @@ impl Kv {
         after: Option<&'a [u8]>,
         limit: u32,
         budget: usize,
+        joined: &'a Joined,
     ) -> KvResult<'a> {
         // Most bytes for the two lengths of an entry.
         const LENGTHS: usize = 7;
@@ -535,8 +554,8 @@ impl Kv {
         for entry in found {
             let longest = MAX_ANSWER_BYTES - 2 * LENGTHS - entry.key.len();
             let fits = entry.value.bytes() <= longest as u64;
-            let value = fits.then(|| entry.value.string()).flatten();
-            bytes += entry.key.len() + value.map_or(0, <[u8]>::len) + LENGTHS;
+            let value = entry.value.text().filter(|_| fits);
+            bytes += entry.key.len() + value.map_or(0, Text::len) + LENGTHS;
             // A single entry may be as long as any value.
             let most = match entries.is_empty() {
                 true => budget,
@@ -548,7 +567,7 @@ impl Kv {
                     more: true,
                 };
             }
-            entries.push((&*entry.key, value));
+            entries.push((entry.key, value.map(|text| joined.of(text))));
         }
         KvResult::Entries {
             entries,
@@ -568,7 +587,10 @@ impl Kv {
     }
 
     fn append<'a>(&mut self, key: &[u8], value: &[u8]) -> KvResult<'a> {
-        let Some(known) = self.stored(key).map_or(Some(Text::default()), Value::text) else {
+        let Some(known) = self
+            .stored(key)
+            .map_or(Some(Text::default()), ValueRef::text)
+        else {
             return KvResult::WrongType;
         };
         let length = known.len() + value.len();

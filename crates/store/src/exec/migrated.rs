@@ -8,7 +8,7 @@ use electrode_vr::RestoreError;
 use crate::Kv;
 use crate::data::history::History;
 use crate::data::keyspace::Entry;
-use crate::data::value::Value;
+use crate::data::value::ValueRef;
 use crate::kv::{Compare, KvOp, MAX_KEY_BYTES, Operation};
 use crate::pipeline::take;
 
@@ -67,8 +67,9 @@ impl Kv {
     fn put_migrated(&mut self, key: &[u8], value: &[u8]) {
         if key.len() <= MAX_KEY_BYTES && value.len() <= MAX_VALUE_BYTES {
             self.space.remove(key);
-            let value = Value::String(value.into());
-            self.space.add(0, Entry::new(key.into(), value, 0, 1));
+
+            self.space
+                .add(0, Entry::new(key, ValueRef::of(value), 0, 1));
         }
     }
 

@@ -1,10 +1,10 @@
 //! When the store refuses to grow: at its quota, at its memory limit, and while the group's disks are full.
 
 use super::eviction::Policy;
-use crate::Kv;
 use crate::batch::{Header, Kind, Marks, commands::put_bytes};
 use crate::data::keyspace::Keyspace;
 use crate::kv::{KvOp, KvResult, Operation};
+use crate::{Defragmentation, Kv};
 
 /// The errors of a command, and of a transaction, that would grow a full store.
 pub(crate) const NO_MEMORY: [&str; 2] = [
@@ -157,6 +157,20 @@ impl Kv {
     #[must_use]
     pub fn footprint(&self) -> u64 {
         self.space.footprint()
+    }
+
+    /// Whether a snapshot or another clone of it exists.
+    #[must_use]
+    pub fn has_clones(&self) -> bool {
+        self.space.has_clones()
+    }
+
+    /// Moves data out of the allocator's sparse pages, for as long as it takes to copy about so many bytes. The state stays the
+    /// same. Returns whether the pass is over; the next call then starts another.
+    ///
+    /// What a [clone](Kv::has_clones) shares is neither counted nor moved.
+    pub fn defragment(&mut self, pass: &mut Defragmentation, bytes: usize) -> bool {
+        self.space.defragment(pass, bytes)
     }
 
     /// The footprint at which the memory limit is reached.

@@ -39,8 +39,8 @@ impl Kv {
             return None;
         };
         self.space.select(unit.db);
-        let value = &self.space.entry(key)?.value;
+        let value = self.space.entry(key)?.value;
         let is_get = name.eq_ignore_ascii_case(b"get") && !unit.atomic;
-        (is_get && value.text().is_some()).then(|| SharedString(value.clone()))
+        (is_get && value.text().is_some()).then(|| SharedString(value.owned()))
     }
 }

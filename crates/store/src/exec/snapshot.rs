@@ -5,7 +5,7 @@
 //! ```text
 //! record:  length of the rest (4) | the rest
 //! clocks:  number of changes (8) | wall time (8) | elapsed time (8), from level 2 on
-//!          | number of changes when level 3 was reached (8), from then on | 1 (8), in a cluster
+//!          | number of changes when level 3 was reached (8), from then on | flags (8), if any is set
 //! key:     8 * database + type (1) | expiry (8) | version (8) | length of the key (4) | key
 //!          | a string's bytes, or the number of elements (8), each of which is a record after it
 //! element: of a list or a set its bytes; of a hash the length of the field (4), the field and the
@@ -24,11 +24,12 @@ use electrode_vr::{Digest, RestoreError};
 use super::spool::Spooled;
 use crate::Kv;
 use crate::data::clocks::Clocks;
-use crate::data::keyspace::{BulkAfter, Entry, INTERNAL};
-use crate::data::tree::{Item, SortKey, TOGETHER, Together};
+use crate::data::element::Element;
+use crate::data::keyspace::{BulkAfter, Entry, INTERNAL, OwnedEntry};
+use crate::data::tree::{Row, SortKey, TOGETHER, Together};
 use crate::data::value::{
-    CHUNK, Chunked, Deadline, End, Hash, LENGTH, List, Part as StreamPart, Rank, Row, Rows, Score,
-    Set, Sorted, Stream, Text, Value, hash_of,
+    CHUNK, Chunked, End, Hash, HashRef, LENGTH, List, Part as StreamPart, Rank, Rows, Score, Set,
+    Sorted, Stream, Text, Value, ValueRef, hash_of,
 };
 use crate::kv::{MAX_REDIS_KEY_BYTES, MAX_REDIS_VALUE_BYTES};
 
@@ -44,6 +45,10 @@ const HASH_WITH_DEADLINES: u8 = 6;
 /// The type of a string that is held in chunks.
 const CHUNKED: u8 = 7;
 
+/// The flags: the group is in a cluster, and it counts the footprint of level 5.
+const IN_CLUSTER: u64 = 1;
+const COUNTS_PACKED: u64 = 2;
+
 /// The start of a deadline's record. No field is as long as this.
 const DEADLINE: [u8; LENGTH] = [u8::MAX; LENGTH];
 
@@ -52,7 +57,7 @@ const DEADLINE: [u8; LENGTH] = [u8::MAX; LENGTH];
 pub(crate) struct Arriving {
     records: Records,
     /// A database, and a key for it of which so many elements are missing.
-    growing: Option<(u8, Entry, u64)>,
+    growing: Option<(u8, OwnedEntry, u64)>,
     /// Whether that key is a hash with deadlines.
     pub(crate) has_deadlines: bool,
     /// With this, finished entries are only in a file.
@@ -60,9 +65,10 @@ pub(crate) struct Arriving {
 }
 
 /// How many bytes an entry has in a snapshot.
-pub(crate) fn entry_bytes(entry: &Entry) -> u64 {
+#[inline]
+pub(crate) fn entry_bytes(entry: &Entry<'_>) -> u64 {
     let count = match entry.value {
-        Value::String(_) => 0,
+        ValueRef::String(..) => 0,
         _ => size_of::<u64>(),
     };
     (KEY_FRONT + entry.key.len() + count) as u64 + entry.value.bytes()
@@ -76,7 +82,9 @@ impl Pieces for Kv {
         let Arriving {
             records, growing, ..
         } = &self.arriving;
-        let growing = growing.as_ref().map_or(0, |(_, entry, _)| entry.bytes());
+        let growing = growing
+            .as_ref()
+            .map_or(0, |(_, entry, _)| entry.view().bytes());
         let databases = self.space.databases();
         let entries: u64 = databases.map(|(_, it)| it.entries().bytes()).sum();
         self.clocks_bytes() + entries + growing + records.unfinished() as u64
@@ -100,13 +108,10 @@ impl Pieces for Kv {
                 offset = rest;
                 continue;
             }
-            let (entries, skip) = database.entries().range_from_byte(offset);
-            let (mut ahead, _) = database.entries().range_from_byte(offset);
+            let (mut entries, skip) = database.entries().range_from_byte(offset);
             offset = 0;
-            for (at, entry) in entries.enumerate() {
-                if at % TOGETHER == 0 {
-                    ahead.prefetch_next();
-                }
+            while let Some(entry) = &entries.next() {
+                entries.prefetch_ahead();
                 match &mut piece {
                     None => piece = Some(begin(db, entry, skip, count)),
                     Some(piece) if piece.is_full() => break,
@@ -150,11 +155,13 @@ impl Kv {
     /// The first record, without its length.
     fn clocks_record(&self) -> Vec<u8> {
         let (_, changes, Clocks { wall, elapsed, .. }) = self.space.state();
+        let flags = u64::from(self.space.is_by_slots()) * IN_CLUSTER
+            + u64::from(self.space.counts_packed) * COUNTS_PACKED;
         let numbers = [changes, wall]
             .into_iter()
             .chain(elapsed)
             .chain(self.space.bulk.0)
-            .chain(self.space.is_by_slots().then_some(1));
+            .chain((flags != 0).then_some(flags));
         numbers.flat_map(u64::to_le_bytes).collect()
     }
 
@@ -167,7 +174,7 @@ impl Kv {
     }
 
     /// The key that is being put together: its database, what has come, and how many elements haven't.
-    pub(crate) fn growing(&mut self) -> Option<&mut (u8, Entry, u64)> {
+    pub(crate) fn growing(&mut self) -> Option<&mut (u8, OwnedEntry, u64)> {
         self.arriving.growing.as_mut()
     }
 
@@ -177,17 +184,17 @@ impl Kv {
     }
 
     /// Moves up to [`TOGETHER`] entries into their databases.
-    fn add_entries(&mut self, entries: &mut Vec<(u8, Entry)>) -> Result<(), &'static str> {
+    fn add_entries(&mut self, entries: &mut Vec<(u8, OwnedEntry)>) -> Result<(), &'static str> {
         if let Some((db, _)) = entries.first() {
             let keys: Together<_> = entries.iter().map(|it| SortKey::of(&it.1.key)).collect();
             self.space.database(*db).prefetch_ascending(&keys);
         }
-        let are_new = (entries.drain(..)).all(|(db, entry)| self.space.add(db, entry));
+        let are_new = (entries.drain(..)).all(|(db, entry)| self.space.add(db, entry.view()));
         are_new.then_some(()).ok_or("a key comes twice")
     }
 
     /// Returns an entry that is whole now, with its database.
-    fn take_record(&mut self, record: &[u8]) -> Result<Option<(u8, Entry)>, &'static str> {
+    fn take_record(&mut self, record: &[u8]) -> Result<Option<(u8, OwnedEntry)>, &'static str> {
         if self.is_untouched() {
             let (changes, rest) = number(record).ok_or("the clocks are cut off")?;
             let (wall, rest) = number(rest).ok_or("the clocks are cut off")?;
@@ -200,9 +207,11 @@ impl Kv {
             };
             self.space.set_clocks(changes, clocks);
             self.space.bulk = BulkAfter(bulk);
-            let in_cluster = rest.strip_prefix(&1_u64.to_le_bytes());
-            self.space.order_by_slots(in_cluster.is_some());
-            let rest = in_cluster.unwrap_or(rest);
+            let known =
+                number(rest).filter(|(flags, _)| (1..=IN_CLUSTER | COUNTS_PACKED).contains(flags));
+            let (flags, rest) = known.unwrap_or((0, rest));
+            self.space.order_by_slots(flags & IN_CLUSTER != 0);
+            self.space.counts_packed = flags & COUNTS_PACKED != 0;
             return match rest {
                 [] if !self.is_untouched() => Ok(None),
                 _ => Err("these are no clocks"),
@@ -228,11 +237,13 @@ impl Kv {
             self.arriving.growing = Some((db, entry, missing));
             return Ok(None);
         }
-        if std::mem::take(&mut self.arriving.has_deadlines) && entry.value.deadlines().is_none() {
+        if std::mem::take(&mut self.arriving.has_deadlines)
+            && entry.value.view().deadlines().is_none()
+        {
             return Err("the deadlines of a hash are missing");
         }
         if let Some(spooled) = &mut self.arriving.spooled {
-            spooled.count(db, entry.digest(self.space.bulk));
+            spooled.count(db, entry.view().digest(self.space.bulk));
             return Ok(None);
         }
         Ok(Some((db, entry)))
@@ -241,9 +252,9 @@ impl Kv {
 
 /// An entry's records from the one at this byte on: those that end within so many bytes, and at least up to
 /// an element.
-pub(crate) fn whole_records(entry: &Entry, offset: u64, bytes: usize) -> Vec<u8> {
+pub(crate) fn whole_records(entry: &Entry<'_>, offset: u64, bytes: usize) -> Vec<u8> {
     let left = usize::try_from(entry_bytes(entry) - offset).unwrap_or(usize::MAX);
-    let mut count = if matches!(entry.value, Value::String(_)) {
+    let mut count = if matches!(entry.value, ValueRef::String(..)) {
         left
     } else {
         bytes.clamp(1, left)
@@ -307,11 +318,11 @@ fn short(length: usize) -> [u8; LENGTH] {
 }
 
 /// Begins a piece at a byte of an entry.
-fn begin(db: u8, entry: &Entry, skip: u64, count: usize) -> Piece {
+fn begin(db: u8, entry: &Entry<'_>, skip: u64, count: usize) -> Piece {
     let front = (KEY_FRONT + entry.key.len() + 8) as u64;
     match skip.checked_sub(front) {
-        Some(skip) if !matches!(entry.value, Value::String(_)) => match &entry.value {
-            Value::Chunked(chunked) => {
+        Some(skip) if !matches!(entry.value, ValueRef::String(..)) => match entry.value {
+            ValueRef::Chunked(chunked) => {
                 const RECORD: u64 = (RECORD_FRONT + CHUNK) as u64;
                 let first = usize::try_from(skip / RECORD).expect("the string is in memory");
                 let mut piece = Piece::new(skip % RECORD, count);
@@ -321,17 +332,17 @@ fn begin(db: u8, entry: &Entry, skip: u64, count: usize) -> Piece {
                 );
                 piece
             }
-            Value::List(list) => begin_in(list.elements(), skip, count),
-            Value::Hash(hash) => begin_in_hash(hash, skip, count),
-            Value::Set(set) => begin_in(set.members(), skip, count),
-            Value::Sorted(sorted) => begin_in(sorted.members(), skip, count),
-            Value::Stream(stream) => {
+            ValueRef::List(list) => begin_in(list.elements(), skip, count),
+            ValueRef::Hash(hash) => begin_in_hash(hash, skip, count),
+            ValueRef::Set(set) => begin_in(set.members(), skip, count),
+            ValueRef::Sorted(sorted) => begin_in(sorted.members(), skip, count),
+            ValueRef::Stream(stream) => {
                 let (parts, skip) = stream.parts().range_from_byte(skip);
                 let mut piece = Piece::new(skip, count);
-                put_elements(parts, &mut piece);
+                put_elements(parts.map(|row| stream.part_in(row)), &mut piece);
                 piece
             }
-            Value::String(_) => unreachable!("a string has no elements"),
+            ValueRef::String(..) => unreachable!("a string has no elements"),
         },
         _ => {
             let mut piece = Piece::new(skip, count);
@@ -348,7 +359,7 @@ fn begin_in<'a, T: Row<View<'a>: Part>>(elements: Rows<'a, T>, skip: u64, count:
     piece
 }
 
-fn begin_in_hash(hash: &Hash, skip: u64, count: usize) -> Piece {
+fn begin_in_hash(hash: HashRef<'_>, skip: u64, count: usize) -> Piece {
     let Some((deadlines, skip)) = hash
         .deadlines()
         .zip(skip.checked_sub(hash.fields().bytes()))
@@ -363,31 +374,31 @@ fn begin_in_hash(hash: &Hash, skip: u64, count: usize) -> Piece {
     piece
 }
 
-fn put_deadlines(hash: &Hash, piece: &mut Piece) {
+fn put_deadlines(hash: HashRef<'_>, piece: &mut Piece) {
     if let Some(deadlines) = hash.deadlines() {
         put_elements(deadlines.by_field().iter(), piece);
     }
 }
 
-fn put_entry(db: u8, entry: &Entry, piece: &mut Piece) {
-    let (kind, count) = match &entry.value {
-        Value::String(_) => (0, None),
-        Value::Chunked(chunked) => (CHUNKED, Some(chunked.count())),
-        Value::List(list) => (1, Some(list.len())),
-        Value::Hash(hash) => match hash.deadlines() {
+fn put_entry(db: u8, entry: &Entry<'_>, piece: &mut Piece) {
+    let (kind, count) = match entry.value {
+        ValueRef::String(..) => (0, None),
+        ValueRef::Chunked(chunked) => (CHUNKED, Some(chunked.count())),
+        ValueRef::List(list) => (1, Some(list.len())),
+        ValueRef::Hash(hash) => match hash.deadlines() {
             None => (2, Some(hash.len())),
             Some(deadlines) => (
                 HASH_WITH_DEADLINES,
                 Some(hash.len() + deadlines.by_field().len()),
             ),
         },
-        Value::Set(set) => (3, Some(set.len())),
-        Value::Sorted(sorted) => (4, Some(sorted.len())),
-        Value::Stream(stream) => (5, Some(stream.parts().len())),
+        ValueRef::Set(set) => (3, Some(set.len())),
+        ValueRef::Sorted(sorted) => (4, Some(sorted.len())),
+        ValueRef::Stream(stream) => (5, Some(stream.parts().len())),
     };
     let count = count.map(|count| (count as u64).to_le_bytes());
-    let rest: &[u8] = match (&count, &entry.value) {
-        (_, Value::String(bytes)) => bytes,
+    let rest: &[u8] = match (&count, entry.value) {
+        (_, ValueRef::String(bytes, _)) => bytes,
         (count, _) => count.as_ref().map_or(&[], |count| count),
     };
     let (expires, version) = (entry.expires.to_le_bytes(), entry.version.to_le_bytes());
@@ -395,21 +406,21 @@ fn put_entry(db: u8, entry: &Entry, piece: &mut Piece) {
     let kind = db << TYPE_BITS | kind;
     put_record(
         piece,
-        &[&[kind], &expires, &version, &length, &entry.key, rest],
+        &[&[kind], &expires, &version, &length, entry.key, rest],
     );
-    match &entry.value {
-        Value::String(_) => {}
-        Value::Chunked(chunked) => {
+    match entry.value {
+        ValueRef::String(..) => {}
+        ValueRef::Chunked(chunked) => {
             put_elements(Text::Chunked(chunked).chunks(0..chunked.len()), piece)
         }
-        Value::List(list) => put_elements(list.elements().iter(), piece),
-        Value::Hash(hash) => {
+        ValueRef::List(list) => put_elements(list.elements().iter(), piece),
+        ValueRef::Hash(hash) => {
             put_elements(hash.fields().iter(), piece);
             put_deadlines(hash, piece);
         }
-        Value::Set(set) => put_elements(set.members().iter(), piece),
-        Value::Sorted(sorted) => put_elements(sorted.members().iter(), piece),
-        Value::Stream(stream) => put_elements(stream.parts().iter(), piece),
+        ValueRef::Set(set) => put_elements(set.members().iter(), piece),
+        ValueRef::Sorted(sorted) => put_elements(sorted.members().iter(), piece),
+        ValueRef::Stream(stream) => put_elements(stream.parts_from(0), piece),
     }
 }
 
@@ -432,30 +443,34 @@ impl Part for &[u8] {
     }
 }
 
-impl Part for (&[u8], &[u8]) {
+impl Part for Element<'_> {
     fn put(&self, piece: &mut Piece) {
-        put_record(piece, &[&short(self.0.len()), self.0, self.1]);
+        put_record(piece, &[self]);
+    }
+}
+
+impl Part for (Element<'_>, Element<'_>) {
+    fn put(&self, piece: &mut Piece) {
+        put_record(piece, &[&short(self.0.len()), &self.0, &self.1]);
     }
 }
 
 impl Part for Rank<'_> {
     fn put(&self, piece: &mut Piece) {
-        put_record(piece, &[&self.score.number().to_le_bytes(), self.member]);
+        put_record(piece, &[&self.score.number().to_le_bytes(), &self.member]);
     }
 }
 
-impl Part for &Deadline {
+/// A deadline and its field.
+impl Part for (u64, Element<'_>) {
     fn put(&self, piece: &mut Piece) {
-        put_record(
-            piece,
-            &[&DEADLINE, &self.expires.to_le_bytes(), &self.field],
-        );
+        put_record(piece, &[&DEADLINE, &self.0.to_le_bytes(), &self.1]);
     }
 }
 
-impl Part for &StreamPart {
+impl Part for StreamPart<'_> {
     fn put(&self, piece: &mut Piece) {
-        (&*self.key, &*self.value).put(piece);
+        (Element::Text(&self.key()), Element::Text(&self.value())).put(piece);
     }
 }
 
@@ -472,7 +487,7 @@ fn name(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
 }
 
 /// Reads a key's record. Returns its database, and how many elements are to come, too.
-fn read_entry(record: &[u8]) -> Result<(u8, Entry, u64), &'static str> {
+fn read_entry(record: &[u8]) -> Result<(u8, OwnedEntry, u64), &'static str> {
     let cut_off = "a key is cut off";
     let (kind, rest) = record.split_first().ok_or(cut_off)?;
     let (expires, rest) = number(rest).ok_or(cut_off)?;
@@ -501,7 +516,16 @@ fn read_entry(record: &[u8]) -> Result<(u8, Entry, u64), &'static str> {
             _ => return Err("a value has no elements"),
         },
     };
-    Ok((db, Entry::new(key.into(), value, expires, version), count))
+    Ok((
+        db,
+        OwnedEntry {
+            key: key.into(),
+            value,
+            expires,
+            version,
+        },
+        count,
+    ))
 }
 
 /// Adds a field's deadline from the rest of its record.
@@ -511,7 +535,7 @@ fn add_deadline(
     convert: impl Fn(u64) -> u64,
 ) -> Result<(), &'static str> {
     let (expires, field) = number(record).ok_or("a deadline is cut off")?;
-    if expires == 0 || hash.value(field).is_none() || hash.deadline(field) != 0 {
+    if expires == 0 || hash.view().value(field).is_none() || hash.view().deadline(field) != 0 {
         return Err("a deadline doesn't fit its hash");
     }
     hash.set_deadline(field, convert(expires));

@@ -14,7 +14,7 @@ use crate::cluster::Ranges;
 use crate::commands::matches;
 use crate::data::clocks::Clocks;
 use crate::data::keyspace::{Entry, INTERNAL, Keyspace};
-use crate::data::value::Value;
+use crate::data::value::{Value, ValueRef};
 use crate::slot::slot_of;
 
 /// Passes bytes on, and keeps their checksum.
@@ -67,13 +67,19 @@ impl<'a> File<'a> {
     }
 
     /// Writes a key, or continues the last one. So many of its elements come later.
-    fn entry(&mut self, database: u8, entry: &Entry, missing: u64, now: Clocks) -> io::Result<()> {
+    fn entry(
+        &mut self,
+        database: u8,
+        entry: Entry<'_>,
+        missing: u64,
+        now: Clocks,
+    ) -> io::Result<()> {
         if database == INTERNAL {
-            return match &entry.value {
-                Value::Hash(hash) if *entry.key == *libraries::KEY => {
+            return match entry.value {
+                ValueRef::Hash(hash) if *entry.key == *libraries::KEY => {
                     let all = hash.fields().iter();
                     let mut new = all.filter(|(name, _)| self.libraries.insert(name.to_vec()));
-                    new.try_for_each(|(_, code)| self.output.library(code))
+                    new.try_for_each(|(_, code)| self.output.library(&code))
                 }
                 _ => Ok(()),
             };
@@ -81,13 +87,13 @@ impl<'a> File<'a> {
         if self
             .slots
             .as_ref()
-            .is_some_and(|it| !it.contains(slot_of(&entry.key)))
+            .is_some_and(|it| !it.contains(slot_of(entry.key)))
         {
             return Ok(());
         }
         let output = &mut self.output;
         if std::mem::replace(&mut self.is_open, missing > 0) {
-            return output.elements(&entry.value);
+            return output.elements(entry.value);
         }
         if self.database.replace(database) != Some(database) {
             output.bytes(&[opcode::SELECT_DB])?;
@@ -99,15 +105,15 @@ impl<'a> File<'a> {
             output.bytes(&time.to_le_bytes())?;
         }
         self.keys += 1;
-        output.kind(&entry.value)?;
-        output.string(&entry.key)?;
-        output.value(&entry.value, missing, now)
+        output.kind(entry.value)?;
+        output.string(entry.key)?;
+        output.value(entry.value, missing, now)
     }
 
     fn entries(&mut self, space: &Keyspace, pattern: Option<&[u8]>) -> io::Result<()> {
         for (number, database) in space.databases() {
-            let is_wanted = |entry: &&Entry| {
-                pattern.is_none_or(|it| number != INTERNAL && matches(it, &entry.key))
+            let is_wanted = |entry: &Entry<'_>| {
+                pattern.is_none_or(|it| number != INTERNAL && matches(it, entry.key))
             };
             let mut entries = database.entries().iter().filter(is_wanted);
             entries.try_for_each(|entry| self.entry(number, entry, 0, space.clocks()))?;
@@ -257,7 +263,7 @@ impl<'a> Export<'a> {
             Value::String(_) | Value::Chunked(_) | Value::Stream(_) => return Ok(()),
         };
         self.file
-            .entry(*database, entry, *missing, space.clocks())?;
+            .entry(*database, entry.view(), *missing, space.clocks())?;
         entry.value = empty;
         Ok(())
     }

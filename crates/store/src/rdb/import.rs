@@ -143,6 +143,7 @@ impl Restore<'_> {
             (value, _) => {
                 // Valkey's encoding takes any deadline. Those of a file are all on the wall clock.
                 let version = value
+                    .view()
                     .deadlines()
                     .map_or(VERSION_WITH_ACTIVE_TIME, |_| VALKEY_VERSION);
                 let payload = encode_as(value, version, Clocks::default());
@@ -310,7 +311,7 @@ impl Reader<'_> {
             summary.keys[usize::from(database)] += u64::from(how == "REPLACE");
             // While all fields so far expire, the key may be gone when the next ones arrive.
             let all_expire =
-                (value.deadlines()).is_some_and(|it| it.by_field().len() == value.len());
+                (value.view().deadlines()).is_some_and(|it| it.by_field().len() == value.len());
             next = if all_expire && how != "APPEND" {
                 "MERGE"
             } else {

@@ -13,7 +13,7 @@ use crate::level;
 const LATEST_VERSION: u16 = 14;
 
 pub(crate) fn encode(value: &Value, now: Clocks) -> Vec<u8> {
-    match value.deadlines() {
+    match value.view().deadlines() {
         None => encode_as(value, VERSION, now),
         Some(_) => encode_as(value, VERSION_WITH_FIELD_TTLS, now),
     }
@@ -25,8 +25,8 @@ pub(super) fn encode_as(value: &Value, version: u16, now: Clocks) -> Vec<u8> {
         version,
     };
     let written = output
-        .kind(value)
-        .and_then(|()| output.value(value, 0, now));
+        .kind(value.view())
+        .and_then(|()| output.value(value.view(), 0, now));
     written.expect("a vector takes everything");
     seal(output.out, version)
 }

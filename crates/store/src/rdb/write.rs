@@ -7,7 +7,8 @@ use super::packed::Listpack;
 use super::{ENTRY_HAS_SAME_FIELDS, VALKEY_VERSION, VERSION_WITH_ACTIVE_TIME, kind};
 use crate::answer::{Answer, Answers};
 use crate::data::clocks::Clocks;
-use crate::data::value::{Hash, Id, Part, Stream, Text, Value};
+use crate::data::element::Element;
+use crate::data::value::{HashRef, Id, Stream, Text, ValueRef};
 
 /// A node of a stream ends at so many entries or bytes: Redis's defaults.
 const NODE_ENTRIES: usize = 100;
@@ -45,67 +46,68 @@ impl<W: Write> Output<W> {
         self.bytes(bytes)
     }
 
-    pub(super) fn kind(&mut self, value: &Value) -> Result<()> {
+    pub(super) fn kind(&mut self, value: ValueRef<'_>) -> Result<()> {
         self.bytes(&[match value {
-            Value::String(_) | Value::Chunked(_) => kind::STRING,
-            Value::List(_) => kind::LIST,
-            Value::Hash(hash) if hash.deadlines().is_none() => kind::HASH,
-            Value::Hash(_) if self.version >= VALKEY_VERSION => kind::VALKEY_HASH_WITH_TTLS,
-            Value::Hash(_) => kind::HASH_WITH_TTLS,
-            Value::Set(_) => kind::SET,
-            Value::Sorted(_) => kind::ZSET,
-            Value::Stream(_) if self.version < VERSION_WITH_ACTIVE_TIME => kind::STREAM_2,
-            Value::Stream(_) => kind::STREAM_3,
+            ValueRef::String(..) | ValueRef::Chunked(_) => kind::STRING,
+            ValueRef::List(_) => kind::LIST,
+            ValueRef::Hash(hash) if hash.deadlines().is_none() => kind::HASH,
+            ValueRef::Hash(_) if self.version >= VALKEY_VERSION => kind::VALKEY_HASH_WITH_TTLS,
+            ValueRef::Hash(_) => kind::HASH_WITH_TTLS,
+            ValueRef::Set(_) => kind::SET,
+            ValueRef::Sorted(_) => kind::ZSET,
+            ValueRef::Stream(_) if self.version < VERSION_WITH_ACTIVE_TIME => kind::STREAM_2,
+            ValueRef::Stream(_) => kind::STREAM_3,
         }])
     }
 
     /// Writes a value, of which [`Output::elements`] writes so many more elements afterwards. A string,
     /// a stream or a hash with deadlines is written whole.
-    pub(super) fn value(&mut self, value: &Value, more: u64, now: Clocks) -> Result<()> {
-        if let Value::Hash(hash) = value
+    pub(super) fn value(&mut self, value: ValueRef<'_>, more: u64, now: Clocks) -> Result<()> {
+        if let ValueRef::Hash(hash) = value
             && hash.deadlines().is_some()
         {
             return self.hash_with_deadlines(hash, now);
         }
         if !matches!(
             value,
-            Value::String(_) | Value::Chunked(_) | Value::Stream(_)
+            ValueRef::String(..) | ValueRef::Chunked(_) | ValueRef::Stream(_)
         ) {
             self.number(value.len() as u64 + more)?;
         }
         self.elements(value)
     }
 
-    pub(super) fn elements(&mut self, value: &Value) -> Result<()> {
+    pub(super) fn elements(&mut self, value: ValueRef<'_>) -> Result<()> {
         match value {
-            Value::String(bytes) => self.string(bytes),
-            Value::Chunked(chunked) => {
+            ValueRef::String(bytes, _) => self.string(bytes),
+            ValueRef::Chunked(chunked) => {
                 self.count(chunked.len())?;
                 (Text::Chunked(chunked).chunks(0..chunked.len()))
                     .try_for_each(|chunk| self.bytes(chunk))
             }
-            Value::List(list) => list.elements().iter().try_for_each(|it| self.string(it)),
-            Value::Set(set) => set.members().iter().try_for_each(|it| self.string(it)),
-            Value::Hash(hash) => hash.fields().iter().try_for_each(|(name, value)| {
-                self.string(name)?;
-                self.string(value)
+            ValueRef::List(list) => list.elements().iter().try_for_each(|it| self.string(&it)),
+            ValueRef::Set(set) => set.members().iter().try_for_each(|it| self.string(&it)),
+            ValueRef::Hash(hash) => hash.fields().iter().try_for_each(|(name, value)| {
+                self.string(&name)?;
+                self.string(&value)
             }),
-            Value::Sorted(sorted) => sorted.ranks().iter().try_for_each(|rank| {
-                self.string(rank.member)?;
+            ValueRef::Sorted(sorted) => sorted.ranks().iter().try_for_each(|rank| {
+                self.string(&rank.member)?;
                 self.bytes(&rank.score.number().to_le_bytes())
             }),
-            Value::Stream(stream) => self.stream(stream),
+            ValueRef::Stream(stream) => self.stream(stream),
         }
     }
 
-    fn hash_with_deadlines(&mut self, hash: &Hash, now: Clocks) -> Result<()> {
-        let time_of = |name| Some(now.wall_of(hash.deadline(name))).filter(|time| *time != 0);
+    fn hash_with_deadlines(&mut self, hash: HashRef<'_>, now: Clocks) -> Result<()> {
+        let time_of =
+            |name: Element<'_>| Some(now.wall_of(hash.deadline(&name))).filter(|time| *time != 0);
         if self.version >= VALKEY_VERSION {
             self.count(hash.len())?;
             return hash.fields().iter().try_for_each(|(name, value)| {
                 let time = time_of(name).map_or(-1, |it| i64::try_from(it).unwrap_or(i64::MAX));
-                self.string(name)?;
-                self.string(value)?;
+                self.string(&name)?;
+                self.string(&value)?;
                 self.bytes(&time.to_le_bytes())
             });
         }
@@ -116,8 +118,8 @@ impl<W: Write> Output<W> {
         self.count(hash.len())?;
         hash.fields().iter().try_for_each(|(name, value)| {
             self.number(time_of(name).map_or(0, |time| time - earliest + 1))?;
-            self.string(name)?;
-            self.string(value)
+            self.string(&name)?;
+            self.string(&value)
         })
     }
 
@@ -190,7 +192,7 @@ fn raw_id(id: Id) -> [u8; 16] {
 fn nodes(stream: &Stream, entries: Range<usize>) -> Vec<Range<usize>> {
     let (mut nodes, mut bytes) = (Vec::<Range<usize>>::new(), 0);
     for at in entries {
-        let length = stream.part(at).value.len();
+        let length = stream.part(at).value_len();
         bytes += length;
         match nodes.last_mut() {
             Some(node) if node.len() < NODE_ENTRIES && bytes <= NODE_BYTES => node.end += 1,
@@ -204,8 +206,8 @@ fn nodes(stream: &Stream, entries: Range<usize>) -> Vec<Range<usize>> {
 }
 
 /// An entry's names and values, in turn.
-fn fields(entry: &Part) -> Vec<&[u8]> {
-    let answers = Answers::decode(&entry.value, 1).expect("an entry is an answer");
+fn fields(entry: &[u8]) -> Vec<&[u8]> {
+    let answers = Answers::decode(entry, 1).expect("an entry is an answer");
     let bulk = |answer| match answer {
         Answer::Bulk(bytes) => Some(bytes),
         _ => None,
@@ -216,7 +218,8 @@ fn fields(entry: &Part) -> Vec<&[u8]> {
 /// A node, as [`super::read_stream`] describes it.
 fn listpack(stream: &Stream, entries: Range<usize>) -> Vec<u8> {
     let first = stream.part(entries.start);
-    let names: Vec<&[u8]> = fields(first).into_iter().step_by(2).collect();
+    let value = first.value();
+    let names: Vec<&[u8]> = fields(&value).into_iter().step_by(2).collect();
     let mut node = Listpack::default();
     for number in [entries.len(), 0, names.len()] {
         node.integer(number as i64);
@@ -224,7 +227,8 @@ fn listpack(stream: &Stream, entries: Range<usize>) -> Vec<u8> {
     names.iter().for_each(|name| node.string(name));
     node.integer(0);
     for entry in entries.map(|at| stream.part(at)) {
-        let fields = fields(entry);
+        let value = entry.value();
+        let fields = fields(&value);
         let shares_names = fields.iter().step_by(2).eq(&names);
         node.integer(if shares_names {
             ENTRY_HAS_SAME_FIELDS

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 
 use electrode_store::batch::{Commands, Header, Kind, Marks, Unit};
-use electrode_store::{Kv, Spool, level, settings};
+use electrode_store::{Defragmentation, Kv, Spool, level, settings};
 use electrode_test_commands::{Workload, all_shapes};
 use electrode_vr::{ClientId, Context, OpNumber, Pieces as _, StateMachine as _, UnixTime};
 
@@ -241,7 +241,7 @@ fn pending_entries_count_for_the_limit_and_a_new_worker_can_take_them_over() {
         &mut store,
         ["xreadgroup group g old count 900 streams s >".to_owned()].into_iter()
     ));
-    assert!(store.kv.footprint() - before > 900 * 190);
+    assert!(store.kv.footprint() - before > 900 * 100);
     run_long(
         &mut store,
         &["setrange", "ballast", "26000000", "x"].map(String::from),
@@ -254,4 +254,72 @@ fn pending_entries_count_for_the_limit_and_a_new_worker_can_take_them_over() {
     assert!(is_taken(
         "xreadgroup group g third noack count 1 streams s >"
     ));
+}
+
+fn allocated(kv: &mut Kv) -> u64 {
+    let mut pass = Defragmentation::default();
+    while !kv.defragment(&mut pass, 1 << 20) {}
+    pass.allocated_bytes().unwrap()
+}
+
+/// `#` is a number of 7 digits, `%` is that of its hundred, and `?` is 16 random digits.
+#[test]
+fn data_takes_little_memory_and_no_more_than_its_footprint() {
+    const COUNT: u64 = 6000;
+    for (line, most) in [
+        ("set ? ?", 60),
+        ("set ??12345 ?", 82),
+        ("set ? ? ex 100", 95),
+        ("set ?????? ??????? ex 100", 420),
+        ("hset user:# name n# age 42 city Berlin", 100),
+        ("hset h% # #", 14),
+        ("hset h ? ?", 44),
+        ("hset h ? ??????", 175),
+        ("hsetex h ex 100 fields 1 ? ?", 105),
+        ("hsetex # ex 100 fields 1 a b", 900),
+        ("sadd s% #", 8),
+        ("sadd s ?", 24),
+        ("zadd z% # #", 12),
+        ("zadd z # ?", 56),
+        ("zadd z # ????", 175),
+        ("rpush l #", 6),
+        ("xadd x * sensor # temperature 21 humidity 40 status ok", 30),
+        ("xadd # * a b", 350),
+    ] {
+        let mut store = Store::default();
+        let mut lines = (0..COUNT).map(|number| {
+            let (random, number) = (
+                electrode_vr::SplitMix64(number).next(),
+                1_000_000 + number * 1021 % COUNT,
+            );
+            let line = line
+                .replace('#', &number.to_string())
+                .replace('%', &(number / 100).to_string());
+            line.replace('?', &format!("{random:016x}"))
+        });
+        (0..COUNT / 100).for_each(|_| assert!(batch(&mut store, lines.by_ref().take(100))));
+        let (bytes, footprint) = (allocated(&mut store.kv), store.kv.footprint());
+        assert!(
+            bytes <= footprint.min(most * COUNT),
+            "{line}: {bytes} bytes, and a footprint of {footprint}"
+        );
+    }
+}
+
+#[test]
+fn level_5_lowers_the_footprint_and_a_snapshot_keeps_that() {
+    let (mut kv, context) = (
+        Kv::default(),
+        Context::new(OpNumber(1), ClientId(1), UnixTime(1)),
+    );
+    let (key, value) = (&[7; 37], &[7; 16]);
+    kv.apply(
+        &context.at_level(level::CHAINS),
+        &electrode_store::KvOp::Put { key, value }.encode(),
+    );
+    assert_eq!(kv.footprint(), 212);
+    kv.advance(&context.at_level(level::FINGERPRINTS));
+    let mut restored = Kv::default();
+    restored.add(&kv.piece(0, usize::MAX)).unwrap();
+    assert_eq!([kv.footprint(), restored.footprint()], [112; 2]);
 }

@@ -15,6 +15,7 @@ mod pipeline;
 mod rdb;
 mod real_redis;
 mod redis;
+mod released;
 mod snapshot;
 mod support;
 mod transactions;

@@ -120,7 +120,7 @@ fn a_snapshot_is_read_while_the_store_goes_on() {
 #[test]
 fn bytes_that_are_no_snapshot_are_refused() {
     let good = bytes(&full().kv);
-    let clocks = 36;
+    let clocks = 44;
     let twice = [&good[..], &good[clocks..]].concat();
     let mut other_database = good.clone();
     other_database[clocks + 4] = 17 << 3;

@@ -6,9 +6,10 @@ use crate::answer::Answer;
 use crate::commands::algebra::replace;
 use crate::commands::numbers::float;
 use crate::commands::{Call, Done, Failure};
-use crate::data::footprint::{OF_SORTED, of_elements};
+use crate::data::element::Element;
+use crate::data::footprint::OF_SORTED;
 use crate::data::keyspace::Keyspace;
-use crate::data::value::{Score, Sorted};
+use crate::data::value::{Score, Sorted, SortedRef};
 
 /// The steps for decoding a member's score and measuring its distance.
 const MEASURE: usize = 3;
@@ -53,7 +54,7 @@ struct Query<'a> {
 }
 
 struct Found<'s> {
-    member: &'s [u8],
+    member: Element<'s>,
     score: Score,
     /// In the query's unit.
     distance: f64,
@@ -81,7 +82,7 @@ fn rectangle(words: &[&[u8]]) -> Done<(Shape, f64)> {
 }
 
 /// A member's position; `None` if the key doesn't exist.
-fn member(sorted: Option<&Sorted>, name: &[u8]) -> Done<Option<Point>> {
+fn member(sorted: Option<SortedRef<'_>>, name: &[u8]) -> Done<Option<Point>> {
     match position(sorted, name) {
         None if sorted.is_some() => {
             Err(Failure::error("ERR could not decode requested zset member"))
@@ -91,7 +92,12 @@ fn member(sorted: Option<&Sorted>, name: &[u8]) -> Done<Option<Point>> {
 }
 
 impl<'a> Query<'a> {
-    fn read(call: &Call<'a>, sorted: Option<&Sorted>, form: Form, writes: bool) -> Done<Query<'a>> {
+    fn read(
+        call: &Call<'a>,
+        sorted: Option<SortedRef<'_>>,
+        form: Form,
+        writes: bool,
+    ) -> Done<Query<'a>> {
         let (words, mut query) = (call.words, Query::default());
         let mut at = match form {
             Form::Radius => {
@@ -121,7 +127,7 @@ impl<'a> Query<'a> {
         &mut self,
         call: &Call<'a>,
         at: usize,
-        sorted: Option<&Sorted>,
+        sorted: Option<SortedRef<'_>>,
         is_search: bool,
         writes: bool,
     ) -> Done<usize> {
@@ -193,7 +199,7 @@ impl<'a> Query<'a> {
         Err(Failure::Error(error.into()))
     }
 
-    fn find<'s>(&self, call: &mut Call<'_>, sorted: Option<&'s Sorted>) -> Done<Vec<Found<'s>>> {
+    fn find<'s>(&self, call: &mut Call<'_>, sorted: Option<SortedRef<'s>>) -> Done<Vec<Found<'s>>> {
         let mut found = Vec::new();
         let (Some(sorted), Some(centre), Some((shape, unit))) = (sorted, self.centre, self.shape)
         else {
@@ -203,8 +209,8 @@ impl<'a> Query<'a> {
         for scores in shape.scores(centre) {
             call.spend(2)?;
             let span = sorted.span(
-                |rank| rank.score.number() < scores.start,
-                |rank| rank.score.number() < scores.end,
+                |score| score.number() < scores.start,
+                |score| score.number() < scores.end,
             );
             for rank in sorted.ranks().iter_from(span.start).take(span.len()) {
                 if Some(found.len()) == enough {
@@ -235,7 +241,7 @@ impl<'a> Query<'a> {
             if self.details() > 0 {
                 call.items(Answer::Array, 1 + self.details() as usize)?;
             }
-            call.bulk(found.member)?;
+            call.bulk(&found.member)?;
             if self.with_distance {
                 answer_distance(call, found.distance)?;
             }
@@ -265,13 +271,13 @@ fn write(space: &mut Keyspace, call: &mut Call<'_>, form: Form) -> Done {
         return query.answer(call, &found);
     };
     let lengths = found.iter().map(|it| it.member.len());
-    call.check_replacing(space, key, of_elements(OF_SORTED, lengths))?;
+    call.check_replacing(space, key, space.estimate().of_elements(OF_SORTED, lengths))?;
     let mut stored = Sorted::default();
     for found in found {
         call.spend(2)?;
         call.spend_bytes(found.member.len())?;
         let distance = Score::new(found.distance).filter(|_| query.stores_distance);
-        stored.set(found.member, distance.unwrap_or(found.score));
+        stored.set(&found.member, distance.unwrap_or(found.score));
     }
     let count = stored.len();
     call.count(count)?;

@@ -1,19 +1,19 @@
 //! One database: its keys in three orders, and their digest.
 
-use std::cmp::Ordering;
-use std::hash::Hasher;
 use std::sync::LazyLock;
 use std::sync::mpsc::{Sender, channel};
 
-use siphasher::sip::SipHasher13;
-use twox_hash::XxHash3_64;
-
-use super::names::Names;
-use crate::data::clocks::{Clocks, clock_of};
-use crate::data::footprint::{footprint, of_groups};
+use super::entry::{BulkAfter, Entry, EntryRow, OwnedEntry, Spill};
+use super::names::{Index, Names};
+use crate::data::clocks::Clocks;
+use crate::data::defrag::{Pass, Relocate};
+use crate::data::element::{Element, IN_LEAF, Spills};
+use crate::data::footprint::{Estimate, footprints};
 use crate::data::schedule::Schedule;
-use crate::data::tree::{Item, Range, SortKey, TOGETHER, Together, Tree, TreePath, prefetch_bytes};
-use crate::data::value::{ShortBytes, Value};
+use crate::data::tree::{
+    Purpose, Range, Raw, Row as _, Seen, SortKey, TOGETHER, Together, Tree, TreePath,
+};
+use crate::data::value::Value;
 
 /// A value with more elements than this is freed by another thread, and so is a database with
 /// more bytes: that takes seconds for each gigabyte, and this thread may be a replica's.
@@ -23,195 +23,128 @@ const LARGE_DATABASE: u64 = 1 << 20;
 /// A database with few keys and fewer bytes has no large collection.
 const CACHED_BYTES: u64 = 256 << 10;
 
-/// What is about to happen to keys.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Purpose {
-    Read,
-    Write,
-    Remove,
-}
-
-/// The version after which an entry's digest is XXH3; `None` below feature level 3. Older entries keep
-/// SipHash, so reaching that level hashes nothing again.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct BulkAfter(pub(crate) Option<u64>);
-
 /// The keys of a database, expired ones included. Clones share them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Database {
     /// By their bytes.
-    entries: Tree<Entry>,
+    entries: Tree<EntryRow>,
     /// By their hashes.
-    names: Names,
+    names: Index,
+    summary: Summary,
+}
+
+/// What follows from the entries' values and deadlines.
+#[derive(Clone, Debug, Default, PartialEq)]
+struct Summary {
     /// Those that expire, by the time when they do.
     due: Schedule,
     /// The hashes whose fields expire, by their first deadline on each clock.
     hashes_due: Schedule,
     /// The sum of the entries' digests.
     digest: u64,
-    /// The sum of their footprints, and of what those leave out.
-    footprint: u64,
-    of_groups: u64,
+    /// The sum of their footprints, by each [`Estimate`].
+    footprints: [u64; 3],
 }
 
-/// The names are left out: their buckets depend on the order of the changes.
+/// An entry's deadline, and the first ones of its fields.
+type Times = (u64, [u64; 2]);
+
+impl Summary {
+    /// Adds an entry to the sums once, or with -1 takes it out. Returns its times for [`Summary::schedule`].
+    fn count(&mut self, entry: &Entry<'_>, bulk: BulkAfter, sign: i64) -> Times {
+        let add = |sum: &mut u64, term: u64| {
+            *sum = sum.wrapping_add(term.wrapping_mul(sign.cast_unsigned()))
+        };
+        add(&mut self.digest, entry.digest(bulk));
+        for (sum, term) in self.footprints.iter_mut().zip(footprints(entry)) {
+            add(sum, term);
+        }
+        (entry.expires, entry.first_of_fields())
+    }
+
+    #[inline]
+    fn schedule(&mut self, key: Element<'_>, old: Times, new: Times) {
+        if old.0 != new.0 {
+            self.due.change(key, old.0, new.0);
+        }
+        for (old, new) in old.1.into_iter().zip(new.1).filter(|(old, new)| old != new) {
+            self.hashes_due.change(key, old, new);
+        }
+    }
+}
+
+/// The names are left out: their sections depend on the order of the changes.
 impl PartialEq for Database {
     fn eq(&self, other: &Database) -> bool {
-        (self.digest, &self.entries, &self.due) == (other.digest, &other.entries, &other.due)
-            && self.hashes_due == other.hashes_due
+        (&self.summary, &self.entries) == (&other.summary, &other.entries)
     }
 }
 
-/// A key and what belongs to it.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Entry {
-    pub(crate) key: ShortBytes,
-    pub(crate) value: Value,
-    /// Its deadline ([`crate::data::clocks`]); 0: it doesn't expire.
-    pub(crate) expires: u64,
-    /// Another after each change, also if the key was removed in between.
-    pub(crate) version: u64,
-}
-
-const _: () = assert!(size_of::<Entry>() == 64, "every key has one");
-
-impl Item for Entry {
-    type Key = ShortBytes;
-
-    fn key(&self) -> &ShortBytes {
-        &self.key
-    }
-
-    fn bytes(&self) -> u64 {
-        crate::exec::snapshot::entry_bytes(self)
-    }
-
-    #[inline(always)]
-    fn prefetch(&self) {
-        self.value.prefetch();
-    }
-}
-
-impl Entry {
-    pub(crate) fn new(key: ShortBytes, value: Value, expires: u64, version: u64) -> Entry {
-        Entry {
-            key,
-            value,
-            expires,
-            version,
-        }
-    }
-
-    /// Whether it has expired by this time, or all of its fields have.
-    #[inline]
-    pub(crate) fn has_expired(&self, time: Clocks) -> bool {
-        time.has_passed(self.expires)
-            || (self.value.deadlines())
-                .is_some_and(|it| it.schedule().count_passed(time) == self.value.len())
-    }
-
-    /// Whether one of its fields has expired by this time.
-    pub(super) fn has_field_due(&self, time: Clocks) -> bool {
-        (self.value.deadlines()).is_some_and(|it| it.schedule().first_passed(time).is_some())
-    }
-
-    /// The first deadline of its fields on each clock, or 0.
-    #[inline]
-    fn first_of_fields(&self) -> [u64; 2] {
-        let mut first = [0; 2];
-        if let Some(deadlines) = self.value.deadlines() {
-            for due in deadlines.schedule().first() {
-                first[clock_of(due.expires)] = due.expires;
-            }
-        }
-        first
-    }
-
-    /// The hash of all its parts. The key comes last, so that no two entries are hashed as the same bytes.
-    pub(crate) fn digest(&self, bulk: BulkAfter) -> u64 {
-        let kind = self.value.type_name().as_bytes();
-        if bulk.0.is_some_and(|after| self.version > after) {
-            let content = match &self.value {
-                Value::String(bytes) => bytes.checksum(),
-                value => value.digest(),
-            };
-            let numbers = [
-                XxHash3_64::oneshot(kind),
-                content,
-                self.expires,
-                self.version,
-            ];
-            let seed = XxHash3_64::oneshot(numbers.map(u64::to_le_bytes).as_flattened());
-            return XxHash3_64::oneshot_with_seed(seed, &self.key);
-        }
-        let mut hasher = SipHasher13::new();
-        hasher.write(kind);
-        for number in [self.value.digest(), self.expires, self.version] {
-            hasher.write_u64(number);
-        }
-        hasher.write(&self.key);
-        hasher.finish()
+impl Relocate for Database {
+    fn relocate(&mut self, pass: &mut Pass) {
+        let Summary {
+            due, hashes_due, ..
+        } = &mut self.summary;
+        pass.all(&mut [&mut self.entries, &mut self.names, due, hashes_due]);
     }
 }
 
 impl Database {
-    pub(crate) fn entries(&self) -> &Tree<Entry> {
+    pub(crate) fn entries(&self) -> &Tree<EntryRow> {
         &self.entries
     }
 
-    pub(crate) fn names(&self) -> &Names {
-        &self.names
+    pub(crate) fn names(&self) -> Names<'_> {
+        Names {
+            index: &self.names,
+            entries: &self.entries,
+        }
     }
 
     /// A database without keys, whose names will have the same order.
     pub(super) fn emptied(&self) -> Database {
-        Database {
-            names: Names::new(self.names.is_by_slots()),
-            ..Database::default()
-        }
+        let mut empty = Database::default();
+        empty.reorder(self.names().is_by_slots());
+        empty
     }
 
     /// Puts the names in the order of their slots, or in the usual one.
     pub(super) fn reorder(&mut self, by_slots: bool) {
-        self.names = Names::new(by_slots);
-        self.entries.iter().for_each(|it| self.names.add(&it.key));
+        self.names.reorder(by_slots, &self.entries);
     }
 
     pub(super) fn digest(&self) -> u64 {
-        self.digest
+        self.summary.digest
     }
 
-    pub(super) fn footprint(&self, with_groups: bool) -> u64 {
-        self.footprint + if with_groups { self.of_groups } else { 0 }
+    pub(super) fn footprint(&self, estimate: Estimate) -> u64 {
+        self.summary.footprints[estimate as usize]
     }
 
     /// Number of keys with a deadline.
     pub(crate) fn expiring(&self) -> usize {
-        self.due.len()
+        self.due().len()
     }
 
     /// The key at a position among those with a deadline.
     pub(crate) fn expiring_key(&self, position: usize) -> Option<&[u8]> {
-        self.due.get(position).map(|due| &*due.name)
+        self.due().get(position)
     }
 
     /// The positions of the entries whose keys have this prefix.
     pub(crate) fn positions_with(&self, prefix: &[u8]) -> std::ops::Range<usize> {
-        let below = |key: &[u8]| {
-            let (Ok(place) | Err(place)) = self.place(key);
-            self.entries.position(&place)
-        };
+        let below = |key: &[u8]| self.entries.count_below(SortKey::of(key));
         below(prefix)..after_prefix(prefix).map_or(self.entries.len(), |end| below(&end))
     }
 
     /// The keys that expire.
     pub(super) fn due(&self) -> &Schedule {
-        &self.due
+        &self.summary.due
     }
 
     /// The hashes whose fields expire.
     pub(super) fn hashes_due(&self) -> &Schedule {
-        &self.hashes_due
+        &self.summary.hashes_due
     }
 
     pub(super) fn place(&self, key: &[u8]) -> Result<TreePath, TreePath> {
@@ -219,42 +152,52 @@ impl Database {
     }
 
     /// A key that exists at this time.
-    pub(crate) fn entry(&self, key: &[u8], time: Clocks) -> Option<&Entry> {
+    #[inline]
+    pub(crate) fn entry(&self, key: &[u8], time: Clocks) -> Option<Entry<'_>> {
         let entry = self.stored(key)?;
         (!entry.has_expired(time)).then_some(entry)
     }
 
     /// A key, also if it has expired.
     #[inline]
-    pub(crate) fn stored(&self, key: &[u8]) -> Option<&Entry> {
+    pub(crate) fn stored(&self, key: &[u8]) -> Option<Entry<'_>> {
         self.entries.lookup(SortKey::of(key))
     }
 
     /// Loads up to [`TOGETHER`] keys and the start of their values into the processor's cache, and what else
     /// they are about to need. Returns the entries, of which a few may be those of other keys.
-    pub(crate) fn prefetch(
-        &self,
-        keys: &[SortKey<'_>],
-        purpose: Purpose,
-    ) -> [Option<&Entry>; TOGETHER] {
+    pub(crate) fn prefetch(&self, keys: &[SortKey<'_>], purpose: Purpose) -> Seen<'_, EntryRow> {
         if keys.len() < 2 || self.is_cached() {
             return [None; TOGETHER];
         }
-        let seen = self.entries.prefetch(keys, purpose == Purpose::Write);
-        match purpose {
-            Purpose::Remove => self.names.prefetch(keys, true),
-            _ if seen.missing.is_empty() => {}
-            _ => self.names.prefetch(&seen.missing, false),
+        if keys.iter().all(|key| *key == keys[0]) {
+            // Commands for one collection only need its row.
+            let row = self.entries.prefetch(&keys[..1], Purpose::Read)[0];
+            return std::array::from_fn(|at| row.filter(|_| at < keys.len()));
         }
+        let seen = self.entries.prefetch(keys, purpose);
         if purpose == Purpose::Remove {
-            self.prefetch_deadlines(seen.items.iter().flatten().copied());
+            self.names.prefetch(keys, false);
+            self.prefetch_deadlines(seen.iter().flatten().copied());
+        } else if purpose == Purpose::Write && seen[..keys.len()].iter().any(Option::is_none) {
+            let missing = keys.iter().zip(&seen).filter(|(_, row)| row.is_none());
+            self.names.prefetch(
+                &missing.map(|(key, _)| *key).collect::<Together<_>>(),
+                false,
+            );
         }
-        seen.items
+        seen
     }
 
     /// Prepares for a change of the deadlines of up to [`TOGETHER`] entries.
-    pub(crate) fn prefetch_deadlines<'a>(&self, entries: impl Iterator<Item = &'a Entry> + Clone) {
-        (self.due).prefetch(entries.map(|it| SortKey::new(it.expires, &it.key)));
+    pub(crate) fn prefetch_deadlines<'a>(
+        &self,
+        rows: impl Iterator<Item = Raw<'a, Spill>> + Clone,
+    ) {
+        self.due().prefetch(
+            rows.map(EntryRow::read)
+                .map(|it| SortKey::new(it.expires, it.key)),
+        );
     }
 
     /// Whether it is so small that it is in the processor's cache anyway.
@@ -265,86 +208,102 @@ impl Database {
     /// Prepares for the removal of the keys that expire first: of [`TOGETHER`] at most, and of no more than `most`.
     pub(super) fn prefetch_due(&self, time: Clocks, most: usize) {
         if !self.is_cached() {
-            let keys = self.due.passed(time).take(most.min(TOGETHER));
-            let keys: Together<_> = keys.map(|key| SortKey::of(key)).collect();
-            keys.iter().for_each(|key| prefetch_bytes(key.bytes));
+            let keys = self.due().passed(time).take(most.min(TOGETHER));
+            let keys: Together<_> = keys.map(SortKey::of).collect();
+
             self.prefetch(&keys, Purpose::Remove);
         }
     }
 
     /// Prepares for [`TOGETHER`] new keys that come in order. Only their names go to places far apart.
     pub(crate) fn prefetch_ascending(&self, keys: &[SortKey<'_>]) {
-        self.names.prefetch(keys, false);
+        self.names.prefetch(keys, true);
     }
 
     /// The keys from one on, in the order of their bytes.
-    pub(crate) fn range(&self, start: &[u8], inclusive: bool) -> Range<'_, Entry> {
-        let before = self.entries.find_by(|known| match (**known).cmp(start) {
-            Ordering::Equal if inclusive => Ordering::Greater,
-            Ordering::Equal => Ordering::Less,
-            other => other,
-        });
-        let (Ok(place) | Err(place)) = before;
-        self.entries.range(&place)
+    pub(crate) fn range(&self, start: &[u8], inclusive: bool) -> Range<'_, EntryRow> {
+        match self.place(start) {
+            Ok(place) if !inclusive => self.entries.range(&place.at(place.row() + 1)),
+            Ok(place) | Err(place) => self.entries.range(&place),
+        }
     }
 
     /// Adds an entry at the place where its key is missing.
-    pub(super) fn insert(&mut self, place: &TreePath, bulk: BulkAfter, entry: Entry) {
-        self.digest = self.digest.wrapping_add(entry.digest(bulk));
-        self.footprint += footprint(&entry);
-        self.of_groups += of_groups(&entry);
-        self.due.change(&entry.key, 0, entry.expires);
-        self.schedule_fields(&entry.key, [0; 2], entry.first_of_fields());
-        self.names.add(&entry.key);
+    pub(super) fn insert(&mut self, place: &TreePath, bulk: BulkAfter, entry: Entry<'_>) {
+        let long_key = entry.name().spilled(IN_LEAF);
+        let entry = Entry {
+            long_key: long_key.as_ref(),
+            ..entry
+        };
+        let times = self.summary.count(&entry, bulk, 1);
+        self.summary.schedule(entry.name(), Times::default(), times);
         self.entries.insert(place, entry);
+        self.names.add(entry.key, &self.entries);
     }
 
-    /// Changes an entry.
-    pub(super) fn update<R>(
+    /// Replaces an entry by one with the same key. `inspect` gets the old one.
+    #[inline]
+    pub(super) fn overwrite(
         &mut self,
         place: &TreePath,
         bulk: BulkAfter,
-        change: impl FnOnce(&mut Entry) -> R,
-    ) -> R {
-        let mut moved = None;
-        let result = self.entries.update(place, |entry| {
-            let old = (entry.expires, entry.first_of_fields());
-            self.digest = self.digest.wrapping_sub(entry.digest(bulk));
-            self.footprint -= footprint(entry);
-            self.of_groups -= of_groups(entry);
-            let result = change(entry);
-            self.digest = self.digest.wrapping_add(entry.digest(bulk));
-            self.footprint += footprint(entry);
-            self.of_groups += of_groups(entry);
-            let new = (entry.expires, entry.first_of_fields());
-            if new != old {
-                moved = Some((entry.key.clone(), old, new));
+        entry: Entry<'_>,
+        inspect: impl FnOnce(&Entry<'_>),
+    ) {
+        self.entries.update(place, |bytes, spill, out| {
+            let old = EntryRow::read(Raw {
+                bytes,
+                spill: spill.as_ref(),
+            });
+            inspect(&old);
+            let entry = Entry {
+                long_key: old.long_key,
+                ..entry
+            };
+            let (before, after) = (
+                self.summary.count(&old, bulk, -1),
+                self.summary.count(&entry, bulk, 1),
+            );
+            self.summary.schedule(entry.name(), before, after);
+            let (sizes, new) = ([old.bytes(), entry.bytes()], EntryRow::write(entry, out));
+            if let Some(old) = std::mem::replace(spill, new) {
+                forget(old.into_value());
             }
-            result
+            sizes
         });
-        if let Some((key, old, new)) = moved {
-            self.due.change(&key, old.0, new.0);
-            self.schedule_fields(&key, old.1, new.1);
-        }
-        result
     }
 
-    pub(super) fn remove(&mut self, place: &TreePath, bulk: BulkAfter) -> Entry {
-        let entry = self.entries.remove(place);
-        self.names.remove(&entry.key);
-        self.due.change(&entry.key, entry.expires, 0);
-        self.schedule_fields(&entry.key, entry.first_of_fields(), [0; 2]);
-        self.digest = self.digest.wrapping_sub(entry.digest(bulk));
-        self.footprint -= footprint(&entry);
-        self.of_groups -= of_groups(&entry);
-        entry
+    /// Changes an entry.
+    pub(super) fn update(
+        &mut self,
+        place: &TreePath,
+        bulk: BulkAfter,
+        change: &mut dyn FnMut(&mut OwnedEntry<()>),
+    ) {
+        self.entries.update(place, |bytes, spill, out| {
+            let (long_key, mut rest) = EntryRow::take(bytes, spill.take());
+            let old = EntryRow::join(bytes, long_key.as_ref(), &rest);
+            let (before, old_bytes) = (self.summary.count(&old, bulk, -1), old.bytes());
+            change(&mut rest);
+            let entry = EntryRow::join(bytes, long_key.as_ref(), &rest);
+            let after = self.summary.count(&entry, bulk, 1);
+            self.summary.schedule(entry.name(), before, after);
+            let sizes = [old_bytes, entry.bytes()];
+            let value = EntryRow::write_bytes(&entry, out).then_some(rest.value);
+            *spill = Spills::of(long_key.map(Value::String), value);
+            sizes
+        });
     }
 
-    /// Schedules a hash by other first deadlines of its fields.
-    fn schedule_fields(&mut self, key: &ShortBytes, old: [u64; 2], new: [u64; 2]) {
-        for (old, new) in old.into_iter().zip(new).filter(|(old, new)| old != new) {
-            self.hashes_due.change(key, old, new);
+    /// Removes the entry of this key.
+    pub(super) fn remove(&mut self, place: &TreePath, bulk: BulkAfter, key: &[u8]) {
+        let times = self.summary.count(&self.entries.item(place), bulk, -1);
+        self.summary
+            .schedule(Element::Text(key), times, Times::default());
+        if let Some(spill) = self.entries.remove(place) {
+            forget(spill.into_value());
         }
+        self.names.remove(key, &self.entries);
     }
 
     /// Frees this clone. A large database is freed by another thread, unless most of it is shared.

@@ -3,9 +3,11 @@
 use std::sync::{Arc, LazyLock};
 
 use super::INTERNAL;
-use super::database::{BulkAfter, Database, Entry, forget};
+use super::database::{Database, forget};
+use super::entry::{BulkAfter, Entry, OwnedEntry};
+use crate::data::defrag::{Pass, Relocate};
 use crate::data::tree::TreePath;
-use crate::data::value::ShortBytes;
+use crate::data::value::{Hash, Kind as _, ShortBytes, ValueRef};
 
 /// After so many keys an undo log takes a snapshot instead. A collection that the log shares is copied in part
 /// at each change, and the log would keep every copy.
@@ -28,7 +30,7 @@ struct UndoLog {
     /// While it records: the store's number of changes at the start.
     since: Option<u64>,
     /// Keys with their databases and their earlier entries, in the order of the changes.
-    keys: Vec<(u8, ShortBytes, Option<Entry>)>,
+    keys: Vec<(u8, ShortBytes, Option<OwnedEntry>)>,
     /// The databases after those changes. No later change is recorded.
     snapshot: Option<Box<Databases>>,
 }
@@ -42,6 +44,20 @@ impl Clone for UndoLog {
 impl PartialEq for Databases {
     fn eq(&self, other: &Databases) -> bool {
         self.iter().eq(other.iter())
+    }
+}
+
+impl Relocate for Databases {
+    fn relocate(&mut self, pass: &mut Pass) {
+        let others = self
+            .others
+            .as_mut()
+            .and_then(Arc::get_mut)
+            .map_or(&mut [][..], |others| others);
+        pass.each(1 + others.len(), &mut |pass, db| match db {
+            0 => self.first.relocate(pass),
+            _ => others[db - 1].relocate(pass),
+        });
     }
 }
 
@@ -78,12 +94,38 @@ impl Databases {
             .filter(|(_, database)| !database.entries().is_empty())
     }
 
-    /// As [`Database::insert`].
-    pub(super) fn insert(&mut self, db: u8, place: &TreePath, bulk: BulkAfter, entry: Entry) {
-        if self.undo.since.is_some() {
-            self.record(db, entry.key.clone(), None);
+    /// As [`Database::overwrite`] for a key that was found, and as [`Database::insert`] for another.
+    #[inline]
+    pub(super) fn put(
+        &mut self,
+        db: u8,
+        place: &Result<TreePath, TreePath>,
+        bulk: BulkAfter,
+        entry: Entry<'_>,
+        inspect: impl FnOnce(&Entry<'_>),
+    ) {
+        // Callers borrow the settings and users in the internal database as text.
+        let text = Hash::of(entry.value)
+            .filter(|_| db == INTERNAL)
+            .map(|hash| hash.with_text());
+        let entry = Entry {
+            value: text
+                .as_ref()
+                .map_or(entry.value, |hash| ValueRef::Hash(hash.view())),
+            ..entry
+        };
+        match place {
+            Ok(place) => {
+                self.record_at(db, place);
+                self.get_mut(db).overwrite(place, bulk, entry, inspect);
+            }
+            Err(place) => {
+                if self.undo.since.is_some() {
+                    self.record(db, entry.key.into(), None);
+                }
+                self.get_mut(db).insert(place, bulk, entry);
+            }
         }
-        self.get_mut(db).insert(place, bulk, entry);
     }
 
     /// As [`Database::update`].
@@ -93,16 +135,20 @@ impl Databases {
         db: u8,
         place: &TreePath,
         bulk: BulkAfter,
-        change: impl FnOnce(&mut Entry) -> R,
+        change: impl FnOnce(&mut OwnedEntry<()>) -> R,
     ) -> R {
         self.record_at(db, place);
-        self.get_mut(db).update(place, bulk, change)
+        let (mut change, mut result) = (Some(change), None);
+        self.get_mut(db).update(place, bulk, &mut |entry| {
+            result = change.take().map(|change| change(entry))
+        });
+        result.expect("the entry was changed")
     }
 
     /// As [`Database::remove`].
-    pub(super) fn remove(&mut self, db: u8, place: &TreePath, bulk: BulkAfter) -> Entry {
+    pub(super) fn remove(&mut self, db: u8, place: &TreePath, bulk: BulkAfter, key: &[u8]) {
         self.record_at(db, place);
-        self.get_mut(db).remove(place, bulk)
+        self.get_mut(db).remove(place, bulk, key);
     }
 
     /// Replaces a whole database, and returns the old one.
@@ -120,15 +166,16 @@ impl Databases {
     #[inline]
     fn record_at(&mut self, db: u8, place: &TreePath) {
         if let Some(since) = self.undo.since {
-            let entry = self.get(db).entries().item(place).expect("it was found");
+            let entry = self.get(db).entries().item(place);
             // A later version was made by this transaction, so the key is in the log.
             if entry.version <= since {
-                self.record(db, entry.key.clone(), Some(entry.clone()));
+                let entry = entry.owned();
+                self.record(db, entry.key.clone(), Some(entry));
             }
         }
     }
 
-    fn record(&mut self, db: u8, key: ShortBytes, earlier: Option<Entry>) {
+    fn record(&mut self, db: u8, key: ShortBytes, earlier: Option<OwnedEntry>) {
         match self.undo.keys.len() < UNDONE_KEYS {
             true => self.undo.keys.push((db, key, earlier)),
             false => self.record_all(),
@@ -167,10 +214,10 @@ impl Databases {
         for (db, key, earlier) in keys.into_iter().rev() {
             let database = self.get_mut(db);
             if let Ok(place) = database.place(&key) {
-                forget(database.remove(&place, bulk).value);
+                database.remove(&place, bulk, &key);
             }
             if let (Some(entry), Err(place)) = (earlier, database.place(&key)) {
-                database.insert(&place, bulk, entry);
+                database.insert(&place, bulk, entry.view());
             }
         }
     }

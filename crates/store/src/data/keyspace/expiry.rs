@@ -4,6 +4,7 @@
 use super::Keyspace;
 use super::fields::{PER_HASH, SWEPT_FIELDS};
 use crate::data::tree::TOGETHER;
+use crate::data::value::Bytes;
 
 /// The keys that each op removes at its start.
 const SWEPT_KEYS: usize = 32;
@@ -60,13 +61,17 @@ impl Keyspace {
                 if done % TOGETHER == 0 {
                     database.prefetch_due(self.clocks, most - done);
                 }
-                Some((db, database.place(key).expect("a deadline has its key")))
+                Some((
+                    db,
+                    Bytes::from(key),
+                    database.place(key).expect("a deadline has its key"),
+                ))
             });
-            let Some((db, place)) = due else {
+            let Some((db, key, place)) = due else {
                 break;
             };
             self.select(db);
-            self.remove_at(&place, "expired");
+            self.remove_at(&place, &key, "expired");
         }
     }
 }

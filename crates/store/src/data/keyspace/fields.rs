@@ -24,9 +24,9 @@ impl Keyspace {
         {
             self.select(db);
             let place = self.current().place(&key).expect("a deadline has its key");
-            let entry = self.entries().item(&place).expect("it was found");
+            let entry = self.entries().item(&place);
             if entry.has_expired(now) {
-                self.remove_expired(&place);
+                self.remove_expired(&place, &key);
             } else {
                 left -= self.remove_fields(&key, |hash| hash.remove_expired(now, left));
             }
@@ -37,7 +37,7 @@ impl Keyspace {
     fn first_with_expired_field(&self) -> Option<(u8, ShortBytes)> {
         self.databases().find_map(|(db, database)| {
             let key = database.hashes_due().first_passed(self.clocks)?;
-            Some((db, key.clone()))
+            Some((db, key.into()))
         })
     }
 
@@ -51,8 +51,9 @@ impl Keyspace {
         let now = self.clocks;
         if self.has_expired_fields(key) {
             self.remove_fields(key, |hash| {
-                let removed =
-                    |field: &&&[u8]| now.has_passed(hash.deadline(field)) && hash.remove(field);
+                let removed = |field: &&&[u8]| {
+                    now.has_passed(hash.view().deadline(field)) && hash.remove(field)
+                };
                 fields.into_iter().filter(removed).count()
             });
         }

@@ -1,282 +1,470 @@
 //! A database's keys in the order of their hashes, for SCAN and RANDOMKEY.
 //!
-//! Those commands are rare, and every key pays for this index. So it stores no hashes: the keys of a
-//! range of hashes share a bucket in no order, and readers sort it.
+//! Those commands are rare, and every key pays for this index. So it stores no keys. The entries are divided into
+//! numbered *sections* of neighbours, and each key has a *marker* of 8 bytes: the upper half of its hash, its tag, and
+//! its section. A reader finds the key among the few rows of that section that have the tag.
 //!
 //! In a cluster a hash begins with the key's slot, so the index also finds a slot's keys.
 
-use std::cmp::Ordering;
+use smallvec::SmallVec;
 
-use triomphe::Arc;
-
-use super::front_coded::{FrontCoded, ShortKey};
-use crate::data::tree::{
-    Item, Key as _, SortKey, Together, Tree, TreePath, fit, insert_at, prefetch, prefetch_all,
-    prefetch_bytes,
-};
-use crate::data::value::{SharedBytes, ShortBytes, hash_of};
+use super::entry::EntryRow;
+use crate::data::defrag::{Pass, Relocate};
+use crate::data::element::{Element, IN_LEAF, Writer, little_endian};
+use crate::data::numbered::{ByName, ByNumber};
+use crate::data::tree::{Raw, Row, SortKey, TOGETHER, Together, Tree, TreePath, shortest_above};
+use crate::data::value::{Bytes, hash_of};
 use crate::slot::{SLOTS, slot_of};
 
-/// A bucket with more keys is split.
-const MOST: usize = 64;
+/// A section with more keys is split, and one with fewer is joined with the one before.
+const MOST: usize = 96;
+const LEAST: usize = 12;
 
-/// The index, and whether it is in the order of the slots. Clones share it.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Names(Tree<Bucket>, bool);
+/// The bytes of a marker's hash and tag, and those of its section's ID.
+const NUMBER: usize = 5;
+const ID: usize = 3;
+
+type Id = [u8; ID];
+
+/// With so many sections no more are split, so a free ID is found quickly. That takes about a billion keys.
+const MOST_SECTIONS: usize = 7 << (8 * ID - 3);
+
+/// The section that starts at the empty key. It is never removed.
+const FIRST: Id = [0; ID];
 
 /// The lowest hash of a slot's keys, in the order of the slots.
 pub(crate) fn first_of_slot(slot: u16) -> u64 {
     u64::from(slot) << (u64::BITS - SLOTS.ilog2())
 }
 
+/// The lowest number of a marker for this hash.
 #[inline]
-fn order_of(by_slots: bool, key: &[u8]) -> u64 {
-    match by_slots {
-        true => first_of_slot(slot_of(key)) | hash_of(key) >> SLOTS.ilog2(),
-        false => hash_of(key),
+fn lowest_for(hash: u64) -> u64 {
+    hash >> 32 << u8::BITS
+}
+
+/// The markers with one hash and tag: those as a number, and the ID of each key's section. Mostly there is one.
+#[derive(Clone, Debug)]
+struct Markers;
+
+impl Row for Markers {
+    type View<'a> = (u64, &'a [Id]);
+    type Spill = Bytes;
+    const MOST_ROWS: usize = 120;
+
+    #[inline]
+    fn read(raw: Raw<'_, Bytes>) -> Self::View<'_> {
+        let ids = raw.spill.map_or(&raw.bytes[NUMBER..], |ids| ids);
+        (Markers::number(raw), ids.as_chunks().0)
     }
-}
 
-/// A key of the index.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Key<'a> {
-    Short(ShortKey),
-    Long(&'a [u8]),
-}
-
-impl AsRef<[u8]> for Key<'_> {
-    fn as_ref(&self) -> &[u8] {
-        match self {
-            Key::Short(key) => key.as_ref(),
-            Key::Long(key) => key,
+    #[inline]
+    fn write((number, ids): Self::View<'_>, out: &mut Writer) -> Option<Bytes> {
+        out.little_endian(number, NUMBER);
+        if ids.len() * ID > IN_LEAF {
+            return Some(ids.as_flattened().into());
         }
-    }
-}
-
-type Hashed<'a> = (u64, Key<'a>);
-
-fn by_hash(one: &Hashed<'_>, other: &Hashed<'_>) -> Ordering {
-    (one.0.cmp(&other.0)).then_with(|| one.1.as_ref().cmp(other.1.as_ref()))
-}
-
-/// The keys from a hash up to the next bucket's. It is never empty.
-#[derive(Clone, Debug, Default)]
-struct Bucket {
-    low: u64,
-    /// Copies of keys that entries store in place.
-    short: FrontCoded,
-    /// The others, shared with their entries.
-    long: Option<Arc<Vec<SharedBytes>>>,
-}
-
-impl Item for Bucket {
-    type Key = u64;
-
-    fn key(&self) -> &u64 {
-        &self.low
+        ids.iter().for_each(|id| out.put(id));
+        None
     }
 
     /// Each key counts as one byte, so the tree finds a key by its position.
-    fn bytes(&self) -> u64 {
-        (self.short.len() + self.long().len()) as u64
+    #[inline]
+    fn bytes(raw: Raw<'_, Bytes>) -> u64 {
+        Markers::read(raw).1.len() as u64
+    }
+
+    #[inline(always)]
+    fn number(raw: Raw<'_, Bytes>) -> u64 {
+        little_endian(&raw.bytes[..NUMBER])
     }
 }
 
-impl Bucket {
-    fn long(&self) -> &[SharedBytes] {
-        self.long.as_deref().map_or(&[], |long| long)
-    }
+#[derive(Clone, Copy, Debug)]
+struct Section {
+    id: Id,
+    /// The number of its keys.
+    count: usize,
+}
 
-    fn add(&mut self, key: &ShortBytes) {
-        if !self.short.add(key) {
-            let long = Arc::make_mut(self.long.get_or_insert_default());
-            insert_at(long, long.len(), key.into());
+impl Section {
+    fn of(number: u64) -> Section {
+        let [a, b, c, ..] = number.to_le_bytes();
+        Section {
+            id: [a, b, c],
+            count: (number >> (8 * ID)) as usize,
         }
     }
 
-    fn remove(&mut self, key: &[u8]) {
-        if self.short.remove(key) {
-            return;
+    fn number(self) -> u64 {
+        (self.count as u64) << (8 * ID) | little_endian(&self.id)
+    }
+}
+
+/// The index. Clones share it.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Index {
+    markers: Tree<Markers>,
+    /// By their starts. Each has the keys from there up to the next one's start.
+    sections: Tree<ByName>,
+    /// Those starts by ID.
+    starts: Tree<ByNumber>,
+    by_slots: bool,
+}
+
+impl Relocate for Index {
+    fn relocate(&mut self, pass: &mut Pass) {
+        pass.all(&mut [&mut self.markers, &mut self.sections, &mut self.starts]);
+    }
+}
+
+impl Index {
+    #[inline]
+    fn order_of(&self, key: &[u8]) -> u64 {
+        match self.by_slots {
+            true => first_of_slot(slot_of(key)) | hash_of(key) >> SLOTS.ilog2(),
+            false => hash_of(key),
         }
-        let long = self.long.as_mut().expect("every key is in its bucket");
-        // An entry shares its key with this index, so the address finds it without reading the others.
-        let at = long.iter().position(|known| std::ptr::eq(&**known, key));
-        let at = at.or_else(|| long.iter().position(|known| **known == *key));
-        Arc::make_mut(long).swap_remove(at.expect("every key is in its bucket"));
     }
 
-    /// Its keys with their hashes, in no order.
-    fn hashed(&self, by_slots: bool) -> Vec<Hashed<'_>> {
-        let long = self.long().iter().map(|key| Key::Long(key));
-        let keys = self.short.iter().map(Key::Short).chain(long);
-        let mut all = Vec::with_capacity(self.short.len() + self.long().len());
-        all.extend(keys.map(|key| (order_of(by_slots, key.as_ref()), key)));
-        all
+    fn marker_of(&self, key: &[u8]) -> SortKey<'static> {
+        SortKey::new(
+            lowest_for(self.order_of(key)) | u64::from(SortKey::of(key).tag()),
+            &[],
+        )
     }
 
-    /// Splits off the upper half of its keys, if their hashes differ from the others'.
-    fn split(&mut self, by_slots: bool) -> Option<Bucket> {
-        self.long().iter().for_each(|key| prefetch_bytes(key));
-        let short: Vec<_> = self.short.iter().collect();
-        let keys = (short.iter().map(AsRef::as_ref)).chain(self.long().iter().map(|key| &**key));
-        let hashes: Vec<u64> = keys.map(|key| order_of(by_slots, key)).collect();
-        let middle = *hashes.clone().select_nth_unstable(hashes.len() / 2).1;
-        if hashes.iter().all(|hash| *hash >= middle) {
-            return None;
+    /// Puts the keys in the order of their slots, or in the usual one.
+    pub(super) fn reorder(&mut self, by_slots: bool, entries: &Tree<EntryRow>) {
+        (self.markers, self.by_slots) = (Tree::default(), by_slots);
+        let mut keys = entries.iter().map(|entry| entry.key);
+        for section in self
+            .sections
+            .clone()
+            .iter()
+            .map(|(number, _)| Section::of(number))
+        {
+            self.mark_all(&mut keys.by_ref().take(section.count), None, section.id);
         }
-        let mut are_upper = hashes.iter().map(|hash| *hash >= middle);
-        let mut is_upper = || are_upper.next() == Some(true);
-        let short: (Vec<_>, _) = short.into_iter().partition(|_| is_upper());
-        let long = self.long.take().map_or(Vec::new(), Arc::unwrap_or_clone);
-        let long: (Vec<_>, _) = long.into_iter().partition(|_| is_upper());
-        let half = |low, short: &[ShortKey], mut long: Vec<SharedBytes>| {
-            fit(&mut long);
-            Bucket {
-                low,
-                short: FrontCoded::of(short),
-                long: (!long.is_empty()).then(|| Arc::new(long)),
+    }
+
+    /// Loads into the processor's cache what it takes to add up to [`TOGETHER`] keys, or to remove them.
+    pub(super) fn prefetch(&self, keys: &[SortKey<'_>], are_ascending: bool) {
+        let markers: Together<_> = keys.iter().map(|key| self.marker_of(key.bytes)).collect();
+        self.markers.prefetch_leaves(&markers);
+        if !are_ascending {
+            self.sections.prefetch_leaves(keys);
+        }
+    }
+
+    /// Takes a marker out of a section, puts it into one, or both.
+    fn mark(&mut self, marker: SortKey<'_>, old: Option<Id>, new: Option<Id>) {
+        const MARKED: &str = "every key has a marker";
+        let place = match self.markers.find(marker) {
+            Ok(place) => place,
+            Err(place) => {
+                assert!(old.is_none(), "{MARKED}");
+                return self.markers.insert(&place, (marker.number, new.as_slice()));
             }
         };
-        *self = half(self.low, &short.1, long.1);
-        Some(half(middle, &short.0, long.0))
+        match (self.markers.item(&place).1, new) {
+            ([only], None) if old == Some(*only) => drop(self.markers.remove(&place)),
+            ([only], Some(new)) if old == Some(*only) => {
+                self.markers.replace(&place, (marker.number, &[new]))
+            }
+            (ids, _) => {
+                let mut ids = ids.to_vec();
+                if let Some(old) = old {
+                    ids.remove(ids.binary_search(&old).expect(MARKED));
+                }
+                if let Some(new) = new {
+                    ids.insert(ids.partition_point(|id| *id < new), new);
+                }
+                self.markers.replace(&place, (marker.number, &ids));
+            }
+        }
+    }
+
+    fn mark_all(&mut self, keys: &mut dyn Iterator<Item = &[u8]>, old: Option<Id>, new: Id) {
+        let markers: Vec<_> = keys.map(|key| self.marker_of(key)).collect();
+        for markers in markers.chunks(TOGETHER) {
+            self.markers.prefetch_leaves(markers);
+            markers
+                .iter()
+                .for_each(|marker| self.mark(*marker, old, Some(new)));
+        }
+    }
+
+    fn section_of(&self, key: &[u8]) -> (TreePath, Section) {
+        let place = self
+            .sections
+            .floor(SortKey::of(key))
+            .expect("the first section is below all keys");
+        (place, Section::of(self.sections.item(&place).0))
+    }
+
+    fn start_of(&self, id: Id) -> Option<&[u8]> {
+        let id = little_endian(&id);
+        let (Ok(place) | Err(place)) = self.starts.find(SortKey::new(id, &[]));
+        let (known, start) = self.starts.range(&place).next()?;
+        (known == id).then(|| start.text())
+    }
+
+    fn open(&mut self, start: &[u8], section: Section) {
+        let (id, name) = (little_endian(&section.id), Element::Text(start));
+        let place = self
+            .starts
+            .find(SortKey::new(id, start))
+            .expect_err("the ID is free");
+        self.starts.insert(&place, (id, name));
+        let place = self
+            .sections
+            .find(SortKey::of(start))
+            .expect_err("the start is within a section");
+        self.sections.insert(&place, (section.number(), name));
+    }
+
+    /// Stores a section that has grown, and splits it if it is too large.
+    fn grow(&mut self, place: &TreePath, section: Section, key: &[u8], entries: &Tree<EntryRow>) {
+        if section.count <= MOST || self.starts.len() >= MOST_SECTIONS {
+            return self.sections.set_number(place, section.number());
+        }
+        let first = entries.count_below(SortKey::of(&self.sections.item(place).1));
+        let key_at = |at| {
+            entries
+                .get(first + at)
+                .expect("the section has so many keys")
+                .key
+        };
+        // Keys that ascend leave full sections behind.
+        let kept = if key_at(section.count - 1) == key && first + section.count == entries.len() {
+            section.count - 1
+        } else {
+            section.count / 2
+        };
+        self.sections.set_number(
+            place,
+            Section {
+                count: kept,
+                ..section
+            }
+            .number(),
+        );
+        let start = shortest_above(key_at(kept - 1), key_at(kept));
+        let mut ids = (hash_of(start) >> 1..).map(|number| Section::of(number).id);
+        let id = ids
+            .find(|id| self.start_of(*id).is_none())
+            .expect("some are free");
+        let count = section.count - kept;
+        self.open(start, Section { id, count });
+        let mut keys = entries
+            .iter_from(first + kept)
+            .take(count)
+            .map(|entry| entry.key);
+        self.mark_all(&mut keys, Some(section.id), id);
+    }
+
+    /// Adds a key that the entries have just got.
+    pub(super) fn add(&mut self, key: &[u8], entries: &Tree<EntryRow>) {
+        if self.sections.is_empty() {
+            self.open(
+                &[],
+                Section {
+                    id: FIRST,
+                    count: 0,
+                },
+            );
+        }
+        let (place, mut section) = self.section_of(key);
+        self.mark(self.marker_of(key), None, Some(section.id));
+        section.count += 1;
+        self.grow(&place, section, key, entries);
+    }
+
+    /// Removes a key that the entries have just lost.
+    pub(super) fn remove(&mut self, key: &[u8], entries: &Tree<EntryRow>) {
+        let (place, mut section) = self.section_of(key);
+        self.mark(self.marker_of(key), Some(section.id), None);
+        section.count -= 1;
+        if section.count >= LEAST || section.id == FIRST {
+            return self.sections.set_number(&place, section.number());
+        }
+        let start = self.sections.item(&place).1;
+        let first = entries.count_below(SortKey::of(&start));
+        let by_id = self
+            .starts
+            .find(SortKey::new(little_endian(&section.id), &start));
+        self.starts
+            .remove(&by_id.expect("every section has a start"));
+        self.sections.remove(&place);
+        let (place, mut before) = self.section_of(key);
+        let mut keys = entries
+            .iter_from(first)
+            .take(section.count)
+            .map(|entry| entry.key);
+        self.mark_all(&mut keys, Some(section.id), before.id);
+        before.count += section.count;
+        self.grow(&place, before, key, entries);
     }
 }
 
-impl Names {
-    pub(super) fn new(by_slots: bool) -> Names {
-        Names(Tree::default(), by_slots)
-    }
+/// The index with its entries, for reading.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Names<'a> {
+    pub(super) index: &'a Index,
+    pub(super) entries: &'a Tree<EntryRow>,
+}
 
-    pub(super) fn is_by_slots(&self) -> bool {
-        self.1
+impl<'a> Names<'a> {
+    pub(super) fn is_by_slots(self) -> bool {
+        self.index.by_slots
     }
 
     /// The hash by which a key is sorted.
-    pub(crate) fn order_of(&self, key: &[u8]) -> u64 {
-        order_of(self.1, key)
+    pub(crate) fn order_of(self, key: &[u8]) -> u64 {
+        self.index.order_of(key)
     }
 
-    /// The number of keys with a lower hash.
-    pub(super) fn count_before(&self, hash: u64) -> usize {
-        let Some(at) = self.bucket_for(hash) else {
-            return 0;
-        };
-        let keys = self.0.get(at).map_or(Vec::new(), |it| it.hashed(self.1));
-        self.0.bytes_between(0..at) + keys.iter().filter(|key| key.0 < hash).count()
+    /// The place of the first marker with the upper half of this hash, or a higher one.
+    fn place_for(self, hash: u64) -> TreePath {
+        self.index
+            .markers
+            .place_after(|number| number < lowest_for(hash))
     }
 
-    /// The position of the last bucket that doesn't start after a hash.
-    fn bucket_for(&self, hash: u64) -> Option<usize> {
-        Some(self.0.position(&self.0.floor(hash.sort_key())?))
-    }
-
-    fn place_for(&self, key: &[u8]) -> Option<TreePath> {
-        self.0.floor(self.order_of(key).sort_key())
-    }
-
-    /// Loads into the processor's cache what it takes to add up to `TOGETHER` keys, or to remove them.
-    pub(super) fn prefetch(&self, keys: &[SortKey<'_>], removes: bool) {
-        let hashes = keys.iter().map(|key| self.order_of(key.bytes));
-        let hashes: Together<_> = hashes.map(|hash| SortKey::new(hash, &[])).collect();
-        let buckets = self.0.prefetch_floors(&hashes);
-        let long = buckets.iter().filter_map(|it| it.long.as_deref());
-        long.clone().for_each(prefetch);
-        buckets.iter().for_each(|it| it.short.prefetch());
-        match removes {
-            true => long.for_each(|it| prefetch_all(it)),
-            false => long.filter_map(|it| it.last()).for_each(prefetch),
-        }
-    }
-
-    /// Adds a key that is new.
-    pub(super) fn add(&mut self, key: &ShortBytes) {
-        let new = match self.place_for(key) {
-            Some(place) => self.0.update(&place, |bucket| {
-                bucket.add(key);
-                (bucket.bytes() > MOST as u64).then(|| bucket.split(self.1))?
-            }),
-            None => {
-                let mut first = Bucket::default();
-                first.add(key);
-                Some(first)
-            }
-        };
-        if let Some(new) = new {
-            let place = self.0.find(new.low.sort_key());
-            self.0
-                .insert(&place.expect_err("its range had no bucket"), new);
-        }
-    }
-
-    /// Removes a key that is there.
-    pub(super) fn remove(&mut self, key: &[u8]) {
-        let place = self.place_for(key).expect("every key has a bucket");
-        let left = self.0.update(&place, |bucket| {
-            bucket.remove(key);
-            bucket.bytes()
-        });
-        if left == 0 {
-            self.0.remove(&place);
-        }
+    /// The number of keys in lower slots.
+    pub(super) fn count_before(self, slot: u16) -> usize {
+        self.index
+            .markers
+            .offset(&self.place_for(first_of_slot(slot))) as usize
     }
 
     /// The key at a position.
-    pub(crate) fn get(&self, position: usize) -> Option<Key<'_>> {
-        let (mut buckets, skip) = self.0.range_from_byte(position as u64);
-        let mut keys = buckets.next()?.hashed(self.1);
-        let at = usize::try_from(skip).ok().filter(|at| *at < keys.len())?;
-        Some(keys.select_nth_unstable_by(at, by_hash).1.1)
+    pub(crate) fn get(self, position: usize) -> Option<&'a [u8]> {
+        let markers = &self.index.markers;
+        let hash = markers.range_from_byte(position as u64).0.next()?.0 >> u8::BITS << 32;
+        self.starting_at(hash)
+            .nth(position - markers.offset(&self.place_for(hash)) as usize)
     }
 
     /// The keys from a hash on.
-    pub(crate) fn starting_at(&self, start: u64) -> impl Iterator<Item = Key<'_>> {
-        let first = self.0.place(self.bucket_for(start).unwrap_or(0));
-        self.0.range(&first).flat_map(move |bucket| {
-            let mut keys = bucket.hashed(self.1);
-            keys.retain(|key| key.0 >= start);
-            keys.sort_unstable_by(by_hash);
-            keys.into_iter().map(|key| key.1)
-        })
+    pub(crate) fn starting_at(self, start: u64) -> impl Iterator<Item = &'a [u8]> {
+        let mut markers = self.index.markers.range(&self.place_for(start)).peekable();
+        // Only the keys tell the order of markers with the same half of a hash.
+        let groups = std::iter::from_fn(move || {
+            let (half, mut keys) = (markers.peek()?.0 >> u8::BITS, SmallVec::<[_; 2]>::new());
+            while let Some((number, ids)) =
+                markers.next_if(|(number, _)| number >> u8::BITS == half)
+            {
+                for same in ids.chunk_by(Id::eq) {
+                    keys.extend(self.marked(number, same[0]).take(same.len()));
+                }
+            }
+            keys.sort_unstable();
+            Some(keys)
+        });
+        groups
+            .flatten()
+            .filter(move |(hash, _)| *hash >= start)
+            .map(|(_, key)| key)
+    }
+
+    /// The keys with a marker's hash and tag, and their whole hashes, from the start of a section on.
+    fn marked(self, number: u64, id: Id) -> impl Iterator<Item = (u64, &'a [u8])> {
+        let start = self.index.start_of(id).expect("every marker has a section");
+        let tagged = self.entries.tagged_from(SortKey::of(start), number as u8);
+        let hashed = tagged.map(move |entry| (self.order_of(entry.key), entry.key));
+        hashed.filter(move |(hash, key)| hash >> 32 == number >> u8::BITS && *key >= start)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
+    use std::collections::{BTreeMap, BTreeSet};
 
     use electrode_vr::SplitMix64;
 
     use super::*;
+    use crate::data::keyspace::{BulkAfter, Database, Entry};
+    use crate::data::value::ValueRef;
+
+    /// Keys of one slot, each of which has the marker of another.
+    fn colliding() -> Vec<Vec<u8>> {
+        let (index, mut by_marker) = (
+            Index {
+                by_slots: true,
+                ..Index::default()
+            },
+            BTreeMap::<_, Vec<_>>::new(),
+        );
+        for key in (0..150_000).map(|number| format!("{{tag}}{number}").into_bytes()) {
+            by_marker
+                .entry(index.marker_of(&key).number)
+                .or_default()
+                .push(key);
+        }
+        let keys: Vec<_> = by_marker
+            .into_values()
+            .filter(|keys| keys.len() > 1)
+            .flatten()
+            .collect();
+        assert!(keys.len() > 2 * MOST);
+        keys
+    }
 
     #[test]
     fn keys_keep_the_order_of_their_hashes_while_they_come_and_go() {
-        let (mut names, mut model, mut random) = (Names::default(), BTreeSet::new(), SplitMix64(1));
+        let plain = (0..3000)
+            .map(|number| format!("{}{number:04}", "k".repeat(number % 3 * 45)).into_bytes());
+        let keys: Vec<_> = plain.chain([Vec::new()]).chain(colliding()).collect();
+        let (mut database, mut model, mut random) =
+            (Database::default(), BTreeSet::new(), SplitMix64(1));
         // The index grows, becomes nearly empty, and grows again.
-        for percent in [90, 1, 50, 0, 100] {
-            for number in 0..3000 {
-                let key = format!("{number}{}", "k".repeat(number % 30)).into_bytes();
-                let key = if number == 0 { Vec::new() } else { key };
-                let known = (hash_of(&key), key.clone());
-                if random.next() % 100 < percent {
-                    model.insert(known).then(|| names.add(&key.into()));
-                } else if model.remove(&known) {
-                    names.remove(&key);
+        for (round, percent) in [90, 1, 50, 90, 10, 50, 0, 100].into_iter().enumerate() {
+            if round == 3 {
+                database.reorder(true);
+            }
+            for key in &keys {
+                match (database.place(key), random.next() % 100 < percent) {
+                    (Err(place), true) => {
+                        database.insert(
+                            &place,
+                            BulkAfter(None),
+                            Entry::new(key, ValueRef::of(b""), 0, 1),
+                        );
+                        assert!(model.insert(&key[..]));
+                    }
+                    (Ok(place), false) => {
+                        database.remove(&place, BulkAfter(None), key);
+                        assert!(model.remove(&key[..]));
+                    }
+                    _ => {}
                 }
             }
-            let own = |key: Key<'_>| key.as_ref().to_vec();
-            let all = names.starting_at(0).map(own);
-            assert!(all.eq(model.iter().map(|key| key.1.clone())));
-            for (at, (hash, key)) in model.iter().enumerate().step_by(7) {
+            let names = database.names();
+            let hashed: BTreeSet<_> = model
+                .iter()
+                .map(|key| (names.order_of(key), *key))
+                .collect();
+            assert!(names.starting_at(0).eq(hashed.iter().map(|(_, key)| *key)));
+            for (at, (hash, key)) in hashed.iter().enumerate().step_by(7) {
                 assert_eq!(
-                    [names.get(at), names.starting_at(*hash).next()].map(|it| own(it.unwrap())),
-                    [&key[..]; 2]
+                    [names.get(at), names.starting_at(*hash).next()],
+                    [Some(*key); 2]
                 );
-                assert_eq!(
-                    names.starting_at(hash + 1).next().map(own),
-                    names.get(at + 1).map(own)
-                );
+                assert_eq!(names.starting_at(hash + 1).next(), names.get(at + 1));
             }
             assert!(names.get(model.len()).is_none());
+            assert!(names.index.sections.len() <= 2 + model.len() / LEAST);
         }
+    }
+
+    #[test]
+    fn any_number_of_keys_can_share_a_marker() {
+        let (mut index, marker) = (Index::default(), SortKey::new(7, &[]));
+        (0..200).for_each(|number| index.mark(marker, None, Some([number % 9; ID])));
+        assert_eq!((index.markers.len(), index.markers.bytes()), (1, 200));
+        (0..200).for_each(|number| index.mark(marker, Some([number % 9; ID]), None));
+        assert!(index.markers.is_empty());
     }
 }

@@ -25,12 +25,14 @@ impl Keyspace {
             clocks,
             bulk: _,
             counts_groups: _,
+            counts_packed: _,
             added,
             is_following,
             slots,
             events,
             recent: _,
             op: _,
+            clones: _,
         } = self;
         databases.begin_undo(*changes);
         Savepoint {

@@ -4,10 +4,10 @@ use std::borrow::Cow;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use super::names::{Key, first_of_slot};
-use super::{Entry, INTERNAL, Keyspace, expiring_fields, forget};
+use super::names::first_of_slot;
+use super::{Entry, INTERNAL, Keyspace, expiring_fields};
 use crate::cluster::{Cluster, Details, Place, Ranges, Table};
-use crate::data::value::{End, List, Value};
+use crate::data::value::{End, List, Value, ValueRef};
 use crate::pipeline::{put, take};
 use crate::slot::{SLOTS, slot_of};
 
@@ -96,13 +96,13 @@ impl Keyspace {
     /// # Errors
     /// It is of a later release.
     pub(crate) fn load_cluster(&mut self) -> Result<(), &'static str> {
-        let read = |value: &Value| match value {
-            Value::String(bytes) => decode(bytes),
+        let read = |value: ValueRef<'_>| match value {
+            ValueRef::String(bytes, _) => decode(bytes),
             _ => None,
         };
         let stored = self.database(INTERNAL).stored(STATE);
         let cluster =
-            stored.map(|it| read(&it.value).ok_or("the cluster's state is of a later release"));
+            stored.map(|it| read(it.value).ok_or("the cluster's state is of a later release"));
         self.follow_cluster(cluster.transpose()?);
         Ok(())
     }
@@ -162,17 +162,17 @@ impl Keyspace {
         let database = self.database(0);
         let before = |slot| match slot {
             SLOTS => database.entries().len(),
-            _ => database.names().count_before(first_of_slot(slot)),
+            _ => database.names().count_before(slot),
         };
         before(slots.end() + 1) - before(*slots.start())
     }
 
-    pub(crate) fn names_in(&self, slots: RangeInclusive<u16>) -> impl Iterator<Item = Key<'_>> {
+    pub(crate) fn names_in(&self, slots: RangeInclusive<u16>) -> impl Iterator<Item = &[u8]> {
         let names = self
             .database(0)
             .names()
             .starting_at(first_of_slot(*slots.start()));
-        names.take_while(move |key| slot_of(key.as_ref()) <= *slots.end())
+        names.take_while(move |key| slot_of(key) <= *slots.end())
     }
 
     /// The first slot with keys that the group neither owns nor imports.
@@ -185,7 +185,7 @@ impl Keyspace {
         let mut slot = 0;
         loop {
             slot = (slot..SLOTS).find(|slot| !is_kept(*slot))?;
-            slot = slot_of(names.starting_at(first_of_slot(slot)).next()?.as_ref());
+            slot = slot_of(names.starting_at(first_of_slot(slot)).next()?);
             if !is_kept(slot) {
                 return Some(slot);
             }
@@ -195,36 +195,44 @@ impl Keyspace {
     /// Removes some of those keys.
     pub(crate) fn purge(&mut self) {
         if let Some(first) = self.first_to_purge() {
-            let is_foreign = |key: &Key<'_>| {
+            let is_foreign = |key: &&[u8]| {
                 !self
-                    .place_of(key.as_ref())
+                    .place_of(key)
                     .intersects(Place::OWNED | Place::ARRIVING)
             };
             let keys = self
                 .names_in(first..=SLOTS - 1)
                 .take(PURGED)
                 .filter(is_foreign);
-            for key in keys.map(|key| key.as_ref().to_vec()).collect::<Vec<_>>() {
-                self.take_hidden(&key).into_iter().for_each(forget);
+            for key in keys.map(|key| key.to_vec()).collect::<Vec<_>>() {
+                self.remove_hidden(&key);
             }
         }
         let imports = self.cluster().is_some_and(|it| it.import.is_some());
         self.slots.hides = imports || self.hidden_keys() > 0;
     }
 
-    /// Removes a key of database 0 without an event, and returns its value.
+    /// Removes a key of database 0 without an event.
+    pub(crate) fn remove_hidden(&mut self, key: &[u8]) {
+        if let Ok(place) = self.database(0).place(key) {
+            self.changes += 1;
+            self.databases.remove(0, &place, self.bulk, key);
+        }
+    }
+
+    /// The same, and returns its value.
     pub(crate) fn take_hidden(&mut self, key: &[u8]) -> Option<Value> {
-        let place = self.database(0).place(key).ok()?;
-        self.changes += 1;
-        Some(self.databases.remove(0, &place, self.bulk).value)
+        let value = self.database(0).stored(key)?.value.owned();
+        self.remove_hidden(key);
+        Some(value)
     }
 
     /// Adds a new one in the same way.
     pub(crate) fn put_hidden(&mut self, key: &[u8], value: Value, expires: u64) {
         self.changes += 1;
         self.added.keys += usize::from(expires != 0);
-        self.added.fields += expiring_fields(&value);
-        self.add(0, Entry::new(key.into(), value, expires, self.changes));
+        self.added.fields += expiring_fields(value.view());
+        self.add(0, Entry::new(key, value.view(), expires, self.changes));
     }
 
     /// Makes all later versions higher than this one.
@@ -240,15 +248,14 @@ impl Keyspace {
     /// The fragments so far, followed by these bytes.
     pub(crate) fn take_fragments<'a>(&mut self, last: &'a [u8]) -> Cow<'a, [u8]> {
         let stored = self.database(INTERNAL).stored(FRAGMENTS);
-        let Some(Value::List(list)) = stored.map(|it| &it.value) else {
+        let Some(ValueRef::List(list)) = stored.map(|it| it.value) else {
             return last.into();
         };
-        let joined = list
-            .elements()
+        let mut joined = Vec::with_capacity(list.elements().bytes() as usize + last.len());
+        list.elements()
             .iter()
-            .chain([last])
-            .collect::<Vec<_>>()
-            .concat();
+            .for_each(|fragment| joined.extend_from_slice(&fragment));
+        joined.extend_from_slice(last);
         self.within(INTERNAL, |space| space.remove(FRAGMENTS));
         joined.into()
     }

@@ -36,6 +36,12 @@ impl Hint {
         at.into()
     }
 
+    /// The index in the leaf, after those of all inner nodes were taken.
+    #[inline]
+    pub(super) fn rest(self) -> usize {
+        self.0 as usize
+    }
+
     /// Keeps it for the key with this hash.
     #[inline]
     pub(super) fn remember(self, hash: u64) {

@@ -1,12 +1,11 @@
 //! What lets a search skip the keys, which are mostly elsewhere in memory. An inner node stores what its
 //! separators have in common, and the next 64 bits of each. A leaf stores a byte of each key's hash.
 
-use std::fmt::Debug;
 use std::hash::BuildHasher as _;
 
 use foldhash::fast::FixedState;
 
-use super::{MOST, prefetch, prefetch_bytes};
+use super::{MOST, Row, Tags, prefetch, prefetch_bytes};
 
 /// The place of a key in a sorted tree: by its number, and then by its bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -29,12 +28,22 @@ impl<'a> SortKey<'a> {
 
     /// Its hash. That is no part of the state.
     #[inline]
-    pub(super) fn hashed(self) -> u64 {
+    fn hashed(self) -> u64 {
         FixedState::with_seed(self.number).hash_one(self.bytes)
     }
 
+    /// The hash from which rows of a format get their tags and hints.
+    #[inline(always)]
+    pub(super) fn hash_for<T: Row>(self) -> u64 {
+        match T::TAGS {
+            Tags::Hashed => self.hashed(),
+            Tags::None | Tags::Ordered => self.number,
+        }
+    }
+
+    /// Its tag among [`Tags::Hashed`].
     #[inline]
-    pub(super) fn tag(self) -> u8 {
+    pub(crate) fn tag(self) -> u8 {
         tag_of(self.hashed())
     }
 }
@@ -43,50 +52,6 @@ impl<'a> SortKey<'a> {
 #[inline]
 pub(super) fn tag_of(hash: u64) -> u8 {
     hash.to_be_bytes()[0]
-}
-
-/// What a tree is sorted by.
-pub(crate) trait Key: Clone + Debug {
-    fn sort_key(&self) -> SortKey<'_>;
-
-    /// Whether it can be read and cloned without other memory.
-    fn is_in_place(&self) -> bool {
-        true
-    }
-}
-
-/// For items that have an order of their own.
-impl Key for () {
-    fn sort_key(&self) -> SortKey<'_> {
-        SortKey::default()
-    }
-}
-
-impl Key for u64 {
-    fn sort_key(&self) -> SortKey<'_> {
-        SortKey::new(*self, &[])
-    }
-}
-
-/// The tags of a leaf's items, in their order.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Tags(pub(super) [u8; MOST]);
-
-impl Tags {
-    /// A bit for each of the first `count` tags that is this one.
-    #[inline]
-    pub(super) fn matching(&self, tag: u8, count: usize) -> u64 {
-        const LOW: u64 = u64::from_le_bytes([0x7f; 8]);
-        /// Gathers the lowest bit of each byte in the highest byte.
-        const GATHER: u64 = 0x0102_0408_1020_4080;
-        let mut bits = 0;
-        for (at, word) in self.0.as_chunks().0.iter().enumerate() {
-            let differences = u64::from_le_bytes(*word) ^ u64::from_le_bytes([tag; 8]);
-            let zeros = !(((differences & LOW) + LOW) | differences | LOW);
-            bits |= ((zeros >> 7).wrapping_mul(GATHER) >> 56) << (8 * at);
-        }
-        bits & ((1 << count) - 1)
-    }
 }
 
 /// The longest prefix that is stored in the node.
@@ -149,7 +114,7 @@ fn halves(head: u64) -> (i32, u32) {
 
 impl Heads {
     /// From the number of children, and the separator of each.
-    pub(super) fn new<'a>(count: usize, separator: impl Fn(usize) -> SortKey<'a>) -> Heads {
+    pub(super) fn new<'a>(count: usize, separator: &dyn Fn(usize) -> SortKey<'a>) -> Heads {
         let mut heads = Heads {
             base: 0,
             number_bits: u64::BITS,
@@ -208,7 +173,7 @@ impl Heads {
     }
 
     /// A child has another separator. False: that is outside of the others, so the heads have to be made again.
-    pub(super) fn set(&mut self, at: usize, separator: SortKey<'_>) -> bool {
+    fn set(&mut self, at: usize, separator: SortKey<'_>) -> bool {
         let head = self.head_of(separator).ok();
         if let (Some(head), 1..) = (head, at) {
             (self.upper[at], self.lower[at]) = halves(head);

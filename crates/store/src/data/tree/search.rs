@@ -3,36 +3,34 @@
 //! A prefetch of a page that isn't in the TLB holds up the instructions behind it until the page is found. Only
 //! prefetches that are close together look for their pages at the same time. So each step has a loop that does nothing else.
 
-use std::cmp::Ordering;
-use std::hint::select_unpredictable;
-
 use smallvec::SmallVec;
 
 use super::hints::Hint;
-use super::index::{Key as _, SortKey, tag_of};
-use super::node::{Inner, Leaf, Node};
-use super::{Item, LEVELS, Tree, TreePath, index, prefetch, prefetch_all, prefetch_bytes};
+use super::index::SortKey;
+use super::leaf::{Leaf, Run, bisect};
+use super::node::{Inner, Node};
+use super::{Raw, Row, Tags, Tree, TreePath, prefetch, prefetch_bytes};
 
 /// Most keys that descend together.
 pub(crate) const TOGETHER: usize = 32;
 
-const CACHED_ITEMS: usize = 4096;
+const CACHED_ROWS: usize = 4096;
 
 /// Something for each of these keys.
 pub(crate) type Together<T> = SmallVec<[T; TOGETHER]>;
 
-/// What a prefetch has seen. It may be wrong about a key.
-pub(crate) struct Prefetched<'t, 'k, T> {
-    /// The item of each key.
-    pub(crate) items: [Option<&'t T>; TOGETHER],
-    /// The keys without one, if they are to be inserted.
-    pub(crate) missing: Together<SortKey<'k>>,
+/// The row that a prefetch has seen for each key. A few may be those of other keys.
+pub(crate) type Seen<'a, T> = [Option<Raw<'a, <T as Row>::Spill>>; TOGETHER];
+
+/// What is about to happen to keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    Read,
+    Write,
+    Remove,
 }
 
-/// Most items that are tried for their tag. Keys that are chosen to have the same are searched by order.
-const TRIED: usize = 3;
-
-impl<T: Item> Inner<T> {
+impl<T: Row> Inner<T> {
     /// The child below which a key is, or would be.
     #[inline(always)]
     fn child_for(&self, key: SortKey<'_>) -> usize {
@@ -45,210 +43,122 @@ impl<T: Item> Inner<T> {
     #[cold]
     fn child_among(&self, first: usize, last: usize, key: SortKey<'_>) -> usize {
         let others = &self.children[first + 1..=last];
-        first + others.partition_point(|child| child.first.sort_key() <= key)
+        first + others.partition_point(|child| child.separator.key() <= key)
     }
 }
 
-impl<T: Item> Leaf<T> {
-    /// The position of a key.
+impl<T: Row> Tree<T> {
+    /// The start of the leaf in which a key is, or would be.
     #[inline]
-    fn position(&self, key: SortKey<'_>, hash: u64) -> Option<usize> {
-        let mut candidates = self.tags.matching(tag_of(hash), self.items.len());
-        for _ in 0..TRIED {
-            let at = candidates.trailing_zeros() as usize;
-            let item = self.items.get(at)?;
-            item.prefetch();
-            if item.key().sort_key() == key {
-                return Some(at);
-            }
-            candidates &= candidates - 1;
-        }
-        self.search(&|known| known.sort_key().cmp(&key)).ok()
+    fn leaf_for(&self, key: SortKey<'_>) -> (TreePath, Run<'_, T>) {
+        let (place, leaf) = self.descend(|inner| {
+            inner.heads.prefetch();
+            inner.child_for(key)
+        });
+        leaf.prefetch_head();
+        (place, leaf.run())
     }
 
-    /// Finds a key by order, or the position where it would be.
-    fn search(&self, order: &impl Fn(&T::Key) -> Ordering) -> Result<usize, usize> {
-        let mut search = Bisection::of(&self.items);
-        while let Some(item) = search.next() {
-            match order(item.key()) {
-                Ordering::Equal => return Ok(search.middle()),
-                order => search.narrow(order.is_lt()),
-            }
-        }
-        Err(search.low)
-    }
-
-    /// The same in two steps: to a run of items, and within it. Level 1 searches a sorted set by its members even if
-    /// they aren't in order, so these comparisons are part of its results.
-    fn search_by_runs(&self, order: &impl Fn(&T::Key) -> Ordering) -> Result<usize, usize> {
-        const RUN: usize = 6;
-        let is_before = |item: &&T| order(item.key()).is_lt();
-        let ends = self.items.iter().skip(RUN - 1).step_by(RUN);
-        let start = RUN * ends.filter(is_before).count();
-        let at = start
-            + self.items[start..]
-                .iter()
-                .take(RUN - 1)
-                .filter(is_before)
-                .count();
-        match self.items.get(at).map(|item| order(item.key())) {
-            Some(Ordering::Equal) => Ok(at),
-            _ => Err(at),
-        }
-    }
-}
-
-/// A binary search that can stop after each step.
-struct Bisection<'a, T> {
-    items: &'a [T],
-    low: usize,
-    high: usize,
-}
-
-impl<'a, T> Bisection<'a, T> {
-    fn of(items: &'a [T]) -> Bisection<'a, T> {
-        let (low, high) = (0, items.len());
-        Bisection { items, low, high }
-    }
-
-    fn middle(&self) -> usize {
-        self.low.midpoint(self.high)
-    }
-
-    /// The item to compare with.
-    fn next(&self) -> Option<&'a T> {
-        self.items[..self.high].get(self.middle())
-    }
-
-    /// That item is lower than what is sought, or it isn't.
-    fn narrow(&mut self, is_lower: bool) {
-        let middle = self.middle();
-        self.low = select_unpredictable(is_lower, middle + 1, self.low);
-        self.high = select_unpredictable(is_lower, self.high, middle);
-    }
-}
-
-/// Searches for each key among its items, all in step. Each ends behind the last item that isn't higher.
-fn bisect<T: Item>(searches: &mut [Bisection<'_, T>], keys: &[SortKey<'_>]) {
-    while searches.iter().any(|it| it.low < it.high) {
-        let items: Together<_> = searches.iter().filter_map(Bisection::next).collect();
-        items.iter().copied().for_each(prefetch);
-        items.iter().copied().for_each(prefetch_key);
-        for (search, key) in searches.iter_mut().zip(keys) {
-            if let Some(item) = search.next() {
-                search.narrow(item.key().sort_key() <= *key);
-            }
-        }
-    }
-}
-
-#[inline]
-pub(super) fn prefetch_key<T: Item>(item: &T) {
-    prefetch_bytes(item.key().sort_key().bytes);
-}
-
-impl<T: Item> Tree<T> {
-    /// Goes down to a leaf, and returns the place that `within` finds there.
-    #[inline]
-    fn descend(
+    /// The row with a key and its position in its leaf, if it is where its hint says. `step` gets the index in each inner node.
+    #[inline(always)]
+    fn by_hint(
         &self,
-        child_for: impl Fn(&Inner<T>) -> usize,
-        within: impl FnOnce(&Leaf<T>) -> Result<usize, usize>,
-    ) -> Result<TreePath, TreePath> {
-        let (mut path, mut node, mut level) = ([0; LEVELS], &self.root, 0);
-        loop {
-            match node {
-                Node::Leaf(leaf) => {
-                    let found = within(leaf);
-                    path[level] = index(found.unwrap_or_else(|at| at));
-                    return found.map(|_| TreePath(path)).map_err(|_| TreePath(path));
-                }
-                Node::Inner(inner) => {
-                    let at = child_for(inner);
-                    (path[level], node) = (index(at), &inner.children[at].node);
-                    level += 1;
-                }
-            }
+        key: SortKey<'_>,
+        hash: u64,
+        mut step: impl FnMut(usize),
+    ) -> Option<(usize, Raw<'_, T::Spill>)> {
+        if T::TAGS == Tags::None {
+            return None;
         }
-    }
-
-    /// The item with a key, if it is where its hint says. `step` gets the index in each node.
-    #[inline]
-    fn by_hint(&self, key: SortKey<'_>, hash: u64, mut step: impl FnMut(usize)) -> Option<&T> {
         let (mut hint, mut node) = (Hint::recall(hash)?, &self.root);
         loop {
-            let at = hint.pop();
-            step(at);
             match node {
                 Node::Leaf(leaf) => {
-                    return leaf.items.get(at).filter(|it| it.key().sort_key() == key);
+                    let (run, at) = (leaf.run(), hint.rest());
+                    let raw = (at < run.len()).then(|| run.raw(at))?;
+                    return (*T::name(raw) == *key.bytes).then_some((at, raw));
                 }
-                Node::Inner(inner) => node = &inner.children.get(at)?.node,
-            }
-        }
-    }
-
-    /// Finds an item. If there is none, the error is the place where it would be.
-    pub(crate) fn find(&self, key: SortKey<'_>) -> Result<TreePath, TreePath> {
-        let (hash, mut path) = (key.hashed(), [0; LEVELS]);
-        let mut steps = path.iter_mut();
-        if self
-            .by_hint(key, hash, |at| {
-                steps.next().into_iter().for_each(|it| *it = index(at))
-            })
-            .is_some()
-        {
-            return Ok(TreePath(path));
-        }
-        let within = |leaf: &Leaf<T>| match leaf.position(key, hash) {
-            Some(at) => Ok(at),
-            None => leaf.search(&|known| known.sort_key().cmp(&key)),
-        };
-        self.descend(|inner| inner.child_for(key), within)
-    }
-
-    /// The same by a function that compares a key with what is sought. This is slower.
-    pub(crate) fn find_by(
-        &self,
-        order: impl Fn(&T::Key) -> Ordering,
-    ) -> Result<TreePath, TreePath> {
-        let child_for = |inner: &Inner<T>| {
-            let after = inner
-                .children
-                .partition_point(|child| order(&child.first).is_le());
-            after.saturating_sub(1)
-        };
-        self.descend(child_for, |leaf| leaf.search_by_runs(&order))
-    }
-
-    /// The place of the last item that isn't higher than a key.
-    pub(crate) fn floor(&self, key: SortKey<'_>) -> Option<TreePath> {
-        let within = |leaf: &Leaf<T>| match leaf.search(&|known| known.sort_key().cmp(&key)) {
-            Err(after @ 1..) => Ok(after - 1),
-            found => found,
-        };
-        match self.descend(|inner| inner.child_for(key), within) {
-            Ok(place) => Some(place),
-            Err(next) => Some(self.place(self.position(&next).checked_sub(1)?)),
-        }
-    }
-
-    /// The item that [`Tree::find`] would find.
-    #[inline]
-    pub(crate) fn lookup(&self, key: SortKey<'_>) -> Option<&T> {
-        let (hash, mut node) = (key.hashed(), &self.root);
-        if let Some(item) = self.by_hint(key, hash, drop) {
-            return Some(item);
-        }
-        loop {
-            match node {
-                Node::Leaf(leaf) => return leaf.position(key, hash).map(|at| &leaf.items[at]),
                 Node::Inner(inner) => {
-                    inner.heads.prefetch();
-                    node = &inner.children[inner.child_for(key)].node;
+                    let at = hint.pop();
+                    step(at);
+                    node = &inner.children.get(at)?.node;
                 }
             }
         }
+    }
+
+    /// Finds a row. If there is none, the error is the place where it would be.
+    pub(crate) fn find(&self, key: SortKey<'_>) -> Result<TreePath, TreePath> {
+        let (hash, mut place, mut level) = (key.hash_for::<T>(), TreePath::default(), 0);
+        let step = |at| {
+            place.children[level] = at as u8;
+            level += 1;
+        };
+        if let Some((at, _)) = self.by_hint(key, hash, step) {
+            return Ok(place.at(at));
+        }
+        let (place, run) = self.leaf_for(key);
+        let tag = run.tag(hash);
+        place.found(run.find(key, tag), tag)
+    }
+
+    /// The row that [`Tree::find`] would find.
+    #[inline]
+    pub(crate) fn lookup(&self, key: SortKey<'_>) -> Option<T::View<'_>> {
+        self.lookup_raw(key).map(T::read)
+    }
+
+    fn lookup_raw(&self, key: SortKey<'_>) -> Option<Raw<'_, T::Spill>> {
+        let hash = key.hash_for::<T>();
+        if let Some((_, raw)) = self.by_hint(key, hash, drop) {
+            return Some(raw);
+        }
+        let run = self.leaf_for(key).1;
+        run.position(key, run.tag(hash)).map(|at| run.raw(at))
+    }
+
+    /// The number of rows with a lower key.
+    pub(crate) fn count_below(&self, key: SortKey<'_>) -> usize {
+        let (Ok(place) | Err(place)) = self.find(key);
+        self.position(&place)
+    }
+
+    /// The place behind the rows, from the first on, for whose numbers something holds.
+    pub(crate) fn place_after(&self, holds: impl Fn(u64) -> bool) -> TreePath {
+        let (place, leaf) = self.descend(|inner| {
+            inner.children[1..].partition_point(|child| holds(child.separator.number))
+        });
+        let run = leaf.run();
+        place.at(bisect(0..run.len(), |at| holds(T::number(run.raw(at)))))
+    }
+
+    /// The place of the last row that isn't higher than a key.
+    pub(crate) fn floor(&self, key: SortKey<'_>) -> Option<TreePath> {
+        let (place, run) = self.leaf_for(key);
+        match run.search(0..run.len(), key) {
+            Ok(at) => Some(place.at(at)),
+            Err(0) => Some(self.place(self.position(&place).checked_sub(1)?)),
+            Err(after) => Some(place.at(after - 1)),
+        }
+    }
+
+    /// The rows with this [`SortKey::tag`], from the start of a key's leaf on.
+    pub(crate) fn tagged_from<'a>(
+        &'a self,
+        key: SortKey<'_>,
+        tag: u8,
+    ) -> impl Iterator<Item = T::View<'a>> + use<'a, T> {
+        let mut range = self.range(&self.leaf_for(key).0);
+        range.next_leaves().take(2).for_each(Leaf::prefetch_head);
+        std::iter::from_fn(move || {
+            loop {
+                if let Some(at) = range.run.page.next_with(tag, range.at) {
+                    range.at = at + 1;
+                    return range.run.get(at);
+                }
+                range.enter_next_leaf()?;
+            }
+        })
     }
 
     /// The leaves of up to [`TOGETHER`] keys, each on its way into the cache. Also the paths to them, and their level.
@@ -268,7 +178,7 @@ impl<T: Item> Tree<T> {
             nodes.iter().copied().for_each(prefetch);
             for node in &*nodes {
                 match node {
-                    Node::Leaf(leaf) => prefetch(&leaf.tags),
+                    Node::Leaf(leaf) => leaf.prefetch_head(),
                     Node::Inner(inner) => {
                         prefetch(&inner.children);
                         inner.heads.prefetch();
@@ -277,71 +187,58 @@ impl<T: Item> Tree<T> {
             }
         }
         let leaves = nodes.iter().map(|node| match node {
-            Node::Leaf(leaf) => &**leaf,
+            Node::Leaf(leaf) => leaf,
             Node::Inner(_) => unreachable!("leaves are equally deep"),
         });
         (leaves.collect(), hints, level)
     }
 
-    /// Loads into the processor's cache what searches for up to [`TOGETHER`] keys will read, level by level.
-    /// With `inserts`, it also loads what inserting the missing keys takes.
-    pub(crate) fn prefetch<'k>(
-        &self,
-        keys: &[SortKey<'k>],
-        inserts: bool,
-    ) -> Prefetched<'_, 'k, T> {
-        let ((leaves, hints, level), mut items) = (self.leaves_of(keys), [None; TOGETHER]);
-        for (((key, leaf), mut hint), item) in keys.iter().zip(&leaves).zip(hints).zip(&mut items) {
-            let hash = key.hashed();
-            let at = leaf
-                .tags
-                .matching(tag_of(hash), leaf.items.len())
-                .trailing_zeros() as usize;
-            *item = leaf.items.get(at);
-            if item.is_some() {
+    /// Loads into the processor's cache what up to [`TOGETHER`] keys will need, level by level. The rows need tags.
+    pub(crate) fn prefetch(&self, keys: &[SortKey<'_>], purpose: Purpose) -> Seen<'_, T> {
+        let ((leaves, hints, level), mut seen) = (self.leaves_of(keys), [None; TOGETHER]);
+        let rows = &mut seen[..keys.len()];
+        for (((key, leaf), mut hint), row) in keys.iter().zip(&leaves).zip(hints).zip(&mut *rows) {
+            let (hash, run) = (key.hash_for::<T>(), leaf.run());
+            if let Some(at) = run.page.next_with(run.tag(hash), 0) {
+                *row = Some(run.raw(at));
                 hint.push(level, at);
                 hint.remember(hash);
             }
         }
-        let found = || items[..keys.len()].iter().flatten().copied();
-        found().for_each(prefetch);
-        found().for_each(prefetch_key);
-        found().for_each(Item::prefetch);
-        let (mut missing, mut searches) = (Together::new(), Together::new());
-        // A tag that matches by chance is worth a comparison only among other new keys.
-        if inserts && items[..keys.len()].iter().any(Option::is_none) {
-            for ((key, leaf), item) in keys.iter().zip(&leaves).zip(items) {
-                if item.is_none_or(|item| item.key().sort_key() != *key) {
-                    missing.push(*key);
-                    searches.push(Bisection::of(&leaf.items));
+        for raw in rows.iter().flatten() {
+            prefetch_bytes(raw.bytes);
+            raw.spill.into_iter().for_each(prefetch);
+        }
+        rows.iter()
+            .flatten()
+            .filter_map(|raw| raw.spill)
+            .for_each(T::prefetch);
+        if purpose == Purpose::Remove {
+            leaves.iter().for_each(|leaf| leaf.prefetch_all());
+        } else if purpose == Purpose::Write && rows.iter().any(Option::is_none) {
+            // A tag that matches by chance is worth a comparison only among other new keys.
+            for ((key, leaf), row) in keys.iter().zip(&leaves).zip(rows) {
+                *row = row.filter(|raw| *T::name(*raw) == *key.bytes);
+                if row.is_none() {
+                    leaf.prefetch_all();
                 }
             }
-            bisect(&mut searches, &missing);
-            (searches.iter()).for_each(|it| prefetch_all(&it.items[it.low..]));
         }
-        Prefetched { items, missing }
+        seen
     }
 
-    /// Loads what it takes to remove the items of up to [`TOGETHER`] keys.
-    pub(crate) fn prefetch_removals(&self, keys: &[SortKey<'_>]) {
+    /// Loads the whole leaves of up to [`TOGETHER`] keys.
+    pub(crate) fn prefetch_leaves(&self, keys: &[SortKey<'_>]) {
         if keys.len() > 1 && !self.is_cached() {
-            let leaves = self.leaves_of(keys).0;
-            self.prefetch(keys, false);
-            leaves.iter().for_each(|leaf| prefetch_all(&leaf.items));
+            self.leaves_of(keys)
+                .0
+                .iter()
+                .for_each(|leaf| leaf.prefetch_all());
         }
     }
 
     /// Whether it is so small that it is in the processor's cache anyway.
     pub(crate) fn is_cached(&self) -> bool {
-        self.count < CACHED_ITEMS
-    }
-
-    /// Loads what [`Tree::floor`] will read for up to [`TOGETHER`] keys. Returns most of the items that it will find.
-    pub(crate) fn prefetch_floors(&self, keys: &[SortKey<'_>]) -> Together<&T> {
-        let leaves = self.leaves_of(keys).0.into_iter();
-        let mut searches: Together<_> = leaves.map(|leaf| Bisection::of(&leaf.items)).collect();
-        bisect(&mut searches, keys);
-        let floors = searches.iter();
-        (floors.filter_map(|it| it.items.get(it.low.checked_sub(1)?))).collect()
+        self.count < CACHED_ROWS
     }
 }

@@ -4,6 +4,7 @@
 //! level 4 give it to a string, and a snapshot says which strings have it.
 
 use std::borrow::Cow;
+use std::cell::OnceCell;
 use std::ops::Range;
 use std::sync::OnceLock;
 
@@ -11,7 +12,9 @@ use triomphe::Arc;
 use twox_hash::XxHash3_64;
 
 use super::Bytes;
-use crate::data::tree::{Item, Tree};
+use crate::data::defrag::{Pass, Relocate};
+use crate::data::element::Writer;
+use crate::data::tree::{Raw, Row, Tree};
 use crate::kv::MAX_GROWN_STRING_BYTES;
 
 /// The bytes of each chunk but the last. With its header a chunk is a page. Digests depend on this number.
@@ -26,22 +29,66 @@ struct Content {
     chunks: Tree<Chunk>,
     /// A sum with a term for each chunk.
     digest: u64,
-    /// All bytes in one piece, if a reader has needed that since the last change.
+    /// All bytes in one piece, if [`Kv::value`](crate::Kv::value) has lent them since the last change.
     joined: OnceLock<Bytes>,
 }
 
-#[derive(Clone, Debug, PartialEq)]
-struct Chunk(Bytes);
+/// A row that is all spill.
+#[derive(Clone, Debug)]
+struct Chunk;
 
-impl Item for Chunk {
-    type Key = ();
+impl Row for Chunk {
+    type View<'a> = &'a Bytes;
+    type Spill = Bytes;
 
-    fn key(&self) -> &() {
-        &()
+    fn read(raw: Raw<'_, Bytes>) -> &Bytes {
+        raw.spill.expect("every chunk is spilled")
     }
 
-    fn bytes(&self) -> u64 {
-        self.0.len() as u64
+    fn write(chunk: &Bytes, _: &mut Writer) -> Option<Bytes> {
+        Some(chunk.clone())
+    }
+
+    fn bytes(raw: Raw<'_, Bytes>) -> u64 {
+        Chunk::read(raw).len() as u64
+    }
+}
+
+impl Relocate for Chunked {
+    fn relocate(&mut self, pass: &mut Pass) {
+        pass.within(&mut self.0, |pass, content| content.chunks.relocate(pass));
+    }
+}
+
+/// Strings in one piece, for as long as one reply needs them: a trie by their digests.
+#[derive(Debug, Default)]
+pub(crate) struct Joined(OnceCell<Box<JoinedNode>>);
+
+/// A string, its bytes, and the nodes below.
+type JoinedNode = (Chunked, Vec<u8>, [Joined; 2]);
+
+impl Joined {
+    #[inline]
+    pub(crate) fn of<'a>(&'a self, text: Text<'a>) -> &'a [u8] {
+        let chunked = match text {
+            Text::Whole(bytes) => return bytes,
+            Text::Chunked(chunked) => chunked,
+        };
+        let (mut node, mut path) = (self, chunked.digest());
+        loop {
+            let join = || {
+                Box::new((
+                    chunked.clone(),
+                    text.bytes().into_owned(),
+                    Default::default(),
+                ))
+            };
+            let (known, bytes, next) = &**node.0.get_or_init(join);
+            if Arc::ptr_eq(&known.0, &chunked.0) || known == chunked {
+                return bytes;
+            }
+            (node, path) = (&next[(path % 2) as usize], path.rotate_right(1));
+        }
     }
 }
 
@@ -65,10 +112,12 @@ impl Content {
         let place = self.chunks.place(position);
         self.digest = self.digest.wrapping_add(term(position, &chunk));
         if position == self.chunks.len() {
-            return self.chunks.insert(&place, Chunk(chunk));
+            return self.chunks.insert(&place, &chunk);
         }
-        let old = (self.chunks).update(&place, |old| std::mem::replace(&mut old.0, chunk));
-        self.digest = self.digest.wrapping_sub(term(position, &old));
+        self.digest = self
+            .digest
+            .wrapping_sub(term(position, self.chunks.item(&place)));
+        self.chunks.replace(&place, &chunk);
     }
 }
 
@@ -108,7 +157,7 @@ impl Chunked {
         self.0.digest
     }
 
-    /// Its bytes in one piece. They stay in memory until the next change, so prefer [`Text`].
+    /// Its bytes in one piece. They stay in memory until the next change, so ops and reads use [`Joined`].
     pub(crate) fn joined(&self) -> &Bytes {
         self.0
             .joined
@@ -138,10 +187,7 @@ impl Chunked {
                 continue;
             }
             let mut chunk = [0; CHUNK];
-            let known = content
-                .chunks
-                .get(position)
-                .map_or(&[][..], |known| &known.0);
+            let known = content.chunks.get(position).map_or(&[][..], |known| known);
             chunk[..known.len()].copy_from_slice(known);
             let written = offset.max(start)..end.min(start + CHUNK);
             if !written.is_empty() {
@@ -180,7 +226,7 @@ impl<'a> Text<'a> {
         let byte = match self {
             Text::Whole(bytes) => bytes.get(offset),
             Text::Chunked(chunked) => {
-                (chunked.0.chunks.get(offset / CHUNK)).and_then(|it| it.0.get(offset % CHUNK))
+                (chunked.0.chunks.get(offset / CHUNK)).and_then(|it| it.get(offset % CHUNK))
             }
         };
         byte.copied().unwrap_or(0)
@@ -201,8 +247,8 @@ impl<'a> Text<'a> {
             ),
         };
         let starts = (range.start / CHUNK * CHUNK..range.end).step_by(CHUNK);
-        let cut = move |(chunk, start): (&'a Chunk, usize)| {
-            &chunk.0[range.start.saturating_sub(start)..chunk.0.len().min(range.end - start)]
+        let cut = move |(chunk, start): (&'a Bytes, usize)| {
+            &chunk[range.start.saturating_sub(start)..chunk.len().min(range.end - start)]
         };
         whole
             .into_iter()

@@ -1,124 +1,134 @@
 //! A map from fields to values, both byte strings.
 
-use super::packed::{Cells, Form, Packed, Row, Rows};
-use super::{Bytes, Deadlines, LENGTH, Name, hash_of, hash_pair};
+use super::form::{Flags, Form, FormRef, Rows, is_tiny};
+use super::{Bytes, Deadlines, LENGTH, by_name, hash_of, hash_pair};
 use crate::data::clocks::Clocks;
-use crate::data::tree::{Item, SortKey, Tree, prefetch_bytes};
+use crate::data::element::{Element, Spills, Writer};
+use crate::data::tree::{Raw, Row, SortKey, Tags, TreePath, prefetch_bytes};
 use crate::level;
 
 /// A hash. Its digest is a sum with a term for each field, and one for each deadline.
 ///
-/// A packed hash keeps its fields in the order of their insertion, as a small one does in Redis. A
-/// tree sorts them by their hashes. So that a replica that was restored from a snapshot has the same
-/// order as the others, a hash is packed whenever it fits. Below [`level::BATCHES`] a packed hash is
-/// sorted like a tree, which is all that release 706c809 has.
+/// A [tiny](is_tiny) hash keeps its fields in the order of their insertion, as a small one does in Redis. Any
+/// other sorts them by their hashes. So that a replica that was restored from a snapshot has the same
+/// order as the others, a hash is tiny whenever it fits. Below [`level::BATCHES`] a tiny hash is
+/// sorted too, which is all that release 706c809 has.
 ///
-/// A hash with deadlines is never packed. It keeps fields that have expired until they are removed;
+/// A hash with deadlines is never tiny. It keeps fields that have expired until they are removed;
 /// only methods that take a time leave them out.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Hash(pub(super) Form<Trees>);
+pub(crate) struct Hash(pub(super) Form<Field, Option<Box<Deadlines>>>);
 
-#[derive(Clone, Debug)]
-pub(super) struct Trees {
-    fields: Tree<Field>,
-    /// Never empty.
-    deadlines: Option<Box<Deadlines>>,
-}
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct HashRef<'a>(pub(super) FormRef<'a, Field, Option<Box<Deadlines>>>);
 
-impl PartialEq for Hash {
-    fn eq(&self, other: &Hash) -> bool {
-        self.digest() == other.digest()
+impl PartialEq for HashRef<'_> {
+    fn eq(&self, other: &Self) -> bool {
+        self.0.digest() == other.0.digest()
             && self.fields().iter().eq(other.fields().iter())
             && self.deadlines() == other.deadlines()
     }
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Field {
-    name: Name,
-    value: Bytes,
-}
-
-impl Item for Field {
-    type Key = Name;
-
-    fn key(&self) -> &Name {
-        &self.name
-    }
-
-    fn bytes(&self) -> u64 {
-        (2 * LENGTH + self.name.bytes.len() + self.value.len()) as u64
-    }
-
-    #[inline]
-    fn prefetch(&self) {
-        prefetch_bytes(&self.value);
-    }
-}
+pub(crate) struct Field;
 
 impl Row for Field {
     /// The field and its value.
-    type View<'a> = (&'a [u8], &'a [u8]);
-    const CELLS: usize = 2;
+    type View<'a> = (Element<'a>, Element<'a>);
+    type Spill = Spills<Bytes>;
+    const TAGS: Tags = Tags::Ordered;
 
-    fn view(&self) -> Self::View<'_> {
-        (&self.name.bytes, &self.value)
+    #[inline]
+    fn read(raw: Raw<'_, Self::Spill>) -> Self::View<'_> {
+        (raw.name(), raw.value())
     }
 
-    fn own((name, value): Self::View<'_>) -> Field {
-        let (name, value) = (Name::new(name), value.into());
-        Field { name, value }
+    fn write((name, value): Self::View<'_>, out: &mut Writer) -> Option<Self::Spill> {
+        out.pair(name, value)
     }
 
-    fn unpack<'a>(cells: &mut Cells<'a>) -> Option<Self::View<'a>> {
-        cells.next().zip(cells.next())
+    fn bytes(raw: Raw<'_, Self::Spill>) -> u64 {
+        (2 * LENGTH + raw.length()) as u64
+    }
+
+    fn number(raw: Raw<'_, Self::Spill>) -> u64 {
+        hash_of(&raw.name())
+    }
+
+    #[inline]
+    fn name(raw: Raw<'_, Self::Spill>) -> Element<'_> {
+        raw.name()
+    }
+
+    #[inline]
+    fn prefetch(spill: &Self::Spill) {
+        prefetch_bytes(spill.value());
     }
 }
 
-/// The position of a field's first cell, and its value.
-fn find_packed<'a>(packed: &'a Packed, field: &[u8]) -> Option<(usize, &'a [u8])> {
-    let mut rows = Rows::<Field>::Packed(packed).iter().enumerate();
-    rows.find_map(|(at, (name, value))| (name == field).then_some((2 * at, value)))
-}
-
-impl Hash {
-    pub(crate) fn fields(&self) -> Rows<'_, Field> {
-        match &self.0 {
-            Form::Packed(packed) => Rows::Packed(packed),
-            Form::Trees(trees) => Rows::Tree(&trees.0.fields),
-        }
-    }
-
-    fn trees(&mut self) -> &mut Trees {
-        self.0.trees(|packed| Trees {
-            fields: packed.to_tree(),
-            deadlines: None,
-        })
+impl<'a> HashRef<'a> {
+    #[inline]
+    pub(crate) fn fields(self) -> Rows<'a, Field> {
+        self.0.rows()
     }
 
     /// The bytes of its fields and their deadlines in a snapshot.
-    pub(crate) fn bytes(&self) -> u64 {
+    #[inline]
+    pub(crate) fn bytes(self) -> u64 {
         self.fields().bytes() + self.deadlines().map_or(0, |it| it.by_field().bytes())
     }
 
-    pub(crate) fn len(&self) -> usize {
-        self.fields().len()
+    /// The length of all its fields and values.
+    fn length(self) -> usize {
+        self.fields().bytes() as usize - 2 * LENGTH * self.len()
     }
 
-    pub(crate) fn digest(&self) -> u64 {
-        self.0.digest()
+    pub(crate) fn value(self, field: &[u8]) -> Option<Element<'a>> {
+        self.0.lookup(by_name(field)).map(|(_, value)| value)
     }
 
-    pub(crate) fn value(&self, field: &[u8]) -> Option<&[u8]> {
-        match &self.0 {
-            Form::Packed(packed) => find_packed(packed, field).map(|(_, value)| value),
-            Form::Trees(tree) => {
-                let found = tree.0.fields.lookup(SortKey::new(hash_of(field), field));
-                found.map(|field| &*field.value)
-            }
+    /// They are never empty.
+    #[inline]
+    pub(crate) fn deadlines(self) -> Option<&'a Deadlines> {
+        match self.0 {
+            FormRef::Small(_) => None,
+            FormRef::Large(large) => large.extra.as_deref(),
         }
     }
 
+    /// A field's deadline; 0 if it has none.
+    #[inline]
+    pub(crate) fn deadline(self, field: &[u8]) -> u64 {
+        self.deadlines().map_or(0, |deadlines| deadlines.of(field))
+    }
+
+    /// The value of a field that hasn't expired by this time.
+    #[inline]
+    pub(crate) fn value_at(self, field: &[u8], time: Clocks) -> Option<Element<'a>> {
+        let value = self.value(field)?;
+        (!time.has_passed(self.deadline(field))).then_some(value)
+    }
+
+    /// How many of its fields have expired by this time.
+    #[inline]
+    pub(crate) fn count_expired(self, time: Clocks) -> usize {
+        (self.deadlines()).map_or(0, |deadlines| deadlines.schedule().count_passed(time))
+    }
+
+    /// An equal hash whose fields and values have [`Element::text`], also after changes.
+    pub(crate) fn with_text(self) -> Hash {
+        let mut hash = Hash::default();
+        hash.0.set_flags(Flags::TEXT, true);
+        for (field, value) in self.fields().iter() {
+            hash.set(&field, &value);
+            hash.set_deadline(&field, self.deadline(&field));
+        }
+        hash
+    }
+}
+
+impl Hash {
     /// Sets a field, which keeps its deadline; whether it is new.
     pub(crate) fn set(&mut self, field: &[u8], value: &[u8]) -> bool {
         self.set_at_level(level::BATCHES, field, value)
@@ -126,108 +136,103 @@ impl Hash {
 
     /// The same for a command of a group at this level.
     pub(crate) fn set_at_level(&mut self, level: u32, field: &[u8], value: &[u8]) -> bool {
-        let hash = hash_of(field);
-        let old = self.store(level, hash, field, value);
-        self.0
-            .replace_term(old.unwrap_or(0), hash_pair(hash, value));
-        self.pack();
-        old.is_none()
+        let key = by_name(field);
+        let place = self.find_in_tiny(level, key, value).unwrap_or_else(|| {
+            self.outgrow();
+            self.0.make_room(field.len().max(value.len()));
+            self.0.view().find(key)
+        });
+        let row = match self.0.view().flags().contains(Flags::TEXT) {
+            true => (Element::Text(field), Element::Text(value)),
+            false => (Element::compact(field), Element::compact(value)),
+        };
+        let old = place.map_or(0, |place| {
+            hash_pair(key.number, &self.0.view().item(&place).1)
+        });
+        match &place {
+            Ok(place) => self.0.replace(place, row),
+            Err(place) => self.0.insert(place, row),
+        }
+        self.0.replace_term(old, hash_pair(key.number, value));
+        if place.is_ok() {
+            self.settle();
+        }
+        place.is_err()
     }
 
-    /// Packs a tree that fits.
-    fn pack(&mut self) {
-        if let Form::Trees(trees) = &self.0
-            && trees.0.deadlines.is_none()
-            && Packed::has_room_for(self.fields())
+    /// The place of a field, or where it will be. `None`: with this value the hash isn't tiny.
+    fn find_in_tiny(
+        &self,
+        level: u32,
+        key: SortKey<'_>,
+        value: &[u8],
+    ) -> Option<Result<TreePath, TreePath>> {
+        let hash = Some(self.view()).filter(|hash| hash.fields().is_tiny())?;
+        let place = hash.0.locate(key);
+        let (count, others) = match &place {
+            Some(place) => (hash.len(), hash.length() - hash.0.item(place).1.len()),
+            None => (hash.len() + 1, hash.length() + key.bytes.len()),
+        };
+        let position = || match level {
+            level::BATCHES.. => hash.len(),
+            _ => hash
+                .fields()
+                .partition_point(|(name, _)| by_name(&name) < key),
+        };
+        is_tiny(
+            2 * count,
+            others + value.len(),
+            key.bytes.len().max(value.len()),
+        )
+        .then(|| place.ok_or_else(|| hash.0.place(position(), key.number)))
+    }
+
+    fn outgrow(&mut self) {
+        if self.view().fields().is_tiny() {
+            self.0.sort();
+            self.0.set_flags(Flags::OUTGROWN, true);
+        }
+    }
+
+    /// Makes it tiny if it fits again.
+    fn settle(&mut self) {
+        let hash = self.view();
+        if !hash.fields().is_tiny()
+            && hash.deadlines().is_none()
+            && is_tiny(2 * self.len(), hash.length(), 0)
         {
-            let fields = self.fields().iter();
-            let cells: Vec<_> = fields.flat_map(<[&[u8]; 2]>::from).collect();
-            let (mut packed, digest) = (Packed::default(), trees.1);
-            if packed.splice(0..0, &cells) {
-                self.0 = Form::Packed(packed);
-                self.0.set_digest(digest);
-            }
-        }
-    }
-
-    /// Sets a field with this hash. Returns its old term of the digest.
-    fn store(&mut self, level: u32, hash: u64, field: &[u8], value: &[u8]) -> Option<u64> {
-        if let Form::Packed(packed) = &mut self.0 {
-            let (cells, old) = match find_packed(packed, field) {
-                Some((at, old)) => (at..at + 2, Some(hash_pair(hash, old))),
-                None if level >= level::BATCHES => (packed.len()..packed.len(), None),
-                None => {
-                    let before = |(name, _)| (hash_of(name), name) < (hash, field);
-                    let at = 2 * packed.partition_point::<Field>(before);
-                    (at..at, None)
-                }
-            };
-            if packed.splice(cells, &[field, value]) {
-                return old;
-            }
-        }
-        let (tree, value) = (&mut self.trees().fields, value.into());
-        match tree.find(SortKey::new(hash, field)) {
-            Ok(place) => {
-                let old = tree.update(&place, |field| std::mem::replace(&mut field.value, value));
-                Some(hash_pair(hash, &old))
-            }
-            Err(place) => {
-                let bytes = field.into();
-                let name = Name { hash, bytes };
-                tree.insert(&place, Field { name, value });
-                None
-            }
+            // A long string keeps it a tree.
+            self.0.shrink();
+            self.0
+                .set_flags(Flags::OUTGROWN, matches!(self.0, Form::Large(_)));
         }
     }
 
     /// Removes a field; false if it isn't there.
     pub(crate) fn remove(&mut self, field: &[u8]) -> bool {
-        let hash = hash_of(field);
-        let old = if let Form::Packed(packed) = &mut self.0 {
-            let Some((at, old)) = find_packed(packed, field) else {
-                return false;
-            };
-            let old = hash_pair(hash, old);
-            packed.remove(at..at + 2);
-            old
-        } else {
-            let tree = &mut self.trees().fields;
-            let Ok(place) = tree.find(SortKey::new(hash, field)) else {
-                return false;
-            };
-            hash_pair(hash, &tree.remove(&place).value)
+        let key = by_name(field);
+        let Some(place) = self.0.view().locate(key) else {
+            return false;
         };
+        let old = hash_pair(key.number, &self.0.view().item(&place).1);
+        self.0.remove(&place);
         self.0.replace_term(old, 0);
         self.set_deadline(field, 0);
-        self.pack();
+        self.settle();
         true
-    }
-
-    #[inline]
-    pub(crate) fn deadlines(&self) -> Option<&Deadlines> {
-        match &self.0 {
-            Form::Packed(_) => None,
-            Form::Trees(trees) => trees.0.deadlines.as_deref(),
-        }
-    }
-
-    /// A field's deadline; 0 if it has none.
-    #[inline]
-    pub(crate) fn deadline(&self, field: &[u8]) -> u64 {
-        self.deadlines().map_or(0, |deadlines| deadlines.of(field))
     }
 
     /// Sets the deadline of a field that exists, or removes it (0).
     #[inline]
     pub(crate) fn set_deadline(&mut self, field: &[u8], expires: u64) {
-        if expires != 0 || self.deadlines().is_some() {
+        if expires != 0 || self.view().deadlines().is_some() {
             self.replace_deadline(field, expires);
         }
     }
 
     fn replace_deadline(&mut self, field: &[u8], expires: u64) {
-        let deadlines = &mut self.trees().deadlines;
+        self.outgrow();
+        let deadlines = &mut self.0.large().extra;
         let old = deadlines.get_or_insert_default().replace(field, expires);
         deadlines.take_if(|deadlines| deadlines.by_field().is_empty());
         let term = |expires| match expires {
@@ -236,27 +241,15 @@ impl Hash {
             _ => hash_pair(expires, field).rotate_left(32),
         };
         self.0.replace_term(term(old), term(expires));
-        self.pack();
-    }
-
-    /// The value of a field that hasn't expired by this time.
-    #[inline]
-    pub(crate) fn value_at(&self, field: &[u8], time: Clocks) -> Option<&[u8]> {
-        let value = self.value(field)?;
-        (!time.has_passed(self.deadline(field))).then_some(value)
-    }
-
-    /// How many of its fields have expired by this time.
-    #[inline]
-    pub(crate) fn count_expired(&self, time: Clocks) -> usize {
-        (self.deadlines()).map_or(0, |deadlines| deadlines.schedule().count_passed(time))
+        self.settle();
     }
 
     /// Removes at most so many fields that have expired by this time, and returns their number.
     pub(crate) fn remove_expired(&mut self, time: Clocks, most: usize) -> usize {
         let remove_next = |_: &usize| {
-            let next = (self.deadlines()).and_then(|it| it.schedule().first_passed(time).cloned());
-            next.is_some_and(|field| self.remove(&field))
+            let next = (self.view().deadlines()).and_then(|it| it.schedule().first_passed(time));
+            next.map(Bytes::from)
+                .is_some_and(|field| self.remove(&field))
         };
         (0..most).take_while(remove_next).count()
     }

@@ -2,47 +2,44 @@
 
 use std::ops::Range;
 
-use super::packed::{Cells, Form, Row, Rows};
+use super::form::{Form, FormRef, Rows};
 use super::{Bytes, LENGTH, hash_of};
-use crate::data::tree::{Item, Tree};
+use crate::data::element::{Element, IN_ROW, Writer};
+use crate::data::tree::{Raw, Row};
 
 /// A list.
 ///
 /// Its digest is a polynomial of its elements' hashes, modulo 2^64: the hash at position n is
 /// multiplied by [`BASE`] n times. So it depends on the order, and can follow a change at either end
 /// without reading the rest.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct List(pub(super) Form<Tree<Element>>);
+#[derive(Clone, Debug, Default)]
+pub(crate) struct List(pub(super) Form<Item>);
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) struct ListRef<'a>(pub(super) FormRef<'a, Item>);
 
 #[derive(Clone, Debug)]
-pub(crate) struct Element(Bytes);
+pub(crate) struct Item;
 
-impl Row for Element {
-    type View<'a> = &'a [u8];
-    const CELLS: usize = 1;
+impl Row for Item {
+    type View<'a> = Element<'a>;
+    type Spill = Bytes;
+    const MOST_ROWS: usize = 127;
+    /// Most writes are at the ends, so a snapshot causes few copies of leaves.
+    const LONGEST: usize = IN_ROW;
 
-    fn view(&self) -> &[u8] {
-        &self.0
+    #[inline]
+    fn read(raw: Raw<'_, Bytes>) -> Element<'_> {
+        Element::read(raw.bytes, raw.spill)
     }
 
-    fn own(view: &[u8]) -> Element {
-        Element(view.into())
+    fn write(element: Element<'_>, out: &mut Writer) -> Option<Bytes> {
+        out.cell(element)
     }
 
-    fn unpack<'a>(cells: &mut Cells<'a>) -> Option<&'a [u8]> {
-        cells.next()
-    }
-}
-
-impl Item for Element {
-    type Key = ();
-
-    fn key(&self) -> &() {
-        &()
-    }
-
-    fn bytes(&self) -> u64 {
-        (LENGTH + self.0.len()) as u64
+    #[inline]
+    fn bytes(raw: Raw<'_, Bytes>) -> u64 {
+        (LENGTH + Element::length(raw.bytes, raw.spill)) as u64
     }
 }
 
@@ -80,28 +77,25 @@ pub(crate) enum End {
     Right,
 }
 
-impl List {
-    pub(crate) fn elements(&self) -> Rows<'_, Element> {
+impl<'a> ListRef<'a> {
+    pub(crate) fn elements(self) -> Rows<'a, Item> {
         self.0.rows()
     }
 
-    pub(crate) fn len(&self) -> usize {
-        self.elements().len()
-    }
-
-    pub(crate) fn digest(&self) -> u64 {
-        self.0.digest()
-    }
-
-    /// How many bytes the elements at these positions have in a snapshot.
-    pub(crate) fn bytes_between(&self, positions: Range<usize>) -> usize {
-        match self.elements() {
-            Rows::Tree(tree) => tree.bytes_between(positions),
-            rows => {
-                let elements = rows.iter_from(positions.start).take(positions.len());
-                elements.map(|element| LENGTH + element.len()).sum()
-            }
+    /// A list of the elements at these positions.
+    pub(crate) fn part(self, positions: Range<usize>) -> List {
+        let mut part = List::default();
+        let elements = self.elements().iter_from(positions.start);
+        for element in elements.take(positions.len()) {
+            part.push(End::Right, &element);
         }
+        part
+    }
+}
+
+impl List {
+    fn digest(&self) -> u64 {
+        self.0.view().digest()
     }
 
     pub(crate) fn push(&mut self, end: End, element: &[u8]) {
@@ -117,15 +111,19 @@ impl List {
         self.0.set_digest(digest);
     }
 
-    pub(crate) fn pop(&mut self, end: End) -> Option<Bytes> {
-        let last = self.len().checked_sub(1)?;
-        let element = self.take_out(if end == End::Left { 0 } else { last });
-        let (digest, hash) = (self.digest(), hash_of(&element));
+    /// Removes the element at an end, if there is one.
+    pub(crate) fn pop(&mut self, end: End) {
+        let Some(last) = self.len().checked_sub(1) else {
+            return;
+        };
+        let (digest, hash) = (
+            self.digest(),
+            self.take_out(if end == End::Left { 0 } else { last }),
+        );
         self.0.set_digest(match end {
             End::Left => digest.wrapping_sub(hash).wrapping_mul(INVERSE),
             End::Right => digest.wrapping_sub(hash.wrapping_mul(power(BASE, last))),
         });
-        Some(element)
     }
 
     /// Removes all elements but those at these positions. This reads only the removed ones.
@@ -142,11 +140,9 @@ impl List {
             .into_iter()
             .filter(|positions| !positions.is_empty())
         {
-            match &mut self.0 {
-                Form::Packed(packed) => packed.remove(positions),
-                Form::Trees(_) => self.0.tree().drain(positions, drop),
-            }
+            self.0.drain(positions);
         }
+        self.0.shrink();
         self.0.set_digest(digest);
     }
 
@@ -154,8 +150,8 @@ impl List {
     pub(crate) fn set(&mut self, at: usize, element: &[u8]) {
         let old = self.take_out(at);
         self.put_in(at, element);
-        let term = |element| hash_of(element).wrapping_mul(power(BASE, at));
-        self.0.replace_term(term(&old), term(element));
+        let term = |hash: u64| hash.wrapping_mul(power(BASE, at));
+        self.0.replace_term(term(old), term(hash_of(element)));
     }
 
     /// Inserts an element at a position. This reads the list from there to its nearer end.
@@ -168,41 +164,25 @@ impl List {
     pub(crate) fn remove(&mut self, positions: &[usize]) {
         if let (Some(first), Some(last)) = (positions.first(), positions.last()) {
             self.rework(*first..last + 1, |list| {
-                (positions.iter().rev()).for_each(|at| drop(list.take_out(*at)));
+                (positions.iter().rev()).for_each(|at| _ = list.take_out(*at));
             });
         }
     }
 
-    /// A list of the elements at these positions.
-    pub(crate) fn part(&self, positions: Range<usize>) -> List {
-        let mut part = List::default();
-        let elements = self.elements().iter_from(positions.start);
-        for element in elements.take(positions.len()) {
-            part.push(End::Right, element);
-        }
-        part
-    }
-
     /// Inserts an element, and leaves the digest to the caller.
     fn put_in(&mut self, at: usize, element: &[u8]) {
-        if let Form::Packed(packed) = &mut self.0
-            && packed.splice(at..at, &[element])
-        {
-            return;
-        }
-        let tree = self.0.tree();
-        tree.insert(&tree.place(at), Element(element.into()));
+        self.0.make_room(element.len());
+        self.0
+            .insert(&self.0.view().place(at, 0), Element::compact(element));
     }
 
-    /// Removes an element, and leaves the digest to the caller.
-    fn take_out(&mut self, at: usize) -> Bytes {
-        if let Form::Packed(packed) = &mut self.0 {
-            let element = packed.cells().nth(at).expect("it is in the list").into();
-            packed.remove(at..at + 1);
-            return element;
-        }
-        let tree = self.0.tree();
-        tree.remove(&tree.place(at)).0
+    /// Removes an element and returns its hash. It leaves the digest to the caller.
+    fn take_out(&mut self, at: usize) -> u64 {
+        let place = self.0.view().place(at, 0);
+        let hash = hash_of(&self.0.view().item(&place));
+        self.0.remove(&place);
+        self.0.shrink();
+        hash
     }
 
     /// Inserts or removes elements within a span, and hashes the shorter side of the list again.
@@ -230,11 +210,12 @@ impl List {
     fn terms(&self, positions: Range<usize>) -> u64 {
         let (mut sum, mut factor) = (0_u64, power(BASE, positions.start));
         for element in self
+            .view()
             .elements()
             .iter_from(positions.start)
             .take(positions.len())
         {
-            sum = sum.wrapping_add(hash_of(element).wrapping_mul(factor));
+            sum = sum.wrapping_add(hash_of(&element).wrapping_mul(factor));
             factor = factor.wrapping_mul(BASE);
         }
         sum
@@ -263,7 +244,8 @@ mod tests {
         }
         let before = check(&|list| list.set(40, b"new"));
         let swapped = check(&|list| {
-            let last = list.pop(End::Right).unwrap();
+            let last = list.view().elements().get(99).unwrap().to_vec();
+            list.pop(End::Right);
             list.push(End::Left, &last);
         });
         assert_ne!(before, swapped, "the order counts");
@@ -282,8 +264,8 @@ mod tests {
             } else {
                 End::Left
             };
-            check(&|list| assert!(list.pop(end).is_some()));
+            check(&|list| list.pop(end));
         }
-        assert_eq!(check(&|list| assert_eq!(list.pop(End::Left), None)), 0);
+        assert_eq!(check(&|list| list.pop(End::Left)), 0);
     }
 }

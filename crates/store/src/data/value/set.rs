@@ -1,71 +1,84 @@
 //! A set of byte strings.
 
-use super::packed::{Form, Rows};
-use super::{Name, hash_of};
-use crate::data::tree::{SortKey, Tree};
+use super::form::{Flags, Form, FormRef, Rows, is_tiny};
+use super::{Bytes, LENGTH, by_name, hash_of};
+use crate::data::element::{Element, Writer};
+use crate::data::tree::{Raw, Row, Tags};
 
 /// A set, sorted by its members' hashes. Its digest is the sum of those.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Set(pub(super) Form<Tree<Name>>);
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Set(pub(super) Form<Member>);
 
-impl Set {
-    pub(crate) fn members(&self) -> Rows<'_, Name> {
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) struct SetRef<'a>(pub(super) FormRef<'a, Member>);
+
+#[derive(Clone, Debug)]
+pub(crate) struct Member;
+
+impl Row for Member {
+    type View<'a> = Element<'a>;
+    type Spill = Bytes;
+    const TAGS: Tags = Tags::Ordered;
+
+    #[inline]
+    fn read(raw: Raw<'_, Bytes>) -> Element<'_> {
+        Element::read(raw.bytes, raw.spill)
+    }
+
+    fn write(member: Element<'_>, out: &mut Writer) -> Option<Bytes> {
+        out.cell(member)
+    }
+
+    fn bytes(raw: Raw<'_, Bytes>) -> u64 {
+        (LENGTH + Element::length(raw.bytes, raw.spill)) as u64
+    }
+
+    fn number(raw: Raw<'_, Bytes>) -> u64 {
+        hash_of(&Member::read(raw))
+    }
+
+    #[inline]
+    fn name(raw: Raw<'_, Bytes>) -> Element<'_> {
+        Member::read(raw)
+    }
+}
+
+impl<'a> SetRef<'a> {
+    pub(crate) fn members(self) -> Rows<'a, Member> {
         self.0.rows()
     }
 
-    pub(crate) fn len(&self) -> usize {
-        self.members().len()
+    pub(crate) fn contains(self, member: &[u8]) -> bool {
+        self.0.lookup(by_name(member)).is_some()
     }
+}
 
-    pub(crate) fn digest(&self) -> u64 {
-        self.0.digest()
-    }
-
-    pub(crate) fn contains(&self, member: &[u8]) -> bool {
-        match self.members() {
-            Rows::Tree(tree) => tree.lookup(SortKey::new(hash_of(member), member)).is_some(),
-            rows => rows.iter().any(|known| known == member),
-        }
-    }
-
+impl Set {
     /// Adds a member; false if it is there already.
     pub(crate) fn add(&mut self, member: &[u8]) -> bool {
-        let hash = hash_of(member);
-        if let Form::Packed(packed) = &mut self.0 {
-            if packed.cells().any(|known| known == member) {
-                return false;
-            }
-            let at =
-                packed.partition_point::<Name>(|known| (hash_of(known), known) < (hash, member));
-            if packed.splice(at..at, &[member]) {
-                self.0.replace_term(0, hash);
-                return true;
-            }
-        }
-        let tree = self.0.tree();
-        let Err(place) = tree.find(SortKey::new(hash, member)) else {
+        self.0.make_room(member.len());
+        let key = by_name(member);
+        let Err(place) = self.0.view().find(key) else {
             return false;
         };
-        let bytes = member.into();
-        tree.insert(&place, Name { hash, bytes });
-        self.0.replace_term(0, hash);
+        self.0.insert(&place, Element::compact(member));
+        self.0.replace_term(0, key.number);
+        let (count, bytes) = (self.len(), self.view().members().bytes() as usize);
+        if !is_tiny(count, bytes - count * LENGTH, member.len()) {
+            self.0.set_flags(Flags::OUTGROWN, true);
+        }
         true
     }
 
     /// Removes a member; false if it isn't there.
     pub(crate) fn remove(&mut self, member: &[u8]) -> bool {
-        let hash = hash_of(member);
-        let removed = if let Form::Packed(packed) = &mut self.0 {
-            let at = packed.cells().position(|known| known == member);
-            at.map(|at| packed.remove(at..at + 1)).is_some()
-        } else {
-            let tree = self.0.tree();
-            let place = tree.find(SortKey::new(hash, member));
-            place.map(|place| tree.remove(&place)).is_ok()
+        let key = by_name(member);
+        let Some(place) = self.0.view().locate(key) else {
+            return false;
         };
-        if removed {
-            self.0.replace_term(hash, 0);
-        }
-        removed
+        self.0.remove(&place);
+        self.0.replace_term(key.number, 0);
+        self.0.shrink();
+        true
     }
 }

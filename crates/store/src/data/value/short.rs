@@ -8,8 +8,8 @@ use electrode_vr::Payload;
 use triomphe::{Arc, HeaderSlice};
 use twox_hash::XxHash3_64;
 
+use crate::data::defrag::{Pass, Relocate};
 use crate::data::footprint::allocation;
-use crate::data::tree::{Key, SortKey};
 
 /// The longest string that is stored in place.
 const MOST: usize = 22;
@@ -115,51 +115,31 @@ impl ShortBytes {
     }
 }
 
-/// A clone of a string that is mostly not stored in place. It is a third smaller than [`ShortBytes`].
-#[derive(Clone, Debug)]
-pub(crate) enum SharedBytes {
-    Elsewhere(Arc<[u8]>),
-    Other(Box<ShortBytes>),
-}
-
-const _: () = assert!(size_of::<SharedBytes>() == 16, "every long key has one");
-
-impl From<&ShortBytes> for SharedBytes {
-    fn from(from: &ShortBytes) -> SharedBytes {
-        match &from.0 {
-            Form::Elsewhere(bytes) => SharedBytes::Elsewhere(bytes.clone()),
-            _ => SharedBytes::Other(Box::new(from.clone())),
-        }
-    }
-}
-
-impl Deref for SharedBytes {
-    type Target = [u8];
-
-    #[inline]
-    fn deref(&self) -> &[u8] {
-        match self {
-            SharedBytes::Elsewhere(bytes) => bytes,
-            SharedBytes::Other(bytes) => bytes,
-        }
-    }
-}
-
-impl Key for ShortBytes {
-    #[inline]
-    fn sort_key(&self) -> SortKey<'_> {
-        SortKey::of(self)
-    }
-
-    #[inline]
-    fn is_in_place(&self) -> bool {
-        matches!(self.0, Form::Here { .. })
+impl Relocate for ShortBytes {
+    fn relocate(&mut self, pass: &mut Pass) {
+        let size = match &self.0 {
+            Form::Here { .. } => return,
+            Form::Elsewhere(bytes) => (size_of::<usize>() + bytes.len(), Arc::count(bytes)),
+            Form::Long(long) => (size_of::<usize>() + size_of_val(&**long), Arc::count(long)),
+            Form::InOp(long) => (2 * size_of::<usize>() + long.op.len(), Arc::count(long)),
+        };
+        pass.offer(self.as_ptr(), size, || {
+            self.0 = match &self.0 {
+                Form::Elsewhere(bytes) => Form::Elsewhere(bytes[..].into()),
+                _ => Form::Long(Arc::from_header_and_slice(self.checksum(), self)),
+            };
+            self.as_ptr()
+        });
     }
 }
 
 impl Default for ShortBytes {
+    #[inline]
     fn default() -> ShortBytes {
-        ShortBytes::from(&[][..])
+        ShortBytes(Form::Here {
+            length: 0,
+            bytes: [0; MOST],
+        })
     }
 }
 

@@ -3,26 +3,29 @@
 use std::cmp::Ordering;
 use std::ops::Range;
 
-use super::packed::{Cells, Form, MOST_REORDERED, Packed, Row, Rows};
-use super::{LENGTH, Name, ShortBytes, hash_of, hash_pair};
-use crate::data::tree::{Item, Key, SortKey, Together, Tree};
+use super::form::{Flags, Form, FormRef, Rows, is_tiny};
+use super::{Bytes, LENGTH, by_name, hash_of, hash_pair};
+use crate::data::element::{Element, Writer, take_number};
+use crate::data::tree::{Purpose, Raw, Row, SortKey, Tags, Together, Tree};
 
-/// A sorted set. Its digest is a sum with a term for each member. The packed form has the members
-/// by rank.
+/// The members and the bytes at which a page becomes trees, which have each member twice.
+const PAGE: (usize, usize) = (128, 10_000);
+
+/// Most members of a [tiny](is_tiny) sorted set.
+const TINY: usize = 32;
+
+const SIGN: u64 = 1 << 63;
+
+/// A sorted set. Its digest is a sum with a term for each member. A page has the members by rank.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Sorted(pub(super) Form<Trees>);
+pub(crate) struct Sorted(pub(super) Form<Member, Tree<Ranked>>);
 
-#[derive(Clone, Debug)]
-pub(super) struct Trees {
-    /// By the members' hashes.
-    members: Tree<Member>,
-    /// By score; members with equal scores by their bytes.
-    ranks: Tree<Ranked>,
-}
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SortedRef<'a>(pub(super) FormRef<'a, Member, Tree<Ranked>>);
 
-impl PartialEq for Sorted {
-    fn eq(&self, other: &Sorted) -> bool {
-        self.digest() == other.digest() && self.ranks().iter().eq(other.ranks().iter())
+impl PartialEq for SortedRef<'_> {
+    fn eq(&self, other: &Self) -> bool {
+        self.0.digest() == other.0.digest() && self.ranks().iter().eq(other.ranks().iter())
     }
 }
 
@@ -37,6 +40,42 @@ impl Score {
 
     pub(crate) fn number(self) -> f64 {
         self.0
+    }
+
+    /// A number that has the order of the scores.
+    #[inline]
+    fn order(self) -> u64 {
+        let bits = self.0.to_bits();
+        if bits < SIGN { bits | SIGN } else { !bits }
+    }
+
+    #[inline]
+    fn of_order(order: u64) -> Score {
+        Score(f64::from_bits(if order < SIGN {
+            !order
+        } else {
+            order - SIGN
+        }))
+    }
+
+    /// Writes a whole number in the bytes that it needs, and any other in all eight.
+    fn write(self, out: &mut Writer) {
+        let whole = self.0 as i64;
+        if whole as f64 == self.0 && whole.unsigned_abs() < 1 << 54 {
+            out.number((whole << 1 ^ whole >> 63).cast_unsigned());
+        } else {
+            out.put(&[size_of::<f64>() as u8]);
+            out.put(&self.0.to_le_bytes());
+        }
+    }
+
+    #[inline(always)]
+    fn read(row: &[u8]) -> Score {
+        let (number, _) = take_number(row);
+        Score(match usize::from(row[0]) == size_of::<f64>() {
+            true => f64::from_bits(number),
+            false => (number >> 1 ^ (number & 1).wrapping_neg()).cast_signed() as f64,
+        })
     }
 }
 
@@ -58,92 +97,78 @@ impl Ord for Score {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Rank<'a> {
     pub(crate) score: Score,
-    pub(crate) member: &'a [u8],
+    pub(crate) member: Element<'a>,
 }
 
 /// A member in the order of the hashes.
 #[derive(Clone, Debug)]
-pub(crate) struct Member {
-    name: Name,
-    score: Score,
-}
-
-impl Item for Member {
-    type Key = Name;
-
-    fn key(&self) -> &Name {
-        &self.name
-    }
-
-    fn bytes(&self) -> u64 {
-        (LENGTH + size_of::<f64>() + self.name.bytes.len()) as u64
-    }
-}
+pub(crate) struct Member;
 
 impl Row for Member {
     type View<'a> = Rank<'a>;
-    const CELLS: usize = 2;
-    const UNPACKED: usize = LENGTH - 2;
+    type Spill = Bytes;
+    const TAGS: Tags = Tags::Ordered;
+    /// Both trees share a longer member, which then takes less than two copies.
+    const LONGEST: usize = 56;
 
-    fn view(&self) -> Rank<'_> {
-        let (score, member) = (self.score, &*self.name.bytes);
-        Rank { score, member }
-    }
-
-    fn own(Rank { score, member }: Rank<'_>) -> Member {
-        let name = Name::new(member);
-        Member { name, score }
-    }
-
-    fn unpack<'a>(cells: &mut Cells<'a>) -> Option<Rank<'a>> {
-        let score = Score(f64::from_le_bytes(*cells.next()?.first_chunk()?));
-        cells.next().map(|member| Rank { score, member })
-    }
-}
-
-/// A member in the order of the ranks.
-#[derive(Clone, Debug)]
-pub(crate) struct Ranked {
-    score: Score,
-    member: ShortBytes,
-}
-
-impl Key for Ranked {
     #[inline]
-    fn sort_key(&self) -> SortKey<'_> {
-        by_rank(self.score, &self.member)
+    fn read(raw: Raw<'_, Bytes>) -> Rank<'_> {
+        Rank {
+            score: Score::read(raw.bytes),
+            member: Member::name(raw),
+        }
+    }
+
+    fn write(rank: Rank<'_>, out: &mut Writer) -> Option<Bytes> {
+        rank.score.write(out);
+        out.cell(rank.member)
+    }
+
+    fn bytes(raw: Raw<'_, Bytes>) -> u64 {
+        (LENGTH + size_of::<f64>() + Element::length(take_number(raw.bytes).1, raw.spill)) as u64
+    }
+
+    fn number(raw: Raw<'_, Bytes>) -> u64 {
+        hash_of(&Member::name(raw))
+    }
+
+    #[inline(always)]
+    fn name(raw: Raw<'_, Bytes>) -> Element<'_> {
+        Element::read(take_number(raw.bytes).1, raw.spill)
     }
 }
 
-impl Item for Ranked {
-    type Key = Ranked;
-
-    fn key(&self) -> &Ranked {
-        self
-    }
-
-    /// A snapshot has the members only once.
-    fn bytes(&self) -> u64 {
-        0
-    }
-}
+/// The same row by score; members with equal scores by their bytes.
+#[derive(Clone, Debug)]
+pub(crate) struct Ranked;
 
 impl Row for Ranked {
     type View<'a> = Rank<'a>;
-    const CELLS: usize = 2;
+    type Spill = Bytes;
+    const LONGEST: usize = Member::LONGEST;
 
-    fn view(&self) -> Rank<'_> {
-        let (score, member) = (self.score, &*self.member);
-        Rank { score, member }
+    #[inline]
+    fn read(raw: Raw<'_, Bytes>) -> Rank<'_> {
+        Member::read(raw)
     }
 
-    fn own(Rank { score, member }: Rank<'_>) -> Ranked {
-        let member = member.into();
-        Ranked { score, member }
+    fn write(rank: Rank<'_>, out: &mut Writer) -> Option<Bytes> {
+        Member::write(rank, out)
     }
 
-    fn unpack<'a>(cells: &mut Cells<'a>) -> Option<Rank<'a>> {
-        Member::unpack(cells)
+    /// A snapshot has the members only once.
+    fn bytes(_: Raw<'_, Bytes>) -> u64 {
+        0
+    }
+
+    #[inline]
+    fn number(raw: Raw<'_, Bytes>) -> u64 {
+        Score::read(raw.bytes).order()
+    }
+
+    #[inline]
+    fn name(raw: Raw<'_, Bytes>) -> Element<'_> {
+        Member::name(raw)
     }
 }
 
@@ -152,229 +177,210 @@ fn term(hash: u64, score: Score) -> u64 {
     hash_pair(hash, &score.0.to_le_bytes())
 }
 
-/// A member's rank and score.
-fn find_packed(packed: &Packed, member: &[u8]) -> Option<(usize, Score)> {
-    let mut ranks = Rows::<Ranked>::Packed(packed).iter().enumerate();
-    ranks.find_map(|(at, rank)| (rank.member == member).then_some((at, rank.score)))
-}
-
-/// The members in the order of their hashes.
-fn reordered(packed: &Packed) -> Rows<'_, Member> {
-    let ranks = Rows::<Ranked>::Packed(packed).iter().zip(0..);
-    let keys = ranks.map(|(rank, at)| (hash_of(rank.member), rank.member, at));
-    let mut keys: Vec<(u64, &[u8], u8)> = keys.collect();
-    keys.sort_unstable();
-    let order = std::array::from_fn(|at| keys.get(at).map_or(0, |key| key.2));
-    Rows::Reordered(packed, order)
-}
-
-impl Sorted {
+impl<'a> SortedRef<'a> {
     /// The members by their hashes.
-    pub(crate) fn members(&self) -> Rows<'_, Member> {
-        match &self.0 {
-            Form::Packed(packed) => reordered(packed),
-            Form::Trees(trees) => Rows::Tree(&trees.0.members),
+    pub(crate) fn members(self) -> Rows<'a, Member> {
+        match self.0 {
+            FormRef::Small(small) => Rows::Reordered(small),
+            FormRef::Large(large) => Rows::Tree(&large.rows),
         }
     }
 
     /// The members by their scores.
-    pub(crate) fn ranks(&self) -> Rows<'_, Ranked> {
-        match &self.0 {
-            Form::Packed(packed) => Rows::Packed(packed),
-            Form::Trees(trees) => Rows::Tree(&trees.0.ranks),
+    pub(crate) fn ranks(self) -> Rows<'a, Ranked> {
+        match self.0 {
+            FormRef::Small(small) => Rows::Small(small),
+            FormRef::Large(large) => Rows::Tree(&large.extra),
         }
     }
 
-    pub(crate) fn len(&self) -> usize {
-        self.ranks().len()
+    pub(crate) fn score(self, member: &[u8]) -> Option<Score> {
+        self.0.lookup(by_name(member)).map(|rank| rank.score)
     }
 
-    /// How many bytes the members have in a snapshot.
-    pub(super) fn bytes(&self) -> u64 {
-        match &self.0 {
-            Form::Packed(packed) => Rows::<Member>::Packed(packed).bytes(),
-            Form::Trees(trees) => trees.0.members.bytes(),
-        }
-    }
-
-    pub(crate) fn digest(&self) -> u64 {
-        self.0.digest()
-    }
-
-    pub(crate) fn score(&self, member: &[u8]) -> Option<Score> {
-        match &self.0 {
-            Form::Packed(packed) => find_packed(packed, member).map(|(_, score)| score),
-            Form::Trees(trees) => {
-                let found = trees
-                    .0
-                    .members
-                    .lookup(SortKey::new(hash_of(member), member));
-                found.map(|member| member.score)
-            }
-        }
-    }
-
-    /// As [`Value::prefetch_elements`](super::Value::prefetch_elements). A write takes a member from its rank.
-    pub(super) fn prefetch_members<'a>(&self, names: impl Iterator<Item = &'a [u8]>, writes: bool) {
-        if let Form::Trees(trees) = &self.0
-            && let Some(members) = super::prefetch_names(self.members(), names, writes)
-            && writes
+    /// As [`ValueRef::prefetch_elements`](super::ValueRef::prefetch_elements). A write takes a member from its rank.
+    pub(super) fn prefetch_members<'n>(
+        self,
+        names: impl Iterator<Item = &'n [u8]>,
+        purpose: Purpose,
+    ) {
+        if let Rows::Tree(tree) = self.ranks()
+            && let Some(members) = super::prefetch_names(self.members(), names, purpose)
+            && purpose != Purpose::Read
         {
-            let ranks = members
+            let ranks: Together<_> = members.into_iter().flatten().map(Member::read).collect();
+            let keys: Together<_> = ranks
                 .iter()
-                .flatten()
-                .map(|it| by_rank(it.score, &it.name.bytes));
-            trees
-                .0
-                .ranks
-                .prefetch_removals(&ranks.collect::<Together<_>>());
+                .map(|rank| by_rank(rank.score, &rank.member))
+                .collect();
+            tree.prefetch_leaves(&keys);
         }
     }
 
     /// How many members come before this one.
-    pub(crate) fn rank(&self, member: &[u8]) -> Option<usize> {
-        match &self.0 {
-            Form::Packed(packed) => find_packed(packed, member).map(|(at, _)| at),
-            Form::Trees(trees) => {
-                let ranks = &trees.0.ranks;
-                let place = ranks.find(by_rank(self.score(member)?, member));
-                Some(ranks.position(&place.expect("every member has a rank")))
-            }
-        }
+    pub(crate) fn rank(self, member: &[u8]) -> Option<usize> {
+        Some(match self.ranks() {
+            Rows::Tree(ranks) => ranks.count_below(by_rank(self.score(member)?, member)),
+            _ => self.0.locate(by_name(member))?.row(),
+        })
     }
 
-    /// The ranks of the members for which `before` is false and `within` true. Both have to be true
-    /// for a number of members from the first on.
+    /// The ranks of the members for whose scores `before` is false and `within` true. Both have to be true
+    /// up to some score.
     pub(crate) fn span(
-        &self,
-        before: impl Fn(&Rank<'_>) -> bool,
-        within: impl Fn(&Rank<'_>) -> bool,
+        self,
+        before: impl Fn(Score) -> bool,
+        within: impl Fn(Score) -> bool,
     ) -> Range<usize> {
-        let count = |holds: &dyn Fn(&Rank<'_>) -> bool| match self.ranks() {
-            Rows::Tree(ranks) => {
-                let (Ok(place) | Err(place)) = ranks.find_by(|rank| match holds(&rank.view()) {
-                    true => Ordering::Less,
-                    false => Ordering::Greater,
-                });
-                ranks.position(&place)
-            }
-            // The search of a tree with one leaf, so that all forms agree on any condition.
-            rows => {
-                let (mut ranks, mut holding) = (rows.iter(), [false; MOST_REORDERED]);
-                holding.fill_with(|| ranks.next().is_some_and(|rank| holds(&rank)));
-                holding[..rows.len()].partition_point(|holds| *holds)
-            }
+        let count = |holds: &dyn Fn(Score) -> bool| {
+            self.ranks()
+                .count_while(|order| holds(Score::of_order(order)))
         };
         let start = count(&before);
         start..count(&within).max(start)
     }
 
+    /// The number of members from the first on for which something holds, as levels 0 and 1 search it. If the scores differ,
+    /// the members aren't in order, so the comparisons are a part of the result.
+    pub(crate) fn count_at_level_1(self, holds: &dyn Fn(&[u8]) -> bool) -> usize {
+        const RUN: usize = 6;
+        let ranks = self.ranks();
+        if ranks.len() > TINY {
+            return ranks.partition_point(|rank| holds(&rank.member));
+        }
+        let holding: Vec<_> = ranks.iter().map(|rank| holds(&rank.member)).collect();
+        if ranks.is_tiny() {
+            return holding.partition_point(|holds| *holds);
+        }
+        let start = RUN * holding.chunks_exact(RUN).filter(|run| run[RUN - 1]).count();
+        start
+            + holding[start..]
+                .iter()
+                .take(RUN - 1)
+                .filter(|holds| **holds)
+                .count()
+    }
+}
+
+impl Sorted {
     /// Sets a member's score; returns its old one, if it was there.
     pub(crate) fn set(&mut self, member: &[u8], score: Score) -> Option<Score> {
-        let hash = hash_of(member);
-        let old = self.store(hash, Rank { score, member });
+        let key = by_name(member);
+        if self.0.is_full(PAGE, member.len()) && self.0.view().locate(key).is_none() {
+            self.0.sort();
+            let large = self.0.large();
+            large
+                .rows
+                .iter()
+                .for_each(|rank| insert_rank(&mut large.extra, rank));
+        }
+        let new = Rank {
+            score,
+            member: Element::compact(member),
+        };
+        let old = match self.0 {
+            Form::Small(_) => self.set_in_page(key, new),
+            Form::Large(_) => self.set_in_trees(key, new),
+        };
         if old != Some(score) {
-            let old = old.map_or(0, |old| term(hash, old));
-            self.0.replace_term(old, term(hash, score));
+            let old = old.map_or(0, |old| term(key.number, old));
+            self.0.replace_term(old, term(key.number, score));
+        }
+        let (count, bytes) = (self.len(), self.view().members().bytes() as usize);
+        if old.is_none()
+            && (count > TINY || !is_tiny(2 * count, bytes - count * LENGTH, member.len()))
+        {
+            self.0.set_flags(Flags::OUTGROWN, true);
         }
         old
     }
 
-    fn store(&mut self, hash: u64, new: Rank<'_>) -> Option<Score> {
-        let Rank { score, member } = new;
-        if let Form::Packed(packed) = &mut self.0 {
-            let old = find_packed(packed, member);
-            if let Some((at, _)) = old {
-                packed.remove(2 * at..2 * at + 2);
-            }
-            // What was removed has room again.
-            let at = 2 * packed.partition_point::<Ranked>(|known| known < new);
-            let has_room = Rows::<Ranked>::Packed(packed).len() < MOST_REORDERED;
-            if has_room && packed.splice(at..at, &[&score.0.to_le_bytes(), member]) {
-                return old.map(|(_, score)| score);
-            }
+    fn set_in_page(&mut self, key: SortKey<'_>, new: Rank<'_>) -> Option<Score> {
+        let place = self.0.view().locate(key);
+        let old = place.map(|place| self.0.view().item(&place).score);
+        if old != Some(new.score) {
+            place.inspect(|place| self.0.remove(place));
+            let at = self
+                .view()
+                .ranks()
+                .count_below(by_rank(new.score, key.bytes));
+            self.0.insert(&self.0.view().place(at, key.number), new);
         }
-        let Trees { members, ranks } = self.trees();
-        let (old, bytes) = match members.find(SortKey::new(hash, member)) {
-            Ok(place) => {
-                let (old, bytes) = members.update(&place, |member| {
-                    let old = std::mem::replace(&mut member.score, score);
-                    (old, member.name.bytes.clone())
-                });
-                if old == score {
-                    return Some(old);
-                }
-                remove_rank(ranks, old, member);
-                (Some(old), bytes)
+        old
+    }
+
+    fn set_in_trees(&mut self, key: SortKey<'_>, new: Rank<'_>) -> Option<Score> {
+        let large = self.0.large();
+        let (members, ranks) = (&mut large.rows, &mut large.extra);
+        let place = members.find(key);
+        let known = place.ok().map(|place| members.item(&place));
+        let old = known.map(|known| known.score);
+        if old != Some(new.score) {
+            let spilled = known.unwrap_or(new).member.spilled(Member::LONGEST);
+            let new = Rank {
+                member: new.member.sharing(&spilled),
+                ..new
+            };
+            match &place {
+                Ok(place) => members.replace(place, new),
+                Err(place) => members.insert(place, new),
             }
-            Err(place) => {
-                let bytes = ShortBytes::from(member);
-                let name = Name {
-                    hash,
-                    bytes: bytes.clone(),
-                };
-                members.insert(&place, Member { name, score });
-                (None, bytes)
-            }
-        };
-        let place = ranks.find(by_rank(score, member));
-        let place = place.expect_err("a member has one rank");
-        let member = bytes;
-        ranks.insert(&place, Ranked { score, member });
+            old.inspect(|old| remove_rank(ranks, *old, key.bytes));
+            insert_rank(ranks, new);
+        }
         old
     }
 
     /// Removes a member; returns its score, if it was there.
     pub(crate) fn remove(&mut self, member: &[u8]) -> Option<Score> {
-        let hash = hash_of(member);
-        let score = if let Form::Packed(packed) = &mut self.0 {
-            let (at, score) = find_packed(packed, member)?;
-            packed.remove(2 * at..2 * at + 2);
-            score
-        } else {
-            let Trees { members, ranks } = self.trees();
-            let place = members.find(SortKey::new(hash, member)).ok()?;
-            let score = members.remove(&place).score;
-            remove_rank(ranks, score, member);
-            score
-        };
-        self.0.replace_term(term(hash, score), 0);
+        let key = by_name(member);
+        let place = self.0.view().locate(key)?;
+        let score = self.0.view().item(&place).score;
+        self.0.remove(&place);
+        if let Form::Large(_) = self.0 {
+            remove_rank(&mut self.0.large().extra, score, member);
+        }
+        self.follow_removal(term(key.number, score));
         Some(score)
     }
 
     /// Removes the members with these ranks.
     pub(crate) fn remove_ranks(&mut self, ranks: Range<usize>) {
-        if let Form::Packed(_) = self.0 {
-            for _ in ranks.clone() {
-                let member = self
-                    .ranks()
-                    .get(ranks.start)
-                    .map(|rank| ShortBytes::from(rank.member));
-                self.remove(&member.expect("it is a member's rank"));
+        let mut terms = 0_u64;
+        if let Form::Small(_) = self.0 {
+            for Rank { score, member } in
+                self.view().ranks().iter_from(ranks.start).take(ranks.len())
+            {
+                terms = terms.wrapping_add(term(hash_of(&member), score));
             }
-            return;
+            self.0.drain(ranks);
+        } else {
+            let large = self.0.large();
+            for Rank { score, member } in large.extra.iter_from(ranks.start).take(ranks.len()) {
+                let key = by_name(&member);
+                large
+                    .rows
+                    .remove(&large.rows.find(key).expect("every rank has a member"));
+                terms = terms.wrapping_add(term(key.number, score));
+            }
+            large.extra.drain(ranks);
         }
-        let (trees, mut terms) = (self.trees(), 0_u64);
-        trees.ranks.drain(ranks, |Ranked { score, member }| {
-            let hash = hash_of(&member);
-            let place = trees.members.find(SortKey::new(hash, &member));
-            trees
-                .members
-                .remove(&place.expect("every rank has a member"));
-            terms = terms.wrapping_add(term(hash, score));
-        });
-        self.0.replace_term(terms, 0);
+        self.follow_removal(terms);
     }
 
-    fn trees(&mut self) -> &mut Trees {
-        self.0.trees(|packed| Trees {
-            members: reordered(packed).iter().map(Member::own).collect(),
-            ranks: Rows::<Ranked>::Packed(packed)
-                .iter()
-                .map(Ranked::own)
-                .collect(),
-        })
+    fn follow_removal(&mut self, terms: u64) {
+        self.0.replace_term(terms, 0);
+        if self.0.has_shrunk()
+            && let Some(page) = self.0.as_page(|| self.view().ranks().iter())
+        {
+            self.0 = page;
+        }
     }
+}
+
+fn insert_rank(ranks: &mut Tree<Ranked>, rank: Rank<'_>) {
+    let place = ranks.find(by_rank(rank.score, &rank.member));
+    ranks.insert(&place.expect_err("a member has one rank"), rank);
 }
 
 fn remove_rank(ranks: &mut Tree<Ranked>, score: Score, member: &[u8]) {
@@ -382,9 +388,7 @@ fn remove_rank(ranks: &mut Tree<Ranked>, score: Score, member: &[u8]) {
     ranks.remove(&place.expect("every member has a rank"));
 }
 
-/// The number has the order of the scores.
+#[inline]
 fn by_rank(score: Score, member: &[u8]) -> SortKey<'_> {
-    const SIGN: u64 = 1 << 63;
-    let bits = score.0.to_bits();
-    SortKey::new(if bits < SIGN { bits | SIGN } else { !bits }, member)
+    SortKey::new(score.order(), member)
 }

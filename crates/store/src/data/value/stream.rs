@@ -1,5 +1,7 @@
 //! A stream: entries in the order of their IDs, and groups of consumers that share the entries.
 
+mod parts;
+
 use std::fmt;
 use std::ops::Range;
 
@@ -7,9 +9,13 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use triomphe::Arc;
 
-use super::{Bytes, LENGTH, ShortBytes, hash_of, hash_pair};
-use crate::data::tree::{Item, SortKey, Tree, TreePath};
+use crate::data::defrag::{Pass, Relocate};
+use crate::data::element::Element;
+use crate::data::tree::{SortKey, Tree, TreePath};
 use crate::pipeline::{put, take};
+
+pub(crate) use parts::Part;
+use parts::{PartRow, Stored, Templates, digest_of, stored_key};
 
 /// An entry's ID: a time in milliseconds, and a number among the entries of that time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -47,6 +53,16 @@ impl Id {
         }
     }
 
+    /// What it displays.
+    pub(crate) fn text(self) -> Vec<u8> {
+        [
+            &Element::of_number(self.ms),
+            &b"-"[..],
+            &Element::of_number(self.seq),
+        ]
+        .concat()
+    }
+
     /// These bytes have the order of the IDs.
     fn bytes(self) -> [u8; 16] {
         ((u128::from(self.ms) << 64) | u128::from(self.seq)).to_be_bytes()
@@ -64,50 +80,45 @@ impl Id {
 }
 
 /// A stream. All its parts are in one tree, sorted by keys that begin with the kind of part.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Stream {
-    parts: Arc<Tree<Part>>,
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Stream(Arc<Content>);
+
+#[derive(Clone, Debug, Default)]
+struct Content {
+    parts: Tree<PartRow>,
+    summary: Summary,
+}
+
+/// What follows from the parts.
+#[derive(Clone, Debug, Default)]
+struct Summary {
+    templates: Templates,
+    /// The number of entries.
+    entries: usize,
     /// The sum of the parts' digests.
     digest: u64,
 }
 
-/// A part of a stream. Its key is one of [`keys`].
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Part {
-    pub(crate) key: ShortBytes,
-    pub(crate) value: Bytes,
-}
-
-impl Item for Part {
-    type Key = ShortBytes;
-
-    fn key(&self) -> &ShortBytes {
-        &self.key
-    }
-
-    fn bytes(&self) -> u64 {
-        (2 * LENGTH + self.key.len() + self.value.len()) as u64
+impl Summary {
+    fn remove(&mut self, stored: Stored<'_>) {
+        let part = self.templates.part(stored);
+        self.digest = self
+            .digest
+            .wrapping_sub(digest_of(&part.key(), &part.value()));
+        self.entries -= usize::from(stored.is_entry());
+        self.templates.release(stored);
     }
 }
 
-impl Part {
-    fn digest(&self) -> u64 {
-        hash_pair(hash_of(&self.key), &self.value)
+impl PartialEq for Stream {
+    fn eq(&self, other: &Stream) -> bool {
+        self.digest() == other.digest() && self.parts_from(0).eq(other.parts_from(0))
     }
+}
 
-    /// Whether a part can have this key.
-    pub(crate) fn may_have(key: &[u8]) -> bool {
-        match key {
-            [keys::ENTRY, id @ ..] => id.len() == 16,
-            [keys::GROUP | keys::CONSUMER, ..] => true,
-            [keys::PENDING | keys::OWNED, rest @ ..] => rest.len() >= 16,
-            key => *key == keys::HEAD,
-        }
-    }
-
-    /// The ID of an entry, or of one that waits for its acknowledgement.
-    pub(crate) fn id(&self) -> Id {
-        Id::at_end_of(&self.key)
+impl Relocate for Stream {
+    fn relocate(&mut self, pass: &mut Pass) {
+        pass.within(&mut self.0, |pass, content| content.parts.relocate(pass));
     }
 }
 
@@ -129,8 +140,10 @@ mod keys {
     /// The same by consumer, without a value.
     pub(super) const OWNED: u8 = 5;
 
-    pub(super) fn entry(id: Id) -> Vec<u8> {
-        [&[ENTRY][..], &id.bytes()].concat()
+    pub(super) fn entry(id: Id) -> [u8; 17] {
+        let mut key = [ENTRY; _];
+        key[1..].copy_from_slice(&id.bytes());
+        key
     }
 
     pub(super) fn group(name: &[u8]) -> Vec<u8> {
@@ -209,8 +222,8 @@ impl Consumer {
         self.asked.unwrap_or(self.seen)
     }
 
-    fn decode(part: &Part) -> Option<Consumer> {
-        let (consumer, rest) = postcard::take_from_bytes(&part.value).ok()?;
+    fn decode(part: Part<'_>) -> Option<Consumer> {
+        let (consumer, rest) = postcard::take_from_bytes(part.stored.value).ok()?;
         let asked = postcard::from_bytes(rest).ok();
         Some(Consumer { asked, ..consumer })
     }
@@ -241,58 +254,83 @@ impl Pending {
     }
 
     /// The time in its part, without a copy of the consumer's name.
-    pub(crate) fn time_in(part: &Part) -> Option<u64> {
-        take::<(&[u8], u64)>(&part.value).map(|((_, time), _)| time)
+    pub(crate) fn time_in(part: Part<'_>) -> Option<u64> {
+        take::<(&[u8], u64)>(part.stored.value).map(|((_, time), _)| time)
     }
 }
 
 impl Stream {
-    pub(crate) fn parts(&self) -> &Tree<Part> {
-        &self.parts
+    pub(crate) fn parts(&self) -> &Tree<PartRow> {
+        &self.0.parts
+    }
+
+    /// The part in one of those rows.
+    pub(crate) fn part_in<'a>(&'a self, row: Stored<'a>) -> Part<'a> {
+        self.0.summary.templates.part(row)
+    }
+
+    /// The parts from a position on.
+    pub(crate) fn parts_from(&self, position: usize) -> impl Iterator<Item = Part<'_>> {
+        self.parts()
+            .iter_from(position)
+            .map(|row| self.part_in(row))
     }
 
     pub(crate) fn digest(&self) -> u64 {
-        self.digest
+        self.0.summary.digest
     }
 
     fn find(&self, key: &[u8]) -> Result<TreePath, TreePath> {
-        self.parts.find(SortKey::of(key))
+        self.parts().find(SortKey::of(stored_key(key, &mut [0; _])))
+    }
+
+    fn lookup(&self, key: &[u8]) -> Option<Part<'_>> {
+        let row = self
+            .parts()
+            .lookup(SortKey::of(stored_key(key, &mut [0; _])))?;
+        Some(self.part_in(row))
     }
 
     /// Sets a part; whether it is new.
     pub(crate) fn set(&mut self, key: &[u8], value: &[u8]) -> bool {
-        match self.find(key) {
-            Ok(place) => {
-                let (old, new) = Arc::make_mut(&mut self.parts).update(&place, |part| {
-                    let old = part.digest();
-                    part.value = value.into();
-                    (old, part.digest())
-                });
-                self.digest = self.digest.wrapping_sub(old).wrapping_add(new);
-                false
-            }
-            Err(place) => {
-                let (key, value) = (key.into(), value.into());
-                let part = Part { key, value };
-                self.digest = self.digest.wrapping_add(part.digest());
-                Arc::make_mut(&mut self.parts).insert(&place, part);
-                true
-            }
+        let (Content { parts, summary }, mut room) = (Arc::make_mut(&mut self.0), [0; _]);
+        let mut row = Stored {
+            key: stored_key(key, &mut room),
+            value,
+            template: None,
+        };
+        let place = parts.find(SortKey::of(row.key));
+        if let Ok(place) = &place {
+            summary.remove(parts.item(place));
         }
+        summary.digest = summary.digest.wrapping_add(digest_of(key, value));
+        summary.entries += usize::from(row.is_entry());
+        let taken = row
+            .is_entry()
+            .then(|| summary.templates.take(value))
+            .flatten();
+        if let Some((template, values)) = &taken {
+            (row.template, row.value) = (Some(*template), values);
+        }
+        match &place {
+            Ok(place) => parts.replace(place, row),
+            Err(place) => parts.insert(place, row),
+        }
+        place.is_err()
     }
 
     pub(crate) fn remove(&mut self, key: &[u8]) -> bool {
-        let Ok(place) = self.find(key) else {
+        let Some(place) = self.find(key).ok().filter(|_| Part::may_have(key)) else {
             return false;
         };
-        let part = Arc::make_mut(&mut self.parts).remove(&place);
-        self.digest = self.digest.wrapping_sub(part.digest());
+        let Content { parts, summary } = Arc::make_mut(&mut self.0);
+        summary.remove(parts.item(&place));
+        parts.remove(&place);
         true
     }
 
     fn get<T: DeserializeOwned>(&self, key: &[u8]) -> Option<T> {
-        let place = self.find(key).ok()?;
-        read(self.parts.item(&place)?)
+        read(self.lookup(key)?)
     }
 
     fn put<T: Serialize>(&mut self, key: &[u8], value: &T) {
@@ -302,7 +340,7 @@ impl Stream {
     /// The position of the first part whose key isn't lower.
     fn position(&self, key: &[u8]) -> usize {
         let (Ok(place) | Err(place)) = self.find(key);
-        self.parts.position(&place)
+        self.parts().position(&place)
     }
 
     /// The positions of the parts whose keys begin so.
@@ -318,8 +356,12 @@ impl Stream {
 
     /// Removes the parts at these positions.
     fn remove_all(&mut self, positions: Range<usize>) {
-        let forget = |part: Part| self.digest = self.digest.wrapping_sub(part.digest());
-        Arc::make_mut(&mut self.parts).drain(positions, forget);
+        let Content { parts, summary } = Arc::make_mut(&mut self.0);
+        parts
+            .iter_from(positions.start)
+            .take(positions.len())
+            .for_each(|row| summary.remove(row));
+        parts.drain(positions);
     }
 
     pub(crate) fn head(&self) -> Head {
@@ -333,7 +375,7 @@ impl Stream {
 
     /// Number of entries.
     pub(crate) fn len(&self) -> usize {
-        self.beginning(&[keys::ENTRY]).len()
+        self.0.summary.entries
     }
 
     /// The positions of the entries from one ID to another, both included.
@@ -347,15 +389,13 @@ impl Stream {
     }
 
     /// The part at a position.
-    pub(crate) fn part(&self, position: usize) -> &Part {
-        self.parts.get(position).expect("it is a part's position")
+    pub(crate) fn part(&self, position: usize) -> Part<'_> {
+        self.part_in(self.parts().get(position).expect("it is a part's position"))
     }
 
     /// The entry with this ID.
-    pub(crate) fn entry(&self, id: Id) -> Option<&Part> {
-        let key = keys::entry(id);
-        let place = self.find(&key).ok()?;
-        self.parts.item(&place)
+    pub(crate) fn entry(&self, id: Id) -> Option<Part<'_>> {
+        self.lookup(&keys::entry(id))
     }
 
     /// Adds an entry at the end. Its fields are an answer that is ready.
@@ -384,8 +424,10 @@ impl Stream {
 
     /// Removes the first entries.
     pub(crate) fn trim(&mut self, count: usize) {
-        let start = self.beginning(&[keys::ENTRY]).start;
-        self.remove_all(start..start + count);
+        if count > 0 {
+            let start = self.position(&[keys::ENTRY]);
+            self.remove_all(start..start + count);
+        }
     }
 
     pub(crate) fn group(&self, name: &[u8]) -> Option<Group> {
@@ -437,7 +479,7 @@ impl Stream {
     /// The names of the groups.
     pub(crate) fn groups(&self) -> impl ExactSizeIterator<Item = &[u8]> {
         let groups = self.beginning(&[keys::GROUP]);
-        groups.map(|position| &self.part(position).key[1..])
+        groups.map(|position| &self.part(position).stored.key[1..])
     }
 
     /// How many parts belong to a group.
@@ -463,8 +505,7 @@ impl Stream {
     }
 
     pub(crate) fn consumer(&self, group: &[u8], name: &[u8]) -> Option<Consumer> {
-        let place = self.find(&Stream::consumer_key(group, name)).ok()?;
-        Consumer::decode(self.parts.item(&place)?)
+        Consumer::decode(self.lookup(&Stream::consumer_key(group, name))?)
     }
 
     pub(crate) fn set_consumer(&mut self, group: &[u8], name: &[u8], consumer: Consumer) {
@@ -484,7 +525,7 @@ impl Stream {
         self.beginning(&front).map(move |position| {
             let part = self.part(position);
             let consumer = Consumer::decode(part).unwrap_or_default();
-            (part.key[front.len()..].to_vec(), consumer)
+            (part.stored.key[front.len()..].to_vec(), consumer)
         })
     }
 
@@ -542,6 +583,6 @@ impl Stream {
 }
 
 /// What a part was made of.
-pub(crate) fn read<T: DeserializeOwned>(part: &Part) -> Option<T> {
-    take(&part.value).map(|(value, _)| value)
+pub(crate) fn read<T: DeserializeOwned>(part: Part<'_>) -> Option<T> {
+    take(part.stored.value).map(|(value, _)| value)
 }

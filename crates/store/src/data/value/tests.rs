@@ -1,4 +1,4 @@
-//! Values against the standard library's collections, below and above the size that is packed.
+//! Values against the standard library's collections, below and above the size of a page.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -6,6 +6,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 
 use super::*;
+use crate::data::element::Element;
 
 /// Mostly short, and sometimes too long for a cell.
 fn text(number: u16) -> Vec<u8> {
@@ -20,7 +21,12 @@ fn sum(terms: impl Iterator<Item = u64>) -> u64 {
 /// What a snapshot of it restores.
 fn restored(hash: &Hash) -> Hash {
     let mut restored = Hash::default();
-    assert!(hash.fields().iter().all(|it| restored.set(it.0, it.1)));
+    assert!(
+        hash.view()
+            .fields()
+            .iter()
+            .all(|it| restored.set(&it.0, &it.1))
+    );
     restored
 }
 
@@ -44,9 +50,9 @@ proptest! {
                 other.set(&name, &text(number));
                 inserted.extend(hash.set(&name, &text(number)).then_some(name));
             }
-            prop_assert_eq!(&hash, &other);
+            prop_assert_eq!(hash.view(), other.view());
             was_large |= hash.len() > 64 || (kind > 0 && text(number).len() > 255);
-            prop_assert!(was_large || hash.fields().iter().map(|it| it.0).eq(&inserted));
+            prop_assert!(was_large || hash.view().fields().iter().map(|it| it.0.to_vec()).eq(inserted.clone()));
         }
     }
 
@@ -76,34 +82,53 @@ proptest! {
                 queue.insert(at.min(queue.len()), name);
             }
         }
-        let names = || map.keys().map(|key| &key.1[..]);
+        let (hash, set, sorted, list) = (hash.view(), set.view(), sorted.view(), list.view());
+        let names = || map.keys().map(|key| Element::Text(&key.1));
         let values: Vec<Vec<u8>> = map.values().copied().map(text).collect();
-        let fields = || names().zip(values.iter().map(|value| &value[..]));
+        let fields = || names().zip(values.iter().map(|value| Element::Text(value)));
         let ranks = names().zip(map.values()).map(|(member, it)| Rank { score: score(*it), member });
         let mut ranks: Vec<Rank<'_>> = ranks.collect();
-        prop_assert!(set.members().iter().eq(names()) && names().all(|name| set.contains(name)));
+        prop_assert!(set.members().iter().eq(names()) && names().all(|name| set.contains(&name)));
         prop_assert!(hash.fields().iter().eq(fields()));
-        prop_assert!(fields().all(|(name, value)| hash.value(name) == Some(value)));
+        prop_assert!(fields().all(|(name, value)| hash.value(&name) == Some(value)));
         prop_assert!(sorted.members().iter().eq(ranks.iter().copied()));
+        prop_assert!((0..=ranks.len()).all(|at| sorted.members().get(at) == ranks.get(at).copied()));
         ranks.sort();
         prop_assert!(sorted.ranks().iter().eq(ranks.iter().copied()));
-        prop_assert!((0..).zip(&ranks).all(|(at, rank)| sorted.rank(rank.member) == Some(at)));
+        prop_assert!((0..).zip(&ranks).all(|(at, rank)| sorted.rank(&rank.member) == Some(at)));
         let below = |limit| ranks.partition_point(|rank| rank.score < score(limit));
-        let span = sorted.span(|rank| rank.score < score(2), |rank| rank.score < score(5));
+        let span = sorted.span(|known| known < score(2), |known| known < score(5));
         prop_assert_eq!(span, below(2)..below(5));
-        prop_assert!(list.elements().iter().eq(&queue));
+        prop_assert!(list.elements().iter().eq(queue.iter().map(|it| Element::Text(it))));
 
-        prop_assert_eq!(set.digest(), sum(names().map(hash_of)));
-        prop_assert_eq!(hash.digest(), sum(fields().map(|it| hash_pair(hash_of(it.0), it.1))));
-        let term = |it: &Rank<'_>| hash_pair(hash_of(it.member), &it.score.number().to_le_bytes());
-        prop_assert_eq!(sorted.digest(), sum(ranks.iter().map(term)));
-        prop_assert_eq!(&list, &list.part(0..list.len()));
+        prop_assert_eq!(set.0.digest(), sum(names().map(|name| hash_of(&name))));
+        prop_assert_eq!(hash.0.digest(), sum(fields().map(|it| hash_pair(hash_of(&it.0), &it.1))));
+        let term = |it: &Rank<'_>| hash_pair(hash_of(&it.member), &it.score.number().to_le_bytes());
+        prop_assert_eq!(sorted.0.digest(), sum(ranks.iter().map(term)));
+        prop_assert!(list == list.part(0..list.len()).view());
 
         let bytes = sum(names().map(|name| 4 + name.len() as u64));
         prop_assert_eq!(set.members().bytes(), bytes);
-        prop_assert_eq!(sorted.bytes(), bytes + 8 * map.len() as u64);
+        prop_assert_eq!(sorted.members().bytes(), bytes + 8 * map.len() as u64);
         let value_bytes = sum(values.iter().map(|value| 4 + value.len() as u64));
         prop_assert_eq!(hash.fields().bytes(), bytes + value_bytes);
-        prop_assert_eq!(list.elements().bytes(), list.bytes_between(0..queue.len()) as u64);
+        prop_assert_eq!(list.elements().bytes(), sum(queue.iter().map(|it| 4 + it.len() as u64)));
     }
+}
+
+/// Ops of level 1 have such conditions. The counts are those of the search in 0.3.0.
+#[test]
+fn a_condition_that_is_out_of_order_gives_the_count_that_it_always_gave() {
+    let mut sorted = Sorted::default();
+    (0..40_u8).for_each(|number| _ = sorted.set(&[number], Score::new(0.0).unwrap()));
+    sorted.remove_ranks(20..40);
+    let count = |lower: &[u8]| {
+        sorted
+            .view()
+            .count_at_level_1(&|member| lower.contains(&member[0]))
+    };
+    assert_eq!(
+        [&[3][..], &[10], &[17, 8], &[5, 11, 17, 19]].map(count),
+        [1, 0, 7, 19]
+    );
 }

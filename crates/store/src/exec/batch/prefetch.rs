@@ -5,9 +5,9 @@ use crate::Kv;
 use crate::batch::commands::take_words;
 use crate::batch::{Unit, Words};
 use crate::commands::find;
-use crate::data::keyspace::{INTERNAL, Keyspace, Purpose};
-use crate::data::tree::{SortKey, TOGETHER, Together};
-use crate::data::value::Value;
+use crate::data::keyspace::{EntryRow, INTERNAL, Keyspace};
+use crate::data::tree::{Purpose, Row as _, SortKey, TOGETHER, Together};
+use crate::data::value::ValueRef;
 
 /// Most keys that are loaded for a unit. Further ones would displace the first.
 const MOST_KEYS: usize = 1024;
@@ -62,12 +62,15 @@ impl Batch<'_, '_> {
             database.prefetch_deadlines(expiring.filter_map(|it| *it.0));
         }
         let mut elements = &self.elements[..];
-        for run in entries.chunk_by(|a, b| a.zip(*b).is_some_and(|(a, b)| std::ptr::eq(a, b))) {
+        for run in entries.chunk_by(|a, b| {
+            a.zip(*b)
+                .is_some_and(|(a, b)| std::ptr::eq(a.bytes, b.bytes))
+        }) {
             let own = elements.split_off(..run.len()).unwrap_or_default();
-            if let [Some(entry), _, ..] = run {
-                let at = usize::from(matches!(entry.value, Value::Sorted(_)));
-                let writes = self.purpose != Purpose::Read;
-                (entry.value).prefetch_elements(own.iter().map(|it| it[at]), writes);
+            if let [Some(row), _, ..] = run {
+                let value = EntryRow::read(*row).value;
+                let at = usize::from(matches!(value, ValueRef::Sorted(_)));
+                value.prefetch_elements(own.iter().map(|it| it[at]), self.purpose);
             }
         }
         self.keys.clear();

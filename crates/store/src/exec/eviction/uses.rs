@@ -40,8 +40,8 @@ impl PartialEq for Uses {
 
 impl Uses {
     /// When a key was last used, and whether that was a read, which comes after a write of the same time.
-    pub(super) fn last(&self, db: u8, entry: &Entry) -> (u64, bool) {
-        let read = self.reads.get(&hash_pair(db.into(), &entry.key));
+    pub(super) fn last(&self, db: u8, entry: &Entry<'_>) -> (u64, bool) {
+        let read = self.reads.get(&hash_pair(db.into(), entry.key));
         (entry.version, false).max(read.map_or((0, false), |time| (*time, true)))
     }
 
@@ -74,7 +74,7 @@ impl Kv {
         }
         let (now, keys) = (self.changes(), self.len());
         let is_fresh = |time| now.saturating_sub(time) <= (keys / FRESH) as u64;
-        if is_fresh(entry.version) || is_fresh(self.uses.last(db, entry).0) {
+        if is_fresh(entry.version) || is_fresh(self.uses.last(db, &entry).0) {
             return None;
         }
         let hash = hash_pair(db.into(), key);

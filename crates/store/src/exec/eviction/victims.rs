@@ -10,9 +10,8 @@ use super::{LOCKS, Policy, Quota, is_lock};
 use crate::Kv;
 use crate::batch::commands::put_words;
 use crate::batch::{Header, Kind, Marks};
-use crate::data::footprint::footprint;
+
 use crate::data::keyspace::{Entry, INTERNAL};
-use crate::data::tree::Item;
 
 /// At most one in so many sampled keys is evicted.
 const SAMPLES_PER_VICTIM: usize = 8;
@@ -42,9 +41,18 @@ impl Kv {
         let (quota, excess) = (self.quota?, self.evictable_excess()?);
         let margin = quota.margin();
         let mut missing = excess + margin;
-        let (used, weight): (u64, fn(&Entry) -> u64) = match self.used_bytes() {
-            used if used.checked_sub(quota.bytes) == Some(excess) => (used, Entry::bytes),
-            _ => (self.space.footprint(), footprint),
+        let by_bytes = self.used_bytes().checked_sub(quota.bytes) == Some(excess);
+        let used = if by_bytes {
+            self.used_bytes()
+        } else {
+            self.space.footprint()
+        };
+        let weight = |entry: Entry<'_>| {
+            if by_bytes {
+                entry.bytes()
+            } else {
+                self.space.estimate().of(&entry)
+            }
         };
         let average = (used / self.len() as u64).max(1);
         let victims = usize::try_from(missing.div_ceil(average)).unwrap_or(usize::MAX);
@@ -54,12 +62,12 @@ impl Kv {
         let sample = self.sample(quota.policy, count, &mut random);
 
         // The lowest rank goes first. Reads only raise a rank, so they are looked up late.
-        let rank = |(at, (db, entry)): (usize, &(u8, &Entry))| {
+        let rank = |(at, (db, entry)): (usize, &(u8, Entry<'_>))| {
             let rank = match quota.policy {
                 Policy::AllKeysLru | Policy::VolatileLru => entry.version,
                 Policy::AllKeysLfu | Policy::VolatileLfu => {
                     // Of keys with the same counter, the one that was written first goes first.
-                    let counter = self.uses.frequencies.of(&self.space, *db, &entry.key);
+                    let counter = self.uses.frequencies.of(&self.space, *db, entry.key);
                     u64::from(counter) << 56 | entry.version.min(u64::MAX >> 8)
                 }
                 Policy::VolatileTtl => self.space.clocks().left(entry.expires),
@@ -77,17 +85,22 @@ impl Kv {
             let Reverse((_, is_final, at)) = ranks.pop()?;
             let (db, entry) = sample[at];
             if is_final {
-                put_words(&[&[db], &entry.key, &entry.version.to_le_bytes()], &mut op);
+                put_words(&[&[db], entry.key, &entry.version.to_le_bytes()], &mut op);
                 (left, missing) = (left - 1, missing.saturating_sub(weight(entry)));
             } else {
-                ranks.push(Reverse((self.uses.last(db, entry), true, at)));
+                ranks.push(Reverse((self.uses.last(db, &entry), true, at)));
             }
         }
         (!sample.is_empty()).then_some(op)
     }
 
     /// About so many different keys that the policy may evict, evenly from all databases.
-    fn sample(&self, policy: Policy, count: usize, random: &mut SplitMix64) -> Vec<(u8, &Entry)> {
+    fn sample(
+        &self,
+        policy: Policy,
+        count: usize,
+        random: &mut SplitMix64,
+    ) -> Vec<(u8, Entry<'_>)> {
         let mut ranges: Vec<(u8, Range<usize>)> = Vec::new();
         for (db, database) in self.space.databases().filter(|(db, _)| *db != INTERNAL) {
             let keys = database.entries().len();
@@ -116,7 +129,7 @@ impl Kv {
                 false => database.stored(database.expiring_key(position)?)?,
             };
             // A key of a slot that is arriving has never been used, so it would be every op's victim, and stay.
-            let stays = is_lock(db, &entry.key) || self.space.is_hidden(db, &entry.key);
+            let stays = is_lock(db, entry.key) || self.space.is_hidden(db, entry.key);
             (!stays).then_some((db, entry))
         };
         (0..count).filter_map(draw).collect()

@@ -1,0 +1,484 @@
+//! A leaf: a page of rows, and what those have spilled.
+
+use std::cmp::Ordering;
+use std::hint::select_unpredictable;
+use std::ops::Range;
+
+use super::index::{SortKey, tag_of};
+use super::page::{Block, Page, size_class};
+use super::{Raw, Row, Tags, prefetch, prefetch_all};
+use crate::data::defrag::{Pass, Relocate};
+use crate::data::element::Writer;
+
+/// Most rows that are tried for their tag. Keys that are chosen to have the same are searched by order.
+const TRIED: usize = 4;
+
+/// A spill counts as so many bytes of its leaf, since a copy of the leaf has to visit it.
+const SPILL_BYTES: usize = 48;
+
+/// Gives numbers tags in their order: their distance from a base, shifted right. The lowest byte is the shift.
+#[derive(Clone, Copy, Debug)]
+struct Scale(u64);
+
+impl Default for Scale {
+    fn default() -> Scale {
+        Scale::between(0, u64::MAX)
+    }
+}
+
+impl Scale {
+    #[inline]
+    fn between(low: u64, high: u64) -> Scale {
+        let bits = u64::BITS - (high - low).leading_zeros();
+        Scale(low & !0xff | u64::from(bits.saturating_sub(u8::BITS)))
+    }
+
+    #[inline]
+    fn tag(self, number: u64) -> u8 {
+        u8::try_from(number.saturating_sub(self.0) >> (self.0 & 0xff)).unwrap_or(u8::MAX)
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+struct Head<S> {
+    /// In the order of their rows.
+    spills: Vec<S>,
+    /// A bit for each row that has one. As a number it would need padding.
+    spilled: [u8; 16],
+    scale: Scale,
+}
+
+#[inline]
+fn below(at: usize) -> u128 {
+    !u128::MAX.unbounded_shl(at as u32)
+}
+
+impl<S> Head<S> {
+    #[inline]
+    fn bits(&self) -> u128 {
+        u128::from_le_bytes(self.spilled)
+    }
+
+    #[inline]
+    fn spills_before(&self, at: usize) -> usize {
+        (self.bits() & below(at)).count_ones() as usize
+    }
+
+    #[inline(always)]
+    fn spill_of(&self, at: usize) -> Option<usize> {
+        (self.spilled[at / 8] >> (at % 8) & 1 == 1).then(|| self.spills_before(at))
+    }
+
+    #[inline]
+    fn insert(&mut self, at: usize, spill: Option<S>) {
+        if spill.is_none() && self.spills.is_empty() {
+            return;
+        }
+        let (bits, own) = (self.bits(), u128::from(spill.is_some()) << at);
+        self.spilled = (bits & below(at) | own | (bits & !below(at)) << 1).to_le_bytes();
+        if let Some(spill) = spill {
+            let before = self.spills_before(at);
+            insert_at(&mut self.spills, before, spill);
+        }
+    }
+
+    fn remove(&mut self, rows: Range<usize>, take: impl FnMut(S)) {
+        if self.spills.is_empty() {
+            return;
+        }
+        let spills = self.spills_before(rows.start)..self.spills_before(rows.end);
+        let later = (self.bits() & !below(rows.end)).unbounded_shr(rows.len() as u32);
+        self.spilled = (self.bits() & below(rows.start) | later).to_le_bytes();
+        self.spills.drain(spills).for_each(take);
+        if self.spills.is_empty()
+            || self.spills.capacity() > capacity_for::<S>(self.spills.len() + 2)
+        {
+            fit(&mut self.spills);
+        }
+    }
+}
+
+/// How many items fit into the size class of so many.
+fn capacity_for<I>(items: usize) -> usize {
+    size_class(items * size_of::<I>()) / size_of::<I>()
+}
+
+pub(super) fn insert_at<I>(items: &mut Vec<I>, at: usize, item: I) {
+    if items.len() == items.capacity() {
+        items.reserve_exact(capacity_for::<I>(items.len() + 1) - items.len());
+    }
+    items.insert(at, item);
+}
+
+/// Moves the items to the smallest class. An allocator that is asked to shrink a block may keep it.
+pub(super) fn fit<I>(items: &mut Vec<I>) {
+    let mut smaller = Vec::with_capacity(capacity_for::<I>(items.len()));
+    smaller.append(items);
+    *items = smaller;
+}
+
+/// The end of the positions, from the first on, for which something holds.
+#[inline]
+pub(crate) fn bisect(positions: Range<usize>, holds: impl Fn(usize) -> bool) -> usize {
+    let Range {
+        start: mut low,
+        end: mut high,
+    } = positions;
+    while low < high {
+        let middle = low.midpoint(high);
+        (low, high) = select_unpredictable(holds(middle), (middle + 1, high), (low, middle));
+    }
+    low
+}
+
+/// The rows of a leaf or of a small collection, for reading.
+#[derive(Clone, Debug)]
+pub(crate) struct Run<'a, T: Row> {
+    pub(crate) page: Page<'a>,
+    head: Option<&'a Head<T::Spill>>,
+}
+
+impl<T: Row> Copy for Run<'_, T> {}
+
+impl<'a, T: Row> Run<'a, T> {
+    /// Rows without spills.
+    #[inline(always)]
+    pub(crate) fn of(page: Page<'a>) -> Self {
+        Run { page, head: None }
+    }
+
+    #[inline(always)]
+    pub(crate) fn len(&self) -> usize {
+        self.page.len()
+    }
+
+    #[inline(always)]
+    pub(crate) fn raw(&self, at: usize) -> Raw<'a, T::Spill> {
+        let spill = match self.head {
+            Some(head) if !head.spills.is_empty() => head.spill_of(at).map(|at| &head.spills[at]),
+            _ => None,
+        };
+        Raw {
+            bytes: self.page.row(at),
+            spill,
+        }
+    }
+
+    #[inline]
+    pub(crate) fn get(&self, at: usize) -> Option<T::View<'a>> {
+        (at < self.len()).then(|| T::read(self.raw(at)))
+    }
+
+    /// What these rows have in a snapshot.
+    pub(crate) fn bytes(&self, rows: Range<usize>) -> u64 {
+        rows.map(|at| T::bytes(self.raw(at))).sum()
+    }
+
+    /// The tag of a key with this [`SortKey::hash_for`].
+    #[inline(always)]
+    pub(crate) fn tag(&self, hash: u64) -> u8 {
+        match T::TAGS {
+            Tags::None => 0,
+            Tags::Hashed => tag_of(hash),
+            Tags::Ordered => self
+                .head
+                .map_or(Scale::default(), |head| head.scale)
+                .tag(hash),
+        }
+    }
+
+    #[inline(always)]
+    fn order(&self, at: usize, key: SortKey<'_>) -> Ordering {
+        let raw = self.raw(at);
+        (T::number(raw).cmp(&key.number)).then_with(|| (*T::name(raw)).cmp(key.bytes))
+    }
+
+    /// Finds a key by order, or the position where it would be.
+    pub(crate) fn search(&self, rows: Range<usize>, key: SortKey<'_>) -> Result<usize, usize> {
+        let Range {
+            start: mut low,
+            end: mut high,
+        } = rows;
+        while low < high {
+            let middle = low.midpoint(high);
+            match self.order(middle, key) {
+                Ordering::Equal => return Ok(middle),
+                order => {
+                    (low, high) =
+                        select_unpredictable(order.is_lt(), (middle + 1, high), (low, middle))
+                }
+            }
+        }
+        Err(low)
+    }
+
+    /// Finds a name among rows in any order. The error says whether it has given up after so many with its tag.
+    #[inline(always)]
+    pub(crate) fn scan(&self, name: &[u8], tag: u8, most: usize) -> Result<usize, bool> {
+        let mut from = 0;
+        for _ in 0..most {
+            let at = self.page.next_with(tag, from).ok_or(false)?;
+            let raw = self.raw(at);
+            raw.spill.into_iter().for_each(prefetch);
+            if *T::name(raw) == *name {
+                return Ok(at);
+            }
+            from = at + 1;
+        }
+        Err(true)
+    }
+
+    /// The position of a key in sorted rows.
+    #[inline(always)]
+    pub(crate) fn position(&self, key: SortKey<'_>, tag: u8) -> Option<usize> {
+        match (T::TAGS != Tags::None).then(|| self.scan(key.bytes, tag, TRIED)) {
+            Some(Ok(at)) => Some(at),
+            Some(Err(false)) => None,
+            _ => self.search(self.candidates(tag), key).ok(),
+        }
+    }
+
+    /// The same, or the position where it would be.
+    #[inline]
+    pub(crate) fn find(&self, key: SortKey<'_>, tag: u8) -> Result<usize, usize> {
+        match (T::TAGS != Tags::None).then(|| self.scan(key.bytes, tag, TRIED)) {
+            Some(Ok(at)) => Ok(at),
+            _ => self.search(self.candidates(tag), key),
+        }
+    }
+
+    /// The rows among which a key with this tag has its place.
+    #[inline]
+    fn candidates(&self, tag: u8) -> Range<usize> {
+        if T::TAGS != Tags::Ordered {
+            return 0..self.len();
+        }
+        let tags = self.page.tags();
+        let start = tags.partition_point(|known| *known < tag);
+        start
+            ..start
+                + tags[start..]
+                    .iter()
+                    .take_while(|known| **known == tag)
+                    .count()
+    }
+}
+
+/// By how much a change has raised the number of rows and their bytes in a snapshot.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Growth {
+    pub(super) rows: isize,
+    pub(super) bytes: i64,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Leaf<T: Row>(Block<Head<T::Spill>, 0>);
+
+impl<T: Row> Default for Leaf<T> {
+    fn default() -> Leaf<T> {
+        const {
+            assert!(
+                T::MOST_ROWS < u128::BITS as usize,
+                "a leaf has one more before it is split"
+            )
+        };
+        Leaf(Block::new(Head::default(), &[], T::TAGS != Tags::None, &[]))
+    }
+}
+
+impl<T: Row> Leaf<T> {
+    #[inline(always)]
+    pub(super) fn run(&self) -> Run<'_, T> {
+        Run {
+            page: self.0.page(),
+            head: Some(self.0.head()),
+        }
+    }
+
+    #[inline]
+    pub(super) fn len(&self) -> usize {
+        self.0.page().len()
+    }
+
+    pub(super) fn address(&self) -> *const u8 {
+        self.0.bytes().as_ptr()
+    }
+
+    pub(super) fn is_unique(&self) -> bool {
+        self.0.is_unique()
+    }
+
+    /// Starts to load all but its rows into the processor's cache.
+    #[inline(always)]
+    pub(super) fn prefetch_head(&self) {
+        prefetch(self.0.head());
+        for offset in [8, 72] {
+            self.0.bytes().get(offset).into_iter().for_each(prefetch);
+        }
+    }
+
+    #[inline]
+    pub(super) fn prefetch_all(&self) {
+        prefetch_all(self.0.bytes());
+    }
+
+    #[inline]
+    fn size(&self) -> usize {
+        Block::<Head<T::Spill>, 0>::OVERHEAD
+            + self.0.page().used()
+            + SPILL_BYTES * self.0.head().spills.len()
+    }
+
+    #[inline]
+    pub(super) fn is_overfull(&self) -> bool {
+        self.len() > T::MOST_ROWS || self.size() > T::MOST_BYTES
+    }
+
+    pub(super) fn is_sparse(&self) -> bool {
+        self.len() < T::MOST_ROWS / 3 && self.size() < T::MOST_BYTES / 3
+    }
+
+    pub(super) fn can_join(&self, other: &Leaf<T>) -> bool {
+        self.len() + other.len() < T::MOST_ROWS && self.size() + other.size() < T::MOST_BYTES
+    }
+
+    pub(super) fn insert(
+        &mut self,
+        at: usize,
+        tag: Option<u8>,
+        bytes: &[u8],
+        spill: Option<T::Spill>,
+    ) -> Growth {
+        let raw = Raw {
+            bytes,
+            spill: spill.as_ref(),
+        };
+        let tag = match (tag, T::TAGS) {
+            (Some(tag), _) => tag,
+            (None, Tags::None) => 0,
+            (None, _) => self
+                .run()
+                .tag(SortKey::new(T::number(raw), &T::name(raw)).hash_for::<T>()),
+        };
+        let growth = Growth {
+            rows: 1,
+            bytes: T::bytes(raw).cast_signed(),
+        };
+        self.0.insert(at, (tag, bytes));
+        self.0.parts_mut().0.insert(at, spill);
+        growth
+    }
+
+    /// As [`Tree::update`](super::Tree::update).
+    #[inline]
+    pub(super) fn update(
+        &mut self,
+        at: usize,
+        change: impl FnOnce(&[u8], &mut Option<T::Spill>, &mut Writer) -> [u64; 2],
+    ) -> Growth {
+        let (head, page) = self.0.parts_mut();
+        let (known, bytes, mut out) = (
+            head.spill_of(at),
+            Page::new(page).row(at),
+            Writer::new(T::LONGEST),
+        );
+        let mut spill = known.map(|known| std::mem::take(&mut head.spills[known]));
+        let [before, after] = change(bytes, &mut spill, &mut out);
+        match (known, spill) {
+            (None, None) => {}
+            (Some(known), Some(spill)) => head.spills[known] = spill,
+            (_, spill) => {
+                head.remove(at..at + 1, drop);
+                head.insert(at, spill);
+            }
+        }
+        self.0.replace(at, &out);
+        Growth {
+            rows: 0,
+            bytes: after.wrapping_sub(before).cast_signed(),
+        }
+    }
+
+    pub(super) fn remove(&mut self, rows: Range<usize>, take: impl FnMut(T::Spill)) -> Growth {
+        let bytes = -self.run().bytes(rows.clone()).cast_signed();
+        self.0.remove(rows.clone());
+        self.0.parts_mut().0.remove(rows.clone(), take);
+        Growth {
+            rows: -rows.len().cast_signed(),
+            bytes,
+        }
+    }
+
+    /// The position that halves an overfull leaf.
+    pub(super) fn middle(&self) -> usize {
+        let (page, head) = (self.0.page(), self.0.head());
+        let before = |at| page.start(at) + at + SPILL_BYTES * head.spills_before(at);
+        bisect(1..page.len() - 1, |at| 2 * before(at) < before(page.len()))
+    }
+
+    pub(super) fn split_off(&mut self, at: usize) -> Leaf<T> {
+        let (mut head, page) = (self.0.take_head(), self.0.page());
+        let mut upper = Head {
+            spills: Vec::with_capacity(head.spills.len() - head.spills_before(at)),
+            spilled: (head.bits() >> at).to_le_bytes(),
+            scale: head.scale,
+        };
+        head.remove(at..page.len(), |spill| upper.spills.push(spill));
+        let rows: Vec<_> = page.tagged_rows(0..page.len()).collect();
+        let leaf = |head, rows| Leaf(Block::new(head, &[], T::TAGS != Tags::None, rows));
+        let mut right = leaf(upper, &rows[at..]);
+        *self = leaf(head, &rows[..at]);
+        if T::TAGS == Tags::Ordered {
+            // Keys that ascend will fill a range like that of the leaf before.
+            let range = self.number(at - 1) - self.number(0);
+            right.rescale(if right.len() == 1 { range } else { 0 });
+            let tags = self.0.page().tags();
+            if tags.chunk_by(u8::eq).count() < tags.len() * 2 / 3 {
+                self.rescale(0);
+            }
+        }
+        right
+    }
+
+    pub(super) fn join(&mut self, mut next: Leaf<T>) {
+        let (mut head, mut more) = (self.0.take_head(), next.0.take_head());
+        head.spilled = (head.bits() | more.bits() << self.len()).to_le_bytes();
+        head.spills.reserve_exact(more.spills.len());
+        head.spills.append(&mut more.spills);
+        let [own, others] =
+            [self.0.page(), next.0.page()].map(|page| page.tagged_rows(0..page.len()));
+        self.0 = Block::new(
+            head,
+            &[],
+            T::TAGS != Tags::None,
+            &own.chain(others).collect::<Vec<_>>(),
+        );
+        if T::TAGS == Tags::Ordered {
+            self.rescale(0);
+        }
+    }
+
+    fn number(&self, at: usize) -> u64 {
+        T::number(self.run().raw(at))
+    }
+
+    /// Spreads the tags over the numbers of its rows, and over so many more.
+    fn rescale(&mut self, more: u64) {
+        let numbers: Vec<_> = (0..self.len()).map(|at| self.number(at)).collect();
+        let scale = Scale::between(numbers[0], numbers[numbers.len() - 1].saturating_add(more));
+        self.0.parts_mut().0.scale = scale;
+        for (tag, number) in self.0.tags_mut().iter_mut().zip(numbers) {
+            *tag = scale.tag(number);
+        }
+    }
+}
+
+impl<T: Row> Relocate for Leaf<T> {
+    fn relocate(&mut self, pass: &mut Pass) {
+        if self.is_unique() && !self.0.head().spills.is_empty() {
+            let spills = &mut self.0.parts_mut().0.spills;
+            pass.items(spills, Relocate::relocate);
+        }
+        self.0.relocate(pass);
+    }
+}
