@@ -38,10 +38,6 @@ use std::process::ExitCode;
 
 use argh::FromArgs;
 
-#[cfg(feature = "mimalloc")]
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
 /// Electrode: state-machine replication whose hot path runs in the kernel.
 #[derive(FromArgs, Debug)]
 struct Electrode {

@@ -1,11 +1,13 @@
-//! Returns freed memory to the system. mimalloc does so only inside its calls, and an idle replica makes few.
+//! The allocator, and the return of freed memory to the system. mimalloc does that only inside its calls, and an idle replica makes few.
 
+use std::alloc::{GlobalAlloc, Layout};
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
 use electrode::without_signals;
+use mimalloc::MiMalloc;
 
 const PERIOD: Duration = Duration::from_secs(1);
 
@@ -13,6 +15,40 @@ const PERIOD: Duration = Duration::from_secs(1);
 const PERIODS: u64 = 3;
 
 static IS_DUE: AtomicBool = AtomicBool::new(false);
+
+/// mimalloc, without its calls for aligned blocks where every block is aligned enough. Those add the alignment to the size, so
+/// a leaf of the store that fills its size class would get the next one.
+struct Allocator;
+
+#[global_allocator]
+static ALLOCATOR: Allocator = Allocator;
+
+// SAFETY: all blocks are mimalloc's, which aligns each to a word at least.
+#[allow(unsafe_code, reason = "an allocator can't be written without")]
+unsafe impl GlobalAlloc for Allocator {
+    // SAFETY: the caller's promises are those that mimalloc needs.
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        match layout.align() <= size_of::<usize>() {
+            true => unsafe { libmimalloc_sys::mi_malloc(layout.size()).cast() },
+            false => unsafe { MiMalloc.alloc(layout) },
+        }
+    }
+
+    // SAFETY: as above.
+    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        unsafe { MiMalloc.alloc_zeroed(layout) }
+    }
+
+    // SAFETY: as above.
+    unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
+        unsafe { MiMalloc.dealloc(block, layout) }
+    }
+
+    // SAFETY: as above.
+    unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+        unsafe { MiMalloc.realloc(block, layout, size) }
+    }
+}
 
 /// Frees this thread's empty pages. With `purges` all free pages go back to the system at once.
 fn collect(purges: bool) {
