@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use electrode_store::batch::{self, Header, Marks, ReadIndex, Unit};
-use electrode_store::{Kv, Spool, cluster, level, slot};
+use electrode_store::{Defragmentation, Kv, Spool, cluster, level, slot};
 use electrode_vr::rules::{Rule, kept};
 use electrode_vr::state_machine::Step;
 use electrode_vr::{
@@ -34,6 +34,7 @@ pub struct Machine(Rc<Shared>);
 #[derive(Debug)]
 struct Shared {
     store: RefCell<Kv>,
+    defragmentation: RefCell<Defragmentation>,
     workers: Workers,
     /// This replica's flags, which the group gets if this primary stores the first settings.
     flags: Cell<settings::OtherFlags>,
@@ -70,6 +71,7 @@ impl Machine {
     pub fn new(store: Kv, workers: Workers) -> Machine {
         Machine(Rc::new(Shared {
             store: RefCell::new(store),
+            defragmentation: RefCell::default(),
             workers,
             flags: Cell::default(),
             has_other_groups: Cell::default(),
@@ -142,6 +144,25 @@ impl Machine {
     /// The same for what isn't state: events, uses and counters.
     pub fn store_mut(&self) -> RefMut<'_, Kv> {
         self.0.store.borrow_mut()
+    }
+
+    /// As [`Kv::defragment`].
+    pub fn defragment(&self, bytes: usize) -> bool {
+        self.store_mut()
+            .defragment(&mut self.0.defragmentation.borrow_mut(), bytes)
+    }
+
+    /// The bytes that this has moved.
+    #[must_use]
+    pub fn defragmented_bytes(&self) -> u64 {
+        self.0.defragmentation.borrow().moved_bytes()
+    }
+
+    /// The bytes of the store's allocations, as this has last counted them. Until then it is the footprint.
+    #[must_use]
+    pub fn allocated_bytes(&self) -> u64 {
+        let counted = self.0.defragmentation.borrow().allocated_bytes();
+        counted.unwrap_or_else(|| self.store().footprint())
     }
 
     /// Whether the group's setting `read-leases` is `all`.

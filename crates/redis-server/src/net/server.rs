@@ -2,6 +2,7 @@
 //! epoll watches.
 
 mod addresses;
+mod defrag;
 mod groups;
 mod handshakes;
 mod sockets;
@@ -49,6 +50,7 @@ pub struct Server {
     tls: Option<Arc<Tls>>,
     front: Front,
     sockets: Sockets,
+    defragmenter: defrag::Defragmenter,
 }
 
 impl Server {
@@ -103,6 +105,7 @@ impl Server {
             sockets,
             tls,
             front: Front::new(settings, machine, entropy),
+            defragmenter: Default::default(),
         })
     }
 
@@ -171,10 +174,12 @@ impl AsFd for Server {
 impl electrode_driver::Front for Server {
     fn poll(&mut self, mut replica: Local<'_>) {
         self.front.poll(&mut replica, &mut self.sockets);
+        self.defragmenter
+            .poll(&self.front.service().machine, replica.clock);
     }
 
     fn deadline(&self) -> Option<Time> {
-        self.front.deadline()
+        Time::earliest(&[self.front.deadline(), self.defragmenter.deadline()])
     }
 
     fn follows_log(&self) -> bool {

@@ -143,6 +143,8 @@ impl Service {
             "used_memory_human": human(used),
             "used_memory_dataset": used,
             "used_memory_footprint": self.machine.store().footprint(),
+            "used_memory_allocated": self.machine.allocated_bytes(),
+            "active_defrag_moved_bytes": self.machine.defragmented_bytes(),
             "maxmemory_footprint": self.machine.store().most_footprint().unwrap_or(0),
             "number_of_cached_scripts": self.machine.store().internal_len(scripts::TEXTS),
             "maxmemory": self.quota(),
@@ -173,7 +175,7 @@ impl Service {
             }
         }
         // Redis divides by what it has allocated, and an empty one has about a mebibyte.
-        let allocated = self.machine.store().footprint() + (1 << 20);
+        let allocated = self.machine.allocated_bytes() + (1 << 20);
         let ratio = resident.map(|resident| format!("{:.2}", resident as f64 / allocated as f64));
         fields.extend(ratio.map(|ratio| ("mem_fragmentation_ratio".into(), ratio)));
         fields

@@ -34,6 +34,16 @@ impl Service {
                 store.most_footprint().unwrap_or(0),
             ),
             (
+                "store_allocated_bytes",
+                "Memory that is allocated for the keys and values, as it was last counted.",
+                self.machine.allocated_bytes(),
+            ),
+            (
+                "store_defragmented_bytes_total",
+                "Bytes that were moved out of the allocator's sparse pages.",
+                self.machine.defragmented_bytes(),
+            ),
+            (
                 "store_disk_full",
                 "1 if the store refuses writes because too many disks are nearly full.",
                 store.is_disk_full().into(),

@@ -1,0 +1,93 @@
+//! Decides when the store is defragmented, and for how long at a time.
+
+use electrode_redis_machine::Machine;
+use electrode_vr::Time;
+
+/// The time between two checks of the memory, in nanoseconds.
+const PERIOD: u64 = 100_000_000;
+
+/// A pass works for so long at a time, in steps of so many bytes.
+const SLICE: u64 = 400_000;
+const STEP_BYTES: usize = 64 << 10;
+
+/// The time between two slices, and the same while the process is near its memory limit.
+const PAUSE: u64 = 9 * SLICE;
+const URGENT_PAUSE: u64 = SLICE / 2;
+
+/// A change of memory matters from one part in so many, and so many bytes.
+const NOTABLE: (u64, u64) = (16, 2 << 20);
+
+/// The process's resident memory and the store's footprint.
+#[derive(Clone, Copy, Debug, Default)]
+struct Sizes {
+    resident: u64,
+    footprint: u64,
+}
+
+impl Sizes {
+    /// Whether pages may have become sparse since an earlier time. A steady load costs no passes.
+    fn differ_from(self, earlier: Sizes) -> bool {
+        let differ =
+            |one: u64, other: u64| one.abs_diff(other) > (other / NOTABLE.0).max(NOTABLE.1);
+        differ(self.resident, earlier.resident) || differ(self.footprint, earlier.footprint)
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Defragmenter {
+    next_check: Time,
+    /// While a pass is under way.
+    next_slice: Option<Time>,
+    is_urgent: bool,
+    /// At the start of the last pass. So one that has freed much is followed by another.
+    known: Sizes,
+}
+
+impl Defragmenter {
+    pub(super) fn poll(&mut self, machine: &Machine, clock: &mut dyn FnMut() -> Time) {
+        let now = clock();
+        if now >= self.next_check {
+            self.check(machine, now);
+        }
+        if self.next_slice.is_none_or(|next| now < next) {
+            return;
+        }
+        // A snapshot would keep the old allocations.
+        while !machine.store().has_clones() && clock() < now.plus(SLICE) {
+            if machine.defragment(STEP_BYTES) {
+                self.next_slice = None;
+                return;
+            }
+        }
+        let hurries = self.is_urgent && !machine.store().has_clones();
+        self.next_slice = Some(clock().plus(if hurries { URGENT_PAUSE } else { PAUSE }));
+    }
+
+    fn check(&mut self, machine: &Machine, now: Time) {
+        let store = machine.store();
+        let sizes = Sizes {
+            resident: resident_bytes().unwrap_or(0),
+            footprint: store.footprint(),
+        };
+        self.next_check = now.plus(PERIOD);
+        // The footprint may reach four fifths of the limit.
+        self.is_urgent = store
+            .most_footprint()
+            .is_some_and(|most| sizes.resident > most + most / 4);
+        if self.next_slice.is_none() && sizes.differ_from(self.known) {
+            (self.known, self.next_slice) = (sizes, Some(now));
+        }
+    }
+
+    /// Checks need none, since heartbeats wake a replica.
+    pub(super) fn deadline(&self) -> Option<Time> {
+        self.next_slice
+    }
+}
+
+/// The process's resident memory.
+fn resident_bytes() -> Option<u64> {
+    let statm = std::fs::read_to_string("/proc/self/statm").ok()?;
+    let pages: u64 = statm.split(' ').nth(1)?.parse().ok()?;
+    Some(pages * rustix::param::page_size() as u64)
+}
