@@ -74,6 +74,41 @@ fn a_replica_that_was_away_stays_within_the_memory_limit_and_memory_returns() {
 }
 
 #[test]
+fn memory_returns_although_each_page_keeps_a_value() {
+    if setup::skips(
+        &[Part::SmallLimit, Part::Shards],
+        "it measures one group's own data",
+    ) {
+        return;
+    }
+    const KEYS: u32 = 12_000;
+    let group = Group::start_with(&["--memory-limit-mib=256"]);
+    let (mut connection, value) = (connect(&group, 0), |key: u32| {
+        key.to_le_bytes().repeat(1500)
+    });
+    let keys: Vec<_> = (0..KEYS).collect();
+    for keys in keys.chunks(50) {
+        let pairs: Vec<_> = keys.iter().map(|key| (key, value(*key))).collect();
+        let () = connection.mset(&pairs).unwrap();
+    }
+    let (kept, deleted): (Vec<u32>, Vec<u32>) = keys.iter().partition(|key| *key % 10 == 0);
+    let () = connection.del(deleted).unwrap();
+    group.wait_equal();
+    // The values had 70 MiB.
+    let has_returned = |index| {
+        group.memory_mib(index, "RssAnon").unwrap() < 55
+            && group.metric(index, "store_allocated_bytes").unwrap() < 10 << 20
+    };
+    group.poll("the memory's return", || {
+        (0..3).all(has_returned).then_some(())
+    });
+    assert!(
+        kept.into_iter()
+            .all(|key| connection.get::<_, Vec<u8>>(key).unwrap() == value(key))
+    );
+}
+
+#[test]
 fn a_start_executes_a_log_that_is_longer_than_peers_would_take() {
     if setup::skips(&[Part::SmallLimit], "its data exceed the limit") {
         return;
