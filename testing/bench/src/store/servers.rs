@@ -472,9 +472,13 @@ impl Servers {
         let mut commands = commands.peekable();
         while commands.peek().is_some() || streams.iter().any(|(_, due)| *due > 0) {
             for (stream, due) in &mut streams {
-                for reply in stream.lines().take(*due) {
-                    let reply = reply?;
-                    ensure!(reply.starts_with([':', '+']), "the reply is {reply}");
+                let mut replies = stream.lines();
+                for _ in 0..*due {
+                    let reply = replies.next().transpose()?.unwrap_or_default();
+                    ensure!(reply.starts_with([':', '+', '$']), "the reply is {reply:?}");
+                    if reply.starts_with('$') && reply != "$-1" {
+                        replies.next().transpose()?;
+                    }
                 }
                 let lines: Vec<String> = commands.by_ref().take(pipeline).collect();
                 *due = lines.len();
