@@ -1,6 +1,7 @@
 //! By how much resident memory grows when empty servers get data of some shape.
 
 use anyhow::Result;
+use electrode_vr::SplitMix64;
 
 use super::servers::{Servers, Setup, peer_version};
 use crate::Options;
@@ -13,53 +14,83 @@ const PIPELINE: usize = 100;
 /// The time in which a replica drops its old log, and returns that memory.
 const SETTLES: std::time::Duration = std::time::Duration::from_secs(5);
 
-/// A name, a number of items, and the command that adds one.
-type Shape = (&'static str, usize, fn(usize) -> String);
+/// A name, a number of items, the command that adds one, and the one that removes it. [`command`] fills those in.
+type Shape = (&'static str, usize, &'static str, &'static str);
 
-const SHORT_KEY: fn(usize) -> String = |n| format!("SET key:{n:012} {n:016}");
-const SMALL_HASH: fn(usize) -> String = |n| format!("HSET user:{n} name n{n} age 42 city Berlin");
+const MILLION: usize = 1_000_000;
 
-const SHAPES: [Shape; 8] = [
-    ("keys, 16-byte key and value", 1_000_000, SHORT_KEY),
-    ("keys, 16-byte key and value", 10_000_000, SHORT_KEY),
-    ("fields of one hash", 100_000, |n| {
-        format!("HSET h field:{n:010} {n:016}")
-    }),
-    ("members of one sorted set", 100_000, |n| {
-        format!("ZADD z {n} member:{n:09}")
-    }),
-    ("hashes of 3 fields", 50_000, SMALL_HASH),
-    ("hashes of 3 fields", 1_000_000, SMALL_HASH),
-    ("hashes of 3 fields", 10_000_000, SMALL_HASH),
-    ("keys of 37 bytes, 16-byte value", 2_000_000, |n| {
-        format!("SET shop:session:{n:024} {n:016}")
-    }),
+#[rustfmt::skip]
+const SHAPES: [Shape; 21] = [
+    ("similar keys of 16 bytes, 16-byte value", MILLION, "SET key:00000# ?", "DEL key:00000#"),
+    ("similar keys of 16 bytes, 16-byte value", 4 * MILLION, "SET key:00000# ?", "DEL key:00000#"),
+    ("random keys of 16 bytes, 16-byte value", MILLION, "SET ? ?", "DEL ?"),
+    ("similar keys of 37 bytes, 16-byte value", 2 * MILLION, "SET shop:session:00000000000000000# ?", "DEL shop:session:00000000000000000#"),
+    ("random keys of 37 bytes, 16-byte value", 2 * MILLION, "SET ??:cart ?", "DEL ??:cart"),
+    ("random keys of 16 bytes, 100-byte value", MILLION, "SET ? text??????", "DEL ?"),
+    ("random keys of 16 bytes, 16-byte value, TTL", MILLION, "SET ? ? EX 86400", "DEL ?"),
+    ("hashes of 3 fields", MILLION, "HSET user:# name n# age 42 city Berlin", "DEL user:#"),
+    ("fields in hashes of 100, numbers", 3 * MILLION, "HSET h:% # #", "HDEL h:% #"),
+    ("fields in hashes of 100, text", MILLION, "HSET h:% f# ?", "HDEL h:% f#"),
+    ("members in sets of 300, numbers", 3 * MILLION, "SADD s:& #", "SREM s:& #"),
+    ("members in sets of 100, text", MILLION, "SADD s:% ?", "SREM s:% ?"),
+    ("members in sorted sets of 100, numbers", 3 * MILLION, "ZADD z:% 170# #", "ZREM z:% #"),
+    ("members in sorted sets of 100, text", MILLION, "ZADD z:% 170# ?", "ZREM z:% ?"),
+    ("elements of a list, numbers", 3 * MILLION, "RPUSH l #", "LPOP l"),
+    ("elements of a list, text", MILLION, "RPUSH l ?", "LPOP l"),
+    ("entries of a stream, numbers", MILLION, "XADD x * sensor # temperature 21 humidity 40 status ok", "XTRIM x MAXLEN 500000"),
+    ("entries of a stream, text", MILLION, "XADD x * user ? action login", "XTRIM x MAXLEN 500000"),
+    ("fields of one hash", MILLION, "HSET h ? ?", "HDEL h ?"),
+    ("members of one set", MILLION, "SADD s ?", "SREM s ?"),
+    ("members of one sorted set", MILLION, "ZADD z # ?", "ZREM z ?"),
 ];
 
-/// A row for each shape, on servers of its own.
+/// The command for an item. `#` becomes its number in 7 digits, and `?` 16 random characters. `%` and `&` name its collection
+/// of 100 or 300 items. Item `items + n` replaces item `n` there.
+fn command(pattern: &str, item: usize, items: usize) -> String {
+    let (mut line, mut random) = (String::new(), SplitMix64(item as u64));
+    for letter in pattern.chars() {
+        match letter {
+            '#' => line += &(MILLION + item).to_string(),
+            '?' => line += &format!("{:016x}", random.next()),
+            '%' => line += &(item % items / 100).to_string(),
+            '&' => line += &(item % items / 300).to_string(),
+            letter => line.push(letter),
+        }
+    }
+    line
+}
+
+/// Two rows for each shape, on servers of its own.
 pub(crate) fn measure(options: &Options) -> Result<Table> {
     let mut rows = Vec::new();
     let is_wanted = |row: &usize| options.row.is_empty() || options.row.contains(row);
-    for (name, items, command) in (1..=SHAPES.len())
+    for shape @ (name, items, ..) in (1..=SHAPES.len())
         .filter(is_wanted)
         .map(|row| SHAPES[row - 1])
     {
-        let ours = growth(Servers::ours(options, Setup::Ours)?, items, command)?;
-        let (primary, backup) = (ours[0], ours[1].max(ours[2]));
-        let peer = Servers::peer(Setup::Peer)?.map(|servers| growth(servers, items, command));
-        let peer = peer.transpose()?.map(|peer| peer[0]);
-        eprintln!("{items} {name}: {primary:.0} / {backup:.0} / {peer:.0?}");
-        let mut row = vec![Cell::count(items), Cell::text(name)];
-        row.extend([primary, backup].map(|bytes| Cell::whole(bytes.round())));
-        row.extend(match peer {
-            Some(peer) => [
-                Cell::whole(peer.round()),
-                Cell::Number(primary / peer, 2),
-                Cell::Number(backup / peer, 2),
-            ],
-            None => ["", "", ""].map(Cell::text),
-        });
-        rows.push(row);
+        let ours = growth(Servers::ours(options, Setup::Ours)?, shape)?;
+
+        let peer = Servers::peer(Setup::Peer)?.map(|servers| growth(servers, shape));
+        let peer = peer.transpose()?;
+        for (stage, name) in [name.to_owned(), format!("{name}; half replaced")]
+            .iter()
+            .enumerate()
+        {
+            let (primary, backup) = (ours[stage][0], ours[stage][1].max(ours[stage][2]));
+            let peer = peer.as_ref().map(|peer| peer[stage][0]);
+            eprintln!("{items} {name}: {primary:.0} / {backup:.0} / {peer:.0?}");
+            let mut row = vec![Cell::count(items), Cell::text(name)];
+            row.extend([primary, backup].map(|bytes| Cell::whole(bytes.round())));
+            row.extend(match peer {
+                Some(peer) => [
+                    Cell::whole(peer.round()),
+                    Cell::Number(primary / peer, 2),
+                    Cell::Number(backup / peer, 2),
+                ],
+                None => ["", "", ""].map(Cell::text),
+            });
+            rows.push(row);
+        }
     }
     Ok(Table {
         setting: format!(
@@ -82,16 +113,27 @@ pub(crate) fn measure(options: &Options) -> Result<Table> {
     })
 }
 
-/// The bytes per item at each server, the primary first.
-fn growth(servers: Servers, items: usize, command: fn(usize) -> String) -> Result<Vec<f64>> {
+/// The bytes per item at each server, the primary first: when all are written, and after half of them were deleted and replaced.
+fn growth(servers: Servers, (_, items, add, remove): Shape) -> Result<[Vec<f64>; 2]> {
     let servers = servers.filled(0)?;
     std::thread::sleep(SETTLES);
     let before = servers.resident_bytes()?;
-    // Every number once, in no order.
-    let commands = (0..items).map(|number| command(number * 618_041 % items));
-    servers.write_on(4, commands, PIPELINE)?;
-    std::thread::sleep(SETTLES);
-    let after = servers.resident_bytes()?.into_iter().zip(before);
-    let each = |(after, before): (u64, u64)| after.saturating_sub(before) as f64 / items as f64;
-    Ok(after.map(each).collect())
+    let write = |pattern, count: usize, first: usize| {
+        // Every number once, in no order.
+        let commands =
+            (0..count).map(|number| command(pattern, first + number * 618_041 % items, items));
+        servers.write_on(4, commands, PIPELINE)
+    };
+    let measure = || {
+        std::thread::sleep(SETTLES);
+        let after = servers.resident_bytes()?.into_iter().zip(&before);
+        let each =
+            |(after, before): (u64, &u64)| after.saturating_sub(*before) as f64 / items as f64;
+        anyhow::Ok(after.map(each).collect())
+    };
+    write(add, items, 0)?;
+    let filled = measure()?;
+    write(remove, items / 2, 0)?;
+    write(add, items / 2, items)?;
+    Ok([filled, measure()?])
 }
