@@ -25,7 +25,7 @@ const CLAIMED_WORDS: usize = 48;
 
 #[program(K::HOOK, otherwise = K::PASS, target = &super::target())]
 pub(super) fn dispatch<K: Ingress>(ctx: &mut Ctx<K>) -> u32 {
-    builder!(|ctx: &Ctx<K>| ctx.stack::<[u64; CLAIMED_WORDS]>().element(0).write(0));
+    reserve_stack(8 * CLAIMED_WORDS);
     K::linearize(ctx);
     let Some((parsed, header)) = message(ctx) else {
         refuse(Counters::dispatch_foreign, K::PASS)

@@ -3,7 +3,7 @@
 //! mode two acks do: one completes the quorum with the primary's own copy, which may not be durable
 //! yet, and one more makes that copy superfluous.
 
-use bpf_asm::builder::{BPF_RB_FORCE_WAKEUP, Field};
+use bpf_asm::builder::BPF_RB_FORCE_WAKEUP;
 use bpf_asm::lang::*;
 use electrode_vr::rules::{Rule, kept};
 use electrode_wire::header::HEADER_BYTES;
@@ -122,7 +122,7 @@ fn mark<K: Ingress>(slot: &mut u64, opened: u64, bit: u64) -> u32 {
             leave(Counters::prepare_ok_surplus, K::DROP);
         }
         if !build_time!(kept(Rule::SlotByExchange)) {
-            builder!(|slot: &mut u64, bit: u64| -> u64 { slot.fetch_or(Field::whole(), bit) });
+            atomic_fetch_or(slot, bit);
             leave(Counters::prepare_ok_counted, K::DROP);
         }
         if atomic_compare_exchange(slot, word, word | bit) == word {
