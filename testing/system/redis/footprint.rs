@@ -83,18 +83,22 @@ fn memory_returns_although_each_page_keeps_a_value() {
     }
     const KEYS: u32 = 12_000;
     let group = Group::start_with(&["--memory-limit-mib=256"]);
-    let (mut connection, value) = (connect(&group, 0), |key: u32| {
-        key.to_le_bytes().repeat(1500)
-    });
-    let keys: Vec<_> = (0..KEYS).collect();
+    let mut connection = connect(&group, 0);
+    // A long key that expires is in two trees.
+    let keys: Vec<_> = (0..KEYS).map(|key| key.to_le_bytes().repeat(750)).collect();
     for keys in keys.chunks(50) {
-        let pairs: Vec<_> = keys.iter().map(|key| (key, value(*key))).collect();
-        let () = connection.mset(&pairs).unwrap();
+        let mut pipeline = redis::pipe();
+        for key in keys {
+            pipeline.set_ex(key, key, 9999);
+        }
+        pipeline.exec(&mut connection).unwrap();
     }
-    let (kept, deleted): (Vec<u32>, Vec<u32>) = keys.iter().partition(|key| *key % 10 == 0);
-    let () = connection.del(deleted).unwrap();
+    for keys in keys.chunks(100) {
+        let deleted: Vec<_> = keys.chunks(10).flat_map(|ten| &ten[1..]).collect();
+        let () = connection.del(deleted).unwrap();
+    }
     group.wait_equal();
-    // The values had 70 MiB.
+    // Keys and values had 70 MiB.
     let has_returned = |index| {
         group.memory_mib(index, "RssAnon").unwrap() < 55
             && group.metric(index, "store_allocated_bytes").unwrap() < 10 << 20
@@ -103,8 +107,9 @@ fn memory_returns_although_each_page_keeps_a_value() {
         (0..3).all(has_returned).then_some(())
     });
     assert!(
-        kept.into_iter()
-            .all(|key| connection.get::<_, Vec<u8>>(key).unwrap() == value(key))
+        keys.iter()
+            .step_by(10)
+            .all(|key| connection.get::<_, Vec<u8>>(key).unwrap() == *key)
     );
 }
 

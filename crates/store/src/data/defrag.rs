@@ -4,13 +4,14 @@
 //! what is in a sparse page to a new allocation. An allocator fills one page before it turns to the next, so some
 //! sparse pages become full, and the others empty.
 //!
-//! No result depends on this. What is shared stays where it is, since moving it would free nothing.
+//! No result depends on this. A shared string moves with all of its references; other shared data stays where it is.
 
 use std::collections::BTreeMap;
 
 use triomphe::Arc;
 
 use super::tree::size_class;
+use super::value::Bytes;
 
 /// The largest allocation in each kind of mimalloc's pages, and that page's bytes. A larger one has its pages to itself.
 const PAGES: [(usize, usize); 3] = [
@@ -55,6 +56,10 @@ pub struct Pass {
     counted: u64,
     room: u64,
     is_moving: bool,
+    /// The copies of shared strings by their old address, until all references have followed.
+    forwarded: BTreeMap<usize, Bytes>,
+    /// How many more bytes may exist twice meanwhile. So many fit into the sparse pages.
+    forward_room: u64,
     allocated_bytes: Option<u64>,
     moved_bytes: u64,
 }
@@ -80,6 +85,7 @@ impl Pass {
             return false;
         }
         self.path.clear();
+        (self.forwarded, self.forward_room) = (BTreeMap::new(), self.room);
         self.allocated_bytes = Some(self.counted);
         self.is_moving = !self.is_moving && self.room > self.counted / WORTHWHILE;
         if !self.is_moving {
@@ -123,6 +129,37 @@ impl Pass {
     ) {
         if !self.is_paused && self.leaves(address.addr(), bytes, references) {
             self.count(copy().addr(), bytes, 1);
+        }
+    }
+
+    /// The same for a string, which may be in several trees: a key that expires, or a member of a sorted set.
+    pub(crate) fn offer_string(
+        &mut self,
+        string: &mut Bytes,
+        (bytes, references): (usize, usize),
+        copy: impl FnOnce(&Bytes) -> Bytes,
+    ) {
+        let address = string.as_ptr().addr();
+        // The address may have been reused since an earlier step.
+        let moved = self
+            .forwarded
+            .remove(&address)
+            .filter(|moved| moved == string);
+        let may_forward = self.is_moving && references > 1 && self.forward_room >= bytes as u64;
+        if let Some(moved) = moved {
+            self.budget = self.budget.saturating_sub(VISIT + bytes);
+            *string = moved;
+        } else if !self.is_paused
+            && self.leaves(address, bytes, if may_forward { 1 } else { references })
+        {
+            *string = copy(string);
+            self.count(string.as_ptr().addr(), bytes, 1);
+            self.forward_room -= u64::from(may_forward) * bytes as u64;
+        } else {
+            return;
+        }
+        if references > 1 {
+            self.forwarded.insert(address, string.clone());
         }
     }
 

@@ -14,7 +14,7 @@ use std::ops::Deref;
 
 use super::defrag::{Pass, Relocate};
 use super::tree::Raw;
-use super::value::Bytes;
+use super::value::{Bytes, hash_of};
 
 const NUMBER: u8 = 0x80;
 const ESCAPED: u8 = 0xc0;
@@ -102,6 +102,15 @@ impl<'a> Element<'a> {
             Element::Text(text) => text,
             Element::Shared(bytes) => bytes,
             Element::Digits { .. } => unreachable!("it was stored as text"),
+        }
+    }
+
+    /// The number by which a collection orders this name.
+    #[inline]
+    pub(crate) fn order_hash(self) -> u64 {
+        match self {
+            Element::Shared(bytes) => bytes.cached_hash(),
+            _ => hash_of(&self),
         }
     }
 

@@ -74,7 +74,8 @@ impl Joined {
             Text::Whole(bytes) => return bytes,
             Text::Chunked(chunked) => chunked,
         };
-        let (mut node, mut path) = (self, chunked.digest());
+        let address = Arc::as_ptr(&chunked.0).addr();
+        let (mut node, mut path) = (self, XxHash3_64::oneshot(&address.to_le_bytes()));
         loop {
             let join = || {
                 Box::new((
@@ -84,7 +85,7 @@ impl Joined {
                 ))
             };
             let (known, bytes, next) = &**node.0.get_or_init(join);
-            if Arc::ptr_eq(&known.0, &chunked.0) || known == chunked {
+            if Arc::ptr_eq(&known.0, &chunked.0) {
                 return bytes;
             }
             (node, path) = (&next[(path % 2) as usize], path.rotate_right(1));

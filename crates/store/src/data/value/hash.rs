@@ -1,7 +1,7 @@
 //! A map from fields to values, both byte strings.
 
 use super::form::{Flags, Form, FormRef, Rows, is_tiny};
-use super::{Bytes, Deadlines, LENGTH, by_name, hash_of, hash_pair};
+use super::{Bytes, Deadlines, LENGTH, by_name, hash_pair};
 use crate::data::clocks::Clocks;
 use crate::data::element::{Element, Spills, Writer};
 use crate::data::tree::{Raw, Row, SortKey, Tags, TreePath, prefetch_bytes};
@@ -53,7 +53,7 @@ impl Row for Field {
     }
 
     fn number(raw: Raw<'_, Self::Spill>) -> u64 {
-        hash_of(&raw.name())
+        raw.name().order_hash()
     }
 
     #[inline]

@@ -1,7 +1,7 @@
 //! A set of byte strings.
 
 use super::form::{Flags, Form, FormRef, Rows, is_tiny};
-use super::{Bytes, LENGTH, by_name, hash_of};
+use super::{Bytes, LENGTH, by_name};
 use crate::data::element::{Element, Writer};
 use crate::data::tree::{Raw, Row, Tags};
 
@@ -34,7 +34,7 @@ impl Row for Member {
     }
 
     fn number(raw: Raw<'_, Bytes>) -> u64 {
-        hash_of(&Member::read(raw))
+        Member::read(raw).order_hash()
     }
 
     #[inline]

@@ -3,11 +3,13 @@
 use std::cmp::Ordering;
 use std::fmt;
 use std::ops::{Deref, Range};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use electrode_vr::Payload;
 use triomphe::{Arc, HeaderSlice};
 use twox_hash::XxHash3_64;
 
+use super::hash_of;
 use crate::data::defrag::{Pass, Relocate};
 use crate::data::footprint::allocation;
 
@@ -29,8 +31,23 @@ pub(crate) struct ShortBytes(Form);
 enum Form {
     Here { length: u8, bytes: [u8; MOST] },
     Elsewhere(Arc<[u8]>),
-    Long(Arc<HeaderSlice<u64, [u8]>>),
+    Long(Arc<HeaderSlice<Header, [u8]>>),
     InOp(Arc<InOp>),
+}
+
+struct Header {
+    checksum: u64,
+    /// Its [`hash_of`], or 0 until a search has needed that.
+    hash: AtomicU64,
+}
+
+impl Header {
+    fn new(checksum: u64) -> Header {
+        Header {
+            checksum,
+            hash: AtomicU64::new(0),
+        }
+    }
 }
 
 /// A string in the op that has set it.
@@ -95,7 +112,7 @@ impl ShortBytes {
             }
             Form::Long(own) if own.slice.len() == bytes.len() => {
                 if let Some(own) = Arc::get_mut(own) {
-                    own.header = XxHash3_64::oneshot(bytes);
+                    own.header = Header::new(XxHash3_64::oneshot(bytes));
                     return own.slice.copy_from_slice(bytes);
                 }
             }
@@ -104,11 +121,22 @@ impl ShortBytes {
         *self = bytes.into();
     }
 
+    /// Its [`hash_of`]. A long string is hashed only once.
+    pub(crate) fn cached_hash(&self) -> u64 {
+        let Form::Long(long) = &self.0 else {
+            return hash_of(self);
+        };
+        if long.header.hash.load(Relaxed) == 0 {
+            long.header.hash.store(hash_of(self), Relaxed);
+        }
+        long.header.hash.load(Relaxed)
+    }
+
     /// Its XXH3, in time that doesn't grow with it.
     #[inline]
     pub(crate) fn checksum(&self) -> u64 {
         match &self.0 {
-            Form::Long(long) => long.header,
+            Form::Long(long) => long.header.checksum,
             Form::InOp(long) => long.checksum,
             _ => XxHash3_64::oneshot(self),
         }
@@ -123,12 +151,11 @@ impl Relocate for ShortBytes {
             Form::Long(long) => (size_of::<usize>() + size_of_val(&**long), Arc::count(long)),
             Form::InOp(long) => (2 * size_of::<usize>() + long.op.len(), Arc::count(long)),
         };
-        pass.offer(self.as_ptr(), size, || {
-            self.0 = match &self.0 {
+        pass.offer_string(self, size, |old| {
+            ShortBytes(match &old.0 {
                 Form::Elsewhere(bytes) => Form::Elsewhere(bytes[..].into()),
-                _ => Form::Long(Arc::from_header_and_slice(self.checksum(), self)),
-            };
-            self.as_ptr()
+                _ => Form::Long(Arc::from_header_and_slice(Header::new(old.checksum()), old)),
+            })
         });
     }
 }
@@ -178,9 +205,10 @@ impl From<&[u8]> for ShortBytes {
                 let length = u8::try_from(from.len()).expect("at most MOST");
                 Form::Here { length, bytes }
             }
-            None if from.len() >= LONG => {
-                Form::Long(Arc::from_header_and_slice(XxHash3_64::oneshot(from), from))
-            }
+            None if from.len() >= LONG => Form::Long(Arc::from_header_and_slice(
+                Header::new(XxHash3_64::oneshot(from)),
+                from,
+            )),
             None => Form::Elsewhere(from.into()),
         })
     }
@@ -247,7 +275,9 @@ mod tests {
             assert_eq!(short.checksum(), XxHash3_64::oneshot(one));
             for other in &strings {
                 for mut assigned in [short.clone(), ShortBytes::from(&one[..])] {
+                    assert_eq!(assigned.cached_hash(), hash_of(one));
                     assigned.assign(other);
+                    assert_eq!(assigned.cached_hash(), hash_of(other));
                     assert_eq!(
                         (&*assigned, assigned.checksum(), &*short),
                         (&other[..], XxHash3_64::oneshot(other), &one[..])

@@ -129,7 +129,7 @@ impl Row for Member {
     }
 
     fn number(raw: Raw<'_, Bytes>) -> u64 {
-        hash_of(&Member::name(raw))
+        Member::name(raw).order_hash()
     }
 
     #[inline(always)]
