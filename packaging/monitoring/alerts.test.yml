@@ -299,3 +299,20 @@ tests:
             exp_annotations:
               summary: "r0: groups of the cluster disagree about the owner of a slot."
               what_to_do: "Clients may miss keys. Run `electrode cluster check`, and see Conflicts in docs/cluster.md."
+
+  - interval: 1m
+    input_series:
+      - series: electrode_unconfirmed_loss{instance="r0"}
+        values: 0x4 1x4
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: ElectrodeWritesMayBeLost
+      - eval_time: 8m
+        alertname: ElectrodeWritesMayBeLost
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              instance: r0
+            exp_annotations:
+              summary: "The group of r0 may have lost acknowledged writes."
+              what_to_do: electrode status says which writes, and how to confirm the loss.

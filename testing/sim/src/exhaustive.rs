@@ -54,6 +54,8 @@ pub struct Bounds {
     pub checkpoint_ops: u64,
     /// Logs are on disk: a replica comes back with what its disk had, and all may be down at once.
     pub disk: bool,
+    /// With `disk`: adaptive durability, without programs. A crash is a kill or a power cut.
+    pub adaptive: bool,
     /// Gives up after so many states.
     pub most_states: u64,
 }
@@ -74,6 +76,7 @@ impl Default for Bounds {
             window: 2,
             checkpoint_ops: 1 << 20,
             disk: false,
+            adaptive: false,
             most_states: u64::MAX,
         }
     }

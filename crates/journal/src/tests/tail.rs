@@ -1,5 +1,7 @@
 //! The dirty flag, and the copy of the log's tail that completes a flagged log.
 
+use electrode_vr::Write;
+
 use super::*;
 use crate::TailCopy;
 

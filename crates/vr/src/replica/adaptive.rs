@@ -340,6 +340,13 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
+    /// For the exhaustive search: the policy and the deferred appends are due at this time, and the group is never idle.
+    pub(super) fn forget_sync_times(&mut self, due: Time) {
+        self.adaptive.asked = self.adaptive.asked.map(|(syncing, _)| (syncing, due));
+        self.adaptive.deferred = self.adaptive.deferred.map(|_| (due, 0));
+        self.primary.policy.forget_times(due);
+    }
+
     pub(super) fn adaptive_deadline(&self) -> Option<Time> {
         let policy = &self.primary.policy;
         Time::earliest(&[

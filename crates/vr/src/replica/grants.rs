@@ -283,6 +283,38 @@ mod tests {
     }
 
     #[test]
+    fn a_holder_that_delays_every_commit_loses_its_lease_unless_the_delays_are_short_or_rare() {
+        for (delay, interval, keeps_lease) in [(2, 2, true), (10, 200, true), (10, 10, false)] {
+            let mut grants = granted_at(0);
+            let is_renewed = |round: u64| {
+                let now = round * interval;
+                let lease = grants.grant(ONE, Nonce(1), Time(now), 80);
+                limit(&mut grants, now, 4);
+                limit(&mut grants, now + delay, 9);
+                lease > 0
+            };
+            assert_eq!(
+                (0..100).all(is_renewed),
+                keeps_lease,
+                "{delay} of {interval}"
+            );
+        }
+    }
+
+    #[test]
+    fn each_op_that_a_holder_lacks_is_resent_once() {
+        let mut grants = granted_at(0);
+        for now in [1, 5] {
+            limit(&mut grants, now, 4);
+            assert!(grants.awaited().eq([(ONE, OpNumber(0), Time(now))]));
+            grants.resent(ONE);
+            limit(&mut grants, now + 1, 4);
+            assert_eq!(grants.awaited().count(), 0);
+            limit(&mut grants, now + 2, 9);
+        }
+    }
+
+    #[test]
     fn a_holder_that_keeps_up_is_renewed_unless_grants_are_paused() {
         let mut grants = granted_at(0);
         limit(&mut grants, 0, 4);

@@ -80,6 +80,9 @@ impl<S: StateMachine> Replica<S> {
         self.first_start.rumour = self.first_start.rumour.map(|(group, _)| (group, PRESENT));
         (self.bound_until, self.acknowledged, self.abdications) = (Time(0), None, 0);
         self.registrations = Registrations::default();
+        if self.config.is_adaptive() {
+            self.forget_sync_times(soon);
+        }
         self.forget_unread();
         PRESENT
     }
@@ -104,7 +107,7 @@ impl<S: StateMachine> Replica<S> {
         if self.view_change.chosen {
             self.view_change.votes.fill(None);
         }
-        if !self.config.lease_reads {
+        if !self.config.lease_reads && !self.config.is_adaptive() {
             self.primary.inherited = OpNumber(0);
         }
     }

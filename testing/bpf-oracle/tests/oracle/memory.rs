@@ -221,8 +221,8 @@ pub(crate) static PROGRAMS: LazyLock<Vec<(&Case, Layout, Program)>> = LazyLock::
                 Ok(program) => built.push((case, layout, program)),
                 Err(error) if matches!(error.kind, BuildErrorKind::StackOverflow { .. }) => {
                     let forms: Vec<_> = case.forms().collect();
-println!("seed {}, layout {layout:?}, {forms:?}: {error}", case.seed);
-too_large += 1
+                    println!("seed {}, layout {layout:?}, {forms:?}: {error}", case.seed);
+                    too_large += 1
                 }
                 Err(error) => panic!("{}", case.report(layout, &error.to_string())),
             }

@@ -13,6 +13,10 @@ const KEPT: Rule = Rule {
     name: "a committed op survives into every later view",
     source: "VR Revisited 8.1; docs/internals/protocol.md rules 1 to 3",
 };
+const LOSS: Rule = Rule {
+    name: "only ops that no quorum has synced are lost, and only with the primary's machine",
+    source: "docs/internals/adaptive.md rules 52 and 53",
+};
 const QUORUM: Rule = Rule {
     name: "a quorum holds each committed op",
     source: "VR Revisited 4.1 step 5; docs/internals/fast-path.md R1, R4",
@@ -40,6 +44,11 @@ pub(super) struct History {
     primaries: Vec<(View, ReplicaId, u8)>,
     /// The highest op that each replica acknowledged, per view.
     acked: Vec<(View, ReplicaId, OpNumber)>,
+    /// The same for receipts.
+    held: Vec<(View, ReplicaId, OpNumber)>,
+    /// How many ops were committed by a quorum's acknowledgements.
+    synced: usize,
+    is_tail_lost: bool,
     /// The replies to clients: client, number, place.
     replies: Vec<(u8, u8, u8)>,
     /// A request was taken. Until then all clients are alike, so the first request is the first
@@ -75,6 +84,8 @@ impl History {
             let primary = view.primary(voters(*view, promised.len()));
             !left(*view, *who) || !left(*view, primary)
         });
+        self.held
+            .retain(|(view, ..)| !left(*view, view.primary(voters(*view, promised.len()))));
         // A primary stays while it can still lead its view.
         self.primaries.retain(|(view, who, _)| !left(*view, *who));
         // Every view that a replica can still enter comes after the one in which the op was
@@ -88,14 +99,16 @@ impl History {
 
     /// A replica acknowledges an op.
     fn note_ack(&mut self, who: ReplicaId, ack: &Seen) {
-        let Seen::Acknowledged { view, op } = ack else {
-            return;
+        let (all, view, op) = match ack {
+            Seen::Acknowledged { view, op } => (&mut self.acked, view, op),
+            Seen::Held { view, op } => (&mut self.held, view, op),
+            _ => return,
         };
-        match (self.acked.iter_mut()).find(|one| (one.0, one.1) == (*view, who)) {
+        match all.iter_mut().find(|one| (one.0, one.1) == (*view, who)) {
             Some(known) => known.2 = known.2.max(*op),
             None => {
-                self.acked.push((*view, who, *op));
-                self.acked.sort_unstable();
+                all.push((*view, who, *op));
+                all.sort_unstable();
             }
         }
     }
@@ -130,7 +143,19 @@ impl History {
                     return broken(QUORUM, text);
                 }
             }
-            ack @ Seen::Acknowledged { .. } => self.note_ack(node, ack),
+            ack @ (Seen::Acknowledged { .. } | Seen::Held { .. }) => self.note_ack(node, ack),
+            Seen::TailLost => self.is_tail_lost = true,
+            Seen::Lost { after } => {
+                let left = after.0 as usize;
+                if !self.is_tail_lost || left < self.synced {
+                    return broken(
+                        LOSS,
+                        format!("replica {node} reports a loss after op {after}"),
+                    );
+                }
+                self.committed.truncate(left);
+                self.replies.retain(|reply| usize::from(reply.2) <= left);
+            }
             Seen::Replied {
                 client,
                 number,
@@ -168,9 +193,20 @@ impl History {
             let voters = voters(view, replicas.into());
             let others = (0..replicas).take(voters).map(ReplicaId);
             let others = others.filter(|other| *other != node);
+            let has_receipt = |other| {
+                self.held
+                    .iter()
+                    .any(|held| (held.0, held.1) == (view, other) && held.2 >= op)
+            };
+            let holders = others
+                .clone()
+                .filter(|other| has_receipt(*other) || self.acked(*other, view) >= op)
+                .count();
             let acked = others.filter(|other| self.acked(*other, view) >= op);
             let (acked, has) = (acked.count(), own >= op);
-            if acked + usize::from(has) <= voters / 2 {
+            if acked + usize::from(has) > voters / 2 {
+                self.synced = at + 1;
+            } else if holders <= voters / 2 {
                 let text = format!(
                     "replica {node} commits op {op} in view {view}, which {acked} backups acknowledged; it has it itself: {has}"
                 );

@@ -247,9 +247,8 @@ fn stale(message: &Message) -> Stale {
         | Message::GetReadIndex(_)
         | Message::ReadIndex(_)
         | Message::Receipt(_) => unreachable!("replicas without settings have no leases"),
-        Message::PrepareHeld(_) | Message::SyncPolicy(_) => {
-            unreachable!("no replica here is adaptive")
-        }
+        Message::PrepareHeld(receipt) => Stale::Ack(receipt.0.view, receipt.0.last_op),
+        Message::SyncPolicy(policy) => Stale::Below(policy.view),
     }
 }
 

@@ -87,6 +87,7 @@ impl Locals {
             checkpoint_ops: self.bounds.checkpoint_ops,
             window: self.bounds.window,
             on_disk: self.bounds.disk,
+            is_adaptive: self.bounds.adaptive,
         };
         let outcome = Node::bootstrapped(index, shape, &self.choices);
         let who = usize::from(index);

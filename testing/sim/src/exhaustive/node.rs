@@ -92,6 +92,12 @@ pub(super) enum Seen {
     },
     /// It acknowledged everything up to an op of a view, by user space or by a program.
     Acknowledged { view: View, op: OpNumber },
+    /// It gave a receipt for everything up to an op of a view.
+    Held { view: View, op: OpNumber },
+    /// Its machine lost the copy of the tail, which its log needed.
+    TailLost,
+    /// It is about to start a view with the record of a loss after this op.
+    Lost { after: OpNumber },
     /// A client hears its op's place in the order.
     Replied { client: u8, number: u8, place: u8 },
 }
@@ -118,6 +124,7 @@ pub(super) struct Shape {
     pub(super) window: u8,
     /// Whether logs are on disk.
     pub(super) on_disk: bool,
+    pub(super) is_adaptive: bool,
 }
 
 /// The data that outlives a process.
@@ -171,6 +178,7 @@ fn config(index: ReplicaId, shape: Shape, epoch: Arc<Epoch>) -> Config {
             resend: RETRY,
             retry: RETRY,
             lease: 0,
+            sync_delay: RETRY * u64::from(shape.is_adaptive),
             ..Timing::default()
         },
         limits: Limits {
@@ -185,7 +193,7 @@ fn config(index: ReplicaId, shape: Shape, epoch: Arc<Epoch>) -> Config {
             chunk_bytes: 1000,
             ..Limits::default()
         },
-        fast_path: true,
+        fast_path: !shape.is_adaptive,
         lease_reads: false,
         backup_leases: false,
         durability: if shape.on_disk {
@@ -352,7 +360,7 @@ impl Node {
             // the durable part of the log.
             let promise = self.disk.expect("it has been normal before");
             let start = Start::Recover(promise);
-            let kept = match self.kept(choices) {
+            let kept = match self.kept(&mut making, choices) {
                 Ok(kept) => kept,
                 Err(error) => {
                     making.require(WRITTEN, Err(error.to_string()));
@@ -392,10 +400,16 @@ impl Node {
     }
 
     /// The data that the next life finds. Any number of the waiting writes may have become durable.
-    fn kept(&mut self, choices: &Choices) -> Result<Kept, StoredError> {
+    fn kept(&mut self, making: &mut Making, choices: &Choices) -> Result<Kept, StoredError> {
         let log = match self.log_disk.take() {
             Some(mut disk) => {
                 disk.sync_some(choices.choose(disk.waiting() + 1))?;
+                if disk.needs_tail() {
+                    match choices.choose(2) {
+                        0 => disk.complete_from_tail()?,
+                        _ => making.seen.push(Seen::TailLost),
+                    }
+                }
                 Some(disk.into_durable())
             }
             None => None,
@@ -667,6 +681,7 @@ impl Node {
             now,
             received,
             host: &mut self.host,
+            has_programs: !self.shape.is_adaptive,
             disk: &mut self.disk,
             epoch: &mut self.epoch,
             log_disk: self.log_disk.as_mut(),

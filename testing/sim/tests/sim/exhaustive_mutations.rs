@@ -20,6 +20,7 @@ const SMALL: Bounds = Bounds {
     window: 2,
     checkpoint_ops: 1 << 20,
     disk: false,
+    adaptive: false,
     most_states: 400_000,
 };
 

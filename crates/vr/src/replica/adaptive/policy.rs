@@ -53,6 +53,11 @@ impl Policy {
         self.paused_until = self.paused_until.max(until);
     }
 
+    pub(super) fn forget_times(&mut self, renew_at: Time) {
+        (self.active_until, self.renew_at) = (Time(u64::MAX), renew_at);
+        (self.eager_until, self.paused_until) = Default::default();
+    }
+
     pub(super) fn is_active(&self, now: Time) -> bool {
         now < self.active_until
     }

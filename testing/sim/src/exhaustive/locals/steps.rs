@@ -185,7 +185,8 @@ impl Locals {
         };
         for event in events {
             for outcome in from.outcomes(&event, &choices) {
-                let acks = |seen: &Seen| matches!(seen, Seen::Acknowledged { .. });
+                let acks =
+                    |seen: &Seen| matches!(seen, Seen::Acknowledged { .. } | Seen::Held { .. });
                 let only_says = outcome.broken.is_none()
                     && outcome.seen.iter().all(acks)
                     && matches!(spends(&event), 0 | 2);

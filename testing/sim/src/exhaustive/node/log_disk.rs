@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use electrode_vr::{OpNumber, Stored, StoredError, View, Write};
+use electrode_vr::{OpNumber, Stored, StoredError, TailWrite, View, Write};
 
 use crate::checks::Rule;
 
@@ -17,6 +17,8 @@ pub(super) const WRITTEN: Rule = Rule {
 pub(super) struct LogDisk {
     durable: Stored,
     waiting: VecDeque<Write>,
+    /// The primary's copy of its appends in this view.
+    tail: Option<(View, Vec<Write>)>,
 }
 
 impl LogDisk {
@@ -25,11 +27,39 @@ impl LogDisk {
         LogDisk {
             durable: found.unwrap_or_else(Stored::empty),
             waiting: VecDeque::new(),
+            tail: None,
         }
     }
 
     pub(super) fn write(&mut self, write: Write) {
         self.waiting.push_back(write);
+    }
+
+    pub(super) fn copy_tail(&mut self, write: TailWrite) {
+        match (write, &mut self.tail) {
+            (TailWrite::Begin(_, view), _) => self.tail = Some((view, Vec::new())),
+            (TailWrite::Append(append, _), Some((_, appends))) => appends.push(append),
+            (TailWrite::Append(..), None) => unreachable!("a copy begins before its first append"),
+        }
+    }
+
+    /// Whether a start would read the copy of the tail.
+    pub(super) fn needs_tail(&self) -> bool {
+        self.durable.is_incomplete()
+            && self
+                .tail
+                .as_ref()
+                .is_some_and(|(view, _)| *view == self.durable.last_normal())
+    }
+
+    /// Does what `DiskLog::complete_from` does after a kill.
+    pub(super) fn complete_from_tail(&mut self) -> Result<(), StoredError> {
+        for append in self.tail.take().unwrap_or_default().1 {
+            if matches!(append, Write::Append { after, .. } if after >= self.op()) {
+                self.durable.apply(append)?;
+            }
+        }
+        self.durable.apply(Write::Dirty(None))
     }
 
     /// How many writes wait.

@@ -11,10 +11,10 @@ use electrode_driver::{
 };
 use electrode_fastpath::abi::RECORD_NOTICE;
 use electrode_fastpath::host::Host;
-use electrode_vr::message::{PreVote, PrepareOk};
+use electrode_vr::message::{PreVote, PrepareHeld, PrepareOk};
 use electrode_vr::{
     ClientId, Effect, Epoch, FastPathCommand, LifeSign, Message, Nonce, Note, OpNumber, Prepare,
-    Promise, ReplicaId, Reply, Role, Snapshot, Status, Time, UnixTime, View, Write,
+    Promise, ReplicaId, Reply, Role, Snapshot, Status, TailWrite, Time, UnixTime, View, Write,
 };
 use electrode_wire::admission::Refusal;
 
@@ -74,6 +74,7 @@ pub(super) struct Timeless<'a> {
     /// The datagram that woke the driver, if one did.
     pub(super) received: Option<Received>,
     pub(super) host: &'a mut Host<Shared>,
+    pub(super) has_programs: bool,
     pub(super) disk: &'a mut Option<Promise>,
     /// The epoch on disk, unless it is the first.
     pub(super) epoch: &'a mut Option<Arc<Epoch>>,
@@ -105,7 +106,12 @@ impl Making {
     /// Forgets the core's latest step: it is lost before any other replica or a client hears of it.
     /// Acks and replies have left, so they stay.
     fn forget_step(&mut self) {
-        let said = |seen: &Seen| matches!(seen, Seen::Acknowledged { .. } | Seen::Replied { .. });
+        let said = |seen: &Seen| {
+            matches!(
+                seen,
+                Seen::Acknowledged { .. } | Seen::Held { .. } | Seen::Replied { .. }
+            )
+        };
         let mut latest = self.seen.split_off(self.step_began);
         latest.retain(said);
         self.seen.append(&mut latest);
@@ -122,6 +128,12 @@ impl Making {
         {
             let op = last_op;
             self.seen.push(Seen::Acknowledged { view, op });
+        }
+        if let Message::PrepareHeld(PrepareHeld(PrepareOk {
+            view, last_op: op, ..
+        })) = message
+        {
+            self.seen.push(Seen::Held { view, op });
         }
         self.sent.push((to, message));
     }
@@ -217,6 +229,13 @@ impl Storage for Timeless<'_> {
         Ok(())
     }
 
+    fn copy_tail(&mut self, write: TailWrite) -> bool {
+        self.log_disk
+            .as_mut()
+            .map(|disk| disk.copy_tail(write))
+            .is_some()
+    }
+
     /// A replica that waits for its disk waits until the disk has everything, or dies meanwhile.
     fn settled(&mut self) -> Result<bool, Ended> {
         self.die_or_go_on()?;
@@ -249,7 +268,7 @@ impl Kernel for Timeless<'_> {
     type Memory = Shared;
 
     fn host(&mut self) -> Option<&mut Host<Shared>> {
-        Some(self.host)
+        self.has_programs.then_some(self.host)
     }
 
     fn take_stored(&mut self, _door: &mut Door) -> Result<Option<Prepare>, Ended> {
@@ -395,6 +414,11 @@ impl Timeless<'_> {
         let entered = normal && (before.status != Status::Normal || before.view != after.view);
         let seen = &mut self.making.seen;
         self.making.step_began = seen.len();
+        if entered && primary && driver.core().ends_with_loss() {
+            seen.push(Seen::Lost {
+                after: OpNumber(after.op.0 - 1),
+            });
+        }
         if entered {
             seen.push(Seen::Normal {
                 view: after.view,

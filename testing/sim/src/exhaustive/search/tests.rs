@@ -18,6 +18,7 @@ const QUIET: Bounds = Bounds {
     window: 1,
     checkpoint_ops: 1 << 20,
     disk: false,
+    adaptive: false,
     most_states: u64::MAX,
 };
 
