@@ -227,7 +227,7 @@ fn on_the_fast_path_the_printed_addresses_and_commands_work() {
     }
     let mut dev = Dev::start(&["--accelerate"]);
     let status = try_everything(&mut dev);
-    assert_eq!(status.matches("XDP native").count(), 3, "{status}");
+    assert_eq!(status.matches("(ingress ").count(), 3, "{status}");
     assert_eq!(dev.stop(Signal::SIGKILL), None);
 }
 

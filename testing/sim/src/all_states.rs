@@ -10,10 +10,14 @@ use electrode_vr::View;
 pub(crate) fn run(bounds: &Bounds) -> bool {
     let begun = Instant::now();
     println!(
-        "{} replicas, all accelerated, {}, {} clients of {} requests, {} view changes, {} changes of the members, {} crashes, window {}; at most {} programs that stand still, \
+        "{} replicas, {}, {} clients of {} requests, {} view changes, {} changes of the members, {} crashes, window {}; at most {} programs that stand still, \
          {} packets around the programs, {} retry timers that change something",
         bounds.replicas,
-        if bounds.disk { "on disk" } else { "in memory" },
+        match (bounds.adaptive, bounds.disk) {
+            (true, _) => "adaptive, without programs",
+            (_, true) => "all accelerated, on disk",
+            _ => "all accelerated, in memory",
+        },
         bounds.clients,
         bounds.ops,
         bounds.view_changes,

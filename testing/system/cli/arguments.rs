@@ -49,7 +49,7 @@ fn what_is_not_known_exits_with_2_and_says_so() {
         ),
         (
             &["replica", "--index=0", "--durability=tape"],
-            "expected memory or disk",
+            "expected memory, adaptive or disk",
         ),
         (&["client", "--deadline=-1", "get", "k"], "expected a time"),
     ] {

@@ -63,7 +63,7 @@ fn check(name: &str, replicas: u64) {
         }
     }
     for run in of("accelerated") {
-        assert_eq!(run["attach"]["xdp"], "native");
+        assert_eq!(run["attach"]["xdp"], "off");
         assert!(
             run["kernel"]["prepare"]["acked"].as_u64().unwrap() > 0,
             "{run}"

@@ -59,6 +59,9 @@ fn under_load(group: &mut Group, fault: impl FnOnce(&mut Group)) -> u64 {
     thread::scope(|scope| {
         let _stop = StopOnDrop(&stop);
         scope.spawn(|| client.in_namespace(write).unwrap());
+        group.poll("the first write", || {
+            (acknowledged.load(Ordering::Relaxed) > 0).then_some(())
+        });
         wait_for_rule(group, "receipts");
         fault(group);
     });

@@ -90,6 +90,7 @@ const GATE: &[&str] = &[
     "redis-server/lib::tests::scripts::a_script_has_limits",
     "sim/lib::exhaustive::",
     "sim/lib::scenarios::",
+    "sim/sim::adaptive_model::",
     "sim/sim::exhaustive::",
     "sim/sim::redis::",
     "sim/sim::seeds::a_failed_lease_holder",

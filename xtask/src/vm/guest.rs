@@ -53,10 +53,6 @@ const NIXOS: &[&str] = &[
     "start-replica.sh",
 ];
 
-/// A test of the command. Building it also builds the command with the same features as for all
-/// tests.
-const OF_COMMAND: &str = "system";
-
 /// The test programs that a guest gets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Tests {
@@ -83,7 +79,8 @@ pub(crate) fn build(architecture: Architecture, which: Tests) -> Result<Built> {
     let wanted = if which == Tests::None { &[] } else { TESTS };
     let mut arguments = vec!["test", "--no-run", "--workspace"];
     if which != Tests::All {
-        for name in wanted.iter().map(|(_, name, _)| name).chain(&[OF_COMMAND]) {
+        // With `system` cargo builds the command, and with `oracle` it reuses the crates of `cargo xtask test`.
+        for (_, name, _) in TESTS {
             arguments.extend(["--test", name]);
         }
     }

@@ -12,7 +12,7 @@ use std::time::Duration;
 use electrode_fastpath::abi::{OWNER_DIED, Shared, peers};
 use electrode_fastpath::counters::Counters;
 use electrode_testkit::require_root;
-use electrode_vr::message::{Alive, PreVote, PrepareOk};
+use electrode_vr::message::{Alive, PreVote, PrepareHeld, PrepareOk};
 use electrode_vr::{
     Entry, Epoch, GroupId, Members, Message, Nonce, OpNumber, Prepare, ReplicaId, Standing, Time,
     View,
@@ -92,7 +92,18 @@ fn every_engine_agrees_on_every_way_through_the_programs() {
     corpus.group.dataplane.fence();
     corpus.group.drain();
     let last = corpus.last();
+    corpus.group.dataplane.host_mut().set_receipts(true);
+    corpus
+        .group
+        .dataplane
+        .arm(View(VIEW), false, OpNumber(last));
+    corpus.all_frames("a backup that gives receipts", VIEW, last);
+
+    corpus.group.dataplane.fence();
+    corpus.group.drain();
+    let last = corpus.last();
     corpus.all_frames("fenced", VIEW, last);
+    corpus.group.dataplane.host_mut().set_receipts(false);
     let view = VIEW + 1;
     corpus.group.dataplane.arm(View(view), true, OpNumber(last));
     corpus.all_frames("a primary in a group with two keys", view, last);
@@ -119,10 +130,11 @@ fn every_engine_agrees_on_every_way_through_the_programs() {
     epoch.members[usize::from(REPLICAS) - 1].standing = Standing::Learner;
     let addresses: Vec<_> = (0..REPLICAS).map(|of| V4.address(of)).collect();
     let host = corpus.group.dataplane.host_mut();
+    host.set_receipts(true);
     host.set_members(Members::of(&epoch, ReplicaId(ME)), peers(&addresses));
     let (view, last) = (view + 1, last + 8);
     corpus.group.dataplane.arm(View(view), true, OpNumber(last));
-    corpus.all_frames("a primary of a learner", view, last);
+    corpus.all_frames("a primary of a learner, which counts receipts", view, last);
     corpus.group.drain();
     let mut image = corpus.group.dataplane.image();
     image.shared[offset_of!(Shared, owner) / 8] |= OWNER_DIED;
@@ -341,6 +353,17 @@ fn messages(view: u64, last: u64) -> Vec<(u8, Vec<u8>)> {
         (2, question(2, view - 5)),
         (2, long),
     ]);
+    // Receipts of a voter, and of the replica that becomes a learner.
+    for sender in [0, REPLICAS - 1] {
+        let (op, sign) = (OpNumber(last + 4), electrode_vr::LifeSign(0));
+        let receipt = PrepareHeld(PrepareOk {
+            sign,
+            view: View(view),
+            op,
+            last_op: op,
+        });
+        messages.push((sender, encoded(sender, &receipt.into())));
+    }
     // An ack for an op from long before, which had no slot.
     messages.push((
         2,

@@ -28,7 +28,7 @@ const SENT: usize =
 
 /// Runs of one group that the others follow in a full run. A few tests fill a ring by tens of thousands; the rest
 /// need far fewer.
-const FOLLOWED_RUNS: u64 = 2_000;
+const FOLLOWED_RUNS: u64 = 2_500;
 
 /// The programs in the other engines.
 pub(crate) struct Shadow {

@@ -4,9 +4,9 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
 use electrode_vr::message::{
     Alive, AliveOk, Bootstrap, CheckpointChunk, Commit, DoViewChange, GetCheckpoint, GetReadIndex,
-    GetState, Hello, HelloOk, LogEnd, NewEpoch, NewState, PreVote, PreVoteOk, PrepareOk, ReadIndex,
-    Receipt, Recovery, RecoveryResponse, Renew, RenewOk, Resign, StartView, StartViewChange,
-    StateDigests,
+    GetState, Hello, HelloOk, LogEnd, NewEpoch, NewState, PreVote, PreVoteOk, PrepareHeld,
+    PrepareOk, ReadIndex, Receipt, Recovery, RecoveryResponse, Renew, RenewOk, Resign, StartView,
+    StartViewChange, StateDigests, SyncPolicy, Syncing,
 };
 use electrode_vr::{
     ClientId, Digest, Effect, Epoch, FastPathCommand, FastPathEvent, GroupId, Input, LifeSign,
@@ -92,7 +92,7 @@ impl Random<'_> {
                 )
             })
             .collect();
-        match self.next() % 29 {
+        match self.next() % 31 {
             0 | 1 => Message::Prepare(electrode_vr::Prepare {
                 sign: LifeSign(0),
                 view,
@@ -217,6 +217,19 @@ impl Random<'_> {
                 samples: vec![(op, digest); (self.next() % 10) as usize],
             }),
             23..28 => self.about_reads(view, nonce, op),
+            28 => PrepareHeld(PrepareOk {
+                sign: LifeSign(0),
+                view,
+                op,
+                last_op: commit,
+            })
+            .into(),
+            29 => Message::SyncPolicy(SyncPolicy {
+                view,
+                syncing: [Syncing::BeforeReply, Syncing::Eager, Syncing::Deferred]
+                    [(self.next() % 3) as usize],
+                received: op,
+            }),
             _ => Message::Bootstrap(Bootstrap {
                 nonce,
                 group: GroupId(self.number()),
@@ -332,6 +345,7 @@ fn bombard_until_it_stops(start: Start, fast_path: bool, seed: u64, mut random: 
     settings.backup_leases = true;
     if seed % 4 < 2 {
         settings.durability = electrode_vr::Durability::Disk;
+        settings.timing.sync_delay = seed / 4 % 2 * 10 * MS;
     }
     let mut disk = electrode_vr::Stored::empty();
     let mut bench = Bench::unstarted(settings, start);

@@ -74,6 +74,14 @@ impl History {
         known.map_or(OpNumber(0), |known| known.2)
     }
 
+    /// The same, with its receipts.
+    fn holds(&self, who: ReplicaId, view: View) -> OpNumber {
+        let known = self.held.iter().find(|one| (one.0, one.1) == (view, who));
+        known
+            .map_or(OpNumber(0), |known| known.2)
+            .max(self.acked(who, view))
+    }
+
     /// Forgets the parts that no rule can depend on any more when the replicas have promised these
     /// views. No replica is normal again in a view below its promise (that is a rule of its own).
     pub(super) fn settle(&mut self, promised: &[View]) {
@@ -136,7 +144,7 @@ impl History {
             }
             Seen::Normal { view, digests } => self.judge_normal(node, *view, digests)?,
             Seen::Believed { view, who, op } => {
-                if self.acked(*who, *view) < *op {
+                if self.holds(*who, *view) < *op {
                     let text = format!(
                         "replica {node} believes that replica {who} acknowledged op {op} of view {view}"
                     );
@@ -193,14 +201,9 @@ impl History {
             let voters = voters(view, replicas.into());
             let others = (0..replicas).take(voters).map(ReplicaId);
             let others = others.filter(|other| *other != node);
-            let has_receipt = |other| {
-                self.held
-                    .iter()
-                    .any(|held| (held.0, held.1) == (view, other) && held.2 >= op)
-            };
             let holders = others
                 .clone()
-                .filter(|other| has_receipt(*other) || self.acked(*other, view) >= op)
+                .filter(|other| self.holds(*other, view) >= op)
                 .count();
             let acked = others.filter(|other| self.acked(*other, view) >= op);
             let (acked, has) = (acked.count(), own >= op);

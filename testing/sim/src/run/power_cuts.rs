@@ -115,11 +115,23 @@ fn lose_spare(world: &mut World, nodes: &mut Vec<usize>) -> Result<(), Violation
     {
         world.power_off(node, 1500 * MS);
     }
-    for _ in 0..10 {
-        // That includes the wait for a client's next request.
-        if !commits_within(world, 30 * MS)? {
-            return Err(broken(GOES_ON, world.describe()));
-        }
+    // The primary's last op and commit number, each millisecond.
+    let mut numbers = Vec::new();
+    for _ in 0..150 {
+        let primary = leader.and_then(|leader| world.process(leader));
+        let now = primary
+            .ok_or_else(|| broken(GOES_ON, world.describe()))?
+            .core()
+            .snapshot();
+        numbers.push((now.op, now.commit));
+        run_for(world, MS)?;
+    }
+    let is_late = numbers
+        .iter()
+        .zip(&numbers[20..])
+        .any(|((op, _), (_, commit))| commit < op);
+    if is_late || !commits_within(world, 400 * MS)? {
+        return Err(broken(GOES_ON, world.describe()));
     }
     run_for(world, 200 * MS)
 }

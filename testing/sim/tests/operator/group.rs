@@ -29,9 +29,9 @@ impl Group {
     /// A stopped one, empty or from a backup. `floor` differs from that of every other.
     pub(crate) fn new(plan: Plan, backup: Option<Kv>, floor: u64) -> Group {
         let is_new = backup.is_none();
-        let mut context =
-            Context::new(OpNumber(1), ClientId(7), UnixTime(1000)).at_level(level::FIRST);
-        context.floor = floor << 40;
+        let context = Context::new(OpNumber(1), ClientId(7), UnixTime(1000))
+            .at_level(level::FIRST)
+            .above(floor << 40);
         let mut machine = Machine::new(backup.unwrap_or_default(), Workers::Simulated(1));
         machine.advance(&context);
         let context = context.at_level(level::CHAINS);

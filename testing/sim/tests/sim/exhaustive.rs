@@ -102,6 +102,20 @@ fn power_cuts_at_any_moment_and_a_view_change_on_disk() {
     assert!(explored.states > 10_000, "{explored:?}");
 }
 
+/// Receipts can commit the second request, since the dirty flag is durable with the first.
+#[test]
+fn receipts_and_a_view_change_at_any_moment() {
+    let explored = all_hold(Bounds {
+        ops: 2,
+        view_changes: 1,
+        disk: true,
+        adaptive: true,
+        ..QUIET
+    });
+    assert_eq!(explored.highest, (2, 1));
+    assert!(explored.states > 100_000, "{explored:?}");
+}
+
 /// One of three replicas loses its vote, and the group goes on with two.
 #[test]
 fn a_change_of_the_members_and_a_view_change_at_any_moment() {

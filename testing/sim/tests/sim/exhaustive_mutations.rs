@@ -61,6 +61,14 @@ const DISK_IN_TURN: Bounds = Bounds {
 /// All replicas crash and come back.
 const POWER_CUT: Bounds = Bounds { crashes: 3, ..DISK };
 
+const ADAPTIVE: Bounds = Bounds {
+    ops: 2,
+    view_changes: 0,
+    disk: true,
+    adaptive: true,
+    ..SMALL
+};
+
 const NOTICED: &[(Rule, Bounds)] = &[
     (Rule::ViewChangeQuorum, SMALL),
     (Rule::CommitQuorum, SMALL),
@@ -89,6 +97,8 @@ const NOTICED: &[(Rule, Bounds)] = &[
     (Rule::SuffixReplaced, DISK_IN_TURN),
     (Rule::ViewChangeQuorum, POWER_CUT),
     (Rule::LearnersHaveNoVote, CHANGE),
+    (Rule::ReceiptsNeedSpare, ADAPTIVE),
+    (Rule::HeldIsNotDurable, ADAPTIVE),
 ];
 
 #[test]
