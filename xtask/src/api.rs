@@ -81,7 +81,7 @@ fn item(kind: &str, page: &str) -> Vec<String> {
         // A macro's rules may grow, and a constant's value may be corrected.
         "macro" => kind.to_owned(),
         "constant" => until(&declaration, " = ").to_owned(),
-        "struct" | "enum" | "trait" | "union" => until(&declaration, " {").to_owned(),
+        "derive" | "struct" | "enum" | "trait" | "union" => until(&declaration, " {").to_owned(),
         _ => declaration.clone(),
     }];
     let mut required = Vec::new();
