@@ -45,6 +45,11 @@ pub(crate) fn follow_on(
     let mut shell = manual::shell(&commands, &directory(group));
     shell
         .envs(group.launch(0).environment.clone())
+        .envs(
+            group
+                .shared_memory()
+                .map(|path| ("RUNTIME_DIRECTORY", path)),
+        )
         .envs(variables.iter().copied());
     shell.stdout(output.try_clone().unwrap()).stderr(output);
     let mut shell = shell.process_group(0).spawn().unwrap();
