@@ -27,7 +27,7 @@ from qemu import available, find
 from scenario import Machines, where
 
 # The memory of each machine, unless a scenario on its kernel wants more.
-MEMORY_MIB = 512
+MEMORY_MIB = 768
 
 # The processors that jobs share. At least two single machines are emulated at a time, because each
 # of them often waits.

@@ -388,6 +388,11 @@ impl Process {
         driver.stop(&mut system)
     }
 
+    /// The replica gets the signal to stop.
+    pub(crate) fn signal_stop(&mut self, now: Time) {
+        self.driver.stop_leasing(now);
+    }
+
     /// The replica reads its keys again.
     pub(crate) fn set_keys(&mut self, around: &mut Surroundings<'_>, keys: Keys) {
         let (driver, mut system) = self.on(around);

@@ -36,6 +36,12 @@ pub(super) fn demand(world: &mut World) -> Result<(), Violation> {
     wait(world, MEMBERS, "the group doesn't work", at_rest)?;
     let dead = (world.plan.changes > 0 && replicas >= 3 && world.whim(500))
         .then(|| world.anybody_of_a_whim());
+    if dead.is_some() && world.plan.timing.sync_delay > 0 {
+        world.signal_stops();
+        wait(world, MEMBERS, "a stop leaves a dirty flag", |world| {
+            at_rest(world) && !world.has_dirty_logs()
+        })?;
+    }
     let addresses = match world.anybody_of_a_whim() % 3 {
         _ if dead.is_some()
             || world

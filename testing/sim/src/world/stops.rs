@@ -52,6 +52,27 @@ impl World {
         }
     }
 
+    /// All replicas get the signal to stop, at which they clear their dirty flags (rule 50).
+    pub(crate) fn signal_stops(&mut self) {
+        for machine in &mut self.machines {
+            if let Some(process) = &mut machine.process {
+                process.signal_stop(Time(machine.clock.at(self.now)));
+            }
+        }
+    }
+
+    /// Whether a log has the dirty flag, or a write that isn't durable.
+    pub(crate) fn has_dirty_logs(&self) -> bool {
+        self.machines.iter().any(|machine| {
+            let journal = machine
+                .process
+                .as_ref()
+                .and_then(|process| process.equipment.journal.as_ref());
+            journal.is_some_and(|journal| !journal.quiet())
+                || machine.disk.book.durable.is_some_and(|end| end.is_dirty)
+        })
+    }
+
     /// Stops a replica in good order. False: it is down, has no state, or waits for its disk.
     pub(crate) fn stop(
         &mut self,
