@@ -11,11 +11,14 @@ client.succeed(f"electrode config {CONFIG} set read-leases yes")
 
 def load_until_receipts() -> None:
     client.succeed("rm -f /tmp/enough /tmp/ended")
+    # Under emulation a client's start takes so long that the group is idle between two puts.
     in_background(f"""
+electrode bench {CONFIG} --clients 1 --read-share 0 --requests 1000000 --deadline 60 &
 while [ ! -e /tmp/enough ]; do
     number=$(($(cat /tmp/answered) + 1))
     electrode client {CONFIG} --deadline 5 put count $number && echo $number > /tmp/answered
 done
+kill -KILL $!
 touch /tmp/ended
 """)
     wait_for("receipts", lambda found: all(normal(it) and it["commits_by"] != "disks" for it in found), timeout=90)
