@@ -150,11 +150,12 @@ fn work(plan: &Plan, json: bool) -> Result<bool> {
         let kept = report.kept.as_deref().unwrap_or("nowhere");
         eprintln!("history, timeline and logs: {kept}");
         eprintln!(
-            "once more: cargo xtask chaos --seed {} --minutes {:.2} --replicas {} --rate {}{}",
+            "once more: cargo xtask chaos --seed {} --minutes {:.2} --replicas {} --rate {}{}{}",
             plan.seed,
             plan.length.as_secs_f64() / 60.0,
             plan.replicas,
             plan.rate,
+            if plan.adaptive { " --adaptive" } else { "" },
             if plan.large_values {
                 " --large-values"
             } else {

@@ -61,6 +61,10 @@ pub fn run(plan: &Plan) -> Result<Report> {
         }
     }
     report.faults = deck.happened;
+    if plan.adaptive {
+        // That fault needs a group in memory mode.
+        report.faults.remove(crate::deck::Card::FullDisks.name());
+    }
     report.seconds = begun.elapsed().as_secs_f64();
     report.never_happened = report.missing();
     let complete = report.never_happened.is_empty() || plan.length < ALL_KINDS;
