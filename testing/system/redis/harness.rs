@@ -73,7 +73,11 @@ impl Group {
     /// Runs a test against an accelerated group, with a namespace for each replica and one for the
     /// clients. Without root the group is on loopback.
     pub(crate) fn on_hosts(test: impl FnOnce(Group) + Send) {
-        let launch = launch(timeout_factor()).accelerate("all");
+        let mut launch = launch(timeout_factor()).accelerate("all");
+        if setup::shards() > 1 {
+            // An interface takes only one XDP program.
+            launch = launch.with(&["--hook=tc"]);
+        }
         let replicas = TestGroup::in_namespaces(3, false, HostOptions::default(), &launch);
         let group = replicas.map_or_else(Group::start, Group::serve);
         let client = group.client.clone();
