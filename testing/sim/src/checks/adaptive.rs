@@ -30,6 +30,8 @@ pub(crate) struct Adaptive {
     pub(super) is_on: bool,
     /// Receipts and durable acknowledgements.
     pub(super) held: Acked,
+    /// By view and replica, the last op of the receipts that were given before an old copy replaced the disk.
+    before_copy: BTreeMap<(View, usize), OpNumber>,
     /// The ops that need the disks.
     barriers: BTreeSet<(View, OpNumber)>,
     /// At each commit number the simulated time, the log's wall time and the store's highest version.
@@ -66,6 +68,12 @@ impl Adaptive {
         }
     }
 
+    /// A replica gets an old copy of its disk, which has no flag for the later receipts. Rule 24 has to notice that.
+    pub(crate) fn on_old_copy(&mut self, node: usize) {
+        let own = self.held.highest.iter().filter(|((_, of), _)| *of == node);
+        self.before_copy.extend(own);
+    }
+
     /// Whether receipts allow a commit that the disks don't. `own` is the last op on the primary's disk.
     pub(super) fn counted(
         &mut self,
@@ -95,7 +103,7 @@ impl Adaptive {
             return Ok(());
         };
         match self.held.highest(end.view, node) {
-            held if held > end.op => Err(format!(
+            held if held > end.op && Some(&held) > self.before_copy.get(&(end.view, node)) => Err(format!(
                 "replica {node} gave a receipt for op {held}; its disk has {end:?}"
             )),
             _ => Ok(()),
