@@ -22,6 +22,9 @@ use crate::witness::{Check, Witness, Witnesses};
 /// Bytes after which a new file is begun.
 const FILE_BYTES: u64 = 64 << 20;
 
+/// The same for a file in an earlier format, whose checksums take longer. A new group's first file is one.
+const OUTDATED_FILE_BYTES: u64 = 1 << 20;
+
 /// The file is preallocated after so many syncs of fewer bytes than this. Longer ones gain little, and the
 /// zeros double what the disk has to write.
 const SHORT_SYNCS: (u8, u64) = (8, 8 << 10);
@@ -173,11 +176,14 @@ impl<F: Files> DiskLog<F> {
         }
         if self.current.is_none() {
             self.begin_file(0)?;
-        } else if self
-            .current
-            .as_ref()
-            .is_some_and(|current| current.length > FILE_BYTES)
-        {
+        } else if self.current.as_ref().is_some_and(|current| {
+            current.length
+                > if current.version < self.version() {
+                    OUTDATED_FILE_BYTES
+                } else {
+                    FILE_BYTES
+                }
+        }) {
             self.next_file()?;
         }
         self.preallocate()?;
