@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use electrode_store::batch::{self, Header, Marks, ReadIndex, Unit};
+use electrode_store::stopwatch::Stopwatch;
 use electrode_store::{Defragmentation, Kv, Spool, cluster, level, slot};
 use electrode_vr::rules::{Rule, kept};
 use electrode_vr::state_machine::Step;
@@ -15,7 +16,7 @@ use electrode_vr::{
 
 use crate::job::{Job, Workers};
 use crate::scripts::facts::Facts;
-use crate::scripts::{Needs, Run};
+use crate::scripts::{Needs, Resolved, Run};
 use crate::settings::{self, Given, shared};
 
 /// A fetched state goes to a file if the old one takes more than one part in so many of the memory limit.
@@ -45,7 +46,7 @@ struct Shared {
     had_keys: Cell<bool>,
     spools: RefCell<Option<Box<dyn Spools>>>,
     /// The scripts that the primary runs in the background.
-    resolving: Pending<Result<Vec<Vec<u8>>, Needs>>,
+    resolving: Pending<Result<Resolved, Needs>>,
     facts: RefCell<Inquiry>,
     /// The store after the next op, and that op's result.
     applying: Pending<(Kv, Vec<u8>)>,
@@ -174,7 +175,11 @@ impl Machine {
     /// The result of a unit whose scripts only read, at a read index, a level and a seed. `None`: it has to go through
     /// the log.
     #[must_use]
-    pub fn read_by_scripts(&self, unit: &Unit<'_>, at: (ReadIndex, u32, u64)) -> Option<Vec<u8>> {
+    pub fn read_by_scripts(
+        &self,
+        unit: &Unit<'_>,
+        at: (ReadIndex, u32, u64),
+    ) -> Option<(Vec<u8>, Stopwatch)> {
         Run::read(&self.store(), unit, at, self.workers())
     }
 
@@ -211,11 +216,16 @@ impl Machine {
     }
 
     /// The ops of a run, unless it has to be repeated with facts.
-    fn or_inquire(&self, resolved: Result<Vec<Vec<u8>>, Needs>) -> Option<Vec<Vec<u8>>> {
+    fn or_inquire(&self, resolved: Result<Resolved, Needs>) -> Option<Vec<Vec<u8>>> {
         if resolved.is_err() {
             self.0.facts.replace(Inquiry::Asked);
         }
-        resolved.ok()
+        resolved.ok().map(|resolved| self.keep_times(resolved))
+    }
+
+    fn keep_times(&self, (ops, mut stopwatch): Resolved) -> Vec<Vec<u8>> {
+        self.store_mut().stopwatch().append(&mut stopwatch);
+        ops
     }
 
     /// Takes the result of the job that has executed an op, or else lets `apply` execute it.
@@ -325,7 +335,8 @@ impl StateMachine for Machine {
         }
         let own = (self.workers(), self.0.flags.get());
         let run = Run::new(&ahead, context, header, false, own);
-        run.ahead_of(&self.store()).resolve(body).ok()
+        let resolved = run.ahead_of(&self.store()).resolve(body).ok()?;
+        Some(self.keep_times(resolved))
     }
 
     fn is_ready(&mut self, context: &Context, op: &[u8]) -> bool {

@@ -19,6 +19,7 @@ use electrode_store::Stage;
 use electrode_store::answer::{Answer, Answers};
 use electrode_store::batch::{Header, Kind, MAX_BYTES, Marks, Outcome, ReadIndex, Results, Unit};
 use electrode_store::slot::{Moved, PAUSED};
+use electrode_store::stopwatch::Stopwatch;
 use electrode_store::{follow, level};
 use electrode_vr::Context;
 
@@ -65,6 +66,9 @@ pub(crate) enum Needs {
     /// It needs [`Facts`].
     Facts,
 }
+
+/// The ops that replace an op, and the times of its commands.
+pub(crate) type Resolved = (Vec<Vec<u8>>, Stopwatch);
 
 /// A script with its arguments.
 #[derive(Debug)]
@@ -165,13 +169,14 @@ impl Run {
         unit: &Unit<'_>,
         (index, level, seed): (ReadIndex, u32, u64),
         workers: Workers,
-    ) -> Option<Vec<u8>> {
+    ) -> Option<(Vec<u8>, Stopwatch)> {
         let (kind, marks, mut body) = (Kind::Batch, Marks::empty(), Vec::new());
         unit.write(&mut body);
         let stage = store.stage_for_reads(index, level, seed);
         let mut run = Run::on(stage, Header { kind, marks, seed }, false, workers);
         let result = run.run_units(&body).ok()?;
-        run.stage().has_only_read().then_some(result)
+        let stopwatch = std::mem::take(&mut run.stage().stopwatch);
+        run.stage().has_only_read().then_some((result, stopwatch))
     }
 
     fn on(stage: Stage, header: Header, long: bool, workers: Workers) -> Run {
@@ -206,8 +211,13 @@ impl Run {
     }
 
     /// The ops that replace the op with this body.
-    pub(crate) fn resolve(mut self, body: &[u8]) -> Result<Vec<Vec<u8>>, Needs> {
+    pub(crate) fn resolve(mut self, body: &[u8]) -> Result<Resolved, Needs> {
         let header = self.header;
+        match header.marks.contains(Marks::ADMIN) {
+            // The slow log must not show passwords.
+            true => self.stage().stopwatch = Stopwatch::default(),
+            false => self.stage().stopwatch.begin_op(header.seed),
+        }
         let result = match header.kind {
             Kind::Batch => self.run_units(body)?,
             Kind::Part if header.marks.contains(Marks::AT_PRIMARY) => {
@@ -220,7 +230,11 @@ impl Run {
                 Results::refusal("ERR clients can't send this operation")
             }
         };
-        Ok((self.stage.expect("no script runs")).into_ops(header, &result))
+        let stopwatch = std::mem::take(&mut self.stage().stopwatch);
+        Ok((
+            (self.stage.expect("no script runs")).into_ops(header, &result),
+            stopwatch,
+        ))
     }
 
     fn run_units(&mut self, body: &[u8]) -> Result<Vec<u8>, Needs> {
@@ -228,6 +242,7 @@ impl Run {
         let mut results = Results::default();
         let mut sender = None;
         for unit in Unit::all(body) {
+            self.stage().stopwatch.begin_unit();
             sender = unit.sender.or(sender);
             if sender.is_some_and(|sender| !self.stage().has_user(sender)) {
                 results.push(Outcome::Skipped);
@@ -280,7 +295,9 @@ impl Run {
         let (mut mark, mut commands) = (self.stage().mark(), 0);
         while list.next_into(&mut words) {
             let length = self.answers.len();
+            self.stage().stopwatch.begin(words[0]);
             let mut done = self.run_command(unit, user.as_ref(), &words);
+            self.stage().stopwatch.end(&words, true);
             if is_import && done.is_ok() {
                 if let Some(Answer::Error(error)) = Answers::new(&self.answers).next() {
                     done = Err(Stopped(follow::refusal(commands, error)));

@@ -357,7 +357,13 @@ const COMMANDS: &[(Command, Place)] = &[
             "Reads the latency monitor, which is off.",
         )
         .with_subcommands(&[
-            server("histogram", -2, "7.0.0", "Returns an empty map.").with(Flags::ADMIN),
+            server(
+                "histogram",
+                -2,
+                "7.0.0",
+                "Returns how long commands took to execute.",
+            )
+            .with(Flags::ADMIN),
             server("history", 3, "2.8.13", "Returns an empty list.").with(Flags::ADMIN),
             server("latest", 2, "2.8.13", "Returns an empty list.").with(Flags::ADMIN),
             server("reset", -2, "2.8.13", "Returns 0.").with(Flags::ADMIN),

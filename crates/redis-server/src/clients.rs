@@ -52,6 +52,8 @@ pub(crate) struct Client {
     pub(crate) order: Option<Order>,
     /// Whether it has a blocking command that hasn't ended.
     pub(crate) wants_element: bool,
+    /// The consumer group in which that command waits.
+    pub(crate) consumer_group: Option<Vec<u8>>,
     mail: Mail,
 }
 
@@ -169,6 +171,7 @@ impl Clients {
             },
             order: None,
             wants_element: false,
+            consumer_group: None,
             mail: Mail::default(),
         };
         self.all.insert(identity.id, Box::new(client));

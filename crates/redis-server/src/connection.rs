@@ -149,8 +149,8 @@ enum Purpose {
     Versions,
     /// Its answers are those of a transaction with these commands.
     Transaction(Queue),
-    /// This command of the connection runs at its place in the log.
-    Barrier(&'static Command, Call),
+    /// These calls of a command of the connection run at its place in the log.
+    Barrier(&'static Command, Vec<Call>),
     /// It is an admin request for this change.
     Change(Box<Change>),
     /// The next command is checked and run when the replica has the present settings.
@@ -464,7 +464,9 @@ impl Connection {
         // The client gets the error, and then looks for another replica.
         self.closes |= matches!(outcome, Outcome::Failed { .. }) && service.is_out_of_service();
         if matches!(purpose, Purpose::Answers | Purpose::Transaction(_)) {
-            self.note_time(service);
+            service.statistics.requests += 1;
+            service.statistics.request_time +=
+                u128::from(service.now.0.saturating_sub(self.request.since.0));
             self.count_lookups(service, outcome);
             if self.unproven_login.is_some() && self.proves_login(service, outcome) {
                 self.unproven_login = None;
@@ -498,7 +500,7 @@ impl Connection {
                     .then_some(())
                     .ok_or(outcome.error(true)),
             ),
-            Purpose::Barrier(command, call) => self.on_barrier(service, command, &call, outcome),
+            Purpose::Barrier(command, calls) => self.on_barrier(service, command, &calls, outcome),
         }
         if let Outcome::Executed { answers, .. } = outcome {
             self.note_failures(service, errors, answers);
@@ -616,20 +618,6 @@ impl Connection {
             {
                 statistics.of(command.name).failed += 1;
             }
-        }
-    }
-
-    /// Counts the time of the request, and logs its first command if it was slow.
-    fn note_time(&self, service: &mut Service) {
-        let time = service.now.0.saturating_sub(self.request.since.0);
-        let last = service.hub.clients[self.client.id]
-            .details
-            .command
-            .unwrap_or_default();
-        let statistics = &mut service.statistics;
-        let mut words = Words::new();
-        if statistics.time(last, time) && self.request.commands.list().next_into(&mut words) {
-            statistics.log_slow(&service.hub.clients[self.client.id], &words, time);
         }
     }
 

@@ -35,6 +35,7 @@ mod sweeps;
 mod syncs;
 #[cfg(test)]
 mod tests;
+mod timings;
 mod waits;
 mod writes;
 
@@ -82,6 +83,9 @@ const READ_BYTES: usize = 64 << 10;
 
 /// Most events of the store that wait. Beyond it subscribers are told that they missed some.
 const EVENTS: usize = 4 << 20;
+
+/// The budget is checked after each control record of more bytes than this.
+const LONG_RECORD: usize = 2 << 10;
 
 /// Sockets that never wait: the clients' connections, by numbers that are never used again, and one
 /// for datagrams to the other replicas.
@@ -193,6 +197,7 @@ pub struct Front {
     events: VecDeque<Event>,
     standing: Standing,
     sweeps: Sweeps,
+    timings: timings::Timings,
     waits: Waits,
     syncs: syncs::Syncs,
     /// `None`: the store evicts nothing, and counts no uses.
@@ -248,6 +253,7 @@ impl Front {
             events: VecDeque::new(),
             standing: Standing::default(),
             sweeps: Sweeps::default(),
+            timings: timings::Timings::default(),
             waits: Waits::default(),
             syncs: syncs::Syncs::default(),
             evictor: None,
@@ -286,6 +292,13 @@ impl Front {
         self.poll_parts(replica, sockets);
         self.send_writes();
         let has_port = self.service.settings.has_port;
+        if has_port {
+            self.service
+                .machine
+                .store_mut()
+                .stopwatch()
+                .switch_on(self.service.statistics.slow_from());
+        }
         let is_done = !has_port && self.evictor.is_none() && self.ops.flights.is_empty();
         self.ops
             .link
@@ -441,6 +454,7 @@ impl Front {
         self.take_readiness(sockets);
         self.take_events(replica, until);
         self.publish_lost_peer();
+        self.timings.count_ops(&mut self.service);
         self.take_replies(replica, sockets);
         self.take_indexed();
         self.take_probes();
@@ -498,6 +512,7 @@ impl Front {
         }
         let now = self.now();
         for count in 1_u32.. {
+            let is_long = matches!(self.events.front(), Some(Event::Notice { bytes, .. }) if bytes.len() > LONG_RECORD);
             match self.events.pop_front() {
                 None => break,
                 Some(Event::Result { seed, bytes }) => self.on_local_result(seed, bytes),
@@ -512,7 +527,7 @@ impl Front {
                     }
                 }
             }
-            if count % 16 == 0 && (replica.clock)() >= until {
+            if (is_long || count % 16 == 0) && (replica.clock)() >= until {
                 break;
             }
         }

@@ -5,7 +5,9 @@
 //! an order of waiting. It is no part of the state, and no write depends on it.
 
 mod channels;
+mod listing;
 mod notices;
+mod remote;
 mod tracking;
 mod waiters;
 
@@ -23,6 +25,9 @@ pub(crate) use channels::{Channels, Kind};
 pub(crate) use notices::{Item, Notice, Peers, Who};
 pub(crate) use tracking::{Tracker, Tracking};
 pub(crate) use waiters::{Needs, Waiters};
+
+/// So many subscriptions are listed or forgotten in one step of the event loop.
+pub(crate) const AT_ONCE: usize = 512;
 
 /// The event of a read that doesn't find its key.
 const KEY_MISS: &str = "keymiss";
@@ -43,6 +48,7 @@ pub(crate) struct Hub {
     pub(crate) waiters: Waiters,
     pub(crate) tracking: Tracking,
     pub(crate) peers: Peers,
+    pub(crate) listing: listing::Listing,
     /// The changes of subscriptions that are on their way through the log, by client.
     pub(crate) pending: BTreeMap<u64, Vec<Item>>,
     /// The letters of `notify-keyspace-events`.
@@ -62,6 +68,7 @@ impl Hub {
             waiters: Waiters::default(),
             tracking: Tracking::default(),
             peers: Peers::new(front),
+            listing: listing::Listing::default(),
             pending: BTreeMap::new(),
             notify: DEFAULT_EVENTS.into(),
             master_names: vec![master_name.into()],
@@ -150,7 +157,7 @@ impl Hub {
     pub(crate) fn report_miss(&mut self, db: u8, key: &[u8]) {
         if self.peers.outbox.len() < UNSENT_MISSES && key.len() <= MISSED_KEY_BYTES {
             let key = key.to_vec();
-            self.peers.outbox.push(Item::Miss { db, key });
+            self.peers.outbox.push_back(Item::Miss { db, key });
         }
     }
 
@@ -212,31 +219,20 @@ impl Hub {
                 Item::Miss { db, key } => self.notify(db, KEY_MISS, &key),
                 _ if is_own => {}
                 Item::Listen { client, kind, name } => {
-                    self.channels.add_remote(kind, name, Who { front, client });
+                    self.channels.add_remote(kind, &name, Who { front, client });
                 }
                 Item::Leave { client, kind, name } => {
                     self.channels
                         .remove_remote(kind, &name, Who { front, client });
                 }
                 Item::Complete => self.channels.forget_front(front),
+                Item::ListBegins => self.channels.remote.begin_list(front),
+                Item::ListEnds => self.channels.remote.end_list(front),
                 Item::Hello => self.announce_all(),
                 Item::Barrier { .. } | Item::Track { .. } | Item::Alive => {}
             }
         }
         barrier
-    }
-
-    /// Tells the other fronts all subscriptions of this one, in place of those that they know, and
-    /// which of its clients no longer wait.
-    /// Pending changes may be earlier in the log, so they are repeated.
-    pub(crate) fn announce_all(&mut self) {
-        self.peers.outbox.push(Item::Complete);
-        self.peers.outbox.extend(self.channels.local_items());
-        let stale = self.waiters.stale(&self.clients);
-        (self.peers.outbox).extend(stale.map(|client| Item::Cancel { client }));
-        self.peers
-            .outbox
-            .extend(self.pending.values().flatten().cloned());
     }
 
     fn forget_front(&mut self, front: u64) {
@@ -261,8 +257,9 @@ impl Hub {
     /// Wakes the blocked clients whose turn it is, and keeps the fronts' knowledge fresh.
     pub(crate) fn settle(&mut self, store: &Kv, now: Time) {
         self.waiters.wake(store, &mut self.clients, now);
+        self.channels.sweep();
         for front in self.peers.tick(now, self.channels.has_local()) {
-            self.has_lost_peer |= self.channels.has_front(front);
+            self.has_lost_peer |= self.channels.remote.has_server(front);
             self.channels.forget_front(front);
         }
     }
@@ -281,6 +278,9 @@ impl Hub {
 
     /// When [`Hub::settle`] has to be called again.
     pub(crate) fn deadline(&self) -> Option<Time> {
+        if self.channels.remote.has_ended() {
+            return Some(Time(0));
+        }
         let has_channels = self.channels.has_local() || self.channels.has_remote();
         let tick = has_channels.then(|| self.peers.next_tick());
         tick.into_iter().chain(self.waiters.deadline()).min()

@@ -1,6 +1,7 @@
 //! Tests of the server together with its state machine, and what the unit tests share.
 
 mod acl_against_redis;
+mod crowds;
 mod determinism;
 mod disks;
 #[cfg(feature = "lua")]
@@ -20,4 +21,5 @@ mod roles;
 mod scripts;
 #[cfg(feature = "lua")]
 mod scripts_against_redis;
+mod timings;
 mod tracking_against_valkey;

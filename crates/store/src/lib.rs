@@ -23,6 +23,7 @@ pub mod follow;
 pub mod null;
 pub mod rdb;
 pub mod settings;
+pub mod stopwatch;
 pub mod users;
 pub mod watch;
 

@@ -3,6 +3,7 @@
 //! A script that needs it is stopped. The port then supplies it, and the script runs again.
 
 use std::collections::BTreeMap;
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use electrode_store::answer::Answer;
 use electrode_store::commands::matches;
@@ -26,15 +27,44 @@ pub fn is_asked(name: &str, is_usual: bool, asked: &[&[u8]]) -> bool {
     by_default || [name, "all", "everything"].into_iter().any(has)
 }
 
+/// The number of subscribers of each name that has some. Clones are handles to the same numbers, so a script needs no copy.
+#[derive(Clone, Debug, Default)]
+pub struct Subscribers(Arc<RwLock<BTreeMap<Vec<u8>, usize>>>);
+
+impl Subscribers {
+    /// The numbers.
+    pub fn read(&self) -> RwLockReadGuard<'_, BTreeMap<Vec<u8>, usize>> {
+        self.0.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn write(&self) -> RwLockWriteGuard<'_, BTreeMap<Vec<u8>, usize>> {
+        self.0.write().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Counts one more subscriber.
+    pub fn add(&self, name: &[u8]) {
+        *self.write().entry(name.to_vec()).or_default() += 1;
+    }
+
+    /// Counts one less.
+    pub fn remove(&self, name: &[u8]) {
+        let mut counts = self.write();
+        match counts.get_mut(name) {
+            Some(count @ 2..) => *count -= 1,
+            _ => drop(counts.remove(name)),
+        }
+    }
+}
+
 /// The port's state before a script.
 #[derive(Clone, Debug, Default)]
 pub struct Facts {
     /// All sections of INFO.
     pub info: Vec<Section>,
     /// The group's subscribers of each channel.
-    pub channels: BTreeMap<Vec<u8>, usize>,
+    pub channels: Subscribers,
     /// The same for shard channels.
-    pub shard_channels: BTreeMap<Vec<u8>, usize>,
+    pub shard_channels: Subscribers,
     /// The number of patterns with subscribers.
     pub patterns: usize,
 }
@@ -51,8 +81,8 @@ impl Facts {
     pub(super) fn pubsub(&self, sub: &[u8], rest: &[&[u8]]) -> Option<Vec<u8>> {
         let sub = sub.to_ascii_lowercase();
         let channels = match sub.starts_with(b"shard") {
-            true => &self.shard_channels,
-            false => &self.channels,
+            true => self.shard_channels.read(),
+            false => self.channels.read(),
         };
         let count = |count: usize| Answer::Integer(i64::try_from(count).unwrap_or(i64::MAX));
         let items: Vec<Answer<'_>> = match (&sub[..], rest) {

@@ -111,6 +111,12 @@ impl Connection {
         };
         service.hub.clients[self.client.id].order.take();
         service.hub.clients[self.client.id].wants_element = true;
+        let names_group = needs == Needs::GroupEntry
+            && words[1].eq_ignore_ascii_case(b"group")
+            && !words[4..]
+                .iter()
+                .any(|word| word.eq_ignore_ascii_case(b"group"));
+        service.hub.clients[self.client.id].consumer_group = names_group.then(|| words[2].to_vec());
         self.blocked = Some(Box::new(Blocked {
             command,
             call,
@@ -212,10 +218,11 @@ impl Connection {
             service.hub.clients[self.client.id].order.take();
         }
         service.hub.clients[self.client.id].wants_element = false;
+        service.hub.clients[self.client.id].consumer_group = None;
         service.hub.clients[self.client.id].details.is_blocked = false;
         if cancel {
             let client = self.client.id;
-            service.hub.peers.outbox.push(Item::Cancel { client });
+            service.hub.peers.outbox.push_back(Item::Cancel { client });
         }
     }
 }

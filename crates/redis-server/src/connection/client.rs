@@ -96,9 +96,11 @@ impl Connection {
         mut skips_own: bool,
     ) -> Result<Vec<&'a Client>, String> {
         let clients = &service.hub.clients;
-        let mut found: Vec<_> = clients.ids().into_iter().map(|id| &clients[id]).collect();
+        let mut found: Vec<_> = clients.values().collect();
         while let [name, value, rest @ ..] = filters {
-            let is = |text: &dyn ToString| text.to_string().as_bytes() == *value;
+            let address = str::from_utf8(value)
+                .ok()
+                .and_then(|text| text.parse().ok());
             let (name, word) = (name.to_ascii_lowercase(), value.to_ascii_lowercase());
             filters = rest;
             match (&name[..], &word[..]) {
@@ -112,9 +114,9 @@ impl Connection {
                 (b"type", b"normal") => found.retain(|client| !client.listens()),
                 (b"type", b"pubsub") => found.retain(|client| client.listens()),
                 (b"type", b"master" | b"replica" | b"slave") => found.clear(),
-                (b"addr", _) => found.retain(|client| is(&client.identity.peer)),
-                (b"laddr", _) => found.retain(|client| is(&client.identity.local)),
-                (b"user", _) => found.retain(|client| is(&client.details.user)),
+                (b"addr", _) => found.retain(|client| Some(client.identity.peer) == address),
+                (b"laddr", _) => found.retain(|client| Some(client.identity.local) == address),
+                (b"user", _) => found.retain(|client| client.details.user.as_bytes() == *value),
                 (b"maxage", _) => {
                     let age =
                         number(value).ok_or("ERR maxage is not an integer or out of range")?;
@@ -127,6 +129,7 @@ impl Connection {
             }
         }
         found.retain(|client| !skips_own || client.identity.id != self.client.id);
+        found.sort_unstable_by_key(|client| client.identity.id);
         filters
             .is_empty()
             .then_some(found)

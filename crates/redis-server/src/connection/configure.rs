@@ -1,4 +1,4 @@
-//! CONFIG GET and RESETSTAT, and SLOWLOG.
+//! CONFIG GET and RESETSTAT, SLOWLOG, and LATENCY HISTOGRAM.
 
 use electrode_store::answer::Answer;
 use electrode_store::commands::matches;
@@ -30,6 +30,43 @@ impl Connection {
                     ]);
                 }
             }
+        }
+    }
+
+    /// The cumulative histograms of these commands' times, or of all.
+    pub(super) fn histograms(&mut self, service: &Service, names: &[&[u8]]) {
+        let is_asked = |name: &str| {
+            names.is_empty()
+                || names
+                    .iter()
+                    .any(|asked| asked.eq_ignore_ascii_case(name.as_bytes()))
+        };
+        let mut commands = service.statistics.calls();
+        commands
+            .retain(|calls| is_asked(calls.name) && calls.histogram.iter().any(|count| *count > 0));
+        self.say(&Answer::Map(commands.len() as u32));
+        for calls in commands {
+            let (mut buckets, mut sum) = (Vec::new(), 0);
+            for (bucket, count) in calls
+                .histogram
+                .iter()
+                .enumerate()
+                .filter(|(_, count)| **count > 0)
+            {
+                sum += count.cast_signed();
+                buckets.push([1 << bucket, sum].map(Answer::Integer));
+            }
+            self.say_all([
+                Answer::Bulk(calls.name.as_bytes()),
+                Answer::Map(2),
+                Answer::Bulk(b"calls"),
+                Answer::Integer(sum),
+            ]);
+            self.say_all([
+                Answer::Bulk(b"histogram_usec"),
+                Answer::Map(buckets.len() as u32),
+            ]);
+            self.say_all(buckets.into_flattened());
         }
     }
 

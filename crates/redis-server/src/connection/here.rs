@@ -64,33 +64,45 @@ impl Connection {
             return self.run(service, command, &words);
         }
         self.request.notice = self.changes_of_subscriptions(command, &words[1..]);
+        let mut calls = vec![call];
+        self.gather_subscriptions(service, command, &mut calls);
         let changes = self.request.notice.clone();
         service.hub.pending.insert(self.client.id, changes);
         self.request.kind = request::Kind::Barrier;
-        self.ask(service, Purpose::Barrier(command, call));
+        self.ask(service, Purpose::Barrier(command, calls));
     }
 
     pub(super) fn on_barrier(
         &mut self,
         service: &mut Service,
         command: &'static Command,
-        call: &Call,
+        calls: &[Call],
         outcome: Outcome<'_>,
     ) {
         service.hub.pending.remove(&self.client.id);
         // Messages from before that place come first.
         self.deliver(service, usize::MAX);
         self.subscriptions.are_announced = matches!(outcome, Outcome::Executed { .. });
-        if let Err(error) = self.permit(command, &call.words()) {
-            service.hub.announce_all();
+        let mut has_failed = false;
+        for words in calls.iter().map(Call::words) {
+            let error = match self.permit(command, &words) {
+                Err(error) => error,
+                Ok(())
+                    if self.subscriptions.are_announced
+                        || command.flags.contains(Flags::UNSUBSCRIBES) =>
+                {
+                    self.run(service, command, &words);
+                    continue;
+                }
+                Ok(()) => Outcome::unsent("the group doesn't answer: the command was not executed")
+                    .error(false),
+            };
             self.say(&Answer::Error(&error));
-        } else if self.subscriptions.are_announced || command.flags.contains(Flags::UNSUBSCRIBES) {
-            self.run(service, command, &call.words());
-        } else {
+            has_failed = true;
+        }
+        if has_failed {
             // The notice may have been executed all the same.
             service.hub.announce_all();
-            let problem = "the group doesn't answer: the command was not executed";
-            self.say(&Answer::Error(&Outcome::unsent(problem).error(false)));
         }
         self.subscriptions.are_announced = false;
     }
@@ -159,7 +171,7 @@ impl Connection {
             }
             // The latency monitor is off, as by default in Redis.
             Here::Latency if sub == Some("reset") => self.say_count(0),
-            Here::Latency if sub == Some("histogram") => self.say(&Answer::Map(0)),
+            Here::Latency if sub == Some("histogram") => self.histograms(service, &words[2..]),
             Here::Latency | Here::Module => self.say_array(0),
             Here::Monitor => {
                 self.monitor(service);

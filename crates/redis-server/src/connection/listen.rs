@@ -11,7 +11,9 @@ use electrode_store::slot::slot_of;
 use super::Connection;
 use crate::clients::Message;
 use crate::protocol::encode::Protocol;
-use crate::pubsub::{Item, Kind};
+use crate::protocol::parser::Found;
+use crate::pubsub::{AT_ONCE, Item, Kind};
+use crate::request::Call;
 use crate::room::Lease;
 use crate::service::Service;
 
@@ -101,6 +103,40 @@ impl Connection {
         }
     }
 
+    /// Adds the calls of the same command that have arrived behind the first, so that a pipeline of them needs one op.
+    pub(super) fn gather_subscriptions(
+        &mut self,
+        service: &mut Service,
+        command: &'static Command,
+        calls: &mut Vec<Call>,
+    ) {
+        let end = self.parser.unparsed().saturating_sub(super::BATCH_BYTES);
+        while (1..AT_ONCE).contains(&self.request.notice.len())
+            && self.parser.unparsed() > end
+            && self.replies.are_wanted()
+        {
+            let found = self.parser.advance();
+            let words: Vec<_> = self.parser.arguments().collect();
+            let joins = found == Ok(Found::Command)
+                && words.len() > 1
+                && self
+                    .route(service, &words)
+                    .is_ok_and(|(next, ..)| next.name == command.name);
+            if !joins {
+                self.held = Some(found).filter(|found| *found != Ok(Found::Nothing));
+                return;
+            }
+            self.note(service, command);
+            if !service.monitors.is_empty() {
+                self.show(service, command, &words);
+            }
+            let call = Call::new(&words);
+            let changes = self.changes_of_subscriptions(command, &call.words()[1..]);
+            self.request.notice.extend(changes);
+            calls.push(call);
+        }
+    }
+
     pub(super) fn subscribe(&mut self, service: &mut Service, kind: Kind, names: &[&[u8]]) {
         for name in names {
             if !self.subscriptions.named(kind).contains_key(*name) {
@@ -115,7 +151,7 @@ impl Connection {
                 let Some(lease) = service.hub.clients.room.take(name.len() + NAME_BYTES) else {
                     let (client, name) = (self.client.id, name.to_vec());
                     let leave = Item::Leave { client, kind, name };
-                    service.hub.peers.outbox.push(leave);
+                    service.hub.peers.outbox.push_back(leave);
                     self.say(&Answer::Error("ERR too many subscriptions"));
                     continue;
                 };
@@ -193,7 +229,7 @@ impl Connection {
         service.hub.clients[self.client.id].details.subscriptions =
             [channels, patterns, shards].map(BTreeMap::len);
         if !are_announced && !self.client.is_sentinel {
-            service.hub.peers.outbox.push(item);
+            service.hub.peers.outbox.push_back(item);
         }
     }
 
@@ -290,7 +326,8 @@ impl Connection {
             .map_or((Kind::Channel, sub), |sub| (Kind::Shard, sub));
         match sub {
             "channels" => {
-                let mut names = channels.names(kind);
+                let counts = channels.counts(kind).read();
+                let mut names: Vec<_> = counts.keys().map(Vec::as_slice).collect();
                 names.retain(|name| words.get(2).is_none_or(|pattern| matches(pattern, name)));
                 self.say_array(names.len());
                 self.say_all(names.into_iter().map(Answer::Bulk));
@@ -302,7 +339,7 @@ impl Connection {
                     self.say_count(channels.subscribers(kind, channel));
                 }
             }
-            _ => self.say_count(channels.names(Kind::Pattern).len()),
+            _ => self.say_count(channels.counts(Kind::Pattern).read().len()),
         }
     }
 }

@@ -9,6 +9,7 @@ use electrode_client::RequestError;
 use electrode_driver::Local;
 use electrode_store::batch::{self, Header, Kind, Marks, ReadIndex};
 use electrode_store::pipeline::MAX_COMMANDS;
+use electrode_store::stopwatch::Stopwatch;
 use electrode_vr::rules::{Rule, kept};
 use electrode_vr::{ReadCounts, Time};
 
@@ -39,7 +40,7 @@ pub(super) struct Reads {
     indexed: VecDeque<(ReadIndex, Time, Vec<u64>)>,
     /// Those that need a worker, and those that have one.
     long: VecDeque<u64>,
-    jobs: Vec<(u64, Job<Vec<u8>>)>,
+    jobs: Vec<(u64, Job<(Vec<u8>, Stopwatch)>)>,
     buffer: Vec<u8>,
     /// Those under a lease that have ended since the last poll.
     counts: ReadCounts,
@@ -194,7 +195,8 @@ impl Front {
             .extract_if(.., |(_, job)| job.poll())
             .collect();
         for (id, job) in done {
-            let result = job.join();
+            let (result, mut stopwatch) = job.join();
+            self.timings.of_reads.append(&mut stopwatch);
             let outcome = batch::Results::decode(&result).and_then(|mut outcomes| outcomes.next());
             self.on_read(id, outcome.expect("the worker wrote one"));
         }
@@ -263,15 +265,20 @@ impl Front {
             self.read_by_scripts(id, index);
             return None;
         }
-        let outcome = store.read_unit(
+        self.timings
+            .of_reads
+            .switch_on(self.service.statistics.slow_from());
+        let outcome = store.read_timed(
             &request.unit(&[]),
             (index, self.ops.seed(), false),
             &mut buffer,
+            &mut self.timings.of_reads,
         );
         let string =
             (outcome == batch::Outcome::Long).then(|| store.shared_string(&request.unit(&[])));
         drop(store);
         if let Some(Some(string)) = string {
+            self.timings.count_reads(&mut self.service, id);
             self.reads.counts.leased += self.take_leased_reads(id);
             self.end(id, Outcome::String(&string));
             return None;
@@ -291,7 +298,9 @@ impl Front {
     fn read_by_scripts(&mut self, id: u64, index: ReadIndex) {
         let at = (index, self.standing.level, self.ops.seed());
         let unit = self.slots[&id].connection.request.unit(&[]);
-        let result = (self.service.machine.read_by_scripts(&unit, at)).unwrap_or_default();
+        let (result, mut stopwatch) =
+            (self.service.machine.read_by_scripts(&unit, at)).unwrap_or_default();
+        self.timings.of_reads.append(&mut stopwatch);
         match batch::Results::decode(&result).and_then(|mut outcomes| outcomes.next()) {
             Some(outcome) => self.on_read(id, outcome),
             None => self.read_through_log(id),
@@ -299,6 +308,7 @@ impl Front {
     }
 
     fn on_read(&mut self, id: u64, outcome: batch::Outcome<'_>) {
+        self.timings.count_reads(&mut self.service, id);
         if let batch::Outcome::Executed { .. } = outcome {
             self.reads.counts.leased += self.take_leased_reads(id);
         }
@@ -332,11 +342,17 @@ impl Front {
         let (index, seed) = (request.index.unwrap_or_default(), self.ops.seed());
         let (store, mut bytes) = (self.service.machine.store().clone(), Vec::new());
         request.unit(&[]).write(&mut bytes);
+        let mut stopwatch = self.timings.of_reads.clone();
         let work = move || {
             let unit = batch::Unit::all(&bytes).next().unwrap_or_default();
             let mut results = batch::Results::default();
-            results.push(store.read_unit(&unit, (index, seed, true), &mut Vec::new()));
-            results.encode()
+            results.push(store.read_timed(
+                &unit,
+                (index, seed, true),
+                &mut Vec::new(),
+                &mut stopwatch,
+            ));
+            (results.encode(), stopwatch)
         };
         self.reads
             .jobs

@@ -332,8 +332,11 @@ fn a_list_of_all_subscriptions_includes_the_changes_that_are_under_way() {
     let hub = &mut lab.front.service.hub;
     hub.on_event(notice(2, vec![Item::Hello]), Time(0));
     let mut other = Hub::new(2, "", Clients::new(Room::new(0)));
-    other.on_event(notice(1, hub.peers.outbox.clone()), Time(0));
-    assert_eq!(other.channels.names(Kind::Channel), [&b"new"[..]].into());
+    other.on_event(notice(1, hub.peers.next_items()), Time(0));
+    assert_eq!(
+        *other.channels.counts(Kind::Channel).read(),
+        [(b"new".to_vec(), 1)].into()
+    );
 }
 
 #[test]

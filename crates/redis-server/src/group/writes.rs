@@ -13,7 +13,7 @@ use electrode_vr::rules::{Rule, kept};
 
 use super::{Front, MS};
 use crate::connection::LONG_COMMAND;
-use crate::pubsub::{Item, Notice};
+use crate::pubsub::{AT_ONCE, Item, Notice};
 use crate::request::{self, Contents, Outcome, Request};
 
 /// Requests are put together up to this size, in bytes: the kernel programs still take such an op, in
@@ -279,6 +279,15 @@ impl Front {
 
     /// Sends ops while there are requests, and room for them.
     pub(super) fn send_writes(&mut self) {
+        let hub = &mut self.service.hub;
+        hub.listing.is_understood = self.standing.level >= level::FINGERPRINTS;
+        let has_record = |(_, flight): &&(u64, Flight)| flight.units.first() == Some(&Sent::Notice);
+        if hub.listing.is_under_way()
+            && hub.peers.outbox.len() < AT_ONCE
+            && self.ops.flights.iter().filter(has_record).count() < 2
+        {
+            hub.list_more();
+        }
         if !self.standing.has_batches() {
             // Other fronts ask for everything when they hear of this one.
             self.service.hub.peers.outbox.clear();
@@ -365,7 +374,7 @@ impl Front {
         let mut op = Op::new(context!(self).header(), self.standing.level);
         if lane == Lane::Plain {
             // It comes before later requests of the same clients.
-            let items = std::mem::take(&mut self.service.hub.peers.outbox);
+            let items = self.service.hub.peers.next_items();
             if !items.is_empty() {
                 let notice = &self.notice(items);
                 Unit {
@@ -375,6 +384,9 @@ impl Front {
                 .write(&mut op.bytes);
                 op.units.push(Sent::Notice);
                 op.header.marks |= Marks::URGENT;
+            }
+            if !self.service.hub.peers.outbox.is_empty() {
+                return self.send_op(lane, op);
             }
         }
         let is_bulk = lane == Lane::Plain && (self.standing.leads || self.is_link_slow());
@@ -547,6 +559,7 @@ impl Front {
 
     fn send_op(&mut self, lane: Lane, mut op: Op) {
         op.bytes[..Header::BYTES].copy_from_slice(&op.header.encode());
+        self.timings.on_sent(op.header.seed, &op.units);
         let parts = batch::parts(self.assemble(&mut op));
         if parts.len() > 1 {
             self.close_chains(&op.units);

@@ -63,7 +63,7 @@ impl Session {
         match self.0 {}
     }
 
-    pub(crate) fn read(&mut self, _: &TcpStream, _: &mut [u8]) -> io::Result<usize> {
+    pub(crate) fn read(&mut self, _: &TcpStream, _: &mut [u8]) -> io::Result<(usize, bool)> {
         match self.0 {}
     }
 

@@ -73,13 +73,14 @@ impl Server {
         };
         let (mut listeners, mut bound) = ([None, None], addresses.clone());
         settings.has_port = bound.is_some();
+        let mut handshakes = handshakes::AT_ONCE;
         if let Some(bound) = &mut bound {
             listeners[0] = Some(listen(&mut bound.data, false)?);
             listeners[1] = (bound.sentinel.as_mut().map(|it| listen(it, true))).transpose()?;
             settings.port = bound.data.port();
             settings.ports = Some(bound.ports(replica.ip()));
             settings.has_one_host = bound.has_one_host();
-            allow_files(
+            handshakes += allow_files(
                 &mut settings.connections,
                 listeners.iter().flatten().count(),
                 settings
@@ -90,7 +91,8 @@ impl Server {
         }
         let entropy = [0_u8, 1, 2].map(|number| RandomState::new().hash_one(number));
         let tls = tls.map(Arc::new);
-        let mut sockets = Sockets::new(listeners, tls.as_ref(), replica).map_err(failed)?;
+        let mut sockets =
+            Sockets::new(listeners, tls.as_ref(), handshakes, replica).map_err(failed)?;
         if let Some(file) = settings
             .config_file
             .clone()
@@ -209,15 +211,17 @@ fn listen(address: &mut SocketAddr, is_sentinel: bool) -> Result<TcpListener, St
 }
 
 /// Each connection takes a file descriptor, and many systems allow 1024 unless a process asks for
-/// more. Clients must never take those that the replica needs, so they may get fewer.
-fn allow_files(connections: &mut usize, listeners: usize, groups: usize) {
+/// more. Clients must never take those that the replica needs, so they may get fewer. Returns how many
+/// more each listener may use for TLS handshakes, so that all clients can reconnect at once.
+fn allow_files(connections: &mut usize, listeners: usize, groups: usize) -> usize {
     // For the replica, for handshakes, and for connections that are about to be refused.
     let others = (128
         + groups * FILES_OF_GROUP
         + listeners * (handshakes::AT_ONCE * 2 + sockets::ACCEPTED)) as u64;
     let limit = getrlimit(Resource::Nofile);
     let wanted = *connections as u64 + others;
-    let allowed = limit.maximum.map_or(wanted, |maximum| maximum.min(wanted));
+    let useful = wanted + (listeners * *connections) as u64;
+    let allowed = limit.maximum.map_or(useful, |maximum| maximum.min(useful));
     if limit.current.is_some_and(|current| current < allowed) {
         let raised = Rlimit {
             current: Some(allowed),
@@ -227,10 +231,10 @@ fn allow_files(connections: &mut usize, listeners: usize, groups: usize) {
             tracing::warn!("the limit of open files can't be raised to {allowed}: {error}");
         }
     }
-    if let Some(files) = getrlimit(Resource::Nofile)
+    let files = getrlimit(Resource::Nofile)
         .current
-        .filter(|files| *files < wanted)
-    {
+        .map_or(useful, |files| files.min(useful));
+    if files < wanted {
         *connections = usize::try_from(files.saturating_sub(others))
             .unwrap_or(0)
             .max(16);
@@ -238,4 +242,5 @@ fn allow_files(connections: &mut usize, listeners: usize, groups: usize) {
             "the limit of {files} open files allows {connections} Redis clients: raise it to {wanted}"
         );
     }
+    usize::try_from(files.saturating_sub(wanted)).unwrap_or(0) / listeners
 }

@@ -177,6 +177,20 @@ fn certificates(file: &Path, text: &[u8]) -> Result<Vec<CertificateDer<'static>>
     }
 }
 
+/// A socket that notes whether a read has emptied it. That saves a system call for each command.
+struct Source<'a> {
+    socket: &'a TcpStream,
+    is_drained: bool,
+}
+
+impl io::Read for Source<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let length = self.socket.read(buffer)?;
+        self.is_drained = length < buffer.len();
+        Ok(length)
+    }
+}
+
 /// The server's side of an encrypted connection.
 #[derive(Debug)]
 pub(crate) struct Session(Box<ServerConnection>);
@@ -186,7 +200,10 @@ impl Session {
     pub(crate) fn greets(&mut self, socket: &TcpStream) -> io::Result<bool> {
         self.send(socket)?;
         while self.0.is_handshaking() {
-            match self.receive(socket) {
+            match self.receive(&mut Source {
+                socket,
+                is_drained: false,
+            }) {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(true),
                 received => received?,
             }
@@ -195,20 +212,29 @@ impl Session {
         Ok(false)
     }
 
-    /// Takes bytes from the client; none: it has closed.
-    pub(crate) fn read(&mut self, socket: &TcpStream, buffer: &mut [u8]) -> io::Result<usize> {
+    /// Takes bytes from the client; none: it has closed. Also returns whether there may be more.
+    pub(crate) fn read(
+        &mut self,
+        socket: &TcpStream,
+        buffer: &mut [u8],
+    ) -> io::Result<(usize, bool)> {
+        let mut source = Source {
+            socket,
+            is_drained: false,
+        };
         loop {
             match self.0.reader().read(buffer) {
-                Err(error) if error.kind() == ErrorKind::WouldBlock => self.receive(socket)?,
-                Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Ok(0),
-                read => return read,
+                Err(error) if error.kind() == ErrorKind::WouldBlock => self.receive(&mut source)?,
+                Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Ok((0, false)),
+                // The session wants no input while it keeps bytes, or the client's closure.
+                read => return Ok((read?, !(source.is_drained && self.0.wants_read()))),
             }
         }
     }
 
     /// Takes what has arrived.
-    fn receive(&mut self, mut socket: &TcpStream) -> io::Result<()> {
-        let at_end = self.0.read_tls(&mut socket)? == 0;
+    fn receive(&mut self, source: &mut Source<'_>) -> io::Result<()> {
+        let (socket, at_end) = (source.socket, self.0.read_tls(source)? == 0);
         if let Err(error) = self.0.process_new_packets() {
             // The client hears the reason, if the kernel takes it at once.
             let _ = self.send(socket);

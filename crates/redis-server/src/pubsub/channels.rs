@@ -3,15 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use electrode_redis_machine::scripts::facts::Subscribers;
 use electrode_store::command::{Command, Flags};
 use electrode_store::commands::matches;
 use serde::{Deserialize, Serialize};
 
-use super::{Item, Who};
+use super::remote::{Remote, Subscription};
+use super::{AT_ONCE, Who};
 use crate::clients::{Clients, Identity, Message};
 
 /// What a connection listens to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Kind {
     /// The messages in a channel.
     Channel,
@@ -43,7 +45,9 @@ const KINDS: [Kind; 4] = [Kind::Channel, Kind::Pattern, Kind::Tracking, Kind::Sh
 #[derive(Debug, Default)]
 pub(crate) struct Channels {
     local: [BTreeMap<Vec<u8>, BTreeSet<u64>>; KINDS.len()],
-    remote: [BTreeMap<Vec<u8>, BTreeSet<Who>>; KINDS.len()],
+    pub(super) remote: Remote,
+    /// The local and the remote subscribers together.
+    counts: [Subscribers; KINDS.len()],
     /// How many local names may be, or match, channels about keys.
     about_keys: usize,
 }
@@ -62,13 +66,17 @@ impl Channels {
     pub(crate) fn add(&mut self, kind: Kind, name: &[u8], client: u64) {
         let clients = self.local[kind as usize].entry(name.to_vec()).or_default();
         self.about_keys += usize::from(clients.is_empty() && is_about_keys(kind, name));
-        clients.insert(client);
+        if clients.insert(client) {
+            self.counts(kind).add(name);
+        }
     }
 
     pub(crate) fn remove(&mut self, kind: Kind, name: &[u8], client: u64) {
         let named = &mut self.local[kind as usize];
         if let Some(clients) = named.get_mut(name) {
-            clients.remove(&client);
+            if clients.remove(&client) {
+                self.counts[kind as usize].remove(name);
+            }
             if clients.is_empty() {
                 named.remove(name);
                 self.about_keys -= usize::from(is_about_keys(kind, name));
@@ -76,34 +84,34 @@ impl Channels {
         }
     }
 
-    pub(super) fn add_remote(&mut self, kind: Kind, name: Vec<u8>, who: Who) {
-        self.remote[kind as usize]
-            .entry(name)
-            .or_default()
-            .insert(who);
-    }
-
-    pub(super) fn remove_remote(&mut self, kind: Kind, name: &[u8], who: Who) {
-        let named = &mut self.remote[kind as usize];
-        if named
-            .get_mut(name)
-            .is_some_and(|all| all.remove(&who) && all.is_empty())
+    pub(super) fn add_remote(&mut self, kind: Kind, name: &[u8], who: Who) {
+        if self
+            .remote
+            .add(who.front, (kind, name.to_vec(), who.client))
         {
-            named.remove(name);
+            self.counts(kind).add(name);
         }
     }
 
-    pub(super) fn has_front(&self, front: u64) -> bool {
-        let mut all = self.remote.iter().flat_map(BTreeMap::values).flatten();
-        all.any(|who| who.front == front)
+    pub(super) fn remove_remote(&mut self, kind: Kind, name: &[u8], who: Who) {
+        if self
+            .remote
+            .remove(who.front, &(kind, name.to_vec(), who.client))
+        {
+            self.counts(kind).remove(name);
+        }
     }
 
     pub(super) fn forget_front(&mut self, front: u64) {
-        for named in &mut self.remote {
-            named.retain(|_, all| {
-                all.retain(|who| who.front != front);
-                !all.is_empty()
-            });
+        self.remote.begin_list(front);
+        self.remote.end_list(front);
+        self.sweep();
+    }
+
+    /// Stops counting some of the remote subscriptions that have ended.
+    pub(super) fn sweep(&mut self) {
+        for (kind, name, _) in std::iter::from_fn(|| self.remote.pop_ended()).take(AT_ONCE) {
+            self.counts[kind as usize].remove(&name);
         }
     }
 
@@ -112,7 +120,7 @@ impl Channels {
     }
 
     pub(super) fn has_remote(&self) -> bool {
-        self.remote.iter().any(|named| !named.is_empty())
+        !self.remote.is_empty()
     }
 
     pub(super) fn hears_of_keys(&self) -> bool {
@@ -127,17 +135,26 @@ impl Channels {
         named.flat_map(BTreeMap::values).flatten().copied()
     }
 
-    /// This replica's subscriptions, for the other fronts.
-    pub(super) fn local_items(&self) -> impl Iterator<Item = Item> {
-        KINDS.into_iter().flat_map(|kind| {
-            self.local[kind as usize]
-                .iter()
+    /// This replica's subscriptions, in order, from one on.
+    pub(super) fn local_from(&self, first: &Subscription) -> impl Iterator<Item = Subscription> {
+        let (first_kind, first_name, first_client) = first;
+        KINDS[*first_kind as usize..].iter().flat_map(move |kind| {
+            let start = if kind == first_kind {
+                first_name.clone()
+            } else {
+                Vec::new()
+            };
+            self.local[*kind as usize]
+                .range(start..)
                 .flat_map(move |(name, clients)| {
-                    clients.iter().map(move |client| Item::Listen {
-                        client: *client,
-                        kind,
-                        name: name.clone(),
-                    })
+                    let start = if (kind, name) == (first_kind, first_name) {
+                        *first_client
+                    } else {
+                        0
+                    };
+                    clients
+                        .range(start..)
+                        .map(move |client| (*kind, name.clone(), *client))
                 })
         })
     }
@@ -216,27 +233,20 @@ impl Channels {
     /// How many subscribers in the group hear a message in this channel: once for the channel, and
     /// once for each pattern that matches it.
     pub(crate) fn audience(&self, channel: &[u8]) -> usize {
-        let at = Kind::Pattern as usize;
-        let local = self.local[at].iter().map(|(name, all)| (name, all.len()));
-        let remote = self.remote[at].iter().map(|(name, all)| (name, all.len()));
-        let matching = local
-            .chain(remote)
+        let patterns = self.counts(Kind::Pattern).read();
+        let matching = patterns
+            .iter()
             .filter(|(pattern, _)| matches(pattern, channel));
         self.subscribers(Kind::Channel, channel) + matching.map(|(_, count)| count).sum::<usize>()
     }
 
     /// How many subscribers a channel has in the group, without those by patterns.
     pub(crate) fn subscribers(&self, kind: Kind, channel: &[u8]) -> usize {
-        let at = kind as usize;
-        self.local[at].get(channel).map_or(0, BTreeSet::len)
-            + self.remote[at].get(channel).map_or(0, BTreeSet::len)
+        self.counts(kind).read().get(channel).copied().unwrap_or(0)
     }
 
-    /// The names of this kind that have subscribers in the group.
-    pub(crate) fn names(&self, kind: Kind) -> BTreeSet<&[u8]> {
-        let names = self.local[kind as usize]
-            .keys()
-            .chain(self.remote[kind as usize].keys());
-        names.map(Vec::as_slice).collect()
+    /// The names of this kind that have subscribers in the group, and how many.
+    pub(crate) fn counts(&self, kind: Kind) -> &Subscribers {
+        &self.counts[kind as usize]
     }
 }

@@ -1,6 +1,6 @@
 //! What fronts tell each other through the log, and which of them are alive.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use electrode_vr::Time;
 use serde::{Deserialize, Serialize};
@@ -57,13 +57,26 @@ pub(crate) enum Item {
         needs: Needs,
     },
     /// The client no longer waits.
-    Cancel { client: u64 },
+    Cancel {
+        client: u64,
+    },
     /// The client's request ends at this place of the log.
-    Barrier { client: u64, ticket: u64 },
+    Barrier {
+        client: u64,
+        ticket: u64,
+    },
     /// The client caches the keys that the unit's scripts read.
-    Track { client: u64 },
+    Track {
+        client: u64,
+    },
     /// A read didn't find this key. From level 3 on.
-    Miss { db: u8, key: Vec<u8> },
+    Miss {
+        db: u8,
+        key: Vec<u8>,
+    },
+    /// As `Complete`, for a list of several control records. The known subscriptions count until its end. From level 5 on.
+    ListBegins,
+    ListEnds,
 }
 
 impl Notice {
@@ -82,7 +95,7 @@ pub(crate) struct Peers {
     /// This front's name.
     pub(crate) own: u64,
     /// What this front has to tell with its next op.
-    pub(crate) outbox: Vec<Item>,
+    pub(crate) outbox: VecDeque<Item>,
     /// By their replicas' indexes.
     known: BTreeMap<u8, Peer>,
     next_tick: Time,
@@ -101,7 +114,7 @@ impl Peers {
     pub(super) fn new(own: u64) -> Peers {
         Peers {
             own,
-            outbox: Vec::new(),
+            outbox: VecDeque::new(),
             known: BTreeMap::new(),
             next_tick: Time(0),
         }
@@ -118,14 +131,28 @@ impl Peers {
         let earlier = (peer.front != notice.front).then(|| std::mem::replace(peer, new()).front);
         peer.silent = 0;
         let mut items = notice.items.iter();
-        peer.is_complete |= items.clone().any(|item| matches!(item, Item::Complete));
+        peer.is_complete |= items
+            .clone()
+            .any(|item| matches!(item, Item::Complete | Item::ListBegins));
         let listens = items.any(|item| matches!(item, Item::Alive | Item::Listen { .. }));
-        let is_asked = self.outbox.iter().any(|item| matches!(item, Item::Hello));
-        if listens && !peer.is_complete && !is_asked {
-            self.outbox.push(Item::Hello);
+        let is_asked = || self.outbox.iter().any(|item| matches!(item, Item::Hello));
+        if listens && !peer.is_complete && !is_asked() {
+            self.outbox.push_back(Item::Hello);
         }
         self.next_tick = self.next_tick.min(now.plus(PERIOD));
         earlier
+    }
+
+    /// The items for the next control record.
+    pub(crate) fn next_items(&mut self) -> Vec<Item> {
+        let items = self
+            .outbox
+            .drain(..self.outbox.len().min(2 * super::AT_ONCE))
+            .collect();
+        if self.outbox.is_empty() {
+            self.outbox.shrink_to(super::AT_ONCE);
+        }
+        items
     }
 
     /// Forgets all fronts, and returns them.
@@ -141,7 +168,7 @@ impl Peers {
         }
         self.next_tick = now.plus(PERIOD);
         if has_subscribers && self.outbox.is_empty() {
-            self.outbox.push(Item::Alive);
+            self.outbox.push_back(Item::Alive);
         }
         let mut silent = Vec::new();
         for peer in self.known.values_mut() {

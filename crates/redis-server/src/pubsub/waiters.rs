@@ -24,7 +24,7 @@ pub(crate) enum Needs {
     SortedSet,
     /// A new entry of a stream. All who wait for it are woken.
     Entry,
-    /// The same in a consumer group, or the end of the group.
+    /// The same in a consumer group, or the end of the group. An entry wakes one client of each group at each replica.
     GroupEntry,
 }
 
@@ -73,8 +73,10 @@ pub(crate) struct Waiters {
     local: usize,
     queues: [BTreeMap<Vec<u8>, BTreeMap<u64, Queued>>; DATABASES as usize],
     next_place: u64,
-    /// Keys to look at, and whether a stream there may have news.
-    changed: BTreeMap<Key, bool>,
+    /// Keys to look at, and how many new entries a stream there may have. Any other news count as `usize::MAX`.
+    changed: BTreeMap<Key, usize>,
+    /// The local consumers that were woken for an entry, until the log has their next attempt.
+    woken: BTreeSet<Who>,
     /// Keys whose element waits for a client of another replica: until when, and for whom.
     turns: BTreeMap<Key, (Time, Who)>,
 }
@@ -125,6 +127,7 @@ impl Waiters {
     ) {
         let known = self.all.get(&who);
         if db >= DATABASES || known.is_some_and(|known| (known.db, &known.keys) == (db, &keys)) {
+            self.woken.remove(&who);
             return;
         }
         self.remove(who);
@@ -158,6 +161,7 @@ impl Waiters {
             return;
         };
         self.local -= usize::from(waiter.is_local);
+        let was_woken = self.woken.remove(&who);
         let queues = &mut self.queues[usize::from(waiter.db)];
         for key in waiter.keys {
             let Some(queue) = queues.get_mut(&key) else {
@@ -168,7 +172,8 @@ impl Waiters {
                 queues.remove(&key);
             }
             // It may be the next one's turn.
-            self.changed.entry((waiter.db, key)).or_default();
+            let news = self.changed.entry((waiter.db, key)).or_default();
+            *news = news.saturating_add(was_woken.into());
         }
     }
 
@@ -205,7 +210,12 @@ impl Waiters {
                 "xdel",
                 "xtrim",
             ];
-            *self.changed.entry((db, key.to_vec())).or_default() |= !quiet.contains(&event);
+            let news = self.changed.entry((db, key.to_vec())).or_default();
+            *news = match event {
+                "xadd" => news.saturating_add(1),
+                _ if quiet.contains(&event) => *news,
+                _ => usize::MAX,
+            };
         }
     }
 
@@ -213,7 +223,7 @@ impl Waiters {
         for (db, queues) in (0..).zip(&self.queues) {
             if flushed.is_none_or(|flushed| flushed == db) {
                 self.changed
-                    .extend(queues.keys().map(|key| ((db, key.clone()), true)));
+                    .extend(queues.keys().map(|key| ((db, key.clone()), usize::MAX)));
             }
         }
     }
@@ -226,9 +236,9 @@ impl Waiters {
         let late = self.turns.values().filter(|(until, _)| *until <= now);
         let late: BTreeSet<u64> = late.map(|(_, who)| who.front).collect();
         late.into_iter().for_each(|front| self.forget_front(front));
-        for (key, has_news) in std::mem::take(&mut self.changed) {
+        for (key, news) in std::mem::take(&mut self.changed) {
             let turn = self.turns.remove(&key);
-            if let Some(who) = self.wake_queue(&key, has_news, store, clients) {
+            if let Some(who) = self.wake_queue(&key, news, store, clients) {
                 let known = turn.filter(|(_, known)| *known == who);
                 self.turns
                     .insert(key, known.unwrap_or((now.plus(TURN), who)));
@@ -238,9 +248,9 @@ impl Waiters {
 
     /// Returns the client of another replica that has to go first.
     fn wake_queue(
-        &self,
+        &mut self,
         (db, key): &Key,
-        has_news: bool,
+        news: usize,
         store: &Kv,
         clients: &mut Clients,
     ) -> Option<Who> {
@@ -249,15 +259,26 @@ impl Waiters {
             .describe(*db, key)
             .map_or((None, 0), |it| (Some(it.0), it.1));
         let is_collection = matches!(type_name, Some("list" | "zset"));
-        if !is_collection && !has_news {
+        if !is_collection && news == 0 {
             return None;
         }
+        let mut left_for: BTreeMap<Vec<u8>, usize> = BTreeMap::new();
         for queued in queue.values().filter(|it| it.needs.is_met_by(type_name)) {
             if queued.is_local && !still_waits(clients, queued.who.client) {
                 continue;
             } else if queued.needs.is_stream() {
-                if !has_news {
+                if news == 0 || !queued.is_local {
                     continue;
+                }
+                if let Some(group) = clients[queued.who.client]
+                    .consumer_group
+                    .as_ref()
+                    .filter(|_| news < usize::MAX)
+                {
+                    if left_for.get(group) == Some(&0) || !self.woken.insert(queued.who) {
+                        continue;
+                    }
+                    *left_for.entry(group.clone()).or_insert(news) -= 1;
                 }
             } else if elements == 0 {
                 break;

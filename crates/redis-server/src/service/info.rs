@@ -88,17 +88,11 @@ impl Service {
     pub(crate) fn serve_scripts(&self) {
         self.machine.supply(|| {
             let channels = &self.hub.channels;
-            let subscribers = |kind| {
-                let names = channels.names(kind).into_iter();
-                names
-                    .map(|name| (name.to_vec(), channels.subscribers(kind, name)))
-                    .collect()
-            };
             Facts {
                 info: SECTIONS.iter().map(|it| self.section(it, None)).collect(),
-                channels: subscribers(Kind::Channel),
-                shard_channels: subscribers(Kind::Shard),
-                patterns: channels.names(Kind::Pattern).len(),
+                channels: channels.counts(Kind::Channel).clone(),
+                shard_channels: channels.counts(Kind::Shard).clone(),
+                patterns: channels.counts(Kind::Pattern).read().len(),
             }
         });
     }
@@ -203,11 +197,13 @@ impl Service {
             "keyspace_misses": statistics.misses,
             "expired_keys": self.machine.store().expired_keys(),
             "evicted_keys": self.machine.store().evicted_keys(),
-            "pubsub_channels": hub.channels.names(Kind::Channel).len(),
-            "pubsub_patterns": hub.channels.names(Kind::Pattern).len(),
-            "pubsubshard_channels": hub.channels.names(Kind::Shard).len(),
+            "pubsub_channels": hub.channels.counts(Kind::Channel).read().len(),
+            "pubsub_patterns": hub.channels.counts(Kind::Pattern).read().len(),
+            "pubsubshard_channels": hub.channels.counts(Kind::Shard).read().len(),
             "tracking_total_keys": hub.tracking.keys(),
             "total_error_replies": statistics.errors,
+            "total_requests": statistics.requests,
+            "total_request_usec": statistics.request_time / 1000,
         }
     }
 

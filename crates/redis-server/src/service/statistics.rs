@@ -1,17 +1,16 @@
 //! Counters of one replica's front, and its slow log.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::time::Duration;
 
+use electrode_redis_machine::table;
 use electrode_store::command::Command;
+use electrode_store::stopwatch::Lap;
 use electrode_vr::Time;
 use foldhash::fast::FixedState;
 
 use crate::clients::Client;
 use electrode_redis_machine::clock::wall_time;
-
-/// How many words of a slow command are kept, and how many bytes of each, as in Redis.
-const SLOW_WORDS: usize = 32;
-const SLOW_WORD_BYTES: usize = 128;
 
 /// Most error codes that are counted apart. Scripts can make up any number of them.
 const ERROR_CODES: usize = 128;
@@ -33,10 +32,13 @@ pub(crate) struct Statistics {
     /// By the address of each command's name, which is cheaper to hash than the name.
     commands: HashMap<usize, Calls, FixedState>,
     pub(crate) rate: Rate,
+    /// The requests that have ended, and their nanoseconds from arrival to reply.
+    pub(crate) requests: u64,
+    pub(crate) request_time: u128,
     /// The latest first.
     pub(crate) slow: VecDeque<Slow>,
     next_slow: i64,
-    /// Microseconds from which a request is slow; negative: none is.
+    /// Microseconds from which a command is slow; negative: none is.
     pub(crate) slow_after: i64,
     pub(crate) slow_kept: usize,
 }
@@ -80,8 +82,10 @@ pub(crate) struct Calls {
     /// Those that were refused before their execution, and those that it ended with an error.
     pub(crate) rejected: u64,
     pub(crate) failed: u64,
-    /// The time that the requests took which ended with this command, in nanoseconds.
+    /// The time of their execution, in nanoseconds.
     pub(crate) time: u64,
+    /// How many took up to 1, 2, 4 and so on microseconds.
+    pub(crate) histogram: [u64; 26],
 }
 
 /// A line of the slow log.
@@ -109,6 +113,8 @@ impl Default for Statistics {
             error_codes: BTreeMap::new(),
             commands: HashMap::default(),
             rate: Rate::default(),
+            requests: 0,
+            request_time: 0,
             slow: VecDeque::new(),
             next_slow: 0,
             slow_after: 10_000,
@@ -128,6 +134,8 @@ impl Statistics {
             self.misses,
             self.errors,
             self.error_codes,
+            self.requests,
+            self.request_time,
         ) = Default::default();
         self.commands.clear();
     }
@@ -162,33 +170,40 @@ impl Statistics {
         }
     }
 
-    /// A request took so many nanoseconds. Returns whether it is slow.
-    pub(crate) fn time(&mut self, last: &'static str, time: u64) -> bool {
-        self.of(last).time += time;
-        u64::try_from(self.slow_after).is_ok_and(|least| time / 1000 >= least)
+    /// The duration from which a command is slow.
+    pub(crate) fn slow_from(&self) -> Duration {
+        u64::try_from(self.slow_after).map_or(Duration::MAX, Duration::from_micros)
     }
 
-    pub(crate) fn log_slow(&mut self, client: &Client, words: &[&[u8]], time: u64) {
-        let shown = |word: &&[u8]| match word.len().saturating_sub(SLOW_WORD_BYTES) {
-            0 => word.to_vec(),
-            more => [
-                &word[..SLOW_WORD_BYTES],
-                format!("... ({more} more bytes)").as_bytes(),
-            ]
-            .concat(),
+    /// Counts the execution of some calls. A client's own calls were counted when they arrived.
+    pub(crate) fn count_lap(&mut self, lap: &Lap) {
+        let Some(command) = table::find(lap.name()) else {
+            return;
         };
-        let mut kept: Vec<_> = words.iter().take(SLOW_WORDS).map(shown).collect();
-        if words.len() > SLOW_WORDS {
-            kept[SLOW_WORDS - 1] =
-                format!("... ({} more arguments)", words.len() - SLOW_WORDS + 1).into();
-        }
+        let (calls, count, time) = (
+            self.of(command.name),
+            u64::from(lap.calls),
+            lap.time.as_nanos() as u64,
+        );
+        calls.count += if lap.is_in_script { count } else { 0 };
+        calls.time += time;
+        let bucket = time.div_ceil(1000 * count).next_power_of_two().ilog2() as usize;
+        calls.histogram[bucket.min(calls.histogram.len() - 1)] += count;
+    }
+
+    /// Logs a slow command. Without a client it came from another replica, or its client has gone.
+    pub(crate) fn log_slow(&mut self, client: Option<&Client>, lap: Lap) {
         self.slow.push_front(Slow {
             id: self.next_slow,
             at: wall_time().as_secs().cast_signed(),
-            microseconds: (time / 1000).cast_signed(),
-            words: kept,
-            peer: client.identity.peer.to_string(),
-            name: client.details.name.clone(),
+            microseconds: i64::try_from(lap.time.as_micros()).unwrap_or(i64::MAX),
+            words: lap.slow,
+            peer: client.map_or("0.0.0.0:0".into(), |client| {
+                client.identity.peer.to_string()
+            }),
+            name: client
+                .map(|client| client.details.name.clone())
+                .unwrap_or_default(),
         });
         self.next_slow += 1;
         self.slow.truncate(self.slow_kept);

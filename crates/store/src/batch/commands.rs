@@ -155,6 +155,10 @@ fn put_length(mut length: usize, out: &mut Vec<u8>) {
 
 #[inline]
 fn take_length(rest: &mut &[u8]) -> Option<usize> {
+    if let [length @ ..0x80, after @ ..] = *rest {
+        *rest = after;
+        return Some((*length).into());
+    }
     let mut length = 0;
     for shift in [0, 7, 14, 21, 28] {
         let byte = rest.split_off_first()?;

@@ -528,11 +528,7 @@ fn summary(stream: &Stream, group: &[u8], call: &mut Call<'_>) -> Done {
         call.bulk(stream.part(position).id().to_string().as_bytes())?;
     }
     call.spend(stream.consumers(group).len() * GIVEN)?;
-    let owners = stream.consumers(group).map(|(name, _)| {
-        let owned = stream.owned(group, &name, Id::MIN).len();
-        (name, owned)
-    });
-    let owners: Vec<_> = owners.filter(|(_, owned)| *owned > 0).collect();
+    let owners = stream.owners(group);
     call.items(Answer::Array, owners.len())?;
     for (name, owned) in owners {
         call.answer(Answer::Array(2))?;

@@ -22,6 +22,7 @@ use crate::commands::{Access, is_due};
 use crate::data::keyspace::{INTERNAL, Keyspace};
 use crate::data::tree::Purpose;
 use crate::level;
+use crate::stopwatch::Stopwatch;
 use prefetch::prefetch;
 use runner::Runner;
 
@@ -92,6 +93,7 @@ impl Kv {
                 || unit.sender.is_none() && (unit.chain.is_none() || context.level >= level::CHAINS)
         };
         let mut is_allowed = true;
+        self.stopwatch.begin_op(runner.seed);
         let (mut units, mut prefetched) = (Unit::all(body).take_while(is_known), 0);
         while let Some(unit) = units.next() {
             if prefetched == 0 {
@@ -102,6 +104,7 @@ impl Kv {
                 );
             }
             prefetched -= 1;
+            self.stopwatch.begin_unit();
             if let Some(sender) = unit.sender {
                 is_allowed = self.fingerprints.contains(sender);
             }
@@ -109,7 +112,12 @@ impl Kv {
             let outcome = match (is_admitted, unit.atomic) {
                 (false, _) => Outcome::Skipped,
                 (true, true) => self.apply_transaction(&mut runner, &unit),
-                (true, false) => runner.run_unit(Access::Write(&mut self.space), &unit, self.quota),
+                (true, false) => runner.run_unit(
+                    Access::Write(&mut self.space),
+                    &unit,
+                    self.quota,
+                    &mut self.stopwatch,
+                ),
             };
             if let Outcome::Executed { commands, answers } = outcome
                 && commands as usize == unit.commands.len()
@@ -125,6 +133,7 @@ impl Kv {
                 break;
             }
         }
+        self.stopwatch.stop();
         units.for_each(|unit| chains::note(&mut self.space, &unit, None));
         results.encode()
     }
@@ -156,7 +165,12 @@ impl Kv {
         if before.is_some() {
             runner.bound_growth(&self.space);
         }
-        let outcome = runner.run_unit(Access::Write(&mut self.space), unit, quota);
+        let outcome = runner.run_unit(
+            Access::Write(&mut self.space),
+            unit,
+            quota,
+            &mut self.stopwatch,
+        );
         match (before, outcome) {
             (None, Outcome::Executed { .. }) => {}
             (Some(before), Outcome::Executed { .. }) => self.space.commit(before),
@@ -213,8 +227,19 @@ impl Kv {
     pub fn read_unit<'b>(
         &self,
         unit: &Unit<'_>,
+        at: (ReadIndex, u64, bool),
+        buffer: &'b mut Vec<u8>,
+    ) -> Outcome<'b> {
+        self.read_timed(unit, at, buffer, &mut Stopwatch::default())
+    }
+
+    /// As [`Kv::read_unit`], and times the commands.
+    pub fn read_timed<'b>(
+        &self,
+        unit: &Unit<'_>,
         (index, seed, long): (ReadIndex, u64, bool),
         buffer: &'b mut Vec<u8>,
+        stopwatch: &mut Stopwatch,
     ) -> Outcome<'b> {
         let time = self.space.clocks().at(index.wall, index.elapsed);
         self.space.select(unit.db);
@@ -234,7 +259,8 @@ impl Kv {
         runner.is_local = true;
         runner.frequencies = self.counts_uses().then(|| self.uses.frequencies.clone());
         (runner.index, runner.answers) = (index, std::mem::take(buffer));
-        let outcome = runner.run_unit(Access::Read(&self.space), unit, None);
+        let outcome = runner.run_unit(Access::Read(&self.space), unit, None, stopwatch);
+        stopwatch.stop();
         let commands = match outcome {
             Outcome::Executed { commands, .. } => commands,
             Outcome::Refused(error) => {

@@ -47,6 +47,7 @@ pub struct Kv {
     pub(crate) uses: Uses,
     pub(super) watched: Watched,
     pub(crate) created: Created,
+    pub(crate) stopwatch: crate::stopwatch::Stopwatch,
     pub(crate) history: History,
     /// Of a snapshot that is being put together.
     pub(crate) arriving: Arriving,
@@ -263,6 +264,7 @@ impl StateMachine for Kv {
         (snapshot.first_quota, snapshot.settings) = (self.first_quota, None);
         snapshot.follow_settings();
         snapshot.uses = std::mem::take(&mut self.uses);
+        snapshot.stopwatch = std::mem::take(&mut self.stopwatch);
         snapshot.watched = std::mem::take(&mut self.watched);
         snapshot.created = Created::since(snapshot.space.changes());
         snapshot.history = History::since(snapshot.space.changes());
@@ -318,6 +320,7 @@ impl Kv {
         std::mem::swap(&mut self.space, &mut fork.space);
         self.history.adopt(std::mem::take(&mut fork.history));
         self.created.append(&fork.created);
+        self.stopwatch.append(&mut fork.stopwatch);
         self.follow_settings();
         self.watched.wanted = fork.watched.wanted;
         self.watched.events.append(&mut fork.watched.events);

@@ -103,9 +103,9 @@ impl Adaptive {
             return Ok(());
         };
         match self.held.highest(end.view, node) {
-            held if held > end.op && Some(&held) > self.before_copy.get(&(end.view, node)) => Err(format!(
-                "replica {node} gave a receipt for op {held}; its disk has {end:?}"
-            )),
+            held if held > end.op && Some(&held) > self.before_copy.get(&(end.view, node)) => Err(
+                format!("replica {node} gave a receipt for op {held}; its disk has {end:?}"),
+            ),
             _ => Ok(()),
         }
     }

@@ -67,6 +67,7 @@ impl World {
     pub(crate) fn exchange_disk(&mut self, node: usize, disk: Disk) {
         assert!(self.process(node).is_none(), "the replica is down");
         self.fault(Some(node), || "gets an old copy of its disk".to_owned());
-        self.machines[node].disk = disk; self.checks.adaptive.on_old_copy(node);
+        self.machines[node].disk = disk;
+        self.checks.adaptive.on_old_copy(node);
     }
 }

@@ -137,7 +137,11 @@ impl Running {
         };
         Ok(match (place, words) {
             (Place::Store, _) if !command.flags.contains(Flags::NOSCRIPT) => {
-                self.stage.call(words).to_vec()
+                let (start, answer) = (std::time::Instant::now(), self.stage.call(words).to_vec());
+                self.stage
+                    .stopwatch
+                    .add_in_script(command.name, start.elapsed());
+                answer
             }
             (Place::Here(Here::Select), [_, db]) => self.stage.call(&[b"select", db]).to_vec(),
             // The script's writes haven't been replicated yet.

@@ -14,7 +14,7 @@ use smol::{Async, Task, Timer};
 
 use crate::net::tls::{Session, Tls};
 
-/// Most handshakes under way. A further one ends the oldest, so idle connections lock nobody out.
+/// So many handshakes may be under way whatever the limit of open files is.
 pub(super) const AT_ONCE: usize = 256;
 
 /// How long a client may take until its connection is encrypted.
@@ -32,7 +32,12 @@ pub(super) struct Handshakes {
 }
 
 impl Handshakes {
-    pub(super) fn start(listener: TcpListener, tls: Arc<Tls>) -> io::Result<Handshakes> {
+    /// Beyond `most` handshakes a further one ends the oldest, so idle connections lock nobody out.
+    pub(super) fn start(
+        listener: TcpListener,
+        tls: Arc<Tls>,
+        most: usize,
+    ) -> io::Result<Handshakes> {
         let bell = Arc::new(eventfd(
             0,
             EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK | EventfdFlags::SEMAPHORE,
@@ -41,6 +46,7 @@ impl Handshakes {
         let accepts = smol::spawn(accept(
             Async::new(listener)?,
             tls,
+            most,
             sender,
             Arc::clone(&bell),
         ));
@@ -69,6 +75,7 @@ impl AsFd for Handshakes {
 async fn accept(
     listener: Async<TcpListener>,
     tls: Arc<Tls>,
+    most: usize,
     done: Sender<Encrypted>,
     bell: Arc<OwnedFd>,
 ) {
@@ -84,8 +91,10 @@ async fn accept(
                 continue;
             }
         };
-        under_way.retain(|task| !task.is_finished());
-        if under_way.len() == AT_ONCE {
+        if under_way.len() >= most {
+            under_way.retain(|task| !task.is_finished());
+        }
+        if under_way.len() >= most {
             // A burst of real clients gets time to finish.
             Timer::after(Duration::from_millis(5)).await;
             if under_way.iter().all(|task| !task.is_finished()) {

@@ -71,6 +71,7 @@ impl Sockets {
     pub(super) fn new(
         [listener, sentinel]: [Option<TcpListener>; 2],
         tls: Option<&Arc<Tls>>,
+        handshakes: usize,
         replica: SocketAddr,
     ) -> io::Result<Sockets> {
         let any: IpAddr = match replica {
@@ -86,9 +87,8 @@ impl Sockets {
         let start = |listener: Option<TcpListener>| match (listener, tls) {
             (None, _) => Ok(None),
             (Some(listener), None) => Ok(Some(Listener::Plain(listener))),
-            (Some(listener), Some(tls)) => {
-                Handshakes::start(listener, Arc::clone(tls)).map(|it| Some(Listener::Encrypted(it)))
-            }
+            (Some(listener), Some(tls)) => Handshakes::start(listener, Arc::clone(tls), handshakes)
+                .map(|it| Some(Listener::Encrypted(it))),
         };
         let (listener, sentinel) = (start(listener)?, start(sentinel)?);
         let epoll = epoll::create(CreateFlags::CLOEXEC)?;
@@ -229,8 +229,7 @@ impl Transport for Sockets {
 
     fn read(&mut self, id: u64, buffer: &mut [u8]) -> io::Result<(usize, bool)> {
         match self.stream(id)? {
-            // The session keeps bytes of its own.
-            (stream, Some(tls)) => Ok((tls.read(stream, buffer)?, true)),
+            (stream, Some(tls)) => tls.read(stream, buffer),
             (mut stream, None) => stream
                 .read(buffer)
                 .map(|length| (length, length == buffer.len())),

@@ -20,6 +20,9 @@ use crate::data::value::Value;
 const LARGE_VALUE: usize = 10_000;
 const LARGE_DATABASE: u64 = 1 << 20;
 
+/// The same for a removed value with more elements and more bytes than these. One op may remove thousands of them.
+const REMOVED_VALUE: (usize, u64) = (64, 16 << 10);
+
 /// A database with few keys and fewer bytes has no large collection.
 const CACHED_BYTES: u64 = 256 << 10;
 
@@ -301,7 +304,10 @@ impl Database {
         self.summary
             .schedule(Element::Text(key), times, Times::default());
         if let Some(spill) = self.entries.remove(place) {
-            forget(spill.into_value());
+            let value = spill.into_value();
+            if value.len() > REMOVED_VALUE.0 && value.view().bytes() > REMOVED_VALUE.1 {
+                free(value);
+            }
         }
         self.names.remove(key, &self.entries);
     }

@@ -557,6 +557,26 @@ impl Stream {
         self.position(&keys::with_id(front, first))..end
     }
 
+    /// The consumers that have pending entries, by name, and how many each has.
+    pub(crate) fn owners(&self, group: &[u8]) -> Vec<(Vec<u8>, usize)> {
+        let (mut left, mut owners) = (self.beginning(&keys::all_owned(group)), Vec::new());
+        while !left.is_empty() {
+            let name = self
+                .given(group, self.part(left.start).id())
+                .expect("it is pending")
+                .consumer
+                .to_vec();
+            let end = self.beginning(&keys::owned(group, &name)).end;
+            // Entries that XNACK has released belong to no consumer.
+            if self.consumer(group, &name).is_some() {
+                owners.push((name, end - left.start));
+            }
+            left.start = end;
+        }
+        owners.sort_unstable();
+        owners
+    }
+
     /// The consumer that has got an entry, and the time.
     pub(crate) fn given(&self, group: &[u8], id: Id) -> Option<Pending> {
         self.get(&keys::with_id(keys::pending(group), id))

@@ -56,7 +56,7 @@ impl Batch<'_, '_> {
         let database = self.space.database(self.db);
         let entries = database.prefetch(&self.keys, self.purpose);
         let entries = &entries[..self.keys.len()];
-        if self.purpose == Purpose::Write {
+        if self.purpose == Purpose::Write && database.expiring() > 0 {
             let all = entries.iter().zip(&self.names);
             let expiring = all.filter(|(_, name)| is_among(name, &EXPIRING));
             database.prefetch_deadlines(expiring.filter_map(|it| *it.0));

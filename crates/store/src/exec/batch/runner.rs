@@ -11,6 +11,7 @@ use crate::exec::eviction::Frequencies;
 use crate::exec::quota::{BEYOND_CEILING, Quota};
 use crate::kv::MAX_ANSWER_BYTES;
 use crate::pipeline::MAX_PIPELINE_BYTES;
+use crate::stopwatch::Stopwatch;
 use crate::{cluster, follow, level};
 
 /// Most steps of a long command or transaction: some seconds.
@@ -18,6 +19,9 @@ const LONG_STEPS: usize = 64 << 20;
 
 /// What a command costs besides the steps that it counts itself.
 const COMMAND_STEPS: usize = 8;
+
+/// A command of so many steps can't be slow. 64 bytes of its words or its answer count as one.
+const LITTLE_WORK: usize = 128;
 
 /// So many bounded commands stay far within the limits of any op.
 const BOUNDED_COMMANDS: usize = 512;
@@ -132,12 +136,13 @@ impl Runner {
         mut space: Access<'_>,
         unit: &Unit<'_>,
         quota: Option<Quota>,
+        stopwatch: &mut Stopwatch,
     ) -> Outcome<'_> {
         self.begin(unit.atomic);
         space.look().select(unit.db);
         let (mut list, mut words) = (unit.commands, Words::new());
         let (mut commands, is_import) = (0, unit.is_import(self.level));
-        let ceiling = self.ceiling.take();
+        let (ceiling, mut unread) = (self.ceiling.take(), list.bytes());
         while list.next_into(&mut words) {
             match space
                 .look()
@@ -148,7 +153,18 @@ impl Runner {
                 Some(Err(error)) => return self.refuse(&error),
                 _ => {}
             }
-            match self.run(&mut space, &words, quota) {
+            let (steps, answered) = (self.steps, self.answers.len());
+            stopwatch.begin(words[0]);
+            let done = self.run(&mut space, &words, quota);
+            let bytes = std::mem::replace(&mut unread, list.bytes()) - list.bytes()
+                + self.answers.len()
+                - answered;
+            let may_be_slow = self.steps - steps + bytes / 64 > LITTLE_WORK;
+            // A command that exceeds the limits of a short op runs again in a long one.
+            if done.is_ok() || self.long {
+                stopwatch.end(&words, self.long || may_be_slow);
+            }
+            match done {
                 Ok(()) if ceiling.is_some_and(|it| space.look().footprint() > it) => {
                     return Outcome::Refused(BEYOND_CEILING);
                 }

@@ -33,6 +33,8 @@ const MANY_WRITES: &str =
 /// A copy of the store, and the writes that were made to it.
 #[derive(Debug)]
 pub struct Stage {
+    /// Its caller times the commands.
+    pub stopwatch: crate::stopwatch::Stopwatch,
     space: Keyspace,
     /// The store's creations, and those of the store that it is a clone of.
     created: [Created; 2],
@@ -88,6 +90,7 @@ impl Kv {
         (runner.is_staged, runner.quota) = (true, self.quota);
         runner.bound_growth(&space);
         Stage {
+            stopwatch: self.stopwatch.clone(),
             space,
             created: [self.created.share(), Created::default()],
             quota: self.quota,

@@ -1,0 +1,64 @@
+//! Gives the statistics and the slow log the times that commands took to execute, without their waits.
+
+use std::collections::VecDeque;
+
+use electrode_store::stopwatch::Stopwatch;
+
+use super::writes::Sent;
+use crate::service::Service;
+
+/// So many ops are remembered. A backup executes its own op only after the reply.
+const REMEMBERED: usize = 256;
+
+#[derive(Debug, Default)]
+pub(super) struct Timings {
+    /// For reads outside the log.
+    pub(super) of_reads: Stopwatch,
+    /// This server's last ops that its store hasn't timed: the seed, and the client of each unit or 0.
+    sent: VecDeque<(u64, Vec<u64>)>,
+}
+
+impl Timings {
+    pub(super) fn on_sent(&mut self, seed: u64, units: &[Sent]) {
+        if self.sent.len() == REMEMBERED {
+            self.sent.pop_front();
+        }
+        let clients = units.iter().map(|unit| match unit {
+            Sent::Request { id, .. } | Sent::Follower { id, .. } => *id,
+            _ => 0,
+        });
+        self.sent.push_back((seed, clients.collect()));
+    }
+
+    /// Counts the reads that a client has just made.
+    pub(super) fn count_reads(&mut self, service: &mut Service, id: u64) {
+        for lap in self.of_reads.take() {
+            service.statistics.count_lap(&lap);
+            if !lap.slow.is_empty() {
+                service
+                    .statistics
+                    .log_slow(service.hub.clients.get(id), lap);
+            }
+        }
+    }
+
+    /// Counts what the store has executed. A slow command delays all clients, so it is logged wherever it came from.
+    pub(super) fn count_ops(&mut self, service: &mut Service) {
+        let (mut store, mut own) = (service.machine.store_mut(), None::<(u64, Vec<u64>)>);
+        for lap in store.stopwatch().take() {
+            own = own.filter(|(seed, _)| *seed == lap.seed).or_else(|| {
+                let at = self.sent.iter().rposition(|(seed, _)| *seed == lap.seed)?;
+                self.sent.remove(at)
+            });
+            if own.is_some() || lap.is_in_script {
+                service.statistics.count_lap(&lap);
+            }
+            if !lap.slow.is_empty() {
+                let id = own.as_ref().and_then(|(_, clients)| clients.get(lap.unit));
+                service
+                    .statistics
+                    .log_slow(id.and_then(|id| service.hub.clients.get(*id)), lap);
+            }
+        }
+    }
+}

@@ -1,0 +1,72 @@
+//! Sends the other servers a list of all subscriptions of this one, a few at a time.
+
+use super::remote::Subscription;
+use super::{AT_ONCE, Hub, Item, Kind};
+
+/// The state of the list.
+#[derive(Debug, Default)]
+pub(crate) struct Listing {
+    /// Whether all servers know [`Item::ListBegins`].
+    pub(crate) is_understood: bool,
+    /// The first subscription that hasn't been listed.
+    next: Option<Subscription>,
+    needs_end: bool,
+}
+
+impl Listing {
+    pub(crate) fn is_under_way(&self) -> bool {
+        self.next.is_some()
+    }
+}
+
+impl Hub {
+    /// Begins to send the other servers all subscriptions of this one, in place of those that they know. Also reports
+    /// which of its clients no longer wait.
+    pub(crate) fn announce_all(&mut self) {
+        let first = (Kind::Channel, Vec::new(), 0);
+        let is_long = self.channels.local_from(&first).nth(AT_ONCE).is_some();
+        (self.listing.next, self.listing.needs_end) =
+            (Some(first), is_long && self.listing.is_understood);
+        self.peers.outbox.push_back(if self.listing.needs_end {
+            Item::ListBegins
+        } else {
+            Item::Complete
+        });
+        // A long list waits for its turn, since it may begin again many times while the group doesn't reply.
+        if !is_long {
+            self.list_more();
+        }
+        let stale = self.waiters.stale(&self.clients);
+        self.peers
+            .outbox
+            .extend(stale.map(|client| Item::Cancel { client }));
+    }
+
+    /// Lists the next subscriptions. Pending changes among them may be earlier in the log, so they are repeated.
+    pub(crate) fn list_more(&mut self) {
+        let Some(first) = self.listing.next.take() else {
+            return;
+        };
+        let (outbox, mut rest) = (&mut self.peers.outbox, self.channels.local_from(&first));
+        outbox.extend(
+            rest.by_ref()
+                .take(AT_ONCE)
+                .map(|(kind, name, client)| Item::Listen { client, kind, name }),
+        );
+        self.listing.next = rest.next();
+        let is_among = |item: &&Item| {
+            let (Item::Listen { client, kind, name } | Item::Leave { client, kind, name }) = item
+            else {
+                return false;
+            };
+            let is_before = |(its_kind, its_name, its_client): &Subscription| {
+                (kind, name, client) < (its_kind, its_name, its_client)
+            };
+            !is_before(&first) && self.listing.next.as_ref().is_none_or(is_before)
+        };
+        outbox.extend(self.pending.values().flatten().filter(is_among).cloned());
+        if self.listing.next.is_none() && self.listing.needs_end {
+            outbox.push_back(Item::ListEnds);
+        }
+    }
+}

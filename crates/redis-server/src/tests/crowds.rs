@@ -1,0 +1,158 @@
+//! Many subscriptions and many blocked clients: no step visits all of them.
+
+use electrode_store::Kv;
+use electrode_store::watch::Event;
+use electrode_vr::{SplitMix64, Time};
+
+use super::lab::Lab;
+use crate::clients::Clients;
+use crate::pubsub::{AT_ONCE, Hub, Item, Kind, Notice};
+use crate::room::Room;
+
+/// Passes on the next control record, and returns its number of items.
+fn pass_record(from: &mut Hub, to: &mut Hub) -> usize {
+    let items = from.peers.next_items();
+    let count = items.len();
+    let bytes = Notice {
+        replica: 0,
+        front: from.peers.own,
+        items,
+    }
+    .encode();
+    to.on_event(
+        Event::Notice {
+            bytes,
+            is_empty: true,
+        },
+        Time(0),
+    );
+    to.settle(&Kv::default(), Time(0));
+    count
+}
+
+#[test]
+fn a_list_of_subscriptions_comes_in_short_records_while_they_change() {
+    for (seed, count) in (0..).zip([3, AT_ONCE - 1, AT_ONCE, AT_ONCE + 1, 20 * AT_ONCE].repeat(4)) {
+        let mut random = SplitMix64(seed);
+        let [mut own, mut other] =
+            [1, 2].map(|name| Hub::new(name, "", Clients::new(Room::new(0))));
+        own.listing.is_understood = seed % 2 == 0;
+        let names = [2, 1 << 20][seed as usize / 10];
+        let all: Vec<_> = (0..count as u64)
+            .map(|client| {
+                (
+                    Kind::SUBSCRIBED[random.next() as usize % 3],
+                    (random.next() % names).to_string().into_bytes(),
+                    client,
+                )
+            })
+            .collect();
+        all.iter()
+            .for_each(|(kind, name, client)| own.channels.add(*kind, name, *client));
+        own.channels.add(Kind::Shard, b"stays", 0);
+        for round in 0..3 {
+            own.announce_all();
+            for step in 0..60 {
+                let (kind, name, client) = all[random.next() as usize % count].clone();
+                if random.next().is_multiple_of(2) {
+                    own.channels.add(kind, &name, client);
+                    own.peers
+                        .outbox
+                        .push_back(Item::Listen { client, kind, name });
+                } else {
+                    own.channels.remove(kind, &name, client);
+                    own.peers
+                        .outbox
+                        .push_back(Item::Leave { client, kind, name });
+                }
+                if (round, step) == (1, 5) {
+                    own.announce_all();
+                }
+                own.list_more();
+                assert!(pass_record(&mut own, &mut other) <= AT_ONCE + 3);
+                if round > 0 && own.listing.is_understood {
+                    assert_eq!(other.channels.subscribers(Kind::Shard, b"stays"), 1);
+                }
+            }
+            for kind in Kind::SUBSCRIBED {
+                assert!(
+                    *own.channels.counts(kind).read() == *other.channels.counts(kind).read(),
+                    "seed {seed}"
+                );
+            }
+            // The records of these changes are lost.
+            for (kind, name, client) in all.iter().skip(round).step_by(3) {
+                own.channels.remove(*kind, name, *client);
+            }
+        }
+    }
+}
+
+#[test]
+fn pipelined_subscriptions_share_ops_and_keep_their_replies() {
+    let mut lab = Lab::new("user default on nopass ~* &room* +@all");
+    let [stream, other] = [lab.connect(), lab.connect()];
+    let (mut input, mut expected) = (String::new(), String::new());
+    for number in 1..=3000 {
+        input += &format!("subscribe room{number:04}\r\n");
+        expected += &format!("*3 $9 subscribe $8 room{number:04} :{number} ");
+        if number == 700 {
+            input += "subscribe secret\r\nping\r\n";
+            expected += &(lab.say(&other, b"subscribe secret\r\n") + "*2 $4 pong $0  ");
+        }
+    }
+    let before = lab.ops;
+    assert!(lab.say(&stream, input.as_bytes()) == expected && expected.contains("-NOPERM"));
+    assert!(lab.ops - before < 12, "{}", lab.ops - before);
+    assert!(
+        lab.say(&other, b"info\r\n")
+            .contains(" pubsub_channels:3000 ")
+    );
+    drop(stream);
+    lab.settle();
+    assert_eq!(lab.say(&other, b"pubsub channels\r\n"), "*0 ");
+}
+
+#[test]
+fn an_entry_wakes_few_consumers_and_reaches_every_group() {
+    let mut lab = Lab::new("");
+    let stream = lab.connect();
+    lab.say(
+        &stream,
+        b"xgroup create s 0 $ mkstream\r\nxgroup create s 1 $\r\n",
+    );
+    let mut workers: Vec<_> = (0..200).map(|_| lab.connect()).collect();
+    for (at, worker) in workers.iter().enumerate() {
+        lab.say(
+            worker,
+            format!(
+                "xreadgroup group {} c{at} count 1 block 0 streams s >\r\n",
+                at % 2
+            )
+            .as_bytes(),
+        );
+    }
+    for entries in [1, 1, 7, 1, 30] {
+        lab.say(&stream, b"config resetstat\r\n");
+        // The first consumer hangs up just when it is its turn.
+        workers.remove(0);
+        lab.say(&stream, &b"xadd s * f v\r\n".repeat(entries));
+        let before = workers.len();
+        workers.retain(|worker| worker.take().is_empty());
+        assert_eq!(before - workers.len(), 2 * entries);
+        let attempts: u64 = lab
+            .front
+            .service_mut()
+            .statistics
+            .of(electrode_store::commands::find(b"xreadgroup").unwrap().name)
+            .histogram
+            .iter()
+            .sum();
+        assert!(
+            (2 * entries..=6 * entries).contains(&(attempts as usize)),
+            "{attempts}"
+        );
+    }
+    lab.say(&stream, b"del s\r\n");
+    assert!(workers.iter().all(|worker| worker.take().starts_with(b"-")));
+}
