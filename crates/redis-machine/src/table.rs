@@ -4,12 +4,10 @@ mod cluster;
 mod place;
 pub mod syntax;
 
-use std::collections::HashMap;
 use std::sync::LazyLock;
 
 use electrode_store::command::{Access, Categories, Command, Flags, Group, counted_keys};
 use electrode_store::{commands, level};
-use foldhash::fast::FixedState;
 
 pub use cluster::routing_tips;
 pub use place::{AtPrimary, Here, Place};
@@ -653,8 +651,7 @@ pub fn find(name: &[u8]) -> Option<&'static Command> {
 /// Finds a command by its name, in any case, and where it is executed.
 #[must_use]
 pub fn locate(name: &[u8]) -> Option<(&'static Command, Place)> {
-    type ByName = HashMap<&'static [u8], (&'static Command, Place), FixedState>;
-    static BY_NAME: LazyLock<ByName> = LazyLock::new(|| {
+    static BY_NAME: LazyLock<commands::ByName<(&Command, Place)>> = LazyLock::new(|| {
         let of_store = commands::COMMANDS
             .iter()
             .map(|command| match command.group {
@@ -666,7 +663,7 @@ pub fn locate(name: &[u8]) -> Option<(&'static Command, Place)> {
             .map(|row| (row.0.name.as_bytes(), row))
             .collect()
     });
-    commands::by_lower_case(name, |name| BY_NAME.get(name).copied())
+    BY_NAME.get(name)
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@
 mod algebra;
 mod bitfield;
 mod bits;
+mod by_name;
 pub(crate) mod call;
 mod chosen;
 mod conditional;
@@ -37,10 +38,9 @@ mod streams;
 mod strings;
 mod unions;
 
-use std::collections::HashMap;
 use std::sync::LazyLock;
 
-use foldhash::fast::FixedState;
+pub use by_name::ByName;
 
 use electrode_vr::Context;
 
@@ -175,7 +175,7 @@ pub const COMMANDS: &[Command] = &{
 const NAME_BYTES: usize = 32;
 
 /// The commands by their names.
-static BY_NAME: LazyLock<HashMap<&[u8], &Entry, FixedState>> = LazyLock::new(|| {
+static BY_NAME: LazyLock<ByName<&Entry>> = LazyLock::new(|| {
     let all = FAMILIES.iter().copied().flatten();
     all.map(|entry| (entry.command.name.as_bytes(), entry))
         .collect()
@@ -188,7 +188,7 @@ pub fn find(name: &[u8]) -> Option<&'static Command> {
 }
 
 fn find_entry(name: &[u8]) -> Option<&'static Entry> {
-    by_lower_case(name, |name| BY_NAME.get(name).copied())
+    BY_NAME.get(name)
 }
 
 /// Looks up a command's name in lower case.

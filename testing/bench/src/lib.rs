@@ -63,6 +63,7 @@ const FIGURES: &[(&str, Measure)] = &[
     ("mixed", store::mixed::measure),
     ("overload", overload::measure),
     ("paper", paper::measure),
+    ("pauses", store::production::faults::measure),
     ("production", store::production::measure),
     ("reads", store::reads::measure),
     ("requests", requests::measure),
@@ -81,6 +82,7 @@ const FIGURES: &[(&str, Measure)] = &[
 /// kill -9 of the primary, 8 clients, with little memory and with much, plain and accelerated; loss: 5 % of all packets lost,
 /// values of 20 kB, 4 clients, against none lost; overload: four busy loops for each core, 32 clients, plain and accelerated, and etcd if it is installed;
 /// paper: the Electrode paper's evaluation, with a plot; also on real hosts;
+/// production: the manual's set-up beside Valkey; pauses: how long its writes wait when a replica stalls or dies;
 /// requests: one client's puts and gets, answered by the kernels alone, beside a group of one;
 /// sizes: values of 64 bytes to 4 KiB, plain and accelerated, 32 clients and one;
 /// state: much state against 1 MiB, and how soon a replica that lost everything is back; store: Redis's protocol,

@@ -193,9 +193,17 @@ pub(crate) fn put_words(words: &[&[u8]], out: &mut Vec<u8>) {
 /// A command has at least one word. Each takes at least a byte, so the memory is bounded.
 pub(crate) fn take_words<'a>(rest: &mut &'a [u8], words: &mut Words<'a>) -> Option<()> {
     words.clear();
-    for _ in 0..take_length(rest)? {
-        words.push(take_bytes(rest)?);
-    }
+    // A copy stays in registers.
+    let mut left = *rest;
+    let mut take = || {
+        for _ in 0..take_length(&mut left)? {
+            words.push(take_bytes(&mut left)?);
+        }
+        Some(())
+    };
+    let taken = take();
+    *rest = left;
+    taken?;
     (!words.is_empty()).then_some(())
 }
 

@@ -451,7 +451,7 @@ pub(crate) fn prefetch_bytes(bytes: &[u8]) {
 #[inline]
 pub(crate) fn prefetch_all(bytes: &[u8]) {
     const LINE: usize = 64;
-    bytes.as_chunks::<LINE>().0.iter().for_each(prefetch);
+    bytes.iter().step_by(LINE).for_each(prefetch);
     bytes.last().into_iter().for_each(prefetch);
 }
 

@@ -1,5 +1,6 @@
 //! The set-up of docs/operating/production.md beside Valkey with WAIT, beside itself without the fast path, and beside memory mode.
 
+pub(crate) mod faults;
 mod side;
 
 use anyhow::{Result, bail};

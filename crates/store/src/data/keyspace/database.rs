@@ -13,7 +13,7 @@ use crate::data::schedule::Schedule;
 use crate::data::tree::{
     Purpose, Range, Raw, Row as _, Seen, SortKey, TOGETHER, Together, Tree, TreePath,
 };
-use crate::data::value::Value;
+use crate::data::value::{Value, ValueRef};
 
 /// A value with more elements than this is freed by another thread, and so is a database with
 /// more bytes: that takes seconds for each gigabyte, and this thread may be a replica's.
@@ -263,6 +263,18 @@ impl Database {
                 long_key: old.long_key,
                 ..entry
             };
+            if let (ValueRef::String(known, None), ValueRef::String(new, None)) =
+                (old.value, entry.value)
+                && (known.len(), old.expires) == (new.len(), entry.expires)
+                && spill.is_none()
+            {
+                // Only the digest changes.
+                let change = entry.digest(bulk).wrapping_sub(old.digest(bulk));
+                self.summary.digest = self.summary.digest.wrapping_add(change);
+                let sizes = [old.bytes(), entry.bytes()];
+                *spill = EntryRow::write(entry, out);
+                return sizes;
+            }
             let (before, after) = (
                 self.summary.count(&old, bulk, -1),
                 self.summary.count(&entry, bulk, 1),

@@ -72,13 +72,19 @@ impl Databases {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn get_mut(&mut self, db: u8) -> &mut Database {
         self.written |= 1 << db;
         match db {
             0 => &mut self.first,
-            _ => &mut Arc::make_mut(self.others.get_or_insert_default())[usize::from(db) - 1],
+            _ => self.other_mut(db),
         }
+    }
+
+    /// Apart, since the 16 databases that it may copy make a large stack frame.
+    #[inline(never)]
+    fn other_mut(&mut self, db: u8) -> &mut Database {
+        &mut Arc::make_mut(self.others.get_or_insert_default())[usize::from(db) - 1]
     }
 
     /// Those that have keys.

@@ -152,7 +152,7 @@ impl Heads {
 
     /// A higher head means a higher key. The error is a head too, but one that all keys share which are as far outside
     /// of the separators' numbers or prefix.
-    #[inline]
+    #[inline(always)]
     fn head_of(&self, key: SortKey<'_>) -> Result<u64, u64> {
         let distance = key.number.checked_sub(self.base).ok_or(0_u64)?;
         if distance.unbounded_shr(self.number_bits) != 0 {

@@ -9,7 +9,7 @@ use super::hints::Hint;
 use super::index::SortKey;
 use super::leaf::{Leaf, Run, bisect};
 use super::node::{Inner, Node};
-use super::{Raw, Row, Tags, Tree, TreePath, prefetch, prefetch_bytes};
+use super::{Raw, Row, Tags, Tree, TreePath, prefetch, prefetch_all};
 
 /// Most keys that descend together.
 pub(crate) const TOGETHER: usize = 32;
@@ -206,7 +206,7 @@ impl<T: Row> Tree<T> {
             }
         }
         for raw in rows.iter().flatten() {
-            prefetch_bytes(raw.bytes);
+            prefetch_all(raw.bytes);
             raw.spill.into_iter().for_each(prefetch);
         }
         rows.iter()

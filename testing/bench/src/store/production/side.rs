@@ -141,12 +141,12 @@ fn exchange(stream: &mut Stream, commands: &str, due: &str) -> Result<()> {
 
 impl Side {
     /// A group with these programs, and perhaps another durability than the page's.
-    pub(super) fn ours(
+    pub(super) fn group(
         options: &Options,
         files: &Files,
         link: Link,
         (programs, durability): (&str, Option<&str>),
-    ) -> Result<Side> {
+    ) -> Result<Measured> {
         let mut flags: Vec<&str> = files.flags.iter().map(String::as_str).collect();
         let at = flags
             .iter()
@@ -161,14 +161,32 @@ impl Side {
             launch = launch.with(&["--resp-tls", &files.path("tls")]);
         }
         launch.environment.extend(files.environment());
-        let measured = Measured::within(Network::of(link, files.replicas())?, &launch, true)?;
-        let primary = measured.wait()?;
+        Measured::within(Network::of(link, files.replicas())?, &launch, true)
+    }
+
+    /// Such a group, with clients at its primary.
+    pub(super) fn ours(
+        options: &Options,
+        files: &Files,
+        link: Link,
+        flags: (&str, Option<&str>),
+    ) -> Result<Side> {
+        let measured = Side::group(options, files, link, flags)?;
+        let side = Side::at(files, &measured, measured.wait()?)?;
         Ok(Side {
-            primary: (measured.group.hosts[primary].ip(), PORT).into(),
-            client: measured.network.client_of(primary),
+            _processes: Box::new(measured),
+            ..side
+        })
+    }
+
+    /// Clients at one replica of a group.
+    pub(super) fn at(files: &Files, measured: &Measured, replica: usize) -> Result<Side> {
+        Ok(Side {
+            primary: (measured.group.hosts[replica].ip(), PORT).into(),
+            client: measured.network.client_of(replica),
             tls: files.tls()?,
             peers: None,
-            _processes: Box::new(measured),
+            _processes: Box::new(()),
         })
     }
 
