@@ -480,9 +480,13 @@ impl<'m> Process<'m> {
         }
         let mut ready = Ready::default();
         while ready == Ready::default() && clock::now() < now.plus(POLL) {
+            // The client may be waiting for this processor.
+            crate::calls::counted(std::thread::yield_now);
             ready = self.reactor.wait(Some(0))?;
         }
-        self.polling.on_polled(ready != Ready::default());
+        // On a busy machine a yield gives away a whole time slice.
+        self.polling
+            .on_polled(ready != Ready::default() && clock::now() < now.plus(4 * POLL));
         match ready == Ready::default() {
             true => self.reactor.wait(timeout.map(|it| it - POLL)),
             false => Ok(ready),

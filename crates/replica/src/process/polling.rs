@@ -1,7 +1,7 @@
 //! Decides whether the thread polls for a moment before it sleeps (docs/internals/reads.md, "Polling").
 
 /// How long it polls, in nanoseconds: a client on the same host sends its next read within that time.
-pub(super) const POLL: u64 = 40_000;
+pub(super) const POLL: u64 = 60_000;
 
 /// Most sleeps that follow an empty poll.
 const LONGEST_PAUSE: u32 = 1024;
