@@ -111,7 +111,12 @@ impl Connection {
         };
         service.hub.clients[self.client.id].order.take();
         service.hub.clients[self.client.id].wants_element = true;
-        let names_group = needs == Needs::GroupEntry
+        // Messages may fill the output of a client that doesn't read. It must not get its group's only turn.
+        let gets_messages = self.subscriptions.len() > 0
+            || !self.caching.is_off()
+            || service.monitors.contains(&self.client.id);
+        let names_group = !gets_messages
+            && needs == Needs::GroupEntry
             && words[1].eq_ignore_ascii_case(b"group")
             && !words[4..]
                 .iter()

@@ -385,7 +385,14 @@ impl Front {
                 op.units.push(Sent::Notice);
                 op.header.marks |= Marks::URGENT;
             }
-            if !self.service.hub.peers.outbox.is_empty() {
+            if self
+                .service
+                .hub
+                .peers
+                .outbox
+                .iter()
+                .any(|item| !matches!(item, Item::Miss { .. }))
+            {
                 return self.send_op(lane, op);
             }
         }

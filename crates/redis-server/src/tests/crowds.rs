@@ -1,5 +1,6 @@
 //! Many subscriptions and many blocked clients: no step visits all of them.
 
+use electrode_redis_machine::{Machine, Workers};
 use electrode_store::Kv;
 use electrode_store::watch::Event;
 use electrode_vr::{SplitMix64, Time};
@@ -8,6 +9,14 @@ use super::lab::Lab;
 use crate::clients::Clients;
 use crate::pubsub::{AT_ONCE, Hub, Item, Kind, Notice};
 use crate::room::Room;
+
+fn large_lab() -> Lab {
+    Lab::of(
+        crate::service::Settings::default(),
+        Machine::new(Kv::default(), Workers::Threads),
+        electrode_store::level::LATEST,
+    )
+}
 
 /// Passes on the next control record, and returns its number of items.
 fn pass_record(from: &mut Hub, to: &mut Hub) -> usize {
@@ -115,7 +124,7 @@ fn pipelined_subscriptions_share_ops_and_keep_their_replies() {
 
 #[test]
 fn an_entry_wakes_few_consumers_and_reaches_every_group() {
-    let mut lab = Lab::new("");
+    let mut lab = large_lab();
     let stream = lab.connect();
     lab.say(
         &stream,
@@ -144,7 +153,9 @@ fn an_entry_wakes_few_consumers_and_reaches_every_group() {
             .front
             .service_mut()
             .statistics
-            .of(electrode_store::commands::find(b"xreadgroup").unwrap().name)
+            .of(electrode_redis_machine::table::find(b"xreadgroup")
+                .unwrap()
+                .name)
             .histogram
             .iter()
             .sum();
@@ -155,4 +166,40 @@ fn an_entry_wakes_few_consumers_and_reaches_every_group() {
     }
     lab.say(&stream, b"del s\r\n");
     assert!(workers.iter().all(|worker| worker.take().starts_with(b"-")));
+}
+
+#[test]
+fn a_consumer_that_does_not_read_keeps_no_entry_from_its_group() {
+    let mut lab = large_lab();
+    let [stream, worker, paused] = [lab.connect(), lab.connect(), lab.sockets.connect(1000)];
+    let read = b"xreadgroup group g c block 0 streams s >\r\n";
+    lab.say(&stream, b"xgroup create s g $ mkstream\r\n");
+    lab.say(
+        &paused,
+        &[&b"hello 3\r\nsubscribe news\r\n"[..], read].concat(),
+    );
+    lab.say(&worker, read);
+    lab.say(
+        &stream,
+        &super::lab::command(&["publish", "news", &"x".repeat(100_000)]),
+    );
+    lab.say(&stream, b"xadd s * job 1\r\n");
+    assert!(lab.say(&worker, b"").contains("job"));
+}
+
+#[test]
+fn control_records_do_not_pile_up_while_the_group_is_down() {
+    let mut lab = large_lab();
+    let workers: Vec<_> = (0..6 * AT_ONCE).map(|_| lab.connect()).collect();
+    workers
+        .iter()
+        .for_each(|worker| worker.send(b"blpop jobs 0\r\n"));
+    lab.settle();
+    lab.is_broken = true;
+    drop(workers);
+    (0..8).for_each(|_| lab.wait(20_000));
+    assert!(lab.front.service().hub.peers.outbox.len() <= 7 * AT_ONCE);
+    lab.is_broken = false;
+    (0..3).for_each(|_| lab.wait(20_000));
+    assert!(lab.front.service().hub.waiters.is_empty());
 }
