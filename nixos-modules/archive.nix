@@ -67,7 +67,7 @@ in
     metrics = lib.mkOption {
       type = lib.types.nullOr lib.types.str;
       default = null;
-      example = "127.0.0.1:9101";
+      example = "127.0.0.1:9099";
       description = "The address and port of `/metrics`.";
     };
 

@@ -15,7 +15,8 @@ let
   own = if cfg.index < count then builtins.elemAt cfg.replicas cfg.index else null;
   # Each further shard of this machine has the next port.
   shardCount = if cfg.shardsPerMachine == null then 1 else cfg.shardsPerMachine;
-  ofShards = builtins.concatMap (port: builtins.genList (shard: port + shard) shardCount);
+  openShards = if cfg.maxShardsPerMachine == null then shardCount else cfg.maxShardsPerMachine;
+  ofShards = builtins.concatMap (port: builtins.genList (shard: port + shard) openShards);
   ownPort = ofShards (lib.optional (cfg.openFirewall && own != null) own.port);
   host = address: if lib.hasInfix ":" address then "[${address}]" else address;
   endpoint =
@@ -254,7 +255,14 @@ in
       type = lib.types.nullOr (lib.types.ints.between 1 256);
       default = null;
       example = 8;
-      description = "The number of the cluster's shards, if each machine of `replicas` has a replica of all of them. A shard adds its number to every port, and the limits of memory apply to each. null: see `shards`.";
+      description = "The number of shards that the cluster starts with, if each machine of `replicas` has a replica of all of them. Raising it adds shards, and only `electrode cluster remove` removes some. A shard adds its number to every port, and the limits of memory apply to each. null: see `shards`.";
+    };
+
+    maxShardsPerMachine = lib.mkOption {
+      type = lib.types.nullOr (lib.types.ints.between 1 256);
+      default = null;
+      example = 16;
+      description = "The number of shards whose ports the firewall options open, so that `electrode cluster add` needs no deployment. null: `shardsPerMachine`.";
     };
 
     index = lib.mkOption {
@@ -554,6 +562,10 @@ in
         message = "services.electrode.shardsPerMachine: shards lists the groups already; remove one of the two.";
       }
       (needs "cluster" "shardsPerMachine")
+      {
+        assertion = openShards >= shardCount;
+        message = "services.electrode.maxShardsPerMachine: it is below shardsPerMachine; raise it, or remove the option.";
+      }
       (needs "redis" "cluster")
       (needs "redis" "redisOpenFirewall")
       (needs "metrics" "metricsOpenFirewall")

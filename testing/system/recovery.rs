@@ -114,6 +114,13 @@ fn assert_has_keys(group: &TestGroup) {
     }
 }
 
+/// A cluster's backup is a directory.
+fn remove_backup(path: &Path) {
+    std::fs::remove_file(path)
+        .or_else(|_| std::fs::remove_dir_all(path))
+        .unwrap();
+}
+
 fn text(path: &Path) -> &str {
     path.to_str().unwrap()
 }

@@ -55,6 +55,14 @@ fn with_baseline(arguments: &[OsString], default: &str, profile: &str) -> Result
     Ok(arguments)
 }
 
+/// Puts the last release's binary where the system tests look for it.
+pub(crate) fn provide_previous() -> Result<()> {
+    let path = target()?.join("releases/previous");
+    std::fs::copy(release(PREVIOUS, "ci")?, &path)
+        .map(drop)
+        .with_context(|| path.display().to_string())
+}
+
 /// The binary of a commit. It is built from the history, once.
 pub(crate) fn release(commit: &str, profile: &str) -> Result<PathBuf> {
     let folder = target()?.join("releases").join(commit);

@@ -155,6 +155,17 @@ fn run(
         planned.push((suite, tests.collect()));
     }
     planned.retain(|(_, tests)| !tests.is_empty());
+    let upgrades = |(suite, tests): &Planned<'_>| {
+        tests
+            .iter()
+            .any(|test| suite.qualified(test).starts_with(tiers::UPGRADE))
+    };
+    if planned.iter().any(upgrades) {
+        report.check(
+            "previous release",
+            Part::new("previous release").run(crate::chaos::provide_previous),
+        );
+    }
     let count = planned.iter().map(|(_, tests)| tests.len()).sum();
     Part::new("tests").run(|| schedule::run(planned, mode, report))?;
     Ok(count)

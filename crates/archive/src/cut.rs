@@ -14,7 +14,7 @@ use electrode_vr::{Context, OpNumber, RestoreError, SavedState, StateMachine, Un
 
 use super::cluster::{backups, readers};
 use super::moment::shown;
-use super::{Moment, Reader};
+use super::{Moment, Place, Places, Reader};
 
 /// A cut moves back by at most so many milliseconds.
 const MOST_MS: u64 = 60_000;
@@ -44,6 +44,8 @@ pub struct Cut {
     pub loss: Option<String>,
     source: Source,
     op: OpNumber,
+    /// The place before which it was first cut. That may be within its last op.
+    before: Option<Place>,
     /// Up to that op.
     points: Vec<Point>,
     /// Its state when it was first cut.
@@ -132,6 +134,7 @@ impl Cut {
             loss: cluster.as_ref().and_then(Cluster::loss),
             source,
             op,
+            before: None,
             points: points.into_inner(),
             cluster,
             has_ended: false,
@@ -169,7 +172,10 @@ impl Cut {
     /// The shard's state there.
     pub fn state(&self) -> Result<(About, SavedState)> {
         match &self.source {
-            Source::Archive(reader) => reader.state_at(Some(Moment::Op(self.op))),
+            Source::Archive(reader) => match self.before.filter(|place| place.op == self.op) {
+                Some(place) => reader.state_before(place),
+                None => reader.state_at(Some(Moment::Op(self.op))),
+            },
             Source::Backup(file) => Ok(saved::open(file)?),
         }
     }
@@ -319,13 +325,59 @@ pub fn cut(directory: &Path, moment: Option<Moment>) -> Result<Vec<Cut>> {
         cut.points.drain(..cut.points.len() - 1);
         Ok(cut)
     };
-    let mut cuts = match (moment, files.is_empty()) {
+    let cuts = match (moment, files.is_empty()) {
         (None, false) => files.into_iter().map(of_file).collect::<Result<_>>()?,
         (Some(_), false) => bail!("--until needs an archive; a backup has one state"),
         (Some(Moment::Op(_)), true) => bail!("each shard counts its own ops: give --until a time"),
         (Some(Moment::Time(time)), true) => of_archives(directory, Some(time))?,
         (None, true) => of_archives(directory, None)?,
     };
+    complete(cuts)
+}
+
+/// Cuts the shards that have a place before it, and the others before the earliest of those.
+pub fn cut_before(directory: &Path, places: &Places) -> Result<Vec<Cut>> {
+    ensure!(
+        backups(directory).is_empty(),
+        "--before needs an archive; a backup has one state"
+    );
+    let mut cuts = Vec::new();
+    for (shard, place) in &places.0 {
+        let shard = shard.context("each shard counts its own ops: give places as `electrode archive --list` prints them, such as 0:4711.2")?;
+        let mut groups = readers(directory)?;
+        groups.retain(|(number, reader)| {
+            *number == shard
+                && reader
+                    .manifest
+                    .spans()
+                    .iter()
+                    .any(|span| span.first.op < place.op && place.op <= span.end)
+        });
+        groups.sort_by_key(|(_, reader)| reader.manifest.checkpoints[0].time);
+        if groups.len() > 1 {
+            eprintln!(
+                "warning: several groups have been shard {shard}, and the place is taken to be of the last; use --until for another"
+            );
+        }
+        let (_, reader) = groups.pop().with_context(|| format!("the archive has no op {} of shard {shard}; `electrode archive --list` prints the places", place.op))?;
+        let time = reader.state_at(Some(Moment::Op(place.op)))?.0.saved;
+        let (_, state) = reader.state_before(*place)?;
+        cuts.push(Cut {
+            before: Some(*place),
+            ..Cut::of(shard, Source::Archive(reader), state, time)?
+        });
+    }
+    let earliest = cuts
+        .iter()
+        .map(|cut| UnixTime(cut.time.0.saturating_sub(1)))
+        .min();
+    let others = of_archives(directory, earliest)?.into_iter();
+    cuts.extend(others.filter(|cut| !places.0.contains_key(&Some(cut.shard))));
+    complete(cuts)
+}
+
+/// Checks that the cuts are of one cluster, and gives each slot one owner.
+fn complete(mut cuts: Vec<Cut>) -> Result<Vec<Cut>> {
     let identities = cuts
         .iter()
         .filter_map(|it| Some(it.cluster.as_ref()?.details.identity));
@@ -391,6 +443,7 @@ mod tests {
                     op,
                     points,
                     cluster: None,
+                    before: None,
                     has_ended: false,
                 }
             };

@@ -29,9 +29,9 @@ pub use access::{Access, Load};
 pub use cluster::{
     ClusterSettings, is_of_cluster, list as list_cluster, parts, run as follow_cluster,
 };
-pub use cut::{Cut, cut};
+pub use cut::{Cut, cut, cut_before};
 pub use follower::{Settings, run as follow};
 pub use listing::{Filter, print as list};
 pub use metrics::Metrics;
-pub use moment::{Moment, Place};
+pub use moment::{Moment, Place, Places};
 pub use reader::{Archive as Reader, warn_of_quota};

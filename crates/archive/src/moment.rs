@@ -1,9 +1,11 @@
 //! Times and places in an archive, as the command line has them.
 
+use std::collections::BTreeMap;
 use std::str::FromStr;
 use std::time::{Duration, UNIX_EPOCH};
 
 use electrode_replica::saved::now;
+use electrode_store::cluster::Shard;
 use electrode_vr::{OpNumber, UnixTime};
 
 /// The last millisecond that RFC 3339 can write.
@@ -110,7 +112,7 @@ impl FromStr for Moment {
 }
 
 /// A command in the log: `OP`, or `OP.N` for one that N others precede in its op.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Place {
     pub(super) op: OpNumber,
     pub(super) command: u32,
@@ -128,6 +130,40 @@ impl FromStr for Place {
             }),
             _ => Err("expected a place as `electrode archive --list` prints it, such as 4711.0"),
         }
+    }
+}
+
+/// Places that commas separate. In a cluster each starts with `SHARD:`. Only the earliest one of each shard counts.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Places(pub(super) BTreeMap<Option<Shard>, Place>);
+
+impl Places {
+    /// The place in the archive of one group; `None` if they are of several shards.
+    #[must_use]
+    pub fn single(&self) -> Option<Place> {
+        self.0
+            .values()
+            .next()
+            .copied()
+            .filter(|_| self.0.len() == 1)
+    }
+}
+
+impl FromStr for Places {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Places, &'static str> {
+        let mut places = BTreeMap::new();
+        for word in text.split(',') {
+            let of_shard = word
+                .split_once(':')
+                .and_then(|(shard, place)| Some((Some(shard.parse().ok()?), place)));
+            let (shard, place) = of_shard.unwrap_or((None, word));
+            let place: Place = place.parse()?;
+            let earliest = places.entry(shard).or_insert(place);
+            *earliest = place.min(*earliest);
+        }
+        Ok(Places(places))
     }
 }
 

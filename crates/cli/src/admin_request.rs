@@ -8,10 +8,14 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result};
 use electrode::blocking::Client;
 use electrode::{ClientKey, Config, RequestError};
+use electrode_redis_machine::settings::shared::admin_ops;
+use electrode_redis_server::cluster::{Change, INCOMPLETE};
 use electrode_store::answer::{Answer, Answers};
-use electrode_store::batch::{self, Commands, Marks, Outcome, Results, Unit};
+use electrode_store::batch::{self, Commands, Outcome, Results};
 
 use crate::arguments::{USAGE, client_key, config_path};
+use crate::cluster::catalog;
+use crate::cluster::listing::Listing;
 use crate::replica::key::group_keys;
 
 /// The pause before a request is repeated that came too early.
@@ -37,6 +41,8 @@ pub(crate) enum Failure {
     NoKey,
     #[error("{0}. Is the group running, with 0.3.0 or later and these keys?")]
     Unanswered(RequestError),
+    #[error("{0}")]
+    Unconfirmed(String),
 }
 
 impl From<RequestError> for Failure {
@@ -73,17 +79,45 @@ impl Group<'_> {
 
     /// Runs a command at the primary. Returns the strings and numbers of its reply.
     pub(crate) fn run(&self, words: &[&[u8]]) -> Result<Vec<String>> {
-        let strings = run_at(&self.connect_to(&self.load()?)?, self.timeout, words)?;
+        self.run_in(&Listing::of(&self.load()?).any_group(), words)
+    }
+
+    /// The same in the group of this configuration. A change of a cluster's catalog returns when every shard has it.
+    pub(crate) fn run_in(&self, config: &Config, words: &[&[u8]]) -> Result<Vec<String>> {
+        let key = self.key()?;
+        let complete = |change| {
+            Some(catalog::complete(
+                change,
+                config,
+                key.as_ref(),
+                self.timeout,
+            ))
+        };
+        let strings = run_at(&self.connect_to(config)?, self.timeout, words, &complete)?;
         let text = |bytes: &Vec<u8>| String::from_utf8_lossy(bytes).into_owned();
         Ok(strings.iter().map(text).collect())
     }
 }
 
+/// Returns the final answer to a change of the catalog. A caller that makes none needs none.
+type Complete<'a> = &'a dyn Fn(Change) -> Option<Vec<u8>>;
+
+pub(crate) fn random() -> u64 {
+    RandomState::new().hash_one(0)
+}
+
 /// As [`Group::run`], in an existing session.
-pub(crate) fn run_at(client: &Client, timeout: Duration, words: &[&[u8]]) -> Result<Vec<Vec<u8>>> {
+pub(crate) fn run_at(
+    client: &Client,
+    timeout: Duration,
+    words: &[&[u8]],
+    complete: Complete<'_>,
+) -> Result<Vec<Vec<u8>>> {
+    let mut commands = Commands::default();
+    commands.push(words);
     let until = Instant::now() + timeout;
     loop {
-        match request(client, words) {
+        match request(client, &commands, complete) {
             // A group takes a moment for its level after an upgrade, and at any start for the replicas' reports.
             Err(Failure::Refused(why))
                 if (why == TOO_OLD || why.starts_with("TRYAGAIN")) && Instant::now() < until =>
@@ -95,29 +129,33 @@ pub(crate) fn run_at(client: &Client, timeout: Duration, words: &[&[u8]]) -> Res
     }
 }
 
-fn request(client: &Client, words: &[&[u8]]) -> Result<Vec<Vec<u8>>, Failure> {
-    let marks = Marks::AT_PRIMARY | Marks::ADMIN | Marks::URGENT;
-    let mut commands = Commands::default();
-    commands.push(words);
-    let op = Unit {
-        commands: commands.list(),
-        ..Unit::default()
-    }
-    .to_op(marks, RandomState::new().hash_one(0));
+pub(crate) fn request(
+    client: &Client,
+    commands: &Commands,
+    complete: Complete<'_>,
+) -> Result<Vec<Vec<u8>>, Failure> {
     let mut result = Vec::new();
-    for part in batch::parts(op) {
+    for part in admin_ops(commands, random()) {
         result = client.request(part)?;
     }
     let refused = |why: &str| Failure::Refused(why.strip_prefix("ERR ").unwrap_or(why).to_owned());
     match Results::decode(&result).and_then(|mut outcomes| outcomes.next()) {
-        Some(Outcome::Executed { answers, .. }) => {
-            let strings = Answers::new(answers).filter_map(|item| match item {
-                Answer::Error("ERR unknown command") => Some(Err(refused(TOO_OLD))),
-                Answer::Error(why) => Some(Err(refused(why))),
-                Answer::Bulk(text) => Some(Ok(text.to_vec())),
-                Answer::Integer(number) => Some(Ok(number.to_string().into_bytes())),
-                _ => None,
-            });
+        Some(outcome @ Outcome::Executed { answers, .. }) => {
+            let completed = Change::after(commands.list(), outcome, None).and_then(complete);
+            let strings = Answers::new(completed.as_deref().unwrap_or(answers)).filter_map(
+                |item| match item {
+                    Answer::Error("ERR unknown command") => Some(Err(refused(TOO_OLD))),
+                    Answer::Error(why)
+                        if why.starts_with(INCOMPLETE) || why.starts_with("UNKNOWN") =>
+                    {
+                        Some(Err(Failure::Unconfirmed(why.into())))
+                    }
+                    Answer::Error(why) => Some(Err(refused(why))),
+                    Answer::Bulk(text) => Some(Ok(text.to_vec())),
+                    Answer::Integer(number) => Some(Ok(number.to_string().into_bytes())),
+                    _ => None,
+                },
+            );
             strings.collect()
         }
         Some(Outcome::Refused(why)) => Err(refused(why)),
@@ -137,7 +175,7 @@ pub(crate) fn finish(command: &str, done: Result<String>) -> ExitCode {
     eprintln!("electrode {command}: {error:#}");
     ExitCode::from(match error.downcast_ref() {
         Some(Failure::Refused(_)) => 1,
-        Some(Failure::Unanswered(_)) => 3,
+        Some(Failure::Unanswered(_) | Failure::Unconfirmed(_)) => 3,
         Some(Failure::NoKey) | None => USAGE,
     })
 }

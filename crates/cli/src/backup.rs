@@ -1,7 +1,9 @@
 //! `electrode backup`: the state of a running group in a file (docs/operating/maintenance.md, "Backups").
 
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::sync::mpsc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context as _, bail, ensure};
@@ -16,6 +18,8 @@ use indicatif::{BinaryBytes, HumanDuration};
 use crate::arguments::{Time, USAGE, config_path};
 use crate::cluster::{self, Cluster};
 use crate::member::{addresses_and_key, known_addresses, replica};
+use crate::replica::directories::{directory, shards_in};
+use crate::signals::StopSignal;
 
 /// Save the state of a running group, or of a stopped replica, to a file.
 #[derive(FromArgs, Debug)]
@@ -73,11 +77,16 @@ pub(crate) fn back_up(arguments: &Backup) -> ExitCode {
         Config::load(config_path(arguments.config.clone()))
             .is_ok_and(|it| cluster::shares_machines(&it))
     };
-    let is_whole = arguments.cluster || arguments.state_dir.is_none() && has_shards();
-    let saved = match is_whole {
-        true => save_cluster(arguments),
-        false => save(arguments).map(|saved| vec![(arguments.out.clone(), saved)]),
-    };
+    let is_whole = arguments.cluster
+        || arguments
+            .state_dir
+            .as_ref()
+            .map_or_else(has_shards, |machine| !shards_in(machine).is_empty());
+    let saved = source(arguments).and_then(|from| match (is_whole, &arguments.state_dir) {
+        (true, Some(machine)) => save_machine(arguments, machine),
+        (true, None) => save_cluster(arguments, from),
+        (false, _) => save(arguments, from).map(|saved| vec![(arguments.out.clone(), saved)]),
+    });
     match saved {
         Ok(files) => {
             (files.iter())
@@ -109,70 +118,154 @@ pub(crate) fn exit_code(error: &SavedError) -> ExitCode {
     }
 }
 
-fn save(arguments: &Backup) -> anyhow::Result<Saved> {
+/// Checks that the options fit together, and returns the replica to read from.
+fn source(arguments: &Backup) -> anyhow::Result<Option<usize>> {
     let from = arguments.replica.as_deref().map(replica).transpose()?;
     match (&arguments.state_dir, from, arguments.before_op) {
         (Some(_), Some(_), _) => bail!("expected either --replica or --state-dir"),
         (None, _, Some(_)) => bail!("--before-op needs --state-dir"),
-        _ => {}
+        _ => Ok(from.map(|replica| replica.index())),
     }
+}
+
+/// Shows the progress of one file.
+fn with_progress(
+    save: impl FnOnce(&dyn Fn(u64, u64)) -> Result<Saved, SavedError>,
+) -> anyhow::Result<Saved> {
     let bar = progress::bar("saving", 0);
-    let progress = |done, total| {
+    let saved = save(&|done, total| {
         bar.set_length(total);
         bar.set_position(done);
-    };
-    let from = from.map(|replica| replica.index());
-    let (out, patience) = (&arguments.out, arguments.timeout.0);
-    let saved = if let Some(state_dir) = &arguments.state_dir {
-        saved::save_directory(state_dir, arguments.before_op.map(OpNumber), out, progress)
-    } else {
-        let key_file = arguments.group_key_file.as_deref();
-        let (addresses, key) = addresses_and_key(arguments.config.clone(), key_file)?;
-        saved::save(&addresses, key, from, out, patience, progress)
-    };
+    });
     bar.finish_and_clear();
     Ok(saved?)
 }
 
-/// The directory gets its name only when it has every slot, in exactly one file.
-fn save_cluster(arguments: &Backup) -> anyhow::Result<Vec<(PathBuf, Saved)>> {
+fn save(arguments: &Backup, from: Option<usize>) -> anyhow::Result<Saved> {
     let (out, timeout) = (&arguments.out, arguments.timeout.0);
-    if arguments.state_dir.is_some() || arguments.replica.is_some() || arguments.before_op.is_some()
-    {
-        bail!(
-            "--cluster takes neither --replica nor --state-dir; `electrode cluster config SHARD` prints the file of one shard"
-        );
+    if let Some(state_dir) = &arguments.state_dir {
+        return with_progress(|progress| {
+            saved::save_directory(state_dir, arguments.before_op.map(OpNumber), out, progress)
+        });
     }
+    let (addresses, key) = addresses_and_key(
+        arguments.config.clone(),
+        arguments.group_key_file.as_deref(),
+    )?;
+    with_progress(|progress| saved::save(&addresses, key, from, out, timeout, progress))
+}
+
+type Files = Vec<(PathBuf, Saved)>;
+
+fn file_of(directory: &Path, shard: u16) -> PathBuf {
+    directory.join(format!("shard-{shard}.backup"))
+}
+
+/// The directory gets its name only when it has every slot, in exactly one file.
+fn save_cluster(arguments: &Backup, from: Option<usize>) -> anyhow::Result<Files> {
+    let (out, timeout) = (&arguments.out, arguments.timeout.0);
     let (_, key) = addresses_and_key(
         arguments.config.clone(),
         arguments.group_key_file.as_deref(),
     )?;
     let config = Config::load(config_path(arguments.config.clone()))?;
+    let save = |config: &Config, file: &Path| {
+        let addresses = known_addresses(config)?;
+        with_progress(|progress| saved::save(&addresses, key, from, file, timeout, progress))
+    };
+    if from.is_some() {
+        ensure!(
+            cluster::shares_machines(&config),
+            "--cluster takes --replica only with a line `shards`; `electrode cluster config SHARD` prints the file of one shard"
+        );
+        let groups = cluster::covered(&config);
+        return save_survivor(out, (0..).take(groups.len()), |shard, file| {
+            save(&groups[usize::from(shard)].1, file)
+        });
+    }
     let cluster = Cluster::connect(&config, ClientKey::of_group(key.key).as_ref(), timeout)?;
     write_directory(out, |directory| {
         let mut files = Vec::new();
-        for (shard, (config, _)) in &cluster.groups {
-            let (name, bar) = (format!("shard-{shard}.backup"), progress::bar("saving", 0));
-            let progress = |done, total| {
-                bar.set_length(total);
-                bar.set_position(done);
-            };
-            let saved = saved::save(
-                &known_addresses(config)?,
-                key,
-                None,
-                &directory.join(&name),
-                timeout,
-                progress,
-            );
-            bar.finish_and_clear();
+        for (&shard, (config, _)) in &cluster.groups {
+            let saved = save(config, &file_of(directory, shard));
             files.push((
-                out.join(name),
+                file_of(out, shard),
                 saved.with_context(|| format!("shard {shard}"))?,
             ));
         }
         cluster.confirm().map(|()| files)
     })
+}
+
+fn save_machine(arguments: &Backup, machine: &Path) -> anyhow::Result<Files> {
+    let (name, shards) = (machine.display(), shards_in(machine));
+    ensure!(
+        !shards.is_empty(),
+        "--cluster: {name} has no directory shard-NUMBER"
+    );
+    ensure!(
+        arguments.before_op.is_none(),
+        "each shard counts its own ops: save {name} without --before-op, and then replace one file, with --state-dir {name}/shard-NUMBER"
+    );
+    save_survivor(&arguments.out, shards.into_iter(), |shard, file| {
+        with_progress(|progress| {
+            saved::save_directory(&directory(machine, shard), None, file, progress)
+        })
+    })
+}
+
+/// Saves what one machine has of each shard. No quorum vouches for that, so the files have to show that they have every slot.
+fn save_survivor(
+    out: &Path,
+    shards: impl Iterator<Item = u16>,
+    save: impl Fn(u16, &Path) -> anyhow::Result<Saved>,
+) -> anyhow::Result<Files> {
+    write_directory(out, |directory| {
+        let (mut files, mut errors) = (Vec::new(), Vec::new());
+        for shard in shards {
+            match save(shard, &file_of(directory, shard)) {
+                Ok(saved) => files.push((file_of(out, shard), saved)),
+                Err(error) => errors.push(error.context(format!("shard {shard}"))),
+            }
+        }
+        if let Err(error) = electrode_archive::cut(directory, None) {
+            let why = format!(
+                "{error:#}. To save one shard, give --state-dir its directory shard-NUMBER"
+            );
+            return Err(errors
+                .into_iter()
+                .next()
+                .unwrap_or_else(|| SavedError::Incomplete(why).into()));
+        }
+        for error in errors {
+            eprintln!(
+                "warning: {error} has no whole state, and is left out. The others have all slots"
+            );
+        }
+        Ok(files)
+    })
+}
+
+/// Runs `work`. A stop signal meanwhile removes this directory, and ends the process.
+fn removing_at_signal<T>(directory: &Path, work: impl FnOnce() -> T) -> anyhow::Result<T> {
+    let (stop, (working, ended)) = (StopSignal::catch()?, mpsc::channel::<()>());
+    Ok(std::thread::scope(|scope| {
+        scope.spawn(move || {
+            while ended.recv_timeout(Duration::from_millis(10))
+                == Err(mpsc::RecvTimeoutError::Timeout)
+            {
+                if let Some(signal) = stop.received() {
+                    // Under another name it gets no new files.
+                    let doomed = directory.with_extension("removed");
+                    let _ = std::fs::rename(directory, &doomed)
+                        .and_then(|()| std::fs::remove_dir_all(doomed));
+                    std::process::exit(128 + i32::from(signal));
+                }
+            }
+        });
+        let _working = working;
+        work()
+    }))
 }
 
 /// Has `write` fill a new directory, which gets its name only when it is whole.
@@ -190,8 +283,12 @@ pub(crate) fn write_directory<T>(
         .filter(|it| !it.as_os_str().is_empty())
         .unwrap_or(".".as_ref());
     let writing = || format!("writing {}", out.display());
-    let directory = tempfile::TempDir::with_prefix_in(".backup-", parent).with_context(writing)?;
-    let written = write(directory.path())?;
+    let directory = tempfile::Builder::new()
+        .prefix(".backup-")
+        .permissions(std::fs::Permissions::from_mode(0o700))
+        .tempdir_in(parent)
+        .with_context(writing)?;
+    let written = removing_at_signal(directory.path(), || write(directory.path()))??;
     let renamed = std::fs::rename(directory.path(), out);
     (renamed.and_then(|()| std::fs::File::open(parent)?.sync_all())).with_context(writing)?;
     Ok(written)

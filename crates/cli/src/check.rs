@@ -49,7 +49,7 @@ pub(crate) fn run(arguments: Check) -> ExitCode {
     if let Some(cluster) = &config.cluster {
         let (own, name, count) = (cluster.own, &cluster.name, cluster.shards.len());
         text.push_str(&match cluster.shares_machines {
-            true => format!("Each machine has {count} shards of the cluster {name}, at {count} ports from its own on.\n"),
+            true => format!("Each machine starts with {count} shards of the cluster {name}, at {count} ports from its own on.\n"),
             false => format!("It is shard {own} of the cluster {name}. Shards in all: {count}.\n"),
         });
     }

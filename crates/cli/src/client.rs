@@ -11,10 +11,12 @@ use std::time::Duration;
 use argh::FromArgs;
 use electrode::store::{Store, StoreError};
 use electrode::{Client as Session, RequestError};
+use electrode_redis_server::cluster::Fetched;
+use electrode_store::cluster::{Op, SlotMap};
 use electrode_store::{KvOp, KvResult};
 
 use crate::arguments::{Time, USAGE};
-use crate::connect::connect;
+use crate::connect::{connect, key_for};
 use answer::Answer;
 pub(crate) use answer::Printer;
 use question::Question;
@@ -135,8 +137,36 @@ fn ask(arguments: &Client, printer: &Printer) -> Result<ExitCode, (Problem, bool
     );
     let client = client.map_err(|error| (Problem::Configuration(format!("{error:#}")), writes))?;
     let client = client.with_deadline(arguments.timeout.0);
+    let covers_all = match &question {
+        Question::One(op) => matches!(op.of_store(), KvOp::Count { .. }),
+        other => matches!(other, Question::Scan(_)),
+    };
+    let shards = match covers_all {
+        true => shards(arguments, &client)
+            .map_err(|error| (Problem::Configuration(format!("{error:#}")), writes))?,
+        false => Vec::new(),
+    };
+    let before = maps(&shards);
+    // A key that has moved meanwhile would be missing, or be there twice.
+    let confirm = || match before
+        .iter()
+        .chain(&maps(&shards))
+        .all(|map| Some(map) == before.first())
+    {
+        true => Ok(()),
+        false => Err((
+            Problem::Application("slots are moving: repeat the command when that has ended".into()),
+            writes,
+        )),
+    };
     smol::block_on(async {
         match &question {
+            Question::One(op) if covers_all => {
+                let sum = count(&shards, &op.of_store().encode())
+                    .await
+                    .map_err(|problem| (problem, writes))?;
+                confirm().map(|()| printer.answer(&sum))
+            }
             Question::One(op) => {
                 let op = op.of_store();
                 let result = Store::new(client.clone())
@@ -153,12 +183,63 @@ fn ask(arguments: &Client, printer: &Printer) -> Result<ExitCode, (Problem, bool
             }
             Question::Scan(prefix) => {
                 let limit = arguments.limit.unwrap_or(u64::MAX);
-                scan(&client, prefix, limit, printer)
-                    .await
-                    .map_err(|problem| (problem, writes))
+                let (mut entries, mut more) = (Vec::new(), false);
+                for shard in &shards {
+                    more |= scan(shard, prefix, limit, &mut entries)
+                        .await
+                        .map_err(|problem| (problem, writes))?;
+                }
+                entries.sort();
+                more |= entries.len() as u64 > limit;
+                entries.truncate(usize::try_from(limit).unwrap_or(usize::MAX));
+                confirm().map(|()| printer.entries(&entries, more))
             }
         }
     })
+}
+
+/// A session with each shard that the cluster lists, or else the one with the configuration's group.
+fn shards(arguments: &Client, own: &Session) -> anyhow::Result<Vec<Session>> {
+    let listed = smol::block_on(Store::new(own.clone()).whole_config());
+    let Some((config, named)) = listed.filter(|(_, named)| !named.is_empty()) else {
+        return Ok(vec![own.clone()]);
+    };
+    let key = key_for(&config, arguments.client_key_file.as_ref())?;
+    let groups = named.into_iter().filter_map(|shard| config.of_shard(shard));
+    groups
+        .map(|group| {
+            Ok(crate::cluster::client(&group, key.as_ref())?.with_deadline(arguments.timeout.0))
+        })
+        .collect()
+}
+
+/// The slot maps of several shards. A key with a prefix may not read them.
+fn maps(shards: &[Session]) -> Vec<SlotMap> {
+    let map = |shard: &Session| {
+        Some(
+            Fetched::decode(&smol::block_on(shard.read(Op::Report.encode(0, false))).ok()?)?
+                .report
+                .map,
+        )
+    };
+    shards
+        .iter()
+        .filter(|_| shards.len() > 1)
+        .filter_map(map)
+        .collect()
+}
+
+/// The sum of the shards' counts.
+async fn count(shards: &[Session], op: &[u8]) -> Result<Answer, Problem> {
+    let mut sum = 0;
+    for shard in shards {
+        let result = shard.read(op).await.map_err(Problem::of)?;
+        match Answer::read(&result).map_err(Problem::Application)? {
+            Answer::Count(count) => sum += count,
+            other => return Ok(other),
+        }
+    }
+    Ok(Answer::Count(sum))
 }
 
 /// Takes numbers of a sequence.
@@ -175,16 +256,15 @@ fn problem_of(error: StoreError) -> Problem {
     }
 }
 
-/// Scans page by page, because the size of an answer is limited. Each page is a separate request.
+/// Scans page by page, because the size of an answer is limited. Each page is a separate request. Returns whether there are more entries.
 async fn scan(
     client: &Session,
     prefix: &[u8],
     limit: u64,
-    printer: &Printer,
-) -> Result<ExitCode, Problem> {
+    entries: &mut Vec<(Vec<u8>, Option<Vec<u8>>)>,
+) -> Result<bool, Problem> {
     let mut after: Option<Vec<u8>> = None;
     let mut left = limit;
-    let mut entries = Vec::new();
     loop {
         let page = u32::try_from(left).unwrap_or(u32::MAX);
         let op = KvOp::Scan {
@@ -209,7 +289,7 @@ async fn scan(
         );
         // Without progress, the same page would be requested for ever.
         if !more || left == 0 || last.is_none() {
-            return Ok(printer.entries(&entries, more));
+            return Ok(more);
         }
         after = last;
     }

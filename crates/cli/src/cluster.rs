@@ -1,10 +1,13 @@
 //! All groups of a cluster, for the commands that cover it.
 
 mod amend;
+pub(crate) mod catalog;
 mod check;
 pub(crate) mod command;
+pub(crate) mod listing;
 mod moving;
 mod plan;
+mod resize;
 mod settings;
 mod shards;
 
@@ -15,6 +18,8 @@ use anyhow::{Context as _, Result, bail, ensure};
 use electrode::store::Store;
 use electrode::{Client, ClientKey, Config};
 use electrode_store::cluster::{Op, Reply, Report, Shard, SlotMap};
+
+use listing::Listing;
 
 /// The pause before the groups are asked again whether they agree.
 const RETRY: Duration = Duration::from_millis(100);
@@ -38,8 +43,24 @@ pub(crate) fn shares_machines(config: &Config) -> bool {
     config.cluster.as_ref().is_some_and(|it| it.shares_machines)
 }
 
+/// The number of that line.
+pub(crate) fn shard_count(config: &Config) -> Option<Shard> {
+    config
+        .cluster
+        .as_ref()
+        .filter(|cluster| cluster.shares_machines)?
+        .shards
+        .len()
+        .try_into()
+        .ok()
+}
+
 /// The groups that a command for one group covers, each with the start of a message about it.
-pub(crate) fn covered(config: &Config) -> Vec<(String, Config)> {
+pub(crate) fn covered(file: &Config) -> Vec<(String, Config)> {
+    groups_of(&Listing::of(file).config)
+}
+
+fn groups_of(config: &Config) -> Vec<(String, Config)> {
     match config.cluster.as_ref().filter(|it| it.shares_machines) {
         Some(cluster) => (cluster.shards.keys())
             .filter_map(|shard| Some((format!("shard {shard}: "), config.of_shard(*shard)?)))
@@ -53,7 +74,8 @@ pub(crate) fn all_covered(
     config: &Config,
     key: Option<&ClientKey>,
 ) -> Result<Vec<(String, Config)>> {
-    if shares_machines(config) {
+    let Listing { config, source } = &Listing::of(config);
+    if shares_machines(config) && !matches!(source, listing::Source::Catalog(_)) {
         let lacking = Lister::new(config, key)?
             .list()
             .1
@@ -65,10 +87,10 @@ pub(crate) fn all_covered(
             );
         }
     }
-    Ok(covered(config))
+    Ok(groups_of(config))
 }
 
-fn client(config: &Config, key: Option<&ClientKey>) -> Result<Client> {
+pub(crate) fn client(config: &Config, key: Option<&ClientKey>) -> Result<Client> {
     Ok(match key {
         Some(key) => Client::connect_with_key(config, key.clone())?,
         None => Client::connect(config)?,
@@ -93,7 +115,10 @@ impl Lister {
             config.cluster.is_some(),
             "the configuration has no `cluster` line"
         );
-        Ok(Lister(Store::new(client(config, key)?)))
+        Ok(Lister(Store::new(client(
+            &Listing::of(config).config,
+            key,
+        )?)))
     }
 
     /// The configuration with all shards that the cluster has ever named, and those that it names now, if it replies.

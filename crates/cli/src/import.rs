@@ -163,12 +163,19 @@ impl Import {
             Some(source) if self.follow => {
                 electrode_import::follow(&options, &source, self.destination(connect)?)
             }
-            source => options.copy(
-                source,
-                (!self.check)
+            source => {
+                let destination = (!self.check)
                     .then(|| self.destination(connect))
-                    .transpose()?,
-            ),
+                    .transpose()?;
+                options.copy(source, destination.clone())?;
+                match destination {
+                    Some(Destination::Cluster(_, clients)) => {
+                        crate::cluster::catalog::wait_copied(&clients, self.timeout.0)
+                            .map_err(Failure::Midway)
+                    }
+                    _ => Ok(()),
+                }
+            }
         }
     }
 

@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 
 use crate::arguments::USAGE;
 use crate::output;
+use crate::replica::directories::{directory, shards_in};
 
 /// Show what a state directory holds, and verify it.
 #[derive(FromArgs, Debug)]
@@ -24,7 +25,7 @@ use crate::output;
     error_code(2, "the command line is wrong, or the directory can't be listed")
 )]
 pub(crate) struct Inspect {
-    /// a replica's state directory
+    /// a replica's state directory, or that of a machine with several shards
     #[argh(positional)]
     state_dir: PathBuf,
 
@@ -34,16 +35,10 @@ pub(crate) struct Inspect {
 }
 
 pub(crate) fn run(arguments: &Inspect) -> ExitCode {
-    let printed = inspect(&arguments.state_dir)
-        .map_err(anyhow::Error::from)
-        .and_then(|found| {
-            let text = match arguments.json {
-                true => format!("{:#}\n", as_json(&found)),
-                false => as_text(&found),
-            };
-            output::print(text.as_bytes())?;
-            Ok(found.state.is_ok())
-        });
+    let printed = describe(arguments).and_then(|(text, is_whole)| {
+        output::print(text.as_bytes())?;
+        Ok(is_whole)
+    });
     match printed {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
@@ -52,6 +47,38 @@ pub(crate) fn run(arguments: &Inspect) -> ExitCode {
             ExitCode::from(USAGE)
         }
     }
+}
+
+/// The text to print, and whether every state is whole.
+fn describe(Inspect { state_dir, json }: &Inspect) -> anyhow::Result<(String, bool)> {
+    let mut shards = Vec::new();
+    for shard in shards_in(state_dir) {
+        shards.push((shard, inspect(&directory(state_dir, shard))?));
+    }
+    let Some((_, worst)) = shards.iter().min_by_key(|(_, found)| found.state.is_ok()) else {
+        let found = inspect(state_dir)?;
+        let text = if *json {
+            format!("{:#}\n", as_json(&found))
+        } else {
+            as_text(&found)
+        };
+        return Ok((text, found.state.is_ok()));
+    };
+    let text = if *json {
+        let mut object = as_json(worst);
+        object["shards"] = shards
+            .iter()
+            .map(|(shard, found)| (shard.to_string(), as_json(found)))
+            .collect();
+        format!("{object:#}\n")
+    } else {
+        shards
+            .iter()
+            .map(|(shard, found)| format!("{:<18}{shard}\n{}", "shard", as_text(found)))
+            .collect::<Vec<_>>()
+            .join("\n")
+    };
+    Ok((text, worst.state.is_ok()))
 }
 
 fn view(view: View) -> String {

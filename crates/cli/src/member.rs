@@ -21,6 +21,7 @@ use electrode_wire::{Key, Keys};
 
 use crate::arguments::{Time, USAGE, config_path};
 use crate::cluster::all_covered;
+use crate::cluster::listing::Listing;
 use crate::replica::key::group_keys;
 use groups::Groups;
 
@@ -89,15 +90,6 @@ pub(crate) fn exit_code(error: &anyhow::Error) -> ExitCode {
     })
 }
 
-/// The group of a configuration file, with the key that it takes to change something.
-pub(crate) fn group(
-    config: Option<PathBuf>,
-    group_key_file: Option<&Path>,
-) -> anyhow::Result<Membership> {
-    let (addresses, key) = addresses_and_key(config, group_key_file)?;
-    Ok(Membership::new(&addresses, key)?)
-}
-
 /// The addresses in a configuration file, and the group's key.
 pub(crate) fn addresses_and_key(
     config: Option<PathBuf>,
@@ -149,6 +141,7 @@ fn act(arguments: &Member) -> anyhow::Result<String> {
         arguments.config.clone(),
         arguments.group_key_file.as_deref(),
     )?;
+    let file = Listing::of(&file).config;
     let (key, encrypts) = (keys.own, file.encrypt);
     let addresses = known_addresses(&file)?;
     let mut groups = Vec::new();

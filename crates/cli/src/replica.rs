@@ -4,13 +4,15 @@
 mod allocator;
 mod app;
 mod cluster;
+pub(crate) mod directories;
 mod flags;
 pub(crate) mod key;
 mod log;
 mod reload;
 mod resp;
 mod sentinel;
-pub(crate) mod shards;
+mod shard_count;
+mod shards;
 mod signals;
 mod spool;
 mod spreading;
@@ -306,7 +308,7 @@ pub(crate) fn run(mut arguments: Replica) -> ExitCode {
     );
     let file = config_path(arguments.config.clone());
     let start = |front: resp::Front| {
-        let front = front.in_cluster(checked.config.cluster.as_ref(), file);
+        let front = front.in_cluster(&arguments, &checked.config, file);
         front.start(own, store.clone(), reloads.clone())
     };
     let server = match front.map(start).transpose() {
@@ -386,6 +388,7 @@ impl Checked {
     fn new(arguments: &Replica) -> anyhow::Result<Checked> {
         let config = shards::of_shard(
             Config::load(config_path(arguments.config.clone()))?,
+            &shards::machine_of(arguments),
             arguments.shard,
         )?;
         let index = arguments.index;

@@ -8,7 +8,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context as _, Result, ensure};
 use argh::FromArgs;
-use electrode_archive::{self as archive, Moment, Place};
+use electrode_archive::{self as archive, Moment, Places};
 use electrode_replica::saved::{self, About, Saved};
 use electrode_store::Kv;
 use electrode_store::rdb::Selection;
@@ -60,9 +60,10 @@ pub(crate) struct Restore {
     #[argh(option)]
     until: Option<Moment>,
 
-    /// the archive's state before the command at this place of `electrode archive --list`
+    /// the archive's state before the command at this place of `electrode archive --list`; of several, separated by
+    /// commas, the earliest of each shard counts
     #[argh(option)]
-    before: Option<Place>,
+    before: Option<Places>,
 
     /// with --rdb: only the keys that match this glob pattern
     #[argh(option, long = "match")]
@@ -130,8 +131,12 @@ impl Restore {
             return Ok(saved::open(&self.file)?);
         }
         let archive = archive::Reader::open(&self.file)?;
-        match self.before {
-            Some(place) => archive.state_before(place),
+        match &self.before {
+            Some(places) => archive.state_before(
+                places
+                    .single()
+                    .context("the places are of several shards, and the archive is of one group")?,
+            ),
             None => archive.state_at(self.until),
         }
     }

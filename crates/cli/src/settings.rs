@@ -8,9 +8,10 @@ use anyhow::{Context as _, Result, anyhow, bail};
 use argh::FromArgs;
 use electrode_redis_machine::settings::{self, SETTINGS, Setting};
 
-use crate::admin_request::{Group, finish, run_at};
+use crate::admin_request::{Group, finish};
 use crate::arguments::Time;
 use crate::cluster::all_covered;
+use crate::cluster::listing::{Listing, Source};
 
 /// Show the store's settings, or change them for the whole group.
 #[derive(FromArgs, Debug)]
@@ -19,7 +20,7 @@ use crate::cluster::all_covered;
     name = "config",
     example = "{command_name} get\n{command_name} get maxmemory\n{command_name} set maxmemory 4gb maxmemory-policy allkeys-lru",
     note = "The settings are maxmemory, memory-limit, maxmemory-policy, notify-keyspace-events and read-leases. \
-            Several change together or not at all. With a line `shards` it sets them at one shard after the other.",
+            Several change together or not at all. With a line `shards` they apply to each shard.",
     error_code(1, "the group refused the request, and nothing has changed"),
     error_code(2, "the command line, a file or the key is wrong"),
     error_code(3, "the group doesn't answer; a change may have been made")
@@ -83,8 +84,13 @@ fn act(group: &Group<'_>, words: &[String]) -> Result<String> {
                     .map_err(|_| anyhow!("{name} {value:?}: expected {}", setting.expected))?;
                 request.extend([name.as_bytes(), value.as_bytes()]);
             }
-            for (shard, config) in all_covered(&group.load()?, group.key()?.as_ref())? {
-                let done = run_at(&group.connect_to(&config)?, group.timeout, &request);
+            let listing = Listing::of(&group.load()?);
+            let groups = match listing.source {
+                Source::Catalog(_) => vec![(String::new(), listing.any_group())],
+                _ => all_covered(&listing.config, group.key()?.as_ref())?,
+            };
+            for (shard, config) in groups {
+                let done = group.run_in(&config, &request);
                 done.inspect_err(|_| eprint!("{shard}"))?;
             }
             Ok(String::new())

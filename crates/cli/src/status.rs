@@ -15,6 +15,7 @@ use electrode_config::Config;
 use electrode_replica::query::{self, Answer, Health};
 
 use crate::arguments::{Time, config_path};
+use crate::cluster::listing::Listing;
 
 /// The interval of `--watch`.
 const WATCH_EVERY: Duration = Duration::from_secs(1);
@@ -24,7 +25,7 @@ const WATCH_EVERY: Duration = Duration::from_secs(1);
 #[argh(
     subcommand,
     name = "status",
-    note = "In a cluster a line for each shard follows. The exit code is that of the configuration's own group.",
+    note = "In a cluster a line for each shard follows. The exit code covers all shards that the cluster lists.",
     error_code(2, "the command line or the configuration is wrong"),
     error_code(3, "the group can't commit writes"),
     error_code(
@@ -50,10 +51,31 @@ pub(crate) struct Status {
     timeout: Time,
 }
 
+/// What the exit code reports, the worst last.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Verdict {
+    Healthy,
+    NeedsOperator,
+    Down,
+}
+
+impl Verdict {
+    fn of(health: &Health) -> Verdict {
+        match (
+            health.serves(),
+            health.has_diverged() || !health.is_healthy(),
+        ) {
+            (true, false) => Verdict::Healthy,
+            (true, true) => Verdict::NeedsOperator,
+            (false, _) => Verdict::Down,
+        }
+    }
+}
+
 pub(crate) fn run(arguments: Status) -> ExitCode {
     let patience = arguments.timeout.0.max(Duration::from_millis(1));
     loop {
-        let (health, read) = match show(&arguments, patience) {
+        let (verdict, read) = match show(&arguments, patience) {
             Ok(shown) => shown,
             Err(error) => {
                 eprintln!("electrode status: {error:#}");
@@ -61,11 +83,10 @@ pub(crate) fn run(arguments: Status) -> ExitCode {
             }
         };
         if !arguments.watch || !read {
-            let needs_operator = health.has_diverged() || !health.is_healthy();
-            return ExitCode::from(match (health.serves(), needs_operator) {
-                (true, false) => 0,
-                (true, true) => 5,
-                (false, _) => 3,
+            return ExitCode::from(match verdict {
+                Verdict::Healthy => 0,
+                Verdict::NeedsOperator => 5,
+                Verdict::Down => 3,
             });
         }
         thread::sleep(WATCH_EVERY);
@@ -73,17 +94,19 @@ pub(crate) fn run(arguments: Status) -> ExitCode {
 }
 
 /// Asks once and prints the answers. Returns also whether there is still a reader.
-fn show(arguments: &Status, patience: Duration) -> anyhow::Result<(Health, bool)> {
+fn show(arguments: &Status, patience: Duration) -> anyhow::Result<(Verdict, bool)> {
     let config = Config::load(config_path(arguments.config.clone()))?;
+    let config = Listing::within(&config, patience).config;
     let addresses = crate::member::known_addresses(&config)?;
     let answers = query::ask_group(&addresses, patience)?;
     let health = Health::of(&answers);
     let groups = cluster::ask(&config, &answers, patience);
+    let verdict = Verdict::of(&health).max(cluster::verdict(&config, &groups));
     let name = config.cluster.as_ref().map(|it| &it.name);
     let text = if arguments.json {
         as_json(
             &answers,
-            &health,
+            (&health, verdict),
             name.map(|it| cluster::as_json(it, &groups)),
         )
     } else {
@@ -97,19 +120,23 @@ fn show(arguments: &Status, patience: Duration) -> anyhow::Result<(Health, bool)
         page.insert_str(0, "\x1b[H\x1b[J");
     }
     match out.write_all(page.as_bytes()).and_then(|()| out.flush()) {
-        Ok(()) => Ok((health, true)),
+        Ok(()) => Ok((verdict, true)),
         // A broken pipe is no error: `| head` closes its input when it has enough. The group's
         // health stays the same.
-        Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok((health, false)),
+        Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok((verdict, false)),
         Err(error) => Err(error).context("standard output"),
     }
 }
 
-fn as_json(answers: &[Answer], health: &Health, cluster: Option<serde_json::Value>) -> String {
+fn as_json(
+    answers: &[Answer],
+    (health, verdict): (&Health, Verdict),
+    cluster: Option<serde_json::Value>,
+) -> String {
     let replicas: Vec<serde_json::Value> =
         answers.iter().map(|answer| row(answer, health)).collect();
     let mut summary = serde_json::json!({
-        "healthy": health.is_healthy() && !health.has_diverged(),
+        "healthy": verdict == Verdict::Healthy,
         "diverged": health.has_diverged(),
         "summary": health.to_string(),
         "replicas": replicas,
@@ -160,7 +187,8 @@ mod tests {
             Answer::new(0, "a:1", Ok(report)),
             Answer::new(1, "b:1", Err("no answer".into())),
         ];
-        let text = as_json(&answers, &Health::of(&answers), None);
+        let health = Health::of(&answers);
+        let text = as_json(&answers, (&health, Verdict::of(&health)), None);
         let value: serde_json::Value = serde_json::from_str(&text).unwrap();
         assert_eq!(value["healthy"], false);
         assert_eq!(

@@ -4,13 +4,12 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::ensure;
 use argh::FromArgs;
-use electrode::Config;
+use electrode_client::{GroupKey, Membership};
 
-use crate::arguments::{Time, config_path};
-use crate::cluster::shares_machines;
-use crate::member::{exit_code, group, replica};
+use crate::arguments::Time;
+use crate::cluster::{covered, shares_machines};
+use crate::member::{config_and_keys, exit_code, known_addresses, replica};
 
 /// Move the leadership to another replica, for example before maintenance.
 #[derive(FromArgs, Debug)]
@@ -43,10 +42,7 @@ pub(crate) struct TransferPrimary {
 
 pub(crate) fn run(arguments: &TransferPrimary) -> ExitCode {
     match transfer(arguments) {
-        Ok(text) => {
-            print!("{text}");
-            ExitCode::SUCCESS
-        }
+        Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("electrode transfer-primary: {error:#}");
             exit_code(&error)
@@ -54,17 +50,24 @@ pub(crate) fn run(arguments: &TransferPrimary) -> ExitCode {
     }
 }
 
-fn transfer(arguments: &TransferPrimary) -> anyhow::Result<String> {
+fn transfer(arguments: &TransferPrimary) -> anyhow::Result<()> {
     let to = arguments.to.as_deref().map(replica).transpose()?;
-    ensure!(
-        !shares_machines(&Config::load(config_path(arguments.config.clone()))?),
-        "the configuration has a line `shards`, whose primaries spread by themselves, and leave a replica that stops. \
-         For one shard use the file of `electrode cluster config SHARD`, and start the replicas with --no-spreading"
-    );
-    let mut group = group(
+    let (file, keys) = config_and_keys(
         arguments.config.clone(),
         arguments.group_key_file.as_deref(),
     )?;
-    let leads = group.hand_over(to, arguments.timeout.0)?;
-    Ok(format!("replica {leads} leads\n"))
+    let (key, encrypts) = (keys.own, file.encrypt);
+    for (name, config) in covered(&file) {
+        let mut group = Membership::new(&known_addresses(&config)?, GroupKey { key, encrypts })?;
+        let leads = group
+            .hand_over(to, arguments.timeout.0)
+            .inspect_err(|_| eprint!("{name}"))?;
+        println!("{name}replica {leads} leads");
+    }
+    if shares_machines(&file) {
+        eprintln!(
+            "note: the primaries spread by themselves again, unless the replicas run with --no-spreading"
+        );
+    }
+    Ok(())
 }

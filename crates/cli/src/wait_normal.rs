@@ -72,47 +72,45 @@ fn wait(arguments: &WaitNormal) -> anyhow::Result<Option<String>> {
             arguments.timeout
         );
     }
+    // It warns once of names that don't resolve.
+    crate::member::known_addresses(&config)?;
     let until = Instant::now() + Duration::from_secs(arguments.timeout);
-    for (shard, config) in crate::cluster::covered(&config) {
-        if let Some(missing) = wait_for(&config, wanted, until)? {
-            return Ok(Some(shard + &missing));
-        }
-    }
-    Ok(None)
-}
-
-fn wait_for(
-    config: &Config,
-    wanted: Option<usize>,
-    until: Instant,
-) -> anyhow::Result<Option<String>> {
-    let addresses = crate::member::known_addresses(config)?;
     loop {
-        let mut answers = query::ask_group(&addresses, ANSWER).context("a socket")?;
-        if let Some(index) = wanted {
-            let indexes: Vec<String> = answers.iter().map(|it| it.index.to_string()).collect();
-            answers.retain(|answer| answer.index == index);
-            if answers.is_empty() {
-                bail!(
-                    "--index {index}: the group has replicas {}",
-                    indexes.join(", ")
-                );
+        // The cluster may name its shards only when some replicas are back.
+        let mut missing = None;
+        let groups = crate::cluster::covered(&config);
+        for (shard, config) in &groups {
+            missing = missing_in(config, wanted)?.map(|missing| format!("{shard}{missing}"));
+            if missing.is_some() {
+                break;
             }
         }
-        let missing: Vec<String> = answers
-            .iter()
-            .filter_map(|answer| {
-                why_not(answer).map(|why| format!("replica {} {why}", answer.index))
-            })
-            .collect();
-        if missing.is_empty() {
-            return Ok(None);
-        }
-        if Instant::now() >= until {
-            return Ok(Some(missing.join("; ")));
+        let is_done = missing.is_none() && crate::cluster::covered(&config).len() <= groups.len();
+        if is_done || missing.is_some() && Instant::now() >= until {
+            return Ok(missing);
         }
         thread::sleep(ANSWER);
     }
+}
+
+fn missing_in(config: &Config, wanted: Option<usize>) -> anyhow::Result<Option<String>> {
+    let (addresses, _) = config.resolve_known()?;
+    let mut answers = query::ask_group(&addresses, ANSWER).context("a socket")?;
+    if let Some(index) = wanted {
+        let indexes: Vec<String> = answers.iter().map(|it| it.index.to_string()).collect();
+        answers.retain(|answer| answer.index == index);
+        if answers.is_empty() {
+            bail!(
+                "--index {index}: the group has replicas {}",
+                indexes.join(", ")
+            );
+        }
+    }
+    let missing: Vec<String> = answers
+        .iter()
+        .filter_map(|answer| why_not(answer).map(|why| format!("replica {} {why}", answer.index)))
+        .collect();
+    Ok((!missing.is_empty()).then(|| missing.join("; ")))
 }
 
 /// Why this answer isn't that of a normal replica; none if it is.

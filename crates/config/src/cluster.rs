@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::RangeInclusive;
+use std::path::Path;
 
 use electrode_vr::MAX_REPLICAS;
 
@@ -19,7 +20,7 @@ const NAME_BYTES: usize = 64;
 const LAST_SHARD: u16 = 999;
 
 /// The most that `shards` gives.
-const MOST_PER_MACHINE: u16 = 256;
+pub const MOST_PER_MACHINE: u16 = 256;
 
 /// The cluster that a group belongs to.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -73,6 +74,42 @@ pub fn with_own_replicas(mut cluster: Cluster, replicas: &[Endpoint]) -> Cluster
         own.replicas = replicas.to_vec();
     }
     cluster
+}
+
+/// The file in a machine's state directory that has its cluster's number of shards. It overrides the line `shards`.
+pub const SHARDS_FILE: &str = "shards";
+
+/// The number in that file.
+#[must_use]
+pub fn recorded_shards(state_dir: &Path) -> Option<u16> {
+    let text = std::fs::read_to_string(state_dir.join(SHARDS_FILE)).ok()?;
+    number_below(text.trim(), MOST_PER_MACHINE + 1).filter(|count| *count > 0)
+}
+
+/// A file with a line `shards`, as if that line had this number.
+///
+/// # Errors
+/// The number is out of range, or the replicas' ports don't suffice for it.
+pub fn with_shards(config: &Config, count: u16) -> Result<Config, ConfigError> {
+    let mut resized = config.clone();
+    if let Some(cluster) = resized.cluster.take_if(|cluster| cluster.shares_machines) {
+        let text = format!("{resized}cluster {}\nshards {count}\n", cluster.name);
+        resized.cluster = Config::parse(&text, &config.file)?.cluster;
+    }
+    Ok(resized)
+}
+
+/// The configuration of one shard on the machine with this state directory; `None` without a line `shards`.
+#[must_use]
+pub fn of_local_shard(config: &Config, state_dir: &Path, shard: u16) -> Option<Config> {
+    let cluster = config
+        .cluster
+        .as_ref()
+        .filter(|cluster| cluster.shares_machines)?;
+    let count = recorded_shards(state_dir).or(u16::try_from(cluster.shards.len()).ok())?;
+    with_shards(config, count.max(shard.checked_add(1)?))
+        .ok()?
+        .of_shard(shard)
 }
 
 impl fmt::Display for Cluster {

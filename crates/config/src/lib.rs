@@ -26,7 +26,10 @@ use std::fmt;
 use std::io::ErrorKind;
 use std::path::Path;
 
-pub use cluster::{Cluster, Shard, with_own_replicas};
+pub use cluster::{
+    Cluster, MOST_PER_MACHINE, SHARDS_FILE, Shard, of_local_shard, recorded_shards,
+    with_own_replicas, with_shards,
+};
 pub use endpoint::Endpoint;
 pub use parse::{ConfigError, Place};
 pub use resolve::ResolveError;

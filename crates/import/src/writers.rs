@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use anyhow::{Result, ensure};
 use electrode::Client;
+use electrode_redis_machine::settings::catalog::NOT_OWNER;
 use electrode_store::batch::DATABASES;
 use electrode_store::cluster::{Shard, SlotMap};
 use electrode_store::rdb::{Restore, Summary};
@@ -90,9 +91,23 @@ impl Writers {
         Ok(())
     }
 
-    /// Gives every group these libraries of functions.
+    /// Gives every group these libraries of functions. In a cluster with a catalog only its owner takes them.
     pub(super) fn load(&self, codes: &[Vec<u8>]) -> Result<()> {
-        self.writers.values().try_for_each(|it| it.load(codes))
+        let mut results: Vec<_> = self
+            .writers
+            .values()
+            .map(|writer| writer.load(codes))
+            .collect();
+        results.retain(|result| {
+            !result
+                .as_ref()
+                .is_err_and(|error| error.to_string().contains(NOT_OWNER))
+        });
+        ensure!(
+            !results.is_empty(),
+            "no shard takes the libraries now: see `electrode status`"
+        );
+        results.into_iter().collect()
     }
 
     pub(super) fn add(&mut self, restore: &Restore<'_>) -> Result<()> {

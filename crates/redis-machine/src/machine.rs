@@ -282,7 +282,9 @@ impl StateMachine for Machine {
             None => {
                 let own = (self.workers(), self.0.flags.get());
                 let run = |long| {
-                    Run::new(&self.store(), context, header, long, own).knowing(self.facts())
+                    Run::new(&self.store(), context, header, long, own)
+                        .knowing(self.facts())
+                        .joining(self.is_about_to_join())
                 };
                 // Most scripts are short. One that isn't has changed nothing but its copy.
                 let is_short = !header.marks.contains(Marks::LONG);
@@ -325,7 +327,10 @@ impl StateMachine for Machine {
         }
         let own = (self.workers(), self.0.flags.get());
         let run = Run::new(&ahead, context, header, false, own);
-        run.ahead_of(&self.store()).resolve(body).ok()
+        run.ahead_of(&self.store())
+            .joining(self.is_about_to_join())
+            .resolve(body)
+            .ok()
     }
 
     fn is_ready(&mut self, context: &Context, op: &[u8]) -> bool {
@@ -348,7 +353,10 @@ impl StateMachine for Machine {
     }
 
     fn needs_disk(&self, op: &[u8]) -> bool {
-        self.store().needs_disk(op)
+        let store = self.store();
+        // Other shards copy a version of the catalog, so no power cut may take it back.
+        store.needs_disk(op)
+            || store.cluster().is_some() && settings::catalog::changes_libraries(op)
     }
 
     fn adaptive_from_level(&self) -> u32 {

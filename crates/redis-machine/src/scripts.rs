@@ -6,7 +6,7 @@
 
 mod cache;
 pub mod facts;
-mod functions;
+pub(crate) mod functions;
 mod header;
 #[cfg(feature = "lua")]
 mod lua;
@@ -29,7 +29,8 @@ use functions::Function;
 
 use crate::acl::User;
 use crate::job::Workers;
-use crate::settings::{self, First, shared};
+use crate::settings::catalog::{self, Gate};
+use crate::settings::{self, First, stamps};
 use crate::table::{self, AtPrimary, Here, Place};
 use electrode_store::commands::integer;
 
@@ -110,7 +111,7 @@ fn code_bytes(stage: &Stage, most: usize) -> usize {
 
 /// A command has reached a limit, so its writes don't count. This is the error to answer.
 #[derive(Debug)]
-pub(crate) struct Stopped(String);
+pub(crate) struct Stopped(pub(crate) String);
 
 /// One attempt to resolve an op.
 #[derive(Debug)]
@@ -120,6 +121,7 @@ pub(crate) struct Run {
     header: Header,
     /// `Some` if the op is an admin request.
     admin: Option<First>,
+    gate: Gate,
     /// The feature level of the op.
     level: u32,
     facts: Option<Arc<Facts>>,
@@ -181,6 +183,7 @@ impl Run {
             stage: Some(Box::new(stage)),
             header,
             admin: None,
+            gate: Gate::default(),
             facts: None,
             long,
             simulated: (workers != Workers::Threads).then_some(1 + (header.seed >> 32) % 8),
@@ -193,6 +196,12 @@ impl Run {
     /// The same for a store that is a clone of `committed`, and has executed later ops.
     pub(crate) fn ahead_of(mut self, committed: &Kv) -> Run {
         self.stage().follow(committed);
+        self
+    }
+
+    /// The same for a group that may be new, and about to join a cluster.
+    pub(crate) fn joining(mut self, is_about_to_join: bool) -> Run {
+        self.gate.is_about_to_join = is_about_to_join;
         self
     }
 
@@ -247,6 +256,12 @@ impl Run {
             }
             let is_first = self.executed == 0;
             let (commands, stopped) = self.run_unit(&unit);
+            // An importer expects nothing after the answers.
+            if let Some(receipt) = self.gate.end_unit()
+                && (sender.is_some() || self.admin.is_some())
+            {
+                self.answers.extend(receipt);
+            }
             let answers = &self.answers;
             match &stopped {
                 Some(Stopped(why)) if commands == 0 && is_first && why == LACKS_FACTS => {
@@ -296,7 +311,8 @@ impl Run {
             self.executed += 1;
             if !unit.atomic {
                 mark = self.stage().mark();
-                if self.has_done_enough(self.answers.len()) {
+                // The next command has to find a change of the catalog made.
+                if self.has_done_enough(self.answers.len()) || self.gate.has_receipt() {
                     break;
                 }
             }
@@ -349,10 +365,11 @@ impl Run {
                 error(follow::READ_ONLY)
             }
             Some((_, Place::Primary(AtPrimary::Function))) => {
-                let (limits, before) = (self.limits(), shared::before(self.stage()));
-                let answer = functions::command(self.stage(), words, limits)?;
-                shared::stamp(self.stage(), before, words);
-                answer
+                let (limits, is_import) = (self.limits(), unit.is_import(self.level));
+                let stage = self.stage.as_mut().expect("no script runs");
+                self.gate.run(stage, (words, is_import), |stage| {
+                    functions::command(stage, words, limits)
+                })?
             }
             Some((_, Place::Primary(AtPrimary::Call { only_reads }))) => {
                 self.call(only_reads, (unit.user, user.cloned()), words)?
@@ -365,12 +382,18 @@ impl Run {
                     only_reads,
                 }),
             )) => self.evaluate((by_digest, only_reads), (unit.user, user.cloned()), words)?,
-            Some(_) if self.admin.is_some() && words.starts_with(&shared::MERGE) => {
+            Some(_)
+                if self.admin.is_some()
+                    && (words.starts_with(&stamps::MERGE) || words.starts_with(&catalog::ACT)) =>
+            {
                 let limits = self.limits();
                 let change = |stage: &mut Stage, gone: &[&[u8]], codes: &[&[u8]]| {
                     functions::replace(stage, gone, codes, limits)
                 };
-                shared::merge(self.stage(), &words[shared::MERGE.len()..], change)?
+                match words.starts_with(&catalog::ACT) {
+                    true => catalog::act(self.stage(), &words[2..], change)?,
+                    false => stamps::merge(self.stage(), &words[2..], change)?,
+                }
             }
             Some((_, Place::Here(Here::Acl | Here::Config))) if self.admin.is_some() => {
                 let (stage, first) = self
@@ -378,10 +401,9 @@ impl Run {
                     .as_mut()
                     .zip(self.admin.as_ref())
                     .expect("no script runs");
-                let before = shared::before(stage);
-                let answer = settings::run(stage, first, words);
-                shared::stamp(stage, before, words);
-                answer
+                self.gate.run(stage, (words, false), |stage| {
+                    Ok(settings::run(stage, first, words))
+                })?
             }
             _ => self.stage().call(words).to_vec(),
         };
@@ -532,6 +554,6 @@ mod lua {
 }
 
 /// An error as the answer to a script.
-fn error(text: &str) -> Vec<u8> {
+pub(crate) fn error(text: &str) -> Vec<u8> {
     Answer::Error(text).append_to(Vec::new())
 }

@@ -3,11 +3,13 @@
 //! An admin request is a batch of CONFIG and ACL commands. The primary runs it on its working copy, like
 //! a script, so the log has only the resulting writes to the internal database.
 
+pub mod catalog;
 pub mod disks;
 pub mod ports;
 mod report;
 mod request;
 pub mod shared;
+pub mod stamps;
 mod users;
 
 use std::collections::BTreeMap;
@@ -27,6 +29,15 @@ pub const PASSWORD: &str = "requirepass";
 
 /// The name of a users file's digest among [`Given`] values.
 pub const USERS_FILE: &str = "users";
+
+/// The name of the line `shards` among them, and of the cluster's number of shards in the state.
+pub const SHARDS: &str = "shards";
+
+/// In a cluster, a report has the value from which a given one has changed under this name.
+#[must_use]
+pub fn previous(name: &str) -> String {
+    format!("previous {name}")
+}
 
 /// The events of a group that has never set them.
 pub const DEFAULT_EVENTS: &str = "AKE";

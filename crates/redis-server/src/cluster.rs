@@ -5,16 +5,20 @@
 //! starts from nothing, and a deposed one does no harm.
 
 mod calls;
+mod catalog;
+mod change;
+mod download;
 mod exchange;
 mod joining;
 mod mover;
 mod relay;
 mod reports;
-mod settings;
+mod stamps;
 mod transfer;
 
 use std::collections::BTreeMap;
 
+use electrode_redis_machine::settings::catalog::{Head, shards};
 use electrode_redis_machine::{Machine, Workers};
 use electrode_store::cluster::{Amendment, CONFLICT, Cluster, Node, Op, Phase, Shard, SlotMap};
 use electrode_store::{Kv, level};
@@ -23,11 +27,14 @@ use electrode_wire::ClientKey;
 
 pub(crate) use calls::Ticket;
 pub use calls::{Calls, Outgoing, To};
+use catalog::Catalog;
+pub use change::{Change, INCOMPLETE};
+pub use exchange::Fetched;
 use joining::Joining;
 use mover::Mover;
 use relay::Relay;
 use reports::Reports;
-use settings::Settings;
+use stamps::Settings;
 
 /// The cluster as a replica's configuration file describes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,12 +49,19 @@ pub struct Plan {
     pub addresses: String,
     /// Those of the other groups.
     pub others: BTreeMap<Shard, String>,
+    /// With a line `shards`, their number on this machine.
+    pub shards: Option<Shard>,
 }
 
 impl Plan {
     /// Tells a machine what it needs of a plan.
     pub fn give(plan: Option<&Plan>, machine: &Machine) {
-        let claims_all = |plan: &Plan| plan.map == SlotMap::first(|_| plan.shard);
+        let claims_all = |plan: &Plan| {
+            plan.map
+                .owners()
+                .iter()
+                .all(|(_, owner)| *owner == plan.shard)
+        };
         let has_others = plan.is_some_and(|plan| !plan.others.is_empty());
         machine.set_cluster_plan(has_others, plan.is_some_and(claims_all));
     }
@@ -66,6 +80,9 @@ impl From<&electrode_config::Cluster> for Plan {
             map: SlotMap::first(|slot| cluster.first_owner(slot)),
             addresses: others.remove(&cluster.own).unwrap_or_default(),
             others,
+            shards: Shard::try_from(cluster.shards.len())
+                .ok()
+                .filter(|_| cluster.shares_machines),
         }
     }
 }
@@ -97,7 +114,7 @@ impl Times {
     }
 
     /// Between two looks at a move: 5 ms.
-    fn step(self) -> u64 {
+    pub(crate) fn step(self) -> u64 {
         self.unscaled() / 1000
     }
 
@@ -159,6 +176,11 @@ impl Turn<'_> {
         self.level >= level::CHAINS
     }
 
+    /// Whether the group can have a catalog.
+    fn knows_catalog(&self) -> bool {
+        self.level >= level::FINGERPRINTS
+    }
+
     fn amend(&mut self, to: To, amendment: &Amendment) -> Ticket {
         let op = amendment.encode(self.calls.random());
         self.calls.send(to, op, self.now, self.times.0)
@@ -188,6 +210,7 @@ pub struct Coordinator {
     joining: Joining,
     mover: Mover,
     settings: Settings,
+    catalog: Catalog,
     pub(crate) relay: Relay,
     /// The ops that describe the replicas, change the details, and remove keys.
     describing: Option<Ticket>,
@@ -199,6 +222,8 @@ pub struct Coordinator {
     pub problem: Option<String>,
     /// How its users, functions or settings differ from another group's.
     pub difference: Option<String>,
+    /// With a line `shards`: how many each machine has to run. It is never of a state that the group has left behind.
+    pub shard_count: Option<Shard>,
     /// When it has to be polled, if no reply comes and the state stays.
     pub(crate) deadline: Time,
 }
@@ -207,6 +232,7 @@ impl Coordinator {
     /// `nodes` are the group's replicas, this one first.
     pub fn poll(&mut self, turn: &mut Turn<'_>, plan: Option<&Plan>, nodes: &[Node]) {
         let (now, cluster) = (turn.now, turn.store.cluster());
+        self.shard_count = None;
         // A restored state looks like its original's until the group has executed an op.
         self.is_own_state = self.is_own_state
             || cluster.is_none()
@@ -239,7 +265,8 @@ impl Coordinator {
         if Ticket::is_free(&mut self.describing, now) && cluster.own.nodes != nodes {
             self.describing = Some(turn.ask_own(&Op::Describe(nodes.to_vec())));
         }
-        self.mover.poll(turn, cluster, &self.reports);
+        let unfit = catalog::unfit_target(turn, cluster, plan, &self.reports);
+        self.mover.poll(turn, cluster, &self.reports, unfit);
         self.purge(turn, cluster);
         self.relay.poll(turn);
         if cluster.current_move().is_some() {
@@ -250,7 +277,9 @@ impl Coordinator {
     /// Exchanges reports and settings, and joins. Returns the problem.
     fn take_part(&mut self, turn: &mut Turn<'_>, plan: &Plan) -> Option<String> {
         self.reports.poll(turn, plan);
-        let joining = self.joining.poll(turn, plan, &self.reports, &self.settings);
+        let joining = self
+            .joining
+            .poll(turn, plan, &self.reports, (&self.settings, &self.catalog));
         let cluster = turn
             .store
             .cluster()
@@ -273,10 +302,7 @@ impl Coordinator {
             };
             self.amending = own.or_else(others).map(|it| turn.amend(To::Own, &it));
         }
-        self.settings
-            .poll(turn, cluster, &self.reports, &self.joining.sources);
-        self.difference = (self.settings.difference(turn, cluster, &self.reports))
-            .filter(|_| cluster.is_member());
+        self.share(turn, cluster, plan);
         let superseded = cluster.details.is_superseded.then(|| {
             format!(
                 "{CONFLICT}the others have accepted another group as shard {}, so this one serves nothing. It keeps its \
@@ -287,6 +313,33 @@ impl Coordinator {
         superseded
             .or(joining)
             .or_else(|| self.reports.problem(turn))
+    }
+
+    /// Keeps the users, functions and settings equal to the cluster's.
+    fn share(&mut self, turn: &mut Turn<'_>, cluster: &Cluster, plan: &Plan) {
+        let (reports, step) = (&self.reports, self.joining.step.take());
+        if turn.knows_catalog() {
+            self.catalog
+                .poll(turn, (cluster, plan), (reports, &self.settings), step);
+        }
+        let has_catalog = Head::of(turn.store).is_some()
+            || reports.of_members().any(|other| other.head().is_some());
+        let difference = if has_catalog {
+            self.catalog.difference(turn, cluster, reports)
+        } else {
+            self.settings
+                .poll(turn, cluster, reports, &self.joining.sources);
+            self.settings.difference(turn, cluster, reports)
+        };
+        self.difference = difference.filter(|_| cluster.is_member());
+        let count = if has_catalog {
+            shards(turn.store)
+        } else {
+            plan.shards.and(Some(1))
+        };
+        self.shard_count = count
+            .filter(|_| cluster.is_member())
+            .map(|count| count.max(catalog::needed_shards(cluster)));
     }
 
     fn purge(&mut self, turn: &mut Turn<'_>, cluster: &Cluster) {

@@ -17,6 +17,7 @@ macro_rules! context {
 }
 
 mod chains;
+mod changes;
 mod crowd;
 mod disks;
 mod eviction;

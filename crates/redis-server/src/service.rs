@@ -53,6 +53,10 @@ pub trait Files: std::fmt::Debug {
     /// # Errors
     /// What is wrong with it, and where.
     fn read_users(&self) -> Result<Option<Users>, String>;
+    /// Reads the number of the line `shards`, if there is a valid one.
+    fn read_shards(&self) -> Option<u16> {
+        None
+    }
     /// Keeps these values for [`Settings::settled`] at the next start. It must not wait for a disk.
     fn settle(&self, given: &Given);
 }
@@ -92,8 +96,8 @@ pub struct Settings {
     pub cluster: Option<Plan>,
     /// The configuration file. In a cluster it has the other groups' addresses, and is read again when it changes.
     pub config_file: Option<PathBuf>,
-    /// The group's number, if that file has a line `shards`.
-    pub shard_of_file: Option<u16>,
+    /// The group's number and its machine's state directory, if that file has a line `shards`.
+    pub shard_of_file: Option<(u16, PathBuf)>,
     /// The size of the batches in which keys move to another group, in bytes.
     pub batch_bytes: usize,
 }

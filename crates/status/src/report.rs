@@ -270,6 +270,18 @@ pub struct ClusterReport {
     /// The `shard` lines of the groups that the replica's file lacked at its start.
     #[serde(default)]
     pub unlisted: Vec<String>,
+    /// The shard that orders the changes of users, functions and settings, if the cluster has a catalog of those.
+    #[serde(default)]
+    pub catalog_owner: Option<u16>,
+    /// The revision of this group's copy of the catalog.
+    #[serde(default)]
+    pub catalog_revision: Option<u64>,
+    /// At the primary, with a line `shards`: the number of shards that each machine has to run.
+    #[serde(default)]
+    pub shard_count: Option<u16>,
+    /// With a line `shards`: the number of shards for which this machine's ports suffice.
+    #[serde(default)]
+    pub most_shards: Option<u16>,
     /// All groups. A reply to `electrode status` lacks them if they are too many.
     pub shards: Vec<ShardReport>,
 }

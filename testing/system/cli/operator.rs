@@ -37,23 +37,18 @@ fn data_settings_and_users_are_changed_and_outlast_a_rolling_restart() {
             &format!("value-{key}"),
         );
     }
-    if !setup::skips(
-        &[Part::Shards],
-        "a known limitation: a restart may apply the users file again",
-    ) {
-        prints(&group, "users list", "user web on");
-    }
-    if !setup::skips(&[Part::Shards], "the primaries spread by themselves") {
-        let next = group.backups()[0];
-        group.poll("the transfer", || {
-            group
-                .run(&["transfer-primary", "--to", &next.to_string()])
-                .status
-                .success()
-                .then_some(())
-        });
-        assert_eq!(group.primary(), next);
-    }
+    prints(&group, "users list", "user web on");
+    prints(&group, "client scan a", "value-a");
+    prints(&group, "client count a", "1");
+    let next = group.backups()[0];
+    group.poll("the transfer", || {
+        let is_done = group
+            .run(&["transfer-primary", "--to", &next.to_string()])
+            .status
+            .success();
+        // The primaries of shards may have spread again.
+        (is_done && group.primary() == next).then_some(())
+    });
 }
 
 #[test]

@@ -10,7 +10,11 @@ use crate::redis::source::Background;
 fn assert_restores(backup: &Path) {
     assert_eq!(
         std::fs::metadata(backup).unwrap().permissions().mode() & 0o777,
-        0o600
+        if setup::has(Part::Shards) {
+            0o700
+        } else {
+            0o600
+        }
     );
     let mut group = idle(1, DISK);
     let (code, output) = plain(&[
@@ -21,17 +25,11 @@ fn assert_restores(backup: &Path) {
     ]);
     assert_eq!(code, Some(0), "{output}");
     group.spawn(0);
-    assert_eq!(get(&group, "k"), "v");
+    assert_has_keys(&group);
 }
 
 #[test]
 fn a_restarted_survivor_gives_its_whole_log_also_beside_empty_replicas() {
-    if setup::skips(
-        &[Part::Shards],
-        "a known limitation: `inspect` and the backup of one replica don't cover a machine's shards",
-    ) {
-        return;
-    }
     let mut group = started(3, DISK);
     kill_all(&mut group);
     let out = directory(&group).join("backup");
@@ -50,7 +48,7 @@ fn a_restarted_survivor_gives_its_whole_log_also_beside_empty_replicas() {
         group.wait("a status", |all| !all.is_empty());
         ok(&group, &["backup", "--out", text(&out), "--replica", "2"]);
         assert_restores(&out);
-        std::fs::remove_file(&out).unwrap();
+        remove_backup(&out);
     }
     assert_eq!(back_up(&group, &["--replica", "1"]).status.code(), Some(1));
     assert_eq!(back_up(&group, &[]).status.code(), Some(3));
@@ -66,12 +64,6 @@ fn a_restarted_survivor_gives_its_whole_log_also_beside_empty_replicas() {
 
 #[test]
 fn a_directory_is_backed_up_only_if_it_is_whole_and_is_never_changed() {
-    if setup::skips(
-        &[Part::Shards],
-        "a known limitation: `inspect` and the backup of one replica don't cover a machine's shards",
-    ) {
-        return;
-    }
     let mut group = started(3, DISK);
     let (out, state_dir) = (directory(&group).join("backup"), group.state_dir(0));
     let back_up = |from: &Path| plain(&["backup", "--out", text(&out), "--state-dir", text(from)]);
@@ -86,12 +78,13 @@ fn a_directory_is_backed_up_only_if_it_is_whole_and_is_never_changed() {
     kill_all(&mut group);
     refuses(&directory(&group), "it has no state");
     refuses(&directory(&group).join("missing"), "missing");
-    damage_log(&group.state_dir(1));
+    damage_log(&setup::first_shard(&group, 1));
     refuses(&group.state_dir(1), "byte ");
-    std::fs::remove_dir_all(group.state_dir(2).join("log")).unwrap();
+    std::fs::remove_dir_all(setup::first_shard(&group, 2).join("log")).unwrap();
     refuses(&group.state_dir(2), "no log");
 
     let files = || {
+        let state_dir = setup::first_shard(&group, 0);
         let entries =
             [state_dir.clone(), state_dir.join("log")].map(|it| std::fs::read_dir(it).unwrap());
         let paths = entries

@@ -85,12 +85,6 @@ fn a_lost_machine() {
 
 #[test]
 fn a_lost_majority() {
-    if setup::skips(
-        &[Part::Shards],
-        "a known limitation: the recipe has the commands and paths of one group",
-    ) {
-        return;
-    }
     let mut group = started(3, DISK);
     kill_all(&mut group);
     for lost in [0, 1] {
@@ -112,12 +106,6 @@ fn all_addresses_changed() {
 
 #[test]
 fn a_damaged_log() {
-    if setup::skips(
-        &[Part::Shards],
-        "a known limitation: the recipe has the commands and paths of one group",
-    ) {
-        return;
-    }
     let mut group = started(3, DISK);
     group.kill(1);
     damage_log(&setup::first_shard(&group, 1));
@@ -129,24 +117,32 @@ fn a_damaged_log() {
 /// `library::divergence` has the replica write such a file.
 #[test]
 fn an_outvoted_state() {
-    if setup::skips(
-        &[Part::Shards],
-        "a known limitation: the recipe has the commands and paths of one group",
-    ) {
-        return;
-    }
-    let group = started(1, DISK);
-    let file = group.state_dir(0).join("outvoted-1.backup");
-    ok(&group, &["backup", "--output", text(&file)]);
-    put(&group, "k", "later");
-    let address = new_addresses(&group, 1)[0].to_string();
-    let _replica = follow(&group, "An outvoted state", &[("ADDRESS", &address)]);
-    let rescue = directory(&group).join("rescue.txt");
-    assert_eq!(
-        client(&group, &["--config", text(&rescue), "get", "k"]),
-        "v"
+    let mut group = started(1, DISK);
+    group.terminate(0);
+    let state_dir = setup::first_shard(&group, 0);
+    let file = state_dir.join("outvoted-1.backup");
+    ok(
+        &group,
+        &[
+            "backup",
+            "--state-dir",
+            text(&state_dir),
+            "--output",
+            text(&file),
+        ],
     );
-    assert!(directory(&group).join("outvoted.rdb").exists());
+    group.spawn(0);
+    client(&group, &["delete", "k"]);
+    let _shell = follow(&group, "An outvoted state", &[("FILE", text(&file))]);
+    ok(
+        &group,
+        &[
+            "import",
+            "--only-missing",
+            text(&directory(&group).join("outvoted.rdb")),
+        ],
+    );
+    assert_has_keys(&group);
 }
 
 /// Keeps the bytes of all ops, and panics on an empty one.

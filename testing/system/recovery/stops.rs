@@ -52,12 +52,6 @@ fn a_group_in_memory_mode_survives_a_stop_of_all_and_may_come_back_in_disk_mode(
 
 #[test]
 fn a_saved_state_is_used_once_and_can_be_backed_up() {
-    if setup::skips(
-        &[Part::Shards],
-        "a known limitation: `inspect` and the backup of one replica don't cover a machine's shards",
-    ) {
-        return;
-    }
     let mut group = started_in_memory(1, &[]);
     assert_eq!(group.terminate(0), Some(0));
     let (state_dir, out) = (group.state_dir(0), directory(&group).join("backup"));
@@ -72,7 +66,8 @@ fn a_saved_state_is_used_once_and_can_be_backed_up() {
         .0
     };
     assert_eq!(back_up(), Some(0));
-    let file = state_dir.join("stopped-state");
+    remove_backup(&out);
+    let file = setup::first_shard(&group, 0).join("stopped-state");
     let old = std::fs::read(&file).unwrap();
     group.spawn(0);
     assert_eq!(get(&group, "k"), "v");

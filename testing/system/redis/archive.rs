@@ -337,12 +337,6 @@ fn every_moment_is_archived_while_a_replica_that_still_answers_is_cut_off() {
 
 #[test]
 fn a_repair_adds_the_missing_keys_whole_and_keeps_later_writes() {
-    if setup::skips(
-        &[Part::Shards],
-        "a known limitation: `restore --before` takes no cluster's archive",
-    ) {
-        return;
-    }
     setup::leave_out(&[Part::Ballast], "it counts the keys of all databases");
     let (group, archive) = (Group::start(), Archive::new());
     let (mut ours, _process) = (connect(&group, 0), archive.start(&group, &[]));

@@ -2,6 +2,7 @@
 
 mod against_redis;
 mod archive;
+mod catalog;
 mod chaos;
 mod command;
 mod data;

@@ -33,24 +33,17 @@ fn move_from_redis() {
 
 #[test]
 fn undo_a_flushall() {
-    if setup::skips(
-        &[Part::Shards],
-        "a known limitation: `restore --before` takes no cluster's archive",
-    ) {
-        return;
-    }
     let (group, archive) = (Group::spread(), Archive::new());
     let (mut ours, _process) = (group.redirected(), archive.start(&group, &[]));
     archive.wait(&group);
-    for command in [
-        "set a old",
-        "set b old",
-        "set c old",
-        "flushall sync",
-        "set b new",
-    ] {
+    for command in ["set a old", "set b old", "set c old"] {
         ours.call::<()>(command);
     }
+    // A cluster's client flushes each shard, here the second one first.
+    for key in ["a", "b"] {
+        ours.run::<()>(key, &redis::cmd("flushall"));
+    }
+    ours.call::<()>("set b new");
     assert!(!ours.call::<bool>("exists c"));
     archive.wait(&group);
     let _shell = follow_on(

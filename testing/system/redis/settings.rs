@@ -241,9 +241,9 @@ fn commands_that_were_read_ahead_lose_a_revoked_permission() {
     let group = Group::start();
     let mut admin = connect(&group, 0);
     change(&group, &mut admin, "ACL SETUSER web on >secret ~* +@all");
-    send(&mut admin, "SETRANGE long 500000 x").unwrap();
+    send(&mut admin, "SETRANGE long{n} 500000 x").unwrap();
     let mut slow = login(&group, 0, "web", "secret").unwrap();
-    let pipeline = b"MULTI\nGET long\nINCR n\nEXEC\n".repeat(300);
+    let pipeline = b"MULTI\nGET long{n}\nINCR n\nEXEC\n".repeat(300);
     slow.send_packed_command(&pipeline).unwrap();
     slow.recv_response().unwrap();
     change(&group, &mut admin, "ACL SETUSER web -incr");
@@ -280,12 +280,6 @@ fn a_users_file_reaches_the_group_by_sighup_and_by_acl_load_but_not_from_a_repla
     change(&group, &mut admin, "ACL LOAD");
     expect_password(&group, "web", "three", "two");
 
-    if setup::skips(
-        &[Part::Shards],
-        "a known limitation: a restart may apply the users file again",
-    ) {
-        return;
-    }
     // The other replicas haven't read that file yet. When they do, it is no news.
     for password in ["three", "four"] {
         let (_, other) = file(directory.path(), "other", &line(password));

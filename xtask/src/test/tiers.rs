@@ -27,7 +27,11 @@ const SCALED: &[&str] = &[
     "store/store::twin::",
 ];
 
+/// The tests that run the previous release, which has to be built first.
+pub(super) const UPGRADE: &str = "cli/system::redis::cluster::machines::upgrade::";
+
 const ALL: &[&str] = &[
+    UPGRADE,
     // These run the benchmarks, which no user's program depends on.
     "cli/system::bench::",
     // The gate runs the first 100 of these seeds.
@@ -79,9 +83,11 @@ const GATE: &[&str] = &[
     "cli/system::redis::archive::a_gap",
     "cli/system::redis::archive::every_moment",
     "cli/system::redis::cluster::archive::a_replaced",
+    "cli/system::redis::cluster::catalog::nothing_changes",
     "cli/system::redis::cluster::chaos::",
     "cli/system::redis::cluster::command::",
     "cli/system::redis::cluster::data::",
+    "cli/system::redis::cluster::machines::resizing::",
     "cli/system::redis::cluster::membership::",
     "cli/system::redis::footprint::a_",
     "cli/system::redis::footprint::full_disks",

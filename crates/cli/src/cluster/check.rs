@@ -6,6 +6,7 @@ use std::thread;
 use std::time::Instant;
 
 use anyhow::Result;
+use electrode_redis_machine::settings::catalog::LIMITS;
 use electrode_store::cluster::{CONFLICT, Cluster, Shard, SlotMap, Survey};
 use electrode_store::slot::SLOTS;
 use indicatif::{HumanBytes, HumanCount};
@@ -156,12 +157,37 @@ pub(super) fn run(shards: &Shards) -> Result<String> {
             eprintln!("warning: users, functions and settings weren't compared: {error:#}")
         }
     }
+    let all: Vec<_> = shards
+        .numbers()
+        .filter_map(|shard| Some((shard, limits(shards, shard).ok()?)))
+        .collect();
+    if all.iter().any(|(_, limits)| *limits != all[0].1) {
+        text.extend(
+            all.iter()
+                .map(|(shard, limits)| format!("note: shard {shard} has {limits}\n")),
+        );
+    }
+    text += &super::catalog::describe(shards)?;
     let _ = writeln!(
         text,
         "cluster {}: each of the {SLOTS} slots has one owner",
         shards.name
     );
     Ok(text)
+}
+
+/// A shard's limits of memory, in words.
+pub(super) fn limits(shards: &Shards, shard: Shard) -> Result<String> {
+    let settings = shards.run(shard, &[b"config", b"get"])?;
+    let limits = settings
+        .as_chunks()
+        .0
+        .iter()
+        .filter(|[name, _]| LIMITS.iter().any(|limit| limit.as_bytes() == name));
+    Ok(limits
+        .map(|[name, value]| format!("{} {}", name.escape_ascii(), value.escape_ascii()))
+        .collect::<Vec<_>>()
+        .join(" and "))
 }
 
 /// How the shards' users, functions and settings differ from those of the first.

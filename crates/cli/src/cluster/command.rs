@@ -11,8 +11,9 @@ use electrode_store::cluster::Shard;
 
 use super::moving::{self, Options};
 use super::plan::Goal;
+use super::resize::Resizing;
 use super::shards::Shards;
-use super::{amend, check};
+use super::{amend, catalog, check, shares_machines};
 use crate::admin_request::{Group, finish};
 use crate::arguments::Time;
 
@@ -22,9 +23,12 @@ use crate::arguments::Time;
     subcommand,
     name = "cluster",
     example = "{command_name} check\n{command_name} add SHARD...\n{command_name} drain SHARD...\n{command_name} rebalance\n\
+               {command_name} resize COUNT\n{command_name} remove SHARD...\n{command_name} take-over\n\
                {command_name} share [SHARD]\n{command_name} accept-loss SHARD\n{command_name} config SHARD",
     note = "add gives shards an equal share of the slots, drain takes all of theirs, and rebalance evens out the shards \
             that have some. Clients are served meanwhile. Run one command at a time, and repeat it after an interruption. \
+            With a line `shards`, add also starts new shards on all machines, remove drains and stops the last ones, and resize \
+            does either. take-over lets users, functions and settings change while the shard that orders them is down. \
             share makes users, functions and settings those of the whole cluster, starting with SHARD's. accept-loss ends \
             a shard's report of lost keys. config prints the file of one shard, for the commands that cover one group.",
     error_code(1, "the cluster has a conflict, or a move was refused or has failed"),
@@ -72,18 +76,36 @@ fn act(arguments: &Command) -> Result<String> {
         arguments.rate_mib.is_none_or(|rate| rate >= 0.001),
         "--rate-mib: expected at least 0.001; leave it out for no limit"
     );
-    let connect = || {
-        Shards::connect(&Group {
-            config: &arguments.config,
-            group_key_file: &arguments.group_key_file,
-            key_file: &None,
-            timeout: arguments.timeout.0,
-        })
+    let group = Group {
+        config: &arguments.config,
+        group_key_file: &arguments.group_key_file,
+        key_file: &None,
+        timeout: arguments.timeout.0,
     };
+    let options = Options {
+        only_plans: arguments.plan,
+        keeps_settings: arguments.keep_settings,
+        bytes_per_second: arguments.rate_mib.map(|rate| rate * f64::from(1 << 20)),
+    };
+    let (connect, resizing) = (
+        || Shards::connect(&group),
+        || Resizing::new(&group, &options),
+    );
     let goal = match words[..] {
         ["check"] => return check::run(&connect()?),
         ["add", ref shards @ ..] if !shards.is_empty() => Goal::Add(numbers(shards)?),
         ["drain", ref shards @ ..] if !shards.is_empty() => Goal::Drain(numbers(shards)?),
+        ["remove", ref shards @ ..] if !shards.is_empty() => {
+            return numbers(shards).and_then(|named| resizing()?.remove(&named));
+        }
+        ["resize", count] => {
+            let count = count
+                .parse()
+                .ok()
+                .with_context(|| format!("{count}: expected a number of shards"))?;
+            return resizing()?.resize(count);
+        }
+        ["take-over"] => return catalog::take_over(&connect()?, arguments.plan),
         ["rebalance"] => Goal::Rebalance,
         ["share"] => return amend::share(&connect()?, None, arguments.plan),
         ["share", shard] => return amend::share(&connect()?, Some(number(shard)?), arguments.plan),
@@ -92,15 +114,13 @@ fn act(arguments: &Command) -> Result<String> {
         }
         ["config", shard] => return file_of(&connect()?, number(shard)?),
         _ => bail!(
-            "expected check, add SHARD..., drain SHARD..., rebalance, share [SHARD], accept-loss SHARD or config SHARD"
+            "expected check, add SHARD..., remove SHARD..., resize COUNT, drain SHARD..., rebalance, take-over, share [SHARD], accept-loss SHARD or config SHARD"
         ),
     };
-    let options = Options {
-        only_plans: arguments.plan,
-        keeps_settings: arguments.keep_settings,
-        bytes_per_second: arguments.rate_mib.map(|rate| rate * f64::from(1 << 20)),
-    };
-    moving::run(&connect()?, &goal, &options)
+    match goal {
+        Goal::Add(named) if shares_machines(&group.load()?) => resizing()?.add(named),
+        goal => moving::run(&connect()?, &goal, &[], &options),
+    }
 }
 
 fn file_of(shards: &Shards, shard: Shard) -> Result<String> {

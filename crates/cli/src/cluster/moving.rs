@@ -16,7 +16,7 @@ use super::check::{State, refuse};
 use super::plan::{Goal, Transfer, plan, ranges};
 use super::settings::Settings;
 use super::shards::Shards;
-use super::{RETRY, amend};
+use super::{RETRY, amend, catalog, shares_machines};
 use crate::admin_request::Failure;
 
 /// The most that one move takes, in slots and in estimated bytes.
@@ -33,16 +33,26 @@ pub(super) struct Options {
 }
 
 /// Prints a line. The moves go on if nobody reads it.
-fn report(line: &str) {
+pub(super) fn report(line: &str) {
     let _ = writeln!(std::io::stdout(), "{line}");
 }
 
-pub(super) fn run(shards: &Shards, goal: &Goal, options: &Options) -> Result<String> {
+/// `absent` are shards that don't run yet, for a plan.
+pub(super) fn run(
+    shards: &Shards,
+    goal: &Goal,
+    absent: &[Shard],
+    options: &Options,
+) -> Result<String> {
     if let Goal::Add(named) | Goal::Drain(named) = goal {
         named.iter().try_for_each(|shard| shards.expect(*shard))?;
     }
     let new = match goal {
-        Goal::Add(named) => amend::introduce(shards, named, options.only_plans)?,
+        Goal::Add(named) => [
+            &amend::introduce(&shards.without(absent), named, options.only_plans)?,
+            absent,
+        ]
+        .concat(),
         _ => Vec::new(),
     };
     let state = at_rest(&shards.without(if options.only_plans { &new } else { &[] }))?;
@@ -87,6 +97,9 @@ pub(super) fn run(shards: &Shards, goal: &Goal, options: &Options) -> Result<Str
         )?;
     }
     progress.confirm(shards)?;
+    if matches!(goal, Goal::Drain(_)) && !options.only_plans {
+        catalog::at_owner(shards, None)?;
+    }
     Ok(progress.summary(shards, goal))
 }
 
@@ -154,6 +167,9 @@ impl Progress {
             .numbers()
             .filter(|shard| !self.owners.contains(shard));
         let lines = empty.map(|shard| match goal {
+            Goal::Drain(drained) if drained.contains(&shard) && shares_machines(&shards.config) => {
+                format!("Shard {shard} has no slots. `electrode cluster remove` stops the last shards.\n")
+            }
             Goal::Drain(drained) if drained.contains(&shard) => {
                 format!("Shard {shard} has no slots. Stop it, and remove its line from the files that have one.\n")
             }

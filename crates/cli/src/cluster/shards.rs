@@ -6,7 +6,9 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use electrode::blocking::Client;
 use electrode::{Config, RequestError};
-use electrode_store::cluster::{Reply, Shard, Survey};
+use electrode_redis_server::cluster::Fetched;
+use electrode_store::batch::Commands;
+use electrode_store::cluster::{Op, Reply, Shard, Survey};
 
 use super::{Lister, all_of};
 use crate::admin_request::{self, Failure, Group};
@@ -26,17 +28,25 @@ pub(super) struct Shards {
 impl Shards {
     pub(super) fn connect(options: &Group<'_>) -> Result<Shards> {
         let (config, _) = Lister::new(&options.load()?, options.key()?.as_ref())?.list();
-        let mut clients = BTreeMap::new();
-        for (shard, config) in all_of(&config) {
-            let client = options.connect_to(&config);
-            clients.insert(shard, client.with_context(|| format!("shard {shard}"))?);
-        }
-        Ok(Shards {
+        let shards = Shards {
             name: config.cluster.iter().map(|it| &*it.name).collect(),
             timeout: options.timeout,
             config,
-            clients,
-        })
+            clients: BTreeMap::new(),
+        };
+        shards.with(&shards.config, options)
+    }
+
+    /// The same with a new session for each shard of this configuration.
+    pub(super) fn with(&self, config: &Config, options: &Group<'_>) -> Result<Shards> {
+        let mut shards = self.clone();
+        for (shard, config) in all_of(config) {
+            let client = options.connect_to(&config);
+            shards
+                .clients
+                .insert(shard, client.with_context(|| format!("shard {shard}"))?);
+        }
+        Ok(shards)
     }
 
     /// The same without these shards.
@@ -75,6 +85,22 @@ impl Shards {
         survey.with_context(|| format!("shard {shard}"))
     }
 
+    /// `None`: the group isn't this shard of the cluster.
+    pub(super) fn report(&self, shard: Shard) -> Result<Option<Fetched>> {
+        let result = self.clients[&shard]
+            .read(Op::Report.encode(0, false))
+            .map_err(Failure::from);
+        let fetched = Fetched::decode(&result.with_context(|| format!("shard {shard}"))?);
+        Ok(fetched.filter(|other| (&other.report.name, other.report.shard) == (&self.name, shard)))
+    }
+
+    /// Sends an admin request, and doesn't repeat it.
+    pub(super) fn run_once(&self, shard: Shard, commands: &Commands) -> Result<()> {
+        admin_request::request(&self.clients[&shard], commands, &|_| None)
+            .map(drop)
+            .with_context(|| format!("shard {shard}"))
+    }
+
     pub(super) fn send(&self, shard: Shard, op: Vec<u8>) -> Result<Reply> {
         let result = self.clients[&shard].request(op).map_err(Failure::from);
         Ok(Reply::decode(
@@ -84,7 +110,7 @@ impl Shards {
 
     /// Runs a command at a shard's primary. Returns the strings and numbers of its reply.
     pub(super) fn run(&self, shard: Shard, words: &[&[u8]]) -> Result<Vec<Vec<u8>>> {
-        admin_request::run_at(&self.clients[&shard], self.timeout, words)
+        admin_request::run_at(&self.clients[&shard], self.timeout, words, &|_| None)
             .with_context(|| format!("shard {shard}"))
     }
 }

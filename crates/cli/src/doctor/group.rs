@@ -4,24 +4,46 @@ use std::time::Duration;
 
 use electrode_replica::query::{Answer, ask_group};
 
-use super::finding::Finding;
+use super::finding::{Finding, Verdict};
 use super::production;
 use crate::admin_request::Group;
+use crate::cluster::covered;
 use crate::member::known_addresses;
 
 const SUBJECT: &str = "native port";
 const TIMEOUT: Duration = Duration::from_millis(500);
 
 pub(super) fn examine(group: &Group<'_>) -> Vec<Finding> {
-    let ask = || anyhow::Ok(ask_group(&known_addresses(&group.load()?)?, TIMEOUT)?);
-    match ask() {
-        Ok(answers) => [
+    examine_shards(group)
+        .unwrap_or_else(|error| vec![Finding::note(SUBJECT, format!("not checked: {error:#}"))])
+}
+
+/// The findings of the first shard, and those in which another one departs from it.
+fn examine_shards(group: &Group<'_>) -> anyhow::Result<Vec<Finding>> {
+    let (shards, mut findings) = (covered(&group.load()?), Vec::<Finding>::new());
+    for (name, config) in &shards {
+        let answers = ask_group(&known_addresses(config)?, TIMEOUT)?;
+        let found = [
             vec![native_port(&answers)],
-            production::examine(&answers, group),
+            production::examine(&answers, (group, config), shards.len()),
         ]
-        .concat(),
-        Err(error) => vec![Finding::note(SUBJECT, format!("not checked: {error:#}"))],
+        .concat();
+        for mut finding in found {
+            let is_first = findings
+                .iter()
+                .all(|known| known.subject != finding.subject);
+            if is_first {
+                findings.push(finding);
+            } else if finding.verdict != Verdict::Ok && !findings.contains(&finding) {
+                findings.retain(|known| {
+                    known.subject != finding.subject || known.verdict != Verdict::Ok
+                });
+                finding.detail.insert_str(0, name);
+                findings.push(finding);
+            }
+        }
     }
+    Ok(findings)
 }
 
 fn native_port(answers: &[Answer]) -> Finding {

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
+use electrode::Config;
 use electrode_dataplane::interface_with;
 use electrode_replica::StatusReport;
 use electrode_replica::query::Answer;
@@ -10,17 +11,22 @@ use electrode_replica::query::Answer;
 use super::finding::Finding;
 use crate::admin_request::Group;
 
-/// The findings for a group of which some replica answers.
-pub(super) fn examine(answers: &[Answer], group: &Group<'_>) -> Vec<Finding> {
+/// The findings for a group of which some replica answers. Its machines have so many shards.
+pub(super) fn examine(
+    answers: &[Answer],
+    (group, config): (&Group<'_>, &Config),
+    shards: usize,
+) -> Vec<Finding> {
     let reports: Vec<_> = answers
         .iter()
         .filter_map(|answer| answer.report.as_ref().ok())
         .collect();
     if reports.is_empty() {
-        return Vec::new();
+        return Vec::from_iter((shards > 1).then(|| replicas(answers.len(), &reports)));
     }
     let mut findings = vec![replicas(answers.len(), &reports)];
     findings.extend(RULES.iter().map(|rule| rule.examine(&reports)));
+    findings.extend(mixed_durability(&reports));
     if reports.iter().all(|report| report.app == "kv") {
         // A request without the key would count as an attack.
         let lacks_key =
@@ -29,7 +35,7 @@ pub(super) fn examine(answers: &[Answer], group: &Group<'_>) -> Vec<Finding> {
             true => Err(anyhow::anyhow!(
                 "give the group's key with --group-key-file"
             )),
-            false => store(group, local_memory(&reports)),
+            false => store((group, config), local_memory(&reports), shards as u64),
         };
         findings.extend(of_store.unwrap_or_else(|error| {
             let unchecked = |subject| Finding::note(subject, format!("not checked: {error:#}"));
@@ -98,6 +104,24 @@ impl Rule {
     }
 }
 
+fn mixed_durability(reports: &[&StatusReport]) -> Option<Finding> {
+    reports
+        .iter()
+        .find(|report| report.durability != reports[0].durability)?;
+    let each: Vec<_> = reports
+        .iter()
+        .map(|report| format!("{} at replica {}", report.durability, report.index))
+        .collect();
+    let detail = format!(
+        "they differ ({}), so a failover can change which failures a write survives",
+        each.join(", ")
+    );
+    Some(
+        Finding::note("durability modes", detail)
+            .remedy("give all replicas the same --durability, in a rolling restart"),
+    )
+}
+
 fn replicas(members: usize, reports: &[&StatusReport]) -> Finding {
     let note = |detail: String, remedy: &str| Finding::note("replicas", detail).remedy(remedy);
     let ready = reports.iter().filter(|report| report.is_ready()).count();
@@ -159,15 +183,20 @@ fn local_memory(reports: &[&StatusReport]) -> Option<u64> {
         .then_some(bytes)
 }
 
-fn memory_limit(limit: u64, local_memory: Option<u64>) -> Finding {
+fn memory_limit(limit: u64, local_memory: Option<u64>, shards: u64) -> Finding {
     let detail = match local_memory {
         _ if limit == 0 => {
             "there is none, so clients can exhaust every replica's memory at once".to_owned()
         }
         // A replica can exceed its limit by a quarter.
-        Some(memory) if limit > memory / 5 * 4 => format!(
-            "{} MiB leave no reserve on this machine, which has {} MiB",
+        Some(memory) if limit > memory / 5 * 4 / shards => format!(
+            "{} MiB{} leave no reserve on this machine, which has {} MiB",
             limit >> 20,
+            if shards > 1 {
+                format!(" for each of {shards} shards")
+            } else {
+                String::new()
+            },
             memory >> 20
         ),
         _ => return Finding::ok(MEMORY, format!("{limit} bytes")),
@@ -175,16 +204,20 @@ fn memory_limit(limit: u64, local_memory: Option<u64>) -> Finding {
     Finding::note(MEMORY, detail).remedy("electrode config set memory-limit SIZE")
 }
 
-fn store(group: &Group<'_>, local_memory: Option<u64>) -> anyhow::Result<Vec<Finding>> {
-    let settings = group.run(&[b"config", b"get"])?;
+fn store(
+    (group, config): (&Group<'_>, &Config),
+    local_memory: Option<u64>,
+    shards: u64,
+) -> anyhow::Result<Vec<Finding>> {
+    let settings = group.run_in(config, &[b"config", b"get"])?;
     let limit = settings
         .as_chunks()
         .0
         .iter()
         .find(|[name, _]| name == "memory-limit");
     let limit = limit.map_or(Ok(0), |[_, bytes]| bytes.parse())?;
-    let memory = memory_limit(limit, local_memory);
-    let users = group.run(&[b"acl", b"list"])?;
+    let memory = memory_limit(limit, local_memory, shards);
+    let users = group.run_in(config, &[b"acl", b"list"])?;
     let open = users.iter().filter_map(|line| {
         let words: Vec<_> = line.split(' ').collect();
         (words.contains(&"on") && words.contains(&"nopass")).then(|| words.get(1).copied())?
@@ -219,9 +252,27 @@ mod tests {
             (memory, Some(memory), "no reserve"),
             (memory, None, "bytes"),
         ] {
-            let finding = memory_limit(limit, memory);
+            let finding = memory_limit(limit, memory, 1);
             assert!(finding.detail.contains(expected), "{finding:?}");
         }
+        assert!(
+            memory_limit(memory / 2, Some(memory), 2)
+                .detail
+                .contains("each of 2 shards leave no reserve")
+        );
+    }
+
+    #[test]
+    fn different_durability_modes_are_named() {
+        let [disk, adaptive] = ["disk", "adaptive"]
+            .map(|mode| crate::status::reported(|report| report.durability = mode.into()));
+        assert_eq!(mixed_durability(&[&disk, &disk]), None);
+        assert!(
+            mixed_durability(&[&disk, &adaptive])
+                .unwrap()
+                .detail
+                .contains("adaptive at replica 0")
+        );
     }
 
     #[test]

@@ -6,13 +6,20 @@ use std::time::Instant;
 
 use anyhow::{Context as _, Result, ensure};
 use electrode_client::Membership;
-use electrode_client::membership::changed;
-use electrode_vr::{Epoch, Member, ReplicaId, Standing};
+use electrode_client::membership::{changed, check_addresses};
+use electrode_vr::{Epoch, MAX_REPLICAS, Member, ReplicaId, Standing};
 
 use super::{ANSWER, left, table};
 
 /// Each has the start of a message about it, and its members.
 pub(super) struct Groups(pub(super) Vec<(String, Membership, Epoch)>);
+
+fn member_at<'a>(epoch: &'a Epoch, address: &str) -> Option<&'a Member> {
+    epoch
+        .members
+        .iter()
+        .find(|member| member.standing != Standing::Former && member.address == address)
+}
 
 impl Groups {
     pub(super) fn first(&self) -> &Epoch {
@@ -41,32 +48,82 @@ impl Groups {
 
     /// Returns the learner's index. Each further shard has the next port.
     pub(super) fn add_learner(&mut self, first: SocketAddr) -> Result<ReplicaId> {
-        let (mut common, others) = (None, u16::try_from(self.0.len() - 1)?);
-        let last = first.port().checked_add(others);
-        let last =
-            last.with_context(|| format!("{first}: expected a port with {others} more after it"))?;
-        for ((name, group, epoch), port) in self.0.iter_mut().zip(first.port()..=last) {
+        if let [(name, group, epoch)] = &mut self.0[..] {
+            let index;
+            (*epoch, index) = group
+                .add_learner(epoch, first, ANSWER)
+                .inspect_err(|_| eprint!("{name}"))?;
+            return Ok(index);
+        }
+        let others = u16::try_from(self.0.len() - 1)?;
+        let last = first
+            .port()
+            .checked_add(others)
+            .filter(|_| !first.ip().is_unspecified());
+        let last = last.with_context(|| {
+            format!("{first}: expected a host, and a port with {others} more after it")
+        })?;
+        let addresses = (first.port()..=last).map(|port| {
             let mut address = first;
             address.set_port(port);
-            let is_it =
-                |it: &&Member| it.standing == Standing::Voter && it.address == address.to_string();
-            let index = match epoch.members.iter().find(is_it).filter(|_| port < last) {
-                Some(voter) => voter.replica,
-                None => {
-                    let added = group
-                        .add_learner(epoch, address, ANSWER)
-                        .inspect_err(|_| eprint!("{name}"))?;
-                    *epoch = added.0;
-                    added.1
-                }
-            };
-            ensure!(
-                *common.get_or_insert(index) == index,
-                "{name}the new member has the index {index}, and another one in shard 0: make the shards' members equal, \
-                 with the files of `electrode cluster config SHARD`"
-            );
+            address.to_string()
+        });
+        let addresses: Vec<_> = addresses.collect();
+        let replica = self.common_index(&addresses)?;
+        for ((name, group, epoch), address) in self.0.iter_mut().zip(addresses) {
+            let present = member_at(epoch, &address).map(|member| member.replica);
+            if present == Some(replica) {
+                continue;
+            }
+            let mut members = changed(epoch, None, present)?;
+            if present.is_some() {
+                *epoch = group
+                    .change(epoch, &members, ANSWER)
+                    .inspect_err(|_| eprint!("{name}"))?;
+            }
+            members.push(Member {
+                replica,
+                standing: Standing::Learner,
+                address,
+            });
+            *epoch = group
+                .change(epoch, &members, ANSWER)
+                .inspect_err(|_| eprint!("{name}"))?;
         }
-        common.context("there is no group")
+        Ok(replica)
+    }
+
+    /// An index that every shard can give the machine with these addresses. A shard that was added later has other free ones.
+    fn common_index(&self, addresses: &[String]) -> Result<ReplicaId> {
+        let groups = || {
+            self.0
+                .iter()
+                .zip(addresses)
+                .map(|((.., epoch), address)| (epoch, member_at(epoch, address)))
+        };
+        groups().try_for_each(|(epoch, _)| check_addresses(&epoch.members))?;
+        let present = || groups().filter_map(|(_, member)| member);
+        ensure!(
+            present()
+                .filter(|member| member.standing == Standing::Voter)
+                .count()
+                < self.0.len(),
+            "{}: that is a voter already",
+            addresses[0]
+        );
+        let fits = |index: &ReplicaId| {
+            groups().all(|(epoch, member)| match member {
+                Some(member) if member.replica == *index => true,
+                Some(member) if member.standing == Standing::Voter => false,
+                _ => epoch.member(*index).is_none(),
+            })
+        };
+        let mut candidates = present()
+            .map(|member| member.replica)
+            .chain((0..).take(MAX_REPLICAS).map(ReplicaId));
+        candidates
+            .find(fits)
+            .context("no index is free in all shards: `electrode member list` shows their members")
     }
 
     pub(super) fn change(

@@ -7,9 +7,10 @@ use std::path::PathBuf;
 use std::rc::Rc;
 
 use anyhow::{Context, bail};
-use electrode::without_signals;
+use electrode::{Config, without_signals};
 use electrode_redis_machine::acl::Users;
-use electrode_redis_machine::settings::{self, Given, SETTINGS, USERS_FILE};
+use electrode_redis_machine::settings::catalog::Head;
+use electrode_redis_machine::settings::{self, Given, SETTINGS, SHARDS, USERS_FILE};
 use electrode_redis_server::net::tls::Tls;
 use electrode_redis_server::{Addresses, Files, Machine, Server, Settings};
 use electrode_replica::key_files::read_client_keys;
@@ -22,7 +23,8 @@ use super::app::App;
 use super::flags::{Flags, Quota, Writer};
 use super::key::{client_keys, is_none};
 use super::reload::Reloads;
-use super::sentinel;
+use super::{sentinel, shards};
+use crate::cluster::shard_count;
 use crate::users::{read_users, read_users_again};
 
 /// The store's front as the command line describes it. Without `--resp` it has no port, and only reports
@@ -35,6 +37,8 @@ pub(super) struct Front {
     state_dir: PathBuf,
     /// The quota that applies until the state has settings.
     pub(super) first: Quota,
+    /// With a line `shards`, the most for which the ports suffice.
+    most_shards: Option<u16>,
 }
 
 /// The users file, and the record of the flags.
@@ -42,12 +46,19 @@ pub(super) struct Front {
 struct OwnFiles {
     users: Option<PathBuf>,
     flags: Writer,
+    /// With a line `shards`, its file and the highest valid number.
+    shards: Option<(PathBuf, u16)>,
 }
 
 impl Files for OwnFiles {
     fn read_users(&self) -> Result<Option<Users>, String> {
         let users = self.users.as_deref().map(read_users).transpose();
         users.map_err(|error| format!("{error:#}"))
+    }
+
+    fn read_shards(&self) -> Option<u16> {
+        let (file, most) = self.shards.as_ref()?;
+        shard_count(&Config::load(file).ok()?).filter(|count| count <= most)
     }
 
     fn settle(&self, given: &Given) {
@@ -135,6 +146,7 @@ impl Front {
             settings,
             state_dir,
             first,
+            most_shards: None,
         };
         if front.addresses.is_some() {
             front.users_file = (arguments.resp_users.clone()).or_else(|| credential("resp-users"));
@@ -153,11 +165,16 @@ impl Front {
     /// The same for a group of this cluster, if the configuration file has one. Its clients need the roles.
     pub(super) fn in_cluster(
         mut self,
-        cluster: Option<&electrode_config::Cluster>,
+        arguments: &Replica,
+        config: &Config,
         file: PathBuf,
     ) -> Front {
+        let cluster = config.cluster.as_ref();
+        self.most_shards = shards::most(arguments, config);
         (self.settings.cluster, self.settings.config_file) = (cluster.map(Into::into), Some(file));
-        self.settings.shard_of_file = cluster.filter(|it| it.shares_machines).map(|it| it.own);
+        self.settings.shard_of_file = arguments
+            .shard
+            .map(|shard| (shard, shards::machine_of(arguments)));
         (self.addresses.iter_mut()).for_each(|it| it.has_roles |= cluster.is_some());
         self
     }
@@ -180,10 +197,17 @@ impl Front {
                 );
             }
         }
-        self.settings.files = Some(Rc::new(OwnFiles {
+        let files = OwnFiles {
+            shards: self.settings.config_file.clone().zip(self.most_shards),
             users: self.users_file,
             flags: Writer::start(self.state_dir, self.first)?,
-        }));
+        };
+        self.settings.given.extend(
+            files
+                .read_shards()
+                .map(|count| (SHARDS.into(), count.to_string())),
+        );
+        self.settings.files = Some(Rc::new(files));
         let encrypted = self.tls.is_some();
         let reported = Reported {
             machine: machine.clone(),
@@ -191,6 +215,7 @@ impl Front {
             listed: (self.settings.cluster.iter())
                 .flat_map(|it| it.others.keys().copied())
                 .collect(),
+            most_shards: self.most_shards,
             version: None,
         };
         let server = without_signals(|| {
@@ -216,7 +241,9 @@ struct Reported {
     configured: Option<(String, Shard)>,
     /// The other shards in it.
     listed: BTreeSet<Shard>,
-    version: Option<u64>,
+    most_shards: Option<u16>,
+    /// The versions of the cluster's state and of the settings.
+    version: Option<(u64, Option<u64>)>,
 }
 
 impl AsFd for Port {
@@ -265,19 +292,27 @@ impl electrode_replica::Front for Port {
             machine,
             configured,
             listed,
+            most_shards,
             version,
         } = &mut self.2;
         let (store, notes) = (
             machine.store(),
             [self.0.cluster_problem(), self.0.cluster_difference()],
         );
-        if version.replace(store.cluster_version()) != *version
+        if version.replace((store.cluster_version(), store.settings_version())) != *version
             || report
                 .as_ref()
                 .is_some_and(|it| [&it.problem, &it.difference].map(Option::as_deref) != notes)
         {
             configured.take_if(|_| store.cluster().is_some());
             *report = super::cluster::report(store.cluster(), (configured.as_ref(), listed), notes);
+            if let Some((report, head)) = report.as_mut().zip(Head::of(&store)) {
+                (report.catalog_owner, report.catalog_revision) =
+                    (Some(head.owner), Some(head.version.revision));
+            }
+        }
+        if let Some(report) = report {
+            (report.shard_count, report.most_shards) = (self.0.shard_count(), *most_shards);
         }
     }
 

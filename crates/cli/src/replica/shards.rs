@@ -5,19 +5,25 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use electrode::Config;
+use electrode_config::{MOST_PER_MACHINE, of_local_shard, recorded_shards};
 use electrode_replica::saved::has_state;
 
 use super::Replica;
+use super::directories::{convert, directory, is_converting};
 use crate::arguments::config_path;
-use crate::cluster::shares_machines;
+use crate::cluster::{shard_count, shares_machines};
 
-/// The state directory of a shard, below that of its machine.
-pub(crate) fn directory(machine: &Path, shard: u16) -> PathBuf {
-    machine.join(format!("shard-{shard}"))
+/// The state directory of the machine, in the process of one shard.
+pub(super) fn machine_of(arguments: &Replica) -> PathBuf {
+    arguments
+        .state_dir()
+        .parent()
+        .map(Path::to_owned)
+        .unwrap_or_default()
 }
 
 /// The configuration of the group that a process runs.
-pub(super) fn of_shard(config: Config, shard: Option<u16>) -> Result<Config> {
+pub(super) fn of_shard(config: Config, machine: &Path, shard: Option<u16>) -> Result<Config> {
     let Some(shard) = shard else {
         return Ok(config);
     };
@@ -25,19 +31,30 @@ pub(super) fn of_shard(config: Config, shard: Option<u16>) -> Result<Config> {
         shares_machines(&config),
         "--shard needs a line `shards` in the configuration"
     );
-    (config.of_shard(shard))
-        .with_context(|| format!("--shard {shard}: the line `shards` has fewer, counted from 0"))
+    of_local_shard(&config, machine, shard).with_context(|| {
+        format!(
+            "--shard {shard}: the ports of the `replica` lines don't suffice for so many shards"
+        )
+    })
 }
 
 /// The number of a line `shards`, if the ports suffice for it.
 pub(super) fn count(arguments: &Replica, config: &Config) -> Result<Option<u16>> {
-    let Some(cluster) = config.cluster.as_ref().filter(|it| it.shares_machines) else {
-        return Ok(None);
-    };
-    let (count, own) = (
-        u16::try_from(cluster.shards.len())?,
-        config.replicas.get(usize::from(arguments.index)),
-    );
+    let count = shard_count(config);
+    count.map_or(Ok(()), |count| check_ports(arguments, config, count))?;
+    Ok(count)
+}
+
+/// The most shards for which the ports suffice. `config` and `arguments` are those of one shard.
+pub(super) fn most(arguments: &Replica, config: &Config) -> Option<u16> {
+    arguments.shard?;
+    (1..=MOST_PER_MACHINE)
+        .take_while(|count| check_ports(arguments, config, *count).is_ok())
+        .last()
+}
+
+pub(super) fn check_ports(arguments: &Replica, config: &Config, count: u16) -> Result<()> {
+    let own = config.replicas.get(usize::from(arguments.index));
     let ports = [
         ("the `replica` line", own.map(|it| it.port)),
         ("--resp", arguments.resp.map(|it| it.port())),
@@ -65,10 +82,10 @@ pub(super) fn count(arguments: &Replica, config: &Config) -> Result<Option<u16>>
             );
         }
     }
-    Ok(Some(count))
+    Ok(())
 }
 
-/// Returns the number of shards, if this process has to start them. With `--shard` it makes the arguments that shard's.
+/// Returns the number of the line `shards`, if this process has to start the shards. With `--shard` it makes the arguments that shard's.
 pub(super) fn prepare(arguments: &mut Replica) -> Result<Option<u16>> {
     // The replica's own checks report that.
     let (Ok(config), state_dir) = (
@@ -80,9 +97,21 @@ pub(super) fn prepare(arguments: &mut Replica) -> Result<Option<u16>> {
     let (name, first) = (state_dir.display(), directory(&state_dir, 0));
     let count = count(arguments, &config)?;
     match count {
-        Some(_) if has_state(&state_dir) => bail!(
-            "{name} has the state of one group, and the configuration has a line `shards`: remove that line, or see \
-             \"Convert a group\" in docs/cluster.md"
+        Some(_) if has_state(&state_dir) || is_converting(&state_dir) => {
+            // A wrong flag must leave the directory as it is.
+            super::resp::Front::new(arguments)?;
+            ensure!(
+                arguments.resp.is_some(),
+                "the configuration has a `cluster` line, which needs --resp"
+            );
+            ensure!(
+                arguments.shard.is_none(),
+                "{name} has the state of one group: start once without --shard, which converts it"
+            );
+            convert(&state_dir)?;
+        }
+        None if is_converting(&state_dir) => bail!(
+            "the conversion of {name} was interrupted: start with the line `shards` again, which completes it"
         ),
         None if arguments.shard.is_none() && has_state(&first) && !has_state(&state_dir) => bail!(
             "{name} has the states of several shards, and the configuration has no line `shards`: add it, or give \
@@ -90,11 +119,16 @@ pub(super) fn prepare(arguments: &mut Replica) -> Result<Option<u16>> {
         ),
         _ => {}
     }
-    of_shard(config, arguments.shard)?;
+    let known = count.max(recorded_shards(&state_dir));
+    of_shard(config, &state_dir, arguments.shard)?;
     let Some(shard) = arguments.shard else {
         return Ok(count);
     };
-    super::supervisor::end_with_it()?;
+    let is_supervised = super::supervisor::end_with_it()?;
+    ensure!(
+        is_supervised || Some(shard) < known,
+        "--shard {shard}: the line `shards` has fewer, counted from 0"
+    );
     let raise = |address: &mut SocketAddr| {
         address.set_port(address.port() + if address.port() == 0 { 0 } else { shard })
     };

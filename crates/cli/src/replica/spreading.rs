@@ -12,7 +12,7 @@ use electrode_replica::query::ask_group;
 use electrode_vr::{ReplicaId, Standing};
 
 use super::Replica;
-use super::shards::of_shard;
+use super::shards::{machine_of, of_shard};
 use crate::member::config_and_keys;
 
 /// The pause between two looks at the group. It doubles with each request for the lead, up to the second value, so
@@ -27,13 +27,17 @@ pub(super) fn start(arguments: &Replica) -> io::Result<()> {
         return Ok(());
     };
     let (config, key_file) = (arguments.config.clone(), arguments.group_key_file.clone());
-    let own = ReplicaId(arguments.index);
+    let (own, machine) = (ReplicaId(arguments.index), machine_of(arguments));
     let timeout = TIMEOUT * u32::from(arguments.timeout_factor).isqrt();
     let work = move || {
         let (mut pause, mut asked) = (PAUSES[0], Instant::now());
         loop {
             thread::sleep(pause);
-            match take_lead((config.clone(), key_file.as_deref()), (shard, own), timeout) {
+            match take_lead(
+                (config.clone(), key_file.as_deref()),
+                (&machine, shard, own),
+                timeout,
+            ) {
                 Ok(true) => (pause, asked) = (PAUSES[1].min(2 * pause), Instant::now()),
                 Ok(false) if asked.elapsed() > 4 * pause => pause = PAUSES[0].max(pause / 2),
                 Ok(false) => {}
@@ -50,11 +54,11 @@ pub(super) fn start(arguments: &Replica) -> io::Result<()> {
 /// Returns whether this replica has asked for the lead.
 fn take_lead(
     (config, key_file): (Option<PathBuf>, Option<&Path>),
-    (shard, own): (u16, ReplicaId),
+    (machine, shard, own): (&Path, u16, ReplicaId),
     timeout: Duration,
 ) -> Result<bool> {
     let (config, keys) = config_and_keys(config, key_file)?;
-    let config = of_shard(config, Some(shard))?;
+    let config = of_shard(config, machine, Some(shard))?;
     let (addresses, _) = config.resolve_known()?;
     let mut group = Membership::new(
         &addresses,

@@ -7,11 +7,12 @@ use std::os::unix::net::UnixDatagram;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitCode, ExitStatus};
-use std::thread;
+use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use electrode::Config;
+use electrode_config::{SHARDS_FILE, recorded_shards, with_shards};
 use electrode_replica::notify_manager;
 use nix::sys::prctl::set_pdeathsig;
 use nix::sys::signal::{Signal, kill};
@@ -19,7 +20,8 @@ use nix::unistd::{Pid, getppid};
 use tempfile::TempDir;
 
 use super::log::Words;
-use super::{Replica, shards};
+use super::shard_count::{Wanted, look};
+use super::{Replica, directories, shards};
 use crate::arguments::{USAGE, config_path};
 use crate::signals::effects::{self, Effect, Receiver};
 
@@ -29,19 +31,23 @@ const TICK: Duration = Duration::from_millis(100);
 /// The pause before a process is started again.
 const RESTART: Duration = Duration::from_secs(1);
 
+/// The pause between two requests for the cluster's number of shards, and their timeout.
+const LOOK: Duration = Duration::from_millis(500);
+
 /// The variable with the supervisor's process ID.
 const PARENT: &str = "ELECTRODE_SUPERVISOR";
 
-/// Makes a shard's process end with its supervisor, if it has one. The next supervisor needs its ports at once.
-pub(super) fn end_with_it() -> Result<()> {
+/// Makes a shard's process end with its supervisor, and returns whether it has one. The next supervisor needs its ports at once.
+pub(super) fn end_with_it() -> Result<bool> {
     if let Ok(parent) = env::var(PARENT) {
         set_pdeathsig(Signal::SIGKILL)?;
         ensure!(
             getppid().to_string() == parent,
             "the process that has started this one has ended"
         );
+        return Ok(true);
     }
-    Ok(())
+    Ok(false)
 }
 
 /// A process, and what it has told.
@@ -91,6 +97,8 @@ impl Process {
 impl Shard {
     fn new(number: u16, directory: &Path) -> io::Result<Shard> {
         let path = directory.join(number.to_string());
+        // A removed shard may have had this number.
+        let _ = std::fs::remove_file(&path);
         let socket = UnixDatagram::bind(&path)?;
         socket.set_nonblocking(true)?;
         Ok(Shard {
@@ -186,6 +194,15 @@ impl Shard {
 struct Supervisor<'a> {
     arguments: &'a Replica,
     shards: Vec<Shard>,
+    /// The removed shards whose processes haven't ended yet.
+    leaving: Vec<Shard>,
+    /// The number of the line `shards` at the start or the last reload.
+    given: u16,
+    /// The request for the cluster's number, and when the next one is due.
+    looking: Option<JoinHandle<Option<Wanted>>>,
+    look_at: Instant,
+    /// The last error in following that number.
+    error: Option<String>,
     /// It has their sockets.
     directory: TempDir,
     signals: Receiver,
@@ -206,10 +223,82 @@ impl Supervisor<'_> {
         let mut supervisor = Supervisor {
             arguments,
             shards: Vec::new(),
+            leaving: Vec::new(),
+            given: count,
+            looking: None,
+            look_at: Instant::now() + LOOK,
+            error: None,
             directory: tempfile::tempdir().context("creating a directory in $TMPDIR")?,
             signals: Receiver::polling(&effects::blocked())?,
         };
-        supervisor.grow(count).map(|()| supervisor)
+        supervisor
+            .grow(recorded_shards(&arguments.state_dir()).unwrap_or(count))
+            .map(|()| supervisor)
+    }
+
+    fn load(&self) -> Result<Config> {
+        Ok(Config::load(config_path(self.arguments.config.clone()))?)
+    }
+
+    /// Starts and retires shards as the cluster's state demands.
+    fn follow_cluster(&mut self) -> Result<()> {
+        let machine = self.arguments.state_dir();
+        while let Some(shard) = self.leaving.last_mut() {
+            shard.poll()?;
+            if shard.process.is_some() {
+                return Ok(());
+            }
+            directories::retire(&machine, shard.number)?;
+            self.leaving.pop();
+        }
+        if let Some(thread) = self.looking.take_if(|thread| thread.is_finished()) {
+            self.look_at = Instant::now() + LOOK;
+            return thread
+                .join()
+                .ok()
+                .flatten()
+                .map_or(Ok(()), |wanted| self.resize(&machine, wanted));
+        }
+        if self.looking.is_none() && self.look_at <= Instant::now() {
+            let file = with_shards(&self.load()?, self.given)?;
+            let timeout = LOOK * u32::from(self.arguments.timeout_factor).isqrt();
+            self.looking =
+                Some(thread::Builder::new().spawn(move || look(&file, &machine, timeout))?);
+        }
+        Ok(())
+    }
+
+    fn resize(&mut self, machine: &Path, wanted: Wanted) -> Result<()> {
+        let (running, recorded) = (u16::try_from(self.shards.len())?, recorded_shards(machine));
+        let count = match wanted {
+            Wanted::Exactly(count) => count,
+            Wanted::AtLeast(count) | Wanted::ByFile(count) => count.max(running),
+        };
+        if count > running {
+            shards::check_ports(self.arguments, &self.load()?, count)?;
+        }
+        match wanted {
+            Wanted::ByFile(_) if recorded.is_some() => {
+                std::fs::remove_file(machine.join(SHARDS_FILE))?
+            }
+            Wanted::Exactly(_) | Wanted::AtLeast(_) if recorded != Some(count) => {
+                directories::record(machine, count)?
+            }
+            _ => {}
+        }
+        self.grow(count)?;
+        self.leaving = self.shards.split_off(count.into());
+        self.leaving
+            .iter()
+            .flat_map(|shard| &shard.process)
+            .for_each(|process| process.signal(Signal::SIGTERM));
+        if let Wanted::Exactly(_) = wanted {
+            let mut left_over = directories::shards_in(machine)
+                .into_iter()
+                .filter(|shard| *shard >= count.max(running));
+            left_over.try_for_each(|shard| directories::retire(machine, shard))?;
+        }
+        Ok(())
     }
 
     fn grow(&mut self, count: u16) -> Result<()> {
@@ -244,6 +333,13 @@ impl Supervisor<'_> {
                     shard.start(&program);
                 }
             }
+            if let Err(error) = self.follow_cluster()
+                && self.error.replace(error.to_string()) != self.error
+            {
+                tracing::error!(
+                    "{error:#}; this machine doesn't follow the cluster's number of shards"
+                );
+            }
             self.report();
             thread::sleep(TICK);
         }
@@ -275,17 +371,19 @@ impl Supervisor<'_> {
         self.shards
             .iter_mut()
             .for_each(|it| it.due = it.due.or(Some(Instant::now())));
-        let config =
-            Config::load(config_path(self.arguments.config.clone())).map_err(anyhow::Error::from);
-        let count = config.and_then(|it| shards::count(self.arguments, &it));
-        if let Err(error) = count.and_then(|it| self.grow(it.unwrap_or(0))) {
-            tracing::error!("{error:#}; no shard is added");
+        match self
+            .load()
+            .and_then(|config| shards::count(self.arguments, &config))
+        {
+            Ok(count) => self.given = count.unwrap_or(self.given),
+            Err(error) => tracing::error!("{error:#}; no shard is added"),
         }
     }
 
     /// systemd signals all processes itself, and a second signal would cut a replica's stop short.
     fn stop(mut self) -> Result<ExitCode> {
         notify_manager("STOPPING=1");
+        self.shards.append(&mut self.leaving);
         let (mut has_failed, mut is_first) = (false, true);
         while self.processes().next().is_some() {
             thread::sleep(TICK);

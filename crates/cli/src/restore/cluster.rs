@@ -15,14 +15,10 @@ use indicatif::HumanCount;
 use super::{COUNTERS, Restore, give};
 use crate::backup::write_directory;
 use crate::export::write_whole;
-use crate::replica::shards::directory;
+use crate::replica::directories::{directory, record};
 
 pub(super) fn run(arguments: &Restore) -> Result<()> {
-    ensure!(
-        arguments.before.is_none(),
-        "--before cuts one shard: give --until a time before that of the listing, or name that shard's directory"
-    );
-    if arguments.check && arguments.until.is_none() {
+    if arguments.check && !arguments.has_moment() {
         for (_, path) in electrode_archive::parts(&arguments.file) {
             let times = Reader::open(&path).and_then(|it| it.check());
             println!(
@@ -32,7 +28,10 @@ pub(super) fn run(arguments: &Restore) -> Result<()> {
             );
         }
     }
-    let cuts = electrode_archive::cut(&arguments.file, arguments.until)?;
+    let cuts = match &arguments.before {
+        Some(places) => electrode_archive::cut_before(&arguments.file, places)?,
+        None => electrode_archive::cut(&arguments.file, arguments.until)?,
+    };
     report(&cuts);
     if let Some(path) = &arguments.rdb {
         let keys = write_whole(path, |file| write_rdb(arguments, &cuts, file))?;
@@ -113,5 +112,5 @@ fn give_all(cuts: &[Cut], machine: &Path) -> Result<()> {
         created.with_context(|| format!("creating {}", own.display()))?;
         give(&cut.state()?, &own)?;
     }
-    Ok(())
+    record(machine, cuts.last().map_or(1, |last| last.shard + 1))
 }

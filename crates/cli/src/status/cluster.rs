@@ -9,12 +9,15 @@ use electrode_replica::query::{self, Answer, Health};
 use electrode_store::cluster::CONFLICT;
 use serde_json::{Value, json};
 
+use super::Verdict;
 use super::table::aligned;
 
 /// A group's state.
 pub(super) struct Group {
     shard: u16,
     is_healthy: bool,
+    /// That of its replicas, whether it has joined or not.
+    verdict: Verdict,
     /// Whether it serves, and only waits for the confirmation of a loss.
     reports_loss: bool,
     summary: String,
@@ -30,6 +33,7 @@ impl Group {
         let report = latest.and_then(|it| it.cluster.clone());
         Group {
             shard,
+            verdict: Verdict::of(&health),
             reports_loss: health.serves() && !health.is_healthy(),
             is_healthy: health.is_healthy()
                 && !health.has_diverged()
@@ -46,6 +50,31 @@ impl Group {
 fn has_conflict(groups: &[Group]) -> bool {
     let mut problems = (groups.iter()).filter_map(|it| it.report.as_ref()?.problem.as_ref());
     problems.any(|it| it.contains(CONFLICT))
+}
+
+/// The worst state among the cluster's shards. A file with `shard` lines may have groups that it doesn't list.
+pub(super) fn verdict(config: &Config, groups: &[Group]) -> Verdict {
+    let is_listed = |group: &&Group| {
+        let mut members = groups
+            .iter()
+            .filter_map(|other| other.report.as_ref())
+            .filter(|report| report.joined);
+        groups.len() > 1 && crate::cluster::shares_machines(config)
+            || members.any(|report| {
+                report.shards.is_empty()
+                    || report.shards.iter().any(|other| other.shard == group.shard)
+            })
+    };
+    let each = groups
+        .iter()
+        .filter(is_listed)
+        .map(|group| match &group.report {
+            Some(report) if report.joined && report.shard == group.shard => group.verdict,
+            _ => Verdict::Down,
+        });
+    each.chain(has_conflict(groups).then_some(Verdict::NeedsOperator))
+        .max()
+        .unwrap_or(Verdict::Healthy)
 }
 
 /// Asks the other groups at once. `own` are the answers of the configuration's group.
@@ -79,6 +108,7 @@ pub(super) fn ask(config: &Config, own: &[Answer], timeout: Duration) -> Vec<Gro
                 Some(Err(error)) => Group {
                     shard,
                     is_healthy: false,
+                    verdict: Verdict::Down,
                     reports_loss: false,
                     summary: format!("{error:#}"),
                     report: None,

@@ -11,7 +11,7 @@ use electrode_store::rdb::libraries::{self, KEY as CODES};
 
 use super::cache::{SCRIPT_BYTES, bulk, digest, integer};
 use super::{Limits, Stopped, code_bytes, error, header, lua};
-use crate::settings::shared;
+use crate::settings::stamps;
 
 /// A hash with a record of each function, by its name in lower case.
 const FUNCTIONS: &[u8] = b"functions";
@@ -116,7 +116,7 @@ enum Existing {
 }
 
 /// Whether this call of FUNCTION may change the libraries.
-pub(super) fn is_write(function: &Command, words: &[&[u8]]) -> bool {
+pub(crate) fn is_write(function: &Command, words: &[&[u8]]) -> bool {
     let mut writes = (function.subcommands.iter()).filter(|it| it.flags.contains(Flags::WRITE));
     writes.any(|it| words[1].eq_ignore_ascii_case(it.name.as_bytes()))
 }
@@ -149,6 +149,24 @@ fn remove(stage: &mut Stage, library: &[u8], functions: &[Function]) -> bool {
         stage.call_internal(&[b"hdel", FUNCTIONS, function.key().as_bytes()]);
     }
     integer(stage, &[b"hdel", CODES, library]) == 1
+}
+
+/// FUNCTION DELETE. A cluster's client sends it to every primary, so it may be repeated for a while.
+fn delete(stage: &mut Stage, library: &[u8]) -> bool {
+    let (functions, marker) = (all_functions(stage), [b"deleted ", library].concat());
+    let existed = remove(stage, library, &functions);
+    if existed && stage.shares_settings() {
+        stage.call_internal(&[
+            b"set",
+            &marker,
+            b"",
+            b"px",
+            stamps::REPEATED_MS.to_string().as_bytes(),
+        ]);
+    }
+    existed
+        || integer(stage, &[b"exists", &marker]) == 1
+        || stamps::was_just_deleted(stage, library)
 }
 
 /// Runs a library's code. Returns its name and its functions.
@@ -437,8 +455,7 @@ fn answer(stage: &mut Stage, words: &[&[u8]], limits: Limits) -> Result<Vec<u8>,
             restore(stage, payload, policy.first().copied(), limits)?;
         }
         (b"delete", [name]) => {
-            let functions = all_functions(stage);
-            (remove(stage, name, &functions) || shared::was_just_deleted(stage, name))
+            delete(stage, name)
                 .then_some(())
                 .ok_or("ERR Library not found")?;
         }

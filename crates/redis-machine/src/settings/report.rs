@@ -9,8 +9,9 @@ use electrode_store::batch::Commands;
 use electrode_store::settings::{KEY, USERS};
 use electrode_vr::MAX_REPLICAS;
 
+use super::ports::parsed;
 use super::request::{Reply, State, array, last_given};
-use super::{USERS_FILE, find, users};
+use super::{SHARDS, USERS_FILE, find, previous, users};
 use crate::acl::Users;
 
 /// The field with the indexes of the voters, separated by spaces.
@@ -117,35 +118,78 @@ pub(super) fn forget_all(state: &mut State<'_>) {
     }
 }
 
+/// Whether the group has users other than the open default, or one of its replicas has a file with some.
+pub(super) fn is_protected(store: &electrode_store::Kv) -> bool {
+    let open = Users::default();
+    let mut files = (0..MAX_REPLICAS).filter_map(|replica| store.setting(&file_of(replica)));
+    store
+        .setting(USERS)
+        .is_some_and(|digest| digest != open.digest().to_string())
+        || files.any(|file| file != NO_PORT && file != open.text())
+}
+
+fn malformed() -> String {
+    "ERR the report is malformed".to_owned()
+}
+
+fn texts<'a>(words: &[&'a [u8]]) -> Option<Vec<&'a str>> {
+    words.iter().map(|word| str::from_utf8(word).ok()).collect()
+}
+
+/// Applies the changed values of a replica with this users file. Returns the names of those that were news.
+fn apply(state: &mut State<'_>, file: &str, changed: &[[&str; 2]]) -> Result<Vec<String>, String> {
+    let own = (file != NO_PORT).then(|| Users::parse(file));
+    let own = own.transpose().map_err(|_| malformed())?;
+    let mut applied = Vec::new();
+    for [name, value] in changed {
+        if state.get(&last_given(name)).as_deref() == Some(value) {
+            continue;
+        }
+        let before = changed
+            .iter()
+            .find(|[other, _]| *other == previous(name))
+            .map(|[_, value]| *value);
+        let is_news = if let Some(setting) = find(name.as_bytes()) {
+            let value = setting.value(value.as_bytes())?;
+            state.set(setting.name, &value);
+            state.set(&last_given(setting.name), &value);
+            true
+        } else if let (USERS_FILE, Some(own), true) = (*name, &own, has_common_users(state)) {
+            users::take_changed(state, own, before)
+        } else if let (SHARDS, Some(before), Some(present)) = (*name, before, state.get(SHARDS)) {
+            // A file only adds shards. To remove one, its slots have to move first.
+            let [new, before, present] =
+                [*value, before, &*present].map(|text| parsed::<u16>(text.as_bytes()));
+            let is_raised = new? > before?.max(present?);
+            state.set(&last_given(SHARDS), value);
+            if is_raised {
+                state.set(SHARDS, value);
+            }
+            is_raised
+        } else {
+            false
+        };
+        applied.extend(is_news.then(|| (*name).to_owned()));
+    }
+    Ok(applied)
+}
+
+/// Takes the file and the changed values of another shard's replica.
+pub(super) fn take_forwarded(state: &mut State<'_>, words: &[&[u8]]) -> Reply {
+    let words = texts(words).unwrap_or_default();
+    let (file, changed) = words.split_first().ok_or_else(malformed)?;
+    array(&apply(state, file, changed.as_chunks().0)?)
+}
+
 /// Takes the words of [`Report::command`].
 pub(super) fn take(state: &mut State<'_>, words: &[&[u8]]) -> Reply {
-    let malformed = || "ERR the report is malformed".to_owned();
-    let words: Option<Vec<&str>> = words.iter().map(|it| str::from_utf8(it).ok()).collect();
+    let words = texts(words);
     let Some([replica, voters, file, changed @ ..]) = words.as_deref() else {
         return Err(malformed());
     };
     let replica = replica.parse().ok().filter(|it: &usize| *it < MAX_REPLICAS);
     let replica = replica.ok_or_else(malformed)?;
-    let own = (*file != NO_PORT).then(|| Users::parse(file));
-    let own = own.transpose().map_err(|_| malformed())?;
-    let mut applied = Vec::new();
-    for [name, value] in changed.as_chunks().0 {
-        if state.get(&last_given(name)).as_deref() == Some(value) {
-            continue;
-        }
-        if let Some(setting) = find(name.as_bytes()) {
-            let value = setting.value(value.as_bytes())?;
-            state.set(setting.name, &value);
-            state.set(&last_given(setting.name), &value);
-        } else if let (USERS_FILE, Some(own), true) = (*name, &own, has_common_users(state)) {
-            if !users::take_changed(state, own) {
-                continue;
-            }
-        } else {
-            continue;
-        }
-        applied.push((*name).to_owned());
-    }
+    let applied = apply(state, file, changed.as_chunks().0)?;
     if state.get(USERS).is_none() {
         state.set(VOTERS, voters);
         state.set(&file_of(replica), file);

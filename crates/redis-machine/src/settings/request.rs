@@ -80,6 +80,7 @@ pub(crate) fn run(stage: &mut Stage, first: &First, words: &[&[u8]]) -> Vec<u8> 
         [b"config", b"get"] => get(&mut state),
         [b"config", b"set", pairs @ ..] => set(&mut state, pairs),
         [b"config", b"report", words @ ..] => report::take(&mut state, words),
+        [b"config", b"given", words @ ..] => report::take_forwarded(&mut state, words),
         [b"config", b"ports", replica, text] => ports::take(&mut state, replica, text),
         [b"config", b"down", voters] => ports::take_down(&mut state, voters),
         [b"config", b"disks", words @ ..] => disks::take(&mut state, words),

@@ -13,8 +13,14 @@ use crate::acl::{DEFAULT_USER, User, Users, digest_of};
 
 /// The field with the digests of the users that commands have loaded since a replica last gave its file,
 /// the latest first, and how many it keeps.
-const LOADED: &str = "loaded users";
+pub(super) const LOADED: &str = "loaded users";
 const LOADS: usize = 64;
+
+/// In a cluster, the field with the digests of as many earlier files.
+pub(super) const EARLIER: &str = "earlier users";
+
+/// The field with the number of the removal that stands for [`doubt_logins`].
+const DOUBTED: &str = "doubted logins";
 
 /// The field that counts removed users.
 const REMOVALS: &str = "removals";
@@ -34,6 +40,8 @@ pub fn stored_users(store: &Kv) -> Option<Users> {
 pub struct Removals {
     /// How many there ever were.
     pub count: u64,
+    /// Whether the group has taken users that don't directly follow its earlier ones. A login may have been wrong then.
+    pub doubts_logins: bool,
     /// `None`: there are more than the state keeps.
     names: Option<Vec<String>>,
 }
@@ -51,7 +59,15 @@ impl Removals {
             (number > known).then(|| name.to_owned())
         });
         let names = (count.saturating_sub(known) <= KEPT_REMOVALS).then(|| later.collect());
-        Removals { count, names }
+        let doubts_logins = store
+            .setting(DOUBTED)
+            .and_then(|number| number.parse().ok())
+            > Some(known);
+        Removals {
+            count,
+            doubts_logins,
+            names,
+        }
     }
 
     /// Whether this user may be among them.
@@ -91,7 +107,10 @@ pub(super) fn replace(state: &mut State<'_>, users: &Users) {
 }
 
 /// Takes a replica's changed file, unless a command has loaded the same already. Returns whether it did.
-pub(super) fn take_changed(state: &mut State<'_>, users: &Users) -> bool {
+pub(super) fn take_changed(state: &mut State<'_>, users: &Users, previous: Option<&str>) -> bool {
+    if state.0.shares_settings() {
+        return take_changed_in_cluster(state, users, previous);
+    }
     let digest = users.digest().to_string();
     let loaded = state.get(LOADED).unwrap_or_default();
     let is_new = loaded.split(' ').all(|known| known != digest);
@@ -100,6 +119,39 @@ pub(super) fn take_changed(state: &mut State<'_>, users: &Users) -> bool {
     }
     note_given(state, &digest);
     is_new
+}
+
+/// In a cluster many replicas report each file, some of them long after the next one. So an earlier file applies again
+/// only if its replica has gone back to it from the latest one.
+fn take_changed_in_cluster(state: &mut State<'_>, users: &Users, previous: Option<&str>) -> bool {
+    let digest = users.digest().to_string();
+    let [last, loaded, earlier] =
+        [&*last_given(USERS_FILE), LOADED, EARLIER].map(|name| state.get(name).unwrap_or_default());
+    let loaded: Vec<_> = loaded.split_whitespace().collect();
+    let place = loaded.iter().position(|known| *known == digest);
+    if place.is_none() {
+        if earlier.split(' ').any(|known| known == digest) && previous != Some(&last) {
+            return false;
+        }
+        install(state, users);
+    }
+    let (later, older) = loaded.split_at(place.unwrap_or(0));
+    let earlier = older
+        .iter()
+        .copied()
+        .chain([&*last])
+        .chain(earlier.split_whitespace());
+    state.set(EARLIER, &earlier.take(LOADS).collect::<Vec<_>>().join(" "));
+    state.set(LOADED, &later.join(" "));
+    state.set(&last_given(USERS_FILE), &digest);
+    place.is_none()
+}
+
+/// Ends the connections whose logins the new users wouldn't accept. It counts as the removal of a user without a name.
+pub(super) fn doubt_logins(state: &mut State<'_>) {
+    note_removed(state, b"");
+    let number = state.get(REMOVALS).unwrap_or_default();
+    state.set(DOUBTED, &number);
 }
 
 fn note_given(state: &mut State<'_>, digest: &str) {
@@ -139,7 +191,7 @@ pub(super) fn install(state: &mut State<'_>, users: &Users) {
     super::report::forget_all(state);
 }
 
-fn line(state: &mut State<'_>, name: &[u8]) -> Option<String> {
+pub(super) fn line(state: &mut State<'_>, name: &[u8]) -> Option<String> {
     state.strings(&[b"hget", LINES, name]).pop()
 }
 

@@ -119,6 +119,19 @@ impl Calls {
         Ticket { mailbox, deadline }
     }
 
+    /// The same at other addresses than those at which the group is taken to be.
+    pub(super) fn send_at(
+        &mut self,
+        (to, addresses): (To, &str),
+        op: Vec<u8>,
+        now: Time,
+        timeout: u64,
+    ) -> Ticket {
+        let ticket = self.send(to, op, now, timeout);
+        self.outgoing.last_mut().expect("it was pushed").addresses = addresses.into();
+        ticket
+    }
+
     pub(crate) fn waits_for(&self, token: u64) -> bool {
         self.waiting.contains_key(&token)
     }

@@ -1,6 +1,7 @@
 //! The exchange of reports with one group. A group sends its own when the other has to know it at once. It fetches
 //! the other's now and then, since only a fetched report introduces a group.
 
+use electrode_redis_machine::settings::catalog::{Head, Summary, Version};
 use electrode_redis_machine::settings::shared::Digests;
 use electrode_store::cluster::{
     Amendment, Cluster, Details, Op, Reply, Report, Shard, Standing, Supplement,
@@ -11,15 +12,73 @@ use super::{Plan, Ticket, To, Turn};
 
 /// A fetched report, with what follows it from level 4 on.
 #[derive(Debug)]
-pub(super) struct Fetched {
-    pub(super) report: Report,
+pub struct Fetched {
+    /// The report.
+    pub report: Report,
     pub(super) supplement: Option<Supplement>,
     pub(super) digests: Option<Digests>,
+    /// What follows from level 5 on.
+    pub summary: Option<Summary>,
     /// Whether this group had joined when it asked.
     pub(super) follows_join: bool,
 }
 
 impl Fetched {
+    /// Decodes the result of [`Op::Report`]; `None` if the group is in no cluster.
+    #[must_use]
+    pub fn decode(result: &[u8]) -> Option<Fetched> {
+        match Reply::decode(result) {
+            Reply::Report(report) => Some(Fetched::of(*report?, result)),
+            _ => None,
+        }
+    }
+
+    fn of(report: Report, result: &[u8]) -> Fetched {
+        let (supplement, rest) = Supplement::decode(result).unzip();
+        let (digests, summary) = rest.and_then(Digests::decode).unzip();
+        Fetched {
+            report,
+            supplement,
+            digests,
+            summary: summary.flatten(),
+            follows_join: false,
+        }
+    }
+
+    /// The head of the group's catalog.
+    #[must_use]
+    pub fn head(&self) -> Option<Head> {
+        self.summary.as_ref()?.head
+    }
+
+    /// Its version.
+    #[must_use]
+    pub fn version(&self) -> Option<Version> {
+        Some(self.head()?.version)
+    }
+
+    /// Whether the group is a member that has this version.
+    #[must_use]
+    pub fn includes(&self, version: Version) -> bool {
+        self.standing() == Standing::Member
+            && self.version().is_some_and(|own| own.includes(version))
+    }
+
+    /// Whether the group is a member, and takes itself for the catalog's owner.
+    #[must_use]
+    pub fn is_owner(&self) -> bool {
+        self.standing() == Standing::Member
+            && self
+                .head()
+                .is_some_and(|head| head.incarnation == self.report.profile.incarnation)
+    }
+
+    /// The number of its slots.
+    #[must_use]
+    pub fn slots(&self) -> usize {
+        self.report.map.slots_of(self.report.shard).count()
+    }
+
     pub(super) fn standing(&self) -> Standing {
         self.report.profile.standing
     }
@@ -184,12 +243,9 @@ impl Exchange {
                 );
             }
         }
-        let (supplement, rest) = Supplement::decode(result).unzip();
         Ok(Fetched {
-            report,
-            supplement,
-            digests: rest.and_then(Digests::decode),
             follows_join: self.request.is_some_and(|it| it.was_member),
+            ..Fetched::of(report, result)
         })
     }
 
@@ -213,8 +269,9 @@ impl Exchange {
     fn store_report(&mut self, turn: &mut Turn<'_>, cluster: &Cluster, shard: Shard) {
         let peer = cluster.peers.get(&shard);
         let op = match self.fetched() {
-            // So a group that knows another has a supplement, if its level allows one.
+            // So a group that knows another has a supplement and a summary, if its level allows them.
             Some(_) if turn.has_details() && cluster.details.addresses.is_empty() => None,
+            Some(_) if turn.knows_catalog() && Summary::of(turn.store).is_none() => None,
             Some(Fetched { report, .. }) => {
                 let is_stored = peer.is_some_and(|it| {
                     it.profile == cluster.profile_to_store(report) && !it.is_silent

@@ -11,6 +11,7 @@ use electrode_store::cluster::{
 };
 use electrode_vr::Time;
 
+use super::catalog::{Catalog, Need, Step, need_to_join};
 use super::exchange::Fetched;
 use super::{Plan, Reports, Settings, Ticket, To, Turn};
 
@@ -21,7 +22,9 @@ pub(super) struct Joining {
     refusal: Option<(String, Time)>,
     /// Since when it waits for another group.
     waits_since: Option<Time>,
-    /// The groups from one of which it has to take users, functions and settings first.
+    /// What it has to do first to get the catalog.
+    pub(super) step: Option<Step>,
+    /// Without a catalog: the groups from one of which it has to take users, functions and settings first.
     pub(super) sources: Vec<Shard>,
 }
 
@@ -275,14 +278,29 @@ impl Joining {
         &mut self,
         turn: &Turn<'_>,
         state: (&Cluster, bool),
-        (reports, settings): (&Reports, &Settings),
+        plan: &Plan,
+        (reports, settings, catalog): (&Reports, &Settings, &Catalog),
     ) -> Result<Next, Waiting> {
         let others = all_reports(reports)?;
         let map = admission(state, &others)?;
         if !turn.has_details() {
             return Ok(Next::Join(map, None));
         }
-        let (details, sources) = details_of(state, &map, &others)?;
+        let (mut details, sources) = details_of(state, &map, &others)?;
+        match need_to_join(turn, state.0, plan, &others) {
+            Need::NoCatalog => {}
+            Need::Nothing => {
+                details.shares = true;
+                return Ok(Next::Join(map, Some(details)));
+            }
+            Need::Wait(why) => return Err(why),
+            Need::Step(step) => {
+                self.step = Some(step);
+                return Err(catalog.error.as_ref().map(|why| {
+                    format!("it lacks the cluster's users, functions and settings: {why}")
+                }));
+            }
+        }
         let own = Some(Digests::of(turn.store));
         if sources.is_empty() || sources.iter().any(|it| it.digests == own) {
             return Ok(Next::Join(map, Some(details)));
@@ -320,7 +338,7 @@ impl Joining {
         turn: &mut Turn<'_>,
         plan: &Plan,
         reports: &Reports,
-        settings: &Settings,
+        (settings, catalog): (&Settings, &Catalog),
     ) -> Option<String> {
         let (now, cluster) = (turn.now, turn.store.cluster());
         self.sources.clear();
@@ -342,7 +360,7 @@ impl Joining {
         }
         let state = cluster.map(|it| (it, !turn.store.is_empty()));
         let next = match state.filter(|it| is_proposed(*it, plan)) {
-            Some(state) => self.join(turn, state, (reports, settings)),
+            Some(state) => self.join(turn, state, plan, (reports, settings, catalog)),
             None => proposal(turn, plan, reports).map(Next::Propose),
         };
         let is_due = self.ticket.is_none() && self.refusal.as_ref().is_none_or(|it| it.1 <= now);

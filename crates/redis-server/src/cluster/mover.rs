@@ -13,6 +13,8 @@ pub(super) struct Mover {
     stepping: Option<Ticket>,
     /// Before this time a failed request isn't repeated.
     retry_at: Time,
+    /// Since when the next move waits for its target.
+    held_since: Option<Time>,
     /// This primary's attempt, with its number.
     attempt: Option<(u64, Stage)>,
     /// Since when the slots are released.
@@ -31,7 +33,14 @@ enum Stage {
 }
 
 impl Mover {
-    pub(super) fn poll(&mut self, turn: &mut Turn<'_>, cluster: &Cluster, reports: &Reports) {
+    /// `unfit` is why the current move's target can't take slots yet.
+    pub(super) fn poll(
+        &mut self,
+        turn: &mut Turn<'_>,
+        cluster: &Cluster,
+        reports: &Reports,
+        unfit: Option<&str>,
+    ) {
         let now = turn.now;
         if let Some(Reply::Later(_) | Reply::Refused(_)) = Ticket::reply(&mut self.stepping, now) {
             self.retry_at = now.plus(turn.times.step());
@@ -40,6 +49,12 @@ impl Mover {
             return;
         }
         self.attempt.take_if(|it| Some(it.0) != cluster.own.attempt);
+        let unfit = unfit.filter(|_| {
+            cluster
+                .current_move()
+                .is_some_and(|current| current.phase == Phase::Queued)
+        });
+        self.held_since = unfit.map(|_| self.held_since.unwrap_or(now));
         let Some(current) = cluster.current_move() else {
             return;
         };
@@ -54,7 +69,11 @@ impl Mover {
                     .all(|(shard, _)| reports.is_informed(*shard, cluster))
                     .then_some(Transition::Finish)
             }
-            None => self.go_on(turn, cluster, current, reports),
+            None => match unfit.zip(self.held_since) {
+                Some((why, since)) => (since.plus(turn.times.give_up()) <= now)
+                    .then(|| Transition::Fail(format!("shard {}: {why}", current.target))),
+                None => self.go_on(turn, cluster, current, reports),
+            },
         };
         if let Some(transition) = transition {
             let (slots, target) = (&current.slots, current.target);
@@ -66,7 +85,7 @@ impl Mover {
                 _ => {}
             }
             let step = cluster.step;
-            self.released = None;
+            (self.released, self.held_since) = (None, None);
             self.stepping = Some(turn.ask_own(&Op::Advance { step, transition }));
         }
     }

@@ -90,7 +90,9 @@ impl Connection {
             .cloned();
         self.fingerprint = service.machine.store().fingerprint(old.name());
         self.unproven_login.take_if(|at| confirmed >= Some(*at));
-        let keeps_login = |new: &User| self.unproven_login.is_none() || new.accepts_logins_of(&old);
+        let keeps_login = |new: &User| {
+            self.unproven_login.is_none() && !removals.doubts_logins || new.accepts_logins_of(&old)
+        };
         match new {
             Some(new) if new == old => {}
             Some(new) if keeps_login(&new) && self.may_go_on_as(service, &new) => {

@@ -99,7 +99,7 @@ impl Front {
                 .submit(self.now(), seed, part, flight.deadline);
             return self.ops.flights.push((seed, flight));
         }
-        if self.own.on_report(&context!(self), seed, Some(&result)) {
+        if self.on_reported(seed, &result) {
             return;
         }
         flight.is_answered = true;
@@ -158,7 +158,7 @@ impl Front {
     fn on_unit(&mut self, id: u64, outcome: batch::Outcome<'_>) {
         match outcome {
             batch::Outcome::Executed { commands, answers } => {
-                self.end(id, Outcome::Executed { commands, answers })
+                self.on_executed(id, commands, answers)
             }
             batch::Outcome::Aborted => self.end(id, Outcome::Aborted),
             batch::Outcome::Refused(error) => self.end(id, Outcome::Refused(error)),

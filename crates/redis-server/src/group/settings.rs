@@ -4,10 +4,10 @@
 use electrode_driver::Local;
 use electrode_redis_machine::acl::Users;
 use electrode_redis_machine::settings::{
-    self, DEFAULT_EVENTS, EVENTS, Given, Removals, Report, Reports, STORED, USERS_FILE,
+    self, DEFAULT_EVENTS, EVENTS, Given, Removals, Report, Reports, SHARDS, STORED, USERS_FILE,
 };
 use electrode_store::answer::{Answer, Answers};
-use electrode_store::batch::{Outcome, Results};
+use electrode_store::batch::Commands;
 use electrode_store::settings::USERS;
 use electrode_store::{Policy, level};
 use electrode_vr::rules::{Rule, kept};
@@ -15,6 +15,7 @@ use electrode_vr::{Standing, Time, View};
 
 use super::ops::Context;
 use super::{Front, MS};
+use crate::cluster::INCOMPLETE;
 use crate::service::{Service, Settings};
 
 /// The pause before a report is sent again, in nanoseconds.
@@ -37,8 +38,8 @@ pub(super) struct Own {
     removals: u64,
     /// The epoch and the version in which the state needed no report.
     reported: Option<(u32, Option<u64>)>,
-    /// The seed of the report under way, and the given values at that time.
-    sent: Option<(u64, Given)>,
+    /// The seed of the report under way, the given values at that time, and its commands.
+    sent: Option<(u64, Given, Commands)>,
     retry_at: Option<Time>,
     /// Whether the log has been told which given values aren't the group's.
     has_compared: bool,
@@ -93,11 +94,26 @@ impl Own {
         // A value that the group can't take yet stays a request.
         let mut given = self.given.clone();
         given.retain(|name, value| settings::is_known_at(context.standing.level, name, value));
+        if defers_users_file(context.service) {
+            given.remove(USERS_FILE);
+        }
+        let mut changed = self.changed(&given);
+        let in_cluster = [USERS_FILE, SHARDS].into_iter().filter(|name| {
+            context.service.is_in_cluster && changed.iter().any(|(other, _)| other == name)
+        });
+        let previous: Vec<_> = in_cluster
+            .filter_map(|name| Some((settings::previous(name), self.settled.get(name)?)))
+            .collect();
+        changed.extend(
+            previous
+                .iter()
+                .map(|(name, value)| (name.as_str(), value.as_str())),
+        );
         let report = Report {
             replica: context.standing.index.0,
             voters: voters.map(|member| member.replica.0).collect(),
             users: context.service.settings.has_port.then_some(&self.users),
-            changed: self.changed(&given),
+            changed,
         };
         let store = context.service.machine.store();
         let is_first = store.settings_version().is_none();
@@ -118,26 +134,24 @@ impl Own {
             commands.push(&[b"config", b"set", EVENTS.as_bytes(), events.as_bytes()]);
         }
         drop(store);
-        self.sent = Some((context.send_admin(&commands), given));
+        self.sent = Some((context.send_admin(&commands), given, commands));
     }
 
-    /// Takes the result of an op, or that it has none. False: it is not the report.
-    pub(super) fn on_report(
-        &mut self,
-        context: &Context<'_>,
-        seed: u64,
-        result: Option<&[u8]>,
-    ) -> bool {
-        let Some((_, given)) = self.sent.take_if(|sent| sent.0 == seed) else {
-            return false;
+    /// The commands of the op with this seed, if that is the report.
+    pub(super) fn commands_of(&self, seed: u64) -> Option<&Commands> {
+        let (sent, _, commands) = self.sent.as_ref()?;
+        (*sent == seed).then_some(commands)
+    }
+
+    /// Takes the answers to an op, or that it has none, if that is the report.
+    pub(super) fn on_report(&mut self, context: &Context<'_>, seed: u64, answers: Option<&[u8]>) {
+        let Some((_, given, _)) = self.sent.take_if(|sent| sent.0 == seed) else {
+            return;
         };
         // This replica's state may not have the report yet.
         self.retry_at = Some(context.service.now.plus(RETRY));
-        let outcome = result
-            .and_then(Results::decode)
-            .and_then(|mut it| it.next());
-        let Some(Outcome::Executed { answers, .. }) = outcome else {
-            return true;
+        let Some(answers) = answers else {
+            return;
         };
         for item in Answers::new(answers).next_command().into_iter().flatten() {
             match item {
@@ -145,10 +159,23 @@ impl Own {
                     "{} has changed here, and the group has taken the new value",
                     source_of(&String::from_utf8_lossy(name))
                 ),
+                // The cluster has the change.
+                Answer::Error(error) if error.starts_with(INCOMPLETE) => {
+                    tracing::warn!("this replica's flags and files: {error}")
+                }
+                Answer::Error(error)
+                    if context.service.is_in_cluster && !error.starts_with("ERR") =>
+                {
+                    tracing::warn!(
+                        "this replica's changed flags and files will be sent again: {error}"
+                    );
+                    self.retry_at = Some(context.service.now.plus(10 * RETRY));
+                    return;
+                }
                 Answer::Error(error) => {
                     tracing::error!("the group refused this replica's settings: {error}");
                     self.retry_at = Some(context.service.now.plus(100 * RETRY));
-                    return true;
+                    return;
                 }
                 _ => {}
             }
@@ -158,7 +185,6 @@ impl Own {
         if self.settled != before {
             self.record(context);
         }
-        true
     }
 
     /// Until the state has settings, the record is written in every view: it also tells that no other
@@ -199,6 +225,9 @@ impl Own {
                 Some(_) if name == USERS_FILE => tracing::warn!(
                     "the group's users differ from the users file, and apply; ACL LOAD or `electrode users load` replaces them"
                 ),
+                Some(stored) if name == SHARDS => tracing::info!(
+                    "the cluster has {stored} shards, and the configuration {given}. `electrode cluster resize` changes the number"
+                ),
                 Some(stored) => tracing::warn!(
                     "the group's {name} is {stored}, and applies; {} gives {given}. `electrode config set` changes it",
                     source_of(name)
@@ -231,6 +260,10 @@ impl Front {
         match files.map_or(Ok(None), |files| files.read_users()) {
             Ok(users) => self.service.loaded = users,
             Err(why) => tracing::error!("{why}; no user was changed"),
+        }
+        if let Some(count) = files.and_then(|files| files.read_shards()) {
+            self.own.given.insert(SHARDS.into(), count.to_string());
+            self.own.reported = None;
         }
         self.is_idle = false;
     }
@@ -290,8 +323,24 @@ impl Front {
     }
 }
 
+/// Until a cluster of 0.4.0 has its catalog, only shard 0 knows which files commands have loaded. So a machine's other
+/// shards wait with theirs.
+fn defers_users_file(service: &Service) -> bool {
+    let store = service.machine.store();
+    let has_own_users = store
+        .cluster()
+        .is_some_and(|cluster| cluster.is_member() && !cluster.details.shares);
+    matches!(service.settings.shard_of_file, Some((1.., _)))
+        && !has_own_users
+        && settings::catalog::Head::of(&store).is_none()
+}
+
 /// The flag or the file that gives a setting its value.
 fn source_of(name: &str) -> &'static str {
     let flag = settings::find(name.as_bytes()).and_then(|setting| setting.flag);
-    flag.unwrap_or("the users file")
+    flag.unwrap_or(if name == SHARDS {
+        "the line `shards`"
+    } else {
+        "the users file"
+    })
 }

@@ -2,16 +2,16 @@
 //! slots, and sends clients' CLUSTER commands to the group.
 
 use electrode_driver::Local;
-use electrode_redis_machine::settings::shared;
 use electrode_store::cluster::{Cluster, Node, Op, Phase, Ranges, Reply};
 use electrode_store::level;
 use electrode_store::slot::{Moved, PAUSED};
 use electrode_store::watch::Event;
 use electrode_vr::Time;
 
+use super::changes::Origin;
 use super::{Front, Transport};
 use crate::clients::Order;
-use crate::cluster::{Calls, Coordinator, Ticket, Times, To, Turn};
+use crate::cluster::{Calls, Change, Coordinator, Ticket, Times, To, Turn, is_read};
 use crate::request::Outcome;
 use crate::service::{NOT_JOINED, Service};
 
@@ -28,6 +28,7 @@ pub(super) struct Sharding {
     paused: Vec<u64>,
     resume_at: Option<Time>,
     commands: Vec<Command>,
+    pub(super) changes: Vec<(Origin, Change)>,
 }
 
 /// A client's command that changes the cluster.
@@ -51,6 +52,7 @@ impl Sharding {
             paused: Vec::new(),
             resume_at: None,
             commands: Vec::new(),
+            changes: Vec::new(),
         }
     }
 
@@ -83,7 +85,8 @@ impl Sharding {
         let commands = (!self.commands.is_empty()).then(|| now.plus(times.retry()));
         let coordinator = self.coordinator.as_ref().map(|it| it.deadline);
         let at_once = self.calls.has_news.then_some(now);
-        Time::earliest(&[commands, coordinator, self.resume_at, at_once])
+        let changes = (!self.changes.is_empty()).then(|| now.plus(times.step()));
+        Time::earliest(&[commands, changes, coordinator, self.resume_at, at_once])
     }
 }
 
@@ -124,6 +127,18 @@ impl Front {
         self.sharding.coordinator.as_ref()?.difference.as_deref()
     }
 
+    /// At the primary: [`Coordinator::shard_count`].
+    #[must_use]
+    pub fn shard_count(&self) -> Option<u16> {
+        let is_current =
+            self.service.machine.store().settings_version() == Some(self.sharding.settings_version);
+        self.sharding
+            .coordinator
+            .as_ref()?
+            .shard_count
+            .filter(|_| is_current)
+    }
+
     /// Follows the configuration and the state, before the connections work.
     pub(super) fn follow_cluster(&mut self, sockets: &mut dyn Transport) {
         let version = self.service.machine.store().cluster_version();
@@ -140,7 +155,7 @@ impl Front {
                 self.service.plan = plan;
             }
         }
-        let settings = shared::version(&self.service.machine.store());
+        let settings = self.service.machine.store().settings_version().unwrap_or(0);
         self.sharding.calls.has_news |=
             std::mem::replace(&mut self.sharding.settings_version, settings) != settings;
         self.service.is_in_cluster = version != 0 || self.service.plan.is_some();
@@ -256,6 +271,7 @@ impl Front {
     pub(super) fn coordinate(&mut self, replica: &Local<'_>, sockets: &mut dyn Transport) {
         let now = self.now();
         let has_news = std::mem::take(&mut self.sharding.calls.has_news);
+        self.poll_changes();
         for mut command in std::mem::take(&mut self.sharding.commands) {
             let done = command.poll(now, self.service.machine.store().cluster());
             match &done {
@@ -300,6 +316,12 @@ impl Front {
         }
         for call in std::mem::take(&mut self.sharding.calls.outgoing) {
             match (call.to, sockets.groups()) {
+                (To::Own, _) if is_read(&call.op) => self.ops.link.submit_read(
+                    now,
+                    call.token,
+                    call.op,
+                    (now.plus(call.timeout), None),
+                ),
                 (To::Own, _) => {
                     self.ops
                         .link

@@ -96,7 +96,7 @@ impl Server {
             .clone()
             .filter(|_| settings.cluster.is_some())
         {
-            let added = groups::Sessions::start(file, settings.shard_of_file)
+            let added = groups::Sessions::start(file, settings.shard_of_file.clone())
                 .and_then(|it| sockets.add_groups(it));
             added.map_err(failed)?;
         }
@@ -151,6 +151,12 @@ impl Server {
     #[must_use]
     pub fn cluster_difference(&self) -> Option<&str> {
         self.front.cluster_difference()
+    }
+
+    /// As [`Front::shard_count`].
+    #[must_use]
+    pub fn shard_count(&self) -> Option<u16> {
+        self.front.shard_count()
     }
 
     /// As [`Front::cluster_problem`].

@@ -27,14 +27,14 @@ pub(crate) struct Group {
 
 impl Group {
     /// A stopped one, empty or from a backup. `floor` differs from that of every other.
-    pub(crate) fn new(plan: Plan, backup: Option<Kv>, floor: u64) -> Group {
+    pub(crate) fn new(plan: Plan, backup: Option<Kv>, floor: u64, level: u32) -> Group {
         let is_new = backup.is_none();
         let context = Context::new(OpNumber(1), ClientId(7), UnixTime(1000))
             .at_level(level::FIRST)
             .above(floor << 40);
         let mut machine = Machine::new(backup.unwrap_or_default(), Workers::Simulated(1));
         machine.advance(&context);
-        let context = context.at_level(level::CHAINS);
+        let context = context.at_level(level);
         let mut group = Group {
             machine,
             context,
@@ -50,6 +50,10 @@ impl Group {
 
     pub(crate) fn start(&mut self, entropy: u64) {
         (self.primary, self.due) = (Some((Coordinator::default(), Calls::new(entropy))), 0);
+    }
+
+    pub(crate) fn upgrade(&mut self, level: u32) {
+        self.context = self.context.at_level(level.max(self.context.level));
     }
 
     pub(crate) fn cluster(&self) -> Option<Cluster> {
@@ -131,7 +135,7 @@ impl Group {
             level: self.context.level,
             calls,
             workers: self.machine.workers(),
-            is_converting: false,
+            is_converting: self.machine.is_converting(),
             batch_bytes: 100,
         };
         let nodes = [Node {

@@ -1,22 +1,27 @@
 //! A cluster whose operator makes mistakes: wrong, old and partial files, groups of another cluster, wiped and replaced
 //! groups, and restores of any shards to any moments. Slots move and users change all the time.
 //!
-//! No slot has two owners, and no key is lost in silence. With the right files the cluster then settles, or says why not.
+//! No slot has two owners, no key is lost in silence, and no revoked right returns.
+//! With the right files the cluster then settles, or says why not.
 
 mod group;
 mod oracle;
+mod rights;
 
 use std::collections::BTreeMap;
 
+use electrode_redis_machine::settings::catalog::Head;
 use electrode_redis_machine::settings::shared::Digests;
+use electrode_redis_machine::settings::stored_users;
 use electrode_redis_server::cluster::{Outgoing, Plan, To};
 use electrode_sim::Random;
-use electrode_store::Kv;
-use electrode_store::cluster::{CONFLICT, Op, Ranges, Shard, SlotMap};
+use electrode_store::cluster::{Amendment, CONFLICT, Op, Ranges, Shard, SlotMap};
 use electrode_store::slot::SLOTS;
+use electrode_store::{Kv, level};
 
 use group::Group;
 use oracle::{KEYS, Oracle, slot};
+use rights::{CLIENT, Rights};
 
 const MS: u64 = 1_000_000;
 const STEP: u64 = 4 * MS;
@@ -34,7 +39,31 @@ enum Message {
     Result(usize, u64, Vec<u8>),
 }
 
+/// What the groups run.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Release {
+    Present,
+    /// They create the cluster at this level, and are upgraded one by one.
+    Upgrade(u32),
+    /// They stay at level 4, which merges users by timestamps.
+    Previous {
+        changes_rights: bool,
+    },
+}
+
+impl Release {
+    fn first_level(self) -> u32 {
+        match self {
+            Release::Present => level::LATEST,
+            Release::Upgrade(first) => first,
+            Release::Previous { .. } => level::CHAINS,
+        }
+    }
+}
+
 struct World {
+    release: Release,
+    rights: Rights,
     random: Random,
     now: u64,
     /// By their addresses.
@@ -57,6 +86,8 @@ fn plan(shard: Shard, address: usize, list: &[usize], founders: Shard) -> Plan {
     let others = (0..).zip(list).filter(|(it, _)| *it != shard);
     Plan {
         name: "sim".into(),
+        // Clusters of two founders share their limits, as with a line `shards`.
+        shards: (founders == 2).then_some(founders),
         shard,
         map: SlotMap::first(|slot| slot / SLOTS.div_ceil(founders)),
         addresses: address.to_string(),
@@ -67,7 +98,7 @@ fn plan(shard: Shard, address: usize, list: &[usize], founders: Shard) -> Plan {
 }
 
 impl World {
-    fn new(seed: u64) -> World {
+    fn new(seed: u64, release: Release) -> World {
         let mut random = Random::new(seed);
         let (founders, is_careful) = (random.pick(&[2, 2, 3]), random.chance(200));
         let current: Vec<_> = (FOREIGN..FOREIGN + usize::from(founders)).collect();
@@ -79,12 +110,14 @@ impl World {
             .map(|(shard, at)| plan(shard, *at, &current, founders));
         let mut groups: Vec<_> = foreign
             .chain(own)
-            .map(|plan| Group::new(plan, None, 0))
+            .map(|plan| Group::new(plan, None, 0, release.first_level()))
             .collect();
         groups
             .iter_mut()
             .for_each(|group| group.start(random.next()));
         World {
+            release,
+            rights: Rights::new(seed),
             random,
             now: 0,
             groups,
@@ -94,7 +127,7 @@ impl World {
             backups: Vec::new(),
             network: Vec::new(),
             oracle: Oracle::default(),
-            is_careful,
+            is_careful: is_careful || matches!(release, Release::Upgrade(_)),
             counts: BTreeMap::new(),
             log: Vec::new(),
         }
@@ -172,7 +205,12 @@ impl World {
             },
             (shard, address, &file.others, slots),
         );
-        let group = Group::new(file, backup, self.log.len() as u64);
+        let group = Group::new(
+            file,
+            backup,
+            self.log.len() as u64,
+            self.release.first_level().max(level::CHAINS),
+        );
         match self.groups.get_mut(address) {
             Some(old) => *old = group,
             None => self.groups.push(group),
@@ -259,7 +297,7 @@ impl World {
             3 if self.oracle.cluster_of(&state).is_some() => self
                 .backups
                 .push((state.shard, group.machine.store().clone())),
-            4 if random.chance(200) => {
+            4 if matches!(self.release, Release::Previous { .. }) && random.chance(200) => {
                 group.admin(&["acl", random.pick(&["setuser", "deluser"]), KEYS[key]])
             }
             _ => {}
@@ -289,10 +327,14 @@ impl World {
             }
         }
         self.oracle.check(&mut self.groups)?;
+        sent.extend(self.check_rights()?);
         for (_, message) in self.network.extract_if(.., |it| it.0 <= self.now) {
             match message {
                 Message::Request(from, to, token, op) if self.groups[to].primary.is_some() => {
                     sent.push(Message::Result(from, token, self.groups[to].execute(&op)));
+                }
+                Message::Result(CLIENT, token, result) => {
+                    self.rights.calls.on_result(token, Ok(result))
                 }
                 Message::Result(to, token, result) => self.groups[to].on_result(token, result),
                 Message::Request(..) => {}
@@ -318,16 +360,29 @@ impl World {
                 it.is_member() && it.current_move().is_none() && it.import.is_none()
             })?;
             let is_sound = group.problem().is_none() && state.peers.len() + 1 == self.current.len();
-            is_sound.then(|| {
-                (
-                    self.oracle.cluster_of(&state),
-                    state.map,
-                    Digests::of(&group.machine.store()),
-                )
-            })
+            let head = Head::of(&group.machine.store());
+            (is_sound && head.is_none() == matches!(self.release, Release::Previous { .. })).then(
+                || {
+                    (
+                        self.oracle.cluster_of(&state),
+                        state.map,
+                        Digests::of(&group.machine.store()),
+                        head,
+                    )
+                },
+            )
         };
         let first = view(&self.current[0]).filter(|it| it.0.is_some());
-        first.is_some() && self.current.iter().all(|it| view(it) == first)
+        let has_owner = |head: Head| {
+            self.current
+                .iter()
+                .filter_map(|address| self.groups[*address].cluster())
+                .any(|state| head.is_owned_by(&state) && state.needs(state.shard))
+        };
+        first
+            .as_ref()
+            .is_some_and(|(.., head)| head.is_none_or(has_owner))
+            && self.current.iter().all(|it| view(it) == first)
     }
 
     fn conflict(&self) -> Option<String> {
@@ -344,11 +399,40 @@ impl World {
         waited > 300 * MS && self.is_settled() || waited > 1500 * MS && self.conflict().is_some()
     }
 
+    /// Upgrades each group with this chance, and opts a cluster of 0.3.0 in to shared users.
+    fn upgrade(&mut self, chance: u64) {
+        let Release::Upgrade(_) = self.release else {
+            return;
+        };
+        for (address, group) in self.groups.iter_mut().enumerate() {
+            group.upgrade(if self.rights.random.chance(chance) {
+                level::LATEST
+            } else {
+                level::CHAINS
+            });
+            if address == FOREIGN
+                && self.rights.random.chance(chance)
+                && group.cluster().is_some_and(|state| !state.details.shares)
+            {
+                group.execute(&Amendment::Share.encode(1));
+            }
+        }
+    }
+
     fn run(&mut self) -> Result<(), String> {
         let rate = self.random.pick(&[4, 10, 20]);
         while self.now < MISTAKES.end {
             self.step(MISTAKES.contains(&self.now))?;
             if MISTAKES.contains(&self.now) {
+                self.upgrade(8);
+                if self.release
+                    != (Release::Previous {
+                        changes_rights: false,
+                    })
+                    && self.rights.random.chance(150)
+                {
+                    self.administer();
+                }
                 self.operate();
                 if self.random.chance(rate) {
                     self.make_mistake();
@@ -363,6 +447,7 @@ impl World {
             self.groups[address].start(self.random.next());
         }
         while self.now < MISTAKES.end + SETTLED_IN && !self.has_ended() {
+            self.upgrade(1000);
             self.step(false)?;
         }
         if self.oracle.losses > 0 {
@@ -393,8 +478,9 @@ impl World {
                     [0, 1, 2, 3].map(|key| it.map.owner(slot(key))),
                 );
                 Some(format!(
-                    "{address}: {own:?} {peers:?} {keys:?} {:?} {problem:?}",
-                    it.details.addresses
+                    "{address}: {own:?} {peers:?} {keys:?} {:?} {problem:?} {:?}",
+                    it.details.addresses,
+                    Head::of(&group.machine.store())
                 ))
             });
         self.log
@@ -407,7 +493,7 @@ impl World {
 }
 
 #[test]
-fn no_mistake_gives_a_slot_two_owners_or_loses_a_key_in_silence() {
+fn no_mistake_gives_a_slot_two_owners_loses_a_key_in_silence_or_revives_a_right() {
     let asked = |name| {
         std::env::var(name)
             .ok()
@@ -422,8 +508,24 @@ fn no_mistake_gives_a_slot_two_owners_or_loses_a_key_in_silence() {
     let rare = [221, 914, 20_723]
         .into_iter()
         .filter(|_| asked("FROM").is_none());
-    for seed in (first..first + seeds).chain(rare) {
-        let mut world = World::new(seed);
+    let release = |seed| match seed % 10 {
+        2 => Release::Upgrade(level::SETTINGS),
+        4 => Release::Upgrade(level::CHAINS),
+        _ => Release::Present,
+    };
+    let rare = rare.map(|seed| {
+        (
+            seed,
+            Release::Previous {
+                changes_rights: false,
+            },
+        )
+    });
+    for (seed, release) in (first..first + seeds)
+        .map(|seed| (seed, release(seed)))
+        .chain(rare)
+    {
+        let mut world = World::new(seed, release);
         if let Err(error) = world.run() {
             println!(
                 "FAILED: seed {seed} at {} ms: {error}\n  {}",
@@ -440,7 +542,68 @@ fn no_mistake_gives_a_slot_two_owners_or_loses_a_key_in_silence() {
     println!("{seeds} seeds: {counts:?}");
     assert_eq!(failures, 0, "to run one alone: FROM=SEED SIM_SEEDS=1");
     let kinds = [
-        "empty", "file", "loss", "move", "replaced", "reported", "restored", "settled",
+        "empty",
+        "file",
+        "loss",
+        "move",
+        "replaced",
+        "reported",
+        "restored",
+        "settled",
+        "drain",
+        "granted",
+        "new users file",
+        "old users file",
+        "revoked",
+        "take-over",
+        "unacknowledged",
     ];
     assert!(seeds < 60 || kinds.iter().all(|kind| counts.contains_key(kind)));
+}
+
+#[test]
+fn the_merge_by_timestamps_fails_the_check_of_rights() {
+    let error = World::new(
+        0,
+        Release::Previous {
+            changes_rights: true,
+        },
+    )
+    .run()
+    .unwrap_err();
+    assert!(error.contains("lacks an acknowledged change"), "{error}");
+}
+
+#[test]
+fn a_converted_group_keeps_its_users_beside_new_groups_with_its_old_file() {
+    for (release, keeps) in [
+        (Release::Present, true),
+        (
+            Release::Previous {
+                changes_rights: false,
+            },
+            false,
+        ),
+    ] {
+        let mut world = World::new(0, release);
+        for group in &mut world.groups[FOREIGN..] {
+            group.plan.map = SlotMap::first(|_| 1);
+            group.admin(&["acl", "load", "user bob on\nuser web on"]);
+        }
+        world.groups[FOREIGN + 1].admin(&["acl", "deluser", "bob"]);
+        world.groups[FOREIGN + 1]
+            .run(&["set", "key", "value"])
+            .unwrap();
+        while !world.is_settled() {
+            world.step(false).unwrap();
+            assert!(world.now < SETTLED_IN, "{}", world.describe());
+        }
+        assert_eq!(
+            stored_users(&world.groups[FOREIGN].machine.store())
+                .unwrap()
+                .get(b"bob")
+                .is_none(),
+            keeps
+        );
+    }
 }

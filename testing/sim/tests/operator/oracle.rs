@@ -29,6 +29,8 @@ pub(crate) struct Oracle {
     /// The incarnation that last served each.
     servers: BTreeMap<(usize, usize), u64>,
     writes: u64,
+    /// The cluster and the state of each member that isn't replaced, by its address.
+    pub(crate) members: BTreeMap<usize, (usize, Cluster)>,
     pub(crate) losses: u64,
 }
 
@@ -113,7 +115,8 @@ impl Oracle {
             .collect();
         // The last writes are lost with their group, even if another one has an earlier copy.
         self.values.extend(gone.into_iter().map(|key| (key, None)));
-        for (group, state) in groups.iter_mut().zip(&states) {
+        self.members.clear();
+        for (address, (group, state)) in groups.iter_mut().zip(&states).enumerate() {
             if let Some((state, cluster)) = state.as_ref().and_then(|it| {
                 Some((
                     it,
@@ -121,6 +124,7 @@ impl Oracle {
                         .filter(|_| !self.is_fenced(it, &running))?,
                 ))
             }) {
+                self.members.insert(address, (cluster, state.clone()));
                 let owned =
                     (0..KEYS.len()).filter(|key| state.map.owner(slot(*key)) == state.shard);
                 owned

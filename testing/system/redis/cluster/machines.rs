@@ -1,5 +1,8 @@
 //! The line `shards`: one command on each machine runs all of them.
 
+mod resizing;
+mod upgrade;
+
 use std::fs::{self, File};
 use std::net::IpAddr;
 
@@ -16,6 +19,9 @@ use crate::{Running, is_running, launch, setup, signal, timeout_factor};
 
 const SHARDS: u16 = 3;
 
+/// The machines without the spare.
+const THREE: [Option<usize>; 4] = [Some(0), Some(1), Some(2), None];
+
 struct Machines {
     /// It gives the addresses and the commands. The fourth machine is a spare.
     lab: TestGroup,
@@ -27,7 +33,41 @@ impl Machines {
         self.lab.hosts[machine].ip()
     }
 
+    fn idle() -> Machines {
+        has_own_shards();
+        Machines {
+            lab: setup::idle(4, &launch(timeout_factor())),
+            running: Default::default(),
+        }
+    }
+
+    /// Restarts a machine as the manual does.
+    fn restart(&mut self, machine: usize) {
+        signal(self.pid(machine), Signal::SIGTERM);
+        assert_eq!(self.running[machine].as_mut().unwrap().wait(), Some(0));
+        self.start(machine);
+        self.run("wait-normal --all", "");
+    }
+
+    fn logs_in(&self, shard: u16, user: &str) -> bool {
+        let mut connection = redis::Client::open(self.url(0, shard))
+            .unwrap()
+            .get_connection()
+            .unwrap();
+        redis::cmd("auth")
+            .arg(user)
+            .arg("password")
+            .exec(&mut connection)
+            .is_ok()
+    }
+
+    /// With 0 shards the group is in no cluster.
     fn configure(&self, machines: [Option<usize>; 4], shards: u16) {
+        let cluster = if shards == 0 {
+            String::new()
+        } else {
+            format!("cluster test\nshards {shards}\n")
+        };
         let line = |it: &Option<usize>| {
             it.map_or("replica none\n".into(), |it| {
                 format!("replica {}:17000\n", self.ip(it))
@@ -39,11 +79,7 @@ impl Machines {
             .collect();
         let new = self.lab.config().with_extension("new");
         let lines = setup::config_lines(self.lab.lab.scratch());
-        fs::write(
-            &new,
-            format!("{replicas}{lines}cluster test\nshards {shards}\n"),
-        )
-        .unwrap();
+        fs::write(&new, format!("{replicas}{lines}{cluster}")).unwrap();
         fs::rename(new, self.lab.config()).unwrap();
     }
 
@@ -111,11 +147,7 @@ impl Machines {
 }
 
 fn started() -> Machines {
-    has_own_shards();
-    let mut machines = Machines {
-        lab: setup::idle(4, &launch(timeout_factor())),
-        running: Default::default(),
-    };
+    let mut machines = Machines::idle();
     machines.configure([Some(0), Some(1), Some(2), None], SHARDS);
     (0..3).for_each(|it| machines.start(it));
     machines.run("cluster check", "one owner");
@@ -167,25 +199,6 @@ fn a_shard_is_added_and_all_are_stopped_saved_and_restored() {
     (0..3).for_each(|it| signal(machines.pid(it), Signal::SIGHUP));
     machines.run("cluster add 3", "4096 of 4096 slots have moved");
     machines.run("config set maxmemory 1gb", "");
-    let old = machines.lab.config().with_extension("old");
-    fs::write(
-        &old,
-        fs::read_to_string(machines.lab.config())
-            .unwrap()
-            .replace("shards 4", "shards 3"),
-    )
-    .unwrap();
-    let output = machines
-        .lab
-        .electrode("member")
-        .args(["remove", "2", "--config"])
-        .arg(old)
-        .output()
-        .unwrap();
-    assert!(
-        String::from_utf8_lossy(&output.stderr).contains("the cluster has a shard 3"),
-        "{output:?}"
-    );
     let url = machines.url(0, 3);
     let mut last = redis::Client::open(url).unwrap().get_connection().unwrap();
     assert_eq!(
@@ -194,12 +207,6 @@ fn a_shard_is_added_and_all_are_stopped_saved_and_restored() {
             .unwrap()
             .1,
         1 << 30
-    );
-    expect(
-        &machines.lab,
-        &["transfer-primary"],
-        2,
-        "spread by themselves",
     );
     let backups = machines
         .lab
@@ -244,7 +251,11 @@ fn a_shard_is_added_and_all_are_stopped_saved_and_restored() {
     let (all, one) = (state_dir.to_str().unwrap(), state_dir.join("shard-0"));
     replica(all, &["--resp", &resp], "4 or more apart");
     replica(all, &["--shard", "4"], "the line `shards` has fewer");
-    replica(one.to_str().unwrap(), &[], "has the state of one group");
+    replica(
+        one.to_str().unwrap(),
+        &["--resp", "127.0.0.1:0"],
+        "has the state of one group",
+    );
     replica(
         all,
         &[],

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use electrode_client::{Client, Options, RequestError};
-use electrode_config::Config;
+use electrode_config::{Config, of_local_shard};
 use electrode_store::cluster::Shard;
 use electrode_wire::ClientKey;
 use rustix::event::{EventfdFlags, eventfd};
@@ -129,16 +129,22 @@ impl Shared {
     }
 
     /// Runs until the server is dropped.
-    fn work(self: &Arc<Shared>, (file, own): (&Path, Option<Shard>), requests: &Receiver<Request>) {
+    fn work(
+        self: &Arc<Shared>,
+        (file, own): (&Path, Option<(Shard, PathBuf)>),
+        requests: &Receiver<Request>,
+    ) {
         let (mut config, mut error, mut read_at) = (None, None, Instant::now());
         loop {
             if read_at <= Instant::now() {
                 read_at = Instant::now() + READ_EVERY;
-                match Config::load(file) {
+                let cluster_of = |file: Config| match &own {
+                    Some((shard, state_dir)) => of_local_shard(&file, state_dir, *shard)?.cluster,
+                    None => file.cluster,
+                };
+                match Config::load(file).map(cluster_of) {
                     Ok(new) if config.as_ref() != Some(&new) => {
-                        let shard = own.and_then(|own| new.of_shard(own));
-                        let cluster = own.map_or(new.cluster.clone(), |_| shard?.cluster);
-                        let plan = Some(cluster.as_ref().map(Plan::from));
+                        let plan = Some(new.as_ref().map(Plan::from));
                         self.tell(|state| (state.plan, state.sessions) = (plan, BTreeMap::new()));
                         config = Some(new);
                     }
@@ -177,8 +183,8 @@ fn explained(error: RequestError) -> String {
 }
 
 impl Sessions {
-    /// `shard` is the group's number, if the file is that of all shards of a machine.
-    pub(super) fn start(file: PathBuf, shard: Option<Shard>) -> io::Result<Sessions> {
+    /// `shard` is the group's number and its machine's state directory, if the file is that of all shards of a machine.
+    pub(super) fn start(file: PathBuf, shard: Option<(Shard, PathBuf)>) -> io::Result<Sessions> {
         let shared = Arc::new(Shared {
             state: Mutex::default(),
             bell: eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?,

@@ -162,6 +162,7 @@ pub(crate) fn run(seed: u64, programs: &Rc<Programs>) -> Result<Counts, Failure>
     let start = |shard: Shard| {
         let plan = Plan {
             name: NAME.into(),
+            shards: None,
             shard,
             map: SlotMap::first(|slot| Shard::from(slot >= boundary)),
             addresses: format!("host:{shard}"),

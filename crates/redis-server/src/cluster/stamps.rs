@@ -1,81 +1,30 @@
-//! Keeps a group's users, functions and settings equal to those of the others
-//! ([`electrode_redis_machine::settings::shared`]).
+//! Merges users, functions and settings as 0.4.0 does, until the cluster has a catalog
+//! ([`electrode_redis_machine::settings::stamps`]).
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 
-use electrode_redis_machine::settings::shared::{Digests, Download};
-use electrode_store::answer::{Answer, Answers};
-use electrode_store::batch::{Outcome, Results};
+use electrode_redis_machine::settings::shared::Digests;
+use electrode_redis_machine::settings::stamps::download;
 use electrode_store::cluster::{Amendment, Cluster, Shard};
 use electrode_vr::Time;
 
+use super::download::Transfer;
 use super::exchange::Fetched;
 use super::{Reports, Ticket, To, Turn};
 
-/// The transfer of another group's items.
-#[derive(Debug)]
-struct Transfer {
-    source: Shard,
-    /// Its digests before that.
-    digests: Digests,
-    download: Download,
-    /// After the download, the ops that haven't been sent.
-    ops: Option<VecDeque<Vec<u8>>>,
-    ticket: Option<Ticket>,
-}
-
 #[derive(Debug, Default)]
 pub(super) struct Settings {
-    transfer: Option<Transfer>,
+    /// The transfer under way, and its source's digests before it.
+    transfer: Option<(Transfer, Digests)>,
     /// Each group's digests when its items were last merged.
     merged: BTreeMap<Shard, Digests>,
+    /// The same if some of them were refused.
+    partly_merged: BTreeMap<Shard, Digests>,
     /// When the next transfer from a group may begin, and why the last one has failed.
     pauses: BTreeMap<Shard, (Time, Option<String>)>,
     /// The digests that this primary has announced.
     announced: Option<Digests>,
     amending: Option<Ticket>,
-}
-
-fn error_in(result: &[u8]) -> Option<String> {
-    let error = match Results::decode(result)?.next()? {
-        Outcome::Refused(error) => error,
-        Outcome::Executed { answers, .. } => match Answers::new(answers).next()? {
-            Answer::Error(error) => error,
-            _ => return None,
-        },
-        _ => "it wasn't executed",
-    };
-    Some(error.trim_start_matches("ERR ").to_owned())
-}
-
-impl Transfer {
-    /// Returns whether it has ended.
-    fn poll(&mut self, turn: &mut Turn<'_>) -> Result<bool, String> {
-        match (
-            Ticket::take(&mut self.ticket, turn.now).transpose()?,
-            &self.ops,
-        ) {
-            (Some(result), Some(_)) => error_in(&result).map_or(Ok(()), Err)?,
-            (Some(result), None) => {
-                self.ops = self
-                    .download
-                    .take(&result, turn.calls.random())?
-                    .map(Into::into)
-            }
-            (None, _) if self.ticket.is_some() => return Ok(false),
-            (None, _) => {}
-        }
-        let (to, op) = match self.ops.as_mut().map(VecDeque::pop_front) {
-            None => (
-                To::Shard(self.source),
-                self.download.request(turn.calls.random()),
-            ),
-            Some(Some(op)) => (To::Own, op),
-            Some(None) => return Ok(true),
-        };
-        self.ticket = Some(turn.calls.send(to, op, turn.now, turn.times.0));
-        Ok(false)
-    }
 }
 
 impl Settings {
@@ -117,35 +66,46 @@ impl Settings {
                     .is_none_or(|(until, _)| *until <= now)
         };
         if let Some((source, digests)) = others.into_iter().find(is_due) {
-            self.transfer = Some(Transfer {
-                source,
+            self.transfer = Some((
+                Transfer::new(source, download(turn.store, !merges)),
                 digests,
-                download: Download::new(turn.store, !merges),
-                ops: None,
-                ticket: None,
-            });
+            ));
             self.go_on(turn, merges);
         }
     }
 
     /// Returns whether a transfer was under way.
     fn go_on(&mut self, turn: &mut Turn<'_>, merges: bool) -> bool {
-        let Some(transfer) = &mut self.transfer else {
+        let Some((transfer, digests)) = &mut self.transfer else {
             return false;
         };
         let (pause, error) = match transfer.poll(turn) {
             Ok(false) => return true,
             Ok(true) if merges => {
-                self.merged.insert(transfer.source, transfer.digests);
+                self.merged.insert(transfer.source, *digests);
                 (0, None)
             }
             Ok(true) => (turn.times.tick(), None),
-            Err(error) => (turn.times.frozen(), Some(error)),
+            Err(error) => {
+                if transfer.is_partly_stored && merges {
+                    self.partly_merged.insert(transfer.source, *digests);
+                }
+                (turn.times.frozen(), Some(error))
+            }
         };
         self.pauses
             .insert(transfer.source, (turn.now.plus(pause), error));
         (self.transfer, turn.calls.has_news) = (None, true);
         true
+    }
+
+    /// Whether this group has all that it can take from another one. Two libraries with the same function can't be merged.
+    pub(super) fn has_merged(&self, own: Digests, other: &Fetched) -> bool {
+        let shard = other.report.shard;
+        other.digests == Some(own)
+            || [&self.merged, &self.partly_merged]
+                .iter()
+                .any(|merged| other.digests.as_ref() == merged.get(&shard))
     }
 
     /// Why the last transfer from a group has failed.

@@ -1,0 +1,172 @@
+//! The state directory of a machine with a line `shards`. It has a directory for each shard, and their number.
+
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::os::unix::fs::{MetadataExt as _, fchown};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, Result, ensure};
+use electrode_config::SHARDS_FILE;
+use electrode_replica::saved::{has_state, now};
+
+/// The directory that becomes that of shard 0 when it has all files of a converted group.
+const CONVERTING: &str = "shard-0.new";
+
+/// The names of a replica's files, without their endings. Other files of the directory stay where they are.
+const OF_A_REPLICA: [&str; 8] = [
+    "flags",
+    "log",
+    "lost-writes",
+    "outdated",
+    "promise",
+    "reserve",
+    "saved-state",
+    "stopped-state",
+];
+
+/// The state directory of a shard, below that of its machine.
+pub(crate) fn directory(machine: &Path, shard: u16) -> PathBuf {
+    machine.join(format!("shard-{shard}"))
+}
+
+fn number(directory: &Path) -> Option<u16> {
+    directory
+        .file_name()?
+        .to_str()?
+        .strip_prefix("shard-")?
+        .parse()
+        .ok()
+}
+
+/// The shards that have a directory, in order. The directory of a single replica has none.
+pub(crate) fn shards_in(machine: &Path) -> Vec<u16> {
+    let entries = fs::read_dir(machine)
+        .into_iter()
+        .filter(|_| !has_state(machine))
+        .flatten()
+        .flatten();
+    let mut shards: Vec<_> = entries.filter_map(|entry| number(&entry.path())).collect();
+    shards.sort_unstable();
+    shards
+}
+
+fn sync(directory: &Path) -> io::Result<()> {
+    File::open(directory)?.sync_all()
+}
+
+/// Stores the number of shards with which the machine starts.
+pub(crate) fn record(machine: &Path, count: u16) -> Result<()> {
+    let path = machine.join(SHARDS_FILE);
+    let write = || {
+        let (new, owner) = (path.with_extension("new"), fs::metadata(machine)?);
+        let mut file = File::create(&new)?;
+        // A restore may run as root. The replica's unit forbids this call.
+        if rustix::process::geteuid().is_root() && owner.uid() != 0 {
+            fchown(&file, Some(owner.uid()), Some(owner.gid()))?;
+        }
+        writeln!(file, "{count}")?;
+        file.sync_all()?;
+        fs::rename(new, &path)?;
+        sync(machine)
+    };
+    write().with_context(|| format!("writing {}", path.display()))
+}
+
+/// Renames the directory of a removed shard, so that a later shard with its number starts empty.
+pub(super) fn retire(machine: &Path, shard: u16) -> Result<()> {
+    let (old, new) = (
+        directory(machine, shard),
+        machine.join(format!("retired-shard-{shard}-{}", now().0)),
+    );
+    if old.exists() {
+        fs::rename(&old, &new)
+            .and_then(|()| sync(machine))
+            .with_context(|| format!("renaming {}", old.display()))?;
+        tracing::info!(
+            "the cluster has no shard {shard}: you can delete {}",
+            new.display()
+        );
+    }
+    Ok(())
+}
+
+/// Whether a conversion was interrupted.
+pub(super) fn is_converting(machine: &Path) -> bool {
+    machine.join(CONVERTING).exists()
+}
+
+/// Makes the state of one group that of shard 0, the only shard for now. After a crash it continues.
+pub(super) fn convert(machine: &Path) -> Result<()> {
+    let (name, new, first) = (
+        machine.display(),
+        machine.join(CONVERTING),
+        directory(machine, 0),
+    );
+    ensure!(
+        number(machine).is_none(),
+        "{name} has the state of one group of a line `shards`: give --state-dir the directory above it"
+    );
+    ensure!(
+        !first.exists(),
+        "{name} has the state of one group, and a directory shard-0 too: move one of them away"
+    );
+    let lock = File::options()
+        .create(true)
+        .append(true)
+        .open(machine.join("lock"))
+        .with_context(|| format!("locking {name}"))?;
+    ensure!(
+        lock.try_lock().is_ok(),
+        "another replica runs with {name}: stop it first"
+    );
+    record(machine, 1)?;
+    let move_files = || {
+        fs::create_dir_all(&new)?;
+        sync(machine)?;
+        for entry in fs::read_dir(machine)?.collect::<io::Result<Vec<_>>>()? {
+            let file = entry.file_name().to_string_lossy().into_owned();
+            if file.starts_with("outvoted-")
+                || file
+                    .split('.')
+                    .next()
+                    .is_some_and(|stem| OF_A_REPLICA.contains(&stem))
+            {
+                fs::rename(entry.path(), new.join(file))?;
+            }
+        }
+        sync(&new)?;
+        fs::rename(&new, &first)?;
+        sync(machine)
+    };
+    move_files().with_context(|| format!("moving the files of {name} to {}", first.display()))?;
+    tracing::info!(
+        "the group is shard 0 now. When all machines have restarted, `electrode cluster resize COUNT` adds the others"
+    );
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_interrupted_conversion_continues_and_leaves_other_files() {
+        let machine = tempfile::tempdir().unwrap();
+        let machine = machine.path();
+        fs::create_dir_all(machine.join(CONVERTING).join("log")).unwrap();
+        for file in ["saved-state", "config.txt"] {
+            fs::write(machine.join(file), "").unwrap();
+        }
+        convert(machine).unwrap();
+        for file in ["shard-0/log", "shard-0/saved-state", "config.txt"] {
+            assert!(machine.join(file).exists(), "{file}");
+        }
+        assert_eq!(
+            (
+                shards_in(machine),
+                electrode_config::recorded_shards(machine)
+            ),
+            (vec![0], Some(1))
+        );
+    }
+}
