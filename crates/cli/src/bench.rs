@@ -202,6 +202,19 @@ fn measure(arguments: &Bench) -> Result<BenchReport, BenchError> {
         false => Ok(key),
     });
     let key = key.map_err(|error| BenchError::Usage(format!("{error:#}")))?;
+    let report = config
+        .cluster
+        .as_ref()
+        .and_then(|_| crate::cluster::report_of(&config, key.as_ref()));
+    if report.is_some_and(|report| {
+        report
+            .map
+            .owners()
+            .iter()
+            .any(|(_, owner)| *owner != report.shard)
+    }) {
+        return Err(BenchError::Usage("this command loads one group, and other shards own some of its keys: use `valkey-benchmark --cluster`".into()));
+    }
     let application = match arguments.op {
         Operation::Echo => Application::Null,
         Operation::Put | Operation::Retwis => Application::Kv,

@@ -21,6 +21,7 @@ fn a_group_is_converted_and_its_shards_are_removed_and_added() {
         &[("SHARDS", "3")],
     ));
     machines.run("client count key:", "20");
+    expect(&machines.lab, &["bench"], 2, "loads one group");
     assert!(machines.logs_in(2, "web"));
     assert!(!expect(&machines.lab, &["cluster", "check"], 0, "one owner").contains("note:"));
     for (words, error) in [
