@@ -294,7 +294,7 @@ impl StateMachine for Machine {
                 let run = |long| {
                     Run::new(&self.store(), context, header, long, own)
                         .knowing(self.facts())
-                        .joining(self.is_about_to_join())
+                        .joining(self.is_about_to_join(), !self.0.has_other_groups.get())
                 };
                 // Most scripts are short. One that isn't has changed nothing but its copy.
                 let is_short = !header.marks.contains(Marks::LONG);
@@ -339,7 +339,7 @@ impl StateMachine for Machine {
         let run = Run::new(&ahead, context, header, false, own);
         let resolved = run
             .ahead_of(&self.store())
-            .joining(self.is_about_to_join())
+            .joining(self.is_about_to_join(), !self.0.has_other_groups.get())
             .resolve(body)
             .ok()?;
         Some(self.keep_times(resolved))

@@ -205,7 +205,8 @@ impl Run {
     }
 
     /// The same for a group that may be new, and about to join a cluster.
-    pub(crate) fn joining(mut self, is_about_to_join: bool) -> Run {
+    pub(crate) fn joining(mut self, is_about_to_join: bool, is_alone: bool) -> Run {
+        self.gate.is_alone = is_alone;
         self.gate.is_about_to_join = is_about_to_join;
         self
     }

@@ -44,7 +44,9 @@ pub(crate) fn ask(config: &Config, timeout: Duration) -> Vec<Answer> {
 }
 
 fn count_at(file: &Config, shard: Shard, timeout: Duration) -> Option<(Shard, Source)> {
-    let answers = ask(&file.of_shard(shard)?, timeout);
+    // The cluster may have grown beyond the file, whose shards may all be down.
+    let grown = with_shards(file, shard_count(file)?.max(shard + 1)).ok()?;
+    let answers = ask(&grown.of_shard(shard)?, timeout);
     let reports = answers
         .iter()
         .filter_map(|answer| answer.report.as_ref().ok());

@@ -110,6 +110,13 @@ pub(super) fn convert(machine: &Path) -> Result<()> {
         !first.exists(),
         "{name} has the state of one group, and a directory shard-0 too: move one of them away"
     );
+    ensure!(
+        !fs::read_dir(machine)?
+            .flatten()
+            .any(|entry| number(&entry.path()).is_some()),
+        "{name} has the state of one group, and directories of shards too. To restore one shard, remove \
+         {name}/saved-state, and give --state-dir {name}/shard-NUMBER"
+    );
     let lock = File::options()
         .create(true)
         .append(true)
@@ -148,6 +155,21 @@ pub(super) fn convert(machine: &Path) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_shard_that_was_restored_beside_others_is_no_group_to_convert() {
+        let machine = tempfile::tempdir().unwrap();
+        let machine = machine.path();
+        fs::create_dir(directory(machine, 1)).unwrap();
+        fs::write(machine.join("saved-state"), "").unwrap();
+        assert!(
+            convert(machine)
+                .unwrap_err()
+                .to_string()
+                .contains("To restore one shard")
+        );
+        assert_eq!(electrode_config::recorded_shards(machine), None);
+    }
 
     #[test]
     fn an_interrupted_conversion_continues_and_leaves_other_files() {

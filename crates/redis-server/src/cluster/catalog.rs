@@ -74,7 +74,8 @@ pub(super) fn need_to_join(
     // In a new cluster, a group that was in use before wins.
     let best = candidates.max_by_key(|(report, summary)| {
         let has_all_slots = report.map.slots_of(report.shard).count() == usize::from(SLOTS);
-        let signs_of_use = [summary.is_edited, summary.is_protected, has_all_slots];
+        let signs_of_use =
+            [summary.is_edited, summary.is_protected, has_all_slots].map(|sign| is_new && sign);
         (
             is_new && summary.has_keys,
             summary.head.map(|head| head.version),

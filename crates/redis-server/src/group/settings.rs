@@ -21,6 +21,9 @@ use crate::service::{Service, Settings};
 /// The pause before a report is sent again, in nanoseconds.
 const RETRY: u64 = 200 * MS;
 
+/// The settled values have this name once the replica has run in a cluster under 0.5.0 or later.
+const IN_CATALOG: &str = "in-catalog";
+
 /// What this replica was given, and what the group knows of it.
 #[derive(Debug)]
 pub(super) struct Own {
@@ -195,6 +198,17 @@ impl Own {
         if before.is_none() && !kept_state && kept(Rule::LostReplicaProposesNothing) {
             // Its flags and files may be as old as anything.
             own.settled.extend(settings.given.clone());
+        }
+        // Under 0.4.0 another shard may have applied this file, and commands may have followed.
+        if before.is_none()
+            && settings.cluster.is_some()
+            && own
+                .settled
+                .insert(IN_CATALOG.into(), "yes".into())
+                .is_none()
+            && let Some(digest) = settings.given.get(USERS_FILE)
+        {
+            own.settled.insert(USERS_FILE.into(), digest.clone());
         }
         let is_due = if own.settled.contains_key(STORED) {
             before.is_none() && settings.settled.as_ref() != Some(&own.settled)

@@ -130,7 +130,10 @@ impl Export<'_> {
     ) -> Result<(), Stopped> {
         self.install_fields(state, cluster);
         if self.has_users {
-            self.install_users(state, store);
+            // The open default user isn't stored, so that a later users file still applies.
+            if self.is_protected || is_protected(store) {
+                self.install_users(state, store);
+            }
         } else if self.is_protected && !is_protected(store) {
             return Err(Stopped(format!("ERR {UNKNOWN_USERS}")));
         }

@@ -124,6 +124,8 @@ impl<'a> Split<'a> {
 pub(crate) struct Gate {
     /// Whether the group is new, and its state doesn't show its cluster yet.
     pub(crate) is_about_to_join: bool,
+    /// Whether the configuration lists no other group.
+    pub(crate) is_alone: bool,
     /// After a guard with a user: that user, or nobody if it doesn't exist here.
     sender: Option<Users>,
     receipt: Option<Head>,
@@ -216,6 +218,15 @@ impl Gate {
         match (member, Head::of(store)) {
             // The files of a new group are its own. They must not replace the users of the cluster that it joins.
             (None, None) if is_new && words[1] == b"report" => Ok(()),
+            // A shard's backup file was restored outside its cluster.
+            (None, _)
+                if self.is_alone
+                    && store
+                        .cluster()
+                        .is_some_and(|cluster| cluster.own.incarnation == 0) =>
+            {
+                Ok(())
+            }
             (None, _) => Err(NOT_JOINED.into()),
             (Some(cluster), None)
                 if cluster.details.shares && store.setting(PHASE) == Some(FROZEN) =>
